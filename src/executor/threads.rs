@@ -12,7 +12,8 @@
 //! into the block cache. A script computes without any of them. If the thread loses its core while it holds a lock, the
 //! waiting threads sleep and do not compete, and the thread still has a third of an equal's weight: it continues within a
 //! few time slices of about 3 ms each. To allocate memory, a thread needs a lock only when its own cache is empty or full.
-//! Jobs of the runtime and of RocksDB run on threads of their own. Only the script's own bucket waits for it, and that would wait anyway.
+//! Jobs of the runtime and of RocksDB run on threads of their own. Only the script's own bucket waits for it, and that would
+//! wait anyway.
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -46,6 +46,8 @@ const LEVEL_BYTES: u64 = 256 << 20;
 const FILE_BYTES: u64 = 64 << 20;
 /// RocksDB's usual limit for the bytes of a compaction, in files.
 const COMPACTION_FILES: u64 = 25;
+/// A deleted range is reclaimed at once if it has `1 / RECLAIM_SHARE` of the bytes that are rewritten for it.
+const RECLAIM_SHARE: u64 = 4;
 /// Maximum number of deleted ranges to remember, for [`Db::reclaim`].
 const REMOVED_MAX: usize = 1024;
 /// Maximum number of open files of a database.
@@ -179,7 +181,8 @@ impl Db {
         if let Some(value) = self.row_cache.get(key, at) {
             return Ok(value);
         }
-        let value = self.read_time.read(|options| self.rocks().get_pinned_opt(key, &options))?;
+        let value = self.read_time.read(|options| self.rocks().get_pinned_opt(key, &options));
+        let value = value.map_err(storage_error)?;
         self.row_cache.insert(key, value.as_ref(), at);
         Ok(value)
     }
@@ -235,8 +238,8 @@ impl Db {
         &self.path
     }
 
-    /// Remembers a deleted range, so that its space can be reclaimed. If there are too many, RocksDB reclaims
-    /// the space of the others when it rewrites their files for another reason.
+    /// Remembers a deleted range, so that its space can be reclaimed. If there are too many, the others are left to
+    /// RocksDB, as small ones are.
     pub(super) fn remember_removed(&self, range: Range) {
         let mut removed = self.removed.lock();
         if removed.len() < REMOVED_MAX {
@@ -244,14 +247,31 @@ impl Db {
         }
     }
 
-    /// Reclaims the space of one deleted range, which can take long. Returns false if there is none.
+    /// Reclaims the space of one deleted range, which can take long. That of a small one is left to RocksDB, which reclaims it
+    /// when it rewrites the files for another reason. Returns false if there is no range.
     pub(super) fn reclaim(&self) -> bool {
         let range = self.removed.lock().pop();
         let Some((start, end)) = range else { return false };
+        if !self.is_worth_rewriting(&start, &end) {
+            return true;
+        }
         let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
         self.rocks().compact_range_opt(Some(start), Some(end), &options);
         true
+    }
+
+    /// Returns true if a deleted range has a good part of the files that contain it. Where small buckets come and go, the disk
+    /// would else be busy with rewriting large files all the time.
+    fn is_worth_rewriting(&self, start: &[u8], end: &[u8]) -> bool {
+        let range = rocksdb::Range::new(start, end);
+        let deleted: u64 = self.rocks().get_approximate_sizes(&[range]).iter().sum();
+        let Ok(files) = self.rocks().live_files() else { return false };
+        let files = files.iter().filter(|file| {
+            file.start_key.as_ref().is_some_and(|first| first.as_slice() < end)
+                && file.end_key.as_ref().is_some_and(|last| last.as_slice() >= start)
+        });
+        deleted > 0 && deleted * RECLAIM_SHARE >= files.map(|file| file.size as u64).sum()
     }
 
     /// Has compactions write about this many bytes at a time, or as many as usual. A compaction needs space for its new files

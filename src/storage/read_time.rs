@@ -11,16 +11,14 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use rocksdb::{DBPinnableSlice, ErrorKind, ReadOptions, ReadTier};
 
-use super::db::storage_error;
 use super::threads::run_blocking;
-use crate::error::Result;
 
 /// The weight of the newest read in the average is one in so many.
 const READS: u64 = 32;
 /// Reads that take longer than this on average leave their thread.
 const FAST: Duration = Duration::from_micros(150);
 
-type Found<'db> = std::result::Result<Option<DBPinnableSlice<'db>>, rocksdb::Error>;
+type Found<'db> = Result<Option<DBPinnableSlice<'db>>, rocksdb::Error>;
 
 /// The average time of recent reads.
 #[derive(Default)]
@@ -36,9 +34,8 @@ impl ReadTime {
     pub(super) fn read<'db>(
         &self,
         get: impl Fn(ReadOptions) -> Found<'db>,
-    ) -> Result<Option<Bytes>> {
-        let found = self.pinned(get).map_err(storage_error)?;
-        Ok(found.map(|bytes| Bytes::copy_from_slice(&bytes)))
+    ) -> Result<Option<Bytes>, rocksdb::Error> {
+        Ok(self.pinned(get)?.map(|bytes| Bytes::copy_from_slice(&bytes)))
     }
 
     fn pinned<'db>(&self, get: impl Fn(ReadOptions) -> Found<'db>) -> Found<'db> {

@@ -203,6 +203,8 @@ fn next_name(path: &Path) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use bytes::Bytes;
 
     use super::*;
@@ -260,31 +262,56 @@ mod tests {
         assert_eq!(all(&state.view()), [pair("n", "3")]);
     }
 
-    #[test]
-    fn the_space_of_a_deleted_range_can_be_reclaimed() {
-        let root = tempfile::tempdir().unwrap();
-        let dir = DataDir::open(root.path()).unwrap();
-        let state = State::open(&dir, Tuning::default()).unwrap();
+    /// The tables of the only database of a state, with their sizes.
+    fn tables(dir: &DataDir) -> BTreeMap<PathBuf, u64> {
+        let files = fs::read_dir(dir.state().join("db-1")).unwrap().map(|file| file.unwrap());
+        let tables = files.filter(|file| file.path().extension().is_some_and(|e| e == "sst"));
+        tables.map(|file| (file.path(), file.metadata().unwrap().len())).collect()
+    }
+
+    /// A state with a thousand rows on disk, `a0000` to `a0999`, of a kilobyte each.
+    fn state_of_a_megabyte(dir: &DataDir) -> State {
+        let state = State::open(dir, Tuning::default()).unwrap();
         let mut batch = state.batch();
         for number in 0..1000_u32 {
-            // Values that cannot be compressed.
             let value: Vec<u8> =
                 (0..1000_u32).map(|i| ((i * (number + 7919)) >> 7) as u8).collect();
             batch.put(format!("a{number:04}").into(), value.into());
         }
         batch.commit().unwrap();
         state.flush().unwrap();
-        let size = || {
-            let files = fs::read_dir(dir.state().join("db-1")).unwrap().map(|file| file.unwrap());
-            let tables = files.filter(|file| file.path().extension().is_some_and(|e| e == "sst"));
-            tables.map(|file| file.metadata().unwrap().len()).sum::<u64>()
-        };
-        let full = size();
+        state
+    }
+
+    fn delete_range(state: &State, start: &str, end: &str) {
         let mut batch = state.batch();
-        batch.delete_range(b"a".to_vec(), b"b".to_vec());
+        batch.delete_range(start.into(), end.into());
         batch.commit().unwrap();
+    }
+
+    #[test]
+    fn the_space_of_a_deleted_range_can_be_reclaimed() {
+        let root = tempfile::tempdir().unwrap();
+        let dir = DataDir::open(root.path()).unwrap();
+        let state = state_of_a_megabyte(&dir);
+        let full: u64 = tables(&dir).values().sum();
+        delete_range(&state, "a", "b");
         assert!(state.reclaim() && !state.reclaim());
-        assert!(size() < full / 10, "{} of {full}", size());
+        let left: u64 = tables(&dir).values().sum();
+        assert!(left < full / 10, "{left} of {full}");
+    }
+
+    /// Small buckets may come and go many times a second.
+    #[test]
+    fn a_large_file_is_not_rewritten_for_a_small_range() {
+        let root = tempfile::tempdir().unwrap();
+        let dir = DataDir::open(root.path()).unwrap();
+        let state = state_of_a_megabyte(&dir);
+        let before = tables(&dir);
+        delete_range(&state, "a0100", "a0200");
+        assert!(state.reclaim() && !state.reclaim());
+        assert_eq!(tables(&dir), before);
+        assert_eq!(state.view().scan(b"a", b"b", false).count(), 900);
     }
 
     #[test]

@@ -40,7 +40,8 @@ impl SnapshotView {
     /// Reads a row from RocksDB, without the cache of recent rows.
     pub(super) fn get_uncached(&self, key: &[u8]) -> Result<Option<Bytes>> {
         let (db, snapshot) = (self.snapshot.borrow_owner(), self.snapshot.borrow_dependent());
-        db.read_time.read(|options| snapshot.get_pinned_opt(key, options))
+        let value = db.read_time.read(|options| snapshot.get_pinned_opt(key, options));
+        value.map_err(storage_error)
     }
 }
 
