@@ -7,9 +7,10 @@
 )]
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cluster_tests::cluster::Cluster;
+use cluster_tests::http::Http;
 use cluster_tests::launch::Launch;
 use cluster_tests::scenario::Scenario;
 use serde_json::Value;
@@ -29,7 +30,7 @@ kvdb.print(kvdb.var.call)
 "#;
 
 /// Makes all calls of a client. Those without an answer, or with an unknown outcome, are sent again.
-async fn call_all(urls: Vec<String>, http: cluster_tests::http::Http, client: usize) -> usize {
+async fn call_all(urls: Vec<String>, http: Http, client: usize) -> usize {
     let (mut next, mut requests) = (0, 0);
     while next < CALLS {
         let group = next..CALLS.min(next + GROUP);
@@ -123,5 +124,65 @@ async fn wrong_first_line_is_answered_as_a_line_by_every_node() {
         let answer: Value = serde_json::from_str(reply.text().lines().next().unwrap()).unwrap();
         assert_eq!(answer["status"], 400, "node {node}: {answer}");
         assert_eq!(answer["applied"], "no", "node {node}: {answer}");
+    }
+}
+
+/// Reads and increments a key by turns until a time. Returns how many increments the answers say were applied, and how many
+/// more may have been.
+async fn count_until(url: String, http: Http, key: String, end: Instant) -> (u64, u64) {
+    let lines = format!("{{\"get\":\"{key}\"}}\n{{\"incr\":\"{key}\"}}\n").repeat(GROUP);
+    let (mut applied, mut unknown) = (0, 0);
+    while Instant::now() < end {
+        let call = http.post(format!("{url}/bucket/scripts/"), lines.clone());
+        let reply = call.follow().timeout(Duration::from_secs(60)).send().await;
+        let text = match reply {
+            Ok(reply) if reply.status == 200 => reply.text(),
+            Ok(reply) if reply.header("x-kvdb-applied") == Some("no") => continue,
+            _ => String::new(),
+        };
+        let mut answers = text.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+        for is_increment in [false, true].repeat(GROUP) {
+            let answer = answers.next().unwrap_or_default();
+            if answer["error"]["code"] == "no_leader" {
+                assert_eq!(answers.next(), None, "it is the last answer");
+                break;
+            }
+            match answer["applied"].as_str() {
+                Some("yes") => applied += u64::from(is_increment),
+                Some("no") => {}
+                _ => unknown += u64::from(is_increment),
+            }
+        }
+    }
+    (applied, unknown)
+}
+
+/// `kvdb calls` sends these calls again, also without idempotency keys.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_call_has_run_behind_one_that_found_no_leader() {
+    let scenario = Scenario::begin("many-calls-no-leader");
+    let mut cluster = Launch::of(3).flag("--script-routing", "forward").start(&scenario).await;
+    cluster.create_bucket(1, "bucket", "").await;
+    scenario.phase("calls, while leadership goes round");
+    let end = Instant::now() + Duration::from_secs(5);
+    let urls = cluster.urls(&[1, 2, 3]).into_iter().cycle().take(CLIENTS);
+    let count = |(client, url)| {
+        tokio::spawn(count_until(url, cluster.http.clone(), format!("count-{client}"), end))
+    };
+    let clients: Vec<_> = urls.enumerate().map(count).collect();
+    while Instant::now() < end {
+        tokio::time::sleep(Duration::from_millis(300)).await;
+        let leader = cluster.leader().await;
+        // Under load a hand-over may fail. Then the next one is tried.
+        cluster.cli(leader, &["cluster", "transfer", &(leader % 3 + 1).to_string()]);
+    }
+    let leader = cluster.leader().await;
+    assert!(cluster.status(leader).await.term > 1, "leadership has moved");
+    for (client, counts) in clients.into_iter().enumerate() {
+        let (applied, unknown) = counts.await.unwrap();
+        let read = cluster.http.get(cluster.at(leader, &format!("/bucket/count-{client}")));
+        let count: u64 = read.expect(200).await.text().parse().unwrap();
+        let said = applied..=applied + unknown;
+        assert!(said.contains(&count), "{count} increments; the answers say {said:?}");
     }
 }

@@ -1,10 +1,14 @@
 //! The answers to many calls of one caller, in the order of the calls.
 //!
 //! Each call has a place in the queue before it runs. Its answer waits there until all answers before it have been taken.
+//!
+//! A *refusal* says that this node does not lead. The caller then sends that call and all behind it to another node. So no
+//! call behind a refusal begins, and the refusal is taken only when it is certain that none of them has run. One may have:
+//! a call that only read is confirmed while later ones are committed.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -19,13 +23,28 @@ pub type CallResult = std::result::Result<Answer, Failure>;
 #[derive(Debug, Default)]
 pub struct AnswerQueue(Arc<Shared>);
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Shared {
     places: Mutex<Places>,
-    /// Notified when the first answer is ready.
+    /// Notified when the first answer may be ready.
     is_ready: Notify,
-    /// True if none of the calls that still wait may begin.
-    is_closed: AtomicBool,
+    /// The number of the first place whose call may not begin any more.
+    closed_from: AtomicU64,
+}
+
+impl Default for Shared {
+    fn default() -> Self {
+        let closed_from = AtomicU64::new(u64::MAX);
+        Shared { places: Mutex::default(), is_ready: Notify::new(), closed_from }
+    }
+}
+
+/// Returns true if the answer says that this call and all behind it must go to another node.
+#[must_use]
+pub fn is_refusal(answer: &CallResult) -> bool {
+    answer.as_ref().is_err_and(|failure| {
+        matches!(failure.error, Error::NotLeader { .. } | Error::NoLeader(_) | Error::AskAnother(_))
+    })
 }
 
 #[derive(Debug, Default)]
@@ -34,6 +53,25 @@ struct Places {
     first: u64,
     /// The answers from there on; `None` while a call has none.
     answers: VecDeque<Option<CallResult>>,
+}
+
+impl Places {
+    /// Prepares a refusal at the front to be taken. Returns false while a call behind it has no answer.
+    fn settle_refusal(&mut self) -> bool {
+        if self.answers.iter().any(Option::is_none) {
+            return false;
+        }
+        let may_have_run = |answer: &CallResult| {
+            !is_refusal(answer) && !matches!(answer, Err(Failure { error: Error::Invalid(_), .. }))
+        };
+        let last = self.answers.iter().rposition(|answer| answer.iter().any(may_have_run));
+        let overtaken = self.answers.iter_mut().take(last.unwrap_or(0)).flatten();
+        for answer in overtaken.filter(|answer| is_refusal(answer)) {
+            let text = "the leader changed during this call, which wrote nothing: send it again";
+            *answer = Err(Error::Overloaded(text.to_owned()).into());
+        }
+        true
+    }
 }
 
 impl AnswerQueue {
@@ -50,12 +88,18 @@ impl AnswerQueue {
         self.add().answer(answer);
     }
 
-    /// Takes the answers at the front that are ready.
+    /// Takes the answers at the front that are ready. A refusal is the last one.
     pub fn take_ready(&self, taken: &mut Vec<CallResult>) {
         let mut places = self.0.places.lock();
-        while let Some(Some(_)) = places.answers.front() {
+        while let Some(Some(answer)) = places.answers.front() {
+            if is_refusal(answer) && !places.settle_refusal() {
+                return;
+            }
             taken.extend(places.answers.pop_front().flatten());
             places.first += 1;
+            if taken.last().is_some_and(is_refusal) {
+                return;
+            }
         }
     }
 
@@ -68,13 +112,13 @@ impl AnswerQueue {
     /// be lost.
     #[must_use]
     pub fn is_closed(&self) -> bool {
-        self.0.is_closed.load(Ordering::Relaxed)
+        self.0.closed_from.load(Ordering::Relaxed) < u64::MAX
     }
 }
 
 impl Drop for AnswerQueue {
     fn drop(&mut self) {
-        self.0.is_closed.store(true, Ordering::Relaxed);
+        self.0.closed_from.store(0, Ordering::Relaxed);
     }
 }
 
@@ -87,9 +131,9 @@ pub(super) struct Place {
 }
 
 impl Place {
-    /// Returns true if nobody waits for the answer.
+    /// Returns true if the call may not begin: its caller has gone, or an earlier call was refused.
     pub(super) fn is_closed(&self) -> bool {
-        self.queue.is_closed.load(Ordering::Relaxed)
+        self.number >= self.queue.closed_from.load(Ordering::Relaxed)
     }
 
     pub(super) fn answer(mut self, answer: CallResult) {
@@ -98,8 +142,8 @@ impl Place {
 
     fn put(&mut self, answer: CallResult) {
         self.is_answered = true;
-        if answer.as_ref().is_err_and(|failure| matches!(failure.error, Error::NotLeader { .. })) {
-            self.queue.is_closed.store(true, Ordering::Relaxed);
+        if is_refusal(&answer) {
+            self.queue.closed_from.fetch_min(self.number, Ordering::Relaxed);
         }
         let mut places = self.queue.places.lock();
         let index = usize::try_from(self.number - places.first).unwrap_or(usize::MAX);
@@ -107,7 +151,7 @@ impl Place {
             *place = Some(answer);
         }
         drop(places);
-        if index == 0 {
+        if index == 0 || self.is_closed() {
             self.queue.is_ready.notify_one();
         }
     }
@@ -116,7 +160,6 @@ impl Place {
 impl Drop for Place {
     fn drop(&mut self) {
         if !self.is_answered {
-            // After a refusal, the caller waits for no more answers.
             self.put(Err(Error::Unknown("the call was dropped".to_owned()).into()));
         }
     }
@@ -166,5 +209,35 @@ mod tests {
         let place = gone.add();
         drop(gone);
         assert!(place.is_closed());
+    }
+
+    fn refusal() -> CallResult {
+        Err(Error::NotLeader { leader: None }.into())
+    }
+
+    /// The caller would send the write again.
+    #[test]
+    fn a_call_is_not_refused_if_one_behind_it_has_run() {
+        for outcome in [Ok(Answer::text("")), Err(Error::Unknown(String::new()).into())] {
+            let (queue, mut taken) = (AnswerQueue::default(), Vec::new());
+            let (read, write) = (queue.add(), queue.add());
+            read.answer(refusal());
+            queue.push(refusal());
+            queue.push(refusal());
+            queue.take_ready(&mut taken);
+            assert!(taken.is_empty(), "the outcome of the write is not known");
+            write.answer(outcome.clone());
+            queue.take_ready(&mut taken);
+            assert!(matches!(taken[0], Err(Failure { error: Error::Overloaded(_), .. })));
+            assert_eq!(taken[1..], [outcome, refusal()]);
+        }
+    }
+
+    #[test]
+    fn calls_before_a_refusal_still_run() {
+        let queue = AnswerQueue::default();
+        let before = queue.add();
+        queue.push(Err(Error::NoLeader("this node stops".to_owned()).into()));
+        assert!(!before.is_closed() && queue.add().is_closed());
     }
 }

@@ -5,7 +5,7 @@
 //!
 //! When a command is lost, every later one in flight was built on it and will fail as well. So the queue is *blocked*:
 //! no job runs until every command in flight has its outcome. Then the overlay is dropped, and the failed jobs run again.
-//! None of them wrote anything, and none was answered, so their order is free.
+//! They keep their order, which the calls of one request rely on.
 
 use std::collections::VecDeque;
 
@@ -43,6 +43,8 @@ struct Inner {
     in_flight_bytes: usize,
     /// Jobs that run again once nothing is in flight.
     failed: Vec<Job>,
+    /// Number of jobs that were taken to run.
+    runs: u64,
     overlay: Overlay,
     /// The term of the commands in flight.
     term: u64,
@@ -168,12 +170,13 @@ impl BucketQueue {
         if inner.blocked || full {
             return Taken::Nothing;
         }
-        let job = loop {
+        let mut job = loop {
             let Some(job) = inner.waiting.pop_front() else { return Taken::Nothing };
-            // A job whose client has gone is dropped: it has done nothing yet.
             if !job.reply.is_closed() {
                 break job;
             }
+            // It has done nothing yet. Its client has gone, or was refused an earlier call.
+            job.refuse_not_leader();
         };
         if !accepts(&job) {
             inner.waiting.push_front(job);
@@ -182,6 +185,8 @@ impl BucketQueue {
         if mutant::strikes(Mutant::NoHeadCheck, 50) {
             inner.overlay = Overlay::default();
         }
+        inner.runs += 1;
+        job.run = inner.runs;
         Taken::Job(job, std::mem::take(&mut inner.overlay))
     }
 
@@ -353,6 +358,8 @@ impl Inner {
         }
         self.blocked = false;
         self.overlay = Overlay::default();
+        // Outcomes are reported by several tasks, and a running job may fail before the commands that it is built on.
+        self.failed.sort_unstable_by_key(|job| job.run);
         for job in std::mem::take(&mut self.failed).into_iter().rev() {
             self.waiting.push_front(job);
         }
@@ -501,6 +508,26 @@ mod tests {
             assert_eq!(waiting + in_flight, clients);
             assert!(waiting < QUEUED_PER_IN_FLIGHT * in_flight, "{waiting} wait for {in_flight}");
             assert!(waiting == 0 || in_flight >= UNBATCHED_MAX, "{waiting} wait for {in_flight}");
+        }
+    }
+
+    #[test]
+    fn failed_jobs_run_again_in_their_order() {
+        let queue = BucketQueue::new(BucketId(1));
+        let numbered = |seed| {
+            let (job, answer) = job();
+            (Job { seed, ..job }, answer)
+        };
+        let (mut jobs, _answers): (VecDeque<_>, Vec<_>) = (0..3).map(numbered).unzip();
+        queue.enqueue_many(&mut jobs);
+        (0..2).for_each(|seq| run(&queue, seq));
+        let Taken::Job(last, overlay) = queue.take(TERM, |_| true) else { panic!("no job") };
+        settle(&queue, 0, refused());
+        assert_eq!(queue.put_in_flight((last, Ok(Answer::text(""))), overlay, id(2), 1), None);
+        settle(&queue, 1, refused());
+        queue.end_turn();
+        for seed in 0..3 {
+            assert!(matches!(queue.take(TERM, |job| job.seed == seed), Taken::Job(..)), "{seed}");
         }
     }
 }

@@ -73,6 +73,8 @@ pub(super) struct Job {
     pub(super) seed: u64,
     /// Number of runs that had to be repeated.
     pub(super) attempts: u32,
+    /// The number of its last run among those of its bucket.
+    pub(super) run: u64,
     /// The second of the executor's time in which it came.
     pub(super) since: u32,
     /// Notes when the job reaches each stage, if its caller asked for that.
@@ -93,6 +95,7 @@ impl Job {
                 idempotency_key: None,
                 seed: 0,
                 attempts: 0,
+                run: 0,
                 since: 0,
                 trace: None,
                 reply,

@@ -82,7 +82,7 @@ use crate::kv::{BucketId, IdempotencyKey, Transaction};
 use crate::raft::{ConfirmLeadership, Proposer};
 use crate::script;
 use crate::storage::State;
-pub use answer_queue::{AnswerQueue, CallResult};
+pub use answer_queue::{AnswerQueue, CallResult, is_refusal};
 use bucket_queue::{Enqueued, EnqueuedMany};
 use bucket_queues::BucketQueues;
 pub use failures::{Caller, FailedRun, Failures, Problem};
@@ -240,17 +240,19 @@ impl Executor {
         idempotency_key: Option<IdempotencyKey>,
     ) -> CallResult {
         let (reply, answer) = oneshot::channel();
-        let seed = self.clock.seed();
-        let (reply, _admitted) = (Reply::Single(reply), self.admit()?);
+        let admitted = self.admit()?;
         read_replaced_rows(&self.state, bucket, &request);
         let trace = Trace::current();
         trace.iter().for_each(|trace| trace.reach(Stage::Queued));
-        let since = self.second();
-        let job =
-            Job { request, idempotency_key, seed, attempts: 0, since, trace, reply, _admitted };
-        self.enqueue(bucket, job)?;
+        let call = (request, idempotency_key);
+        self.enqueue(bucket, Job { trace, ..self.job(call, Reply::Single(reply), admitted) })?;
         let stopped = |_| Err(Error::Unknown("the executor stopped".to_owned()).into());
         answer.await.unwrap_or_else(stopped)
+    }
+
+    fn job(&self, (request, idempotency_key): Call, reply: Reply, _admitted: Admitted) -> Job {
+        let (seed, since, trace) = (self.clock.seed(), self.second(), None);
+        Job { request, idempotency_key, seed, attempts: 0, run: 0, since, trace, reply, _admitted }
     }
 
     /// Puts a job into its bucket's queue. Not part of `execute`, whose future would keep the queue's memory for as
@@ -287,28 +289,18 @@ impl Executor {
         let mut calls = calls.into_iter().map(|call| (call, answers.add())).peekable();
         let mut jobs = VecDeque::new();
         while calls.peek().is_some() || !jobs.is_empty() {
-            while let Some(_admitted) = calls.peek().and_then(|_| self.admit().ok()) {
-                let Some(((request, idempotency_key), place)) = calls.next() else { break };
-                let (seed, reply) = (self.clock.seed(), Reply::InOrder(place));
-                let (since, trace) = (self.second(), None);
-                let job = Job {
-                    request,
-                    idempotency_key,
-                    seed,
-                    attempts: 0,
-                    since,
-                    trace,
-                    reply,
-                    _admitted,
-                };
-                jobs.push_back(job);
+            while let Some(admitted) = calls.peek().and_then(|_| self.admit().ok()) {
+                let Some((call, place)) = calls.next() else { break };
+                jobs.push_back(self.job(call, Reply::InOrder(place), admitted));
             }
             // An empty queue would stay for ever.
             if !jobs.is_empty() {
                 self.enqueue_many(bucket, &mut jobs);
             }
             if answers.is_closed() {
-                return;
+                jobs.into_iter().for_each(Job::refuse_not_leader);
+                let refusal = || Err(Error::NotLeader { leader: None }.into());
+                return calls.for_each(|(_, place)| place.answer(refusal()));
             }
             if calls.peek().is_some() || !jobs.is_empty() {
                 tokio::time::sleep(ROOM_PAUSE).await;

@@ -271,6 +271,9 @@ impl Stream {
     fn write_answers(&mut self) {
         let mut ready = Vec::new();
         self.answers.take_ready(&mut ready);
+        if ready.is_empty() {
+            return;
+        }
         for answer in ready {
             if !self.write(answer) {
                 return;
@@ -286,8 +289,7 @@ impl Stream {
         if let Err(failure) = &answer {
             self.edge.node.stop_if_damaged(&failure.error);
         }
-        let was_refused =
-            answer.as_ref().is_err_and(|failure| matches!(failure.error, Error::NotLeader { .. }));
+        let was_refused = executor::is_refusal(&answer);
         write_answer(&mut self.text, kind, &self.bucket, answer);
         if was_refused {
             // None of the calls behind it runs here.

@@ -88,7 +88,8 @@ impl Relay {
         for lines in lines.chunks(CALLS_MAX) {
             let answers = self.forward(lines.join(&b'\n').into()).await?;
             // Fewer if the leader was lost: the last answer says so.
-            let is_whole = memchr::memchr_iter(b'\n', &answers).count() == lines.len();
+            let is_whole = memchr::memchr_iter(b'\n', &answers).count() == lines.len()
+                && !ends_with_refusal(&answers);
             if self.client.send(answers).await.is_err() || !is_whole {
                 return Ok(false);
             }
@@ -107,6 +108,15 @@ impl Relay {
     }
 }
 
+/// Returns true if the last answer tells the client that no call behind it has run.
+fn ends_with_refusal(answers: &[u8]) -> bool {
+    let last = answers.trim_ascii_end().rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
+    last.starts_with(br#"{"status":503,"#)
+        && serde_json::from_slice::<serde_json::Value>(last).is_ok_and(|answer| {
+            answer.pointer("/error/code").is_some_and(|code| code == "no_leader")
+        })
+}
+
 async fn read_answers(response: axum::response::Response) -> Result<Bytes> {
     let status = response.status();
     let body = response.into_body().collect().await;
@@ -119,4 +129,20 @@ async fn read_answers(response: axum::response::Response) -> Result<Bytes> {
     let head = format!(r#"{{"status":{},"applied":"no","#, status.as_u16());
     let rest = body.strip_prefix(b"{").unwrap_or(b"\"error\":null}");
     Ok([head.as_bytes(), rest, b"\n"].concat().into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_lost_leader_ends_the_calls() {
+        let (bucket, mut text) = (BucketName::parse("shop").unwrap(), Vec::new());
+        let errors = [Error::Overloaded("no_leader".to_owned()), Error::NotLeader { leader: None }];
+        let ends = errors.map(|error| {
+            write_answer(&mut text, Kind::Script, &bucket, Err(error.into()));
+            ends_with_refusal(&text)
+        });
+        assert_eq!(ends, [false, true]);
+    }
 }
