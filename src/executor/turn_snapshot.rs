@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 use crate::error::Result;
 use crate::kv::store::Pair;
-use crate::kv::{BucketId, BucketMeta, Get, SharedView, View, store};
+use crate::kv::{BucketId, BucketMeta, Get, SharedView, Table, View, keyspace, store};
 
 /// Rows that a turn caches: the policy, a few scripts, everything that all of its jobs read.
 const CACHED_MAX: usize = 16;
@@ -27,7 +27,7 @@ impl TurnSnapshot {
     }
 }
 
-/// A view that reads each row only once. The row cannot change meanwhile, and every job of a turn reads the policy, most
+/// A view that reads the rows of policy and scripts only once. They cannot change meanwhile, and every job of a turn reads the policy, most
 /// of them also the same script.
 struct CachingView {
     view: SharedView,
@@ -37,6 +37,10 @@ struct CachingView {
 
 impl Get for CachingView {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        // Jobs mostly read different keys, which would only make the search longer.
+        if keyspace::is_in_table(key, Table::Key) {
+            return self.view.get(key);
+        }
         let known =
             |(known, value): &(Vec<u8>, Option<Bytes>)| (known == key).then(|| value.clone());
         let found = self.rows.lock().iter().find_map(known);

@@ -222,6 +222,18 @@ pub fn rows_end(bucket: BucketId) -> Vec<u8> {
     }
 }
 
+/// The bucket among whose rows a key lies; `None` for keys of other kinds.
+#[must_use]
+pub fn row_bucket(key: &[u8]) -> Option<BucketId> {
+    key.strip_prefix(&[ROW])?.first_chunk().map(|id| BucketId(u64::from_be_bytes(*id)))
+}
+
+/// Returns true if a key is that of a row of this table, in any bucket.
+#[must_use]
+pub fn is_in_table(key: &[u8], table: Table) -> bool {
+    key.first() == Some(&ROW) && key.get(ROW_PREFIX_BYTES - 1) == Some(&(table as u8))
+}
+
 /// The key of a bucket's meta row.
 #[must_use]
 pub fn meta_key(bucket: BucketId) -> Vec<u8> {

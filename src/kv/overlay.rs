@@ -4,6 +4,7 @@
 //! of the store are older than the overlay, and each new one is a little newer: [`Overlay::trim`] then drops
 //! what that view already holds.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 
@@ -57,7 +58,10 @@ impl Overlay {
     /// command was applied, no proposed one can apply any more, and all of them go.
     pub fn trim(&mut self, meta: &BucketMeta) {
         if self.commands.is_empty() || meta.head != self.base {
-            if self.commands.iter().any(|command| command.id == meta.head) {
+            // If the view holds the newest command, all go, and no row has to be searched.
+            if self.head() != meta.head
+                && self.commands.iter().any(|command| command.id == meta.head)
+            {
                 while self.commands.front().is_some_and(|_| self.base != meta.head) {
                     self.pop_oldest();
                 }
@@ -82,8 +86,10 @@ impl Overlay {
         let Some(Proposed { id, rows, .. }) = self.commands.pop_front() else { return };
         self.base = id;
         for row in rows {
-            if self.rows.get(&row).is_some_and(|(writer, _)| *writer == id) {
-                self.rows.remove(&row);
+            if let Entry::Occupied(newest) = self.rows.entry(row)
+                && newest.get().0 == id
+            {
+                newest.remove();
             }
         }
     }

@@ -12,7 +12,7 @@
 //! transaction that saw a pending expiry ([`Transaction::saw_pending_expiry`]) must be applied even if it
 //! writes nothing. Otherwise another reader could see the row again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -34,6 +34,9 @@ use super::store::{self, SharedView};
 use crate::encoding;
 use crate::error::{Error, Result};
 use crate::mutant::{self, Mutant};
+
+/// Keys whose rows a transaction keeps after it has read them.
+const RECENT_READS: usize = 4;
 
 /// A range of keys to list.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -116,6 +119,9 @@ pub struct Transaction {
     /// Totals over the old values of the written rows.
     replaced: Replaced,
     reads: usize,
+    /// The keys that were read last, as they were before this transaction. Most scripts write what they have just read, and
+    /// a write needs the row that it replaces.
+    recent: VecDeque<(Row, Option<Bytes>)>,
     now: u64,
     saw_pending_expiry: bool,
     readonly: bool,
@@ -139,6 +145,7 @@ impl Transaction {
             delta: Counts::default(),
             replaced: Replaced::default(),
             reads: 0,
+            recent: VecDeque::new(),
             now,
             saw_pending_expiry: false,
             readonly: false,
@@ -276,7 +283,12 @@ impl Transaction {
     /// Reads a row.
     pub fn row(&mut self, row: &Row) -> Result<Option<Bytes>> {
         self.count_read()?;
-        self.current(row)
+        let value = self.current(row)?;
+        if row.table == Table::Key && !self.writes.contains_key(row) {
+            self.recent.truncate(RECENT_READS - 1);
+            self.recent.push_front((row.clone(), value.clone()));
+        }
+        Ok(value)
     }
 
     /// Reads a row without counting it as a read.
@@ -289,6 +301,9 @@ impl Transaction {
 
     /// Reads a row as it was before this transaction.
     fn before(&self, row: &Row) -> Result<Option<Bytes>> {
+        if let Some((_, value)) = self.recent.iter().find(|(read, _)| read == row) {
+            return Ok(value.clone());
+        }
         if let Some((_, value)) = self.overlay.rows.get(row)
             && !mutant::is(Mutant::OverlayNotRead)
         {

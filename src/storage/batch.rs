@@ -52,8 +52,8 @@ impl Batch {
         }
         let row_cache = &self.db.row_cache;
         row_cache.begin_commit(self.pending);
-        if !self.deleted_ranges.is_empty() {
-            row_cache.clear();
+        for (start, end) in &self.deleted_ranges {
+            row_cache.delete_range(start, end);
         }
         let written = self.db.write(batch);
         if written.is_err() {

@@ -11,25 +11,35 @@
 //!   that they replace are gone from the cache before RocksDB could return a different value.
 //! - A view reads the number of the last done commit *before* it makes its RocksDB snapshot. So the snapshot
 //!   contains that commit, and perhaps later ones.
-//! - A row that a view has read from RocksDB is cached only if no commit has begun since the view's last one,
-//!   because then the value is the newest. If a commit begins at this very moment, the lock of the shard
-//!   makes it replace the row afterwards.
+//! - A row that a view has read from RocksDB is cached only if no commit has written it since the view's last one,
+//!   because then the value is the newest. Each shard notes that by hash, so a write of another row may prevent it too.
+//!   If a commit is about to write the row, the lock of the shard makes it replace the row afterwards.
+//! - A commit that deletes a range makes the cached rows of that bucket invalid, before it writes to RocksDB. It does
+//!   not look for them: that would hold up all other buckets.
 //!
 //! A database has only one writer, the state machine of `raft`. [`RowCache::begin_commit`] asserts that.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, Hasher, RandomState};
+use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use crate::kv::{BucketId, keyspace};
+
 /// Number of parts with a lock each. With several, threads rarely wait for one another.
-const SHARDS: usize = 16;
+const SHARDS: usize = 64;
+/// Number of groups of hashes for which a shard notes the last write. All shards together have many more than the rows
+/// that are written while a turn of the executor reads.
+const HASH_GROUPS: usize = 256;
+/// Number of groups of buckets whose rows become invalid together.
+const BUCKET_GROUPS: usize = 1024;
 /// Maximum size of all rows with their overhead, in bytes. They can take up to twice as much memory: a value
 /// that is more than half of its command is a slice of it, and keeps the whole command in memory (`encoding`).
-const BYTES_MAX: usize = 8 << 20;
+const BYTES_MAX: usize = 32 << 20;
 /// Maximum size of a row to cache, in bytes. The cache saves the search for a row, and that takes as long for
 /// a small row as for a large one.
 const ROW_BYTES_MAX: usize = 4 << 10;
@@ -69,16 +79,26 @@ impl Hasher for NoHasher {
 /// A part of the cache. It has two generations of rows: when the young one is full, it becomes the old one,
 /// and the rows of the old one are dropped. Reading an old row makes it young again. No hash is in both
 /// generations.
-#[derive(Default)]
 struct Shard {
     young: Rows,
     old: Rows,
     young_bytes: usize,
+    /// For each group of hashes, the number of the last commit that wrote such a row.
+    written: Box<[u64; HASH_GROUPS]>,
+}
+
+impl Default for Shard {
+    fn default() -> Self {
+        let (young, old) = Default::default();
+        Shard { young, old, young_bytes: 0, written: Box::new([0; HASH_GROUPS]) }
+    }
 }
 
 /// The recently read rows of one database.
 pub(super) struct RowCache {
     shards: [Mutex<Shard>; SHARDS],
+    /// For each group of buckets, the number of the oldest commit whose rows are valid.
+    valid_from: Box<[AtomicU64; BUCKET_GROUPS]>,
     /// Seed of the hashes. It is secret, so that nobody can choose keys with equal hashes.
     seed: u64,
     /// Number of the last commit that has begun.
@@ -91,6 +111,7 @@ impl Default for RowCache {
     fn default() -> Self {
         RowCache {
             shards: std::array::from_fn(|_| Mutex::default()),
+            valid_from: Box::new(std::array::from_fn(|_| AtomicU64::new(0))),
             seed: RandomState::new().hash_one(0),
             begun: AtomicU64::new(0),
             done: AtomicU64::new(0),
@@ -108,7 +129,8 @@ impl RowCache {
     /// a row that does not exist, and `None` if only RocksDB can tell.
     pub(super) fn get(&self, key: &[u8], at: u64) -> Option<Option<Bytes>> {
         let hash = self.hash(key);
-        self.shard(hash).get(hash, key, at)
+        let from = self.valid_from(keyspace::row_bucket(key)).load(Ordering::Acquire);
+        self.shard(hash).get(hash, key, from..=at)
     }
 
     /// Caches a row that a view has read from RocksDB. The view contains the commits up to `at`.
@@ -118,7 +140,7 @@ impl RowCache {
         }
         let hash = self.hash(key);
         let mut shard = self.shard(hash);
-        if self.begun.load(Ordering::Acquire) == at {
+        if *shard.written(hash) <= at {
             shard.put(hash, Entry { key: key.into(), since: at, value: value.cloned() });
         }
     }
@@ -132,6 +154,7 @@ impl RowCache {
         for (key, value) in rows {
             let hash = self.hash(&key);
             let mut shard = self.shard(hash);
+            *shard.written(hash) = commit;
             if !shard.contains(hash) {
                 continue;
             }
@@ -148,11 +171,26 @@ impl RowCache {
         self.done.store(self.begun.load(Ordering::Acquire), Ordering::Release);
     }
 
-    /// Removes all rows: after a commit failed, or if it deleted a range of keys.
-    pub(super) fn clear(&self) {
-        for shard in &self.shards {
-            *lock(shard) = Shard::default();
+    /// Makes the rows of a range invalid, and perhaps others. The commit that has begun deletes the range.
+    pub(super) fn delete_range(&self, start: &[u8], end: &[u8]) {
+        match keyspace::row_bucket(start).filter(|id| *end <= *keyspace::rows_end(*id)) {
+            None => self.clear(),
+            bucket => {
+                let commit = self.begun.load(Ordering::Acquire);
+                self.valid_from(bucket).fetch_max(commit, Ordering::AcqRel);
+            }
         }
+    }
+
+    /// Makes all rows invalid, also those of the commit that has begun.
+    pub(super) fn clear(&self) {
+        let next = self.begun.load(Ordering::Acquire) + 1;
+        self.valid_from.iter().for_each(|from| from.store(next, Ordering::Release));
+    }
+
+    fn valid_from(&self, bucket: Option<BucketId>) -> &AtomicU64 {
+        #[expect(clippy::indexing_slicing, reason = "a remainder")]
+        &self.valid_from[bucket.map_or(0, |id| id.0 as usize) % BUCKET_GROUPS]
     }
 
     fn hash(&self, key: &[u8]) -> u64 {
@@ -163,22 +201,33 @@ impl RowCache {
     /// the lowest and the highest bits, which must differ within a shard.
     fn shard(&self, hash: u64) -> MutexGuard<'_, Shard> {
         #[expect(clippy::indexing_slicing, reason = "a remainder")]
-        lock(&self.shards[(hash >> 32) as usize % SHARDS])
+        self.shards[(hash >> 32) as usize % SHARDS].lock()
     }
 }
 
 impl Shard {
+    /// The number of the last commit that may have written the row with this hash.
+    fn written(&mut self, hash: u64) -> &mut u64 {
+        #[expect(clippy::indexing_slicing, reason = "a remainder")]
+        &mut self.written[(hash >> 40) as usize % HASH_GROUPS]
+    }
+
     /// Returns true if there is a row with this hash.
     fn contains(&self, hash: u64) -> bool {
         self.young.contains_key(&hash) || self.old.contains_key(&hash)
     }
 
-    fn get(&mut self, hash: u64, key: &[u8], at: u64) -> Option<Option<Bytes>> {
+    fn get(
+        &mut self,
+        hash: u64,
+        key: &[u8],
+        commits: RangeInclusive<u64>,
+    ) -> Option<Option<Bytes>> {
         if let Some(entry) = self.young.get(&hash) {
-            return entry.value_at(key, at);
+            return entry.value_of(key, commits);
         }
         let entry = self.old.remove(&hash)?;
-        let value = entry.value_at(key, at);
+        let value = entry.value_of(key, commits);
         self.put(hash, entry);
         value
     }
@@ -194,7 +243,8 @@ impl Shard {
             self.young.insert(hash, entry);
         }
         if self.young_bytes > BYTES_MAX / SHARDS / 2 {
-            self.old = std::mem::take(&mut self.young);
+            std::mem::swap(&mut self.young, &mut self.old);
+            self.young.clear();
             self.young_bytes = 0;
         }
     }
@@ -209,9 +259,9 @@ impl Shard {
 }
 
 impl Entry {
-    /// Returns the value if the row has this key, and if a view with the commits up to `at` contains it.
-    fn value_at(&self, key: &[u8], at: u64) -> Option<Option<Bytes>> {
-        (self.since <= at && *self.key == *key).then(|| self.value.clone())
+    /// Returns the value if the row has this key, and is of one of these commits.
+    fn value_of(&self, key: &[u8], commits: RangeInclusive<u64>) -> Option<Option<Bytes>> {
+        (commits.contains(&self.since) && *self.key == *key).then(|| self.value.clone())
     }
 
     fn cost(&self) -> usize {
@@ -225,10 +275,6 @@ fn is_kept(key: &[u8], value: Option<&Bytes>) -> bool {
 
 fn cost(key: &[u8], value: Option<&Bytes>) -> usize {
     key.len() + value.map_or(0, Bytes::len) + ROW_OVERHEAD
-}
-
-fn lock(shard: &Mutex<Shard>) -> MutexGuard<'_, Shard> {
-    shard.lock()
 }
 
 #[cfg(test)]
@@ -273,21 +319,37 @@ mod tests {
     }
 
     #[test]
-    fn a_row_that_was_read_before_a_commit_is_not_cached_after_it() {
-        let row_cache = RowCache::default();
+    fn a_row_that_was_read_before_a_commit_is_cached_unless_the_commit_wrote_it() {
+        let row_cache = RowCache { seed: 1, ..RowCache::default() };
         let at = row_cache.last_commit();
-        row_cache.insert(b"a", None, at);
-        assert_eq!(row_cache.get(b"a", at), Some(None));
-        row_cache.begin_commit([(b"b".to_vec(), None)]);
-        row_cache.insert(b"a", Some(&"late".into()), at);
+        commit(&row_cache, &[("a", Some("new"))]);
+        row_cache.insert(b"a", Some(&"old".into()), at);
+        row_cache.insert(b"b", Some(&"old".into()), at);
+        assert_eq!(row_cache.get(b"a", row_cache.last_commit()), None);
+        assert_eq!(row_cache.get(b"b", row_cache.last_commit()), Some(Some("old".into())));
+    }
+
+    #[test]
+    fn a_deleted_bucket_leaves_the_rows_of_others_cached() {
+        let row_cache = RowCache::default();
+        let [deleted, other] = [BucketId(7), BucketId(8)];
+        let key = |bucket| crate::kv::Row::policy().encode(bucket);
+        row_cache.insert(&key(deleted), Some(&"v".into()), 0);
+        row_cache.insert(&key(other), Some(&"v".into()), 0);
+        row_cache.begin_commit([]);
+        row_cache.delete_range(&keyspace::rows_start(deleted), &keyspace::rows_end(deleted));
         row_cache.end_commit();
-        assert_eq!(row_cache.get(b"a", row_cache.last_commit()), Some(None));
+        assert_eq!(row_cache.get(&key(other), 1), Some(Some("v".into())));
+        assert_eq!(row_cache.get(&key(deleted), 1), None);
+        // An older view reads the row again.
+        row_cache.insert(&key(deleted), Some(&"v".into()), 0);
+        assert_eq!(row_cache.get(&key(deleted), 1), None);
     }
 
     #[test]
     fn a_failed_commit_leaves_no_rows() {
         let row_cache = RowCache::default();
-        commit(&row_cache, &[("a", Some("1"))]);
+        row_cache.insert(b"a", Some(&"1".into()), 0);
         row_cache.begin_commit([(b"a".to_vec(), Some("2".into()))]);
         row_cache.clear();
         row_cache.end_commit();
@@ -320,20 +382,20 @@ mod tests {
             value: Some(value.into()),
         };
         shard.put(hash, entry(b"a", "1"));
-        assert_eq!(shard.get(hash, b"b", 1), None);
+        assert_eq!(shard.get(hash, b"b", 0..=1), None);
         shard.put(hash, entry(b"b", "2"));
-        assert_eq!(shard.get(hash, b"a", 1), None);
-        assert_eq!(shard.get(hash, b"b", 1), Some(Some("2".into())));
+        assert_eq!(shard.get(hash, b"a", 0..=1), None);
+        assert_eq!(shard.get(hash, b"b", 0..=1), Some(Some("2".into())));
         assert_eq!(shard.bytes(), shard.young_bytes);
         // A commit does this with a row that is too large.
         shard.remove(hash);
-        assert_eq!((shard.get(hash, b"b", 1), shard.young_bytes), (None, 0));
+        assert_eq!((shard.get(hash, b"b", 0..=1), shard.young_bytes), (None, 0));
     }
 
     #[test]
     fn large_rows_are_not_cached_and_the_cache_has_a_maximum_size() {
         let row_cache = RowCache::default();
-        commit(&row_cache, &[("a", Some("1"))]);
+        row_cache.insert(b"a", Some(&"1".into()), 0);
         let large = Bytes::from(vec![0; ROW_BYTES_MAX]);
         row_cache.begin_commit([(b"a".to_vec(), Some(large))]);
         row_cache.end_commit();
@@ -345,7 +407,7 @@ mod tests {
         let rows: usize = row_cache
             .shards
             .iter()
-            .map(lock)
+            .map(Mutex::lock)
             .map(|shard| shard.young.len() + shard.old.len())
             .sum();
         assert!((1..BYTES_MAX / 1000).contains(&rows), "{rows} rows");
@@ -355,7 +417,8 @@ mod tests {
                 row_cache.insert(&number.to_le_bytes(), value, row_cache.last_commit());
             }
         }
-        let bytes = row_cache.shards.iter().map(lock).map(|shard| shard.bytes()).max().unwrap();
+        let bytes =
+            row_cache.shards.iter().map(Mutex::lock).map(|shard| shard.bytes()).max().unwrap();
         assert!(bytes <= BYTES_MAX / SHARDS + ROW_BYTES_MAX, "{bytes} bytes in a part");
     }
 
