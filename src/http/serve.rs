@@ -25,7 +25,8 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::response::Response;
-use futures::FutureExt;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use http::header::CONNECTION;
 use http::{HeaderValue, Version};
 use hyper::body::Incoming;
@@ -312,18 +313,37 @@ where
         };
         let connection = self.builder.serve_connection(TokioIo::new(stream), service);
         tokio::pin!(connection);
-        tokio::select! {
-            ended = &mut connection => if let Err(error) = ended {
-                tracing::debug!(error, peer = %self.peer, "a connection broke off");
-            },
-            () = first_request_timeout(&began) => {}
-            () = unsent.stalled(self.limits.unsent_time) => {
+        let end = async {
+            tokio::select! {
+                () = first_request_timeout(&began) => End::Silent,
+                () = unsent.stalled(self.limits.unsent_time) => {
+                    tracing::debug!(peer = %self.peer, "cutting off a client that takes no answer");
+                    End::CutOff
+                }
+                _ = open.changed() => End::Shutdown,
+                () = distrusted => End::CutOff,
+            }
+        };
+        // This set polls a future only if it was woken itself, not each time that a request wakes the task.
+        let mut end = FuturesUnordered::from_iter([end]);
+        let end = tokio::select! {
+            biased;
+            Some(end) = end.next() => end,
+            ended = &mut connection => {
+                if let Err(error) = ended {
+                    tracing::debug!(error, peer = %self.peer, "a connection broke off");
+                }
+                return;
+            }
+        };
+        match end {
+            End::Silent => {}
+            End::CutOff => {
                 // The client's other requests are answered; new ones need a new connection.
                 connection.as_mut().graceful_shutdown();
                 let _ = timeout(self.limits.finish_time, connection).await;
-                tracing::debug!(peer = %self.peer, "cut off a client that takes no answer");
             }
-            _ = open.changed() => {
+            End::Shutdown => {
                 // The first request may be on its way.
                 let is_new = !began.load(Ordering::Relaxed);
                 if is_new && timeout(LAST_REQUEST_TIME, &mut connection).await.is_ok() {
@@ -332,12 +352,18 @@ where
                 connection.as_mut().graceful_shutdown();
                 let _ = connection.await;
             }
-            () = distrusted => {
-                connection.as_mut().graceful_shutdown();
-                let _ = timeout(self.limits.finish_time, connection).await;
-            }
         }
     }
+}
+
+/// The reason for which this node ends a connection.
+enum End {
+    /// No request began in time.
+    Silent,
+    /// The client takes no answer, or its certificate is no longer trusted.
+    CutOff,
+    /// The node stops.
+    Shutdown,
 }
 
 /// Does what comes before the first request. If the node stops meanwhile, there is as much time for it as for a first
@@ -370,7 +396,6 @@ async fn first_request_timeout(began: &AtomicBool) {
 
 #[cfg(test)]
 mod tests {
-    use futures::StreamExt;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::sync::oneshot;
 
