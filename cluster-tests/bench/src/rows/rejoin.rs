@@ -25,6 +25,8 @@ use crate::testbed::Testbed;
 const BYTES: usize = 1024;
 /// Duration of the load between two looks at the follower.
 const SLICE: Duration = Duration::from_millis(500);
+/// Duration of the load before anything is measured.
+const WARMUP: Duration = Duration::from_secs(10);
 /// Maximum time for the follower to come back.
 const REJOIN_MAX: Duration = Duration::from_secs(600);
 /// Number of keys that the load writes to.
@@ -50,6 +52,9 @@ impl FullCluster {
         let leader = ours.leader_id()?;
         ours.insert(&Dataset { bucket: VALUES, keys: 0..keys, kind: ValueKind::Random(BYTES) })?;
         ours.settle()?;
+        // The first seconds after loading are slow, which would flatter what is compared with them.
+        let warmup = testbed.settings.scaled(WARMUP, SLICE);
+        measure_puts(testbed, &ours, leader, warmup, |_| Ok(true))?;
         Ok(FullCluster { ours, leader, mebibytes: (keys * BYTES as u64) >> 20 })
     }
 }
@@ -69,16 +74,17 @@ pub(super) fn rejoin(testbed: &mut Testbed) -> Result<Measured, String> {
     // The follower now misses more entries than the log keeps.
     measure_puts(testbed, &ours, leader, SLICE, |_| Ok(true))?;
     purge(testbed, &ours, leader, known)?;
-    // A follower that has applied this entry has received the snapshot, since the log no longer holds what it
-    // misses.
-    let target = status(testbed, &ours, leader)?.last_log_index.unwrap_or(0);
+    // The follower is back once it has all that the leader had at the look before: the snapshot, and the entries behind it.
+    let mut target = status(testbed, &ours, leader)?.last_log_index.unwrap_or(0);
     let begun = Instant::now();
     ours.cluster.restart(away);
     let (meanwhile, noise_too) = testbed.measure_with_noise(&mut |testbed| {
         measure_puts(testbed, &ours, leader, Duration::ZERO, |testbed| {
             // The follower may still be starting, and not answer.
             let applied = status(testbed, &ours, away).ok().and_then(|status| status.applied_index);
-            Ok(applied >= Some(target))
+            let is_back = applied >= Some(target);
+            target = status(testbed, &ours, leader)?.last_log_index.unwrap_or(0);
+            Ok(is_back)
         })
     })?;
     let note = format!(
