@@ -15,16 +15,18 @@ counting="$dir/release/kvdb"
 
 say() { printf 'profile: %s\n' "$*" >&2; }
 
-# Prints the path of the llvm-profdata that belongs to this rustc: others may not know its format.
+# Prints the path of the llvm-profdata with the LLVM version of this rustc, rustup's or the system's: others may not know its format.
 find_profdata() {
-    local tool
+    local tool llvm
     tool="$(rustc --print target-libdir)/../bin/llvm-profdata"
+    llvm=$(rustc -vV | sed -n 's/^LLVM version: \([0-9]*\).*/\1/p')
+    [ ! -x "$tool" ] && command -v "llvm-profdata-$llvm" && return
     [ -x "$tool" ] || rustup component add llvm-tools >&2 || return 1
     echo "$tool"
 }
 
 if ! profdata=$(find_profdata); then
-    say "no llvm-profdata: this build is slower than a release (rustup component add llvm-tools)"
+    say "no llvm-profdata: this build is slower than a release (rustup component add llvm-tools, or install the LLVM that rustc -vV names)"
     exit 0
 fi
 mkdir -p "$dir"
