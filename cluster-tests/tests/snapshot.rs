@@ -81,6 +81,39 @@ async fn absent_follower_catches_up_by_snapshot() {
     assert_eq!(digest.bucket("bulk").keys, KEYS + KEYS_PER_CALL);
 }
 
+/// The leader writes far more entries during one snapshot than its log usually keeps.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn follower_catches_up_while_clients_write() {
+    let scenario = Scenario::begin("snapshot-under-load");
+    let launch = Launch::of(3).snapshot_entries(500).keep_entries(20);
+    let mut cluster = launch.flag("--snapshot-bytes-per-second", 1 << 20).start(&scenario).await;
+    let leader = cluster.leader().await;
+    cluster.create_bucket(leader, "bulk", "").await;
+    cluster.put_script(leader, "bulk", "write", WRITE).await;
+    write(&cluster, &[leader], "key", KEYS / 4).await;
+    let away = cluster.followers().await.into_iter().next().unwrap();
+    let gone = cluster.status(leader).await.last_log_index.unwrap();
+    cluster.kill(away);
+
+    scenario.phase("the follower comes back under load");
+    let load = Load::start(cluster.urls(&[leader]), 8, i64::MAX, |serial| Request {
+        method: "PUT",
+        path: "/bulk/busy".to_owned(),
+        body: serial.to_string(),
+    });
+    until_purged(&cluster, leader, gone).await;
+    cluster.restart(away);
+    wait::until("the follower to get entries", Duration::from_secs(60), async || {
+        let last = cluster.try_status(leader).await?.last_log_index;
+        tokio::time::sleep(Duration::from_millis(300)).await;
+        let applied = cluster.try_status(away).await?.applied_index;
+        holds(applied >= last, || format!("it has applied {applied:?} of {last:?}"))
+    })
+    .await;
+    load.stop().await;
+    cluster.agree().await;
+}
+
 async fn write(cluster: &Cluster, nodes: &[u64], prefix: &'static str, keys: u64) {
     let calls = i64::try_from(keys / KEYS_PER_CALL).unwrap();
     let load = Load::start(cluster.urls(nodes), 4, calls, move |serial| Request {

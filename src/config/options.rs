@@ -213,8 +213,8 @@ table! {
         /// large state cheaper. Default: 67108864 (64 MiB).
         state_memory_bytes: usize = 64 << 20, "KVDB_STATE_MEMORY_BYTES", "N";
         /// Maximum speed at which a snapshot is sent, and at which its receiver checks it, in bytes per
-        /// second; 0: no limit. A limit leaves the leader more time for clients, but the receiver must finish
-        /// before the log entries that it needs next are purged. Default: 0.
+        /// second. With 0 there is no limit, but a leader pauses while clients write much. The receiver must
+        /// finish before the log reaches `log-bytes-max`. Default: 0.
         snapshot_bytes_per_second: u64 = 0, "KVDB_SNAPSHOT_BYTES_PER_SECOND", "N";
         /// Space that writes leave free on the disk of `data`, in bytes. With less, a node refuses writes, and takes
         /// them again once there is more. Reads and deletions go on. Default: 134217728 (128 MiB).

@@ -77,6 +77,7 @@ impl RaftGroup {
         let network = Network::new(Context {
             connector: Arc::clone(&connector),
             snapshot_pace,
+            compaction: Arc::clone(state_machine.compaction()),
             keeps_state_back: Arc::clone(&keeps_state_back),
             traffic: Arc::clone(&traffic),
             appended,

@@ -7,6 +7,7 @@
 
 mod compactor;
 mod plan;
+mod transfer;
 
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
@@ -14,6 +15,7 @@ use tokio::sync::Notify;
 pub(super) use compactor::{run, take_snapshot};
 use plan::Plan;
 pub(super) use plan::Rules;
+pub(super) use transfer::Transfer;
 
 /// Approximate bytes of an entry in the log in addition to its payload.
 const ENTRY_OVERHEAD: u64 = 64;

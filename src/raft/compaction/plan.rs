@@ -11,6 +11,9 @@
 //! where the newer half begins, the plan counts the bytes of applied entries in some *parts*. Of the entries
 //! that the log held at the start only the sum is known, so they count as equally large.
 //!
+//! **While a snapshot is sent,** none is due by entries. Its receiver needs the entries behind it, and openraft would purge
+//! them: under load, a follower could get one snapshot after the other and never catch up.
+//!
 //! **To save space.** While the disk is nearly full, a much lower limit holds for the bytes.
 
 use std::collections::VecDeque;
@@ -87,6 +90,8 @@ pub(super) struct Plan {
     counted: u64,
     /// A lower limit for the bytes of the log, while the disk is nearly full.
     saving: Option<u64>,
+    /// Number of snapshots that are being sent.
+    pub(super) transfers: usize,
 }
 
 impl Plan {
@@ -100,6 +105,7 @@ impl Plan {
             bytes: 0,
             counted: purged,
             saving: None,
+            transfers: 0,
         };
         if last > purged {
             plan.count(last, bytes);
@@ -156,7 +162,16 @@ impl Plan {
     }
 
     pub(super) fn is_due(&self) -> bool {
-        self.applied >= self.next_index || self.bytes >= self.bytes_max().0
+        (self.applied >= self.next_index && self.transfers == 0) || self.room() == 0
+    }
+
+    /// The bytes by which the log may grow before it is purged for its size.
+    pub(super) fn room(&self) -> u64 {
+        self.bytes_max().0.saturating_sub(self.bytes)
+    }
+
+    pub(super) fn applied_index(&self) -> u64 {
+        self.applied
     }
 
     /// Returns the index that a snapshot must cover, if one is due.

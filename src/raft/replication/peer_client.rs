@@ -37,6 +37,7 @@ use super::snapshot;
 use super::traffic::Traffic;
 use crate::encoding;
 use crate::peer::{Connector, Frames, HELLO, ask_version, check_recent, frame};
+use crate::raft::compaction::{Compaction, Transfer};
 use crate::raft::types::{NodeId, Snapshot, TypeConfig, Vote};
 use crate::raft::wire;
 use crate::storage::{Checkpoint, Pace};
@@ -59,6 +60,8 @@ pub(in crate::raft) struct Context {
     pub(in crate::raft) connector: Arc<Connector>,
     /// The speed at which snapshots are sent.
     pub(in crate::raft) snapshot_pace: Pace,
+    /// Keeps the log while a snapshot is sent.
+    pub(in crate::raft) compaction: Arc<Compaction>,
     /// True while the state is damaged, and sent to nobody.
     pub(in crate::raft) keeps_state_back: Arc<AtomicBool>,
     /// Counts what is sent.
@@ -292,7 +295,9 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             if self.context.keeps_state_back.load(Ordering::Relaxed) {
                 return Err(unreachable("the state of this node is damaged, and not sent"));
             }
-            let parts = snapshot::parts(vote, snapshot, pace).map_err(unreachable)?;
+            let transfer = Transfer::begin(&self.context.compaction);
+            let parts =
+                snapshot::parts(vote, snapshot, pace, transfer.rests()).map_err(unreachable)?;
             let body = reqwest::Body::wrap_stream(parts);
             let request = self.post("/raft/snapshot").await?.body(body);
             let response = check_accepted(request.send().await)?;

@@ -198,7 +198,9 @@ async fn checkpoint(State(server): State<Server>, headers: HeaderMap) -> PeerRes
     let to = server.identity.check_member(&headers)?;
     let (vote, snapshot) = (server.take_checkpoint)().await?;
     tracing::info!(target: "kvdb::raft::server", to, "sending a checkpoint to a member that asked for it");
-    Ok(Body::from_stream(parts(vote, snapshot, server.snapshot_pace)?).into_response())
+    // No rests: nobody keeps the log for that member.
+    let parts = parts(vote, snapshot, server.snapshot_pace, |_| std::time::Duration::ZERO)?;
+    Ok(Body::from_stream(parts).into_response())
 }
 
 /// Waits until Raft has stopped.

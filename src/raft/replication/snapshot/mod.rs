@@ -10,7 +10,8 @@
 //!
 //! Clients should notice little of all this. Reading on the leader and checking on the receiver need
 //! processor time that clients need too, so they run on threads with a lower priority, and keep a
-//! [`Pace`](crate::storage::Pace) if one is configured. The receiver syncs every few megabytes: otherwise the
+//! [`Pace`](crate::storage::Pace) if one is configured. Without one, a busy leader rests
+//! ([`Transfer`](crate::raft::compaction::Transfer)). The receiver syncs every few megabytes: otherwise the
 //! next sync of the log would have to wait until the disk has written gigabytes.
 
 mod receiver;

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
@@ -18,19 +19,24 @@ use crate::storage::{Checkpoint, Pace, spawn_low_priority};
 const CHUNK_BYTES: usize = 256 << 10;
 /// Number of parts that are read ahead of the network.
 const READ_AHEAD: usize = 8;
+/// Bytes between two rests for the sake of clients. More than the connection buffers, so that their time includes the work of
+/// the receiver.
+const BURST_BYTES: usize = 16 << 20;
 
-/// Reads a checkpoint as the parts of a body, in constant memory.
+/// Reads a checkpoint as the parts of a body, in constant memory. Unless a pace is set, `rest` says how long to pause after
+/// some time of work.
 pub(in crate::raft::replication) fn parts(
     vote: Vote,
     snapshot: Snapshot<Arc<Checkpoint>>,
     pace: Pace,
+    rest: impl FnMut(Duration) -> Duration + Send + 'static,
 ) -> Result<ReceiverStream<Result<Bytes>>> {
     let files = snapshot.snapshot.files()?;
     let (parts, queue) = mpsc::channel(READ_AHEAD);
     let header = Part::Header { vote: vote.into(), meta: (&snapshot.meta).into() };
     // The thread reports an error through the parts, so nobody waits for its result.
     let _result = spawn_low_priority("snapshot-out", move || {
-        let sent = send_parts(&parts, header, snapshot.snapshot.path(), &files, pace);
+        let sent = send_parts(&parts, header, snapshot.snapshot.path(), &files, pace, rest);
         if let Err(error) = sent {
             // This aborts the body, so the receiver gets no `End`.
             let _ = parts.blocking_send(Err(error));
@@ -45,6 +51,7 @@ fn send_parts(
     directory: &Path,
     files: &[(String, u64)],
     pace: Pace,
+    mut rest: impl FnMut(Duration) -> Duration,
 ) -> Result<()> {
     let send = |part: Part| {
         let closed = |_| Error::Io("the receiver has gone".to_owned());
@@ -52,6 +59,7 @@ fn send_parts(
     };
     send(header)?;
     let mut paced = pace.begin();
+    let (mut burst, mut begun) = (0, Instant::now());
     for (name, bytes) in files {
         send(Part::File { name: name.clone(), bytes: *bytes })?;
         let mut file = File::open(directory.join(name))?;
@@ -64,6 +72,11 @@ fn send_parts(
             chunk.truncate(read);
             send(Part::Chunk(chunk.into()))?;
             std::thread::sleep(paced.rest(read));
+            burst += read;
+            if pace.0 == 0 && burst >= BURST_BYTES {
+                std::thread::sleep(rest(begun.elapsed()));
+                (burst, begun) = (0, Instant::now());
+            }
         }
     }
     send(Part::End { files: files.len() as u64 })
