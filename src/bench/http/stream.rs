@@ -69,9 +69,7 @@ impl<L: LineGenerator> LineClient<L> {
             }
         };
         if !self.output.is_empty() {
-            stream.write_all(&self.output).await.map_err(broken)?;
-            stream.flush().await.map_err(broken)?;
-            self.output.clear();
+            send(stream, &mut self.output).await?;
         }
         while !self.answers.contains(&b'\n') {
             if decode_chunks(&mut self.input, &mut self.answers)? {
@@ -86,32 +84,22 @@ impl<L: LineGenerator> LineClient<L> {
         Ok(())
     }
 
-    /// Begins a request with the first lines. A redirect means that none of them ran, so they are sent again.
+    /// Begins a request. The first lines are sent when a node asks for them: a follower that has got a part of a body waits
+    /// for the rest before it redirects.
     async fn open(&mut self) -> Result<Stream, String> {
         for _ in 0..=HOPS_MAX {
             let mut stream = self.connection.open().await?;
             let mut head = self.connection.head("POST", &self.path);
-            head.extend_from_slice(b"transfer-encoding: chunked\r\n\r\n");
-            head.extend_from_slice(&self.output);
-            stream.write_all(&head).await.map_err(|error| error.to_string())?;
-            stream.flush().await.map_err(|error| error.to_string())?;
+            head.extend_from_slice(b"transfer-encoding: chunked\r\nexpect: 100-continue\r\n\r\n");
+            send(&mut stream, &mut head).await?;
             self.input.clear();
-            let end = loop {
-                if let Some(end) = memmem::find(&self.input, b"\r\n\r\n") {
-                    break end + 4;
-                }
-                let read = stream.read_buf(&mut self.input).await;
-                if read.map_err(|error| error.to_string())? == 0 {
-                    return Err("the connection was closed before the answer".to_owned());
-                }
-            };
-            let body = self.input.split_off(end);
-            let head = std::mem::replace(&mut self.input, body);
+            let mut head = read_head(&mut stream, &mut self.input).await?;
+            if status_of(&head)? == 100 {
+                send(&mut stream, &mut self.output).await?;
+                head = read_head(&mut stream, &mut self.input).await?;
+            }
             match status_of(&head)? {
-                200 => {
-                    self.output.clear();
-                    return Ok(stream);
-                }
+                200 => return Ok(stream),
                 307 => {
                     let mut lines = head.split(|byte| *byte == b'\n');
                     let location = lines.find_map(|line| header_value(line, b"location"));
@@ -147,6 +135,25 @@ impl<L: LineGenerator> StreamClient for LineClient<L> {
         }
         self.answers.drain(..at);
         Ok(())
+    }
+}
+
+/// Sends the bytes of a buffer, and empties it.
+async fn send(stream: &mut Stream, bytes: &mut Vec<u8>) -> Result<(), String> {
+    stream.write_all(bytes).await.map_err(|error| error.to_string())?;
+    bytes.clear();
+    stream.flush().await.map_err(|error| error.to_string())
+}
+
+/// Reads the head of an answer. The bytes behind it stay in the input.
+async fn read_head(stream: &mut Stream, input: &mut Vec<u8>) -> Result<Vec<u8>, String> {
+    loop {
+        if let Some(end) = memmem::find(input, b"\r\n\r\n") {
+            return Ok(input.drain(..end + 4).collect());
+        }
+        if stream.read_buf(input).await.map_err(|error| error.to_string())? == 0 {
+            return Err("the connection was closed before the answer".to_owned());
+        }
     }
 }
 

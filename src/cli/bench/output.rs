@@ -69,6 +69,7 @@ fn say(text: &str) {
 struct Json<'a> {
     work: String,
     clients: usize,
+    in_flight: u64,
     rate: Option<f64>,
     keys: u64,
     value_size: u64,
@@ -115,6 +116,7 @@ fn json(bench: &Bench, report: &Report, stages: Option<&Stages>) -> String {
     let json = Json {
         work: bench.name(),
         clients: bench.clients,
+        in_flight: bench.in_flight,
         rate: bench.rate,
         keys: bench.keys,
         value_size: bench.value_size,
@@ -144,6 +146,7 @@ fn json(bench: &Bench, report: &Report, stages: Option<&Stages>) -> String {
 fn text(bench: &Bench, note: &str, report: &Report) -> String {
     let pace = match bench.rate {
         Some(rate) => format!("{rate} calls due a second"),
+        None if bench.in_flight > 1 => format!("each with {} calls under way", bench.in_flight),
         None => "each calling when answered".to_owned(),
     };
     let mut text = format!(

@@ -51,7 +51,7 @@ impl Stages {
         rows.push((
             "network",
             (latency_ms - known).max(0.0),
-            "the way there and back, and the client",
+            "the way there and back, any hop to the leader, the client",
         ));
         let longest = rows.iter().map(|(_, mean, _)| *mean).fold(f64::MIN_POSITIVE, f64::max);
         let mut text = "\nmean times, ms\n".to_owned();
