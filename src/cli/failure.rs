@@ -12,6 +12,8 @@ pub(super) enum Failure {
     Usage(String),
     /// Anything else that happened on this machine.
     Other(String),
+    /// Some of many calls may have run or not.
+    Unknown(String),
     /// The cluster takes no writes, for this reason.
     NoWrites(String),
     /// The request to the node failed.
@@ -39,7 +41,7 @@ impl Failure {
             Failure::Other(_) => 1,
             Failure::Usage(_) | Failure::Client(ClientError::Invalid(_)) => 2,
             Failure::NoWrites(_) | Failure::Client(ClientError::Unreachable { .. }) => 3,
-            Failure::Client(ClientError::Broken { .. }) => 4,
+            Failure::Unknown(_) | Failure::Client(ClientError::Broken { .. }) => 4,
             Failure::Client(ClientError::Malformed { .. }) => 1,
             Failure::Client(ClientError::Refused { code, .. }) => match code.as_str() {
                 "no_leader" | "overloaded" | "rate_limited" | "behind" => 3,
@@ -53,7 +55,9 @@ impl Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Failure::Usage(message) | Failure::Other(message) => f.write_str(message),
+            Failure::Usage(message) | Failure::Other(message) | Failure::Unknown(message) => {
+                f.write_str(message)
+            }
             Failure::NoWrites(why) => write!(f, "nothing can be written: {why}"),
             Failure::Client(error) => match advice(error) {
                 "" => write!(f, "{error}"),
