@@ -124,6 +124,11 @@ async fn wrong_first_line_is_answered_as_a_line_by_every_node() {
         let answer: Value = serde_json::from_str(reply.text().lines().next().unwrap()).unwrap();
         assert_eq!(answer["status"], 400, "node {node}: {answer}");
         assert_eq!(answer["applied"], "no", "node {node}: {answer}");
+        // A follower hands the lines on in groups, and the second one begins with no call.
+        let lines = "{\"get\":\"a\"}\n".to_owned() + &"no call\n".repeat(199);
+        let reply =
+            cluster.http.post(cluster.at(node, "/bucket/scripts/"), lines).expect(200).await;
+        assert_eq!(reply.text().lines().count(), 200, "node {node}");
     }
 }
 
@@ -174,7 +179,7 @@ async fn no_call_has_run_behind_one_that_found_no_leader() {
         tokio::time::sleep(Duration::from_millis(300)).await;
         let leader = cluster.leader().await;
         // Under load a hand-over may fail. Then the next one is tried.
-        cluster.cli(leader, &["cluster", "transfer", &(leader % 3 + 1).to_string()]);
+        let _ = cluster.cli(leader, &["cluster", "transfer", &(leader % 3 + 1).to_string()]);
     }
     let leader = cluster.leader().await;
     assert!(cluster.status(leader).await.term > 1, "leadership has moved");
@@ -185,4 +190,16 @@ async fn no_call_has_run_behind_one_that_found_no_leader() {
         let said = applied..=applied + unknown;
         assert!(said.contains(&count), "{count} increments; the answers say {said:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn bench_with_calls_in_flight_begins_at_once_on_a_follower() {
+    let scenario = Scenario::begin("many-calls-bench");
+    let mut cluster = Launch::of(3).start(&scenario).await;
+    let follower = cluster.followers().await[0];
+    let args = "bench --clients 2 --in-flight 8 --warmup 0 --duration 1.8 --json";
+    let output = cluster.cli(follower, &args.split(' ').collect::<Vec<_>>());
+    assert!(output.success, "{}{}", output.stdout, output.stderr);
+    let report: Value = serde_json::from_str(&output.stdout).unwrap();
+    assert!(report["in_flight"] == 8 && report["done"].as_u64() > Some(16), "{report}");
 }

@@ -103,6 +103,10 @@ impl Parser {
             Error::invalid(match e.is_data() {
                 // The reason could quote a value of any length.
                 true => format!("a call is an object of JSON: see column {}", e.column()),
+                false if line.contains(&0) => "a call is an object of JSON in UTF-8: this may be UTF-16".to_owned(),
+                false if e.to_string().starts_with("trailing characters") => format!(
+                    "a line has one call: {e}. curl drops line ends with -d, and keeps them with --data-binary"
+                ),
                 false => format!("a call is an object of JSON: {e}"),
             })
         })?;

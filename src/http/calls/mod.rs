@@ -138,6 +138,10 @@ fn answer_with(answers: mpsc::Receiver<Bytes>) -> axum::response::Response {
     with_applied(response, Applied::Unknown)
 }
 
+fn stopping() -> Error {
+    Error::NoLeader("this node stops: send the rest to another".to_owned())
+}
+
 fn idle() -> Error {
     Error::invalid(format!("no call within {} s", IDLE_TIME.as_secs()))
 }
@@ -309,7 +313,7 @@ impl Stream {
         } else if self.is_at_end {
             // The rest is on its way.
         } else if self.edge.node.is_stopping() {
-            self.end(Error::NoLeader("this node stops: send the rest to another".to_owned()));
+            self.end(stopping());
         } else if self.pending.is_empty() && self.last_call.elapsed() > IDLE_TIME {
             self.end(idle());
         }

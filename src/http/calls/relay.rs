@@ -7,16 +7,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::FutureExt;
-use http::header::ACCEPT;
+use http::header::{ACCEPT, CONTENT_TYPE};
 use http::{HeaderValue, StatusCode};
 use http_body_util::BodyExt;
 use tokio::sync::mpsc;
 
 use super::answer::{Kind, write_answer};
 use super::line::Lines;
-use super::{IDLE_TIME, answer_with, begin, idle};
+use super::{IDLE_TIME, TICK, answer_with, begin, idle, stopping};
 use crate::error::{Error, Failure, Result};
-use crate::http::answer::Outcome;
+use crate::http::answer::{JSON_LINES, Outcome};
 use crate::http::body::RequestBody;
 use crate::http::call::Call;
 use crate::http::change::Change;
@@ -39,6 +39,8 @@ pub(in crate::http) async fn relay(
     let mut call = call.clone();
     call.headers.insert(ACCEPT, HeaderValue::from_static("application/json"));
     let input = begin(&call, body).await?;
+    // Else the leader would refuse a whole group whose first line is no call.
+    call.headers.insert(CONTENT_TYPE, JSON_LINES);
     let (client, answers) = mpsc::channel(1);
     let relay = Relay { edge: Arc::clone(edge), call, bucket: bucket.clone(), client };
     tokio::spawn(relay.run(input).boxed());
@@ -55,9 +57,12 @@ struct Relay {
 impl Relay {
     async fn run(self, mut input: Input) {
         let mut lines = Lines::default();
+        let mut stops = std::pin::pin!(self.until_stopping());
         loop {
             let piece = tokio::select! {
+                biased;
                 () = self.client.closed() => return,
+                () = &mut stops => Ok(Err(stopping())),
                 piece = tokio::time::timeout(IDLE_TIME, input.next()) => piece,
             };
             let piece = piece.unwrap_or_else(|_| Err(idle()));
@@ -79,6 +84,16 @@ impl Relay {
                     // An error means that the client has gone.
                     return drop(self.client.send(text.into()).await);
                 }
+            }
+        }
+    }
+
+    /// Waits until the node stops.
+    async fn until_stopping(&self) {
+        loop {
+            tokio::time::sleep(TICK).await;
+            if self.edge.node.is_stopping() {
+                return;
             }
         }
     }
