@@ -327,7 +327,6 @@ where
         // This set polls a future only if it was woken itself, not each time that a request wakes the task.
         let mut end = FuturesUnordered::from_iter([end]);
         let end = tokio::select! {
-            biased;
             Some(end) = end.next() => end,
             ended = &mut connection => {
                 if let Err(error) = ended {
