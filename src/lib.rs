@@ -8,8 +8,8 @@
 //! # Modules
 //!
 //! A module imports only modules above it in this list. `cluster-tests/tests/tidy.rs` has the exact table.
-//! To learn the code, begin with [`kv`] and read downwards. `docs/life-of-a-script.md` follows one call
-//! through the modules.
+//! To learn the code, begin with [`kv`] and read downwards. `docs/internals/life-of-a-script.md` follows
+//! one call through the modules.
 //!
 //! - [`error`]: the one error type.
 //! - [`version`]: the version of messages and stored data, and how to change them.

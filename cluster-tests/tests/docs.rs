@@ -14,16 +14,26 @@ use cluster_tests::transcript::{Step, Transcript};
 /// Each document, and the minimum number of its commands: so a block that is no longer found is noticed.
 const DOCUMENTS: &[(&str, usize)] = &[
     ("README.md", 8),
-    ("docs/api.md", 50),
-    ("docs/cli.md", 8),
-    ("docs/guide.md", 10),
-    ("docs/install.md", 1),
-    ("docs/lua-api.md", 15),
-    ("docs/monitoring.md", 2),
-    ("docs/operations.md", 4),
-    ("docs/scripting.md", 25),
-    ("docs/security.md", 5),
-    ("docs/semantics.md", 10),
+    ("docs/getting-started.md", 12),
+    ("docs/guides/access-control.md", 9),
+    ("docs/guides/connect.md", 3),
+    ("docs/guides/export.md", 5),
+    ("docs/guides/install.md", 1),
+    ("docs/guides/load-testing.md", 1),
+    ("docs/guides/monitoring.md", 2),
+    ("docs/guides/restore.md", 10),
+    ("docs/guides/retries.md", 7),
+    ("docs/guides/script-recipes.md", 14),
+    ("docs/guides/scripts.md", 20),
+    ("docs/guides/tls.md", 3),
+    ("docs/guides/upgrade.md", 2),
+    ("docs/reference/admin-api.md", 4),
+    ("docs/reference/cli.md", 32),
+    ("docs/reference/consistency.md", 7),
+    ("docs/reference/data-api.md", 45),
+    ("docs/reference/http.md", 5),
+    ("docs/reference/lua-api.md", 24),
+    ("docs/reference/script-api.md", 23),
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -52,7 +62,7 @@ async fn documents_show_what_is_answered() {
     cluster.agree().await;
 }
 
-/// Checks the table of Lua's libraries in docs/lua-api.md: a script must find exactly these functions.
+/// Checks the table of Lua's libraries in docs/reference/lua-api.md: a script must find exactly these functions.
 fn libraries(text: &str) -> Vec<Step> {
     let Some((_, section)) = text.split_once("\n## Library\n") else { return Vec::new() };
     let table = section.lines().skip_while(|line| !line.starts_with('|'));
@@ -75,10 +85,11 @@ fn libraries(text: &str) -> Vec<Step> {
     .collect()
 }
 
-/// Documents name the nodes and the admin key of `make cluster`.
+/// Documents name the nodes and the admin key of `make cluster`, or the node of `make run`.
 fn replacements(cluster: &Cluster) -> Vec<(&'static str, String)> {
     let address = |id: u64| cluster.url(id).trim_start_matches("http://").to_owned();
     vec![
+        ("localhost:7400", address(1)),
         ("localhost:7411", address(1)),
         ("localhost:7412", address(2)),
         ("localhost:7413", address(3)),
@@ -89,7 +100,7 @@ fn replacements(cluster: &Cluster) -> Vec<(&'static str, String)> {
 
 #[test]
 fn the_manual_lists_every_metric() {
-    let page = fs::read_to_string(Scenario::checkout().join("docs/monitoring.md"));
+    let page = fs::read_to_string(Scenario::checkout().join("docs/reference/metrics.md"));
     let page = page.expect("the document is there");
     let sources = sources::read(&Scenario::checkout(), "src", &[".rs"]);
     // The name is the first text behind `describe_counter!(` and its like.
@@ -108,5 +119,5 @@ fn the_manual_lists_every_metric() {
     assert!(metrics.len() > 15, "metrics are described in another way: {metrics:?}");
     let missing: Vec<_> =
         metrics.iter().filter(|name| !page.contains(&format!("`{name}`"))).collect();
-    assert!(missing.is_empty(), "not in docs/monitoring.md: {missing:?}");
+    assert!(missing.is_empty(), "not in docs/reference/metrics.md: {missing:?}");
 }

@@ -44,7 +44,7 @@ async fn every_node_answers_as_the_contract_says() {
 
 /// The codes in the table of errors of the HTTP reference, sorted.
 fn documented_codes() -> Vec<String> {
-    let path = Scenario::checkout().join("docs/api.md");
+    let path = Scenario::checkout().join("docs/reference/http.md");
     let text = std::fs::read_to_string(path).unwrap();
     let (_, table) = text.split_once("\n## Errors\n").unwrap();
     let rows = table.lines().filter_map(|line| line.strip_prefix("| ")?.split(" | ").nth(1));

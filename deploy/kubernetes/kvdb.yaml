@@ -1,4 +1,4 @@
-# Three nodes of KVdb on Kubernetes 1.27 or later. docs/install.md says how to install, scale and repair them.
+# Three nodes of KVdb on Kubernetes 1.27 or later. docs/guides/install.md says how to install, scale and repair them.
 # For clients: any node that is ready.
 apiVersion: v1
 kind: Service

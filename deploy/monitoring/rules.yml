@@ -19,7 +19,7 @@ groups:
           description: >-
             Start the nodes that are down. If all run, check that they reach each other on the peer port; the log says
             why they do not. If machines are lost for good, replace their nodes as soon as a majority is back.
-          docs: monitoring.md#troubleshooting
+          docs: guides/troubleshooting.md#requests-fail
 
       - alert: KvdbNodeDown
         expr: up{job=~"kvdb.*"} == 0
@@ -30,7 +30,7 @@ groups:
           description: >-
             Start the node, or read the last line of its log, which says why it stopped. The cluster serves as long as
             a majority of the voters runs. If its disk or machine is lost, replace the node.
-          docs: operations.md#replace-a-dead-node
+          docs: guides/membership.md#replace-a-node
 
       - alert: KvdbNodeNotReady
         expr: kvdb_node_ready == 0
@@ -41,7 +41,7 @@ groups:
           description: >-
             The node has not caught up with the cluster, or does not belong to it. The line `waiting to enter a
             cluster` in its log names the reason. If it is receiving a large snapshot, wait.
-          docs: monitoring.md#log-lines
+          docs: reference/logs.md#startup-and-shutdown
 
       - alert: KvdbRestarts
         expr: changes(process_start_time_seconds{job=~"kvdb.*"}[30m]) > 3
@@ -51,7 +51,7 @@ groups:
           description: >-
             Read the end of the node's log before each start: `this node cannot go on` names the reason. Without such
             a line, look for a crash, or for the system's out-of-memory killer in the kernel's log.
-          docs: operations.md#exit-statuses-of-a-node
+          docs: guides/troubleshooting.md#node-exit-codes
 
       # Without targets, none of the other alerts can fire.
       - alert: KvdbNoTargets
@@ -63,7 +63,7 @@ groups:
           description: >-
             No scrape job has targets and a name that begins with `kvdb`, which the alerts for KVdb need. Compare the
             configuration with deploy/monitoring/prometheus.yml.
-          docs: monitoring.md#alerts
+          docs: guides/monitoring.md#alerts
 
   - name: kvdb-replication
     rules:
@@ -81,7 +81,7 @@ groups:
             The node runs, but does not answer the leader {{ $labels.instance }}: check the network between their peer
             ports, their certificates and the cluster secret. If Prometheus does not read this node, start it or add
             it to the targets; if it is gone for good, remove it from the cluster.
-          docs: monitoring.md#troubleshooting
+          docs: guides/troubleshooting.md#requests-fail
 
       # A follower that catches up is behind by less and less, and a silent one is not slow.
       - alert: KvdbFollowerBehind
@@ -97,7 +97,7 @@ groups:
           description: >-
             Compare its disk, processor and network with those of the other nodes: it is slower than the load. Beyond
             `--keep-entries` it needs a snapshot, which costs the leader more.
-          docs: operations.md#followers-that-were-away
+          docs: guides/sizing.md#follower-catch-up
 
       - alert: KvdbElections
         expr: max by (job) (increase(kvdb_raft_leader_changes_total[30m])) > 8
@@ -107,7 +107,7 @@ groups:
           description: >-
             With each change, writes wait for up to two seconds. The network between the nodes, a disk or a processor
             stalls for longer than `--election-ms`: compare the times in the nodes' logs with the graphs of the disks.
-          docs: monitoring.md#log-lines
+          docs: reference/logs.md#leadership-and-membership
 
       - alert: KvdbClockOff
         expr: kvdb_clock_skewed == 1
@@ -118,7 +118,7 @@ groups:
           description: >-
             Run NTP on the machine, and check that it is synchronised, for instance by `chronyc tracking`. The node
             notices a correct clock within seconds. The metric `kvdb_clock_offset_seconds` is the distance.
-          docs: operations.md#clocks
+          docs: guides/deploy.md#clocks
 
       - alert: KvdbDataDamaged
         expr: kvdb_data_damaged == 1
@@ -128,7 +128,7 @@ groups:
           description: >-
             If only one node differs, it answers no reads any more, and nothing is lost: give it a new copy with
             `kvdb cluster renew`. Then look for the cause, such as a disk or a memory module that fails.
-          docs: operations.md#damaged-data
+          docs: guides/recovery.md#data-corruption
 
       - alert: KvdbMixedVersions
         expr: count by (job) (count by (job, version) (kvdb_build_info)) > 1
@@ -139,7 +139,7 @@ groups:
           description: >-
             Finish the upgrade, or go back: until all nodes have the same version, the cluster cannot use what is new.
             `kvdb --version` on each machine shows which one is left.
-          docs: operations.md#upgrade
+          docs: guides/upgrade.md#rolling-upgrade
 
   - name: kvdb-disk
     rules:
@@ -152,7 +152,7 @@ groups:
           description: >-
             Free space on the disk of `--data`, or enlarge it. Delete no file of the data directory: `kvdb cluster
             snapshot` with this node's `--url` frees the space of its log.
-          docs: operations.md#disk
+          docs: guides/sizing.md#full-disks
 
       - alert: KvdbDiskNearlyFull
         expr: kvdb_disk_free_bytes / kvdb_disk_size_bytes < 0.1
@@ -163,7 +163,7 @@ groups:
           description: >-
             Enlarge the disk, delete what else is on it, or have less kept of the log by `--log-bytes-max`. A node that
             receives a snapshot needs space for a second copy of its state.
-          docs: operations.md#disk
+          docs: guides/sizing.md#full-disks
 
       # The leader writes an entry to its disk while followers write it to theirs, and answers after a majority has.
       - alert: KvdbSlowDisk
@@ -176,7 +176,7 @@ groups:
           description: >-
             Look for other programs that write to this disk, and for a spent burst allowance of a cloud disk. Each
             write waits for a sync; give the data directory a disk of its own, with a latency below 10 ms.
-          docs: monitoring.md#troubleshooting
+          docs: guides/troubleshooting.md#requests-fail
 
   - name: kvdb-resources
     rules:
@@ -190,7 +190,7 @@ groups:
           description: >-
             If `--state-memory-bytes` is large on purpose, raise the limit in this rule to what the machine can spare.
             Otherwise look at the number of connections and running scripts, and lower `--script-memory-bytes`.
-          docs: operations.md#memory
+          docs: guides/sizing.md#memory
 
       - alert: KvdbOpenFilesHigh
         expr: process_open_fds{job=~"kvdb.*"} / process_max_fds{job=~"kvdb.*"} > 0.8
@@ -201,7 +201,7 @@ groups:
           description: >-
             Soon the node refuses connections. Raise the hard limit, in a systemd unit by `LimitNOFILE=`, and restart
             the node. If clients open a connection for each request, have them reuse connections.
-          docs: monitoring.md#open-files
+          docs: guides/sizing.md#open-files
 
       - alert: KvdbConnectionsRefused
         expr: rate(kvdb_http_accept_errors_total[5m]) > 0
@@ -212,7 +212,7 @@ groups:
           description: >-
             Too many are open: the node serves 10,000, or fewer if its limit of open files is low. Raise that limit,
             spread the clients over the nodes, or have them reuse connections.
-          docs: monitoring.md#open-files
+          docs: guides/sizing.md#open-files
 
       - alert: KvdbCertificateEndsSoon
         expr: kvdb_certificate_expiry_timestamp_seconds - time() < 14 * 86400
@@ -224,7 +224,7 @@ groups:
           description: >-
             Replace the certificate's files, for instance by `kvdb cert node N --renew`. The node reads them again
             without a restart.
-          docs: tls.md#renew-certificates
+          docs: guides/tls.md#renew-certificates
 
       - alert: KvdbCertificateEnds
         expr: kvdb_certificate_expiry_timestamp_seconds - time() < 2 * 86400
@@ -235,7 +235,7 @@ groups:
           description: >-
             Replace the certificate's files at once, for instance by `kvdb cert node N --renew`. After its end, clients
             or the other nodes refuse to speak to this node.
-          docs: tls.md#renew-certificates
+          docs: guides/tls.md#renew-certificates
 
   - name: kvdb-backup
     rules:
@@ -247,7 +247,7 @@ groups:
           summary: "The backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old"
           description: >-
             `kvdb status` says why it does not go on. If all nodes were lost now, so would be all that was written since.
-          docs: operations.md#backups
+          docs: guides/backup.md#enable-continuous-backups
 
   - name: kvdb-requests
     rules:
@@ -263,7 +263,7 @@ groups:
           description: >-
             The code in the answers says why: `overloaded` is a full queue, by a slow disk, by long scripts or by one
             busy bucket; `no_leader` is a lost majority; `behind` is a follower that lags.
-          docs: monitoring.md#troubleshooting
+          docs: guides/troubleshooting.md#requests-fail
 
       - alert: KvdbInternalErrors
         expr: sum by (job, instance) (rate(kvdb_http_requests_total{status="500", route!="script"}[10m])) > 0
@@ -273,7 +273,7 @@ groups:
           description: >-
             Read the lines `a call failed` in the node's log. If they tell of damaged data, take the node out, keep its
             directory, and replace it.
-          docs: operations.md#replace-a-dead-node
+          docs: guides/membership.md#replace-a-node
 
       - alert: KvdbScriptsFail
         expr: |
@@ -286,7 +286,7 @@ groups:
           description: >-
             The scripts have errors, or meet limits of time, steps or memory. Tell their authors: the answers name the
             script and the line, and `?metrics` on a script counts its failures.
-          docs: lua-api.md#limits
+          docs: reference/lua-api.md#limits
 
       - alert: KvdbSlowRequests
         expr: |
@@ -298,4 +298,4 @@ groups:
           description: >-
             Look at the dashboard for what else is slow: syncs of a disk, a processor at its limit, or the network
             between the nodes. Long scripts in the same bucket also hold up its writes.
-          docs: monitoring.md#troubleshooting
+          docs: guides/troubleshooting.md#requests-fail

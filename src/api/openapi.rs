@@ -244,14 +244,14 @@ mod tests {
         }
     }
 
-    /// The table of errors in `docs/api.md` has a row for each status.
+    /// The table of errors in `docs/reference/http.md` has a row for each status.
     #[test]
     fn the_manual_describes_every_error_code() {
-        let reference = include_str!("../../docs/api.md");
+        let reference = include_str!("../../docs/reference/http.md");
         let (_, table) = reference.split_once("\n## Errors\n").unwrap();
         for code in ErrorCode::ALL {
             let row = table.lines().find(|line| line.contains(&format!("`{code}`")));
-            let row = row.unwrap_or_else(|| panic!("`{code}` is not in docs/api.md"));
+            let row = row.unwrap_or_else(|| panic!("`{code}` is not in docs/reference/http.md"));
             let cells: Vec<_> = row.split('|').map(str::trim).collect();
             let status = code.status().as_u16().to_string();
             let retryable = if code.is_retryable() { "yes" } else { "no" };

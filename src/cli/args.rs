@@ -196,7 +196,7 @@ const TXN_EXAMPLES: &str = "\
 Examples:
   echo '{\"txn\":[{\"incr\":\"a\",\"by\":-1},{\"incr\":\"b\"}]}' | kvdb txn shop
 
-docs/api.md has all operations.";
+docs/reference/data-api.md has all operations.";
 
 const RESTORE_EXAMPLES: &str = "\
 Examples:

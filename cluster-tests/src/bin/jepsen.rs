@@ -146,7 +146,7 @@ fn main() -> ExitCode {
             Err(mistake) => wrong(&mistake),
         },
         Command::Mutants { only, .. } if !only.iter().all(|name| campaign::is_known(name)) => {
-            wrong("no such mutant: docs/testing.md lists them")
+            wrong("no such mutant: cluster-tests/src/campaign/mutants.rs lists them")
         }
         Command::Mutants { only, minutes, common } => {
             let settings = common.settings(Duration::ZERO);

@@ -171,19 +171,17 @@ mod tests {
     use super::*;
     use crate::workload;
 
-    /// Checks that the product's mutants, the table here and the documentation agree.
+    /// Checks that the product's mutants and the table here agree.
     #[test]
-    fn every_mutant_is_hunted_and_documented() {
+    fn every_mutant_is_hunted() {
         let checkout = crate::scenario::Scenario::checkout();
-        let read = |path| std::fs::read_to_string(checkout.join(path)).unwrap();
-        let (source, docs) = (read("src/mutant.rs"), read("docs/testing.md"));
+        let source = std::fs::read_to_string(checkout.join("src/mutant.rs")).unwrap();
         let arm =
             |line: &str| Some(line.trim().split_once(" = \"")?.1.strip_suffix("\",")?.to_owned());
         let planted: Vec<String> = source.lines().filter_map(arm).collect();
         assert!(planted.len() > 20, "{planted:?}");
         for mutant in planted.iter().map(String::as_str).chain([LYING_FSYNC]) {
             assert!(MUTANTS.iter().any(|row| row.0 == mutant), "`{mutant}` is not hunted");
-            assert!(docs.contains(&format!("| `{mutant}` |")), "`{mutant}` is not documented");
         }
         assert_eq!(MUTANTS.len(), planted.len() + 1, "one is hunted that is not planted");
     }

@@ -9,7 +9,7 @@ const MIB: f64 = 1024.0 * 1024.0;
 
 pub(super) fn kvdb() -> Value {
     let rows = vec![overview(), requests(), replication(), disk(), resources(), clients()];
-    dashboard("KVdb", "Nodes and clusters of KVdb; docs/monitoring.md explains the metrics.", rows)
+    dashboard("KVdb", "Nodes and clusters of KVdb; see docs/reference/metrics.md.", rows)
 }
 
 /// The first screen: is everything all right?

@@ -190,7 +190,7 @@ impl Damage {
 
     /// Starts another node in the place of one that refused.
     async fn replace(&mut self, testbed: &mut Testbed) -> Result<(), String> {
-        // The new node joins first: see docs/operations.md.
+        // The new node joins first: see docs/guides/membership.md.
         let short =
             ask::await_leader(testbed, membership::LEADER).await?.ids("voter").contains(&self.node);
         node::kill(testbed, &[self.node]).await?;
