@@ -38,6 +38,7 @@ use crate::storage::Pace;
 #[derive(Clone)]
 pub struct RaftGroup {
     pub(super) raft: Raft<StateMachine>,
+    log: LogStore,
     pub(super) state_machine: StateMachine,
     pub(super) identity: Arc<PeerIdentity>,
     /// Time in which a member that is there answers a heartbeat, whatever their interval.
@@ -88,7 +89,8 @@ impl RaftGroup {
         }
         let compaction = Arc::clone(state_machine.compaction());
         begin_compaction(&compaction, identity.node_id, timing, log.clone()).await?;
-        let raft = Raft::new(identity.node_id, config, network, log, state_machine.clone()).await;
+        let raft =
+            Raft::new(identity.node_id, config, network, log.clone(), state_machine.clone()).await;
         let raft = raft.map_err(raft_failed)?;
         let leadership = Arc::new(watch::Sender::new(Leadership::default()));
         tokio::spawn(follow_leadership(raft.clone(), Arc::clone(&leadership)));
@@ -100,6 +102,7 @@ impl RaftGroup {
             EarlyElection::start(raft.clone(), addresses, contact, timing.heartbeat_timeout());
         Ok(RaftGroup {
             raft,
+            log,
             state_machine,
             identity,
             answer_time: timing.election_timeout() / 2,
@@ -128,6 +131,7 @@ impl RaftGroup {
         let group = self.clone();
         routes(Server {
             raft: self.raft.clone(),
+            log: self.log.clone(),
             identity: Arc::clone(&self.identity),
             snapshots: Arc::clone(&self.snapshots),
             snapshot_pace: self.snapshot_pace,

@@ -50,6 +50,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     /// Returns nothing if the first entry is purged: a follower must not get entries with a gap before them.
+    /// openraft before 0.10.2 may purge while a replication task still reads; `replication/purged.rs` ends its stream.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let entries = self.read_entries(start, end, self.handle.read_bytes_max)?;
         let is_first_there = entries.first().is_none_or(|first| first.log_id.index == start);
@@ -75,12 +76,13 @@ struct Batches {
     store: LogStore,
     next: u64,
     to: u64,
+    has_begun: bool,
     batch: std::vec::IntoIter<Entry>,
 }
 
 impl Batches {
     fn new(store: LogStore, next: u64, to: u64) -> Batches {
-        Batches { store, next, to, batch: Vec::new().into_iter() }
+        Batches { store, next, to, has_begun: false, batch: Vec::new().into_iter() }
     }
 
     async fn next(mut self) -> io::Result<Option<(Entry, Batches)>> {
@@ -91,7 +93,13 @@ impl Batches {
         let Some(entry) = self.batch.next() else {
             return Ok(None);
         };
-        self.next = entry.log_id.index.saturating_add(1);
+        if self.has_begun && entry.log_id.index != self.next {
+            return Err(io::Error::other(format!(
+                "entry {} was purged under its reader",
+                self.next
+            )));
+        }
+        (self.next, self.has_begun) = (entry.log_id.index.saturating_add(1), true);
         Ok(Some((entry, self)))
     }
 }

@@ -106,13 +106,18 @@ impl LogStore {
         if in_log.is_none_or(|in_log| in_log == applied) {
             return Ok(());
         }
+        self.write(|log| log.truncate(applied.index))?;
+        block_on(self.sync())
+    }
+
+    /// Waits until all records that were added so far are on disk.
+    pub async fn sync(&self) -> Result<()> {
         let (callback, synced) = TypeConfig::oneshot();
         self.write(|log| {
-            log.truncate(applied.index)?;
             log.notify_when_synced(IOFlushed::signal(callback));
             Ok(())
         })?;
-        block_on(synced).map_err(|_| closed())??;
+        synced.await.map_err(|_| closed())??;
         Ok(())
     }
 

@@ -228,6 +228,21 @@ async fn purge_releases_segments_and_may_go_past_the_end() {
     assert_eq!(state.last_log_id, Some(log_id(3, 501)));
 }
 
+#[tokio::test]
+async fn a_purge_never_makes_a_reader_skip_entries() {
+    let dir = dir();
+    let options = Options { read_bytes: 1, ..Options::default() };
+    let mut store = LogStore::open_with(dir.path(), options).unwrap();
+    append(&mut store, entries(0..10)).await;
+    let mut reader = store.clone();
+    let mut stream = Box::pin(reader.entries_stream(0..10).await);
+    assert_eq!(stream.next().await.unwrap().unwrap().log_id.index, 0);
+    store.purge(log_id(1, 5)).await.unwrap();
+    let error = stream.next().await.unwrap().unwrap_err();
+    assert_eq!(error.to_string(), "entry 1 was purged under its reader");
+    assert_eq!(store.limited_get_log_entries(1, 10).await.unwrap(), []);
+}
+
 /// Old records in a reused file must never be read as current ones, wherever the log ends in the file.
 #[tokio::test]
 async fn old_records_in_a_reused_file_are_ignored() {

@@ -26,6 +26,7 @@ use crate::encoding;
 use crate::error::{Error, Result};
 use crate::peer::{Frames, PeerIdentity, PeerResponse, Refusal, authenticate, frame};
 use crate::raft::election::EarlyElection;
+use crate::raft::log::LogStore;
 use crate::raft::state_machine::StateMachine;
 use crate::raft::types::{Raft, Snapshot, TypeConfig, Vote};
 use crate::raft::wire;
@@ -39,6 +40,7 @@ pub(in crate::raft) type TakeCheckpoint =
 #[derive(Clone)]
 pub(in crate::raft) struct Server {
     pub(in crate::raft) raft: Raft<StateMachine>,
+    pub(in crate::raft) log: LogStore,
     pub(in crate::raft) identity: Arc<PeerIdentity>,
     pub(in crate::raft) snapshots: Arc<Receiver>,
     pub(in crate::raft) snapshot_pace: Pace,
@@ -190,6 +192,9 @@ async fn install(State(server): State<Server>, headers: HeaderMap, body: Body) -
         tracing::warn!(target: "kvdb::raft::server", from, %error, "a snapshot was not taken");
     })?;
     let response = server.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
+    // The leader takes the response to mean that this node has everything up to the snapshot on disk. But openraft
+    // before 0.10.2 responds at once if the log has those entries as committed, even unsynced.
+    server.log.sync().await?;
     server.encode(&wire::SnapshotResponse::from(response))
 }
 
@@ -207,4 +212,56 @@ async fn checkpoint(State(server): State<Server>, headers: HeaderMap) -> PeerRes
 async fn wait_stopped(raft: &Raft<StateMachine>) {
     let mut metrics = raft.server_metrics();
     while metrics.changed().await.is_ok() {}
+}
+
+#[cfg(test)]
+mod tests {
+    use tower::ServiceExt;
+
+    use super::*;
+    use crate::peer::Connector;
+    use crate::raft::types::{Entry, EntryPayload, log_id};
+    use crate::raft::{RaftGroup, Timing, testing};
+    use crate::storage::{DataDir, State, Tuning};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_snapshot_that_the_log_covers_is_acknowledged_after_a_sync() {
+        let dir = tempfile::tempdir().unwrap();
+        let data = DataDir::open(dir.path()).unwrap();
+        let state = Arc::new(State::open(&data, Tuning::default()).unwrap());
+        let machine = StateMachine::new(state, Arc::new(|_| Ok(()))).unwrap();
+        let log = LogStore::open(&data.log()).unwrap();
+        let identity = |id: u64| PeerIdentity::new(id, id.to_string(), Some("c".into()), "secret");
+        let connector = Arc::new(Connector::new(Arc::new(identity(2)), None));
+        let timing = Timing {
+            heartbeat_ms: 1_000,
+            election_ms: 60_000,
+            snapshot_entries: 1_000,
+            log_bytes: 0,
+            keep_entries: 1_000,
+            snapshot_pace: Pace::default(),
+        };
+        let group =
+            RaftGroup::start(&timing, connector, log.clone(), machine.clone(), data.incoming());
+        let group = group.await.unwrap();
+        let mut entries = AppendEntriesRequest { prev_log_id: None, ..testing::append(0, 3) };
+        entries.entries.insert(0, Entry { log_id: log_id(1, 0), payload: EntryPayload::Blank });
+        let commit =
+            AppendEntriesRequest { leader_commit: Some(log_id(1, 3)), ..testing::append(3, 3) };
+        let vote = commit.vote;
+        for request in [entries, commit] {
+            assert!(group.raft().append_entries(request).await.unwrap().is_success());
+        }
+        group.wait_applied(3).await.unwrap();
+
+        let snapshot = machine.build_checkpoint().await.unwrap();
+        let parts = parts(vote, snapshot, Pace::default(), |_| std::time::Duration::ZERO).unwrap();
+        let mut request =
+            http::Request::post("/raft/snapshot").body(Body::from_stream(parts)).unwrap();
+        *request.headers_mut() = identity(1).headers(2, "2").unwrap();
+        let syncs = log.fsyncs();
+        assert_eq!(group.routes().oneshot(request).await.unwrap().status(), 200);
+        assert_eq!(log.fsyncs(), syncs + 1);
+        group.shutdown().await.unwrap();
+    }
 }
