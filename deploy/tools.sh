@@ -1,0 +1,48 @@
+#!/usr/bin/env bash
+# Installs tools for tests and linters into $KVDB_TOOLS, without root. Does nothing if they are there.
+#
+# usage: deploy/tools.sh crate NAME VERSION   a program written in Rust, unless the PATH has this version or a later one
+#        deploy/tools.sh packages DIRECTORY   the requirements.txt and package.json of a directory, under its name
+set -euo pipefail
+cd "$(dirname "$0")/.."
+tools=${KVDB_TOOLS:?run this by make}
+
+say() { printf 'setup: %s\n' "$*" >&2; }
+
+install_crate() {
+    local name=$1 version=$2 found
+    found=$("$name" --version 2>/dev/null | sed -n '1s/^[^ ]* \([0-9.]*\).*/\1/p') || true
+    printf '%s\n' "$version" "${found:-0}" | sort --version-sort --check=quiet && return
+    mkdir -p "$tools/bin"
+    if command -v micromamba >/dev/null; then
+        say "installing $name from conda-forge"
+        micromamba create --quiet --yes --prefix "$tools/$name" --channel conda-forge "$name>=$version" \
+            && ln -sf "../$name/bin/$name" "$tools/bin/" && return
+    fi
+    say "building $name $version once (about 4 minutes on 2 cores)"
+    env -u CARGO_TARGET_DIR CARGO_PROFILE_DEV_DEBUG=false \
+        cargo install --quiet --locked --debug --force --root "$tools" "$name@$version"
+}
+
+install_packages() {
+    local lists=$1 dir=$tools/${1##*/} wanted
+    wanted=$(cat "$lists/requirements.txt" "$lists/package.json" 2>/dev/null) || true
+    if [ "$(cat "$dir/installed" 2>/dev/null)" != "$wanted" ]; then
+        say "installing the tools of $lists"
+        rm -rf "$dir"
+        python3 -m venv "$dir"
+        "$dir/bin/pip" install --quiet --disable-pip-version-check -r "$lists/requirements.txt"
+        if [ -e "$lists/package.json" ]; then
+            cp "$lists/package.json" "$dir/"
+            (cd "$dir" && npm install --loglevel error --no-audit --no-fund >/dev/null)
+        fi
+        printf '%s\n' "$wanted" >"$dir/installed"
+    fi
+    find "$lists" -name '*.config.mjs' -exec cp {} "$dir/" \;
+}
+
+case "${1:-}" in
+    crate) install_crate "$2" "$3" ;;
+    packages) install_packages "$2" ;;
+    *) sed -n '2,5s/^# \?//p' deploy/tools.sh >&2; exit 2 ;;
+esac
