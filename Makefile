@@ -15,6 +15,12 @@ $(foreach pair,$(where),$(eval export $(pair)))
 # Profile of the local cluster and of the cluster tests: with debug assertions, and only as much optimised as is quick.
 PROFILE := test-release
 export KVDB_BIN := $(CARGO_TARGET_DIR)/$(PROFILE)/kvdb
+export PATH := $(KVDB_TOOLS)/bin:$(PATH)
+# The release that mixed-version campaigns and the package test start from.
+export KVDB_RELEASED ?= $(KVDB_RELEASES)/kvdb-$(or $(RELEASE),0.1)
+# With the whole workspace and one profile, each dependency has the same features everywhere and is compiled once.
+WORKSPACE := --locked --workspace --profile $(PROFILE)
+NEXTEST := .ci/nextest.sh --workspace --cargo-profile $(PROFILE)
 CLUSTER := deploy/cluster.sh
 
 .PHONY: help
@@ -52,16 +58,14 @@ run: binary ## Start one node on 127.0.0.1:7400, with its data in .kvdb/single
 
 # --- Build
 
-# Compiles the database without the tools of the tests. As the whole workspace is named, its crates have the features that
-# the tests need, and `make test` does not compile them again.
 .PHONY: binary
 binary: setup
 	@[ -e $(KVDB_BIN) ] || echo 'building KVdb once (about 7 minutes on 2 cores)' >&2
-	@cargo build --locked --workspace --bin kvdb --profile $(PROFILE)
+	@cargo build $(WORKSPACE) --bin kvdb
 
 .PHONY: build
-build: setup ## Build the binary for the local cluster and the tests
-	@cargo build --locked --workspace --bins --profile $(PROFILE)
+build: setup ## Build the binary, the tests and their tools
+	@cargo build $(WORKSPACE) --bin kvdb --bin jepsen --example corrupt-row --tests
 
 # Releases, and all that is measured, take RocksDB with every optimisation, and need no library of the system's but glibc's.
 RELEASE_ENV := env -u ZSTD_SYS_USE_PKG_CONFIG ROCKSDB_LIB_DIR=$(ROCKSDB_RELEASE_LIB_DIR)
@@ -93,8 +97,39 @@ package: setup setup-release setup-package ## Make a Debian package, a tarball a
 
 # --- Check
 
+.PHONY: quick
+quick: fmt clippy lint build setup-nextest ## Run before a commit: linters, unit tests and the HTTP contract
+	@$(NEXTEST) --tests -E 'not binary(cluster) | test(/^(edge|commands|docs|scripts|released::interface)::/)'
+
+.PHONY: test
+test: build setup-nextest setup-s3 ## Run the unit tests and the cluster tests
+	@$(NEXTEST) --tests
+
 .PHONY: check
-check: fmt clippy docs deny tidy test ## Run all checks of CI except `smoke` and `jepsen-short`; changes no files
+check: ## Run everything that CI runs; needs root and the git history
+	@.ci/run
+
+.PHONY: unit
+unit: setup setup-nextest ## Run the unit tests; T=executor selects by name
+	@$(NEXTEST) --tests -E 'kind(lib)' $(T)
+
+.PHONY: cluster-test
+cluster-test: build setup-nextest setup-s3 ## Run the cluster tests; T=failover selects by name, V=1 shows their output
+	@$(NEXTEST) --test cluster $(if $(T),--ignore-default-filter $(T)) $(if $(V),--no-capture)
+
+.PHONY: test-extra
+test-extra: build setup-nextest setup-released setup-clients ## Test upgrades from the releases, outside suites and the benchmark
+	@$(NEXTEST) --lib --test cluster --test end --ignore-default-filter -E 'not default()' $(T)
+
+.PHONY: lint
+lint: ## Lint and type-check shell, Python and JavaScript files
+	@deploy/setup.sh --lint
+	@deploy/tools.sh packages .ci/lint
+	@.ci/lint.sh
+
+.PHONY: lint-test
+lint-test: lint
+	@.ci/lint/test.sh
 
 .PHONY: fmt
 fmt: ## Check the formatting
@@ -102,56 +137,41 @@ fmt: ## Check the formatting
 
 .PHONY: clippy
 clippy: setup ## Run clippy; a warning is an error
-	@cargo clippy --locked --workspace --all-targets -- -D warnings
+	@cargo clippy $(WORKSPACE) --all-targets -- -D warnings
 
 .PHONY: docs
 docs: setup ## Build the API documentation; a warning is an error
-	@RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --no-deps --document-private-items
+	@RUSTDOCFLAGS='-D warnings' cargo doc $(WORKSPACE) --no-deps --document-private-items
 
 .PHONY: deny
-deny: ## Check licences, banned crates and sources with cargo-deny, if it is installed
-	@if cargo deny --version >/dev/null 2>&1; then \
-		cargo deny --locked check --hide-inclusion-graph bans licenses sources; \
-	else \
-		echo 'deny: skipped, cargo-deny is not installed (make install-deny; takes some minutes)'; \
-	fi
+deny: setup-deny ## Check licences, banned crates and sources with cargo-deny
+	@cargo deny --locked check --hide-inclusion-graph bans licenses sources
 
 .PHONY: advisories
-advisories: ## Check for known vulnerabilities with cargo-deny; downloads their list
+advisories: setup-deny ## Check for known vulnerabilities with cargo-deny; downloads their list
 	@cargo deny --locked check advisories
 
-.PHONY: install-deny
-install-deny: ## Install cargo-deny
-	@cargo install --locked cargo-deny
-
 .PHONY: tidy
-tidy: setup ## Check the architecture: imports between modules, lengths of files and functions
-	@cargo test --locked --workspace --profile $(PROFILE) --test tidy
+tidy: ## Check the architecture: imports between modules, lengths of files and functions
+	@cargo test --locked --quiet --profile $(PROFILE) --package tidy --test tidy
 
-.PHONY: test
-test: unit cluster-test ## Run all tests
+.PHONY: setup-deny setup-nextest setup-s3 setup-released setup-clients
+setup-deny:
+	@deploy/tools.sh crate cargo-deny 0.18.9
 
-.PHONY: unit
-unit: setup ## Run the unit tests
-	@cargo test --locked --workspace --lib --bins
+setup-nextest:
+	@deploy/tools.sh crate cargo-nextest 0.9.128
 
-.PHONY: cluster-test
-cluster-test: build setup-released ## Run the cluster tests; T=failover runs one file
-	@cargo test --locked --workspace --profile $(PROFILE) --no-fail-fast --test '$(or $(T),*)'
+# Tests report what these three could not install as skipped.
+setup-s3:
+	@deploy/setup.sh --python && deploy/tools.sh packages cluster-tests/tests/s3 || echo 'setup: the S3 tests will be skipped' >&2
 
-# Builds the released binary, which tests run beside the present one. Without its commit, they skip that and say so.
-.PHONY: setup-released
-setup-released: build
+setup-released: binary
 	@deploy/setup.sh --released
 
-# Installs the clients and tools of others that tests use. Tests skip those that are missing and say so.
-.PHONY: setup-clients
-setup-clients:
+setup-clients: setup-s3
 	@deploy/setup.sh --clients
-
-.PHONY: redirect-matrix
-redirect-matrix: build setup-clients ## Test redirects with curl, requests, fetch and a browser; all must be installed
-	@KVDB_ALL_CLIENTS=1 cargo test --locked --workspace --profile $(PROFILE) --test redirect_matrix
+	@deploy/tools.sh packages cluster-tests/tests/outside || echo 'setup: the outside suites will be skipped' >&2
 
 .PHONY: smoke
 smoke: binary ## Test a cluster end to end, and kill its leader; half a minute
@@ -205,17 +225,24 @@ REPORTS ?= .kvdb/jepsen
 comma_flag = $(if $($(1)),--$(2) $($(1)))
 
 .PHONY: jepsen
-jepsen: build setup-lab setup-released ## Run a fault campaign, 10 minutes; MINUTES=n SEED=n FAULTS=a,b WORKLOADS=a,b NODES=n KNOBS=bench|mixed, LONG=1: hours
+jepsen: build setup-lab $(if $(filter mixed,$(KNOBS)),setup-released) ## Run a fault campaign, 10 minutes; MINUTES=n SEED=n FAULTS=a,b WORKLOADS=a,b NODES=n KNOBS=bench|mixed RELEASE=0.2, LONG=1: hours
 	@$(JEPSEN) run --reports $(REPORTS) --minutes $(or $(MINUTES),$(if $(LONG),240,10)) \
 		$(call comma_flag,SEED,seed) $(call comma_flag,FAULTS,faults) $(call comma_flag,NODES,nodes) \
 		$(call comma_flag,WORKLOADS,workloads) $(call comma_flag,HISTORIES,histories) $(call comma_flag,SECONDS,seconds) \
 		$(call comma_flag,KNOBS,knobs)
 
+SHORT = $(JEPSEN) run --seed 20261124 --seconds 20
+
+# Two at a time: a campaign has its own namespaces, and limits its request rate.
 .PHONY: jepsen-short
-jepsen-short: build setup-lab setup-released ## Run the fault campaigns of CI, three minutes; always the same faults
-	@$(JEPSEN) run --reports $(REPORTS) --minutes 2 --seed 20261124 --seconds 20
-	@[ ! -x "$(KVDB_RELEASED)" ] \
-		|| $(JEPSEN) run --reports $(REPORTS)/mixed --knobs mixed --histories 2 --nodes 3 --seed 20261124 --seconds 20
+jepsen-short: build setup-lab setup-released ## Run the fault campaigns of CI, under three minutes; always the same faults
+	@$(MAKE) --no-print-directory --jobs 2 --keep-going --output-sync short-campaign short-mixed-0.1 short-mixed-0.2
+
+short-campaign:
+	@$(SHORT) --reports $(REPORTS) --minutes 2
+
+short-mixed-%:
+	@KVDB_RELEASED=$(KVDB_RELEASES)/kvdb-$* $(SHORT) --reports $(REPORTS)-mixed-$* --knobs mixed --histories 2 --nodes 3
 
 .PHONY: faults
 faults: build setup-lab ## Check that each kind of fault can be injected and removed; FAULTS=a,b NODES=n
@@ -223,20 +250,15 @@ faults: build setup-lab ## Check that each kind of fault can be injected and rem
 
 .PHONY: mutants
 mutants: setup-lab ## Check that the tests find planted bugs; MUTANTS=a,b, MINUTES=n for each
-	@cargo build --locked --workspace --bins --profile $(PROFILE) --features kvdb/mutants
+	@cargo build $(WORKSPACE) --bin kvdb --bin jepsen --features kvdb/mutants
 	@cp $(CARGO_TARGET_DIR)/$(PROFILE)/kvdb $(CARGO_TARGET_DIR)/$(PROFILE)/kvdb-mutants
-	@cargo build --locked --workspace --bins --profile $(PROFILE) # restores the binary without bugs
+	@cargo build $(WORKSPACE) --bin kvdb --bin jepsen # restores the binary without bugs
 	@KVDB_BIN=$(CARGO_TARGET_DIR)/$(PROFILE)/kvdb-mutants $(JEPSEN) mutants --reports $(REPORTS)/mutants \
 		$(call comma_flag,MUTANTS,only) $(call comma_flag,MINUTES,minutes) $(call comma_flag,SEED,seed)
 
 .PHONY: fuzz
-fuzz: setup ## Test with generated hostile requests, scripts and bytes, 5 minutes; MINUTES=n, or CASES=n of each kind
-	@cargo test --locked --package kvdb --lib --no-run
-	@fuzz() { KVDB_FUZZ_CASES=$$1 cargo test --locked --package kvdb --lib fuzz; }; \
-	if [ -n '$(CASES)' ]; then fuzz '$(CASES)'; exit; fi; \
-	SECONDS=0; rounds=0; \
-	until ((SECONDS >= 60 * $(or $(MINUTES),5))); do fuzz 500; rounds=$$((rounds + 1)); done; \
-	echo "fuzz: $$rounds rounds of 500 cases of each kind, $$SECONDS s"
+fuzz: setup setup-nextest ## Test generated requests, scripts and bytes under AddressSanitizer, 5 minutes; MINUTES=n CASES=n SEED=n T=memory
+	@.ci/fuzz.sh $(or $(MINUTES),5) $(or $(CASES),500) $(or $(T),fuzz) $(SEED)
 
 # --- Measure
 
@@ -257,24 +279,25 @@ bench: setup-bench ## Compare KVdb with etcd and Redis, three quarters of an hou
 		$(call comma_flag,ROWS,rows) $(call comma_flag,ROUNDS,rounds) $(call comma_flag,SECONDS,seconds)
 
 .PHONY: bench-rows
-bench-rows: build ## List the rows of `make bench`
+bench-rows: setup ## List the rows of `make bench`
+	@cargo build $(WORKSPACE) --bin bench
 	@$(CARGO_TARGET_DIR)/$(PROFILE)/bench rows
 
 # --- Change the code
 
 .PHONY: fix
 fix: setup ## Format the code, and apply clippy's automatic fixes
-	@cargo clippy --locked --workspace --all-targets --fix --allow-dirty --allow-staged
+	@cargo clippy $(WORKSPACE) --all-targets --fix --allow-dirty --allow-staged
 	@cargo fmt --all
 
 .PHONY: golden
-golden: setup ## Update the expected output of the golden scripts; read the difference
-	@UPDATE_GOLDENFILES=1 cargo test --locked --workspace --lib
+golden: setup setup-nextest ## Update the expected output of the golden scripts; read the difference
+	@UPDATE_GOLDENFILES=1 $(NEXTEST) --tests -E 'package(kvdb)'
 	@git --no-pager diff --stat
 
 .PHONY: dashboard
-dashboard: setup ## Generate deploy/monitoring/dashboard.json from cluster-tests/tests/dashboards/content.rs
-	@UPDATE_GOLDENFILES=1 cargo test --locked --profile $(PROFILE) --package cluster-tests --test dashboards -- made_from
+dashboard: setup ## Generate deploy/monitoring/dashboard.json from cluster-tests/tests/cluster/dashboards/content.rs
+	@UPDATE_GOLDENFILES=1 cargo test $(WORKSPACE) --test cluster -- made_from
 
 .PHONY: reference
 reference: binary ## Generate deploy/kvdb.toml from the table of options

@@ -13,15 +13,17 @@
 #        deploy/setup.sh --valgrind install valgrind, which counts instructions
 #        deploy/setup.sh --lab      install the tools of fault campaigns; without root, only list them
 #        deploy/setup.sh --clients  install the clients and tools of others that tests use
+#        deploy/setup.sh --python   install Python, which runs the S3 server of the tests
+#        deploy/setup.sh --lint     install what the linters need
 #        deploy/setup.sh --bench    install the databases, and the web server, that `make bench` compares with KVdb
 #        deploy/setup.sh --package  install the tools that make packages and images
 #        deploy/setup.sh --deploy   install the tools that test them
-#        deploy/setup.sh --released build the released binary that tests run beside the present one
-#        deploy/setup.sh --released-fast  the same with every optimisation, for `make bench`
+#        deploy/setup.sh --released build the released binaries that tests run beside the present one
+#        deploy/setup.sh --released-fast  0.1 with every optimisation, for `make bench`
 #
 # environment: KVDB_CACHE           directory for RocksDB and the target directory (~/.cache/kvdb)
 #              CARGO_TARGET_DIR     use this target directory instead
-#              KVDB_RELEASED        use this released binary instead
+#              KVDB_RELEASES        directory of the released binaries, kvdb-0.1 and kvdb-0.2
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -30,9 +32,10 @@ version=$(sed -n '/^name = "librocksdb-sys"$/{n;s/^version = "\(.*\)"$/\1/p}' Ca
 # Raise the last digit when the flags below change.
 lib_dir="$cache/rocksdb-$version-tests-1"
 release_lib_dir="$cache/rocksdb-$version-1"
-release=e8344d4   # the oldest commit whose nodes and data the present version must live with
-released="${KVDB_RELEASED:-$cache/released/kvdb-$release}"
-released_fast="$cache/released/kvdb-$release-optimised"
+# The releases, each with its commit.
+releases=(0.1:e8344d4 0.2:76e9548)
+released_dir="${KVDB_RELEASES:-$cache/released}"
+released_fast="$cache/released/kvdb-e8344d4-optimised"
 
 say() { printf 'setup: %s\n' "$*" >&2; }
 die() { say "$*"; exit 1; }
@@ -50,8 +53,8 @@ if [ "${1:-}" = --env ]; then
     echo "ROCKSDB_STATIC=1"
     echo "ZSTD_SYS_USE_PKG_CONFIG=1"   # the system's Zstandard, instead of building it
     echo "CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$cache/target}"
-    echo "KVDB_CLIENTS=$cache/clients"
-    echo "KVDB_RELEASED=$released"
+    echo "KVDB_TOOLS=$cache/tools"
+    echo "KVDB_RELEASES=$released_dir"
     echo "KVDB_RELEASED_FAST=$released_fast"
     exit 0
 fi
@@ -102,38 +105,31 @@ install_lab() {
     install "${missing[@]}"
 }
 
-# curl, Python's requests, node, a browser and promtool, and the tools of `cluster-tests/tests/outside`. Tests skip
-# what is missing and say so.
+# curl, Python's requests, node, a browser and promtool. Tests skip what is missing and say so.
 install_clients() {
     local missing=()
     command -v curl >/dev/null || missing+=(curl)
     python3 -c 'import requests' 2>/dev/null || /usr/bin/python3 -c 'import requests' 2>/dev/null \
         || missing+=(python3-requests)
-    command -v node     >/dev/null || missing+=(nodejs)
+    command -v npm      >/dev/null || missing+=(npm)
     command -v chromium >/dev/null || command -v chromium-browser >/dev/null \
         || command -v google-chrome >/dev/null || missing+=(chromium)
     command -v promtool >/dev/null || missing+=(prometheus)
-    # In subshells, so that a failure does not end this script.
+    # In a subshell, so that a failure does not end this script.
     [ ${#missing[@]} -eq 0 ] || (without_services install "${missing[@]}") \
         || say "tests will skip these clients: ${missing[*]}"
-    (install_outside_tools) || say "tests will skip the tools of cluster-tests/tests/outside"
 }
 
-# Schemathesis from PyPI, and the packages of npm, in the cache; again only if their lists have changed.
-install_outside_tools() {
-    local lists=cluster-tests/tests/outside dir="$cache/clients" wanted
-    wanted=$(cat "$lists/requirements.txt" "$lists/package.json")
-    [ "$(cat "$dir/installed" 2>/dev/null)" = "$wanted" ] && return
-    say "installing the tools of $lists"
-    rm -rf "$dir"
-    mkdir -p "$dir"
-    # Joined by &&: bash ignores `set -e` in a command whose failure is handled.
-    python3 -m venv "$dir/venv" \
-        && "$dir/venv/bin/pip" install --quiet --disable-pip-version-check -r "$lists/requirements.txt" \
-        && cp "$lists/package.json" "$dir/" \
-        && (cd "$dir" && npm install --silent --no-audit --no-fund) \
-        && printf '%s\n' "$wanted" >"$dir/installed"
+# ShellCheck, and the runtimes of the other linters.
+install_lint() {
+    local missing=()
+    command -v shellcheck >/dev/null || missing+=(shellcheck)
+    command -v npm        >/dev/null || missing+=(npm)
+    has_venv || missing+=(python3-venv)
+    [ ${#missing[@]} -eq 0 ] || install "${missing[@]}"
 }
+
+has_venv() { python3 -c 'import ensurepip' 2>/dev/null; }
 
 # etcd, Redis and Tarantool. The benchmark starts them itself, with its own ports and data.
 install_bench() {
@@ -167,7 +163,7 @@ install_deploy() {
     command -v ip          >/dev/null || missing+=(iproute2)
     command -v skopeo      >/dev/null || missing+=(skopeo)
     command -v umoci       >/dev/null || missing+=(umoci)
-    python3 -c 'import ensurepip' 2>/dev/null || missing+=(python3-venv)
+    has_venv || missing+=(python3-venv)
     [ ${#missing[@]} -eq 0 ] || install "${missing[@]}"
 }
 
@@ -198,9 +194,9 @@ without_services() {
 
 # Builds the released binary from its commit, once per machine, for the tests or with every optimisation for the benchmark. It
 # takes the dependencies that the present version has compiled, and leaves the present binaries alone.
-# usage: build_released FILE PROFILE
+# usage: build_released FILE PROFILE COMMIT
 build_released() {
-    local file=$1 profile=$2 source="$cache/released/source" target="$cache/released/target" pair
+    local file=$1 profile=$2 release=$3 source="$cache/released/source" target="$cache/released/target" pair
     [ -x "$file" ] && return
     if ! git cat-file -e "$release^{commit}" 2>/dev/null; then
         say "what needs an older version will be left out: this clone lacks commit $release (git fetch --unshallow)"
@@ -219,18 +215,20 @@ build_released() {
         fi
         export CARGO_BUILD_BUILD_DIR="$CARGO_TARGET_DIR" CARGO_TARGET_DIR="$target"
         cd "$source"
-        cargo build --locked --package kvdb --bin kvdb --profile "$profile"
+        cargo build --locked --workspace --bin kvdb --profile "$profile"
     )
     cp "$target/$profile/kvdb" "$file.tmp"
     mv "$file.tmp" "$file"
     rm -rf "$source" "$target"
 }
 
-# The one that the tests run beside the present version.
+# Those that the tests run beside the present version.
 build_released_for_tests() {
-    [ -x "$released" ] || [ "$released" = "$cache/released/kvdb-$release" ] \
-        || die "KVDB_RELEASED names no binary: $released"
-    build_released "$released" test-release
+    local release
+    mkdir -p "$released_dir"
+    for release in "${releases[@]}"; do
+        build_released "$released_dir/kvdb-${release%:*}" test-release "${release#*:}"
+    done
 }
 
 install_packages() {
@@ -337,12 +335,14 @@ case "${1:-}" in
         exit 0 ;;
     --valgrind) install_valgrind; exit 0 ;;
     --lab) install_lab; exit 0 ;;
+    --python) has_venv || install python3-venv; exit 0 ;;
+    --lint) install_lint; exit 0 ;;
     --clients) install_clients; exit 0 ;;
     --bench) install_bench; exit 0 ;;
     --package) install_package; exit 0 ;;
     --deploy) install_deploy; exit 0 ;;
     --released) build_released_for_tests; exit 0 ;;
-    --released-fast) build_released "$released_fast" release; exit 0 ;;
+    --released-fast) build_released "$released_fast" release e8344d4; exit 0 ;;
 esac
 
 install_packages

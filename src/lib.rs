@@ -7,7 +7,7 @@
 //!
 //! # Modules
 //!
-//! A module imports only modules above it in this list. `cluster-tests/tests/tidy.rs` has the exact table.
+//! A module imports only modules above it in this list. `cluster-tests/tidy` has the exact table.
 //! To learn the code, begin with [`kv`] and read downwards. `docs/internals/life-of-a-script.md` follows
 //! one call through the modules.
 //!

@@ -1,12 +1,16 @@
-//! Helpers for tests with generated input. They run few cases among the other tests, and as many as you like
+//! Helpers for unit tests. Tests with generated input run few cases among the other tests, and as many as you like
 //! by `make fuzz`.
 
 use std::fmt::Debug;
+use std::net::TcpListener;
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::time::Duration;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
 use proptest::test_runner::{Config, TestCaseError, TestCaseResult, TestRunner};
+use rustix::time::{ClockId, clock_gettime};
 use serde::{Serialize, de::DeserializeOwned};
 
 use crate::encoding;
@@ -34,6 +38,24 @@ pub(crate) fn fuzz<S: Strategy>(cases: u32, values: S, test: impl Fn(S::Value) -
     if let Err(error) = TestRunner::new(config).run(&values, test) {
         panic!("{error}");
     }
+}
+
+/// Returns an address that stays free: each test process has a loopback address of its own, made from its id.
+pub(crate) fn free_address() -> String {
+    static PORT: AtomicU16 = AtomicU16::new(11_000);
+    let [_, a, b, c] = std::process::id().to_be_bytes();
+    let next = || format!("127.{}.{b}.{c}:{}", a + 1, PORT.fetch_add(1, Ordering::Relaxed));
+    std::iter::repeat_with(next).take(100).find(|at| TcpListener::bind(at).is_ok()).unwrap()
+}
+
+/// The CPU time of this thread. Unlike wall-clock time, it does not grow with the load of the machine.
+pub(crate) fn cpu_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap()
+}
+
+/// The CPU time of all threads. nextest gives each test its own process.
+pub(crate) fn process_cpu_time() -> Duration {
+    clock_gettime(ClockId::ProcessCPUTime).try_into().unwrap()
 }
 
 /// Changes to bytes: for each one the place, a byte, and the kind of change.

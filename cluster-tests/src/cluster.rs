@@ -21,8 +21,6 @@ const STOP: Duration = Duration::from_secs(15);
 
 /// Maximum time until every node of a new cluster is ready.
 const READY: Duration = Duration::from_secs(30);
-/// Attempts to start a cluster when another process takes one of its ports.
-const ATTEMPTS: usize = 3;
 
 /// One node of a cluster.
 pub struct Node {
@@ -60,18 +58,9 @@ impl Launch {
     /// # Panics
     /// When they do not.
     pub async fn start(self, scenario: &Scenario) -> Cluster {
-        for attempt in 1..=ATTEMPTS {
-            let dir = scenario.dir().join(format!("cluster-{attempt}"));
-            let mut cluster = Cluster::launch(&self, dir);
-            match cluster.try_ready(READY).await {
-                Ok(()) => return cluster,
-                Err(reason) if attempt < ATTEMPTS && cluster.lost_a_port() => {
-                    scenario.say(&format!("a port was taken, trying others: {reason}"));
-                }
-                Err(reason) => panic!("the cluster is not ready after {READY:?}: {reason}"),
-            }
-        }
-        unreachable!("the last attempt returns or panics")
+        let mut cluster = Cluster::launch(&self, scenario.dir().join("cluster"));
+        cluster.ready().await;
+        cluster
     }
 }
 
@@ -395,16 +384,17 @@ impl Cluster {
     /// # Panics
     /// When that takes longer than half a minute.
     pub async fn ready(&mut self) {
-        let ready = self.try_ready(Duration::from_secs(30)).await;
+        let ready = self.try_ready(READY).await;
         ready.unwrap_or_else(|reason| panic!("the cluster is not ready: {reason}"));
     }
 
-    /// Returns true if a node has exited because another process has its port.
-    pub fn lost_a_port(&mut self) -> bool {
-        self.nodes.iter_mut().any(|node| {
-            let log = node.process.log_tail().to_lowercase();
-            !node.process.is_running() && log.contains("in use")
+    /// Waits until a node has logged a text.
+    pub async fn until_logged(&self, id: u64, text: &str) {
+        wait::until(&format!("node {id} to log {text:?}"), READY, async || {
+            let log = std::fs::read_to_string(self.log(id)).map_err(|error| error.to_string())?;
+            holds(log.contains(text), || self.log_tail(id))
         })
+        .await;
     }
 
     /// Waits until all nodes stand at the same applied index, and compares their digests there.

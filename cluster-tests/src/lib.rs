@@ -3,10 +3,11 @@
 //! A test is one [`Scenario`](scenario::Scenario): a line of named phases, printed as they begin. It starts a
 //! [`Cluster`](cluster::Cluster) of child processes on loopback, breaks it, and asks any node over HTTP
 //! what became of the data. Nothing here links the server: the tests see what a customer sees, the
-//! binary and its wire. Only the test of damaged rows writes into a node's data itself.
+//! binary and its wire. Corrupt rows are written by `tools/corrupt_row.rs`.
 //!
 //! Invariants:
-//! - One cluster test runs at a time on a machine, so that its timings are its own.
+//! - Tests run in parallel, each in its own process with its own ports. Those with a latency limit run alone
+//!   (`.config/nextest.toml`).
 //! - No process outlives its test, also when the test panics; the data and logs of a failed test stay.
 //! - Nothing is slept for: a test waits for a condition with a deadline, and says what it waited for.
 //! - An outcome is done, refused or unknown, and unknown is never taken for either.
@@ -52,6 +53,3 @@ pub mod workload;
 // Campaigns, and their reports.
 pub mod campaign;
 pub mod report;
-
-// The project's sources as text, for the test of its architecture.
-pub mod sources;

@@ -1,6 +1,8 @@
 //! A service that speaks S3, behind a gate that refuses connections, cuts them and slows them down.
 
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy};
@@ -9,7 +11,6 @@ use tokio::sync::watch;
 
 use crate::http::Http;
 use crate::place::free_port;
-use crate::scenario::Scenario;
 use crate::tools::tool;
 use crate::wait::{self, holds};
 
@@ -41,6 +42,8 @@ pub struct ObjectStore {
     service: Child,
     port: u16,
     gate: watch::Sender<Gate>,
+    /// Connections since the gate was last set.
+    connections: Arc<AtomicU64>,
 }
 
 impl ObjectStore {
@@ -48,8 +51,8 @@ impl ObjectStore {
     ///
     /// # Panics
     /// When it does not serve.
-    pub async fn start(scenario: &Scenario) -> Option<Self> {
-        let moto = tool(scenario, "venv/bin/moto_server")?;
+    pub async fn start() -> Option<Self> {
+        let moto = tool("s3/bin/moto_server")?;
         let behind = free_port();
         let service = Command::new(moto)
             .args(["-H", "127.0.0.1", "-p", &behind.to_string()])
@@ -61,8 +64,9 @@ impl ObjectStore {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
         let port = listener.local_addr().expect("it has an address").port();
         let gate = watch::Sender::new(Gate::Open);
-        tokio::spawn(serve(listener, behind, gate.subscribe()));
-        let store = ObjectStore { service, port, gate };
+        let connections = Arc::default();
+        tokio::spawn(serve(listener, behind, gate.subscribe(), Arc::clone(&connections)));
+        let store = ObjectStore { service, port, gate, connections };
         let url = format!("{}/{BUCKET}", store.url());
         wait::until("the service", READY, async || {
             let made = Http::default().put(&url, "").send().await.map_err(|e| e.reason)?;
@@ -79,6 +83,15 @@ impl ObjectStore {
     /// Sets what happens to connections, also to those that are open.
     pub fn set(&self, gate: Gate) {
         self.gate.send_replace(gate);
+        self.connections.store(0, Ordering::Relaxed);
+    }
+
+    /// Waits until a client has met the gate as it is now.
+    pub async fn until_used(&self) {
+        wait::until("a connection to the store", Duration::from_secs(60), async || {
+            holds(self.connections.load(Ordering::Relaxed) > 0, || "none".to_owned())
+        })
+        .await;
     }
 
     /// The environment with which KVdb finds it.
@@ -102,8 +115,14 @@ impl Drop for ObjectStore {
     }
 }
 
-async fn serve(listener: TcpListener, behind: u16, gate: watch::Receiver<Gate>) {
+async fn serve(
+    listener: TcpListener,
+    behind: u16,
+    gate: watch::Receiver<Gate>,
+    connections: Arc<AtomicU64>,
+) {
     while let Ok((client, _)) = listener.accept().await {
+        connections.fetch_add(1, Ordering::Relaxed);
         let mut gate = gate.clone();
         let now = *gate.borrow_and_update();
         tokio::spawn(async move {

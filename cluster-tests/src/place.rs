@@ -1,8 +1,9 @@
 //! The address, ports, directory and environment of a node.
 
-use std::net::TcpListener;
+use std::net::{TcpStream, UdpSocket};
+use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::Mutex;
 
 /// The place of a node on this machine.
 #[derive(Clone, Debug)]
@@ -24,7 +25,7 @@ pub struct Place {
 }
 
 impl Place {
-    /// A place on loopback, with ports that are free now.
+    /// A place on loopback, with ports of its own.
     #[must_use]
     pub fn on_loopback(id: u64, data: PathBuf) -> Self {
         let (port, peer_port) = (free_port(), free_port());
@@ -33,21 +34,34 @@ impl Place {
     }
 }
 
-/// A port that is free now. It lies below the range that the system takes for outgoing connections: one of
-/// those could take the port while its node is down.
+/// The ports for tests. They lie below the range that the system takes for outgoing connections: one of those could
+/// take a port while its node is down.
+const PORTS: Range<u16> = 20_000..32_000;
+/// Number of ports that a process reserves at a time.
+const BLOCK: u16 = 20;
+
+/// Returns a port that no other test gets while this process lives.
 ///
 /// # Panics
-/// When none is.
+/// When none is left.
 #[must_use]
 pub fn free_port() -> u16 {
-    const FIRST: u32 = 11_000;
-    const COUNT: u32 = 20_000;
-    static DRAWN: AtomicU32 = AtomicU32::new(0);
-    let start = std::process::id().wrapping_mul(97);
-    let free = (0..COUNT).find_map(|_| {
-        let drawn = DRAWN.fetch_add(1, Ordering::Relaxed);
-        let port = u16::try_from(FIRST + start.wrapping_add(drawn) % COUNT).ok()?;
-        TcpListener::bind(("127.0.0.1", port)).is_ok().then_some(port)
-    });
-    free.expect("a port is free")
+    static RESERVED: Mutex<Range<u16>> = Mutex::new(0..0);
+    let mut reserved = RESERVED.lock().expect("no port was missing before");
+    loop {
+        // Probes by connecting: a listener would live on in a child that another thread is forking.
+        match reserved.find(|port| TcpStream::connect(("127.0.0.1", *port)).is_err()) {
+            Some(port) => return port,
+            None => *reserved = reserve_block(),
+        }
+    }
+}
+
+/// Reserves TCP ports by binding the UDP port with the first one's number: a lock that ends with the process.
+fn reserve_block() -> Range<u16> {
+    let mut blocks: Vec<u16> = PORTS.step_by(BLOCK.into()).collect();
+    fastrand::shuffle(&mut blocks);
+    let lock = |first: &u16| UdpSocket::bind(("127.0.0.1", *first)).map(std::mem::forget).is_ok();
+    let first = blocks.into_iter().find(lock).expect("a block of ports is free");
+    first..first + BLOCK
 }

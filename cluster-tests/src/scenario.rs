@@ -1,11 +1,9 @@
-//! One test from start to end: its turn on the machine, its directory, its phases.
+//! One test from start to end: its directory, its phases.
 
-use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use nix::fcntl::{Flock, FlockArg};
 use tempfile::TempDir;
 
 /// A running test. Make it first, so that it is dropped after the cluster.
@@ -13,21 +11,15 @@ pub struct Scenario {
     name: &'static str,
     dir: TempDir,
     started: Instant,
-    _turn: Flock<File>,
 }
 
 impl Scenario {
-    /// Waits for this test's turn: clusters share the cores, and a test that measures needs them alone.
+    /// Creates the test's directory.
     #[must_use]
     pub fn begin(name: &'static str) -> Self {
-        let path = std::env::temp_dir().join("kvdb-cluster-tests.lock");
-        let file = File::options().create(true).append(true).open(&path);
-        let file = file.expect("the lock file can be opened");
-        let turn = Flock::lock(file, FlockArg::LockExclusive).map_err(|(_, error)| error);
-        let turn = turn.expect("the lock file can be locked");
         let dir = tempfile::Builder::new().prefix(&format!("kvdb-{name}-")).tempdir();
         let dir = dir.expect("a temporary directory can be made");
-        Scenario { name, dir, started: Instant::now(), _turn: turn }
+        Scenario { name, dir, started: Instant::now() }
     }
 
     /// Prints that a phase begins.
@@ -40,7 +32,7 @@ impl Scenario {
         self.say(&format!("   {what}: {value}"));
     }
 
-    /// Prints a line. Straight to stderr, which the test runner does not hold back.
+    /// Prints a line.
     pub fn say(&self, line: &str) {
         let elapsed = self.started.elapsed().as_secs_f64();
         let _ = writeln!(std::io::stderr(), "[{} {elapsed:6.2}s] {line}", self.name);
@@ -65,7 +57,7 @@ impl Drop for Scenario {
             self.dir.disable_cleanup(true);
             self.say(&format!("FAILED; data and logs are kept in {}", self.dir.path().display()));
         } else {
-            self.say("== passed");
+            self.say("== ended");
         }
     }
 }

@@ -1,25 +1,54 @@
-//! Tools of others, which `make setup-clients` installs.
+//! Programs that tests need besides the binary, and skipping a test without them.
 
 use std::env;
+use std::fs::File;
+use std::io::Write;
 use std::path::PathBuf;
+use std::process::Command;
 
-use crate::scenario::Scenario;
-
-/// Says that a tool is missing.
+/// Records in the file `KVDB_SKIPS` that the running test is skipped, so that `.ci/nextest.sh` does not count it as passed.
 ///
 /// # Panics
-/// If all must be there: with `KVDB_ALL_CLIENTS` in the environment.
-pub fn skip(scenario: &Scenario, name: &str) {
-    assert!(env::var_os("KVDB_ALL_CLIENTS").is_none(), "not installed: {name}");
-    scenario.say(&format!("!! SKIPPED: {name} is not installed (make setup-clients)"));
+/// If nobody counts skips, as in CI: a skip is a failure then.
+pub fn skip(reason: &str) {
+    let path =
+        env::var_os("KVDB_SKIPS").unwrap_or_else(|| panic!("this test cannot run: {reason}"));
+    let test = env::var("NEXTEST_TEST_NAME").expect("nextest names the test");
+    let line = format!("{test} {}\n", reason.replace('\n', " "));
+    let written = File::options()
+        .append(true)
+        .open(path)
+        .and_then(|mut file| file.write_all(line.as_bytes()));
+    written.expect("the skip can be recorded");
 }
 
-/// A tool in the directory that `make setup-clients` fills; `None` with a message if it is missing.
-pub fn tool(scenario: &Scenario, path: &str) -> Option<PathBuf> {
-    let found = env::var_os("KVDB_CLIENTS").map(|dir| PathBuf::from(dir).join(path));
+/// Returns true if a program is on the `PATH`; otherwise skips the test.
+#[must_use]
+pub fn has(program: &str) -> bool {
+    let found = Command::new(program).arg("--version").output().is_ok();
+    if !found {
+        skip(&format!("{program} is not installed (make setup-clients)"));
+    }
+    found
+}
+
+/// Returns a tool that `deploy/tools.sh` installs; otherwise skips the test.
+#[must_use]
+pub fn tool(path: &str) -> Option<PathBuf> {
+    installed("KVDB_TOOLS", path, "make setup-clients")
+}
+
+/// Returns the binary of a release, such as `0.1`; otherwise skips the test.
+#[must_use]
+pub fn release(version: &str) -> Option<PathBuf> {
+    installed("KVDB_RELEASES", &format!("kvdb-{version}"), "make setup-released")
+}
+
+fn installed(variable: &str, path: &str, remedy: &str) -> Option<PathBuf> {
+    let found = env::var_os(variable).map(|dir| PathBuf::from(dir).join(path));
     let found = found.filter(|tool| tool.exists());
     if found.is_none() {
-        skip(scenario, path);
+        skip(&format!("{path} is not installed ({remedy})"));
     }
     found
 }

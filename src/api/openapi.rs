@@ -250,7 +250,8 @@ mod tests {
         let reference = include_str!("../../docs/reference/http.md");
         let (_, table) = reference.split_once("\n## Errors\n").unwrap();
         for code in ErrorCode::ALL {
-            let row = table.lines().find(|line| line.contains(&format!("`{code}`")));
+            let mut rows = table.lines().filter(|line| line.starts_with('|'));
+            let row = rows.find(|line| line.contains(&format!("`{code}`")));
             let row = row.unwrap_or_else(|| panic!("`{code}` is not in docs/reference/http.md"));
             let cells: Vec<_> = row.split('|').map(str::trim).collect();
             let status = code.status().as_u16().to_string();

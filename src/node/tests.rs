@@ -5,7 +5,6 @@ mod proposals;
 mod slow;
 mod watch;
 
-use std::net::TcpListener;
 use std::sync::atomic::AtomicI64;
 use std::time::{Duration, Instant};
 
@@ -15,7 +14,7 @@ use tokio::runtime::Handle;
 
 use super::peer_messages::Hello;
 use super::*;
-use crate::clock::{Clock, ClockAndRandom, ClockSource, SystemClocks};
+use crate::clock::{Clock, ClockSource, SystemClocks};
 use crate::config::{Config, Options, OwnId};
 use crate::error::Missing;
 use crate::executor::BucketRequest;
@@ -23,6 +22,7 @@ use crate::group::{Consistency, refuse_lost_log, refuse_old_identity};
 use crate::kv::{BucketId, Condition, Key, Lifetime, Number, Operation, PolicyPatch, store};
 use crate::raft::LogStore;
 use crate::storage::{DataDir, Identity, State, Tuning};
+use crate::testing::free_address;
 
 const HOUR_MS: i64 = 3_600_000;
 
@@ -43,18 +43,6 @@ impl ClockSource for WallClock {
 
     fn monotonic_ms(&self) -> i64 {
         self.1.monotonic_ms()
-    }
-}
-
-/// An address nobody listens on, below the ports that outgoing connections are given: one of those
-/// could be taken between this and the node's own bind.
-fn free_address() -> String {
-    loop {
-        let port = 11_000 + ClockAndRandom::default().seed() % 20_000;
-        let address = format!("127.0.0.1:{port}");
-        if TcpListener::bind(&address).is_ok() {
-            return address;
-        }
     }
 }
 

@@ -152,7 +152,7 @@ impl Keys {
     }
 
     /// Reads the files; `None` if they have not changed.
-    fn read_again(&self) -> Result<Option<Loaded>> {
+    pub(super) fn read_again(&self) -> Result<Option<Loaded>> {
         let contents = self.files.read()?;
         if contents == self.current().contents {
             return Ok(None);

@@ -227,14 +227,14 @@ async fn new_files_are_used_once_they_belong_together_and_old_cas_are_forgotten(
     // The key alone changes nothing.
     let renewed = ca.authority().issue_node(1, &[], 10).unwrap();
     fs::write(&files.key, &renewed.key).unwrap();
-    tokio::time::sleep(Duration::from_millis(1500)).await;
+    assert!(server.read_again().is_err());
     let (_, called) = meet(&server, peer_client(&client).unwrap(), "node-1.kvdb").await;
     assert_eq!(called, Ok(()));
     // Nor do the files of another node.
     let other = ca.node(3, &trusted);
     fs::copy(&other.key, &files.key).unwrap();
     fs::copy(&other.cert, &files.cert).unwrap();
-    tokio::time::sleep(Duration::from_millis(1500)).await;
+    assert!(server.read_again().is_err());
     let (_, called) = meet(&server, peer_client(&client).unwrap(), "node-1.kvdb").await;
     assert_eq!(called, Ok(()));
     let removed = server.next_ca_removed();
@@ -242,7 +242,12 @@ async fn new_files_are_used_once_they_belong_together_and_old_cas_are_forgotten(
     fs::write(&files.cert, &renewed.cert).unwrap();
     let both = [&ca, &new].map(|ca| fs::read(ca.path("ca.pem")).unwrap());
     fs::write(&trusted, both.concat()).unwrap();
-    tokio::time::sleep(Duration::from_millis(1500)).await;
+    let reloaded = async {
+        while !matches!(server.read_again(), Ok(None)) {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(TIME, reloaded).await.unwrap();
     assert_eq!(server.cas_removed(), 0, "one was added");
     fs::copy(new.path("ca.pem"), &trusted).unwrap();
     tokio::time::timeout(TIME, removed).await.unwrap();

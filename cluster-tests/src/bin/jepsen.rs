@@ -214,6 +214,10 @@ async fn run(settings: &Settings, isolation: &Isolation) -> ExitCode {
     if settings.kinds.iter().all(|kind| isolation.has(kind.needs).is_err()) {
         return wrong("this machine can do none of these faults");
     }
+    let missing = settings.kinds.iter().find_map(|kind| isolation.has(kind.needs).err());
+    if let Some(missing) = missing.filter(|_| std::env::var_os("KVDB_NO_SKIPS").is_some()) {
+        return wrong(&format!("KVDB_NO_SKIPS is set, but faults would be skipped: {missing}"));
+    }
     match campaign::campaign(settings, isolation).await {
         Ok(totals) => {
             campaign::print_line(&totals.to_string());

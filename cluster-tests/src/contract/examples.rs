@@ -16,11 +16,10 @@ pub async fn run_folders(
     scenario: &Scenario,
     cluster: &mut Cluster,
     scripts: &Path,
-    sessions: &Path,
+    sessions: &BTreeMap<String, String>,
 ) -> Vec<String> {
     let leader = cluster.leader().await;
     let examples = read_texts(scripts, "lua");
-    let sessions = read_texts(sessions, "session");
     let (names, covered): (Vec<_>, Vec<_>) = (examples.keys().collect(), sessions.keys().collect());
     assert_eq!(names, covered, "each example has a session and each session an example");
 

@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use crate::cluster::Cluster;
 use crate::scenario::Scenario;
@@ -12,17 +12,14 @@ use crate::transcript::Transcript;
 /// The base URL that such code has.
 const HOSTED: &str = "https://kvdb.io";
 
-/// Runs `curl.md` and `client.mjs` of the folder, and returns what differs from them. The client is left out
-/// where `node` is not installed.
+/// Runs `curl.md` of the folder, and returns what differs from it.
 ///
 /// # Panics
 /// When a file cannot be read.
 #[must_use]
-pub fn run_folder(scenario: &Scenario, cluster: &Cluster, dir: &Path) -> Vec<String> {
+pub fn curl(scenario: &Scenario, cluster: &Cluster, dir: &Path) -> Vec<String> {
     let transcript = fs::read_to_string(dir.join("curl.md")).expect("the transcript is there");
     let transcript = Transcript::of_document(&transcript);
-    let has_node = Command::new("node").arg("--version").stdout(Stdio::null()).status();
-    let has_node = has_node.is_ok_and(|status| status.success());
     let mut failures = Vec::new();
     for id in cluster.ids() {
         scenario.phase(&format!("curl against node {id}: {} commands", transcript.steps.len()));
@@ -30,18 +27,13 @@ pub fn run_folder(scenario: &Scenario, cluster: &Cluster, dir: &Path) -> Vec<Str
         fs::create_dir(&files).expect("a directory can be made");
         let found = transcript.run(&files, &[(HOSTED, cluster.url(id).to_owned())]);
         failures.extend(found.into_iter().map(|failure| format!("node {id}, curl.md {failure}")));
-        if !has_node {
-            scenario.say("!! SKIPPED: the JavaScript client, because `node` is not installed");
-            continue;
-        }
-        scenario.phase(&format!("the JavaScript client against node {id}"));
-        failures.extend(javascript(&dir.join("client.mjs"), cluster.url(id)));
     }
     failures
 }
 
 /// Runs the client, and returns its error output if it failed.
-fn javascript(client: &Path, base: &str) -> Option<String> {
+#[must_use]
+pub fn javascript(client: &Path, base: &str) -> Option<String> {
     let output = Command::new("timeout").args(["60", "node"]).arg(client).arg(base).output();
     let output = output.expect("node was found");
     let (out, err) = (&output.stdout, &output.stderr);

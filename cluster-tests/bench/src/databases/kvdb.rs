@@ -20,8 +20,6 @@ use crate::clients::ycsb::RECORD_BYTES;
 use crate::processes::die_with_parent;
 use crate::progress::print_progress;
 
-/// Number of attempts with other ports, when another process took one.
-const ATTEMPTS: usize = 3;
 /// Maximum time to retry one transaction while keys are written.
 const LOAD_MAX: Duration = Duration::from_secs(60);
 /// Maximum number of operations in a transaction.
@@ -121,17 +119,10 @@ fn place(id: u64, dir: &Path) -> Place {
 }
 
 async fn launched(launch: &Launch, dir: &Path) -> Result<Cluster, String> {
-    for attempt in 1..=ATTEMPTS {
-        let dir = dir.join(format!("try-{attempt}"));
-        let places = (1..=launch.nodes).map(|id| place(id, &dir)).collect();
-        let mut cluster = Cluster::launch_at(launch, dir, places);
-        match cluster.try_ready(READY).await {
-            Ok(()) => return Ok(cluster),
-            Err(_) if cluster.lost_a_port() => {}
-            Err(reason) => return Err(format!("our cluster is not ready: {reason}")),
-        }
-    }
-    Err("our ports were taken by others, again and again".to_owned())
+    let places = (1..=launch.nodes).map(|id| place(id, dir)).collect();
+    let mut cluster = Cluster::launch_at(launch, dir.to_owned(), places);
+    let ready = cluster.try_ready(READY).await;
+    ready.map(|()| cluster).map_err(|reason| format!("our cluster is not ready: {reason}"))
 }
 
 impl DatabaseCluster for KvdbCluster {

@@ -2,7 +2,6 @@
 //! stall as a process does.
 
 use std::collections::BTreeMap;
-use std::net::TcpListener as StdListener;
 use std::sync::mpsc;
 
 use tempfile::TempDir;
@@ -120,19 +119,8 @@ impl Member {
     }
 }
 
-/// Returns free addresses. Their ports are below those that outgoing connections get.
 fn free_addresses(count: usize) -> Vec<String> {
-    static NEXT: std::sync::atomic::AtomicU32 = std::sync::atomic::AtomicU32::new(0);
-    let mut free = Vec::new();
-    while free.len() < count {
-        let step = NEXT.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-        let port = 11_000 + (std::process::id().wrapping_mul(101) + step) % 20_000;
-        let address = format!("127.0.0.1:{port}");
-        if StdListener::bind(&address).is_ok() {
-            free.push(address);
-        }
-    }
-    free
+    std::iter::repeat_with(crate::testing::free_address).take(count).collect()
 }
 
 fn start(dir: &TempDir, listen: &[String], heartbeat_ms: u64) -> BTreeMap<NodeId, Member> {

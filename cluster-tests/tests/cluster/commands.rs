@@ -1,0 +1,26 @@
+//! The command line against a real node: `commands.md` has the commands and what they print.
+
+use std::os::unix::fs::symlink;
+
+use cluster_tests::launch::{ADMIN_KEY, Launch};
+use cluster_tests::process;
+use cluster_tests::scenario::Scenario;
+use cluster_tests::transcript::Transcript;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commands_print_what_the_transcript_shows() {
+    let scenario = Scenario::begin("commands");
+    scenario.phase("start a node");
+    let cluster = Launch::of(1).start(&scenario).await;
+    let transcript = Transcript::of_document(include_str!("../released/0.2/commands.md"));
+    assert!(transcript.steps.len() > 50, "{} commands", transcript.steps.len());
+    scenario.phase("run the commands");
+    let dir = scenario.dir().join("commands");
+    std::fs::create_dir(&dir).expect("a directory can be made");
+    symlink(process::binary(), dir.join("kvdb")).expect("a link can be made");
+    symlink(env!("CARGO_BIN_EXE_terminal"), dir.join("tty")).expect("a link can be made");
+    let address = cluster.url(1).trim_start_matches("http://").to_owned();
+    let here = [("localhost:7411", address), ("the-admin-key", ADMIN_KEY.to_owned())];
+    let failures = transcript.run(&dir, &here);
+    assert!(failures.is_empty(), "\n{}", failures.join("\n\n"));
+}

@@ -1,0 +1,220 @@
+//! A node whose data has changed on its disk, although every checksum is right: it is found, answers no reads, and gets a new
+//! copy.
+
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use cluster_tests::cluster::Cluster;
+use cluster_tests::http::Outcome;
+use cluster_tests::launch::{ADMIN_KEY, Launch};
+use cluster_tests::process;
+use cluster_tests::scenario::Scenario;
+use cluster_tests::wait::{holds, until};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+const PATIENCE: Duration = Duration::from_secs(30);
+const BUCKET: &str = "shop";
+/// Time for which clients go on after the damage was found: longer than a change of the leader.
+const AFTERWARDS: Duration = Duration::from_secs(2);
+/// Values of 1 MiB: a copy of them at this pace takes longer than a check.
+const BALLAST: usize = 64;
+const BYTES_PER_SECOND: &str = "4000000";
+
+/// Gives a key the value of another one in the data of a stopped node. With `totals`, the bucket's totals say so, too.
+fn change_a_row(data: &Path, totals: bool) {
+    let tool = Path::new(env!("CARGO_BIN_EXE_terminal")).with_file_name("examples/corrupt-row");
+    let mut command = Command::new(tool);
+    command.arg(data).args([BUCKET, "apples", "pears"]).args(totals.then_some("--totals"));
+    assert!(command.status().expect("`make build` builds the tool").success());
+}
+
+/// Clients that are at work while the damage of a node is found.
+struct Clients {
+    /// The text of a watch at the damaged node, until that ends it.
+    watch: JoinHandle<String>,
+    /// Writes 1, 2, 3 … to a key at a sound node. Returns the last number, and the writes that were refused.
+    writer: JoinHandle<(usize, Vec<String>)>,
+    stop: watch::Sender<bool>,
+}
+
+impl Clients {
+    async fn start(cluster: &Cluster, damaged: u64, sound: u64) -> Self {
+        let watched =
+            cluster.http.get(cluster.at(damaged, &format!("/{BUCKET}/?watch&prefix=count")));
+        let watched = watched.timeout(PATIENCE).send();
+        let watch = tokio::spawn(async { watched.await.unwrap().text() });
+        until("the watch to begin", PATIENCE, async || {
+            let metrics =
+                cluster.http.get(cluster.at(damaged, "/metrics")).expect(200).await.text();
+            holds(metrics.contains("\nkvdb_http_watches 1\n"), || "no watcher".to_owned())
+        })
+        .await;
+        let (stop, stopped) = watch::channel(false);
+        let (http, count) = (cluster.http.clone(), cluster.at(sound, &format!("/{BUCKET}/count")));
+        let script = cluster.at(sound, &format!("/{BUCKET}/scripts/count"));
+        let writer = tokio::spawn(async move {
+            let (mut number, mut refused) = (1, Vec::new());
+            loop {
+                // One is passed on to the leader, the other redirected.
+                let write = match number % 2 {
+                    0 => http.put(&count, number.to_string()),
+                    _ => http.post(format!("{script}?number={number}"), "").follow(),
+                };
+                match write.outcome().await {
+                    Outcome::Done(_) if *stopped.borrow() => return (number, refused),
+                    Outcome::Done(_) => number += 1,
+                    Outcome::Refused(why) => refused.push(why),
+                    // It is written once more.
+                    Outcome::Unknown(_) => {}
+                }
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        });
+        Clients { watch, writer, stop }
+    }
+
+    /// Checks that no write was refused, and that the watch has ended and goes on at a sound node without a gap.
+    async fn finish(self, cluster: &Cluster, sound: u64) {
+        tokio::time::sleep(AFTERWARDS).await;
+        self.stop.send_replace(true);
+        let (last, refused) = self.writer.await.unwrap();
+        assert!(refused.is_empty(), "{refused:?}");
+        let text = self.watch.await.unwrap();
+        let (events, end) = text.rsplit_once("event: end\ndata: ").unwrap();
+        assert!(end.contains(r#""reason":"shutdown""#), "{end}");
+        let since = events.rsplit_once("\nid: ").unwrap().1.split('\n').next().unwrap();
+        let values = |text: &str, before: &str, behind: &str| {
+            let parts = text.split(before).skip(1);
+            parts
+                .map(|part| part.split(behind).next().unwrap().parse().unwrap())
+                .collect::<Vec<usize>>()
+        };
+        let mut seen = values(events, r#""value":"#, ",");
+        assert!(!seen.is_empty() && seen.len() < last, "{} of {last}", seen.len());
+        let left = (last - seen.last().unwrap()).to_string();
+        let rest =
+            cluster.cli(sound, &["watch", BUCKET, "count", "--since", since, "--limit", &left]);
+        seen.extend(values(&rest.stdout, "count=", "\n"));
+        seen.dedup();
+        assert_eq!(seen, (1..=last).collect::<Vec<_>>());
+    }
+}
+
+/// Begins a backup of a node.
+fn begin_backup(cluster: &Cluster, node: u64, store: &Path) -> Child {
+    process::command()
+        .args(["backup", "create", "--bytes-per-second", BYTES_PER_SECOND])
+        .arg(store)
+        .env("KVDB_URL", cluster.url(node))
+        .env("KVDB_ADMIN_KEY", ADMIN_KEY)
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap()
+}
+
+/// Checks that nobody takes the copy of a damaged node for a backup.
+fn check_no_base(cluster: &Cluster, backup: Child, store: &Path) {
+    let output = backup.wait_with_output().unwrap();
+    let why = String::from_utf8(output.stderr).unwrap();
+    assert!(!output.status.success() && why.contains("broke off"), "{why}");
+    let parts = std::fs::read_dir(store).unwrap().count();
+    assert_eq!(parts, 1, "the copy had begun");
+    let listed = cluster.cli(1, &["backup", "list", store.to_str().unwrap()]);
+    assert_eq!((listed.success, listed.stdout.as_str()), (true, ""), "{listed:?}");
+}
+
+/// Changes a row on a node, has it found, and gives the node a new copy.
+/// With `leads`, it leads until then, and the totals of its bucket match the row.
+async fn damage_and_renew(scenario: &Scenario, cluster: &mut Cluster, node: u64, leads: bool) {
+    scenario.phase("a row changes on a disk, and nothing shows it");
+    cluster.agree().await;
+    cluster.stop(node).await;
+    change_a_row(cluster.data(node), leads);
+    cluster.restart(node);
+    cluster.ready().await;
+    let apples = cluster.at(node, &format!("/{BUCKET}/apples"));
+    assert_eq!(cluster.http.get(&apples).expect(200).await.text(), "7", "wrong, and looks right");
+
+    scenario.phase("a check finds it, and the node answers no reads");
+    let other = cluster.others(node).pop().unwrap();
+    if leads {
+        let moved = cluster.cli(other, &["cluster", "transfer", &node.to_string()]);
+        assert!(moved.success, "{moved:?}");
+    }
+    let store = scenario.dir().join(format!("backup-{node}"));
+    let backup = begin_backup(cluster, node, &store);
+    let clients = Clients::start(cluster, node, other).await;
+    let checked = cluster.cli(other, &["cluster", "check"]);
+    assert!(!checked.success, "{checked:?}");
+    assert!(checked.stdout.contains(&format!("\n{node}     damaged\n")), "{checked:?}");
+    assert_eq!(checked.stdout.matches("sound").count(), 2, "{checked:?}");
+    assert!(checked.stderr.contains("kvdb cluster renew --url"), "{checked:?}");
+    clients.finish(cluster, other).await;
+    check_no_base(cluster, backup, &store);
+    let leader = cluster.leader().await;
+    assert_ne!(leader, node);
+    let refused = cluster.http.get(&apples).expect(503).await.text();
+    assert!(refused.starts_with("the data of this node is damaged"), "{refused}");
+    assert!(refused.contains(&format!("ask {} or", cluster.url(leader))), "{refused}");
+    let why = cluster.http.get(cluster.at(node, "/readyz")).expect(503).await.text();
+    assert!(why.contains("is damaged"), "{why}");
+    let metrics = cluster.http.get(cluster.at(node, "/metrics")).expect(200).await.text();
+    assert!(metrics.contains("\nkvdb_data_damaged 1\n"), "{metrics}");
+
+    scenario.phase("a restart does not forget it, and the node passes writes on");
+    cluster.kill(node);
+    cluster.restart(node);
+    until("the node to answer", PATIENCE, async || {
+        cluster.http.get(cluster.at(node, "/livez")).send().await.map_err(|e| e.reason)
+    })
+    .await;
+    cluster.http.get(&apples).expect(503).await;
+    let pears = cluster.at(node, &format!("/{BUCKET}/pears"));
+    cluster.http.put(&pears, "8").must(PATIENCE).await;
+
+    scenario.phase("the node gets a new copy");
+    until("the node to get its copy", PATIENCE, async || {
+        // It refuses until it has heard from the others.
+        let renewed = cluster.cli(node, &["cluster", "renew"]);
+        if renewed.success { Ok(()) } else { Err(format!("{renewed:?}")) }
+    })
+    .await;
+    cluster.ready().await;
+    assert_eq!(cluster.http.get(&apples).expect(200).await.text(), "5");
+    cluster.http.put(&pears, "7").must(PATIENCE).await;
+    let checked = cluster.cli(other, &["cluster", "check"]);
+    assert_eq!(
+        (checked.success, checked.stdout.matches("sound").count()),
+        (true, 3),
+        "{checked:?}"
+    );
+    cluster.agree().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_changed_row_is_found_and_mended() {
+    let scenario = Scenario::begin("changed-row");
+    let mut cluster = Launch::of(3).start(&scenario).await;
+    let leader = cluster.leader().await;
+    cluster.create_bucket(leader, BUCKET, "").await;
+    for (key, value) in [("apples", "5"), ("pears", "7")] {
+        cluster.http.put(cluster.at(leader, &format!("/{BUCKET}/{key}")), value).expect(200).await;
+    }
+    cluster.put_script(leader, BUCKET, "count", "kvdb.set('count', kvdb.var.number)").await;
+    for number in 0..BALLAST {
+        let value: Vec<u8> = std::iter::repeat_with(|| fastrand::u8(..)).take(1 << 20).collect();
+        cluster
+            .http
+            .put(cluster.at(leader, &format!("/{BUCKET}/ballast-{number}")), value)
+            .expect(200)
+            .await;
+    }
+    let follower = cluster.others(leader).pop().unwrap();
+    damage_and_renew(&scenario, &mut cluster, follower, false).await;
+    // Its totals match its rows: only the comparison with others shows it.
+    let leader = cluster.leader().await;
+    damage_and_renew(&scenario, &mut cluster, leader, true).await;
+}

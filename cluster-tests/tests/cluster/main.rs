@@ -1,0 +1,37 @@
+//! All cluster tests, in one binary. It does not link the database, so a change in `src` does not rebuild it.
+
+#![expect(
+    clippy::unwrap_used,
+    clippy::indexing_slicing,
+    reason = "a failed expectation fails the test"
+)]
+
+mod audit;
+mod backup;
+mod commands;
+mod counter;
+mod damage;
+mod dashboards;
+mod disk_full;
+mod docs;
+mod durability;
+mod edge;
+mod exactly_once;
+mod failover;
+mod guards;
+mod health;
+mod history;
+mod integrity;
+mod limits;
+mod many_calls;
+mod membership;
+mod outside_suites;
+mod procedures;
+mod rates;
+mod recovery;
+mod redirect_matrix;
+mod released;
+mod scripts;
+mod snapshot;
+mod watch;
+mod workloads;

@@ -1,0 +1,148 @@
+//! Other people's tools, against this product: Schemathesis and the types of openapi-typescript hold the answers
+//! to the OpenAPI document, promtool judges the metrics, a foreign client of server-sent events reconnects, and
+//! the JavaScript client of the hosted service works.
+//!
+//! `make setup-clients` installs them. A test whose tool is missing is skipped.
+
+use std::fs;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use cluster_tests::contract::hosted;
+use cluster_tests::launch::{ADMIN_KEY, Launch};
+use cluster_tests::scenario::Scenario;
+use cluster_tests::tools::{has, tool};
+use cluster_tests::wait;
+
+/// Maximum seconds that a tool may run, for `timeout`.
+const TOOL_SECONDS: &str = "300";
+/// Maximum time until a client has connected.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+fn files() -> PathBuf {
+    Scenario::checkout().join("cluster-tests/tests/outside")
+}
+
+/// Runs a tool, for a limited time. Panics with its output if it fails.
+fn run(command: &mut Command) -> String {
+    let output = command.stdin(Stdio::null()).output().unwrap();
+    let text = [output.stdout, output.stderr].concat();
+    let text = String::from_utf8_lossy(&text).into_owned();
+    assert!(output.status.success(), "{command:?}: {}\n{text}", output.status);
+    text
+}
+
+fn limited(program: impl Into<PathBuf>) -> Command {
+    let mut command = Command::new("timeout");
+    command.arg(TOOL_SECONDS).arg(program.into());
+    command
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn generated_requests_get_the_answers_that_the_openapi_document_promises() {
+    let scenario = Scenario::begin("schemathesis");
+    let Some(schemathesis) = tool("outside/bin/schemathesis") else { return };
+    let cluster = Launch::of(1).start(&scenario).await;
+    for bucket in ["b", "changed"] {
+        let keys = format!("secret_key={ADMIN_KEY}&signing_key=signer");
+        cluster.create_bucket(1, bucket, &keys).await;
+    }
+    scenario.phase("generate requests");
+    let output = run(limited(schemathesis)
+        .arg("--config-file")
+        .arg(files().join("schemathesis.toml"))
+        .args(["run", "--no-color", &cluster.at(1, "/-/openapi.json")])
+        .current_dir(scenario.dir()));
+    scenario.say(output.trim_end().lines().last().unwrap_or_default());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn types_generated_from_the_openapi_document_compile() {
+    let scenario = Scenario::begin("typescript");
+    let Some(tsc) = tool("outside/node_modules/.bin/tsc") else { return };
+    let Some(generator) = tool("outside/node_modules/.bin/openapi-typescript") else { return };
+    let cluster = Launch::of(1).start(&scenario).await;
+    let document = cluster.http.get(cluster.at(1, "/-/openapi.json")).expect(200).await;
+    fs::write(scenario.dir().join("api.json"), document.text()).unwrap();
+    fs::copy(files().join("client.ts"), scenario.dir().join("client.ts")).unwrap();
+    scenario.phase("generate types, and compile a client with them");
+    run(limited(generator).args(["api.json", "--output", "api.ts"]).current_dir(scenario.dir()));
+    run(limited(tsc).args(["--noEmit", "--strict", "client.ts"]).current_dir(scenario.dir()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn promtool_finds_nothing_to_say_about_the_metrics() {
+    let scenario = Scenario::begin("promtool");
+    if !has("promtool") {
+        return;
+    }
+    let cluster = Launch::of(1).start(&scenario).await;
+    cluster.create_bucket(1, "b", "").await;
+    cluster.http.put(cluster.at(1, "/b/k"), "v").expect(200).await;
+    let metrics = cluster.http.get(cluster.at(1, "/metrics")).expect(200).await;
+    let file = scenario.dir().join("metrics");
+    fs::write(&file, metrics.text()).unwrap();
+    let check = limited("promtool")
+        .args(["check", "metrics"])
+        .stdin(fs::File::open(file).unwrap())
+        .output()
+        .unwrap();
+    let text = String::from_utf8_lossy(&[check.stdout, check.stderr].concat()).into_owned();
+    assert!(check.status.success() && text.is_empty(), "{}\n{text}", check.status);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_foreign_client_follows_a_bucket_across_a_restart() {
+    const KEYS: usize = 20;
+    let scenario = Scenario::begin("eventsource");
+    let Some(modules) = tool("outside/node_modules") else { return };
+    let mut cluster = Launch::of(3).start(&scenario).await;
+    let leader = cluster.leader().await;
+    let watched = cluster.others(leader).into_iter().next().unwrap();
+    cluster.create_bucket(leader, "b", "").await;
+
+    scenario.phase("watch a follower");
+    let log = scenario.dir().join("keys");
+    let last = format!("k{:02}", KEYS - 1);
+    let mut client = limited("node")
+        .arg(files().join("watch.mjs"))
+        .arg(modules)
+        .args([&cluster.at(watched, "/b/?watch"), &last])
+        .stdout(fs::File::create(&log).unwrap())
+        .spawn()
+        .unwrap();
+    let printed = || fs::read_to_string(&log).unwrap();
+    wait::until("the client's first event", PATIENCE, async || {
+        if printed().starts_with("at") { Ok(()) } else { Err(printed()) }
+    })
+    .await;
+
+    scenario.phase("write, and restart the follower meanwhile");
+    for number in 0..KEYS {
+        if number == KEYS / 2 {
+            cluster.kill(watched);
+        }
+        cluster.http.put(cluster.at(leader, &format!("/b/k{number:02}")), "v").expect(200).await;
+    }
+    cluster.restart(watched);
+    assert!(client.wait().unwrap().success(), "{}", printed());
+    let printed = printed();
+    let keys: Vec<_> = printed.lines().filter(|line| *line != "at").map(str::to_owned).collect();
+    let expected: Vec<_> = (0..KEYS).map(|number| format!("k{number:02}")).collect();
+    assert_eq!(keys, expected, "each key comes once, in order");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_javascript_client_of_the_hosted_service_works_on_every_node() {
+    if !has("node") {
+        return;
+    }
+    let scenario = Scenario::begin("hosted");
+    let cluster = Launch::of(3).start(&scenario).await;
+    let client = crate::released::path("0.1", "hosted/client.mjs");
+    for id in cluster.ids() {
+        assert_eq!(hosted::javascript(&client, cluster.url(id)), None);
+    }
+    cluster.agree().await;
+}

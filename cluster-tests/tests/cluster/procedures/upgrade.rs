@@ -1,0 +1,225 @@
+//! Rolling upgrades from each release, downgrades, and snapshots between versions.
+
+use std::path::Path;
+use std::time::Duration;
+
+use cluster_tests::cluster::Cluster;
+use cluster_tests::counter::Counter;
+use cluster_tests::http::Outcome;
+use cluster_tests::launch::{ADMIN_KEY, CLUSTER_SECRET, Launch};
+use cluster_tests::process;
+use cluster_tests::scenario::Scenario;
+use cluster_tests::tools::release;
+use cluster_tests::wait::{self, holds};
+use cluster_tests::watcher::Watcher;
+
+use super::{CALLS, CLIENTS, PATIENCE, Trial};
+
+/// The newest cluster version.
+const VERSION: u64 = 2;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rolling_upgrade_from_0_1() {
+    rolling_upgrade("0.1", 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rolling_upgrade_from_0_2() {
+    rolling_upgrade("0.2", 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn snapshots_pass_to_and_from_0_1() {
+    snapshots_pass("0.1").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn snapshots_pass_to_and_from_0_2() {
+    snapshots_pass("0.2").await;
+}
+
+/// Upgrades a cluster under load, downgrades it, and upgrades it again. `version` is the release's cluster version.
+async fn rolling_upgrade(name: &str, version: u64) {
+    let Some(released) = release(name) else { return };
+    let present = process::binary();
+    let mut trial = Trial::begin("upgrade", Launch::of(3).binary(&released)).await;
+    trial.cluster.create_bucket(1, "watched", "").await;
+    trial.cluster.create_bucket(1, "owned", "secret_key=owner").await;
+    let script = "kvdb.set('k' .. kvdb.var.n, kvdb.var.n) kvdb.print(kvdb.get('k' .. kvdb.var.n))";
+    trial.cluster.put_script_as(1, "owned", "put", script, Some("owner")).await;
+
+    let mut writes = 0;
+    let first = trial.leader_first().await;
+    step(&mut trial, "upgrade, the leader first", &first, &present, &mut writes).await;
+    let back = trial.leader_first().await;
+    step(&mut trial, "go back, the leader first", &back, &released, &mut writes).await;
+    let mut last = trial.leader_first().await;
+    last.rotate_left(1);
+    let (old, others) = last.split_last().unwrap();
+    step(&mut trial, "upgrade again, the leader last", others, &present, &mut writes).await;
+    if version < VERSION {
+        refuse_to_raise(&mut trial.cluster, *old).await;
+    }
+    step(&mut trial, "the last one", &[*old], &present, &mut writes).await;
+
+    trial.scenario.phase("raise the cluster's version");
+    let raised = trial.cluster.cli(others[0], &["cluster", "version", "--raise"]);
+    assert!(raised.success && raised.stdout.contains("works by version 2"), "{}", raised.stderr);
+    trial.load.more_acked(CALLS, PATIENCE).await;
+    let (scenario, mut cluster) = trial.end().await;
+    if version == VERSION {
+        return;
+    }
+
+    scenario.phase("the released binary refuses the data, and says why");
+    cluster.stop(*old).await;
+    cluster.process(*old).run_binary(&released);
+    cluster.restart(*old);
+    let exit = cluster.process(*old).exited(PATIENCE).await;
+    let log = cluster.log_tail(*old);
+    assert!(!exit.success() && log.contains("IDENTITY") && log.contains("format 4"), "{log}");
+    cluster.process(*old).run_binary(&present);
+    cluster.restart(*old);
+    cluster.ready().await;
+    cluster.agree().await;
+}
+
+/// Replaces the binary of some nodes, one after the other. Before each, every node answers calls of every kind, and a watch
+/// that began before misses nothing.
+async fn step(trial: &mut Trial, phase: &str, ids: &[u64], binary: &Path, writes: &mut u64) {
+    trial.scenario.phase(phase);
+    let urls = trial.cluster.urls(&trial.cluster.ids());
+    *writes += 1;
+    let since = call_every_way(&trial.cluster, *ids.first().unwrap(), *writes).await;
+    let watcher = Watcher::start(urls, "watched", since);
+    let mut last = since;
+    for id in ids {
+        trial.restart(*id, |cluster| cluster.process(*id).run_binary(binary)).await;
+        for node in trial.cluster.ids() {
+            *writes += 1;
+            last = call_every_way(&trial.cluster, node, *writes).await;
+        }
+    }
+    let watched = watcher.finish(last, PATIENCE).await;
+    watched.check_whole(since, last).unwrap();
+}
+
+/// Calls a script by a redirect with a ticket, writes by way of the node, and reads both back from it. Returns the revision
+/// of the bucket that is watched.
+async fn call_every_way(cluster: &Cluster, node: u64, serial: u64) -> u64 {
+    let limit = Duration::from_secs(5);
+    let script = cluster.at(node, &format!("/owned/scripts/put?n={serial}"));
+    let called = cluster.http.post(script, "").bearer("owner").follow().must(limit).await;
+    assert_eq!(called.text().trim(), serial.to_string());
+    let forwarded = cluster.at(node, "/watched/k");
+    let put = cluster.http.put(&forwarded, serial.to_string()).must(limit).await;
+    let owned = cluster.http.get(cluster.at(node, &format!("/owned/k{serial}"))).bearer("owner");
+    for read in [owned, cluster.http.get(forwarded)] {
+        assert_eq!(read.must(limit).await.text(), serial.to_string());
+    }
+    put.header("x-kvdb-revision").unwrap().parse().unwrap()
+}
+
+/// While one node has the released binary, the version is not raised; the refusal names the node.
+async fn refuse_to_raise(cluster: &mut Cluster, old: u64) {
+    for id in cluster.others(old) {
+        let raised = cluster.cli(id, &["cluster", "version", "--raise"]);
+        let named = raised.stderr.contains(&format!("node {old} "));
+        assert!(!raised.success && named, "{}{}", raised.stdout, raised.stderr);
+    }
+}
+
+async fn snapshots_pass(name: &str) {
+    let Some(released) = release(name) else { return };
+    let scenario = Scenario::begin("mixed-snapshots");
+    scenario.phase("three nodes of the released version that keep hardly any log");
+    let launch = Launch::of(3).snapshot_entries(500).keep_entries(10).binary(&released);
+    let mut cluster = launch.start(&scenario).await;
+    let old = cluster.leader().await;
+    let new = cluster.others(old)[0];
+    let counter = Counter::create(&cluster, old, "counted").await;
+    for (from, to, binary) in [(old, new, process::binary()), (new, old, released)] {
+        scenario.phase(&format!("node {from} sends a snapshot to node {to}"));
+        if cluster.leader().await != from {
+            cluster.admin("POST", to, "/-/cluster/leader", &format!("{{\"to\":{from}}}")).await;
+        }
+        let last = cluster.try_status(to).await.unwrap().last_log_index;
+        cluster.stop(to).await;
+        let running = cluster.running();
+        let load = counter.load(cluster.urls(&running), CLIENTS);
+        load.more_acked(3_000, PATIENCE).await;
+        load.stop().await;
+        // The leader keeps entries for as long as it tries to send them.
+        wait::until("the leader to purge what the node needs", PATIENCE, async || {
+            let purged = cluster.try_status(from).await?.purged_index;
+            holds(purged > last, || format!("purged {purged:?}, the node has {last:?}"))
+        })
+        .await;
+        cluster.process(to).run_binary(&binary);
+        cluster.restart(to);
+        cluster.ready().await;
+        let log = std::fs::read_to_string(cluster.log(to)).unwrap();
+        let since_start = log.rsplit_once("--- kvdb").unwrap().1;
+        assert!(since_start.contains("snapshot installed"), "{since_start}");
+        cluster.agree().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_version_waits_for_every_member() {
+    let Some(released) = release("0.1") else { return };
+    let present = process::binary();
+    let scenario = Scenario::begin("raise");
+    scenario.phase("three nodes, founded by the released version");
+    let mut cluster = Launch::of(3).binary(&released).start(&scenario).await;
+    for id in cluster.ids() {
+        cluster.stop(id).await;
+        cluster.process(id).run_binary(&present);
+        cluster.restart(id);
+        cluster.ready().await;
+    }
+    let refuse = |cluster: &Cluster, why: &str| {
+        let raised = cluster.cli(1, &["cluster", "version", "--raise"]);
+        assert!(!raised.success && raised.stderr.contains(why), "{}", raised.stderr);
+    };
+
+    scenario.phase("a member is silent");
+    cluster.stop(3).await;
+    refuse(&cluster, "node 3 does not answer");
+    cluster.restart(3);
+
+    scenario.phase("a learner has the released binary");
+    cluster.add_node_with(4, &released);
+    cluster.ready().await;
+    refuse(&cluster, "the binary of node 4 knows versions up to 1");
+    cluster.stop(4).await;
+    cluster.process(4).run_binary(&present);
+    cluster.restart(4);
+    cluster.ready().await;
+
+    scenario.phase("a node joins and buckets are created meanwhile");
+    cluster.add_node(5, CLUSTER_SECRET);
+    let creations = async {
+        for number in 0..50 {
+            cluster.create_bucket(2, &format!("bucket-{number}"), "").await;
+        }
+    };
+    let raise = wait::until("the version to be raised", PATIENCE, async || {
+        let url = cluster.at(3, "/-/cluster/version");
+        match cluster.http.post(url, "").bearer(ADMIN_KEY).outcome().await {
+            Outcome::Done(versions) => Ok(versions),
+            Outcome::Refused(why) | Outcome::Unknown(why) => Err(why),
+        }
+    });
+    let (versions, ()) = tokio::join!(raise, creations);
+    assert_eq!(versions.json()["version"], 2);
+    cluster.ready().await;
+    cluster.agree().await;
+
+    scenario.phase("a node with the released binary is not let in any more");
+    cluster.add_node_with(6, &released);
+    let exit = cluster.process(6).exited(PATIENCE).await;
+    let log = cluster.log_tail(6);
+    assert!(!exit.success() && log.contains("install a newer"), "{log}");
+    cluster.destroy(6);
+}

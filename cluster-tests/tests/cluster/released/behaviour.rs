@@ -1,0 +1,32 @@
+//! The scripts and commands of 0.1 against today's binary. `edge.rs` runs the HTTP sessions of all releases, and
+//! `commands.rs` the commands of 0.2.
+
+use cluster_tests::contract::{examples, hosted, read_texts};
+use cluster_tests::launch::{ADMIN_KEY, Launch};
+use cluster_tests::process;
+use cluster_tests::scenario::Scenario;
+use cluster_tests::transcript::Transcript;
+
+use super::{path, read};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn scripts_and_commands_of_0_1_work() {
+    let scenario = Scenario::begin("released-behaviour");
+    scenario.phase("start three nodes");
+    let mut cluster = Launch::of(3).start(&scenario).await;
+    let (scripts, sessions) =
+        (path("0.1", "scripts"), read_texts(&path("0.1", "examples"), "session"));
+    let mut failures = examples::run_folders(&scenario, &mut cluster, &scripts, &sessions).await;
+    failures.extend(hosted::curl(&scenario, &cluster, &path("0.1", "hosted")));
+
+    scenario.phase("what commands print");
+    let here = [
+        ("/path/to/kvdb", process::binary().display().to_string()),
+        ("http://a-node", cluster.url(1).to_owned()),
+        ("the-admin-key", ADMIN_KEY.to_owned()),
+    ];
+    let commands = Transcript::of_document(&read("0.1", "commands.md"));
+    failures.extend(commands.run(scenario.dir(), &here));
+    assert!(failures.is_empty(), "\n{}", failures.join("\n"));
+    cluster.agree().await;
+}

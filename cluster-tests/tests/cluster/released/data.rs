@@ -1,0 +1,155 @@
+//! Data directories, backups and exports that releases wrote, opened by today's binary.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::process::Command;
+
+use cluster_tests::cluster::Cluster;
+use cluster_tests::launch::{CLUSTER_SECRET, Launch};
+use cluster_tests::place::Place;
+use cluster_tests::process;
+use cluster_tests::scenario::Scenario;
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::{path, read};
+
+/// Keeps the answers that are recorded for repeated calls until 2036.
+const IDEMPOTENCY_SECONDS: u64 = 300_000_000;
+
+/// A request, and what the released version answered.
+#[derive(Deserialize)]
+struct Exchange {
+    method: String,
+    path: String,
+    headers: BTreeMap<String, String>,
+    send: String,
+    status: u16,
+    answer_headers: BTreeMap<String, String>,
+    /// The body, a character from U+0000 to U+00FF for each byte.
+    answer: String,
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn data_of_format_3_opens_whole() {
+    opens_whole("0.1", "format-3").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn data_of_format_4_opens_whole() {
+    opens_whole("0.2", "format-4").await;
+}
+
+async fn opens_whole(release: &str, format: &str) {
+    let scenario = Scenario::begin("released-data");
+    let [reads, writes] =
+        ["reads", "writes"].map(|name| read(release, &format!("{format}/{name}.jsonl")));
+    scenario.phase("start a node on the released version's data");
+    unpack(&scenario, &path(release, format).join("data.tar.gz"));
+    let mut cluster = start(&scenario).await;
+    check_answers(&cluster, 1, &reads).await;
+
+    scenario.phase("kill it and start it again");
+    cluster.kill(1);
+    cluster.restart(1);
+    cluster.ready().await;
+    check_answers(&cluster, 1, &reads).await;
+
+    scenario.phase("a new node joins, and answers the same");
+    cluster.add_node(2, CLUSTER_SECRET);
+    cluster.ready().await;
+    check_answers(&cluster, 2, &reads).await;
+    check_answers(&cluster, 2, &writes).await;
+    cluster.agree().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_of_format_1_restores_whole() {
+    let scenario = Scenario::begin("released-backup");
+    unpack(&scenario, &path("0.2", "format-4/backup.tar.gz"));
+    for args in ["backup verify backup --all", "restore --from backup --data d"] {
+        let output =
+            process::command().args(args.split(' ')).current_dir(scenario.dir()).output().unwrap();
+        assert!(output.status.success(), "{args}: {output:?}");
+    }
+    let cluster = start(&scenario).await;
+    // A restore moves each bucket to a new revision. The versions of its keys stay.
+    let policy = cluster.http.call("GET", cluster.at(1, "/shopa?policy"));
+    let policy = policy.header("Authorization", "Bearer s3").send().await.ok().unwrap();
+    let policy: Value = serde_json::from_slice(&policy.body).unwrap();
+    let revision = policy["revision"].as_u64().unwrap();
+    assert!(revision > 417, "{policy}");
+    let reads = read("0.2", "format-4/reads.jsonl")
+        .replace(r#"revision\":417"#, &format!(r#"revision\":{revision}"#));
+    let reads = reads.lines().map(|line| {
+        let mut exchange: Value = serde_json::from_str(line).unwrap();
+        exchange["answer_headers"].as_object_mut().unwrap().remove("x-kvdb-revision");
+        format!("{exchange}\n")
+    });
+    check_answers(&cluster, 1, &reads.collect::<String>()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_export_of_format_1_imports_whole() {
+    let scenario = Scenario::begin("released-export");
+    let cluster = Launch::of(1).start(&scenario).await;
+    let file = path("0.2", "format-4/export.jsonl");
+    let keys = "--secret-key s --write-key w --read-key r --signing-key g".split(' ');
+    let args: Vec<_> =
+        ["bucket", "import", "shopa", file.to_str().unwrap()].into_iter().chain(keys).collect();
+    let imported = cluster.cli(1, &args);
+    assert!(imported.success, "{imported:?}");
+    // The header, the digest and the version numbers of scripts belong to one bucket.
+    let contents = |export: &str| -> Vec<Value> {
+        let mut lines: Vec<Value> =
+            export.lines().skip(1).map(|line| serde_json::from_str(line).unwrap()).collect();
+        lines.pop();
+        lines.iter_mut().for_each(|line| drop(line.as_object_mut().unwrap().remove("version")));
+        lines
+    };
+    let exported = cluster.cli(1, &["bucket", "export", "shopa", "--key", "s"]);
+    let (then, now) = (contents(&read("0.2", "format-4/export.jsonl")), contents(&exported.stdout));
+    then.iter().zip(&now).for_each(|(then, now)| assert_eq!(then, now));
+    assert_eq!((then.len(), now.len()), (413, 413), "{}", exported.stderr);
+}
+
+fn unpack(scenario: &Scenario, archive: &Path) {
+    let unpacked =
+        Command::new("tar").arg("-xzf").arg(archive).current_dir(scenario.dir()).status();
+    assert!(unpacked.is_ok_and(|status| status.success()), "the data cannot be unpacked");
+}
+
+/// Starts a node on the directory `d`.
+async fn start(scenario: &Scenario) -> Cluster {
+    let place = Place {
+        env: vec![("KVDB_CLUSTER_SECRET".to_owned(), CLUSTER_SECRET.to_owned())],
+        ..Place::on_loopback(1, scenario.dir().join("d"))
+    };
+    let launch = Launch::of(1).flag("--idempotency-seconds", IDEMPOTENCY_SECONDS);
+    let mut cluster = Cluster::launch_at(&launch, scenario.dir().join("logs"), vec![place]);
+    cluster.ready().await;
+    cluster
+}
+
+/// Asks a node what the released version was asked, and compares the answers.
+async fn check_answers(cluster: &Cluster, id: u64, exchanges: &str) {
+    let mut failures = Vec::new();
+    for line in exchanges.lines() {
+        let exchange: Exchange = serde_json::from_str(line).expect("a line is an exchange");
+        let Exchange { method, path, headers, send, .. } = &exchange;
+        let mut call = cluster.http.call(method, cluster.at(id, path)).body(send.clone()).follow();
+        for (name, value) in headers {
+            call = call.header(name, value);
+        }
+        let reply = call.send().await.unwrap_or_else(|failure| panic!("{}", failure.reason));
+        let answer: String = reply.body.iter().copied().map(char::from).collect();
+        let mut headers = exchange.answer_headers.iter();
+        let same = reply.status == exchange.status
+            && headers.all(|(name, value)| reply.header(name) == Some(value))
+            && answer == exchange.answer;
+        if !same {
+            failures.push(format!("node {id}: {method} {path}\n  then: {line}\n  now: {reply}"));
+        }
+    }
+    assert!(failures.is_empty(), "\n{}", failures.join("\n"));
+}

@@ -1,0 +1,154 @@
+//! Log lines by their module, and metrics, as operators of the released version watch them.
+
+use std::collections::BTreeSet;
+use std::net::TcpStream;
+use std::process::Command;
+use std::time::Duration;
+
+use cluster_tests::cluster::Cluster;
+use cluster_tests::launch::{CLUSTER_SECRET, Launch};
+use cluster_tests::scenario::Scenario;
+use cluster_tests::wait::{self, holds};
+use tidy::Source;
+
+use super::read_all;
+
+/// Maximum wait until a node has written a line.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// Time that a watch stays open.
+const WATCH: Duration = Duration::from_millis(200);
+/// Maximum of open files of the node that is to refuse connections.
+const FILES: usize = 100;
+
+/// The log lines that the test below causes.
+const CAUSED: [&str; 15] = [
+    "a slow script",
+    "answered",
+    "cannot accept a connection",
+    "founded the cluster",
+    "handed over leadership",
+    "joined as a learner; `kvdb cluster promote` makes it a voter",
+    "leading",
+    "ready",
+    "receiving a snapshot",
+    "serving",
+    "snapshot installed",
+    "snapshot taken",
+    "stopped",
+    "stopping",
+    "{line}",
+];
+
+/// Logs a line that looks as it does in the source, and takes some milliseconds.
+const SCRIPT: &str = "for i = 1, 3e6 do end kvdb.log('{line}')";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn log_lines_and_metrics_keep_their_names() {
+    let scenario = Scenario::begin("released-monitoring");
+    let known = read_all("interface/log.txt");
+    let lines: Vec<_> = log_lines(&known).filter(|(_, line)| CAUSED.contains(line)).collect();
+    assert_eq!(lines.len(), CAUSED.len());
+    // Nodes write only lines of these modules.
+    let modules: BTreeSet<&str> = lines.iter().map(|(module, _)| *module).collect();
+    let filter =
+        modules.iter().fold("off".to_owned(), |filter, module| format!("{filter},{module}=info"));
+
+    scenario.phase("start three nodes");
+    let launch = Launch::of(3).flag("--log", filter).flag("--script-slow-ms", 1).keep_entries(1);
+    let launch = launch.flag("--backup-to", scenario.dir().join("backup").display());
+    let mut cluster = launch.start(&scenario).await;
+    let leader = cluster.leader().await;
+    cause_requests(&mut cluster, leader).await;
+
+    scenario.phase("a fourth joins by a snapshot");
+    cluster.admin("POST", leader, "/-/cluster/snapshot", "").await;
+    cluster.add_node(4, CLUSTER_SECRET);
+    cluster.ready().await;
+    let known = read_all("interface/metrics.txt");
+    wait::until("the metrics of periodic tasks", PATIENCE, async || {
+        let metrics = metrics(&cluster).await;
+        let gone: Vec<_> = known.lines().filter(|line| !metrics.contains(*line)).collect();
+        holds(gone.is_empty(), || format!("gone, or of another type: {gone:?}"))
+    })
+    .await;
+
+    scenario.phase("a leader is killed, another stops");
+    cluster.kill(leader);
+    let second = cluster.leader().await;
+    cluster.restart(leader);
+    cluster.ready().await;
+    cluster.stop(second).await;
+
+    scenario.phase("each log line came from its module");
+    wait::until("the log lines", PATIENCE, async || {
+        let written = cluster.ids().into_iter().map(|id| std::fs::read_to_string(cluster.log(id)));
+        let written = written.collect::<Result<String, _>>().map_err(|error| error.to_string())?;
+        let is_written = |(module, line): &(&str, &str)| {
+            written.lines().any(|text| text.contains(&format!(" {module}: {line}")))
+        };
+        let missing: Vec<_> = lines.iter().filter(|line| !is_written(line)).collect();
+        holds(missing.is_empty(), || format!("not written: {missing:?}"))
+    })
+    .await;
+}
+
+/// The module and the text of each log line in the file.
+fn log_lines(file: &str) -> impl Iterator<Item = (&str, &str)> {
+    file.lines().filter_map(|line| line.split_once(": "))
+}
+
+/// Makes the nodes redirect, forward, watch, run a slow script, and refuse connections.
+async fn cause_requests(cluster: &mut Cluster, leader: u64) {
+    let follower = cluster.others(leader).into_iter().next().expect("there are three nodes");
+    cluster.create_bucket(leader, "b", "").await;
+    cluster.put_script(leader, "b", "slow", SCRIPT).await;
+    cluster.http.get(cluster.at(follower, "/b/scripts/slow")).follow().expect(200).await;
+    cluster.http.put(cluster.at(follower, "/b/k"), "v").expect(200).await;
+    // A watch has no end, so the call fails.
+    let _ = cluster.http.get(cluster.at(follower, "/b/?watch")).timeout(WATCH).send().await;
+
+    let pid = cluster.process(follower).pid().to_string();
+    let limit = format!("--nofile={FILES}");
+    let limited = Command::new("prlimit").args([&limit, "--pid", &pid]).status();
+    assert!(limited.is_ok_and(|status| status.success()), "prlimit failed");
+    let address = cluster.url(follower).trim_start_matches("http://").to_owned();
+    let connect = || TcpStream::connect(&address).expect("the kernel queues the connection");
+    let connections: Vec<_> = std::iter::repeat_with(connect).take(FILES).collect();
+    wait::until("a connection that is not accepted", PATIENCE, async || {
+        let log = cluster.log_tail(follower);
+        holds(log.contains("cannot accept a connection"), || log)
+    })
+    .await;
+    drop(connections);
+}
+
+/// The names and types of the metrics of all nodes.
+async fn metrics(cluster: &Cluster) -> BTreeSet<String> {
+    let mut metrics = BTreeSet::new();
+    for id in cluster.ids() {
+        let text = cluster.http.get(cluster.at(id, "/metrics")).expect(200).await.text();
+        metrics.extend(text.lines().filter(|line| line.starts_with("# TYPE")).map(str::to_owned));
+    }
+    metrics
+}
+
+/// Finds the lines in the sources, because most tell of failures that are hard to cause.
+#[test]
+fn every_log_line_stays_under_the_filter_of_its_module() {
+    let sources = tidy::read(&Scenario::checkout(), "src", &[".rs"]);
+    let known = read_all("interface/log.txt");
+    let lost: Vec<_> = log_lines(&known)
+        .filter(|(module, line)| !sources.iter().any(|source| logs(source, module, line)))
+        .map(|(module, line)| format!("{module}: {line}"))
+        .collect();
+    let help = "give the line a `target:` that names its old module";
+    assert!(lost.is_empty(), "\n{}\n{help}", lost.join("\n"));
+}
+
+/// Returns true if the file logs the line, and is in the module or names it as a target.
+fn logs(source: &Source, module: &str, line: &str) -> bool {
+    let path = source.path.trim_start_matches("src/").trim_end_matches(".rs");
+    let path = format!("kvdb::{}", path.trim_end_matches("/mod").replace('/', "::"));
+    let quoted = |text: &str| source.text.contains(&format!("\"{text}\""));
+    quoted(line) && (path.starts_with(module) || quoted(module))
+}

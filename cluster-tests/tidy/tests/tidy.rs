@@ -1,0 +1,474 @@
+//! The rules of the architecture, as tests: imports, foreign crates, lengths, comments.
+//!
+//! A new import between modules is a change of one line in the first table.
+
+#![expect(clippy::unwrap_used, reason = "a test that meets a surprise panics")]
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use tidy::Source;
+use tidy::imports::{cycles, graph};
+
+/// Each module of `src`, and the modules that it may import. Imports flow down: a module names only modules
+/// above it in this table.
+const IMPORTS: &[(&str, &[&str])] = &[
+    ("error", &[]),
+    ("version", &["error"]),
+    ("mutant", &[]),
+    ("testing", &[]),
+    ("metrics", &["error"]),
+    ("tls", &["error", "metrics"]),
+    ("bench", &["tls"]),
+    ("encoding", &["error"]),
+    ("kv", &["encoding", "error", "mutant", "version"]),
+    ("clock", &["kv"]),
+    ("config", &["kv", "error", "tls"]),
+    ("script", &["kv", "error", "mutant"]),
+    ("storage", &["kv", "encoding", "error", "version"]),
+    ("peer", &["encoding", "error", "tls", "version"]),
+    ("raft", &["peer", "storage", "kv", "encoding", "error", "metrics", "mutant", "version"]),
+    ("backup", &["raft", "storage", "kv", "encoding", "error", "tls"]),
+    ("executor", &["kv", "clock", "script", "raft", "storage", "encoding", "error", "mutant"]),
+    ("api", &["kv", "error"]),
+    (
+        "group",
+        &[
+            "executor", "raft", "peer", "script", "storage", "clock", "api", "kv", "config",
+            "encoding", "error", "mutant", "backup",
+        ],
+    ),
+    (
+        "node",
+        &[
+            "group", "raft", "peer", "storage", "clock", "api", "kv", "config", "encoding",
+            "error", "metrics", "tls", "version", "backup",
+        ],
+    ),
+    (
+        "http",
+        &[
+            "node", "group", "executor", "peer", "api", "kv", "script", "encoding", "error",
+            "metrics", "config", "mutant", "tls", "backup",
+        ],
+    ),
+    ("client", &["api", "error", "tls"]),
+    (
+        "cli",
+        &[
+            "http", "node", "client", "bench", "api", "config", "error", "kv", "metrics", "mutant",
+            "tls", "backup",
+        ],
+    ),
+    ("main", &["cli"]),
+];
+
+/// The roots of the crates whose files must not import each other in a circle.
+const CRATES: &[&str] =
+    &["src/lib.rs", "cluster-tests/src/lib.rs", "cluster-tests/bench/src/lib.rs"];
+
+/// A comment must not open with one of these words: "Whether it leads" says less than "Returns true if it
+/// leads".
+const RIDDLES: &[&str] = &["What", "Who", "Whoever", "Whether"];
+/// Tests that were frozen with a release: their comments stay.
+const RELEASED: &str = "cluster-tests/tests/released/";
+
+/// Each foreign crate that has a room of its own, and the room.
+const ROOMS: &[(&str, &[&str])] = &[
+    ("governor", &["src/http/audit.rs", "src/http/rate.rs"]),
+    ("rustix", &["src/main.rs", "src/executor/threads.rs", "src/storage/", "src/testing.rs"]),
+    ("libc", &["src/cli/crash.rs"]),
+    ("bincode", &["src/encoding.rs"]),
+    ("mlua", &["src/script/"]),
+    ("rocksdb", &["src/storage/"]),
+    ("openraft", &["src/raft/"]),
+    ("clap", &["src/cli/", "src/config/"]),
+    ("axum", &["src/http/", "src/peer/", "src/raft/", "src/node/"]),
+    ("object_store", &["src/backup/store.rs"]),
+    ("reqwest", &["src/client/", "src/peer/", "src/raft/replication/"]),
+    ("rustls", &["src/tls/"]),
+    ("tokio_rustls", &["src/tls/"]),
+    ("rcgen", &["src/tls/"]),
+    ("x509_parser", &["src/tls/"]),
+];
+
+/// I/O, waiting, clocks, randomness and unordered maps have no place in `kv`.
+const NOT_IN_KV: &[&str] = &[
+    "async",
+    "await",
+    "tokio",
+    "fs",
+    "net",
+    "Instant",
+    "SystemTime",
+    "HashMap",
+    "HashSet",
+    "rand",
+    "getrandom",
+    "thread",
+];
+
+/// Lines of a file, without its tests.
+const FILE_LINES_MAX: usize = 600;
+/// Lines of a function, without blanks and comments.
+const FUNCTION_LINES_MAX: usize = 70;
+/// Marks of unfinished work. Each is written in two parts, or it would be found here.
+const UNFINISHED: &[&str] = &[
+    concat!("TO", "DO"),
+    concat!("FIX", "ME"),
+    concat!("dbg", "!("),
+    concat!("todo", "!("),
+    concat!("unimplemented", "!("),
+];
+/// Paths that exist on one machine only.
+const MACHINE_PATHS: &[&str] = &["/home", "/root", "/work", "/Users"];
+/// The files and directories of the project's texts.
+const TEXTS: &[&str] = &[
+    "src",
+    "cluster-tests",
+    "deploy",
+    "docs",
+    ".ci",
+    ".config",
+    "Makefile",
+    "README.md",
+    "Cargo.toml",
+];
+const TEXT_ENDS: &[&str] = &[
+    ".rs",
+    ".lua",
+    ".sh",
+    ".toml",
+    ".md",
+    ".yaml",
+    ".yml",
+    ".session",
+    "Makefile",
+    "run",
+    "Dockerfile",
+];
+
+fn checkout() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
+}
+
+fn product() -> Vec<Source> {
+    tidy::read(&checkout(), "src", &[".rs"])
+}
+
+fn all_rust() -> Vec<Source> {
+    let mut all = product();
+    all.extend(tidy::read(&checkout(), "cluster-tests", &[".rs"]));
+    all
+}
+
+/// The module of `src` that a file belongs to.
+fn module(path: &str) -> &str {
+    let first = path.trim_start_matches("src/").split('/').next().unwrap();
+    first.trim_end_matches(".rs")
+}
+
+fn assert_none(failures: &[String]) {
+    assert!(failures.is_empty(), "\n{}\n", failures.join("\n"));
+}
+
+#[test]
+fn imports_flow_down() {
+    let table: BTreeMap<_, _> = IMPORTS.iter().copied().collect();
+    let mut failures = Vec::new();
+    for source in product() {
+        let from = module(&source.path);
+        if from == "lib" {
+            continue;
+        }
+        let Some(allowed) = table.get(from) else {
+            failures.push(format!("{}: the module `{from}` is not in the table", source.path));
+            continue;
+        };
+        for (to, line) in edges(&source) {
+            if to != from && !allowed.contains(&to.as_str()) {
+                failures.push(format!("{}:{line}: `{from}` may not import `{to}`", source.path));
+            }
+        }
+    }
+    assert_none(&failures);
+}
+
+/// The modules that a file imports from the crate's root.
+fn edges(source: &Source) -> Vec<(String, usize)> {
+    let mut edges = source.paths_from("crate");
+    edges.extend(source.paths_from("kvdb"));
+    let depth = source.path.matches('/').count();
+    let at_the_top = depth == 1 || (depth == 2 && source.path.ends_with("/mod.rs"));
+    if at_the_top {
+        edges.extend(source.paths_from("super"));
+    }
+    edges
+}
+
+#[test]
+fn nobody_climbs_past_its_own_module() {
+    let mut failures = Vec::new();
+    for source in product() {
+        for (segment, line) in source.paths_from("super") {
+            if segment == "super" {
+                failures
+                    .push(format!("{}:{line}: write `crate::` for `super::super`", source.path));
+            }
+        }
+    }
+    assert_none(&failures);
+}
+
+#[test]
+fn the_table_itself_flows_down() {
+    let names: Vec<_> = IMPORTS.iter().map(|(name, _)| *name).collect();
+    let mut above: BTreeSet<&str> = BTreeSet::new();
+    for (name, imports) in IMPORTS {
+        for import in *imports {
+            assert!(names.contains(import), "`{name}` may import `{import}`, which is no module");
+            assert!(above.contains(import), "`{name}` imports upwards: `{import}`");
+        }
+        above.insert(name);
+    }
+}
+
+#[test]
+fn files_import_each_other_in_no_circle() {
+    let mut failures = Vec::new();
+    for root in CRATES {
+        let sources = tidy::read(&checkout(), root.trim_end_matches("/lib.rs"), &[".rs"]);
+        let graph = graph(root, &sources);
+        for cycle in cycles(&graph) {
+            failures.push("These files import each other in a circle:".to_owned());
+            for file in &cycle {
+                for (import, names) in
+                    graph[file].iter().filter(|(import, _)| cycle.contains(*import))
+                {
+                    failures.push(format!("  {file} uses {names:?} of {import}"));
+                }
+            }
+        }
+    }
+    assert_none(&failures);
+}
+
+/// `lib.rs` declares the modules of the cluster tests in groups, which a newcomer can read in that order.
+#[test]
+fn cluster_tests_import_only_from_groups_above() {
+    const ROOT: &str = "cluster-tests/src/lib.rs";
+    let sources = tidy::read(&checkout(), "cluster-tests/src", &[".rs"]);
+    let lib = sources.iter().find(|source| source.path == ROOT).unwrap();
+    let groups: Vec<_> = lib.text.split("\n\n").map(|group| Source::new(ROOT, group)).collect();
+    let group = |path: &str| {
+        let name = path.trim_start_matches("cluster-tests/src/").split('/').next().unwrap();
+        let name = name.trim_end_matches(".rs");
+        groups.iter().position(|group| group.declared_modules().contains(&name))
+    };
+    let mut failures = Vec::new();
+    for (file, imports) in graph(ROOT, &sources) {
+        let below = imports.into_keys().filter(|import| group(import) > group(file));
+        failures
+            .extend(below.map(|import| format!("{file} imports {import}, of a group below it")));
+    }
+    assert_none(&failures);
+}
+
+#[test]
+fn comments_open_with_what_the_code_does() {
+    let mut found = Vec::new();
+    for under in TEXTS {
+        for source in tidy::read(&checkout(), under, TEXT_ENDS) {
+            if !source.path.ends_with(".md") && !source.path.starts_with(RELEASED) {
+                let lines = source.comments_that_open_with(RIDDLES);
+                found.extend(lines.into_iter().map(|line| format!("{}:{line}", source.path)));
+            }
+        }
+    }
+    assert!(found.is_empty(), "comments open with one of {RIDDLES:?}:\n{}", found.join("\n"));
+}
+
+#[test]
+fn each_foreign_crate_stays_in_its_room() {
+    let mut failures = Vec::new();
+    for source in product() {
+        for (name, rooms) in ROOMS {
+            if rooms.iter().any(|room| source.path.starts_with(room)) {
+                continue;
+            }
+            let lines = source.lines_with(name).into_iter();
+            failures.extend(
+                lines.map(|line| {
+                    format!("{}:{line}: only {rooms:?} may name `{name}`", source.path)
+                }),
+            );
+        }
+    }
+    assert_none(&failures);
+}
+
+#[test]
+fn the_core_is_pure() {
+    let mut failures = Vec::new();
+    for source in product().iter().filter(|source| module(&source.path) == "kv") {
+        for word in NOT_IN_KV {
+            let lines = source.lines_with(word).into_iter();
+            failures.extend(
+                lines.map(|line| format!("{}:{line}: `{word}` has no place in kv", source.path)),
+            );
+        }
+        for (segment, line) in source.paths_from("std") {
+            if segment == "time" || segment == "env" || segment == "process" {
+                failures.push(format!("{}:{line}: `std::{segment}` in kv", source.path));
+            }
+        }
+    }
+    assert_none(&failures);
+}
+
+#[test]
+fn files_and_functions_are_short() {
+    let mut failures = Vec::new();
+    for source in all_rust() {
+        let lines = source.shipped_lines();
+        if lines > FILE_LINES_MAX {
+            failures.push(format!("{}: {lines} lines, beyond {FILE_LINES_MAX}", source.path));
+        }
+        for function in source.functions() {
+            if function.lines > FUNCTION_LINES_MAX {
+                failures.push(format!(
+                    "{}:{}: `{}` has {} lines, beyond {FUNCTION_LINES_MAX}",
+                    source.path, function.line, function.name, function.lines
+                ));
+            }
+        }
+    }
+    assert_none(&failures);
+}
+
+#[test]
+fn nothing_is_left_unfinished() {
+    let mut failures = Vec::new();
+    for source in all_rust() {
+        for (index, line) in source.text.lines().enumerate() {
+            for word in UNFINISHED {
+                if line.contains(word) {
+                    failures.push(format!("{}:{}: {word}", source.path, index + 1));
+                }
+            }
+        }
+    }
+    assert_none(&failures);
+}
+
+#[test]
+fn every_file_is_compiled() {
+    let all: BTreeMap<String, Source> =
+        all_rust().into_iter().map(|source| (source.path.clone(), source)).collect();
+    let is_root = |path: &str| {
+        ["src/main.rs", "src/lib.rs", "cluster-tests/src/lib.rs"].contains(&path)
+            || [
+                "tests/cluster/main.rs",
+                "tidy/src/lib.rs",
+                "tidy/tests/tidy.rs",
+                "tools/corrupt_row.rs",
+            ]
+            .iter()
+            .any(|root| path == format!("cluster-tests/{root}"))
+            || (path.starts_with("cluster-tests/src/bin/") && path.matches('/').count() == 3)
+            || [
+                "src/lib.rs",
+                "src/main.rs",
+                "src/bin/instructions.rs",
+                "benches/road.rs",
+                "tests/end.rs",
+            ]
+            .iter()
+            .any(|root| path == format!("cluster-tests/bench/{root}"))
+    };
+    let mut reached = BTreeSet::new();
+    let mut next: Vec<&String> = all.keys().filter(|path| is_root(path)).collect();
+    while let Some(path) = next.pop() {
+        if !reached.insert(path) {
+            continue;
+        }
+        let dir = all[path].module_dir(is_root(path));
+        for name in all[path].declared_modules() {
+            let files = [format!("{dir}/{name}.rs"), format!("{dir}/{name}/mod.rs")];
+            next.extend(all.keys().filter(|path| files.contains(path)));
+        }
+    }
+    let dead = all.keys().filter(|path| !reached.contains(path));
+    let failures: Vec<_> = dead.map(|path| format!("{path}: no `mod` leads here")).collect();
+    assert_none(&failures);
+}
+
+/// A crate with other features is another build of it, and of all that depends on it: the database itself.
+#[test]
+fn tests_and_product_use_the_same_builds_of_crates() {
+    let (product, tests) =
+        (features_by_crate("normal,build"), features_by_crate("normal,build,dev"));
+    assert!(product.len() > 100, "{product:?}");
+    let differ = product.iter().filter(|crates| !tests.contains(*crates));
+    let failures = differ.map(|name| {
+        format!("{name}: tests use it with more features; name those in cluster-tests/Cargo.toml")
+    });
+    assert_none(&failures.collect::<Vec<_>>());
+}
+
+/// Each crate with its version and features, by `cargo tree` along these kinds of edges.
+fn features_by_crate(edges: &str) -> BTreeSet<String> {
+    let tree = Command::new(env!("CARGO"))
+        .args(["tree", "--locked", "--offline", "--workspace", "--prefix", "none"])
+        .args(["--format", "{p} [{f}]", "--edges", edges])
+        .current_dir(checkout())
+        .output()
+        .unwrap();
+    assert!(tree.status.success(), "{}", String::from_utf8_lossy(&tree.stderr));
+    let text = String::from_utf8(tree.stdout).unwrap();
+    // The tree marks a crate that it has shown before.
+    text.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+}
+
+#[test]
+fn links_of_documents_lead_somewhere() {
+    let mut failures = Vec::new();
+    for under in ["README.md", "docs"] {
+        for document in tidy::read(&checkout(), under, &[".md"]) {
+            let path = checkout().join(&document.path);
+            let dir = path.parent().unwrap();
+            let links = document.text.split("](").skip(1).filter_map(|rest| rest.split_once(')'));
+            for (link, _) in links {
+                let file = link.split('#').next().unwrap();
+                if !link.contains("://") && !file.is_empty() && !dir.join(file).exists() {
+                    failures.push(format!("{}: nothing is at `{link}`", document.path));
+                }
+            }
+        }
+    }
+    assert_none(&failures);
+}
+
+#[test]
+fn no_path_of_one_machine() {
+    let mut failures = Vec::new();
+    for under in TEXTS {
+        for source in tidy::read(&checkout(), under, TEXT_ENDS) {
+            for (index, line) in source.text.lines().enumerate() {
+                if MACHINE_PATHS.iter().any(|path| names_path(line, path)) {
+                    failures.push(format!("{}:{}: {}", source.path, index + 1, line.trim()));
+                }
+            }
+        }
+    }
+    assert_none(&failures);
+}
+
+/// Returns true if a line holds the path with something below it, as a path of its own.
+fn names_path(line: &str, path: &str) -> bool {
+    line.match_indices(&format!("{path}/")).any(|(at, _)| {
+        let before = line.get(..at).and_then(|before| before.chars().next_back());
+        before.is_none_or(|c| !(c.is_alphanumeric() || "._-}/)".contains(c)))
+    })
+}
