@@ -4,6 +4,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use http::{HeaderValue, Method};
 use serde::Deserialize;
+use tokio::sync::Semaphore;
 
 use super::answer::{self, Outcome, TRUNCATED, from_result, text};
 use super::body::BodyLimit;
@@ -21,6 +22,9 @@ use crate::kv::{
 };
 use crate::peer::Forwarded;
 use crate::script;
+
+/// Limits concurrent compilations: a hostile source takes the compiler some hundred megabytes.
+static COMPILERS: Semaphore = Semaphore::const_new(4);
 
 /// The limit on a script's source.
 pub(super) const SOURCE_LIMIT: BodyLimit =
@@ -67,7 +71,11 @@ pub(super) async fn roll_back(
 pub(super) async fn compile(call: &Call, name: &ScriptName, body: &Bytes) -> Result<String> {
     let source = parse_source(call, body)?;
     let name = name.clone();
-    let check = move || script::check(&name, &source).map(|()| source);
+    let permit = COMPILERS.acquire().await;
+    let check = move || {
+        let _permit = permit;
+        script::check(&name, &source).map(|()| source)
+    };
     let checked = tokio::task::spawn_blocking(check).await;
     checked.map_err(|e| Error::Internal(format!("compiling: {e}")))?
 }

@@ -1,7 +1,7 @@
 //! Arguments and results of the functions that scripts call.
 
 use bytes::Bytes;
-use mlua::{Lua, LuaString, MultiValue, Value};
+use mlua::{Lua, MultiValue, Value};
 
 use super::budget::OrMessage;
 use super::numbers;
@@ -99,12 +99,13 @@ fn shown(value: &Value) -> String {
     }
 }
 
-/// The text of a string value, such as the name of a field; `None` for any other value.
+/// Maximum size of a name that is copied out of the VM, where the memory limit does not count it. No valid name is as long.
+const NAME_BYTES_MAX: usize = 4096;
+
+/// The text of a string value, such as the name of a field; `None` for any other value. A huge one is truncated.
 pub(super) fn string_or_none(value: &Value) -> Option<String> {
-    match value {
-        Value::String(text) => Some(LuaString::to_string_lossy(text)),
-        _ => None,
-    }
+    let bytes = value.as_string()?.as_bytes();
+    Some(String::from_utf8_lossy(bytes.get(..NAME_BYTES_MAX).unwrap_or(&bytes)).into_owned())
 }
 
 /// Makes a Lua string.

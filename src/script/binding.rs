@@ -49,30 +49,3 @@ pub(super) fn freeze(
     table.set_readonly(true);
     Ok(())
 }
-
-/// The size up to which [`without_memory_limit`] lifts the limit, in bytes.
-const SMALL_BYTES: usize = 4 << 10;
-
-/// Runs `make`, which creates strings and tables of about that many bytes, without the memory limit if they
-/// are small.
-///
-/// With a limit, mlua makes each string and each table in a protected call, which takes several times as long
-/// as making it. The limit can be exceeded by little more than [`SMALL_BYTES`], and only once: the next
-/// allocation meets it.
-pub(super) fn without_memory_limit<T>(
-    lua: &Lua,
-    bytes: usize,
-    make: impl FnOnce() -> mlua::Result<T>,
-) -> mlua::Result<T> {
-    if bytes > SMALL_BYTES {
-        return make();
-    }
-    let limit = lua.set_memory_limit(0)?;
-    if limit > 0 && lua.used_memory() > limit {
-        lua.set_memory_limit(limit)?;
-        return make();
-    }
-    let made = make();
-    lua.set_memory_limit(limit)?;
-    made
-}

@@ -30,6 +30,8 @@ const LARGE_HEAP_WEIGHT: i64 = 16;
 const COLLECT_PART_MIN: usize = 64;
 /// Bytes that a library function handles in about the time of one step.
 const BYTES_PER_STEP: usize = 1024;
+/// Size up to which a caught host error does not count as memory, in bytes.
+const SMALL_ERROR_BYTES: usize = 2048;
 
 /// A result, or the error message that the script gets.
 pub(super) type OrMessage<T> = std::result::Result<T, String>;
@@ -49,6 +51,8 @@ pub(super) struct Budget {
     peak_bytes: Cell<usize>,
     /// Memory in use at which garbage is collected.
     collect_bytes: Cell<usize>,
+    /// Total size of the large host errors that the script has caught.
+    error_bytes: Cell<usize>,
     /// True once the call has ended, by its own choice or by an error: nothing may run any more.
     stopped: Cell<bool>,
     /// The error that ended the call.
@@ -68,6 +72,7 @@ impl Budget {
             idle_bytes: Cell::new(0),
             peak_bytes: Cell::new(0),
             collect_bytes: Cell::new(usize::MAX),
+            error_bytes: Cell::new(0),
             stopped: Cell::new(false),
             fatal: RefCell::new(None),
             place: RefCell::new(None),
@@ -87,6 +92,7 @@ impl Budget {
         self.idle_bytes.set(idle_bytes);
         self.peak_bytes.set(idle_bytes);
         self.collect_bytes.set(idle_bytes + self.limits.memory_bytes / 2);
+        self.error_bytes.set(0);
         self.stopped.set(false);
         *self.fatal.borrow_mut() = None;
         *self.place.borrow_mut() = None;
@@ -127,7 +133,8 @@ impl Budget {
     /// Collects garbage, and asks the watchdog afterwards, as this takes time.
     fn collect_garbage(&self, lua: &Lua) -> mlua::Result<()> {
         self.note_place(lua);
-        lua.gc_collect()?;
+        // mlua clears the interrupted frame to raise an error, so the script must not continue.
+        lua.gc_collect().map_err(|_| self.out_of_memory())?;
         let (used, max) = (lua.used_memory(), self.limits.memory_bytes);
         let left = (self.idle_bytes.get() + max).saturating_sub(used);
         self.collect_bytes.set(used + (left / 2).max(max / COLLECT_PART_MIN));
@@ -163,6 +170,17 @@ impl Budget {
     /// Counts steps for bytes that a host function handles.
     pub(super) fn charge_bytes(&self, bytes: usize) -> mlua::Result<()> {
         self.charge(1 + bytes / BYTES_PER_STEP)
+    }
+
+    /// Counts a caught host error against the memory limit. Its text lives outside of the VM until a garbage
+    /// collection, which it does nothing to trigger.
+    pub(super) fn charge_error(&self, error: &mlua::Error) -> mlua::Result<()> {
+        let bytes = self.error_bytes.get() + error_bytes(error).saturating_sub(SMALL_ERROR_BYTES);
+        self.error_bytes.set(bytes);
+        if is_out_of_memory(error) || bytes > self.limits.memory_bytes {
+            return Err(self.out_of_memory());
+        }
+        Ok(())
     }
 
     /// Makes the watchdog's turn come earlier while a pattern is matched whose steps take long. `work` is the
@@ -253,11 +271,20 @@ impl Budget {
 /// Returns true if the machine had no memory left, even if other errors are wrapped around that one.
 pub(super) fn is_out_of_memory(error: &mlua::Error) -> bool {
     match error {
-        mlua::Error::MemoryError(_) => true,
+        // A stack that cannot grow has met the limit, or has 16 MB of values in one frame.
+        mlua::Error::MemoryError(_) | mlua::Error::StackError => true,
         mlua::Error::CallbackError { cause, .. } | mlua::Error::WithContext { cause, .. } => {
             is_out_of_memory(cause)
         }
         _ => false,
+    }
+}
+
+fn error_bytes(error: &mlua::Error) -> usize {
+    match error {
+        mlua::Error::CallbackError { cause, traceback } => error_bytes(cause) + traceback.len(),
+        mlua::Error::RuntimeError(text) => text.len(),
+        _ => 0,
     }
 }
 

@@ -4,6 +4,9 @@
 //! Therefore it inlines no functions and unrolls no loops: a few hundred bytes of functions that call each
 //! other could become a hundred megabytes of bytecode. Bytecode above a limit is refused before it is loaded
 //! or kept.
+//!
+//! The compiler recurses over the syntax tree, whose depth only the length of the source bounds. So it runs on a
+//! thread with a stack in proportion to that length.
 
 use mlua::chunk::{ChunkMode, Compiler};
 use mlua::{Function, Lua};
@@ -18,6 +21,15 @@ use crate::kv::{Script, ScriptName};
 /// Maximum size of the bytecode of one script, in bytes. Ordinary programs take a small multiple of their
 /// source.
 pub(super) const BYTECODE_BYTES_MAX: usize = 4 << 20;
+
+/// Stack of the compiler for any source, in bytes.
+const STACK_BYTES: usize = 4 << 20;
+/// Further stack for each byte of source, several times the need. Only the pages in use take memory.
+const STACK_BYTES_PER_SOURCE_BYTE: usize = 2048;
+/// Maximum number of bytes that the optimiser may copy from constants into interpolated strings.
+const INTERPOLATED_BYTES_MAX: usize = 32 << 20;
+/// Luau's limit on a string that it concatenates from constants.
+const FOLDED_BYTES_MAX: usize = 4096;
 
 /// Some editors begin a file with this character. It is no part of the text.
 pub(super) const BYTE_ORDER_MARK: &str = "\u{feff}";
@@ -64,15 +76,58 @@ pub(super) fn compile(source: &str) -> mlua::Result<Vec<u8>> {
     let source = source.strip_prefix(BYTE_ORDER_MARK).unwrap_or(source);
     // A first line such as `#!/usr/bin/env lua` is not Lua. Its line break stays: lines are counted.
     let first = if source.starts_with('#') { source.find('\n').unwrap_or(source.len()) } else { 0 };
+    let source = source.split_at(first).1;
+    let compiled = std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new()
+            .name("compiler".to_owned())
+            .stack_size(STACK_BYTES + source.len() * STACK_BYTES_PER_SOURCE_BYTE)
+            // mlua's errors cannot cross threads.
+            .spawn_scoped(scope, || optimise(source).map_err(|e| messages::compiler_message(&e)))
+            .map_err(|error| mlua::Error::MemoryError(error.to_string()))?;
+        mlua::Result::Ok(thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    })?;
+    compiled.map_err(|message| mlua::Error::SyntaxError { message, incomplete_input: false })
+}
+
+/// Compiles with optimisations, unless they could take gigabytes: the optimiser copies a constant string into each
+/// interpolation of it.
+fn optimise(source: &str) -> mlua::Result<Vec<u8>> {
+    let interpolations = source.split_once('`').map_or(0, |(_, rest)| rest.matches('{').count());
+    let fits = |longest: usize| {
+        interpolations.saturating_mul(longest.max(FOLDED_BYTES_MAX)) <= INTERPOLATED_BYTES_MAX
+    };
+    if !fits(source.len()) {
+        let plain = compiler(0).compile(source)?;
+        if !longest_string(&plain).is_some_and(fits) {
+            return Ok(plain);
+        }
+    }
+    // Level 2 inlines calls within calls: the bytecode can grow exponentially with the source.
+    compiler(1).compile(source)
+}
+
+/// Returns the length of the longest string in bytecode. The string table follows two version bytes.
+pub(super) fn longest_string(bytecode: &[u8]) -> Option<usize> {
+    fn varint(bytes: &mut &[u8]) -> Option<usize> {
+        let digits = bytes.split_off(..=bytes.iter().position(|byte| *byte < 0x80)?)?;
+        Some(digits.iter().rfold(0, |value, byte| value << 7 | usize::from(byte & 0x7f)))
+    }
+    let mut rest = bytecode.get(2..)?;
+    (0..varint(&mut rest)?).try_fold(0, |longest, _| {
+        let length = varint(&mut rest)?;
+        rest = rest.get(length..)?;
+        Some(length.max(longest))
+    })
+}
+
+fn compiler(optimization_level: u8) -> Compiler {
     Compiler::new()
-        // Level 2 inlines calls within calls: the bytecode can grow exponentially with the source.
-        .set_optimization_level(1)
+        .set_optimization_level(optimization_level)
         .set_debug_level(1)
         // The compiler must not look up fields of `kvdb` when it loads a script: some change while it runs.
         .add_mutable_global("kvdb")
         // Luau's shortcut for it answers nil for an `Int64`, and never asks our own function.
         .add_disabled_builtin("tonumber")
-        .compile(source.split_at(first).1)
 }
 
 /// Refuses bytecode that is too large to load and keep.

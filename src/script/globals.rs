@@ -6,12 +6,14 @@
 
 use mlua::{Function, Lua, Table, Value};
 
-use super::binding::without_memory_limit;
+use super::fallible::without_memory_limit;
 
 /// Makes tables of globals.
 #[derive(Clone)]
 pub(super) struct Globals {
     pub(super) kvdb: Table,
+    /// The frozen globals behind those of each run.
+    pub(super) shared: Table,
     /// Leads to the machine's own globals.
     pub(super) metatable: Table,
 }
@@ -22,7 +24,7 @@ impl Globals {
         function.set_environment(without_memory_limit(lua, 0, || self.make(lua))?)?;
         let result = function.call(());
         // The function stays in the cache, and would keep its last globals alive.
-        function.set_environment(lua.globals())?;
+        function.set_environment(self.shared.clone())?;
         result
     }
 

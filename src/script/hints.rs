@@ -7,6 +7,8 @@ use std::cmp::Reverse;
 
 use mlua::{Lua, Table, Value};
 
+use super::fallible;
+
 /// Names that scripts for other systems use, and what there is here instead.
 const ELSEWHERE: [(&str, &str); 8] = [
     ("bit", "bit32"),
@@ -155,7 +157,7 @@ fn instead(lua: &Lua, name: &str, whole: &str) -> Option<String> {
 /// Looks up what all scripts have under a name such as `kvdb.get`.
 fn lookup(lua: &Lua, name: &str) -> Option<Value> {
     let (global, fields) = name.split_once('.').unwrap_or((name, ""));
-    let mut value: Value = lua.globals().get(global).ok()?;
+    let mut value: Value = fallible::globals(lua).ok()?.get(global).ok()?;
     for field in fields.split('.').filter(|field| !field.is_empty()) {
         let table: &Table = value.as_table()?;
         value = table.raw_get(field).ok()?;

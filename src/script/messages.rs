@@ -139,7 +139,6 @@ fn split_traceback(error: &mlua::Error) -> (String, String) {
 /// The message of an error of mlua itself. Scripts should not be able to cause the last kind.
 fn binding_message(error: &mlua::Error) -> String {
     match error {
-        mlua::Error::StackError => "stack overflow".to_owned(),
         error if is_out_of_memory(error) => "not enough memory".to_owned(),
         _ => "the call failed".to_owned(),
     }

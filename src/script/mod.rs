@@ -23,6 +23,10 @@
 //! or refuse it (`functions/library.luau`). The compiler cannot be stopped at all, so its work is limited by
 //! the length of the source (`compile.rs`).
 //!
+//! **Any allocation may fail.** That is how the memory limit is enforced. Luau needs some flags to survive it
+//! (`flags.rs`), and some methods of mlua do not (`fallible.rs`). The call then ends, and its VM is replaced.
+//! `tests/memory.rs` moves the limit through varied scripts.
+//!
 //! **Why `pcall` cannot catch a limit.** A limit must raise a Lua error, as there is no other way out of
 //! running Lua code. `pcall` catches Lua errors, and a script could go on in a loop around it. But the error
 //! is also noted in Rust, where no script can change it. From then on, each step and each host function
@@ -47,6 +51,8 @@ mod budget;
 mod cache;
 mod call;
 mod compile;
+mod fallible;
+mod flags;
 mod functions;
 mod globals;
 mod hints;

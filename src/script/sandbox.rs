@@ -15,7 +15,7 @@ use mlua::{Lua, LuaOptions, StdLib, Table, Value};
 
 use super::globals::Globals;
 use super::host::Host;
-use super::{functions, numbers};
+use super::{fallible, flags, functions, numbers};
 
 /// The global names of Luau that scripts have.
 const GLOBALS: &[&str] = &[
@@ -130,6 +130,7 @@ pub(super) struct Sandbox {
 
 impl Sandbox {
     pub(super) fn new(host: &Rc<Host>) -> mlua::Result<Self> {
+        flags::enable();
         let libs = StdLib::TABLE
             | StdLib::STRING
             | StdLib::MATH
@@ -140,7 +141,8 @@ impl Sandbox {
         // In spite of its name, `true` keeps Luau's own `pcall`: with it, a coroutine can yield inside of a
         // `pcall`. The panics that it is about do not happen in host functions.
         let lua = Lua::new_with(libs, LuaOptions::new().catch_rust_panics(true))?;
-        let all = lua.globals();
+        fallible::install(&lua)?;
+        let all = fallible::globals(&lua)?;
         numbers::install(&lua)?;
         let kvdb = functions::kvdb(&lua, host)?;
         functions::replace_library(&lua, host, &kvdb)?;
@@ -150,7 +152,7 @@ impl Sandbox {
         metatable.raw_set("__index", &all)?;
         metatable.raw_set("__metatable", false)?;
         metatable.set_readonly(true);
-        let globals = Globals { kvdb, metatable };
+        let globals = Globals { kvdb, shared: all.clone(), metatable };
         all.raw_set("require", functions::require(&lua, host, &globals)?)?;
         lua.sandbox(true)?;
         let meter = Rc::clone(host);

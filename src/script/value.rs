@@ -1,8 +1,9 @@
 //! Converts values between Lua and Rust.
 
 use bytes::Bytes;
-use mlua::{BString, Either, Lua, LuaString, Table, Value};
+use mlua::{BString, Either, Lua, LuaString, MultiValue, Table, Value};
 
+use super::fallible::has_metatable;
 use super::numbers::{Int64, text, whole};
 use crate::kv::number::{EXACT_MAX, float_text};
 
@@ -50,8 +51,19 @@ pub(super) fn print(lua: &Lua, value: &Value, out: &mut Vec<u8>) -> mlua::Result
 }
 
 /// Returns true for an `info` table, the second result of `kvdb.get`.
-pub(super) fn is_info(value: &Value, info_mt: &Table) -> bool {
-    matches!(value, Value::Table(table) if table.metatable().is_some_and(|mt| mt == *info_mt))
+pub(super) fn is_info(lua: &Lua, value: &Value, info_mt: &Table) -> mlua::Result<bool> {
+    value.as_table().map_or(Ok(false), |table| has_metatable(lua, table, info_mt))
+}
+
+/// Removes the `info` tables from arguments.
+pub(super) fn without_info(
+    lua: &Lua,
+    mut args: MultiValue,
+    info_mt: &Table,
+) -> mlua::Result<MultiValue> {
+    let mut failed = None;
+    args.retain(|arg| !is_info(lua, arg, info_mt).map_err(|e| failed = Some(e)).unwrap_or(true));
+    failed.map_or(Ok(args), Err)
 }
 
 /// The name of a value's type, for error messages.

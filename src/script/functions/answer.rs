@@ -37,8 +37,7 @@ pub(super) fn register(
     for (name, end) in [("print", &b""[..]), ("say", &b"\n"[..])] {
         let info_mt = info_mt.clone();
         let body = move |host: &Host, lua: &Lua, args: MultiValue| {
-            let printed = args.iter().filter(|arg| !value::is_info(arg, &info_mt));
-            print(host, lua, name, printed, end)
+            print(host, lua, name, value::without_info(lua, args, &info_mt)?.iter(), end)
         };
         kvdb.raw_set(name, function(lua, host, body)?)?;
     }

@@ -21,6 +21,7 @@ use crate::kv::number::float_text;
 use crate::script::arguments::{lua_string, value_or_message, wrong_type};
 use crate::script::binding::function;
 use crate::script::compile::BYTE_ORDER_MARK;
+use crate::script::fallible::has_metatable;
 use crate::script::host::Host;
 use crate::script::numbers::{integer, whole};
 use crate::script::value::type_name;
@@ -49,7 +50,7 @@ pub(super) fn table(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     json.raw_set(
         "encode",
         function(lua, host, move |host, lua, value| {
-            let mut encoder = Encoder { host, array_mt: &array_mt, out: Vec::new() };
+            let mut encoder = Encoder { host, lua, array_mt: &array_mt, out: Vec::new() };
             match encoder.value(&value, 0) {
                 Ok(()) => value_or_message(lua, Ok(lua_string(lua, &encoder.out)?)),
                 Err(Failed::Data(message)) => value_or_message(lua, Err(message)),
@@ -195,6 +196,7 @@ impl From<mlua::Error> for Failed {
 
 struct Encoder<'a> {
     host: &'a Host,
+    lua: &'a Lua,
     array_mt: &'a Table,
     out: Vec<u8>,
 }
@@ -237,7 +239,7 @@ impl Encoder<'_> {
         if depth >= DEPTH_MAX {
             return Err(Failed::Data(format!("more than {DEPTH_MAX} levels")));
         }
-        let marked = table.metatable().is_some_and(|mt| mt == *self.array_mt);
+        let marked = has_metatable(self.lua, table, self.array_mt)?;
         if marked || self.is_sequence(table)? {
             self.array(table, depth)
         } else {

@@ -8,8 +8,9 @@ use mlua::{Lua, MultiValue, Table, Value};
 use crate::error::{Error, Result};
 use crate::kv::{Condition, Key, Lifetime, Number, Permission, Record, Transaction};
 use crate::script::arguments::{self, Options, lua_string, wrong_type};
-use crate::script::binding::{function, without_memory_limit};
+use crate::script::binding::function;
 use crate::script::budget::OrMessage;
+use crate::script::fallible::without_memory_limit;
 use crate::script::host::Host;
 use crate::script::numbers;
 use crate::script::stack::raise;
@@ -103,7 +104,7 @@ fn set(
     info_mt: &Table,
     (key, value, options): (Value, Value, Value),
 ) -> mlua::Result<Value> {
-    let options = if value::is_info(&options, info_mt) { Value::Nil } else { options };
+    let options = if value::is_info(lua, &options, info_mt)? { Value::Nil } else { options };
     let options = set_options(lua, &options)?;
     let bytes = match value::stored(&value) {
         Some(bytes) => bytes,

@@ -60,11 +60,25 @@ local function handled(ok, ...)
 	error(caught((...)), 0)
 end
 
+-- Returns the results of `xpcall`. Without a box, there was no memory or stack left to call the handler.
+local function unboxed(ok, ...)
+	if ok then
+		return true, ...
+	end
+	local box = ...
+	if type(box) ~= "table" then
+		out_of_memory()
+	end
+	return false, box[1]
+end
+
 -- The handler runs in a `pcall` of its own, because Luau hides errors of a handler, and so the end of the
 -- call.
 function xpcall(f, handler, ...)
-	return results(raw_xpcall(f, function(value)
-		return handled(raw_pcall(handler, caught(value)))
+	return unboxed(raw_xpcall(f, function(value)
+		local ok, result = raw_pcall(handler, caught(value))
+		result = caught(result)
+		return { if ok then result else "error in error handling" }
 	end, ...))
 end
 
@@ -304,6 +318,7 @@ function table.concat(list, separator, first, last)
 	if done then
 		return text
 	end
+	caught(text)
 	if type(list) == "table" then
 		local texts = {}
 		for i, value in next, list do
@@ -329,7 +344,7 @@ function table.sort(list, before)
 	if before == nil then
 		local max = if length > 0 and type(rawget(list, 1)) == "number" then SORT_NUMBERS_MAX else SORT_MAX
 		-- It fails if there are numbers beside an int64. What it has moved by then is all still there.
-		if length > max or not raw_pcall(raw_sort, list) then
+		if length > max or not results(raw_pcall(raw_sort, list)) then
 			raw_sort(list, less)
 		end
 		return

@@ -10,7 +10,6 @@ use mlua::{Lua, Table, Value};
 use super::numbers::format_int64;
 use crate::script::arguments::{self, lua_string};
 use crate::script::binding::function;
-use crate::script::budget::is_out_of_memory;
 use crate::script::compile;
 use crate::script::host::Host;
 use crate::script::messages::{caught_message, caught_text};
@@ -29,7 +28,10 @@ pub(in crate::script) fn replace_library(
     host: &Rc<Host>,
     kvdb: &Table,
 ) -> mlua::Result<()> {
-    let bytecode = compile::compile(include_str!("library.luau"))?;
+    thread_local! {
+        static BYTECODE: mlua::Result<Vec<u8>> = compile::compile(include_str!("library.luau"));
+    }
+    let bytecode = BYTECODE.with(Clone::clone)?;
     let replace = compile::load_bytecode(lua, LIBRARY, &bytecode)?;
     replace.call((helpers(lua, host)?, kvdb))
 }
@@ -67,8 +69,10 @@ fn helpers(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
 /// `library.luau`. Any other error value stays as it is.
 fn caught_error(host: &Host, lua: &Lua, error: Value) -> mlua::Result<Value> {
     let message = match &error {
-        Value::Error(error) if is_out_of_memory(error) => return Err(host.budget.out_of_memory()),
-        Value::Error(error) => caught_message(error),
+        Value::Error(error) => {
+            host.budget.charge_error(error)?;
+            caught_message(error)
+        }
         // Luau's own messages are short.
         Value::String(text) if text.as_bytes().len() <= MESSAGE_BYTES_MAX => match text.to_str() {
             Ok(text) => text.to_owned(),

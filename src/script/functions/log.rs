@@ -8,7 +8,7 @@ use crate::script::arguments::wrong_type;
 use crate::script::binding::function;
 use crate::script::host::Host;
 use crate::script::log::LINE_BYTES_MAX;
-use crate::script::value;
+use crate::script::{fallible, value};
 
 /// Adds `kvdb.log`, and `print` to the globals. `info_mt` is the metatable of `info` tables, which are not
 /// printed.
@@ -20,8 +20,8 @@ pub(super) fn register(
 ) -> mlua::Result<()> {
     let mt = info_mt.clone();
     let log = move |host: &Host, lua: &Lua, args: MultiValue| {
-        let args = args.iter().filter(|arg| !value::is_info(arg, &mt));
-        write_line(host, lua, args, "", |position, arg| {
+        let args = value::without_info(lua, args, &mt)?;
+        write_line(host, lua, args.iter(), "", |position, arg| {
             Err(wrong_type(lua, "log", position, value::PRINTABLE, arg))
         })
     };
@@ -29,11 +29,11 @@ pub(super) fn register(
     let mt = info_mt.clone();
     // As in Lua, it takes any value, and separates them.
     let print = move |host: &Host, lua: &Lua, args: MultiValue| {
-        let args = args.iter().filter(|arg| !value::is_info(arg, &mt));
-        let tostring: Function = lua.globals().get("tostring")?;
-        write_line(host, lua, args, " ", |_, arg| tostring.call(arg))
+        let args = value::without_info(lua, args, &mt)?;
+        let tostring: Function = fallible::globals(lua)?.get("tostring")?;
+        write_line(host, lua, args.iter(), " ", |_, arg| tostring.call(arg))
     };
-    lua.globals().raw_set("print", function(lua, host, print)?)
+    fallible::globals(lua)?.raw_set("print", function(lua, host, print)?)
 }
 
 /// Logs values as one line. `other` makes the text of a value that `kvdb.print` would refuse.

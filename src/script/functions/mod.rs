@@ -27,7 +27,8 @@ use mlua::{Lua, Table, Value};
 pub(super) use self::library::replace_library;
 pub(super) use self::require::require;
 use super::arguments::string_or_none;
-use super::binding::{freeze, function, without_memory_limit};
+use super::binding::{freeze, function};
+use super::fallible::without_memory_limit;
 use super::host::Host;
 use super::stack::raise;
 

@@ -5,7 +5,8 @@ use std::rc::Rc;
 use bytes::Bytes;
 use mlua::{Function, Lua, Table, Value};
 
-use crate::script::binding::{function, without_memory_limit};
+use crate::script::binding::function;
+use crate::script::fallible::without_memory_limit;
 use crate::script::host::{Host, Session};
 use crate::script::value::pushed;
 

@@ -9,10 +9,9 @@ use proptest::sample::select;
 use proptest::test_runner::{TestCaseError, TestCaseResult};
 
 use super::*;
-use crate::testing::fuzz;
+use crate::testing::{fuzz, process_cpu_time};
 
-/// Time that a program may take beyond its limit. It is long because tests run as debug builds on busy
-/// machines.
+/// CPU time that a program may take beyond its limit, also under a sanitizer.
 const MARGIN: Duration = Duration::from_secs(4);
 
 const TIGHT: Limits = Limits {
@@ -446,9 +445,10 @@ fn no_bytes_are_a_program_that_harms() {
         .prop_map(|(word, times)| word.repeat(times.min(64 * 1024 / word.len().max(1))));
     let source = prop_oneof![4 => vec(words, 0..60).prop_map(|words| words.concat()), 1 => repeated, 1 => any::<String>()];
     fuzz(150, source, |source: String| {
-        let begun = Instant::now();
+        let begun = process_cpu_time();
         let checked = crate::script::check(&ScriptName::parse("test").unwrap(), &source);
-        prop_assert!(begun.elapsed() < MARGIN, "compiling took {:?}", begun.elapsed());
+        let took = process_cpu_time() - begun;
+        prop_assert!(took < MARGIN, "compiling took {took:?}");
         match checked {
             Ok(()) => judge(&field().run(&source)),
             Err(Error::Invalid(text)) => {

@@ -195,42 +195,6 @@ fn library_functions_end_in_time() {
     outcome.result.unwrap();
 }
 
-/// Functions that each call the previous one many times. Inlined, they would grow exponentially.
-fn calls_within_calls() -> String {
-    let mut source = "local function a() q.f() q.f() q.f() q.f() q.f() end\n".to_owned();
-    for (name, before) in [('b', 'a'), ('c', 'b'), ('d', 'c'), ('e', 'd')] {
-        let calls = format!("{before}() ").repeat(9);
-        writeln!(source, "local function {name}() {calls}end").unwrap();
-    }
-    source + &"e() ".repeat(80)
-}
-
-#[test]
-fn compiling_takes_time_and_memory_by_the_length_of_the_source() {
-    let constants = (1..60).fold("local s0 = ('x') .. 'yyyyyyyy'\n".to_owned(), |text, i| {
-        text + &format!("local s{i} = s{0} .. s{0} .. 'z'\n", i - 1)
-    });
-    for (what, source) in [
-        ("inlining", calls_within_calls()),
-        ("constant strings", constants),
-        ("unrolling", "for i=1,9 do for i=1,9 do for i=1,9 do f() g() h() end end end ".repeat(50)),
-        ("tables", format!("return {}{}", "{{},".repeat(60), "}".repeat(60))),
-        (
-            "closures",
-            format!("local a = 1 {} a = a {}", "f(function() ".repeat(60), "end) ".repeat(60)),
-        ),
-        ("parentheses", format!("return {}1{}", "(".repeat(150), ")".repeat(150))),
-        ("interpolation", format!("local a = 'x' {}", "local a = `{a}{a}{a}` ".repeat(60))),
-        ("conditions", format!("return {}1", "if a and b or c then 2 else ".repeat(100))),
-    ] {
-        let begun = Instant::now();
-        let bytecode = crate::script::compile::compile(&source).unwrap();
-        let took = begun.elapsed();
-        assert!(bytecode.len() <= 64 * source.len() + (64 << 10), "{what}: {}", bytecode.len());
-        assert!(took < Duration::from_millis(500), "{what}: {took:?}");
-    }
-}
-
 #[test]
 fn bytecode_and_the_cache_have_a_maximum_size() {
     use crate::script::cache::CACHE_BYTES_MAX;
@@ -363,34 +327,5 @@ fn damaged_data_ends_the_script_with_its_own_error() {
         let Report { txn, result, .. } = world.vm.run(&call, txn, watch);
         assert_eq!(result, Err(error));
         assert!(txn.finish().writes.is_empty());
-    }
-}
-
-#[test]
-#[ignore = "prints a measurement"]
-fn cost_of_a_call() {
-    let mut world = world().with("hits", "1");
-    for (name, source) in [
-        ("empty", ""),
-        ("print", "kvdb.print('hello')"),
-        ("counter", include_str!("../../../deploy/examples/counter.lua")),
-        (
-            "four calls",
-            "kvdb.set('a', kvdb.get('hits')) kvdb.incr('hits', 1) kvdb.print(kvdb.get('a'))",
-        ),
-    ] {
-        let call = world.call(source);
-        let watch = Rc::new(Counting::default());
-        let view: crate::kv::SharedView = Arc::new(world.store.clone());
-        let mut total = Duration::ZERO;
-        const RUNS: u32 = 20_000;
-        for _ in 0..RUNS {
-            let txn = transaction::read_only(view.clone(), BUCKET, NOW).unwrap().unwrap();
-            let begun = Instant::now();
-            let report = world.vm.run(&call, txn, watch.clone());
-            total += begun.elapsed();
-            report.result.unwrap();
-        }
-        eprintln!("{name}: {:?}", total / RUNS);
     }
 }

@@ -1,11 +1,13 @@
 //! Tests of everything that scripts can and cannot do. Each test runs scripts on a real machine.
 
+mod compiler;
 mod examples;
 mod functions;
 mod fuzz;
 mod hashes;
 mod hints;
 mod limits;
+mod memory;
 mod modules;
 mod numbers;
 mod permissions;
@@ -16,7 +18,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
@@ -30,6 +32,7 @@ use crate::kv::{
     Answer, BucketId, BucketMeta, CommandId, Grant, PolicyPatch, Record, Row, Script, ScriptName,
     Store, Table, Transaction, Write, transaction,
 };
+use crate::testing::cpu_time;
 
 const BUCKET: BucketId = BucketId(7);
 /// 2026-11-22 13:14:15.678 UTC.
@@ -56,16 +59,18 @@ struct Outcome {
     writes: Vec<(String, Option<String>)>,
     /// All written rows, including those that are no keys.
     rows: Vec<Write>,
+    /// CPU time.
     took: Duration,
     cost: Cost,
     log: Vec<String>,
 }
 
-struct Clock(Instant);
+/// Ends a script at a CPU time, which does not depend on the load of the machine.
+struct Clock(Duration);
 
 impl Watchdog for Clock {
     fn check(&self) -> Result<()> {
-        if Instant::now() < self.0 { Ok(()) } else { Err(limits().time_error()) }
+        if cpu_time() < self.0 { Ok(()) } else { Err(limits().time_error()) }
     }
 }
 
@@ -180,10 +185,10 @@ impl World {
     fn run(&mut self, source: &str) -> Outcome {
         let call = self.call(source);
         let txn = self.transaction();
-        let begun = Instant::now();
+        let begun = cpu_time();
         let watch = Rc::new(Clock(begun + Duration::from_millis(self.millis)));
         let Report { txn, result, cost, log, .. } = self.vm.run(&call, txn, watch);
-        let took = begun.elapsed();
+        let took = cpu_time() - begun;
         let rows = txn.finish().writes;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let writes =

@@ -1,0 +1,55 @@
+//! Calls of mlua at the memory limit, with fallible versions of the methods that panic there. Clippy rejects those.
+//!
+//! mlua keeps each value that Rust refers to in a slot of a Lua stack. A method that returns such a value without a
+//! `Result` panics if this stack cannot grow.
+
+#![expect(clippy::disallowed_methods, reason = "this module wraps them")]
+
+use mlua::{Lua, Table};
+
+/// The registry key of the shared globals.
+const GLOBALS: &str = "globals";
+
+/// Prepares a new VM, before it has a memory limit.
+pub(super) fn install(lua: &Lua) -> mlua::Result<()> {
+    lua.set_named_registry_value(GLOBALS, lua.globals())
+}
+
+/// Returns the globals that all scripts share.
+pub(super) fn globals(lua: &Lua) -> mlua::Result<Table> {
+    lua.named_registry_value(GLOBALS)
+}
+
+/// Returns true if a table has this metatable.
+pub(super) fn has_metatable(lua: &Lua, table: &Table, metatable: &Table) -> mlua::Result<bool> {
+    // Leaves a free slot for the next line.
+    drop(without_memory_limit(lua, 0, || lua.create_string(""))?);
+    Ok(table.metatable().as_ref() == Some(metatable))
+}
+
+/// The size up to which [`without_memory_limit`] lifts the limit, in bytes.
+const SMALL_BYTES: usize = 4 << 10;
+
+/// Runs `make`, which creates strings and tables of about that many bytes, without the memory limit if they
+/// are small.
+///
+/// With a limit, mlua makes each string and each table in a protected call, which takes several times as long
+/// as making it. The limit can be exceeded by little more than [`SMALL_BYTES`], and only once: the next
+/// allocation meets it.
+pub(super) fn without_memory_limit<T>(
+    lua: &Lua,
+    bytes: usize,
+    make: impl FnOnce() -> mlua::Result<T>,
+) -> mlua::Result<T> {
+    if bytes > SMALL_BYTES {
+        return make();
+    }
+    let limit = lua.set_memory_limit(0)?;
+    if limit > 0 && lua.used_memory() > limit {
+        lua.set_memory_limit(limit)?;
+        return make();
+    }
+    let made = make();
+    lua.set_memory_limit(limit)?;
+    made
+}

@@ -1,0 +1,77 @@
+//! Hostile sources: the compiler runs outside of the limits of a call.
+
+use super::*;
+use crate::kv::limits::SCRIPT_SOURCE_BYTES_MAX;
+use crate::script::compile::{compile, longest_string};
+use crate::testing::process_cpu_time;
+
+/// Functions that each call the previous one many times. Inlined, they would grow exponentially.
+fn calls_within_calls() -> String {
+    let mut source = "local function a() q.f() q.f() q.f() q.f() q.f() end\n".to_owned();
+    for (name, before) in [('b', 'a'), ('c', 'b'), ('d', 'c'), ('e', 'd')] {
+        let calls = format!("{before}() ").repeat(9);
+        writeln!(source, "local function {name}() {calls}end").unwrap();
+    }
+    source + &"e() ".repeat(80)
+}
+
+#[test]
+fn compiling_takes_time_and_memory_by_the_length_of_the_source() {
+    let constants = (1..60).fold("local s0 = ('x') .. 'yyyyyyyy'\n".to_owned(), |text, i| {
+        text + &format!("local s{i} = s{0} .. s{0} .. 'z'\n", i - 1)
+    });
+    for (what, source) in [
+        ("inlining", calls_within_calls()),
+        ("constant strings", constants),
+        ("unrolling", "for i=1,9 do for i=1,9 do for i=1,9 do f() g() h() end end end ".repeat(50)),
+        ("tables", format!("return {}{}", "{{},".repeat(60), "}".repeat(60))),
+        (
+            "closures",
+            format!("local a = 1 {} a = a {}", "f(function() ".repeat(60), "end) ".repeat(60)),
+        ),
+        ("parentheses", format!("return {}1{}", "(".repeat(150), ")".repeat(150))),
+        ("interpolation", format!("local a = 'x' {}", "local a = `{a}{a}{a}` ".repeat(60))),
+        ("conditions", format!("return {}1", "if a and b or c then 2 else ".repeat(100))),
+    ] {
+        let begun = process_cpu_time();
+        let bytecode = compile(&source).unwrap();
+        let took = process_cpu_time() - begun;
+        assert!(bytecode.len() <= 64 * source.len() + (64 << 10), "{what}: {}", bytecode.len());
+        assert!(took < Duration::from_millis(500), "{what}: {took:?}");
+    }
+}
+
+/// The parser limits nesting and the length of a chain, but not their product.
+#[test]
+fn the_deepest_syntax_trees_do_not_overflow_the_stack() {
+    for link in ["+a", "()", ".a", "''", "[a]", ":a()", "<a", " or a"] {
+        let chain = format!("{})", link.repeat(490));
+        let chains = SCRIPT_SOURCE_BYTES_MAX / (chain.len() + 2);
+        let source = format!("return {}a{}", "(".repeat(chains), chain.repeat(chains));
+        match crate::script::check(&ScriptName::parse("test").unwrap(), &source) {
+            Ok(()) => {}
+            Err(error) => assert!(error.to_string().starts_with("script `test` line 1"), "{error}"),
+        }
+    }
+}
+
+#[test]
+fn interpolations_do_not_multiply_a_long_constant() {
+    let constant = format!("local s, n = '{}', 0\n", "x".repeat(100_000));
+    let lines: String = (0..1000).map(|i| format!("n += #`{{s}}{i:03}`\n")).collect();
+    let source = format!("{constant}{lines}kvdb.print(n)");
+    let bytecode = compile(&source).unwrap();
+    assert!(bytecode.len() < 2 * source.len(), "{}", bytecode.len());
+    assert_eq!(longest_string(&bytecode), Some(100_000));
+    assert_eq!(world().prints(&source), "100003000");
+}
+
+#[test]
+fn a_long_script_with_many_interpolations_is_optimised() {
+    let source = format!(
+        "local s = '{}'\n{}",
+        "x".repeat(200),
+        "f(`{s}{s}{a}`) -- a comment\n".repeat(2000)
+    );
+    assert_eq!(longest_string(&compile(&source).unwrap()), Some(402));
+}
