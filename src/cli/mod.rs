@@ -19,6 +19,7 @@ mod calls;
 mod cert;
 mod cluster;
 mod console;
+mod crash;
 mod exchange;
 mod failure;
 mod history;

@@ -18,8 +18,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
 use super::args::{Start, VERSION};
-use super::console;
 use super::failure::Failure;
+use super::{console, crash};
 use crate::config::{Config, LogFormat, Options};
 use crate::error::Error;
 use crate::node::{Node, prepare_data};
@@ -47,6 +47,7 @@ pub(super) fn run(start: Start) -> Result<ExitCode, Failure> {
         return Ok(ExitCode::SUCCESS);
     }
     let set_filter = start_logging(&config);
+    crash::log_fatal_signals(config.log_format);
     mutant::announce();
     let edge = runtime("edge", None)?;
     let raft = runtime("raft", Some(RAFT_THREADS))?;

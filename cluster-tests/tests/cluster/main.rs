@@ -10,6 +10,7 @@ mod audit;
 mod backup;
 mod commands;
 mod counter;
+mod crashes;
 mod damage;
 mod dashboards;
 mod disk_full;
