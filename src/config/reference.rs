@@ -37,8 +37,7 @@ fn allowed_values(flags: &clap::Command, field: &str) -> String {
     let flag = flags.get_arguments().find(|flag| flag.get_id() == field);
     let values = flag.map(clap::Arg::get_possible_values).unwrap_or_default();
     let line = |value: &clap::builder::PossibleValue| {
-        let meaning = value.get_help().map(ToString::to_string).unwrap_or_default();
-        format!("# - {}: {meaning}\n", value.get_name())
+        Some(format!("# - {}: {}\n", value.get_name(), value.get_help()?))
     };
-    values.iter().map(line).collect()
+    values.iter().filter_map(line).collect()
 }
