@@ -98,7 +98,7 @@ package: setup setup-release setup-package ## Make a Debian package, a tarball a
 # --- Check
 
 .PHONY: quick
-quick: fmt clippy lint build setup-nextest ## Run before a commit: linters, unit tests and the HTTP contract
+quick: fmt clippy lint build setup-nextest ## Run before a commit: formatting, linters, unit tests, the HTTP contract and the manual's examples
 	@$(NEXTEST) --tests -E 'not binary(cluster) | test(/^(edge|commands|docs|scripts|released::interface)::/)'
 
 .PHONY: test
@@ -118,7 +118,7 @@ cluster-test: build setup-nextest setup-s3 ## Run the cluster tests; T=failover 
 	@$(NEXTEST) --test cluster $(if $(T),--ignore-default-filter $(T)) $(if $(V),--no-capture)
 
 .PHONY: test-extra
-test-extra: build setup-nextest setup-released setup-clients ## Test upgrades from the releases, outside suites and the benchmark
+test-extra: build setup-nextest setup-released setup-clients ## Test upgrades from the releases, real clients, outside suites and the benchmark's code
 	@$(NEXTEST) --lib --test cluster --test end --ignore-default-filter -E 'not default()' $(T)
 
 .PHONY: lint
