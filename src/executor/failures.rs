@@ -96,8 +96,8 @@ impl Failures {
             problem: problem.clone(),
         };
         if self.keep(txn.bucket(), &call.name, run) {
-            // Quoted, so that no script can write what looks like a line of the node itself.
-            let error = format!("{:?}", problem.to_string());
+            // The logger escapes a string field, so no script can forge a log line.
+            let error = problem.to_string();
             // The target by which `--log` selects all lines about scripts.
             tracing::warn!(target: "kvdb::script", script, path, caller = kind, error, "a script failed");
         }
