@@ -20,7 +20,9 @@ export PATH := $(KVDB_TOOLS)/bin:$(PATH)
 export KVDB_RELEASED ?= $(KVDB_RELEASES)/kvdb-$(or $(RELEASE),0.1)
 # With the whole workspace and one profile, each dependency has the same features everywhere and is compiled once.
 WORKSPACE := --locked --workspace --profile $(PROFILE)
-NEXTEST := .ci/nextest.sh --workspace --cargo-profile $(PROFILE)
+# Unit tests compile the whole crate again; optimising it would take longer than running them.
+UNOPTIMISED := --config profile.$(PROFILE).package.kvdb.opt-level=0
+NEXTEST := .ci/nextest.sh --workspace --cargo-profile $(PROFILE) $(UNOPTIMISED)
 CLUSTER := deploy/cluster.sh
 
 .PHONY: help
@@ -64,8 +66,8 @@ binary: setup
 	@cargo build $(WORKSPACE) --bin kvdb
 
 .PHONY: build
-build: setup ## Build the binary, the tests and their tools
-	@cargo build $(WORKSPACE) --bin kvdb --bin jepsen --example corrupt-row --tests
+build: setup ## Build the binary and the tools of the tests
+	@cargo build $(WORKSPACE) --bin kvdb --bin jepsen --example corrupt-row
 
 # Releases, and all that is measured, take RocksDB with every optimisation, and need no library of the system's but glibc's.
 RELEASE_ENV := env -u ZSTD_SYS_USE_PKG_CONFIG ROCKSDB_LIB_DIR=$(ROCKSDB_RELEASE_LIB_DIR)
@@ -119,7 +121,8 @@ cluster-test: build setup-nextest setup-s3 ## Run the cluster tests; T=failover 
 
 .PHONY: test-extra
 test-extra: build setup-nextest setup-released setup-clients ## Test upgrades from the releases, real clients, outside suites and the benchmark's code
-	@$(NEXTEST) --lib --test cluster --test end --ignore-default-filter -E 'not default()' $(T)
+	@.ci/nextest.sh --workspace --exclude kvdb --cargo-profile $(PROFILE) \
+		--lib --test cluster --test end --ignore-default-filter -E 'not default()' $(T)
 
 .PHONY: lint
 lint: ## Lint and type-check shell, Python and JavaScript files

@@ -12,7 +12,8 @@ export ASAN_OPTIONS=verify_asan_link_order=0:detect_leaks=0
 # Instrumented frames are several times as large.
 export RUST_MIN_STACK=$((16 << 20)) KVDB_FUZZ_CASES=$cases
 # Any changed setting gives Luau and its dependants builds of their own, beside the usual ones.
-arguments=(--workspace --tests --cargo-profile test-release --config 'profile.test-release.package.mlua-sys.debug=1')
+arguments=(--workspace --tests --cargo-profile test-release --config 'profile.test-release.package.mlua-sys.debug=1'
+    --config 'profile.test-release.package.kvdb.opt-level=0')
 cargo nextest run --locked "${arguments[@]}" --no-run
 
 SECONDS=0 rounds=0

@@ -23,7 +23,8 @@ use crate::kv::{
 use crate::peer::Forwarded;
 use crate::script;
 
-/// Limits concurrent compilations: a hostile source takes the compiler some hundred megabytes.
+/// Limits concurrent compilations: a hostile source can make the compiler
+/// allocate several hundred megabytes.
 static COMPILERS: Semaphore = Semaphore::const_new(4);
 
 /// The limit on a script's source.
