@@ -1,5 +1,6 @@
-/* A wall clock that a test can move: CLOCK_REALTIME plus the nanoseconds in the file that KVDB_CLOCK names.
- * Preloaded into a node. The file is mapped, so that a change is seen at once; other clocks are not touched. */
+/* A wall clock that only a test can move, preloaded into a node: CLOCK_MONOTONIC plus the nanoseconds in two files.
+ * KVDB_CLOCK_EPOCH is shared by all nodes and set by the first, so a step of the host's clock reaches none of them.
+ * KVDB_CLOCK is the node's offset. It is mapped, so that a change is seen at once. Other clocks are not touched. */
 #define _GNU_SOURCE
 #include <fcntl.h>
 #include <stdint.h>
@@ -10,20 +11,33 @@
 #include <unistd.h>
 
 static const volatile int64_t *offset;
+static int64_t *epoch;
 
-__attribute__((constructor)) static void open_offset(void) {
-    const char *path = getenv("KVDB_CLOCK");
-    int file = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
-    if (file < 0) return;
-    void *mapped = mmap(NULL, sizeof *offset, PROT_READ, MAP_SHARED, file, 0);
-    if (mapped != MAP_FAILED) offset = mapped;
+static int64_t *map(const char *variable) {
+    const char *path = getenv(variable);
+    int file = path ? open(path, O_RDWR | O_CLOEXEC) : -1;
+    if (file < 0) return NULL;
+    void *mapped = mmap(NULL, sizeof(int64_t), PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
     close(file);
+    return mapped == MAP_FAILED ? NULL : mapped;
+}
+
+static int64_t nanoseconds(clockid_t clock) {
+    struct timespec now = {0};
+    syscall(SYS_clock_gettime, clock, &now);
+    return now.tv_sec * INT64_C(1000000000) + now.tv_nsec;
+}
+
+__attribute__((constructor)) static void open_files(void) {
+    epoch = map("KVDB_CLOCK_EPOCH");
+    if (!epoch) return;
+    __sync_bool_compare_and_swap(epoch, 0, nanoseconds(CLOCK_REALTIME) - nanoseconds(CLOCK_MONOTONIC));
+    offset = map("KVDB_CLOCK");
 }
 
 int clock_gettime(clockid_t clock, struct timespec *now) {
-    int failed = syscall(SYS_clock_gettime, clock, now);
-    if (failed || clock != CLOCK_REALTIME || !offset) return failed;
-    int64_t at = now->tv_sec * INT64_C(1000000000) + now->tv_nsec + *offset;
+    if (clock != CLOCK_REALTIME || !offset) return syscall(SYS_clock_gettime, clock, now);
+    int64_t at = nanoseconds(CLOCK_MONOTONIC) + *epoch + *offset;
     now->tv_sec = at / INT64_C(1000000000);
     now->tv_nsec = at % INT64_C(1000000000);
     return 0;

@@ -5,7 +5,7 @@
 //! - All reads of a value report the same time of its expiry.
 //! - At the end no key is left: the nodes are read after a quiet time that is longer than any key's.
 //!
-//! Nodes share the machine's clock, and their times are compared with the harness's. After a fault has moved
+//! Nodes share one steady clock, and their times are compared with the harness's. After a fault has moved
 //! a node's clock, only rules that do not depend on clocks are checked: a clock that ran ahead may have
 //! stamped a key, and the time of a bucket never goes back.
 

@@ -9,6 +9,8 @@ use super::{run, shell};
 
 /// The shim's source.
 const SOURCE: &str = include_str!("../../shim/clock.c");
+/// The file with the distance from the monotonic clock to the wall clocks of all nodes.
+const EPOCH: &str = "clock-epoch";
 
 /// The shim, and a file with an offset for each node.
 pub struct Clock {
@@ -21,6 +23,7 @@ impl Clock {
     pub(super) fn build(dir: &Path) -> Result<Self, String> {
         let (source, library) = (dir.join("clock.c"), dir.join("clock.so"));
         fs::write(&source, SOURCE).map_err(|e| e.to_string())?;
+        fs::write(dir.join(EPOCH), [0; 8]).map_err(|e| e.to_string())?;
         run(shell("cc -O1 -shared -fPIC -o").arg(&library).arg(&source))?;
         Ok(Clock { library, dir: dir.to_owned() })
     }
@@ -31,6 +34,7 @@ impl Clock {
         Ok(vec![
             ("LD_PRELOAD".to_owned(), self.library.display().to_string()),
             ("KVDB_CLOCK".to_owned(), self.file(id).display().to_string()),
+            ("KVDB_CLOCK_EPOCH".to_owned(), self.dir.join(EPOCH).display().to_string()),
         ])
     }
 
@@ -75,5 +79,26 @@ impl Offset {
         let mut nanos = [0; 8];
         self.0.read_exact_at(&mut nanos, 0).map_err(|e| e.to_string())?;
         Ok(i64::from_le_bytes(nanos))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    #[test]
+    fn nodes_keep_their_epoch_whatever_the_clock_of_the_host_says() {
+        let dir = tempfile::tempdir().unwrap();
+        let clock = Clock::build(dir.path()).unwrap();
+        let year = |environment: Vec<(String, String)>| {
+            let output = Command::new("date").args(["-u", "+%Y"]).envs(environment).output();
+            String::from_utf8(output.unwrap().stdout).unwrap().trim().parse::<u32>().unwrap()
+        };
+        assert!(year(clock.environment(1).unwrap()).abs_diff(year(Vec::new())) <= 1);
+        // As if the first node had started in 1970, and the host's clock had stepped since.
+        fs::write(dir.path().join(EPOCH), 1_i64.to_le_bytes()).unwrap();
+        assert!(year(clock.environment(2).unwrap()) < 1990);
     }
 }
