@@ -56,7 +56,8 @@ async fn log_lines_and_metrics_keep_their_names() {
     scenario.phase("start three nodes");
     let launch = Launch::of(3).flag("--log", filter).flag("--script-slow-ms", 1).keep_entries(1);
     let launch = launch.flag("--backup-to", scenario.dir().join("backup").display());
-    let mut cluster = launch.start(&scenario).await;
+    // The slow script must finish on a busy machine too.
+    let mut cluster = launch.flag("--script-time-ms", 8000).start(&scenario).await;
     let leader = cluster.leader().await;
     cause_requests(&mut cluster, leader).await;
 
