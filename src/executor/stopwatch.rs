@@ -51,12 +51,14 @@ impl Stopwatch {
         }
         let (since, computed_by_then) = self.share_since.get();
         let (length, computed) = (since.elapsed(), self.computed());
-        if computed.saturating_sub(computed_by_then) > length / threads::SHARE {
+        let has_had_share = computed.saturating_sub(computed_by_then) > length / threads::SHARE;
+        if has_had_share {
             std::thread::yield_now();
         }
         let now = Instant::now();
         self.yielded.set(now);
-        if length > threads::SHARE_TIME {
+        // On a busy machine one yield outlasts the period. A new one would forget that wait, and starve the script.
+        if has_had_share && length > threads::SHARE_TIME {
             self.share_since.set((now, computed));
         }
     }
