@@ -82,7 +82,7 @@ spec:
             - --data=/var/lib/kvdb
             - --listen=0.0.0.0:7400
             - --peer-listen=0.0.0.0:7401
-            - --advertise=http://$(POD).kvdb-peers:7400
+            - --advertise=$(SCHEME)://$(POD).kvdb-peers:7400
             - --peer-advertise=$(POD).kvdb-peers:7401
             - --join=kvdb-0.kvdb-peers:7401,kvdb-1.kvdb-peers:7401,kvdb-2.kvdb-peers:7401
             # Clients outside of the cluster cannot follow a redirect to a pod.
@@ -90,6 +90,8 @@ spec:
             # Services go on sending requests to a pod that ends, for a few seconds.
             - --drain-seconds=10
           env:
+            # A variable, so that patches/tls.yaml need not repeat all arguments.
+            - {name: SCHEME, value: http}
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: KVDB_CLUSTER_SECRET

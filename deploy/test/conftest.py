@@ -35,3 +35,16 @@ def network(tmp_path_factory: pytest.TempPathFactory) -> Network:
 def version(bundle: Path) -> str:
     """Returns the version of the binary in the image."""
     return run("chroot", bundle / "rootfs", "/usr/bin/kvdb", "--version").split()[1]
+
+
+@pytest.fixture(scope="session")
+def certificates(bundle: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Returns a directory with the certificates of docs/guides/deploy.md; those of clients are in `clients`."""
+    kvdb, directory = bundle / "rootfs/usr/bin/kvdb", tmp_path_factory.mktemp("certificates")
+    pods = [f"--name=kvdb-{ordinal}.kvdb-peers" for ordinal in range(3)]
+    run(kvdb, "cert", "ca", "--dir", directory)
+    run(kvdb, "cert", "node", "auto", "--name=kvdb", *pods, "--dir", directory)
+    run(kvdb, "cert", "ca", "--dir", directory / "clients")
+    run(kvdb, "cert", "client", "probe", "--dir", directory / "clients")
+    run("chown", "-R", "7400:7400", directory)
+    return directory

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
+    from ssl import SSLContext
 
 # Mounts what a container sees, makes its root read-only, and becomes its program.
 ENTER = r"""
@@ -25,7 +26,7 @@ shift 2
 mount --bind "$root" "$root"
 mount --rbind /dev "$root/dev"
 mount -t proc proc "$root/proc"
-while [ "$1" != -- ]; do mount --bind "${1%%=*}" "$root${1#*=}"; shift; done
+while [ "$1" != -- ]; do mount --bind -o X-mount.mkdir "${1%%=*}" "$root${1#*=}"; shift; done
 shift
 mount -o remount,bind,ro "$root"
 exec chroot --userspec="$user" --groups= "$root" "$@"
@@ -48,11 +49,13 @@ def wait(what: str, until: Callable[[], bool], seconds: float = 60) -> float:
     return time.monotonic() - began
 
 
-def answer(url: str, method: str = "GET", body: bytes | None = None, seconds: float = 5) -> tuple[int, str]:
+def answer(
+    url: str, method: str = "GET", body: bytes | None = None, seconds: float = 5, tls: SSLContext | None = None
+) -> tuple[int, str]:
     """Calls a URL. The status is 0 if nobody answers."""
     request = urllib.request.Request(url, data=body, method=method)
     try:
-        with urllib.request.urlopen(request, timeout=seconds) as response:
+        with urllib.request.urlopen(request, timeout=seconds, context=tls) as response:
             return response.status, response.read().decode()
     except urllib.error.HTTPError as error:
         return error.code, error.read().decode()

@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 import re
 import shutil
+import socket
+import ssl
 import threading
 import time
 from typing import TYPE_CHECKING, Any
@@ -19,6 +21,10 @@ if TYPE_CHECKING:
 Manifest = dict[str, Any]
 # Time after which a container that has ended is started again. Kubernetes waits for 10 s and more.
 BACKOFF = 1.0
+# A kubelet neither verifies nor presents a certificate.
+PROBE_TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+PROBE_TLS.check_hostname = False
+PROBE_TLS.verify_mode = ssl.CERT_NONE
 
 
 class Cluster:
@@ -29,7 +35,7 @@ class Cluster:
         self.root, self.network, self.directory = root, network, directory
         self.set = self.one("StatefulSet")
         self.template: Manifest = self.set["spec"]["template"]["spec"]
-        self.secrets: dict[str, dict[str, str]] = {}
+        self.secrets: dict[str, list[Path]] = {}
         self.pods = [Pod(self, ordinal) for ordinal in range(self.set["spec"]["replicas"])]
 
     def one(self, kind: str, name: str | None = None) -> Manifest:
@@ -44,6 +50,17 @@ class Cluster:
             pod.start()
             if self.set["spec"].get("podManagementPolicy") != "Parallel":
                 pod.wait_ready()
+
+    def kill(self) -> None:
+        """Ends all pods at once, as a power cut does."""
+        for pod in self.pods:
+            pod.is_stopping = True
+        for pod in self.pods:
+            pod.probing.join()
+        for pod in self.pods:
+            assert pod.container.process
+            pod.container.process.kill()
+            pod.container.process.wait()
 
     def endpoints(self) -> list[str]:
         """Returns the addresses behind the service for clients."""
@@ -105,8 +122,11 @@ class Pod:
     def start(self) -> None:
         """Starts the pod with a new address, as after each restart."""
         for volume in self.cluster.template.get("volumes", []):
-            for name, text in self.cluster.one("ConfigMap", volume["configMap"]["name"])["data"].items():
-                (self.volumes[volume["name"]] / name).write_text(text)
+            for source in self.cluster.secrets[volume["secret"]["secretName"]]:
+                file = self.volumes[volume["name"]] / source.name
+                shutil.copyfile(source, file)
+                os.chown(file, 0, self.cluster.template["securityContext"]["fsGroup"])
+                file.chmod(volume["secret"]["defaultMode"])
         service = self.cluster.set["spec"]["serviceName"]
         names = [f"{self.name}.{service}.default.svc.cluster.local", f"{self.name}.{service}"]
         # Without that, a pod gets its name when it is ready, which it cannot become.
@@ -150,10 +170,18 @@ class Pod:
                     pending = ["readinessProbe", "livenessProbe"]
 
     def succeeds(self, probe: Manifest) -> bool:
-        """Asks the path of a probe."""
-        [port] = [one["containerPort"] for one in self.spec["ports"] if one["name"] == probe["httpGet"]["port"]]
-        url = f"http://{self.container.address}:{port}{probe['httpGet']['path']}"
-        return 200 <= answer(url, seconds=probe["timeoutSeconds"])[0] < 400
+        """Runs a probe once."""
+        [kind] = probe.keys() & {"exec", "httpGet", "tcpSocket"}
+        action, address = probe[kind], self.container.address
+        if kind == "exec":
+            return self.container.execute(*action["command"]).returncode == 0
+        [port] = [one["containerPort"] for one in self.spec["ports"] if one["name"] == action["port"]]
+        if kind == "tcpSocket":
+            with socket.socket() as connection:
+                connection.settimeout(probe["timeoutSeconds"])
+                return connection.connect_ex((address, port)) == 0
+        url = f"{action.get('scheme', 'HTTP').lower()}://{address}:{port}{action['path']}"
+        return 200 <= answer(url, seconds=probe["timeoutSeconds"], tls=PROBE_TLS)[0] < 400
 
     def wait_ready(self, seconds: float = 60) -> float:
         """Waits until the pod is ready, and returns how long that took."""

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import os
-from typing import TYPE_CHECKING, Any
+from pathlib import Path
+from typing import Any
 
-from containers import Container, Network, answer
+import pytest
 
-if TYPE_CHECKING:
-    from pathlib import Path
+from containers import Container, Network, answer, run, wait
 
 
 def test_the_image_runs_and_stops_in_order(
@@ -41,3 +42,34 @@ def test_the_image_runs_and_stops_in_order(
     assert container.stop(10) == 0, container.printed()
     assert "stopped" in container.printed()
     assert (volume / "IDENTITY").exists()
+
+
+@pytest.mark.parametrize("clients", ["any", "certified"])
+def test_the_health_check_works_with_tls(  # noqa: PLR0913 fixtures
+    *, bundle: Path, image: dict[str, Any], network: Network, certificates: Path, tmp_path: Path, clients: str
+) -> None:
+    """It reads the container's environment, as docs/guides/deploy.md says."""
+    [archive] = Path(os.environ["KVDB_TEST_PACKAGES"]).glob("*.tar")
+    config = json.loads(run("skopeo", "inspect", "--config", "--raw", f"docker-archive:{archive}"))
+    _, *check = config["config"]["Healthcheck"]["Test"]
+    of_node = {"KVDB_TLS_CERT": "/certs/node-auto.pem", "KVDB_TLS_KEY": "/certs/node-auto.key"}
+    of_check = {"KVDB_URL": "https://127.0.0.1:7400", "KVDB_CA": "/certs/ca.pem"}
+    if clients == "certified":
+        of_node |= {"KVDB_TLS_CLIENT_CA": "/certs/clients/ca.pem"}
+        of_check |= {"KVDB_CERT": "/certs/clients/probe.pem", "KVDB_CERT_KEY": "/certs/clients/probe.key"}
+    run("install", "-d", "-o", "7400", "-g", "7400", tmp_path / "volume")
+    container = Container(
+        name="image",
+        root=bundle / "rootfs",
+        command=image["args"],
+        environment=of_node | of_check,
+        user="7400:7400",
+        mounts={"/var/lib/kvdb": tmp_path / "volume", "/certs": certificates},
+        log=tmp_path / "log",
+    )
+    network.connect(container)
+    container.start()
+    wait("the container is healthy", lambda: container.execute(*check).returncode == 0)
+    container.environment = of_node
+    assert container.execute(*check).returncode != 0
+    assert container.stop(10) == 0, container.printed()

@@ -17,6 +17,8 @@ from containers import answer, wait
 from kubelet import Cluster
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from containers import Network
 
 MANIFESTS = Path(__file__).parent.parent / "kubernetes" / "kvdb.yaml"
@@ -32,13 +34,14 @@ def test_the_manifests_are_valid(version: str) -> None:
 
 
 @pytest.fixture(scope="module")
-def cluster(bundle: Path, network: Network, tmp_path_factory: pytest.TempPathFactory) -> Cluster:
+def cluster(bundle: Path, network: Network, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     """Returns the pods of the manifests, started on empty volumes."""
     cluster = Cluster(MANIFESTS, bundle / "rootfs", network, tmp_path_factory.mktemp("pods"))
     cluster.start()
     for pod in cluster.pods:
         pod.wait_ready()
-    return cluster
+    yield cluster
+    cluster.kill()
 
 
 def voters(cluster: Cluster) -> list[int]:
@@ -95,11 +98,7 @@ def test_a_cold_start_founds_one_cluster_and_a_rolling_restart_keeps_it_serving(
 
 def test_all_pods_may_stop_at_once_and_come_back_with_other_addresses(cluster: Cluster) -> None:
     """As after a power cut: no pod is there that could tell the others' addresses."""
-    for pod in cluster.pods:
-        assert pod.container.process
-        pod.is_stopping = True
-        pod.container.process.kill()
-        pod.container.process.wait()
+    cluster.kill()
     cluster.start()
     for pod in cluster.pods:
         pod.wait_ready()

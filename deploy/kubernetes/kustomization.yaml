@@ -1,0 +1,8 @@
+# kvdb.yaml with TLS: `kubectl apply -k deploy/kubernetes`. docs/guides/deploy.md says how to create the secrets.
+apiVersion: kustomize.config.k8s.io/v1beta1
+kind: Kustomization
+resources:
+  - kvdb.yaml
+patches:
+  - path: patches/tls.yaml
+  # - path: patches/client-certificates.yaml
