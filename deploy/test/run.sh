@@ -6,6 +6,7 @@
 # environment: KVDB_CACHE      directory for a bare Debian system and the Python packages (~/.cache/kvdb)
 #              KVDB_RELEASED   binary of version 0.1, to test the upgrade from; skipped if it is missing
 #
+# The TLS manifests need kubectl, and the backup to S3 needs rclone; their tests are skipped otherwise.
 # Needs root, for namespaces and chroot. All nodes run in a network of their own, and end with this script.
 set -euo pipefail
 cd "$(dirname "$0")"
@@ -28,7 +29,7 @@ if ! cmp -s requirements.txt "$cache/requirements.txt"; then
     cp requirements.txt "$cache/"
 fi
 
-# A bare Debian system with systemd, which no process runs: its tools read units and make users.
+# A bare Debian system with systemd, of which each package test gets a copy.
 if [ ! -e "$cache/debian/etc/debian_version" ]; then
     say "installing a bare Debian system"
     rm -rf "$cache/debian" "$cache/debian.new"

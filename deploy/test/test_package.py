@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
 import shutil
 import subprocess
@@ -11,13 +12,15 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from containers import Container, Network, answer, run
+from containers import Container, Network, answer, run, wait
+from systemd import booted, drop_in
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
 PACKAGES = Path(os.environ["KVDB_TEST_PACKAGES"])
 RELEASED = Path(os.environ["KVDB_TEST_RELEASED"])
+BACKUP_KEY = "/etc/kvdb/backup.key"
 COMPLETE = r"""
 COMP_WORDS=(kvdb clus) COMP_CWORD=1 COMP_LINE='kvdb clus' COMP_POINT=9
 source /usr/share/bash-completion/completions/kvdb
@@ -27,7 +30,7 @@ echo "${COMPREPLY[@]}"
 
 
 class Debian:
-    """A Debian system in a directory. No systemd runs there: the test does for the unit what systemd would."""
+    """A Debian system in a directory. Unless it is `booted`, the test does for the unit what systemd would."""
 
     def __init__(self, root: Path, network: Network) -> None:
         self.root, self.network = root, network
@@ -152,3 +155,68 @@ def test_upgraded_from_the_released_version(debian: Debian) -> None:
     assert answer(f"http://{service.address}:7400/kept/key") == (200, "value")
     assert "0.1" not in debian.run("kvdb", "--version")
     assert service.stop(60) == 0
+
+
+def configure_backup(debian: Debian, store: str) -> None:
+    """Installs the package, and enables encrypted backups."""
+    debian.install(PACKAGES)
+    debian.run("install", "-d", "-o", "kvdb", "-g", "kvdb", "/mnt/backups")
+    debian.run("kvdb", "backup", "keygen", BACKUP_KEY)
+    debian.run("chown", "kvdb", BACKUP_KEY)
+    config = debian.root / "etc/kvdb/kvdb.toml"
+    config.write_text(config.read_text() + f'backup-to = "{store}"\nbackup-key-file = "{BACKUP_KEY}"\n')
+
+
+def check_backup(debian: Debian, store: str, *environment: str) -> None:
+    """Runs the unit under systemd until a new key can be restored from an encrypted backup."""
+
+    def backup(command: str) -> str:
+        return debian.run("env", *environment, "kvdb", "backup", command, store, "--backup-key-file", BACKUP_KEY)
+
+    with booted(debian.root) as (log, unit):
+        wait("the first base", lambda: "a new base is in the backup" in log.read_text(), 30)
+        # systemd skips parts of the sandbox that a container does not allow.
+        node = Path("/proc", (unit / "cgroup.procs").read_text().strip())
+        assert "Seccomp:\t2" in (node / "status").read_text()
+        assert "4294967295" not in (node / "uid_map").read_text()
+        assert answer("http://127.0.0.1:7400/", "POST", b"id=kept")[0] == 201
+        assert answer("http://127.0.0.1:7400/kept/key", "PUT", b"value")[0] in (200, 201)
+        wait("the key is in the backup", lambda: bool(re.search(r"(?m)^keys\s+1$", backup("verify"))), 30)
+        assert "encrypted=yes" in backup("list")
+        assert node.exists()
+
+
+def test_systemd_lets_backups_into_a_directory_with_the_drop_in(debian: Debian) -> None:
+    """As in docs/guides/backup.md. The system call filter denies the store's chown, which must not end the node."""
+    configure_backup(debian, "/mnt/backups/kvdb")
+    with booted(debian.root) as (log, _):
+        wait("the backup fails without the drop-in", lambda: "Read-only file system" in log.read_text(), 30)
+    drop_in(debian.root, "backup", "[Unit]\nRequiresMountsFor=/mnt/backups\n[Service]\nReadWritePaths=/mnt/backups\n")
+    check_backup(debian, "/mnt/backups/kvdb")
+    assert {path.stat().st_mode & 0o777 for path in (debian.root / "mnt/backups").rglob("*")} == {0o600, 0o700}
+
+
+@pytest.mark.skipif(not shutil.which("rclone"), reason="needs rclone 1.65 or later")
+def test_systemd_lets_backups_into_s3(debian: Debian, tmp_path: Path) -> None:
+    """The variables are in the unit's environment file. The endpoint is a name, so the resolver runs in the sandbox."""
+    configure_backup(debian, "s3://backups/kvdb")
+    # apt installs recommended packages, and dpkg does not.
+    assert "Recommends: ca-certificates" in debian.run("dpkg", "--status", "kvdb")
+    run("install", "-D", "-m", "644", "-t", debian.root / "etc/ssl/certs", "/etc/ssl/certs/ca-certificates.crt")
+    environment = [
+        "AWS_ACCESS_KEY_ID=test",
+        "AWS_SECRET_ACCESS_KEY=a/secret+key",
+        "AWS_REGION=eu-west-1",
+        "AWS_ENDPOINT_URL=http://localhost:9000",
+    ]
+    secrets = debian.root / "etc/kvdb/secrets"
+    secrets.write_text(secrets.read_text() + "\n".join(environment) + "\n")
+    (debian.root / "etc/hosts").write_text("127.0.0.1 localhost\n")
+    (tmp_path / "s3/backups").mkdir(parents=True)
+    options = ["--config=", "--addr=127.0.0.1:9000", "--auth-key=test,a/secret+key"]
+    with subprocess.Popen(["rclone", "serve", "s3", *options, tmp_path / "s3"]) as server:
+        try:
+            wait("rclone listens", lambda: answer("http://127.0.0.1:9000/")[0] != 0)
+            check_backup(debian, "s3://backups/kvdb", *environment)
+        finally:
+            server.kill()
