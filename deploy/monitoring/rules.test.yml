@@ -280,15 +280,49 @@ tests:
           - { labels: '{alertname="KvdbScriptsFail", job="kvdb-busy"}', value: 1 }
           - { labels: '{alertname="KvdbSlowRequests", job="kvdb-busy"}', value: 1 }
 
-  - name: a backup that does not go on, and one that a new leader continues
+  - name: a backup that has stopped, and one that continues while a node is partitioned
     interval: 1m
     input_series:
       - { series: 'up{job="kvdb", instance="a"}', values: "1x60" }
       - { series: 'kvdb_backup_age_seconds{job="kvdb-stuck", instance="a"}', values: "0+60x60" }
-      - { series: 'kvdb_backup_age_seconds{job="kvdb", instance="a"}', values: "3x20 0+60x10 stale" }
-      - { series: 'kvdb_backup_age_seconds{job="kvdb", instance="b"}', values: "_x31 0+60x15 3x10" }
+      - { series: 'kvdb_backup_age_seconds{job="kvdb-stuck", instance="b"}', values: "0+60x60" }
+      - { series: 'kvdb_backup_age_seconds{job="kvdb", instance="a"}', values: "0+60x60" }
+      - { series: 'kvdb_backup_age_seconds{job="kvdb", instance="b"}', values: "3x20 0+60x25 3x15" }
     promql_expr_test:
       - expr: 'group by (alertname, job) (count_over_time(ALERTS{alertstate="firing"}[60m]))'
         eval_time: 60m
         exp_samples:
           - { labels: '{alertname="KvdbBackupLate", job="kvdb-stuck"}', value: 1 }
+
+  - name: a verification that fails once, one that is overdue, and a daily one that a partitioned node misses
+    interval: 1m
+    input_series:
+      - { series: 'up{job="kvdb", instance="a"}', values: "1x120" }
+      - { series: 'kvdb_backup_verify_failed{job="kvdb-corrupt", instance="a"}', values: "0x10 1x59 0x50" }
+      - { series: 'kvdb_backup_verify_failed{job="kvdb-corrupt", instance="b"}', values: "0x120" }
+      - { series: 'kvdb_backup_verify_failed{job="kvdb", instance="a"}', values: "0x120" }
+      - { series: 'kvdb_backup_verify_age_seconds{job="kvdb-stuck", instance="a"}', values: "172000+60x120" }
+      - { series: 'kvdb_backup_verify_age_seconds{job="kvdb", instance="a"}', values: "86400+60x100 0+60x20" }
+      - { series: 'kvdb_backup_verify_age_seconds{job="kvdb", instance="b"}', values: "172000+60x120" }
+    promql_expr_test:
+      - expr: 'group by (alertname, job) (count_over_time(ALERTS{alertstate="firing"}[120m]))'
+        eval_time: 120m
+        exp_samples:
+          - { labels: '{alertname="KvdbBackupVerifyFailed", job="kvdb-corrupt"}', value: 1 }
+          - { labels: '{alertname="KvdbBackupUnverified", job="kvdb-stuck"}', value: 1 }
+
+  - name: a warning that lasts, one that moves to another node, and a brief one
+    interval: 1m
+    input_series:
+      - { series: 'up{job="kvdb", instance="a"}', values: "1x20" }
+      - { series: 'kvdb_warning{job="kvdb", instance="a", kind="other_cluster"}', values: "1x20" }
+      - { series: 'kvdb_warning{job="kvdb", instance="b", kind="other_cluster"}', values: "0x20" }
+      - { series: 'kvdb_warning{job="kvdb", instance="a", kind="lost_entries"}', values: "1x3 0x16" }
+      - { series: 'kvdb_warning{job="kvdb", instance="b", kind="lost_entries"}', values: "0x3 1x3 0x12" }
+      - { series: 'kvdb_warning{job="kvdb", instance="a", kind="time_ahead"}', values: "0x5 1x2 0x12" }
+    promql_expr_test:
+      - expr: 'group by (alertname, kind) (count_over_time(ALERTS{alertstate="firing"}[20m]))'
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="KvdbWarning", kind="other_cluster"}', value: 1 }
+          - { labels: '{alertname="KvdbWarning", kind="lost_entries"}', value: 1 }

@@ -130,6 +130,17 @@ groups:
             `kvdb cluster renew`. Then look for the cause, such as a disk or a memory module that fails.
           docs: guides/recovery.md#data-corruption
 
+      # One alert for each kind: all nodes may report the same cause, and `lost_entries` comes from the leader.
+      - alert: KvdbWarning
+        expr: max by (job, kind) (kvdb_warning) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} reports the warning {{ $labels.kind }}"
+          description: >-
+            `kvdb status` prints the cause and the remedy. Run it on a node whose metric `kvdb_warning` is 1.
+          docs: guides/monitoring.md#warnings
+
       - alert: KvdbMixedVersions
         expr: count by (job) (count by (job, version) (kvdb_build_info)) > 1
         for: 1d
@@ -239,15 +250,39 @@ groups:
 
   - name: kvdb-backup
     rules:
-      # Only the leader has the series, if it runs with --backup-to. A base of a large state takes a while.
+      # Every node with --backup-to reports the ages. They grow on a partitioned node, so the lowest one is true.
+      # A base of a large state takes a while.
       - alert: KvdbBackupLate
-        expr: max by (job) (kvdb_backup_age_seconds) > 1800
+        expr: min by (job) (kvdb_backup_age_seconds) > 1800
         labels: { severity: warning }
         annotations:
           summary: "The backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old"
           description: >-
             `kvdb status` says why it does not go on. If all nodes were lost now, so would be all that was written since.
           docs: guides/backup.md#enable-continuous-backups
+
+      # Does not wait for the repetition an hour later: that reads another sample, and can miss the damage.
+      - alert: KvdbBackupVerifyFailed
+        expr: max by (job) (kvdb_backup_verify_failed) == 1
+        labels: { severity: warning }
+        annotations:
+          summary: "The backup of {{ $labels.job }} failed verification"
+          description: >-
+            `kvdb status` shows the problem. Run `kvdb backup verify STORE --all`, even if this alert resolves. If parts
+            are corrupt or missing, write a new base with `kvdb backup create STORE --full`.
+          docs: guides/backup.md#verify-backups
+
+      # Verification is daily, and slow on purpose.
+      - alert: KvdbBackupUnverified
+        expr: min by (job) (kvdb_backup_verify_age_seconds) > 2 * 86400
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "The backup of {{ $labels.job }} has not been verified for {{ $value | humanizeDuration }}"
+          description: >-
+            Verification runs only while the backup works: check `kvdb status`. Meanwhile, test the backup with
+            `kvdb backup verify STORE`.
+          docs: guides/backup.md#verify-backups
 
   - name: kvdb-requests
     rules:
