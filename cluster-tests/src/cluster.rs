@@ -1,7 +1,7 @@
 //! A cluster of child processes on loopback, and the faults done to it.
 
 use std::path::{Path, PathBuf};
-use std::process::ExitStatus;
+use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
@@ -517,13 +517,26 @@ impl Cluster {
     /// When the binary cannot be run.
     #[must_use]
     pub fn cli(&self, id: u64, args: &[&str]) -> CliOutput {
-        let output = process::command()
-            .args(args)
-            .envs(self.env.clone())
-            .env("KVDB_URL", self.url(id))
-            .env("KVDB_ADMIN_KEY", ADMIN_KEY)
-            .output()
-            .expect("the binary can be run");
+        CliOutput::of(self.command(id).args(args))
+    }
+
+    /// Prepares a client command against a node, with the admin key.
+    #[must_use]
+    pub fn command(&self, id: u64) -> Command {
+        let mut command = process::command();
+        command.envs(self.env.clone()).env("XDG_STATE_HOME", &self.dir);
+        command.env("KVDB_URL", self.url(id)).env("KVDB_ADMIN_KEY", ADMIN_KEY);
+        command
+    }
+}
+
+impl CliOutput {
+    /// Runs a command to its end.
+    ///
+    /// # Panics
+    /// When it cannot be started.
+    pub fn of(command: &mut Command) -> Self {
+        let output = command.output().expect("the binary can be run");
         let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
         let (stdout, stderr) = (text(output.stdout), text(output.stderr));
         CliOutput { success: output.status.success(), stdout, stderr }

@@ -29,6 +29,7 @@ pub mod session;
 pub mod transcript;
 
 // Tools and services of others.
+pub mod faulty_s3;
 pub mod object_store;
 pub mod tools;
 
@@ -52,4 +53,5 @@ pub mod workload;
 
 // Campaigns, and their reports.
 pub mod campaign;
+pub mod operations;
 pub mod report;

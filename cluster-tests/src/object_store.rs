@@ -16,8 +16,8 @@ use crate::wait::{self, holds};
 
 /// The bucket that it has.
 pub const BUCKET: &str = "backups";
-/// Maximum time until it serves.
-const READY: Duration = Duration::from_secs(20);
+/// Maximum time until it serves. Its imports take several seconds of a core.
+const READY: Duration = Duration::from_secs(60);
 /// Bytes of a request that pass before its connection is cut: its head, and a part of its body.
 const CUT_AFTER: u64 = 2000;
 /// Bytes that pass at a time, and the pause after them, where everything is slow.
@@ -97,14 +97,7 @@ impl ObjectStore {
     /// The environment with which KVdb finds it.
     #[must_use]
     pub fn env(&self) -> Vec<(String, String)> {
-        let url = self.url();
-        [
-            ("AWS_ENDPOINT", url.as_str()),
-            ("AWS_ACCESS_KEY_ID", "tests"),
-            ("AWS_SECRET_ACCESS_KEY", "secret"),
-        ]
-        .map(|(name, value)| (name.to_owned(), value.to_owned()))
-        .into()
+        crate::faulty_s3::env(&self.url())
     }
 }
 

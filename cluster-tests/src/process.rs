@@ -59,7 +59,7 @@ fn command_under(words: &[&String], binary: &Path) -> Command {
         }
     };
     for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("KVDB_") {
+        if ["KVDB_", "AWS_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
             command.env_remove(name);
         }
     }

@@ -36,6 +36,14 @@ pub struct Status {
 pub struct Backup {
     /// Seconds since everything was in it.
     pub age_seconds: u64,
+    /// The latest restorable time, in milliseconds since 1970.
+    pub restorable_until: Option<u64>,
+    /// The reason why the last round failed.
+    pub failure: Option<String>,
+    /// The time of the last verification.
+    pub verified_at: Option<u64>,
+    /// The problem that it found.
+    pub verify_failure: Option<String>,
 }
 
 impl Status {

@@ -178,7 +178,8 @@ mod tests {
         let source = std::fs::read_to_string(checkout.join("src/mutant.rs")).unwrap();
         let arm =
             |line: &str| Some(line.trim().split_once(" = \"")?.1.strip_suffix("\",")?.to_owned());
-        let planted: Vec<String> = source.lines().filter_map(arm).collect();
+        let mut planted: Vec<String> = source.lines().filter_map(arm).collect();
+        planted.retain(|name| crate::operations::MUTANTS.iter().all(|row| row.0 != name));
         assert!(planted.len() > 20, "{planted:?}");
         for mutant in planted.iter().map(String::as_str).chain([LYING_FSYNC]) {
             assert!(MUTANTS.iter().any(|row| row.0 == mutant), "`{mutant}` is not hunted");

@@ -1,0 +1,137 @@
+//! `operations`: the campaign for backups, restores and recovery procedures.
+
+use std::process::{Command, ExitCode};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
+
+use clap::{Parser, ValueEnum};
+use cluster_tests::campaign::print_line;
+use cluster_tests::operations::{self, FAULTS_OF_0_2, Invariant, MUTANTS, Plan, Setup, Step};
+
+/// Runs operators' procedures under faults, and compares every success with a record of acknowledged writes.
+///
+/// KVDB_BIN names the binary. A run that fails keeps its directory, with a journal of all writes and commands.
+///
+/// Examples:
+///   operations --seeds 200
+///   operations --seed 17
+///   operations --setup continuous,s3 --steps away,rollback,prune
+#[derive(Parser)]
+#[command(verbatim_doc_comment)]
+struct Cli {
+    /// The first seed.
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Number of seeds.
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
+    seeds: u64,
+    /// Number of seeds that run at a time.
+    #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u8).range(1..))]
+    jobs: u8,
+    /// The set-up, instead of a drawn one.
+    #[arg(long, value_delimiter = ',')]
+    setup: Vec<Setup>,
+    /// The steps, instead of drawn ones.
+    #[arg(long, value_delimiter = ',')]
+    steps: Vec<Step>,
+    /// Test the campaign: succeed if it finds these bugs in the binary.
+    #[arg(long)]
+    find: Option<Bugs>,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Bugs {
+    /// The known faults of release 0.2.
+    Released,
+    /// The planted ones, in a build with the feature `mutants`.
+    Mutants,
+}
+
+fn main() -> ExitCode {
+    let cli = Cli::parse();
+    let passed = match cli.find {
+        None => campaign(&cli),
+        Some(Bugs::Released) => {
+            find(&FAULTS_OF_0_2.map(|(setup, step, broken)| (None, setup, step, broken)))
+        }
+        Some(Bugs::Mutants) => {
+            find(&MUTANTS.map(|(name, step, broken)| (Some(name), Setup::Manual, step, broken)))
+        }
+    };
+    if passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+fn campaign(cli: &Cli) -> bool {
+    let [next, restores, failed] = [cli.seed, 0, 0].map(AtomicU64::new);
+    let work = || {
+        let seeds = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
+        for seed in seeds.take_while(|seed| *seed < cli.seed + cli.seeds) {
+            match run(&Plan::draw(seed, &cli.setup, &cli.steps)) {
+                Some(compared) => restores.fetch_add(compared, Ordering::Relaxed),
+                None => failed.fetch_add(1, Ordering::Relaxed),
+            };
+        }
+    };
+    std::thread::scope(|scope| (0..cli.jobs).for_each(|_| drop(scope.spawn(work))));
+    print_line(&format!("seeds {}, restores {restores:?}, failed {failed:?}", cli.seeds));
+    failed.into_inner() == 0
+}
+
+/// Runs one plan, and returns the number of its restores unless it failed.
+fn run(plan: &Plan) -> Option<u64> {
+    let dir = tempfile::Builder::new().prefix(&format!("kvdb-operations-{}-", plan.seed)).tempdir();
+    let (mut dir, begun) = (dir.expect("a temporary directory can be made"), Instant::now());
+    let outcome = std::panic::catch_unwind(|| {
+        let runtime =
+            tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
+        runtime.expect("a runtime can be made").block_on(operations::run(plan, dir.path()))
+    });
+    let outcome = match outcome {
+        Ok(outcome) => outcome.map_err(|violation| format!("VIOLATION {violation}")),
+        Err(_) => Err("FAILED, see above".to_owned()),
+    };
+    dir.disable_cleanup(outcome.is_err());
+    let result = outcome.as_ref().map_or_else(
+        |why| format!("{why}\n  kept in {}", dir.path().display()),
+        |_| "ok".to_owned(),
+    );
+    let Plan { seed, setup, steps } = plan;
+    print_line(&format!(
+        "seed {seed} {setup:?} {steps:?}, {} s: {result}",
+        begun.elapsed().as_secs()
+    ));
+    outcome.ok()
+}
+
+/// Runs one step for each bug, in a process with that mutant. Each must break its invariant.
+fn find(bugs: &[(Option<&str>, Setup, Step, Invariant)]) -> bool {
+    let scratch = tempfile::tempdir().expect("a temporary directory can be made");
+    let finds = |(mutant, setup, step, invariant): &(Option<&str>, Setup, Step, Invariant)| {
+        let mut command =
+            Command::new(std::env::current_exe().expect("a process knows its executable"));
+        command
+            .args(["--setup", &name(setup), "--steps", &name(step)])
+            .env("TMPDIR", scratch.path());
+        let output =
+            command.envs(mutant.map(|name| ("KVDB_MUTANT", name))).output().expect("it can be run");
+        let text = String::from_utf8_lossy(&output.stdout);
+        let is_found = text.contains(&format!("VIOLATION {invariant:?}: {step:?}: "));
+        let verdict = if is_found { "found" } else { "NOT FOUND" };
+        print_line(&format!(
+            "{verdict} {}: {}",
+            mutant.unwrap_or("in 0.2"),
+            text.lines().next().unwrap_or_default()
+        ));
+        is_found
+    };
+    let found = std::thread::scope(|scope| {
+        let runs: Vec<_> = bugs.iter().map(|bug| scope.spawn(|| finds(bug))).collect();
+        runs.into_iter().filter_map(|run| run.join().ok()).filter(|is_found| *is_found).count()
+    });
+    print_line(&format!("bugs {}, found {found}", bugs.len()));
+    found == bugs.len()
+}
+
+fn name(value: &impl ValueEnum) -> String {
+    value.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+}

@@ -1,0 +1,114 @@
+//! The set-up and the steps of one run.
+
+use clap::ValueEnum;
+
+use super::record::Invariant;
+
+/// Number of steps that a seed draws.
+const STEPS: usize = 5;
+
+/// A thing that an operator does, or that happens to one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Step {
+    /// `backup create`.
+    Backup,
+    /// `backup create --full`.
+    FullBackup,
+    /// The store is unmounted under writes, and comes back.
+    Away,
+    /// An empty store takes its place for a while.
+    Swap,
+    /// The store rejects writes; only with S3.
+    Full,
+    /// The store is slow, and fails some requests; only with S3.
+    Slow,
+    /// Any object is deleted.
+    Lose,
+    /// The newest part of the log is deleted.
+    LoseNewestLog,
+    /// A bit of any object flips.
+    Corrupt,
+    /// A bit of the newest base flips, and the backup is pruned before anybody notices.
+    CorruptAndPrune,
+    /// `backup prune`.
+    Prune,
+    /// `kill -9` of a backup that catches up on megabytes.
+    KillCatchUp,
+    /// `kill -9` of `backup create`, `verify` or `prune`.
+    KillCommand,
+    /// `kill -9` of `restore --data` and of `restore --bucket`.
+    KillRestore,
+    /// `kill -9` of the leader.
+    KillLeader,
+    /// All nodes go back to old copies of their data directories.
+    Rollback,
+    /// One follower does, and the other one stops.
+    OldFollower,
+    /// `--force-new-cluster` on a survivor that lags.
+    Force,
+    /// One backup is restored twice, and the cluster carries on into the same store.
+    Restore,
+    /// The leader dies while it promotes a node.
+    CutMembership,
+}
+
+/// A way to keep the backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Setup {
+    /// By `backup create` into a directory, unless one of the others is named too.
+    Manual,
+    /// By `--backup-to`.
+    Continuous,
+    /// In S3.
+    S3,
+    /// With a key.
+    Encrypted,
+}
+
+/// One run.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    /// The seed of all choices within the steps.
+    pub seed: u64,
+    /// The set-up.
+    pub setup: Vec<Setup>,
+    /// The steps.
+    pub steps: Vec<Step>,
+}
+
+impl Plan {
+    /// Draws a plan. A set-up or steps that are not empty are taken as they are.
+    #[must_use]
+    pub fn draw(seed: u64, setup: &[Setup], steps: &[Step]) -> Self {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let mut drawn = vec![Setup::Continuous, Setup::S3, Setup::Encrypted];
+        drawn.retain(|_| random.bool());
+        let setup = if setup.is_empty() { drawn } else { setup.to_vec() };
+        let mut kinds = Step::value_variants().to_vec();
+        kinds.retain(|step| setup.contains(&Setup::S3) || !matches!(step, Step::Full | Step::Slow));
+        let drawn = (0..STEPS).filter_map(|_| random.choice(&kinds).copied()).collect();
+        Plan { seed, setup, steps: if steps.is_empty() { drawn } else { steps.to_vec() } }
+    }
+}
+
+/// The faults of release 0.2: the set-up and the step that show each, and the invariant that it breaks.
+pub const FAULTS_OF_0_2: [(Setup, Step, Invariant); 8] = [
+    (Setup::Manual, Step::Rollback, Invariant::ExactRestore),
+    (Setup::Continuous, Step::Away, Invariant::TrueClaims),
+    (Setup::Manual, Step::KillCatchUp, Invariant::ExactRestore),
+    (Setup::Manual, Step::CorruptAndPrune, Invariant::SafePrune),
+    (Setup::Manual, Step::LoseNewestLog, Invariant::TrueClaims),
+    (Setup::Manual, Step::Force, Invariant::UniqueRevisions),
+    (Setup::Manual, Step::Restore, Invariant::UniqueRevisions),
+    (Setup::Manual, Step::OldFollower, Invariant::TrueReadiness),
+];
+
+/// A planted bug for each invariant, with a step that finds it.
+pub const MUTANTS: [(&str, Step, Invariant); 6] = [
+    ("restore-past-end", Step::KillCatchUp, Invariant::ExactRestore),
+    ("backup-end-ignored", Step::LoseNewestLog, Invariant::TrueClaims),
+    ("prune-unverified", Step::CorruptAndPrune, Invariant::SafePrune),
+    ("revisions-reused", Step::Restore, Invariant::UniqueRevisions),
+    ("probe-ignores-commits", Step::OldFollower, Invariant::TrueReadiness),
+    ("restore-leftovers-kept", Step::KillRestore, Invariant::Repeatable),
+];
