@@ -67,7 +67,7 @@ binary: setup
 
 .PHONY: build
 build: setup ## Build the binary and the tools of the tests
-	@cargo build $(WORKSPACE) --bin kvdb --bin jepsen --example corrupt-row
+	@cargo build $(WORKSPACE) --bin kvdb --bin jepsen --bin operations --example corrupt-row
 
 # Releases, and all that is measured, take RocksDB with every optimisation, and need no library of the system's but glibc's.
 RELEASE_ENV := env -u ZSTD_SYS_USE_PKG_CONFIG ROCKSDB_LIB_DIR=$(ROCKSDB_RELEASE_LIB_DIR)
@@ -174,6 +174,7 @@ setup-released: binary
 
 setup-clients: setup-s3
 	@deploy/setup.sh --clients
+	@deploy/tools.sh conda rclone 1.65 || echo 'setup: install rclone 1.65 or later, or its test will be skipped' >&2
 	@deploy/tools.sh packages cluster-tests/tests/outside || echo 'setup: the outside suites will be skipped' >&2
 
 .PHONY: smoke
@@ -183,6 +184,7 @@ smoke: binary ## Test a cluster end to end, and kill its leader; half a minute
 .PHONY: package-test
 package-test: binary setup-package ## Test the packages, the image and the manifests of deploy/; as root. K=kubernetes selects
 	@deploy/setup.sh --deploy
+	@deploy/tools.sh conda rclone 1.65 || echo 'setup: install rclone 1.65 or later, or its test will be skipped' >&2
 	@deploy/setup.sh --released
 	@deploy/test/run.sh $(KVDB_BIN) $(if $(K),-k $(K))
 
@@ -251,11 +253,30 @@ short-mixed-%:
 faults: build setup-lab ## Check that each kind of fault can be injected and removed; FAULTS=a,b NODES=n
 	@$(JEPSEN) faults $(call comma_flag,FAULTS,only) $(call comma_flag,NODES,nodes) $(call comma_flag,SEED,seed)
 
-.PHONY: mutants
-mutants: setup-lab ## Check that the tests find planted bugs; MUTANTS=a,b, MINUTES=n for each
-	@cargo build $(WORKSPACE) --bin kvdb --bin jepsen --features kvdb/mutants
+OPERATIONS := $(CARGO_TARGET_DIR)/$(PROFILE)/operations
+
+.PHONY: operations
+operations: build ## Test backups, restores and recovery under faults; SEEDS=200 SEED=n SETUP=a,b STEPS=a,b
+	@$(OPERATIONS) --seeds $(or $(SEEDS),$(if $(SEED),1,200)) \
+		$(call comma_flag,SEED,seed) $(call comma_flag,SETUP,setup) $(call comma_flag,STEPS,steps)
+
+.PHONY: operations-short
+operations-short: build ## Run the first seeds of that campaign, as CI does
+	@$(OPERATIONS) --seeds 12
+
+.PHONY: operations-bugs
+operations-bugs: build-mutants setup-released ## Check that it finds the known faults of 0.2, and a planted bug for each invariant
+	@KVDB_BIN=$(KVDB_RELEASES)/kvdb-0.2 $(OPERATIONS) --find released
+	@KVDB_BIN=$(KVDB_BIN)-mutants $(OPERATIONS) --find mutants
+
+.PHONY: build-mutants
+build-mutants: build
+	@cargo build $(WORKSPACE) --bin kvdb --features kvdb/mutants
 	@cp $(CARGO_TARGET_DIR)/$(PROFILE)/kvdb $(CARGO_TARGET_DIR)/$(PROFILE)/kvdb-mutants
-	@cargo build $(WORKSPACE) --bin kvdb --bin jepsen # restores the binary without bugs
+	@cargo build $(WORKSPACE) --bin kvdb # restores the binary without bugs
+
+.PHONY: mutants
+mutants: build-mutants setup-lab ## Check that the tests find planted bugs; MUTANTS=a,b, MINUTES=n for each
 	@KVDB_BIN=$(CARGO_TARGET_DIR)/$(PROFILE)/kvdb-mutants $(JEPSEN) mutants --reports $(REPORTS)/mutants \
 		$(call comma_flag,MUTANTS,only) $(call comma_flag,MINUTES,minutes) $(call comma_flag,SEED,seed)
 

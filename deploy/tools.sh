@@ -2,6 +2,7 @@
 # Installs tools for tests and linters into $KVDB_TOOLS, without root. Does nothing if they are there.
 #
 # usage: deploy/tools.sh crate NAME VERSION   a program written in Rust, unless the PATH has this version or a later one
+#        deploy/tools.sh conda NAME VERSION   the same for any other program; needs micromamba
 #        deploy/tools.sh packages DIRECTORY   the requirements.txt and package.json of a directory, under its name
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -9,16 +10,20 @@ tools=${KVDB_TOOLS:?run this by make}
 
 say() { printf 'setup: %s\n' "$*" >&2; }
 
-install_crate() {
+install_conda() {
     local name=$1 version=$2 found
-    found=$("$name" --version 2>/dev/null | sed -n '1s/^[^ ]* \([0-9.]*\).*/\1/p') || true
+    found=$("$name" --version 2>/dev/null | sed -n '1s/^[^ ]* v\?\([0-9.]*\).*/\1/p') || true
     printf '%s\n' "$version" "${found:-0}" | sort --version-sort --check=quiet && return
+    command -v micromamba >/dev/null || return 1
     mkdir -p "$tools/bin"
-    if command -v micromamba >/dev/null; then
-        say "installing $name from conda-forge"
-        micromamba create --quiet --yes --prefix "$tools/$name" --channel conda-forge "$name>=$version" \
-            && ln -sf "../$name/bin/$name" "$tools/bin/" && return
-    fi
+    say "installing $name from conda-forge"
+    micromamba create --quiet --yes --prefix "$tools/$name" --channel conda-forge "$name>=$version" \
+        && ln -sf "../$name/bin/$name" "$tools/bin/"
+}
+
+install_crate() {
+    local name=$1 version=$2
+    install_conda "$name" "$version" && return
     say "building $name $version once (about 4 minutes on 2 cores)"
     env -u CARGO_TARGET_DIR CARGO_PROFILE_DEV_DEBUG=false \
         cargo install --quiet --locked --debug --force --root "$tools" "$name@$version"
@@ -43,6 +48,7 @@ install_packages() {
 
 case "${1:-}" in
     crate) install_crate "$2" "$3" ;;
+    conda) install_conda "$2" "$3" ;;
     packages) install_packages "$2" ;;
-    *) sed -n '2,5s/^# \?//p' deploy/tools.sh >&2; exit 2 ;;
+    *) sed -n '2,6s/^# \?//p' deploy/tools.sh >&2; exit 2 ;;
 esac

@@ -28,6 +28,7 @@
 //! - [`raft`]: the replicated log, with its files, elections, snapshots and members.
 //! - [`executor`]: runs the calls of each bucket in order, on the leader, ahead of the log.
 //! - [`api`]: paths, messages and error codes of the HTTP interface.
+//! - [`backup`]: backups, point-in-time restore and exports.
 //! - [`group`]: everything that exists once for each Raft group: log, data, executor, reads, watches.
 //! - [`node`]: a member of the cluster, with its identity and clock. It starts, joins and stops.
 //! - [`http`]: serves clients.

@@ -327,10 +327,26 @@ pub struct FollowerFigures {
     pub silence: Duration,
 }
 
-/// The metrics that only a leader has, as text: of the other members, and the age of the backup. They are recorded nowhere:
+/// Records the age of the backup and of its last verification in seconds, and whether that failed.
+pub fn observe_backup(age: u64, unverified: u64, has_failed: bool) {
+    describe_gauge!("kvdb_backup_age_seconds", "Time since everything was in the backup.");
+    describe_gauge!("kvdb_backup_verify_age_seconds", "Time since the backup was last verified.");
+    describe_gauge!("kvdb_backup_verify_failed", "1 if that verification found a problem.");
+    gauge!("kvdb_backup_age_seconds").set(index(age));
+    gauge!("kvdb_backup_verify_age_seconds").set(index(unverified));
+    gauge!("kvdb_backup_verify_failed").set(u8::from(has_failed));
+}
+
+/// Records whether a kind of warning applies.
+pub fn observe_warning(kind: &'static str, applies: bool) {
+    describe_gauge!("kvdb_warning", "1 while `kvdb status` shows a warning of this kind.");
+    gauge!("kvdb_warning", "kind" => kind).set(u8::from(applies));
+}
+
+/// The metrics that only a leader has, as text: those of the other members. They are recorded nowhere:
 /// a node that no longer leads, or a member that was removed, must leave no old figures behind.
 #[must_use]
-pub fn render_leader(followers: &[FollowerFigures], backup_age: Option<Duration>) -> String {
+pub fn render_leader(followers: &[FollowerFigures]) -> String {
     let recorder = PrometheusBuilder::new().build_recorder();
     metrics::with_local_recorder(&recorder, || {
         describe_gauge!(
@@ -341,13 +357,6 @@ pub fn render_leader(followers: &[FollowerFigures], backup_age: Option<Duration>
             "kvdb_raft_follower_last_heard_seconds",
             "Time since the leader last heard from a member; only on the leader."
         );
-        describe_gauge!(
-            "kvdb_backup_age_seconds",
-            "Time since everything was in the backup; only on the leader."
-        );
-        if let Some(age) = backup_age {
-            gauge!("kvdb_backup_age_seconds").set(age.as_secs_f64());
-        }
         for FollowerFigures { node, lag, silence } in followers {
             let node = node.to_string();
             gauge!("kvdb_raft_follower_lag_entries", "node" => node.clone()).set(index(*lag));
@@ -438,13 +447,13 @@ mod tests {
     #[test]
     fn members_are_in_the_text_only_as_long_as_there_are_any() {
         let silence = Duration::from_millis(1500);
-        let text = render_leader(&[FollowerFigures { node: 2, lag: 7, silence }], None);
+        let text = render_leader(&[FollowerFigures { node: 2, lag: 7, silence }]);
         for line in [
             "# TYPE kvdb_raft_follower_lag_entries gauge\nkvdb_raft_follower_lag_entries{node=\"2\"} 7\n",
             "kvdb_raft_follower_last_heard_seconds{node=\"2\"} 1.5\n",
         ] {
             assert!(text.contains(line), "{line} in {text}");
         }
-        assert_eq!(render_leader(&[], None), "");
+        assert_eq!(render_leader(&[]), "");
     }
 }

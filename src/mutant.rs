@@ -119,6 +119,18 @@ mutants! {
     MinRevisionIgnored = "min-revision-ignored",
     /// A stale answer claims an age of 0. Found by stale, nodes cut off, stale.
     AgeZero = "age-zero",
+    /// A restore accepts a time after the end of the backup. Found by the operations campaign, like the rest.
+    RestorePastEnd = "restore-past-end",
+    /// The loss of the newest ranges of a backup goes unnoticed.
+    BackupEndIgnored = "backup-end-ignored",
+    /// Pruning relies on a corrupt base.
+    PruneUnverified = "prune-unverified",
+    /// Two restores of one backup continue with the same revisions.
+    RevisionsReused = "revisions-reused",
+    /// A leader reports that it takes writes as long as heartbeats succeed.
+    ProbeIgnoresCommits = "probe-ignores-commits",
+    /// A restore rejects the directory that an interrupted one has left.
+    RestoreLeftoversKept = "restore-leftovers-kept",
 }
 
 /// Number of calls of [`strikes`] and [`first`]. One counter is enough: a process has at most one mutant.

@@ -24,4 +24,5 @@ pub use types::{
     AddMember, BackupStatus, BucketCreated, BucketDigest, BucketInfo, BucketSize, DataState,
     Digest, ErrorBody, ErrorDetail, Member, MemberStatus, MemberVersion, NewBucket, ScriptFailure,
     ScriptInfo, ScriptMetrics, Status, TokenInfo, TokenMinted, TransferLeader, Versions,
+    WarningKind,
 };

@@ -17,6 +17,12 @@ pub fn show(milliseconds: u64) -> String {
     humantime::format_rfc3339_seconds(moment(milliseconds)).to_string()
 }
 
+/// The same to the millisecond, for times that may become a restore point.
+#[must_use]
+pub fn show_exactly(milliseconds: u64) -> String {
+    humantime::format_rfc3339_millis(moment(milliseconds)).to_string()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

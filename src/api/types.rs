@@ -1,5 +1,7 @@
 //! The JSON bodies of requests and answers.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::error::Applied;
@@ -120,9 +122,12 @@ pub struct Status {
     /// The reason why it cannot.
     #[serde(default)]
     pub no_quorum_reason: Option<String>,
-    /// The backup that the leader keeps; other nodes do not know.
+    /// The state of the backup, on nodes with `--backup-to`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupStatus>,
+    /// Conditions that need an operator: a message for each [`WarningKind`] that applies.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub warnings: BTreeMap<String, String>,
     /// The reason why the node got no new copy of the data when it was last told to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub renewal_failure: Option<String>,
@@ -130,7 +135,33 @@ pub struct Status {
     pub members: Vec<MemberStatus>,
 }
 
-/// The backup that a leader keeps.
+/// A condition that needs an operator although the node keeps serving.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WarningKind {
+    /// A member has lost entries that it acknowledged.
+    LostEntries,
+    /// `--join` leads to another cluster.
+    OtherCluster,
+    /// A bucket's time is ahead of the clock.
+    TimeAhead,
+}
+
+impl WarningKind {
+    /// All kinds.
+    pub const ALL: [Self; 3] = [Self::LostEntries, Self::OtherCluster, Self::TimeAhead];
+
+    /// Its name in the status and in metrics.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::LostEntries => "lost_entries",
+            Self::OtherCluster => "other_cluster",
+            Self::TimeAhead => "time_ahead",
+        }
+    }
+}
+
+/// The state of the continuous backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupStatus {
     /// Seconds since everything was in the backup.
@@ -138,6 +169,18 @@ pub struct BackupStatus {
     /// The reason why it does not go on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
+    /// The latest restorable time, in milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restorable_until: Option<u64>,
+    /// The time of the last verification, in milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verified_at: Option<u64>,
+    /// Seconds since then, or since the backup was configured.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unverified_seconds: Option<u64>,
+    /// The first problem that it found.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verify_failure: Option<String>,
 }
 
 /// The answer of `GET /-/cluster/version`.

@@ -97,6 +97,18 @@ pub struct PolicyLine {
     pub email: Option<String>,
     /// The names of the keys that it had.
     pub keys: Vec<String>,
+    /// Scripts that are rolled back. This is the only line in which 0.2 ignores unknown fields.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub rolled_back: BTreeMap<String, Rollback>,
+}
+
+/// A script whose last line repeats an earlier version, which calls run.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Rollback {
+    /// The number of its versions.
+    pub versions: usize,
+    /// The position of the current one among them, from 0.
+    pub current: usize,
 }
 
 /// The last line: it proves that all others are there.
@@ -167,21 +179,11 @@ pub fn export(
         Some(bytes) => encoding::decode("policy", &bytes)?,
         None => Policy::default(),
     };
-    write(Some(Line { policy: Some(PolicyLine::of(&policy)), ..Line::default() }))?;
-    let mut newest = BTreeMap::new();
-    for row in store::rows(&**view, bucket, Table::ScriptVersion, &[], None, false) {
-        let (name, bytes) = row?;
-        let script: Script = encoding::decode("script", &bytes)?;
-        let name = name.split(|byte| *byte == 0).next().unwrap_or_default();
-        newest.insert(name.to_vec(), script.version);
-        write(Some(Line::of_script(name, script)))?;
-    }
-    for row in store::rows(&**view, bucket, Table::Script, &[], None, false) {
-        let (name, bytes) = row?;
-        let script: Script = encoding::decode("script", &bytes)?;
-        if newest.get(&name[..]) != Some(&script.version) {
-            write(Some(Line::of_script(&name, script)))?;
-        }
+    let mut policy = PolicyLine::of(&policy);
+    let scripts = script_lines(view, bucket, &mut policy)?;
+    write(Some(Line { policy: Some(policy), ..Line::default() }))?;
+    for script in scripts {
+        write(Some(script))?;
     }
     for row in store::rows(&**view, bucket, Table::Key, &[], None, false) {
         let (key, bytes) = row?;
@@ -192,6 +194,34 @@ pub fn export(
         }
     }
     write(None).map(drop)
+}
+
+/// The lines of all scripts. Notes rollbacks in the policy.
+fn script_lines(view: &SharedView, bucket: BucketId, policy: &mut PolicyLine) -> Result<Vec<Line>> {
+    let (mut lines, mut stored) = (Vec::new(), BTreeMap::<Vec<u8>, Vec<u64>>::new());
+    for row in store::rows(&**view, bucket, Table::ScriptVersion, &[], None, false) {
+        let (name, bytes) = row?;
+        let script: Script = encoding::decode("script", &bytes)?;
+        let name = name.split(|byte| *byte == 0).next().unwrap_or_default();
+        stored.entry(name.to_vec()).or_default().push(script.version);
+        lines.push(Line::of_script(name, script));
+    }
+    for row in store::rows(&**view, bucket, Table::Script, &[], None, false) {
+        let (name, bytes) = row?;
+        let script: Script = encoding::decode("script", &bytes)?;
+        let versions = stored.remove(&name[..]).unwrap_or_default();
+        if versions.last() == Some(&script.version) {
+            continue;
+        }
+        if let Some(current) = versions.iter().position(|version| *version == script.version) {
+            policy.rolled_back.insert(
+                String::from_utf8_lossy(&name).into_owned(),
+                Rollback { versions: versions.len(), current },
+            );
+        }
+        lines.push(Line::of_script(&name, script));
+    }
+    Ok(lines)
 }
 
 /// The bytes as text, or else in base64.
@@ -244,6 +274,7 @@ impl PolicyLine {
             max_bytes: policy.max_bytes,
             email: policy.email.clone(),
             keys: keys.map(|(name, _)| name.to_owned()).collect(),
+            rolled_back: BTreeMap::new(),
         }
     }
 }

@@ -1,43 +1,55 @@
-//! Backups: copies of a cluster's data from which any moment since the first can be brought back.
+//! Backups and point-in-time restore.
 //!
-//! # The idea
+//! A *base* holds all rows as of one log entry. *Ranges* hold the entries since. A restore loads the newest base before its
+//! point and applies the log up to it, with the same [`apply`](crate::kv::apply()) that every node runs.
 //!
-//! A backup has two kinds of parts. A *base* holds all rows of the state as of one entry of the log. The *log* behind it
-//! holds the entries since, in ranges. To bring back a moment, load the newest base before it and apply the log up to it:
-//! the same [`apply`](crate::kv::apply()) that every node runs. So a backup costs little while little changes, and has
-//! every moment, not only those at which somebody made it.
+//! A *timeline* is a set of bases and ranges of one history. A cluster that went back to old data has another history under
+//! the same log indexes, so it gets another timeline.
 //!
 //! ```text
-//! STORE/CLUSTER/base/INDEX-TERM/00001 …      rows in the order of their keys, packed
-//! STORE/CLUSTER/base/INDEX-TERM/manifest     written last: a base without it is not whole
-//! STORE/CLUSTER/log/FIRST-LAST-TIME-HASH     entries of the log, packed, and the log id before them
-//! STORE/CLUSTER/checked                      up to when there was nothing else
+//! STORE/CLUSTER.NUMBER-NONCE/                       a timeline; that of 0.2 is STORE/CLUSTER/, and is only read
+//!     base/INDEX-TERM-NONCE/00001 …                 rows in key order
+//!     base/INDEX-TERM-NONCE/manifest                written last
+//!     log/FIRST-LAST-UNTIL-HASH-PREVIOUS-TERM-TIP   entries; see `catalog::Range`
+//!     checked                                       the end of the log, and a time at which it was complete
+//!     corrupt/NAME                                  marks a base or range that failed a verification
 //! ```
 //!
-//! # What must hold
+//! # Invariants
 //!
-//! - **Writers need no lock.** The name of a part says what is in it, so two writers write the same part, or two parts of
-//!   which either will do. Only applied entries are copied: they are the same on every node.
-//! - **A gap is found, never skipped.** Each range names the entry before it, and so does the state that it is applied to.
-//! - **Damage is found.** Each part has a checksum, and the rows of a restored state must match the digests that the
-//!   cluster computed when it wrote them.
+//! - **A writer appends only to its own history.** Each round finds the timeline's last position in the node's log.
+//! - **Coverage comes from stored entries.** Only `checked`, which is written last, extends it past the last command.
+//! - **Writers need no lock.** Parts are immutable and have unique names. Ranges may overlap.
+//! - **Corruption is detected.** Each object has a checksum, each range names its predecessor, and rows must match the digests
+//!   that the cluster computed when it wrote them. An I/O error is never corruption.
 //! - **Every later version reads it.** The format has a number, and its bytes are tested.
 
 mod catalog;
+mod cut;
+mod encryption;
 mod export;
 mod parts;
+mod prune;
 mod restore;
 mod revision;
+mod source;
 mod stopped;
 mod store;
+mod timeline;
 mod until;
+mod verify;
 mod writer;
 
-pub use catalog::{Base, Catalog, Checked, History, Range};
+pub use catalog::{Base, Damage, Range};
+pub use encryption::Keys;
 pub use export::{Digest, EXPORT_FORMAT, End, Line, PolicyLine, export};
-pub use parts::{Entries, FORMAT, Manifest, Part, ROWS_BYTES, Rows, pack, unpack};
+pub use parts::{Entries, FORMAT, Manifest, Origin, ROWS_BYTES, Rows, pack};
+pub use prune::{Pruned, Retention, prune};
 pub use restore::{Restored, export_restored, restore};
+pub use source::{PartStream, Source};
 pub use stopped::{is_data_of_node, verify_stopped};
 pub use store::Store;
+pub use timeline::{Timeline, clusters, timelines};
 pub use until::{Moment, Until};
-pub use writer::{Added, PartStream, Source, Writer};
+pub use verify::{Verifier, verify_sample};
+pub use writer::{Added, Writer};

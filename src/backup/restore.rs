@@ -1,202 +1,239 @@
-//! Brings a moment back into an empty data directory.
+//! Restores a point into an empty data directory.
 
 use std::path::Path;
-use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
+use futures::TryStreamExt;
 
-use super::catalog::{ADD_FIRST, Base, History};
+use super::catalog::{ADD_FIRST, Base, Damage, Range, Read, ReadError, blame};
+use super::cut::Cut;
 use super::export::export;
-use super::parts::{Entries, Rows, unpack};
+use super::parts::{AHEAD_MS, Entries};
 use super::revision::Sought;
 use super::store::Store;
-use super::until::{Cut, Moment, Until};
+use super::timeline::Timeline;
+use super::until::{Moment, Until};
+use super::verify::Totals;
+use crate::clock::wall_ms;
 use crate::error::{Error, Result};
 use crate::kv::{BucketId, BucketMeta, BucketName, Command, Row, Store as _, Table, View, store};
-use crate::raft::{Replay, wire::LogId};
+use crate::mutant::{self, Mutant};
+use crate::raft::wire::Body;
+use crate::raft::{Replay, applied_index};
 use crate::storage::{DataDir, State, Tuning};
-
-/// A call that began up to so many milliseconds before its node was copied may have been applied after that.
-const UNDER_WAY_MS: u64 = 1000;
 
 /// A restored state.
 #[derive(Clone, Debug)]
 pub struct Restored {
-    /// The last entry that it holds.
-    pub last: LogId,
-    /// The last entry that the backup holds.
+    /// Its last entry, and the time of its latest write.
+    pub last: Moment,
+    /// The number of its timeline.
+    pub timeline: u64,
+    /// The last entry of that timeline.
     pub end: u64,
-    /// The last command that was taken from the log behind the base.
-    pub taken: Option<Moment>,
     /// The first command that was left out.
     pub left_out: Option<Moment>,
-    /// The moment, in milliseconds since 1970.
+    /// True if that command's bucket was ahead of the clock, so that it may have come before the requested time.
+    pub is_inexact: bool,
+    /// The point, in milliseconds since 1970.
     pub time: u64,
-    /// The buckets, with their names.
+    /// The number of buckets.
     pub buckets: usize,
     /// Their keys.
     pub keys: u64,
-    /// Those whose time to live has ended since the moment.
+    /// Keys that have expired by now.
     pub ended: u64,
     /// The digest of all buckets, as `GET /-/digest` would show it.
     pub digest: String,
 }
 
-/// Fails if writes before the moment that was asked for may be missing: what is there would pass for it. `reached` is the last
-/// write that was found.
-fn check_end(
-    history: &History,
-    base: &Base,
+/// Restores a point as the state of a new data directory, and checks every row. No node can start on it yet: it has no log.
+/// Corrupt parts are added to `found`, and others take their place. `progress` gets the bytes read and their total.
+pub async fn restore(
+    from: &Store,
+    timelines: &[Timeline],
     until: Until<'_>,
-    cut: &Cut<'_>,
-    reached: Moment,
-) -> Result<()> {
-    let show = |Moment { index, time }: Moment| {
-        let time = UNIX_EPOCH + Duration::from_millis(time);
-        format!("{} (entry {index})", humantime::format_rfc3339_millis(time))
-    };
-    let bases = history.bases.iter().map(|base| &base.manifest);
-    let bases = bases.map(|base| Moment { index: base.index, time: base.time });
-    let ranges = history.ranges.iter();
-    let ranges = ranges.map(|range| Moment { index: range.first, time: range.copied_at });
-    let is_behind_gap = |next: &Moment| next.index > reached.index + 1;
-    if let Some(next) = bases.chain(ranges).filter(is_behind_gap).min_by_key(|next| next.index)
-        && cut.asks_for_more(reached)
+    data: &Path,
+    found: &mut Vec<Damage>,
+    progress: &dyn Fn(u64, u64),
+) -> Result<Restored> {
+    let mut candidates = candidates(timelines, until).into_iter();
+    let mut timeline =
+        candidates.next().ok_or_else(|| Error::Conflict("there is no backup".to_owned()))?.clone();
+    let mut first_error = None;
+    loop {
+        let data = DataDir::open(data)?;
+        match attempt(from, &timeline, until, &data, progress).await {
+            Ok(restored) => return Ok(restored),
+            Err(ReadError::Damaged(damage)) => {
+                found.push(damage.clone());
+                timeline.exclude(damage);
+            }
+            Err(ReadError::Other(error @ Error::Conflict(_))) => {
+                let error = first_error.get_or_insert(error);
+                timeline = candidates.next().ok_or_else(|| error.clone())?.clone();
+            }
+            Err(ReadError::Other(error)) => return Err(error),
+        }
+        std::fs::remove_dir_all(data.state())?;
+    }
+}
+
+/// The timelines that may have a point, newest first.
+fn candidates<'t>(timelines: &'t [Timeline], until: Until<'_>) -> Vec<&'t Timeline> {
+    let mut candidates = Vec::new();
+    for timeline in timelines.iter().rev() {
+        if until == Until::End {
+            return vec![timeline];
+        }
+        if timeline.bases.iter().any(|base| until.includes(base)) {
+            candidates.push(timeline);
+        }
+        // Before a fork, the same index or revision may name an abandoned write.
+        if timeline.is_fork() && !matches!(until, Until::Time(_)) {
+            break;
+        }
+    }
+    if candidates.is_empty() { timelines.last().into_iter().collect() } else { candidates }
+}
+
+async fn attempt(
+    from: &Store,
+    timeline: &Timeline,
+    until: Until<'_>,
+    data: &DataDir,
+    progress: &dyn Fn(u64, u64),
+) -> Read<Restored> {
+    let (base, mut cut) = find_base(from, timeline, until).await?;
+    // Only the log itself tells where a revision is.
+    if !matches!(until, Until::Revision { .. }) {
+        check_reach(timeline, base, until, &cut)?;
+    }
+    let ranges: Vec<Range> = timeline.log_of(base).into_iter().cloned().collect();
+    let all = base.bytes() + ranges.iter().map(|range| range.bytes).sum::<u64>();
+    let state = State::open(data, Tuning::default())?;
+    load(from, base, &state, |read| progress(read, all)).await?;
+    let (mut replay, mut log) = (Replay::new(&state)?, base.read_log(from, ranges));
+    let (mut read, mut is_ahead) = (base.bytes(), false);
+    while cut.left_out.is_none()
+        && let Some((range, Entries { mut entries, copied_at, .. })) = log.try_next().await?
     {
+        if let Until::Index(last) = until {
+            // Only a command ends the replay, and a later membership would change the digest.
+            entries.retain(|entry| {
+                entry.log_id.index <= last || matches!(entry.body, Body::Command(_))
+            });
+        }
+        replay.apply(&entries, |index, command: &Command, meta: &BucketMeta| {
+            is_ahead = command.now > copied_at + AHEAD_MS;
+            cut.takes(Moment { index, time: command.now.min(copied_at) }, command, meta)
+        })?;
+        read += range.bytes;
+        progress(read, all);
+    }
+    if cut.left_out.is_none() {
+        check_reach(timeline, base, until, &cut)?;
+    }
+    cut.check_revision()?;
+    let view = state.view();
+    store::verify(&*view)?;
+    let buckets = store::buckets(&*view)?;
+    let last = Moment { index: applied_index(&*view)?, time: cut.time.max(base.manifest.time) };
+    let ended = count_ended(&*view, &buckets)?;
+    drop(view);
+    state.close()?;
+    Ok(Restored {
+        last,
+        timeline: timeline.number,
+        end: timeline.last.index,
+        left_out: cut.left_out,
+        is_inexact: is_ahead && cut.left_out.is_some() && matches!(until, Until::Time(_)),
+        time: if let Until::Time(time) = until { time } else { last.time },
+        buckets: buckets.len().saturating_sub(1),
+        keys: buckets.iter().map(|(_, meta)| meta.counts.keys).sum(),
+        ended,
+        digest: store::digest(&buckets)?,
+    })
+}
+
+/// Fails if writes before the requested point may be missing.
+fn check_reach(timeline: &Timeline, base: &Base, until: Until<'_>, cut: &Cut<'_>) -> Result<()> {
+    let end = timeline.reach(base);
+    if let Some(gap) = timeline.gap_after(base).filter(|_| cut.asks_for_more(end)) {
         return Err(Error::Conflict(format!(
-            "the backup has a gap there, from {} to {}: choose a moment outside",
-            show(reached),
-            show(next)
+            "{gap}: choose a point outside of it, such as --index {}",
+            end.index
         )));
     }
-    let copied_at = history.ranges_after(base.manifest.index).last().map(|range| range.copied_at);
-    let checked = history.checked.filter(|checked| checked.index <= reached.index);
-    let quiet = copied_at.max(checked.map(|checked| checked.time)).unwrap_or_default();
-    let end = Moment { time: reached.time.max(quiet.saturating_sub(UNDER_WAY_MS)), ..reached };
-    if until.is_after(end) {
+    if until.is_after(end) && !mutant::is(Mutant::RestorePastEnd) {
         return Err(Error::Conflict(format!(
-            "the backup ends at {}: choose that or an earlier moment, or {ADD_FIRST}",
-            show(end)
+            "the backup ends at {end}: choose that or an earlier point, or {ADD_FIRST}"
         )));
     }
     Ok(())
 }
 
-/// Brings a moment back as the state of a new data directory, and checks every row. `progress` is told the bytes that were
-/// read, and those that there are. No node can start on the directory yet: it has no log.
-pub async fn restore(
+/// Finds the newest base before a point.
+async fn find_base<'t, 'b>(
     from: &Store,
-    history: &History,
-    until: Until<'_>,
-    data: &Path,
-    mut progress: impl FnMut(u64, u64),
-) -> Result<Restored> {
-    let (base, mut cut) = find_base(from, history, until).await?;
-    let ranges = history.ranges_after(base.manifest.index);
-    let all = base.bytes() + ranges.iter().map(|range| range.bytes).sum::<u64>();
-    let state = State::open(&DataDir::open(data)?, Tuning::default())?;
-    load(from, base, &state, |read| progress(read, all)).await?;
-    let mut read = base.bytes();
-
-    let mut replay = Replay::new(&state)?;
-    for range in ranges {
-        let Entries { before, copied_at, entries } = {
-            let bytes = from.read(&range.name).await?;
-            unpack(&bytes)
-                .map_err(|error| Error::corrupt("backup", format!("{}: {error}", range.name)))?
-        };
-        let takes = |index, command: &Command, meta: &BucketMeta| {
-            // A bucket's time can be ahead of every clock.
-            let moment = Moment { index, time: command.now.min(copied_at) };
-            cut.takes(moment, command, meta)
-        };
-        if !replay.apply(before, &entries, takes)? {
-            break;
-        }
-        read += range.bytes;
-        progress(read, all);
-    }
-    let last = replay.last().ok_or(Error::Internal("an empty backup".to_owned()))?;
-    let view = state.view();
-    store::verify(&*view)?;
-    let buckets = store::buckets(&*view)?;
-    let keys = buckets.iter().map(|(_, meta)| meta.counts.keys).sum();
-    let ended = count_ended(&*view, &buckets)?;
-    drop(view);
-    state.close()?;
-    let digest = store::digest(&buckets)?;
-    let newest = cut.taken.map_or(base.manifest.time, |moment| moment.time);
-    let reached = Moment { index: last.index, time: newest };
-    if cut.left_out.is_none() {
-        check_end(history, base, until, &cut, reached)?;
-    }
-    cut.check_revision()?;
-    let time = if let Until::Time(time) = until { time } else { newest };
-    let end = history.end().unwrap_or(last.index).max(last.index);
-    Ok(Restored {
-        last,
-        end,
-        taken: cut.taken,
-        left_out: cut.left_out,
-        time,
-        buckets: buckets.len().saturating_sub(1),
-        keys,
-        ended,
-        digest,
-    })
-}
-
-/// Finds the newest base before a moment.
-async fn find_base<'h, 'b>(
-    from: &Store,
-    history: &'h History,
+    timeline: &'t Timeline,
     until: Until<'b>,
-) -> Result<(&'h Base, Cut<'b>)> {
+) -> Read<(&'t Base, Cut<'b>)> {
+    let unavailable = |why: &str| {
+        Error::Conflict(format!("{why}: `kvdb backup list` shows the restorable periods"))
+    };
+    let Some(first) = timeline.bases.first().map(Moment::of) else {
+        return Err(unavailable(&format!(
+            "timeline {} has no intact base, and --timeline selects another",
+            timeline.number
+        ))
+        .into());
+    };
     if let Until::Revision { bucket, number, alone } = until {
-        let (base, sought) = Sought::find_base(from, history, (bucket, number, alone)).await?;
+        let (base, sought) = Sought::find_base(from, timeline, (bucket, number, alone)).await?;
         return Ok((base, Cut::new(until, Some(sought))));
     }
-    let base = history.bases.iter().rfind(|base| until.includes(base)).ok_or_else(|| {
-        let first =
-            "the backup begins later: `kvdb backup list` shows from when on it has every moment";
-        Error::Conflict(first.to_owned())
-    })?;
-    Ok((base, Cut::new(until, None)))
+    let base = timeline.bases.iter().rfind(|base| until.includes(base));
+    Ok((
+        base.ok_or_else(|| {
+            unavailable(&format!(
+                "the backup begins later (timeline {} at {first})",
+                timeline.number
+            ))
+        })?,
+        Cut::new(until, None),
+    ))
 }
 
 /// Counts the keys whose time to live has ended by now.
 fn count_ended(view: &(impl View + ?Sized), buckets: &[(BucketId, BucketMeta)]) -> Result<u64> {
-    let now = u64::try_from(UNIX_EPOCH.elapsed().unwrap_or_default().as_millis()).unwrap_or(0);
+    let now = wall_ms();
     let mut ended = 0;
     for (id, _) in buckets {
         for row in store::rows(view, *id, Table::Expiry, b"", None, false) {
-            let (at, _) = Row::expiring(&row?.0)?;
+            let (at, row) = Row::expiring(&row?.0)?;
             if at > now {
                 break;
             }
-            ended += 1;
+            ended += u64::from(row.table == Table::Key);
         }
     }
     Ok(ended)
 }
 
 /// Loads all rows of a base, and checks them.
-async fn load(
-    from: &Store,
-    base: &Base,
-    state: &State,
-    mut progress: impl FnMut(u64),
-) -> Result<()> {
-    let mut read = 0;
+async fn load(from: &Store, base: &Base, state: &State, mut progress: impl FnMut(u64)) -> Read<()> {
+    let (mut read, mut totals) = (0, Totals::default());
     for (number, part) in (1..).zip(&base.manifest.parts) {
-        let Rows(rows) = base.read(from, number).await?;
+        let rows = base.read(from, number).await?;
+        totals.add(&rows).map_err(|error| blame(&base.name, error))?;
         let mut batch = state.batch();
-        rows.into_iter().for_each(|(key, value)| batch.put(key.into(), value));
+        rows.0.into_iter().for_each(|(key, value)| batch.put(key.into(), value));
         batch.commit()?;
         read += part.bytes;
         progress(read);
     }
-    store::verify(&*state.view())
+    totals.check(base)
 }
 
 /// Hands over the lines of a bucket in a restored data directory, until `send` returns false. Keys live as long as they had

@@ -3,9 +3,10 @@
 //! Each bucket counts its own writes, so no name of a part says which revisions it has. But the rows of a base begin with
 //! the totals of all buckets, and these have the revisions as of then.
 
-use super::catalog::{ADD_FIRST, Base, History};
+use super::catalog::{ADD_FIRST, Base, Read};
 use super::parts::Rows;
 use super::store::Store;
+use super::timeline::Timeline;
 use crate::encoding;
 use crate::error::{Error, Result};
 use crate::kv::keyspace::is_meta;
@@ -26,9 +27,9 @@ impl<'b> Sought<'b> {
     /// has the revision will do. In such a base, other buckets may have later writes.
     pub(super) async fn find_base<'h>(
         from: &Store,
-        history: &'h History,
+        history: &'h Timeline,
         (bucket, revision, alone): (&'b BucketName, u64, bool),
-    ) -> Result<(&'h Base, Self)> {
+    ) -> Read<(&'h Base, Self)> {
         // By halves: the bases before the revision come first.
         let (mut before, mut behind) = (None, None);
         let mut bases = history.bases.as_slice();
@@ -125,7 +126,7 @@ fn begins_later(bucket: &BucketName, revision: u64, next: Option<(&Base, Option<
 }
 
 /// The revision of a bucket in a base; `None` if there is no such bucket.
-async fn revision_in(from: &Store, base: &Base, bucket: &BucketName) -> Result<Option<u64>> {
+async fn revision_in(from: &Store, base: &Base, bucket: &BucketName) -> Read<Option<u64>> {
     for number in 1..=base.manifest.parts.len() {
         let Rows(rows) = base.read(from, number).await?;
         for (_, value) in rows.iter().filter(|(key, _)| is_meta(key)) {

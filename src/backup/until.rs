@@ -1,9 +1,8 @@
-//! The moment to bring back, and the place in the log where it ends.
+//! The point to restore.
 
 use super::catalog::Base;
-use super::revision::Sought;
-use crate::error::Result;
-use crate::kv::{BucketMeta, BucketName, Command};
+use crate::api::time::show_exactly;
+use crate::kv::BucketName;
 
 /// The moment to bring back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,24 +33,13 @@ pub struct Moment {
     pub time: u64,
 }
 
-/// Decides which commands belong to a moment, in the order of the log.
-pub(super) struct Cut<'b> {
-    until: Until<'b>,
-    /// The revision that ends it, if one does.
-    sought: Option<Sought<'b>>,
-    /// The last command that was taken.
-    pub taken: Option<Moment>,
-    /// The first command that was left out.
-    pub left_out: Option<Moment>,
-}
-
 impl Until<'_> {
-    /// Returns true if it includes a base. Of a revision, only [`Sought`] can tell.
+    /// Returns true if it includes a base. Of a revision, only its rows can tell.
     pub(super) fn includes(self, base: &Base) -> bool {
-        self.takes(Moment { index: base.manifest.index, time: base.manifest.time })
+        self.takes(Moment::of(base))
     }
 
-    fn takes(self, Moment { index, time }: Moment) -> bool {
+    pub(super) fn takes(self, Moment { index, time }: Moment) -> bool {
         match self {
             Until::End | Until::Revision { .. } => true,
             Until::Time(until) => time <= until,
@@ -69,31 +57,15 @@ impl Until<'_> {
     }
 }
 
-impl<'b> Cut<'b> {
-    pub(super) fn new(until: Until<'b>, sought: Option<Sought<'b>>) -> Self {
-        Cut { until, sought, taken: None, left_out: None }
+impl Moment {
+    /// The earliest point that a base restores.
+    pub(super) fn of(base: &Base) -> Self {
+        Moment { index: base.manifest.index, time: base.manifest.time }
     }
+}
 
-    /// Returns true if a command belongs to the moment. `meta` is that of its bucket before it.
-    pub(super) fn takes(&mut self, moment: Moment, command: &Command, meta: &BucketMeta) -> bool {
-        let is_taken = match &mut self.sought {
-            Some(sought) => sought.takes(moment.index, command, meta),
-            None => self.until.takes(moment),
-        };
-        *(if is_taken { &mut self.taken } else { &mut self.left_out }) = Some(moment);
-        is_taken
-    }
-
-    /// Returns true if the moment may have more than all until the last entry that was found.
-    pub(super) fn asks_for_more(&self, reached: Moment) -> bool {
-        match &self.sought {
-            Some(sought) => !sought.is_reached(),
-            None => self.until == Until::End || self.until.is_after(reached),
-        }
-    }
-
-    /// Fails if the revision that ends the moment was not found.
-    pub(super) fn check_revision(&self) -> Result<()> {
-        self.sought.as_ref().map_or(Ok(()), Sought::check)
+impl std::fmt::Display for Moment {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{} (entry {})", show_exactly(self.time), self.index)
     }
 }

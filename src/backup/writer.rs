@@ -1,190 +1,386 @@
-//! Adds to a backup what it lacks.
+//! Brings a backup up to date, one round at a time. Nodes and `kvdb backup create` run the same rounds.
 
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tokio::sync::mpsc;
 
-use super::catalog::{Base, CHECKED, Catalog, Checked, History, Range};
-use super::parts::{Entries, Manifest, Part, unpack};
+use super::catalog::{Base, Range};
+use super::parts::{FORMAT_ENCRYPTED, Manifest, Origin, Part, Position, pack, seal};
+use super::source::{LogReader, PartStream, Source, next};
 use super::store::Store;
+use super::timeline::{Checked, Timeline, clusters};
+use crate::clock::{random_name, wall_ms};
 use crate::error::{Error, Result};
 
-/// A new base is due once the log behind the last one has half of its bytes, but not before it has so many.
+/// A new base is due once the log after the last one has half of its size, and at least this many bytes.
 const LOG_BYTES_MIN: u64 = 256 << 20;
-/// The same for ranges: each is a file to read when a moment is restored.
+/// The same for the number of ranges: a restore reads each.
 const RANGES_MAX: usize = 20_000;
-/// Time between two notes that there is nothing new.
-const CHECKED_EVERY: Duration = Duration::from_secs(15);
-/// An unfinished base of this age belongs to nobody any more.
-const UNFINISHED_MAX: Duration = Duration::from_secs(24 * 3600);
+/// Rounds between two listings of the newest base and its log. The others check only both ends.
+const ROUNDS_PER_LISTING: u32 = 20;
+/// Time between two copies of the log while a base is uploaded, so that the node does not purge it first.
+const LOG_EVERY: Duration = Duration::from_secs(3);
+/// Minimum time between two forks. Two live copies of a cluster would otherwise upload bases in turn for ever.
+const FORK_EVERY: Duration = Duration::from_secs(600);
+/// Attempts of a round during which the store changes.
+const ATTEMPTS_MAX: usize = 3;
 
-/// Parts that come one after the other. An empty one is the last: without it, the source broke off.
-pub type PartStream = mpsc::Receiver<Bytes>;
-
-/// A node whose data is copied.
-pub trait Source {
-    /// Copies the state: its description in JSON, then all of its rows.
-    fn copy_state(&self) -> impl Future<Output = Result<PartStream>> + Send;
-    /// Copies the applied entries of the log from an index on; `None` if the first is purged.
-    fn copy_log(&self, from: u64) -> impl Future<Output = Result<Option<PartStream>>> + Send;
-}
-
-/// The parts that were added.
+/// The result of a round.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Added {
     /// The base, if there is a new one.
     pub base: Option<Manifest>,
+    /// True if the store had no backup of this cluster.
+    pub is_first: bool,
     /// Entries of the log.
     pub entries: usize,
     /// Bytes in all.
     pub bytes: u64,
+    /// The latest restorable time, in milliseconds since 1970.
+    pub until: u64,
+    /// Losses that were found, and new timelines.
+    pub warnings: Vec<String>,
 }
 
-/// The backup of one cluster, as one process continues it.
+/// The state between rounds.
 pub struct Writer {
     store: Store,
-    cluster: String,
-    history: History,
-    /// Maximum bytes to take in a second.
     bytes_per_second: Option<u64>,
-    /// The time of the last note that there is nothing new.
-    noted: Option<Instant>,
+    /// The newest base and its log, as the last round left them; `None` after a failure.
+    known: Option<Timeline>,
+    rounds: u32,
+    forked_at: Option<Instant>,
 }
 
 impl Writer {
-    /// Looks at what a store has of a cluster.
-    pub async fn open(store: Store, cluster: &str, bytes_per_second: Option<u64>) -> Result<Self> {
-        let mut catalog = Catalog::read(&store, cluster).await?;
-        let history = catalog.0.remove(cluster).unwrap_or_default();
-        Ok(Writer { store, cluster: cluster.to_owned(), history, bytes_per_second, noted: None })
+    /// A writer that uploads at most so many bytes per second.
+    #[must_use]
+    pub fn new(store: Store, bytes_per_second: Option<u64>) -> Self {
+        Writer { store, bytes_per_second, known: None, rounds: 0, forked_at: None }
     }
 
-    /// Adds the log that is new, or a base where the log does not reach back or has grown long. `progress` is told the
-    /// bytes so far.
+    /// Runs a round. On success, every write acknowledged before the call is restorable. `progress` gets the bytes so far.
     pub async fn add(
         &mut self,
         source: &impl Source,
         full: bool,
-        mut progress: impl FnMut(u64),
+        progress: &(dyn Fn(u64) + Sync),
     ) -> Result<Added> {
-        let (begun, mut added) = (Instant::now(), Added::default());
-        // Also where a base follows: moments before it need this log.
-        let log = match self.history.end() {
-            Some(end) => source.copy_log(end + 1).await?,
-            None => None,
+        let cluster = source.cluster().await?;
+        let mut round = Round {
+            writer: self,
+            source,
+            cluster,
+            progress,
+            begun: Instant::now(),
+            added: Added::default(),
         };
-        let goes_on = log.is_some();
-        if let Some(log) = log {
-            self.add_log(log, begun, &mut added).await?;
-            if !full && !self.is_base_due() {
-                return Ok(added);
+        for _ in 0..ATTEMPTS_MAX {
+            if round.attempt(full && round.added.base.is_none()).await? {
+                return Ok(round.added);
             }
         }
-        let end = self.history.end().filter(|_| goes_on);
-        let mut parts = source.copy_state().await?;
-        let description = next(&mut parts).await?.unwrap_or_default();
-        let mut manifest = Manifest::parse(&description)?;
-        if manifest.cluster != self.cluster {
-            return Err(Error::Conflict("the node belongs to another cluster by now".to_owned()));
-        }
-        let name = Base::name(&manifest);
-        while let Some(part) = next(&mut parts).await? {
-            manifest.parts.push(Part::of(&part));
-            added.bytes += part.len() as u64;
-            self.store.write(&Base::part(&name, manifest.parts.len()), part).await?;
-            progress(added.bytes);
-            self.rest(begun, added.bytes).await;
-        }
-        let text = serde_json::to_vec_pretty(&manifest)
-            .map_err(|error| Error::Internal(format!("a manifest: {error}")))?;
-        self.store.write(&Base::manifest(&name), text.into()).await?;
-        self.history.bases.retain(|base| base.name != name);
-        self.history.bases.push(Base { name, manifest: manifest.clone() });
-        // Nothing if the log was purged meanwhile: the next call makes another base.
-        if let Some(log) = source.copy_log(end.unwrap_or(manifest.index) + 1).await? {
-            self.add_log(log, begun, &mut added).await?;
-        }
-        added.base = Some(manifest);
-        Ok(added)
-    }
-
-    async fn add_log(
-        &mut self,
-        mut parts: PartStream,
-        begun: Instant,
-        added: &mut Added,
-    ) -> Result<()> {
-        while let Some(part) = next(&mut parts).await? {
-            let Entries { copied_at, entries, .. } = unpack(&part)?;
-            let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
-                self.note_checked(copied_at, added.entries == 0).await?;
-                continue;
-            };
-            let (first, last) = (first.log_id.index, last.log_id.index);
-            let name = Range::name(&self.cluster, first, last, copied_at, &part);
-            let bytes = part.len() as u64;
-            self.store.write(&name, part).await?;
-            self.history.ranges.push(Range { name, first, last, copied_at, bytes });
-            added.bytes += bytes;
-            added.entries += entries.len();
-            self.rest(begun, added.bytes).await;
-        }
-        Ok(())
-    }
-
-    /// Notes that nothing was missing at a time. A range that was just written says so, too.
-    async fn note_checked(&mut self, time: u64, is_quiet: bool) -> Result<()> {
-        let is_due = self.noted.is_none_or(|noted| is_quiet && noted.elapsed() >= CHECKED_EVERY);
-        let Some(index) = self.history.end().filter(|_| is_due) else { return Ok(()) };
-        let checked = serde_json::to_vec(&Checked { index, time })
-            .map_err(|error| Error::Internal(format!("JSON: {error}")))?;
-        self.store.write(&format!("{}/{CHECKED}", self.cluster), checked.into()).await?;
-        self.noted = Some(Instant::now());
-        Ok(())
-    }
-
-    /// Deletes what is only needed for moments before a time, in milliseconds since 1970. Returns the number of parts.
-    pub async fn prune(&mut self, before: u64) -> Result<usize> {
-        let History { bases, ranges, unfinished, .. } = &mut self.history;
-        let is_needed = |base: &&Base| base.manifest.time <= before;
-        let Some(first) = bases.iter().rfind(is_needed).or(bases.first()) else { return Ok(0) };
-        let first = first.manifest.index;
-        let mut names = Vec::new();
-        for base in bases.extract_if(.., |base| base.manifest.index < first) {
-            // First, so that nobody takes what is left for whole.
-            names.push(Base::manifest(&base.name));
-            let numbers = 1..=base.manifest.parts.len();
-            names.extend(numbers.map(|number| Base::part(&base.name, number)));
-        }
-        names.extend(ranges.extract_if(.., |range| range.last <= first).map(|range| range.name));
-        let old = unfinished.extract_if(.., |part| part.age > UNFINISHED_MAX);
-        names.extend(old.map(|part| part.name));
-        for name in &names {
-            self.store.remove(name).await?;
-        }
-        Ok(names.len())
-    }
-
-    fn is_base_due(&self) -> bool {
-        let Some(base) = self.history.bases.last() else { return true };
-        let ranges = self.history.ranges_after(base.manifest.index);
-        let bytes = ranges.iter().map(|range| range.bytes).sum::<u64>();
-        bytes > LOG_BYTES_MIN.max(base.bytes() / 2) || ranges.len() > RANGES_MAX
-    }
-
-    /// Waits until no more was taken than allowed.
-    async fn rest(&self, begun: Instant, bytes: u64) {
-        if let Some(most) = self.bytes_per_second {
-            let due = Duration::from_secs_f64(bytes as f64 / most.max(1) as f64);
-            tokio::time::sleep(due.saturating_sub(begun.elapsed())).await;
-        }
+        Err(Error::Io(
+            "the store keeps changing during the backup: check that nothing else deletes from it"
+                .to_owned(),
+        ))
     }
 }
 
-/// The next part; `None` at the end.
-async fn next(parts: &mut PartStream) -> Result<Option<Bytes>> {
-    let broken = || Error::Io("the node's copy broke off: its log says why".to_owned());
-    let part = parts.recv().await.ok_or_else(broken)?;
-    Ok(Some(part).filter(|part| !part.is_empty()))
+struct Round<'r, S> {
+    writer: &'r mut Writer,
+    source: &'r S,
+    cluster: String,
+    progress: &'r (dyn Fn(u64) + Sync),
+    begun: Instant,
+    added: Added,
+}
+
+/// The end of a copy of the log, or the reason why the log does not continue the timeline.
+type Copied = std::result::Result<Checked, Origin>;
+
+impl<S: Source> Round<'_, S> {
+    /// Returns false if the store changed meanwhile.
+    async fn attempt(&mut self, full: bool) -> Result<bool> {
+        let mut timeline = self.current().await?;
+        let checked = match self.catch_up(&mut timeline).await? {
+            Ok(checked) if !full && !needs_base(&timeline) => checked,
+            copied => self.add_base(&mut timeline, copied.err()).await?,
+        };
+        if !self.is_intact(&timeline).await? {
+            return Ok(false);
+        }
+        timeline.write_checked(&self.writer.store, checked).await?;
+        self.added.until = timeline.bases.last().map_or(0, |base| timeline.reach(base).time);
+        self.writer.known = Some(timeline);
+        Ok(true)
+    }
+
+    /// The newest timeline, from its newest usable base on; an empty one if there is none.
+    async fn current(&mut self) -> Result<Timeline> {
+        let Writer { store, known, rounds, .. } = &mut *self.writer;
+        *rounds = (*rounds + 1) % ROUNDS_PER_LISTING;
+        let known = known.take().filter(|known| known.name.starts_with(&self.cluster));
+        let existed = known.is_some();
+        if let Some(known) = known.filter(|_| *rounds > 0)
+            && known.read_checked(store).await? == known.checked
+        {
+            return Ok(known);
+        }
+        let mut timelines = Timeline::list(store, &self.cluster).await?;
+        while let Some(mut timeline) = timelines.pop_if(|timeline| timeline.number > 0) {
+            timeline.read_bases(store, Some(u64::MAX)).await?;
+            if let Some(base) = timeline.bases.last() {
+                timeline.read_ranges(store, base.manifest.index).await?;
+            }
+            if timeline.is_established() {
+                return Ok(timeline);
+            }
+        }
+        match existed {
+            true => Err(Error::Io(
+                "the backup has disappeared from its store: check the mount. A new one is started"
+                    .to_owned(),
+            )),
+            false => reject_plain_beside_encrypted(store).await.map(|()| Timeline::default()),
+        }
+    }
+
+    /// Copies the new entries, and those that the store has lost if the node still has them.
+    async fn catch_up(&mut self, timeline: &mut Timeline) -> Result<Copied> {
+        let keys = &self.writer.store.keys;
+        // A forgotten key must not turn encryption off.
+        keys.find(timeline.recipient.as_deref())?;
+        let Some(base) = timeline.bases.last() else { return Ok(Err(Origin::Damage)) };
+        if timeline.recipient != keys.recipient() {
+            return Ok(Err(Origin::NewKey));
+        }
+        let (end, last) = (timeline.end_of(base), timeline.last);
+        let copied = self.copy_log(timeline, last, u64::MAX).await?;
+        if copied.is_ok() && end.index < last.index {
+            let outcome = match self.copy_log(timeline, end, last.index).await? {
+                Ok(_) => "they were copied again",
+                Err(_) => "the node no longer has them, so that period cannot be restored",
+            };
+            self.added.warnings.push(format!(
+                "log entries after {} were missing or corrupt in the store: {outcome}",
+                end.index
+            ));
+        }
+        Ok(copied)
+    }
+
+    async fn copy_log(
+        &mut self,
+        timeline: &mut Timeline,
+        mut end: Position,
+        through: u64,
+    ) -> Result<Copied> {
+        let Some(mut log) = LogReader::open(self.source, end).await? else {
+            return Ok(Err(Origin::Gap));
+        };
+        if !log.is_at(end) {
+            return Ok(Err(Origin::Fork));
+        }
+        while let Some(entries) = log.next_through(through).await? {
+            let stored = self.writer.store.keys.encrypt(pack(&entries)?.into())?;
+            let range = Range::new(&timeline.name, end, &entries, &stored);
+            self.upload(&range.name, stored).await?;
+            self.added.entries += entries.entries.len();
+            end = range.end;
+            timeline.add_range(range);
+        }
+        Ok(Ok(Checked { end, time: log.pending.copied_at }))
+    }
+
+    /// Adds a base, and the log after it. Starts a new timeline unless the log of this one leads to the base.
+    async fn add_base(
+        &mut self,
+        timeline: &mut Timeline,
+        origin: Option<Origin>,
+    ) -> Result<Checked> {
+        if origin == Some(Origin::Fork)
+            && self.writer.forked_at.is_some_and(|at| at.elapsed() < FORK_EVERY)
+        {
+            return Err(Error::Conflict(
+                "another copy of this cluster writes to the same store: stop it".to_owned(),
+            ));
+        }
+        let requested_at = wall_ms();
+        let mut parts = self.source.copy_state().await?;
+        let mut manifest = Manifest::parse(&next(&mut parts).await?.unwrap_or_default())?;
+        if manifest.cluster != self.cluster {
+            return Err(Error::Conflict("the node belongs to another cluster by now".to_owned()));
+        }
+        let linked = match origin {
+            None => self.copy_log(timeline, timeline.last, manifest.index).await?,
+            Some(origin) => Err(origin),
+        };
+        match linked {
+            Ok(Checked { end, .. }) => {
+                manifest.tip = end.tip;
+                manifest.time = timeline
+                    .bases
+                    .iter()
+                    .fold(manifest.time, |time, base| time.max(base.manifest.time));
+            }
+            Err(origin) => {
+                let origin =
+                    if manifest.index < timeline.last.index { Origin::Fork } else { origin };
+                self.added.is_first = !timeline.is_established();
+                manifest.origin = timeline.is_established().then_some(origin);
+                *timeline = self.begin_timeline(&mut manifest, requested_at).await?;
+            }
+        }
+        if timeline.recipient.is_some() {
+            (manifest.format, manifest.recipient) = (FORMAT_ENCRYPTED, timeline.recipient.clone());
+        }
+        let name =
+            format!("{}/base/{:020}-{}-{}", timeline.name, manifest.index, manifest.term, nonce());
+        let mut base = Base { name, manifest, written_at: requested_at };
+        timeline.ranges.clear();
+        if let Err(error) = self.upload_parts(timeline, &mut base, parts).await {
+            self.discard(&base).await;
+            return Err(error);
+        }
+        self.writer.store.write(&Base::manifest_name(&base.name), seal(&base.manifest)?).await?;
+        if base.manifest.origin == Some(Origin::Fork) {
+            self.writer.forked_at = Some(Instant::now());
+        }
+        self.added.base = Some(base.manifest.clone());
+        timeline.bases = vec![base];
+        let copied = self.copy_log(timeline, timeline.last, u64::MAX).await?;
+        // The base has all that was acknowledged before the round, even if the log after it is gone.
+        Ok(copied.unwrap_or(Checked { end: timeline.last, time: 0 }))
+    }
+
+    async fn begin_timeline(
+        &mut self,
+        first: &mut Manifest,
+        requested_at: u64,
+    ) -> Result<Timeline> {
+        let log = LogReader::open(self.source, first.position()).await?.ok_or_else(purged)?;
+        first.tip = log.at.tip;
+        // Before a rollback, the cluster had other data than this.
+        if first.time == 0 || first.origin == Some(Origin::Fork) {
+            first.time = first.time.max(requested_at.min(log.pending.copied_at));
+        }
+        let store = &self.writer.store;
+        let number =
+            Timeline::list(store, &self.cluster).await?.last().map_or(1, |last| last.number + 1);
+        self.added
+            .warnings
+            .extend(first.origin.map(|why| format!("started timeline {number}: {why}")));
+        let name = format!("{}.{number}-{}", self.cluster, nonce());
+        Ok(Timeline {
+            name,
+            number,
+            last: first.position(),
+            recipient: store.keys.recipient(),
+            ..Timeline::default()
+        })
+    }
+
+    async fn upload_parts(
+        &mut self,
+        timeline: &mut Timeline,
+        base: &mut Base,
+        mut parts: PartStream,
+    ) -> Result<()> {
+        let mut log_copied = Instant::now();
+        while let Some(part) = next(&mut parts).await? {
+            // Under a rate limit, the log could take all of it.
+            if log_copied.elapsed() > LOG_EVERY && self.writer.bytes_per_second.is_none() {
+                // The base is worth keeping without it. The next round reports the gap.
+                let _ = self.copy_log(timeline, timeline.last, u64::MAX).await?;
+                log_copied = Instant::now();
+            }
+            let stored = self.writer.store.keys.encrypt(part)?;
+            base.manifest.parts.push(Part::of(&stored));
+            self.upload(&Base::part_name(&base.name, base.manifest.parts.len()), stored).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes an unfinished base, so that retries do not fill the store. Pruning deletes what this cannot.
+    async fn discard(&self, base: &Base) {
+        for number in 1..=base.manifest.parts.len() {
+            if self.writer.store.remove(&Base::part_name(&base.name, number)).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    async fn upload(&mut self, name: &str, bytes: Bytes) -> Result<()> {
+        self.added.bytes += bytes.len() as u64;
+        self.writer.store.write(name, bytes).await?;
+        (self.progress)(self.added.bytes);
+        if let Some(rate) = self.writer.bytes_per_second {
+            let due = Duration::from_secs_f64(self.added.bytes as f64 / rate.max(1) as f64);
+            tokio::time::sleep(due.saturating_sub(self.begun.elapsed())).await;
+        }
+        Ok(())
+    }
+
+    /// Returns true if the base and the last ranges are in the store, and no other writer has started a later timeline.
+    async fn is_intact(&self, timeline: &Timeline) -> Result<bool> {
+        let store = &self.writer.store;
+        let mut needed: Vec<_> =
+            timeline.ranges.iter().rev().take(2).map(|range| range.name.clone()).collect();
+        needed.extend(
+            timeline
+                .bases
+                .iter()
+                .flat_map(|base| [Base::manifest_name(&base.name), Base::part_name(&base.name, 1)]),
+        );
+        for name in needed {
+            if !store.exists(&name).await? {
+                return Ok(false);
+            }
+        }
+        let mut all = Timeline::list(store, &self.cluster).await?;
+        while let Some(mut later) = all.pop_if(|other| other.name != timeline.name) {
+            later.read_bases(store, Some(u64::MAX)).await?;
+            if later.is_established() {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+}
+
+/// A restored cluster has no timeline of its own that would reveal a forgotten key.
+async fn reject_plain_beside_encrypted(store: &Store) -> Result<()> {
+    if store.keys.recipient().is_some() {
+        return Ok(());
+    }
+    for cluster in clusters(store).await? {
+        for mut timeline in Timeline::list(store, &cluster).await? {
+            timeline.read_bases(store, Some(u64::MAX)).await?;
+            if timeline.recipient.is_some() {
+                return Err(Error::invalid(
+                    "the store holds encrypted backups, and no key was given: set --backup-key-file, or use another store",
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn needs_base(timeline: &Timeline) -> bool {
+    let Some(base) = timeline.bases.last() else { return true };
+    let log = timeline.log_of(base);
+    let bytes: u64 = log.iter().map(|range| range.bytes).sum();
+    bytes > LOG_BYTES_MIN.max(base.bytes() / 2)
+        || log.len() > RANGES_MAX
+        || timeline.end_of(base).index < timeline.last.index
+}
+
+/// Keeps the names of concurrent writers apart. Later ones sort last.
+fn nonce() -> String {
+    format!("{:011x}{:.4}", wall_ms(), random_name())
+}
+
+fn purged() -> Error {
+    Error::Conflict("the node purged its log while the base was copied: retry, or raise --keep-entries and --log-bytes-max".to_owned())
 }

@@ -2,7 +2,7 @@
 
 use clap::{Arg, Args, Parser, Subcommand};
 
-use super::backup::Backup;
+use super::backup::{Backup, Restore};
 use super::bench;
 use super::buckets::Bucket;
 use super::calls::Calls;
@@ -11,7 +11,6 @@ use super::cluster::Cluster;
 use super::keys::{Delete, Get, Incr, Set, Txn};
 use super::list::List;
 use super::manual::Manual;
-use super::restore::Restore;
 use super::scripts::Script;
 use super::server::Server;
 use super::tokens::Token;

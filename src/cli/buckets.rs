@@ -5,6 +5,7 @@ use clap::{Args, Subcommand};
 use super::calls::read_lines;
 use super::console::{confirm, print, print_json, print_line};
 use super::failure::Failure;
+use super::import::Import;
 use super::table::print_record;
 use super::time;
 use super::{exchange, history};
@@ -202,7 +203,7 @@ impl Bucket {
             Bucket::Import { bucket, file, policy, open } => {
                 policy.check_keys()?;
                 let lines = read_lines(&file)?;
-                exchange::import(client, &bucket, lines, policy.named(None), open).await
+                Import::prepare(client, &bucket, policy.named(None), open).await?.run(lines).await
             }
             Bucket::History { bucket, prefix, last } => {
                 history::print(client, &bucket, prefix.as_bytes(), last).await

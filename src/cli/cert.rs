@@ -10,8 +10,9 @@ use clap::{Args, Subcommand};
 use super::console::{note, print};
 use super::failure::Failure;
 use crate::api::time;
+use crate::config::OwnId;
 use crate::error::Error;
-use crate::tls::{Authority, Details, Issued, PEER_NAME, node_name, read_details};
+use crate::tls::{ANY_NODE, Authority, Details, Issued, PEER_NAME, node_name, read_details};
 
 /// Maximum life of a certificate, in days.
 const DAYS_MAX: i64 = 36_500;
@@ -39,8 +40,8 @@ Examples:
   kvdb cert node 1 --name db1.example.com --name 10.0.0.1
   kvdb cert node 1 --renew              a running node takes the new files by itself")]
     Node {
-        /// Node id, as in `kvdb start --node-id`.
-        #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+        /// Node id, as in `kvdb start --node-id`. With `auto`, the certificate is valid for every id.
+        #[arg(value_parser = node_id)]
         id: u64,
         /// Host name or IP address in the URL by which clients call the node; may be given several times. With --renew,
         /// the old ones are kept if none is given.
@@ -134,7 +135,15 @@ impl Cert {
 }
 
 fn file_name(id: u64) -> String {
-    format!("node-{id}")
+    if id == ANY_NODE { "node-auto".to_owned() } else { format!("node-{id}") }
+}
+
+fn node_id(text: &str) -> Result<u64, String> {
+    match text.parse()? {
+        OwnId::Auto => Ok(ANY_NODE),
+        OwnId::Given(0) => Err("node ids begin with 1".to_owned()),
+        OwnId::Given(id) => Ok(id),
+    }
 }
 
 /// The names by which clients call a node, from its old certificate.

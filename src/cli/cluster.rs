@@ -1,6 +1,7 @@
 //! `kvdb status` and `kvdb cluster …`: the members, and who leads.
 
 use std::io::IsTerminal;
+use std::time::Duration;
 
 use clap::Subcommand;
 
@@ -9,8 +10,11 @@ use super::failure::Failure;
 use super::integrity;
 use super::table::aligned;
 use super::time::show;
-use crate::api::{MemberStatus, MemberVersion, Status, Versions};
+use crate::api::{BackupStatus, MemberStatus, MemberVersion, Status, Versions};
 use crate::client::Client;
+
+/// Time for the leader to add what only it knows to a status.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Cluster {
@@ -98,9 +102,12 @@ impl Cluster {
 /// `kvdb status`. Fails if nothing can be written.
 pub(super) async fn print_status(client: &Client, json: bool) -> Result<(), Failure> {
     let mut status = client.status().await?;
-    if let Some(leader) = status.leader_url.as_deref().filter(|_| status.backup.is_none()) {
-        // Only the leader knows. If it cannot be reached from here, that is missing.
-        status.backup = client.at(leader).status().await.ok().and_then(|status| status.backup);
+    if let Some(url) =
+        status.leader_url.as_deref().filter(|_| status.leader != Some(status.node_id))
+        && let Ok(Ok(leader)) = tokio::time::timeout(LEADER_TIMEOUT, client.at(url).status()).await
+    {
+        status.backup = leader.backup.or(status.backup);
+        status.warnings.extend(leader.warnings);
     }
     match json {
         true => print_json(&status)?,
@@ -131,13 +138,25 @@ fn status_text(status: &Status, for_people: bool) -> String {
         status.purged_index,
         status.cluster_id,
     );
-    if let Some(backup) = &status.backup {
-        let failure = backup.failure.iter().map(|why| format!(", and does not go on: {why}"));
-        let failure: String = failure.collect();
-        text += &format!("backup    {} s old{failure}\n", backup.age_seconds);
-    }
+    text.extend(status.backup.as_ref().map(backup_text));
+    text.extend(status.warnings.values().map(|warning| format!("warning   {warning}\n")));
     text += &if for_people { members_table(status) } else { members_lines(status) };
     text
+}
+
+fn backup_text(backup: &BackupStatus) -> String {
+    let failure = backup.failure.iter().map(|why| format!(", and does not go on: {why}"));
+    let failure: String = failure.collect();
+    let verified = match (backup.verified_at.map(show), &backup.verify_failure) {
+        (Some(at), Some(problem)) => format!("{at}, FAILED: {problem}"),
+        (Some(at), None) => at,
+        (None, _) => "not yet".to_owned(),
+    };
+    // 0.2 reports neither field.
+    match backup.restorable_until.is_none() && backup.unverified_seconds.is_some() {
+        true => format!("backup    none yet after {} s{failure}\n", backup.age_seconds),
+        false => format!("backup    {} s old{failure}\nverified  {verified}\n", backup.age_seconds),
+    }
 }
 
 /// The members with their health, in columns.
@@ -252,6 +271,7 @@ mod tests {
         };
         Status {
             backup: None,
+            warnings: [].into(),
             cluster_id: "c".to_owned(),
             node_id: 1,
             state: "follower".to_owned(),

@@ -1,5 +1,6 @@
-//! `kvdb bucket export`, `kvdb bucket import`, and `kvdb restore --bucket`, which does both.
+//! The lines of an export: reads them from a bucket, and writes them into one.
 
+use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use bytes::Bytes;
@@ -7,14 +8,11 @@ use serde::Serialize;
 use tokio::sync::mpsc;
 
 use super::calls;
-use super::console::{StatusLine, note, print, unless_stopped};
+use super::console::{StatusLine, note, print};
 use super::failure::Failure;
-use super::table::print_record;
-use crate::api::NewBucket;
 use crate::api::time::moment;
 use crate::backup::{Digest, EXPORT_FORMAT, Line, PolicyLine};
-use crate::client::{Client, ClientError, PolicyChange, ScriptMode};
-use crate::node::random_bucket_name;
+use crate::client::{Client, ScriptMode};
 
 type Result<T> = std::result::Result<T, Failure>;
 
@@ -25,15 +23,40 @@ pub(super) type Lines = mpsc::Receiver<Result<Bytes>>;
 const GROUP_KEYS: usize = 1000;
 const GROUP_BYTES: usize = 1 << 20;
 
-/// Writes a bucket to standard output.
+/// Writes a bucket to standard output. Fails unless the response is a complete export.
 pub(super) async fn export(client: &Client, bucket: &str) -> Result<()> {
-    let (mut answer, line, mut bytes) = (client.export(bucket).await?, StatusLine::new(), 0);
-    while let Some(piece) = answer.next().await? {
-        bytes += piece.len();
-        line.show(&format!("{} MiB", bytes >> 20));
-        print(&piece)?;
+    let (mut response, progress, mut bytes) = (client.export(bucket).await?, StatusLine::new(), 0);
+    let no_export = || {
+        Failure::Other(
+            "the response is no export: check --url, and upgrade the node if it runs 0.1"
+                .to_owned(),
+        )
+    };
+    let (mut pending, mut digest, mut is_complete) = (Vec::new(), Digest::default(), false);
+    while let Some(piece) = response.next().await? {
+        let end = memchr::memrchr(b'\n', &piece).map_or(0, |last| pending.len() + last + 1);
+        pending.extend_from_slice(&piece);
+        let lines: Vec<u8> = pending.drain(..end).collect();
+        for line in lines.split_inclusive(|byte| *byte == b'\n') {
+            if bytes == 0 {
+                read_head(line).map_err(|_| no_export())?;
+            }
+            is_complete = line.starts_with(b"{\"end\"")
+                && serde_json::from_slice(line)
+                    .is_ok_and(|line: Line| line.end == Some(digest.end()));
+            digest.add(line);
+            bytes += line.len();
+        }
+        progress.show(&format!("{} MiB", bytes >> 20));
+        print(&lines)?;
     }
-    Ok(())
+    match bytes {
+        0 => Err(no_export()),
+        _ if is_complete && pending.is_empty() => Ok(()),
+        _ => Err(Failure::Other(
+            "the export is incomplete or does not match its digest: run it again".to_owned(),
+        )),
+    }
 }
 
 /// A key to set, as a line of a request.
@@ -53,70 +76,7 @@ struct Set<'l> {
     expires_at: u64,
 }
 
-/// Makes a bucket out of an export. Nobody else can use it before everything is there. Without `open`, it stays closed to
-/// strangers: its secret key also reads and writes, unless there are keys for that.
-pub(super) async fn import(
-    client: &Client,
-    bucket: &str,
-    mut lines: Lines,
-    keys: NewBucket,
-    open: bool,
-) -> Result<()> {
-    // Before there is a bucket: most mistakes show here.
-    let first = lines.recv().await.unwrap_or_else(|| Err(cut()))?;
-    check_head(&first)?;
-    let secret = random_bucket_name().to_string();
-    let closed = NewBucket {
-        id: Some(bucket.to_owned()),
-        secret_key: Some(secret.clone()),
-        write_key: Some(secret.clone()),
-        read_key: Some(secret.clone()),
-        default_ttl: Some(0),
-        ..NewBucket::default()
-    };
-    client.create_bucket(&closed).await?;
-    let own = client.with_key(&secret);
-    let filled = unless_stopped(fill(&own, bucket, &first, &mut lines)).await;
-    let (policy, count) = match filled {
-        Ok(filled) => filled,
-        Err(failure) => {
-            // A part would pass for the whole.
-            match calls::until_answered(async || own.delete_bucket(bucket).await).await {
-                Ok(()) | Err(Failure::Client(ClientError::Refused { status: 404, .. })) => {
-                    note("the new bucket is deleted again: it was not whole")
-                }
-                Err(error) => {
-                    note(&format!("{bucket} is not whole, and could not be deleted: {error}"))
-                }
-            }
-            return Err(failure);
-        }
-    };
-    let chosen = keys.secret_key.clone();
-    let lock = |key: Option<String>| {
-        let kept = if open { "" } else { chosen.as_deref().unwrap_or(&secret) };
-        Some(key.unwrap_or_else(|| kept.to_owned()))
-    };
-    let policy = NewBucket {
-        id: None,
-        secret_key: chosen.clone(),
-        write_key: lock(keys.write_key),
-        read_key: lock(keys.read_key),
-        signing_key: keys.signing_key,
-        default_ttl: keys.default_ttl.or(Some(policy.default_ttl)),
-        max_keys: keys.max_keys.or(Some(policy.max_keys)),
-        max_bytes: keys.max_bytes.or(Some(policy.max_bytes)),
-        email: keys.email.or(policy.email),
-    };
-    own.change_bucket(bucket, &PolicyChange { policy, ..PolicyChange::default() }).await?;
-    let mut made = vec![("bucket", bucket.to_owned()), ("keys", count.to_string())];
-    if chosen.is_none() {
-        made.push(("secret key", secret));
-    }
-    print_record(&made)
-}
-
-fn cut() -> Failure {
+pub(super) fn cut() -> Failure {
     Failure::Other("the export is cut: its last line is missing".to_owned())
 }
 
@@ -125,10 +85,10 @@ fn without_mark(line: &[u8]) -> &[u8] {
     line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line)
 }
 
-fn check_head(line: &[u8]) -> Result<()> {
-    let format = serde_json::from_slice(without_mark(line)).ok().and_then(|line: Line| line.export);
-    match format {
-        Some(EXPORT_FORMAT) => Ok(()),
+pub(super) fn read_head(line: &[u8]) -> Result<Line> {
+    let head: Line = serde_json::from_slice(without_mark(line)).unwrap_or_default();
+    match head.export {
+        Some(EXPORT_FORMAT) => Ok(head),
         Some(format) => Err(Failure::Other(format!(
             "the export has format {format}, and this binary knows format {EXPORT_FORMAT}: use a newer one"
         ))),
@@ -137,7 +97,7 @@ fn check_head(line: &[u8]) -> Result<()> {
 }
 
 /// Writes what the lines say, and returns the policy and the number of keys.
-async fn fill(
+pub(super) async fn fill(
     client: &Client,
     bucket: &str,
     first: &[u8],
@@ -145,7 +105,7 @@ async fn fill(
 ) -> Result<(PolicyLine, u64)> {
     let (mut digest, mut policy, mut count) = (Digest::default(), PolicyLine::default(), 0);
     let (mut group, mut size, progress) = (Vec::new(), 0, StatusLine::alone());
-    let (mut number, mut expired) = (1, 0);
+    let (mut number, mut expired, mut uploads) = (1, 0, BTreeMap::new());
     digest.add(without_mark(first));
     while let Some(line) = lines.recv().await {
         let text = line?;
@@ -171,12 +131,9 @@ async fn fill(
         digest.add(&text);
         if let Some(own) = parsed.policy {
             policy = own;
-        } else if let (Some(name), Some(source)) = (&parsed.script, &parsed.source) {
-            let mode = ScriptMode {
-                readonly: parsed.readonly.unwrap_or_default(),
-                run_as: parsed.run_as.clone().unwrap_or_else(|| "caller".to_owned()),
-            };
-            client.put_script(bucket, name, source.clone().into(), &mode).await?;
+        } else if let (Some(name), Some(_)) = (&parsed.script, &parsed.source) {
+            let versions = uploads.entry(name.clone()).or_default();
+            add_script(client, bucket, parsed, &policy, versions).await?;
         } else if parsed.expires_at.is_some_and(|at| moment(at) <= SystemTime::now()) {
             expired += 1;
         } else {
@@ -200,6 +157,36 @@ async fn fill(
         }
     }
     Err(cut())
+}
+
+/// Uploads the next version of a script, or repeats its rollback. `versions` are its uploads so far.
+async fn add_script(
+    client: &Client,
+    bucket: &str,
+    line: Line,
+    policy: &PolicyLine,
+    versions: &mut Vec<u64>,
+) -> Result<()> {
+    let name = line.script.unwrap_or_default();
+    let rollback =
+        policy.rolled_back.get(&name).filter(|rollback| rollback.versions == versions.len());
+    if let Some(version) = rollback.and_then(|rollback| versions.get(rollback.current)) {
+        client.roll_back_script(bucket, &name, *version).await?;
+        return Ok(());
+    }
+    let mode = ScriptMode {
+        readonly: line.readonly.unwrap_or_default(),
+        run_as: line.run_as.unwrap_or_else(|| "caller".to_owned()),
+    };
+    let version =
+        client.put_script(bucket, &name, line.source.unwrap_or_default().into(), &mode).await?;
+    versions.push(
+        version
+            .trim()
+            .parse()
+            .map_err(|_| Failure::Other(format!("the upload of {name} returned no version")))?,
+    );
+    Ok(())
 }
 
 /// Sets keys in one transaction. It may happen twice: nobody else uses the bucket yet.

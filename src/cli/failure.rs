@@ -3,6 +3,7 @@
 use std::fmt;
 
 use crate::client::ClientError;
+use crate::error::Error;
 use crate::tls::Fault;
 
 /// The reason why a command failed.
@@ -25,6 +26,16 @@ pub(super) enum Failure {
 impl From<ClientError> for Failure {
     fn from(error: ClientError) -> Self {
         Failure::Client(error)
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Failure::Other(match error {
+            // The text names the place.
+            Error::Io(text) => text,
+            error => error.to_string(),
+        })
     }
 }
 

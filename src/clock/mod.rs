@@ -43,6 +43,13 @@ pub trait ClockSource: Send + Sync + 'static {
     fn monotonic_ms(&self) -> i64;
 }
 
+/// The machine's wall clock, in milliseconds since 1970. Commands are stamped by [`Clock`] instead.
+#[must_use]
+pub fn wall_ms() -> u64 {
+    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+}
+
 /// The operating system's clocks.
 #[derive(Clone)]
 pub struct SystemClocks(Instant);
@@ -55,8 +62,7 @@ impl Default for SystemClocks {
 
 impl ClockSource for SystemClocks {
     fn wall_ms(&self) -> i64 {
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+        i64::try_from(wall_ms()).unwrap_or(i64::MAX)
     }
 
     fn monotonic_ms(&self) -> i64 {

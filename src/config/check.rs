@@ -76,12 +76,7 @@ impl Config {
         if self.node_id == OwnId::Given(0) {
             mistakes.push("--node-id 0: node ids begin with 1".to_owned());
         }
-        if self.node_id == OwnId::Auto && self.peer_tls_ca.is_some() {
-            mistakes.push(
-                "--node-id auto: with --peer-tls-ca, the certificate names the node's id, so give it here too"
-                    .to_owned(),
-            );
-        }
+        mistakes.extend(self.intervals().err().map(|error| error.to_string()));
         if self.create_buckets == CreateBuckets::Admin && self.admin_key.is_none() {
             mistakes.push("--create-buckets admin needs --admin-key".to_owned());
         }

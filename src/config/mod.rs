@@ -18,9 +18,11 @@
 mod check;
 mod options;
 mod reference;
+mod tasks;
 #[cfg(test)]
 mod tests;
 mod values;
 
 pub use options::{Config, Options};
+pub use tasks::{Intervals, Task};
 pub use values::{Addresses, CreateBuckets, LogFormat, OwnId, ScriptRouting, Secret, TlsMode};

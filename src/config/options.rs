@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::tasks::Intervals;
 use super::values::{
     Addresses, CreateBuckets, LogFormat, OwnId, ScriptRouting, Secret, TlsMode, is_unspecified,
 };
@@ -109,9 +110,15 @@ table! {
         /// nobody can change it.
         admin_key: Secret, "KVDB_ADMIN_KEY", "KEY";
         /// Place for a backup that the leader keeps, seconds behind: a directory that all nodes share, or
-        /// s3://BUCKET/PREFIX with AWS_ENDPOINT, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the environment.
+        /// s3://BUCKET/PREFIX with AWS_REGION, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the environment.
         /// The same on every node. Default: none, there is no backup.
         backup_to: String, "KVDB_BACKUP_TO", "STORE";
+        /// File with the key that encrypts the backup, from `kvdb backup keygen`. Default: none, the backup is not
+        /// encrypted.
+        backup_key_file: PathBuf, "KVDB_BACKUP_KEY_FILE", "FILE";
+        /// Intervals of periodic tasks, as in `backup=10s,backup-verify=7d`. Tasks other than the backup's should be
+        /// changed only in tests. Default: none, which means backup=3s,backup-verify=24h,backup-prune=1h.
+        task_intervals: String, "KVDB_TASK_INTERVALS", "LIST";
         /// Certificate of this node for clients, followed by those of intermediate CAs, in PEM format. With it,
         /// clients speak HTTPS. This file and the others below are read again when they change. Default: none,
         /// clients speak HTTP.
@@ -281,6 +288,11 @@ impl Config {
         };
         let files = Files { cert, key, ca: Some(ca) };
         Keys::for_peers(files, node_id, self.peer_tls == TlsMode::Allow).map(Some)
+    }
+
+    /// The intervals of periodic tasks.
+    pub fn intervals(&self) -> Result<Intervals> {
+        Intervals::parse(self.task_intervals.as_deref().unwrap_or_default())
     }
 
     /// Returns true if clients cannot speak plain HTTP.

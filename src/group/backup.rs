@@ -46,7 +46,7 @@ impl Group {
             index: last.index,
             // A bucket's time can be ahead of every clock.
             time: newest.unwrap_or_default().min(self.0.host.clock.now_ms()),
-            parts: Vec::new(),
+            ..Manifest::default()
         };
         Ok(StateCopy { manifest, view, _checkpoint: checkpoint })
     }
@@ -67,6 +67,10 @@ impl Group {
 }
 
 impl Source for Group {
+    async fn cluster(&self) -> Result<String> {
+        Ok(self.0.host.identity.cluster_id().unwrap_or_default().to_owned())
+    }
+
     async fn copy_state(&self) -> Result<PartStream> {
         self.apply_acknowledged().await?;
         let group = self.clone();
@@ -82,9 +86,7 @@ impl Source for Group {
         self.apply_acknowledged().await?;
         let until = *self.0.raft.applied_index().borrow();
         let copied_at = self.0.host.clock.now_ms();
-        if self.0.log.copy_range(from, from)?.is_none() {
-            return Ok(None);
-        }
+        let Some((mut reached, _)) = self.0.log.copy_range(from, from)? else { return Ok(None) };
         let group = self.clone();
         Ok(Some(self.send_parts(move |send| {
             let mut next = from;
@@ -93,13 +95,13 @@ impl Source for Group {
                 let (before, entries) =
                     group.0.log.copy_range(next, until + 1)?.ok_or_else(purged)?;
                 let Some(last) = entries.last() else { break };
-                next = last.log_id.index + 1;
+                (next, reached) = (last.log_id.index + 1, Some(last.log_id));
                 if !send(pack(&Entries { before, copied_at, entries })?.into()) {
                     return Ok(());
                 }
             }
             // Says up to when there is nothing else.
-            let end = Entries { before: None, copied_at, entries: Vec::new() };
+            let end = Entries { before: reached, copied_at, entries: Vec::new() };
             send(pack(&end)?.into());
             Ok(())
         })))

@@ -23,6 +23,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 
 use super::Group;
+use super::runner::Next;
 use crate::config::Config;
 use crate::error::Result;
 use crate::executor::Allowed;
@@ -41,8 +42,7 @@ const ALONE: u64 = 50;
 const DELETIONS: u64 = 25;
 /// The share below which a node saves space.
 const LOW: u64 = 200;
-/// Time between two looks at the disk, and while it is nearly full. The reserve must hold what is written meanwhile.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Time between two looks at the disk while it is nearly full. The reserve must hold what is written meanwhile.
 const LOOK_OFTEN: Duration = Duration::from_millis(100);
 /// The share below which a node looks often, and merges its files in small steps.
 const NEAR: u64 = 1000;
@@ -50,16 +50,15 @@ const NEAR: u64 = 1000;
 const COMPACTION_SHARE: u64 = 4;
 /// Minimum bytes of such a step.
 const COMPACTION_MIN: u64 = 4 << 20;
-/// Time between two questions to the voters, and while this leader's disk is nearly full. It must hand leadership on before
+/// Time between two questions to the voters while this leader's disk is nearly full. It must hand leadership on before
 /// the rest of the reserve is written.
-const ASK_EVERY: Duration = Duration::from_secs(1);
 const ASK_OFTEN: Duration = Duration::from_millis(200);
+/// Time for a voter to take leadership over.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time for a voter's answer.
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time for which the last answer of a silent voter counts.
 const REMEMBERED: Duration = Duration::from_secs(3);
-/// Time between two looks for deleted rows in a full node's files.
-const COMPACT_EVERY: Duration = Duration::from_secs(2);
 /// A compaction of all files is followed by a pause of this many times its duration.
 const COMPACT_PAUSE: u32 = 3;
 
@@ -142,20 +141,17 @@ impl Group {
         self.0.disk.share()
     }
 
-    /// Looks at the disk for as long as this node runs.
-    pub(super) async fn watch_disk(self) {
-        while !self.0.host.is_shutting_down() {
-            let group = self.clone();
-            // On another thread: a disk that does not answer must not hold up Raft.
-            match tokio::task::spawn_blocking(move || group.look_at_disk()).await {
-                Ok(Ok(space)) => self.note_space(space),
-                Ok(Err(error)) => tracing::warn!(%error, "the space on the disk is not known"),
-                // The runtime ends.
-                Err(_) => return,
-            }
-            let is_near = self.disk_share() < NEAR;
-            tokio::time::sleep(if is_near { LOOK_OFTEN } else { LOOK_EVERY }).await;
+    /// Measures the free space.
+    pub(super) async fn watch_disk(&self) -> Next {
+        let group = self.clone();
+        // On another thread: a disk that does not answer must not hold up Raft.
+        match tokio::task::spawn_blocking(move || group.look_at_disk()).await {
+            Ok(Ok(space)) => self.note_space(space),
+            Ok(Err(error)) => tracing::warn!(%error, "the space on the disk is not known"),
+            // The runtime ends.
+            Err(_) => {}
         }
+        if self.disk_share() < NEAR { Next::Within(LOOK_OFTEN) } else { Next::Interval }
     }
 
     /// Reads the space on the disk, and sets how much of it the database may take for a moment.
@@ -214,30 +210,19 @@ impl Group {
     }
 
     /// Asks the other voters for their space while this node leads, and hands leadership on if only they have any.
-    pub(super) async fn compare_disks(self) {
-        let mut leadership = self.0.raft.leadership();
-        let mut rounds = 0;
-        while !self.0.host.is_shutting_down() {
-            leadership.borrow_and_update();
-            if self.leads() {
-                self.ask_for_space().await;
-                self.allow();
-                // Not at once: a compaction takes space for a moment.
-                rounds = if self.disk_is_full() { rounds + 1 } else { 0 };
-                if rounds > 1 {
-                    self.hand_to_space(rounds).await;
-                }
-            } else {
-                self.0.disk.others.lock().clear();
+    pub(super) async fn compare_disks(&self, rounds: &mut usize) -> Next {
+        if self.leads() {
+            self.ask_for_space().await;
+            self.allow();
+            // Not at once: a compaction takes space for a moment.
+            *rounds = if self.disk_is_full() { *rounds + 1 } else { 0 };
+            if *rounds > 1 {
+                self.hand_to_space(*rounds).await;
             }
-            let pause = if self.disk_share() < NEAR { ASK_OFTEN } else { ASK_EVERY };
-            tokio::select! {
-                changed = leadership.changed() => if changed.is_err() {
-                    return;
-                },
-                () = tokio::time::sleep(pause) => {}
-            }
+        } else {
+            self.0.disk.others.lock().clear();
         }
+        if self.disk_share() < NEAR { Next::Within(ASK_OFTEN) } else { Next::Interval }
     }
 
     async fn ask_for_space(&self) {
@@ -281,29 +266,24 @@ impl Group {
         if able.len() <= voters / 2 {
             return;
         }
-        match tokio::time::timeout(ASK_EVERY, self.0.raft.transfer_leader(*to)).await {
+        match tokio::time::timeout(HANDOVER_TIMEOUT, self.0.raft.transfer_leader(*to)).await {
             Ok(Ok(())) => tracing::info!(to, "handed over leadership to a node with space"),
             _ => tracing::warn!(to, "could not hand over leadership to a node with space yet"),
         }
     }
 
-    /// Removes deleted rows from the files of a full node, for as long as it runs.
-    pub(super) async fn free_space(self) {
-        let mut compacted = 0;
-        while !self.0.host.is_shutting_down() {
-            tokio::time::sleep(COMPACT_EVERY).await;
-            let applied = *self.0.raft.applied_index().borrow();
-            if !self.disk_is_full() || applied == compacted {
-                continue;
-            }
-            compacted = applied;
-            let (state, begun) = (self.0.state.clone(), Instant::now());
-            let done = tokio::task::spawn_blocking(move || state.compact()).await;
-            if let Ok(Err(error)) = done {
-                tracing::warn!(%error, "the space of deleted rows is not free yet");
-            }
-            tokio::time::sleep(begun.elapsed() * COMPACT_PAUSE).await;
+    /// Removes deleted rows from the files of a full node. `compacted` is the applied index at which it last did.
+    pub(super) async fn free_space(&self, compacted: &mut u64) -> Next {
+        let applied = *self.0.raft.applied_index().borrow();
+        if !self.disk_is_full() || applied == *compacted {
+            return Next::Interval;
         }
+        *compacted = applied;
+        let (state, begun) = (self.0.state.clone(), Instant::now());
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || state.compact()).await {
+            tracing::warn!(%error, "the space of deleted rows is not free yet");
+        }
+        Next::NotBefore(begun.elapsed() * COMPACT_PAUSE)
     }
 }
 

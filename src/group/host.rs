@@ -6,6 +6,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use crate::clock::{ClockAndRandom, Skew};
+use crate::config::Intervals;
 use crate::error::Error;
 use crate::peer::{PeerClient, PeerIdentity};
 use crate::raft::BeforeVersion;
@@ -23,6 +24,8 @@ pub struct Host {
     pub skew: watch::Sender<Option<Skew>>,
     /// The runtime on which calls of clients are answered.
     pub clients: Handle,
+    /// The intervals of periodic tasks.
+    pub intervals: Intervals,
     /// True once the node is told to stop.
     pub shutting_down: watch::Sender<bool>,
     /// Prepares the data directory for a version of the cluster.

@@ -105,28 +105,36 @@ impl Group {
         self.0.raft.forget_marked(index);
         let check = Check { index, digest, mismatch: None };
         publish(&check);
-        let state = Arc::clone(&self.0.state);
+        let (state, has_space) = (Arc::clone(&self.0.state), !self.disk_is_full());
         let mismatch =
-            spawn_low_priority("recount", move || find_mismatch(&state, PACE, &stop))?.await??;
+            spawn_low_priority("recount", move || recount(&state, has_space, &stop))?.await??;
         publish(&Check { mismatch: Some(mismatch), ..check });
         Ok(())
     }
 }
 
-/// Counts the rows of all buckets, and names the first one that does not match its totals. Each bucket is read at a moment
-/// of its own: one view of everything would keep old data on disk for as long as this takes.
-fn find_mismatch(state: &State, pace: Pace, stop: &AtomicBool) -> Result<String> {
+/// Counts the rows in a checkpoint, which has the same files and none of the caches. A full disk has no room for one.
+fn recount(state: &State, has_space: bool, stop: &AtomicBool) -> Result<String> {
+    let checkpoint = has_space.then(|| state.checkpoint()).transpose()?;
+    let view = checkpoint.as_ref().map_or_else(|| Ok(state.view()), |checkpoint| checkpoint.view());
+    match view.and_then(|view| find_mismatch(&PacedView::new(view, PACE, stop))) {
+        // Not the end of this node: it can get a new copy while it runs.
+        Err(Error::Corrupt { what, detail }) => {
+            Ok(format!("the data cannot be read: {what}: {detail}"))
+        }
+        found => found,
+    }
+}
+
+/// Names the first bucket whose rows do not match its totals.
+fn find_mismatch(view: &PacedView<'_>) -> Result<String> {
     let mut from = DIRECTORY;
     loop {
-        let page = store::buckets_from(&*state.view(), from, PAGE)?;
+        let page = store::buckets_from(view, from, PAGE)?;
         let Some((last, _)) = page.last() else { return Ok(String::new()) };
         from = BucketId(last.0 + 1);
-        for (id, _) in page {
-            let view = PacedView::new(state.view(), pace, stop);
-            // It may be deleted by now.
-            let Some(meta) = store::meta(&view, id)? else { continue };
-            let counted = match store::recount(&view, id) {
-                // Not the end of this node: it can get a new copy while it runs.
+        for (id, meta) in page {
+            let counted = match store::recount(view, id) {
                 Err(Error::Corrupt { what, detail }) => {
                     return Ok(format!(
                         "a row of bucket {} cannot be read: {what}: {detail}",

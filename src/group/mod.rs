@@ -23,7 +23,7 @@
 //!
 //! Beside Raft's own tasks, [`readiness`] decides when a new leader may serve, and those of [`upkeep`] remove what has
 //! expired and watch over Raft and the membership; [`disk`] refuses writes before a disk is full; [`integrity`] counts the
-//! rows again.
+//! rows again. [`runner`] runs all periodic tasks.
 //!
 //! # A new leader
 //!
@@ -51,6 +51,7 @@ mod leader;
 mod read;
 mod readiness;
 mod readonly;
+mod runner;
 mod start;
 mod status;
 mod upkeep;
@@ -58,7 +59,9 @@ mod watch;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Instant;
 
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::sync::watch::{Receiver, Sender};
 
@@ -74,6 +77,7 @@ pub use integrity::Check;
 pub use leader::Leader;
 pub use read::{Consistency, READ_INDEX, ReadIndex};
 pub use readonly::DryRun;
+pub use runner::{Next, Round, RunOn, Runner};
 pub use start::{refuse_lost_log, refuse_old_identity};
 pub use upkeep::TickRequest;
 pub use watch::{Change, Commit, Event, Kind, Reason, Watch};
@@ -108,6 +112,10 @@ struct Inner {
     damage: Sender<Option<String>>,
     /// True if the leader said that this node is not a member.
     removed: AtomicBool,
+    /// On the leader: the commit index, and the time since which entries after it have been waiting.
+    uncommitted: Mutex<Option<(u64, Instant)>>,
+    /// The time since which this node has been waiting to apply a committed entry.
+    behind_since: Mutex<Option<Instant>>,
 }
 
 impl Group {

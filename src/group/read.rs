@@ -23,13 +23,14 @@ use futures::FutureExt;
 use serde::{Deserialize, Serialize};
 
 use super::Group;
+use super::runner::Next;
 use crate::error::{Error, Missing, Result};
 use crate::kv::{
     BucketId, BucketName, DIRECTORY, Get, SharedView, Transaction, store, transaction,
 };
 use crate::mutant::{self, Mutant};
 use crate::peer::NodeId;
-use crate::raft::applied_index;
+use crate::raft::{READ_TIMEOUT, applied_index};
 
 /// The path at which the leader answers how far a read must have applied the log.
 pub const READ_INDEX: &str = "/peer/read-index";
@@ -38,8 +39,6 @@ pub const READ_INDEX: &str = "/peer/read-index";
 const READ_ATTEMPTS_MAX: u32 = 3;
 /// Maximum wait of a read for the revision that it asks for.
 const REVISION_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time between two questions that keep the age of the state known.
-const CHECK_AGE_EVERY: Duration = Duration::from_millis(500);
 
 /// The leader's answer to a follower that wants to serve a read.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -128,29 +127,24 @@ impl Group {
         Duration::from_millis(now.checked_sub(newest).unwrap_or(now))
     }
 
-    /// Keeps the age of this node's state known, for as long as it runs.
-    pub async fn keep_age(self) {
-        let mut stopping = self.0.host.shutting_down.subscribe();
-        let check = async {
-            loop {
-                self.check_age().await;
-                tokio::time::sleep(CHECK_AGE_EVERY).await;
+    /// Keeps the age of this node's state known.
+    pub(super) async fn check_age(&self) -> Next {
+        let asked = Instant::now();
+        if let Ok(ReadIndex { index, .. }) = self.clone().read_index().await {
+            *self.0.behind_since.lock() = Some(Instant::now());
+            // Without a time limit: a node that is behind would never know how far.
+            if self.0.raft.applied_index().wait_for(|applied| *applied >= index).await.is_ok() {
+                self.0.raft.note_current(asked);
             }
-        };
-        tokio::select! {
-            () = check => {}
-            _ = stopping.wait_for(|stopping| *stopping) => {}
+            *self.0.behind_since.lock() = None;
         }
+        Next::Interval
     }
 
-    async fn check_age(&self) {
-        let asked = Instant::now();
-        if let Ok(ReadIndex { index, .. }) = self.clone().read_index().await
-            // Without a time limit: a node that is behind would never know how far.
-            && self.0.raft.applied_index().wait_for(|applied| *applied >= index).await.is_ok()
-        {
-            self.0.raft.note_current(asked);
-        }
+    /// Returns true if this node applies committed entries so late that its reads time out.
+    #[must_use]
+    pub fn is_behind(&self) -> bool {
+        self.0.behind_since.lock().is_some_and(|since| since.elapsed() > READ_TIMEOUT)
     }
 
     /// Waits until this node has a revision of a bucket.

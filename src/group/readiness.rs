@@ -1,6 +1,6 @@
 //! Decides when this node may serve as the leader.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 
@@ -18,8 +18,27 @@ const CLOCKS_TIMEOUT: Duration = Duration::from_secs(1);
 const ANSWERED_LATELY: Duration = Duration::from_secs(1);
 /// Time between two looks at whether a quorum still answers.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
+/// Time without a commit, while entries wait, after which a leader reports that it takes no writes.
+const STALLED_AFTER: Duration = Duration::from_secs(3);
 
 impl Group {
+    /// Notes for how long this leader's entries have been waiting for a commit.
+    pub(super) fn note_commits(&self) {
+        let status = self.0.raft.status();
+        let is_waiting = self.leads() && status.committed_index < status.last_log_index;
+        let mut noted = self.0.uncommitted.lock();
+        let same = noted.filter(|(index, _)| *index == status.committed_index);
+        *noted = is_waiting.then(|| same.unwrap_or((status.committed_index, Instant::now())));
+    }
+
+    /// Returns true if this node leads and its entries do not commit, which heartbeats do not show.
+    #[must_use]
+    pub fn is_stalled(&self) -> bool {
+        let stalled =
+            self.0.uncommitted.lock().filter(|(_, since)| since.elapsed() > STALLED_AFTER);
+        stalled.is_some_and(|(index, _)| index == self.0.raft.status().committed_index)
+    }
+
     /// Fails with the reason if this node leads and can commit nothing.
     pub fn check_leader(&self) -> std::result::Result<(), String> {
         if self.0.ready_term.borrow().is_some() {

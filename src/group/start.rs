@@ -4,12 +4,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
+use futures::FutureExt;
+use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 
 use super::disk::Disk;
 use super::readiness::{RETRY, Signs, keep_ready_term};
+use super::runner::{Next, RunOn, Runner};
 use super::{Group, Host, Inner, READ_INDEX};
-use crate::config::Config;
+use crate::config::{Config, Task};
 use crate::error::{Error, Result};
 use crate::executor::{self, Executor, Readers, Settings, Stats};
 use crate::peer::Connector;
@@ -27,10 +30,6 @@ const SLOW_AFTER: Duration = Duration::from_millis(5);
 const QUORUM_AGE_MAX: u64 = 3;
 /// Readers of the log's history at the same time: each keeps a thread and the disk busy, and sometimes the log.
 const HISTORY_READERS_MAX: usize = 4;
-/// Time between two looks at whether Raft still runs.
-const RAFT_CHECK_EVERY: Duration = Duration::from_millis(500);
-/// Time between two questions to the other members whether this node is still one.
-const MEMBERSHIP_CHECK_EVERY: Duration = Duration::from_secs(2);
 
 impl Group {
     /// Opens the group's log and state in a data directory and starts everything that serves it.
@@ -90,18 +89,39 @@ impl Group {
             renewals: AtomicU64::new(0),
             damage,
             removed: AtomicBool::new(false),
+            uncommitted: Mutex::default(),
+            behind_since: Mutex::default(),
         })))
+    }
+
+    /// A runner of tasks that follow this group's leadership.
+    pub fn runner<C>(&self, context: C) -> Runner<C> {
+        Runner {
+            context,
+            intervals: self.0.host.intervals.clone(),
+            stopping: self.0.host.shutting_down.subscribe(),
+            leadership: self.0.raft.leadership(),
+            ready_term: self.0.ready_term.clone(),
+        }
     }
 
     /// Starts the group's own tasks; to be called once peers can reach this node.
     pub fn start_tasks(&self) {
-        tokio::spawn(self.clone().watch_raft());
-        tokio::spawn(self.clone().watch_membership());
-        tokio::spawn(self.clone().sweep());
-        tokio::spawn(self.clone().reclaim());
-        tokio::spawn(self.clone().watch_disk());
-        tokio::spawn(self.clone().compare_disks());
-        tokio::spawn(self.clone().free_space());
+        use RunOn::{AnyNode, AnyNodeAndElection, Leader};
+        let tasks = self.runner(self.clone());
+        tasks.spawn(Task::Raft, AnyNode, |group, ()| group.watch_raft().boxed());
+        tasks.spawn(Task::Removal, AnyNode, |group, ()| group.watch_membership().boxed());
+        tasks.spawn(Task::JointMembership, Leader, |group, ()| {
+            group.0.raft.finish_change().map(|()| Next::Interval).boxed()
+        });
+        tasks.spawn(Task::StateAge, AnyNode, |group, ()| group.check_age().boxed());
+        tasks.spawn(Task::Expiry, Leader, |group, from| group.sweep(from).boxed());
+        tasks.spawn(Task::Reclaim, AnyNode, |group, ()| group.reclaim().boxed());
+        tasks.spawn(Task::Disk, AnyNode, |group, ()| group.watch_disk().boxed());
+        tasks.spawn(Task::VoterDisks, AnyNodeAndElection, |group, rounds| {
+            group.compare_disks(rounds).boxed()
+        });
+        tasks.spawn(Task::Compaction, AnyNode, |group, index| group.free_space(index).boxed());
         tokio::spawn(self.clone().check_marks());
     }
 
@@ -113,31 +133,26 @@ impl Group {
     }
 
     /// Ends the node when Raft has stopped for good, as it does on a disk error.
-    async fn watch_raft(self) {
-        while !self.0.host.is_shutting_down() {
-            if let Some(reason) = self.0.raft.failure() {
-                return self.0.host.fail(&format!("raft stopped: {reason}"));
-            }
-            tokio::time::sleep(RAFT_CHECK_EVERY).await;
+    async fn watch_raft(&self) -> Next {
+        if let Some(reason) = self.0.raft.failure() {
+            self.0.host.fail(&format!("raft stopped: {reason}"));
+            return Next::NotBefore(Duration::MAX);
         }
+        self.note_commits();
+        Next::Interval
     }
 
     /// Notices when this node was removed. It asks every member it knows: the leader that removed it may have been
     /// replaced since, and only the current leader answers.
-    async fn watch_membership(self) {
-        while !self.0.host.is_shutting_down() {
-            tokio::time::sleep(MEMBERSHIP_CHECK_EVERY).await;
-            if self.leads() {
-                continue;
-            }
-            for member in self.0.raft.members() {
-                if member.id != self.0.host.identity.node_id {
-                    let asked = self.0.host.peers.ask_member(&member, READ_INDEX, &()).await;
-                    // A refusal is noted there; an unreachable member says nothing.
-                    let _ = self.note_removal(asked);
-                }
+    async fn watch_membership(&self) -> Next {
+        for member in self.0.raft.members() {
+            if !self.leads() && member.id != self.0.host.identity.node_id {
+                let asked = self.0.host.peers.ask_member(&member, READ_INDEX, &()).await;
+                // A refusal is noted there; an unreachable member says nothing.
+                let _ = self.note_removal(asked);
             }
         }
+        Next::Interval
     }
 
     /// Stops the executor and Raft, and writes the state out so that the next start is quick. To be called once no

@@ -10,14 +10,11 @@ use futures::stream::{self, StreamExt};
 use serde::{Deserialize, Serialize};
 
 use super::Group;
+use super::runner::Next;
 use crate::error::{Failure, Result};
 use crate::executor::{BucketRequest, MORE, Upkeep};
 use crate::kv::{BucketId, View, store};
 
-/// Time between two looks for expired rows.
-const SWEEP_EVERY: Duration = Duration::from_secs(1);
-/// Time between two looks for deleted buckets.
-const RECLAIM_EVERY: Duration = Duration::from_secs(2);
 /// Buckets in one look; the next look goes on after them.
 const LOOK_BUCKETS_MAX: usize = 10_000;
 /// Sweeps of one bucket in one look: others wait.
@@ -50,38 +47,27 @@ impl Group {
         self.run(bucket, tick, None).await.map(drop).map_err(|failure| failure.error)
     }
 
-    /// Sweeps for as long as this node runs. Only a leader has anything to do.
-    pub(super) async fn sweep(self) {
-        let mut from = BucketId(0);
-        while !self.0.host.is_shutting_down() {
-            tokio::time::sleep(SWEEP_EVERY).await;
-            if !self.is_ready_leader() {
-                continue;
+    /// Sweeps the buckets from a number on, and advances it.
+    pub(super) async fn sweep(&self, cursor: &mut u64) -> Next {
+        let (state, from, now) = (self.0.state.clone(), BucketId(*cursor), self.now_ms());
+        match tokio::task::spawn_blocking(move || due(&*state.view(), from, now)).await {
+            Ok(Ok((buckets, next))) => {
+                *cursor = next.0;
+                let sweeps = stream::iter(buckets);
+                sweeps.for_each_concurrent(SWEEPS_AT_A_TIME, |id| self.sweep_bucket(id)).await;
             }
-            let (state, now) = (self.0.state.clone(), self.now_ms());
-            let look = tokio::task::spawn_blocking(move || due(&*state.view(), from, now)).await;
-            match look {
-                Ok(Ok((buckets, next))) => {
-                    from = next;
-                    let sweeps = stream::iter(buckets);
-                    sweeps.for_each_concurrent(SWEEPS_AT_A_TIME, |id| self.sweep_bucket(id)).await;
-                }
-                Ok(Err(error)) => self.0.host.stop_if_damaged(&error),
-                Err(error) => {
-                    tracing::error!(target: "kvdb::node::upkeep", %error, "a sweep failed")
-                }
-            }
+            Ok(Err(error)) => self.0.host.stop_if_damaged(&error),
+            Err(error) => tracing::error!(target: "kvdb::node::upkeep", %error, "a sweep failed"),
         }
+        Next::Interval
     }
 
-    /// Frees the space of deleted buckets. Every node does this for itself, for as long as it runs.
-    pub(super) async fn reclaim(self) {
-        while !self.0.host.is_shutting_down() {
-            let state = self.0.state.clone();
-            let reclaimed = tokio::task::spawn_blocking(move || state.reclaim()).await;
-            if !matches!(reclaimed, Ok(true)) {
-                tokio::time::sleep(RECLAIM_EVERY).await;
-            }
+    /// Frees the space of one deleted bucket on this node.
+    pub(super) async fn reclaim(&self) -> Next {
+        let state = self.0.state.clone();
+        match tokio::task::spawn_blocking(move || state.reclaim()).await {
+            Ok(true) => Next::Within(Duration::ZERO),
+            _ => Next::Interval,
         }
     }
 

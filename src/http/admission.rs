@@ -29,8 +29,8 @@ const LISTS_MAX: usize = 32;
 const BUCKET_SHARE: usize = 4;
 /// Maximum time that a list waits until others are done.
 const LIST_WAIT: Duration = Duration::from_secs(2);
-/// Maximum backups at a time: one, and one that was just given up.
-const BACKUPS_MAX: usize = 2;
+/// Maximum copies at a time: a base and its log, for one backup and for one that was just given up.
+const BACKUPS_MAX: usize = 4;
 /// Maximum open watches: each has a task, and holds events that are not sent yet.
 const WATCHES_MAX: usize = 1024;
 /// Maximum bytes of request bodies and of large answers at a time.

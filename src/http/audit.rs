@@ -1,5 +1,5 @@
 //! A line in the log for each request that changes how KVdb is run, or what others may do: members, scripts, policies,
-//! buckets and tokens. Refused ones have a line too.
+//! buckets and tokens. So has each copy for a backup. Refused ones have a line too.
 //!
 //! The node that the client asked writes it. Requests that only change keys have none.
 
@@ -28,11 +28,14 @@ static LEFT_OUT: AtomicU64 = AtomicU64::new(0);
 
 /// The name of what a request does, if it has a line.
 pub(super) fn action(call: &Call, target: &Target) -> Option<&'static str> {
-    if call.origin.hops > 0 || call.reads() || call.method == Method::OPTIONS {
+    if call.origin.hops > 0 || call.method == Method::OPTIONS {
         return None;
     }
     let is = |method: Method| call.method == method;
     let action = match target {
+        Target::BackupState if call.reads() => "copy all data",
+        Target::BackupLog if call.reads() => "copy the log",
+        _ if call.reads() => return None,
         Target::Members if is(Method::POST) => "add a member",
         Target::Promote(_) if is(Method::POST) => "promote a member",
         Target::Member(_) if is(Method::DELETE) => "remove a member",

@@ -5,7 +5,7 @@ use http::{HeaderValue, StatusCode};
 
 use super::answer::{JSON, TEXT, respond, text};
 use super::edge::Edge;
-use crate::api::{DataState, openapi};
+use crate::api::{DataState, WarningKind, openapi};
 use crate::metrics::{self, FollowerFigures, NodeFigures};
 
 /// The media type of Prometheus' text format.
@@ -25,6 +25,9 @@ pub(super) fn readyz(edge: &Edge, writes: bool) -> Response {
     }
     match edge.node.check_writes() {
         Err(why) if writes => refuse(format!("{why}\n")),
+        _ if edge.node.group().is_behind() => {
+            refuse("not ready: this node is behind the leader, so its reads fail\n".to_owned())
+        }
         _ if !edge.node.is_ready() => refuse("not ready\n".to_owned()),
         _ => text("ok\n"),
     }
@@ -60,9 +63,18 @@ pub(super) fn render_metrics(edge: &Edge) -> Response {
     if let Some(space) = edge.node.group().disk_space() {
         metrics::observe_disk(space.size, space.free, edge.node.group().disk_is_full());
     }
-    let backup = edge.node.backup().map(|backup| backup.age());
+    if let Some(backup) = &status.backup {
+        metrics::observe_backup(
+            backup.age_seconds,
+            backup.unverified_seconds.unwrap_or_default(),
+            backup.verify_failure.is_some(),
+        );
+    }
+    for kind in WarningKind::ALL.map(WarningKind::name) {
+        metrics::observe_warning(kind, status.warnings.contains_key(kind));
+    }
     metrics::observe_process();
-    let of_leader = metrics::render_leader(&followers(edge), backup);
+    let of_leader = metrics::render_leader(&followers(edge));
     respond(StatusCode::OK, PROMETHEUS, (metrics::render() + &of_leader).into())
 }
 

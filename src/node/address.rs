@@ -14,51 +14,58 @@ use super::Node;
 use super::join::{hello, peer};
 use super::peer_messages::{Hello, MOVED};
 use crate::error::{Error, Result};
+use crate::group::Next;
 use crate::peer::{HELLO, NodeId};
 
-/// Time between two looks at whether the membership has this node's addresses.
-const EVERY: Duration = Duration::from_millis(200);
 /// Rounds after which the others should know the new addresses.
 const ROUNDS_MAX: u32 = 25;
 /// Maximum time for all members to hear of a move.
 const ROUND_TIME: Duration = Duration::from_secs(1);
+/// Time for a member to respond at its old address, if it still runs there.
+const OLD_ADDRESS_TIMEOUT: Duration = Duration::from_millis(400);
+/// The end of the error for a copy of a running member.
+const IS_A_COPY: &str = "this data directory is a copy of its own: start a new node on an empty directory, with a new id";
 
-/// Keeps this node's addresses in the membership true, for as long as it runs. `join` are the addresses that it was given.
-pub(super) async fn keep_true(node: Node, join: Vec<String>) {
-    let (mut rounds, mut warned) = (0, false);
-    while !node.0.host.is_shutting_down() {
-        match new_addresses(&node) {
-            Some(hello) => {
-                let (peer_addr, url) = (&hello.peer_addr, &hello.url);
-                if rounds == 0 {
-                    tracing::info!(peer_addr, url, "this node has moved: telling the others");
-                }
-                rounds += 1;
-                if let Err(why) = tell(&node, &hello, &join).await
-                    && rounds == ROUNDS_MAX
-                {
-                    tracing::warn!(peer_addr, url, %why, "the members keep this node's old addresses");
-                }
+/// The state of announcing new addresses.
+#[derive(Default)]
+pub(super) struct Announced {
+    rounds: u32,
+    warned: bool,
+}
+
+/// Keeps this node's addresses in the membership true.
+pub(super) async fn announce(node: &Node, Announced { rounds, warned }: &mut Announced) -> Next {
+    match new_addresses(node) {
+        Some(hello) => {
+            let (peer_addr, url) = (&hello.peer_addr, &hello.url);
+            if *rounds == 0 {
+                tracing::info!(peer_addr, url, "this node has moved: telling the others");
             }
-            None if rounds > 0 => {
-                tracing::info!("the members know this node's new addresses");
-                rounds = 0;
-            }
-            None => {
-                let other = same_url(&node);
-                if let Some(other) = other
-                    && !warned
-                {
-                    tracing::warn!(
-                        other,
-                        "another node has this node's URL, and clients are redirected there: check --advertise"
-                    );
-                }
-                warned = other.is_some();
+            *rounds += 1;
+            if let Err(why) = tell(node, &hello, &node.0.join).await
+                && *rounds == ROUNDS_MAX
+            {
+                tracing::warn!(peer_addr, url, %why, "the members keep this node's old addresses");
             }
         }
-        tokio::time::sleep(EVERY).await;
+        None if *rounds > 0 => {
+            tracing::info!("the members know this node's new addresses");
+            *rounds = 0;
+        }
+        None => {
+            let other = same_url(node);
+            if let Some(other) = other
+                && !*warned
+            {
+                tracing::warn!(
+                    other,
+                    "another node has this node's URL, and clients are redirected there: check --advertise"
+                );
+            }
+            *warned = other.is_some();
+        }
     }
+    Next::Interval
 }
 
 /// Another member with this node's URL.
@@ -93,6 +100,14 @@ async fn tell(node: &Node, hello: &Hello, join: &[String]) -> Result<()> {
     };
     // Some may be gone, or not there yet: one that has reached this node is enough.
     let answers = join_all(addresses.iter().map(ask)).await;
+    if let Some(why) = answers
+        .iter()
+        .filter_map(|answer| answer.as_ref().err())
+        .find(|why| why.to_string().ends_with(IS_A_COPY))
+    {
+        node.0.host.fail(&why.to_string());
+        return Err(why.clone());
+    }
     if let Some(why) = answers.iter().find_map(|answer| answer.as_ref().err())
         && !answers.iter().any(Result::is_ok)
         && !is_alone
@@ -118,6 +133,15 @@ pub(super) async fn note_move(node: &Node, hello: Hello) -> Result<()> {
     let moved = peer(hello);
     if recorded == moved {
         return Ok(());
+    }
+    let old = node.0.host.peers.ask::<_, Hello>(&recorded.peer_addr, HELLO, &());
+    if let Ok(Ok(live)) = tokio::time::timeout(OLD_ADDRESS_TIMEOUT, old).await
+        && peer(live) == recorded
+    {
+        return Err(Error::Conflict(format!(
+            "node {id} is still running at {}, and {IS_A_COPY}",
+            recorded.peer_addr
+        )));
     }
     // A wrong option must not cut a member off.
     let found: Hello = node.0.host.peers.ask(&moved.peer_addr, HELLO, &()).await?;

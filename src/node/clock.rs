@@ -9,10 +9,11 @@ use futures::future::join_all;
 use super::Node;
 use super::peer_messages::CLOCK;
 use crate::clock::{Clock, Clocks, Comparison, Skew, apart, is_skewed};
+use crate::group::Next;
 use crate::peer::{MemberInfo, NodeId};
 
-/// Time between two comparisons.
-const EVERY: Duration = Duration::from_secs(1);
+/// Time for a voter to take leadership over.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time for a voter's answer. The answer may be wrong by half of the time that it took.
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time for which the last answer of a silent voter counts.
@@ -45,28 +46,9 @@ impl Known {
     }
 }
 
-/// Compares this node's clock with the voters' every second, and at once where leadership has moved.
-pub(super) async fn keep_comparing(node: Node) {
-    let mut rounds = Rounds::default();
-    let mut leadership = node.group().raft().leadership();
-    while !node.0.host.is_shutting_down() {
-        rounds.compare(&node).await;
-        // An error means that Raft has stopped; then only the pause remains.
-        let moved = async {
-            if leadership.changed().await.is_err() {
-                std::future::pending::<()>().await;
-            }
-        };
-        tokio::select! {
-            () = moved => {}
-            () = tokio::time::sleep(EVERY) => {}
-        }
-    }
-}
-
 /// State that one round of comparing leaves for the next.
 #[derive(Default)]
-struct Rounds {
+pub(super) struct Rounds {
     known: Known,
     count: usize,
     /// True if the wall clock had stepped away in the last round.
@@ -74,7 +56,7 @@ struct Rounds {
 }
 
 impl Rounds {
-    async fn compare(&mut self, node: &Node) {
+    pub(super) async fn compare(&mut self, node: &Node) -> Next {
         let own_id = node.0.host.identity.node_id;
         let voters: Vec<_> =
             node.group().raft().members().into_iter().filter(|m| m.voter).collect();
@@ -101,6 +83,7 @@ impl Rounds {
         if let Some(median) = now.median.filter(|_| node.group().leads() && is_skewed(now.skew)) {
             self.hand_on(node, said, median).await;
         }
+        Next::Interval
     }
 
     /// Follows a step of the wall clock if that is right; logs once if it is not.
@@ -126,7 +109,7 @@ impl Rounds {
         said.sort_by_key(|(_, clocks)| away(clocks));
         let Some((to, _)) = said.get(self.count % said.len().max(1)) else { return };
         let moved = node.group().raft().transfer_leader(*to);
-        match tokio::time::timeout(EVERY, moved).await {
+        match tokio::time::timeout(HANDOVER_TIMEOUT, moved).await {
             Ok(Ok(())) => tracing::info!(to, "handed over leadership to a better clock"),
             _ => tracing::warn!(to, "could not hand over leadership to a better clock yet"),
         }

@@ -6,37 +6,22 @@ use std::time::{Duration, Instant};
 
 use super::Node;
 use super::members::{SILENCE_MAX, ask_all};
+use crate::group::Next;
 use crate::peer::NodeId;
 
-/// Time between two rounds of questions.
-const EVERY: Duration = Duration::from_secs(1);
-/// The same while nothing can be written.
+/// Time between two polls while nothing can be written.
 const SOON: Duration = Duration::from_millis(250);
 /// Time without a quorum after which that is logged: an election takes less.
 const LOST_FOR: Duration = Duration::from_secs(2);
 /// The same for a node that has just started: the others may be starting too.
 const STARTING_FOR: Duration = Duration::from_secs(10);
 
-/// Asks all members every second, and at once where leadership has moved; logs what their answers show.
-pub(super) async fn keep_asking(node: Node) {
-    let mut leadership = node.group().raft().leadership();
-    let mut events = Events::default();
-    while !node.0.host.is_shutting_down() {
-        let began = Instant::now();
-        ask_all(&node).await;
-        events.log(&node);
-        let pause = if node.check_writes().is_ok() { EVERY } else { SOON };
-        // An error means that Raft has stopped; then only the pause remains.
-        let moved = async {
-            if leadership.changed().await.is_err() {
-                std::future::pending::<()>().await;
-            }
-        };
-        tokio::select! {
-            () = moved => {}
-            () = tokio::time::sleep(pause.saturating_sub(began.elapsed())) => {}
-        }
-    }
+/// Polls all members, and logs what has changed.
+pub(super) async fn poll(node: &Node, events: &mut Events) -> Next {
+    ask_all(node).await;
+    events.log(node);
+    node.warn_of_lost_entries();
+    if node.check_writes().is_ok() { Next::Interval } else { Next::Within(SOON) }
 }
 
 /// The last state that was logged.
@@ -74,7 +59,7 @@ impl Events {
             return;
         }
         // A leader has logged it when it stopped serving.
-        if !node.group().leads() {
+        if !node.group().leads() || node.group().check_leader().is_ok() {
             tracing::warn!(why, "nothing can be written");
         }
     }

@@ -13,11 +13,9 @@ use super::members::ask_all;
 use super::peer_messages::About;
 use crate::api::DataState;
 use crate::error::{Error, Result};
-use crate::group::Check;
+use crate::group::{Check, Next};
 use crate::peer::NodeId;
 
-/// Time between two looks at what the members found.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Time from the start of a node to the first check that it begins as the leader.
 const FIRST_AFTER: Duration = Duration::from_secs(600);
 /// Maximum wait for the result of a voter that does not count its rows.
@@ -70,27 +68,36 @@ fn judge(own: Finding<'_>, voters: &[Option<Finding<'_>>]) -> Verdict {
     }
 }
 
-/// Has the leader begin checks, judges their results, and hands leadership on from a damaged node. Runs for as long as the
-/// node does.
-pub(super) async fn keep_checking(node: Node, hours: u64) {
-    let every = HOUR.saturating_mul(u32::try_from(hours).unwrap_or(u32::MAX));
-    let mut next = Instant::now() + FIRST_AFTER;
-    let mut last_mark = 0;
-    while !node.0.host.is_shutting_down() {
-        tokio::time::sleep(LOOK_EVERY).await;
-        if let Some(check) = node.group().last_check().filter(|check| check.index > last_mark) {
-            (last_mark, next) = (check.index, Instant::now() + every);
-        }
-        if hours > 0 && node.group().is_ready_leader() && Instant::now() >= next {
-            next = Instant::now() + every;
-            // Another leader begins one if this fails.
-            let _ = node.group().raft().mark().await;
-        }
-        node.judge();
-        if node.group().damage().is_some() && node.group().leads() {
-            node.clone().hand_over().await;
-        }
+/// The last check that this node saw, and the time of the next.
+pub(super) struct Schedule {
+    last_mark: u64,
+    next: Instant,
+}
+
+impl Default for Schedule {
+    fn default() -> Self {
+        Schedule { last_mark: 0, next: Instant::now() + FIRST_AFTER }
     }
+}
+
+/// Has the leader begin a check that is due, judges the last one, and hands leadership on from a damaged node.
+pub(super) async fn check(node: &Node, schedule: &mut Schedule) -> Next {
+    let hours = node.0.check_hours;
+    let next = Instant::now() + HOUR.saturating_mul(u32::try_from(hours).unwrap_or(u32::MAX));
+    if let Some(check) = node.group().last_check().filter(|check| check.index > schedule.last_mark)
+    {
+        *schedule = Schedule { last_mark: check.index, next };
+    }
+    if hours > 0 && node.group().is_ready_leader() && Instant::now() >= schedule.next {
+        schedule.next = next;
+        // Another leader begins one if this fails.
+        let _ = node.group().raft().mark().await;
+    }
+    node.judge();
+    if node.group().damage().is_some() && node.group().leads() {
+        node.clone().hand_over().await;
+    }
+    Next::Interval
 }
 
 impl Node {

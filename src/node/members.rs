@@ -16,6 +16,8 @@ use crate::peer::{HELLO, MemberInfo, NodeId};
 
 /// Time for a member's answer.
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
+/// Time for which a member must lack acknowledged entries before they count as lost.
+const REVERTED_FOR: Duration = Duration::from_millis(1500);
 /// Silence after which a member counts as lost, and its last answer as old.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(3);
 
@@ -30,9 +32,16 @@ pub(super) struct Answers {
 pub(super) struct Answer {
     at: Instant,
     pub(super) about: About,
+    /// The time since which its log ends before an entry that it has acknowledged.
+    reverted_since: Option<Instant>,
 }
 
 impl Answer {
+    /// Returns true if the member has lost acknowledged entries. Its own figures may lag for a moment.
+    pub(super) fn has_lost_entries(&self) -> bool {
+        self.is_recent() && self.reverted_since.is_some_and(|since| self.at - since > REVERTED_FOR)
+    }
+
     /// Returns true if the member was not silent since.
     pub(super) fn is_recent(&self) -> bool {
         self.at.elapsed() <= SILENCE_MAX
@@ -55,7 +64,7 @@ impl Node {
             version: Some(env!("CARGO_PKG_VERSION").to_owned()),
             last_log_index: Some(self.group().raft().status().last_log_index),
             leads: Some(leads),
-            commits_nothing: self.group().check_leader().err().filter(|_| leads),
+            commits_nothing: self.check_commits().err().filter(|_| leads),
             disk_free: space.map(|space| space.free),
             disk_size: space.map(|space| space.size),
             certificate_ends: metrics::certificate_ends(),
@@ -63,6 +72,7 @@ impl Node {
             digest: check.as_ref().map(|check| check.digest.clone()),
             mismatch: check.and_then(|check| check.mismatch),
             data: self.data_state(),
+            backup: self.0.backup.lock().clone(),
         }
     }
 
@@ -96,6 +106,7 @@ pub(super) async fn ask_all(node: &Node) {
 
 async fn ask(node: &Node, member: &MemberInfo) -> Option<(NodeId, Answer)> {
     let peers = &node.0.host.peers;
+    let acknowledged = node.group().raft().acknowledged_by(member.id);
     let asked = async {
         if member.id == node.0.host.identity.node_id {
             return Some(node.about());
@@ -113,5 +124,12 @@ async fn ask(node: &Node, member: &MemberInfo) -> Option<(NodeId, Answer)> {
         }
     };
     let about = tokio::time::timeout(ASK_TIMEOUT, asked).await.ok()??;
-    Some((member.id, Answer { at: Instant::now(), about }))
+    let (at, last) = (Instant::now(), about.last_log_index);
+    let before = node.answer_of(member.id).filter(|before| before.about.last_log_index == last);
+    let reverted_since = (last.is_some() && last < acknowledged)
+        .then(|| before.and_then(|before| before.reverted_since).unwrap_or(at));
+    if let (Some(own), Some(other)) = (&mut *node.0.backup.lock(), &about.backup) {
+        own.merge(other, node.0.host.clock.now_ms());
+    }
+    Some((member.id, Answer { at, about, reverted_since }))
 }

@@ -6,6 +6,7 @@
 
 mod address;
 mod backup;
+mod backup_record;
 mod clock;
 mod events;
 mod identity;
@@ -24,7 +25,9 @@ mod tests;
 mod tickets;
 mod version;
 mod voting;
+mod warnings;
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -37,7 +40,7 @@ use crate::group::{Group, Host, Leader};
 use crate::kv::{BucketName, Credential, grant};
 use crate::peer::{ForwardTarget, HELLO, NodeId, check_recent};
 pub use crate::storage::open_files_max;
-pub use backup::BackupState;
+use backup_record::BackupRecord;
 use identity::StoredIdentity;
 use peer_messages::{ADOPT, Hello, TICKET, TicketAnswer, TicketRequest};
 pub use recovery::{found_restored, prepare_data};
@@ -60,6 +63,9 @@ struct Inner {
     admin_key: Option<String>,
     peer_addr: String,
     url: String,
+    /// The addresses in `--join`.
+    join: Vec<String>,
+    check_hours: u64,
     /// Runs the requests that other nodes forward to this one; set once the HTTP interface is there.
     forward_target: OnceLock<ForwardTarget>,
     /// True once this node has applied what the leader had when it entered.
@@ -67,7 +73,9 @@ struct Inner {
     /// The last answers of the members about themselves.
     answers: members::Answers,
     /// The state of the backup, if this node keeps one.
-    backup: Mutex<Option<BackupState>>,
+    backup: Mutex<Option<BackupRecord>>,
+    /// The current warnings, by kind.
+    warnings: Mutex<BTreeMap<String, String>>,
     /// The result of the last check of the data.
     judgement: Mutex<integrity::Judgement>,
     /// True while this node gets a new copy of the data.
@@ -173,13 +181,14 @@ impl Node {
         adopted.map_err(|e| Error::Unknown(format!("{peer_addr} is a learner, but is gone: {e}")))
     }
 
-    /// Returns true if this node has caught up once, is still a member, and is not shutting down.
+    /// Returns true if this node has caught up and keeps up, is still a member, and is not shutting down.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.0.caught_up.load(Ordering::Relaxed)
             && !self.0.host.is_shutting_down()
             && self.0.host.failure.borrow().is_none()
             && !self.group().is_removed()
+            && !self.group().is_behind()
             && self.group().damage().is_none()
     }
 

@@ -21,7 +21,7 @@ use crate::error::{Error, Result};
 use crate::kv::store;
 use crate::peer::{Connector, HELLO, NodeId, PeerClient, PeerIdentity};
 use crate::storage::DataDir;
-use crate::tls::Keys;
+use crate::tls::{ANY_NODE, Keys};
 
 /// Time for all nodes in `--join` to answer once.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -40,7 +40,9 @@ pub(super) async fn choose(data: &DataDir, config: &Config) -> Result<NodeId> {
         }
         (OwnId::Auto, _) => {}
     }
-    let Some(peers) = stranger(config, 0, None)? else { return Ok(position(config)) };
+    let Some(peers) = stranger(config, ANY_NODE, config.load_peer_tls(ANY_NODE)?)? else {
+        return Ok(position(config));
+    };
     let mut round = 0;
     loop {
         let members = introductions(&peers, config).await;

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::backup_record::BackupRecord;
 use crate::api::DataState;
 use crate::error::Failure;
 use crate::kv::{BucketName, Credential};
@@ -65,6 +66,8 @@ pub(super) struct About {
     pub(super) mismatch: Option<String>,
     /// The state of its data.
     pub(super) data: Option<DataState>,
+    /// The state of the backup, if it has `--backup-to`.
+    pub(super) backup: Option<BackupRecord>,
 }
 
 impl About {

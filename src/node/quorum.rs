@@ -1,12 +1,14 @@
 //! Knows if the cluster can take writes.
 //!
-//! The leader knows by itself: it serves only while a quorum answers it. The other nodes believe the leader's last answer
+//! The leader knows by itself: it serves only while a quorum responds and commits.
+//! The other nodes believe the leader's last answer
 //! about itself, as long as it is recent. Hearing from the leader is not enough: one that has lost its quorum still speaks
 //! to those that it reaches.
 
 use super::Node;
 use super::members::{Answer, SILENCE_MAX};
 use crate::group::Leader;
+use crate::mutant::{self, Mutant};
 use crate::peer::NodeId;
 
 impl Node {
@@ -16,13 +18,38 @@ impl Node {
             return Err("this node was removed from its cluster: ask the members".to_owned());
         }
         match self.group().leader() {
-            Leader::ThisNode => self.group().check_leader(),
+            Leader::ThisNode => self.check_commits(),
             Leader::Other(leader) => self.check_other_leader(leader.id),
             Leader::Unknown => {
                 let why = "no quorum: no node leads, because fewer than a majority of the voters \
                     reach each other, or because an election is under way";
                 Err(why.to_owned())
             }
+        }
+    }
+
+    /// Fails with the reason if this node leads and its entries do not commit.
+    pub(super) fn check_commits(&self) -> std::result::Result<(), String> {
+        self.group().check_leader()?;
+        if mutant::is(Mutant::ProbeIgnoresCommits) {
+            return Ok(());
+        }
+        let mut voters = self.group().raft().members();
+        voters.retain(|member| member.voter);
+        let reverted = self.reverted_members();
+        let counts = |id| !reverted.contains(&id) && self.silence_at_least(id) <= SILENCE_MAX;
+        if let Some(id) = reverted.first()
+            && voters.iter().filter(|voter| counts(voter.id)).count() <= voters.len() / 2
+        {
+            return Err(format!(
+                "no quorum: node {id} has lost log entries: start the other voters, then replace it"
+            ));
+        }
+        match self.group().is_stalled() {
+            true => {
+                Err("no quorum: entries do not commit: check the voters' disks and logs".to_owned())
+            }
+            false => Ok(()),
         }
     }
 

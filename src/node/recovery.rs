@@ -1,8 +1,8 @@
 //! `--force-new-cluster`: a survivor becomes a cluster of its own after the majority is lost for good.
 //!
 //! First the data directory gets a new cluster id: nodes of the old cluster that come back are strangers then, and cannot
-//! undo anything. Then the log gets a membership with this node alone. Everything before it in the log counts as committed,
-//! since the new majority has it. Both steps can be repeated, if a crash comes between them.
+//! undo anything. Then the whole log is applied, and continues at a new index with this node as the only member.
+//! Both steps can be repeated, if a crash comes between them.
 //!
 //! The last step leaves a mark. While it is there, the option does nothing: left in a service file, it would split off a
 //! cluster at each start. A start without the option removes the mark.
@@ -11,20 +11,39 @@ use std::path::Path;
 
 use super::own_id;
 use super::peer_messages::Hello;
-use crate::clock::random_name;
+use crate::clock::{ClockAndRandom, random_name, wall_ms};
 use crate::config::Config;
 use crate::error::{Error, Result};
-use crate::kv::store::cluster_version;
+use crate::group::refuse_lost_log;
+use crate::kv::forget_nodes;
+use crate::kv::store::{cluster_version, nodes};
+use crate::mutant::{self, Mutant};
 use crate::peer::NodeId;
 use crate::peer::Peer;
-use crate::raft::{self, LogStore, append_sole_voter};
-use crate::storage::{DataDir, Identity, State, Tuning};
+use crate::raft::{self, LogStore};
+use crate::storage::{DataDir, Identity, State, Tuning, Workspace};
+use crate::version;
 
 /// The port for clients, if nothing else is said; that for nodes is the next.
 const DEFAULT_PORT: u16 = 7400;
+/// More entries than an old cluster can have written after the last one that is known.
+const SKIPPED: u64 = 1 << 40;
+
+/// The index and the time at which a recovered cluster begins. The index is the time in microseconds, which grows faster
+/// than any log, so no two recoveries share a revision, and which stays below 2^53. If the clock is wrong, it is random.
+fn beginning(end: u64) -> (u64, u64) {
+    let now = wall_ms();
+    let index = match now * 1000 {
+        _ if mutant::is(Mutant::RevisionsReused) => end + SKIPPED,
+        micros if micros > end.max(SKIPPED) => micros,
+        _ => end + SKIPPED + ClockAndRandom::default().seed() % SKIPPED,
+    };
+    (index, now)
+}
 
 /// Prepares the data directory of a node that is not running: with `force`, it becomes a new cluster.
 pub async fn prepare_data(config: &Config, force: bool) -> Result<()> {
+    Workspace::reject_unfinished(config.data())?;
     let data = DataDir::open(config.data())?;
     match force {
         true => force_new_cluster(config, &data).await,
@@ -63,7 +82,10 @@ pub async fn found_restored(data: &Path, node_id: NodeId, end: u64) -> Result<()
     };
     let state = State::open(&data, Tuning::default())?;
     let log = LogStore::open(&data.log())?;
-    raft::found_restored(&state, &log, end, node_id, peer).await?;
+    let mut batch = state.batch();
+    forget_nodes(&mut batch, &nodes(&*state.view())?)?;
+    batch.commit()?;
+    raft::found_alone(&state, &log, beginning(end), node_id, peer).await?;
     log.close()?;
     let cluster_version = cluster_version(&*state.view())?;
     state.close()?;
@@ -104,9 +126,18 @@ async fn force_new_cluster(config: &Config, data: &DataDir) -> Result<()> {
         instance: identity.instance.clone(),
     };
     let (old, new) = (identity.cluster_id.clone().unwrap_or_default(), random_name());
-    data.set_identity(&Identity { cluster_id: Some(new.clone()), founding: false, ..identity })?;
-    let log = LogStore::open(&data.log())?;
-    let last_index = append_sole_voter(&log, node_id, peer).await?;
+    let (state, log) = (State::open(data, Tuning::default())?, LogStore::open(&data.log())?);
+    refuse_lost_log(&state, &log)?;
+    let identity = Identity { cluster_id: Some(new.clone()), founding: false, ..identity };
+    data.set_identity(&identity)?;
+    // The new cluster has no backup yet.
+    let _ = std::fs::remove_file(data.backup_record());
+    let last_index = raft::apply_log(&state, &log)?;
+    let cluster_version = cluster_version(&*state.view())?.max(identity.cluster_version);
+    version::check_known(cluster_version)?;
+    data.set_identity(&Identity { cluster_version, ..identity })?;
+    raft::found_alone(&state, &log, beginning(last_index), node_id, peer).await?;
+    state.close()?;
     log.close()?;
     data.set_forced(true)?;
     if let Some(why) = data.damage()? {

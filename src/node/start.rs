@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures::FutureExt;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -16,9 +17,9 @@ use super::{
     Inner, Node, address, backup, clock, events, integrity, join, members, own_id, peer_api, voting,
 };
 use crate::clock::{Clock, ClockAndRandom};
-use crate::config::Config;
+use crate::config::{Config, Task};
 use crate::error::Result;
-use crate::group::{Group, Host};
+use crate::group::{Group, Host, RunOn};
 use crate::peer::{Connector, HELLO, MemberInfo, PeerClient, listen};
 use crate::storage::DataDir;
 
@@ -51,6 +52,7 @@ impl Node {
             clock: Arc::new(ClockAndRandom::new(clock)),
             skew: watch::Sender::new(None),
             clients,
+            intervals: config.intervals()?,
             shutting_down: watch::Sender::new(false),
             failure: watch::Sender::new(None),
         });
@@ -68,32 +70,47 @@ impl Node {
             admin_key: config.admin_key.as_ref().map(|key| key.expose().to_owned()),
             peer_addr: config.peer_advertise().to_owned(),
             url: config.advertise(),
+            join: config.join().to_vec(),
+            check_hours: config.check_hours,
             forward_target: OnceLock::new(),
             caught_up: AtomicBool::new(false),
             answers: members::Answers::default(),
             backup: Mutex::default(),
+            warnings: Mutex::default(),
             judgement: Mutex::default(),
             renewing: AtomicBool::new(false),
             handover: Mutex::new(None),
         }));
         let routes = raft_routes.merge(peer_api::routes(node.clone()));
+        // Before peers can poll this node, which would seem to lack the option.
+        backup::start(&node, config)?;
         listen(&config.peer_listen, routes, tls).await?;
-        node.group().start_tasks();
-        tokio::spawn(node.group().clone().keep_age());
-        tokio::spawn(clock::keep_comparing(node.clone()));
-        tokio::spawn(events::keep_asking(node.clone()));
-        tokio::spawn(integrity::keep_checking(node.clone(), config.check_hours));
-        backup::start(node.clone(), config.clone())?;
-        tokio::spawn(node.clone().enter(config.join().to_vec(), config.voter));
-        if config.can_be_reached() {
-            tokio::spawn(address::keep_true(node.clone(), config.join().to_vec()));
-        }
+        node.start_tasks(config);
+        tokio::spawn(node.clone().enter(config.voter));
         Ok(node)
     }
 
+    fn start_tasks(&self, config: &Config) {
+        use RunOn::{AnyNode, AnyNodeAndElection};
+        self.group().start_tasks();
+        let tasks = self.group().runner(self.clone());
+        tasks.spawn(Task::Clocks, AnyNodeAndElection, |node, rounds| {
+            clock::Rounds::compare(rounds, node).boxed()
+        });
+        tasks.spawn(Task::Members, AnyNodeAndElection, |node, seen| {
+            events::poll(node, seen).boxed()
+        });
+        tasks.spawn(Task::Integrity, AnyNode, |node, due| integrity::check(node, due).boxed());
+        tasks.spawn(Task::Join, AnyNode, |node, ()| node.check_join().boxed());
+        tasks.spawn(Task::BucketTimes, AnyNode, |node, ()| node.check_bucket_times().boxed());
+        if config.can_be_reached() {
+            tasks.spawn(Task::Address, AnyNode, |node, told| address::announce(node, told).boxed());
+        }
+    }
+
     /// Enters a cluster, then waits until this node has applied what the leader has.
-    async fn enter(self, addresses: Vec<String>, wants_vote: bool) {
-        if let Err(error) = join::enter_cluster(&self, &addresses).await {
+    async fn enter(self, wants_vote: bool) {
+        if let Err(error) = join::enter_cluster(&self, &self.0.join).await {
             return self.0.host.fail(&error.to_string());
         }
         self.group().catch_up().await;

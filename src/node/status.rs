@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::Node;
 use super::members::SILENCE_MAX;
-use crate::api::{BackupStatus, Member, MemberStatus, Status};
+use crate::api::{Member, MemberStatus, Status};
 use crate::peer::{MemberInfo, NodeId};
 use crate::raft::Follower;
 
@@ -37,10 +37,8 @@ impl Node {
             purged_index: status.purged_index,
             has_quorum: Some(writes.is_ok()),
             no_quorum_reason: writes.err(),
-            backup: self.backup().map(|backup| BackupStatus {
-                age_seconds: backup.age().as_secs(),
-                failure: backup.failure,
-            }),
+            backup: self.backup(),
+            warnings: self.0.warnings.lock().clone(),
             renewal_failure: self.renewal_failure(),
             members,
         }

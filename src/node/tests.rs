@@ -2,6 +2,7 @@
 
 mod compaction;
 mod proposals;
+mod repair;
 mod slow;
 mod watch;
 

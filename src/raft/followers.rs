@@ -19,6 +19,18 @@ pub struct Follower {
 }
 
 impl RaftGroup {
+    /// The last entry that a member has acknowledged to this leader.
+    #[must_use]
+    pub fn acknowledged_by(&self, id: NodeId) -> Option<u64> {
+        self.raft
+            .metrics()
+            .borrow_watched()
+            .replication
+            .as_ref()?
+            .get(&id)?
+            .map(|log_id| log_id.index())
+    }
+
     /// The other members, as this node sees them if it leads; empty if it does not.
     #[must_use]
     pub fn followers(&self) -> BTreeMap<NodeId, Follower> {

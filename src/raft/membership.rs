@@ -254,6 +254,20 @@ impl RaftGroup {
         }
     }
 
+    /// Appends the second entry of a change of voters that another leader began.
+    pub async fn finish_change(&self) {
+        if self.is_settled() {
+            return;
+        }
+        let Ok(turn) = Arc::clone(&self.changes).try_lock_owned() else { return };
+        match self.change_voters(turn, ChangeMembers::AddVoterIds(BTreeSet::new()), false).await {
+            Ok(()) => tracing::info!("finished an interrupted membership change"),
+            Err(error) => {
+                tracing::warn!(%error, "an interrupted membership change is not finished yet")
+            }
+        }
+    }
+
     /// Returns true if the membership is one set of voters, and not in transition between two.
     fn is_settled(&self) -> bool {
         let metrics = self.raft.metrics();
@@ -291,9 +305,9 @@ impl RaftGroup {
     }
 }
 
-/// Appends a membership with one voter to the log of a node that is not running, and returns the index of the entry before
-/// it. openraft would ask a majority of the old voters.
-pub async fn append_sole_voter(log: &LogStore, id: NodeId, peer: Peer) -> Result<u64> {
+/// Appends a membership with one voter to the log of a node that is not running.
+/// openraft would ask a majority of the old voters.
+pub(super) async fn append_sole_voter(log: &LogStore, id: NodeId, peer: Peer) -> Result<()> {
     let mut log = log.clone();
     let failed = |error: std::io::Error| Error::Io(format!("raft log: {error}"));
     let last = log.get_log_state().await.map_err(failed)?.last_log_id;
@@ -306,8 +320,7 @@ pub async fn append_sole_voter(log: &LogStore, id: NodeId, peer: Peer) -> Result
     };
     let (written, synced) = TypeConfig::oneshot();
     log.append([entry], IOFlushed::signal(written)).await.map_err(failed)?;
-    synced.await.map_err(|_| Error::Io("raft log: closed".to_owned()))?.map_err(failed)?;
-    Ok(last.index())
+    synced.await.map_err(|_| Error::Io("raft log: closed".to_owned()))?.map_err(failed)
 }
 
 type Changed = ClientWriteResponse<TypeConfig>;

@@ -17,7 +17,7 @@ use super::types::Raft;
 use crate::error::{Error, Result};
 
 /// Maximum wait for a read index, and for this node to apply it. An election takes less.
-pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(5);
+pub const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Asks a majority whether this node still leads.
 pub trait ConfirmLeadership: Send + 'static {

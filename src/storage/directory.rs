@@ -100,6 +100,12 @@ impl DataDir {
         self.root.join("incoming")
     }
 
+    /// The file in which a node remembers the state of its backup.
+    #[must_use]
+    pub fn backup_record(&self) -> PathBuf {
+        self.root.join("BACKUP")
+    }
+
     /// Returns true if the last start of this node made a new cluster of it.
     #[must_use]
     pub fn is_forced(&self) -> bool {

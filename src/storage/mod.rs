@@ -38,6 +38,7 @@ mod state;
 mod stopped;
 mod threads;
 mod view;
+mod workspace;
 
 pub use batch::Batch;
 pub use checkpoint::{Checkpoint, PacedView, StopOnDrop};
@@ -49,3 +50,4 @@ pub use space::Space;
 pub use state::State;
 pub use stopped::StoppedState;
 pub use threads::{lower_priority, open_files_max, run_blocking, spawn_low_priority};
+pub use workspace::Workspace;

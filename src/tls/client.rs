@@ -13,9 +13,9 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_util::either::Either;
 
-use super::files::{pair, read, roots};
+use super::files::{is_shared, pair, read, roots};
 use super::keys::{Keys, server_verifier};
-use super::{PEER_NAME, explain, node_id, node_name, provider};
+use super::{ANY_NODE, PEER_NAME, explain, node_id, node_name, provider};
 use crate::error::{Error, Result};
 
 /// Protocols that a client may offer.
@@ -203,7 +203,7 @@ macro_rules! verify_by {
                 ocsp: &[u8],
                 now: UnixTime,
             ) -> std::result::Result<ServerCertVerified, rustls::Error> {
-                let wanted = $wanted(host);
+                let wanted = $wanted(host, certificate);
                 self.verifier()?.verify_server_cert(certificate, intermediates, &wanted, ocsp, now)
             }
 
@@ -232,13 +232,14 @@ macro_rules! verify_by {
     };
 }
 
-fn same_name(host: &ServerName<'_>) -> ServerName<'static> {
+fn same_name(host: &ServerName<'_>, _: &CertificateDer<'_>) -> ServerName<'static> {
     host.to_owned()
 }
 
 /// The name of a member, or the one that all nodes have if the host is an address.
-fn name_of_peer(host: &ServerName<'_>) -> ServerName<'static> {
+fn name_of_peer(host: &ServerName<'_>, certificate: &CertificateDer<'_>) -> ServerName<'static> {
     let member = match host {
+        _ if is_shared(certificate) => Some(ANY_NODE),
         ServerName::DnsName(name) => node_id(name.as_ref()),
         _ => None,
     };

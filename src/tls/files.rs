@@ -166,3 +166,8 @@ pub(super) fn is_for(cert: &CertificateDer<'_>, name: &str) -> bool {
     };
     verify_server_name(&cert, &name).is_ok()
 }
+
+/// Returns true if a certificate is valid for every node id.
+pub(super) fn is_shared(cert: &CertificateDer<'_>) -> bool {
+    is_for(cert, &super::node_name(super::ANY_NODE))
+}

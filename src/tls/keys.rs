@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use rustls::CertificateError::{BadSignature, UnknownIssuer};
 use rustls::client::WebPkiServerVerifier;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
@@ -12,8 +13,8 @@ use rustls::{RootCertStore, ServerConfig};
 use tokio::sync::watch;
 
 use super::details::details;
-use super::files::{Contents, Files, is_for};
-use super::{node_name, provider};
+use super::files::{Contents, Files, is_for, is_shared};
+use super::{ANY_NODE, node_name, provider};
 use crate::error::{Error, Result};
 use crate::metrics;
 
@@ -87,6 +88,9 @@ impl Keys {
     ) -> Result<Arc<Self>> {
         let loaded = Loaded::new(&files, trust, files.read()?)?;
         loaded.check_name(&files, own_name.as_deref())?;
+        if let Err(error) = loaded.check_own_ca(&files) {
+            tracing::warn!(%error, "nodes with the same CA file will reject this one");
+        }
         let current = watch::Sender::new(Arc::new(loaded));
         Ok(Arc::new(Keys { files, trust, own_name, takes_plain, current }))
     }
@@ -165,6 +169,10 @@ impl Keys {
             let file = self.files.cert.display();
             return Err(Error::Invalid(format!("{file}: this certificate is not valid now")));
         }
+        // Nodes that never trusted their own CA keep working that way.
+        if self.current().check_own_ca(&self.files).is_ok() {
+            loaded.check_own_ca(&self.files)?;
+        }
         Ok(Some(loaded))
     }
 
@@ -217,14 +225,33 @@ impl Loaded {
         self.cas_removed = before.cas_removed + u64::from(before.cas.roots.iter().any(is_gone));
     }
 
+    /// Fails if the CAs of peers do not cover this node's own certificate.
+    fn check_own_ca(&self, files: &Files) -> Result<()> {
+        let (Some(_), Some(verifier), Some((own, chain))) =
+            (&self.servers, &self.clients, self.pair.cert.split_first())
+        else {
+            return Ok(());
+        };
+        match verifier.verify_client_cert(own, chain, UnixTime::now()) {
+            Err(rustls::Error::InvalidCertificate(UnknownIssuer | BadSignature)) => {
+                Err(Error::Invalid(format!(
+                    "{} is not signed by a CA in --peer-tls-ca: keep both CAs in that file until all nodes have new certificates",
+                    files.cert.display()
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Fails unless the certificate has this name.
     fn check_name(&self, files: &Files, name: Option<&str>) -> Result<()> {
         let Some(name) = name else { return Ok(()) };
-        if self.pair.cert.first().is_some_and(|cert| is_for(cert, name)) {
+        if self.pair.cert.first().is_some_and(|cert| is_for(cert, name) || is_shared(cert)) {
             return Ok(());
         }
+        let id = if name == node_name(ANY_NODE) { " auto" } else { "" };
         Err(Error::Invalid(format!(
-            "{}: this certificate is not for `{name}`, by which the other nodes call this one: make one with `kvdb cert node`",
+            "{}: this certificate is not for `{name}`, by which the other nodes call this one: make one with `kvdb cert node{id}`",
             files.cert.display()
         )))
     }

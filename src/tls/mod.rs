@@ -43,10 +43,13 @@ pub use server::{Accepted, Certificate, begins_with_tls};
 /// The name in every node's certificate by which a node is called whose id is not known yet.
 pub const PEER_NAME: &str = "peer.kvdb";
 
+/// Stands for every id, in a certificate that nodes with `--node-id auto` share.
+pub const ANY_NODE: u64 = 0;
+
 /// The name in the certificate of the node with this id.
 #[must_use]
 pub fn node_name(id: u64) -> String {
-    format!("node-{id}.kvdb")
+    if id == ANY_NODE { "any-node.kvdb".to_owned() } else { format!("node-{id}.kvdb") }
 }
 
 /// The host by which a node calls the node with this id. Connections are kept by host. When a CA is taken away, `cas_removed`

@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
-use super::files::is_for;
+use super::files::{is_for, is_shared};
 use super::keys::Keys;
 use super::{explain, node_name};
 use crate::error::{Error, Result};
@@ -36,7 +36,7 @@ impl Certificate {
     /// Fails unless this is the certificate of the node with this id.
     pub fn check_node(&self, id: u64) -> Result<()> {
         let name = node_name(id);
-        if self.0.first().is_some_and(|cert| is_for(cert, &name)) {
+        if self.0.first().is_some_and(|cert| is_for(cert, &name) || is_shared(cert)) {
             return Ok(());
         }
         Err(Error::Forbidden(format!("the sender's certificate is not that of node {id} ({name})")))

@@ -108,6 +108,16 @@ async fn peers_recognise_each_other_by_node_id() {
 }
 
 #[tokio::test]
+async fn a_shared_certificate_serves_every_node_id() {
+    let ca = Ca::new();
+    let shared = Keys::for_peers(ca.node(ANY_NODE, &ca.path("ca.pem")), 5, false).unwrap();
+    let (served, called) = meet(&shared, peer_client(&shared).unwrap(), "node-5.kvdb").await;
+    assert_eq!((called, served.unwrap().unwrap().check_node(9)), (Ok(()), Ok(())));
+    let bound = refusal(Keys::for_peers(ca.node(1, &ca.path("ca.pem")), ANY_NODE, false));
+    assert!(bound.contains("kvdb cert node auto"), "{bound}");
+}
+
+#[tokio::test]
 async fn an_unknown_ca_is_named_on_both_sides() {
     let (ca, other) = (Ca::new(), Ca::new());
     let server = ca.peer(1, &ca);
@@ -250,6 +260,11 @@ async fn new_files_are_used_once_they_belong_together_and_old_cas_are_forgotten(
     tokio::time::timeout(TIME, reloaded).await.unwrap();
     assert_eq!(server.cas_removed(), 0, "one was added");
     fs::copy(new.path("ca.pem"), &trusted).unwrap();
+    let rejected = server.read_again().err().unwrap().to_string();
+    assert!(rejected.contains("is not signed by a CA in"), "{rejected}");
+    let successor = new.node(1, &trusted);
+    fs::copy(&successor.key, &files.key).unwrap();
+    fs::copy(&successor.cert, &files.cert).unwrap();
     tokio::time::timeout(TIME, removed).await.unwrap();
     assert_eq!(server.cas_removed(), 1);
     let distrusted = tokio::time::timeout(TIME, server.distrusts(certificate.chain()));

@@ -6,10 +6,12 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use cluster_tests::cluster::Cluster;
+use cluster_tests::faulty_s3::files;
 use cluster_tests::http::Outcome;
 use cluster_tests::launch::{ADMIN_KEY, Launch};
 use cluster_tests::process;
 use cluster_tests::scenario::Scenario;
+use cluster_tests::wait;
 use cluster_tests::wait::{holds, until};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -121,7 +123,7 @@ fn check_no_base(cluster: &Cluster, backup: Child, store: &Path) {
     let why = String::from_utf8(output.stderr).unwrap();
     assert!(!output.status.success() && why.contains("broke off"), "{why}");
     let parts = std::fs::read_dir(store).unwrap().count();
-    assert_eq!(parts, 1, "the copy had begun");
+    assert_eq!(parts, 0, "the unfinished base is deleted");
     let listed = cluster.cli(1, &["backup", "list", store.to_str().unwrap()]);
     assert_eq!((listed.success, listed.stdout.as_str()), (true, ""), "{listed:?}");
 }
@@ -146,6 +148,10 @@ async fn damage_and_renew(scenario: &Scenario, cluster: &mut Cluster, node: u64,
     }
     let store = scenario.dir().join(format!("backup-{node}"));
     let backup = begin_backup(cluster, node, &store);
+    wait::until("the first part", Duration::from_secs(30), async || {
+        wait::holds(!files(&store).is_empty(), || "none".to_owned())
+    })
+    .await;
     let clients = Clients::start(cluster, node, other).await;
     let checked = cluster.cli(other, &["cluster", "check"]);
     assert!(!checked.success, "{checked:?}");

@@ -26,6 +26,7 @@ mod integrity;
 mod limits;
 mod many_calls;
 mod membership;
+mod operator;
 mod outside_suites;
 mod procedures;
 mod rates;

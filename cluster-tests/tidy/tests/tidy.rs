@@ -26,12 +26,12 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("clock", &["kv"]),
     ("config", &["kv", "error", "tls"]),
     ("script", &["kv", "error", "mutant"]),
-    ("storage", &["kv", "encoding", "error", "version"]),
+    ("storage", &["mutant", "kv", "encoding", "error", "version"]),
     ("peer", &["encoding", "error", "tls", "version"]),
     ("raft", &["peer", "storage", "kv", "encoding", "error", "metrics", "mutant", "version"]),
-    ("backup", &["raft", "storage", "kv", "encoding", "error", "tls"]),
     ("executor", &["kv", "clock", "script", "raft", "storage", "encoding", "error", "mutant"]),
     ("api", &["kv", "error"]),
+    ("backup", &["api", "clock", "raft", "storage", "kv", "encoding", "error", "mutant", "tls"]),
     (
         "group",
         &[
@@ -43,7 +43,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
         "node",
         &[
             "group", "raft", "peer", "storage", "clock", "api", "kv", "config", "encoding",
-            "error", "metrics", "tls", "version", "backup",
+            "error", "metrics", "tls", "version", "backup", "mutant",
         ],
     ),
     (
@@ -58,7 +58,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
         "cli",
         &[
             "http", "node", "client", "bench", "api", "config", "error", "kv", "metrics", "mutant",
-            "tls", "backup",
+            "tls", "backup", "clock", "storage",
         ],
     ),
     ("main", &["cli"]),
@@ -85,7 +85,7 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("openraft", &["src/raft/"]),
     ("clap", &["src/cli/", "src/config/"]),
     ("axum", &["src/http/", "src/peer/", "src/raft/", "src/node/"]),
-    ("object_store", &["src/backup/store.rs"]),
+    ("object_store", &["src/backup/store/s3.rs"]),
     ("reqwest", &["src/client/", "src/peer/", "src/raft/replication/"]),
     ("rustls", &["src/tls/"]),
     ("tokio_rustls", &["src/tls/"]),

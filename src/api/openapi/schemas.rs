@@ -253,7 +253,11 @@ fn cluster() -> Value {
         "purged_index": whole(), "has_quorum": optional("boolean"),
         "no_quorum_reason": optional("string"), "renewal_failure": text(),
         "members": list(&member),
-        "backup": fields(&json!({ "age_seconds": whole(), "failure": text() }), &["age_seconds"]),
+        "backup": fields(&json!({
+            "age_seconds": whole(), "failure": text(), "restorable_until": whole(),
+            "verified_at": whole(), "unverified_seconds": whole(), "verify_failure": text(),
+        }), &["age_seconds"]),
+        "warnings": { "type": "object", "additionalProperties": text() },
     });
     let bucket = json!({
         "name": text(), "id": whole(), "revision": whole(), "keys": whole(), "bytes": whole(),

@@ -7,36 +7,39 @@ use bytes::Bytes;
 use clap::Args;
 use tokio::sync::mpsc;
 
-use super::backup::{
-    Scratch, below, failed, next_write, note_damaged, now, open, print_restored, restore_into,
-    until_when,
+use super::access::{
+    Result, Selection, next_write, note_damage, print_restored, read_timelines, restore_into,
+    scratch, wrong_directory,
 };
-use super::console::note;
-use super::exchange::{self, Lines};
-use super::failure::Failure;
 use crate::api::NewBucket;
-use crate::backup::{Catalog, Restored, Store, Until, export_restored};
-use crate::client::{Client, ClientError};
+use crate::backup::{Restored, Until, export_restored};
+use crate::cli::console::note;
+use crate::cli::exchange::Lines;
+use crate::cli::failure::Failure;
+use crate::cli::import::Import;
+use crate::client::Client;
+use crate::clock::wall_ms;
 use crate::kv::BucketName;
 use crate::node::found_restored;
-
-type Result<T> = std::result::Result<T, Failure>;
+use crate::storage::Workspace;
 
 /// Lines of a bucket that wait to be sent.
 const LINES_MAX: usize = 1000;
 
 #[derive(Debug, Args)]
-pub(super) struct Restore {
+pub(crate) struct Restore {
     /// Directory with backups, or s3://BUCKET/PREFIX.
     #[arg(long, value_name = "STORE")]
     from: String,
-    /// The cluster, if there are backups of several: an id that `kvdb backup list` shows.
-    #[arg(long, value_name = "ID")]
-    cluster: Option<String>,
+    #[command(flatten)]
+    selection: Selection,
+    /// The timeline, as `kvdb backup list` shows it. Default: the newest that has the point.
+    #[arg(long, value_name = "NUMBER")]
+    timeline: Option<u64>,
     /// New data directory for the first node of a new cluster.
     #[arg(long, value_name = "DIR", conflicts_with = "bucket")]
     data: Option<PathBuf>,
-    /// Bring back this bucket alone, into the cluster that runs.
+    /// Restore only this bucket, into the running cluster.
     #[arg(long, value_name = "NAME", value_parser = bucket_name)]
     bucket: Option<BucketName>,
     /// Its new name, if the old one is taken.
@@ -45,11 +48,11 @@ pub(super) struct Restore {
     /// Directory for all of the restored data, from which the bucket is taken.
     #[arg(long, value_name = "DIR", default_value_os_t = std::env::temp_dir())]
     scratch: PathBuf,
-    /// As it was at this time, in UTC: 2026-12-22T09:00:00Z. Default: the newest moment.
+    /// As it was at this RFC 3339 time: 2026-12-22T09:00:00Z. Default: the latest point.
     #[arg(long, value_name = "TIME", value_parser = moment, conflicts_with_all = ["ago", "revision", "index"])]
     at: Option<u64>,
     /// As it was this long ago: 10m, 2h.
-    #[arg(long, value_name = "TIME", value_parser = super::time::seconds, conflicts_with_all = ["revision", "index"])]
+    #[arg(long, value_name = "TIME", value_parser = crate::cli::time::seconds, conflicts_with_all = ["revision", "index"])]
     ago: Option<u64>,
     /// As it was after this revision of the bucket. With --data, name the bucket too: shop@812.
     #[arg(long, value_name = "[BUCKET@]REVISION", value_parser = revision, conflicts_with = "index")]
@@ -85,16 +88,18 @@ fn revision(text: &str) -> std::result::Result<Revision, String> {
 
 /// Reads a time with its zone. Without one, it could be hours off.
 fn moment(text: &str) -> std::result::Result<u64, String> {
-    let read = if text.ends_with('Z') { humantime::parse_rfc3339_weak(text).ok() } else { None };
-    let since = read.and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
-    let since =
-        since.ok_or("write date and time in UTC, with a Z at the end: 2026-12-22T09:00:00Z")?;
-    u64::try_from(since.as_millis()).map_err(|error| error.to_string())
+    let time = chrono::DateTime::parse_from_rfc3339(text)
+        .ok()
+        .and_then(|time| time.timestamp_millis().try_into().ok());
+    time.ok_or_else(|| {
+        "write an RFC 3339 time with its zone: 2026-12-22T09:00:00Z or 2026-12-22T10:00:00+01:00"
+            .to_owned()
+    })
 }
 
 impl Restore {
-    pub(super) async fn run(self, client: &Client) -> Result<()> {
-        if self.at.is_some_and(|at| at > now()) {
+    pub(crate) async fn run(self, client: &Client) -> Result<()> {
+        if self.at.is_some_and(|at| at > wall_ms()) {
             return Err(Failure::Usage("--at is in the future".to_owned()));
         }
         let until = self.until()?;
@@ -102,7 +107,7 @@ impl Restore {
             (Some(data), _) => self.new_cluster(until, data).await,
             (None, Some(bucket)) => self.one_bucket(client, until, bucket).await,
             (None, None) => {
-                let text = "say what to bring back: --bucket NAME, or --data DIR for everything";
+                let text = "say what to restore: --bucket NAME, or --data DIR for everything";
                 Err(Failure::Usage(text.to_owned()))
             }
         }
@@ -111,7 +116,7 @@ impl Restore {
     fn until(&self) -> Result<Until<'_>> {
         Ok(match (self.at, self.ago, self.index, &self.revision) {
             (Some(time), ..) => Until::Time(time),
-            (_, Some(ago), ..) => Until::Time(now().saturating_sub(ago.saturating_mul(1000))),
+            (_, Some(ago), ..) => Until::Time(wall_ms().saturating_sub(ago.saturating_mul(1000))),
             (_, _, Some(index), _) => Until::Index(index),
             (.., Some(Revision { bucket, number })) => {
                 let bucket = bucket.as_ref().or(self.bucket.as_ref()).ok_or_else(|| {
@@ -126,26 +131,46 @@ impl Restore {
         })
     }
 
+    async fn restore(
+        &self,
+        until: Until<'_>,
+        data: &Workspace,
+        running: Option<&Client>,
+    ) -> Result<Restored> {
+        let (store, cluster) = self.selection.open(&self.from, running).await?;
+        let mut timelines = read_timelines(&store, &cluster).await?;
+        let has_several = timelines.len() > 1;
+        timelines.retain(|timeline| self.timeline.is_none_or(|number| number == timeline.number));
+        if timelines.is_empty() {
+            return Err(Failure::Other(
+                "there is no such timeline: `kvdb backup list` shows them".to_owned(),
+            ));
+        }
+        let (restored, found) = restore_into(&store, &timelines, until, data).await;
+        found.iter().for_each(note_damage);
+        let restored = restored?;
+        if has_several {
+            note(&format!("using timeline {}", restored.timeline));
+        }
+        if restored.is_inexact {
+            note(
+                "warning: the next write's bucket was ahead of the clock, so it may precede the requested time: --index and --revision are exact",
+            );
+        }
+        Ok(restored)
+    }
+
     async fn new_cluster(&self, until: Until<'_>, data: &Path) -> Result<()> {
-        if data.exists() && std::fs::read_dir(data).is_ok_and(|mut old| old.next().is_some()) {
-            let text = format!("{} is not empty: restore into a new directory", data.display());
-            return Err(Failure::Usage(text));
-        }
-        let (store, _, history) = open(&self.from, self.cluster.as_deref()).await?;
-        let made = async {
-            let restored = restore_into(&store, &history, until, data).await?;
-            found_restored(data, self.node_id, restored.end).await.map_err(failed)?;
-            Ok(restored)
-        };
-        let made: Result<Restored> = made.await;
-        if made.is_err() {
-            // No node starts on a half-made directory, and a second try would find it in the way.
-            drop(Scratch(data.to_owned()));
-        }
-        print_restored(&made?)?;
+        let workspace = Workspace::claim(data).map_err(wrong_directory)?;
+        let restored = self.restore(until, &workspace, None).await?;
+        found_restored(data, self.node_id, restored.end).await?;
+        // In this order, a restore that has printed nothing can always be repeated.
+        let printed = print_restored(&restored);
+        workspace.keep()?;
+        printed?;
         note(&format!(
-            "start it with the options of your first node, but with `--data {} --node-id {}`. Keys and tokens that were \
-             revoked since work again",
+            "start it with the options of your first node, but with `--data {} --node-id {}`, and the other nodes on empty \
+             directories. Keys and tokens that were revoked since work again",
             data.display(),
             self.node_id
         ));
@@ -160,35 +185,19 @@ impl Restore {
         bucket: &BucketName,
     ) -> Result<()> {
         let new_name = self.new_name.as_ref().unwrap_or(bucket).as_str();
-        let is_taken = match client.bucket(new_name).await {
-            Ok(_) => true,
-            Err(ClientError::Refused { code, .. }) if code == "bucket_not_found" => false,
-            // It is closed.
-            Err(ClientError::Refused { status: 401 | 403, .. }) => true,
-            Err(error) => return Err(error.into()),
-        };
-        if is_taken {
+        let import = Import::prepare(client, new_name, NewBucket::default(), false).await?;
+        if import.is_taken().await? {
             let text = format!("the bucket `{new_name}` exists: choose a new name with --as");
             return Err(Failure::Other(text));
         }
-        let store = Store::open(&self.from, false).map_err(failed)?;
-        let catalog = Catalog::read(&store, "").await.map_err(failed)?;
-        let mut cluster = self.cluster.clone();
-        if cluster.is_none() && catalog.0.len() > 1 {
-            let own = client.status().await?.cluster_id;
-            cluster = Some(own).filter(|own| catalog.0.contains_key(own));
-        }
-        let (_, history) = catalog.find(cluster.as_deref()).map_err(failed)?;
-        note_damaged(&history);
-        let data = below(&self.scratch, "restore")?;
-        let _gone_afterwards = Scratch(data.clone());
-        let restored = restore_into(&store, &history, until, &data).await?;
-        let (lines, reader) = lines_of(data, bucket.clone(), restored.time);
-        let imported = exchange::import(client, new_name, lines, NewBucket::default(), false).await;
+        let data = scratch(&self.scratch)?;
+        let restored = self.restore(until, &data, Some(client)).await?;
+        let (lines, reader) = lines_of(data.path().to_owned(), bucket.clone(), restored.time);
+        let imported = import.run(lines).await;
         // It uses the directory until it has ended.
         drop(reader.join());
         imported?;
-        note(&format!("as of {}. Next write: {}", until_when(&restored), next_write(&restored)));
+        note(&format!("as of {}. Next write: {}", restored.last, next_write(&restored)));
         Ok(())
     }
 }
@@ -201,9 +210,9 @@ fn lines_of(data: PathBuf, bucket: BucketName, time: u64) -> (Lines, JoinHandle<
             let mut lines = text.split_inclusive(|byte| *byte == b'\n');
             lines.all(|line| sent.blocking_send(Ok(text.slice_ref(line))).is_ok())
         };
-        if let Err(error) = export_restored(&data, &bucket, time, now(), &mut send) {
+        if let Err(error) = export_restored(&data, &bucket, time, wall_ms(), &mut send) {
             // Fails only if nobody wants the lines any more.
-            let _ = sent.blocking_send(Err(failed(error)));
+            let _ = sent.blocking_send(Err(error.into()));
         }
     });
     (lines, reader)
@@ -217,6 +226,7 @@ mod tests {
     fn a_time_without_a_zone_is_refused() {
         assert_eq!(moment("2001-09-09T01:46:40Z"), Ok(1_000_000_000_000));
         assert_eq!(moment("2001-09-09 01:46:40Z"), Ok(1_000_000_000_000));
+        assert_eq!(moment("2001-09-09T02:46:40.123+01:00"), Ok(1_000_000_000_123));
         for bad in ["09:00", "2001-09-09T01:46:40", "2001-09-09", "now", ""] {
             assert!(moment(bad).is_err(), "{bad}");
         }

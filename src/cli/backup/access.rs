@@ -1,0 +1,130 @@
+//! Options and steps that the backup commands share.
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+
+use crate::backup::{Damage, Keys, Restored, Store, Timeline, Until, clusters, restore, timelines};
+use crate::cli::console::{StatusLine, note, unless_stopped};
+use crate::cli::failure::Failure;
+use crate::cli::table::print_record;
+use crate::client::Client;
+use crate::clock::random_name;
+use crate::error::Error;
+use crate::storage::Workspace;
+
+pub(super) type Result<T> = std::result::Result<T, Failure>;
+
+#[derive(Debug, Args)]
+pub(crate) struct KeyFile {
+    /// Key file of an encrypted backup, from `kvdb backup keygen`.
+    #[arg(long, env = "KVDB_BACKUP_KEY_FILE", value_name = "FILE", hide_env_values = true)]
+    backup_key_file: Option<PathBuf>,
+}
+
+impl KeyFile {
+    pub(super) fn open(&self, place: &str, create: bool) -> Result<Store> {
+        let keys = Keys::load(self.backup_key_file.as_deref())?;
+        Ok(Store::open(place, create, keys.into(), |error| {
+            note(&format!("retrying: {}", Failure::from(error.clone())))
+        })?)
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Selection {
+    /// The cluster, if there are backups of several: an id that `kvdb backup list` shows.
+    #[arg(long, value_name = "ID")]
+    cluster: Option<String>,
+    #[command(flatten)]
+    key_file: KeyFile,
+}
+
+impl Selection {
+    /// Opens a store and selects the named cluster, the only one, or that of a running node.
+    pub(super) async fn open(
+        &self,
+        place: &str,
+        running: Option<&Client>,
+    ) -> Result<(Store, String)> {
+        let store = self.key_file.open(place, false)?;
+        let known = Vec::from_iter(clusters(&store).await?);
+        let chosen = match (&self.cluster, &known[..], running) {
+            (_, [], _) => return Err(Failure::Other(format!("there is no backup in {place}"))),
+            (Some(cluster), ..) | (None, [cluster], _) => Some(cluster.clone()),
+            (None, _, Some(client)) => {
+                note(
+                    "using the backup of the running cluster; --cluster selects that of a former one",
+                );
+                Some(client.status().await?.cluster_id)
+            }
+            (None, _, None) => None,
+        };
+        let problem = match (chosen.filter(|cluster| known.contains(cluster)), &self.cluster) {
+            (Some(cluster), _) => return Ok((store, cluster)),
+            (None, Some(name)) => format!("no backup of `{name}`; there are"),
+            (None, None) => {
+                "the store has backups of several clusters; choose one with --cluster".to_owned()
+            }
+        };
+        Err(Failure::Other(format!("{problem}: {}", known.join(", "))))
+    }
+}
+
+pub(super) async fn read_timelines(store: &Store, cluster: &str) -> Result<Vec<Timeline>> {
+    let timelines = timelines(store, cluster).await?;
+    timelines.iter().flat_map(|timeline| &timeline.damaged).for_each(note_damage);
+    Ok(timelines)
+}
+
+pub(super) fn note_damage(damage: &Damage) {
+    note(&format!("warning: skipped {damage}"));
+}
+
+pub(super) fn scratch(parent: &Path) -> Result<Workspace> {
+    Workspace::scratch(parent, &random_name()).map_err(wrong_directory)
+}
+
+pub(super) fn wrong_directory(error: Error) -> Failure {
+    match error {
+        Error::Invalid(text) => Failure::Usage(text),
+        error => error.into(),
+    }
+}
+
+/// Restores with a progress line. Also returns the corrupt parts that it met.
+pub(super) async fn restore_into(
+    store: &Store,
+    timelines: &[Timeline],
+    until: Until<'_>,
+    data: &Workspace,
+) -> (Result<Restored>, Vec<Damage>) {
+    let (line, mut found) = (StatusLine::alone(), Vec::new());
+    let progress = |read, all| line.show(&format!("{} of {}", mebibytes(read), mebibytes(all)));
+    let restored = unless_stopped(async {
+        Ok(restore(store, timelines, until, data.path(), &mut found, &progress).await?)
+    })
+    .await;
+    (restored, found)
+}
+
+pub(super) fn next_write(restored: &Restored) -> String {
+    restored.left_out.map_or("none in the backup".to_owned(), |next| next.to_string())
+}
+
+pub(super) fn print_restored(restored: &Restored) -> Result<()> {
+    let mut fields = vec![
+        ("buckets", restored.buckets.to_string()),
+        ("keys", restored.keys.to_string()),
+        ("restored until", restored.last.to_string()),
+        ("next write", next_write(restored)),
+    ];
+    if restored.ended > 0 {
+        fields.push(("expired since", format!("{} of the keys", restored.ended)));
+    }
+    print_record(&fields)
+}
+
+pub(super) fn mebibytes(bytes: u64) -> String {
+    format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
+}

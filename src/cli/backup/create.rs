@@ -1,0 +1,126 @@
+//! `kvdb backup create`.
+
+use std::time::Duration;
+
+use clap::Args;
+use tokio::sync::mpsc;
+
+use super::access::{KeyFile, Result, mebibytes};
+use crate::api::time::{show, show_exactly};
+use crate::backup::{PartStream, Source, Writer};
+use crate::cli::console::{StatusLine, note, print_line};
+use crate::cli::failure::Failure;
+use crate::client::{Client, ClientError, Parts};
+use crate::clock::wall_ms;
+use crate::config::{Intervals, Task};
+use crate::error::{self, Error};
+
+/// Retries of a request while the node is still closing earlier copies, and the pause before each.
+const BUSY_RETRIES: usize = 20;
+const BUSY_PAUSE: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Args)]
+pub(crate) struct Create {
+    /// Directory for backups, on another disk than the nodes', or s3://BUCKET/PREFIX.
+    store: String,
+    /// Copy all data as a new base, even if the log would do.
+    #[arg(long)]
+    full: bool,
+    /// Run until Ctrl-C, and copy new entries every three seconds.
+    #[arg(long)]
+    follow: bool,
+    /// Upload at most this many bytes per second.
+    #[arg(long, value_name = "BYTES")]
+    bytes_per_second: Option<u64>,
+    #[command(flatten)]
+    key_file: KeyFile,
+}
+
+impl Create {
+    pub(super) async fn run(mut self, client: &Client) -> Result<()> {
+        let mut writer = Writer::new(self.key_file.open(&self.store, true)?, self.bytes_per_second);
+        if !self.follow {
+            // An unreachable node has its own exit code and advice.
+            client.status().await?;
+            return self.round(client, &mut writer).await;
+        }
+        loop {
+            match self.round(client, &mut writer).await {
+                Ok(()) | Err(Failure::Closed) => self.full = false,
+                Err(error) => note(&format!("retrying: {error}")),
+            }
+            tokio::time::sleep(Intervals::default().of(Task::Backup)).await;
+        }
+    }
+
+    async fn round(&self, client: &Client, writer: &mut Writer) -> Result<()> {
+        let line = StatusLine::alone();
+        let progress = |bytes| line.show(&format!("{} copied", mebibytes(bytes)));
+        let added = writer.add(&Remote(client), self.full, &progress).await?;
+        drop(line);
+        added.warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
+        let time = if self.follow { format!("{} ", show(wall_ms())) } else { String::new() };
+        if let Some(base) = &added.base {
+            print_line(format!("{time}all rows as of {}", show_exactly(base.time)).as_bytes())?;
+        }
+        if added.entries > 0 || !self.follow {
+            let bytes = mebibytes(added.bytes);
+            let text = format!("{time}{} entries of the log; {bytes} in all", added.entries);
+            print_line(text.as_bytes())?;
+        }
+        if added.is_first {
+            note(&format!("started a new backup in {}", self.store));
+        }
+        Ok(())
+    }
+}
+
+/// A node, as the command line reaches it.
+struct Remote<'c>(&'c Client);
+
+impl Source for Remote<'_> {
+    async fn cluster(&self) -> error::Result<String> {
+        Ok(self.0.status().await.map_err(failed)?.cluster_id)
+    }
+
+    async fn copy_state(&self) -> error::Result<PartStream> {
+        self.0.copy_state().await.map(forward).map_err(failed)
+    }
+
+    async fn copy_log(&self, from: u64) -> error::Result<Option<PartStream>> {
+        let mut retries = 0..BUSY_RETRIES;
+        loop {
+            match self.0.copy_log(from).await {
+                Err(ClientError::Refused { status: 409, .. }) => return Ok(None),
+                Err(ClientError::Refused { code, .. })
+                    if code == "overloaded" && retries.next().is_some() =>
+                {
+                    tokio::time::sleep(BUSY_PAUSE).await;
+                }
+                parts => return parts.map(|parts| Some(forward(parts))).map_err(failed),
+            }
+        }
+    }
+}
+
+fn failed(error: ClientError) -> Error {
+    Error::Io(Failure::from(error).to_string())
+}
+
+/// Passes parts on as they arrive.
+fn forward(mut parts: Parts) -> PartStream {
+    let (passed, taken) = mpsc::channel(1);
+    tokio::spawn(async move {
+        loop {
+            let part = match parts.next().await {
+                Ok(part) => part.unwrap_or_default(),
+                Err(error) => return note(&error.to_string()),
+            };
+            let is_last = part.is_empty();
+            if passed.send(part).await.is_err() || is_last {
+                return;
+            }
+        }
+    });
+    taken
+}

@@ -1,0 +1,226 @@
+//! `kvdb bucket import` and the last step of `kvdb restore --bucket`: creates a bucket from an export, all or nothing.
+//!
+//! The bucket is filled under a temporary key, and gets its final keys in one step. A bucket that still has the temporary key
+//! was never usable, so the next run may delete it.
+
+use std::io::ErrorKind;
+
+use serde::{Deserialize, Serialize};
+
+use super::calls::until_answered;
+use super::console::{note, unless_stopped};
+use super::exchange::{Lines, cut, fill, read_head};
+use super::failure::Failure;
+use super::journal::Journal;
+use super::table::print_record;
+use crate::api::NewBucket;
+use crate::backup::PolicyLine;
+use crate::client::{Client, ClientError, PolicyChange};
+use crate::clock::random_name;
+
+type Result<T> = std::result::Result<T, Failure>;
+
+const DELETED: &str = "the new bucket is deleted again: it was not whole";
+
+/// One run, as the journal has it.
+#[derive(Serialize, Deserialize)]
+struct Attempt {
+    /// The bucket and the revision of the export.
+    source: (Option<String>, Option<u64>),
+    temporary_key: String,
+    /// The final secret key, unless the user has chosen one.
+    generated_key: String,
+    /// The number of keys, once all are written.
+    keys: Option<u64>,
+}
+
+pub(super) struct Import<'i> {
+    client: &'i Client,
+    bucket: &'i str,
+    policy: NewBucket,
+    /// Without it, the secret key also guards reads and writes, unless there are keys for those.
+    open: bool,
+    journal: Option<Journal>,
+    /// An earlier run that was killed just before it could print its result.
+    finished: Option<Attempt>,
+}
+
+impl<'i> Import<'i> {
+    /// Deletes what an interrupted import into this bucket has left.
+    pub(super) async fn prepare(
+        client: &'i Client,
+        bucket: &'i str,
+        policy: NewBucket,
+        open: bool,
+    ) -> Result<Self> {
+        let target = format!("{}/{bucket}", client.status().await?.cluster_id);
+        let journal = match Journal::open(&format!(
+            "import-{:x}",
+            xxhash_rust::xxh3::xxh3_128(target.as_bytes())
+        )) {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                return Err(Failure::Other(format!("another import into `{bucket}` is running")));
+            }
+            opened => opened.ok(),
+        };
+        let earlier: Option<Attempt> = journal.as_ref().and_then(Journal::last);
+        let mut import = Import { client, bucket, policy, open, journal, finished: None };
+        match earlier {
+            Some(earlier) if import.is_finished(&earlier).await? => import.finished = Some(earlier),
+            Some(earlier) => {
+                import
+                    .clean_up(&earlier, "deleted the partial bucket of an interrupted import")
+                    .await?
+            }
+            None => {}
+        }
+        Ok(import)
+    }
+
+    /// Returns true if another bucket has the name.
+    pub(super) async fn is_taken(&self) -> Result<bool> {
+        Ok(self.finished.is_none() && self.accepts(&random_name()).await?.is_some())
+    }
+
+    pub(super) async fn run(self, mut lines: Lines) -> Result<()> {
+        // Before there is a bucket: most mistakes show here.
+        let first = lines.recv().await.unwrap_or_else(|| Err(cut()))?;
+        let source = read_head(&first).map(|head| (head.bucket, head.revision))?;
+        match &self.finished {
+            Some(earlier) if earlier.source == source => return self.report(earlier).await,
+            Some(earlier) => {
+                self.report(earlier).await?;
+                return Err(Failure::Other(
+                    "an earlier run created this bucket from another revision: delete it first"
+                        .to_owned(),
+                ));
+            }
+            None => {}
+        }
+        let mut attempt = Attempt {
+            source,
+            temporary_key: random_name(),
+            generated_key: random_name(),
+            keys: None,
+        };
+        if !self.record(&attempt) {
+            note(&format!(
+                "if this command is killed, delete the partial bucket with --key {}",
+                attempt.temporary_key
+            ));
+        }
+        if let Err(failure) = unless_stopped(self.create(&mut attempt, &first, &mut lines)).await
+            && !self.is_finished(&attempt).await.unwrap_or(false)
+        {
+            if let Err(error) = unless_stopped(self.clean_up(&attempt, DELETED)).await {
+                note(&format!(
+                    "a partial bucket may remain, which the same command replaces: {error}"
+                ));
+            }
+            return Err(failure);
+        }
+        self.report(&attempt).await
+    }
+
+    fn record(&self, attempt: &Attempt) -> bool {
+        self.journal.as_ref().is_some_and(|journal| journal.append(attempt).is_ok())
+    }
+
+    async fn create(&self, attempt: &mut Attempt, first: &[u8], lines: &mut Lines) -> Result<()> {
+        let key = Some(attempt.temporary_key.clone());
+        let closed = NewBucket {
+            id: Some(self.bucket.to_owned()),
+            secret_key: key.clone(),
+            write_key: key.clone(),
+            read_key: key,
+            default_ttl: Some(0),
+            ..NewBucket::default()
+        };
+        self.client.create_bucket(&closed).await?;
+        let own = self.client.with_key(&attempt.temporary_key);
+        let (exported, keys) = fill(&own, self.bucket, first, lines).await?;
+        attempt.keys = Some(keys);
+        self.record(attempt);
+        let change = PolicyChange {
+            policy: self.final_policy(attempt, exported),
+            ..PolicyChange::default()
+        };
+        until_answered(async || own.change_bucket(self.bucket, &change).await).await
+    }
+
+    fn final_key<'k>(&'k self, attempt: &'k Attempt) -> &'k str {
+        self.policy.secret_key.as_deref().unwrap_or(&attempt.generated_key)
+    }
+
+    fn final_policy(&self, attempt: &Attempt, exported: PolicyLine) -> NewBucket {
+        let (chosen, secret) = (self.policy.clone(), self.final_key(attempt));
+        let guard = || Some(if self.open { "" } else { secret }.to_owned());
+        NewBucket {
+            id: None,
+            secret_key: Some(secret.to_owned()),
+            write_key: chosen.write_key.or_else(guard),
+            read_key: chosen.read_key.or_else(guard),
+            signing_key: chosen.signing_key,
+            default_ttl: chosen.default_ttl.or(Some(exported.default_ttl)),
+            max_keys: chosen.max_keys.or(Some(exported.max_keys)),
+            max_bytes: chosen.max_bytes.or(Some(exported.max_bytes)),
+            email: chosen.email.or(exported.email),
+        }
+    }
+
+    /// Returns true if a key has the owner's rights; `None` if there is no bucket.
+    async fn accepts(&self, key: &str) -> Result<Option<bool>> {
+        match until_answered(async || self.client.with_key(key).bucket(self.bucket).await).await {
+            Ok(_) => Ok(Some(true)),
+            Err(Failure::Client(ClientError::Refused { status: 401 | 403, .. })) => Ok(Some(false)),
+            Err(Failure::Client(ClientError::Refused { status: 400 | 404, .. })) => Ok(None),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Somebody else's open bucket accepts any key, and is not ours to delete.
+    async fn has_secret(&self, key: &str) -> Result<bool> {
+        Ok(self.accepts(key).await? == Some(true)
+            && self.accepts(&random_name()).await? == Some(false))
+    }
+
+    async fn is_finished(&self, attempt: &Attempt) -> Result<bool> {
+        Ok(attempt.keys.is_some() && self.has_secret(self.final_key(attempt)).await?)
+    }
+
+    async fn clean_up(&self, attempt: &Attempt, message: &str) -> Result<()> {
+        if self.has_secret(&attempt.temporary_key).await? {
+            let own = self.client.with_key(&attempt.temporary_key);
+            until_answered(async || own.delete_bucket(self.bucket).await).await?;
+            note(message);
+            self.journal.iter().for_each(Journal::clear);
+        }
+        Ok(())
+    }
+
+    async fn report(&self, attempt: &Attempt) -> Result<()> {
+        let own = self.client.with_key(self.final_key(attempt));
+        let scripts = until_answered(async || own.scripts(self.bucket).await).await?;
+        let public: Vec<_> = scripts
+            .into_iter()
+            .filter(|script| script.run_as == "owner")
+            .map(|script| script.name)
+            .collect();
+        if !public.is_empty() {
+            note(&format!(
+                "warning: anyone can call these scripts, which run as the owner: {}",
+                public.join(", ")
+            ));
+        }
+        let mut fields = vec![
+            ("bucket", self.bucket.to_owned()),
+            ("keys", attempt.keys.unwrap_or(0).to_string()),
+        ];
+        if self.policy.secret_key.is_none() {
+            fields.push(("secret key", attempt.generated_key.clone()));
+        }
+        print_record(&fields)?;
+        self.journal.iter().for_each(Journal::clear);
+        Ok(())
+    }
+}

@@ -1,0 +1,103 @@
+//! The periodic tasks of a node, and their intervals.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use clap::ValueEnum;
+
+use crate::error::{Error, Result};
+
+/// A periodic task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
+pub enum Task {
+    /// Copies the log to the backup.
+    Backup,
+    /// Verifies the backup.
+    BackupVerify,
+    /// Applies the backup's retention.
+    BackupPrune,
+    /// Polls the members for their health.
+    Members,
+    /// Compares the voters' clocks.
+    Clocks,
+    /// Begins and judges checks of the data.
+    Integrity,
+    /// Announces a changed address.
+    Address,
+    /// Checks that `--join` leads to this cluster.
+    Join,
+    /// Finds buckets whose time is ahead of the clock.
+    BucketTimes,
+    /// Checks that Raft runs and commits.
+    Raft,
+    /// Notices that this node was removed.
+    Removal,
+    /// Finishes an interrupted change of voters.
+    JointMembership,
+    /// Measures the age of the state, for stale reads.
+    StateAge,
+    /// Deletes expired rows.
+    Expiry,
+    /// Frees the space of deleted buckets.
+    Reclaim,
+    /// Measures the free space.
+    Disk,
+    /// Polls the voters for theirs.
+    VoterDisks,
+    /// Compacts the files on a full disk.
+    Compaction,
+}
+
+impl Task {
+    fn default_interval(self) -> Duration {
+        match self {
+            Task::Address => Duration::from_millis(200),
+            Task::Raft | Task::StateAge => Duration::from_millis(500),
+            Task::Members
+            | Task::Clocks
+            | Task::Integrity
+            | Task::JointMembership
+            | Task::Expiry
+            | Task::Disk
+            | Task::VoterDisks => Duration::from_secs(1),
+            Task::Removal | Task::Reclaim | Task::Compaction => Duration::from_secs(2),
+            Task::Backup => Duration::from_secs(3),
+            Task::BucketTimes => Duration::from_secs(5),
+            Task::Join => Duration::from_secs(10),
+            Task::BackupPrune => Duration::from_secs(3_600),
+            Task::BackupVerify => Duration::from_secs(86_400),
+        }
+    }
+}
+
+/// The intervals that `--task-intervals` overrides.
+#[derive(Clone, Debug, Default)]
+pub struct Intervals(BTreeMap<Task, Duration>);
+
+impl Intervals {
+    /// Reads `TASK=DURATION,…`.
+    pub fn parse(text: &str) -> Result<Self> {
+        let parse = |pair: &str| {
+            let (task, interval) = pair.split_once('=')?;
+            let interval =
+                humantime::parse_duration(interval).ok().filter(|interval| !interval.is_zero())?;
+            Some((Task::from_str(task.trim(), false).ok()?, interval))
+        };
+        text.split_terminator(',').map(parse).collect::<Option<_>>().map(Intervals).ok_or_else(
+            || {
+                let tasks = Task::value_variants().iter().filter_map(Task::to_possible_value);
+                let names: Vec<_> = tasks.map(|task| task.get_name().to_owned()).collect();
+                Error::Invalid(format!(
+                    "--task-intervals: write TASK=DURATION, as in backup=10s. The tasks are {}",
+                    names.join(", ")
+                ))
+            },
+        )
+    }
+
+    /// The interval of a task.
+    #[must_use]
+    pub fn of(&self, task: Task) -> Duration {
+        self.0.get(&task).copied().unwrap_or_else(|| task.default_interval())
+    }
+}

@@ -1,0 +1,106 @@
+//! Conditions that need an operator although the node keeps serving. Each shows in the status, the log and a metric.
+
+use std::time::Instant;
+
+use futures::future::join_all;
+
+use super::Node;
+use super::peer_messages::Hello;
+use crate::api::WarningKind;
+use crate::api::time::show;
+use crate::error::Result;
+use crate::group::Next;
+use crate::kv::{BucketId, BucketMeta, DIRECTORY, View, store};
+use crate::peer::{HELLO, NodeId};
+
+/// Milliseconds by which a bucket's time may be ahead of the clock.
+const AHEAD_MS_MAX: u64 = 60_000;
+/// Meta rows that are read at a time.
+const PAGE: usize = 1000;
+/// A scan of all buckets is followed by a pause of this many times its duration.
+const SCAN_PAUSE: u32 = 200;
+
+impl Node {
+    /// Sets or clears a warning. Returns true if it has changed.
+    fn warn(&self, kind: WarningKind, message: Option<String>) -> bool {
+        let (mut warnings, kind) = (self.0.warnings.lock(), kind.name());
+        if warnings.get(kind) == message.as_ref() {
+            return false;
+        }
+        if let Some(message) = message {
+            tracing::warn!(kind, "{message}");
+            warnings.insert(kind.to_owned(), message);
+        } else {
+            tracing::info!(kind, "a warning is resolved");
+            warnings.remove(kind);
+        }
+        true
+    }
+
+    /// The members that have lost entries which they acknowledged to this leader.
+    pub(super) fn reverted_members(&self) -> Vec<NodeId> {
+        let ids = self.group().raft().members().into_iter().map(|member| member.id);
+        ids.filter(|id| self.answer_of(*id).is_some_and(|answer| answer.has_lost_entries()))
+            .collect()
+    }
+
+    pub(super) fn warn_of_lost_entries(&self) {
+        let message = self.reverted_members().first().map(|id| {
+            format!(
+                "node {id} has lost log entries that it acknowledged, as after a start on an old copy of its data: run \
+                 `kvdb cluster remove {id}`, and add a node with a new id and an empty directory"
+            )
+        });
+        self.warn(WarningKind::LostEntries, message);
+    }
+
+    /// Warns if an address in `--join` leads to another cluster.
+    pub(super) async fn check_join(&self) -> Next {
+        let Some(own) = self.0.host.identity.cluster_id() else { return Next::Interval };
+        let others = self.0.join.iter().filter(|address| **address != self.0.peer_addr);
+        let requests: Vec<_> =
+            others.map(|address| self.0.host.peers.ask::<_, Hello>(address, HELLO, &())).collect();
+        let mut hellos = join_all(requests).await.into_iter().flatten();
+        let foreign = hellos.find(|hello| hello.cluster_id.as_deref().is_some_and(|id| id != own));
+        let message = foreign.map(|Hello { peer_addr, .. }| {
+            format!(
+                "--join names {peer_addr}, which belongs to another cluster and shares no writes with this one: restore or \
+                 recover one node only, and start the others on empty directories"
+            )
+        });
+        self.warn(WarningKind::OtherCluster, message);
+        Next::Interval
+    }
+
+    /// Warns if a bucket was written while the clock was ahead: its time stands still until the clock gets there.
+    pub(super) async fn check_bucket_times(&self) -> Next {
+        let (view, begun) = (self.group().state().view(), Instant::now());
+        if let Ok(Ok(latest)) = tokio::task::spawn_blocking(move || latest_bucket(&*view)).await {
+            let is_ahead = latest.now > self.0.host.clock.now_ms() + AHEAD_MS_MAX;
+            let message = is_ahead.then(|| {
+                format!(
+                    "a bucket's time is ahead of the clock, so its keys do not expire before {}; the log names it. Check the \
+                     clock, then wait, or export the bucket and import it as a new one",
+                    show(latest.now)
+                )
+            });
+            // The status is public, and the name of a bucket may be its only protection.
+            if self.warn(WarningKind::TimeAhead, message) && is_ahead {
+                tracing::warn!(bucket = latest.name, "this bucket's time is ahead of the clock");
+            }
+        }
+        Next::NotBefore(begun.elapsed() * SCAN_PAUSE)
+    }
+}
+
+fn latest_bucket(view: &dyn View) -> Result<BucketMeta> {
+    let (mut from, mut latest) = (BucketId(DIRECTORY.0 + 1), BucketMeta::default());
+    loop {
+        let page = store::buckets_from(view, from, PAGE)?;
+        let Some((last, _)) = page.last() else { return Ok(latest) };
+        from = BucketId(last.0 + 1);
+        latest = page
+            .into_iter()
+            .fold(latest, |latest, (_, meta)| if meta.now > latest.now { meta } else { latest });
+    }
+}
