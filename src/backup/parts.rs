@@ -88,7 +88,8 @@ impl fmt::Display for Origin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Origin::Fork => "the cluster's log differs from the backup's, as after a rollback to old data directories",
-            Origin::Gap => "the node no longer had the log since the previous backup, so that period cannot be restored",
+            Origin::Gap => "the node had purged the log since the previous backup, so that period cannot be restored: back up more \
+                 often, or raise --keep-entries",
             Origin::Damage => "the previous one has no usable base",
             Origin::NewKey => "the encryption key has changed",
         })

@@ -112,6 +112,8 @@ async fn attempt(
     let ranges: Vec<Range> = timeline.log_of(base).into_iter().cloned().collect();
     let all = base.bytes() + ranges.iter().map(|range| range.bytes).sum::<u64>();
     let state = State::open(data, Tuning::default())?;
+    // Unlike a node, a restore loses nothing by failing on a full disk.
+    state.stop_waiting();
     load(from, base, &state, |read| progress(read, all)).await?;
     let (mut replay, mut log) = (Replay::new(&state)?, base.read_log(from, ranges));
     let (mut read, mut is_ahead) = (base.bytes(), false);

@@ -82,6 +82,8 @@ pub async fn found_restored(data: &Path, node_id: NodeId, end: u64) -> Result<()
     };
     let state = State::open(&data, Tuning::default())?;
     let log = LogStore::open(&data.log())?;
+    state.stop_waiting();
+    log.stop_waiting();
     let mut batch = state.batch();
     forget_nodes(&mut batch, &nodes(&*state.view())?)?;
     batch.commit()?;

@@ -46,7 +46,14 @@ impl Directory {
         let done = tokio::task::spawn_blocking(move || {
             let result = operation(&root, &name);
             root.check(" any more: check the mount")?;
-            result.map_err(|error| Error::Io(format!("{}: {error}", root.0.join(name).display())))
+            result.map_err(|error| {
+                let remedy = if error.kind() == ErrorKind::StorageFull {
+                    ": enlarge the store, or run `kvdb backup prune`"
+                } else {
+                    ""
+                };
+                Error::Io(format!("{}: {error}{remedy}", root.0.join(name).display()))
+            })
         });
         done.await.map_err(|error| Error::Io(error.to_string()))?
     }

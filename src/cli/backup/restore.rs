@@ -162,7 +162,9 @@ impl Restore {
 
     async fn new_cluster(&self, until: Until<'_>, data: &Path) -> Result<()> {
         let workspace = Workspace::claim(data).map_err(wrong_directory)?;
-        let restored = self.restore(until, &workspace, None).await?;
+        let restored = self.restore(until, &workspace, None).await;
+        let restored = restored
+            .inspect_err(|_| note(&format!("nothing was restored into {}", data.display())))?;
         found_restored(data, self.node_id, restored.end).await?;
         // In this order, a restore that has printed nothing can always be repeated.
         let printed = print_restored(&restored);
