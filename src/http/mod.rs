@@ -32,50 +32,13 @@
 //! - Queries, headers and bodies are never logged: they may contain keys. `audit` logs who changed scripts, policies
 //!   and members.
 
-mod admission;
-mod answer;
-mod audit;
-mod backup;
-mod body;
-mod body_fields;
-mod bucket_list;
-mod buckets;
-mod bytes_json;
-mod call;
-mod calls;
 mod change;
-mod cluster;
-mod consistency;
-mod counted_body;
 mod dispatch;
-mod dry_run;
-mod edge;
-mod encoding;
-mod etag;
-mod failure;
-mod format;
-mod forward;
-mod health;
-mod idempotency;
-mod input;
-mod keys;
-mod list;
-mod owner;
-mod path;
-mod query;
-mod rate;
-mod redirect;
-mod route;
-mod script_call;
-mod scripts;
-mod serve;
-mod source;
-mod text;
-mod ticket;
-mod tokens;
-mod transaction;
-mod watch;
-mod write_timeout;
+mod handlers;
+mod leader;
+mod request;
+mod response;
+mod server;
 
 #[cfg(test)]
 mod tests;
@@ -94,13 +57,15 @@ use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
-use self::answer::{APPLIED, Outcome, preflight, with_applied};
-use self::body::RequestBody;
-use self::call::{Call, Origin};
-use self::edge::Edge;
-use self::encoding::Encoding;
-use self::failure::{answer_failure, answer_large_head, answer_unknown_encoding};
-use self::path::Target;
+use self::request::body::RequestBody;
+use self::request::encoding::Encoding;
+use self::request::head::{Origin, RequestHead};
+use self::request::path::Target;
+use self::response::etag;
+use self::response::failure::{error_response, large_head_response, unknown_encoding_response};
+use self::response::{APPLIED, Outcome, preflight, with_applied};
+use self::server::state::ServerState;
+use self::server::{audit, connections};
 use crate::api::{Applied, ErrorCode, paths};
 use crate::config::Config;
 use crate::error::{Error, Result};
@@ -116,13 +81,13 @@ pub const REQUESTS: &str = "requests";
 
 /// Answers the requests of a node's clients. Cheap to clone.
 #[derive(Clone)]
-pub struct Service(Arc<Edge>);
+pub struct Service(Arc<ServerState>);
 
 impl Service {
     /// The edge of a node.
     #[must_use]
     pub fn new(node: Node, config: &Config) -> Self {
-        Service(Arc::new(Edge::new(node, config)))
+        Service(Arc::new(ServerState::new(node, config)))
     }
 
     /// Serves connections until `shutdown` is ready, then lets running requests end. With a certificate, they use TLS.
@@ -133,7 +98,7 @@ impl Service {
         shutdown: impl Future<Output = ()>,
     ) {
         let answer = move |request, origin| self.clone().answer(request, origin);
-        serve::serve(listener, tls, answer, shutdown).await;
+        connections::serve(listener, tls, answer, shutdown).await;
     }
 
     /// The function that runs requests which other nodes forward to this one. They run as a client's do, on
@@ -144,10 +109,10 @@ impl Service {
         Arc::new(move |forwarded| {
             // A set, so that the task ends if the peer stops waiting. Boxed, because a spawned future is
             // copied several times, and this one is large.
-            let mut call = JoinSet::new();
-            call.spawn_on(service.clone().run_forwarded(forwarded).boxed(), &runtime);
+            let mut head = JoinSet::new();
+            head.spawn_on(service.clone().run_forwarded(forwarded).boxed(), &runtime);
             async move {
-                match call.join_next().await {
+                match head.join_next().await {
                     Some(Ok(answer)) => answer,
                     _ => Err(Error::Unknown("a call broke off".to_owned())),
                 }
@@ -172,31 +137,31 @@ impl Service {
 
     /// Answers any request.
     async fn answer(self, request: http::Request<Body>, origin: Origin) -> Response {
-        let (edge, began) = (&self.0, Instant::now());
+        let (server, began) = (&self.0, Instant::now());
         let (parts, body) = request.into_parts();
-        let mut call = Call::new(parts, origin);
-        let target = call.override_method().and_then(|()| Target::parse(&call.path));
+        let mut head = RequestHead::new(parts, origin);
+        let target = head.override_method().and_then(|()| Target::parse(&head.path));
         let (label, allow) = match &target {
-            Ok(target) => (target.label(), target.allowed_instead_of(&call.method)),
+            Ok(target) => (target.label(), target.allowed_instead_of(&head.method)),
             Err(_) => ("none", ""),
         };
-        let may_change = change::may_change(&call, target.as_ref().ok());
-        let audited = target.as_ref().ok().and_then(|target| audit::action(&call, target));
-        let rate = edge.rates.count(&call, target.as_ref().ok());
+        let may_change = change::may_change(&head, target.as_ref().ok());
+        let audited = target.as_ref().ok().and_then(|target| audit::action(&head, target));
+        let rate = server.rates.count(&head, target.as_ref().ok());
         let target = rate.map_or(Ok(()), |rate| rate.check()).and(target);
-        let outcome = match call.has_large_head() {
-            true if may_change => Ok(with_applied(answer_large_head(&call), Applied::No)),
-            true => Ok(answer_large_head(&call)),
-            false if call.headers.contains_key(paths::TRACE) => {
-                trace(edge, &call, target, body).boxed().await
+        let outcome = match head.has_large_head() {
+            true if may_change => Ok(with_applied(large_head_response(&head), Applied::No)),
+            true => Ok(large_head_response(&head)),
+            false if head.headers.contains_key(paths::TRACE) => {
+                trace(server, &head, target, body).boxed().await
             }
-            false => run(edge, &call, target, body).await,
+            false => run(server, &head, target, body).await,
         };
         let mut response = match outcome {
             Ok(response) => response,
             Err(failure) => {
-                edge.node.stop_if_damaged(&failure.error);
-                let mut response = answer_failure(&call, &failure, Some(allow));
+                server.node.stop_if_damaged(&failure.error);
+                let mut response = error_response(&head, &failure, Some(allow));
                 if may_change {
                     let applied = ErrorCode::of(&failure.error).applied();
                     response = with_applied(response, applied);
@@ -206,29 +171,34 @@ impl Service {
         };
         let says_applied = response.headers().contains_key(APPLIED);
         debug_assert!(!may_change || says_applied, "the answer says whether it was applied");
-        if call.reads() {
-            response = etag::unless_known(&call, response);
+        if head.reads() {
+            response = etag::unless_known(&head, response);
         }
-        answer::add_common_headers(response.headers_mut());
+        response::add_common_headers(response.headers_mut());
         // The client's next request then goes to a node that stays. HTTP/2 has another way to say so.
-        if edge.node.is_stopping() && call.origin.hops == 0 && call.version <= Version::HTTP_11 {
+        if server.node.is_stopping() && head.origin.hops == 0 && head.version <= Version::HTTP_11 {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         if let Some(rate) = rate {
             rate.add_headers(response.headers_mut());
         }
         if let Some(action) = audited {
-            audit::record(edge, &call, action, &response);
+            audit::record(server, &head, action, &response);
         }
-        record_answer(&call, label, &response, began);
-        if call.method == Method::HEAD { answer::without_body(response) } else { response }
+        record_answer(&head, label, &response, began);
+        if head.method == Method::HEAD { response::without_body(response) } else { response }
     }
 }
 
 /// Runs a request, and says in the answer how long each stage of it took.
-async fn trace(edge: &Arc<Edge>, call: &Call, target: Result<Target>, body: Body) -> Outcome {
+async fn trace(
+    server: &Arc<ServerState>,
+    head: &RequestHead,
+    target: Result<Target>,
+    body: Body,
+) -> Outcome {
     let trace = Trace::begin();
-    let mut response = trace.clone().follow(run(edge, call, target, body)).await?;
+    let mut response = trace.clone().follow(run(server, head, target, body)).await?;
     // The leader has traced what another node handed on.
     if !response.headers().contains_key(SERVER_TIMING) {
         let stage =
@@ -241,30 +211,35 @@ async fn trace(edge: &Arc<Edge>, call: &Call, target: Result<Target>, body: Body
     Ok(response)
 }
 
-async fn run(edge: &Arc<Edge>, call: &Call, target: Result<Target>, body: Body) -> Outcome {
-    if call.method == Method::OPTIONS {
+async fn run(
+    server: &Arc<ServerState>,
+    head: &RequestHead,
+    target: Result<Target>,
+    body: Body,
+) -> Outcome {
+    if head.method == Method::OPTIONS {
         return Ok(preflight(target.map_or("OPTIONS", |target| target.allow())));
     }
     let encoding =
-        target.as_ref().map_or(Encoding::Plain, |target| Encoding::of(call, target, &body));
-    let mut body = RequestBody::new(call, body, encoding, edge.admission.clone());
+        target.as_ref().map_or(Encoding::Plain, |target| Encoding::of(head, target, &body));
+    let mut body = RequestBody::new(head, body, encoding, server.admission.clone());
     let outcome = match target {
-        Ok(_) if encoding == Encoding::Unknown => Ok(answer_unknown_encoding(call)),
-        Ok(target) => dispatch::dispatch(edge, call, &mut body, &target).await,
+        Ok(_) if encoding == Encoding::Unknown => Ok(unknown_encoding_response(head)),
+        Ok(target) => dispatch::dispatch(server, head, &mut body, &target).await,
         Err(error) => Err(error.into()),
     };
-    let outcome = outcome.map(|response| edge.admission.count_answer(response));
+    let outcome = outcome.map(|response| server.admission.count_answer(response));
     body.drain().await;
     outcome
 }
 
 /// Records an answer in the metrics and the log. The log line has the kind of path only: names of buckets and
 /// keys may be secret.
-fn record_answer(call: &Call, label: &'static str, response: &Response, began: Instant) {
+fn record_answer(head: &RequestHead, label: &'static str, response: &Response, began: Instant) {
     let (status, took) = (response.status().as_u16(), began.elapsed());
-    metrics::observe_request(label, method_label(&call.method), status, took);
+    metrics::observe_request(label, method_label(&head.method), status, took);
     let micros = took.as_micros();
-    tracing::info!(target: REQUESTS, method = %call.method, path = label, status, micros, "answered");
+    tracing::info!(target: REQUESTS, method = %head.method, path = label, status, micros, "answered");
 }
 
 fn method_label(method: &Method) -> &'static str {

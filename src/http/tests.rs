@@ -12,7 +12,7 @@ use http::HeaderMap;
 use tokio::runtime::Handle;
 
 use super::Service;
-use super::call::Origin;
+use super::request::head::Origin;
 use crate::config::{Config, CreateBuckets, Options};
 use crate::node::Node;
 

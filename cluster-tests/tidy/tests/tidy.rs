@@ -76,7 +76,7 @@ const RELEASED: &str = "cluster-tests/tests/released/";
 
 /// Each foreign crate that has a room of its own, and the room.
 const ROOMS: &[(&str, &[&str])] = &[
-    ("governor", &["src/http/audit.rs", "src/http/rate.rs"]),
+    ("governor", &["src/http/server/audit.rs", "src/http/server/rate.rs"]),
     ("rustix", &["src/main.rs", "src/executor/threads.rs", "src/storage/", "src/testing.rs"]),
     ("libc", &["src/cli/crash.rs"]),
     ("bincode", &["src/encoding.rs"]),

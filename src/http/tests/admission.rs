@@ -1,7 +1,7 @@
 //! Neither strangers nor the clients of one bucket can use up what all clients share.
 
 use super::*;
-use crate::http::admission::Admission;
+use crate::http::server::admission::Admission;
 use crate::kv::BucketName;
 
 /// An edge that admits this many lists, and this many bytes of bodies and answers.

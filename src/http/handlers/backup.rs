@@ -1,0 +1,76 @@
+//! `/-/backup/…`: sends the parts of a backup to whoever has the admin key. `/BUCKET/?export`: a bucket, to its owner.
+//!
+//! An answer with parts is a sequence of parts, each behind its length (4 bytes, little endian). An empty part ends it: without one,
+//! the answer broke off.
+
+use axum::body::Body;
+use bytes::Bytes;
+use futures::stream;
+use http::{HeaderValue, StatusCode};
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::cluster::check_admin;
+use crate::backup::{PartStream, Source};
+use crate::error::Error;
+use crate::http::request::head::RequestHead;
+use crate::http::response::{JSON_LINES, Outcome, respond};
+use crate::http::server::state::ServerState;
+use crate::kv::BucketName;
+
+const PARTS: HeaderValue = HeaderValue::from_static("application/octet-stream");
+
+/// `GET /-/backup/state`: the description of the state in JSON, then all of its rows.
+pub(crate) async fn state(server: &ServerState, head: &RequestHead) -> Outcome {
+    check_admin(server, head)?;
+    let permit = server.admission.admit_backup()?;
+    Ok(answer(server.node.group().copy_state().await?, permit))
+}
+
+/// `GET /-/backup/log?from=INDEX`: the applied entries of the log from there on.
+pub(crate) async fn log(server: &ServerState, head: &RequestHead) -> Outcome {
+    check_admin(server, head)?;
+    let from = head.query.count("from", 0)? as u64;
+    let permit = server.admission.admit_backup()?;
+    match server.node.group().copy_log(from).await? {
+        Some(parts) => Ok(answer(parts, permit)),
+        None => {
+            let text =
+                format!("entry {from} is no longer in this node's log: a new base is needed");
+            Err(Error::Conflict(text).into())
+        }
+    }
+}
+
+/// `GET /BUCKET/?export`: a bucket as lines of JSON, for its owner.
+pub(crate) async fn export(
+    server: &ServerState,
+    head: &RequestHead,
+    bucket: &BucketName,
+) -> Outcome {
+    let permit = server.admission.admit_backup()?;
+    let parts = server.node.group().export(bucket, &head.credential()?).await?;
+    let pieces = stream::unfold(Some((parts, permit)), async |open| {
+        let (mut parts, permit) = open?;
+        match parts.recv().await {
+            Some(part) if part.is_empty() => None,
+            Some(part) => Some((Ok(part), Some((parts, permit)))),
+            // So that the connection breaks too.
+            None => Some((Err(std::io::Error::other("the export broke off")), None)),
+        }
+    });
+    let mut response = respond(StatusCode::OK, JSON_LINES, Bytes::new());
+    *response.body_mut() = Body::from_stream(pieces);
+    Ok(response)
+}
+
+fn answer(parts: PartStream, permit: OwnedSemaphorePermit) -> axum::response::Response {
+    let pieces = stream::unfold((parts, permit), async |(mut parts, permit)| {
+        let part = parts.recv().await?;
+        let length = u32::try_from(part.len()).unwrap_or(u32::MAX).to_le_bytes();
+        let piece: Bytes = [&length, &part[..]].concat().into();
+        Some((Ok::<_, std::io::Error>(piece), (parts, permit)))
+    });
+    let mut response = respond(StatusCode::OK, PARTS, Bytes::new());
+    *response.body_mut() = Body::from_stream(pieces);
+    response
+}

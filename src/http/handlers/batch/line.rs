@@ -1,0 +1,200 @@
+//! Lines of JSON, and the calls that they stand for.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use bytes::{Bytes, BytesMut};
+use serde_json::value::RawValue;
+use sha2::{Digest, Sha256};
+
+use super::answer::Kind;
+use crate::api::paths;
+use crate::error::{Error, Result};
+use crate::executor::{self, BucketRequest};
+use crate::http::handlers::script_call::{REMOTE_ADDR, script_headers, script_vars};
+use crate::http::handlers::transaction::{
+    OperationFields, parse_list, parse_step, parse_string, parse_value,
+};
+use crate::http::request::head::RequestHead;
+use crate::http::request::query::Query;
+use crate::http::request::text::without_bom;
+use crate::http::server::state::ServerState;
+use crate::kv::limits::TRANSACTION_BYTES_MAX;
+use crate::kv::{BucketName, Credential, IdempotencyKey, Operation, ScriptName};
+use crate::script::{HttpRequest, ScriptCall};
+
+/// The field with a call's `Idempotency-Key`.
+const ONCE: &str = "idempotency_key";
+
+/// Cuts a body into lines. Blank ones are left out.
+#[derive(Default)]
+pub(super) struct Lines {
+    /// The beginning of a line whose end has not arrived.
+    begun: BytesMut,
+    /// True once a line was seen: a byte order mark stands before the first only.
+    has_begun: bool,
+}
+
+impl Lines {
+    /// Adds a piece of the body, and returns the lines that are complete.
+    pub(super) fn push(&mut self, piece: Bytes) -> Result<Vec<Bytes>> {
+        let mut lines = Vec::new();
+        let mut rest = piece;
+        while let Some(end) = memchr::memchr(b'\n', &rest) {
+            let line = rest.split_to(end + 1);
+            let line = match self.begun.is_empty() {
+                true => line,
+                false => {
+                    self.begun.extend_from_slice(&line);
+                    self.begun.split().freeze()
+                }
+            };
+            lines.extend(self.trim(line));
+        }
+        self.begun.extend_from_slice(&rest);
+        match self.begun.len() > TRANSACTION_BYTES_MAX {
+            true => Err(Error::TooLarge { limit: "a line", max: TRANSACTION_BYTES_MAX as u64 }),
+            false => Ok(lines),
+        }
+    }
+
+    /// Returns the last line, if nothing ends it.
+    pub(super) fn finish(&mut self) -> Result<Option<Bytes>> {
+        let last = self.begun.split().freeze();
+        Ok(self.trim(last))
+    }
+
+    fn trim(&mut self, line: Bytes) -> Option<Bytes> {
+        let text = if self.has_begun { &line } else { without_bom(&line) };
+        let text = text.trim_ascii();
+        self.has_begun |= !line.is_empty();
+        (!text.is_empty()).then(|| line.slice_ref(text))
+    }
+}
+
+/// Makes calls of lines. Has all that the calls of a request share.
+pub(super) struct Parser {
+    credential: Credential,
+    /// The path before a script's name.
+    scripts: String,
+    headers: Arc<[(String, String)]>,
+    vars: BTreeMap<String, Bytes>,
+    remote_addr: Bytes,
+    value_bytes_max: usize,
+}
+
+impl Parser {
+    pub(super) fn new(
+        server: &ServerState,
+        head: &RequestHead,
+        bucket: &BucketName,
+    ) -> Result<Self> {
+        let remote_addr = &head.origin.remote_addr;
+        Ok(Parser {
+            credential: head.credential()?,
+            scripts: paths::scripts(bucket.as_str()),
+            headers: script_headers(head),
+            vars: script_vars(&head.query, &Query::default(), remote_addr),
+            remote_addr: remote_addr.clone().into(),
+            value_bytes_max: server.value_bytes_max,
+        })
+    }
+
+    pub(super) fn parse(&self, line: &Bytes) -> Result<(Kind, executor::Call)> {
+        let OperationFields(mut fields) = serde_json::from_slice(line).map_err(|e| {
+            Error::invalid(match e.is_data() {
+                // The reason could quote a value of any length.
+                true => format!("a call is an object of JSON: see column {}", e.column()),
+                false if line.contains(&0) => "a call is an object of JSON in UTF-8: this may be UTF-16".to_owned(),
+                false if e.to_string().starts_with("trailing characters") => format!(
+                    "a line has one call: {e}. curl drops line ends with -d, and keeps them with --data-binary"
+                ),
+                false => format!("a call is an object of JSON: {e}"),
+            })
+        })?;
+        let once = match fields.remove(ONCE) {
+            Some(raw) => {
+                let key = string(ONCE, raw)?;
+                let digest = self.digest(&fields);
+                Some(IdempotencyKey::new(key.as_bytes(), digest, &self.credential)?)
+            }
+            None => None,
+        };
+        let credential = self.credential.clone();
+        if fields.contains_key("run") {
+            let head = self.script_call(&fields)?;
+            return Ok((Kind::Script, (BucketRequest::Run(head, credential), once)));
+        }
+        let steps = match fields.remove("txn") {
+            None => vec![parse_step(&fields, self.value_bytes_max)?],
+            Some(_) if !fields.is_empty() => return Err(unknown(&fields, "`txn`")),
+            Some(list) => parse_list(list.get(), self.value_bytes_max)?,
+        };
+        let request = BucketRequest::Operation(Operation::Batch(steps), credential);
+        Ok((Kind::Operations, (request, once)))
+    }
+
+    fn script_call(&self, fields: &BTreeMap<String, &RawValue>) -> Result<ScriptCall> {
+        let (mut name, mut vars, mut body) = (None, self.vars.clone(), Bytes::new());
+        for (field, raw) in fields {
+            match field.as_str() {
+                "run" => name = Some(ScriptName::parse(&string(field, raw)?)?),
+                "params" => self.add_params(&mut vars, raw)?,
+                "body" => body = parse_value(field, raw.get()).map_err(Error::invalid)?,
+                "body_base64" => {
+                    let bytes = BASE64_STANDARD.decode(string(field, raw)?);
+                    body = bytes.map_err(|_| Error::invalid("`body_base64` is base64"))?.into();
+                }
+                _ => return Err(unknown(fields, "`run`")),
+            }
+        }
+        if body.len() > self.value_bytes_max {
+            let max = self.value_bytes_max as u64;
+            return Err(Error::TooLarge { limit: "a request body", max });
+        }
+        let name = name.ok_or(Error::Internal("a call without a name".to_owned()))?;
+        let path = format!("{}{}", self.scripts, name.as_str());
+        let (method, headers) = ("POST".to_owned(), Arc::clone(&self.headers));
+        let request = Arc::new(HttpRequest { method, path, headers, body });
+        Ok(ScriptCall { name, vars: Arc::new(vars), request })
+    }
+
+    /// Adds parameters as a form would: a number as it is spelled, a list or an object as JSON.
+    fn add_params(&self, vars: &mut BTreeMap<String, Bytes>, raw: &RawValue) -> Result<()> {
+        let params: BTreeMap<String, &RawValue> = serde_json::from_str(raw.get())
+            .map_err(|_| Error::invalid("`params` is an object: {\"NAME\":VALUE}"))?;
+        for (name, raw) in params.into_iter().filter(|(_, raw)| raw.get() != "null") {
+            let value = parse_value(&name, raw.get()).map_err(Error::invalid)?;
+            vars.insert(name, value);
+        }
+        // Nobody can fake it.
+        vars.insert(REMOTE_ADDR.to_owned(), self.remote_addr.clone());
+        Ok(())
+    }
+
+    /// A digest of everything that a line asks for. The order of the fields does not matter.
+    fn digest(&self, fields: &BTreeMap<String, &RawValue>) -> [u8; 32] {
+        let mut hash = Sha256::new();
+        let path = [("", self.scripts.as_str())];
+        let fields = fields.iter().map(|(name, raw)| (name.as_str(), raw.get()));
+        for text in path.into_iter().chain(fields).flat_map(|(name, raw)| [name, raw]) {
+            hash.update((text.len() as u64).to_le_bytes());
+            hash.update(text);
+        }
+        hash.finalize().into()
+    }
+}
+
+fn string(name: &str, raw: &RawValue) -> Result<String> {
+    parse_string(name, raw.get()).map_err(Error::invalid)
+}
+
+/// A misspelt field must not be ignored.
+fn unknown(fields: &BTreeMap<String, &RawValue>, beside: &str) -> Error {
+    let known = ["run", "params", "body", "body_base64"];
+    let name = fields.keys().find(|name| beside == "`txn`" || !known.contains(&name.as_str()));
+    let name = name.map_or("", String::as_str).escape_debug();
+    Error::invalid(format!("`{name}` is not known beside {beside}"))
+}

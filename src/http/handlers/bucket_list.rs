@@ -1,0 +1,73 @@
+//! `GET /-/buckets`: all buckets with their sizes, for callers with the admin key.
+
+use bytes::Bytes;
+use http::HeaderValue;
+
+use super::cluster::check_admin;
+use crate::api::BucketSize;
+use crate::encoding;
+use crate::error::{Error, Result};
+use crate::http::request::head::RequestHead;
+use crate::http::response::format::{Format, format_rows};
+use crate::http::response::{CURSOR, Outcome, TRUNCATED};
+use crate::http::server::state::ServerState;
+use crate::kv::limits::LIST_LIMIT_DEFAULT;
+use crate::kv::{BucketId, DIRECTORY, Table, View, keyspace, store};
+
+/// Lists buckets by name. The cursor of a page is the name of its last bucket.
+pub(crate) async fn list(server: &ServerState, head: &RequestHead) -> Outcome {
+    check_admin(server, head)?;
+    let (format, asked) = (Format::of(head)?, head.query.count("limit", usize::MAX)?);
+    let prefix = head.query.get("prefix").cloned().unwrap_or_default();
+    let cursor = head.query.get("cursor").cloned();
+    let (view, _) = server.node.group().linearizable_view().await?;
+    let limit = asked.min(LIST_LIMIT_DEFAULT);
+    let read = move || read_page(&*view, &prefix, cursor.as_ref(), limit);
+    let page = tokio::task::spawn_blocking(read).await;
+    let (buckets, is_cut) = page.map_err(|e| Error::Internal(format!("buckets: {e}")))??;
+    let mut response = format_rows(&buckets, format, |bucket| {
+        let BucketSize { id, revision, keys, bytes, scripts, tokens } = bucket;
+        format!(
+            "{id} revision={revision} keys={keys} bytes={bytes} scripts={scripts} tokens={tokens}"
+        )
+    })?;
+    if is_cut && let Some(last) = buckets.last() {
+        let cursor = HeaderValue::from_str(&last.id);
+        let cursor = cursor.map_err(|e| Error::Internal(format!("a cursor: {e}")))?;
+        response.headers_mut().insert(CURSOR, cursor);
+        if limit < asked {
+            response.headers_mut().insert(TRUNCATED, HeaderValue::from_static("true"));
+        }
+    }
+    Ok(response)
+}
+
+/// Reads up to `limit` buckets whose names begin with a prefix and come after the cursor. The second result is true if
+/// there are more.
+fn read_page(
+    view: &dyn View,
+    prefix: &[u8],
+    cursor: Option<&Bytes>,
+    limit: usize,
+) -> Result<(Vec<BucketSize>, bool)> {
+    let behind = cursor.map(|last| [&last[..], b"\0"].concat()).unwrap_or_default();
+    let (start, end) = (prefix.max(&behind), keyspace::prefix_end(prefix));
+    let mut buckets = Vec::new();
+    for row in store::rows(view, DIRECTORY, Table::Bucket, start, end.as_deref(), false) {
+        if buckets.len() >= limit {
+            return Ok((buckets, true));
+        }
+        let id: BucketId = encoding::decode("directory row", &row?.1)?;
+        let Some(meta) = store::meta(view, id)? else { continue };
+        let counts = meta.counts;
+        buckets.push(BucketSize {
+            id: meta.name,
+            revision: meta.revision,
+            keys: counts.keys,
+            bytes: counts.bytes,
+            scripts: counts.scripts,
+            tokens: counts.tokens,
+        });
+    }
+    Ok((buckets, false))
+}

@@ -1,0 +1,218 @@
+//! Creates and deletes buckets; reads and changes their policies.
+
+use axum::response::Response;
+use bytes::Bytes;
+use http::header::LOCATION;
+use http::{HeaderValue, StatusCode};
+
+use super::cluster::check_admin;
+use super::owner::read_as_owner;
+use crate::api::{BucketCreated, BucketInfo, paths};
+use crate::config::CreateBuckets;
+use crate::error::{Error, Missing, Result};
+use crate::executor::BucketRequest;
+use crate::http::request::body::BodyLimit;
+use crate::http::request::fields::Fields;
+use crate::http::request::head::RequestHead;
+use crate::http::request::idempotency::read_idempotency_key;
+use crate::http::response::format::Format;
+use crate::http::response::{self, JSON, Outcome, from_answer, from_result, to_json};
+use crate::http::server::state::ServerState;
+use crate::kv::{BucketName, IdempotencyKey, Operation, PolicyPatch, Transaction};
+
+/// The limit on a body with a policy.
+pub(crate) const BODY_LIMIT: BodyLimit = BodyLimit { what: "a policy", bytes: 16 << 10 };
+/// Minimum length of the `Idempotency-Key` of a creation, in bytes.
+const CREATION_KEY_BYTES_MIN: usize = 16;
+
+/// `POST /`: creates a bucket with the name that the caller chose, or with a random one that nobody can
+/// guess.
+pub(crate) async fn create(server: &ServerState, head: &RequestHead, body: Bytes) -> Outcome {
+    if server.create_buckets == CreateBuckets::Admin {
+        check_admin(server, head)?;
+    }
+    let fields = Fields::parse(head, &body)?;
+    let name = match fields.text("id") {
+        Some(id) => BucketName::parse(id)?,
+        None => server.node.random_bucket_name(),
+    };
+    let mut policy = parse_policy(&fields)?;
+    if fields.number("default_ttl")?.is_none() {
+        policy.default_ttl = Some(server.default_ttl);
+    }
+    let idempotency_key = read_creation_key(head, &body)?;
+    let answer = server.node.group().create_bucket(name, policy, idempotency_key).await?;
+    answer_creation(head, answer).map_err(|error| Error::Unknown(error.to_string()).into())
+}
+
+/// Reads the `Idempotency-Key` of a creation. Keys of all creations are stored in one place, since there is
+/// no bucket yet, and most creators are strangers. Two that chose the same key would get the same bucket, so
+/// a key must be long enough to be unique.
+fn read_creation_key(head: &RequestHead, body: &Bytes) -> Result<Option<IdempotencyKey>> {
+    let Some(idempotency_key) = read_idempotency_key(head, body)? else { return Ok(None) };
+    let key = head.headers.get(paths::IDEMPOTENCY_KEY).map_or(0, HeaderValue::len);
+    if key < CREATION_KEY_BYTES_MIN {
+        return Err(Error::invalid(format!(
+            "the Idempotency-Key of a creation has at least {CREATION_KEY_BYTES_MIN} bytes: a UUID will do"
+        )));
+    }
+    Ok(Some(idempotency_key.in_directory("")))
+}
+
+/// Answers with the bucket's name, as the executor returned it: for a repeated call, that is the name from
+/// the first.
+fn answer_creation(head: &RequestHead, mut answer: crate::kv::Answer) -> Result<Response> {
+    answer.status = StatusCode::CREATED.as_u16();
+    let json = Format::accepted(head.accept()) == Format::Json;
+    let id = String::from_utf8_lossy(&answer.body).into_owned();
+    answer.headers.push((LOCATION.to_string(), paths::keys(&id)));
+    if json {
+        answer.body = to_json(&BucketCreated { id })?;
+    }
+    let mut response = from_answer(answer)?;
+    if json {
+        response.headers_mut().insert(http::header::CONTENT_TYPE, JSON);
+    }
+    Ok(response)
+}
+
+/// `PATCH /BUCKET`: changes the policy.
+pub(crate) async fn change_policy(
+    server: &ServerState,
+    head: &RequestHead,
+    bucket: &BucketName,
+    body: Bytes,
+) -> Outcome {
+    let idempotency_key = read_idempotency_key(head, &body)?;
+    let patch = parse_policy(&Fields::parse(head, &body)?)?;
+    if is_new_secret_key(&patch) && server.node.is_admin(&head.credential()?) {
+        let request = BucketRequest::ReplaceSecretKey(patch);
+        let answer = server.node.group().execute(bucket, request, idempotency_key).await?;
+        tracing::info!(target: "kvdb::http::buckets", bucket = bucket.as_str(), "the admin key has replaced a secret key");
+        return from_result(Ok(answer));
+    }
+    let operation = Operation::ChangePolicy(patch);
+    from_result(server.execute(head, bucket, operation, idempotency_key).await)
+}
+
+/// Returns true if nothing else is to change. That much the admin key may do, for an owner who has lost the old key.
+fn is_new_secret_key(patch: &PolicyPatch) -> bool {
+    let secret_key = patch.secret_key.clone();
+    secret_key.is_some() && *patch == PolicyPatch { secret_key, ..PolicyPatch::default() }
+}
+
+/// `DELETE /BUCKET/`: deletes the bucket and everything in it.
+pub(crate) async fn delete(
+    server: &ServerState,
+    head: &RequestHead,
+    bucket: &BucketName,
+    body: Bytes,
+) -> Outcome {
+    let idempotency_key = read_idempotency_key(head, &body)?;
+    from_result(server.execute(head, bucket, Operation::DeleteBucket, idempotency_key).await)
+}
+
+/// `GET /BUCKET?policy`: the policy without its keys, and how much the bucket holds.
+pub(crate) async fn read_policy(
+    server: &ServerState,
+    head: &RequestHead,
+    bucket: &BucketName,
+) -> Outcome {
+    if !head.query.flag("policy") {
+        let path = &head.path;
+        let hint = format!("{path} (keys are listed at {path}/, the policy is at {path}?policy)");
+        return Err(Error::not_found(Missing::Path, hint).into());
+    }
+    read_as_owner(server, head, bucket, |txn| response::json(&describe(bucket, txn)?)).await
+}
+
+fn describe(bucket: &BucketName, txn: &mut Transaction) -> Result<BucketInfo> {
+    let (policy, counts) = (txn.policy()?, txn.counts());
+    let signing_keys = [&policy.signing_key, &policy.previous_signing_key];
+    Ok(BucketInfo {
+        id: bucket.to_string(),
+        revision: txn.read_revision(),
+        keys: counts.keys,
+        bytes: counts.bytes,
+        scripts: counts.scripts,
+        tokens: counts.tokens,
+        default_ttl: policy.default_ttl,
+        max_keys: policy.max_keys,
+        max_bytes: policy.max_bytes,
+        email: policy.email.clone(),
+        has_secret_key: policy.secret_key.is_some(),
+        has_write_key: policy.write_key.is_some(),
+        has_read_key: policy.read_key.is_some(),
+        signing_keys: signing_keys.into_iter().flatten().count(),
+    })
+}
+
+fn parse_policy(fields: &Fields) -> Result<PolicyPatch> {
+    let text = |name| fields.text(name).map(str::to_owned);
+    let previous = fields.text("previous_signing_key");
+    if previous.is_some_and(|key| !key.is_empty()) {
+        let text = "`previous_signing_key` can only be taken away: send it empty";
+        return Err(Error::invalid(text));
+    }
+    Ok(PolicyPatch {
+        secret_key: fields.key("secret_key")?,
+        write_key: fields.key("write_key")?,
+        read_key: fields.key("read_key")?,
+        signing_key: text("signing_key"),
+        keep_signing_key: fields.flag("keep_signing_key"),
+        drop_previous_signing_key: previous.is_some(),
+        default_ttl: fields.limit("default_ttl")?,
+        max_keys: fields.limit("max_keys")?,
+        max_bytes: fields.limit("max_bytes")?,
+        email: text("email"),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::http::request::head::Origin;
+
+    fn patched(content_type: &str, body: &'static str) -> Result<PolicyPatch> {
+        let request =
+            http::Request::post("/").header("content-type", content_type).body(()).unwrap();
+        let head = RequestHead::new(request.into_parts().0, Origin::default());
+        parse_policy(&Fields::parse(&head, &Bytes::from_static(body.as_bytes()))?)
+    }
+
+    #[test]
+    fn a_policy_may_be_a_form_or_json() {
+        let expected = PolicyPatch {
+            secret_key: Some("s 1".into()),
+            read_key: Some(String::new()),
+            default_ttl: Some(60),
+            keep_signing_key: true,
+            drop_previous_signing_key: true,
+            ..PolicyPatch::default()
+        };
+        let form = "secret_key=s+1&read_key=&default_ttl=60&keep_signing_key=true&x=1&previous_signing_key=";
+        assert_eq!(patched("application/x-www-form-urlencoded", form).unwrap(), expected);
+        let json = r#"{"secret_key":"s 1","read_key":null,"default_ttl":60,"keep_signing_key":true,
+            "x":[1],"previous_signing_key":""}"#;
+        assert_eq!(patched("application/json; charset=utf-8", json).unwrap(), expected);
+    }
+
+    #[test]
+    fn errors_do_not_repeat_values_which_may_be_keys() {
+        let form = "application/x-www-form-urlencoded";
+        for (content_type, body) in [
+            (form, "default_ttl=soon"),
+            (form, "max_keys=-1"),
+            (form, "previous_signing_key=hunter2"),
+            ("application/json", r#"{"default_ttl":"hunter2"}"#),
+            ("application/json", r#"{"secret_key":["hunter2"]}"#),
+            ("application/json", r#"{"secret_key":"hunter2\n"}"#),
+            (form, "read_key=+hunter2"),
+            (form, "id=b&\nsecret_key=hunter2"),
+        ] {
+            let error = patched(content_type, body).unwrap_err();
+            assert!(matches!(error, Error::Invalid(_)), "{body}");
+            assert!(!error.to_string().contains("hunter2"), "{error}");
+        }
+    }
+}

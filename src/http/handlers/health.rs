@@ -1,0 +1,94 @@
+//! `/livez`, `/readyz` and `/metrics`, for monitoring, and the description of the API.
+
+use axum::response::Response;
+use http::{HeaderValue, StatusCode};
+
+use crate::api::{DataState, WarningKind, openapi};
+use crate::http::response::{JSON, TEXT, respond, text};
+use crate::http::server::state::ServerState;
+use crate::metrics::{self, FollowerFigures, NodeFigures};
+
+/// The media type of Prometheus' text format.
+const PROMETHEUS: HeaderValue = HeaderValue::from_static("text/plain; version=0.0.4");
+
+/// `/livez`: the process answers requests.
+pub(crate) fn livez() -> Response {
+    text("ok\n")
+}
+
+/// `/readyz`: the node has caught up with the cluster once, and is not shutting down. With `?writes`, the cluster can also
+/// take writes.
+pub(crate) fn readyz(server: &ServerState, writes: bool) -> Response {
+    let refuse = |why: String| respond(StatusCode::SERVICE_UNAVAILABLE, TEXT, why.into());
+    if let Some(why) = server.node.group().damage() {
+        return refuse(format!("the data of this node is damaged: {why}\n"));
+    }
+    match server.node.check_writes() {
+        Err(why) if writes => refuse(format!("{why}\n")),
+        _ if server.node.group().is_behind() => {
+            refuse("not ready: this node is behind the leader, so its reads fail\n".to_owned())
+        }
+        _ if !server.node.is_ready() => refuse("not ready\n".to_owned()),
+        _ => text("ok\n"),
+    }
+}
+
+/// `/metrics`: all metrics; those of Raft, the log and the clock are read now.
+pub(crate) fn render_metrics(server: &ServerState) -> Response {
+    let status = server.node.status();
+    let skew = server.node.clock_skew();
+    let (log_entries, log_syncs) = server.node.group().log_activity();
+    let (peer_messages, peer_bytes) = server.node.group().peer_traffic();
+    metrics::observe_node(&NodeFigures {
+        is_leader: status.leader == Some(status.node_id),
+        is_ready: server.node.is_ready(),
+        is_damaged: server.node.group().damage().is_some()
+            || server.node.data_state() == Some(DataState::Unclear),
+        term: status.term,
+        last_log_index: status.last_log_index,
+        committed_index: status.committed_index,
+        applied_index: status.applied_index,
+        snapshot_index: status.snapshot_index,
+        purged_index: status.purged_index,
+        cluster_version: server.node.cluster_version(),
+        clock_offset_ms: skew.offset_ms,
+        is_skewed: skew.is_skewed,
+        log_entries,
+        log_syncs,
+        peer_messages,
+        peer_bytes,
+        has_quorum: server.node.check_writes().is_ok(),
+        leader_changes: server.node.group().raft().leadership().borrow().begun,
+    });
+    if let Some(space) = server.node.group().disk_space() {
+        metrics::observe_disk(space.size, space.free, server.node.group().disk_is_full());
+    }
+    if let Some(backup) = &status.backup {
+        metrics::observe_backup(
+            backup.age_seconds,
+            backup.unverified_seconds.unwrap_or_default(),
+            backup.verify_failure.is_some(),
+        );
+    }
+    for kind in WarningKind::ALL.map(WarningKind::name) {
+        metrics::observe_warning(kind, status.warnings.contains_key(kind));
+    }
+    metrics::observe_process();
+    let of_leader = metrics::render_leader(&followers(server));
+    respond(StatusCode::OK, PROMETHEUS, (metrics::render() + &of_leader).into())
+}
+
+/// The other members, if this node leads.
+fn followers(server: &ServerState) -> Vec<FollowerFigures> {
+    let followers = server.node.group().raft().followers().into_iter();
+    let figures = followers.map(|(node, follower)| {
+        let silence = server.node.silence_at_least(node);
+        FollowerFigures { node, lag: follower.lag, silence }
+    });
+    figures.collect()
+}
+
+/// `/-/openapi.json`: the description of the API.
+pub(crate) fn openapi_document() -> Response {
+    respond(StatusCode::OK, JSON, openapi::document().into())
+}

@@ -1,0 +1,245 @@
+//! Reads and writes of one key.
+
+use axum::response::Response;
+use bytes::Bytes;
+use http::header::{CONTENT_TYPE, ETAG, IF_MATCH, IF_NONE_MATCH, X_CONTENT_TYPE_OPTIONS};
+use http::{HeaderName, HeaderValue, Method, StatusCode};
+
+use crate::api::paths;
+use crate::error::{Error, Failure, Missing, Result};
+use crate::http::request::head::RequestHead;
+use crate::http::request::idempotency::read_idempotency_key;
+use crate::http::request::text::parse_whole;
+use crate::http::response::consistency::{parse_consistency, with_age};
+use crate::http::response::etag::parse_version;
+use crate::http::response::{self, Outcome, TEXT, etag, from_result, respond};
+use crate::http::server::state::ServerState;
+use crate::kv::{
+    BucketName, Condition, Key, Lifetime, Number, Operation, Permission, Record, Transaction, grant,
+};
+
+/// `X-Kvdb-Expires-At`.
+const EXPIRES_AT: HeaderName = HeaderName::from_static(paths::EXPIRES_AT);
+
+/// `GET` and `HEAD`: answers with the value as it was written.
+pub(crate) async fn get(
+    server: &ServerState,
+    head: &RequestHead,
+    bucket: &BucketName,
+    key: &Key,
+) -> Outcome {
+    let consistency = parse_consistency(&head.query)?;
+    let (outcome, age) = match server.node.group().read_with(bucket, consistency).await {
+        Ok((txn, age)) => (answer_key(txn, head, key), age),
+        Err(error) => {
+            (Err(error.into()), consistency.stale.then(|| server.node.group().state_age()))
+        }
+    };
+    with_age(server, head, outcome, age)
+}
+
+fn answer_key(mut txn: Transaction, head: &RequestHead, key: &Key) -> Outcome {
+    let revision = txn.read_revision();
+    let at_revision = |error| Failure { error, revision: Some(revision) };
+    let record = read_record(&mut txn, head, key).map_err(at_revision)?;
+    let mut response = answer_value(record).map_err(at_revision)?;
+    response::set_revision(response.headers_mut(), revision);
+    Ok(response)
+}
+
+fn read_record(txn: &mut Transaction, head: &RequestHead, key: &Key) -> Result<Record> {
+    grant(txn, &head.credential()?)?.check(Permission::Read, key.bytes())?;
+    let shown = || key.bytes().escape_ascii().to_string();
+    txn.get(key)?.ok_or_else(|| Error::not_found(Missing::Key, shown()))
+}
+
+fn answer_value(record: Record) -> Result<Response> {
+    let (tag, expires_at) = (etag(record.version)?, record.expires_at);
+    let stored = record.content_type.and_then(|text| HeaderValue::from_str(&text).ok());
+    let mut response = respond(StatusCode::OK, stored.unwrap_or(TEXT), record.value);
+    let headers = response.headers_mut();
+    headers.insert(ETAG, tag);
+    if let Some(expires_at) = expires_at {
+        headers.insert(EXPIRES_AT, HeaderValue::from(expires_at));
+    }
+    // Anybody may have written these bytes: a browser must not guess that they are a page.
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    Ok(response)
+}
+
+/// Returns true for the methods that write a key.
+pub(crate) fn is_write(method: &Method) -> bool {
+    matches!(*method, Method::PUT | Method::POST | Method::PATCH | Method::DELETE)
+}
+
+/// A write of one key, as far as the query and the headers say it.
+pub(crate) struct KeyWrite<'a> {
+    bucket: &'a BucketName,
+    key: &'a Key,
+    lifetime: Lifetime,
+    condition: Condition,
+}
+
+impl<'a> KeyWrite<'a> {
+    pub(crate) fn parse(head: &RequestHead, bucket: &'a BucketName, key: &'a Key) -> Result<Self> {
+        let (lifetime, condition) = (parse_lifetime(head)?, parse_condition(head)?);
+        Ok(KeyWrite { bucket, key, lifetime, condition })
+    }
+}
+
+/// `PUT` and `POST` set a key, `PATCH` adds to its number, `DELETE` removes it.
+pub(crate) async fn write(
+    server: &ServerState,
+    head: &RequestHead,
+    write: &KeyWrite<'_>,
+    body: Bytes,
+) -> Outcome {
+    let idempotency_key = read_idempotency_key(head, &body)?;
+    let operation = operation(head, write, body)?;
+    from_result(server.execute(head, write.bucket, operation, idempotency_key).await)
+}
+
+fn operation(head: &RequestHead, write: &KeyWrite<'_>, body: Bytes) -> Result<Operation> {
+    let (key, lifetime, condition) = (write.key.clone(), write.lifetime, write.condition);
+    if head.method == Method::DELETE {
+        return Ok(Operation::Delete { key, condition });
+    }
+    if head.method == Method::PATCH {
+        return Ok(Operation::Increment { key, by: Number::parse(&body)?, lifetime, condition });
+    }
+    let content_type = content_type(head)?;
+    Ok(Operation::Set { key, value: body, content_type, lifetime, condition })
+}
+
+/// The media type that the value will be served with. curl declares every body as a form unless told
+/// otherwise, so that type is not kept.
+fn content_type(head: &RequestHead) -> Result<Option<String>> {
+    let Some(header) = head.headers.get(CONTENT_TYPE).filter(|_| !head.is_form()) else {
+        return Ok(None);
+    };
+    let text = header.to_str().map_err(|_| Error::invalid("the Content-Type is not ASCII"))?;
+    Ok(Some(text.to_owned()))
+}
+
+/// The time to live that `?ttl` sets.
+fn parse_lifetime(head: &RequestHead) -> Result<Lifetime> {
+    match head.query.text("ttl") {
+        None => Ok(Lifetime::Default),
+        Some(text) => {
+            let seconds = parse_whole(&text);
+            let wrong = || Error::invalid("`ttl` is a whole number of seconds; 0 is for ever");
+            Lifetime::of_seconds(seconds.ok_or_else(wrong)?)
+        }
+    }
+}
+
+/// The condition on the key's current version that `If-Match` or `If-None-Match` sets.
+fn parse_condition(head: &RequestHead) -> Result<Condition> {
+    let header = |name: &HeaderName| match head.header_texts(name)?.as_slice() {
+        [] => Ok(None),
+        [text] => Ok(Some(*text)),
+        _ => Err(Error::invalid(format!("send one `{name}` only"))),
+    };
+    match (header(&IF_MATCH)?, header(&IF_NONE_MATCH)?) {
+        (None, None) => Ok(Condition::Any),
+        (Some("*"), None) => Ok(Condition::Present),
+        (Some(tag), None) => Ok(Condition::Version(parse_version(tag)?)),
+        (None, Some("*")) => Ok(Condition::Absent),
+        (None, Some(_)) => Err(Error::invalid("on a write, If-None-Match takes only `*`")),
+        (Some(_), Some(_)) => Err(Error::invalid("send If-Match or If-None-Match, not both")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::http::request::head::Origin;
+
+    fn head(method: &str, uri: &str, headers: &[(&str, &str)]) -> RequestHead {
+        let mut request = http::Request::builder().method(method).uri(uri);
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        RequestHead::new(request.body(()).unwrap().into_parts().0, Origin::default())
+    }
+
+    #[test]
+    fn conditions() {
+        let parse = |headers: &[(&str, &str)]| parse_condition(&head("PUT", "/b/k", headers)).ok();
+        assert_eq!(parse(&[]), Some(Condition::Any));
+        assert_eq!(parse(&[("if-match", "*")]), Some(Condition::Present));
+        assert_eq!(parse(&[("if-match", "\"12\"")]), Some(Condition::Version(12)));
+        assert_eq!(parse(&[("if-match", "W/\"12\"")]), Some(Condition::Version(12)));
+        assert_eq!(parse(&[("if-none-match", "*")]), Some(Condition::Absent));
+        for bad in [
+            &[("if-match", "12")][..],
+            &[("if-match", "\"1\", \"2\"")],
+            &[("if-match", "\"1\""), ("if-match", "\"2\"")],
+            &[("if-match", "\"")],
+            &[("if-none-match", "\"12\"")],
+            &[("if-match", "*"), ("if-none-match", "*")],
+            &[("if-match", "é")],
+            &[("if-none-match", "é")],
+            &[("if-match", "")],
+        ] {
+            assert_eq!(parse(bad), None, "{bad:?}");
+        }
+    }
+
+    #[test]
+    fn each_method_makes_its_operation() {
+        let key = || Key::parse("k").unwrap();
+        let run = |method: &str, headers: &[(&str, &str)], body: &'static str| {
+            let (bucket, key) = (BucketName::parse("b").unwrap(), key());
+            let (lifetime, condition) = (Lifetime::Default, Condition::Any);
+            let write = KeyWrite { bucket: &bucket, key: &key, lifetime, condition };
+            operation(&head(method, "/b/k", headers), &write, body.into())
+        };
+        let set = |value: &'static str, content_type: Option<&str>| Operation::Set {
+            key: key(),
+            value: value.into(),
+            content_type: content_type.map(str::to_owned),
+            lifetime: Lifetime::Default,
+            condition: Condition::Any,
+        };
+        let form = [("content-type", "application/x-www-form-urlencoded")];
+        let html = [("content-type", "text/html; charset=utf-8")];
+        assert_eq!(run("PUT", &[], "a=b").unwrap(), set("a=b", None));
+        assert_eq!(run("POST", &form, "a=b").unwrap(), set("a=b", None));
+        assert_eq!(run("PUT", &html, "x").unwrap(), set("x", Some("text/html; charset=utf-8")));
+        let (by, condition) = (Number::Int(-3), Condition::Any);
+        assert_eq!(
+            run("PATCH", &form, "-3").unwrap(),
+            Operation::Increment { key: key(), by, lifetime: Lifetime::Default, condition }
+        );
+        assert_eq!(run("DELETE", &[], "x").unwrap(), Operation::Delete { key: key(), condition });
+        assert!(run("PATCH", &[], "three").is_err() && run("PATCH", &[], "").is_err());
+    }
+
+    #[test]
+    fn a_ttl_is_a_whole_number_of_seconds() {
+        let ttl = |uri: &str| parse_lifetime(&head("PUT", uri, &[])).ok();
+        assert_eq!(ttl("/b/k"), Some(Lifetime::Default));
+        assert_eq!(ttl("/b/k?ttl=0"), Some(Lifetime::Unlimited));
+        assert_eq!(ttl("/b/k?ttl=60"), Some(Lifetime::Seconds(60)));
+        assert_eq!(ttl("/b/k?ttl=60.0"), Some(Lifetime::Seconds(60)));
+        for bad in ["", "x", "-1", "1.5", "18446744073709551616", "999999999999"] {
+            assert_eq!(ttl(&format!("/b/k?ttl={bad}")), None, "{bad}");
+        }
+    }
+
+    #[test]
+    fn a_value_is_served_with_its_type() {
+        let served = |content_type: Option<&str>, value: &'static [u8]| {
+            let content_type = content_type.map(str::to_owned);
+            let value = Bytes::from_static(value);
+            let record = Record { version: 7, expires_at: None, content_type, value };
+            let response = answer_value(record).unwrap();
+            assert_eq!(response.headers()["etag"], "\"7\"");
+            response.headers()["content-type"].to_str().unwrap().to_owned()
+        };
+        assert_eq!(served(None, "café".as_bytes()), "text/plain; charset=utf-8");
+        assert_eq!(served(None, b"caf\xe9"), "text/plain");
+        assert_eq!(served(Some("image/png"), b"v"), "image/png");
+    }
+}

@@ -1,0 +1,47 @@
+//! Parses the query of a list.
+
+use super::cursor::Cursor;
+use crate::error::{Error, Result};
+use crate::http::request::head::RequestHead;
+use crate::http::response::format::Format;
+use crate::kv::ListRange;
+use crate::kv::limits::LIST_LIMIT_DEFAULT;
+
+/// The parameters of a list.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct ListQuery {
+    pub(super) range: ListRange,
+    /// The end of the page before.
+    pub(super) cursor: Option<Cursor>,
+    /// Number of keys to leave out at the beginning.
+    pub(super) skip: usize,
+    pub(super) limit: usize,
+    /// True if the client set the limit; else it is the default.
+    pub(super) has_limit: bool,
+    pub(super) values: bool,
+    pub(super) format: Format,
+}
+
+impl ListQuery {
+    pub(super) fn parse(head: &RequestHead) -> Result<Self> {
+        let query = &head.query;
+        let mut range = ListRange {
+            prefix: query.get("prefix").cloned().unwrap_or_default(),
+            start: query.get("start").cloned(),
+            end: query.get("end").filter(|end| !end.is_empty()).cloned(),
+            reverse: query.flag("reverse"),
+        };
+        let (skip, limit) = (query.count("skip", 0)?, query.count("limit", LIST_LIMIT_DEFAULT)?);
+        let cursor = query.get("cursor").map(|text| Cursor::parse(text)).transpose()?;
+        if let Some(cursor) = &cursor {
+            if skip > 0 {
+                return Err(Error::invalid(
+                    "a cursor goes on behind what was skipped: leave `skip` out",
+                ));
+            }
+            cursor.narrow(&mut range)?;
+        }
+        let (has_limit, values) = (query.get("limit").is_some(), query.flag("values"));
+        Ok(ListQuery { range, cursor, skip, limit, has_limit, values, format: Format::of(head)? })
+    }
+}

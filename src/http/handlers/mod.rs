@@ -1,0 +1,18 @@
+//! The handlers of the endpoints.
+
+pub(super) mod backup;
+pub(super) mod batch;
+pub(super) mod bucket_list;
+pub(super) mod buckets;
+pub(super) mod cluster;
+pub(super) mod dry_run;
+pub(super) mod health;
+pub(super) mod keys;
+pub(super) mod list;
+mod owner;
+pub(super) mod script_call;
+pub(super) mod scripts;
+mod source;
+pub(super) mod tokens;
+pub(super) mod transaction;
+pub(super) mod watch;

@@ -1,0 +1,169 @@
+//! Runs a script: on any node if it only reads, else on the leader.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::response::Response;
+use bytes::Bytes;
+use http::header::{AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, PROXY_AUTHORIZATION};
+
+use crate::api::paths::CREDENTIALS;
+use crate::error::{Failure, Result};
+use crate::executor::BucketRequest;
+use crate::http::request::head::RequestHead;
+use crate::http::request::idempotency::read_idempotency_key;
+use crate::http::request::query::Query;
+use crate::http::response::consistency::{parse_consistency, with_age};
+use crate::http::response::{Outcome, from_result};
+use crate::http::server::state::ServerState;
+use crate::kv::{BucketName, ScriptName};
+use crate::script::{HttpRequest, ScriptCall};
+
+/// The variable with the client's address, which no parameter can set.
+pub(crate) const REMOTE_ADDR: &str = "remote_addr";
+
+/// Runs a script on the leader, as one transaction.
+pub(crate) async fn run(
+    server: &ServerState,
+    head: &RequestHead,
+    bucket: &BucketName,
+    name: &ScriptName,
+    body: Bytes,
+) -> Outcome {
+    let idempotency_key = read_idempotency_key(head, &body)?;
+    let request = BucketRequest::Run(script_call(head, name, body)?, head.credential()?);
+    from_result(server.node.group().execute(bucket, request, idempotency_key).await)
+}
+
+/// Runs a script on this node's state. Returns `None` if the script turns out not to be read-only.
+pub(crate) async fn run_readonly(
+    server: &ServerState,
+    head: &RequestHead,
+    bucket: &BucketName,
+    name: &ScriptName,
+    body: Bytes,
+) -> std::result::Result<Option<Response>, Failure> {
+    let consistency = parse_consistency(&head.query)?;
+    let credential = head.credential()?;
+    let script_call = script_call(head, name, body)?;
+    match server.node.group().run_readonly(bucket, &script_call, &credential, consistency).await? {
+        Some((result, age)) => with_age(server, head, from_result(result), age).map(Some),
+        None => Ok(None),
+    }
+}
+
+/// The parts of a request that a script can see.
+pub(crate) fn script_call(
+    head: &RequestHead,
+    name: &ScriptName,
+    body: Bytes,
+) -> Result<ScriptCall> {
+    let form = parse_form(head, &body)?;
+    Ok(ScriptCall {
+        name: name.clone(),
+        vars: Arc::new(script_vars(&head.query, &form, &head.origin.remote_addr)),
+        request: Arc::new(HttpRequest {
+            method: head.method.as_str().to_owned(),
+            path: head.path.clone(),
+            headers: script_headers(head),
+            body,
+        }),
+    })
+}
+
+/// The fields of a body that is a form.
+fn parse_form(head: &RequestHead, body: &Bytes) -> Result<Query> {
+    if head.is_form() {
+        Query::parse_form(body)
+    } else if !body.is_empty() && head.has_media_type("multipart/form-data") {
+        Query::parse_multipart(head.header(&CONTENT_TYPE).unwrap_or_default(), body)
+    } else {
+        Ok(Query::default())
+    }
+}
+
+/// `kvdb.var`: the query without credentials, then the form, then the client's address, which neither can
+/// fake.
+pub(crate) fn script_vars(
+    query: &Query,
+    form: &Query,
+    remote_addr: &str,
+) -> BTreeMap<String, Bytes> {
+    let mut vars = BTreeMap::new();
+    let query = query.pairs().filter(|(name, _)| !CREDENTIALS.contains(name));
+    for (name, value) in query.chain(form.pairs()) {
+        vars.insert(name.to_owned(), value.clone());
+    }
+    vars.insert(REMOTE_ADDR.to_owned(), remote_addr.to_owned().into());
+    vars
+}
+
+/// The headers that a script sees.
+pub(crate) fn script_headers(head: &RequestHead) -> Arc<[(String, String)]> {
+    let named = head.headers.iter().filter(|(name, _)| {
+        // A script must not see its caller's key. The body that it sees is decoded.
+        *name != AUTHORIZATION && *name != PROXY_AUTHORIZATION && *name != CONTENT_ENCODING
+    });
+    let text = |value: &http::HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
+    named.map(|(name, value)| (name.as_str().to_owned(), text(value))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::http::request::head::Origin;
+
+    fn shown((name, value): (&String, &Bytes)) -> String {
+        format!("{name}={}", value.escape_ascii())
+    }
+
+    #[test]
+    fn a_form_overrides_the_query_and_neither_sets_the_address() {
+        let query = Query::parse(
+            b"a=query&b=query&remote_addr=faked&key=secret&access_token=secret&kvdb_ticket=n",
+        );
+        let form = Query::parse(b"b=form&c=form&remote_addr=faked&key=mine&kvdb_ticket=n");
+        let vars = script_vars(&query, &form, "192.0.2.1");
+        let vars: Vec<_> = vars.iter().map(shown).collect();
+        assert_eq!(vars, ["a=query", "b=form", "c=form", "key=mine", "remote_addr=192.0.2.1"]);
+    }
+
+    #[test]
+    fn only_a_body_that_is_a_form_sets_variables() {
+        let head = |content_type: &str, body: &'static [u8]| {
+            let request = http::Request::post("/b/scripts/s?q=1")
+                .header("content-type", content_type)
+                .header("authorization", "Bearer secret")
+                .body(())
+                .unwrap();
+            let head = RequestHead::new(request.into_parts().0, Origin::default());
+            script_call(&head, &ScriptName::parse("s").unwrap(), Bytes::from_static(body))
+        };
+        let form = head("application/x-www-form-urlencoded", b"f=2").unwrap();
+        assert_eq!(form.vars["f"], "2");
+        assert_eq!(form.request.body, "f=2");
+        assert_eq!(form.request.path, "/b/scripts/s");
+        assert!(form.request.headers.iter().all(|(name, _)| name != "authorization"));
+        assert_eq!(head("text/plain", b"f=2").unwrap().vars.get("f"), None);
+
+        let multipart = b"--x\r\nContent-Disposition: form-data; name=\"f\"\r\n\r\nJos\xc3\xa9\r\n\
+            --x\r\nContent-Disposition: form-data; name=\"note\"; filename=\"n.txt\"\r\n\r\na\nb\r\n\
+            --x\r\nContent-Disposition: form-data; name=\"photo\"; filename=\"p.png\"\r\n\r\n\x89PNG\r\n\
+            --x--\r\n";
+        let form = head("multipart/form-data; boundary=x", multipart).unwrap();
+        let vars: Vec<_> = form.vars.iter().map(shown).collect();
+        assert_eq!(
+            vars,
+            ["f=Jos\\xc3\\xa9", "note=a\\nb", "photo=\\x89PNG", "q=1", "remote_addr="]
+        );
+        assert_eq!(form.request.body, &multipart[..]);
+        assert!(head("multipart/form-data; boundary=x", b"").is_ok());
+        for (content_type, reason) in [
+            ("multipart/form-data", "boundary not found"),
+            ("multipart/form-data; boundary=y", "incomplete"),
+        ] {
+            let error = head(content_type, multipart).unwrap_err().to_string();
+            assert!(error.contains(reason), "{error}");
+        }
+    }
+}

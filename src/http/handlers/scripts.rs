@@ -1,0 +1,277 @@
+//! Uploads, removes and describes scripts. `script_call` runs them.
+
+use axum::response::Response;
+use bytes::Bytes;
+use http::{HeaderValue, Method};
+use serde::Deserialize;
+use tokio::sync::Semaphore;
+
+use super::owner::read_as_owner;
+use super::source::parse_source;
+use crate::api::{ScriptFailure, ScriptInfo, ScriptMetrics, time};
+use crate::error::{Error, Missing, Result};
+use crate::http::request::body::BodyLimit;
+use crate::http::request::head::RequestHead;
+use crate::http::request::idempotency::read_idempotency_key;
+use crate::http::response::format::{Format, format_rows};
+use crate::http::response::{self, Outcome, TRUNCATED, from_result, text};
+use crate::http::server::state::ServerState;
+use crate::kv::limits::SCRIPT_SOURCE_BYTES_MAX;
+use crate::kv::{
+    BucketName, Operation, Script, ScriptMode, ScriptName, Transaction, script_versions,
+};
+use crate::peer::Forwarded;
+use crate::script;
+
+/// Limits concurrent compilations: a hostile source can make the compiler
+/// allocate several hundred megabytes.
+static COMPILERS: Semaphore = Semaphore::const_new(4);
+
+/// The limit on a script's source.
+pub(crate) const SOURCE_LIMIT: BodyLimit =
+    BodyLimit { what: "a script", bytes: SCRIPT_SOURCE_BYTES_MAX };
+
+/// `PUT`: uploads a script, if it compiles.
+pub(crate) async fn upload(
+    server: &ServerState,
+    head: &RequestHead,
+    bucket: &BucketName,
+    (name, mode): (&ScriptName, ScriptMode),
+    body: Bytes,
+) -> Outcome {
+    let idempotency_key = read_idempotency_key(head, &body)?;
+    let source = compile(head, name, &body).await?;
+    let operation = Operation::PutScript { name: name.clone(), source, mode };
+    from_result(server.execute(head, bucket, operation, idempotency_key).await)
+}
+
+/// The mode of an uploaded script, by `?readonly` and `?run_as`.
+pub(crate) fn parse_mode(head: &RequestHead) -> Result<ScriptMode> {
+    let as_owner = match head.query.text("run_as").as_deref() {
+        None | Some("" | "caller") => false,
+        Some("owner") => true,
+        Some(_) => return Err(Error::invalid("`run_as` is `caller` or `owner`")),
+    };
+    Ok(ScriptMode { readonly: head.query.flag("readonly"), as_owner })
+}
+
+/// `POST …?rollback=VERSION`: makes an earlier version the current one.
+pub(crate) async fn roll_back(
+    server: &ServerState,
+    head: &RequestHead,
+    bucket: &BucketName,
+    (name, version): (&ScriptName, u64),
+    body: Bytes,
+) -> Outcome {
+    let operation = Operation::RollBack { name: name.clone(), version };
+    let idempotency_key = read_idempotency_key(head, &body)?;
+    from_result(server.execute(head, bucket, operation, idempotency_key).await)
+}
+
+/// Returns a script's source if it compiles. Compiling takes long, so it is done on a blocking thread.
+pub(crate) async fn compile(head: &RequestHead, name: &ScriptName, body: &Bytes) -> Result<String> {
+    let source = parse_source(head, body)?;
+    let name = name.clone();
+    let permit = COMPILERS.acquire().await;
+    let check = move || {
+        let _permit = permit;
+        script::check(&name, &source).map(|()| source)
+    };
+    let checked = tokio::task::spawn_blocking(check).await;
+    checked.map_err(|e| Error::Internal(format!("compiling: {e}")))?
+}
+
+/// `DELETE`: removes a script.
+pub(crate) async fn delete(
+    server: &ServerState,
+    head: &RequestHead,
+    bucket: &BucketName,
+    name: &ScriptName,
+    body: Bytes,
+) -> Outcome {
+    let operation = Operation::DeleteScript { name: name.clone() };
+    let idempotency_key = read_idempotency_key(head, &body)?;
+    from_result(server.execute(head, bucket, operation, idempotency_key).await)
+}
+
+/// `GET …?source`: a script's source, for the bucket's owner.
+pub(crate) async fn read_source(
+    server: &ServerState,
+    head: &RequestHead,
+    bucket: &BucketName,
+    name: &ScriptName,
+) -> Outcome {
+    let find = |txn: &mut Transaction| {
+        let script = txn.script(name)?;
+        script.ok_or_else(|| Error::not_found(Missing::Script, name.as_str()))
+    };
+    read_as_owner(server, head, bucket, |txn| Ok(text(find(txn)?.source.clone()))).await
+}
+
+/// `GET /BUCKET/scripts/`: names, versions and sizes, for the bucket's owner.
+pub(crate) async fn list(server: &ServerState, head: &RequestHead, bucket: &BucketName) -> Outcome {
+    let format = Format::of(head)?;
+    read_as_owner(server, head, bucket, |txn| {
+        let infos: Vec<_> =
+            txn.scripts()?.iter().map(|(name, script)| describe(name, script)).collect();
+        format_list(&infos, format)
+    })
+    .await
+}
+
+fn describe(name: &Bytes, script: &Script) -> ScriptInfo {
+    ScriptInfo {
+        name: String::from_utf8_lossy(name).into_owned(),
+        version: script.version,
+        bytes: script.source.len() as u64,
+        sha256: hex::encode(script.sha256),
+        readonly: script.mode.readonly,
+        run_as: if script.mode.as_owner { "owner" } else { "caller" }.to_owned(),
+    }
+}
+
+fn format_list(infos: &[ScriptInfo], format: Format) -> Result<Response> {
+    format_rows(infos, format, |info| {
+        let modes = [(info.readonly, " readonly"), (info.run_as == "owner", " run_as=owner")];
+        let modes: String = modes.iter().filter(|(on, _)| *on).map(|(_, word)| *word).collect();
+        format!("{} version={} bytes={}{modes}", info.name, info.version, info.bytes)
+    })
+}
+
+/// `GET …?metrics`: how often a script was called on this node, what the calls cost, and the last failures.
+pub(crate) async fn read_metrics(
+    server: &ServerState,
+    head: &RequestHead,
+    bucket: &BucketName,
+    name: &ScriptName,
+) -> Outcome {
+    read_as_owner(server, head, bucket, |txn| {
+        let failures = own_failures(server, txn, name)?;
+        let stats = server.node.group().script_stats(txn.bucket(), name);
+        response::json(&ScriptMetrics {
+            calls: stats.calls,
+            errors: stats.errors,
+            conflicts: stats.conflicts,
+            fuel: stats.fuel,
+            seconds_total: stats.total.as_secs_f64(),
+            seconds_max: stats.longest.as_secs_f64(),
+            failures,
+        })
+    })
+    .await
+}
+
+/// The last failures on this node of the versions that are stored. A script may have had the name before.
+fn own_failures(
+    server: &ServerState,
+    txn: &mut Transaction,
+    name: &ScriptName,
+) -> Result<Vec<ScriptFailure>> {
+    let versions = script_versions::list(txn, name)?;
+    let mut failures = server.node.group().script_failures(txn.bucket(), name);
+    failures.retain(|failure| versions.iter().any(|script| script.version == failure.version));
+    Ok(failures)
+}
+
+/// `GET …?failures`: the last failures of a script on all nodes, oldest first. The leader runs most calls, but another node
+/// may have led when a call failed, and each runs read-only scripts.
+pub(crate) async fn read_failures(
+    server: &ServerState,
+    head: &RequestHead,
+    bucket: &BucketName,
+    name: &ScriptName,
+) -> Outcome {
+    let format = Format::of(head)?;
+    let (mut revision, mut failures) = (0, Vec::new());
+    let read = |txn: &mut Transaction| {
+        (revision, failures) = (txn.read_revision(), own_failures(server, txn, name)?);
+        Ok(text(""))
+    };
+    read_as_owner(server, head, bucket, read).await?;
+    let answers = server.node.group().ask_others(&metrics_request(head)).await;
+    let mut is_whole = true;
+    for answer in answers {
+        match answer.map(|answer| serde_json::from_slice::<NodeFailures>(answer.body())) {
+            Ok(Ok(node)) => failures.extend(node.failures),
+            _ => is_whole = false,
+        }
+    }
+    failures.sort_by_key(|failure| failure.time);
+    let mut response = format_rows(&failures, format, failure_lines)?;
+    response::set_revision(response.headers_mut(), revision);
+    if !is_whole {
+        response.headers_mut().insert(TRUNCATED, HeaderValue::from_static("true"));
+    }
+    Ok(response)
+}
+
+/// The failures in a node's metrics. A node of version 0.1 gives none, because it does not keep them.
+#[derive(Deserialize)]
+struct NodeFailures {
+    failures: Vec<ScriptFailure>,
+}
+
+/// The same request for another node, which answers with what it knows itself.
+fn metrics_request(head: &RequestHead) -> Forwarded {
+    Forwarded {
+        method: Method::GET,
+        path_and_query: format!("{}&metrics", head.path_and_query()),
+        headers: head.headers.clone(),
+        body: Bytes::new(),
+        remote_addr: head.origin.remote_addr.clone(),
+        hops: head.origin.hops + 1,
+    }
+}
+
+/// A failure as text: a line about the call, then the message and the traceback.
+fn failure_lines(failure: &ScriptFailure) -> String {
+    let ScriptFailure { time, node, version, caller, status, error, traceback } = failure;
+    let time = time::show(*time);
+    let head = format!("time={time} status={status} caller={caller} version={version} node={node}");
+    let traceback = traceback.as_deref().unwrap_or_default();
+    let lines = error.lines().chain(traceback.lines());
+    lines.fold(head, |text, line| text + "\n  " + line)
+}
+
+/// `GET …?versions`: the stored versions of a script, oldest first.
+pub(crate) async fn list_versions(
+    server: &ServerState,
+    head: &RequestHead,
+    bucket: &BucketName,
+    name: &ScriptName,
+) -> Outcome {
+    let format = Format::of(head)?;
+    let shown = Bytes::copy_from_slice(name.as_str().as_bytes());
+    read_as_owner(server, head, bucket, |txn| {
+        let infos: Vec<_> = script_versions::list(txn, name)?
+            .iter()
+            .map(|script| describe(&shown, script))
+            .collect();
+        format_list(&infos, format)
+    })
+    .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn scripts_are_listed_as_text_json_or_json_lines() {
+        let mode = ScriptMode { readonly: true, as_owner: false };
+        let script = Script { version: 7, sha256: [0xab; 32], source: "return".to_owned(), mode };
+        let infos = [describe(&Bytes::from_static(b"a"), &script)];
+        let shown = async |format| {
+            let body = format_list(&infos, format).unwrap().into_body();
+            let body = axum::body::to_bytes(body, 1 << 20).await.unwrap();
+            String::from_utf8(body.to_vec()).unwrap()
+        };
+        assert_eq!(shown(Format::Text).await, "a version=7 bytes=6 readonly\n");
+        let json = format!(
+            r#"{{"name":"a","version":7,"bytes":6,"sha256":"{}","readonly":true,"run_as":"caller"}}"#,
+            "ab".repeat(32)
+        );
+        assert_eq!(shown(Format::Json).await, format!("[{json}]"));
+        assert_eq!(shown(Format::JsonLines).await, format!("{json}\n"));
+    }
+}

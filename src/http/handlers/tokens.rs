@@ -1,0 +1,132 @@
+//! Creates, lists and revokes tokens, for the bucket's owner.
+
+use bytes::Bytes;
+
+use super::owner::read_as_owner;
+use crate::api::{TokenInfo, TokenMinted};
+use crate::error::{Error, Result};
+use crate::http::request::body::BodyLimit;
+use crate::http::request::fields::Fields;
+use crate::http::request::head::RequestHead;
+use crate::http::request::idempotency::read_idempotency_key;
+use crate::http::response::format::{Format, format_rows};
+use crate::http::response::{Outcome, from_result, to_json};
+use crate::http::server::state::ServerState;
+use crate::kv::limits::TOKEN_TTL_DEFAULT;
+use crate::kv::{Answer, BucketName, Operation, Token, TokenRequest, parse_permissions, token};
+
+/// The limit on a body that asks for a token.
+pub(crate) const BODY_LIMIT: BodyLimit = BodyLimit { what: "a token's request", bytes: 16 << 10 };
+
+/// `POST /BUCKET/tokens/`: creates a token.
+pub(crate) async fn mint(
+    server: &ServerState,
+    head: &RequestHead,
+    bucket: &BucketName,
+    body: Bytes,
+) -> Outcome {
+    let idempotency_key = read_idempotency_key(head, &body)?;
+    let operation = Operation::MintToken(parse_request(&Fields::parse(head, &body)?)?);
+    let answer = server.execute(head, bucket, operation, idempotency_key).await?;
+    // The token exists by now, so an error here may not say that nothing was applied.
+    from_result(format_token(head, answer).map_err(|e| Error::Unknown(e.to_string()).into()))
+}
+
+fn parse_request(fields: &Fields) -> Result<TokenRequest> {
+    let words = fields.text("permissions").unwrap_or_default();
+    let (permissions, execute) = parse_permissions(words.split(','))?;
+    Ok(TokenRequest {
+        prefix: fields.text("prefix").unwrap_or_default().to_owned().into(),
+        permissions,
+        execute,
+        ttl: fields.number("ttl")?.unwrap_or(TOKEN_TTL_DEFAULT),
+    })
+}
+
+/// Formats a new token as the hosted service does: as a form, or as JSON if the client accepts that.
+fn format_token(head: &RequestHead, mut answer: Answer) -> Result<Answer> {
+    let token = String::from_utf8_lossy(&answer.body).into_owned();
+    let (media, body) = match Format::accepted(head.accept()) {
+        Format::Json => ("application/json", to_json(&TokenMinted { access_token: token })?),
+        _ => {
+            // A token has only letters, digits, `-`, `_` and `.`, which a form need not encode.
+            let body = format!("access_token={token}");
+            ("application/x-www-form-urlencoded", body.into())
+        }
+    };
+    answer.headers.push(("content-type".to_owned(), media.to_owned()));
+    answer.body = body;
+    Ok(answer)
+}
+
+/// `GET /BUCKET/tokens/`: lists tokens by id, with what they permit. The tokens themselves are not stored.
+pub(crate) async fn list(server: &ServerState, head: &RequestHead, bucket: &BucketName) -> Outcome {
+    let format = Format::of(head)?;
+    read_as_owner(server, head, bucket, |txn| {
+        let infos: Vec<_> =
+            token::list(txn)?.into_iter().map(|(id, token)| describe(id, token)).collect();
+        format_rows(&infos, format, |info| {
+            let TokenInfo { id, prefix, permissions, expires_at } = info;
+            let permissions = permissions.join(",");
+            format!("{id} prefix={prefix} permissions={permissions} expires_at={expires_at}")
+        })
+    })
+    .await
+}
+
+fn describe(id: String, token: Token) -> TokenInfo {
+    let expires_at = token.expires_at;
+    let grant = token.grant();
+    let prefix = String::from_utf8_lossy(&grant.prefix).into_owned();
+    TokenInfo { id, prefix, permissions: grant.words().collect(), expires_at }
+}
+
+/// `DELETE /BUCKET/tokens/ID`: revokes a token.
+pub(crate) async fn revoke(
+    server: &ServerState,
+    head: &RequestHead,
+    bucket: &BucketName,
+    id: &str,
+    body: Bytes,
+) -> Outcome {
+    let idempotency_key = read_idempotency_key(head, &body)?;
+    let operation = Operation::RevokeToken { id: id.to_owned() };
+    from_result(server.execute(head, bucket, operation, idempotency_key).await)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::http::request::head::Origin;
+    use crate::kv::{Execute, Permission};
+
+    fn head(accept: &str) -> RequestHead {
+        let request = http::Request::post("/b/tokens/").header("accept", accept);
+        let request = request.header("content-type", "application/x-www-form-urlencoded");
+        RequestHead::new(request.body(()).unwrap().into_parts().0, Origin::default())
+    }
+
+    #[test]
+    fn a_request_names_prefix_permissions_and_time_to_live() {
+        let parse = |body: &'static str| {
+            parse_request(&Fields::parse(&head(""), &Bytes::from_static(body.as_bytes()))?)
+        };
+        let token = parse("prefix=a%3A&permissions=write,+read,execute:b/c&ttl=60").unwrap();
+        assert_eq!(token.prefix, "a:");
+        assert_eq!(token.permissions, [Permission::Read, Permission::Write]);
+        assert_eq!(token.execute.words().collect::<Vec<_>>(), ["execute:b/c"]);
+        assert_eq!(token.ttl, 60);
+        assert_eq!(parse("permissions=execute").unwrap().execute, Execute::All);
+        assert_eq!(parse("permissions=read").unwrap().ttl, TOKEN_TTL_DEFAULT);
+        assert!(parse("permissions=fly").is_err());
+        assert!(parse("permissions=execute:").is_err());
+        assert!(parse("permissions=read&ttl=x").is_err());
+    }
+
+    #[test]
+    fn a_token_is_answered_as_a_form_or_as_json() {
+        let said = |accept| format_token(&head(accept), Answer::text("a.b")).unwrap().body;
+        assert_eq!(said(""), "access_token=a.b");
+        assert_eq!(said("application/json"), r#"{"access_token":"a.b"}"#);
+    }
+}

@@ -1,0 +1,461 @@
+//! `POST /BUCKET`: several operations on keys, all or nothing.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use serde::de::{Error as _, MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
+
+use crate::error::{Error, Result};
+use crate::http::request::body::BodyLimit;
+use crate::http::request::head::RequestHead;
+use crate::http::request::idempotency::read_idempotency_key;
+use crate::http::request::text::{parse_whole, without_bom};
+use crate::http::response::{Outcome, from_result};
+use crate::http::server::state::ServerState;
+use crate::kv::limits::{BATCH_OPERATIONS_MAX, TRANSACTION_BYTES_MAX};
+use crate::kv::{BatchOperation, BucketName, Key, Lifetime, Number, Operation};
+
+/// The limit on the body of a transaction.
+pub(crate) const BODY_LIMIT: BodyLimit =
+    BodyLimit { what: "a transaction", bytes: TRANSACTION_BYTES_MAX };
+
+/// The body: an object, so that other fields can be added beside the list.
+#[derive(Deserialize)]
+struct Body<'a> {
+    #[serde(borrow)]
+    txn: Operations<'a>,
+}
+
+/// The operations as they were sent. The limits are checked while the body is parsed: parsed as a whole, a
+/// large body of nonsense would take many times its size in memory.
+struct Operations<'a>(Vec<BTreeMap<String, &'a RawValue>>);
+
+/// The fields that name an operation and its key, and the operations. A key that is no text comes in base64.
+const VERBS: [(&str, &str); 10] = [
+    ("set", "set"),
+    ("set_base64", "set"),
+    ("delete", "delete"),
+    ("delete_base64", "delete"),
+    ("incr", "incr"),
+    ("incr_base64", "incr"),
+    ("get", "get"),
+    ("get_base64", "get"),
+    ("check", "check"),
+    ("check_base64", "check"),
+];
+
+/// Maximum fields of an operation.
+const FIELDS_MAX: usize = 6;
+
+impl<'de: 'a, 'a> Deserialize<'de> for Operations<'a> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> std::result::Result<Self, D::Error> {
+        struct List;
+        impl<'de> Visitor<'de> for List {
+            type Value = Vec<BTreeMap<String, &'de RawValue>>;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a list of operations")
+            }
+
+            fn visit_seq<A: SeqAccess<'de>>(
+                self,
+                mut items: A,
+            ) -> std::result::Result<Self::Value, A::Error> {
+                let mut operations = Vec::new();
+                while let Some(OperationFields(fields)) = items.next_element()? {
+                    if operations.len() == BATCH_OPERATIONS_MAX {
+                        return Err(A::Error::custom(TOO_MANY));
+                    }
+                    operations.push(fields);
+                }
+                Ok(operations)
+            }
+        }
+        deserializer.deserialize_seq(List).map(Operations)
+    }
+}
+
+/// The fields of one operation: no name twice, and at most [`FIELDS_MAX`].
+pub(crate) struct OperationFields<'a>(pub(crate) BTreeMap<String, &'a RawValue>);
+
+impl<'de: 'a, 'a> Deserialize<'de> for OperationFields<'a> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> std::result::Result<Self, D::Error> {
+        struct Fields;
+        impl<'de> Visitor<'de> for Fields {
+            type Value = BTreeMap<String, &'de RawValue>;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("an operation")
+            }
+
+            fn visit_map<A: MapAccess<'de>>(
+                self,
+                mut items: A,
+            ) -> std::result::Result<Self::Value, A::Error> {
+                let mut fields = BTreeMap::new();
+                while let Some((name, value)) = items.next_entry::<String, &'de RawValue>()? {
+                    if fields.len() == FIELDS_MAX || fields.insert(name, value).is_some() {
+                        return Err(A::Error::custom("a field twice, or too many fields"));
+                    }
+                }
+                Ok(fields)
+            }
+        }
+        deserializer.deserialize_map(Fields).map(OperationFields)
+    }
+}
+
+/// The error by which the parser reports that there are too many operations.
+const TOO_MANY: &str = "too many operations";
+
+/// Runs a transaction on the leader.
+pub(crate) async fn run(
+    server: &ServerState,
+    head: &RequestHead,
+    bucket: &BucketName,
+    body: Bytes,
+) -> Outcome {
+    let idempotency_key = read_idempotency_key(head, &body)?;
+    let operation = Operation::Batch(parse_steps(&body, server.value_bytes_max)?);
+    from_result(server.execute(head, bucket, operation, idempotency_key).await)
+}
+
+fn parse_steps(body: &Bytes, value_bytes_max: usize) -> Result<Vec<BatchOperation>> {
+    let body: Body<'_> = serde_json::from_slice(without_bom(body)).map_err(|e| {
+        if e.to_string().starts_with(TOO_MANY) {
+            let text = format!("a transaction has at most {BATCH_OPERATIONS_MAX} operations");
+            return Error::invalid(text);
+        }
+        let (line, column) = (e.line(), e.column());
+        Error::invalid(match e.is_data() {
+            // The reason could quote a value of any length.
+            true => format!("send {{\"txn\":[…]}}: line {line}, column {column}"),
+            false => format!("send {{\"txn\":[…]}}: {e}"),
+        })
+    })?;
+    check_steps(&body.txn, value_bytes_max)
+}
+
+/// The same for a list of operations that stands in a line of its own.
+pub(crate) fn parse_list(list: &str, value_bytes_max: usize) -> Result<Vec<BatchOperation>> {
+    let operations: Operations<'_> = serde_json::from_str(list).map_err(|e| {
+        let too_many = e.to_string().starts_with(TOO_MANY);
+        let most = format!("`txn` is a list of at most {BATCH_OPERATIONS_MAX} operations");
+        let place = if too_many { String::new() } else { format!(": see column {}", e.column()) };
+        Error::invalid(most + &place)
+    })?;
+    check_steps(&operations, value_bytes_max)
+}
+
+fn check_steps(operations: &Operations<'_>, value_bytes_max: usize) -> Result<Vec<BatchOperation>> {
+    let numbered = operations.0.iter().enumerate();
+    let step =
+        |(index, fields)| Fields { index: Some(index), fields }.checked_step(value_bytes_max);
+    numbered.map(step).collect()
+}
+
+/// Parses an operation that is no part of a list.
+pub(crate) fn parse_step(
+    fields: &BTreeMap<String, &RawValue>,
+    value_bytes_max: usize,
+) -> Result<BatchOperation> {
+    Fields { index: None, fields }.checked_step(value_bytes_max)
+}
+
+/// One operation's fields as they were sent.
+struct Fields<'a> {
+    /// Its place in a transaction.
+    index: Option<usize>,
+    fields: &'a BTreeMap<String, &'a RawValue>,
+}
+
+impl Fields<'_> {
+    fn checked_step(&self, value_bytes_max: usize) -> Result<BatchOperation> {
+        let step = self.step(value_bytes_max)?;
+        self.check_names(&step).map(|()| step)
+    }
+
+    fn step(&self, value_bytes_max: usize) -> Result<BatchOperation> {
+        let mut named = VERBS.iter().filter(|(name, _)| self.fields.contains_key(*name));
+        let (Some((name, verb)), None) = (named.next(), named.next()) else {
+            return Err(self.wrong("name one of set, delete, incr, get, check with a key"));
+        };
+        let key = if name == verb { self.string(name)?.into() } else { self.base64(name)? };
+        let key = Key::parse(key)?;
+        Ok(match *verb {
+            "set" => {
+                let value = self.value()?;
+                if value.len() > value_bytes_max {
+                    let max = value_bytes_max as u64;
+                    return Err(Error::TooLarge { limit: "a value", max });
+                }
+                let content_type = self.raw("type").map(|_| self.string("type")).transpose()?;
+                BatchOperation::Set { key, value, content_type, lifetime: self.expiry()? }
+            }
+            "delete" => BatchOperation::Delete { key },
+            "incr" => BatchOperation::Increment { key, by: self.by()?, lifetime: self.lifetime()? },
+            "get" => BatchOperation::Get { key },
+            _ => BatchOperation::Check { key, version: self.version()? },
+        })
+    }
+
+    /// Fails on an unknown field. If a misspelt `ttl` were ignored, a key would live for ever.
+    fn check_names(&self, step: &BatchOperation) -> Result<()> {
+        let known: &[&str] = match step {
+            BatchOperation::Set { .. } => &["value", "value_base64", "type", "ttl", "expires_at"],
+            BatchOperation::Increment { .. } => &["by", "ttl"],
+            BatchOperation::Delete { .. } | BatchOperation::Get { .. } => &[],
+            BatchOperation::Check { .. } => &["version"],
+        };
+        let is_known =
+            |name: &str| known.contains(&name) || VERBS.iter().any(|(verb, _)| *verb == name);
+        match self.fields.keys().find(|name| !is_known(name)) {
+            Some(name) => Err(self.wrong(&format!("`{}` is not known here", name.escape_debug()))),
+            None => Ok(()),
+        }
+    }
+
+    fn raw(&self, name: &str) -> Option<&str> {
+        self.fields.get(name).map(|raw| raw.get().trim())
+    }
+
+    fn string(&self, name: &str) -> Result<String> {
+        parse_string(name, self.raw(name).unwrap_or_default()).map_err(|wrong| self.wrong(&wrong))
+    }
+
+    fn value(&self) -> Result<Bytes> {
+        match (self.raw("value"), self.raw("value_base64")) {
+            (Some(raw), None) => parse_value("value", raw).map_err(|wrong| self.wrong(&wrong)),
+            (None, Some(_)) => self.base64("value_base64").map(Bytes::from),
+            _ => Err(self.wrong("`set` takes a `value`, or a `value_base64`")),
+        }
+    }
+
+    fn base64(&self, name: &str) -> Result<Vec<u8>> {
+        let bytes = BASE64_STANDARD.decode(self.string(name)?);
+        bytes.map_err(|_| self.wrong(&format!("`{name}` is base64")))
+    }
+
+    fn by(&self) -> Result<Number> {
+        match self.raw("by") {
+            None => Ok(Number::Int(1)),
+            Some(raw) if raw.starts_with('"') => Number::parse(self.string("by")?.as_bytes()),
+            Some(raw) => Number::parse(raw.as_bytes()),
+        }
+    }
+
+    fn lifetime(&self) -> Result<Lifetime> {
+        match self.raw("ttl") {
+            None | Some("null") => Ok(Lifetime::Default),
+            Some(raw) => {
+                let wrong = || self.wrong("`ttl` is a whole number of seconds; 0 is for ever");
+                Lifetime::of_seconds(parse_whole(raw).ok_or_else(wrong)?)
+            }
+        }
+    }
+
+    /// The time to live of a key that is set, or the time at which it expires.
+    fn expiry(&self) -> Result<Lifetime> {
+        let Some(raw) = self.raw("expires_at") else { return self.lifetime() };
+        match parse_whole(raw).filter(|_| self.raw("ttl").is_none()) {
+            Some(0) => Ok(Lifetime::Unlimited),
+            Some(at) => Ok(Lifetime::Until(at)),
+            None => Err(self.wrong(
+                "`expires_at` is a time in milliseconds since 1970, or 0 for never, and stands without `ttl`",
+            )),
+        }
+    }
+
+    fn version(&self) -> Result<Option<u64>> {
+        match self.raw("version") {
+            Some("null") => Ok(None),
+            Some(raw) => match parse_whole(raw) {
+                None => Err(self.wrong("`version` is a number")),
+                version => Ok(version),
+            },
+            None => Err(self.wrong("`check` takes a `version`; null where the key must be absent")),
+        }
+    }
+
+    fn wrong(&self, what: &str) -> Error {
+        Error::invalid(match self.index {
+            Some(index) => format!("operation {} of the transaction: {what}", index + 1),
+            None => what.to_owned(),
+        })
+    }
+}
+
+/// The text of a string; else what is wrong with the field.
+pub(crate) fn parse_string(name: &str, raw: &str) -> std::result::Result<String, String> {
+    serde_json::from_str(raw).map_err(|_| match raw.starts_with('"') {
+        // Every other mistake in a string was found when the body was parsed.
+        true => format!(
+            "`{name}` has a lone surrogate, half of a character such as an emoji: send whole ones"
+        ),
+        false => format!("`{name}` is a string"),
+    })
+}
+
+/// The bytes that a value of JSON stands for: the text of a string, a number as it is spelled, anything else as JSON
+/// without blanks.
+pub(crate) fn parse_value(name: &str, raw: &str) -> std::result::Result<Bytes, String> {
+    match raw.starts_with('"') {
+        true => parse_string(name, raw).map(Bytes::from),
+        false => Ok(without_blanks(raw).into()),
+    }
+}
+
+/// JSON without the blanks between its tokens. Numbers keep their spelling, which `serde_json::Value` would
+/// lose.
+fn without_blanks(json: &str) -> String {
+    let (mut text, mut in_string, mut escaped) = (String::with_capacity(json.len()), false, false);
+    for c in json.chars() {
+        if in_string || !c.is_ascii_whitespace() {
+            text.push(c);
+        }
+        match c {
+            '"' if !escaped => in_string = !in_string,
+            '\\' if in_string => {
+                escaped = !escaped;
+                continue;
+            }
+            _ => {}
+        }
+        escaped = false;
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn parsed(body: &str) -> Result<Vec<BatchOperation>> {
+        parse_steps(&Bytes::copy_from_slice(body.as_bytes()), 100)
+    }
+
+    fn value(json: &str) -> String {
+        match parsed(&format!(r#"{{"txn":[{{"set":"k","value":{json}}}]}}"#)).unwrap().pop() {
+            Some(BatchOperation::Set { value, .. }) => String::from_utf8(value.to_vec()).unwrap(),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn values_are_kept_to_the_last_digit() {
+        for (json, stored) in [
+            (r#""a\nb""#, "a\nb"),
+            ("9007199254740993", "9007199254740993"),
+            ("1.50", "1.50"),
+            ("true", "true"),
+            ("null", "null"),
+            (
+                r#"{ "a" : [1, " b \" c ", 9007199254740993] }"#,
+                r#"{"a":[1," b \" c ",9007199254740993]}"#,
+            ),
+        ] {
+            assert_eq!(value(json), stored, "{json}");
+        }
+    }
+
+    #[test]
+    fn every_operation() {
+        let key = |name: &str| Key::parse(name.to_owned()).unwrap();
+        let body = r#"{"txn":[
+            {"set":"a","value_base64":"/w==","type":"image/png","ttl":60}, {"delete_base64":"Yg=="}, {"incr":"c","by":-2},
+            {"incr":"c"}, {"get":"d"}, {"check":"e","version":7}, {"check":"f","version":null}]}"#;
+        let steps = parsed(body).unwrap();
+        let set = BatchOperation::Set {
+            key: key("a"),
+            value: Bytes::from_static(b"\xff"),
+            content_type: Some("image/png".to_owned()),
+            lifetime: Lifetime::Seconds(60),
+        };
+        let incr = |by| BatchOperation::Increment {
+            key: key("c"),
+            by: Number::Int(by),
+            lifetime: Lifetime::Default,
+        };
+        let check = |name, version| BatchOperation::Check { key: key(name), version };
+        assert_eq!(
+            steps,
+            [
+                set,
+                BatchOperation::Delete { key: key("b") },
+                incr(-2),
+                incr(1),
+                BatchOperation::Get { key: key("d") },
+                check("e", Some(7)),
+                check("f", None),
+            ]
+        );
+    }
+
+    #[test]
+    fn errors_name_the_operation_that_is_wrong() {
+        for (body, told) in [
+            ("", "send {\"txn\":[…]}: EOF while parsing a value at line 1"),
+            (r#"{"txn":[{"get":"a"},]}"#, "trailing comma at line 1 column 21"),
+            (r#"{"txn":[{"set":"a","value":"hi \ud83d"}]}"#, "`value` has a lone surrogate"),
+            (r#"{"txn":[{"get":"\udd2a"}]}"#, "`get` has a lone surrogate"),
+            ("[]", "send {\"txn\":[…]}"),
+            (
+                r#"{"txn":[{"set":"a","value":1},{"set":"a"}]}"#,
+                "operation 2 of the transaction: `set`",
+            ),
+            (r#"{"txn":[{"set":"a","delete":"b"}]}"#, "name one of set"),
+            (r#"{"txn":[{"put":"a"}]}"#, "name one of set"),
+            (r#"{"txn":[{"get":7}]}"#, "`get` is a string"),
+            (r#"{"txn":[{"set":"a","value":1,"tll":2}]}"#, "`tll` is not known"),
+            (r#"{"txn":[{"set":"a","value":1,"ttl":-2}]}"#, "`ttl` is a whole number"),
+            (r#"{"txn":[{"incr":"a","by":"x"}]}"#, "not a number"),
+            (r#"{"txn":[{"set":"a","set":"b","value":1}]}"#, "send {\"txn\":[…]}"),
+            (r#"{"txn":[{"a":1,"b":1,"c":1,"d":1,"e":1,"f":1,"g":1}]}"#, "send {\"txn\":[…]}"),
+            (r#"{"txn":[{"check":"a"}]}"#, "`check` takes a `version`"),
+            (r#"{"txn":[{"get":"a","get_base64":"Yg=="}]}"#, "name one of set"),
+            (r#"{"txn":[{"set":"a","value":1,"ttl":1,"expires_at":9}]}"#, "stands without `ttl`"),
+            (r#"{"txn":[{"get":""}]}"#, "at least one byte"),
+            (r#"{"txn":[{"set":"a","value_base64":"*"}]}"#, "is base64"),
+        ] {
+            let error = parsed(body).unwrap_err();
+            assert!(
+                matches!(error, Error::Invalid(_)) && error.to_string().contains(told),
+                "{error}"
+            );
+        }
+        let long = format!(r#"{{"txn":[{{"set":"a","value":"{}"}}]}}"#, "x".repeat(101));
+        assert!(matches!(parsed(&long), Err(Error::TooLarge { .. })));
+        let many = format!(r#"{{"txn":[{}]}}"#, vec![r#"{"get":"a"}"#; 1001].join(","));
+        assert!(parsed(&many).is_err());
+    }
+
+    #[test]
+    fn a_byte_order_mark_and_whole_floats_are_taken() {
+        let steps = parsed("\u{feff}{\"txn\":[{\"incr\":\"a\",\"ttl\":60.0}]}").unwrap();
+        let lifetime = Lifetime::Seconds(60);
+        let key = Key::parse("a").unwrap();
+        assert_eq!(steps, [BatchOperation::Increment { key, by: Number::Int(1), lifetime }]);
+    }
+
+    proptest! {
+        #[test]
+        fn parsing_never_panics(body: String) {
+            let _ = parsed(&body);
+            let _ = parsed(&format!(r#"{{"txn":[{body}]}}"#));
+        }
+
+        #[test]
+        fn removing_blanks_keeps_the_meaning(text: String, number: i64) {
+            let json = serde_json::json!({ &text: [number, text, null] });
+            let pretty = serde_json::to_string_pretty(&json).unwrap();
+            prop_assert_eq!(without_blanks(&pretty), json.to_string());
+        }
+    }
+}

@@ -1,0 +1,382 @@
+//! `GET /BUCKET/?watch`: sends a bucket's changes as server-sent events, until the client or the node ends
+//! the watch.
+//!
+//! ```text
+//! event: set                                              set, delete or expire
+//! data: {"key":"a","value":"x","revision":8}              a number goes unquoted, as in a list
+//!
+//! event: commit                                           after all changes of a command
+//! id: 8
+//! data: {"revision":8,"changes":1}
+//! ```
+//!
+//! A key or value that is not UTF-8 is sent as `key_base64` or `value_base64`.
+//!
+//! The event `at` has the revision that the watch has reached. It is sent first, and whenever there was no
+//! other event for a while. Only `commit` and `at` have an id, so a client that resumes with `Last-Event-ID`
+//! resumes between two commands. If it got changes without their `commit`, it gets them again. The last event
+//! is `end`, with the reason.
+//!
+//! Each watch has a task that takes events from the node and sends them in small pieces. A client that takes
+//! no piece within [`TAKE_TIME`] is cut off, with `end` behind the pieces that are on their way.
+
+use std::io;
+use std::time::Duration;
+
+use axum::body::Body;
+use bytes::Bytes;
+use futures::{Stream, StreamExt, stream};
+use http::{HeaderName, HeaderValue, Method, StatusCode};
+use serde::ser::SerializeMap;
+use serde::{Serialize, Serializer};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+
+use crate::error::{Error, Failure, Result};
+use crate::group::{Change, Commit, Event, Kind, Reason, Watch};
+use crate::http::request::head::RequestHead;
+use crate::http::response::bytes_json::{add_text, add_value};
+use crate::http::response::{self, Outcome};
+use crate::http::server::state::ServerState;
+use crate::kv::BucketName;
+use crate::metrics::OpenWatch;
+
+/// Maximum time that a client may take no piece.
+const TAKE_TIME: Duration = Duration::from_secs(10);
+/// Maximum pieces that wait for the client.
+const PIECES_MAX: usize = 4;
+/// Maximum bytes of a piece.
+const PIECE_BYTES: usize = 64 << 10;
+
+const EVENT_STREAM: HeaderValue = HeaderValue::from_static("text/event-stream");
+const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
+/// Tells nginx to pass events on at once.
+const BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
+
+/// Starts a watch.
+pub(crate) async fn watch(
+    server: &ServerState,
+    head: &RequestHead,
+    bucket: &BucketName,
+) -> Outcome {
+    if head.method == Method::HEAD {
+        return Err(Error::invalid("a watch has no HEAD: GET it").into());
+    }
+    if head.origin.hops > 0 {
+        return Err(Error::invalid("a watch is not handed on: every node serves it").into());
+    }
+    let since = parse_since(head)?;
+    let prefix = head.query.get("prefix").cloned().unwrap_or_default();
+    let permit = server.admission.admit_watch()?;
+    let credential = head.credential()?;
+    let watch = server
+        .node
+        .group()
+        .watch(bucket, prefix, since, credential)
+        .await
+        .map_err(with_revision)?;
+    let revision = watch.revision();
+    let (client, body) = open_stream(TAKE_TIME);
+    tokio::spawn(send_events(watch, client, permit));
+    let mut response = response::respond(StatusCode::OK, EVENT_STREAM, Bytes::new());
+    *response.body_mut() = Body::from_stream(body);
+    response.headers_mut().insert(BUFFERING, HeaderValue::from_static("no"));
+    response::set_revision(response.headers_mut(), revision);
+    Ok(response)
+}
+
+/// Adds the revision that an error names, if the failure has none.
+fn with_revision(failure: Failure) -> Failure {
+    let revision = match &failure.error {
+        Error::RevisionGone { revision } | Error::Behind { revision, .. } => Some(*revision),
+        _ => None,
+    };
+    Failure { revision: failure.revision.or(revision), ..failure }
+}
+
+/// The revision after which the watch begins: `Last-Event-ID` of a client that resumes, else `?since`.
+fn parse_since(head: &RequestHead) -> Result<Option<u64>> {
+    let number = |name: &str, text: &str| {
+        let invalid = |_| Error::invalid(format!("`{name}` is a revision, not `{text}`"));
+        text.parse().map(Some).map_err(invalid)
+    };
+    match head.header_texts(&LAST_EVENT_ID)?.last() {
+        Some(text) if !text.is_empty() => number("Last-Event-ID", text),
+        _ => head.query.text("since").map_or(Ok(None), |text| number("since", &text)),
+    }
+}
+
+/// Sends the events of a watch, until it ends or the client is gone.
+async fn send_events(mut watch: Watch, mut client: Client, _permit: OwnedSemaphorePermit) {
+    let _open = OpenWatch::count();
+    loop {
+        let event = tokio::select! {
+            biased;
+            () = client.pieces.closed() => return,
+            event = watch.next() => event,
+        };
+        let sent = match event {
+            Ok(Event::Commit(commit)) => client.send_commit(&commit).await,
+            Ok(Event::At(revision)) => client.send(format_at(revision)).await,
+            Ok(Event::End(reason, revision)) => return client.end(Vec::new(), reason, revision),
+            Err(error) => {
+                // The body breaks off, and the client resumes, here or at another node.
+                tracing::error!(target: "kvdb::http::watch", %error, "a watch failed");
+                return;
+            }
+        };
+        match sent {
+            Ok(()) => {}
+            Err(Unsent::Gone) => return,
+            Err(Unsent::Stuck(rest)) => {
+                return client.end(rest, Reason::Slow, watch.revision());
+            }
+        }
+    }
+}
+
+/// The sending half of a watch's body.
+struct Client {
+    pieces: mpsc::Sender<Bytes>,
+    last: oneshot::Sender<Bytes>,
+    time: Duration,
+}
+
+/// The reason why an event was not sent.
+enum Unsent {
+    /// The client has closed the connection.
+    Gone,
+    /// The client does not read; this part of the event is left.
+    Stuck(Vec<u8>),
+}
+
+/// Returns both halves of a watch's body: pieces, then one last piece. The body ends with an error if the
+/// last piece never comes.
+fn open_stream(time: Duration) -> (Client, impl Stream<Item = io::Result<Bytes>>) {
+    let (pieces, taken) = mpsc::channel(PIECES_MAX);
+    let (last, end) = oneshot::channel();
+    let taken = stream::unfold(taken, async |mut taken| Some((Ok(taken.recv().await?), taken)));
+    let end = async { end.await.map_err(|_| io::Error::other("the watch broke off")) };
+    (Client { pieces, last, time }, taken.chain(stream::once(end)))
+}
+
+impl Client {
+    async fn send(&mut self, text: Vec<u8>) -> std::result::Result<(), Unsent> {
+        let mut rest = Bytes::from(text);
+        while !rest.is_empty() {
+            let slot = match tokio::time::timeout(self.time, self.pieces.reserve()).await {
+                Ok(slot) => slot.map_err(|_| Unsent::Gone)?,
+                Err(_) => return Err(Unsent::Stuck(rest.into())),
+            };
+            slot.send(rest.split_to(PIECE_BYTES.min(rest.len())));
+        }
+        Ok(())
+    }
+
+    /// Sends the changes of a command, and its `commit`. Never holds much more than one piece as text.
+    async fn send_commit(&mut self, commit: &Commit) -> std::result::Result<(), Unsent> {
+        let mut text = Vec::new();
+        for change in &commit.changes {
+            push_change(&mut text, change, commit.revision);
+            if text.len() >= PIECE_BYTES {
+                self.send(std::mem::take(&mut text)).await?;
+            }
+        }
+        let Commit { revision, time, changes } = commit;
+        let data = CommitData { revision: *revision, changes: changes.len(), time: *time };
+        push_event(&mut text, "commit", Some(*revision), &data);
+        self.send(text).await
+    }
+
+    /// Sends the last event, behind what is left of the one before it. It has a channel of its own, because
+    /// that of the pieces may be full.
+    fn end(self, mut text: Vec<u8>, reason: Reason, revision: u64) {
+        push_event(&mut text, "end", None, &End { reason: reason.as_str(), revision });
+        // Fails only if the client is gone.
+        let _ = self.last.send(text.into());
+    }
+}
+
+fn format_at(revision: u64) -> Vec<u8> {
+    let mut text = Vec::new();
+    push_event(&mut text, "at", Some(revision), &At { revision });
+    text
+}
+
+#[derive(Serialize)]
+struct At {
+    revision: u64,
+}
+
+#[derive(Serialize)]
+struct CommitData {
+    revision: u64,
+    changes: usize,
+    time: u64,
+}
+
+#[derive(Serialize)]
+struct End {
+    reason: &'static str,
+    revision: u64,
+}
+
+/// A change as JSON, with the revision of its command.
+struct ChangeData<'a>(&'a Change, u64);
+
+impl Serialize for ChangeData<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
+        let ChangeData(change, revision) = self;
+        let record = match &change.kind {
+            Kind::Set(record) => Some(record),
+            Kind::Delete | Kind::Expire => None,
+        };
+        let mut data = serializer.serialize_map(None)?;
+        add_text(&mut data, "key", &change.key)?;
+        if let Some(record) = record {
+            add_value(&mut data, "value", &record.value)?;
+        }
+        data.serialize_entry("revision", revision)?;
+        if let Some(expires_at) = record.and_then(|record| record.expires_at) {
+            data.serialize_entry("expires_at", &expires_at)?;
+        }
+        data.end()
+    }
+}
+
+fn push_change(text: &mut Vec<u8>, change: &Change, revision: u64) {
+    let event = match &change.kind {
+        Kind::Set(_) => "set",
+        Kind::Delete => "delete",
+        Kind::Expire => "expire",
+    };
+    push_event(text, event, None, &ChangeData(change, revision));
+}
+
+/// Appends a server-sent event.
+fn push_event(text: &mut Vec<u8>, event: &str, id: Option<u64>, data: &impl Serialize) {
+    text.extend_from_slice(format!("event: {event}\n").as_bytes());
+    if let Some(id) = id {
+        text.extend_from_slice(format!("id: {id}\n").as_bytes());
+    }
+    text.extend_from_slice(b"data: ");
+    // Cannot fail: these types can be serialized, and the vector takes any bytes.
+    let _ = serde_json::to_writer(&mut *text, data);
+    text.extend_from_slice(b"\n\n");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::http::request::head::Origin;
+    use crate::kv::Record;
+
+    fn set(key: &[u8], value: &[u8], expires_at: Option<u64>) -> Change {
+        let value = Bytes::copy_from_slice(value);
+        let record = Record { version: 8, expires_at, content_type: None, value };
+        Change { key: Bytes::copy_from_slice(key), kind: Kind::Set(record) }
+    }
+
+    #[test]
+    fn each_kind_of_change_has_its_event() {
+        let shown = |change: &Change| {
+            let mut text = Vec::new();
+            push_change(&mut text, change, 8);
+            String::from_utf8(text).unwrap()
+        };
+        let delete = |kind| Change { key: Bytes::from_static(b"k\n"), kind };
+        for (change, expected) in [
+            (set(b"k", b"x\ny\"", None), r#"set|{"key":"k","value":"x\ny\"","revision":8}"#),
+            (
+                set(b"1", b"1.50", Some(9)),
+                r#"set|{"key":"1","value":1.50,"revision":8,"expires_at":9}"#,
+            ),
+            (set(b"k", b"", None), r#"set|{"key":"k","value":"","revision":8}"#),
+            (
+                set(b"\xff", b"\x00\xfe", None),
+                r#"set|{"key_base64":"/w==","value_base64":"AP4=","revision":8}"#,
+            ),
+            (delete(Kind::Delete), r#"delete|{"key":"k\n","revision":8}"#),
+            (delete(Kind::Expire), r#"expire|{"key":"k\n","revision":8}"#),
+        ] {
+            let (event, data) = expected.split_once('|').unwrap();
+            assert_eq!(shown(&change), format!("event: {event}\ndata: {data}\n\n"));
+        }
+    }
+
+    #[test]
+    fn a_watch_resumes_after_the_last_event() {
+        let since = |uri: &str, last: Option<&'static str>| {
+            let mut request = http::Request::builder().uri(uri);
+            if let Some(last) = last {
+                request = request.header("last-event-id", last);
+            }
+            let parts = request.body(()).unwrap().into_parts().0;
+            parse_since(&RequestHead::new(parts, Origin::default()))
+        };
+        assert_eq!(since("/b/?watch", None), Ok(None));
+        assert_eq!(since("/b/?watch&since=0", None), Ok(Some(0)));
+        assert_eq!(since("/b/?watch&since=5", Some("7")), Ok(Some(7)));
+        assert_eq!(since("/b/?watch&since=5", Some("")), Ok(Some(5)));
+        assert!(matches!(since("/b/?watch&since=x", None), Err(Error::Invalid(_))));
+        assert!(matches!(since("/b/?watch&since=5", Some("x")), Err(Error::Invalid(_))));
+    }
+
+    /// The time after which a client that takes nothing is cut off.
+    const TIME: Duration = Duration::from_millis(300);
+
+    async fn all(body: impl Stream<Item = io::Result<Bytes>>) -> (String, bool) {
+        let pieces: Vec<_> = body.collect().await;
+        let whole = pieces.iter().all(io::Result::is_ok);
+        let text = pieces.into_iter().flatten().flatten().collect();
+        (String::from_utf8(text).unwrap(), whole)
+    }
+
+    #[tokio::test]
+    async fn a_client_that_reads_nothing_is_cut_off_between_events() {
+        let (mut client, body) = open_stream(TIME);
+        let value = vec![b'v'; PIECE_BYTES * (PIECES_MAX + 3)];
+        let commit = Commit { revision: 8, time: 5, changes: vec![set(b"k", &value, None)] };
+        let Err(Unsent::Stuck(rest)) = client.send_commit(&commit).await else {
+            panic!("was sent")
+        };
+        client.end(rest, Reason::Slow, 7);
+        let (text, whole) = all(body).await;
+        let events: Vec<_> = text.split_terminator("\n\n").collect();
+        assert_eq!(events.len(), 2, "no half event");
+        assert!(events[0].ends_with(r#"v","revision":8}"#) && whole);
+        assert_eq!(events[1], "event: end\ndata: {\"reason\":\"slow\",\"revision\":7}");
+    }
+
+    #[tokio::test]
+    async fn a_slow_client_gets_everything() {
+        let (mut client, body) = open_stream(TIME);
+        let value = vec![b'v'; PIECE_BYTES * 10];
+        let commit = Commit { revision: 8, time: 5, changes: vec![set(b"k", &value, None)] };
+        let sent = tokio::spawn(async move {
+            assert!(client.send_commit(&commit).await.is_ok());
+            client.end(Vec::new(), Reason::Shutdown, 8);
+        });
+        let (text, whole) = all(body.then(async |piece| {
+            tokio::time::sleep(TIME / 3).await;
+            piece
+        }))
+        .await;
+        sent.await.unwrap();
+        let events: Vec<_> = text.split_terminator("\n\n").collect();
+        assert!(whole && events[0].len() > value.len());
+        assert_eq!(
+            events[1],
+            "event: commit\nid: 8\ndata: {\"revision\":8,\"changes\":1,\"time\":5}"
+        );
+        assert_eq!(events[2], "event: end\ndata: {\"reason\":\"shutdown\",\"revision\":8}");
+    }
+
+    #[tokio::test]
+    async fn the_body_of_a_failed_watch_breaks_off() {
+        let (mut client, body) = open_stream(TIME);
+        assert!(client.send(format_at(5)).await.is_ok());
+        drop(client);
+        let (text, whole) = all(body).await;
+        assert_eq!((text.as_str(), whole), ("event: at\nid: 5\ndata: {\"revision\":5}\n\n", false));
+    }
+}

@@ -1,0 +1,108 @@
+//! Forwards a request to the leader and passes its answer on.
+
+use axum::body::Body;
+use axum::response::Response;
+use bytes::Bytes;
+use http::header::{
+    CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH, EXPECT, HOST, PROXY_AUTHORIZATION, TE, TRAILER,
+    TRANSFER_ENCODING, UPGRADE,
+};
+use http::{HeaderMap, HeaderName};
+
+use super::redirect::{issue_ticket, location};
+use crate::api::Applied;
+use crate::http::change::Change;
+use crate::http::request::head::RequestHead;
+use crate::http::request::ticket::check_hops;
+use crate::http::response::{APPLIED, Outcome, with_applied};
+use crate::http::server::state::ServerState;
+use crate::metrics;
+use crate::peer::Forwarded;
+
+/// Headers that are about one connection, and not about the request or the answer. Bodies are passed on decoded.
+const HOP_BY_HOP: [HeaderName; 10] = [
+    CONNECTION,
+    CONTENT_ENCODING,
+    CONTENT_LENGTH,
+    EXPECT,
+    HOST,
+    PROXY_AUTHORIZATION,
+    TE,
+    TRAILER,
+    TRANSFER_ENCODING,
+    UPGRADE,
+];
+
+/// Sends a change to the leader, once, and returns the leader's answer.
+pub(crate) async fn forward(
+    server: &ServerState,
+    head: &RequestHead,
+    change: &Change<'_>,
+    body: Bytes,
+) -> Outcome {
+    let ticket = match change {
+        // This node has redeemed the call's ticket: the leader needs one of its own.
+        Change::RunScript { bucket, .. } | Change::RunCalls { bucket }
+            if head.principal.get().is_some() =>
+        {
+            Some(issue_ticket(server, head, bucket).await?)
+        }
+        _ => None,
+    };
+    if let Change::SetPolicy { .. } = change
+        && server.node.is_admin(&head.credential()?)
+    {
+        // A leader of version 1 answers that the admin key owns no bucket.
+        server.node.check_leader_version(2).await?;
+    }
+    check_hops(head.origin.hops)?;
+    server.admission.check_body_bytes()?;
+    metrics::count_forward();
+    let request = Forwarded {
+        method: head.method.clone(),
+        path_and_query: location("", &head.path_and_query(), ticket.as_ref()),
+        headers: end_to_end(&head.headers),
+        body,
+        remote_addr: head.origin.remote_addr.clone(),
+        hops: head.origin.hops + 1,
+    };
+    let (parts, body) = server.node.group().forward(request).await?.into_parts();
+    let mut response = Response::new(Body::from(body));
+    *response.status_mut() = parts.status;
+    *response.headers_mut() = end_to_end(&parts.headers);
+    // An answer that does not say whether the request was applied leaves that unknown.
+    if !response.headers().contains_key(APPLIED) {
+        response = with_applied(response, Applied::Unknown);
+    }
+    Ok(response)
+}
+
+/// The headers without those that are about one connection.
+fn end_to_end(headers: &HeaderMap) -> HeaderMap {
+    let mut kept = headers.clone();
+    for name in &HOP_BY_HOP {
+        kept.remove(name);
+    }
+    kept
+}
+
+#[cfg(test)]
+mod tests {
+    use http::HeaderValue;
+
+    use super::*;
+
+    #[test]
+    fn headers_of_the_connection_are_not_forwarded() {
+        let mut headers = HeaderMap::new();
+        for (name, value) in
+            [("host", "a"), ("connection", "close"), ("authorization", "Bearer k"), ("x-a", "1")]
+        {
+            headers.insert(HeaderName::from_static(name), HeaderValue::from_static(value));
+        }
+        let kept = end_to_end(&headers);
+        let mut names: Vec<_> = kept.keys().map(HeaderName::as_str).collect();
+        names.sort_unstable();
+        assert_eq!(names, ["authorization", "x-a"]);
+    }
+}

@@ -1,0 +1,153 @@
+//! Decides where a request runs: on this node, or on the leader.
+//!
+//! Reads run on the node that the client asked, and so do calls of scripts that were uploaded as read-only.
+//! Everything else is a [`Change`] and runs on the leader. Another node passes it on: it redirects the client
+//! if a script is called (`redirect`), and forwards anything else (`forward`).
+//!
+//! **A request is proposed or sent at most once.** The leader may change at any moment, and during an
+//! election there is none. A request is tried again only after an error that guarantees that nothing was
+//! proposed and nothing was sent ([`has_no_effect`]). After any other error it may have been applied, and a
+//! second try could apply it twice.
+
+use std::time::Duration;
+
+use http::HeaderMap;
+use tokio::time::Instant;
+
+use crate::api::Member;
+use crate::api::paths::IDEMPOTENCY_KEY;
+use crate::config::ScriptRouting;
+use crate::error::{Error, Failure, Result};
+use crate::group::Leader;
+use crate::http::change::Change;
+use crate::http::request::head::RequestHead;
+use crate::http::server::state::ServerState;
+use crate::kv::{BucketName, ScriptName};
+use crate::mutant::{self, Mutant};
+
+/// Maximum time that a request waits for a leader. On the new leader it may wait longer, until that is ready
+/// (`group/calls.rs`).
+const LEADER_WAIT: Duration = Duration::from_secs(2);
+/// Pause before a request is tried again.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+/// The place where a change runs.
+pub(crate) enum Route<'a> {
+    /// On this node, which leads.
+    Here,
+    /// On the leader; the client is redirected to it. The request calls scripts of this bucket.
+    Redirect(Member, &'a BucketName),
+    /// On the leader; this node sends it there and passes the answer on.
+    Forward,
+    /// Nowhere yet: no leader is known, or this node is about to hand over because its data is damaged.
+    NoLeader,
+}
+
+/// Decides where a change runs now.
+pub(crate) fn find_route<'a>(
+    server: &ServerState,
+    head: &RequestHead,
+    change: &Change<'a>,
+) -> Route<'a> {
+    // All buckets are in one Raft group. If there were several groups, this is where the leader of the group
+    // that has the change's bucket would be asked for.
+    match (server.node.group().leader(), change) {
+        (Leader::ThisNode, Change::ManageCluster(_)) => Route::Here,
+        (Leader::ThisNode, _) if server.node.group().damage().is_some() => Route::NoLeader,
+        (Leader::ThisNode, _) => Route::Here,
+        (Leader::Other(leader), Change::RunScript { bucket, .. } | Change::RunCalls { bucket })
+            if may_redirect(server, head) =>
+        {
+            Route::Redirect(leader, bucket)
+        }
+        (Leader::Other(_), _) => Route::Forward,
+        (Leader::Unknown, _) => Route::NoLeader,
+    }
+}
+
+/// Returns true if a script call is to be redirected. A forwarded one is not: the node that sent it cannot
+/// follow.
+fn may_redirect(server: &ServerState, head: &RequestHead) -> bool {
+    server.script_routing == ScriptRouting::Redirect && head.origin.hops == 0
+}
+
+/// Returns true if a script call may run on any node: this node's state says that the script is read-only.
+///
+/// A call with an `Idempotency-Key` always goes to the leader. It may be a repeat of one that ran when the
+/// script was not read-only yet, and only the leader can find the recorded answer.
+pub(crate) fn may_run_anywhere(
+    server: &ServerState,
+    headers: &HeaderMap,
+    bucket: &BucketName,
+    name: &ScriptName,
+) -> Result<bool> {
+    Ok(!headers.contains_key(IDEMPOTENCY_KEY)
+        && server.node.group().may_be_readonly(bucket, name)?)
+}
+
+/// Returns true if an error guarantees that nothing was proposed or sent, so that the request may be tried
+/// again.
+fn has_no_effect(error: &Error) -> bool {
+    matches!(error, Error::NotLeader { .. } | Error::NoLeader(_))
+        || (mutant::is(Mutant::BlindRetry) && matches!(error, Error::Unknown(_)))
+}
+
+/// Has a request tried again until there is a leader.
+pub(crate) struct LeaderRetry {
+    deadline: Instant,
+}
+
+impl LeaderRetry {
+    /// Begins the time that a request may wait for a leader.
+    pub(crate) fn begin() -> Self {
+        LeaderRetry { deadline: Instant::now() + LEADER_WAIT }
+    }
+
+    /// Pauses after a failed attempt; then the request may be tried again. Fails with the request's answer if
+    /// it may not, or if it has waited for too long.
+    pub(crate) async fn pause_after(&self, failure: Failure) -> std::result::Result<(), Failure> {
+        if !has_no_effect(&failure.error) {
+            return Err(failure);
+        }
+        if Instant::now() >= self.deadline {
+            let waited = "an election is under way, ask again";
+            return Err(Error::NoLeader(waited.to_owned()).into());
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn retries_end_after_some_time() {
+        let retry = LeaderRetry { deadline: Instant::now() + RETRY_PAUSE * 2 };
+        let pause = || retry.pause_after(Error::NotLeader { leader: None }.into());
+        let mut pauses = 0;
+        while pause().await.is_ok() {
+            pauses += 1;
+        }
+        assert!((1..=2).contains(&pauses));
+        assert!(matches!(pause().await, Err(Failure { error: Error::NoLeader(_), .. })));
+    }
+
+    #[tokio::test]
+    async fn only_what_was_not_proposed_is_tried_again() {
+        let attempts = async |errors: &[Error]| {
+            let retry = LeaderRetry::begin();
+            for (index, error) in errors.iter().enumerate() {
+                if let Err(failure) = retry.pause_after(error.clone().into()).await {
+                    return (index + 1, Err(failure.error));
+                }
+            }
+            (errors.len() + 1, Ok(()))
+        };
+        let leaderless = [Error::NotLeader { leader: None }, Error::NoLeader("x".into())];
+        assert_eq!(attempts(&leaderless).await, (3, Ok(())));
+        let unknown = [Error::Unknown("x".into())];
+        assert_eq!(attempts(&unknown).await, (1, Err(Error::Unknown("x".into()))));
+    }
+}

@@ -1,0 +1,206 @@
+//! The body of a request: read at most once, within a limit, in a limited time.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use bytes::Bytes;
+use http_body_util::{BodyExt, LengthLimitError, Limited};
+use tokio::sync::OwnedSemaphorePermit;
+
+use super::chunks::Chunks;
+use super::encoding::{Encoding, gunzip};
+use super::head::RequestHead;
+use crate::error::{Error, Result};
+use crate::http::server::admission::Admission;
+
+/// Maximum time that a body may take to arrive.
+const BODY_TIME: Duration = Duration::from_secs(30);
+/// Maximum bytes that are read and thrown away of a body that nobody needs.
+const DRAIN_BYTES_MAX: usize = 8 << 20;
+/// Maximum time for that.
+const DRAIN_TIME: Duration = Duration::from_secs(2);
+
+/// The largest body that a kind of request may have.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BodyLimit {
+    /// The body's name in the error message: "a value is limited to …".
+    pub(crate) what: &'static str,
+    pub(crate) bytes: usize,
+}
+
+/// The body of a request. Once it is read, its bytes are kept: a request that waits for a leader needs them
+/// again.
+pub(crate) struct RequestBody {
+    /// The stream from the client, until it is read.
+    unread: Option<Body>,
+    bytes: Bytes,
+    encoding: Encoding,
+    /// True if the client sends the body only after `100 Continue`.
+    held_back: bool,
+    admission: Arc<Admission>,
+    /// The part of the node's memory for bodies that these bytes take, until the answer is made.
+    held: Option<OwnedSemaphorePermit>,
+}
+
+impl RequestBody {
+    /// A body that was not read yet.
+    pub(crate) fn new(
+        head: &RequestHead,
+        body: Body,
+        encoding: Encoding,
+        admission: Arc<Admission>,
+    ) -> Self {
+        let (held_back, bytes) = (head.expects_continue(), Bytes::new());
+        RequestBody { unread: Some(body), bytes, encoding, held_back, admission, held: None }
+    }
+
+    /// Reads and decodes the whole body. Fails as soon as more bytes than the limit have arrived.
+    pub(crate) async fn read(&mut self, limit: BodyLimit) -> Result<Bytes> {
+        let Some(mut body) = self.unread.take() else { return Ok(self.bytes.clone()) };
+        let too_large = || Error::TooLarge { limit: limit.what, max: limit.bytes as u64 };
+        if http_body::Body::size_hint(&body).lower() > limit.bytes as u64 {
+            self.unread = Some(body);
+            self.drain().await;
+            return Err(too_large());
+        }
+        let whole = self.collect(Limited::new(&mut body, limit.bytes), too_large);
+        match tokio::time::timeout(BODY_TIME, whole).await {
+            Ok(Ok(bytes)) if self.encoding == Encoding::Gzip => {
+                let count = |bytes| self.admission.add_body_bytes(&mut self.held, bytes);
+                let plain = gunzip(&bytes, limit.bytes, count)?;
+                if plain.len() > limit.bytes {
+                    return Err(too_large());
+                }
+                self.bytes = plain.into();
+            }
+            Ok(Ok(bytes)) => self.bytes = bytes,
+            Ok(Err(error)) => {
+                self.held = None;
+                if !matches!(error, Error::Invalid(_)) {
+                    self.unread = Some(body);
+                    // Some bytes have arrived, so the client does not wait for `100 Continue`.
+                    self.held_back = false;
+                    self.drain().await;
+                }
+                return Err(error);
+            }
+            Err(_) => {
+                let seconds = BODY_TIME.as_secs();
+                return Err(Error::invalid(format!("the body took longer than {seconds} s")));
+            }
+        }
+        Ok(self.bytes.clone())
+    }
+
+    /// Hands over the body to a reader that takes it piece by piece.
+    pub(crate) fn open(&mut self) -> Result<Chunks> {
+        let body = self.unread.take().ok_or(Error::Internal("a body is read twice".to_owned()))?;
+        Ok(Chunks::new(body, self.encoding == Encoding::Gzip))
+    }
+
+    /// Takes a body back that nobody needs.
+    pub(crate) fn close(&mut self, input: Chunks) {
+        self.unread = Some(input.into_rest());
+        // Some bytes have arrived, so the client does not wait for `100 Continue`.
+        self.held_back = false;
+    }
+
+    /// Collects the bytes of a body, and counts them against the node's memory for bodies.
+    async fn collect(
+        &mut self,
+        mut body: Limited<&mut Body>,
+        too_large: impl Fn() -> Error,
+    ) -> Result<Bytes> {
+        let mut chunks: Vec<Bytes> = Vec::new();
+        while let Some(frame) = body.frame().await {
+            let frame = frame.map_err(|error| match error.is::<LengthLimitError>() {
+                true => too_large(),
+                false => Error::invalid("the request's body broke off"),
+            })?;
+            if let Ok(chunk) = frame.into_data() {
+                self.admission.add_body_bytes(&mut self.held, chunk.len())?;
+                chunks.push(chunk);
+            }
+        }
+        match <[Bytes; 1]>::try_from(chunks) {
+            Ok([whole]) => Ok(whole),
+            Err(chunks) => Ok(chunks.concat().into()),
+        }
+    }
+
+    /// Reads and drops what is left of the body, within limits. A client that gets its answer while it still
+    /// sends may see a reset connection instead of the answer.
+    pub(crate) async fn drain(&mut self) {
+        let Some(body) = self.unread.take().filter(|_| !self.held_back) else { return };
+        let rest = async {
+            let mut body = Limited::new(body, DRAIN_BYTES_MAX);
+            while let Some(Ok(_)) = body.frame().await {}
+        };
+        // A client that sends more than that may lose its answer.
+        let _ = tokio::time::timeout(DRAIN_TIME, rest).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use super::*;
+    use crate::http::request::head::Origin;
+
+    const LIMIT: BodyLimit = BodyLimit { what: "a body", bytes: 8 };
+
+    #[tokio::test]
+    async fn the_limit_applies_to_the_bytes_that_arrive() {
+        let head = http::Request::builder().uri("/").body(()).unwrap().into_parts().0;
+        let head = RequestHead::new(head, Origin::default());
+        let chunks = |n: usize| {
+            let chunks = (0..n).map(|_| Ok::<_, std::io::Error>(Bytes::from_static(b"1234")));
+            Body::from_stream(futures::stream::iter(chunks))
+        };
+        let new = |body, admission| RequestBody::new(&head, body, Encoding::Plain, admission);
+        let body = |body| new(body, Arc::default());
+        let mut whole = body(chunks(2));
+        assert_eq!(whole.read(LIMIT).await.unwrap(), "12341234");
+        assert_eq!(whole.read(LIMIT).await.unwrap(), "12341234", "kept");
+        let refused = body(chunks(3)).read(LIMIT).await.unwrap_err();
+        assert_eq!(refused.to_string(), "a body is limited to 8 bytes");
+        let known = body(Body::from("123456789")).read(LIMIT).await;
+        assert!(matches!(known, Err(Error::TooLarge { .. })));
+
+        let admission = Arc::new(Admission::new(0, 8));
+        let mut first = new(chunks(2), admission.clone());
+        assert_eq!(first.read(LIMIT).await.unwrap(), "12341234");
+        let full = new(chunks(1), admission.clone()).read(LIMIT).await;
+        assert!(matches!(full, Err(Error::Overloaded(_))));
+        drop(first);
+        assert!(new(chunks(2), admission).read(LIMIT).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn the_limit_applies_to_the_decoded_bytes_too() {
+        let head = http::Request::builder().uri("/").body(()).unwrap().into_parts().0;
+        let head = RequestHead::new(head, Origin::default());
+        let compressed = |text: &[u8]| {
+            let mut encoder =
+                flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::best());
+            encoder.write_all(text).unwrap();
+            encoder.finish().unwrap()
+        };
+        let read = async |body: Vec<u8>, permits| {
+            let admission = Arc::new(Admission::new(0, permits));
+            let limit = BodyLimit { bytes: 1 << 20, ..LIMIT };
+            let mut body = RequestBody::new(&head, Body::from(body), Encoding::Gzip, admission);
+            body.read(limit).await.map(|bytes| bytes.len())
+        };
+        let full = compressed(&[7; 1 << 20]);
+        assert_eq!(read(full.clone(), 2 << 20).await, Ok(1 << 20));
+        assert_eq!(
+            read([full.clone(), full.clone()].concat(), 3 << 20).await,
+            Err(Error::TooLarge { limit: "a body", max: 1 << 20 })
+        );
+        assert!(matches!(read(full, 1 << 20).await, Err(Error::Overloaded(_))));
+        assert!(matches!(read(b"{}".to_vec(), 1 << 20).await, Err(Error::Invalid(_))));
+    }
+}

@@ -1,0 +1,298 @@
+//! The head of a request: method, path, query, headers, and where it came from.
+
+use std::sync::OnceLock;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, EXPECT, IF_MATCH, IF_NONE_MATCH};
+use http::{HeaderMap, HeaderName, Method, Version, request};
+
+use super::query::Query;
+use super::ticket::{Ticket, split_ticket};
+use crate::error::{Error, Result};
+use crate::kv::Credential;
+
+/// Maximum bytes of a client's path, query and headers, counted as HTTP/2 counts them. Peers accept 16 KiB,
+/// and a follower that forwards a request adds headers of its own. With this limit, leader and followers
+/// refuse the same requests.
+pub(crate) const HEAD_BYTES_MAX: usize = 12 << 10;
+/// Clients that cannot send every method name it in this header of a POST.
+const METHOD_OVERRIDE: HeaderName = HeaderName::from_static("x-http-method-override");
+/// Bytes that HTTP/2 counts for each header in addition to its name and value.
+const HEADER_OVERHEAD: usize = 32;
+
+/// The client that a request came from, and how it got here.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Origin {
+    /// The client's IP address, also if another node forwarded the request.
+    pub(crate) remote_addr: String,
+    /// Number of nodes that forwarded the request; 0 if the client sent it here.
+    pub(crate) hops: u8,
+}
+
+/// The head of a request, with the ticket removed from its query.
+#[derive(Clone, Debug)]
+pub(crate) struct RequestHead {
+    pub(crate) method: Method,
+    pub(crate) version: Version,
+    /// The path as the client sent it.
+    pub(crate) path: String,
+    /// The query as the client sent it, without a ticket.
+    pub(crate) raw_query: Option<String>,
+    pub(crate) query: Query,
+    pub(crate) ticket: Option<Ticket>,
+    pub(crate) headers: HeaderMap,
+    pub(crate) origin: Origin,
+    /// The caller that a ticket stands for, once the ticket was redeemed.
+    pub(crate) principal: OnceLock<Credential>,
+}
+
+impl RequestHead {
+    /// Parses the head of a request.
+    pub(crate) fn new(parts: request::Parts, origin: Origin) -> Self {
+        let (raw_query, ticket) = split_ticket(parts.uri.query());
+        RequestHead {
+            method: parts.method,
+            version: parts.version,
+            path: parts.uri.path().to_owned(),
+            query: Query::parse(raw_query.as_deref().unwrap_or_default().as_bytes()),
+            raw_query,
+            ticket: ticket.map(|ticket| Ticket::parse(&ticket)),
+            headers: parts.headers,
+            origin,
+            principal: OnceLock::new(),
+        }
+    }
+
+    /// Replaces the method of a POST by that in its `X-HTTP-Method-Override`.
+    pub(crate) fn override_method(&mut self) -> Result<()> {
+        if self.method != Method::POST {
+            return Ok(());
+        }
+        let Some(named) = self.headers.get(METHOD_OVERRIDE) else { return Ok(()) };
+        let methods = [Method::GET, Method::POST, Method::PUT, Method::PATCH, Method::DELETE];
+        let is_named =
+            |method: &Method| named.as_bytes().eq_ignore_ascii_case(method.as_str().as_bytes());
+        self.method = methods.into_iter().find(is_named).ok_or_else(|| {
+            Error::invalid("X-HTTP-Method-Override is GET, POST, PUT, PATCH or DELETE")
+        })?;
+        Ok(())
+    }
+
+    /// Path and query as the client sent them, without a ticket.
+    pub(crate) fn path_and_query(&self) -> String {
+        match &self.raw_query {
+            Some(query) => format!("{}?{query}", self.path),
+            None => self.path.clone(),
+        }
+    }
+
+    /// Returns true for GET, and for HEAD, which is answered as GET is.
+    pub(crate) fn reads(&self) -> bool {
+        self.method == Method::GET || self.method == Method::HEAD
+    }
+
+    /// A header as text; `None` if it is absent or is not ASCII.
+    pub(crate) fn header(&self, name: &HeaderName) -> Option<&str> {
+        self.headers.get(name).and_then(|value| value.to_str().ok())
+    }
+
+    /// Returns true if path, query and headers are over the limit. A forwarded request was checked by the
+    /// node that forwarded it, and may have a ticket added.
+    pub(crate) fn has_large_head(&self) -> bool {
+        let headers = self.headers.iter().map(|(name, value)| name.as_str().len() + value.len());
+        let headers: usize = headers.map(|bytes| bytes + HEADER_OVERHEAD).sum();
+        let query = self.raw_query.as_ref().map_or(0, String::len);
+        self.origin.hops == 0 && self.path.len() + query + headers > HEAD_BYTES_MAX
+    }
+
+    /// All values of a header, as texts. Fails if one is not ASCII: to ignore a condition, for example, could
+    /// overwrite what the client wanted to protect.
+    pub(crate) fn header_texts(&self, name: &HeaderName) -> Result<Vec<&str>> {
+        let unreadable = |_| Error::invalid(format!("the header `{name}` is not ASCII"));
+        let values = self.headers.get_all(name).iter();
+        values.map(|value| value.to_str().map(str::trim).map_err(unreadable)).collect()
+    }
+
+    /// Fails if the request has a condition (`If-Match` or `If-None-Match`), for requests that support none.
+    /// Ignored, it would not protect what the client wanted to protect. On a GET, `If-None-Match` protects
+    /// nothing: it only asks for a shorter answer.
+    pub(crate) fn check_unconditional(&self) -> Result<()> {
+        match [IF_MATCH, IF_NONE_MATCH].iter().find(|name| self.headers.contains_key(*name)) {
+            Some(name) if *name == IF_MATCH || !self.reads() => {
+                Err(Error::invalid(format!("`{name}` is not supported here")))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The key or token that the caller sent. What it permits is checked in the bucket's policy, not here.
+    pub(crate) fn credential(&self) -> Result<Credential> {
+        if let Some(principal) = self.principal.get() {
+            return Ok(principal.clone());
+        }
+        if let Some(header) = self.headers.get(AUTHORIZATION) {
+            let text = header.to_str().map_err(|_| unreadable_credential())?;
+            let credential = parse_authorization(text)?;
+            // A header without a key is treated as absent, as `needs_ticket` does.
+            if !credential.is_none() {
+                return Ok(credential);
+            }
+        }
+        Ok(self.query.credential().map_or(Credential::NONE, Credential::new))
+    }
+
+    /// Returns true if the client would lose its credential in a redirect. Clients drop `Authorization` when
+    /// the host changes, but keep the query.
+    pub(crate) fn needs_ticket(&self) -> bool {
+        let header = || self.header(&AUTHORIZATION).map(parse_authorization);
+        match self.principal.get() {
+            Some(principal) => !principal.is_none(),
+            None => header().is_some_and(|key| key.is_ok_and(|key| !key.is_none())),
+        }
+    }
+
+    /// Returns true if the body has this media type; parameters are ignored.
+    pub(crate) fn has_media_type(&self, media: &str) -> bool {
+        let content_type = self.header(&CONTENT_TYPE).unwrap_or_default();
+        let own = content_type.split(';').next().unwrap_or_default();
+        own.trim().eq_ignore_ascii_case(media)
+    }
+
+    /// Returns true if the body is declared as a form. By default, curl declares every body as one.
+    pub(crate) fn is_form(&self) -> bool {
+        self.has_media_type("application/x-www-form-urlencoded")
+    }
+
+    /// The `Accept` header; empty if it is absent.
+    pub(crate) fn accept(&self) -> &str {
+        self.header(&ACCEPT).unwrap_or_default()
+    }
+
+    /// Returns true if the client sends the body only after `100 Continue`.
+    pub(crate) fn expects_continue(&self) -> bool {
+        self.header(&EXPECT).is_some_and(|expect| expect.eq_ignore_ascii_case("100-continue"))
+    }
+}
+
+fn unreadable_credential() -> Error {
+    Error::Unauthorized(
+        "the Authorization header cannot be read: send `Bearer KEY`, or Basic with the key as user"
+            .to_owned(),
+    )
+}
+
+/// Returns the key in `Bearer KEY`, or the user name in `Basic …`.
+fn parse_authorization(text: &str) -> Result<Credential> {
+    let (scheme, rest) = text.trim().split_once(' ').unwrap_or((text.trim(), ""));
+    let rest = rest.trim();
+    let key = if scheme.eq_ignore_ascii_case("bearer") {
+        rest.to_owned()
+    } else if scheme.eq_ignore_ascii_case("basic") {
+        let bytes = BASE64_STANDARD.decode(rest).map_err(|_| unreadable_credential())?;
+        let pair = String::from_utf8(bytes).map_err(|_| unreadable_credential())?;
+        pair.split_once(':').map_or(pair.as_str(), |(user, _)| user).to_owned()
+    } else {
+        return Err(unreadable_credential());
+    };
+    Ok(if key.is_empty() { Credential::NONE } else { Credential::new(key) })
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn head(uri: &str, headers: &[(&str, &str)]) -> RequestHead {
+        let mut request = http::Request::builder().uri(uri);
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        RequestHead::new(request.body(()).unwrap().into_parts().0, Origin::default())
+    }
+
+    fn basic(pair: &str) -> String {
+        format!("Basic {}", BASE64_STANDARD.encode(pair))
+    }
+
+    #[test]
+    fn a_credential_may_be_in_a_header_or_in_the_query() {
+        let key = Credential::new("k");
+        for header in ["Bearer k", "bearer  k ", &basic("k:"), &basic("k"), &basic("k:ignored")] {
+            let head = head("/b/x?key=other", &[("authorization", header)]);
+            assert!(head.credential().unwrap() == key, "{header}");
+            assert!(head.needs_ticket());
+        }
+        for uri in ["/b/x?key=k", "/b/x?access_token=k&key=other", "/b/x?key=%6b"] {
+            assert!(head(uri, &[]).credential().unwrap() == key, "{uri}");
+            assert!(!head(uri, &[]).needs_ticket());
+        }
+        for header in ["Bearer", "Bearer ", &basic(""), &basic(":password")] {
+            let stranger = head("/b/x", &[("authorization", header)]);
+            assert!(stranger.credential().unwrap().is_none(), "{header}");
+            assert!(!stranger.needs_ticket(), "{header}");
+            let keyed = head("/b/x?key=k", &[("authorization", header)]);
+            assert!(keyed.credential().unwrap() == key, "{header}");
+        }
+        assert!(head("/b/x", &[]).credential().unwrap().is_none());
+    }
+
+    #[test]
+    fn the_limit_on_a_head_counts_path_query_and_headers() {
+        let long = |bytes: usize| "x".repeat(bytes);
+        let name_and_path = "a".len() + "/".len() + HEADER_OVERHEAD;
+        let fits = long(HEAD_BYTES_MAX - name_and_path);
+        assert!(!head("/", &[("a", &fits)]).has_large_head());
+        assert!(head("/b", &[("a", &fits)]).has_large_head());
+        assert!(head(&format!("/?{}", long(HEAD_BYTES_MAX)), &[]).has_large_head());
+    }
+
+    #[test]
+    fn an_unreadable_credential_is_refused_and_not_ignored() {
+        for header in ["", "k", "Digest k", "Basic ***", "Basic /w==", "Bearer\tk"] {
+            let result = head("/b/x?key=k", &[("authorization", header)]).credential();
+            assert!(matches!(result, Err(Error::Unauthorized(_))), "{header:?}");
+        }
+    }
+
+    #[test]
+    fn the_ticket_is_removed_from_the_query() {
+        let head = head("/b/scripts/s?a=1&kvdb_ticket=n", &[]);
+        assert_eq!(head.path_and_query(), "/b/scripts/s?a=1");
+        assert_eq!(head.query.get("kvdb_ticket"), None);
+        assert_eq!(head.ticket.unwrap().nonce, "n");
+    }
+
+    #[test]
+    fn a_post_may_name_another_method() {
+        let sent = |method: &str, named: &str| {
+            let request = http::Request::builder().method(method).uri("/b/k");
+            let request = request.header("x-http-method-override", named).body(()).unwrap();
+            let mut head = RequestHead::new(request.into_parts().0, Origin::default());
+            head.override_method().map(|()| head.method.to_string()).ok()
+        };
+        assert_eq!(sent("POST", "PATCH").as_deref(), Some("PATCH"));
+        assert_eq!(sent("POST", "delete").as_deref(), Some("DELETE"));
+        assert_eq!(sent("GET", "DELETE").as_deref(), Some("GET"));
+        for bad in ["HEAD", "", "PATCH, PUT"] {
+            assert_eq!(sent("POST", bad), None, "{bad}");
+        }
+    }
+
+    #[test]
+    fn media_types_are_compared_without_parameters() {
+        let form = "Application/x-www-form-urlencoded; charset=utf-8";
+        assert!(head("/", &[("content-type", form)]).is_form());
+        assert!(!head("/", &[("content-type", "text/plain")]).is_form());
+        assert!(!head("/", &[]).is_form());
+    }
+
+    proptest! {
+        #[test]
+        fn reading_a_credential_never_panics(header: String) {
+            let _ = parse_authorization(&header);
+            let _ = parse_authorization(&format!("Basic {header}"));
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! Reads the `Idempotency-Key` header. A repeated request with the same key gets the answer of the first, and
+//! is not run again. A digest of the request goes with the key, so that another request under the same key is
+//! refused.
+
+use bytes::Bytes;
+use http::HeaderName;
+use http::header::{ACCEPT, CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH};
+use sha2::{Digest, Sha256};
+
+use super::head::RequestHead;
+use crate::api::paths::{CREDENTIALS, IDEMPOTENCY_KEY};
+use crate::error::{Error, Result};
+use crate::kv::IdempotencyKey;
+
+/// The headers that change what a request does, or how it is answered. A new one belongs here: otherwise a repeat
+/// with another value of it would get the first answer.
+const HEADERS: [HeaderName; 4] = [ACCEPT, CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH];
+
+/// Returns the key with a digest of the request; `None` if the request has no key.
+pub(crate) fn read_idempotency_key(
+    head: &RequestHead,
+    body: &Bytes,
+) -> Result<Option<IdempotencyKey>> {
+    let name = HeaderName::from_static(IDEMPOTENCY_KEY);
+    let mut keys = head.headers.get_all(&name).iter();
+    match (keys.next(), keys.next()) {
+        (None, _) => Ok(None),
+        (Some(_), Some(_)) => Err(Error::invalid("send one Idempotency-Key only")),
+        (Some(key), None) => {
+            IdempotencyKey::new(key.as_bytes(), digest_request(head, body), &head.credential()?)
+                .map(Some)
+        }
+    }
+}
+
+/// A digest of everything that a request asks for. Each part is preceded by its length, so that no two
+/// requests have the same input.
+fn digest_request(head: &RequestHead, body: &Bytes) -> [u8; 32] {
+    let mut hash = Sha256::new();
+    let mut part = |bytes: &[u8]| {
+        hash.update((bytes.len() as u64).to_le_bytes());
+        hash.update(bytes);
+    };
+    part(head.method.as_str().as_bytes());
+    part(head.path.as_bytes());
+    // The credential has a digest of its own, and a repeat may send it in the header instead of the query.
+    for (name, value) in head.query.texts().filter(|(name, _)| !CREDENTIALS.contains(name)) {
+        part(name.as_bytes());
+        part(value.as_bytes());
+    }
+    for name in &HEADERS {
+        let value = head.headers.get(name).map_or(&[][..], |value| value.as_bytes());
+        // `Accept: */*` counts as none: a node that forwards a request without the header adds it.
+        part(if *name == ACCEPT && value == b"*/*" { &[] } else { value });
+    }
+    part(body);
+    hash.finalize().into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::http::request::head::Origin;
+
+    fn of(
+        method: &str,
+        uri: &str,
+        headers: &[(&str, &str)],
+        body: &'static str,
+    ) -> Result<Option<IdempotencyKey>> {
+        let mut request = http::Request::builder().method(method).uri(uri);
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        let head = RequestHead::new(request.body(()).unwrap().into_parts().0, Origin::default());
+        read_idempotency_key(&head, &Bytes::from_static(body.as_bytes()))
+    }
+
+    const KEY: (&str, &str) = ("idempotency-key", "k");
+
+    #[test]
+    fn a_repeat_may_send_its_credential_in_another_way() {
+        let first = of("PUT", "/b/k?ttl=1", &[KEY, ("authorization", "Bearer s")], "v").unwrap();
+        let again = of("PUT", "/b/k?key=s&ttl=1", &[KEY], "v").unwrap();
+        assert!(first.is_some() && first == again);
+        let by_proxy = [KEY, ("authorization", "Bearer s"), ("accept", "*/*")];
+        assert_eq!(of("PUT", "/b/k?ttl=1", &by_proxy, "v").unwrap(), first);
+        assert_eq!(of("PUT", "/b/k", &[], "v").unwrap(), None);
+    }
+
+    #[test]
+    fn another_request_under_the_same_key_differs() {
+        let first = of("PUT", "/b/k", &[KEY], "v").unwrap();
+        for other in [
+            of("POST", "/b/k", &[KEY], "v"),
+            of("PUT", "/b/l", &[KEY], "v"),
+            of("PUT", "/b/k?ttl=1", &[KEY], "v"),
+            of("PUT", "/b/k", &[KEY], "w"),
+            of("PUT", "/b/k", &[KEY, ("if-match", "\"1\"")], "v"),
+            of("PUT", "/b/k", &[KEY, ("content-type", "a/b")], "v"),
+            of("PUT", "/b/k", &[KEY, ("authorization", "Bearer s")], "v"),
+        ] {
+            assert_ne!(first, other.unwrap());
+        }
+    }
+
+    #[test]
+    fn a_request_has_one_key_which_is_short_and_visible() {
+        let long = "x".repeat(256);
+        for bad in [&[("idempotency-key", "")][..], &[("idempotency-key", "a b")], &[KEY, KEY]] {
+            assert!(matches!(of("PUT", "/b/k", bad, ""), Err(Error::Invalid(_))), "{bad:?}");
+        }
+        assert!(of("PUT", "/b/k", &[("idempotency-key", &long)], "").is_err());
+    }
+}

@@ -1,0 +1,183 @@
+//! Parses query strings and forms into pairs of a name and a value. Any bytes can be parsed as a query.
+
+use std::borrow::Cow;
+use std::convert::Infallible;
+
+use bytes::Bytes;
+use futures::{FutureExt, stream};
+use multer::Multipart;
+
+use super::text::{is_off, parse_whole, without_bom};
+use crate::api::paths::{CREDENTIALS, TICKET};
+use crate::error::{Error, Result};
+
+/// Maximum fields of a form.
+const FORM_FIELDS_MAX: usize = 1000;
+
+/// The pairs of a query or a form, in the order in which they were sent.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Query(Vec<(String, Bytes)>);
+
+impl Query {
+    /// Parses `a=1&b=2`, with `+` for a space and `%XX` for a byte. An invalid escape is kept as it is.
+    pub(crate) fn parse(raw: &[u8]) -> Self {
+        let pairs = without_bom(raw).split(|byte| *byte == b'&').filter(|pair| !pair.is_empty());
+        Query(pairs.map(parse_pair).collect())
+    }
+
+    /// Parses a form, and limits the number of its fields. A form can be as large as a body, and in memory
+    /// each field takes many times its bytes.
+    pub(crate) fn parse_form(raw: &[u8]) -> Result<Self> {
+        if raw.iter().filter(|byte| **byte == b'&').count() >= FORM_FIELDS_MAX {
+            return Err(too_many_fields());
+        }
+        Ok(Self::parse(raw))
+    }
+
+    /// Parses a form that `curl -F` or a browser's `FormData` has made. Files are fields too.
+    pub(crate) fn parse_multipart(content_type: &str, body: &Bytes) -> Result<Self> {
+        // The whole body is there, so the parser never waits.
+        let fields = read_multipart(content_type, body.clone()).now_or_never();
+        let fields = fields.unwrap_or(Err(multer::Error::IncompleteStream)).map_err(|error| {
+            Error::invalid(format!(
+                "the body is not a multipart form: {error}; let your client set the Content-Type"
+            ))
+        })?;
+        if fields.len() > FORM_FIELDS_MAX {
+            return Err(too_many_fields());
+        }
+        Ok(Query(fields))
+    }
+
+    /// The value of a parameter; the last one if it was sent more than once.
+    pub(crate) fn get(&self, name: &str) -> Option<&Bytes> {
+        self.0.iter().rev().find(|(own, _)| own == name).map(|(_, value)| value)
+    }
+
+    /// The value of a parameter as text.
+    pub(crate) fn text(&self, name: &str) -> Option<Cow<'_, str>> {
+        self.get(name).map(|value| String::from_utf8_lossy(value))
+    }
+
+    /// Returns true if a parameter is present and not `0`, `false`, `no` or `off`.
+    pub(crate) fn flag(&self, name: &str) -> bool {
+        self.get(name).is_some_and(|value| !is_off(value))
+    }
+
+    /// The value of a parameter as a number.
+    pub(crate) fn count(&self, name: &str, default: usize) -> Result<usize> {
+        match self.text(name) {
+            None => Ok(default),
+            Some(text) => {
+                let number = parse_whole(&text).and_then(|number| number.try_into().ok());
+                number.ok_or_else(|| {
+                    Error::invalid(format!("`{name}` is a whole number, 0 or more, not `{text}`"))
+                })
+            }
+        }
+    }
+
+    /// The caller's key or token, if a parameter has it.
+    pub(crate) fn credential(&self) -> Option<Cow<'_, str>> {
+        CREDENTIALS.iter().find_map(|name| self.text(name).filter(|text| !text.is_empty()))
+    }
+
+    /// All pairs without tickets.
+    pub(crate) fn pairs(&self) -> impl Iterator<Item = (&str, &Bytes)> {
+        let pairs = self.0.iter().filter(|(name, _)| name != TICKET);
+        pairs.map(|(name, value)| (name.as_str(), value))
+    }
+
+    /// All pairs as texts, without tickets.
+    pub(crate) fn texts(&self) -> impl Iterator<Item = (&str, String)> {
+        self.pairs().map(|(name, value)| (name, String::from_utf8_lossy(value).into_owned()))
+    }
+}
+
+fn too_many_fields() -> Error {
+    Error::invalid(format!("a form has at most {FORM_FIELDS_MAX} fields"))
+}
+
+/// Reads the fields of a multipart form; one more than a form may have at most.
+async fn read_multipart(content_type: &str, body: Bytes) -> multer::Result<Vec<(String, Bytes)>> {
+    let boundary = multer::parse_boundary(content_type)?;
+    let mut form = Multipart::new(stream::iter([Ok::<_, Infallible>(body)]), boundary);
+    let mut fields = Vec::new();
+    while fields.len() <= FORM_FIELDS_MAX
+        && let Some(field) = form.next_field().await?
+    {
+        let name = field.name().unwrap_or_default().to_owned();
+        fields.push((name, field.bytes().await?));
+    }
+    Ok(fields)
+}
+
+fn parse_pair(pair: &[u8]) -> (String, Bytes) {
+    let mut halves = pair.splitn(2, |byte| *byte == b'=');
+    let name = decode(halves.next().unwrap_or_default());
+    let value = decode(halves.next().unwrap_or_default());
+    (String::from_utf8_lossy(&name).into_owned(), value.into())
+}
+
+fn decode(text: &[u8]) -> Vec<u8> {
+    let spaced: Vec<u8> = text.iter().map(|b| if *b == b'+' { b' ' } else { *b }).collect();
+    percent_encoding::percent_decode(&spaced).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn names_and_values_are_decoded() {
+        let query = Query::parse(b"a=1&b=x+y%21&&c&a=2&=v&d=%ff&e=%zz&f=a=b");
+        assert_eq!(query.text("a").unwrap(), "2");
+        assert_eq!(query.text("b").unwrap(), "x y!");
+        assert_eq!(query.text("c").unwrap(), "");
+        assert_eq!(query.text("").unwrap(), "v");
+        assert_eq!(query.get("d").unwrap(), &b"\xff"[..]);
+        assert_eq!(query.text("e").unwrap(), "%zz");
+        assert_eq!(query.text("f").unwrap(), "a=b");
+        assert_eq!(query.get("g"), None);
+    }
+
+    #[test]
+    fn the_fields_of_a_form_are_limited() {
+        let form = |fields: usize| Query::parse_form("a=1&".repeat(fields - 1).as_bytes());
+        assert!(form(FORM_FIELDS_MAX).is_ok());
+        assert!(matches!(form(FORM_FIELDS_MAX + 1), Err(Error::Invalid(_))));
+    }
+
+    #[test]
+    fn parameters_can_be_flags_and_numbers() {
+        let query = Query::parse(b"on&yes=1&off=0&no=false&n=12&bad=x&minus=-1");
+        assert!(query.flag("on") && query.flag("yes"));
+        assert!(!query.flag("off") && !query.flag("no") && !query.flag("absent"));
+        assert_eq!(query.count("n", 5).unwrap(), 12);
+        assert_eq!(query.count("absent", 5).unwrap(), 5);
+        assert!(query.count("bad", 5).is_err() && query.count("minus", 5).is_err());
+    }
+
+    #[test]
+    fn the_first_parameter_with_a_credential_counts() {
+        assert_eq!(Query::parse(b"key=k").credential().unwrap(), "k");
+        assert_eq!(Query::parse(b"key=k&access_token=t").credential().unwrap(), "t");
+        assert_eq!(Query::parse(b"key=&x=1").credential(), None);
+    }
+
+    #[test]
+    fn scripts_see_no_ticket_however_it_is_spelled() {
+        let spelled = Query::parse(b"kvdb%5Fticket=n&a=1");
+        assert_eq!(spelled.texts().collect::<Vec<_>>(), [("a", "1".to_owned())]);
+    }
+
+    proptest! {
+        #[test]
+        fn parsing_never_panics(raw: Vec<u8>) {
+            let query = Query::parse(&raw);
+            let _ = (query.credential(), query.flag("a"), query.count("a", 0));
+        }
+    }
+}

@@ -1,0 +1,9 @@
+//! Connections, and the state and limits that all requests share.
+
+pub(super) mod admission;
+pub(super) mod audit;
+pub(super) mod connections;
+mod counted_body;
+pub(super) mod rate;
+pub(super) mod state;
+mod write_timeout;
