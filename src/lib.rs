@@ -32,6 +32,7 @@
 //! - [`group`]: everything that exists once for each Raft group: log, data, executor, reads, watches.
 //! - [`node`]: a member of the cluster, with its identity and clock. It starts, joins and stops.
 //! - [`http`]: serves clients.
+//! - [`server`]: assembles a node with its HTTP interface.
 //! - [`client`]: sends requests to a node.
 //! - [`cli`]: the command line.
 //! - `main`: the program `kvdb`.
@@ -63,6 +64,7 @@ pub mod node;
 pub mod api;
 pub mod http;
 pub mod metrics;
+pub mod server;
 
 pub mod backup;
 pub mod bench;

@@ -140,8 +140,9 @@ codes! {
 }
 
 /// The outcome of a request that can write, as far as the answering node knows it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "lowercase")]
+#[schemars(extend("enum" = ["yes", "no", "unknown"]))]
 pub enum Applied {
     /// Everything is written, and on disk on a majority of the voters.
     Yes,

@@ -1,10 +1,11 @@
 //! The HTTP interface as data: everything that the server and the typed client must say alike.
 //!
-//! - [`paths`]: paths, query parameters and header names
-//! - [`types`]: the JSON bodies of requests and answers
+//! - [`paths`]: paths and header names
+//! - [`parameters`]: the parameters of requests
+//! - [`types`], [`data`]: the JSON bodies of requests and responses
 //! - [`time`]: times as texts
 //! - [`ErrorCode`]: what an error means to a client
-//! - [`openapi`]: the description of the whole interface that nodes serve
+//! - [`schema`]: derives JSON Schemas from these types
 //!
 //! There is no HTTP library in here: the server uses axum, the client reqwest.
 //!
@@ -13,16 +14,19 @@
 //!   missing.
 //! - A code says "nothing was written" only if that is certain.
 
+pub mod data;
 pub mod error;
-pub mod openapi;
+pub mod parameters;
 pub mod paths;
+pub mod schema;
 pub mod time;
 pub mod types;
 
+pub use data::{BatchResponse, DryRun, DryRunCost, Headers, KeyValue, text_fields};
 pub use error::{Applied, ErrorCode};
 pub use types::{
     AddMember, BackupStatus, BucketCreated, BucketDigest, BucketInfo, BucketSize, DataState,
-    Digest, ErrorBody, ErrorDetail, Member, MemberStatus, MemberVersion, NewBucket, ScriptFailure,
-    ScriptInfo, ScriptMetrics, Status, TokenInfo, TokenMinted, TransferLeader, Versions,
-    WarningKind,
+    Digest, ErrorBody, ErrorDetail, Member, MemberStatus, MemberVersion, NewBucket, NewToken,
+    PolicyChange, ScriptFailure, ScriptInfo, ScriptMetrics, Status, TokenInfo, TokenMinted,
+    TransferLeader, Versions, WarningKind,
 };

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
-use super::error::Applied;
+use super::error::{Applied, ErrorCode};
 
 /// A member of the cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Member {
     /// Node id.
     pub id: u64,
@@ -20,7 +21,7 @@ pub struct Member {
 }
 
 /// A member of the cluster, as far as the node that answers knows it. Figures that it does not know are `null`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MemberStatus {
     /// Node id.
     pub id: u64,
@@ -56,6 +57,7 @@ pub struct MemberStatus {
     pub checked_index: Option<u64>,
     /// The result of that; missing before the first check.
     #[serde(default)]
+    #[schemars(with = "Option<String>", extend("enum" = ["checking", "sound", "damaged", "unclear", "renewing", null]))]
     pub data: Option<DataState>,
 }
 
@@ -92,7 +94,7 @@ impl std::fmt::Display for DataState {
 }
 
 /// The answer of `GET /-/cluster`: the cluster as seen by the node that answers.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Status {
     /// The id of the cluster, the same on every member.
     pub cluster_id: String,
@@ -162,7 +164,7 @@ impl WarningKind {
 }
 
 /// The state of the continuous backup.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BackupStatus {
     /// Seconds since everything was in the backup.
     pub age_seconds: u64,
@@ -184,7 +186,7 @@ pub struct BackupStatus {
 }
 
 /// The answer of `GET /-/cluster/version`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Versions {
     /// The version that the cluster works by.
     pub version: u32,
@@ -195,7 +197,7 @@ pub struct Versions {
 }
 
 /// The version of a member's binary.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MemberVersion {
     /// Node id.
     pub id: u64,
@@ -204,7 +206,7 @@ pub struct MemberVersion {
 }
 
 /// The answer of `GET /-/digest`: checksums of the state of the node that answers.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Digest {
     /// Index of the last log entry that the state contains.
     pub applied_index: u64,
@@ -215,7 +217,7 @@ pub struct Digest {
 }
 
 /// The checksum of one bucket.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BucketDigest {
     /// Its name.
     pub name: String,
@@ -232,16 +234,17 @@ pub struct BucketDigest {
 }
 
 /// The body of an error for clients that accept JSON.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ErrorBody {
     /// The error.
     pub error: ErrorDetail,
 }
 
 /// An error.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ErrorDetail {
-    /// The name of an [`ErrorCode`](super::ErrorCode).
+    /// The stable name of the error.
+    #[schemars(schema_with = "error_codes")]
     pub code: String,
     /// One line for people.
     pub message: String,
@@ -254,12 +257,19 @@ pub struct ErrorDetail {
     pub traceback: Option<String>,
 }
 
-/// The body of `POST /`, as a form or as JSON. Unknown fields are ignored.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+fn error_codes(_: &mut SchemaGenerator) -> Schema {
+    let describe =
+        |code: &ErrorCode| json_schema!({ "const": code.as_str(), "description": code.meaning() });
+    json_schema!({ "oneOf": ErrorCode::ALL.iter().map(describe).collect::<Vec<_>>() })
+}
+
+/// The body of `POST /`, as a form or as JSON.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct NewBucket {
     /// Its name; without it, the node chooses one that nobody can guess.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String", regex(pattern = "^[A-Za-z0-9_-]{1,64}$"))]
     pub id: Option<String>,
     /// The key that allows everything.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -294,15 +304,53 @@ impl std::fmt::Debug for NewBucket {
     }
 }
 
+/// A change of a bucket's policy. Fields that are not set stay; empty ones are removed.
+#[derive(Clone, Default, Serialize, JsonSchema)]
+#[schemars(transform = without_id)]
+pub struct PolicyChange {
+    /// The new policy; a bucket keeps its name.
+    #[serde(flatten)]
+    pub policy: NewBucket,
+    /// The present signing key stays valid beside the new one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keep_signing_key: bool,
+    /// An empty text ends the validity of the signing key before this one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String", default, extend("const" = ""))]
+    pub previous_signing_key: Option<&'static str>,
+}
+
+fn without_id(schema: &mut Schema) {
+    if let Some(serde_json::Value::Object(properties)) = schema.get_mut("properties") {
+        properties.remove("id");
+    }
+}
+
+/// A token to create.
+#[derive(Clone, Debug, Default, Serialize, JsonSchema)]
+pub struct NewToken {
+    /// The token is valid for keys that begin with this.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub prefix: String,
+    /// The permissions, separated by commas.
+    #[schemars(regex(
+        pattern = "^(read|write|enumerate|delete|execute(:[A-Za-z0-9_./-]+)?)(,(read|write|enumerate|delete|execute(:[A-Za-z0-9_./-]+)?))*$"
+    ))]
+    pub permissions: String,
+    /// Seconds until it expires.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ttl: Option<u64>,
+}
+
 /// The answer of `POST /` for clients that accept JSON.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BucketCreated {
     /// The bucket's name.
     pub id: String,
 }
 
 /// The answer of `GET /BUCKET?policy`: the policy without its keys, and the size of the bucket.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BucketInfo {
     /// The bucket's name.
     pub id: String,
@@ -335,7 +383,7 @@ pub struct BucketInfo {
 }
 
 /// A bucket in the list of all buckets.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BucketSize {
     /// Its name.
     pub id: String,
@@ -352,14 +400,14 @@ pub struct BucketSize {
 }
 
 /// The answer of `POST /BUCKET/tokens/` for clients that accept JSON.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TokenMinted {
     /// The token.
     pub access_token: String,
 }
 
 /// A token in a list of tokens.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TokenInfo {
     /// The id by which it can be revoked.
     pub id: String,
@@ -372,7 +420,7 @@ pub struct TokenInfo {
 }
 
 /// A script in a list of scripts.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ScriptInfo {
     /// Its name.
     pub name: String,
@@ -387,11 +435,12 @@ pub struct ScriptInfo {
     pub readonly: bool,
     /// Whose permissions it has: `caller` or `owner`.
     #[serde(default)]
+    #[schemars(extend("enum" = ["caller", "owner"]))]
     pub run_as: String,
 }
 
 /// The answer of `GET /BUCKET/scripts/NAME?metrics`: figures of the answering node since its start.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ScriptMetrics {
     /// Number of runs, including repeated ones.
     pub calls: u64,
@@ -407,11 +456,12 @@ pub struct ScriptMetrics {
     pub seconds_max: f64,
     /// The last failed runs, oldest first.
     #[serde(default)]
+    #[schemars(extend("items" = { "$ref": "#/components/schemas/ScriptFailure" }))]
     pub failures: Vec<ScriptFailure>,
 }
 
 /// A failed run of a script.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ScriptFailure {
     /// Time of the call, in milliseconds since 1970.
     pub time: u64,
@@ -420,6 +470,7 @@ pub struct ScriptFailure {
     /// The version of the script.
     pub version: u64,
     /// The kind of caller: `owner`, `key` (the write or read key), `token` or `stranger`.
+    #[schemars(extend("enum" = ["owner", "key", "token", "stranger"]))]
     pub caller: String,
     /// The HTTP status of the answer.
     pub status: u16,
@@ -431,14 +482,14 @@ pub struct ScriptFailure {
 }
 
 /// The body of `POST /-/cluster/members`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AddMember {
     /// Peer address of the new node, HOST:PORT.
     pub peer_addr: String,
 }
 
 /// The body of `POST /-/cluster/leader`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TransferLeader {
     /// Node id of the voter that becomes the leader.
     pub to: u64,

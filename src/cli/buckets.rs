@@ -9,8 +9,8 @@ use super::import::Import;
 use super::table::print_record;
 use super::time;
 use super::{exchange, history};
-use crate::api::{BucketInfo, NewBucket};
-use crate::client::{Client, ListFormat, PolicyChange};
+use crate::api::{BucketInfo, NewBucket, PolicyChange};
+use crate::client::{Client, ListFormat};
 
 type Result<T> = std::result::Result<T, Failure>;
 

@@ -13,9 +13,9 @@ use super::exchange::{Lines, cut, fill, read_head};
 use super::failure::Failure;
 use super::journal::Journal;
 use super::table::print_record;
-use crate::api::NewBucket;
+use crate::api::{NewBucket, PolicyChange};
 use crate::backup::PolicyLine;
-use crate::client::{Client, ClientError, PolicyChange};
+use crate::client::{Client, ClientError};
 use crate::clock::random_name;
 
 type Result<T> = std::result::Result<T, Failure>;

@@ -2,6 +2,8 @@
 
 use std::process::ExitCode;
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::console::{
@@ -10,9 +12,10 @@ use super::console::{
 use super::failure::Failure;
 use super::keys::Once;
 use super::table::{print_record, print_rows};
+use crate::api::DryRun;
 use crate::api::ScriptInfo;
 use crate::api::paths::{CREDENTIALS, REFUSED_WRITES};
-use crate::client::{Client, DryRun, ListFormat, Response, ScriptMode};
+use crate::client::{Client, Entry, ListFormat, Response, ScriptMode};
 
 /// Maximum number of characters that a remark shows of a value.
 const SHOWN_MAX: usize = 200;
@@ -280,19 +283,25 @@ impl Try {
         let (source, caller) = (read(&self.file)?, self.caller.as_deref());
         let report = client.try_script(&self.bucket, source, &args, caller).await?;
         let failed = |error: serde_json::Error| Failure::Other(format!("the report: {error}"));
-        let ran: DryRun = serde_json::from_slice(&report).map_err(failed)?;
+        let mut ran: DryRun = serde_json::from_slice(&report).map_err(failed)?;
         if self.json {
             print_line(&report)?;
         } else {
-            print_value(&ran.output())?;
-            remarks(&ran).iter().for_each(|remark| note(remark));
+            let binary =
+                ran.output_base64.as_ref().and_then(|text| BASE64_STANDARD.decode(text).ok());
+            print_value(
+                binary.as_deref().unwrap_or(ran.output.as_deref().unwrap_or_default().as_bytes()),
+            )?;
+            let writes: serde_json::Result<Vec<_>> =
+                ran.writes.drain(..).map(Entry::decode).collect();
+            remarks(&ran, &writes.map_err(failed)?).iter().for_each(|remark| note(remark));
         }
         Ok(ExitCode::from(u8::from(ran.status >= 400)))
     }
 }
 
 /// Describes what a script would do.
-fn remarks(ran: &DryRun) -> Vec<String> {
+fn remarks(ran: &DryRun, writes: &[Entry]) -> Vec<String> {
     let shown = |bytes: &[u8]| {
         let text = String::from_utf8_lossy(bytes);
         let cut: String = text.chars().take(SHOWN_MAX).collect();
@@ -300,7 +309,7 @@ fn remarks(ran: &DryRun) -> Vec<String> {
     };
     let error = ran.error.iter().map(|error| format!("it would fail: {error}"));
     let logs = ran.logs.iter().map(|line| format!("it would log: {line}"));
-    let writes = ran.writes.iter().map(|entry| match &entry.value {
+    let writes = writes.iter().map(|entry| match &entry.value {
         Some(value) => format!("it would set {} to {}", shown(&entry.key), shown(value)),
         None => format!("it would delete {}", shown(&entry.key)),
     });

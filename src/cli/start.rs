@@ -1,18 +1,13 @@
 //! `kvdb start`: reads the configuration, runs a node and stops it.
 //!
-//! The port for clients is opened before the node starts, so that a port in use is reported at once and not
-//! after an election.
-//!
 //! The first SIGTERM or SIGINT stops the node in order: `/readyz` answers 503, leadership is handed over,
 //! requests are served for `--drain-seconds` more, open ones are answered, the node stops. A second signal
 //! ends the process at once, which is as safe as a crash.
 
 use std::io::IsTerminal;
 use std::process::ExitCode;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::net::TcpListener;
 use tokio::runtime::{Handle, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tracing_subscriber::EnvFilter;
@@ -22,8 +17,8 @@ use super::failure::Failure;
 use super::{console, crash};
 use crate::config::{Config, LogFormat, Options};
 use crate::error::Error;
-use crate::node::{Node, prepare_data};
-use crate::{http, metrics, mutant};
+use crate::server::Server;
+use crate::{http, mutant};
 
 /// Threads of the runtime that runs Raft. A commit is a dozen short tasks that wake one another: on one
 /// thread that costs less than the tasks themselves, across threads it costs more. The runtime is apart from
@@ -40,7 +35,7 @@ pub(super) fn run(start: Start) -> Result<ExitCode, Failure> {
         Some(path) => read(path)?,
         None => Options::default(),
     };
-    let mut config = Config::settle(start.options, file)
+    let config = Config::settle(start.options, file)
         .map_err(|error| Failure::Usage(format!("the configuration is wrong:\n{error}")))?;
     if start.print_config {
         console::print(config.reference().as_bytes())?;
@@ -52,7 +47,7 @@ pub(super) fn run(start: Start) -> Result<ExitCode, Failure> {
     let edge = runtime("edge", None)?;
     let raft = runtime("raft", Some(RAFT_THREADS))?;
     let force = start.force_new_cluster;
-    let served = edge.block_on(serve(&mut config, force, raft.handle(), &set_filter));
+    let served = edge.block_on(serve(&config, force, raft.handle(), &set_filter));
     // Nobody waits for the work on blocking threads any more. It ends with the process, as in a crash.
     let ended = Instant::now();
     edge.shutdown_timeout(LINGER);
@@ -110,79 +105,43 @@ fn start_logging(config: &Config) -> SetFilter {
 }
 
 async fn serve(
-    config: &mut Config,
+    config: &Config,
     force: bool,
     raft: &Handle,
     set_filter: &SetFilter,
 ) -> Result<(), Failure> {
     let failed = |error: Error| Failure::Other(error.to_string());
     let mut stop = Stop::listen()?;
-    metrics::install().map_err(failed)?;
-    let tls = config.load_tls().map_err(failed)?;
-    if let Some(keys) = &tls {
-        tokio::spawn(Arc::clone(keys).follow_files());
-    }
-    let listener = bind(config).await?;
-    prepare_data(config, force).await.map_err(failed)?;
-    // A start may wait for others: a new node gets its id from the cluster's leader.
-    let node = tokio::select! {
-        node = start(config.clone(), raft) => node.map_err(failed)?,
+    let server = Server::open(config.clone(), force).await.map_err(failed)?;
+    let server = tokio::select! {
+        started = server.start(raft) => started.map_err(failed)?,
         () = stop.received() => {
             tracing::info!("stopped before it had started");
             return Ok(());
         }
     };
-    let service = http::Service::new(node.clone(), config);
-    node.set_forward_target(service.forward_target());
     tracing::info!(
         version = VERSION,
-        node = node.id(),
-        listen = config.listen,
-        advertise = config.advertise(),
+        node = server.node().id(),
+        listen = server.config().listen,
+        advertise = server.config().advertise(),
         data = %config.data().display(),
         "serving"
     );
-    let drain = Duration::from_secs(config.drain_seconds);
     let stopping = async {
         stop.received().await;
         tracing::info!("stopping");
-        node.begin_shutdown();
         tokio::spawn(async move {
             stop.received().await;
             std::process::exit(INTERRUPTED);
         });
-        tokio::time::sleep(drain).await;
     };
-    tokio::select! {
-        () = service.serve(listener, tls, stopping) => {}
-        reason = node.failed() => return Err(Failure::Other(reason)),
-    }
+    let node = server.serve(stopping).await.map_err(Failure::Other)?;
     // openraft takes it for an error that peers still call it after its end.
     set_filter(filter(&format!("{},openraft=off", config.log)));
     node.shutdown().await.map_err(failed)?;
     tracing::info!("stopped");
     Ok(())
-}
-
-/// Starts the node on Raft's runtime, where its own tasks then run too.
-async fn start(config: Config, raft: &Handle) -> Result<Node, Error> {
-    let clients = Handle::current();
-    let started = raft.spawn(async move { Node::start(&config, clients).await }).await;
-    started.map_err(|error| Error::Internal(format!("starting: {error}")))?
-}
-
-/// Opens the port for clients. Port 0 means any free port; the configuration then gets its number.
-async fn bind(config: &mut Config) -> Result<TcpListener, Failure> {
-    let failed = |error: std::io::Error| {
-        let listen = &config.listen;
-        Failure::Other(format!("cannot listen on {listen}: {error}\nChoose another with --listen."))
-    };
-    let listener = TcpListener::bind(&config.listen).await.map_err(failed)?;
-    let address = listener.local_addr().map_err(failed)?;
-    if config.listen.ends_with(":0") {
-        config.listen = address.to_string();
-    }
-    Ok(listener)
 }
 
 /// The signals that stop a node.

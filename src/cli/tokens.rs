@@ -6,7 +6,8 @@ use super::console::{print_json, print_line};
 use super::failure::Failure;
 use super::table::print_rows;
 use super::time;
-use crate::client::{Client, NewToken};
+use crate::api::NewToken;
+use crate::client::Client;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Token {

@@ -17,18 +17,15 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode};
 
 use self::transport::{Request, Transport, text};
 use crate::api::{
-    AddMember, Applied, BucketCreated, BucketInfo, NewBucket, ScriptInfo, ScriptMetrics, Status,
-    TokenInfo, TokenMinted, TransferLeader, Versions, paths,
+    AddMember, Applied, BucketCreated, BucketInfo, NewBucket, NewToken, PolicyChange, ScriptInfo,
+    ScriptMetrics, Status, TokenInfo, TokenMinted, TransferLeader, Versions, paths,
 };
 use crate::tls::ClientTls;
 
 pub use self::backup::{Parts, Pieces};
 pub use self::error::{ClientError, Result};
 pub use self::transport::{Response, parse_urls};
-pub use self::types::{
-    Condition, DryRun, Entry, ListFormat, ListOptions, NewToken, PolicyChange, ScriptMode, Value,
-    WriteOptions,
-};
+pub use self::types::{Condition, Entry, ListFormat, ListOptions, ScriptMode, Value, WriteOptions};
 pub use self::watch::{Event, Watch};
 
 /// Says why a node has no path for the cluster's version.
@@ -356,7 +353,7 @@ impl Client {
     }
 
     /// Runs a source without keeping anything: as its owner, or `as_caller` with a key, a token or `stranger`.
-    /// Returns a [`DryRun`] in JSON.
+    /// Returns a [`DryRun`](crate::api::DryRun) in JSON.
     pub async fn try_script(
         &self,
         bucket: &str,

@@ -3,10 +3,10 @@
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use serde::{Deserialize, Deserializer, Serialize, de};
+use serde::de;
 use serde_json::value::RawValue;
 
-use crate::api::{NewBucket, paths};
+use crate::api::{KeyValue, paths};
 
 /// Options of a list of keys.
 #[derive(Clone, Debug, Default)]
@@ -116,31 +116,6 @@ pub struct Value {
     pub content_type: Option<String>,
 }
 
-/// A change of a bucket's policy. Fields that are not set stay; empty ones are removed.
-#[derive(Clone, Default, Serialize)]
-pub struct PolicyChange {
-    /// The new policy; a bucket keeps its name.
-    #[serde(flatten)]
-    pub policy: NewBucket,
-    /// The present signing key stays valid beside the new one.
-    pub keep_signing_key: bool,
-    /// An empty text ends the validity of the signing key before this one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub previous_signing_key: Option<&'static str>,
-}
-
-/// A token to create.
-#[derive(Clone, Debug, Default, Serialize)]
-pub struct NewToken {
-    /// The token is valid for keys that begin with this.
-    pub prefix: String,
-    /// The permissions, separated by commas.
-    pub permissions: String,
-    /// Seconds until it expires.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub ttl: Option<u64>,
-}
-
 /// How a script runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScriptMode {
@@ -156,51 +131,6 @@ impl Default for ScriptMode {
     }
 }
 
-/// The report of a dry run.
-#[derive(Debug, Deserialize)]
-pub struct DryRun {
-    /// The status of its answer.
-    pub status: u16,
-    output: Option<String>,
-    output_base64: Option<String>,
-    /// The message, if the script failed.
-    pub error: Option<String>,
-    /// The keys that it read.
-    pub reads: Vec<String>,
-    /// The keys that it wrote; one without a value was deleted.
-    pub writes: Vec<Entry>,
-    /// The lines that it logged.
-    pub logs: Vec<String>,
-    /// The writes that it was refused, and why.
-    #[serde(default)]
-    pub refused_writes: Vec<String>,
-    /// The cost.
-    pub cost: DryRunCost,
-    /// True if the server left something out.
-    #[serde(default)]
-    pub truncated: bool,
-}
-
-/// The cost of a dry run.
-#[derive(Clone, Copy, Debug, Deserialize)]
-pub struct DryRunCost {
-    /// Steps.
-    pub fuel: u64,
-    /// Microseconds.
-    pub micros: u64,
-    /// Bytes of memory.
-    pub memory: u64,
-}
-
-impl DryRun {
-    /// Returns the body of the answer.
-    #[must_use]
-    pub fn output(&self) -> Bytes {
-        let decoded = self.output_base64.as_ref().and_then(|text| decode(text).ok());
-        decoded.unwrap_or_else(|| self.output.clone().unwrap_or_default().into())
-    }
-}
-
 /// A key, and its value if there is one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Entry {
@@ -208,15 +138,6 @@ pub struct Entry {
     pub key: Bytes,
     /// The value.
     pub value: Option<Bytes>,
-}
-
-/// An entry as an object. What is not UTF-8 comes in base64.
-#[derive(Deserialize)]
-struct Fields {
-    key: Option<String>,
-    key_base64: Option<String>,
-    value: Option<Box<RawValue>>,
-    value_base64: Option<String>,
 }
 
 impl Entry {
@@ -230,25 +151,21 @@ impl Entry {
                 let (key, value): (Box<RawValue>, Box<RawValue>) = serde_json::from_slice(json)?;
                 Ok(Entry { key: item_bytes(&key)?, value: Some(item_bytes(&value)?) })
             }
-            _ => serde_json::from_slice(json),
+            _ => Entry::decode(serde_json::from_slice(json)?),
         }
     }
-}
 
-impl<'de> Deserialize<'de> for Entry {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let Fields { key, key_base64, value, value_base64 } = Fields::deserialize(deserializer)?;
+    /// Decodes a write of a dry run, or a change of a watch.
+    pub fn decode(fields: KeyValue) -> serde_json::Result<Self> {
+        let KeyValue { key, key_base64, value, value_base64, .. } = fields;
         let key = match (key, key_base64) {
             (Some(key), _) => key.into(),
-            (None, Some(text)) => decode(&text).map_err(de::Error::custom)?,
+            (None, Some(text)) => decode(&text)?,
             (None, None) => return Err(de::Error::missing_field("key")),
         };
-        let value = match (value, value_base64) {
-            (Some(value), _) => Some(item_bytes(&value).map_err(de::Error::custom)?),
-            (None, Some(text)) => Some(decode(&text).map_err(de::Error::custom)?),
-            (None, None) => None,
-        };
-        Ok(Entry { key, value })
+        let value =
+            value.map(|value| item_bytes(&value)).or(value_base64.map(|text| decode(&text)));
+        Ok(Entry { key, value: value.transpose()? })
     }
 }
 
@@ -258,15 +175,15 @@ fn item_bytes(item: &RawValue) -> serde_json::Result<Bytes> {
     match json.as_bytes().first() {
         Some(b'"') => Ok(serde_json::from_str::<String>(json)?.into()),
         Some(b'{') => {
-            let Fields { key_base64, value_base64, .. } = serde_json::from_str(json)?;
-            decode(&key_base64.or(value_base64).unwrap_or_default()).map_err(de::Error::custom)
+            let KeyValue { key_base64, value_base64, .. } = serde_json::from_str(json)?;
+            decode(&key_base64.or(value_base64).unwrap_or_default())
         }
         _ => Ok(json.to_owned().into()),
     }
 }
 
-fn decode(text: &str) -> Result<Bytes, base64::DecodeError> {
-    BASE64_STANDARD.decode(text).map(Bytes::from)
+fn decode(text: &str) -> serde_json::Result<Bytes> {
+    BASE64_STANDARD.decode(text).map(Bytes::from).map_err(de::Error::custom)
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@
 //! # Several groups
 //!
 //! A node has one group, and every bucket lives in it. A second group would be a second [`Group`], with a log,
-//! a state and a leader of its own; `Node::group` would then take the bucket's name, and `http/route.rs` would ask that
+//! a state and a leader of its own; `Node::group_for` would choose it, and `http/leader/route.rs` would ask that
 //! group for its leader. What all groups of a node share is in [`Host`]. These places assume one group: the data directory
 //! (`storage/directory.rs`), the paths between nodes (`raft/replication/server.rs`), and the directory of buckets, which
 //! changes in one command with the bucket that is created or deleted (`kv::apply`).

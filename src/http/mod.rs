@@ -1,41 +1,30 @@
-//! The edge: receives HTTP requests, runs each where it has to run, and answers it.
+//! The HTTP interface: receives requests, runs each where it has to run, and responds.
 //!
-//! The way of a request through the files:
-//!
-//! 1. `serve` accepts connections and reads the heads of requests.
-//! 2. [`Service`] parses a head into a `Call` (`call`: method, query, headers, caller) and a `Target`
-//!    (`path`: what the path names). It counts the request against the rate limits (`rate`).
-//! 3. `dispatch` chooses what runs. A request that may change something is first parsed into a `Change`
-//!    (`change`), which checks its query and headers.
-//! 4. `route` decides where a change runs: on this node if it leads, else on the leader, by a redirect
-//!    (`redirect`, `ticket`) or by forwarding it (`forward`). Reads run on this node.
-//! 5. `dispatch` reads the body (`body`), and decodes it if it is compressed (`encoding`). Handlers get it whole
-//!    and never read from the connection, but for `calls`.
-//! 6. A handler runs the request: `keys`, `list`, `watch`, `transaction`, `script_call`, `calls`, `scripts`,
-//!    `dry_run`, `buckets`, `tokens`, `cluster` or `health`.
-//! 7. `answer` and `failure` make the response. `etag` replaces it by 304 if the client has it already.
+//! 1. `server` accepts connections, and has the limits that all requests share.
+//! 2. `request` parses the head of a request.
+//! 3. `endpoints` resolves it, once, to a row of the endpoint table.
+//! 4. `dispatch` runs it where that row says: here, or by way of `leader`.
+//! 5. One of the `handlers` reads the body and does the work.
+//! 6. `response` renders the result.
 //!
 //! A request that another node forwarded enters at step 2, by [`Service::forward_target`].
-//!
-//! **Bounded are** connections and the time that they may be idle (`serve`); the time that a client may take
-//! to send a body (`body`) or to read an answer (`write_timeout`, `list`, `watch`); the size of each head
-//! (`call`) and of each body (`body`); and what all requests together hold in memory (`admission`).
 //!
 //! **An answer always says** whether a request that may change something was applied (`X-Kvdb-Applied`):
 //! `yes`, `no`, or `unknown` where the node cannot know.
 //!
 //! Invariants:
 //!
-//! - A request is proposed or sent at most once (`route`).
+//! - A request is proposed or sent at most once (`leader`).
 //! - Permissions are not checked here, except for the admin key. The edge passes on which key the caller
 //!   sent, and the bucket's policy decides in the state that the request runs on.
 //! - Queries, headers and bodies are never logged: they may contain keys. `audit` logs who changed scripts, policies
 //!   and members.
 
-mod change;
 mod dispatch;
+mod endpoints;
 mod handlers;
 mod leader;
+mod openapi;
 mod request;
 mod response;
 mod server;
@@ -50,17 +39,18 @@ use axum::body::Body;
 use axum::response::Response;
 use bytes::Bytes;
 use futures::FutureExt;
-use http::header::CONNECTION;
-use http::{HeaderName, HeaderValue, Method, Version};
+use http::header::{ALLOW, CONNECTION};
+use http::{HeaderName, HeaderValue, Method, StatusCode, Version};
 use http_body_util::BodyExt;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
+use self::endpoints::Route;
+use self::endpoints::model::{Endpoint, Runs};
 use self::request::body::RequestBody;
 use self::request::encoding::Encoding;
 use self::request::head::{Origin, RequestHead};
-use self::request::path::Target;
 use self::response::etag;
 use self::response::failure::{error_response, large_head_response, unknown_encoding_response};
 use self::response::{APPLIED, Outcome, preflight, with_applied};
@@ -87,7 +77,7 @@ impl Service {
     /// The edge of a node.
     #[must_use]
     pub fn new(node: Node, config: &Config) -> Self {
-        Service(Arc::new(ServerState::new(node, config)))
+        Service(Arc::new(ServerState::new(node, config, openapi::document)))
     }
 
     /// Serves connections until `shutdown` is ready, then lets running requests end. With a certificate, they use TLS.
@@ -109,10 +99,10 @@ impl Service {
         Arc::new(move |forwarded| {
             // A set, so that the task ends if the peer stops waiting. Boxed, because a spawned future is
             // copied several times, and this one is large.
-            let mut head = JoinSet::new();
-            head.spawn_on(service.clone().run_forwarded(forwarded).boxed(), &runtime);
+            let mut task = JoinSet::new();
+            task.spawn_on(service.clone().run_forwarded(forwarded).boxed(), &runtime);
             async move {
-                match head.join_next().await {
+                match task.join_next().await {
                     Some(Ok(answer)) => answer,
                     _ => Err(Error::Unknown("a call broke off".to_owned())),
                 }
@@ -140,28 +130,40 @@ impl Service {
         let (server, began) = (&self.0, Instant::now());
         let (parts, body) = request.into_parts();
         let mut head = RequestHead::new(parts, origin);
-        let target = head.override_method().and_then(|()| Target::parse(&head.path));
-        let (label, allow) = match &target {
-            Ok(target) => (target.label(), target.allowed_instead_of(&head.method)),
-            Err(_) => ("none", ""),
-        };
-        let may_change = change::may_change(&head, target.as_ref().ok());
-        let audited = target.as_ref().ok().and_then(|target| audit::action(&head, target));
-        let rate = server.rates.count(&head, target.as_ref().ok());
-        let target = rate.map_or(Ok(()), |rate| rate.check()).and(target);
+        let route = head.override_method().and_then(|()| Route::of(&mut head));
+        let known_route = route.as_ref().ok().copied();
+        let endpoint = known_route.and_then(|route| route.select(&head));
+        let may_change = endpoint.is_some_and(Endpoint::may_write)
+            || matches!(head.method, Method::PUT | Method::POST | Method::PATCH | Method::DELETE);
+        let first = known_route.and_then(|route| route.endpoints.first());
+        let is_exempt =
+            head.method == Method::OPTIONS || first.is_some_and(|own| own.runs == Runs::Probe);
+        let rate = if is_exempt { None } else { server.rates.count(&head) };
+        let resolved = rate.map_or(Ok(()), |rate| rate.check()).and(route).and_then(|route| {
+            let endpoint = endpoint.filter(|own| head.method != Method::HEAD || !own.may_write());
+            endpoint.ok_or_else(|| route.reject(&head.method))
+        });
         let outcome = match head.has_large_head() {
             true if may_change => Ok(with_applied(large_head_response(&head), Applied::No)),
             true => Ok(large_head_response(&head)),
-            false if head.headers.contains_key(paths::TRACE) => {
-                trace(server, &head, target, body).boxed().await
+            false if head.method == Method::OPTIONS => {
+                Ok(with_allow(preflight(), known_route, None))
             }
-            false => run(server, &head, target, body).await,
+            false if head.headers.contains_key(paths::TRACE) => {
+                trace(server, &head, resolved, body).boxed().await
+            }
+            false => run(server, &head, resolved, body).await,
         };
         let mut response = match outcome {
             Ok(response) => response,
             Err(failure) => {
                 server.node.stop_if_damaged(&failure.error);
-                let mut response = error_response(&head, &failure, Some(allow));
+                let mut response = error_response(&head, &failure);
+                if response.status() == StatusCode::METHOD_NOT_ALLOWED {
+                    let is_rejected = endpoint.is_none() || head.method == Method::HEAD;
+                    response =
+                        with_allow(response, known_route, is_rejected.then_some(&head.method));
+                }
                 if may_change {
                     let applied = ErrorCode::of(&failure.error).applied();
                     response = with_applied(response, applied);
@@ -182,10 +184,10 @@ impl Service {
         if let Some(rate) = rate {
             rate.add_headers(response.headers_mut());
         }
-        if let Some(action) = audited {
+        if let Some(action) = endpoint.and_then(|own| own.audit).filter(|_| head.origin.hops == 0) {
             audit::record(server, &head, action, &response);
         }
-        record_answer(&head, label, &response, began);
+        record_answer(&head, first.map_or("none", |own| own.metric), &response, began);
         if head.method == Method::HEAD { response::without_body(response) } else { response }
     }
 }
@@ -194,11 +196,11 @@ impl Service {
 async fn trace(
     server: &Arc<ServerState>,
     head: &RequestHead,
-    target: Result<Target>,
+    endpoint: Result<&Endpoint>,
     body: Body,
 ) -> Outcome {
     let trace = Trace::begin();
-    let mut response = trace.clone().follow(run(server, head, target, body)).await?;
+    let mut response = trace.clone().follow(run(server, head, endpoint, body)).await?;
     // The leader has traced what another node handed on.
     if !response.headers().contains_key(SERVER_TIMING) {
         let stage =
@@ -214,23 +216,34 @@ async fn trace(
 async fn run(
     server: &Arc<ServerState>,
     head: &RequestHead,
-    target: Result<Target>,
+    endpoint: Result<&Endpoint>,
     body: Body,
 ) -> Outcome {
-    if head.method == Method::OPTIONS {
-        return Ok(preflight(target.map_or("OPTIONS", |target| target.allow())));
-    }
-    let encoding =
-        target.as_ref().map_or(Encoding::Plain, |target| Encoding::of(head, target, &body));
+    let encoding = endpoint
+        .as_ref()
+        .map_or(Encoding::Plain, |own| Encoding::of(head, own.limit.is_verbatim, &body));
     let mut body = RequestBody::new(head, body, encoding, server.admission.clone());
-    let outcome = match target {
+    let outcome = match endpoint {
         Ok(_) if encoding == Encoding::Unknown => Ok(unknown_encoding_response(head)),
-        Ok(target) => dispatch::dispatch(server, head, &mut body, &target).await,
+        Ok(endpoint) => {
+            body.limit_to(endpoint.limit, server.value_bytes_max);
+            dispatch::dispatch(server, head, &mut body, endpoint).await
+        }
         Err(error) => Err(error.into()),
     };
     let outcome = outcome.map(|response| server.admission.count_answer(response));
     body.drain().await;
     outcome
+}
+
+fn with_allow(
+    mut response: Response,
+    route: Option<&Route>,
+    rejected: Option<&Method>,
+) -> Response {
+    let allow = route.map_or("OPTIONS".to_owned(), |route| route.allow(rejected));
+    response.headers_mut().extend(HeaderValue::try_from(allow).map(|allow| (ALLOW, allow)));
+    response
 }
 
 /// Records an answer in the metrics and the log. The log line has the kind of path only: names of buckets and

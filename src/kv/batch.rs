@@ -3,6 +3,9 @@
 //! They run in order, and each sees the effects of those before it. If one fails, none has an effect.
 
 use bytes::Bytes;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 
 use super::answer::Answer;
 use super::json;
@@ -83,73 +86,94 @@ pub(super) fn check_permissions(operations: &[BatchOperation], grant: &Grant) ->
     operations.iter().try_for_each(check)
 }
 
-/// Runs the operations. The answer is a JSON object with a result for each.
+/// The response to a transaction. Recorded responses contain this text, so it must not change.
+#[derive(Serialize, Deserialize, JsonSchema)]
+pub struct Results<R = Vec<OperationResult>> {
+    /// The revision of the bucket.
+    pub revision: u64,
+    /// The result of each operation.
+    pub results: R,
+}
+
+/// The result of one operation.
+#[derive(Default, Serialize, JsonSchema)]
+pub struct OperationResult {
+    /// Of `get` and `incr`: the value; `null` if the key is missing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<serde_json::Value>")]
+    value: Option<Box<RawValue>>,
+    /// The value, if it is not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    value_base64: Option<String>,
+    /// The version of the key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<u64>,
+    /// Of `get`: the expiry of the key, in Unix milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expires_at: Option<u64>,
+    /// Of `delete`: true if the key existed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deleted: Option<bool>,
+    /// Of `check`: always true.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ok: Option<bool>,
+}
+
+/// Runs the operations. The response is [`Results`] as JSON.
 pub(super) fn run(operations: &[BatchOperation], txn: &mut Transaction) -> Result<Answer> {
     if operations.len() > BATCH_OPERATIONS_MAX {
         let text = format!("a transaction has at most {BATCH_OPERATIONS_MAX} operations");
         return Err(Error::invalid(text));
     }
-    let mut results = Vec::new();
-    for (index, operation) in operations.iter().enumerate() {
-        if index > 0 {
-            results.push(b',');
-        }
-        operation.run(txn, &mut results)?;
-        if results.len() > BATCH_ANSWER_BYTES_MAX {
+    let (mut results, mut bytes) = (Vec::with_capacity(operations.len()), 0);
+    for operation in operations {
+        let result = operation.run(txn)?;
+        bytes += result.value.as_ref().map_or(0, |value| value.get().len());
+        bytes += result.value_base64.as_ref().map_or(0, String::len);
+        if bytes > BATCH_ANSWER_BYTES_MAX {
             let max = BATCH_ANSWER_BYTES_MAX as u64;
             return Err(Error::TooLarge { limit: "the answer of a transaction", max });
         }
+        results.push(result);
     }
     let writes = txn.writes().next().is_some();
     let revision = if writes { txn.revision() } else { txn.read_revision() };
-    let head = format!(r#"{{"revision":{revision},"results":["#);
-    let body = [head.as_bytes(), &results, b"]}"].concat();
+    let mut body = Vec::with_capacity(bytes + 64 * (results.len() + 1));
+    serde_json::to_writer(&mut body, &Results { revision, results })
+        .map_err(|e| Error::Internal(format!("JSON: {e}")))?;
     let headers = vec![("content-type".to_owned(), "application/json".to_owned())];
     Ok(Answer { headers, ..Answer::text(body) })
 }
 
 impl BatchOperation {
-    fn run(&self, txn: &mut Transaction, results: &mut Vec<u8>) -> Result<()> {
+    fn run(&self, txn: &mut Transaction) -> Result<OperationResult> {
+        let mut result = OperationResult::default();
         match self {
             BatchOperation::Set { key, value, content_type, lifetime } => {
                 let content_type = checked_content_type(content_type.as_deref())?;
                 txn.set(key, value.clone(), content_type, *lifetime)?;
-                results
-                    .extend_from_slice(format!(r#"{{"version":{}}}"#, txn.revision()).as_bytes());
+                result.version = Some(txn.revision());
             }
-            BatchOperation::Delete { key } => {
-                let deleted = txn.delete(key)?;
-                results.extend_from_slice(format!(r#"{{"deleted":{deleted}}}"#).as_bytes());
-            }
+            BatchOperation::Delete { key } => result.deleted = Some(txn.delete(key)?),
             BatchOperation::Increment { key, by, lifetime } => {
                 let sum = txn.increment(key, *by, *lifetime)?;
-                results.extend_from_slice(br#"{"value":"#);
-                json::push_value(results, sum.to_string().as_bytes());
-                results.extend_from_slice(format!(r#","version":{}}}"#, txn.revision()).as_bytes());
+                (result.value, _) = json::value_fields(sum.to_string().as_bytes());
+                result.version = Some(txn.revision());
             }
-            BatchOperation::Get { key } => push_get(txn, key, results)?,
+            BatchOperation::Get { key } => match txn.get(key)? {
+                Some(record) => {
+                    (result.value, result.value_base64) = json::value_fields(&record.value);
+                    (result.version, result.expires_at) = (Some(record.version), record.expires_at);
+                }
+                None => result.value = Some(RawValue::NULL.to_owned()),
+            },
             BatchOperation::Check { key, version } => {
                 check(txn, key, *version)?;
-                results.extend_from_slice(br#"{"ok":true}"#);
+                result.ok = Some(true);
             }
         }
-        Ok(())
+        Ok(result)
     }
-}
-
-fn push_get(txn: &mut Transaction, key: &Key, results: &mut Vec<u8>) -> Result<()> {
-    let Some(record) = txn.get(key)? else {
-        results.extend_from_slice(br#"{"value":null}"#);
-        return Ok(());
-    };
-    results.push(b'{');
-    json::push_field(results, "value", &record.value);
-    results.extend_from_slice(format!(r#","version":{}"#, record.version).as_bytes());
-    if let Some(expires_at) = record.expires_at {
-        results.extend_from_slice(format!(r#","expires_at":{expires_at}"#).as_bytes());
-    }
-    results.push(b'}');
-    Ok(())
 }
 
 fn check(txn: &mut Transaction, key: &Key, wanted: Option<u64>) -> Result<()> {

@@ -2,6 +2,7 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use serde_json::value::RawValue;
 
 use super::number::Number;
 
@@ -20,14 +21,14 @@ pub fn push_value(text: &mut Vec<u8>, value: &[u8]) {
     }
 }
 
-/// Appends `"NAME":"TEXT"`, or `"NAME_base64":"…"` if the bytes are not UTF-8.
-pub fn push_text(text: &mut Vec<u8>, name: &str, bytes: &[u8]) {
-    if std::str::from_utf8(bytes).is_err() {
-        return push_field(text, name, bytes);
+/// Returns the fields `value` and `value_base64` for a value: the second is set if it is not UTF-8.
+#[must_use]
+pub fn value_fields(value: &[u8]) -> (Option<Box<RawValue>>, Option<String>) {
+    match std::str::from_utf8(value) {
+        Ok(number) if is_number(value) => (RawValue::from_string(number.to_owned()).ok(), None),
+        Ok(text) => (serde_json::value::to_raw_value(text).ok(), None),
+        Err(_) => (None, Some(BASE64_STANDARD.encode(value))),
     }
-    push_string(text, name.as_bytes());
-    text.push(b':');
-    push_string(text, bytes);
 }
 
 /// Appends `"NAME":VALUE`, or `"NAME_base64":"…"` if the bytes are not UTF-8, so that no byte is lost.

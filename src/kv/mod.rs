@@ -149,7 +149,7 @@ pub use answer::{Answer, REFUSED_WRITES};
 pub use apply::apply;
 pub use apply::{forget_nodes, record_nodes};
 pub use authority::grant;
-pub use batch::BatchOperation;
+pub use batch::{BatchOperation, OperationResult, Results};
 pub use command::{Command, Effect, Outcome, Replaced, Write};
 pub use id::{BucketId, CommandId, DIRECTORY};
 pub use idempotency::IdempotencyKey;

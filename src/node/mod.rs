@@ -97,6 +97,12 @@ impl Node {
         &self.0.group
     }
 
+    /// The Raft group that has this bucket. There is only one so far.
+    #[must_use]
+    pub fn group_for(&self, _bucket: &BucketName) -> &Group {
+        self.group()
+    }
+
     /// Has the leader, which may be this node, check a credential in the bucket's current policy and issue a
     /// single-use ticket for exactly this method, path and query.
     pub async fn issue_ticket(

@@ -53,12 +53,13 @@ const IMPORTS: &[(&str, &[&str])] = &[
             "metrics", "config", "mutant", "tls", "backup",
         ],
     ),
+    ("server", &["http", "node", "config", "error", "metrics", "tls"]),
     ("client", &["api", "error", "tls"]),
     (
         "cli",
         &[
             "http", "node", "client", "bench", "api", "config", "error", "kv", "metrics", "mutant",
-            "tls", "backup", "clock", "storage",
+            "tls", "backup", "clock", "storage", "server",
         ],
     ),
     ("main", &["cli"]),

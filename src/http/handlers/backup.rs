@@ -9,26 +9,22 @@ use futures::stream;
 use http::{HeaderValue, StatusCode};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::cluster::check_admin;
 use crate::backup::{PartStream, Source};
 use crate::error::Error;
 use crate::http::request::head::RequestHead;
 use crate::http::response::{JSON_LINES, Outcome, respond};
 use crate::http::server::state::ServerState;
-use crate::kv::BucketName;
 
 const PARTS: HeaderValue = HeaderValue::from_static("application/octet-stream");
 
 /// `GET /-/backup/state`: the description of the state in JSON, then all of its rows.
-pub(crate) async fn state(server: &ServerState, head: &RequestHead) -> Outcome {
-    check_admin(server, head)?;
+pub(crate) async fn state(server: &ServerState) -> Outcome {
     let permit = server.admission.admit_backup()?;
     Ok(answer(server.node.group().copy_state().await?, permit))
 }
 
 /// `GET /-/backup/log?from=INDEX`: the applied entries of the log from there on.
 pub(crate) async fn log(server: &ServerState, head: &RequestHead) -> Outcome {
-    check_admin(server, head)?;
     let from = head.query.count("from", 0)? as u64;
     let permit = server.admission.admit_backup()?;
     match server.node.group().copy_log(from).await? {
@@ -42,13 +38,10 @@ pub(crate) async fn log(server: &ServerState, head: &RequestHead) -> Outcome {
 }
 
 /// `GET /BUCKET/?export`: a bucket as lines of JSON, for its owner.
-pub(crate) async fn export(
-    server: &ServerState,
-    head: &RequestHead,
-    bucket: &BucketName,
-) -> Outcome {
+pub(crate) async fn export(server: &ServerState, head: &RequestHead) -> Outcome {
+    let bucket = head.bucket()?;
     let permit = server.admission.admit_backup()?;
-    let parts = server.node.group().export(bucket, &head.credential()?).await?;
+    let parts = server.node.group_for(bucket).export(bucket, &head.credential()?).await?;
     let pieces = stream::unfold(Some((parts, permit)), async |open| {
         let (mut parts, permit) = open?;
         match parts.recv().await {

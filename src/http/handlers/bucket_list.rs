@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use http::HeaderValue;
 
-use super::cluster::check_admin;
 use crate::api::BucketSize;
 use crate::encoding;
 use crate::error::{Error, Result};
@@ -16,7 +15,6 @@ use crate::kv::{BucketId, DIRECTORY, Table, View, keyspace, store};
 
 /// Lists buckets by name. The cursor of a page is the name of its last bucket.
 pub(crate) async fn list(server: &ServerState, head: &RequestHead) -> Outcome {
-    check_admin(server, head)?;
     let (format, asked) = (Format::of(head)?, head.query.count("limit", usize::MAX)?);
     let prefix = head.query.get("prefix").cloned().unwrap_or_default();
     let cursor = head.query.get("cursor").cloned();

@@ -5,13 +5,11 @@ use bytes::Bytes;
 use http::header::LOCATION;
 use http::{HeaderValue, StatusCode};
 
-use super::cluster::check_admin;
 use super::owner::read_as_owner;
 use crate::api::{BucketCreated, BucketInfo, paths};
-use crate::config::CreateBuckets;
 use crate::error::{Error, Missing, Result};
 use crate::executor::BucketRequest;
-use crate::http::request::body::BodyLimit;
+use crate::http::request::body::RequestBody;
 use crate::http::request::fields::Fields;
 use crate::http::request::head::RequestHead;
 use crate::http::request::idempotency::read_idempotency_key;
@@ -20,17 +18,17 @@ use crate::http::response::{self, JSON, Outcome, from_answer, from_result, to_js
 use crate::http::server::state::ServerState;
 use crate::kv::{BucketName, IdempotencyKey, Operation, PolicyPatch, Transaction};
 
-/// The limit on a body with a policy.
-pub(crate) const BODY_LIMIT: BodyLimit = BodyLimit { what: "a policy", bytes: 16 << 10 };
 /// Minimum length of the `Idempotency-Key` of a creation, in bytes.
 const CREATION_KEY_BYTES_MIN: usize = 16;
 
 /// `POST /`: creates a bucket with the name that the caller chose, or with a random one that nobody can
 /// guess.
-pub(crate) async fn create(server: &ServerState, head: &RequestHead, body: Bytes) -> Outcome {
-    if server.create_buckets == CreateBuckets::Admin {
-        check_admin(server, head)?;
-    }
+pub(crate) async fn create(
+    server: &ServerState,
+    head: &RequestHead,
+    body: &mut RequestBody,
+) -> Outcome {
+    let body = body.read().await?;
     let fields = Fields::parse(head, &body)?;
     let name = match fields.text("id") {
         Some(id) => BucketName::parse(id)?,
@@ -80,19 +78,21 @@ fn answer_creation(head: &RequestHead, mut answer: crate::kv::Answer) -> Result<
 pub(crate) async fn change_policy(
     server: &ServerState,
     head: &RequestHead,
-    bucket: &BucketName,
-    body: Bytes,
+    body: &mut RequestBody,
 ) -> Outcome {
-    let idempotency_key = read_idempotency_key(head, &body)?;
+    let bucket = head.bucket()?;
+    let body = body.read().await?;
     let patch = parse_policy(&Fields::parse(head, &body)?)?;
     if is_new_secret_key(&patch) && server.node.is_admin(&head.credential()?) {
+        let idempotency_key = read_idempotency_key(head, &body)?;
         let request = BucketRequest::ReplaceSecretKey(patch);
-        let answer = server.node.group().execute(bucket, request, idempotency_key).await?;
+        let answer =
+            server.node.group_for(bucket).execute(bucket, request, idempotency_key).await?;
         tracing::info!(target: "kvdb::http::buckets", bucket = bucket.as_str(), "the admin key has replaced a secret key");
         return from_result(Ok(answer));
     }
     let operation = Operation::ChangePolicy(patch);
-    from_result(server.execute(head, bucket, operation, idempotency_key).await)
+    from_result(server.execute(head, &body, operation).await)
 }
 
 /// Returns true if nothing else is to change. That much the admin key may do, for an owner who has lost the old key.
@@ -105,25 +105,21 @@ fn is_new_secret_key(patch: &PolicyPatch) -> bool {
 pub(crate) async fn delete(
     server: &ServerState,
     head: &RequestHead,
-    bucket: &BucketName,
-    body: Bytes,
+    body: &mut RequestBody,
 ) -> Outcome {
-    let idempotency_key = read_idempotency_key(head, &body)?;
-    from_result(server.execute(head, bucket, Operation::DeleteBucket, idempotency_key).await)
+    let body = body.read().await?;
+    from_result(server.execute(head, &body, Operation::DeleteBucket).await)
 }
 
 /// `GET /BUCKET?policy`: the policy without its keys, and how much the bucket holds.
-pub(crate) async fn read_policy(
-    server: &ServerState,
-    head: &RequestHead,
-    bucket: &BucketName,
-) -> Outcome {
+pub(crate) async fn read_policy(server: &ServerState, head: &RequestHead) -> Outcome {
+    let bucket = head.bucket()?;
     if !head.query.flag("policy") {
         let path = &head.path;
         let hint = format!("{path} (keys are listed at {path}/, the policy is at {path}?policy)");
         return Err(Error::not_found(Missing::Path, hint).into());
     }
-    read_as_owner(server, head, bucket, |txn| response::json(&describe(bucket, txn)?)).await
+    read_as_owner(server, head, |txn| response::json(&describe(bucket, txn)?)).await
 }
 
 fn describe(bucket: &BucketName, txn: &mut Transaction) -> Result<BucketInfo> {

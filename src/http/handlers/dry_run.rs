@@ -4,19 +4,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http::{Method, StatusCode};
-use serde::ser::SerializeMap;
-use serde::{Serialize, Serializer};
+use serde_json::value::{RawValue, to_raw_value};
 
 use super::script_call::script_call;
 use super::scripts::compile;
-use crate::api::{Applied, ErrorCode};
-use crate::error::Result;
+use crate::api::{self, Applied, DryRunCost, ErrorCode, Headers, KeyValue, text_fields};
 use crate::group::DryRun;
+use crate::http::request::body::RequestBody;
 use crate::http::request::head::RequestHead;
-use crate::http::response::bytes_json::{add_text, add_value};
 use crate::http::response::{self, JSON, Outcome, respond, to_json, with_applied};
 use crate::http::server::state::ServerState;
-use crate::kv::{BucketName, Credential, ScriptName};
+use crate::kv::{Credential, ScriptName};
 
 /// The script's name in error messages: it has none of its own.
 const NAME: &str = "dry_run";
@@ -29,26 +27,16 @@ const TEXT_BYTES_MAX: usize = 64 << 10;
 const LIST_ITEMS_MAX: usize = 1000;
 const LIST_BYTES_MAX: usize = 256 << 10;
 
-/// Returns true if a source is to be tried.
-pub(crate) fn is_asked_for(head: &RequestHead) -> bool {
-    head.query.flag("dry_run") || head.query.get(RUN_AS).is_some()
-}
-
-/// Checks a request before its body is read.
-pub(crate) fn check(head: &RequestHead) -> Result<()> {
-    head.check_unconditional()?;
-    head.credential().map(|_| ())
-}
-
 /// Runs the source on this node, on a linearizable view.
 pub(crate) async fn run(
     server: &ServerState,
     head: &RequestHead,
-    bucket: &BucketName,
-    source: Bytes,
+    body: &mut RequestBody,
 ) -> Outcome {
+    let bucket = head.bucket()?;
+    let body = body.read().await?;
     let name = ScriptName::parse(NAME)?;
-    let source = compile(head, &name, &source).await?;
+    let source = compile(head, &name, &body).await?;
     // The script sees an empty body: that of this request is its source.
     let mut script_call = script_call(head, &name, Bytes::new())?;
     Arc::make_mut(&mut script_call.request).method = Method::POST.as_str().to_owned();
@@ -58,100 +46,58 @@ pub(crate) async fn run(
         STRANGER => Credential::NONE,
         secret => Credential::new(secret),
     });
-    let (group, owner) = (server.node.group(), head.credential()?);
+    let (group, owner) = (server.node.group_for(bucket), head.credential()?);
     let ran = group.dry_run(bucket, script_call, source, &owner, run_as.as_ref()).await?;
-    let mut response = respond(StatusCode::OK, JSON, to_json(&Report(&ran))?);
+    let mut response = respond(StatusCode::OK, JSON, to_json(&report(&ran))?);
     response::set_revision(response.headers_mut(), ran.revision);
     Ok(with_applied(response, Applied::No))
 }
 
-/// A dry run as JSON. The limits keep it small: each byte that is shown can take up to six.
-struct Report<'a>(&'a DryRun);
-
-impl Serialize for Report<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
-        let ran = self.0;
-        let reads = first_items(&ran.reads, Bytes::len);
-        let writes = first_items(&ran.writes, |(key, value)| {
-            key.len() + value.as_ref().map_or(0, Bytes::len).min(TEXT_BYTES_MAX)
-        });
-        let logs = first_items(&ran.log, String::len);
-        let output_is_cut = match &ran.result {
-            Ok(answer) => answer.body.len() > TEXT_BYTES_MAX,
-            Err(error) => error.to_string().len() > TEXT_BYTES_MAX,
-        };
-        let is_cut = output_is_cut
+/// The report of a dry run. The limits keep it small: each byte that is shown can take up to six in JSON.
+fn report(ran: &DryRun) -> api::DryRun<'_> {
+    let reads = first_items(&ran.reads, Bytes::len);
+    let writes = first_items(&ran.writes, |(key, value)| {
+        key.len() + value.as_ref().map_or(0, Bytes::len).min(TEXT_BYTES_MAX)
+    });
+    let logs = first_items(&ran.log, String::len);
+    let (status, headers, body, error) = match &ran.result {
+        Ok(answer) => (answer.status, &answer.headers[..], &answer.body[..], None),
+        Err(error) => {
+            (ErrorCode::of(error).status().as_u16(), &[][..], &[][..], Some(error.to_string()))
+        }
+    };
+    let (output, output_base64) = text_fields(beginning(body));
+    let micros = u64::try_from(ran.took.as_micros()).unwrap_or(u64::MAX);
+    api::DryRun {
+        status,
+        headers: Headers(headers),
+        output,
+        output_base64,
+        truncated: body.len().max(error.as_ref().map_or(0, String::len)) > TEXT_BYTES_MAX
             || reads.len() < ran.reads.len()
             || writes.len() < ran.writes.len()
             || writes.iter().any(|(_, value)| is_value_cut(value))
             || logs.len() < ran.log.len()
-            || (ran.refused_writes.first.len() as u64) < ran.refused_writes.count;
-
-        let mut report = serializer.serialize_map(None)?;
-        match &ran.result {
-            Ok(answer) => {
-                report.serialize_entry("status", &answer.status)?;
-                report.serialize_entry("headers", &Headers(&answer.headers))?;
-                add_text(&mut report, "output", beginning(&answer.body))?;
-            }
-            Err(error) => {
-                report.serialize_entry("status", &ErrorCode::of(error).status().as_u16())?;
-                report.serialize_entry("headers", &Headers(&[]))?;
-                report.serialize_entry("output", "")?;
-                add_text(&mut report, "error", beginning(error.to_string().as_bytes()))?;
-            }
-        }
-        let reads: Vec<_> = reads.iter().map(|key| String::from_utf8_lossy(key)).collect();
-        report.serialize_entry("reads", &reads)?;
-        report.serialize_entry("writes", &writes.iter().map(Write).collect::<Vec<_>>())?;
-        report.serialize_entry("logs", logs)?;
-        if ran.refused_writes.count > 0 {
-            report.serialize_entry("refused_writes", &ran.refused_writes.first)?;
-        }
-        let (fuel, memory) = (ran.cost.fuel, ran.cost.memory_bytes);
-        report.serialize_entry("cost", &Cost { fuel, micros: ran.took.as_micros(), memory })?;
-        if is_cut {
-            report.serialize_entry("truncated", &true)?;
-        }
-        report.end()
+            || (ran.refused_writes.first.len() as u64) < ran.refused_writes.count,
+        error: error.map(|error| String::from_utf8_lossy(beginning(error.as_bytes())).into_owned()),
+        reads: reads.iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect(),
+        writes: writes.iter().map(describe_write).collect(),
+        logs: logs.to_vec(),
+        refused_writes: ran.refused_writes.first.clone(),
+        cost: DryRunCost { fuel: ran.cost.fuel, micros, memory: ran.cost.memory_bytes as u64 },
     }
 }
 
-#[derive(Serialize)]
-struct Cost {
-    fuel: u64,
-    micros: u128,
-    memory: usize,
-}
-
-/// The headers that the script has set, as an object. The script's own limits apply to them.
-struct Headers<'a>(&'a [(String, String)]);
-
-impl Serialize for Headers<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
-        serializer.collect_map(self.0.iter().map(|(name, value)| (name, value)))
-    }
-}
-
-/// A key with the value that the script has written; `None` if it has removed the key.
-struct Write<'a>(&'a (Bytes, Option<Bytes>));
-
-impl Serialize for Write<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
-        let (key, value) = self.0;
-        let is_cut = is_value_cut(value);
-        let mut write = serializer.serialize_map(None)?;
-        add_text(&mut write, "key", key)?;
-        match value {
+fn describe_write((key, value): &(Bytes, Option<Bytes>)) -> KeyValue {
+    match value {
+        None => KeyValue { value: Some(RawValue::NULL.to_owned()), ..KeyValue::new(key, None) },
+        Some(bytes) if !is_value_cut(value) => KeyValue::new(key, Some(bytes)),
+        Some(bytes) => {
             // As a string: the beginning of a number would be another number.
-            Some(value) if is_cut => add_text(&mut write, "value", beginning(value))?,
-            Some(value) => add_value(&mut write, "value", value)?,
-            None => write.serialize_entry("value", &())?,
+            let (text, value_base64) = text_fields(beginning(bytes));
+            let value = text.and_then(|text| to_raw_value(&text).ok());
+            KeyValue { value, value_base64, truncated: true, ..KeyValue::new(key, None) }
         }
-        if is_cut {
-            write.serialize_entry("truncated", &true)?;
-        }
-        write.end()
     }
 }
 
@@ -190,11 +136,11 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::error::Error;
+    use crate::error::{Error, Result};
     use crate::kv::Answer;
     use crate::script::{self, RefusedWrites};
 
-    fn report(result: Result<Answer>) -> serde_json::Value {
+    fn reported(result: Result<Answer>) -> serde_json::Value {
         let text = |text: &'static str| Bytes::from_static(text.as_bytes());
         let ran = DryRun {
             revision: 7,
@@ -206,13 +152,13 @@ mod tests {
             cost: script::Cost { fuel: 3, memory_bytes: 5 },
             took: Duration::from_micros(11),
         };
-        serde_json::from_slice(&to_json(&Report(&ran)).unwrap()).unwrap()
+        serde_json::from_slice(&to_json(&report(&ran)).unwrap()).unwrap()
     }
 
     #[test]
     fn the_report_has_answer_reads_writes_logs_and_cost() {
         let headers = vec![("content-type".to_owned(), "text/plain".to_owned())];
-        let report_of_success = report(Ok(Answer { headers, ..Answer::text("hi\n") }));
+        let report_of_success = reported(Ok(Answer { headers, ..Answer::text("hi\n") }));
         let expected = serde_json::json!({
             "status": 200,
             "headers": {"content-type": "text/plain"},
@@ -224,7 +170,7 @@ mod tests {
             "cost": {"fuel": 3, "micros": 11, "memory": 5},
         });
         assert_eq!(report_of_success, expected);
-        let failed = report(Err(Error::Script { message: "line 1: no".into(), traceback: None }));
+        let failed = reported(Err(Error::Script { message: "line 1: no".into(), traceback: None }));
         assert_eq!((&failed["status"], &failed["error"]), (&500.into(), &"line 1: no".into()));
     }
 
@@ -244,7 +190,7 @@ mod tests {
             cost: script::Cost { fuel: 3, memory_bytes: 5 },
             took: Duration::from_micros(11),
         };
-        let text = to_json(&Report(&ran)).unwrap();
+        let text = to_json(&report(&ran)).unwrap();
         let most = 6 * (TEXT_BYTES_MAX + 3 * LIST_BYTES_MAX) + 3 * 100 * LIST_ITEMS_MAX;
         assert!(text.len() < most, "{}", text.len());
         let report: serde_json::Value = serde_json::from_slice(&text).unwrap();
@@ -265,8 +211,10 @@ mod tests {
         bytes.push(0xff);
         assert_eq!(beginning(&bytes).len(), TEXT_BYTES_MAX);
         let shown = |value: String| {
-            let write =
-                serde_json::to_value(Write(&(Bytes::from_static(b"k"), Some(value.into()))));
+            let write = serde_json::to_value(describe_write(&(
+                Bytes::from_static(b"k"),
+                Some(value.into()),
+            )));
             let write = write.unwrap();
             assert_eq!(write["truncated"], true);
             write["value"].is_string()

@@ -3,7 +3,7 @@
 use axum::response::Response;
 use http::{HeaderValue, StatusCode};
 
-use crate::api::{DataState, WarningKind, openapi};
+use crate::api::{DataState, WarningKind};
 use crate::http::response::{JSON, TEXT, respond, text};
 use crate::http::server::state::ServerState;
 use crate::metrics::{self, FollowerFigures, NodeFigures};
@@ -88,7 +88,7 @@ fn followers(server: &ServerState) -> Vec<FollowerFigures> {
     figures.collect()
 }
 
-/// `/-/openapi.json`: the description of the API.
-pub(crate) fn openapi_document() -> Response {
-    respond(StatusCode::OK, JSON, openapi::document().into())
+/// `/-/openapi.json`.
+pub(crate) fn openapi(server: &ServerState) -> Response {
+    respond(StatusCode::OK, JSON, (server.openapi)().into())
 }

@@ -7,29 +7,26 @@ use http::{HeaderName, HeaderValue, Method, StatusCode};
 
 use crate::api::paths;
 use crate::error::{Error, Failure, Missing, Result};
+use crate::http::request::body::RequestBody;
 use crate::http::request::head::RequestHead;
-use crate::http::request::idempotency::read_idempotency_key;
 use crate::http::request::text::parse_whole;
 use crate::http::response::consistency::{parse_consistency, with_age};
 use crate::http::response::etag::parse_version;
 use crate::http::response::{self, Outcome, TEXT, etag, from_result, respond};
 use crate::http::server::state::ServerState;
 use crate::kv::{
-    BucketName, Condition, Key, Lifetime, Number, Operation, Permission, Record, Transaction, grant,
+    Condition, Key, Lifetime, Number, Operation, Permission, Record, Transaction, grant,
 };
 
 /// `X-Kvdb-Expires-At`.
 const EXPIRES_AT: HeaderName = HeaderName::from_static(paths::EXPIRES_AT);
 
 /// `GET` and `HEAD`: answers with the value as it was written.
-pub(crate) async fn get(
-    server: &ServerState,
-    head: &RequestHead,
-    bucket: &BucketName,
-    key: &Key,
-) -> Outcome {
+pub(crate) async fn get(server: &ServerState, head: &RequestHead) -> Outcome {
+    let bucket = head.bucket()?;
+    let key = head.key()?;
     let consistency = parse_consistency(&head.query)?;
-    let (outcome, age) = match server.node.group().read_with(bucket, consistency).await {
+    let (outcome, age) = match server.node.group_for(bucket).read_with(bucket, consistency).await {
         Ok((txn, age)) => (answer_key(txn, head, key), age),
         Err(error) => {
             (Err(error.into()), consistency.stale.then(|| server.node.group().state_age()))
@@ -67,40 +64,19 @@ fn answer_value(record: Record) -> Result<Response> {
     Ok(response)
 }
 
-/// Returns true for the methods that write a key.
-pub(crate) fn is_write(method: &Method) -> bool {
-    matches!(*method, Method::PUT | Method::POST | Method::PATCH | Method::DELETE)
-}
-
-/// A write of one key, as far as the query and the headers say it.
-pub(crate) struct KeyWrite<'a> {
-    bucket: &'a BucketName,
-    key: &'a Key,
-    lifetime: Lifetime,
-    condition: Condition,
-}
-
-impl<'a> KeyWrite<'a> {
-    pub(crate) fn parse(head: &RequestHead, bucket: &'a BucketName, key: &'a Key) -> Result<Self> {
-        let (lifetime, condition) = (parse_lifetime(head)?, parse_condition(head)?);
-        Ok(KeyWrite { bucket, key, lifetime, condition })
-    }
-}
-
 /// `PUT` and `POST` set a key, `PATCH` adds to its number, `DELETE` removes it.
 pub(crate) async fn write(
     server: &ServerState,
     head: &RequestHead,
-    write: &KeyWrite<'_>,
-    body: Bytes,
+    body: &mut RequestBody,
 ) -> Outcome {
-    let idempotency_key = read_idempotency_key(head, &body)?;
-    let operation = operation(head, write, body)?;
-    from_result(server.execute(head, write.bucket, operation, idempotency_key).await)
+    let body = body.read().await?;
+    from_result(server.execute(head, &body, operation(head, body.clone())?).await)
 }
 
-fn operation(head: &RequestHead, write: &KeyWrite<'_>, body: Bytes) -> Result<Operation> {
-    let (key, lifetime, condition) = (write.key.clone(), write.lifetime, write.condition);
+fn operation(head: &RequestHead, body: Bytes) -> Result<Operation> {
+    let (key, lifetime, condition) =
+        (head.key()?.clone(), parse_lifetime(head)?, parse_condition(head)?);
     if head.method == Method::DELETE {
         return Ok(Operation::Delete { key, condition });
     }
@@ -190,10 +166,9 @@ mod tests {
     fn each_method_makes_its_operation() {
         let key = || Key::parse("k").unwrap();
         let run = |method: &str, headers: &[(&str, &str)], body: &'static str| {
-            let (bucket, key) = (BucketName::parse("b").unwrap(), key());
-            let (lifetime, condition) = (Lifetime::Default, Condition::Any);
-            let write = KeyWrite { bucket: &bucket, key: &key, lifetime, condition };
-            operation(&head(method, "/b/k", headers), &write, body.into())
+            let mut head = head(method, "/b/k", headers);
+            head.args.key = Some(key());
+            operation(&head, body.into())
         };
         let set = |value: &'static str, content_type: Option<&str>| Operation::Set {
             key: key(),

@@ -38,15 +38,16 @@ use crate::http::request::head::RequestHead;
 use crate::http::response::consistency::{parse_consistency, with_age};
 use crate::http::response::{self, CURSOR, Outcome, TRUNCATED, respond};
 use crate::http::server::state::ServerState;
-use crate::kv::{BucketName, Credential, Permission, Transaction, grant};
+use crate::kv::{Credential, Permission, Transaction, grant};
 
 /// Bytes of a list that are written before its answer begins.
 const HEAD_BYTES: usize = 1 << 20;
 
 /// Lists keys.
-pub(crate) async fn list(server: &ServerState, head: &RequestHead, bucket: &BucketName) -> Outcome {
+pub(crate) async fn list(server: &ServerState, head: &RequestHead) -> Outcome {
+    let bucket = head.bucket()?;
     let (query, consistency) = (ListQuery::parse(head)?, parse_consistency(&head.query)?);
-    let (outcome, age) = match server.node.group().read_with(bucket, consistency).await {
+    let (outcome, age) = match server.node.group_for(bucket).read_with(bucket, consistency).await {
         Ok((txn, age)) => (answer_list(server, head, txn, query).await, age),
         Err(error) => {
             (Err(error.into()), consistency.stale.then(|| server.node.group().state_age()))

@@ -6,17 +6,16 @@ use crate::error::{Failure, Result};
 use crate::http::request::head::RequestHead;
 use crate::http::response::{self, Outcome};
 use crate::http::server::state::ServerState;
-use crate::kv::{BucketName, Transaction, grant};
+use crate::kv::{Transaction, grant};
 
 /// Takes a linearizable view of a bucket, on any node, and reads from it if the caller is the bucket's owner.
 pub(crate) async fn read_as_owner(
     server: &ServerState,
     head: &RequestHead,
-    bucket: &BucketName,
     read: impl FnOnce(&mut Transaction) -> Result<Response>,
 ) -> Outcome {
-    let credential = head.credential()?;
-    let mut txn = server.node.group().read(bucket).await?;
+    let (bucket, credential) = (head.bucket()?, head.credential()?);
+    let mut txn = server.node.group_for(bucket).read(bucket).await?;
     let revision = txn.read_revision();
     let fail = |error| Failure::at(revision, error);
     let check = || grant(&mut txn, &credential)?.check_owner();

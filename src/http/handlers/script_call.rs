@@ -8,45 +8,63 @@ use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, PROXY_AUTHORIZATION};
 
 use crate::api::paths::CREDENTIALS;
-use crate::error::{Failure, Result};
+use crate::error::{Error, Failure, Result};
 use crate::executor::BucketRequest;
+use crate::http::request::body::RequestBody;
 use crate::http::request::head::RequestHead;
 use crate::http::request::idempotency::read_idempotency_key;
 use crate::http::request::query::Query;
 use crate::http::response::consistency::{parse_consistency, with_age};
 use crate::http::response::{Outcome, from_result};
 use crate::http::server::state::ServerState;
-use crate::kv::{BucketName, ScriptName};
+use crate::kv::ScriptName;
 use crate::script::{HttpRequest, ScriptCall};
 
 /// The variable with the client's address, which no parameter can set.
 pub(crate) const REMOTE_ADDR: &str = "remote_addr";
 
+/// Rejects `dry_run`: ignored, it would commit what was only to be tried.
+pub(crate) fn check(head: &RequestHead) -> Result<()> {
+    match head.query.flag("dry_run") {
+        true => {
+            Err(Error::invalid("`dry_run` takes a source: send it by POST to …/scripts/?dry_run"))
+        }
+        false => Ok(()),
+    }
+}
+
 /// Runs a script on the leader, as one transaction.
 pub(crate) async fn run(
     server: &ServerState,
     head: &RequestHead,
-    bucket: &BucketName,
-    name: &ScriptName,
-    body: Bytes,
+    body: &mut RequestBody,
 ) -> Outcome {
+    let bucket = head.bucket()?;
+    let name = head.script()?;
+    let body = body.read().await?;
     let idempotency_key = read_idempotency_key(head, &body)?;
     let request = BucketRequest::Run(script_call(head, name, body)?, head.credential()?);
-    from_result(server.node.group().execute(bucket, request, idempotency_key).await)
+    from_result(server.node.group_for(bucket).execute(bucket, request, idempotency_key).await)
 }
 
 /// Runs a script on this node's state. Returns `None` if the script turns out not to be read-only.
 pub(crate) async fn run_readonly(
     server: &ServerState,
     head: &RequestHead,
-    bucket: &BucketName,
-    name: &ScriptName,
-    body: Bytes,
+    body: &mut RequestBody,
 ) -> std::result::Result<Option<Response>, Failure> {
+    let bucket = head.bucket()?;
+    let name = head.script()?;
+    let body = body.read().await?;
     let consistency = parse_consistency(&head.query)?;
     let credential = head.credential()?;
     let script_call = script_call(head, name, body)?;
-    match server.node.group().run_readonly(bucket, &script_call, &credential, consistency).await? {
+    match server
+        .node
+        .group_for(bucket)
+        .run_readonly(bucket, &script_call, &credential, consistency)
+        .await?
+    {
         Some((result, age)) => with_age(server, head, from_result(result), age).map(Some),
         None => Ok(None),
     }

@@ -10,16 +10,12 @@ use super::owner::read_as_owner;
 use super::source::parse_source;
 use crate::api::{ScriptFailure, ScriptInfo, ScriptMetrics, time};
 use crate::error::{Error, Missing, Result};
-use crate::http::request::body::BodyLimit;
+use crate::http::request::body::RequestBody;
 use crate::http::request::head::RequestHead;
-use crate::http::request::idempotency::read_idempotency_key;
 use crate::http::response::format::{Format, format_rows};
 use crate::http::response::{self, Outcome, TRUNCATED, from_result, text};
 use crate::http::server::state::ServerState;
-use crate::kv::limits::SCRIPT_SOURCE_BYTES_MAX;
-use crate::kv::{
-    BucketName, Operation, Script, ScriptMode, ScriptName, Transaction, script_versions,
-};
+use crate::kv::{Operation, Script, ScriptMode, ScriptName, Transaction, script_versions};
 use crate::peer::Forwarded;
 use crate::script;
 
@@ -27,26 +23,22 @@ use crate::script;
 /// allocate several hundred megabytes.
 static COMPILERS: Semaphore = Semaphore::const_new(4);
 
-/// The limit on a script's source.
-pub(crate) const SOURCE_LIMIT: BodyLimit =
-    BodyLimit { what: "a script", bytes: SCRIPT_SOURCE_BYTES_MAX };
-
 /// `PUT`: uploads a script, if it compiles.
 pub(crate) async fn upload(
     server: &ServerState,
     head: &RequestHead,
-    bucket: &BucketName,
-    (name, mode): (&ScriptName, ScriptMode),
-    body: Bytes,
+    body: &mut RequestBody,
 ) -> Outcome {
-    let idempotency_key = read_idempotency_key(head, &body)?;
+    let name = head.script()?;
+    let body = body.read().await?;
+    let mode = parse_mode(head)?;
     let source = compile(head, name, &body).await?;
     let operation = Operation::PutScript { name: name.clone(), source, mode };
-    from_result(server.execute(head, bucket, operation, idempotency_key).await)
+    from_result(server.execute(head, &body, operation).await)
 }
 
 /// The mode of an uploaded script, by `?readonly` and `?run_as`.
-pub(crate) fn parse_mode(head: &RequestHead) -> Result<ScriptMode> {
+fn parse_mode(head: &RequestHead) -> Result<ScriptMode> {
     let as_owner = match head.query.text("run_as").as_deref() {
         None | Some("" | "caller") => false,
         Some("owner") => true,
@@ -59,13 +51,15 @@ pub(crate) fn parse_mode(head: &RequestHead) -> Result<ScriptMode> {
 pub(crate) async fn roll_back(
     server: &ServerState,
     head: &RequestHead,
-    bucket: &BucketName,
-    (name, version): (&ScriptName, u64),
-    body: Bytes,
+    body: &mut RequestBody,
 ) -> Outcome {
+    let name = head.script()?;
+    let body = body.read().await?;
+    let version = head.query.text("rollback").and_then(|version| version.parse().ok());
+    let version = version
+        .ok_or_else(|| Error::invalid("`rollback` is a version, as GET …?versions lists them"))?;
     let operation = Operation::RollBack { name: name.clone(), version };
-    let idempotency_key = read_idempotency_key(head, &body)?;
-    from_result(server.execute(head, bucket, operation, idempotency_key).await)
+    from_result(server.execute(head, &body, operation).await)
 }
 
 /// Returns a script's source if it compiles. Compiling takes long, so it is done on a blocking thread.
@@ -85,33 +79,28 @@ pub(crate) async fn compile(head: &RequestHead, name: &ScriptName, body: &Bytes)
 pub(crate) async fn delete(
     server: &ServerState,
     head: &RequestHead,
-    bucket: &BucketName,
-    name: &ScriptName,
-    body: Bytes,
+    body: &mut RequestBody,
 ) -> Outcome {
+    let name = head.script()?;
+    let body = body.read().await?;
     let operation = Operation::DeleteScript { name: name.clone() };
-    let idempotency_key = read_idempotency_key(head, &body)?;
-    from_result(server.execute(head, bucket, operation, idempotency_key).await)
+    from_result(server.execute(head, &body, operation).await)
 }
 
 /// `GET …?source`: a script's source, for the bucket's owner.
-pub(crate) async fn read_source(
-    server: &ServerState,
-    head: &RequestHead,
-    bucket: &BucketName,
-    name: &ScriptName,
-) -> Outcome {
+pub(crate) async fn read_source(server: &ServerState, head: &RequestHead) -> Outcome {
+    let name = head.script()?;
     let find = |txn: &mut Transaction| {
         let script = txn.script(name)?;
         script.ok_or_else(|| Error::not_found(Missing::Script, name.as_str()))
     };
-    read_as_owner(server, head, bucket, |txn| Ok(text(find(txn)?.source.clone()))).await
+    read_as_owner(server, head, |txn| Ok(text(find(txn)?.source.clone()))).await
 }
 
 /// `GET /BUCKET/scripts/`: names, versions and sizes, for the bucket's owner.
-pub(crate) async fn list(server: &ServerState, head: &RequestHead, bucket: &BucketName) -> Outcome {
+pub(crate) async fn list(server: &ServerState, head: &RequestHead) -> Outcome {
     let format = Format::of(head)?;
-    read_as_owner(server, head, bucket, |txn| {
+    read_as_owner(server, head, |txn| {
         let infos: Vec<_> =
             txn.scripts()?.iter().map(|(name, script)| describe(name, script)).collect();
         format_list(&infos, format)
@@ -139,13 +128,9 @@ fn format_list(infos: &[ScriptInfo], format: Format) -> Result<Response> {
 }
 
 /// `GET …?metrics`: how often a script was called on this node, what the calls cost, and the last failures.
-pub(crate) async fn read_metrics(
-    server: &ServerState,
-    head: &RequestHead,
-    bucket: &BucketName,
-    name: &ScriptName,
-) -> Outcome {
-    read_as_owner(server, head, bucket, |txn| {
+pub(crate) async fn read_metrics(server: &ServerState, head: &RequestHead) -> Outcome {
+    let name = head.script()?;
+    read_as_owner(server, head, |txn| {
         let failures = own_failures(server, txn, name)?;
         let stats = server.node.group().script_stats(txn.bucket(), name);
         response::json(&ScriptMetrics {
@@ -175,19 +160,15 @@ fn own_failures(
 
 /// `GET …?failures`: the last failures of a script on all nodes, oldest first. The leader runs most calls, but another node
 /// may have led when a call failed, and each runs read-only scripts.
-pub(crate) async fn read_failures(
-    server: &ServerState,
-    head: &RequestHead,
-    bucket: &BucketName,
-    name: &ScriptName,
-) -> Outcome {
+pub(crate) async fn read_failures(server: &ServerState, head: &RequestHead) -> Outcome {
+    let name = head.script()?;
     let format = Format::of(head)?;
     let (mut revision, mut failures) = (0, Vec::new());
     let read = |txn: &mut Transaction| {
         (revision, failures) = (txn.read_revision(), own_failures(server, txn, name)?);
         Ok(text(""))
     };
-    read_as_owner(server, head, bucket, read).await?;
+    read_as_owner(server, head, read).await?;
     let answers = server.node.group().ask_others(&metrics_request(head)).await;
     let mut is_whole = true;
     for answer in answers {
@@ -234,15 +215,11 @@ fn failure_lines(failure: &ScriptFailure) -> String {
 }
 
 /// `GET …?versions`: the stored versions of a script, oldest first.
-pub(crate) async fn list_versions(
-    server: &ServerState,
-    head: &RequestHead,
-    bucket: &BucketName,
-    name: &ScriptName,
-) -> Outcome {
+pub(crate) async fn list_versions(server: &ServerState, head: &RequestHead) -> Outcome {
+    let name = head.script()?;
     let format = Format::of(head)?;
     let shown = Bytes::copy_from_slice(name.as_str().as_bytes());
-    read_as_owner(server, head, bucket, |txn| {
+    read_as_owner(server, head, |txn| {
         let infos: Vec<_> = script_versions::list(txn, name)?
             .iter()
             .map(|script| describe(&shown, script))

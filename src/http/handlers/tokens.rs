@@ -1,33 +1,26 @@
 //! Creates, lists and revokes tokens, for the bucket's owner.
 
-use bytes::Bytes;
-
 use super::owner::read_as_owner;
 use crate::api::{TokenInfo, TokenMinted};
 use crate::error::{Error, Result};
-use crate::http::request::body::BodyLimit;
+use crate::http::request::body::RequestBody;
 use crate::http::request::fields::Fields;
-use crate::http::request::head::RequestHead;
-use crate::http::request::idempotency::read_idempotency_key;
+use crate::http::request::head::{RequestHead, placeholder};
 use crate::http::response::format::{Format, format_rows};
 use crate::http::response::{Outcome, from_result, to_json};
 use crate::http::server::state::ServerState;
 use crate::kv::limits::TOKEN_TTL_DEFAULT;
-use crate::kv::{Answer, BucketName, Operation, Token, TokenRequest, parse_permissions, token};
-
-/// The limit on a body that asks for a token.
-pub(crate) const BODY_LIMIT: BodyLimit = BodyLimit { what: "a token's request", bytes: 16 << 10 };
+use crate::kv::{Answer, Operation, Token, TokenRequest, parse_permissions, token};
 
 /// `POST /BUCKET/tokens/`: creates a token.
 pub(crate) async fn mint(
     server: &ServerState,
     head: &RequestHead,
-    bucket: &BucketName,
-    body: Bytes,
+    body: &mut RequestBody,
 ) -> Outcome {
-    let idempotency_key = read_idempotency_key(head, &body)?;
+    let body = body.read().await?;
     let operation = Operation::MintToken(parse_request(&Fields::parse(head, &body)?)?);
-    let answer = server.execute(head, bucket, operation, idempotency_key).await?;
+    let answer = server.execute(head, &body, operation).await?;
     // The token exists by now, so an error here may not say that nothing was applied.
     from_result(format_token(head, answer).map_err(|e| Error::Unknown(e.to_string()).into()))
 }
@@ -60,9 +53,9 @@ fn format_token(head: &RequestHead, mut answer: Answer) -> Result<Answer> {
 }
 
 /// `GET /BUCKET/tokens/`: lists tokens by id, with what they permit. The tokens themselves are not stored.
-pub(crate) async fn list(server: &ServerState, head: &RequestHead, bucket: &BucketName) -> Outcome {
+pub(crate) async fn list(server: &ServerState, head: &RequestHead) -> Outcome {
     let format = Format::of(head)?;
-    read_as_owner(server, head, bucket, |txn| {
+    read_as_owner(server, head, |txn| {
         let infos: Vec<_> =
             token::list(txn)?.into_iter().map(|(id, token)| describe(id, token)).collect();
         format_rows(&infos, format, |info| {
@@ -85,17 +78,17 @@ fn describe(id: String, token: Token) -> TokenInfo {
 pub(crate) async fn revoke(
     server: &ServerState,
     head: &RequestHead,
-    bucket: &BucketName,
-    id: &str,
-    body: Bytes,
+    body: &mut RequestBody,
 ) -> Outcome {
-    let idempotency_key = read_idempotency_key(head, &body)?;
-    let operation = Operation::RevokeToken { id: id.to_owned() };
-    from_result(server.execute(head, bucket, operation, idempotency_key).await)
+    let body = body.read().await?;
+    let operation = Operation::RevokeToken { id: placeholder(&head.args.token)?.clone() };
+    from_result(server.execute(head, &body, operation).await)
 }
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use super::*;
     use crate::http::request::head::Origin;
     use crate::kv::{Execute, Permission};

@@ -10,19 +10,15 @@ use serde::de::{Error as _, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
+use crate::api::data::{Field, OPERATIONS};
 use crate::error::{Error, Result};
-use crate::http::request::body::BodyLimit;
+use crate::http::request::body::RequestBody;
 use crate::http::request::head::RequestHead;
-use crate::http::request::idempotency::read_idempotency_key;
 use crate::http::request::text::{parse_whole, without_bom};
 use crate::http::response::{Outcome, from_result};
 use crate::http::server::state::ServerState;
-use crate::kv::limits::{BATCH_OPERATIONS_MAX, TRANSACTION_BYTES_MAX};
-use crate::kv::{BatchOperation, BucketName, Key, Lifetime, Number, Operation};
-
-/// The limit on the body of a transaction.
-pub(crate) const BODY_LIMIT: BodyLimit =
-    BodyLimit { what: "a transaction", bytes: TRANSACTION_BYTES_MAX };
+use crate::kv::limits::BATCH_OPERATIONS_MAX;
+use crate::kv::{BatchOperation, Key, Lifetime, Number, Operation};
 
 /// The body: an object, so that other fields can be added beside the list.
 #[derive(Deserialize)]
@@ -34,20 +30,6 @@ struct Body<'a> {
 /// The operations as they were sent. The limits are checked while the body is parsed: parsed as a whole, a
 /// large body of nonsense would take many times its size in memory.
 struct Operations<'a>(Vec<BTreeMap<String, &'a RawValue>>);
-
-/// The fields that name an operation and its key, and the operations. A key that is no text comes in base64.
-const VERBS: [(&str, &str); 10] = [
-    ("set", "set"),
-    ("set_base64", "set"),
-    ("delete", "delete"),
-    ("delete_base64", "delete"),
-    ("incr", "incr"),
-    ("incr_base64", "incr"),
-    ("get", "get"),
-    ("get_base64", "get"),
-    ("check", "check"),
-    ("check_base64", "check"),
-];
 
 /// Maximum fields of an operation.
 const FIELDS_MAX: usize = 6;
@@ -117,12 +99,11 @@ const TOO_MANY: &str = "too many operations";
 pub(crate) async fn run(
     server: &ServerState,
     head: &RequestHead,
-    bucket: &BucketName,
-    body: Bytes,
+    body: &mut RequestBody,
 ) -> Outcome {
-    let idempotency_key = read_idempotency_key(head, &body)?;
+    let body = body.read().await?;
     let operation = Operation::Batch(parse_steps(&body, server.value_bytes_max)?);
-    from_result(server.execute(head, bucket, operation, idempotency_key).await)
+    from_result(server.execute(head, &body, operation).await)
 }
 
 fn parse_steps(body: &Bytes, value_bytes_max: usize) -> Result<Vec<BatchOperation>> {
@@ -176,18 +157,20 @@ struct Fields<'a> {
 
 impl Fields<'_> {
     fn checked_step(&self, value_bytes_max: usize) -> Result<BatchOperation> {
-        let step = self.step(value_bytes_max)?;
-        self.check_names(&step).map(|()| step)
-    }
-
-    fn step(&self, value_bytes_max: usize) -> Result<BatchOperation> {
-        let mut named = VERBS.iter().filter(|(name, _)| self.fields.contains_key(*name));
-        let (Some((name, verb)), None) = (named.next(), named.next()) else {
+        let mut named = self.fields.keys().filter_map(|name| {
+            let verb = name.strip_suffix("_base64").unwrap_or(name);
+            OPERATIONS.iter().find(|(own, _)| *own == verb).map(|operation| (name, operation))
+        });
+        let (Some((name, (verb, known))), None) = (named.next(), named.next()) else {
             return Err(self.wrong("name one of set, delete, incr, get, check with a key"));
         };
         let key = if name == verb { self.string(name)?.into() } else { self.base64(name)? };
-        let key = Key::parse(key)?;
-        Ok(match *verb {
+        let step = self.step(verb, Key::parse(key)?, value_bytes_max)?;
+        self.check_names(name, known).map(|()| step)
+    }
+
+    fn step(&self, verb: &str, key: Key, value_bytes_max: usize) -> Result<BatchOperation> {
+        Ok(match verb {
             "set" => {
                 let value = self.value()?;
                 if value.len() > value_bytes_max {
@@ -205,15 +188,8 @@ impl Fields<'_> {
     }
 
     /// Fails on an unknown field. If a misspelt `ttl` were ignored, a key would live for ever.
-    fn check_names(&self, step: &BatchOperation) -> Result<()> {
-        let known: &[&str] = match step {
-            BatchOperation::Set { .. } => &["value", "value_base64", "type", "ttl", "expires_at"],
-            BatchOperation::Increment { .. } => &["by", "ttl"],
-            BatchOperation::Delete { .. } | BatchOperation::Get { .. } => &[],
-            BatchOperation::Check { .. } => &["version"],
-        };
-        let is_known =
-            |name: &str| known.contains(&name) || VERBS.iter().any(|(verb, _)| *verb == name);
+    fn check_names(&self, verb: &str, known: &[Field]) -> Result<()> {
+        let is_known = |name: &str| name == verb || known.iter().any(|(own, _)| *own == name);
         match self.fields.keys().find(|name| !is_known(name)) {
             Some(name) => Err(self.wrong(&format!("`{}` is not known here", name.escape_debug()))),
             None => Ok(()),

@@ -27,17 +27,15 @@ use axum::body::Body;
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
 use http::{HeaderName, HeaderValue, Method, StatusCode};
-use serde::ser::SerializeMap;
-use serde::{Serialize, Serializer};
+use serde::Serialize;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
 
+use crate::api::KeyValue;
 use crate::error::{Error, Failure, Result};
 use crate::group::{Change, Commit, Event, Kind, Reason, Watch};
 use crate::http::request::head::RequestHead;
-use crate::http::response::bytes_json::{add_text, add_value};
 use crate::http::response::{self, Outcome};
 use crate::http::server::state::ServerState;
-use crate::kv::BucketName;
 use crate::metrics::OpenWatch;
 
 /// Maximum time that a client may take no piece.
@@ -53,11 +51,8 @@ const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 const BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
 /// Starts a watch.
-pub(crate) async fn watch(
-    server: &ServerState,
-    head: &RequestHead,
-    bucket: &BucketName,
-) -> Outcome {
+pub(crate) async fn watch(server: &ServerState, head: &RequestHead) -> Outcome {
+    let bucket = head.bucket()?;
     if head.method == Method::HEAD {
         return Err(Error::invalid("a watch has no HEAD: GET it").into());
     }
@@ -220,36 +215,18 @@ struct End {
     revision: u64,
 }
 
-/// A change as JSON, with the revision of its command.
-struct ChangeData<'a>(&'a Change, u64);
-
-impl Serialize for ChangeData<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> std::result::Result<S::Ok, S::Error> {
-        let ChangeData(change, revision) = self;
-        let record = match &change.kind {
-            Kind::Set(record) => Some(record),
-            Kind::Delete | Kind::Expire => None,
-        };
-        let mut data = serializer.serialize_map(None)?;
-        add_text(&mut data, "key", &change.key)?;
-        if let Some(record) = record {
-            add_value(&mut data, "value", &record.value)?;
-        }
-        data.serialize_entry("revision", revision)?;
-        if let Some(expires_at) = record.and_then(|record| record.expires_at) {
-            data.serialize_entry("expires_at", &expires_at)?;
-        }
-        data.end()
-    }
-}
-
 fn push_change(text: &mut Vec<u8>, change: &Change, revision: u64) {
-    let event = match &change.kind {
-        Kind::Set(_) => "set",
-        Kind::Delete => "delete",
-        Kind::Expire => "expire",
+    let (event, record) = match &change.kind {
+        Kind::Set(record) => ("set", Some(record)),
+        Kind::Delete => ("delete", None),
+        Kind::Expire => ("expire", None),
     };
-    push_event(text, event, None, &ChangeData(change, revision));
+    let data = KeyValue {
+        revision: Some(revision),
+        expires_at: record.and_then(|record| record.expires_at),
+        ..KeyValue::new(&change.key, record.map(|record| &record.value[..]))
+    };
+    push_event(text, event, None, &data);
 }
 
 /// Appends a server-sent event.

@@ -11,7 +11,6 @@ use http::{HeaderMap, HeaderName};
 
 use super::redirect::{issue_ticket, location};
 use crate::api::Applied;
-use crate::http::change::Change;
 use crate::http::request::head::RequestHead;
 use crate::http::request::ticket::check_hops;
 use crate::http::response::{APPLIED, Outcome, with_applied};
@@ -33,28 +32,13 @@ const HOP_BY_HOP: [HeaderName; 10] = [
     UPGRADE,
 ];
 
-/// Sends a change to the leader, once, and returns the leader's answer.
-pub(crate) async fn forward(
-    server: &ServerState,
-    head: &RequestHead,
-    change: &Change<'_>,
-    body: Bytes,
-) -> Outcome {
-    let ticket = match change {
-        // This node has redeemed the call's ticket: the leader needs one of its own.
-        Change::RunScript { bucket, .. } | Change::RunCalls { bucket }
-            if head.principal.get().is_some() =>
-        {
-            Some(issue_ticket(server, head, bucket).await?)
-        }
-        _ => None,
+/// Sends a request to the leader, once, and returns the leader's response.
+pub(crate) async fn forward(server: &ServerState, head: &RequestHead, body: Bytes) -> Outcome {
+    // This node has redeemed the request's ticket: the leader needs one of its own.
+    let ticket = match head.principal.get() {
+        Some(_) => Some(issue_ticket(server, head).await?),
+        None => None,
     };
-    if let Change::SetPolicy { .. } = change
-        && server.node.is_admin(&head.credential()?)
-    {
-        // A leader of version 1 answers that the admin key owns no bucket.
-        server.node.check_leader_version(2).await?;
-    }
     check_hops(head.origin.hops)?;
     server.admission.check_body_bytes()?;
     metrics::count_forward();

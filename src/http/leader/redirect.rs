@@ -17,7 +17,6 @@ use crate::http::request::head::RequestHead;
 use crate::http::request::ticket::{Ticket, add_ticket, check_hops};
 use crate::http::response::{self, Outcome, respond, with_applied};
 use crate::http::server::state::ServerState;
-use crate::kv::BucketName;
 use crate::metrics;
 
 /// Answers a script call with a redirect to the leader.
@@ -25,11 +24,10 @@ pub(crate) async fn redirect(
     server: &ServerState,
     head: &RequestHead,
     body: &mut RequestBody,
-    bucket: &BucketName,
     leader: &Member,
 ) -> Outcome {
     let ticket = match head.needs_ticket() {
-        true => Some(issue_ticket(server, head, bucket).await?),
+        true => Some(issue_ticket(server, head).await?),
         false => None,
     };
     // Another node may lead by now, and this ticket would be worthless there.
@@ -62,13 +60,13 @@ pub(crate) fn location(base_url: &str, path_and_query: &str, ticket: Option<&Tic
 pub(crate) async fn issue_ticket(
     server: &ServerState,
     head: &RequestHead,
-    bucket: &BucketName,
 ) -> std::result::Result<Ticket, Failure> {
     let hops = head.ticket.as_ref().map_or(0, |ticket| ticket.hops);
     check_hops(hops)?;
     let (method, path_and_query) = (head.method.as_str(), head.path_and_query());
     let credential = head.credential()?;
-    let nonce = server.node.issue_ticket(bucket, method, &path_and_query, &credential).await?;
+    let nonce =
+        server.node.issue_ticket(head.bucket()?, method, &path_and_query, &credential).await?;
     Ok(Ticket { nonce, hops: hops + 1 })
 }
 

@@ -1,8 +1,4 @@
-//! Decides where a request runs: on this node, or on the leader.
-//!
-//! Reads run on the node that the client asked, and so do calls of scripts that were uploaded as read-only.
-//! Everything else is a [`Change`] and runs on the leader. Another node passes it on: it redirects the client
-//! if a script is called (`redirect`), and forwards anything else (`forward`).
+//! Decides how a write reaches the leader, and when it may be retried.
 //!
 //! **A request is proposed or sent at most once.** The leader may change at any moment, and during an
 //! election there is none. A request is tried again only after an error that guarantees that nothing was
@@ -11,18 +7,13 @@
 
 use std::time::Duration;
 
-use http::HeaderMap;
 use tokio::time::Instant;
 
-use crate::api::Member;
 use crate::api::paths::IDEMPOTENCY_KEY;
 use crate::config::ScriptRouting;
 use crate::error::{Error, Failure, Result};
-use crate::group::Leader;
-use crate::http::change::Change;
 use crate::http::request::head::RequestHead;
 use crate::http::server::state::ServerState;
-use crate::kv::{BucketName, ScriptName};
 use crate::mutant::{self, Mutant};
 
 /// Maximum time that a request waits for a leader. On the new leader it may wait longer, until that is ready
@@ -31,58 +22,20 @@ const LEADER_WAIT: Duration = Duration::from_secs(2);
 /// Pause before a request is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// The place where a change runs.
-pub(crate) enum Route<'a> {
-    /// On this node, which leads.
-    Here,
-    /// On the leader; the client is redirected to it. The request calls scripts of this bucket.
-    Redirect(Member, &'a BucketName),
-    /// On the leader; this node sends it there and passes the answer on.
-    Forward,
-    /// Nowhere yet: no leader is known, or this node is about to hand over because its data is damaged.
-    NoLeader,
-}
-
-/// Decides where a change runs now.
-pub(crate) fn find_route<'a>(
-    server: &ServerState,
-    head: &RequestHead,
-    change: &Change<'a>,
-) -> Route<'a> {
-    // All buckets are in one Raft group. If there were several groups, this is where the leader of the group
-    // that has the change's bucket would be asked for.
-    match (server.node.group().leader(), change) {
-        (Leader::ThisNode, Change::ManageCluster(_)) => Route::Here,
-        (Leader::ThisNode, _) if server.node.group().damage().is_some() => Route::NoLeader,
-        (Leader::ThisNode, _) => Route::Here,
-        (Leader::Other(leader), Change::RunScript { bucket, .. } | Change::RunCalls { bucket })
-            if may_redirect(server, head) =>
-        {
-            Route::Redirect(leader, bucket)
-        }
-        (Leader::Other(_), _) => Route::Forward,
-        (Leader::Unknown, _) => Route::NoLeader,
-    }
-}
-
 /// Returns true if a script call is to be redirected. A forwarded one is not: the node that sent it cannot
 /// follow.
-fn may_redirect(server: &ServerState, head: &RequestHead) -> bool {
+pub(crate) fn may_redirect(server: &ServerState, head: &RequestHead) -> bool {
     server.script_routing == ScriptRouting::Redirect && head.origin.hops == 0
 }
 
 /// Returns true if a script call may run on any node: this node's state says that the script is read-only.
 ///
-/// A call with an `Idempotency-Key` always goes to the leader. It may be a repeat of one that ran when the
-/// script was not read-only yet, and only the leader can find the recorded answer.
-pub(crate) fn may_run_anywhere(
-    server: &ServerState,
-    headers: &HeaderMap,
-    bucket: &BucketName,
-    name: &ScriptName,
-) -> Result<bool> {
-    Ok(!headers.contains_key(IDEMPOTENCY_KEY)
-        && server.node.group().may_be_readonly(bucket, name)?)
+/// A call with an `Idempotency-Key` always goes to the leader. It may be a retry of one that ran when the
+/// script was not read-only yet, and only the leader can find the recorded response.
+pub(crate) fn may_run_anywhere(server: &ServerState, head: &RequestHead) -> Result<bool> {
+    let (bucket, name) = (head.bucket()?, head.script()?);
+    Ok(!head.headers.contains_key(IDEMPOTENCY_KEY)
+        && server.node.group_for(bucket).may_be_readonly(bucket, name)?)
 }
 
 /// Returns true if an error guarantees that nothing was proposed or sent, so that the request may be tried

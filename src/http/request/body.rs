@@ -21,12 +21,29 @@ const DRAIN_BYTES_MAX: usize = 8 << 20;
 /// Maximum time for that.
 const DRAIN_TIME: Duration = Duration::from_secs(2);
 
-/// The largest body that a kind of request may have.
+/// The largest body that an endpoint accepts.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BodyLimit {
     /// The body's name in the error message: "a value is limited to …".
-    pub(crate) what: &'static str,
-    pub(crate) bytes: usize,
+    what: &'static str,
+    /// `None` stands for `--value-bytes-max`.
+    bytes: Option<usize>,
+    /// True if it is stored as sent, even if it is compressed.
+    pub(crate) is_verbatim: bool,
+}
+
+impl BodyLimit {
+    pub(crate) const fn fixed(what: &'static str, bytes: usize) -> Self {
+        BodyLimit { what, bytes: Some(bytes), is_verbatim: false }
+    }
+
+    pub(crate) const fn value(what: &'static str) -> Self {
+        BodyLimit { what, bytes: None, is_verbatim: false }
+    }
+
+    pub(crate) const fn verbatim(self) -> Self {
+        BodyLimit { is_verbatim: true, ..self }
+    }
 }
 
 /// The body of a request. Once it is read, its bytes are kept: a request that waits for a leader needs them
@@ -36,6 +53,8 @@ pub(crate) struct RequestBody {
     unread: Option<Body>,
     bytes: Bytes,
     encoding: Encoding,
+    /// The name and the size of its limit.
+    limit: (&'static str, usize),
     /// True if the client sends the body only after `100 Continue`.
     held_back: bool,
     admission: Arc<Admission>,
@@ -52,24 +71,31 @@ impl RequestBody {
         admission: Arc<Admission>,
     ) -> Self {
         let (held_back, bytes) = (head.expects_continue(), Bytes::new());
-        RequestBody { unread: Some(body), bytes, encoding, held_back, admission, held: None }
+        let limit = ("a request body", 0);
+        RequestBody { unread: Some(body), bytes, encoding, limit, held_back, admission, held: None }
+    }
+
+    /// Sets the limit of [`RequestBody::read`].
+    pub(crate) fn limit_to(&mut self, limit: BodyLimit, value_bytes_max: usize) {
+        self.limit = (limit.what, limit.bytes.unwrap_or(value_bytes_max));
     }
 
     /// Reads and decodes the whole body. Fails as soon as more bytes than the limit have arrived.
-    pub(crate) async fn read(&mut self, limit: BodyLimit) -> Result<Bytes> {
+    pub(crate) async fn read(&mut self) -> Result<Bytes> {
         let Some(mut body) = self.unread.take() else { return Ok(self.bytes.clone()) };
-        let too_large = || Error::TooLarge { limit: limit.what, max: limit.bytes as u64 };
-        if http_body::Body::size_hint(&body).lower() > limit.bytes as u64 {
+        let (limit, max) = self.limit;
+        let too_large = || Error::TooLarge { limit, max: max as u64 };
+        if http_body::Body::size_hint(&body).lower() > max as u64 {
             self.unread = Some(body);
             self.drain().await;
             return Err(too_large());
         }
-        let whole = self.collect(Limited::new(&mut body, limit.bytes), too_large);
+        let whole = self.collect(Limited::new(&mut body, max), too_large);
         match tokio::time::timeout(BODY_TIME, whole).await {
             Ok(Ok(bytes)) if self.encoding == Encoding::Gzip => {
                 let count = |bytes| self.admission.add_body_bytes(&mut self.held, bytes);
-                let plain = gunzip(&bytes, limit.bytes, count)?;
-                if plain.len() > limit.bytes {
+                let plain = gunzip(&bytes, max, count)?;
+                if plain.len() > max {
                     return Err(too_large());
                 }
                 self.bytes = plain.into();
@@ -149,8 +175,6 @@ mod tests {
     use super::*;
     use crate::http::request::head::Origin;
 
-    const LIMIT: BodyLimit = BodyLimit { what: "a body", bytes: 8 };
-
     #[tokio::test]
     async fn the_limit_applies_to_the_bytes_that_arrive() {
         let head = http::Request::builder().uri("/").body(()).unwrap().into_parts().0;
@@ -159,23 +183,26 @@ mod tests {
             let chunks = (0..n).map(|_| Ok::<_, std::io::Error>(Bytes::from_static(b"1234")));
             Body::from_stream(futures::stream::iter(chunks))
         };
-        let new = |body, admission| RequestBody::new(&head, body, Encoding::Plain, admission);
+        let new = |body, admission| RequestBody {
+            limit: ("a body", 8),
+            ..RequestBody::new(&head, body, Encoding::Plain, admission)
+        };
         let body = |body| new(body, Arc::default());
         let mut whole = body(chunks(2));
-        assert_eq!(whole.read(LIMIT).await.unwrap(), "12341234");
-        assert_eq!(whole.read(LIMIT).await.unwrap(), "12341234", "kept");
-        let refused = body(chunks(3)).read(LIMIT).await.unwrap_err();
+        assert_eq!(whole.read().await.unwrap(), "12341234");
+        assert_eq!(whole.read().await.unwrap(), "12341234", "kept");
+        let refused = body(chunks(3)).read().await.unwrap_err();
         assert_eq!(refused.to_string(), "a body is limited to 8 bytes");
-        let known = body(Body::from("123456789")).read(LIMIT).await;
+        let known = body(Body::from("123456789")).read().await;
         assert!(matches!(known, Err(Error::TooLarge { .. })));
 
         let admission = Arc::new(Admission::new(0, 8));
         let mut first = new(chunks(2), admission.clone());
-        assert_eq!(first.read(LIMIT).await.unwrap(), "12341234");
-        let full = new(chunks(1), admission.clone()).read(LIMIT).await;
+        assert_eq!(first.read().await.unwrap(), "12341234");
+        let full = new(chunks(1), admission.clone()).read().await;
         assert!(matches!(full, Err(Error::Overloaded(_))));
         drop(first);
-        assert!(new(chunks(2), admission).read(LIMIT).await.is_ok());
+        assert!(new(chunks(2), admission).read().await.is_ok());
     }
 
     #[tokio::test]
@@ -190,9 +217,9 @@ mod tests {
         };
         let read = async |body: Vec<u8>, permits| {
             let admission = Arc::new(Admission::new(0, permits));
-            let limit = BodyLimit { bytes: 1 << 20, ..LIMIT };
             let mut body = RequestBody::new(&head, Body::from(body), Encoding::Gzip, admission);
-            body.read(limit).await.map(|bytes| bytes.len())
+            body.limit_to(BodyLimit::value("a body"), 1 << 20);
+            body.read().await.map(|bytes| bytes.len())
         };
         let full = compressed(&[7; 1 << 20]);
         assert_eq!(read(full.clone(), 2 << 20).await, Ok(1 << 20));

@@ -6,11 +6,9 @@ use std::io::Read;
 
 use axum::body::Body;
 use flate2::read::MultiGzDecoder;
-use http::Method;
 use http::header::CONTENT_ENCODING;
 
 use super::head::RequestHead;
-use super::path::Target;
 use crate::error::{Error, Result};
 
 /// Bytes that are decoded at a time.
@@ -28,10 +26,9 @@ pub(crate) enum Encoding {
 
 impl Encoding {
     /// The encoding of a request's body.
-    pub(crate) fn of(head: &RequestHead, target: &Target, body: &Body) -> Self {
-        let is_value = matches!(target, Target::Key(..)) && head.method != Method::PATCH;
+    pub(crate) fn of(head: &RequestHead, is_verbatim: bool, body: &Body) -> Self {
         let Some(name) = head.headers.get(CONTENT_ENCODING) else { return Encoding::Plain };
-        if is_value || http_body::Body::is_end_stream(body) {
+        if is_verbatim || http_body::Body::is_end_stream(body) {
             return Encoding::Plain;
         }
         match name.as_bytes().to_ascii_lowercase().as_slice() {

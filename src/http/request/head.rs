@@ -7,10 +7,11 @@ use base64::prelude::BASE64_STANDARD;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, EXPECT, IF_MATCH, IF_NONE_MATCH};
 use http::{HeaderMap, HeaderName, Method, Version, request};
 
+use super::path::PathArgs;
 use super::query::Query;
 use super::ticket::{Ticket, split_ticket};
 use crate::error::{Error, Result};
-use crate::kv::Credential;
+use crate::kv::{BucketName, Credential, Key, ScriptName};
 
 /// Maximum bytes of a client's path, query and headers, counted as HTTP/2 counts them. Peers accept 16 KiB,
 /// and a follower that forwards a request adds headers of its own. With this limit, leader and followers
@@ -37,6 +38,7 @@ pub(crate) struct RequestHead {
     pub(crate) version: Version,
     /// The path as the client sent it.
     pub(crate) path: String,
+    pub(crate) args: PathArgs,
     /// The query as the client sent it, without a ticket.
     pub(crate) raw_query: Option<String>,
     pub(crate) query: Query,
@@ -56,12 +58,28 @@ impl RequestHead {
             version: parts.version,
             path: parts.uri.path().to_owned(),
             query: Query::parse(raw_query.as_deref().unwrap_or_default().as_bytes()),
+            args: PathArgs::default(),
             raw_query,
             ticket: ticket.map(|ticket| Ticket::parse(&ticket)),
             headers: parts.headers,
             origin,
             principal: OnceLock::new(),
         }
+    }
+
+    /// The bucket in the path.
+    pub(crate) fn bucket(&self) -> Result<&BucketName> {
+        placeholder(&self.args.bucket)
+    }
+
+    /// The key in the path.
+    pub(crate) fn key(&self) -> Result<&Key> {
+        placeholder(&self.args.key)
+    }
+
+    /// The script in the path.
+    pub(crate) fn script(&self) -> Result<&ScriptName> {
+        placeholder(&self.args.script)
     }
 
     /// Replaces the method of a POST by that in its `X-HTTP-Method-Override`.
@@ -173,6 +191,11 @@ impl RequestHead {
     pub(crate) fn expects_continue(&self) -> bool {
         self.header(&EXPECT).is_some_and(|expect| expect.eq_ignore_ascii_case("100-continue"))
     }
+}
+
+/// The value of a placeholder that the endpoint's path must have.
+pub(crate) fn placeholder<T>(value: &Option<T>) -> Result<&T> {
+    value.as_ref().ok_or_else(|| Error::Internal("the path lacks a placeholder".to_owned()))
 }
 
 fn unreadable_credential() -> Error {

@@ -46,7 +46,7 @@ pub(crate) fn with_age(
         server.node.stop_if_damaged(&failure.error);
         // Also for a script: one that reads stale data is read-only, so nothing was applied.
         let applied = ErrorCode::of(&failure.error).applied();
-        with_applied(error_response(head, &failure, None), applied)
+        with_applied(error_response(head, &failure), applied)
     });
     let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
     response.headers_mut().insert(AGE, HeaderValue::from(age_ms));

@@ -1,7 +1,7 @@
 //! Answers with errors.
 
 use axum::response::Response;
-use http::header::{ACCEPT_ENCODING, ALLOW, CONTENT_ENCODING, RETRY_AFTER, WWW_AUTHENTICATE};
+use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderValue, StatusCode};
 
 use super::format::Format;
@@ -35,11 +35,7 @@ pub(crate) fn unknown_encoding_response(head: &RequestHead) -> Response {
 }
 
 /// Answers with an error: one line of text, or JSON if the request asks for it.
-pub(crate) fn error_response(
-    head: &RequestHead,
-    failure: &Failure,
-    allow: Option<&'static str>,
-) -> Response {
+pub(crate) fn error_response(head: &RequestHead, failure: &Failure) -> Response {
     let code = ErrorCode::of(&failure.error);
     let mut response = answer_error(head, &failure.error, code);
     let headers = response.headers_mut();
@@ -56,10 +52,6 @@ pub(crate) fn error_response(
         }
         ErrorCode::Unauthorized => {
             headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
-        }
-        ErrorCode::MethodNotAllowed => {
-            let allow = allow.unwrap_or_default();
-            headers.insert(ALLOW, HeaderValue::from_static(allow));
         }
         _ => {}
     }
@@ -123,17 +115,14 @@ mod tests {
     #[tokio::test]
     async fn an_error_is_a_line_of_text_or_json() {
         let failure = Failure { error: Error::NoLeader("an\nelection".into()), revision: Some(7) };
-        let plain = error_response(&head("/b/k", "*/*"), &failure, None);
+        let plain = error_response(&head("/b/k", "*/*"), &failure);
         assert_eq!(plain.headers()["retry-after"], "1");
         assert_eq!(plain.headers()["x-kvdb-revision"], "7");
         assert_eq!(shown(plain).await, "503 no leader: an election\n");
-        let json = error_response(&head("/b/k", "application/json"), &failure, None);
+        let json = error_response(&head("/b/k", "application/json"), &failure);
         assert_eq!(
             shown(json).await,
             r#"503 {"error":{"code":"no_leader","message":"no leader: an election","retryable":true,"applied":"no"}}"#
         );
-        let refused = Failure::from(Error::MethodNotAllowed("no".into()));
-        let refused = error_response(&head("/", "*/*"), &refused, Some("POST, OPTIONS"));
-        assert_eq!(refused.headers()["allow"], "POST, OPTIONS");
     }
 }

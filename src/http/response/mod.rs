@@ -1,6 +1,5 @@
 //! Makes responses, with the headers that every answer has.
 
-pub(super) mod bytes_json;
 pub(super) mod consistency;
 pub(super) mod etag;
 pub(super) mod failure;
@@ -13,7 +12,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
-    ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, ALLOW, CACHE_CONTROL, CONTENT_LENGTH,
+    ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, CACHE_CONTROL, CONTENT_LENGTH,
     CONTENT_TYPE, ETAG,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
@@ -173,13 +172,12 @@ fn set_script_header(headers: &mut HeaderMap, name: &str, value: &str) {
     }
 }
 
-/// The answer to `OPTIONS`. `Allow` has the methods of this path. Browsers may send any method: one that the
+/// The answer to `OPTIONS`. Browsers may send any method: one that the
 /// path does not support is answered 405.
-pub(crate) fn preflight(allow: &'static str) -> Response {
+pub(crate) fn preflight() -> Response {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::NO_CONTENT;
     let headers = response.headers_mut();
-    headers.insert(ALLOW, HeaderValue::from_static(allow));
     headers.insert(ACCESS_CONTROL_ALLOW_METHODS, ALLOWED_METHODS);
     headers.insert(ACCESS_CONTROL_ALLOW_HEADERS, ALLOWED_HEADERS);
     headers.insert(ACCESS_CONTROL_MAX_AGE, PREFLIGHT_SECONDS);

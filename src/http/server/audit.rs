@@ -9,12 +9,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use axum::response::Response;
 use governor::{DefaultDirectRateLimiter, Quota, RateLimiter};
-use http::Method;
 use http::header::LOCATION;
 
 use super::state::ServerState;
 use crate::http::request::head::RequestHead;
-use crate::http::request::path::Target;
 
 /// The log target of these lines.
 const AUDIT: &str = "kvdb::audit";
@@ -25,37 +23,6 @@ static LINES: LazyLock<DefaultDirectRateLimiter> =
     LazyLock::new(|| RateLimiter::direct(Quota::per_second(LINES_PER_SECOND)));
 /// Lines that were left out since the last one.
 static LEFT_OUT: AtomicU64 = AtomicU64::new(0);
-
-/// The name of what a request does, if it has a line.
-pub(crate) fn action(head: &RequestHead, target: &Target) -> Option<&'static str> {
-    if head.origin.hops > 0 || head.method == Method::OPTIONS {
-        return None;
-    }
-    let is = |method: Method| head.method == method;
-    let action = match target {
-        Target::BackupState if head.reads() => "copy all data",
-        Target::BackupLog if head.reads() => "copy the log",
-        _ if head.reads() => return None,
-        Target::Members if is(Method::POST) => "add a member",
-        Target::Promote(_) if is(Method::POST) => "promote a member",
-        Target::Member(_) if is(Method::DELETE) => "remove a member",
-        Target::Leader if is(Method::POST) => "move leadership",
-        Target::Snapshot if is(Method::POST) => "take a snapshot",
-        Target::Check if is(Method::POST) => "check the data",
-        Target::Renew if is(Method::POST) => "get a new copy of the data",
-        Target::Version if is(Method::POST) => "raise the cluster's version",
-        Target::Root if is(Method::POST) => "create a bucket",
-        Target::Bucket(_) if is(Method::PATCH) => "change a policy",
-        Target::Keys(_) if is(Method::DELETE) => "delete a bucket",
-        Target::Tokens(_) if is(Method::POST) => "issue a token",
-        Target::Token(..) if is(Method::DELETE) => "revoke a token",
-        Target::Script(..) if is(Method::PUT) => "upload a script",
-        Target::Script(..) if is(Method::DELETE) => "remove a script",
-        Target::Script(..) if head.query.get("rollback").is_some() => "roll back a script",
-        _ => return None,
-    };
-    Some(action)
-}
 
 /// Writes the line of an answered request.
 pub(crate) fn record(

@@ -194,7 +194,7 @@ async fn refuse(request: http::Request<Body>, origin: Origin, error: Error) -> R
     let (parts, body) = request.into_parts();
     let head = RequestHead::new(parts, origin);
     RequestBody::new(&head, body, Encoding::Plain, Arc::default()).drain().await;
-    let mut response = with_applied(error_response(&head, &error.into(), None), Applied::No);
+    let mut response = with_applied(error_response(&head, &error.into()), Applied::No);
     add_common_headers(response.headers_mut());
     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     response

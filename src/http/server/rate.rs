@@ -19,13 +19,12 @@ use governor::nanos::Nanos;
 use governor::state::StateStore;
 use governor::state::keyed::{HashMapStateStore, ShrinkableKeyedStateStore};
 use governor::{Quota, RateLimiter};
-use http::{HeaderMap, HeaderName, HeaderValue, Method};
+use http::{HeaderMap, HeaderName, HeaderValue};
 
 use crate::api::paths::{RATE_LIMIT, RATE_REMAINING, RATE_RESET};
 use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::http::request::head::RequestHead;
-use crate::http::request::path::Target;
 use crate::kv::BucketName;
 
 /// Maximum clients, and maximum buckets, with a count of their own.
@@ -45,21 +44,8 @@ impl Rates {
         }
     }
 
-    /// Counts a request. Returns what is left of the tighter limit; `None` if the request is not limited.
-    pub(crate) fn count(&self, head: &RequestHead, target: Option<&Target>) -> Option<RateStatus> {
-        let exempt = matches!(target, Some(Target::Livez | Target::Readyz | Target::Metrics));
-        if exempt || head.method == Method::OPTIONS {
-            return None;
-        }
-        self.count_call(head, target.and_then(Target::bucket))
-    }
-
-    /// The same for one more call in a request.
-    pub(crate) fn count_call(
-        &self,
-        head: &RequestHead,
-        bucket: Option<&BucketName>,
-    ) -> Option<RateStatus> {
+    /// Counts a request, or a line of a batch. Returns what is left of the tighter limit; `None` if there is no limit.
+    pub(crate) fn count(&self, head: &RequestHead) -> Option<RateStatus> {
         if head.origin.hops > 0 {
             return None;
         }
@@ -67,7 +53,11 @@ impl Rates {
         if client.as_ref().is_some_and(|status| status.remaining.is_none()) {
             return client;
         }
-        let bucket = self.bucket.as_ref().zip(bucket).map(|(limiter, name)| limiter.count(name));
+        let bucket = self
+            .bucket
+            .as_ref()
+            .zip(head.args.bucket.as_ref())
+            .map(|(limiter, name)| limiter.count(name));
         [client, bucket].into_iter().flatten().min_by_key(|status| status.remaining)
     }
 }
@@ -243,14 +233,11 @@ mod tests {
             bucket: Limiter::new("for this bucket", bucket),
         };
         let count = |rates: &Rates, line: &str, hops| {
-            let head = head(line, hops);
-            let target = Target::parse(&head.path);
-            rates.count(&head, target.as_ref().ok())
+            let mut head = head(line, hops);
+            let _ = crate::http::request::path::parse(&head.path, [].into_iter(), &mut head.args);
+            rates.count(&head)
         };
         let both = rates(3, 2);
-        for line in ["GET /livez", "GET /readyz", "GET /metrics", "OPTIONS /b/k"] {
-            assert_eq!(count(&both, line, 0), None, "{line}");
-        }
         assert_eq!(count(&both, "PUT /b/k", 1), None, "counted by the node that forwarded it");
         let first = count(&both, "PUT /b/k", 0).unwrap();
         assert_eq!((first.per_second, first.remaining), (2, Some(1)), "the tighter one");

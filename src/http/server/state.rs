@@ -1,13 +1,17 @@
 //! The state that all handlers share: the node, the edge's limits and its options.
 
+use bytes::Bytes;
+
 use std::sync::Arc;
 
 use super::admission::Admission;
 use super::rate::Rates;
 use crate::config::{Config, CreateBuckets, ScriptRouting};
+use crate::error::{Error, Result};
 use crate::executor::{BucketRequest, CallResult};
 use crate::http::request::head::RequestHead;
-use crate::kv::{BucketName, IdempotencyKey, Operation};
+use crate::http::request::idempotency::read_idempotency_key;
+use crate::kv::Operation;
 use crate::node::Node;
 
 /// The node, its limits, and the options that handlers need.
@@ -20,10 +24,12 @@ pub(crate) struct ServerState {
     pub(crate) script_routing: ScriptRouting,
     pub(crate) admission: Arc<Admission>,
     pub(crate) rates: Rates,
+    /// Returns the OpenAPI document. Handlers cannot import it: it is made from the table that names them.
+    pub(crate) openapi: fn() -> &'static str,
 }
 
 impl ServerState {
-    pub(crate) fn new(node: Node, config: &Config) -> Self {
+    pub(crate) fn new(node: Node, config: &Config, openapi: fn() -> &'static str) -> Self {
         ServerState {
             node,
             value_bytes_max: config.value_bytes_max,
@@ -32,18 +38,35 @@ impl ServerState {
             script_routing: config.script_routing,
             admission: Arc::default(),
             rates: Rates::new(config),
+            openapi,
         }
     }
 
-    /// Runs an operation on a bucket in the caller's name; only on the leader.
+    /// Runs an operation on the request's bucket as its caller; only on the leader. The body identifies a retry.
     pub(crate) async fn execute(
         &self,
         head: &RequestHead,
-        bucket: &BucketName,
+        body: &Bytes,
         operation: Operation,
-        idempotency_key: Option<IdempotencyKey>,
     ) -> CallResult {
+        let (bucket, idempotency_key) = (head.bucket()?, read_idempotency_key(head, body)?);
         let request = BucketRequest::Operation(operation, head.credential()?);
-        self.node.group().execute(bucket, request, idempotency_key).await
+        self.node.group_for(bucket).execute(bucket, request, idempotency_key).await
+    }
+
+    /// Fails unless the caller has sent the admin key.
+    pub(crate) fn check_admin(&self, head: &RequestHead) -> Result<()> {
+        let credential = head.credential()?;
+        if self.node.is_admin(&credential) {
+            return Ok(());
+        }
+        if !self.node.has_admin_key() {
+            let none = "nobody may: the node was started without --admin-key";
+            return Err(Error::Forbidden(none.to_owned()));
+        }
+        if credential.is_none() {
+            return Err(Error::Forbidden("the admin key is missing".to_owned()));
+        }
+        Err(Error::Unauthorized("the credential is not the admin key".to_owned()))
     }
 }

@@ -9,7 +9,8 @@ use bytes::{Bytes, BytesMut};
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 
-use super::answer::Kind;
+use super::response::Kind;
+use crate::api::data::RUN_FIELDS;
 use crate::api::paths;
 use crate::error::{Error, Result};
 use crate::executor::{self, BucketRequest};
@@ -124,8 +125,8 @@ impl Parser {
         };
         let credential = self.credential.clone();
         if fields.contains_key("run") {
-            let head = self.script_call(&fields)?;
-            return Ok((Kind::Script, (BucketRequest::Run(head, credential), once)));
+            let call = self.script_call(&fields)?;
+            return Ok((Kind::Script, (BucketRequest::Run(call, credential), once)));
         }
         let steps = match fields.remove("txn") {
             None => vec![parse_step(&fields, self.value_bytes_max)?],
@@ -193,8 +194,8 @@ fn string(name: &str, raw: &RawValue) -> Result<String> {
 
 /// A misspelt field must not be ignored.
 fn unknown(fields: &BTreeMap<String, &RawValue>, beside: &str) -> Error {
-    let known = ["run", "params", "body", "body_base64"];
-    let name = fields.keys().find(|name| beside == "`txn`" || !known.contains(&name.as_str()));
+    let is_known = |name: &String| RUN_FIELDS.iter().any(|(own, _)| own == name);
+    let name = fields.keys().find(|name| beside == "`txn`" || !is_known(name));
     let name = name.map_or("", String::as_str).escape_debug();
     Error::invalid(format!("`{name}` is not known beside {beside}"))
 }

@@ -14,9 +14,9 @@
 //!
 //! If the answers end before the lines do, the last one says why. The calls without an answer may have run or not.
 
-mod answer;
 mod line;
 mod relay;
+mod response;
 
 use std::collections::VecDeque;
 use std::io;
@@ -31,9 +31,9 @@ use http::header::CONTENT_TYPE;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use self::answer::{Kind, write_answer};
 use self::line::{Lines, Parser};
 pub(crate) use self::relay::relay;
+use self::response::{Kind, write_result};
 use crate::api::Applied;
 use crate::api::paths::IDEMPOTENCY_KEY;
 use crate::error::{Error, Result};
@@ -69,17 +69,17 @@ pub(crate) fn check(head: &RequestHead) -> Result<()> {
             "many calls cannot share an Idempotency-Key: give each line its `idempotency_key`";
         return Err(Error::invalid(text));
     }
-    head.check_unconditional()
+    Ok(())
 }
 
 /// Runs the calls of a request on this node, which leads. The answer begins before they have run.
 pub(crate) async fn run(
     server: &Arc<ServerState>,
     head: &RequestHead,
-    bucket: &BucketName,
     body: &mut RequestBody,
 ) -> Outcome {
-    server.node.group().check_bucket(bucket).await?;
+    let bucket = head.bucket()?;
+    server.node.group_for(bucket).check_bucket(bucket).await?;
     let parser = Parser::new(server, head, bucket)?;
     let input = begin(head, body).await?;
     let (client, answers) = mpsc::channel(1);
@@ -257,7 +257,7 @@ impl Stream {
         if std::mem::replace(&mut self.is_first, false) {
             return Ok(());
         }
-        let rate = self.server.rates.count_call(&self.head, Some(&self.bucket));
+        let rate = self.server.rates.count(&self.head);
         rate.map_or(Ok(()), |rate| rate.check())
     }
 
@@ -294,7 +294,7 @@ impl Stream {
             self.server.node.stop_if_damaged(&failure.error);
         }
         let was_refused = executor::is_refusal(&answer);
-        write_answer(&mut self.text, kind, &self.bucket, answer);
+        write_result(&mut self.text, kind, &self.bucket, &answer);
         if was_refused {
             // None of the calls behind it runs here.
             self.is_at_end = true;

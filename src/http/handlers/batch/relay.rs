@@ -12,11 +12,11 @@ use http::{HeaderValue, StatusCode};
 use http_body_util::BodyExt;
 use tokio::sync::mpsc;
 
-use super::answer::{Kind, write_answer};
 use super::line::Lines;
+use super::response::{Kind, write_line, write_result};
 use super::{IDLE_TIME, TICK, answer_with, begin, idle, stopping};
+use crate::api::{Applied, BatchResponse, ErrorBody};
 use crate::error::{Error, Failure, Result};
-use crate::http::change::Change;
 use crate::http::leader::forward::forward;
 use crate::http::leader::route::LeaderRetry;
 use crate::http::request::body::RequestBody;
@@ -33,10 +33,9 @@ const CALLS_MAX: usize = 64;
 pub(crate) async fn relay(
     server: &Arc<ServerState>,
     head: &RequestHead,
-    bucket: &BucketName,
     body: &mut RequestBody,
 ) -> Outcome {
-    let mut head = head.clone();
+    let (bucket, mut head) = (head.bucket()?, head.clone());
     head.headers.insert(ACCEPT, HeaderValue::from_static("application/json"));
     let input = begin(&head, body).await?;
     // Else the leader would refuse a whole group whose first line is no call.
@@ -80,7 +79,7 @@ impl Relay {
                 Ok(_) => return,
                 Err(failure) => {
                     let mut text = Vec::new();
-                    write_answer(&mut text, Kind::Script, &self.bucket, Err(failure));
+                    write_result(&mut text, Kind::Script, &self.bucket, &Err(failure));
                     // An error means that the client has gone.
                     return drop(self.client.send(text.into()).await);
                 }
@@ -113,9 +112,9 @@ impl Relay {
     }
 
     async fn forward(&self, calls: Bytes) -> std::result::Result<Bytes, Failure> {
-        let (change, retry) = (Change::RunCalls { bucket: &self.bucket }, LeaderRetry::begin());
+        let retry = LeaderRetry::begin();
         loop {
-            match forward(&self.server, &self.head, &change, calls.clone()).await {
+            match forward(&self.server, &self.head, calls.clone()).await {
                 Ok(response) => return Ok(read_answers(response).await?),
                 Err(failure) => retry.pause_after(failure).await?,
             }
@@ -126,10 +125,7 @@ impl Relay {
 /// Returns true if the last answer tells the client that no call behind it has run.
 fn ends_with_refusal(answers: &[u8]) -> bool {
     let last = answers.trim_ascii_end().rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
-    last.starts_with(br#"{"status":503,"#)
-        && serde_json::from_slice::<serde_json::Value>(last).is_ok_and(|answer| {
-            answer.pointer("/error/code").is_some_and(|code| code == "no_leader")
-        })
+    serde_json::from_slice(last).is_ok_and(|last: BatchResponse| last.code() == "no_leader")
 }
 
 async fn read_answers(response: axum::response::Response) -> Result<Bytes> {
@@ -141,9 +137,13 @@ async fn read_answers(response: axum::response::Response) -> Result<Bytes> {
         return Ok(body);
     }
     // An error for the request as a whole: it answers the first call.
-    let head = format!(r#"{{"status":{},"applied":"no","#, status.as_u16());
-    let rest = body.strip_prefix(b"{").unwrap_or(b"\"error\":null}");
-    Ok([head.as_bytes(), rest, b"\n"].concat().into())
+    let error = serde_json::from_slice(&body).ok().map(|body: ErrorBody| body.error);
+    let mut text = Vec::new();
+    write_line(
+        &mut text,
+        &BatchResponse { error, ..BatchResponse::new(status.as_u16(), Applied::No) },
+    );
+    Ok(text.into())
 }
 
 #[cfg(test)]
@@ -155,7 +155,7 @@ mod tests {
         let (bucket, mut text) = (BucketName::parse("shop").unwrap(), Vec::new());
         let errors = [Error::Overloaded("no_leader".to_owned()), Error::NotLeader { leader: None }];
         let ends = errors.map(|error| {
-            write_answer(&mut text, Kind::Script, &bucket, Err(error.into()));
+            write_result(&mut text, Kind::Script, &bucket, &Err(error.into()));
             ends_with_refusal(&text)
         });
         assert_eq!(ends, [false, true]);

@@ -1,0 +1,254 @@
+//! The wire types that carry keys and values: lists, transactions, batches, dry runs and watches.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize, Serializer};
+use serde_json::value::RawValue;
+use serde_json::{Map, Value, json};
+
+use super::error::Applied;
+use super::types::ErrorDetail;
+use crate::kv::json::value_fields;
+
+/// Returns the fields `NAME` and `NAME_base64` for some bytes: the second is set if they are not UTF-8.
+#[must_use]
+pub fn text_fields(bytes: &[u8]) -> (Option<Cow<'_, str>>, Option<String>) {
+    match std::str::from_utf8(bytes) {
+        Ok(text) => (Some(text.into()), None),
+        Err(_) => (None, Some(BASE64_STANDARD.encode(bytes))),
+    }
+}
+
+/// A write of a dry run, or a change that a watch reports.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct KeyValue {
+    /// The key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// The key, if it is not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key_base64: Option<String>,
+    /// The value. A deletion has `null` in a dry run, and none in a watch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<Value>", extend("type" = ["string", "number", "null"]))]
+    pub value: Option<Box<RawValue>>,
+    /// The value, if it is not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub value_base64: Option<String>,
+    /// In a watch: the revision of the change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revision: Option<u64>,
+    /// In a watch: the expiry of the key, in Unix milliseconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expires_at: Option<u64>,
+    /// In a dry run: true if only the beginning of the value is shown.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub truncated: bool,
+}
+
+impl KeyValue {
+    /// Encodes a key and its value.
+    #[must_use]
+    pub fn new(key: &[u8], value: Option<&[u8]>) -> Self {
+        let (key, key_base64) = text_fields(key);
+        let (value, value_base64) = value.map(value_fields).unwrap_or_default();
+        KeyValue {
+            key: key.map(Cow::into_owned),
+            key_base64,
+            value,
+            value_base64,
+            ..KeyValue::default()
+        }
+    }
+}
+
+/// The headers that a script has set.
+#[derive(Debug, Default, JsonSchema)]
+pub struct Headers<'a>(#[schemars(with = "BTreeMap<String, String>")] pub &'a [(String, String)]);
+
+impl Serialize for Headers<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.0.iter().map(|(name, value)| (name, value)))
+    }
+}
+
+/// The report of a dry run.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct DryRun<'a> {
+    /// The status of the script's response.
+    pub status: u16,
+    /// Its headers.
+    #[serde(skip_deserializing)]
+    pub headers: Headers<'a>,
+    /// Its body.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub output: Option<Cow<'a, str>>,
+    /// Its body, if it is not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub output_base64: Option<String>,
+    /// The message, if the script failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    /// The keys that it read.
+    pub reads: Vec<String>,
+    /// The keys that it wrote.
+    pub writes: Vec<KeyValue>,
+    /// The lines that it logged.
+    pub logs: Vec<String>,
+    /// The first writes that were rejected, with the reasons.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub refused_writes: Vec<String>,
+    /// The cost.
+    pub cost: DryRunCost,
+    /// True if anything was left out.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub truncated: bool,
+}
+
+/// The cost of a dry run.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct DryRunCost {
+    /// Steps.
+    pub fuel: u64,
+    /// Microseconds.
+    pub micros: u64,
+    /// Bytes of memory.
+    pub memory: u64,
+}
+
+/// The response to one line of a batch.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct BatchResponse<'a> {
+    /// The HTTP status that the call would have had alone.
+    pub status: u16,
+    /// The outcome.
+    pub applied: Applied,
+    /// True if this is the recorded response to an earlier call with the same idempotency key.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replayed: bool,
+    /// The revision of the bucket.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revision: Option<u64>,
+    /// The result of each operation.
+    #[serde(skip_serializing_if = "Option::is_none", skip_deserializing)]
+    #[schemars(with = "Option<Vec<crate::kv::OperationResult>>")]
+    pub results: Option<&'a RawValue>,
+    /// The headers of a script's response, unless they are the default.
+    #[serde(skip_serializing_if = "Option::is_none", skip_deserializing)]
+    pub headers: Option<Headers<'a>>,
+    /// The body of a script's response.
+    #[serde(skip_serializing_if = "Option::is_none", skip_deserializing)]
+    pub body: Option<Cow<'a, str>>,
+    /// That body, if it is not UTF-8.
+    #[serde(skip_serializing_if = "Option::is_none", skip_deserializing)]
+    pub body_base64: Option<String>,
+    /// The reason for a failure.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<ErrorDetail>,
+}
+
+impl BatchResponse<'_> {
+    /// A response without further fields.
+    #[must_use]
+    pub fn new(status: u16, applied: Applied) -> Self {
+        BatchResponse {
+            status,
+            applied,
+            replayed: false,
+            revision: None,
+            results: None,
+            headers: None,
+            body: None,
+            body_base64: None,
+            error: None,
+        }
+    }
+
+    /// The code of its error; empty if it has none.
+    #[must_use]
+    pub fn code(&self) -> &str {
+        self.error.as_ref().map_or("", |error| &error.code)
+    }
+}
+
+/// The name of a field, and its JSON types; none stands for any.
+pub type Field = (&'static str, &'static [&'static str]);
+
+const TEXT: &[&str] = &["string"];
+const INTEGER: &[&str] = &["integer"];
+
+/// The operations of a transaction, with their further fields. A table instead of a struct, because values are parsed
+/// without losing their spelling. The key is in the field `VERB`, or in `VERB_base64`.
+pub const OPERATIONS: [(&str, &[Field]); 5] = [
+    (
+        "set",
+        &[
+            ("value", &[]),
+            ("value_base64", TEXT),
+            ("type", TEXT),
+            ("ttl", INTEGER),
+            ("expires_at", INTEGER),
+        ],
+    ),
+    ("delete", &[]),
+    ("incr", &[("by", &["number"]), ("ttl", INTEGER)]),
+    ("get", &[]),
+    ("check", &[("version", &["integer", "null"])]),
+];
+
+/// The fields of a script call in a batch.
+pub const RUN_FIELDS: &[Field] =
+    &[("run", TEXT), ("params", &["object"]), ("body", &[]), ("body_base64", TEXT)];
+
+fn object(fields: &[Field], mut properties: Map<String, Value>, required: &[&str]) -> Value {
+    for (name, kinds) in fields {
+        let schema = match kinds {
+            [] => json!({ "description": "A string is stored verbatim, anything else as JSON" }),
+            ["integer"] => json!({ "type": "integer", "minimum": 0 }),
+            [kind] => json!({ "type": kind }),
+            kinds => json!({ "type": kinds }),
+        };
+        properties.insert((*name).to_owned(), schema);
+    }
+    json!({ "type": "object", "properties": properties, "required": required })
+}
+
+fn operations() -> Vec<Value> {
+    let forms = OPERATIONS.iter().flat_map(|(verb, fields)| {
+        [(*verb).to_owned(), format!("{verb}_base64")].map(|key| {
+            let required = if *verb == "check" { vec![&*key, "version"] } else { vec![&*key] };
+            let text = json!({ "type": "string", "minLength": 1 });
+            object(fields, Map::from_iter([(key.clone(), text)]), &required)
+        })
+    });
+    forms.collect()
+}
+
+/// The schema of a transaction.
+#[must_use]
+pub fn transaction() -> Value {
+    let list = json!({ "type": "array", "items": { "anyOf": operations() } });
+    object(&[], Map::from_iter([("txn".to_owned(), list)]), &["txn"])
+}
+
+/// The schema of one line of a batch.
+#[must_use]
+pub fn batch_request() -> Value {
+    let calls =
+        [vec![object(RUN_FIELDS, Map::new(), &["run"]), transaction()], operations()].concat();
+    json!({ "anyOf": calls, "properties": { "idempotency_key": { "type": "string" } } })
+}
+
+/// The schema of a list of keys: `KEY` or `[KEY,VALUE]` for each.
+#[must_use]
+pub fn keys() -> Value {
+    let binary = |name| object(&[(name, TEXT)], Map::new(), &[name]);
+    let (text, key) = (json!({ "type": "string" }), binary("key_base64"));
+    let value = json!({ "anyOf": [{ "type": ["string", "number"] }, binary("value_base64")] });
+    let pair = json!({ "type": "array", "prefixItems": [{ "anyOf": [text, key] }, value], "items": false });
+    json!({ "type": "array", "items": { "anyOf": [text, key, pair] } })
+}

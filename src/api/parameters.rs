@@ -1,0 +1,129 @@
+//! The parameters of requests and the headers of responses.
+
+use serde_json::{Value, json};
+
+use crate::kv::limits::TTL_SECONDS_MAX;
+
+/// A parameter of a request.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Parameter {
+    /// Its name among the components of the OpenAPI document.
+    pub id: &'static str,
+    /// Its name in the request.
+    pub name: &'static str,
+    /// `path`, `query` or `header`.
+    pub place: &'static str,
+    /// Its valid values.
+    pub values: Values,
+    /// Its meaning.
+    pub about: &'static str,
+}
+
+/// The valid values of a parameter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Values {
+    /// Any text.
+    Text,
+    /// A text that matches this regular expression.
+    Pattern(&'static str),
+    /// One of these words.
+    OneOf(&'static [&'static str]),
+    /// An integer from 0 to this maximum.
+    Integer(u64),
+    /// True unless it is absent or off.
+    Flag,
+}
+
+impl Values {
+    /// The JSON Schema.
+    #[must_use]
+    pub fn schema(self) -> Value {
+        match self {
+            Values::Text => json!({ "type": "string" }),
+            Values::Pattern(pattern) => json!({ "type": "string", "pattern": pattern }),
+            Values::OneOf(values) => json!({ "type": "string", "enum": values }),
+            Values::Integer(max) => json!({ "type": "integer", "minimum": 0, "maximum": max }),
+            Values::Flag => json!({ "type": "boolean" }),
+        }
+    }
+}
+
+/// Declares a constant for each row, and [`ALL`].
+macro_rules! parameters {
+    ($( $constant:ident: $place:ident $id:literal $(as $name:literal)?, $values:expr, $about:literal; )*) => {
+        $(
+            #[doc = $about]
+            pub const $constant: Parameter = Parameter {
+                id: $id,
+                name: [$($name,)? $id][0],
+                place: stringify!($place),
+                values: { use Values::*; $values },
+                about: $about,
+            };
+        )*
+
+        /// All parameters.
+        pub const ALL: &[Parameter] = &[$($constant),*];
+    };
+}
+
+parameters! {
+    BUCKET: path "bucket", Pattern("^[A-Za-z0-9_-]{1,64}$"), "Name of the bucket";
+    KEY: path "key", Pattern(r"^[\s\S]{1,1024}$"), "The key: 1 to 1024 bytes, percent-encoded; may contain slashes";
+    SCRIPT: path "script", Pattern(r"^[A-Za-z0-9_.-]+(/[A-Za-z0-9_.-]+)*$"), "Name of the script: 1 to 128 bytes";
+    TOKEN: path "token", Pattern("^[A-Za-z0-9_-]{22}$"), "ID of the token";
+    NODE: path "node", Integer(u64::MAX), "ID of the node";
+
+    TTL: query "ttl", Integer(TTL_SECONDS_MAX), "Time to live in seconds, 0 for none; default: the bucket's `default_ttl`";
+    CONSISTENCY: query "consistency", OneOf(&["linearizable", "stale"]), "Default: `linearizable`";
+    MIN_REVISION: query "min_revision", Integer(u64::MAX), "Wait up to 2 s for this revision of the bucket";
+    PREFIX: query "prefix", Text, "Only keys that begin with this";
+    START: query "start", Text, "Only this key and later ones";
+    END: query "end", Text, "Only keys before this one";
+    CURSOR: query "cursor", Pattern("^[A-Za-z0-9_-]+$"), "`X-Kvdb-Cursor` of the previous page";
+    LIMIT: query "limit", Integer(u64::MAX), "Maximum number of keys; default of a list: 10000";
+    SKIP: query "skip", Integer(u64::MAX), "Number of keys to skip; default: 0";
+    REVERSE: query "reverse", Flag, "Descending order";
+    VALUES: query "values", Flag, "Include values";
+    FORMAT: query "format", OneOf(&["text", "json", "jsonl"]), "Overrides `Accept`; default: `text`";
+    WATCH: query "watch", Flag, "Stream changes instead of listing";
+    SINCE: query "since", Integer(u64::MAX), "With `watch`: start after this revision";
+    EXPORT: query "export", Flag, "Export the whole bucket instead of listing";
+    FROM: query "from", Integer(u64::MAX), "The first log entry";
+    POLICY: query "policy", Flag, "Return the policy";
+    SOURCE: query "source", Flag, "Return the source instead of running the script";
+    VERSIONS: query "versions", Flag, "List the versions instead of running the script";
+    METRICS: query "metrics", Flag, "Return this node's statistics instead of running the script";
+    FAILURES: query "failures", Flag, "List recent failures on all nodes instead of running the script";
+    READONLY: query "readonly", Flag, "Forbid writes, so that any node can run the script";
+    RUN_AS: query "run_as", OneOf(&["caller", "owner"]), "The permissions of the script; default: `caller`";
+    WRITES: query "writes", Flag, "Return 200 only if the cluster also commits writes";
+    WAIT: query "wait", Integer(u64::MAX), "Seconds to wait for the learner to catch up; default and maximum: 15";
+    ROLLBACK: query "rollback", Integer(u64::MAX), "Make this version current instead of running the script";
+    DRY_RUN: query "dry_run", Flag, "Report what would happen, and write nothing";
+    DRY_RUN_AS: query "dry_run_as", Text, "A dry run with the permissions of this key or token, or of `stranger`";
+
+    IF_MATCH: header "IfMatch" as "If-Match", Pattern(r#"^(\*|(W/)?"[0-9]{1,18}")$"#),
+        "Write only if the key has this version (`\"12\"`), or exists (`*`)";
+    IF_NONE_MATCH: header "IfNoneMatch" as "If-None-Match", Text, "Return 304 if the key still has this version";
+    IF_ABSENT: header "IfAbsent" as "If-None-Match", OneOf(&["*"]), "Write only if the key does not exist";
+    IDEMPOTENCY_KEY: header "IdempotencyKey" as "Idempotency-Key", Pattern("^[!-~]{1,255}$"),
+        "A retry with the same key gets the recorded response";
+    CREATION_KEY: header "CreationKey" as "Idempotency-Key", Pattern("^[!-~]{16,255}$"),
+        "A retry with the same key gets the recorded response; must be unguessable, such as a UUID";
+    LAST_EVENT_ID: header "LastEventId" as "Last-Event-ID", Pattern("^[0-9]{1,18}$"), "With `watch`: resume after this revision";
+}
+
+/// Name, JSON type and meaning of each response header.
+pub const RESPONSE_HEADERS: &[(&str, &str, &str)] = &[
+    ("ETag", "string", "The version of the key, in quotes"),
+    ("Location", "string", "The URL to call instead, or that of the new bucket"),
+    ("Retry-After", "integer", "Seconds to wait before a retry"),
+    ("X-Kvdb-Age-Ms", "integer", "Upper bound on the staleness of a stale read"),
+    ("X-Kvdb-Applied", "string", "The outcome of a write: `yes`, `no` or `unknown`"),
+    ("X-Kvdb-Cursor", "string", "The `cursor` of the next page, if there is one"),
+    ("X-Kvdb-Expires-At", "integer", "Expiry of the key, in Unix milliseconds"),
+    ("X-Kvdb-Refused-Writes", "integer", "Number of the script's writes that were rejected"),
+    ("X-Kvdb-Revision", "integer", "The bucket revision that the response reflects"),
+    ("X-Kvdb-Truncated", "string", "`true` if the default limit applied, or a node is missing"),
+];

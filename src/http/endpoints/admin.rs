@@ -1,0 +1,205 @@
+//! The endpoints of monitoring, backups and cluster administration.
+
+use futures::FutureExt;
+use futures::future::ready;
+use http::Method;
+
+use super::model::{BYTES, DEFAULT, Endpoint, JSON, LINES, Media, Needs, Runs, TEXT, json};
+use crate::api::ErrorCode::{Conflict, Corrupt, MemberNotFound, NoLeader};
+use crate::api::parameters::{CURSOR, FORMAT, FROM, LIMIT, PREFIX, WAIT, WRITES};
+use crate::api::{self, paths};
+use crate::http::handlers::{backup, bucket_list, cluster, health};
+
+const STATUS: &[Media] = &[json::<api::Status>("Status")];
+const VERSIONS: &[Media] = &[json::<api::Versions>("Versions")];
+
+const PROBE: Endpoint =
+    Endpoint { runs: Runs::Probe, returns: &[TEXT], metric: "health", ..DEFAULT };
+const COPY: Endpoint = Endpoint {
+    needs: Needs::Admin,
+    runs: Runs::Replica,
+    returns: &[Media { kind: "application/octet-stream", ..BYTES }],
+    metric: "backup",
+    ..DEFAULT
+};
+const CHANGE: Endpoint = Endpoint {
+    method: Method::POST,
+    needs: Needs::Admin,
+    runs: Runs::Cluster,
+    returns: STATUS,
+    errors: &[MemberNotFound],
+    metric: "members",
+    ..DEFAULT
+};
+
+pub(super) const ENDPOINTS: &[Endpoint] = &[
+    Endpoint {
+        id: "live",
+        summary: "Return 200 while the process runs",
+        path: paths::LIVEZ,
+        handler: |_, _, _| ready(Ok(health::livez())).boxed(),
+        ..PROBE
+    },
+    Endpoint {
+        id: "ready",
+        summary: "Return 200 if this node is ready for clients, else 503",
+        path: paths::READYZ,
+        parameters: &[WRITES],
+        errors: &[NoLeader],
+        handler: |server, head, _| {
+            ready(Ok(health::readyz(server, head.query.flag("writes")))).boxed()
+        },
+        ..PROBE
+    },
+    Endpoint {
+        id: "metrics",
+        summary: "Get metrics in Prometheus' text format",
+        path: paths::METRICS,
+        metric: "metrics",
+        handler: |server, _, _| ready(Ok(health::render_metrics(server))).boxed(),
+        ..PROBE
+    },
+    Endpoint {
+        id: "openapi",
+        summary: "Get this document",
+        path: paths::OPENAPI,
+        returns: &[Media { kind: JSON, ..BYTES }],
+        metric: "openapi",
+        handler: |server, _, _| ready(Ok(health::openapi(server))).boxed(),
+        ..DEFAULT
+    },
+    Endpoint {
+        id: "clusterStatus",
+        summary: "Get members, leader and log indexes, as this node sees them",
+        path: paths::CLUSTER,
+        returns: STATUS,
+        metric: "cluster",
+        handler: |server, _, _| ready(cluster::status(server)).boxed(),
+        ..DEFAULT
+    },
+    Endpoint {
+        id: "digest",
+        summary: "Get checksums of this node's state; bucket names only with the admin key",
+        path: paths::DIGEST,
+        returns: &[json::<api::Digest>("Digest")],
+        errors: &[Corrupt],
+        metric: "digest",
+        handler: |server, head, _| cluster::digest(server, head).boxed(),
+        ..DEFAULT
+    },
+    Endpoint {
+        id: "listBuckets",
+        summary: "List all buckets by name, with their sizes",
+        path: paths::BUCKETS,
+        parameters: &[PREFIX, CURSOR, LIMIT, FORMAT],
+        returns: &[TEXT, json::<Vec<api::BucketSize>>("Buckets"), LINES],
+        metric: "buckets",
+        handler: |server, head, _| bucket_list::list(server, head).boxed(),
+        ..COPY
+    },
+    Endpoint {
+        id: "copyState",
+        summary: "Copy all rows of this node for a backup, as length-prefixed parts",
+        path: paths::BACKUP_STATE,
+        audit: Some("copy all data"),
+        handler: |server, _, _| backup::state(server).boxed(),
+        ..COPY
+    },
+    Endpoint {
+        id: "copyLog",
+        summary: "Copy the applied log entries of this node for a backup, as length-prefixed parts",
+        path: paths::BACKUP_LOG,
+        parameters: &[FROM],
+        errors: &[Conflict],
+        audit: Some("copy the log"),
+        handler: |server, head, _| backup::log(server, head).boxed(),
+        ..COPY
+    },
+    Endpoint {
+        id: "addMember",
+        summary: "Add a node as a learner",
+        path: paths::MEMBERS,
+        body: &[json::<api::AddMember>("AddMember")],
+        audit: Some("add a member"),
+        handler: |server, _, body| cluster::add_member(server, body).boxed(),
+        ..CHANGE
+    },
+    Endpoint {
+        id: "removeMember",
+        summary: "Remove a node; its ID cannot be reused",
+        method: Method::DELETE,
+        path: "/-/cluster/members/{node}",
+        audit: Some("remove a member"),
+        handler: |server, head, _| cluster::remove_member(server, head).boxed(),
+        ..CHANGE
+    },
+    Endpoint {
+        id: "promote",
+        summary: "Make a learner a voter",
+        path: "/-/cluster/members/{node}/promote",
+        parameters: &[WAIT],
+        audit: Some("promote a member"),
+        handler: |server, head, _| cluster::promote(server, head).boxed(),
+        ..CHANGE
+    },
+    Endpoint {
+        id: "transferLeader",
+        summary: "Transfer leadership to a voter",
+        path: paths::LEADER,
+        body: &[json::<api::TransferLeader>("TransferLeader")],
+        audit: Some("move leadership"),
+        metric: "leader",
+        handler: |server, _, body| cluster::transfer_leader(server, body).boxed(),
+        ..CHANGE
+    },
+    Endpoint {
+        id: "snapshot",
+        summary: "Take a snapshot on this node",
+        path: paths::SNAPSHOT,
+        runs: Runs::Node,
+        audit: Some("take a snapshot"),
+        metric: "snapshot",
+        handler: |server, _, _| cluster::snapshot(server).boxed(),
+        ..CHANGE
+    },
+    Endpoint {
+        id: "checkData",
+        summary: "Start a scrub on all members; the status shows the results",
+        path: paths::CHECK,
+        audit: Some("check the data"),
+        metric: "integrity",
+        handler: |server, _, _| cluster::check(server).boxed(),
+        ..CHANGE
+    },
+    Endpoint {
+        id: "renewData",
+        summary: "Resync this node from the leader; the status shows when it is done",
+        path: paths::RENEW,
+        runs: Runs::Node,
+        audit: Some("get a new copy of the data"),
+        metric: "integrity",
+        handler: |server, _, _| cluster::renew(server).boxed(),
+        ..CHANGE
+    },
+    Endpoint {
+        id: "versions",
+        summary: "Get the cluster version, and those of the members",
+        path: paths::VERSION,
+        returns: VERSIONS,
+        metric: "version",
+        handler: |server, _, _| cluster::versions(server).boxed(),
+        ..DEFAULT
+    },
+    Endpoint {
+        id: "raiseVersion",
+        summary: "Raise the cluster version as far as all members allow; older binaries cannot rejoin",
+        path: paths::VERSION,
+        // The leader may be too old to know this path.
+        runs: Runs::Node,
+        returns: VERSIONS,
+        audit: Some("raise the cluster's version"),
+        metric: "version",
+        handler: |server, _, _| cluster::raise_version(server).boxed(),
+        ..CHANGE
+    },
+];

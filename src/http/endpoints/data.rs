@@ -1,0 +1,220 @@
+//! The endpoints of buckets, keys and tokens.
+
+use futures::FutureExt;
+use http::Method;
+
+use super::model::{
+    BYTES, DEFAULT, Endpoint, FORM, JSON, LINES, Media, Needs, OWNER, Runs, TEXT, json, media,
+};
+use crate::api::parameters::*;
+use crate::api::{self, ErrorCode, data, schema};
+use crate::http::handlers::{backup, buckets, keys, list, tokens, transaction, watch};
+use crate::http::request::body::BodyLimit;
+use crate::kv::Results;
+use crate::kv::limits::TRANSACTION_BYTES_MAX;
+
+const READ: Endpoint = Endpoint { needs: OWNER, runs: Runs::Replica, ..DEFAULT };
+const WRITE: Endpoint = Endpoint {
+    method: Method::POST,
+    parameters: &[IDEMPOTENCY_KEY],
+    runs: Runs::Leader,
+    limit: BodyLimit::fixed("a policy", 16 << 10),
+    ..READ
+};
+const SET_KEY: Endpoint = Endpoint {
+    id: "setKey",
+    summary: "Set a key to the body",
+    method: Method::PUT,
+    path: "/{bucket}/{key}",
+    parameters: &[TTL, IF_MATCH, IF_ABSENT, IDEMPOTENCY_KEY],
+    needs: Needs::Bucket("`write`"),
+    body: &[BYTES],
+    limit: BodyLimit::value("a value").verbatim(),
+    headers: &["ETag"],
+    errors: &[ErrorCode::PreconditionFailed],
+    metric: "key",
+    handler: |server, head, body| keys::write(server, head, body).boxed(),
+    ..WRITE
+};
+const KEYS: Endpoint = Endpoint { path: "/{bucket}/", metric: "list", ..READ };
+const TOKENS: Endpoint = Endpoint {
+    path: "/{bucket}/tokens/",
+    limit: BodyLimit::fixed("a token's request", 16 << 10),
+    metric: "token",
+    ..WRITE
+};
+
+pub(super) const ENDPOINTS: &[Endpoint] = &[
+    Endpoint {
+        id: "getKey",
+        summary: "Get a value, with the Content-Type of its upload",
+        path: SET_KEY.path,
+        parameters: &[IF_NONE_MATCH, CONSISTENCY, MIN_REVISION],
+        needs: Needs::Bucket("`read`"),
+        limit: SET_KEY.limit,
+        returns: &[BYTES],
+        headers: &["ETag", "X-Kvdb-Expires-At"],
+        errors: &[ErrorCode::KeyNotFound],
+        metric: "key",
+        handler: |server, head, _| keys::get(server, head).boxed(),
+        ..READ
+    },
+    SET_KEY,
+    Endpoint { id: "setKeyByPost", method: Method::POST, ..SET_KEY },
+    Endpoint {
+        id: "count",
+        summary: "Add to a number and return the sum; a missing key counts as 0",
+        method: Method::PATCH,
+        body: &[media("text/plain", "Number", schema::of::<String>)],
+        limit: BodyLimit::value("a value"),
+        returns: &[TEXT],
+        ..SET_KEY
+    },
+    Endpoint {
+        id: "deleteKey",
+        summary: "Delete a key, if it exists",
+        method: Method::DELETE,
+        parameters: &[IF_MATCH, IF_ABSENT, IDEMPOTENCY_KEY],
+        needs: Needs::Bucket("`delete`"),
+        body: &[],
+        headers: &[],
+        ..SET_KEY
+    },
+    Endpoint {
+        id: "listKeys",
+        summary: "List keys in byte order",
+        parameters: &[
+            PREFIX,
+            START,
+            END,
+            CURSOR,
+            LIMIT,
+            SKIP,
+            REVERSE,
+            VALUES,
+            FORMAT,
+            CONSISTENCY,
+            MIN_REVISION,
+        ],
+        needs: Needs::Bucket("`enumerate`, and `read` for values"),
+        returns: &[TEXT, media(JSON, "Keys", data::keys), LINES],
+        handler: |server, head, _| list::list(server, head).boxed(),
+        ..KEYS
+    },
+    Endpoint {
+        id: "exportBucket",
+        summary: "Export the bucket with its scripts",
+        selected_by: &[EXPORT],
+        returns: &[LINES],
+        handler: |server, head, _| backup::export(server, head).boxed(),
+        ..KEYS
+    },
+    Endpoint {
+        id: "watchKeys",
+        summary: "Stream changes as server-sent events",
+        selected_by: &[WATCH],
+        parameters: &[PREFIX, SINCE, LAST_EVENT_ID],
+        needs: Needs::Bucket("`enumerate` and `read`"),
+        returns: &[media("text/event-stream", "Events", schema::of::<String>)],
+        errors: &[ErrorCode::Behind, ErrorCode::RevisionGone],
+        handler: |server, head, _| watch::watch(server, head).boxed(),
+        ..KEYS
+    },
+    Endpoint {
+        id: "deleteBucket",
+        summary: "Delete the bucket with everything in it",
+        method: Method::DELETE,
+        path: KEYS.path,
+        audit: Some("delete a bucket"),
+        metric: "list",
+        handler: |server, head, body| buckets::delete(server, head, body).boxed(),
+        ..WRITE
+    },
+    Endpoint {
+        id: "transact",
+        summary: "Run up to 1000 operations atomically",
+        path: "/{bucket}",
+        needs: Needs::Bucket("the permissions of its operations"),
+        body: &[media(JSON, "Transaction", data::transaction)],
+        limit: BodyLimit::fixed("a transaction", TRANSACTION_BYTES_MAX),
+        returns: &[json::<Results>("Results")],
+        metric: "bucket",
+        handler: |server, head, body| transaction::run(server, head, body).boxed(),
+        ..WRITE
+    },
+    Endpoint {
+        id: "showPolicy",
+        summary: "Get the policy without its keys, and the size of the bucket",
+        path: "/{bucket}",
+        parameters: &[POLICY],
+        returns: &[json::<api::BucketInfo>("Policy")],
+        metric: "bucket",
+        handler: |server, head, _| buckets::read_policy(server, head).boxed(),
+        ..READ
+    },
+    Endpoint {
+        id: "changePolicy",
+        summary: "Change the fields of the policy that are in the body",
+        method: Method::PATCH,
+        path: "/{bucket}",
+        needs: Needs::OwnerOrAdmin,
+        body: &[
+            media(FORM, "PolicyChangeForm", schema::of::<api::PolicyChange>),
+            media(JSON, "PolicyChange", schema::nullable::<api::PolicyChange>),
+        ],
+        audit: Some("change a policy"),
+        metric: "bucket",
+        handler: |server, head, body| buckets::change_policy(server, head, body).boxed(),
+        ..WRITE
+    },
+    Endpoint {
+        id: "createBucket",
+        summary: "Create a bucket",
+        path: "/",
+        parameters: &[CREATION_KEY],
+        needs: Needs::Creator,
+        body: &[
+            media(FORM, "NewBucketForm", schema::of::<api::NewBucket>),
+            media(JSON, "NewBucket", schema::nullable::<api::NewBucket>),
+        ],
+        status: 201,
+        returns: &[TEXT, json::<api::BucketCreated>("BucketCreated")],
+        headers: &["Location", "X-Kvdb-Revision"],
+        audit: Some("create a bucket"),
+        metric: "bucket",
+        handler: |server, head, body| buckets::create(server, head, body).boxed(),
+        ..WRITE
+    },
+    Endpoint {
+        id: "listTokens",
+        summary: "List the valid tokens",
+        path: TOKENS.path,
+        parameters: &[FORMAT],
+        returns: &[TEXT, json::<Vec<api::TokenInfo>>("Tokens"), LINES],
+        metric: "token",
+        handler: |server, head, _| tokens::list(server, head).boxed(),
+        ..READ
+    },
+    Endpoint {
+        id: "createToken",
+        summary: "Create an access token",
+        body: &[
+            Media { kind: FORM, ..json::<api::NewToken>("NewToken") },
+            json::<api::NewToken>("NewToken"),
+        ],
+        returns: &[Media { kind: FORM, ..TEXT }, json::<api::TokenMinted>("TokenCreated")],
+        audit: Some("issue a token"),
+        handler: |server, head, body| tokens::mint(server, head, body).boxed(),
+        ..TOKENS
+    },
+    Endpoint {
+        id: "revokeToken",
+        summary: "Revoke a token",
+        method: Method::DELETE,
+        path: "/{bucket}/tokens/{token}",
+        errors: &[ErrorCode::TokenNotFound],
+        audit: Some("revoke a token"),
+        handler: |server, head, body| tokens::revoke(server, head, body).boxed(),
+        ..TOKENS
+    },
+];

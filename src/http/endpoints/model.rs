@@ -1,0 +1,168 @@
+//! The columns of the endpoint table.
+
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use http::Method;
+use schemars::JsonSchema;
+use serde_json::{Value, json};
+
+use crate::api::parameters::{Parameter, Values};
+use crate::api::{ErrorCode, schema};
+use crate::http::request::body::{BodyLimit, RequestBody};
+use crate::http::request::head::RequestHead;
+use crate::http::response::Outcome;
+use crate::http::server::state::ServerState;
+
+/// Handles a request on the node where its endpoint runs.
+pub(crate) type Handler = for<'a> fn(
+    &'a Arc<ServerState>,
+    &'a RequestHead,
+    &'a mut RequestBody,
+) -> BoxFuture<'a, Outcome>;
+
+/// One row of the table.
+pub(crate) struct Endpoint {
+    /// The `operationId` in OpenAPI.
+    pub(crate) id: &'static str,
+    pub(crate) summary: &'static str,
+    /// `GET` includes `HEAD`, unless the endpoint writes.
+    pub(crate) method: Method,
+    /// A template, with placeholders in braces.
+    pub(crate) path: &'static str,
+    /// Any of these selects this endpoint among those of the same method and path. One without any is the default.
+    pub(crate) selected_by: &'static [Parameter],
+    /// Its other query parameters and headers.
+    pub(crate) parameters: &'static [Parameter],
+    pub(crate) needs: Needs,
+    pub(crate) runs: Runs,
+    pub(crate) body: &'static [Media],
+    pub(crate) limit: BodyLimit,
+    pub(crate) status: u16,
+    pub(crate) returns: &'static [Media],
+    /// Response headers besides those that follow from the other columns.
+    pub(crate) headers: &'static [&'static str],
+    /// The same for errors.
+    pub(crate) errors: &'static [ErrorCode],
+    /// The action in the audit log, if it is audited.
+    pub(crate) audit: Option<&'static str>,
+    /// The label `route` in metrics and the request log.
+    pub(crate) metric: &'static str,
+    pub(crate) handler: Handler,
+}
+
+/// The credential that an endpoint needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Needs {
+    Nothing,
+    /// The admin key, which is checked before the handler runs.
+    Admin,
+    /// The admin key under `--create-buckets admin`.
+    Creator,
+    /// These permissions. The bucket's policy decides, in the state that the request runs on.
+    Bucket(&'static str),
+    /// The same for the owner, or the admin key for a part of what the endpoint does.
+    OwnerOrAdmin,
+}
+
+/// The node on which an endpoint runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Runs {
+    /// On the receiving node, always: rate limits do not apply.
+    Probe,
+    /// On the receiving node, which it is about.
+    Node,
+    /// On the receiving node, if that is a member with healthy data.
+    Replica,
+    /// On the leader, even if its data is corrupt: it changes the cluster.
+    Cluster,
+    /// On the leader; followers forward it.
+    Leader,
+    /// On the leader, or on any replica if the script is read-only; followers redirect it.
+    Script,
+    /// On the leader; followers redirect it, or relay its lines.
+    Batch,
+}
+
+impl Runs {
+    /// Returns true if the endpoint reads or writes buckets.
+    pub(crate) fn uses_data(self) -> bool {
+        matches!(self, Runs::Replica | Runs::Leader | Runs::Script | Runs::Batch)
+    }
+}
+
+impl Endpoint {
+    /// Returns true if its responses say whether the request was applied.
+    pub(crate) fn may_write(&self) -> bool {
+        self.method != Method::GET || self.runs == Runs::Script
+    }
+
+    /// All its query parameters and headers.
+    pub(crate) fn all_parameters(&self) -> impl Iterator<Item = &'static Parameter> + use<> {
+        self.selected_by.iter().chain(self.parameters)
+    }
+
+    /// Returns true if it has a parameter.
+    pub(crate) fn takes(&self, parameter: &Parameter) -> bool {
+        self.all_parameters().any(|own| own.id == parameter.id)
+    }
+
+    /// Returns true if the query selects it.
+    pub(crate) fn is_selected(&self, head: &RequestHead) -> bool {
+        self.selected_by.iter().any(|parameter| match parameter.values {
+            Values::Flag => head.query.flag(parameter.name),
+            _ => head.query.get(parameter.name).is_some(),
+        })
+    }
+}
+
+/// A named JSON Schema.
+pub(crate) type Schema = (&'static str, fn() -> Value);
+
+/// A media type of a body, with its schema.
+pub(crate) struct Media {
+    pub(crate) kind: &'static str,
+    pub(crate) schema: Schema,
+    /// The schema of each line or event.
+    pub(crate) item: Option<Schema>,
+}
+
+pub(crate) const JSON: &str = "application/json";
+pub(crate) const JSONL: &str = "application/jsonl";
+pub(crate) const FORM: &str = "application/x-www-form-urlencoded";
+
+pub(crate) const TEXT: Media = media("text/plain", "Text", schema::of::<String>);
+pub(crate) const BYTES: Media = media("*/*", "Bytes", || json!({ "description": "Any bytes" }));
+pub(crate) const LINES: Media = Media { kind: JSONL, ..TEXT };
+
+pub(crate) const fn media(kind: &'static str, name: &'static str, schema: fn() -> Value) -> Media {
+    Media { kind, schema: (name, schema), item: None }
+}
+
+pub(crate) const fn json<T: JsonSchema>(name: &'static str) -> Media {
+    media(JSON, name, schema::of::<T>)
+}
+
+/// A `GET` without parameters, which rows override.
+pub(crate) const DEFAULT: Endpoint = Endpoint {
+    id: "",
+    summary: "",
+    method: Method::GET,
+    path: "",
+    selected_by: &[],
+    parameters: &[],
+    needs: Needs::Nothing,
+    runs: Runs::Node,
+    body: &[],
+    limit: BodyLimit::fixed("a request body", 4 << 10),
+    status: 200,
+    returns: &[],
+    headers: &[],
+    errors: &[],
+    audit: None,
+    metric: "",
+    handler: |_, _, _| unreachable!("every row names its handler"),
+};
+
+/// The credential of a bucket's owner.
+pub(crate) const OWNER: Needs = Needs::Bucket("the secret key");

@@ -1,0 +1,91 @@
+//! Assembles a running node: certificates, the client port, the node and its HTTP interface.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::net::TcpListener;
+use tokio::runtime::Handle;
+
+use crate::config::Config;
+use crate::error::{Error, Result};
+use crate::http::Service;
+use crate::metrics;
+use crate::node::{Node, prepare_data};
+use crate::tls::Keys;
+
+/// A node's client port and data directory, before it has started.
+pub struct Server {
+    config: Config,
+    listener: TcpListener,
+    tls: Option<Arc<Keys>>,
+}
+
+/// A node that has started, and is about to serve clients.
+pub struct Started {
+    server: Server,
+    node: Node,
+    service: Service,
+}
+
+impl Server {
+    /// Opens the client port first, so that a port in use is reported at once and not after an election.
+    pub async fn open(mut config: Config, force_new_cluster: bool) -> Result<Self> {
+        metrics::install()?;
+        let tls = config.load_tls()?;
+        if let Some(keys) = &tls {
+            tokio::spawn(Arc::clone(keys).follow_files());
+        }
+        let listen = &config.listen;
+        let failed = |error| {
+            Error::invalid(format!(
+                "cannot listen on {listen}: {error}\nChoose another with --listen."
+            ))
+        };
+        let listener = TcpListener::bind(listen).await.map_err(failed)?;
+        if listen.ends_with(":0") {
+            config.listen = listener.local_addr().map_err(failed)?.to_string();
+        }
+        prepare_data(&config, force_new_cluster).await?;
+        Ok(Server { config, listener, tls })
+    }
+
+    /// Starts the node on Raft's runtime. This may wait for others: a new node gets its ID from the leader.
+    pub async fn start(self, raft: &Handle) -> Result<Started> {
+        let (config, clients) = (self.config.clone(), Handle::current());
+        let started = raft.spawn(async move { Node::start(&config, clients).await }).await;
+        let node = started.map_err(|error| Error::Internal(format!("starting: {error}")))??;
+        let service = Service::new(node.clone(), &self.config);
+        node.set_forward_target(service.forward_target());
+        Ok(Started { server: self, node, service })
+    }
+}
+
+impl Started {
+    /// The node.
+    #[must_use]
+    pub fn node(&self) -> &Node {
+        &self.node
+    }
+
+    /// The configuration, with the port that was chosen for port 0.
+    #[must_use]
+    pub fn config(&self) -> &Config {
+        &self.server.config
+    }
+
+    /// Serves clients until `stop` is ready, then drains connections. Returns the node for [`Node::shutdown`], or the
+    /// reason why it failed.
+    pub async fn serve(self, stop: impl Future<Output = ()>) -> std::result::Result<Node, String> {
+        let Started { server: Server { config, listener, tls }, node, service } = self;
+        let drained = async {
+            stop.await;
+            node.begin_shutdown();
+            tokio::time::sleep(Duration::from_secs(config.drain_seconds)).await;
+        };
+        tokio::select! {
+            () = service.serve(listener, tls, drained) => {}
+            reason = node.failed() => return Err(reason),
+        }
+        Ok(node)
+    }
+}
