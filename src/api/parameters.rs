@@ -32,6 +32,8 @@ pub enum Values {
     Integer(u64),
     /// True unless it is absent or off.
     Flag,
+    /// True only if it is empty or on: any other value is meant for the script.
+    StrictFlag,
 }
 
 impl Values {
@@ -43,7 +45,7 @@ impl Values {
             Values::Pattern(pattern) => json!({ "type": "string", "pattern": pattern }),
             Values::OneOf(values) => json!({ "type": "string", "enum": values }),
             Values::Integer(max) => json!({ "type": "integer", "minimum": 0, "maximum": max }),
-            Values::Flag => json!({ "type": "boolean" }),
+            Values::Flag | Values::StrictFlag => json!({ "type": "boolean" }),
         }
     }
 }
@@ -91,10 +93,10 @@ parameters! {
     EXPORT: query "export", Flag, "Export the whole bucket instead of listing";
     FROM: query "from", Integer(u64::MAX), "The first log entry";
     POLICY: query "policy", Flag, "Return the policy";
-    SOURCE: query "source", Flag, "Return the source instead of running the script";
-    VERSIONS: query "versions", Flag, "List the versions instead of running the script";
-    METRICS: query "metrics", Flag, "Return this node's statistics instead of running the script";
-    FAILURES: query "failures", Flag, "List recent failures on all nodes instead of running the script";
+    SOURCE: query "source", StrictFlag, "Return the source instead of running the script";
+    VERSIONS: query "versions", StrictFlag, "List the versions instead of running the script";
+    METRICS: query "metrics", StrictFlag, "Return this node's statistics instead of running the script";
+    FAILURES: query "failures", StrictFlag, "List recent failures on all nodes instead of running the script";
     READONLY: query "readonly", Flag, "Forbid writes, so that any node can run the script";
     RUN_AS: query "run_as", OneOf(&["caller", "owner"]), "The permissions of the script; default: `caller`";
     WRITES: query "writes", Flag, "Return 200 only if the cluster also commits writes";
@@ -123,6 +125,7 @@ pub const RESPONSE_HEADERS: &[(&str, &str, &str)] = &[
     ("X-Kvdb-Applied", "string", "The outcome of a write: `yes`, `no` or `unknown`"),
     ("X-Kvdb-Cursor", "string", "The `cursor` of the next page, if there is one"),
     ("X-Kvdb-Expires-At", "integer", "Expiry of the key, in Unix milliseconds"),
+    ("X-Kvdb-Ignored", "string", "The parameters and fields that had no effect"),
     ("X-Kvdb-Refused-Writes", "integer", "Number of the script's writes that were rejected"),
     ("X-Kvdb-Revision", "integer", "The bucket revision that the response reflects"),
     ("X-Kvdb-Truncated", "string", "`true` if the default limit applied, or a node is missing"),

@@ -61,6 +61,8 @@ pub const AGE: &str = "x-kvdb-age-ms";
 pub const TRUNCATED: &str = "x-kvdb-truncated";
 /// On a list that a limit cut off: the value of the query parameter `cursor` for the next page.
 pub const CURSOR: &str = "x-kvdb-cursor";
+/// The parameters and fields of a request that had no effect.
+pub const IGNORED: &str = "x-kvdb-ignored";
 /// Asks for the times of the stages of a call, which come in `Server-Timing`.
 pub const TRACE: &str = "x-kvdb-trace";
 /// Maximum number of requests per second from this client, or for this bucket.

@@ -21,6 +21,14 @@ pub fn nullable<T: JsonSchema>() -> Value {
     derive::<T>(SchemaSettings::draft2020_12())
 }
 
+/// The names of a type's fields.
+#[must_use]
+pub fn fields<T: JsonSchema>() -> Vec<String> {
+    let schema = of::<T>();
+    let properties = schema.get("properties").and_then(Value::as_object);
+    properties.into_iter().flat_map(|properties| properties.keys().cloned()).collect()
+}
+
 fn derive<T: JsonSchema>(mut settings: SchemaSettings) -> Value {
     (settings.inline_subschemas, settings.meta_schema) = (true, None);
     let settings = settings.with_transform(RecursiveTransform(simplify));

@@ -1,7 +1,7 @@
 //! The lines of an export: reads them from a bucket, and writes them into one.
 
 use std::collections::BTreeMap;
-use std::time::SystemTime;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use serde::Serialize;
@@ -13,6 +13,7 @@ use super::failure::Failure;
 use crate::api::time::moment;
 use crate::backup::{Digest, EXPORT_FORMAT, Line, PolicyLine};
 use crate::client::{Client, ScriptMode};
+use crate::kv::limits::TTL_SECONDS_MAX;
 
 type Result<T> = std::result::Result<T, Failure>;
 
@@ -106,6 +107,8 @@ pub(super) async fn fill(
     let (mut digest, mut policy, mut count) = (Digest::default(), PolicyLine::default(), 0);
     let (mut group, mut size, progress) = (Vec::new(), 0, StatusLine::alone());
     let (mut number, mut expired, mut uploads) = (1, 0, BTreeMap::new());
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let latest = (now + TTL_SECONDS_MAX) * 1000;
     digest.add(without_mark(first));
     while let Some(line) = lines.recv().await {
         let text = line?;
@@ -143,7 +146,8 @@ pub(super) async fn fill(
                 value: parsed.value.as_deref(),
                 value_base64: parsed.value_base64.as_deref(),
                 content_type: parsed.content_type.as_deref(),
-                expires_at: parsed.expires_at.unwrap_or_default(),
+                // Version 0.2 stored later times than a node accepts now.
+                expires_at: parsed.expires_at.unwrap_or_default().min(latest),
             };
             let text = serde_json::to_vec(&set).map_err(|error| wrong(error.to_string()))?;
             size += text.len();

@@ -210,7 +210,7 @@ impl JobRunner<'_> {
         if let Some(idempotency_key) = &job.idempotency_key
             && let Some(answer) = recorded_answer(txn, idempotency_key)?
         {
-            return Ok(Created::Earlier(with_first_revision(answer, txn)?));
+            return Ok(Created::Earlier(answer));
         }
         if txn.row(&Row::bucket(name))?.is_some() {
             return Err(Error::Conflict(format!("the bucket `{name}` exists already")));
@@ -307,18 +307,6 @@ impl JobRunner<'_> {
         let result = stats.failures.note(call, &caller, &txn, result, report.refused_writes);
         (txn, result)
     }
-}
-
-/// Adds a bucket's first revision to the recorded answer of its creation. That revision is the bucket's number, which was
-/// not known yet when the answer was recorded.
-fn with_first_revision(answer: Answer, txn: &mut Transaction) -> Result<Answer> {
-    let name = BucketName::parse(&String::from_utf8_lossy(&answer.body))?;
-    let revision = match txn.row(&Row::bucket(&name))? {
-        Some(bytes) => encoding::decode::<BucketId>("directory row", &bytes)?.0,
-        // It was deleted since.
-        None => 0,
-    };
-    Ok(Answer { revision, ..answer })
 }
 
 /// The result of a creation.

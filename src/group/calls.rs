@@ -98,7 +98,14 @@ impl Group {
         idempotency_key: Option<IdempotencyKey>,
     ) -> CallResult {
         self.ready().await?;
-        self.run(DIRECTORY, BucketRequest::CreateBucket(name, policy), idempotency_key).await
+        let mut answer =
+            self.run(DIRECTORY, BucketRequest::CreateBucket(name, policy), idempotency_key).await?;
+        if answer.idempotency_replayed {
+            // The first revision is the bucket's number, which is known only once the creation is applied.
+            let name = BucketName::parse(&String::from_utf8_lossy(&answer.body))?;
+            answer.revision = store::bucket_id(&self.0.state.latest(), &name)?.map_or(0, |id| id.0);
+        }
+        Ok(answer)
     }
 
     /// Sets the cluster's version; only on the leader. The caller has asked all members whether they know it.

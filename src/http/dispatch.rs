@@ -11,9 +11,11 @@ use super::leader::redirect::{redeem_ticket, redirect};
 use super::leader::route::{LeaderRetry, may_redirect, may_run_anywhere};
 use super::request::body::RequestBody;
 use super::request::head::RequestHead;
+use super::request::names::Others;
 use super::response::Outcome;
 use super::server::state::ServerState;
 use crate::api::parameters::IF_MATCH;
+use crate::api::paths;
 use crate::config::CreateBuckets;
 use crate::error::{Error, Failure, Result};
 use crate::group::Leader;
@@ -30,14 +32,24 @@ pub(super) async fn dispatch(
     if endpoint.runs.uses_data() && server.node.group().is_removed() {
         return Err(ask_another(server, "this node was removed from its cluster").into());
     }
+    let ignored = endpoint.check_query(head)?;
     check_head(server, head, endpoint)?;
+    if endpoint.body.is_empty() && endpoint.may_write() && endpoint.others != Others::Passed {
+        endpoint.check_unused_body(head, &body.read().boxed().await?)?;
+    }
     let retry = LeaderRetry::begin();
     loop {
         let failure = match attempt(server, head, body, endpoint).await {
             Ok(response) if response.status().is_success() && denies_success(endpoint) => {
                 return Err(Error::NoLeader("the leader was lost".to_owned()).into());
             }
-            Ok(response) => return Ok(response),
+            Ok(mut response) => {
+                // The leader has listed them for a forwarded request, unless it is older.
+                if !response.headers().contains_key(paths::IGNORED) || server.node.group().leads() {
+                    ignored.report(response.headers_mut());
+                }
+                return Ok(response);
+            }
             Err(failure) => failure,
         };
         let paused = retry.pause_after(failure).await;

@@ -9,6 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::endpoints::model::{self, Endpoint, Media, Needs, Runs, TEXT};
 use super::endpoints::{self, ROUTES};
+use super::request::names::Others;
 use crate::api::ErrorCode::{self, *};
 use crate::api::{ErrorBody, parameters};
 
@@ -138,6 +139,7 @@ fn responses(endpoint: &Endpoint) -> Value {
     };
     let headers = [
         endpoint.headers,
+        only_if(endpoint.others != Others::Passed, &["X-Kvdb-Ignored"]),
         only_if(endpoint.path.contains("{bucket}"), &["X-Kvdb-Revision"]),
         only_if(endpoint.takes(&parameters::CONSISTENCY), &["X-Kvdb-Age-Ms"]),
         only_if(endpoint.takes(&parameters::CURSOR), &["X-Kvdb-Cursor", "X-Kvdb-Truncated"]),

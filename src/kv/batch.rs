@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 
 use super::answer::Answer;
 use super::json;
-use super::limits::{BATCH_ANSWER_BYTES_MAX, BATCH_OPERATIONS_MAX};
+use super::limits::{BATCH_ANSWER_BYTES_MAX, BATCH_OPERATIONS_MAX, TTL_SECONDS_MAX};
 use super::name::Key;
 use super::number::Number;
 use super::permission::{Grant, Permission};
@@ -150,6 +150,7 @@ impl BatchOperation {
         let mut result = OperationResult::default();
         match self {
             BatchOperation::Set { key, value, content_type, lifetime } => {
+                check_expiry(*lifetime, txn.now())?;
                 let content_type = checked_content_type(content_type.as_deref())?;
                 txn.set(key, value.clone(), content_type, *lifetime)?;
                 result.version = Some(txn.revision());
@@ -174,6 +175,20 @@ impl BatchOperation {
         }
         Ok(result)
     }
+}
+
+/// Rejects a time in another unit: seconds would expire the key at once, and microseconds would exceed the longest TTL.
+fn check_expiry(lifetime: Lifetime, now: u64) -> Result<()> {
+    // In 1973, or in the year 5138 if it meant seconds.
+    const EARLIEST: u64 = 100_000_000_000;
+    // A day more, for clients whose clock is ahead.
+    let latest = now.saturating_add((TTL_SECONDS_MAX + 86_400) * 1000);
+    let why = match lifetime {
+        Lifetime::Until(at) if at < EARLIEST => format!("{at} looks like seconds"),
+        Lifetime::Until(at) if at > latest => format!("{at} is more than ten years ahead"),
+        _ => return Ok(()),
+    };
+    Err(Error::invalid(format!("`expires_at` is in milliseconds since 1970, and {why}")))
 }
 
 fn check(txn: &mut Transaction, key: &Key, wanted: Option<u64>) -> Result<()> {

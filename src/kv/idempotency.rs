@@ -30,7 +30,13 @@ pub struct IdempotencyKey {
     name: Vec<u8>,
     /// A digest of the request and its credential.
     digest: [u8; 32],
+    /// A digest of the further inputs of a script, such as cookies.
+    context: Option<String>,
 }
+
+/// The context is stored as a last header of the response. So the record keeps the format and the digest of 0.2, and retries
+/// are replayed across versions in both directions.
+const CONTEXT: &str = "x-kvdb-context";
 
 // The digest covers a credential, so it must not appear in logs.
 impl std::fmt::Debug for IdempotencyKey {
@@ -52,7 +58,19 @@ impl IdempotencyKey {
         // No credential and an empty one are different.
         hash.update([u8::from(credential.secret().is_some())]);
         hash.update(credential.secret().unwrap_or_default());
-        Ok(IdempotencyKey { name: key.to_vec(), digest: hash.finalize().into() })
+        Ok(IdempotencyKey { name: key.to_vec(), digest: hash.finalize().into(), context: None })
+    }
+
+    /// Makes retries differ if these inputs of a script do.
+    #[must_use]
+    pub fn with_context<'p>(self, parts: impl Iterator<Item = &'p [u8]>) -> Self {
+        let mut hash = Sha256::new_with_prefix(self.digest);
+        for part in parts {
+            hash.update((part.len() as u64).to_le_bytes());
+            hash.update(part);
+        }
+        let digest = hash.finalize();
+        IdempotencyKey { context: Some(hex::encode(digest.split_at(8).0)), ..self }
     }
 
     /// The key under which the directory records the deletion of this bucket, or with an empty name, a
@@ -60,7 +78,7 @@ impl IdempotencyKey {
     #[must_use]
     pub fn in_directory(&self, bucket: &str) -> Self {
         let name = [bucket.as_bytes(), &[0], &self.name].concat();
-        IdempotencyKey { name, digest: self.digest }
+        IdempotencyKey { name, ..self.clone() }
     }
 
     fn row(&self) -> Row {
@@ -102,12 +120,14 @@ fn decode_answer(
     row: Option<Bytes>,
 ) -> Result<Option<Answer>> {
     let Some(bytes) = row else { return Ok(None) };
-    let IdempotencyRecord { digest, expires_at, answer } =
+    let IdempotencyRecord { digest, expires_at, mut answer } =
         encoding::decode("recorded answer", &bytes)?;
     if !txn.is_alive(Some(expires_at)) || mutant::strikes(Mutant::RecordForgotten, 20) {
         return Ok(None);
     }
-    if digest != idempotency_key.digest {
+    let context = answer.headers.pop_if(|(name, _)| name == CONTEXT).map(|(_, context)| context);
+    if digest != idempotency_key.digest || (context.is_some() && context != idempotency_key.context)
+    {
         return Err(Error::IdempotencyMismatch);
     }
     Ok(Some(Answer { idempotency_replayed: true, ..answer }))
@@ -160,7 +180,10 @@ pub fn record_answer(
         None => None,
     };
     txn.move_expiry(&row, old.map(|old| old.expires_at), Some(expires_at))?;
-    let record =
-        IdempotencyRecord { digest: idempotency_key.digest, expires_at, answer: answer.clone() };
+    let mut answer = answer.clone();
+    answer
+        .headers
+        .extend(idempotency_key.context.clone().map(|context| (CONTEXT.to_owned(), context)));
+    let record = IdempotencyRecord { digest: idempotency_key.digest, expires_at, answer };
     txn.put_row(row, Some(encoding::encode(&record)?.into()))
 }

@@ -9,12 +9,18 @@ use crate::api::ErrorCode::{Conflict, Corrupt, MemberNotFound, NoLeader};
 use crate::api::parameters::{CURSOR, FORMAT, FROM, LIMIT, PREFIX, WAIT, WRITES};
 use crate::api::{self, paths};
 use crate::http::handlers::{backup, bucket_list, cluster, health};
+use crate::http::request::names::Others;
 
 const STATUS: &[Media] = &[json::<api::Status>("Status")];
 const VERSIONS: &[Media] = &[json::<api::Versions>("Versions")];
 
-const PROBE: Endpoint =
-    Endpoint { runs: Runs::Probe, returns: &[TEXT], metric: "health", ..DEFAULT };
+const PROBE: Endpoint = Endpoint {
+    others: Others::Ignored,
+    runs: Runs::Probe,
+    returns: &[TEXT],
+    metric: "health",
+    ..DEFAULT
+};
 const COPY: Endpoint = Endpoint {
     needs: Needs::Admin,
     runs: Runs::Replica,

@@ -10,6 +10,7 @@ use crate::api::parameters::*;
 use crate::api::{self, ErrorCode, data, schema};
 use crate::http::handlers::{backup, buckets, keys, list, tokens, transaction, watch};
 use crate::http::request::body::BodyLimit;
+use crate::http::request::names::Others;
 use crate::kv::Results;
 use crate::kv::limits::TRANSACTION_BYTES_MAX;
 
@@ -27,6 +28,7 @@ const SET_KEY: Endpoint = Endpoint {
     method: Method::PUT,
     path: "/{bucket}/{key}",
     parameters: &[TTL, IF_MATCH, IF_ABSENT, IDEMPOTENCY_KEY],
+    others: Others::Rejected(&["email", "from", "id", "source"]),
     needs: Needs::Bucket("`write`"),
     body: &[BYTES],
     limit: BodyLimit::value("a value").verbatim(),
@@ -50,6 +52,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         summary: "Get a value, with the Content-Type of its upload",
         path: SET_KEY.path,
         parameters: &[IF_NONE_MATCH, CONSISTENCY, MIN_REVISION],
+        others: Others::Ignored,
         needs: Needs::Bucket("`read`"),
         limit: SET_KEY.limit,
         returns: &[BYTES],
@@ -75,6 +78,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         summary: "Delete a key, if it exists",
         method: Method::DELETE,
         parameters: &[IF_MATCH, IF_ABSENT, IDEMPOTENCY_KEY],
+        others: Others::Rejected(&["email", "id", "source", "ttl"]),
         needs: Needs::Bucket("`delete`"),
         body: &[],
         headers: &[],
@@ -125,6 +129,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         summary: "Delete the bucket with everything in it",
         method: Method::DELETE,
         path: KEYS.path,
+        advice: buckets::DELETION_ADVICE,
         audit: Some("delete a bucket"),
         metric: "list",
         handler: |server, head, body| buckets::delete(server, head, body).boxed(),

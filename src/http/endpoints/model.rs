@@ -2,15 +2,21 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::Method;
 use schemars::JsonSchema;
 use serde_json::{Value, json};
 
 use crate::api::parameters::{Parameter, Values};
+use crate::api::paths::CREDENTIALS;
 use crate::api::{ErrorCode, schema};
+use crate::error::{Error, Result};
 use crate::http::request::body::{BodyLimit, RequestBody};
+use crate::http::request::fields::Fields;
 use crate::http::request::head::RequestHead;
+use crate::http::request::names::{Ignored, Others};
+use crate::http::request::text::is_on;
 use crate::http::response::Outcome;
 use crate::http::server::state::ServerState;
 
@@ -34,6 +40,9 @@ pub(crate) struct Endpoint {
     pub(crate) selected_by: &'static [Parameter],
     /// Its other query parameters and headers.
     pub(crate) parameters: &'static [Parameter],
+    pub(crate) others: Others,
+    /// Added to the error for a parameter that it does not take.
+    pub(crate) advice: &'static str,
     pub(crate) needs: Needs,
     pub(crate) runs: Runs,
     pub(crate) body: &'static [Media],
@@ -111,8 +120,42 @@ impl Endpoint {
     pub(crate) fn is_selected(&self, head: &RequestHead) -> bool {
         self.selected_by.iter().any(|parameter| match parameter.values {
             Values::Flag => head.query.flag(parameter.name),
+            Values::StrictFlag => head.query.get(parameter.name).is_some_and(|value| is_on(value)),
             _ => head.query.get(parameter.name).is_some(),
         })
+    }
+
+    /// Checks the names in the query that it does not take.
+    pub(crate) fn check_query(&self, head: &RequestHead) -> Result<Ignored> {
+        let mut ignored = Ignored::default();
+        if self.others == Others::Passed {
+            return Ok(ignored);
+        }
+        let own = || self.all_parameters().filter(|own| own.place == "query").map(|own| own.name);
+        for (name, value) in head.query.pairs() {
+            if !own().chain(CREDENTIALS).any(|own| own == name) {
+                let own: Vec<_> = own().collect();
+                ignored
+                    .add(name, value, &own, self.others)
+                    .map_err(|error| self.with_advice(error))?;
+            }
+        }
+        Ok(ignored)
+    }
+
+    /// Checks a body that it has no use for: `curl -d` puts parameters there.
+    pub(crate) fn check_unused_body(&self, head: &RequestHead, body: &Bytes) -> Result<()> {
+        let Ok(fields) = Fields::parse(head, body) else { return Ok(()) };
+        let in_body = |error| self.with_advice(Error::invalid(format!("in the body, {error}")));
+        fields.check_names(&[], self.others).map(drop).map_err(in_body)
+    }
+
+    fn with_advice(&self, error: Error) -> Error {
+        if self.advice.is_empty() {
+            error
+        } else {
+            Error::invalid(format!("{error}. {}", self.advice))
+        }
     }
 }
 
@@ -151,6 +194,8 @@ pub(crate) const DEFAULT: Endpoint = Endpoint {
     path: "",
     selected_by: &[],
     parameters: &[],
+    others: Others::Rejected(&[]),
+    advice: "",
     needs: Needs::Nothing,
     runs: Runs::Node,
     body: &[],

@@ -12,6 +12,7 @@ use crate::api::parameters::*;
 use crate::api::{self, data, schema};
 use crate::http::handlers::{batch, dry_run, script_call, scripts};
 use crate::http::request::body::BodyLimit;
+use crate::http::request::names::Others;
 use crate::kv::limits::SCRIPT_SOURCE_BYTES_MAX;
 
 const SOURCE_LIMIT: BodyLimit = BodyLimit::fixed("a script", SCRIPT_SOURCE_BYTES_MAX);
@@ -41,6 +42,7 @@ const RUN: Endpoint = Endpoint {
     needs: Needs::Bucket(
         "`execute`, if a token restricts scripts; the script has the caller's permissions",
     ),
+    others: Others::Passed,
     runs: Runs::Script,
     returns: &[
         BYTES,
@@ -89,6 +91,8 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         id: "scriptMetrics",
         summary: "Get this node's statistics",
         selected_by: &[METRICS],
+        // Nodes collect `?failures` from each other this way.
+        others: Others::Rejected(&["failures"]),
         returns: &[json::<api::ScriptMetrics>("ScriptMetrics")],
         handler: |server, head, _| scripts::read_metrics(server, head).boxed(),
         ..READ
@@ -148,6 +152,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         summary: "Run the script in the body, and discard its writes",
         method: Method::POST,
         selected_by: &[DRY_RUN, DRY_RUN_AS],
+        others: Others::Passed,
         body: &[TEXT],
         limit: SOURCE_LIMIT,
         returns: &[json::<api::DryRun>("DryRun")],
@@ -160,6 +165,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         summary: "Run each line of the body as a transaction of its own",
         method: Method::POST,
         needs: Needs::Bucket("the permissions of each line"),
+        others: Others::Passed,
         runs: Runs::Batch,
         body: &[Media { item: Some(("BatchRequest", data::batch_request)), ..LINES }],
         returns: &[Media {

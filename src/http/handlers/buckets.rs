@@ -6,7 +6,7 @@ use http::header::LOCATION;
 use http::{HeaderValue, StatusCode};
 
 use super::owner::read_as_owner;
-use crate::api::{BucketCreated, BucketInfo, paths};
+use crate::api::{BucketCreated, BucketInfo, NewBucket, PolicyChange, paths};
 use crate::error::{Error, Missing, Result};
 use crate::executor::BucketRequest;
 use crate::http::request::body::RequestBody;
@@ -14,12 +14,18 @@ use crate::http::request::fields::Fields;
 use crate::http::request::head::RequestHead;
 use crate::http::request::idempotency::read_idempotency_key;
 use crate::http::response::format::Format;
-use crate::http::response::{self, JSON, Outcome, from_answer, from_result, to_json};
+use crate::http::response::{self, JSON, Outcome, from_answer, from_result, to_json, with_ignored};
 use crate::http::server::state::ServerState;
 use crate::kv::{BucketName, IdempotencyKey, Operation, PolicyPatch, Transaction};
 
 /// Minimum length of the `Idempotency-Key` of a creation, in bytes.
 const CREATION_KEY_BYTES_MIN: usize = 16;
+
+/// The fields of `GET /BUCKET?policy` that cannot be set. Clients send them back with their changes.
+const READ_ONLY: &[&str] = &["id", "keys", "signing_keys"];
+/// Added to the errors of a deletion that seems to be meant for fewer keys.
+pub(crate) const DELETION_ADVICE: &str = "This request deletes the whole bucket. To delete some keys, send \
+    DELETE /-/buckets/BUCKET/keys?prefix=PREFIX, or run `kvdb delete BUCKET --prefix PREFIX`";
 
 /// `POST /`: creates a bucket with the name that the caller chose, or with a random one that nobody can
 /// guess.
@@ -30,6 +36,12 @@ pub(crate) async fn create(
 ) -> Outcome {
     let body = body.read().await?;
     let fields = Fields::parse(head, &body)?;
+    let ignored = fields.check::<NewBucket>(&[
+        "keep_signing_key",
+        "previous_signing_key",
+        "keys",
+        "signing_keys",
+    ])?;
     let name = match fields.text("id") {
         Some(id) => BucketName::parse(id)?,
         None => server.node.random_bucket_name(),
@@ -40,7 +52,9 @@ pub(crate) async fn create(
     }
     let idempotency_key = read_creation_key(head, &body)?;
     let answer = server.node.group().create_bucket(name, policy, idempotency_key).await?;
-    answer_creation(head, answer).map_err(|error| Error::Unknown(error.to_string()).into())
+    let response =
+        answer_creation(head, answer).map_err(|error| Error::Unknown(error.to_string()))?;
+    Ok(with_ignored(response, &ignored))
 }
 
 /// Reads the `Idempotency-Key` of a creation. Keys of all creations are stored in one place, since there is
@@ -82,17 +96,26 @@ pub(crate) async fn change_policy(
 ) -> Outcome {
     let bucket = head.bucket()?;
     let body = body.read().await?;
-    let patch = parse_policy(&Fields::parse(head, &body)?)?;
-    if is_new_secret_key(&patch) && server.node.is_admin(&head.credential()?) {
-        let idempotency_key = read_idempotency_key(head, &body)?;
-        let request = BucketRequest::ReplaceSecretKey(patch);
+    let fields = Fields::parse(head, &body)?;
+    let ignored = fields.check::<PolicyChange>(READ_ONLY)?;
+    if fields.text("id").is_some_and(|id| !id.is_empty() && id != bucket.as_str()) {
+        return Err(Error::invalid(
+            "a bucket cannot be renamed: export it, and import it under the new `id`",
+        )
+        .into());
+    }
+    let patch = parse_policy(&fields)?;
+    let answer = if is_new_secret_key(&patch) && server.node.is_admin(&head.credential()?) {
+        let (request, idempotency_key) =
+            (BucketRequest::ReplaceSecretKey(patch), read_idempotency_key(head, &body)?);
         let answer =
             server.node.group_for(bucket).execute(bucket, request, idempotency_key).await?;
         tracing::info!(target: "kvdb::http::buckets", bucket = bucket.as_str(), "the admin key has replaced a secret key");
-        return from_result(Ok(answer));
-    }
-    let operation = Operation::ChangePolicy(patch);
-    from_result(server.execute(head, &body, operation).await)
+        answer
+    } else {
+        server.execute(head, &body, Operation::ChangePolicy(patch)).await?
+    };
+    Ok(with_ignored(from_result(Ok(answer))?, &ignored))
 }
 
 /// Returns true if nothing else is to change. That much the admin key may do, for an owner who has lost the old key.
@@ -108,6 +131,13 @@ pub(crate) async fn delete(
     body: &mut RequestBody,
 ) -> Outcome {
     let body = body.read().await?;
+    let credential = head.credential()?;
+    if head.query.text("key").is_some_and(|key| !credential.is(&key)) {
+        return Err(Error::invalid(format!(
+            "`key` is a credential, and names no key to delete. {DELETION_ADVICE}"
+        ))
+        .into());
+    }
     from_result(server.execute(head, &body, Operation::DeleteBucket).await)
 }
 
@@ -173,7 +203,8 @@ mod tests {
         let request =
             http::Request::post("/").header("content-type", content_type).body(()).unwrap();
         let head = RequestHead::new(request.into_parts().0, Origin::default());
-        parse_policy(&Fields::parse(&head, &Bytes::from_static(body.as_bytes()))?)
+        let fields = Fields::parse(&head, &Bytes::from_static(body.as_bytes()))?;
+        fields.check::<PolicyChange>(READ_ONLY).and_then(|_| parse_policy(&fields))
     }
 
     #[test]

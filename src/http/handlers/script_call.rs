@@ -42,7 +42,8 @@ pub(crate) async fn run(
     let bucket = head.bucket()?;
     let name = head.script()?;
     let body = body.read().await?;
-    let idempotency_key = read_idempotency_key(head, &body)?;
+    let idempotency_key =
+        read_idempotency_key(head, &body)?.map(|key| key.with_context(head.cookies().into_iter()));
     let request = BucketRequest::Run(script_call(head, name, body)?, head.credential()?);
     from_result(server.node.group_for(bucket).execute(bucket, request, idempotency_key).await)
 }

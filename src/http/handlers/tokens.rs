@@ -1,13 +1,13 @@
 //! Creates, lists and revokes tokens, for the bucket's owner.
 
 use super::owner::read_as_owner;
-use crate::api::{TokenInfo, TokenMinted};
+use crate::api::{NewToken, TokenInfo, TokenMinted};
 use crate::error::{Error, Result};
 use crate::http::request::body::RequestBody;
 use crate::http::request::fields::Fields;
 use crate::http::request::head::{RequestHead, placeholder};
 use crate::http::response::format::{Format, format_rows};
-use crate::http::response::{Outcome, from_result, to_json};
+use crate::http::response::{Outcome, from_result, to_json, with_ignored};
 use crate::http::server::state::ServerState;
 use crate::kv::limits::TOKEN_TTL_DEFAULT;
 use crate::kv::{Answer, Operation, Token, TokenRequest, parse_permissions, token};
@@ -19,10 +19,13 @@ pub(crate) async fn mint(
     body: &mut RequestBody,
 ) -> Outcome {
     let body = body.read().await?;
-    let operation = Operation::MintToken(parse_request(&Fields::parse(head, &body)?)?);
+    let fields = Fields::parse(head, &body)?;
+    let ignored = fields.check::<NewToken>(&["id", "email"])?;
+    let operation = Operation::MintToken(parse_request(&fields)?);
     let answer = server.execute(head, &body, operation).await?;
     // The token exists by now, so an error here may not say that nothing was applied.
-    from_result(format_token(head, answer).map_err(|e| Error::Unknown(e.to_string()).into()))
+    let answer = format_token(head, answer).map_err(|e| Error::Unknown(e.to_string()).into());
+    Ok(with_ignored(from_result(answer)?, &ignored))
 }
 
 fn parse_request(fields: &Fields) -> Result<TokenRequest> {

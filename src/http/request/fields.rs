@@ -1,41 +1,29 @@
 //! Parses the named fields of a small body, which may be a form or JSON.
 //!
-//! Either way, each name gets a text. Unknown names are ignored; any other kind of body is refused. Values
+//! Either way, each name gets a text. Any other kind of body is rejected. Values
 //! may be secret keys, so no error message repeats one.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use schemars::JsonSchema;
 use serde_json::Value;
 
 use super::head::RequestHead;
+use super::names::{Ignored, Others};
 use super::query::Query;
 use super::text::{is_off, parse_whole, without_bom};
+use crate::api::paths::CREDENTIALS;
+use crate::api::schema;
 use crate::error::{Error, Result};
-
-/// All fields that any request reads. They may not be lists or objects: if those were ignored, a bucket could
-/// be created without the key that its creator meant to set.
-const KNOWN: [&str; 15] = [
-    "id",
-    "email",
-    "secret_key",
-    "write_key",
-    "read_key",
-    "signing_key",
-    "previous_signing_key",
-    "keep_signing_key",
-    "default_ttl",
-    "max_keys",
-    "max_bytes",
-    "prefix",
-    "permissions",
-    "ttl",
-    "access_token",
-];
 
 /// The text of each field by name; `null` in JSON is the empty text.
 #[derive(Clone, Default)]
-pub(crate) struct Fields(BTreeMap<String, String>);
+pub(crate) struct Fields {
+    texts: BTreeMap<String, String>,
+    /// The names whose values are lists or objects.
+    nested: Vec<String>,
+}
 
 impl Fields {
     /// Parses a body.
@@ -48,12 +36,44 @@ impl Fields {
         let body = body.trim_ascii_end();
         check_form(head, body)?;
         let form = Query::parse(body);
-        Ok(Fields(form.texts().map(|(name, value)| (name.to_owned(), value)).collect()))
+        let texts = form.texts().map(|(name, value)| (name.to_owned(), value)).collect();
+        Ok(Fields { texts, nested: Vec::new() })
+    }
+
+    /// Checks the fields against those of a wire type. Ignoring one could create a bucket without the intended key.
+    pub(crate) fn check<T: JsonSchema>(
+        &self,
+        tolerated: &'static [&'static str],
+    ) -> Result<Ignored> {
+        let own = schema::fields::<T>();
+        self.check_names(
+            &own.iter().map(String::as_str).collect::<Vec<_>>(),
+            Others::Rejected(tolerated),
+        )
+    }
+
+    pub(crate) fn check_names(&self, own: &[&str], others: Others) -> Result<Ignored> {
+        if let Some(name) = self.nested.iter().find(|name| own.contains(&name.as_str())) {
+            return Err(Error::invalid(format!("`{name}` is a text or a number")));
+        }
+        let mut ignored = Ignored::default();
+        for name in
+            self.texts.keys().chain(&self.nested).filter(|name| !own.contains(&name.as_str()))
+        {
+            // Without its credential a request fails anyway, or did not need it.
+            let others = if CREDENTIALS.contains(&name.as_str()) && !own.is_empty() {
+                Others::Ignored
+            } else {
+                others
+            };
+            ignored.add(name, self.text(name).unwrap_or_default().as_bytes(), own, others)?;
+        }
+        Ok(ignored)
     }
 
     /// A field's text.
     pub(crate) fn text(&self, name: &str) -> Option<&str> {
-        self.0.get(name).map(String::as_str)
+        self.texts.get(name).map(String::as_str)
     }
 
     /// A field's text as a key. Fails if no `Authorization` header can carry it: the caller would be locked out.
@@ -109,7 +129,7 @@ fn from_json(body: &[u8]) -> Result<Fields> {
         let (line, column) = (e.line(), e.column());
         Error::invalid(format!("the body is not a JSON object (line {line}, column {column})"))
     })?;
-    let mut texts = BTreeMap::new();
+    let (mut texts, mut nested) = (BTreeMap::new(), Vec::new());
     for (name, value) in fields {
         let text = match value {
             Value::Null => String::new(),
@@ -121,14 +141,14 @@ fn from_json(body: &[u8]) -> Result<Fields> {
                 let words: Vec<_> = words.iter().filter_map(Value::as_str).collect();
                 words.join(",")
             }
-            Value::Array(_) | Value::Object(_) if KNOWN.contains(&name.as_str()) => {
-                return Err(Error::invalid(format!("`{name}` is a text or a number")));
+            Value::Array(_) | Value::Object(_) => {
+                nested.push(name);
+                continue;
             }
-            Value::Array(_) | Value::Object(_) => continue,
         };
         texts.insert(name, text);
     }
-    Ok(Fields(texts))
+    Ok(Fields { texts, nested })
 }
 
 #[cfg(test)]
@@ -148,7 +168,7 @@ mod tests {
         let form = parsed("application/x-www-form-urlencoded", "a=x+y&n=7&f=true&e=").unwrap();
         let json = r#"{"a":"x y","n":7,"f":true,"e":null,"o":{}}"#;
         let json = parsed("application/json; charset=utf-8", json).unwrap();
-        assert_eq!(form.0, json.0);
+        assert_eq!(form.texts, json.texts);
         assert_eq!((form.text("a"), form.number("n").unwrap()), (Some("x y"), Some(7)));
         assert!(form.flag("f") && !form.flag("e") && !form.flag("absent"));
         assert_eq!((form.number("e").unwrap(), form.number("absent").unwrap()), (None, None));
@@ -196,7 +216,7 @@ mod tests {
             assert!(error.contains("`Content-Type: application/json`"), "{content_type}: {error}");
         }
         for content_type in ["", form, "text/plain", "multipart/form-data; boundary=x"] {
-            assert!(parsed(content_type, "").unwrap().0.is_empty(), "{content_type}");
+            assert!(parsed(content_type, "").unwrap().texts.is_empty(), "{content_type}");
         }
         for body in ["", "[1]", "1", "{"] {
             assert!(parsed("application/json", body).is_err(), "{body}");

@@ -4,8 +4,8 @@ use std::sync::OnceLock;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, EXPECT, IF_MATCH, IF_NONE_MATCH};
-use http::{HeaderMap, HeaderName, Method, Version, request};
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, COOKIE, EXPECT, IF_MATCH, IF_NONE_MATCH};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Version, request};
 
 use super::path::PathArgs;
 use super::query::Query;
@@ -180,6 +180,17 @@ impl RequestHead {
     /// Returns true if the body is declared as a form. By default, curl declares every body as one.
     pub(crate) fn is_form(&self) -> bool {
         self.has_media_type("application/x-www-form-urlencoded")
+    }
+
+    /// Each cookie as `NAME=VALUE`, sorted: proxies and HTTP/2 split and join the `Cookie` fields.
+    pub(crate) fn cookies(&self) -> Vec<&[u8]> {
+        let fields = self.headers.get_all(COOKIE).iter().map(HeaderValue::as_bytes);
+        let mut cookies: Vec<_> = fields
+            .flat_map(|field| field.split(|byte| *byte == b';'))
+            .map(<[u8]>::trim_ascii)
+            .collect();
+        cookies.sort_unstable();
+        cookies
     }
 
     /// The `Accept` header; empty if it is absent.

@@ -6,6 +6,7 @@ pub(super) mod encoding;
 pub(super) mod fields;
 pub(super) mod head;
 pub(super) mod idempotency;
+pub(super) mod names;
 pub(super) mod path;
 pub(super) mod query;
 pub(super) mod text;

@@ -11,6 +11,11 @@ pub(crate) fn is_off(flag: &[u8]) -> bool {
     ["0", "false", "no", "off"].iter().any(|word| flag.eq_ignore_ascii_case(word.as_bytes()))
 }
 
+/// Returns true if a flag with this text is explicitly on, or has no value.
+pub(crate) fn is_on(flag: &[u8]) -> bool {
+    ["", "1", "true", "yes", "on"].iter().any(|word| flag.eq_ignore_ascii_case(word.as_bytes()))
+}
+
 /// Parses a whole number, 0 or more, which may be written as a float.
 pub(crate) fn parse_whole(text: &str) -> Option<u64> {
     let float = |_| {

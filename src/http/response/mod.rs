@@ -21,6 +21,7 @@ use serde::Serialize;
 use crate::api::{Applied, paths};
 use crate::error::{Error, Failure, Result};
 use crate::executor::CallResult;
+use crate::http::request::names::Ignored;
 use crate::kv::{Answer, REFUSED_WRITES};
 
 /// `X-Kvdb-Applied`.
@@ -111,6 +112,12 @@ pub(crate) fn to_json(value: &impl Serialize) -> Result<Bytes> {
 /// Adds whether the request was applied.
 pub(crate) fn with_applied(mut response: Response, applied: Applied) -> Response {
     response.headers_mut().insert(APPLIED, HeaderValue::from_static(applied.as_str()));
+    response
+}
+
+/// Lists the fields of the request that had no effect.
+pub(crate) fn with_ignored(mut response: Response, ignored: &Ignored) -> Response {
+    ignored.report(response.headers_mut());
     response
 }
 

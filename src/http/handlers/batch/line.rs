@@ -82,6 +82,7 @@ pub(super) struct Parser {
     scripts: String,
     headers: Arc<[(String, String)]>,
     vars: BTreeMap<String, Bytes>,
+    cookies: Vec<u8>,
     remote_addr: Bytes,
     value_bytes_max: usize,
 }
@@ -98,6 +99,7 @@ impl Parser {
             scripts: paths::scripts(bucket.as_str()),
             headers: script_headers(head),
             vars: script_vars(&head.query, &Query::default(), remote_addr),
+            cookies: head.cookies().join(&b';'),
             remote_addr: remote_addr.clone().into(),
             value_bytes_max: server.value_bytes_max,
         })
@@ -126,6 +128,10 @@ impl Parser {
         let credential = self.credential.clone();
         if fields.contains_key("run") {
             let call = self.script_call(&fields)?;
+            let vars = self.vars.iter().filter(|(name, _)| *name != REMOTE_ADDR);
+            let context =
+                vars.flat_map(|(name, value)| [name.as_bytes(), value]).chain([&self.cookies[..]]);
+            let once = once.map(|key| key.with_context(context));
             return Ok((Kind::Script, (BucketRequest::Run(call, credential), once)));
         }
         let steps = match fields.remove("txn") {

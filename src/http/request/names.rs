@@ -1,0 +1,182 @@
+//! Decides about parameters and fields that an endpoint does not take.
+//!
+//! An unrelated name, such as a cache buster, is ignored and listed in `X-Kvdb-Ignored`. A name that KVdb or a similar store
+//! knows, or a misspelling of one, states an intent: ignoring it would give a wrong result, so it is rejected.
+
+use std::sync::LazyLock;
+
+use http::{HeaderMap, HeaderValue};
+
+use super::text::is_off;
+use crate::api::data::OPERATIONS;
+use crate::api::parameters::{self, Values};
+use crate::api::{NewBucket, NewToken, PolicyChange, paths, schema};
+use crate::error::{Error, Result};
+
+/// Ignoring these never weakens a request: it is linearizable anyway, and `format` also applies to errors.
+const HARMLESS: [&str; 4] = ["consistency", "min_revision", "format", "values"];
+/// The names of other stores and of the command line, with their equivalents.
+const FOREIGN: [(&[&str], &str); 6] = [
+    (
+        &[
+            "cas",
+            "nx",
+            "xx",
+            "if_absent",
+            "if_present",
+            "if_version",
+            "if_match",
+            "if_none_match",
+            "if_not_exists",
+            "prevExist",
+            "prevIndex",
+            "prevValue",
+            "version",
+            "etag",
+        ],
+        "conditional writes use the headers If-Match and If-None-Match",
+    ),
+    (
+        &[
+            "ex",
+            "px",
+            "expire",
+            "expires",
+            "expiry",
+            "expiration",
+            "expiration_ttl",
+            "expires_at",
+            "expires_in",
+        ],
+        "keys expire by `ttl`, in seconds",
+    ),
+    (
+        &["recurse", "recursive", "pattern", "match", "glob", "keys", "range_end"],
+        "keys are selected by `prefix`",
+    ),
+    (&["offset"], "lists take `skip`"),
+    (&["idempotency_key"], "send the header Idempotency-Key"),
+    (&paths::CREDENTIALS, "send the credential in the header Authorization"),
+];
+/// The shortest names in which a typo is recognised. Shorter ones are too close to unrelated words.
+const OWN_TYPO_BYTES_MIN: usize = 5;
+const OTHER_TYPO_BYTES_MIN: usize = 6;
+/// Maximum names in `X-Kvdb-Ignored`, and maximum characters of a name that is quoted.
+const LISTED_MAX: usize = 16;
+const NAME_CHARS_MAX: usize = 40;
+
+/// A name that states an intent.
+struct Known {
+    name: String,
+    is_flag: bool,
+    remedy: &'static str,
+}
+
+static KNOWN: LazyLock<Vec<Known>> = LazyLock::new(|| {
+    let known = |name: &str, is_flag, remedy| Known { name: name.to_owned(), is_flag, remedy };
+    let query = parameters::ALL.iter().filter(|own| own.place == "query");
+    let query = query
+        .map(|own| known(own.name, matches!(own.values, Values::Flag | Values::StrictFlag), ""));
+    let foreign = FOREIGN
+        .iter()
+        .flat_map(|(names, remedy)| names.iter().map(|name| known(name, false, remedy)));
+    let fields = [
+        schema::fields::<NewBucket>(),
+        schema::fields::<PolicyChange>(),
+        schema::fields::<NewToken>(),
+    ]
+    .concat();
+    let of_operations =
+        OPERATIONS.iter().flat_map(|(_, fields)| fields.iter().map(|(name, _)| *name));
+    let fields = fields.iter().map(String::as_str).chain(of_operations);
+    query
+        .chain(foreign)
+        .chain(fields.map(|name| known(name, false, "it is a field of a request body")))
+        .collect()
+});
+
+/// The treatment of the names that an endpoint does not take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Others {
+    /// Known ones are rejected, except these, which cannot matter here.
+    Rejected(&'static [&'static str]),
+    /// Only misspellings of its own are rejected: its URL is passed around with all kinds of parameters.
+    Ignored,
+    /// A script receives them.
+    Passed,
+}
+
+/// The names that a request had to no effect.
+#[derive(Debug, Default)]
+pub(crate) struct Ignored(Vec<String>);
+
+impl Ignored {
+    /// Adds a name that is not among `own`, or fails if it must not be ignored.
+    pub(crate) fn add(
+        &mut self,
+        name: &str,
+        value: &[u8],
+        own: &[&str],
+        others: Others,
+    ) -> Result<()> {
+        let shown: String = name.chars().take(NAME_CHARS_MAX).collect();
+        let is_tolerated = |name: &str| match others {
+            Others::Rejected(tolerated) => tolerated.contains(&name),
+            Others::Ignored | Others::Passed => false,
+        };
+        if !is_tolerated(name) {
+            let quoted = shown.escape_debug();
+            if let Some(meant) =
+                own.iter().find(|own| is_spelling_of(name, own, OWN_TYPO_BYTES_MIN))
+            {
+                return Err(Error::invalid(format!(
+                    "`{quoted}` is not known: did you mean `{meant}`?"
+                )));
+            }
+            let exact = KNOWN.iter().find(|known| known.name == name);
+            let known = exact.or_else(|| {
+                KNOWN.iter().find(|known| is_spelling_of(name, &known.name, OTHER_TYPO_BYTES_MIN))
+            });
+            if let (Some(Known { name, is_flag, remedy }), Others::Rejected(_)) = (known, others)
+                && !(HARMLESS.contains(&&**name)
+                    || is_tolerated(name)
+                    || (*is_flag && is_off(value)))
+            {
+                let remedy = match (*remedy, own) {
+                    ("", []) => String::new(),
+                    ("", own) => format!(": use {}", own.join(", ")),
+                    (remedy, _) => format!(": {remedy}"),
+                };
+                return Err(Error::invalid(format!(
+                    "`{quoted}` is not supported here, so nothing was done{remedy}"
+                )));
+            }
+        }
+        if self.0.len() < LISTED_MAX && !shown.is_empty() {
+            self.0.push(paths::encode(shown.as_bytes()).replace(',', "%2C"));
+        }
+        Ok(())
+    }
+
+    /// Lists the names in a response.
+    pub(crate) fn report(&self, headers: &mut HeaderMap) {
+        if !self.0.is_empty()
+            && let Ok(names) = HeaderValue::try_from(self.0.join(", "))
+        {
+            headers.append(paths::IGNORED, names);
+        }
+    }
+}
+
+/// Returns true if two names differ only in case and separators, or by one typo after the first letter.
+fn is_spelling_of(sent: &str, name: &str, typo_bytes_min: usize) -> bool {
+    let first = |text: &str| {
+        text.bytes().find(u8::is_ascii_alphabetic).map(|byte| byte.to_ascii_lowercase())
+    };
+    if first(sent) != first(name) || sent.len().abs_diff(name.len()) > 4 {
+        return false;
+    }
+    let [sent, name] =
+        [sent, name].map(|text| text.replace(['_', '-', ' ', '[', ']', '?'], "").to_lowercase());
+    sent == name || (name.len() >= typo_bytes_min && strsim::osa_distance(&sent, &name) == 1)
+}
