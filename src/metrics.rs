@@ -76,6 +76,7 @@ fn describe() {
     describe_histogram!("kvdb_http_request_seconds", "Time to answer, by route and status class.");
     describe_counter!("kvdb_http_requests", "Requests answered, by route, method and status.");
     describe_counter!("kvdb_http_streamed_calls", "Calls that came as lines of a request.");
+    describe_counter!("kvdb_http_batch_lines", "Lines of batches, by route and status.");
     describe_counter!("kvdb_http_redirects", "Script calls redirected to the leader.");
     describe_counter!("kvdb_http_forwards", "Requests proxied to the leader.");
     describe_counter!("kvdb_http_accept_errors", "Client connections that could not be accepted.");
@@ -190,13 +191,35 @@ fn answer_metrics((route, method, status): AnswerKind) -> (Counter, Histogram) {
         400..500 => "refused",
         _ => "failed",
     };
-    let count = counter!("kvdb_http_requests", "route" => route, "method" => method, "status" => status.to_string());
-    (count, histogram!("kvdb_http_request_seconds", "route" => route, "class" => class))
+    let seconds = histogram!("kvdb_http_request_seconds", "route" => route, "class" => class);
+    (request_counter((route, method, status)), seconds)
+}
+
+fn request_counter((route, method, status): AnswerKind) -> Counter {
+    counter!("kvdb_http_requests", "route" => route, "method" => method, "status" => status.to_string())
 }
 
 /// Counts calls that came as lines of a request.
 pub fn count_streamed_calls(calls: usize) {
     counter!("kvdb_http_streamed_calls").increment(calls as u64);
+}
+
+/// Counts lines of batches that were answered with this status.
+pub fn count_batch_lines(route: &'static str, status: u16, lines: u64) {
+    counter!("kvdb_http_batch_lines", "route" => route, "status" => status.to_string())
+        .increment(lines);
+}
+
+/// Starts the counters of failures at zero. Prometheus sees no increase in a series that begins with its first failures.
+pub fn start_at_zero(routes: impl Iterator<Item = (&'static str, &'static str)>) {
+    const STATUSES: [u16; 2] = [500, 503];
+    for (route, method) in routes {
+        STATUSES.iter().for_each(|status| request_counter((route, method, *status)).increment(0));
+    }
+    for route in ["key", "script"] {
+        STATUSES.iter().for_each(|status| count_batch_lines(route, *status, 0));
+    }
+    counter!("kvdb_http_accept_errors").increment(0);
 }
 
 /// Counts a script call that was redirected to the leader.

@@ -280,6 +280,23 @@ tests:
           - { labels: '{alertname="KvdbScriptsFail", job="kvdb-busy"}', value: 1 }
           - { labels: '{alertname="KvdbSlowRequests", job="kvdb-busy"}', value: 1 }
 
+  - name: failing lines in batches that all return 200
+    interval: 1m
+    input_series:
+      - { series: 'up{job="kvdb", instance="a"}', values: "1x30" }
+      - series: 'kvdb_http_requests_total{job="kvdb", instance="a", route="scripts", method="POST", status="200"}'
+        values: "0+60x30"
+      - { series: 'kvdb_http_batch_lines_total{job="kvdb", instance="a", route="script", status="500"}', values: "0+600x30" }
+      - { series: 'kvdb_http_batch_lines_total{job="kvdb", instance="a", route="key", status="503"}', values: "0+600x30" }
+      - { series: 'kvdb_http_batch_lines_total{job="kvdb", instance="a", route="key", status="500"}', values: "0x27 5x3" }
+    promql_expr_test:
+      - expr: 'group by (alertname) (ALERTS{alertstate="firing"})'
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="KvdbOverloaded"}', value: 1 }
+          - { labels: '{alertname="KvdbInternalErrors"}', value: 1 }
+          - { labels: '{alertname="KvdbScriptsFail"}', value: 1 }
+
   - name: a backup that has stopped, and one that continues while a node is partitioned
     interval: 1m
     input_series:

@@ -289,8 +289,10 @@ groups:
       # `health` answers 503 on purpose. Below a request a second, a share says little.
       - alert: KvdbOverloaded
         expr: |
-          sum by (job) (rate(kvdb_http_requests_total{status="503", route!="health"}[5m]))
-            / (sum by (job) (rate(kvdb_http_requests_total{route!="health"}[5m])) > 1) > 0.01
+          sum by (job) (rate(kvdb_http_requests_total{status="503", route!="health"}[5m])
+            or rate(kvdb_http_batch_lines_total{status="503"}[5m]))
+          / (sum by (job) (rate(kvdb_http_requests_total{route!="health"}[5m])
+            or rate(kvdb_http_batch_lines_total[5m])) > 1) > 0.01
         for: 10m
         labels: { severity: warning }
         annotations:
@@ -301,7 +303,9 @@ groups:
           docs: guides/troubleshooting.md#requests-fail
 
       - alert: KvdbInternalErrors
-        expr: sum by (job, instance) (rate(kvdb_http_requests_total{status="500", route!="script"}[10m])) > 0
+        expr: |
+          sum by (job, instance) (rate(kvdb_http_requests_total{status="500", route!="script"}[10m])
+            or rate(kvdb_http_batch_lines_total{status="500", route!="script"}[10m])) > 0
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} answers requests with internal errors"
@@ -312,8 +316,10 @@ groups:
 
       - alert: KvdbScriptsFail
         expr: |
-          sum by (job) (rate(kvdb_http_requests_total{status="500", route="script"}[5m]))
-            / (sum by (job) (rate(kvdb_http_requests_total{route="script"}[5m])) > 1) > 0.05
+          sum by (job) (rate(kvdb_http_requests_total{status="500", route="script"}[5m])
+            or rate(kvdb_http_batch_lines_total{status="500", route="script"}[5m]))
+          / (sum by (job) (rate(kvdb_http_requests_total{route="script"}[5m])
+            or rate(kvdb_http_batch_lines_total{route="script"}[5m])) > 1) > 0.05
         for: 10m
         labels: { severity: warning }
         annotations:

@@ -204,6 +204,17 @@ pub const OPERATIONS: [(&str, &[Field]); 5] = [
 pub const RUN_FIELDS: &[Field] =
     &[("run", TEXT), ("params", &["object"]), ("body", &[]), ("body_base64", TEXT)];
 
+/// Fails if a line of a batch begins a transaction that goes on in the next lines. One of those could be applied alone.
+pub fn check_one_line(line: &[u8]) -> crate::error::Result<()> {
+    let line = line.trim_ascii_end();
+    if line.ends_with(b"}") || memchr::memmem::find(line, b"\"txn\"").is_none() {
+        return Ok(());
+    }
+    Err(crate::error::Error::invalid(
+        "a transaction must be on one line, as `jq -c` prints it; no later line was run",
+    ))
+}
+
 fn object(fields: &[Field], mut properties: Map<String, Value>, required: &[&str]) -> Value {
     for (name, kinds) in fields {
         let schema = match kinds {

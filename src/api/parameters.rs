@@ -113,6 +113,7 @@ parameters! {
         "A retry with the same key gets the recorded response";
     CREATION_KEY: header "CreationKey" as "Idempotency-Key", Pattern("^[!-~]{16,255}$"),
         "A retry with the same key gets the recorded response; must be unguessable, such as a UUID";
+    RESUMABLE: header "Resumable" as "X-Kvdb-Resumable", Flag, "End a batch at its first rate-limited line";
     LAST_EVENT_ID: header "LastEventId" as "Last-Event-ID", Pattern("^[0-9]{1,18}$"), "With `watch`: resume after this revision";
 }
 

@@ -63,6 +63,8 @@ pub const TRUNCATED: &str = "x-kvdb-truncated";
 pub const CURSOR: &str = "x-kvdb-cursor";
 /// The parameters and fields of a request that had no effect.
 pub const IGNORED: &str = "x-kvdb-ignored";
+/// On a batch: stop at the first line that a limit rejects, so that the client can resume there and keep the order.
+pub const RESUMABLE: &str = "x-kvdb-resumable";
 /// Asks for the times of the stages of a call, which come in `Server-Timing`.
 pub const TRACE: &str = "x-kvdb-trace";
 /// Maximum number of requests per second from this client, or for this bucket.

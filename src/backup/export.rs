@@ -158,8 +158,8 @@ pub fn export(
         let line = line.unwrap_or_else(|| Line { end: Some(digest.end()), ..Line::default() });
         serde_json::to_writer(&mut text, &line)
             .map_err(|error| Error::Internal(format!("JSON: {error}")))?;
+        crate::kv::json::end_line(&mut text, begin);
         digest.add(text.get(begin..).unwrap_or_default());
-        text.push(b'\n');
         if is_last || text.len() >= ROWS_BYTES {
             goes_on = send(std::mem::take(&mut text).into());
         }

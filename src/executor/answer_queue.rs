@@ -5,16 +5,22 @@
 //! A *refusal* says that this node does not lead. The caller then sends that call and all behind it to another node. So no
 //! call behind a refusal begins, and the refusal is taken only when it is certain that none of them has run. One may have:
 //! a call that only read is confirmed while later ones are committed.
+//!
+//! A queue that holds too many bytes refuses its next call in the same way ([`AnswerQueue::was_full`]). Its caller submits
+//! that call and the later ones again once it has room, so the size of responses is bounded without knowing it in advance.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::error::{Error, Failure};
 use crate::kv::Answer;
+
+/// No call begins while its queue holds more bytes of responses than this.
+const BYTES_MAX: usize = 4 << 20;
 
 /// The result of a call: an answer, or an error with the revision at which it was judged.
 pub type CallResult = std::result::Result<Answer, Failure>;
@@ -30,12 +36,21 @@ struct Shared {
     is_ready: Notify,
     /// The number of the first place whose call may not begin any more.
     closed_from: AtomicU64,
+    /// Bytes of the responses of calls that have run, until the caller releases them.
+    bytes: AtomicUsize,
+    was_full: AtomicBool,
 }
 
 impl Default for Shared {
     fn default() -> Self {
         let closed_from = AtomicU64::new(u64::MAX);
-        Shared { places: Mutex::default(), is_ready: Notify::new(), closed_from }
+        Shared {
+            places: Mutex::default(),
+            is_ready: Notify::new(),
+            closed_from,
+            bytes: AtomicUsize::new(0),
+            was_full: AtomicBool::new(false),
+        }
     }
 }
 
@@ -103,6 +118,17 @@ impl AnswerQueue {
         }
     }
 
+    /// Stops counting a response that was taken.
+    pub fn release(&self, result: &CallResult) {
+        self.0.bytes.fetch_sub(size(result), Ordering::Relaxed);
+    }
+
+    /// Returns true if a call was refused for the size of the responses before it.
+    #[must_use]
+    pub fn was_full(&self) -> bool {
+        self.0.was_full.load(Ordering::Relaxed)
+    }
+
     /// Waits until an answer may be ready.
     pub async fn ready(&self) {
         self.0.is_ready.notified().await;
@@ -114,6 +140,10 @@ impl AnswerQueue {
     pub fn is_closed(&self) -> bool {
         self.0.closed_from.load(Ordering::Relaxed) < u64::MAX
     }
+}
+
+fn size(result: &CallResult) -> usize {
+    result.as_ref().map_or(0, |answer| answer.body.len())
 }
 
 impl Drop for AnswerQueue {
@@ -134,6 +164,23 @@ impl Place {
     /// Returns true if the call may not begin: its caller has gone, or an earlier call was refused.
     pub(super) fn is_closed(&self) -> bool {
         self.number >= self.queue.closed_from.load(Ordering::Relaxed)
+    }
+
+    /// Returns true if the call may begin now. Otherwise it must be refused.
+    pub(super) fn may_begin(&self) -> bool {
+        if self.is_closed() {
+            return false;
+        }
+        let is_full = self.queue.bytes.load(Ordering::Relaxed) > BYTES_MAX;
+        if is_full {
+            self.queue.was_full.store(true, Ordering::Relaxed);
+        }
+        !is_full
+    }
+
+    /// Counts the response of a run, which waits for its commit. A repeated run counts again.
+    pub(super) fn count(&self, result: &CallResult) {
+        self.queue.bytes.fetch_add(size(result), Ordering::Relaxed);
     }
 
     pub(super) fn answer(mut self, answer: CallResult) {

@@ -126,7 +126,10 @@ impl BucketQueue {
             return Ok(Enqueued::Waits { schedule: inner.wants_turn() });
         }
         if inner.waiting.len() >= QUEUE_JOBS_MAX {
-            inner.waiting.retain(|job| !job.reply.is_closed());
+            let (closed, open): (VecDeque<_>, _) =
+                inner.waiting.drain(..).partition(|job| job.reply.is_closed());
+            inner.waiting = open;
+            closed.into_iter().for_each(Job::refuse_not_leader);
         }
         if inner.waiting.len() >= QUEUE_JOBS_MAX {
             return Err(Error::Overloaded(format!("{QUEUE_JOBS_MAX} calls wait for this bucket")));
@@ -172,10 +175,10 @@ impl BucketQueue {
         }
         let mut job = loop {
             let Some(job) = inner.waiting.pop_front() else { return Taken::Nothing };
-            if !job.reply.is_closed() {
+            if job.reply.may_begin() {
                 break job;
             }
-            // It has done nothing yet. Its client has gone, or was refused an earlier call.
+            // It has done nothing yet. Its client has gone, has no room, or was refused an earlier call.
             job.refuse_not_leader();
         };
         if !accepts(&job) {

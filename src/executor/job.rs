@@ -62,6 +62,23 @@ impl Reply {
             Reply::Given => true,
         }
     }
+
+    /// Returns true if somebody waits for the response, and has room for it.
+    pub(super) fn may_begin(&self) -> bool {
+        match self {
+            Reply::InOrder(place) => place.may_begin(),
+            _ => !self.is_closed(),
+        }
+    }
+
+    /// Counts the response of a run against the budget of its batch.
+    pub(super) fn count(&self, output: &JobOutput) {
+        if let (Reply::InOrder(place), JobOutput::Wrote(_, _, result) | JobOutput::Read(result)) =
+            (self, output)
+        {
+            place.count(result);
+        }
+    }
 }
 
 /// A request with everything that it needs to run, and to run again.

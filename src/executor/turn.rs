@@ -165,6 +165,7 @@ impl Turn<'_> {
         job.reach(Stage::Begun);
         let output = runner.run(&job, txn);
         job.reach(Stage::Ran);
+        job.reply.count(&output.1);
         self.note_time(&job, &stopwatch);
         match output {
             (overlay, JobOutput::Wrote(command, delta, answer)) => {

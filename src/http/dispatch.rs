@@ -110,10 +110,10 @@ async fn attempt(
             run_here(server, head, body, endpoint).await
         }
         (Leader::ThisNode | Leader::Unknown, _) => Err(Error::NotLeader { leader: None }.into()),
-        (Leader::Other(leader), Runs::Script | Runs::Batch) if may_redirect(server, head) => {
+        (Leader::Other(leader), Runs::Script | Runs::Batch) if may_redirect(server, head, body) => {
             redirect(server, head, body, &leader).boxed().await
         }
-        (Leader::Other(_), Runs::Batch) => batch::relay(server, head, body).boxed().await,
+        (Leader::Other(_), Runs::Batch) => batch::relay::relay(server, head, body).boxed().await,
         (Leader::Other(_), _) => {
             if endpoint.needs == Needs::OwnerOrAdmin && server.node.is_admin(&head.credential()?) {
                 // A leader of version 1 would respond that the admin key owns no bucket.

@@ -77,6 +77,7 @@ impl Service {
     /// The edge of a node.
     #[must_use]
     pub fn new(node: Node, config: &Config) -> Self {
+        metrics::start_at_zero(endpoints::all().map(|own| (own.metric, method_label(&own.method))));
         Service(Arc::new(ServerState::new(node, config, openapi::document)))
     }
 

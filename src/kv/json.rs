@@ -43,6 +43,23 @@ pub fn push_field(text: &mut Vec<u8>, name: &str, value: &[u8]) {
     push_string(text, BASE64_STANDARD.encode(value).as_bytes());
 }
 
+/// Ends the line of JSON that begins at `start`. U+0085, U+2028 and U+2029 are escaped: some clients split lines there too.
+pub fn end_line(text: &mut Vec<u8>, start: usize) {
+    let line = text.get(start..).unwrap_or_default();
+    if memchr::memchr2(0xc2, 0xe2, line).is_some()
+        && let Ok(line) = std::str::from_utf8(line)
+        && line.contains(['\u{85}', '\u{2028}', '\u{2029}'])
+    {
+        let escaped = line
+            .replace('\u{85}', "\\u0085")
+            .replace('\u{2028}', "\\u2028")
+            .replace('\u{2029}', "\\u2029");
+        text.truncate(start);
+        text.extend_from_slice(escaped.as_bytes());
+    }
+    text.push(b'\n');
+}
+
 /// Returns true if a value is a [`Number`] that is also valid JSON, and so needs no quotes.
 #[must_use]
 pub fn is_number(value: &[u8]) -> bool {

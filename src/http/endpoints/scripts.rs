@@ -165,6 +165,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         summary: "Run each line of the body as a transaction of its own",
         method: Method::POST,
         needs: Needs::Bucket("the permissions of each line"),
+        parameters: &[RESUMABLE],
         others: Others::Passed,
         runs: Runs::Batch,
         body: &[Media { item: Some(("BatchRequest", data::batch_request)), ..LINES }],

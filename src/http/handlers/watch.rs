@@ -36,6 +36,7 @@ use crate::group::{Change, Commit, Event, Kind, Reason, Watch};
 use crate::http::request::head::RequestHead;
 use crate::http::response::{self, Outcome};
 use crate::http::server::state::ServerState;
+use crate::kv::json::end_line;
 use crate::metrics::OpenWatch;
 
 /// Maximum time that a client may take no piece.
@@ -236,9 +237,11 @@ fn push_event(text: &mut Vec<u8>, event: &str, id: Option<u64>, data: &impl Seri
         text.extend_from_slice(format!("id: {id}\n").as_bytes());
     }
     text.extend_from_slice(b"data: ");
+    let start = text.len();
     // Cannot fail: these types can be serialized, and the vector takes any bytes.
     let _ = serde_json::to_writer(&mut *text, data);
-    text.extend_from_slice(b"\n\n");
+    end_line(text, start);
+    text.push(b'\n');
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use crate::api::paths::IDEMPOTENCY_KEY;
 use crate::config::ScriptRouting;
 use crate::error::{Error, Failure, Result};
+use crate::http::request::body::RequestBody;
 use crate::http::request::head::RequestHead;
 use crate::http::server::state::ServerState;
 use crate::mutant::{self, Mutant};
@@ -22,10 +23,14 @@ const LEADER_WAIT: Duration = Duration::from_secs(2);
 /// Pause before a request is tried again.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// Returns true if a script call is to be redirected. A forwarded one is not: the node that sent it cannot
-/// follow.
-pub(crate) fn may_redirect(server: &ServerState, head: &RequestHead) -> bool {
-    server.script_routing == ScriptRouting::Redirect && head.origin.hops == 0
+/// Returns true if a script call is to be redirected, not forwarded.
+///
+/// A node that forwarded it cannot follow a redirect. Nor can most clients that stream a body of unknown length: Python's
+/// requests would send it again empty.
+pub(crate) fn may_redirect(server: &ServerState, head: &RequestHead, body: &RequestBody) -> bool {
+    server.script_routing == ScriptRouting::Redirect
+        && head.origin.hops == 0
+        && (body.has_length || head.expects_continue())
 }
 
 /// Returns true if a script call may run on any node: this node's state says that the script is read-only.

@@ -57,6 +57,8 @@ pub(crate) struct RequestBody {
     limit: (&'static str, usize),
     /// True if the client sends the body only after `100 Continue`.
     held_back: bool,
+    /// True if the head has announced its length, or there is none.
+    pub(crate) has_length: bool,
     admission: Arc<Admission>,
     /// The part of the node's memory for bodies that these bytes take, until the answer is made.
     held: Option<OwnedSemaphorePermit>,
@@ -71,8 +73,18 @@ impl RequestBody {
         admission: Arc<Admission>,
     ) -> Self {
         let (held_back, bytes) = (head.expects_continue(), Bytes::new());
-        let limit = ("a request body", 0);
-        RequestBody { unread: Some(body), bytes, encoding, limit, held_back, admission, held: None }
+        let (limit, has_length) =
+            (("a request body", 0), http_body::Body::size_hint(&body).exact().is_some());
+        RequestBody {
+            unread: Some(body),
+            bytes,
+            encoding,
+            limit,
+            held_back,
+            has_length,
+            admission,
+            held: None,
+        }
     }
 
     /// Sets the limit of [`RequestBody::read`].

@@ -1,6 +1,8 @@
 //! The body of a request with many calls, piece by piece.
 
+use std::collections::VecDeque;
 use std::io::Write;
+use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
@@ -8,15 +10,22 @@ use flate2::write::MultiGzDecoder;
 use http_body_util::BodyExt;
 
 use crate::error::{Error, Result};
+use crate::http::server::admission::Admission;
 
 /// Bytes of a compressed body that are decoded at a time. They become at most a thousand times as many.
 const COMPRESSED_BYTES: usize = 1 << 10;
+/// Small frames are joined into chunks of this size when a body is read ahead.
+const CHUNK_BYTES: usize = 64 << 10;
+/// Maximum silence while a body is read ahead.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// A body, decoded as it arrives.
 pub(crate) struct Chunks {
     body: Body,
     /// For a body that is compressed.
     decoder: Option<MultiGzDecoder<Vec<u8>>>,
+    /// The beginning of the body, if it was read ahead.
+    buffered: VecDeque<Bytes>,
     /// Bytes that have arrived, and are not decoded yet.
     arrived: Bytes,
     /// A piece that was looked at.
@@ -26,7 +35,7 @@ pub(crate) struct Chunks {
 impl Chunks {
     pub(crate) fn new(body: Body, is_compressed: bool) -> Self {
         let decoder = is_compressed.then(|| MultiGzDecoder::new(Vec::new()));
-        Chunks { body, decoder, arrived: Bytes::new(), peeked: None }
+        Chunks { body, decoder, buffered: VecDeque::new(), arrived: Bytes::new(), peeked: None }
     }
 
     /// Returns the first byte that is not blank; `None` if there is none. To drop the future loses nothing.
@@ -49,14 +58,57 @@ impl Chunks {
         }
     }
 
+    /// Reads the body into memory without decoding it. Returns false if it has more than `bytes_max` left.
+    pub(crate) async fn read_ahead(
+        &mut self,
+        bytes_max: usize,
+        admission: &Admission,
+    ) -> Result<bool> {
+        if http_body::Body::size_hint(&self.body).lower() > bytes_max as u64 {
+            return Ok(false);
+        }
+        let (mut chunk, mut bytes) = (Vec::new(), 0);
+        let silent = |_| {
+            Error::invalid(
+                "the body stalled: with a length or through a proxy, a batch runs only after its end",
+            )
+        };
+        while bytes <= bytes_max
+            && let Some(frame) =
+                tokio::time::timeout(SILENCE_MAX, self.frame()).await.map_err(silent)??
+        {
+            admission.check_body_bytes()?;
+            bytes += frame.len();
+            chunk.extend_from_slice(&frame);
+            if chunk.len() >= CHUNK_BYTES {
+                let full = std::mem::take(&mut chunk).into_boxed_slice();
+                self.buffered.push_back(admission.count_bytes(full.into()));
+            }
+        }
+        self.buffered.push_back(chunk.into());
+        Ok(bytes <= bytes_max)
+    }
+
+    async fn frame(&mut self) -> Result<Option<Bytes>> {
+        let frame = self.body.frame().await.transpose();
+        let frame = frame.map_err(|_| Error::invalid("the request's body broke off"))?;
+        if frame.is_none() {
+            // Not every body may be polled after its end.
+            self.body = Body::empty();
+        }
+        Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
+    }
+
     async fn decode_next(&mut self) -> Result<Option<Bytes>> {
         loop {
             if self.arrived.is_empty() {
-                match self.body.frame().await {
-                    Some(Ok(frame)) => self.arrived = frame.into_data().unwrap_or_default(),
-                    Some(Err(_)) => return Err(Error::invalid("the request's body broke off")),
-                    None => return self.finish(),
-                }
+                self.arrived = match self.buffered.pop_front() {
+                    Some(chunk) => chunk,
+                    None => match self.frame().await? {
+                        Some(frame) => frame,
+                        None => return self.finish(),
+                    },
+                };
                 continue;
             }
             let Some(decoder) = &mut self.decoder else {

@@ -198,6 +198,13 @@ impl RequestHead {
         self.header(&ACCEPT).unwrap_or_default()
     }
 
+    /// Returns true if a header says that a proxy has passed the request on.
+    pub(crate) fn is_proxied(&self) -> bool {
+        ["via", "forwarded", "x-forwarded-for", "x-real-ip"]
+            .into_iter()
+            .any(|name| self.headers.contains_key(name))
+    }
+
     /// Returns true if the client sends the body only after `100 Continue`.
     pub(crate) fn expects_continue(&self) -> bool {
         self.header(&EXPECT).is_some_and(|expect| expect.eq_ignore_ascii_case("100-continue"))

@@ -7,6 +7,7 @@ use serde::Serialize;
 use super::{JSON, JSON_LINES, TEXT, json, respond, to_json};
 use crate::error::{Error, Result};
 use crate::http::request::head::RequestHead;
+use crate::kv::json::end_line;
 
 /// The format of a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,12 +71,15 @@ pub(crate) fn format_rows<T: Serialize>(
 ) -> Result<Response> {
     let mut body = Vec::new();
     for row in rows {
+        let start = body.len();
         match format {
             Format::Json => return json(&rows),
-            Format::JsonLines => body.extend_from_slice(&to_json(row)?),
-            Format::Text => body.extend_from_slice(line(row).as_bytes()),
+            Format::JsonLines => {
+                body.extend_from_slice(&to_json(row)?);
+                end_line(&mut body, start);
+            }
+            Format::Text => body.extend_from_slice((line(row) + "\n").as_bytes()),
         }
-        body.push(b'\n');
     }
     match format {
         Format::Json => json(&rows),

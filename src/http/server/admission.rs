@@ -16,10 +16,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::response::Response;
+use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 
-use super::counted_body::count_until_sent;
+use super::counted_body::{count_until_dropped, count_until_sent};
 use crate::error::{Error, Result};
 use crate::kv::BucketId;
 
@@ -35,8 +36,6 @@ const BACKUPS_MAX: usize = 4;
 const WATCHES_MAX: usize = 1024;
 /// Maximum bytes of request bodies and of large answers at a time.
 const BODY_BYTES_MAX: usize = 256 << 20;
-/// Pause of a request before it asks again whether there is room for more of its bytes.
-const ROOM_PAUSE: Duration = Duration::from_millis(20);
 /// Answers up to this size are not counted.
 const ANSWER_BYTES_FREE: u64 = 64 << 10;
 
@@ -127,6 +126,11 @@ impl Admission {
         }
     }
 
+    /// Counts bytes that cannot be rejected any more, as far as there is room, until their last slice is dropped.
+    pub(crate) fn count_bytes(&self, bytes: Bytes) -> Bytes {
+        count_until_dropped(bytes, self.body_bytes.clone())
+    }
+
     /// Counts a large answer until it is sent. If the limit is reached, only the bytes that are left are
     /// counted. Small answers, and streams of unknown length, are not counted.
     pub(crate) fn count_answer(&self, response: Response) -> Response {
@@ -137,35 +141,6 @@ impl Admission {
             }
             _ => response,
         }
-    }
-}
-
-/// Bytes of bodies that arrive for as long as their request lasts. If there are too many on the node, the request waits.
-pub(crate) struct BodyBytes {
-    admission: Arc<Admission>,
-    held: Option<OwnedSemaphorePermit>,
-}
-
-impl BodyBytes {
-    pub(crate) fn new(admission: &Arc<Admission>) -> Self {
-        BodyBytes { admission: admission.clone(), held: None }
-    }
-
-    /// The bytes that are counted now.
-    pub(crate) fn held(&self) -> usize {
-        self.held.as_ref().map_or(0, OwnedSemaphorePermit::num_permits)
-    }
-
-    /// Counts more bytes, as soon as there is room for them.
-    pub(crate) async fn add(&mut self, bytes: usize) {
-        while self.admission.add_body_bytes(&mut self.held, bytes).is_err() {
-            tokio::time::sleep(ROOM_PAUSE).await;
-        }
-    }
-
-    /// Counts some bytes no longer.
-    pub(crate) fn release(&mut self, bytes: usize) {
-        drop(self.held.as_mut().and_then(|held| held.split(bytes)));
     }
 }
 
@@ -229,7 +204,6 @@ impl Drop for BucketClaim {
 #[cfg(test)]
 mod tests {
     use axum::body::Body;
-    use bytes::Bytes;
 
     use super::*;
 

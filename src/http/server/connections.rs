@@ -79,7 +79,11 @@ const HEADER_TIME: Duration = Duration::from_secs(75);
 const PING_EVERY: Duration = Duration::from_secs(20);
 /// Maximum requests at a time on one HTTP/2 connection.
 const STREAMS_MAX: u32 = 256;
-/// Maximum bytes of a request's head that are read. The limit on a head is lower (`call::HEAD_BYTES_MAX`), so
+/// The flow control windows of HTTP/2. h2 closes a connection whose unread frames have more overhead than half its window,
+/// at up to 256 bytes each. With this ratio, a stream that has a line of a batch in each frame is paused before that.
+const STREAM_WINDOW: u32 = 256 << 10;
+const CONNECTION_WINDOW: u32 = 64 * STREAM_WINDOW;
+/// Maximum bytes of a request's head that are read. The limit on a head is lower (`HEAD_BYTES_MAX`), so
 /// that a client with too large a head gets an answer that names the limit.
 const HEADER_BYTES_MAX: usize = 32 << 10;
 /// Pause after a failure to accept a connection. Most such failures mean that a resource is used up: they end
@@ -212,6 +216,8 @@ fn builder() -> Builder<TokioExecutor> {
         .timer(TokioTimer::new())
         .keep_alive_interval(PING_EVERY)
         .keep_alive_timeout(PING_EVERY)
+        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW)
         .max_concurrent_streams(STREAMS_MAX)
         .max_header_list_size(u32::try_from(HEADER_BYTES_MAX).unwrap_or(u32::MAX));
     builder

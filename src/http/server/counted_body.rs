@@ -19,6 +19,12 @@ pub(crate) fn count_until_sent(body: Body, permits: Arc<Semaphore>, bytes: usize
     Body::new(CountedBody { body, count: Arc::new(Count { permits, taken }) })
 }
 
+/// The same for bytes that are not a body yet.
+pub(crate) fn count_until_dropped(bytes: Bytes, permits: Arc<Semaphore>) -> Bytes {
+    let taken = permits.forget_permits(bytes.len());
+    Bytes::from_owner(CountedBytes { bytes, _count: Arc::new(Count { permits, taken }) })
+}
+
 /// Permits that are returned when this is dropped.
 #[derive(Debug)]
 struct Count {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 
@@ -20,60 +20,12 @@ use crate::http::handlers::transaction::{
 };
 use crate::http::request::head::RequestHead;
 use crate::http::request::query::Query;
-use crate::http::request::text::without_bom;
 use crate::http::server::state::ServerState;
-use crate::kv::limits::TRANSACTION_BYTES_MAX;
 use crate::kv::{BucketName, Credential, IdempotencyKey, Operation, ScriptName};
 use crate::script::{HttpRequest, ScriptCall};
 
 /// The field with a call's `Idempotency-Key`.
 const ONCE: &str = "idempotency_key";
-
-/// Cuts a body into lines. Blank ones are left out.
-#[derive(Default)]
-pub(super) struct Lines {
-    /// The beginning of a line whose end has not arrived.
-    begun: BytesMut,
-    /// True once a line was seen: a byte order mark stands before the first only.
-    has_begun: bool,
-}
-
-impl Lines {
-    /// Adds a piece of the body, and returns the lines that are complete.
-    pub(super) fn push(&mut self, piece: Bytes) -> Result<Vec<Bytes>> {
-        let mut lines = Vec::new();
-        let mut rest = piece;
-        while let Some(end) = memchr::memchr(b'\n', &rest) {
-            let line = rest.split_to(end + 1);
-            let line = match self.begun.is_empty() {
-                true => line,
-                false => {
-                    self.begun.extend_from_slice(&line);
-                    self.begun.split().freeze()
-                }
-            };
-            lines.extend(self.trim(line));
-        }
-        self.begun.extend_from_slice(&rest);
-        match self.begun.len() > TRANSACTION_BYTES_MAX {
-            true => Err(Error::TooLarge { limit: "a line", max: TRANSACTION_BYTES_MAX as u64 }),
-            false => Ok(lines),
-        }
-    }
-
-    /// Returns the last line, if nothing ends it.
-    pub(super) fn finish(&mut self) -> Result<Option<Bytes>> {
-        let last = self.begun.split().freeze();
-        Ok(self.trim(last))
-    }
-
-    fn trim(&mut self, line: Bytes) -> Option<Bytes> {
-        let text = if self.has_begun { &line } else { without_bom(&line) };
-        let text = text.trim_ascii();
-        self.has_begun |= !line.is_empty();
-        (!text.is_empty()).then(|| line.slice_ref(text))
-    }
-}
 
 /// Makes calls of lines. Has all that the calls of a request share.
 pub(super) struct Parser {

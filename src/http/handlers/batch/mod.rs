@@ -1,66 +1,49 @@
-//! `POST /BUCKET/scripts/`: many calls in one request, a line of JSON for each.
+//! `POST /BUCKET/scripts/`: a pipelined batch, with a line of JSON for each call.
 //!
 //! ```text
 //! {"run":"buy","params":{"n":2}}     {"status":200,"applied":"yes","revision":8,"body":"sold 2, 3 left"}
 //! {"incr":"apples","by":-1}          {"status":200,"applied":"yes","revision":9,"results":[{"value":2,"version":9}]}
 //! ```
 //!
-//! Each line is a call of its own, as if it had come in a request of its own: one transaction, with its own outcome. The
-//! calls run in the order of the lines, and their answers are sent in that order. But no call waits for the answer of the
-//! one before, so they are replicated together. That is the point: a small call costs less than its request.
+//! Each line is one transaction with its own outcome. Lines run in order, and their responses are sent in that order. But
+//! no call waits for the response to the one before, so they are replicated together.
 //!
-//! A task ([`Stream`]) reads lines, hands them to the executor, and writes answers. It stops reading while too many calls
-//! have no answer, or while the client does not take the answers. So TCP slows down a client that is too fast.
+//! A task ([`Batch`]) hands lines to the executor and writes responses. It stops reading while too many calls have no
+//! response, and stops running them while the client does not read. So TCP slows down a client that is too fast.
 //!
-//! If the answers end before the lines do, the last one says why. The calls without an answer may have run or not.
+//! If the responses end before the lines do, the last one says why.
 
 mod line;
-mod relay;
+mod reader;
+pub(crate) mod relay;
 mod response;
 
 use std::collections::VecDeque;
-use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
-use axum::body::Body;
 use bytes::Bytes;
-use futures::stream;
-use http::StatusCode;
-use http::header::CONTENT_TYPE;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use self::line::{Lines, Parser};
-pub(crate) use self::relay::relay;
-use self::response::{Kind, write_result};
-use crate::api::Applied;
+use self::line::Parser;
+use self::reader::{IDLE_TIMEOUT, Line, Reader, TICK, idle, stopping};
+use self::response::{Kind, Output, streamed};
 use crate::api::paths::IDEMPOTENCY_KEY;
 use crate::error::{Error, Result};
 use crate::executor::{self, AnswerQueue, CallResult};
 use crate::http::request::body::RequestBody;
-use crate::http::request::chunks::Chunks;
 use crate::http::request::head::RequestHead;
-use crate::http::response::{JSON_LINES, Outcome, respond, with_applied};
-use crate::http::server::admission::BodyBytes;
+use crate::http::response::Outcome;
 use crate::http::server::state::ServerState;
 use crate::kv::BucketName;
 use crate::metrics;
 
-/// Maximum calls of a request that have no answer yet, as far as whole pieces of its body allow.
+/// Maximum calls that have no response yet, as far as whole chunks of the body allow.
 const CALLS_MAX: usize = 1024;
 /// Maximum bytes of such calls.
 const CALLS_BYTES_MAX: usize = 4 << 20;
-/// Maximum bytes of answers that wait for the client. Many clients read nothing until they have sent everything.
-const ANSWERS_BYTES_MAX: usize = 8 << 20;
-/// Answers are sent in pieces of about this size.
-const PIECE_BYTES: usize = 64 << 10;
-/// Maximum time without a call.
-const IDLE_TIME: Duration = Duration::from_secs(600);
-/// Time between two looks at these.
-const TICK: Duration = Duration::from_secs(1);
-/// Maximum time that the head of the answer waits for the first call, to refuse a body that has none.
-const FIRST_TIME: Duration = Duration::from_secs(1);
+/// Maximum bytes of responses that wait for the client. Many clients read nothing until they have sent everything.
+const OUTPUT_BYTES_MAX: usize = 8 << 20;
 
 /// Fails if the head asks for anything that holds for one call only.
 pub(crate) fn check(head: &RequestHead) -> Result<()> {
@@ -72,7 +55,7 @@ pub(crate) fn check(head: &RequestHead) -> Result<()> {
     Ok(())
 }
 
-/// Runs the calls of a request on this node, which leads. The answer begins before they have run.
+/// Runs a batch on this node, which leads. The response begins before its calls have run.
 pub(crate) async fn run(
     server: &Arc<ServerState>,
     head: &RequestHead,
@@ -81,241 +64,184 @@ pub(crate) async fn run(
     let bucket = head.bucket()?;
     server.node.group_for(bucket).check_bucket(bucket).await?;
     let parser = Parser::new(server, head, bucket)?;
-    let input = begin(head, body).await?;
-    let (client, answers) = mpsc::channel(1);
-    let stream = Stream {
+    let reader = Reader::open(server, head, body).await?;
+    let (client, response) = streamed();
+    let batch = Batch {
         server: Arc::clone(server),
-        head: head.clone(),
         bucket: bucket.clone(),
-        input,
-        lines: Lines::default(),
+        is_relayed: reader.is_resumable && head.origin.hops > 0,
+        reader,
         parser,
-        answers: AnswerQueue::default(),
+        results: AnswerQueue::default(),
         pending: VecDeque::new(),
-        pending_bytes: BodyBytes::new(&server.admission),
-        text: Vec::new(),
-        is_at_end: false,
+        pending_bytes: 0,
+        output: Output::default(),
         last_outcome: Instant::now(),
         last_call: Instant::now(),
-        is_first: true,
     };
-    tokio::spawn(stream.run(client));
-    Ok(answer_with(answers))
+    tokio::spawn(batch.run(client));
+    Ok(response)
 }
 
-/// Returns true if the head says that the body has lines of JSON. Then a line that has none is answered as such.
-fn says_lines(head: &RequestHead) -> bool {
-    let media = head.headers.get(CONTENT_TYPE).map(|value| value.as_bytes()).unwrap_or_default();
-    [&b"jsonl"[..], b"ndjson"].into_iter().any(|kind| memchr::memmem::find(media, kind).is_some())
+/// A line without a response.
+enum Pending {
+    /// The executor has it. Its text is kept, to submit it again.
+    Call(Kind, Bytes),
+    Rejected(Error),
 }
 
-/// Opens the body. Refuses one that does not begin with a call: it may be a script that was to be uploaded.
-async fn begin(head: &RequestHead, body: &mut RequestBody) -> Result<Chunks> {
-    let mut input = body.open()?;
-    if says_lines(head) {
-        return Ok(input);
-    }
-    let Ok(first) = tokio::time::timeout(FIRST_TIME, input.peek()).await else { return Ok(input) };
-    if first?.is_some_and(|byte| byte == b'{') {
-        return Ok(input);
-    }
-    body.close(input);
-    Err(Error::MethodNotAllowed(
-        "upload a script by PUT to its name, try one by POST …/scripts/?dry_run, or send calls as lines of JSON: \
-         {\"run\":\"NAME\"}"
-            .to_owned(),
-    ))
-}
-
-/// A response whose body is the text that comes from this channel.
-fn answer_with(answers: mpsc::Receiver<Bytes>) -> axum::response::Response {
-    let pieces = stream::unfold(answers, async |mut answers| {
-        answers.recv().await.map(|piece| (Ok::<_, io::Error>(piece), answers))
-    });
-    let mut response = respond(StatusCode::OK, JSON_LINES, Bytes::new());
-    *response.body_mut() = Body::from_stream(pieces);
-    // Nobody knows yet: each line says it of its call.
-    with_applied(response, Applied::Unknown)
-}
-
-fn stopping() -> Error {
-    Error::NoLeader("this node stops: send the rest to another".to_owned())
-}
-
-fn idle() -> Error {
-    Error::invalid(format!("no call within {} s", IDLE_TIME.as_secs()))
-}
-
-/// A call without an answer.
-struct Pending {
-    kind: Kind,
-    bytes: usize,
-}
-
-/// One request with many calls.
-struct Stream {
+/// One running batch.
+struct Batch {
     server: Arc<ServerState>,
-    head: RequestHead,
     bucket: BucketName,
-    input: Chunks,
-    lines: Lines,
+    /// True if a follower gets the whole response at once. It ends when it is large, and the follower resumes there.
+    is_relayed: bool,
+    reader: Reader,
     parser: Parser,
-    answers: AnswerQueue,
-    /// The calls whose answers are still to come.
+    results: AnswerQueue,
     pending: VecDeque<Pending>,
-    /// Their bytes.
-    pending_bytes: BodyBytes,
-    /// Answers that are not sent yet.
-    text: Vec<u8>,
-    /// True once no more lines are read.
-    is_at_end: bool,
+    pending_bytes: usize,
+    output: Output,
     last_outcome: Instant,
     last_call: Instant,
-    /// True until the first call was read. The rate limits have counted it with the request.
-    is_first: bool,
 }
 
-impl Stream {
-    /// Reads calls and writes answers until both have ended, or the client has gone.
+impl Batch {
+    /// Reads calls and writes responses until both have ended, or the client has gone.
     async fn run(mut self, client: mpsc::Sender<Bytes>) {
         let mut tick = tokio::time::interval(TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        while !(self.is_at_end && self.pending.is_empty() && self.text.is_empty()) {
-            let reads = !self.is_at_end
+        while !(self.reader.is_at_end && self.pending.is_empty() && self.output.len() == 0) {
+            let has_room = self.output.len() < OUTPUT_BYTES_MAX;
+            // While the node's memory for bodies is used up, a batch goes on one chunk at a time.
+            let is_admitted = (self.pending.is_empty() && self.output.len() == 0)
+                || self.server.admission.check_body_bytes().is_ok();
+            let reads = !self.reader.is_at_end
                 && self.pending.len() < CALLS_MAX
-                && self.pending_bytes.held() < CALLS_BYTES_MAX
-                && self.text.len() < ANSWERS_BYTES_MAX;
+                && self.pending_bytes < CALLS_BYTES_MAX
+                && has_room
+                && is_admitted;
             tokio::select! {
                 biased;
-                slot = client.reserve(), if !self.text.is_empty() => {
+                slot = client.reserve(), if self.output.len() > 0 => {
                     let Ok(slot) = slot else { return };
-                    let rest = self.text.split_off(PIECE_BYTES.min(self.text.len()));
-                    slot.send(std::mem::replace(&mut self.text, rest).into());
+                    slot.send(self.output.pop());
                 }
-                () = self.answers.ready() => self.write_answers(),
-                piece = self.input.next(), if reads => self.take(piece).await,
+                () = self.results.ready(), if has_room => self.write_results().await,
+                lines = self.reader.next(), if reads => {
+                    self.last_call = Instant::now();
+                    metrics::count_streamed_calls(lines.iter().flatten().count());
+                    self.submit(lines).await;
+                }
                 () = client.closed() => return,
-                _ = tick.tick() => self.check_time(),
+                _ = tick.tick() => self.check_time().await,
+            }
+            if !has_room {
+                // The wait was for the client, not for an outcome.
+                self.last_outcome = Instant::now();
             }
         }
     }
 
-    /// Runs the calls in a piece of the body.
-    async fn take(&mut self, piece: Result<Option<Bytes>>) {
-        let lines = match piece {
-            Ok(Some(piece)) => self.lines.push(piece),
-            Ok(None) => {
-                self.is_at_end = true;
-                self.lines.finish().map(|last| last.into_iter().collect())
-            }
-            // The last line may have been cut: it does not run.
-            Err(error) => Err(error),
-        };
-        match lines {
-            Ok(lines) => self.run_lines(lines).await,
-            Err(error) => self.end(error),
-        }
-    }
-
-    async fn run_lines(&mut self, lines: Vec<Bytes>) {
-        let mut calls = Vec::with_capacity(lines.len());
-        for line in lines {
-            self.pending_bytes.add(line.len()).await;
-            let parsed = match self.check_rate() {
-                Ok(()) => self.parser.parse(&line),
-                Err(error) => Err(error),
-            };
-            match parsed {
-                Ok((kind, head)) => {
-                    self.pending.push_back(Pending { kind, bytes: line.len() });
-                    calls.push(head);
-                }
-                Err(error) => {
-                    // Behind the answers to the calls before it.
-                    self.execute(std::mem::take(&mut calls)).await;
-                    self.refuse(line.len(), error);
-                }
-            }
-        }
-        self.execute(calls).await;
-        self.last_call = Instant::now();
-    }
-
-    async fn execute(&mut self, calls: Vec<executor::Call>) {
-        if calls.is_empty() {
-            return;
-        }
-        metrics::count_streamed_calls(calls.len());
-        if self.pending.len() == calls.len() {
+    async fn submit(&mut self, lines: Vec<Line>) {
+        if self.pending.is_empty() {
             self.last_outcome = Instant::now();
         }
-        self.server.node.group().execute_in_order(&self.bucket, calls, &self.answers).await;
-    }
-
-    /// Each line counts as a request.
-    fn check_rate(&mut self) -> Result<()> {
-        if std::mem::replace(&mut self.is_first, false) {
-            return Ok(());
+        let mut calls = Vec::with_capacity(lines.len());
+        for line in lines {
+            let pending = line.and_then(|text| {
+                let (kind, call) = self.parser.parse(&text)?;
+                calls.push(call);
+                self.pending_bytes += text.len();
+                Ok(Pending::Call(kind, text))
+            });
+            self.pending.push_back(pending.unwrap_or_else(Pending::Rejected));
         }
-        let rate = self.server.rates.count(&self.head);
-        rate.map_or(Ok(()), |rate| rate.check())
+        if !calls.is_empty() {
+            let group = self.server.node.group_for(&self.bucket);
+            group.execute_in_order(&self.bucket, calls, &self.results).await;
+        }
+        self.write_rejected();
     }
 
-    fn refuse(&mut self, bytes: usize, error: Error) {
-        self.pending.push_back(Pending { kind: Kind::Operations, bytes });
-        self.answers.push(Err(error.into()));
-    }
-
-    /// Reads no more lines. The error answers the first one that was not read.
-    fn end(&mut self, error: Error) {
-        self.is_at_end = true;
-        self.refuse(0, error);
-    }
-
-    fn write_answers(&mut self) {
+    async fn write_results(&mut self) {
         let mut ready = Vec::new();
-        self.answers.take_ready(&mut ready);
-        if ready.is_empty() {
-            return;
+        self.results.take_ready(&mut ready);
+        if !ready.is_empty() {
+            self.last_outcome = Instant::now();
         }
-        for answer in ready {
-            if !self.write(answer) {
-                return;
+        for result in ready {
+            match (executor::is_refusal(&result), self.results.was_full()) {
+                (false, _) => self.write(&result),
+                (true, false) => return self.end_with(&result),
+                (true, true) if self.is_relayed => {
+                    let full = Error::Overloaded("the response is full: resume here".to_owned());
+                    return self.end_with(&Err(full.into()));
+                }
+                (true, true) => return self.submit_again().await,
             }
+            self.write_rejected();
         }
-        self.last_outcome = Instant::now();
     }
 
-    /// Writes the next answer. Returns false if it is the last one.
-    fn write(&mut self, answer: CallResult) -> bool {
-        let Some(Pending { kind, bytes }) = self.pending.pop_front() else { return false };
-        self.pending_bytes.release(bytes);
-        if let Err(failure) = &answer {
+    /// Submits the calls that the executor refused for the size of earlier responses. None of them has run.
+    async fn submit_again(&mut self) {
+        (self.results, self.pending_bytes) = (AnswerQueue::default(), 0);
+        let lines = self.pending.drain(..).map(|pending| match pending {
+            Pending::Call(_, text) => Ok(text),
+            Pending::Rejected(error) => Err(error),
+        });
+        let lines = lines.collect();
+        self.submit(lines).await;
+    }
+
+    /// Writes the response to the first pending call.
+    fn write(&mut self, result: &CallResult) {
+        let Some(Pending::Call(kind, text)) = self.pending.pop_front() else { return };
+        self.pending_bytes -= text.len();
+        if !self.is_relayed {
+            self.results.release(result);
+        }
+        if let Err(failure) = result {
             self.server.node.stop_if_damaged(&failure.error);
         }
-        let was_refused = executor::is_refusal(&answer);
-        write_result(&mut self.text, kind, &self.bucket, &answer);
-        if was_refused {
-            // None of the calls behind it runs here.
-            self.is_at_end = true;
-            self.pending.clear();
-        }
-        !was_refused
+        self.output.push(&self.server.admission, &self.bucket, kind, result);
     }
 
-    fn check_time(&mut self) {
-        if !self.pending.is_empty() && self.last_outcome.elapsed() > executor::OUTCOME_TIME {
-            self.write(Err(Error::Unknown(executor::no_outcome()).into()));
-            self.is_at_end = true;
-            self.pending.clear();
-            // Calls that have not begun never run.
-            self.answers = AnswerQueue::default();
-        } else if self.is_at_end {
-            // The rest is on its way.
-        } else if self.server.node.is_stopping() {
-            self.end(stopping());
-        } else if self.pending.is_empty() && self.last_call.elapsed() > IDLE_TIME {
-            self.end(idle());
+    /// Writes the responses to rejected lines, up to the next call.
+    fn write_rejected(&mut self) {
+        while let Some(Pending::Rejected(error)) = self.pending.front() {
+            let result = Err(error.clone().into());
+            self.output.push(&self.server.admission, &self.bucket, Kind::Operations, &result);
+            self.pending.pop_front();
         }
+    }
+
+    /// Writes the last response. Calls that have not begun never run.
+    fn end_with(&mut self, result: &CallResult) {
+        self.write(result);
+        self.reader.is_at_end = true;
+        self.pending.clear();
+        self.results = AnswerQueue::default();
+    }
+
+    async fn check_time(&mut self) {
+        let error =
+            if !self.pending.is_empty() && self.last_outcome.elapsed() > executor::OUTCOME_TIME {
+                return self.end_with(&Err(Error::Unknown(executor::no_outcome()).into()));
+            } else if self.reader.is_at_end {
+                return;
+            } else if self.server.node.is_stopping() {
+                stopping()
+            } else if self.pending.is_empty()
+                && self.output.len() == 0
+                && self.last_call.elapsed() > IDLE_TIMEOUT
+            {
+                idle()
+            } else {
+                return;
+            };
+        let last = self.reader.end(error);
+        self.submit(vec![last]).await;
     }
 }

@@ -1,7 +1,7 @@
-//! Hands calls on to the leader, for a node that does not lead and whose clients are not redirected.
+//! Forwards the lines of a batch to the leader, for a follower that does not redirect it.
 //!
-//! Each piece of the body goes as a request of its own, behind the answers to the one before. So the order stays, but calls
-//! travel in smaller groups than on the leader.
+//! Lines travel in groups, each after the responses to the one before. So the order stays, but throughput is lower than on
+//! the leader.
 
 use std::sync::Arc;
 
@@ -12,38 +12,37 @@ use http::{HeaderValue, StatusCode};
 use http_body_util::BodyExt;
 use tokio::sync::mpsc;
 
-use super::line::Lines;
-use super::response::{Kind, write_line, write_result};
-use super::{IDLE_TIME, TICK, answer_with, begin, idle, stopping};
+use super::reader::{IDLE_TIMEOUT, Line, Reader, TICK, idle, stopping};
+use super::response::{Kind, Output, streamed, write_line};
+use crate::api::paths::RESUMABLE;
 use crate::api::{Applied, BatchResponse, ErrorBody};
 use crate::error::{Error, Failure, Result};
 use crate::http::leader::forward::forward;
 use crate::http::leader::route::LeaderRetry;
 use crate::http::request::body::RequestBody;
-use crate::http::request::chunks::Chunks;
 use crate::http::request::head::RequestHead;
-use crate::http::response::{JSON_LINES, Outcome};
+use crate::http::response::{JSON, JSON_LINES, Outcome};
 use crate::http::server::state::ServerState;
 use crate::kv::BucketName;
 
-/// Maximum calls that travel together. Their answers are held in memory as a whole.
+/// Maximum calls in a group.
 const CALLS_MAX: usize = 64;
 
-/// Runs the calls of a request on the leader, and passes their answers on.
+/// Runs a batch on the leader, and passes its responses on.
 pub(crate) async fn relay(
     server: &Arc<ServerState>,
     head: &RequestHead,
     body: &mut RequestBody,
 ) -> Outcome {
-    let (bucket, mut head) = (head.bucket()?, head.clone());
-    head.headers.insert(ACCEPT, HeaderValue::from_static("application/json"));
-    let input = begin(&head, body).await?;
-    // Else the leader would refuse a whole group whose first line is no call.
+    let reader = Reader::open(server, head, body).await?;
+    let (bucket, mut head) = (head.bucket()?.clone(), head.clone());
+    head.headers.insert(ACCEPT, JSON);
+    // Otherwise the leader would reject a whole group whose first line is no call.
     head.headers.insert(CONTENT_TYPE, JSON_LINES);
-    let (client, answers) = mpsc::channel(1);
-    let relay = Relay { server: Arc::clone(server), head, bucket: bucket.clone(), client };
-    tokio::spawn(relay.run(input).boxed());
-    Ok(answer_with(answers))
+    head.headers.insert(RESUMABLE, HeaderValue::from_static("true"));
+    let (client, response) = streamed();
+    tokio::spawn(Relay { server: Arc::clone(server), head, bucket, client }.run(reader).boxed());
+    Ok(response)
 }
 
 struct Relay {
@@ -54,40 +53,24 @@ struct Relay {
 }
 
 impl Relay {
-    async fn run(self, mut input: Chunks) {
-        let mut lines = Lines::default();
+    async fn run(self, mut reader: Reader) {
         let mut stops = std::pin::pin!(self.until_stopping());
-        loop {
-            let piece = tokio::select! {
+        while !reader.is_at_end {
+            let lines = tokio::select! {
                 biased;
                 () = self.client.closed() => return,
-                () = &mut stops => Ok(Err(stopping())),
-                piece = tokio::time::timeout(IDLE_TIME, input.next()) => piece,
+                () = &mut stops => Err(stopping()),
+                lines = tokio::time::timeout(IDLE_TIMEOUT, reader.next()) => lines.map_err(|_| idle()),
             };
-            let piece = piece.unwrap_or_else(|_| Err(idle()));
-            let is_last = matches!(piece, Ok(None));
-            let calls = piece.and_then(|piece| match piece {
-                Some(piece) => lines.push(piece),
-                None => lines.finish().map(|last| last.into_iter().collect()),
-            });
-            let sent = match calls {
-                Ok(calls) => self.send(&calls).await,
-                Err(error) => Err(error.into()),
-            };
-            match sent {
-                Ok(true) if !is_last => {}
-                Ok(_) => return,
-                Err(failure) => {
-                    let mut text = Vec::new();
-                    write_result(&mut text, Kind::Script, &self.bucket, &Err(failure));
-                    // An error means that the client has gone.
-                    return drop(self.client.send(text.into()).await);
-                }
+            let lines = lines.unwrap_or_else(|error| vec![reader.end(error)]);
+            let mut rest = &lines[..];
+            while !rest.is_empty() {
+                let Some(done) = self.send(rest).await else { return };
+                rest = rest.get(done..).unwrap_or_default();
             }
         }
     }
 
-    /// Waits until the node stops.
     async fn until_stopping(&self) {
         loop {
             tokio::time::sleep(TICK).await;
@@ -97,46 +80,61 @@ impl Relay {
         }
     }
 
-    /// Sends calls to the leader. Returns false if no more can follow.
-    async fn send(&self, lines: &[Bytes]) -> std::result::Result<bool, Failure> {
-        for lines in lines.chunks(CALLS_MAX) {
-            let answers = self.forward(lines.join(&b'\n').into()).await?;
-            // Fewer if the leader was lost: the last answer says so.
-            let is_whole = memchr::memchr_iter(b'\n', &answers).count() == lines.len()
-                && !ends_with_refusal(&answers);
-            if self.client.send(answers).await.is_err() || !is_whole {
-                return Ok(false);
-            }
+    /// Responds to the first lines, and returns their number; `None` if no more can follow.
+    async fn send(&self, lines: &[Line]) -> Option<usize> {
+        let calls: Vec<_> =
+            lines.iter().map_while(|line| line.as_deref().ok()).take(CALLS_MAX).collect();
+        if let Some(Err(error)) = lines.first() {
+            return self.reject(error.clone().into()).await.map(|()| 1);
         }
-        Ok(true)
+        let mut text = match self.forward(calls.join(&b'\n').into()).await {
+            Ok(text) => text,
+            Err(failure) => return self.reject(failure).await.and(None),
+        };
+        let mut done = memchr::memchr_iter(b'\n', &text).count();
+        let start = memchr::memrchr(b'\n', text.trim_ascii_end()).map_or(0, |end| end + 1);
+        let last =
+            serde_json::from_slice::<BatchResponse>(text.get(start..).unwrap_or_default()).ok();
+        let goes_on = match last.as_ref().map(BatchResponse::code) {
+            // The leader ran neither this line nor a later one.
+            Some("overloaded") if done > 1 => {
+                text.truncate(start);
+                done -= 1;
+                true
+            }
+            Some("no_leader") => false,
+            _ => done == calls.len(),
+        };
+        self.client.send(self.server.admission.count_bytes(text)).await.ok()?;
+        goes_on.then_some(done)
+    }
+
+    async fn reject(&self, failure: Failure) -> Option<()> {
+        let mut output = Output::default();
+        output.push(&self.server.admission, &self.bucket, Kind::Operations, &Err(failure));
+        self.client.send(output.pop()).await.ok()
     }
 
     async fn forward(&self, calls: Bytes) -> std::result::Result<Bytes, Failure> {
         let retry = LeaderRetry::begin();
         loop {
             match forward(&self.server, &self.head, calls.clone()).await {
-                Ok(response) => return Ok(read_answers(response).await?),
+                Ok(response) => return Ok(read_lines(response).await?),
                 Err(failure) => retry.pause_after(failure).await?,
             }
         }
     }
 }
 
-/// Returns true if the last answer tells the client that no call behind it has run.
-fn ends_with_refusal(answers: &[u8]) -> bool {
-    let last = answers.trim_ascii_end().rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
-    serde_json::from_slice(last).is_ok_and(|last: BatchResponse| last.code() == "no_leader")
-}
-
-async fn read_answers(response: axum::response::Response) -> Result<Bytes> {
+async fn read_lines(response: axum::response::Response) -> Result<Bytes> {
     let status = response.status();
     let body = response.into_body().collect().await;
-    let body = body.map_err(|_| Error::Unknown("the leader's answers broke off".to_owned()))?;
+    let body = body.map_err(|_| Error::Unknown("the leader's response broke off".to_owned()))?;
     let body = body.to_bytes();
     if status == StatusCode::OK {
         return Ok(body);
     }
-    // An error for the request as a whole: it answers the first call.
+    // An error for the whole group is the response to its first call.
     let error = serde_json::from_slice(&body).ok().map(|body: ErrorBody| body.error);
     let mut text = Vec::new();
     write_line(
@@ -144,20 +142,4 @@ async fn read_answers(response: axum::response::Response) -> Result<Bytes> {
         &BatchResponse { error, ..BatchResponse::new(status.as_u16(), Applied::No) },
     );
     Ok(text.into())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_lost_leader_ends_the_calls() {
-        let (bucket, mut text) = (BucketName::parse("shop").unwrap(), Vec::new());
-        let errors = [Error::Overloaded("no_leader".to_owned()), Error::NotLeader { leader: None }];
-        let ends = errors.map(|error| {
-            write_result(&mut text, Kind::Script, &bucket, &Err(error.into()));
-            ends_with_refusal(&text)
-        });
-        assert_eq!(ends, [false, true]);
-    }
 }

@@ -1,12 +1,29 @@
-//! The response to one line of a batch.
+//! The response lines of a batch.
 
+use std::collections::VecDeque;
+use std::convert::Infallible;
+
+use axum::body::Body;
+use axum::response::Response;
+use bytes::Bytes;
+use futures::StreamExt;
+use http::StatusCode;
 use serde_json::value::RawValue;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
 
 use crate::api::{Applied, BatchResponse, ErrorCode, Headers, text_fields};
 use crate::error::{Error, Failure, Missing};
 use crate::executor::CallResult;
 use crate::http::response::failure::describe_error;
+use crate::http::response::{JSON_LINES, respond, with_applied};
+use crate::http::server::admission::Admission;
+use crate::kv::json::end_line;
 use crate::kv::{Answer, BucketName, Results};
+use crate::metrics;
+
+/// Responses are sent in chunks of about this size.
+const CHUNK_BYTES: usize = 64 << 10;
 
 /// The kind of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,23 +33,83 @@ pub(super) enum Kind {
     Operations,
 }
 
-/// Appends the line for the result of a call.
-pub(super) fn write_result(
-    text: &mut Vec<u8>,
-    kind: Kind,
-    bucket: &BucketName,
-    result: &CallResult,
-) {
-    match result {
-        Ok(answer) => write_line(text, &describe(kind, answer)),
-        Err(failure) => write_line(text, &describe_failure(bucket, failure)),
+/// A response whose body is the text that is sent into the channel.
+pub(super) fn streamed() -> (mpsc::Sender<Bytes>, Response) {
+    let (client, chunks) = mpsc::channel(1);
+    let mut response = respond(StatusCode::OK, JSON_LINES, Bytes::new());
+    *response.body_mut() = Body::from_stream(ReceiverStream::new(chunks).map(Ok::<_, Infallible>));
+    // Each line says it of its own call.
+    (client, with_applied(response, Applied::Unknown))
+}
+
+/// The responses of a batch that are not sent yet.
+#[derive(Default)]
+pub(super) struct Output {
+    /// Full chunks, which count against the node's memory for bodies.
+    chunks: VecDeque<Bytes>,
+    chunks_bytes: usize,
+    last: Vec<u8>,
+    /// The last lines, all of one kind and status, that the metrics lack so far.
+    uncounted: Option<((Kind, u16), u64)>,
+}
+
+impl Output {
+    pub(super) fn len(&self) -> usize {
+        self.chunks_bytes + self.last.len()
+    }
+
+    /// Appends the line for the result of a call.
+    pub(super) fn push(
+        &mut self,
+        admission: &Admission,
+        bucket: &BucketName,
+        kind: Kind,
+        result: &CallResult,
+    ) {
+        let response = match result {
+            Ok(answer) => describe(kind, answer),
+            Err(failure) => describe_failure(bucket, failure),
+        };
+        if self.uncounted.is_some_and(|(same, _)| same != (kind, response.status)) {
+            self.count();
+        }
+        self.uncounted.get_or_insert(((kind, response.status), 0)).1 += 1;
+        write_line(&mut self.last, &response);
+        if self.last.len() >= CHUNK_BYTES {
+            self.chunks_bytes += self.last.len();
+            self.chunks.push_back(admission.count_bytes(std::mem::take(&mut self.last).into()));
+        }
+    }
+
+    /// Takes the next bytes to send.
+    pub(super) fn pop(&mut self) -> Bytes {
+        self.count();
+        let Some(mut first) = self.chunks.pop_front() else {
+            return std::mem::take(&mut self.last).into();
+        };
+        if first.len() >= 2 * CHUNK_BYTES {
+            self.chunks.push_front(first.split_off(CHUNK_BYTES));
+        }
+        self.chunks_bytes -= first.len();
+        first
+    }
+
+    fn count(&mut self) {
+        if let Some(((kind, status), lines)) = self.uncounted.take() {
+            metrics::count_batch_lines(
+                if kind == Kind::Script { "script" } else { "key" },
+                status,
+                lines,
+            );
+        }
     }
 }
 
 pub(super) fn write_line(text: &mut Vec<u8>, response: &BatchResponse) {
+    let start = text.len();
     // Cannot fail: the type can be serialized, and the vector takes any bytes.
     let _ = serde_json::to_writer(&mut *text, response);
-    text.push(b'\n');
+    end_line(text, start);
 }
 
 fn describe(kind: Kind, answer: &Answer) -> BatchResponse<'_> {

@@ -47,7 +47,7 @@ impl Writer {
             Format::Json | Format::JsonLines => self.push_json(key, value),
         }
         if self.format == Format::JsonLines {
-            self.text.push(b'\n');
+            json::end_line(&mut self.text, self.last);
         }
     }
 
