@@ -1,8 +1,10 @@
 //! The table of options.
 
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
 use super::tasks::Intervals;
@@ -109,6 +111,10 @@ table! {
         /// Key that a client must send to change the cluster, for example to add a node. Default: none,
         /// nobody can change it.
         admin_key: Secret, "KVDB_ADMIN_KEY", "KEY";
+        /// Addresses or networks of reverse proxies, separated by commas, as in `10.0.0.5,10.1.0.0/16`. Their
+        /// X-Forwarded-For gives scripts, rate limits and the audit log the client's address. Default: none, the
+        /// header is ignored.
+        trusted_proxies: Addresses, "KVDB_TRUSTED_PROXIES", "CIDR,CIDR,…";
         /// Place for a backup that the leader keeps, seconds behind: a directory that all nodes share, or
         /// s3://BUCKET/PREFIX with AWS_REGION, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the environment.
         /// The same on every node. Default: none, there is no backup.
@@ -288,6 +294,15 @@ impl Config {
         };
         let files = Files { cert, key, ca: Some(ca) };
         Keys::for_peers(files, node_id, self.peer_tls == TlsMode::Allow).map(Some)
+    }
+
+    /// The networks of the trusted proxies.
+    pub fn trusted_proxies(&self) -> Result<Vec<IpNet>> {
+        let parse = |text: &String| {
+            let network = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
+            network.map_err(|_| Error::invalid(format!("--trusted-proxies `{text}`: write an IP address, or a network such as 10.0.0.0/8")))
+        };
+        self.trusted_proxies.iter().flat_map(|list| &list.0).map(parse).collect()
     }
 
     /// The intervals of periodic tasks.

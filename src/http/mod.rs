@@ -55,7 +55,7 @@ use self::response::etag;
 use self::response::failure::{error_response, large_head_response, unknown_encoding_response};
 use self::response::{APPLIED, Outcome, preflight, with_applied};
 use self::server::state::ServerState;
-use self::server::{audit, connections};
+use self::server::{audit, connections, proxies};
 use crate::api::{Applied, ErrorCode, paths};
 use crate::config::Config;
 use crate::error::{Error, Result};
@@ -131,6 +131,7 @@ impl Service {
         let (server, began) = (&self.0, Instant::now());
         let (parts, body) = request.into_parts();
         let mut head = RequestHead::new(parts, origin);
+        use_client_address(server, &mut head);
         let route = head.override_method().and_then(|()| Route::of(&mut head));
         let known_route = route.as_ref().ok().copied();
         let endpoint = known_route.and_then(|route| route.select(&head));
@@ -190,6 +191,19 @@ impl Service {
         }
         record_answer(&head, first.map_or("none", |own| own.metric), &response, began);
         if head.method == Method::HEAD { response::without_body(response) } else { response }
+    }
+}
+
+/// Replaces a trusted proxy's address by that of its client. The first node does it for a forwarded request.
+fn use_client_address(server: &ServerState, head: &mut RequestHead) {
+    if head.origin.hops == 0
+        && let Some(client) = proxies::client_address(
+            &server.trusted_proxies,
+            &head.origin.remote_addr,
+            &head.headers,
+        )
+    {
+        head.origin.remote_addr = client.to_string();
     }
 }
 

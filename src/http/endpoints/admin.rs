@@ -8,7 +8,7 @@ use super::model::{BYTES, DEFAULT, Endpoint, JSON, LINES, Media, Needs, Runs, TE
 use crate::api::ErrorCode::{Conflict, Corrupt, MemberNotFound, NoLeader};
 use crate::api::parameters::{CURSOR, FORMAT, FROM, LIMIT, PREFIX, WAIT, WRITES};
 use crate::api::{self, paths};
-use crate::http::handlers::{backup, bucket_list, cluster, health};
+use crate::http::handlers::{backup, bucket_list, cluster, health, index};
 use crate::http::request::names::Others;
 
 const STATUS: &[Media] = &[json::<api::Status>("Status")];
@@ -39,6 +39,16 @@ const CHANGE: Endpoint = Endpoint {
 };
 
 pub(super) const ENDPOINTS: &[Endpoint] = &[
+    Endpoint {
+        id: "index",
+        summary: "Say what this is, and how to start",
+        path: "/",
+        others: Others::Ignored,
+        returns: &[TEXT],
+        metric: "bucket",
+        handler: |server, head, _| ready(Ok(index::index(server, head))).boxed(),
+        ..DEFAULT
+    },
     Endpoint {
         id: "live",
         summary: "Return 200 while the process runs",

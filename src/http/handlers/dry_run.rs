@@ -6,6 +6,7 @@ use bytes::Bytes;
 use http::{Method, StatusCode};
 use serde_json::value::{RawValue, to_raw_value};
 
+use super::owner::check_owner;
 use super::script_call::script_call;
 use super::scripts::compile;
 use crate::api::{self, Applied, DryRunCost, ErrorCode, Headers, KeyValue, text_fields};
@@ -36,6 +37,7 @@ pub(crate) async fn run(
     let bucket = head.bucket()?;
     let body = body.read().await?;
     let name = ScriptName::parse(NAME)?;
+    check_owner(server, head).await?;
     let source = compile(head, &name, &body).await?;
     // The script sees an empty body: that of this request is its source.
     let mut script_call = script_call(head, &name, Bytes::new())?;

@@ -7,6 +7,7 @@ pub(super) mod buckets;
 pub(super) mod cluster;
 pub(super) mod dry_run;
 pub(super) mod health;
+pub(super) mod index;
 pub(super) mod keys;
 pub(super) mod list;
 mod owner;

@@ -6,7 +6,7 @@ use http::{HeaderValue, Method};
 use serde::Deserialize;
 use tokio::sync::Semaphore;
 
-use super::owner::read_as_owner;
+use super::owner::{check_owner, read_as_owner};
 use super::source::parse_source;
 use crate::api::{ScriptFailure, ScriptInfo, ScriptMetrics, time};
 use crate::error::{Error, Missing, Result};
@@ -32,6 +32,8 @@ pub(crate) async fn upload(
     let name = head.script()?;
     let body = body.read().await?;
     let mode = parse_mode(head)?;
+    // Compiling is expensive, so not everybody may cause it.
+    check_owner(server, head).await?;
     let source = compile(head, name, &body).await?;
     let operation = Operation::PutScript { name: name.clone(), source, mode };
     from_result(server.execute(head, &body, operation).await)

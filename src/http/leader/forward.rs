@@ -11,7 +11,7 @@ use http::{HeaderMap, HeaderName};
 
 use super::redirect::{issue_ticket, location};
 use crate::api::Applied;
-use crate::http::request::head::RequestHead;
+use crate::http::request::head::{FORWARDED_HOST, RequestHead};
 use crate::http::request::ticket::check_hops;
 use crate::http::response::{APPLIED, Outcome, with_applied};
 use crate::http::server::state::ServerState;
@@ -42,10 +42,12 @@ pub(crate) async fn forward(server: &ServerState, head: &RequestHead, body: Byte
     check_hops(head.origin.hops)?;
     server.admission.check_body_bytes()?;
     metrics::count_forward();
+    let mut headers = end_to_end(&head.headers);
+    headers.extend(head.headers.get(HOST).map(|host| (FORWARDED_HOST, host.clone())));
     let request = Forwarded {
         method: head.method.clone(),
         path_and_query: location("", &head.path_and_query(), ticket.as_ref()),
-        headers: end_to_end(&head.headers),
+        headers,
         body,
         remote_addr: head.origin.remote_addr.clone(),
         hops: head.origin.hops + 1,

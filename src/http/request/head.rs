@@ -4,7 +4,9 @@ use std::sync::OnceLock;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, COOKIE, EXPECT, IF_MATCH, IF_NONE_MATCH};
+use http::header::{
+    ACCEPT, AUTHORIZATION, CONTENT_TYPE, COOKIE, EXPECT, HOST, IF_MATCH, IF_NONE_MATCH,
+};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Version, request};
 
 use super::path::PathArgs;
@@ -19,6 +21,8 @@ use crate::kv::{BucketName, Credential, Key, ScriptName};
 pub(crate) const HEAD_BYTES_MAX: usize = 12 << 10;
 /// Clients that cannot send every method name it in this header of a POST.
 const METHOD_OVERRIDE: HeaderName = HeaderName::from_static("x-http-method-override");
+/// Carries `Host` from a follower to the leader.
+pub(crate) const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-kvdb-host");
 /// Bytes that HTTP/2 counts for each header in addition to its name and value.
 const HEADER_OVERHEAD: usize = 32;
 
@@ -51,7 +55,15 @@ pub(crate) struct RequestHead {
 
 impl RequestHead {
     /// Parses the head of a request.
-    pub(crate) fn new(parts: request::Parts, origin: Origin) -> Self {
+    pub(crate) fn new(mut parts: request::Parts, origin: Origin) -> Self {
+        let host = match origin.hops {
+            // HTTP/2 has the host in the URI.
+            0 => parts.uri.authority().and_then(|host| HeaderValue::from_str(host.as_str()).ok()),
+            _ => parts.headers.remove(FORWARDED_HOST),
+        };
+        if let Some(host) = host {
+            parts.headers.entry(HOST).or_insert(host);
+        }
         let (raw_query, ticket) = split_ticket(parts.uri.query());
         RequestHead {
             method: parts.method,

@@ -4,6 +4,7 @@ pub(super) mod admission;
 pub(super) mod audit;
 pub(super) mod connections;
 mod counted_body;
+pub(super) mod proxies;
 pub(super) mod rate;
 pub(super) mod state;
 mod write_timeout;

@@ -1,6 +1,7 @@
 //! The state that all handlers share: the node, the edge's limits and its options.
 
 use bytes::Bytes;
+use ipnet::IpNet;
 
 use std::sync::Arc;
 
@@ -22,6 +23,9 @@ pub(crate) struct ServerState {
     /// Time to live, in seconds, of keys in a new bucket whose creator sets none.
     pub(crate) default_ttl: u64,
     pub(crate) script_routing: ScriptRouting,
+    pub(crate) trusted_proxies: Vec<IpNet>,
+    /// The URL at which clients reach this node.
+    pub(crate) url: String,
     pub(crate) admission: Arc<Admission>,
     pub(crate) rates: Rates,
     /// Returns the OpenAPI document. Handlers cannot import it: it is made from the table that names them.
@@ -36,6 +40,8 @@ impl ServerState {
             create_buckets: config.create_buckets,
             default_ttl: config.default_ttl,
             script_routing: config.script_routing,
+            trusted_proxies: config.trusted_proxies().unwrap_or_default(),
+            url: config.advertise(),
             admission: Arc::default(),
             rates: Rates::new(config),
             openapi,

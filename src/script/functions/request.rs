@@ -51,6 +51,7 @@ pub(super) fn request(session: &Session, lua: &Lua, metatable: &Table) -> mlua::
     for (name, value) in session.request.headers.iter() {
         // HTTP allows a header to come several times; its values then are one list.
         let value = match headers.raw_get::<Option<String>>(name.as_str())? {
+            Some(first) if name == "cookie" => format!("{first}; {value}"),
             Some(first) => format!("{first}, {value}"),
             None => value.clone(),
         };

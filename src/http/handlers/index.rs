@@ -1,0 +1,41 @@
+//! `GET /`: tells a newcomer what this is, and what to do next.
+
+use axum::response::Response;
+use http::header::HOST;
+
+use crate::api::paths;
+use crate::config::CreateBuckets;
+use crate::http::request::head::RequestHead;
+use crate::http::response::text;
+use crate::http::server::state::ServerState;
+
+pub(crate) fn index(server: &ServerState, head: &RequestHead) -> Response {
+    let (url, version, openapi) =
+        (base_url(server, head), env!("CARGO_PKG_VERSION"), paths::OPENAPI);
+    let admin = if server.create_buckets == CreateBuckets::Admin { " -u ADMIN_KEY:" } else { "" };
+    text(format!(
+        "\
+KVdb {version}: a replicated key-value store with Lua scripts.
+
+Create a public bucket, set a key, and read it:
+
+  curl{admin} -d id=demo {url}/
+  curl -X PUT -d world {url}/demo/hello
+  curl {url}/demo/hello
+
+All endpoints: {url}{openapi}
+The command line: kvdb --help
+"
+    ))
+}
+
+/// The URL by which the client came. Its `Host` is used only if a shell takes it as plain text.
+fn base_url(server: &ServerState, head: &RequestHead) -> String {
+    let is_plain = |host: &&str| {
+        !host.is_empty() && host.chars().all(|c| c.is_ascii_alphanumeric() || ".:-_".contains(c))
+    };
+    let Some(host) = head.header(&HOST).filter(is_plain) else { return server.url.clone() };
+    let is_tls = server.url.starts_with("https:")
+        || head.headers.get("x-forwarded-proto").is_some_and(|scheme| scheme == "https");
+    format!("{}://{host}", if is_tls { "https" } else { "http" })
+}
