@@ -22,6 +22,7 @@ pub mod schema;
 pub mod time;
 pub mod types;
 
+pub use crate::kv::Deleted;
 pub use data::{BatchResponse, DryRun, DryRunCost, Headers, KeyValue, text_fields};
 pub use error::{Applied, ErrorCode};
 pub use types::{

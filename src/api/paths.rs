@@ -113,6 +113,12 @@ pub fn key(bucket: &str, key: &[u8]) -> Result<String> {
     Ok(keys(bucket) + &encode(key))
 }
 
+/// The path that deletes a bucket's keys by prefix.
+#[must_use]
+pub fn prefix(bucket: &str) -> String {
+    format!("{BUCKETS}{}keys", keys(bucket))
+}
+
 /// The path of a bucket's scripts.
 #[must_use]
 pub fn scripts(bucket: &str) -> String {

@@ -177,7 +177,8 @@ Examples:
 const DELETE_EXAMPLES: &str = "\
 Examples:
   kvdb delete shop apples pears
-  kvdb list shop user:17: -0 | xargs -0 kvdb delete shop";
+  kvdb delete shop --prefix tmp: --dry-run     count them
+  kvdb delete shop --prefix tmp: --yes         run it again if it is interrupted";
 
 const LIST_EXAMPLES: &str = "\
 Examples:

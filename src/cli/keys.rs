@@ -9,6 +9,7 @@ use serde_json::json;
 use super::console::{print_json, print_line, print_value, read};
 use super::failure::Failure;
 use super::key::KeyForm;
+use super::prefix::Deletion;
 use super::table::print_record;
 use super::time;
 use crate::client::{Client, Condition, Value, WriteOptions};
@@ -80,8 +81,17 @@ pub(super) struct Delete {
     /// Name of the bucket.
     bucket: String,
     /// The keys, deleted one after the other.
-    #[arg(required = true, value_name = "KEY")]
+    #[arg(required_unless_present = "prefix", value_name = "KEY")]
     keys: Vec<OsString>,
+    /// Delete all keys that begin with this, up to 1000 in each transaction, and print their number.
+    #[arg(long, conflicts_with_all = ["keys", "OnlyIf", "idempotency_key"])]
+    prefix: Option<OsString>,
+    /// With --prefix: only count the keys.
+    #[arg(long, requires = "prefix", conflicts_with = "keys")]
+    dry_run: bool,
+    /// With --prefix: do not ask.
+    #[arg(long, requires = "prefix", conflicts_with = "keys")]
+    yes: bool,
     #[command(flatten)]
     form: KeyForm,
     #[command(flatten)]
@@ -202,6 +212,12 @@ impl Incr {
 
 impl Delete {
     pub(super) async fn run(self, client: &Client) -> Result<()> {
+        if let Some(prefix) = self.prefix {
+            let prefix = &self.form.read(prefix);
+            return Deletion { client, bucket: &self.bucket, prefix }
+                .run(self.dry_run, self.yes)
+                .await;
+        }
         let condition = self.condition.condition();
         let options = WriteOptions { condition, ..WriteOptions::default() };
         if self.once.idempotency_key.is_some() && self.keys.len() > 1 {

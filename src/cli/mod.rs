@@ -30,6 +30,7 @@ mod key;
 mod keys;
 mod list;
 mod manual;
+mod prefix;
 mod scripts;
 mod server;
 mod start;

@@ -17,8 +17,8 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode};
 
 use self::transport::{Request, Transport, text};
 use crate::api::{
-    AddMember, Applied, BucketCreated, BucketInfo, NewBucket, NewToken, PolicyChange, ScriptInfo,
-    ScriptMetrics, Status, TokenInfo, TokenMinted, TransferLeader, Versions, paths,
+    AddMember, Applied, BucketCreated, BucketInfo, Deleted, NewBucket, NewToken, PolicyChange,
+    ScriptInfo, ScriptMetrics, Status, TokenInfo, TokenMinted, TransferLeader, Versions, paths,
 };
 use crate::tls::ClientTls;
 
@@ -211,6 +211,25 @@ impl Client {
     /// Removes a key.
     pub async fn delete(&self, bucket: &str, key: &[u8], options: &WriteOptions) -> Result<()> {
         self.write_key(Method::DELETE, bucket, key, Bytes::new(), options).await.map(drop)
+    }
+
+    /// Deletes or counts the next keys that have a prefix, in one transaction.
+    pub async fn delete_prefix(
+        &self,
+        bucket: &str,
+        prefix: &[u8],
+        cursor: Option<&str>,
+        dry_run: bool,
+    ) -> Result<Deleted> {
+        let mut path = format!(
+            "{}?prefix={}&limit=1000&dry_run={dry_run}",
+            paths::prefix(bucket),
+            paths::parameter(prefix)
+        );
+        if let Some(cursor) = cursor {
+            path += &format!("&{}", paths::pair("cursor", cursor));
+        }
+        self.transport.read_json(self.request(Method::DELETE, &path)).await
     }
 
     async fn write_key(

@@ -107,6 +107,7 @@ pub mod name;
 
 // The replicated state: rows, commands, and how a command changes rows.
 pub mod keyspace;
+pub mod prefix;
 pub mod record;
 
 pub mod meta;
@@ -165,6 +166,7 @@ pub use operation::{Condition, Operation};
 pub use overlay::Overlay;
 pub use permission::{Execute, Grant, Permission, parse_permissions};
 pub use policy::{Credential, Policy, PolicyPatch};
+pub use prefix::{DeletePrefix, Deleted};
 pub use record::{Record, Script, ScriptMode};
 pub use store::{Get, SharedView, Store, View};
 pub use token::{Token, TokenRequest};

@@ -13,6 +13,7 @@ use super::name::{Key, ScriptName};
 use super::number::Number;
 use super::permission::{Grant, Permission};
 use super::policy::{Credential, PolicyPatch};
+use super::prefix::DeletePrefix;
 use super::record::{ScriptMode, checked_content_type};
 use super::script_versions;
 use super::token::{self, TokenRequest};
@@ -56,6 +57,8 @@ pub enum Operation {
     },
     /// Runs several operations on keys in one transaction.
     Batch(Vec<BatchOperation>),
+    /// Deletes keys that have a prefix.
+    DeletePrefix(DeletePrefix),
     /// Uploads a script. The caller has checked that it compiles.
     PutScript {
         /// The script's name.
@@ -169,6 +172,7 @@ impl Operation {
                 Ok(Answer::text(""))
             }
             Operation::Batch(operations) => batch::run(operations, txn),
+            Operation::DeletePrefix(deletion) => deletion.run(txn),
             Operation::PutScript { name, source, mode } => {
                 script_versions::upload(txn, name, source, *mode)
             }
@@ -200,6 +204,10 @@ impl Operation {
             }
             Operation::Delete { key, .. } => grant.check(Permission::Delete, key.bytes()),
             Operation::Batch(operations) => batch::check_permissions(operations, grant),
+            Operation::DeletePrefix(DeletePrefix { prefix, .. }) => {
+                grant.check(Permission::Delete, prefix)?;
+                grant.check(Permission::Enumerate, prefix)
+            }
             Operation::PutScript { .. }
             | Operation::RollBack { .. }
             | Operation::DeleteScript { .. }

@@ -8,11 +8,11 @@ use super::model::{
 };
 use crate::api::parameters::*;
 use crate::api::{self, ErrorCode, data, schema};
-use crate::http::handlers::{backup, buckets, keys, list, tokens, transaction, watch};
+use crate::http::handlers::{backup, buckets, keys, list, prefix, tokens, transaction, watch};
 use crate::http::request::body::BodyLimit;
 use crate::http::request::names::Others;
-use crate::kv::Results;
 use crate::kv::limits::TRANSACTION_BYTES_MAX;
+use crate::kv::{Deleted, Results};
 
 const READ: Endpoint = Endpoint { needs: OWNER, runs: Runs::Replica, ..DEFAULT };
 const WRITE: Endpoint = Endpoint {
@@ -39,6 +39,19 @@ const SET_KEY: Endpoint = Endpoint {
     ..WRITE
 };
 const KEYS: Endpoint = Endpoint { path: "/{bucket}/", metric: "list", ..READ };
+const DELETE_PREFIX: Endpoint = Endpoint {
+    id: "deletePrefix",
+    summary: "Delete all keys that have a prefix; with `limit`, up to 1000 of them atomically",
+    method: Method::DELETE,
+    path: "/-/buckets/{bucket}/keys",
+    parameters: &[PREFIX, LIMIT, CURSOR, IDEMPOTENCY_KEY],
+    needs: Needs::Bucket("`delete` and `enumerate`"),
+    returns: &[json::<Deleted>("Deleted")],
+    audit: Some("delete keys by prefix"),
+    metric: "prefix",
+    handler: |server, head, _| prefix::delete(server, head).boxed(),
+    ..WRITE
+};
 const TOKENS: Endpoint = Endpoint {
     path: "/{bucket}/tokens/",
     limit: BodyLimit::fixed("a token's request", 16 << 10),
@@ -134,6 +147,15 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         metric: "list",
         handler: |server, head, body| buckets::delete(server, head, body).boxed(),
         ..WRITE
+    },
+    DELETE_PREFIX,
+    Endpoint {
+        id: "countPrefix",
+        summary: "Count the keys that a deletion by prefix would delete",
+        selected_by: &[DRY_RUN],
+        parameters: &[PREFIX, LIMIT, CURSOR],
+        audit: None,
+        ..DELETE_PREFIX
     },
     Endpoint {
         id: "transact",

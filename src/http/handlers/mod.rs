@@ -11,6 +11,7 @@ pub(super) mod index;
 pub(super) mod keys;
 pub(super) mod list;
 mod owner;
+pub(super) mod prefix;
 pub(super) mod script_call;
 pub(super) mod scripts;
 mod source;

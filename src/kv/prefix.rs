@@ -1,0 +1,85 @@
+//! Deletes the keys that have a prefix, as many as fit in one transaction.
+
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::answer::Answer;
+use super::limits::BATCH_OPERATIONS_MAX;
+use super::name::Key;
+use super::transaction::{ListRange, Transaction};
+use crate::error::{Error, Result};
+
+/// Maximum rows that one transaction steps over, and their bytes. Other writes of the bucket wait meanwhile.
+const ROWS_MAX: usize = 2 * BATCH_OPERATIONS_MAX;
+const ROWS_BYTES_MAX: usize = 16 << 20;
+
+/// One transaction of a deletion by prefix.
+#[derive(Clone, Debug, PartialEq)]
+pub struct DeletePrefix {
+    /// The prefix.
+    pub prefix: Bytes,
+    /// [`Deleted::cursor`] of the transaction before.
+    pub cursor: Option<String>,
+    /// Maximum keys to delete; never more than a transaction has operations.
+    pub limit: usize,
+    /// True if the keys are only counted.
+    pub dry_run: bool,
+}
+
+/// The result of a deletion by prefix.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Deleted {
+    /// Number of keys that were deleted, or that would be in a dry run.
+    pub deleted: u64,
+    /// True if nothing was really deleted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
+    /// Present if more keys may remain: send it as `cursor` to go on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cursor: Option<String>,
+}
+
+impl DeletePrefix {
+    /// The body of the response is [`Deleted`] as JSON.
+    pub(super) fn run(&self, txn: &mut Transaction) -> Result<Answer> {
+        let range =
+            ListRange { prefix: self.prefix.clone(), start: self.start()?, ..ListRange::default() };
+        let (mut keys, mut live, mut bytes, mut cursor) = (Vec::new(), 0, 0, None);
+        for step in txn.steps(&range) {
+            let (name, row) = step?;
+            if live >= self.limit.min(BATCH_OPERATIONS_MAX)
+                || keys.len() >= ROWS_MAX
+                || bytes >= ROWS_BYTES_MAX
+            {
+                cursor = Some(BASE64_URL_SAFE_NO_PAD.encode(name));
+                break;
+            }
+            live += usize::from(row.is_some());
+            bytes += row.map_or(0, |row| row.len());
+            keys.push(Key::parse(name)?);
+        }
+        if !self.dry_run {
+            // Expired keys too, so that a leader with a slower clock cannot revive them.
+            keys.iter().try_for_each(|key| txn.delete(key).map(drop))?;
+        }
+        let deleted = Deleted { deleted: live as u64, dry_run: self.dry_run, cursor };
+        Ok(Answer::text(
+            serde_json::to_vec(&deleted).map_err(|e| Error::Internal(format!("JSON: {e}")))?,
+        ))
+    }
+
+    fn start(&self) -> Result<Option<Bytes>> {
+        let decode = |cursor| {
+            let key = BASE64_URL_SAFE_NO_PAD
+                .decode(cursor)
+                .ok()
+                .filter(|key| key.starts_with(&self.prefix));
+            key.map(Bytes::from)
+                .ok_or_else(|| Error::invalid("`cursor` is not from a deletion with this `prefix`"))
+        };
+        self.cursor.as_ref().map(decode).transpose()
+    }
+}
