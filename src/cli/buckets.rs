@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 
 use super::calls::read_lines;
-use super::console::{confirm, print, print_json, print_line};
+use super::console::{confirm, note, print, print_json, print_line};
 use super::failure::Failure;
 use super::import::Import;
 use super::table::print_record;
@@ -11,6 +11,7 @@ use super::time;
 use super::{exchange, history};
 use crate::api::{BucketInfo, NewBucket, PolicyChange};
 use crate::client::{Client, ListFormat};
+use crate::clock::random_name;
 
 type Result<T> = std::result::Result<T, Failure>;
 
@@ -20,12 +21,16 @@ pub(super) enum Bucket {
     #[command(after_help = "\
 Examples:
   kvdb bucket create
+  kvdb bucket create --id shop --private                   generate all keys, and print them
   kvdb bucket create --id shop --secret-key S --write-key W
   kvdb bucket create --id sessions --default-ttl 30m --max-bytes 100000000")]
     Create {
         /// Name of the bucket; without it, the node chooses one that nobody can guess.
         #[arg(long, value_name = "NAME")]
         id: Option<String>,
+        /// Generate and print every key that is not given, so that anonymous callers can neither read nor write.
+        #[arg(long)]
+        private: bool,
         #[command(flatten)]
         policy: Policy,
     },
@@ -184,9 +189,9 @@ impl Policy {
 impl Bucket {
     pub(super) async fn run(self, client: &Client) -> Result<()> {
         match self {
-            Bucket::Create { id, policy } => {
+            Bucket::Create { id, private, policy } => {
                 policy.check_keys()?;
-                print_line(client.create_bucket(&policy.named(id)).await?.as_bytes())
+                create(client, policy.named(id), private).await
             }
             Bucket::List { prefix, json } => list(client, &prefix, json).await,
             Bucket::Show { bucket, json } => {
@@ -216,6 +221,51 @@ impl Bucket {
                 Ok(client.delete_bucket(&bucket).await?)
             }
         }
+    }
+}
+
+async fn create(client: &Client, mut new: NewBucket, private: bool) -> Result<()> {
+    let mut generated = Vec::new();
+    let NewBucket { secret_key, write_key, read_key, signing_key, .. } = &mut new;
+    for (name, key) in [
+        ("secret key", secret_key),
+        ("write key", write_key),
+        ("read key", read_key),
+        ("signing key", signing_key),
+    ] {
+        if private && key.is_none() {
+            generated.push((name, key.insert(random_name()).clone()));
+        }
+    }
+    let created = client.create_bucket(&new).await.map_err(Failure::from);
+    if private && created.as_ref().is_err_and(|failure| failure.code() == 4) {
+        // If the bucket exists, nobody could open it otherwise.
+        print_record(&generated)?;
+    }
+    let id = created?;
+    match private {
+        true => print_record(&[vec![("bucket", id)], generated].concat())?,
+        false => print_line(id.as_bytes())?,
+    }
+    let has_keys = [&new.secret_key, &new.write_key, &new.read_key].map(Option::is_some);
+    if has_keys[1..].contains(&false) {
+        note(&format!(
+            "anonymous callers may {}; --private prevents that",
+            anonymous_rights(has_keys)
+        ));
+    }
+    Ok(())
+}
+
+/// Says what callers without a credential may do, by whether there is a secret, a write and a read key.
+fn anonymous_rights([secret, write, read]: [bool; 3]) -> &'static str {
+    match (secret, write, read) {
+        (false, false, false) => "do everything, even delete the bucket",
+        (true, false, false) => "read, write and delete keys, and run scripts",
+        (_, false, true) => "write and delete keys, and run scripts",
+        (false, true, false) => "read and list keys, and run scripts",
+        (true, true, false) => "read keys and run scripts",
+        (_, true, true) => "only run scripts",
     }
 }
 
@@ -249,6 +299,13 @@ fn print_info(info: &BucketInfo) -> Result<()> {
         ("owner", owner.to_owned()),
         ("writing", access(info.has_write_key)),
         ("reading", access(info.has_read_key)),
+        (
+            "anyone",
+            format!(
+                "may {}",
+                anonymous_rights([info.has_secret_key, info.has_write_key, info.has_read_key])
+            ),
+        ),
         ("signing", format!("{} keys", info.signing_keys)),
         ("email", info.email.clone().unwrap_or_default()),
     ])

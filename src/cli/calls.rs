@@ -3,18 +3,19 @@
 //! The lines travel in groups. So the output keeps up with an input that never ends, and a group of which nothing has
 //! happened can be sent again.
 
+use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Read};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use clap::Args;
-use serde::Deserialize;
 use tokio::sync::mpsc;
 
 use super::console::{note, print_lines};
 use super::failure::Failure;
-use crate::api::Applied;
+use crate::api::data::check_one_line;
+use crate::api::{Applied, BatchResponse};
 use crate::client::{Client, ClientError};
 
 /// Maximum lines, and maximum bytes, that travel together; a longer line travels alone.
@@ -22,7 +23,7 @@ const GROUP_LINES: usize = 1000;
 const GROUP_BYTES: usize = 1 << 20;
 /// Maximum bytes of a line: more than a node takes.
 const LINE_BYTES_MAX: u64 = 16 << 20;
-/// Maximum time without a leader.
+/// Maximum time without progress, for lack of a leader or by a rate limit.
 const PATIENCE: Duration = Duration::from_secs(15);
 /// Pause before calls are sent again.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -36,19 +37,6 @@ pub(super) struct Calls {
     file: String,
 }
 
-/// The part of an answer that decides how to go on.
-#[derive(Deserialize)]
-struct Answer {
-    status: u16,
-    applied: Applied,
-    error: Option<Refusal>,
-}
-
-#[derive(Deserialize)]
-struct Refusal {
-    code: String,
-}
-
 /// Counts of the answers that were printed.
 #[derive(Default)]
 struct Tally {
@@ -56,18 +44,24 @@ struct Tally {
     failed: usize,
     /// Failed calls that may have been applied.
     unknown: usize,
+    /// The numbers of the input lines that were read and have no response.
+    waiting: VecDeque<usize>,
+    /// Number of lines that were read, blank ones included.
+    lines: usize,
+    /// True once nobody reads the output.
+    is_closed: bool,
 }
 
 impl Calls {
     pub(super) async fn run(self, client: &Client) -> Result<ExitCode, Failure> {
-        let (mut lines, mut tally) = (read_lines(&self.file)?, Tally::default());
+        let (mut lines, mut tally) = (read_all_lines(&self.file, true)?, Tally::default());
         while let Some(first) = lines.recv().await {
             let mut group = Vec::new();
-            let read = gather(first, &mut lines, &mut group);
+            let read = gather(first, &mut lines, &mut group, &mut tally);
             send(client, &self.bucket, &group, &mut tally).await?;
             read.map_err(|failure| tally.stopped(failure))?;
         }
-        let Tally { answered, failed, unknown } = tally;
+        let Tally { answered, failed, unknown, .. } = tally;
         if failed > 0 {
             note(&format!("{failed} of {answered} calls failed"));
         }
@@ -85,10 +79,17 @@ fn gather(
     first: Result<Bytes, Failure>,
     lines: &mut mpsc::Receiver<Result<Bytes, Failure>>,
     group: &mut Vec<Bytes>,
+    tally: &mut Tally,
 ) -> Result<(), Failure> {
     let mut bytes = 0;
     for line in std::iter::once(first).chain(std::iter::from_fn(|| lines.try_recv().ok())) {
         let line = line?;
+        check_one_line(&line)?;
+        tally.lines += 1;
+        if line.trim_ascii().is_empty() {
+            continue;
+        }
+        tally.waiting.push_back(tally.lines);
         bytes += line.len();
         group.push(line);
         if group.len() >= GROUP_LINES || bytes >= GROUP_BYTES {
@@ -105,22 +106,27 @@ async fn send(
     mut calls: &[Bytes],
     tally: &mut Tally,
 ) -> Result<(), Failure> {
-    let begun = Instant::now();
+    let mut progressed = Instant::now();
     while !calls.is_empty() {
+        if tally.is_closed {
+            return Err(tally.stopped(Failure::Other("standard output was closed".to_owned())));
+        }
         let before = tally.answered;
         let refusal = match client.calls(bucket, calls.concat().into()).await {
             Ok(answers) => {
-                let was_refused = tally.print(&answers)?;
+                let refusal = tally.print(&answers)?;
                 calls = calls.get(tally.answered - before..).unwrap_or_default();
-                if calls.is_empty() {
-                    break;
+                match refusal {
+                    _ if calls.is_empty() => break,
+                    Some(why) => Failure::NoWrites(why),
+                    None => return Err(tally.broke_off("the answers ended early", calls.len())),
                 }
-                if !was_refused {
-                    return Err(tally.broke_off("the answers ended early", calls.len()));
-                }
-                Failure::NoWrites("there is no leader".to_owned())
             }
-            Err(error) if has_no_leader(&error) => error.into(),
+            Err(ClientError::Refused { code, message, .. })
+                if is_resumable(&code) || code == "overloaded" =>
+            {
+                Failure::NoWrites(message)
+            }
             // The URL has worked before: a follower may still redirect to a leader that has stopped.
             Err(error @ ClientError::Unreachable { .. }) if before > 0 => error.into(),
             Err(
@@ -132,7 +138,9 @@ async fn send(
             }
             Err(error) => return Err(tally.stopped(error.into())),
         };
-        if begun.elapsed() >= PATIENCE {
+        if tally.answered > before {
+            progressed = Instant::now();
+        } else if progressed.elapsed() >= PATIENCE {
             return Err(tally.stopped(refusal));
         }
         tokio::time::sleep(PAUSE).await;
@@ -141,22 +149,37 @@ async fn send(
 }
 
 impl Tally {
-    /// Prints and counts answers. Returns true if they end with `no_leader`: that call and those behind it did not run.
-    fn print(&mut self, answers: &[u8]) -> Result<bool, Failure> {
-        let mut bytes = 0;
-        for line in answers.split_inclusive(|byte| *byte == b'\n') {
-            let answer: Answer = serde_json::from_slice(line)
-                .map_err(|error| Failure::Other(format!("an answer that is no JSON: {error}")))?;
-            if answer.error.is_some_and(|error| error.code == "no_leader") {
-                break;
-            }
-            self.answered += 1;
-            self.failed += usize::from(answer.status >= 400);
-            self.unknown += usize::from(answer.applied == Applied::Unknown);
-            bytes += line.len();
+    /// Prints and counts responses. If they end with calls that can be sent again, returns the reason: none from there on ran.
+    fn print(&mut self, answers: &[u8]) -> Result<Option<String>, Failure> {
+        let lines = answers.split_inclusive(|byte| *byte == b'\n');
+        let parsed: serde_json::Result<Vec<(BatchResponse, usize)>> =
+            lines.map(|line| Ok((serde_json::from_slice(line)?, line.len()))).collect();
+        let mut parsed = parsed.map_err(|error| {
+            self.broke_off(&format!("a response is not JSON: {error}"), self.waiting.len())
+        })?;
+        let mut refusal = None;
+        while let Some((response, _)) = parsed.pop_if(|(response, _)| is_resumable(response.code()))
+        {
+            refusal = response.error.map(|error| error.message);
         }
-        print_lines(answers.get(..bytes).unwrap_or_default())?;
-        Ok(bytes < answers.len())
+        for (response, _) in &parsed {
+            self.answered += 1;
+            self.failed += usize::from(response.status >= 400);
+            self.unknown += usize::from(response.applied == Applied::Unknown);
+            self.waiting.pop_front();
+        }
+        match print_lines(
+            answers.get(..parsed.iter().map(|(_, bytes)| bytes).sum()).unwrap_or_default(),
+        ) {
+            Err(Failure::Closed) => self.is_closed = true,
+            printed => printed.map_err(|failure| self.stopped(failure))?,
+        }
+        Ok(refusal)
+    }
+
+    /// The number of the first line without a response.
+    fn next_line(&self) -> usize {
+        self.waiting.front().copied().unwrap_or(self.lines + 1)
     }
 
     /// The failure of a run whose next call did not run. Once calls have run, it must not advise to try the whole again.
@@ -166,15 +189,16 @@ impl Tally {
             Failure::Client(error) => error.to_string(),
             other => other.to_string(),
         };
-        let text = format!("{why}. Call {} and those behind it did not run", self.answered + 1);
+        let text = format!("{why}. Line {} and all later ones did not run", self.next_line());
         if self.unknown > 0 { Failure::Unknown(text) } else { Failure::Other(text) }
     }
 
     /// The failure of a run whose next calls were sent and have no answer.
     fn broke_off(&self, why: &str, calls: usize) -> Failure {
-        let (next, last) = (self.answered + 1, self.answered + calls);
+        let (next, last) =
+            (self.next_line(), self.waiting.get(calls.saturating_sub(1)).unwrap_or(&self.lines));
         Failure::Unknown(format!(
-            "{why}: the calls {next} to {last} may have run or not, like any whose answer says `unknown`; later ones were \
+            "{why}: the calls in lines {next} to {last} may have run or not, like any whose answer says `unknown`; later ones were \
              not sent. With an `idempotency_key` each, they can be sent again"
         ))
     }
@@ -195,12 +219,37 @@ pub(super) async fn until_answered<T>(
     }
 }
 
-fn has_no_leader(error: &ClientError) -> bool {
-    matches!(error, ClientError::Refused { code, .. } if code == "no_leader")
+/// Returns true for the errors after which a node runs no further line.
+fn is_resumable(code: &str) -> bool {
+    matches!(code, "no_leader" | "rate_limited")
+}
+
+/// The remedy for a file that is not plain UTF-8, by its first bytes.
+fn wrong_encoding(start: &[u8]) -> Option<&'static str> {
+    match start {
+        [0x1f, 0x8b, ..] => {
+            Some("is compressed with gzip: pipe it in through `gunzip`, and name `-` as the file")
+        }
+        [0x28, 0xb5, 0x2f, 0xfd, ..] => {
+            Some("is compressed with zstd: pipe it in through `zstdcat`, and name `-` as the file")
+        }
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [b'{', 0, ..] | [0, b'{', ..] => {
+            Some("is UTF-16: convert it with `iconv -f UTF-16 -t UTF-8`")
+        }
+        _ => None,
+    }
+}
+
+/// Reads the lines that are not blank.
+pub(super) fn read_lines(file: &str) -> Result<mpsc::Receiver<Result<Bytes, Failure>>, Failure> {
+    read_all_lines(file, false)
 }
 
 /// Reads lines on a thread of their own: an input may wait for ever.
-pub(super) fn read_lines(file: &str) -> Result<mpsc::Receiver<Result<Bytes, Failure>>, Failure> {
+fn read_all_lines(
+    file: &str,
+    keeps_blank: bool,
+) -> Result<mpsc::Receiver<Result<Bytes, Failure>>, Failure> {
     let fail = |error: std::io::Error| Failure::Other(format!("cannot read {file}: {error}"));
     let input: Box<dyn Read + Send> = match file {
         "-" => Box::new(std::io::stdin()),
@@ -210,12 +259,16 @@ pub(super) fn read_lines(file: &str) -> Result<mpsc::Receiver<Result<Bytes, Fail
     let name = file.to_owned();
     std::thread::spawn(move || {
         let mut input = BufReader::new(input);
+        if let Some(why) = input.fill_buf().ok().and_then(wrong_encoding) {
+            let name = if name == "-" { "standard input" } else { &name };
+            return drop(sender.blocking_send(Err(Failure::Other(format!("{name} {why}")))));
+        }
         loop {
             let mut line = Vec::new();
             let read = input.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line);
             let line = match read {
                 Ok(0) => return,
-                Ok(_) if line.trim_ascii().is_empty() => continue,
+                Ok(_) if !keeps_blank && line.trim_ascii().is_empty() => continue,
                 Ok(_) if line.ends_with(b"\n") => Ok(line.into()),
                 Ok(read) if read as u64 == LINE_BYTES_MAX => {
                     Err(Failure::Other(format!("{name} has a line that no node takes")))
@@ -240,17 +293,18 @@ mod tests {
     #[test]
     fn a_run_may_be_repeated_only_if_no_call_has_run() {
         let stopped = |answered, unknown| {
-            Tally { answered, failed: unknown, unknown }.stopped(Failure::NoWrites(String::new()))
+            Tally { answered, failed: unknown, unknown, lines: answered, ..Tally::default() }
+                .stopped(Failure::NoWrites(String::new()))
         };
         assert_eq!([stopped(0, 0).code(), stopped(5, 0).code(), stopped(5, 1).code()], [3, 1, 4]);
-        assert!(stopped(5, 0).to_string().ends_with("Call 6 and those behind it did not run"));
+        assert!(stopped(5, 0).to_string().ends_with("Line 6 and all later ones did not run"));
     }
 
     #[test]
     fn lines_before_an_unreadable_one_are_kept() {
         let ((sender, mut lines), mut group) = (mpsc::channel(1), Vec::new());
         sender.try_send(Err(Failure::Other(String::new()))).unwrap();
-        assert!(gather(Ok("{}".into()), &mut lines, &mut group).is_err());
+        assert!(gather(Ok("{}".into()), &mut lines, &mut group, &mut Tally::default()).is_err());
         assert_eq!(group, ["{}"]);
     }
 }

@@ -45,8 +45,13 @@ pub(super) struct Server {
 impl Server {
     /// Returns a client that sends both keys.
     pub(super) fn client(&self) -> Result<Client> {
-        let admin_key = self.admin_key.as_ref().map(|key| key.expose().to_owned());
-        Client::with_tls(&self.url, self.bucket_key.clone(), admin_key, &self.tls()?)
+        let admin_key = self.admin_key.as_ref().map(|key| key.expose().trim().to_owned());
+        Client::with_tls(
+            &self.url,
+            self.bucket_key.as_ref().map(|key| key.trim().to_owned()),
+            admin_key,
+            &self.tls()?,
+        )
     }
 
     /// Reads the certificates.

@@ -353,20 +353,21 @@ impl Client {
     async fn call_script(&self, path: &str, content_type: &str, body: Bytes) -> Result<Response> {
         let mut request = self.request(Method::POST, path).header(CONTENT_TYPE, content_type)?;
         request.body = body;
-        let answer = self.transport.send(request).await?;
-        match self.transport.refusal(path, &answer) {
-            Some(ClientError::Refused { code, .. }) if code.is_empty() => Ok(answer),
-            Some(error) => Err(error),
-            None => Ok(answer),
+        let answer = self.transport.send(&request).await?;
+        match self.transport.check(&request, &answer) {
+            // Without a code, the status is the script's own.
+            Err(ClientError::Refused { code, .. }) if code.is_empty() => Ok(answer),
+            checked => checked.map(|()| answer),
         }
     }
 
     /// Makes many calls, one for each line of JSON, and returns a line for each answer. There are fewer answers if the
-    /// leader was lost.
+    /// leader was lost, or a rate limit was reached.
     pub async fn calls(&self, bucket: &str, lines: Bytes) -> Result<Bytes> {
         let mut request = self.request(Method::POST, &paths::scripts(bucket));
         request.idempotency_key = None;
         request.headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/jsonl"));
+        request.headers.insert(paths::RESUMABLE, HeaderValue::from_static("true"));
         request.body = lines;
         Ok(self.transport.call(request).await?.body)
     }

@@ -52,7 +52,10 @@ async fn exchange(stream: TcpStream, log: &Mutex<Vec<String>>, answer: &impl Fn(
     let asked = head.trim().strip_suffix(" HTTP/1.1").unwrap();
     let (_, path) = asked.split_once(' ').unwrap();
     log.lock().push(format!("{asked} {key}"));
-    let (status, headers, body) = answer(path);
+    let (status, mut headers, body) = answer(path);
+    if status == 200 && !path.starts_with("/proxy/") {
+        headers.extend([("x-kvdb-revision", "1".to_owned()), ("x-kvdb-applied", "yes".to_owned())]);
+    }
     let headers: String = headers.iter().map(|(n, v)| format!("{n}: {v}\r\n")).collect();
     let length = body.len();
     let text = format!(
@@ -264,5 +267,24 @@ fn urls_without_a_server_are_refused_with_cause_and_remedy() {
     ] {
         let error = parse_urls(bad).unwrap_err().to_string();
         assert!(error.contains(cause) && error.ends_with("write HOST:PORT"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn only_a_node_can_report_success() {
+    for status in [200, 204, 301, 307, 403, 502, 504] {
+        let proxy = server(move |_| {
+            (status, vec![("location", "https://elsewhere.invalid/".to_owned())], "")
+        })
+        .await;
+        let client = client(&proxy);
+        let write =
+            client.set("proxy", b"k", Bytes::new(), &WriteOptions::default()).await.unwrap_err();
+        assert_eq!(matches!(write, ClientError::Broken { .. }), status >= 500, "{write}");
+        assert_eq!(write.to_string().contains("elsewhere.invalid"), status / 100 == 3, "{write}");
+        let read = client.get("proxy", b"k", false).await.unwrap_err();
+        assert_eq!(matches!(read, ClientError::Unreachable { .. }), status >= 500, "{read}");
+        assert!(client.run_script("proxy", "s", &[]).await.is_err(), "{status}");
+        assert!(client.watch("proxy", b"", None).await.is_err(), "{status}");
     }
 }

@@ -27,6 +27,9 @@ const CALL_TIME: Duration = Duration::from_secs(30);
 /// Maximum time for an answer that has no end by itself.
 const STREAM_TIME: Duration = Duration::from_secs(10 * 365 * 86_400);
 
+/// The code of an error that no node has made.
+const FOREIGN: &str = "foreign";
+
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
 /// An answer of the server.
@@ -131,25 +134,21 @@ impl Transport {
         serde_json::from_slice(&answer.body).map_err(|error| self.malformed(error))
     }
 
-    /// Sends a request; a status of 400 or more is an error.
+    /// Sends a request. Anything but a success of a node is an error.
     pub(super) async fn call(&self, request: Request) -> Result<Response> {
-        let path = request.path_and_query.clone();
-        let answer = self.send(request).await?;
-        match self.refusal(&path, &answer) {
-            Some(error) => Err(error),
-            None => Ok(answer),
-        }
+        let answer = self.send(&request).await?;
+        self.check(&request, &answer).map(|()| answer)
     }
 
     /// Sends a request, and sends it again to the node that a redirect names as the leader.
-    pub(super) async fn send(&self, request: Request) -> Result<Response> {
-        let response = self.send_to_any(&request, CALL_TIME).await?;
+    pub(super) async fn send(&self, request: &Request) -> Result<Response> {
+        let response = self.send_to_any(request, CALL_TIME).await?;
         let mut answer = read(&request.method, response).await?;
         for _ in 0..REDIRECTS_MAX {
             let Some(location) = leader_redirect(&answer) else { return Ok(answer) };
             let url = Url::parse(location).map_err(|error| self.malformed(error))?;
             // The location contains a ticket instead of the key, which must not reach other hosts.
-            let response = self.send_once(&request, url, None, CALL_TIME).await?;
+            let response = self.send_once(request, url, None, CALL_TIME).await?;
             answer = read(&request.method, response).await?;
         }
         if leader_redirect(&answer).is_none() {
@@ -163,15 +162,17 @@ impl Transport {
         })
     }
 
-    /// Sends a request whose answer is read piece by piece; a status of 400 or more is an error.
+    /// The same for a response that is read as a stream.
     pub(super) async fn open(&self, request: Request) -> Result<reqwest::Response> {
         let response = self.send_to_any(&request, STREAM_TIME).await?;
-        if response.status().as_u16() < 400 {
+        if response.status().is_success() && is_own_success(&request, response.headers()) {
             return Ok(response);
         }
         let answer = read(&request.method, response).await?;
-        let refusal = self.refusal(&request.path_and_query, &answer);
-        Err(refusal.unwrap_or_else(|| self.malformed("it has no error")))
+        Err(self
+            .check(&request, &answer)
+            .err()
+            .unwrap_or_else(|| self.malformed("it has no error")))
     }
 
     /// Sends a request to the first node that can be reached and does not pass it by.
@@ -225,21 +226,60 @@ impl Transport {
         ClientError::Malformed { url: self.url(), cause: cause.to_string() }
     }
 
-    /// Returns the error that an answer reports: a status of 400 or more.
-    pub(super) fn refusal(&self, path: &str, answer: &Response) -> Option<ClientError> {
-        if answer.status.as_u16() < 400 {
-            return None;
+    /// Fails unless a response is the success of a node. A proxy or another server may have made it instead.
+    pub(super) fn check(&self, request: &Request, answer: &Response) -> Result<()> {
+        let (status, url) = (answer.status, self.url());
+        if status.is_success() {
+            return match is_own_success(request, &answer.headers) {
+                true => Ok(()),
+                false => Err(self.malformed(format!("{status} without the headers of KVdb"))),
+            };
         }
-        let status = answer.status.as_u16();
-        let applied = Applied::parse(text(&answer.headers, paths::APPLIED).unwrap_or_default());
-        let json = text(&answer.headers, CONTENT_TYPE.as_str())
-            .is_some_and(|own| own.starts_with("application/json"));
-        let body = json.then(|| serde_json::from_slice::<ErrorBody>(&answer.body).ok()).flatten();
-        let (code, message) = match body {
-            Some(body) => (body.error.code, body.error.message),
-            None => (String::new(), format!("{}{path} answered {}", self.url(), answer.status)),
+        let applied = text(&answer.headers, paths::APPLIED).map(Applied::parse);
+        let refused = |code: &str, message, applied| ClientError::Refused {
+            status: status.as_u16(),
+            code: code.to_owned(),
+            message,
+            applied,
         };
-        Some(ClientError::Refused { status, code, message, applied })
+        let is_json = text(&answer.headers, CONTENT_TYPE.as_str())
+            .is_some_and(|own| own.starts_with("application/json"));
+        if is_json && let Ok(ErrorBody { error }) = serde_json::from_slice(&answer.body) {
+            return Err(refused(&error.code, error.message, applied.unwrap_or(Applied::Unknown)));
+        }
+        let cause = format!("{status} from a proxy or another server");
+        Err(match (applied, text(&answer.headers, LOCATION.as_str())) {
+            (Some(applied), _) => {
+                refused("", format!("{url}{} answered {status}", request.path_and_query), applied)
+            }
+            (None, Some(to)) if status.is_redirection() => refused(
+                FOREIGN,
+                format!("{url} redirects to {to} ({status}): name the final address with --url"),
+                Applied::No,
+            ),
+            // A proxy may give up on a write that the node then commits.
+            _ if status.is_server_error() && request.method != Method::GET => {
+                ClientError::Broken { url, cause }
+            }
+            _ if status.is_server_error() => ClientError::Unreachable { url, cause, tls: None },
+            _ if status == StatusCode::TOO_MANY_REQUESTS => {
+                refused("rate_limited", format!("{url}: {cause}"), Applied::No)
+            }
+            _ => refused(FOREIGN, format!("{url}: {cause}"), Applied::No),
+        })
+    }
+}
+
+/// Returns true if a successful response has what a node always sends for this request.
+fn is_own_success(request: &Request, headers: &HeaderMap) -> bool {
+    let path = &request.path_and_query;
+    if request.method != Method::GET {
+        headers.contains_key(paths::APPLIED)
+    } else if path.starts_with("/-/") || path.ends_with("/?export") {
+        // Their bodies are checked when they are parsed.
+        !text(headers, CONTENT_TYPE.as_str()).is_some_and(|media| media.starts_with("text/html"))
+    } else {
+        headers.contains_key(paths::REVISION)
     }
 }
 
