@@ -4,6 +4,7 @@ use std::fs::{self, OpenOptions};
 use std::io::Write;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, chown};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
 
@@ -16,6 +17,8 @@ use crate::tls::{ANY_NODE, Authority, Details, Issued, PEER_NAME, node_name, rea
 
 /// Maximum life of a certificate, in days.
 const DAYS_MAX: i64 = 36_500;
+/// A CA that expires sooner gets a warning.
+const CA_WARNING: Duration = Duration::from_secs(30 * 86_400);
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Cert {
@@ -179,7 +182,19 @@ fn open_ca(dir: &Path) -> Result<Authority, Error> {
             "there is no CA in {dir}: make one with `kvdb cert ca`"
         )));
     }
-    Authority::open(&cert, &key)
+    let authority = Authority::open(&cert, &key)?;
+    let (ends, remedy) =
+        (authority.ends.saturating_mul(1000), "make a new one with `kvdb cert ca --dir DIR`");
+    match time::moment(ends).duration_since(SystemTime::now()) {
+        Err(_) => {
+            return Err(Error::invalid(format!("the CA expired at {}: {remedy}", time::show(ends))));
+        }
+        Ok(left) if left < CA_WARNING => {
+            note(&format!("warning: the CA expires at {}; {remedy}", time::show(ends)))
+        }
+        Ok(_) => {}
+    }
+    Ok(authority)
 }
 
 /// Writes a certificate and its key, and returns their paths as lines.
@@ -217,13 +232,14 @@ fn write(path: &Path, text: &str, mode: u32) -> std::io::Result<()> {
     if let Ok(old) = fs::metadata(path) {
         // A node that may read the old file must be able to read the new one.
         chown(&new, Some(old.uid()), Some(old.gid()))?;
+        file.set_permissions(old.permissions())?;
     }
     file.sync_all()?;
     fs::rename(&new, path)
 }
 
 fn describe(file: &Path, certificate: &Details) -> String {
-    let Details { subject, issuer, names, is_ca, begins, ends } = certificate;
+    let Details { subject, issuer, names, is_ca, begins, ends, .. } = certificate;
     let day = |seconds: u64| time::show(seconds.saturating_mul(1000)).chars().take(10).collect();
     let (begins, ends): (String, String) = (day(*begins), day(*ends));
     let names = match (is_ca, names.as_slice()) {
@@ -265,11 +281,12 @@ mod tests {
         assert!(there.contains("exists: replace it with --renew"), "{there}");
         let file = |name| place().dir.join(name);
         let before = fs::read(file("node-7.pem")).unwrap();
+        let mode = |name| fs::metadata(file(name)).unwrap().permissions().mode() & 0o777;
+        assert_eq!([mode("ca.key"), mode("node-7.key")], [0o600; 2]);
+        fs::set_permissions(file("node-7.key"), fs::Permissions::from_mode(0o640)).unwrap();
         node(true).unwrap();
         assert_ne!(fs::read(file("node-7.pem")).unwrap(), before);
-        for key in ["ca.key", "node-7.key"] {
-            assert_eq!(fs::metadata(file(key)).unwrap().permissions().mode() & 0o777, 0o600);
-        }
+        assert_eq!(mode("node-7.key"), 0o640);
         let details = read_details(&file("node-7.pem")).unwrap();
         let names = &details[0].names;
         assert_eq!(names[..3], [node_name(7), "peer.kvdb".to_owned(), "10.0.0.1".to_owned()]);

@@ -46,15 +46,26 @@ use clap::{CommandFactory, Parser};
 use self::args::{Cli, ClientCommand, Command};
 use self::failure::Failure;
 use crate::client::Client;
+use crate::tls::has_private_key;
 
 /// Runs the command line of this process.
 #[must_use]
 pub fn main() -> ExitCode {
-    match run(Cli::parse()) {
+    let cli = match Cli::try_parse() {
+        Err(error) if !has_private_key(&error.to_string()) => error.exit(),
+        parsed => parsed.map_err(|error| Failure::Usage(error.to_string())),
+    };
+    match cli.and_then(run) {
         Ok(code) => code,
         Err(Failure::Closed) => ExitCode::SUCCESS,
         Err(failure) => {
-            console::note(&failure.to_string());
+            // Errors quote arguments and lines of the configuration, and end up in logs.
+            let message = Some(failure.to_string()).filter(|message| !has_private_key(message));
+            console::note(
+                message.as_deref().unwrap_or(
+                    "an option has the text of a private key: pass the name of its file",
+                ),
+            );
             ExitCode::from(failure.code())
         }
     }

@@ -112,6 +112,7 @@ async fn serve(
 ) -> Result<(), Failure> {
     let failed = |error: Error| Failure::Other(error.to_string());
     let mut stop = Stop::listen()?;
+    tokio::spawn(report_hangups(listen(SignalKind::hangup())?));
     let server = Server::open(config.clone(), force).await.map_err(failed)?;
     let server = tokio::select! {
         started = server.start(raft) => started.map_err(failed)?,
@@ -144,6 +145,19 @@ async fn serve(
     Ok(())
 }
 
+fn listen(kind: SignalKind) -> Result<Signal, Failure> {
+    signal(kind).map_err(|error| Failure::Other(format!("signals: {error}")))
+}
+
+/// Operators send SIGHUP to reload certificates. Their files are polled anyway, so it only must not end the process.
+async fn report_hangups(mut hangups: Signal) {
+    while hangups.recv().await.is_some() {
+        tracing::info!(
+            "SIGHUP: changed certificates are reloaded within a second; other options need a restart"
+        );
+    }
+}
+
 /// The signals that stop a node.
 struct Stop {
     terminate: Signal,
@@ -152,8 +166,6 @@ struct Stop {
 
 impl Stop {
     fn listen() -> Result<Self, Failure> {
-        let listen =
-            |kind| signal(kind).map_err(|error| Failure::Other(format!("signals: {error}")));
         Ok(Stop {
             terminate: listen(SignalKind::terminate())?,
             interrupt: listen(SignalKind::interrupt())?,

@@ -6,6 +6,7 @@ use super::options::{Config, Options};
 use super::values::{CreateBuckets, OwnId, TlsMode, is_unspecified};
 use crate::error::{Error, Result};
 use crate::kv::limits::{TRANSACTION_BYTES_MAX, TTL_SECONDS_MAX};
+use crate::tls::has_private_key;
 
 /// Minimum of `election-ms`, in heartbeats: the loss of one heartbeat must not depose a leader.
 const HEARTBEATS_PER_ELECTION: u64 = 3;
@@ -30,7 +31,10 @@ impl Config {
     /// Merges the flags (and the environment) with the file and checks the result. An error lists all
     /// mistakes, one per line.
     pub fn settle(flags: Options, file: Options) -> Result<Self> {
-        let config = Config::from(flags.over(file));
+        let mut config = Config::from(flags.over(file));
+        // A secret from a file ends with a newline, which no header can carry.
+        config.admin_key = config.admin_key.and_then(|key| key.expose().trim().parse().ok());
+        config.log = normal_filter(&config.log);
         let mistakes = config.mistakes();
         if mistakes.is_empty() {
             return Ok(config);
@@ -40,6 +44,7 @@ impl Config {
 
     fn mistakes(&self) -> Vec<String> {
         let mut mistakes = Vec::new();
+        self.check_texts(&mut mistakes);
         self.check_addresses(&mut mistakes);
         self.check_membership(&mut mistakes);
         self.check_tls(&mut mistakes);
@@ -49,8 +54,32 @@ impl Config {
         }
         if let Err(error) = tracing_subscriber::EnvFilter::try_new(&self.log) {
             mistakes.push(format!("--log `{}`: {error}", self.log));
+        } else if let Some(word) = self.log.split(',').find(|directive| is_unknown_level(directive))
+        {
+            mistakes.push(format!("--log `{word}`: the levels are error, warn, info, debug and trace; for one module, write MODULE=LEVEL"));
         }
         mistakes
+    }
+
+    /// Finds values that were pasted wrongly, as happens in files of environment variables.
+    fn check_texts(&self, mistakes: &mut Vec<String>) {
+        for (name, value) in toml::Table::try_from(self).unwrap_or_default() {
+            let Some(text) = value.as_str() else { continue };
+            let is_quoted = ['"', '\'']
+                .into_iter()
+                .any(|quote| text.starts_with(quote) && text.ends_with(quote));
+            if has_private_key(text) {
+                mistakes.push(format!("--{name} takes the name of a file, not its contents"));
+            // A release may have stored data under such a name.
+            } else if is_quoted && !std::path::Path::new(text).exists() {
+                mistakes.push(format!(
+                    "--{name} {text}: the quotes are part of the value; remove them"
+                ));
+            }
+        }
+        if self.admin_key.as_ref().is_some_and(|key| key.expose().contains(char::is_control)) {
+            mistakes.push("--admin-key has a line break or another control character, which no header can carry".to_owned());
+        }
     }
 
     fn check_addresses(&self, mistakes: &mut Vec<String>) {
@@ -197,6 +226,36 @@ impl Config {
     }
 }
 
+/// Accepts the usual spellings in a log filter. An empty one would log nothing.
+fn normal_filter(filter: &str) -> String {
+    if filter.trim().is_empty() {
+        return Config::from(Options::default()).log;
+    }
+    let directive = |text: &str| {
+        let (target, level) = text.trim().split_at(text.trim().find('=').map_or(0, |at| at + 1));
+        format!("{target}{}", if level.eq_ignore_ascii_case("warning") { "warn" } else { level })
+    };
+    filter.split(',').map(directive).collect::<Vec<_>>().join(",")
+}
+
+/// Returns true for a lone word that is neither a level nor a target. The filter would take it for a target, and log nothing.
+fn is_unknown_level(directive: &str) -> bool {
+    const TARGETS: [&str; 9] = [
+        "kvdb",
+        "requests",
+        "openraft",
+        "object_store",
+        "h2",
+        "hyper",
+        "reqwest",
+        "rustls",
+        "axum",
+    ];
+    !directive.contains(['=', ':', '['])
+        && directive.parse::<tracing::level_filters::LevelFilter>().is_err()
+        && !TARGETS.iter().any(|target| directive.starts_with(target))
+}
+
 /// Returns true for `HOST:PORT`.
 fn is_address(address: &str) -> bool {
     match address.rsplit_once(':') {
@@ -238,6 +297,37 @@ mod tests {
         ] {
             let found = mistakes(secret, other).unwrap_or_default();
             assert!(found.contains(remedy) && found.lines().count() == 1, "{found}");
+        }
+    }
+
+    #[test]
+    fn pasted_values_are_understood_or_rejected_by_name() {
+        let settle = |options| {
+            Config::settle(options, Options { data: Some("/d".into()), ..Options::default() })
+        };
+        let log = |filter: &str| Options { log: Some(filter.to_owned()), ..Options::default() };
+        for (filter, meant) in [
+            ("WARNING", "warn"),
+            ("info, kvdb=warning", "info,kvdb=warn"),
+            ("", "error,kvdb=info"),
+            ("kvdb", "kvdb"),
+        ] {
+            assert_eq!(settle(log(filter)).unwrap().log, meant);
+        }
+        let admin = |key: &str| Options { admin_key: key.parse().ok(), ..Options::default() };
+        assert_eq!(settle(admin("A\n")).unwrap().admin_key.unwrap().expose(), "A");
+        let key = Some("-----BEGIN PRIVATE KEY-----\nhunter2".into());
+        for (options, flag) in [
+            (log("verbose"), "--log `verbose`"),
+            (admin("hunter2\nB"), "--admin-key has"),
+            (
+                Options { data: Some("\"/vol\"".into()), ..Options::default() },
+                "--data \"/vol\": the quotes",
+            ),
+            (Options { tls_key: key, ..Options::default() }, "--tls-key takes the name of a file"),
+        ] {
+            let error = settle(options).unwrap_err().to_string();
+            assert!(error.contains(flag) && !error.contains("hunter2"), "{error}");
         }
     }
 }

@@ -57,6 +57,12 @@ fn hint(lua: &Lua, message: &str, code: &str) -> Option<String> {
         Some(format!("write `{name}{field} = value`"))
     } else if let Some(field) = message.strip_prefix("attempt to index nil with '") {
         nil(lua, indexed(code, field.strip_suffix('\'')?))
+    } else if let Some((name, _)) = names(code).find(|(name, _)| ["KEYS", "ARGV"].contains(name))
+        && ["index nil with number", "length of a nil", "got nil"]
+            .iter()
+            .any(|about| message.contains(about))
+    {
+        Some(format!("`{name}` is nil, use `kvdb.var.NAME` for the arguments of a call"))
     } else if message.contains("int64") {
         int64(message).map(str::to_owned)
     } else if message.contains("expected, got table") {

@@ -25,7 +25,12 @@ pub(super) fn script_error<'s>(
 ) -> Error {
     let (text, traceback) = text_and_traceback(error);
     let traceback = lines_of_scripts(&traceback);
-    let text = without_address(&text);
+    let text = match without_address(&text) {
+        kind if kind != text => {
+            format!("{kind}: pass a string to `error`, or call `kvdb.abort(400, text)`")
+        }
+        _ => text,
+    };
     // Without a position in the message, take the innermost line of a script from the stack.
     let innermost = || {
         let (script, line) = innermost_line(scripts.clone(), &traceback)?;

@@ -20,6 +20,8 @@ pub struct Details {
     pub begins: u64,
     /// The time at which it ends, in seconds since 1970.
     pub ends: u64,
+    /// Its public key.
+    pub(super) public_key: Vec<u8>,
 }
 
 /// Parses a certificate.
@@ -38,6 +40,7 @@ pub(super) fn details(der: &[u8]) -> Result<Details> {
         issuer: common_name(cert.issuer()),
         names: names.collect(),
         is_ca: cert.is_ca(),
+        public_key: cert.public_key().subject_public_key.data.to_vec(),
         begins: seconds(cert.validity().not_before),
         ends: seconds(cert.validity().not_after),
     })

@@ -82,8 +82,33 @@ fn explain_certificate(why: &CertificateError) -> String {
         CertificateError::NotValidForName => {
             "the other end's certificate is for another name".to_owned()
         }
-        other => format!("the other end's certificate: {other}"),
+        other => format!("the other end's certificate: {}", unusable(&other.clone().into())),
     }
+}
+
+/// Says why a certificate cannot be used. rustls has only the names of its verifier's errors for these.
+pub(super) fn unusable(error: &rustls::Error) -> String {
+    let name = format!("{error:?}");
+    let causes = [
+        (
+            "CaUsedAsEndEntity",
+            "it is a CA's, as self-signed ones usually are: issue one with `kvdb cert ca` and `kvdb cert node`",
+        ),
+        (
+            "UnsupportedCertVersion",
+            "it is an X.509 version 1 certificate: issue one with a subjectAltName, as `kvdb cert node` does",
+        ),
+        (
+            "UnsupportedSignatureAlgorithm",
+            "its signature is of an unsupported kind, such as SHA-1 or P-521: use a CA with P-256, P-384, Ed25519 or RSA",
+        ),
+        (
+            "BadSignature",
+            "its signature is not that of the CA with this name: check that the CA file is current",
+        ),
+    ];
+    let cause = causes.into_iter().find(|(mark, _)| name.contains(mark));
+    cause.map_or_else(|| error.to_string(), |(_, cause)| cause.to_owned())
 }
 
 fn explain_alert(alert: AlertDescription) -> String {
@@ -99,6 +124,9 @@ fn explain_alert(alert: AlertDescription) -> String {
         }
         AlertDescription::BadCertificate | AlertDescription::CertificateUnknown => {
             "the other end does not accept the certificate that it was shown".to_owned()
+        }
+        AlertDescription::HandshakeFailure => {
+            "the other end has no algorithm in common: its key may be of an unsupported kind, such as P-521".to_owned()
         }
         other => format!("the other end ended the handshake: {other:?}"),
     }

@@ -10,6 +10,7 @@ use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
 
 use super::details::{Details, details};
+use super::explain::unusable;
 use super::provider;
 use crate::error::{Error, Result};
 
@@ -41,6 +42,12 @@ impl Files {
         pair((&self.cert, &contents.cert), (&self.key, &contents.key))
     }
 
+    /// The statements of the CAs.
+    pub(super) fn cas(&self, contents: &Contents) -> Result<Vec<Details>> {
+        let (Some(path), Some(bytes)) = (&self.ca, &contents.ca) else { return Ok(Vec::new()) };
+        certificates(path, bytes)?.iter().map(|cert| details(cert)).collect()
+    }
+
     /// Parses the CAs, if there are any.
     pub(super) fn roots(&self, contents: &Contents) -> Result<Option<RootCertStore>> {
         match (&self.ca, &contents.ca) {
@@ -48,7 +55,10 @@ impl Files {
                 for certificate in certificates(path, bytes)? {
                     let Details { subject, is_ca, .. } = details(&certificate)?;
                     if !is_ca {
-                        return Err(invalid(path, format!("`{subject}` is no CA")));
+                        return Err(invalid(
+                            path,
+                            format!("`{subject}` is no CA: name the file of the CA that signed it"),
+                        ));
                     }
                 }
                 roots(path, bytes).map(Some)
@@ -64,6 +74,28 @@ pub(super) struct Contents {
     cert: Vec<u8>,
     key: Vec<u8>,
     ca: Option<Vec<u8>>,
+}
+
+/// Returns true if a text has a private key: as PEM, as PEM in base64, or as a backup key. It must never be quoted.
+#[must_use]
+pub fn has_private_key(text: &str) -> bool {
+    ["PRIVATE KEY--", "LS0tLS1CRUdJTi", "AGE-SECRET-KEY-1"].iter().any(|mark| text.contains(mark))
+}
+
+/// The remedy for a file that is not PEM. The parser's own errors quote the file, which may be a key.
+fn not_pem(bytes: &[u8], error: &pem::Error) -> Option<&'static str> {
+    Some(match (bytes, error) {
+        ([0x30, 0x82, _, _, 2, 1, 3, ..] | [0x30, 0x80, 2, 1, 3, ..], _) => {
+            "it is in PKCS #12 format (PFX): convert it with `openssl pkcs12 -nodes -in FILE`"
+        }
+        ([0xff, 0xfe, ..] | [0xfe, 0xff, ..], _) => "it is UTF-16: save it as UTF-8",
+        (_, pem::Error::NoItemsFound) => return None,
+        _ if !bytes.trim_ascii().contains(&b'\n') => {
+            "it is on one line: restore the line breaks of the PEM format"
+        }
+        (_, pem::Error::MissingSectionEnd { .. }) => "it ends too early: copy it again",
+        _ => "its PEM text is damaged: copy it again",
+    })
 }
 
 fn invalid(path: &Path, why: impl std::fmt::Display) -> Error {
@@ -88,16 +120,13 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>> {
 
 pub(super) fn certificates(path: &Path, bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>> {
     let found: std::result::Result<Vec<_>, _> = CertificateDer::pem_slice_iter(bytes).collect();
-    let found = found.map_err(|error| match error {
-        pem::Error::MissingSectionEnd { .. } => {
-            invalid(path, "it ends within a certificate: copy it again")
-        }
-        other => invalid(path, format!("damaged: {other}")),
-    })?;
+    let found = found.map_err(|error| invalid(path, not_pem(bytes, &error).unwrap_or_default()))?;
     if !found.is_empty() {
         return Ok(found);
     }
-    let why = if PrivateKeyDer::from_pem_slice(bytes).is_ok() {
+    let why = if let Some(why) = not_pem(bytes, &pem::Error::NoItemsFound) {
+        why
+    } else if PrivateKeyDer::from_pem_slice(bytes).is_ok() {
         "it holds a key and no certificate: are the two files swapped?"
     } else if bytes.first() == Some(&0x30) {
         "it is in DER format: convert it with `openssl x509 -inform der -in FILE`"
@@ -118,24 +147,43 @@ fn key(path: &Path, bytes: &[u8]) -> Result<PrivateKeyDer<'static>> {
         if CertificateDer::from_pem_slice(bytes).is_ok() {
             return invalid(path, "it holds a certificate and no key: are the two files swapped?");
         }
-        invalid(path, format!("it holds no key in PEM format: {error}"))
+        invalid(path, not_pem(bytes, &error).unwrap_or("it holds no key in PEM format"))
     })
 }
 
 pub(super) fn pair(cert: (&Path, &[u8]), (path, bytes): (&Path, &[u8])) -> Result<CertifiedKey> {
     let chain = certificates(cert.0, cert.1)?;
-    CertifiedKey::from_der(chain, key(path, bytes)?, &provider()).map_err(|error| match error {
-        rustls::Error::InconsistentKeys(_) => {
-            invalid(path, format!("it is not the key of the certificate in {}", cert.0.display()))
-        }
-        other => invalid(path, other),
-    })
+    let unsupported = |_| {
+        invalid(
+            path,
+            "this kind of key is not supported: use ECDSA P-256 or P-384, Ed25519, or RSA with 2048 to 4096 bits",
+        )
+    };
+    let key = provider().key_provider.load_private_key(key(path, bytes)?).map_err(unsupported)?;
+    let pair = CertifiedKey::new(chain, key);
+    let fits = |other: &CertificateDer<'static>| {
+        CertifiedKey::new(vec![other.clone()], pair.key.clone()).keys_match().is_ok()
+    };
+    match pair.keys_match() {
+        Ok(()) => Ok(pair),
+        Err(_) if pair.cert.iter().any(fits) => Err(invalid(
+            cert.0,
+            "the chain is in the wrong order: put the key's own certificate first, then the CAs",
+        )),
+        Err(rustls::Error::InconsistentKeys(_)) => Err(invalid(
+            path,
+            format!("it is not the key of the certificate in {}", cert.0.display()),
+        )),
+        Err(error) => Err(invalid(cert.0, unusable(&error))),
+    }
 }
 
 pub(super) fn roots(path: &Path, bytes: &[u8]) -> Result<RootCertStore> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(path, bytes)? {
-        roots.add(certificate).map_err(|error| invalid(path, format!("no CA: {error}")))?;
+        roots
+            .add(certificate)
+            .map_err(|error| invalid(path, format!("no CA: {}", unusable(&error))))?;
     }
     Ok(roots)
 }

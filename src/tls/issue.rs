@@ -9,7 +9,8 @@ use rcgen::{
 };
 use sha2::{Digest, Sha256};
 
-use super::files::{check_host, read};
+use super::details::details;
+use super::files::{certificates, check_host, read};
 use super::{PEER_NAME, node_name};
 use crate::error::{Error, Result};
 
@@ -25,7 +26,11 @@ pub struct Issued {
 }
 
 /// A CA with its key.
-pub struct Authority(Issuer<'static, KeyPair>);
+pub struct Authority {
+    issuer: Issuer<'static, KeyPair>,
+    /// The time at which it expires, in seconds since 1970.
+    pub ends: u64,
+}
 
 impl Authority {
     /// Makes a CA that is valid for so many days.
@@ -42,16 +47,27 @@ impl Authority {
         Ok(Issued { cert: cert.pem(), key: key.serialize_pem() })
     }
 
-    /// Reads a CA from its files.
+    /// Reads a CA from its files. Of a bundle, as during a rotation, it takes the newest certificate that fits the key.
     pub fn open(cert: &Path, key: &Path) -> Result<Self> {
-        let text = |path: &Path| {
-            let text = String::from_utf8(read(path)?);
-            text.map_err(|_| Error::Invalid(format!("{}: it is no PEM file", path.display())))
-        };
-        let invalid = |path: &Path, error| Error::Invalid(format!("{}: {error}", path.display()));
-        let pair = KeyPair::from_pem(&text(key)?).map_err(|error| invalid(key, error))?;
-        let issuer = Issuer::from_ca_cert_pem(&text(cert)?, pair);
-        Ok(Authority(issuer.map_err(|error| invalid(cert, error))?))
+        let invalid = |path: &Path, why: &str| Error::Invalid(format!("{}: {why}", path.display()));
+        let pair = KeyPair::from_pem(&String::from_utf8_lossy(&read(key)?));
+        let pair = pair.map_err(|_| {
+            invalid(
+                key,
+                "it holds no supported key in PKCS #8 format: convert it with `openssl pkey`",
+            )
+        })?;
+        let all = certificates(cert, &read(cert)?)?;
+        let own = all.iter().filter_map(|der| Some((der, details(der).ok()?)));
+        let own = own
+            .filter(|(_, own)| own.public_key == pair.public_key_raw())
+            .max_by_key(|(_, own)| own.ends);
+        let (der, own) = own.ok_or_else(|| {
+            invalid(cert, &format!("it has no certificate for the key in {}", key.display()))
+        })?;
+        let issuer = Issuer::from_ca_cert_der(der, pair)
+            .map_err(|error| invalid(cert, &error.to_string()))?;
+        Ok(Authority { issuer, ends: own.ends })
     }
 
     /// Makes the certificate of a node: for its own names, under which clients call it, and for those that its peers use.
@@ -81,7 +97,7 @@ impl Authority {
         params.extended_key_usages = usages;
         params.use_authority_key_identifier_extension = true;
         let key = new_key()?;
-        let cert = params.signed_by(&key, &self.0).map_err(failed)?;
+        let cert = params.signed_by(&key, &self.issuer).map_err(failed)?;
         Ok(Issued { cert: cert.pem(), key: key.serialize_pem() })
     }
 }

@@ -12,7 +12,7 @@ use rustls::sign::CertifiedKey;
 use rustls::{RootCertStore, ServerConfig};
 use tokio::sync::watch;
 
-use super::details::details;
+use super::details::{Details, details};
 use super::files::{Contents, Files, is_for, is_shared};
 use super::{ANY_NODE, node_name, provider};
 use crate::error::{Error, Result};
@@ -67,6 +67,8 @@ pub(super) struct Loaded {
     /// The times at which the certificate begins and ends, in seconds since 1970.
     begins: u64,
     ends: u64,
+    /// The CA that expires first among those that are needed, and when.
+    first_ca: Option<Details>,
 }
 
 impl Keys {
@@ -178,7 +180,8 @@ impl Keys {
 
     fn report_end(&self, warned: &mut Option<SystemTime>) {
         let (now, current) = (SystemTime::now(), self.current());
-        let (begins, ends) = (current.begins, current.ends);
+        let ca = current.first_ca.as_ref().filter(|ca| ca.ends < current.ends);
+        let (begins, ends) = (current.begins, ca.map_or(current.ends, |ca| ca.ends));
         let port = self.trust.name();
         metrics::observe_certificate(port, ends);
         let left = (UNIX_EPOCH + Duration::from_secs(ends)).duration_since(now);
@@ -193,6 +196,10 @@ impl Keys {
         match left {
             _ if is_early => {
                 tracing::error!(%file, port, "the certificate is not valid yet: compare the clocks");
+            }
+            _ if ca.is_some() => {
+                let days = left.map_or(0, |left| left.as_secs() / 86_400);
+                tracing::warn!(%file, port, ca = ca.map(|ca| ca.subject.as_str()), days, "a CA has expired or expires soon: replace it");
             }
             Ok(left) => {
                 tracing::warn!(%file, port, days = left.as_secs() / 86_400, "the certificate ends soon: renew it");
@@ -271,9 +278,31 @@ impl Loaded {
         let server = Arc::new(server_config(trust, Arc::clone(&pair), clients.clone())?);
         let own = pair.cert.first().map(|cert| details(cert)).transpose()?;
         let (begins, ends) = own.map_or((0, 0), |own| (own.begins, own.ends));
-        let cas_removed = 0;
-        Ok(Loaded { contents, pair, server, servers, clients, cas, cas_removed, begins, ends })
+        let (cas_removed, first_ca) = (0, first_ca(&pair, files.cas(&contents)?, trust));
+        Ok(Loaded {
+            contents,
+            pair,
+            server,
+            servers,
+            clients,
+            cas,
+            cas_removed,
+            begins,
+            ends,
+            first_ca,
+        })
     }
+}
+
+/// The first to expire of the CAs in the node's own chain. For clients, also of the newest CA that signs theirs: older ones
+/// in the file may be left from a rotation.
+fn first_ca(pair: &CertifiedKey, trusted: Vec<Details>, trust: Trust) -> Option<Details> {
+    let chain: Vec<_> = pair.cert.iter().filter_map(|cert| details(cert).ok()).collect();
+    let is_needed = |ca: &Details| {
+        trust == Trust::Clients || chain.iter().any(|cert| cert.issuer == ca.subject)
+    };
+    let root = trusted.into_iter().filter(is_needed).max_by_key(|ca| ca.ends);
+    chain.into_iter().skip(1).chain(root).min_by_key(|ca| ca.ends)
 }
 
 fn client_verifier(roots: Arc<RootCertStore>) -> Result<Arc<dyn ClientCertVerifier>> {

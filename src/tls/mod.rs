@@ -35,7 +35,7 @@ use rustls::crypto::CryptoProvider;
 pub use client::{ClientFiles, ClientTls, Stream, connect, peer_client, tcp, without_tls};
 pub use details::Details;
 pub use explain::{Fault, explain, fault, is_refused_certificate};
-pub use files::{Files, read_details};
+pub use files::{Files, has_private_key, read_details};
 pub use issue::{Authority, Issued};
 pub use keys::Keys;
 pub use server::{Accepted, Certificate, begins_with_tls};

@@ -1,5 +1,6 @@
 //! The head of a request: method, path, query, headers, and where it came from.
 
+use std::borrow::Cow;
 use std::sync::OnceLock;
 
 use base64::Engine;
@@ -162,8 +163,7 @@ impl RequestHead {
             return Ok(principal.clone());
         }
         if let Some(header) = self.headers.get(AUTHORIZATION) {
-            let text = header.to_str().map_err(|_| unreadable_credential())?;
-            let credential = parse_authorization(text)?;
+            let credential = parse_authorization(&decode(header.as_bytes()))?;
             // A header without a key is treated as absent, as `needs_ticket` does.
             if !credential.is_none() {
                 return Ok(credential);
@@ -175,7 +175,11 @@ impl RequestHead {
     /// Returns true if the client would lose its credential in a redirect. Clients drop `Authorization` when
     /// the host changes, but keep the query.
     pub(crate) fn needs_ticket(&self) -> bool {
-        let header = || self.header(&AUTHORIZATION).map(parse_authorization);
+        let header = || {
+            self.headers
+                .get(AUTHORIZATION)
+                .map(|header| parse_authorization(&decode(header.as_bytes())))
+        };
         match self.principal.get() {
             Some(principal) => !principal.is_none(),
             None => header().is_some_and(|key| key.is_ok_and(|key| !key.is_none())),
@@ -228,6 +232,12 @@ pub(crate) fn placeholder<T>(value: &Option<T>) -> Result<&T> {
     value.as_ref().ok_or_else(|| Error::Internal("the path lacks a placeholder".to_owned()))
 }
 
+/// Decodes a credential: curl sends UTF-8, browsers and Python send Latin-1.
+fn decode(bytes: &[u8]) -> Cow<'_, str> {
+    std::str::from_utf8(bytes)
+        .map_or_else(|_| bytes.iter().copied().map(char::from).collect(), Cow::from)
+}
+
 fn unreadable_credential() -> Error {
     Error::Unauthorized(
         "the Authorization header cannot be read: send `Bearer KEY`, or Basic with the key as user"
@@ -243,8 +253,8 @@ fn parse_authorization(text: &str) -> Result<Credential> {
         rest.to_owned()
     } else if scheme.eq_ignore_ascii_case("basic") {
         let bytes = BASE64_STANDARD.decode(rest).map_err(|_| unreadable_credential())?;
-        let pair = String::from_utf8(bytes).map_err(|_| unreadable_credential())?;
-        pair.split_once(':').map_or(pair.as_str(), |(user, _)| user).to_owned()
+        let pair = decode(&bytes);
+        pair.split_once(':').map_or(&*pair, |(user, _)| user).to_owned()
     } else {
         return Err(unreadable_credential());
     };
@@ -292,6 +302,17 @@ mod tests {
     }
 
     #[test]
+    fn a_key_need_not_be_ascii() {
+        for bytes in
+            ["Bearer pässword".as_bytes(), b"Bearer p\xe4ssword", basic("pässword:").as_bytes()]
+        {
+            let mut head = head("/b/x", &[]);
+            head.headers.insert(AUTHORIZATION, HeaderValue::from_bytes(bytes).unwrap());
+            assert!(head.credential().unwrap().is("pässword") && head.needs_ticket());
+        }
+    }
+
+    #[test]
     fn the_limit_on_a_head_counts_path_query_and_headers() {
         let long = |bytes: usize| "x".repeat(bytes);
         let name_and_path = "a".len() + "/".len() + HEADER_OVERHEAD;
@@ -303,7 +324,7 @@ mod tests {
 
     #[test]
     fn an_unreadable_credential_is_refused_and_not_ignored() {
-        for header in ["", "k", "Digest k", "Basic ***", "Basic /w==", "Bearer\tk"] {
+        for header in ["", "k", "Digest k", "Basic ***", "Bearer\tk"] {
             let result = head("/b/x?key=k", &[("authorization", header)]).credential();
             assert!(matches!(result, Err(Error::Unauthorized(_))), "{header:?}");
         }

@@ -12,6 +12,8 @@ fn what_does_not_exist_is_named_with_what_there_is() {
         ("kvdb:sett('a', 1)", "`kvdb.sett` is nil, use `kvdb.set`"),
         ("kvdb.json.parse('1')", "`kvdb.json.parse` is nil, `kvdb.json` has "),
         ("redis.call('get', 'a')", "`redis` is nil, `kvdb` has abort, "),
+        ("kvdb.get(KEYS[1])", "`KEYS` is nil, use `kvdb.var.NAME`"),
+        ("kvdb.say(#ARGV)", "`ARGV` is nil, use `kvdb.var.NAME`"),
         ("ngx.say('x')", "`ngx` is nil, use `kvdb.say`"),
         ("local t = {} t.a = cjson.encode(t)", "`cjson` is nil, use `kvdb.json.encode`"),
         ("loadstring('x')()", "`loadstring` is nil, use `require`"),

@@ -128,7 +128,7 @@ fn errors_of_a_module_have_its_name_and_line() {
     assert_eq!(world.fails("require('bare')"), "script `bare` line 3: no position");
     assert_eq!(
         world.fails("require('object')"),
-        "script `object` line 1: the error is a table, not a message"
+        "script `object` line 1: the error is a table, not a message: pass a string to `error`, or call `kvdb.abort(400, text)`"
     );
     let message = world.fails("require('syntax')");
     assert!(message.contains("script `syntax` line 1: Expected identifier"), "{message}");

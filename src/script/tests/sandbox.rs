@@ -164,7 +164,11 @@ fn error_values_that_are_no_strings_have_a_message() {
         [("{}", "table"), ("function() end", "function"), ("kvdb.json.null", "userdata")]
     {
         let message = world().fails(&format!("\nerror({value})"));
-        assert_eq!(message, format!("script `test` line 2: the error is a {kind}, not a message"));
+        let remedy = "pass a string to `error`, or call `kvdb.abort(400, text)`";
+        assert_eq!(
+            message,
+            format!("script `test` line 2: the error is a {kind}, not a message: {remedy}")
+        );
     }
     let own = "error(setmetatable({}, {__tostring = function() return 'own words' end}))";
     assert_eq!(world().fails(own), "script `test` line 1: own words");
