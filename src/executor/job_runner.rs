@@ -10,15 +10,12 @@ use std::time::Instant;
 
 use super::Executor;
 use super::failures::Caller;
-use super::job::{BucketRequest, Job, JobOutput, MORE, Upkeep};
+use super::job::{BucketRequest, Job, JobOutput};
 use super::stats::Run;
-use crate::encoding;
 use crate::error::{Error, Failure, Missing, Result};
-use crate::kv::limits::SWEEP_ROWS_MAX;
 use crate::kv::{
-    Answer, BucketId, BucketName, Command, CommandId, Credential, Effect, Finished, Grant,
-    IdempotencyKey, Operation, Overlay, PolicyPatch, Replaced, Row, Script, Transaction, Write,
-    expiry, grant, idempotency,
+    Answer, BucketId, Command, CommandId, Credential, Effect, Finished, Grant, IdempotencyKey,
+    Operation, Overlay, PolicyPatch, Replaced, Script, Transaction, grant, idempotency,
 };
 use crate::mutant::{self, Mutant};
 use crate::script::{PreparedCall, ScriptCall, Vm, Watchdog};
@@ -171,93 +168,7 @@ impl JobRunner<'_> {
         Ok(Effect::DeleteBucket { directory })
     }
 
-    fn create_bucket(
-        &self,
-        job: &Job,
-        name: &BucketName,
-        patch: &PolicyPatch,
-        mut txn: Transaction,
-    ) -> (Overlay, JobOutput) {
-        let rows = self.creation(job, name, patch, &mut txn);
-        let (now, revision, lapsed) = (txn.now(), txn.read_revision(), txn.saw_pending_expiry());
-        let Finished { overlay, writes: directory, delta, .. } = txn.finish();
-        let refused = |error| Err(Failure { error, revision: None });
-        match rows {
-            Ok(Created::Earlier(answer)) => (overlay, JobOutput::Read(Ok(answer))),
-            Ok(Created::Now(rows, answer)) => {
-                let effect = Effect::CreateBucket { name: name.clone(), rows, directory };
-                let command = self.command(job, &overlay, now, None, effect);
-                (overlay, JobOutput::Wrote(Box::new(command), delta, Ok(answer)))
-            }
-            Err(error) if lapsed => {
-                let command = self.command(job, &overlay, now, None, Effect::Write(Vec::new()));
-                (overlay, JobOutput::Wrote(Box::new(command), delta, refused(error)))
-            }
-            Err(error) => {
-                debug_assert!(revision > 0 || overlay.is_empty(), "the directory has a revision");
-                (overlay, JobOutput::Read(refused(error)))
-            }
-        }
-    }
-
-    fn creation(
-        &self,
-        job: &Job,
-        name: &BucketName,
-        patch: &PolicyPatch,
-        txn: &mut Transaction,
-    ) -> Result<Created> {
-        if let Some(idempotency_key) = &job.idempotency_key
-            && let Some(answer) = recorded_answer(txn, idempotency_key)?
-        {
-            return Ok(Created::Earlier(answer));
-        }
-        if txn.row(&Row::bucket(name))?.is_some() {
-            return Err(Error::Conflict(format!("the bucket `{name}` exists already")));
-        }
-        let policy = encoding::encode(&patch.create()?)?;
-        let rows = vec![Write { row: Row::policy(), value: Some(policy.into()) }];
-        let answer = Answer { status: 201, ..Answer::text(name.to_string()) };
-        if let Some(idempotency_key) = &job.idempotency_key {
-            idempotency::record_answer(
-                txn,
-                idempotency_key,
-                &answer,
-                self.executor.settings.idempotency_seconds,
-            )?;
-        }
-        Ok(Created::Now(rows, answer))
-    }
-
-    fn run_upkeep(&self, job: &Job, upkeep: Upkeep, mut txn: Transaction) -> (Overlay, JobOutput) {
-        let (swept, effect): (_, fn(Vec<Write>) -> Effect) = match upkeep {
-            Upkeep::Tick { .. } => (Ok(false), Effect::Write),
-            Upkeep::Sweep => (expiry::sweep(&mut txn, SWEEP_ROWS_MAX), Effect::Sweep),
-            Upkeep::RaiseVersion(to) => {
-                let row = txn.put_row(Row::cluster_version(), Some(to.to_string().into()));
-                (row.map(|()| false), Effect::Write)
-            }
-        };
-        let now = txn.now();
-        let Finished { overlay, writes, delta, replaced } = txn.finish();
-        let wanted = match upkeep {
-            Upkeep::Tick { until } => overlay.now() < until.min(now),
-            Upkeep::Sweep | Upkeep::RaiseVersion(_) => !writes.is_empty(),
-        };
-        match swept {
-            Ok(more) => {
-                let answer = Ok(Answer::text(if more { MORE } else { "" }));
-                if !wanted {
-                    return (overlay, JobOutput::Read(answer));
-                }
-                let command = self.command(job, &overlay, now, Some(replaced), effect(writes));
-                (overlay, JobOutput::Wrote(Box::new(command), delta, answer))
-            }
-            Err(error) => (overlay, JobOutput::Read(Err(error.into()))),
-        }
-    }
-
-    fn command(
+    pub(super) fn command(
         &self,
         job: &Job,
         overlay: &Overlay,
@@ -309,14 +220,6 @@ impl JobRunner<'_> {
     }
 }
 
-/// The result of a creation.
-enum Created {
-    /// The answer of the same call, which was completed before.
-    Earlier(Answer),
-    /// The bucket's first rows, and the answer.
-    Now(Vec<Write>, Answer),
-}
-
 /// Finds the script of a call, and the caller's permissions.
 pub fn find_script(
     call: &ScriptCall,
@@ -363,7 +266,7 @@ fn answer_of_earlier_call(
     recorded_answer(txn, idempotency_key)
 }
 
-fn recorded_answer(
+pub(super) fn recorded_answer(
     txn: &mut Transaction,
     idempotency_key: &IdempotencyKey,
 ) -> Result<Option<Answer>> {

@@ -9,7 +9,6 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::Node;
-use super::members::ask_all;
 use super::peer_messages::About;
 use crate::api::DataState;
 use crate::error::{Error, Result};
@@ -27,10 +26,10 @@ const HOUR: Duration = Duration::from_secs(3600);
 pub(super) struct Judgement {
     /// The mark of the last check that was judged.
     index: u64,
-    state: Option<DataState>,
+    pub(super) state: Option<DataState>,
     /// The time since which nobody counts any more whose result is missing.
     stuck_since: Option<Instant>,
-    renewal_failure: Option<String>,
+    pub(super) renewal_failure: Option<String>,
 }
 
 /// The finding of a voter at a mark. `mismatch` is empty if its rows match their totals.
@@ -197,57 +196,6 @@ impl Node {
             tracing::error!(%error, "a restart will forget that the data is damaged");
         }
         self.group().set_damage(Some(why.to_owned()));
-    }
-
-    /// Begins to replace this node's data by a copy of the leader's. The node takes no log entries meanwhile, so the other
-    /// voters must be a majority without it.
-    pub async fn begin_renewal(&self) -> Result<()> {
-        if self.group().leads() {
-            let text = "this node leads: hand over first, with `kvdb cluster transfer`";
-            return Err(Error::Conflict(text.to_owned()));
-        }
-        let asked = Instant::now();
-        ask_all(self).await;
-        let members = self.group().raft().members();
-        let voters = members.iter().filter(|member| member.voter);
-        let answers = |id| self.silence_of(id).is_some_and(|silence| silence <= asked.elapsed());
-        let others = voters.clone().filter(|voter| voter.id != self.id() && answers(voter.id));
-        let (others, voters) = (others.count(), voters.count());
-        if others <= voters / 2 {
-            return Err(Error::Conflict(format!(
-                "{others} of the other voters answer, and nothing could be written with fewer than {}: start them first",
-                voters / 2 + 1
-            )));
-        }
-        if !self.0.renewing.swap(true, Ordering::Relaxed) {
-            self.0.judgement.lock().renewal_failure = None;
-            tokio::spawn(self.clone().renew());
-        }
-        Ok(())
-    }
-
-    /// The reason why this node got no new copy when it was last told to.
-    #[must_use]
-    pub fn renewal_failure(&self) -> Option<String> {
-        self.0.judgement.lock().renewal_failure.clone()
-    }
-
-    async fn renew(self) {
-        tracing::info!("getting a new copy of the data from the leader");
-        let renewed = self.group().replace_state().await;
-        match renewed.and_then(|last| self.0.stored_identity.data.set_damage(None).map(|()| last)) {
-            Ok(last) => {
-                tracing::info!(last, "this node has a new copy of the data");
-                self.group().set_damage(None);
-                // Every row of it was counted on arrival.
-                self.0.judgement.lock().state = Some(DataState::Sound);
-            }
-            Err(error) => {
-                tracing::warn!(%error, "this node has no new copy of the data: try again");
-                self.0.judgement.lock().renewal_failure = Some(error.to_string());
-            }
-        }
-        self.0.renewing.store(false, Ordering::Relaxed);
     }
 
     /// Fails if a member's data is damaged: it would hand leadership on at once.

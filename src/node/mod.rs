@@ -18,6 +18,7 @@ mod peer_api;
 mod peer_messages;
 mod quorum;
 mod recovery;
+mod renewal;
 mod start;
 mod status;
 #[cfg(test)]

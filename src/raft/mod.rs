@@ -30,17 +30,15 @@
 //! |---|---|
 //! | [`raft_group`] | the handle that others use: start, read index, leadership, status |
 //! | [`read_index`] | asks a majority before a linearizable read |
-//! | [`membership`] | voters and learners: add, promote, remove, hand over |
-//! | [`member_changes`] | logs each change of the members |
-//! | [`followers`] | what the leader knows of the others |
-//! | [`guards`] | checks before a change of the members |
+//! | [`membership`] | voters and learners: changes, their guards and their log lines |
 //! | [`proposer`] | appends commands and reports the outcome of each |
 //! | [`log`] | the log's files, group commit, recovery after a crash |
 //! | [`replication`] | messages between the nodes, snapshots included |
 //! | [`election`] | notices a dead leader before the election timeout; openraft does all other elections |
 //! | [`state_machine`] | applies committed entries; takes and installs snapshots |
 //! | [`applied`] | the position up to which the state is applied, stored in the state |
-//! | [`replacement`] | compares the members' states, and replaces a damaged one |
+//! | [`marks`] | log positions at which all members compare their state |
+//! | [`replacement`] | replaces the state of a damaged member |
 //! | [`compaction`] | decides when to take a snapshot, and how much of the log to keep |
 //! | [`feed`] | passes applied commands on to watches |
 //! | [`shared_query`] | lets callers that wait for the same question share an answer |
@@ -62,10 +60,8 @@ mod compaction;
 mod election;
 mod errors;
 mod feed;
-mod followers;
-mod guards;
 mod log;
-mod member_changes;
+mod marks;
 mod membership;
 mod proposer;
 mod raft_group;
@@ -84,8 +80,8 @@ pub mod wire;
 
 pub use applied::{applied_entry, applied_index};
 pub use feed::{Feed, Subscription};
-pub use followers::Follower;
 pub use log::{LogRange, LogStore, LoggedCommand, Options as LogOptions};
+pub use membership::Follower;
 pub use proposer::{Proposal, ProposalOutcome, Proposer};
 pub use raft_group::RaftGroup;
 pub use read_index::{ConfirmLeadership, READ_TIMEOUT};

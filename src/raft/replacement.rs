@@ -1,66 +1,24 @@
-//! Finds out if the members have the same state, and replaces that of a damaged member.
+//! Replaces the state of a damaged member.
 //!
-//! For the first, the leader appends a *mark* to the log: a command that changes nothing. Each member keeps a view of its
-//! state at the mark, so all of them look at the same moment.
-//!
-//! For the second, the damaged member takes no more entries, and asks the leader for a checkpoint. That one is newer than
-//! everything the member has, so openraft installs it as if the member had been away for long.
+//! The member accepts no more entries, and requests a checkpoint from the leader. That checkpoint is newer than everything
+//! the member has, so openraft installs it as if the member had been offline for long.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::Stream;
 use openraft::async_runtime::WatchReceiver;
-use openraft::errors::{ClientWriteError, RaftError};
-use tokio::sync::watch;
 
-use super::errors::{not_leader, raft_failed};
+use super::errors::raft_failed;
 use super::raft_group::RaftGroup;
-use super::state_machine::{Marked, mark};
 use super::types::{Payload, Snapshot, Vote};
 use crate::encoding;
 use crate::error::{Error, Result};
 use crate::kv::Command;
 use crate::storage::Checkpoint;
 
-/// Maximum time until a mark is committed.
-const MARK_TIMEOUT: Duration = Duration::from_secs(2);
-
 impl RaftGroup {
-    /// Appends a mark to the log, and returns its index; only on the leader.
-    pub async fn mark(&self) -> Result<u64> {
-        self.append(mark()).await
-    }
-
-    async fn append(&self, payload: Payload) -> Result<u64> {
-        let written = tokio::time::timeout(MARK_TIMEOUT, self.raft.client_write(payload)).await;
-        let late = |_| Error::Unknown("no quorum confirms the newest entry of the log".to_owned());
-        match written.map_err(late)? {
-            Ok(written) => Ok(written.log_id.index),
-            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to))) => Err(not_leader(&to)),
-            Err(error) => Err(Error::Unknown(error.to_string())),
-        }
-    }
-
-    /// Reports the state at each mark.
-    #[must_use]
-    pub fn marked(&self) -> watch::Receiver<Option<Marked>> {
-        self.state_machine.marked().subscribe()
-    }
-
-    /// Lets go of the state at a mark: it keeps old data on disk.
-    pub fn forget_marked(&self, index: u64) {
-        self.state_machine.marked().send_if_modified(|marked| {
-            let is_old = marked.as_ref().is_some_and(|marked| marked.index <= index);
-            if is_old {
-                *marked = None;
-            }
-            is_old
-        });
-    }
-
     /// Takes a checkpoint that is newer than everything that was committed before; only on the leader.
     pub(super) async fn take_checkpoint(self) -> Result<(Vote, Snapshot<Arc<Checkpoint>>)> {
         // Nothing but an entry that is newer than all others.

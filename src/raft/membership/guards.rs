@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::followers::Follower;
-use super::types::NodeId;
 use crate::error::{Error, Result};
+use crate::raft::types::NodeId;
 
 /// Entries that a member may lack and still count as having the log: under load, the newest are always on their way.
 const LAG_MAX: u64 = 20_000;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 
-use super::raft_group::RaftGroup;
-use super::types::{LogId, Metrics, NodeId};
+use crate::raft::raft_group::RaftGroup;
+use crate::raft::types::{LogId, Metrics, NodeId};
 
 /// Another member, as the leader sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,6 +6,10 @@
 //!
 //! A change that could end the cluster's writes is refused at once: [`Members`] knows who answers.
 
+mod changes;
+mod followers;
+mod guards;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::sync::Arc;
@@ -19,8 +23,10 @@ use openraft::storage::RaftLogStorage;
 use openraft::type_config::TypeConfigExt;
 use tokio::sync::OwnedMutexGuard;
 
+pub(super) use self::changes::Roles;
+pub use self::followers::Follower;
+use self::guards::{Fitness, Members};
 use super::errors::{not_leader, raft_failed};
-use super::guards::{Fitness, Members};
 use super::log::LogStore;
 use super::raft_group::RaftGroup;
 use super::types::{
