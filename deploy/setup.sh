@@ -12,7 +12,7 @@
 #        deploy/setup.sh --release  build RocksDB as releases need it
 #        deploy/setup.sh --valgrind install valgrind, which counts instructions
 #        deploy/setup.sh --lab      install the tools of fault campaigns; without root, only list them
-#        deploy/setup.sh --clients  install the clients and tools of others that tests use
+#        deploy/setup.sh --clients  install the clients, proxies and tools of others that tests use
 #        deploy/setup.sh --python   install Python, which runs the S3 server of the tests
 #        deploy/setup.sh --lint     install what the linters need
 #        deploy/setup.sh --bench    install the databases, and the web server, that `make bench` compares with KVdb
@@ -68,17 +68,22 @@ any() {
     return 1
 }
 
+# Servers are in /usr/sbin, which is not in an ordinary user's PATH.
+has_server() { PATH=$PATH:/usr/sbin command -v "$1" >/dev/null; }
+
+can_be_root() { [ "$(id -u)" = 0 ] || command -v sudo >/dev/null; }
+
+as_root() {
+    if [ "$(id -u)" = 0 ]; then "$@"; else sudo "$@"; fi
+}
+
 # Installs Debian packages, or says what to do if that is not possible.
 install() {
-    local sudo=()
     command -v apt-get >/dev/null || die "install these packages first, then run this again: $*"
-    if [ "$(id -u)" != 0 ]; then
-        command -v sudo >/dev/null || die "install these packages as root, then run this again: $*"
-        sudo=(sudo)
-    fi
+    can_be_root || die "install these packages as root, then run this again: $*"
     say "installing $*"
-    "${sudo[@]}" apt-get update -qq
-    "${sudo[@]}" env DEBIAN_FRONTEND=noninteractive \
+    as_root apt-get update -qq
+    as_root env DEBIAN_FRONTEND=noninteractive \
         apt-get install -y -qq --no-install-recommends "$@" >/dev/null
 }
 
@@ -105,7 +110,7 @@ install_lab() {
     install "${missing[@]}"
 }
 
-# curl, Python's requests, node, a browser and promtool. Tests skip what is missing and say so.
+# curl, Python's requests, node, a browser, promtool and three proxies. Tests skip what is missing and say so.
 install_clients() {
     local missing=()
     command -v curl >/dev/null || missing+=(curl)
@@ -115,8 +120,10 @@ install_clients() {
     command -v chromium >/dev/null || command -v chromium-browser >/dev/null \
         || command -v google-chrome >/dev/null || missing+=(chromium)
     command -v promtool >/dev/null || missing+=(prometheus)
-    # In a subshell, so that a failure does not end this script.
-    [ ${#missing[@]} -eq 0 ] || (without_services install "${missing[@]}") \
+    has_server nginx   || missing+=(nginx-light)
+    has_server caddy   || missing+=(caddy)
+    has_server haproxy || missing+=(haproxy)
+    [ ${#missing[@]} -eq 0 ] || without_services install "${missing[@]}" \
         || say "tests will skip these clients: ${missing[*]}"
 }
 
@@ -137,7 +144,7 @@ install_bench() {
     command -v etcd         >/dev/null || missing+=(etcd-server)
     command -v redis-server >/dev/null || missing+=(redis-server)
     command -v tarantool    >/dev/null || missing+=(tarantool)
-    command -v nginx        >/dev/null || missing+=(nginx-light)
+    has_server nginx                   || missing+=(nginx-light)
     [ ${#missing[@]} -eq 0 ] && return
     if [ "$(id -u)" != 0 ]; then
         say "not root: rows with these databases will fail: ${missing[*]}"
@@ -175,22 +182,41 @@ install_each() {
     done
 }
 
-# Runs a command while packages cannot start services. Debian starts a database when it installs it; that
-# would occupy a port and use processor time during the benchmark. The services stay disabled.
-without_services() {
-    local policy=/usr/sbin/policy-rc.d ours='' unit
-    if [ ! -e "$policy" ]; then
-        printf '#!/bin/sh\nexit 101\n' >"$policy"
-        chmod +x "$policy"
-        ours=$policy
-    fi
-    "$@" || { rm -f "${ours:-/nonexistent}"; return 1; }
-    rm -f "${ours:-/nonexistent}"
-    [ -d /run/systemd/system ] || return 0
-    for unit in etcd redis-server tarantool nginx; do
-        systemctl disable --now "$unit" >/dev/null 2>&1 || true
+# Prints the systemd services that exist, of those that come with the packages above.
+services() {
+    command -v systemctl >/dev/null || return 0
+    systemctl list-unit-files --no-legend {caddy,etcd,haproxy,nginx,prometheus,redis-server,tarantool}.service \
+        2>/dev/null | cut -d ' ' -f 1 || true
+}
+
+# Disables the services that are not in the given output of `services`, so those of the user stay as they are.
+disable_new_services() {
+    local unit
+    for unit in $(services); do
+        grep -qxF "$unit" <<<"$1" && continue
+        as_root systemctl disable "$unit" >/dev/null 2>&1 || say "could not disable $unit"
+        # An existing policy may have let it start.
+        [ ! -d /run/systemd/system ] || as_root systemctl stop "$unit" || true
     done
 }
+
+# Runs a command while packages cannot start services. Debian starts a server when it installs it, which would
+# occupy a port and use processor time. The subshell keeps the trap, and a `die`, from the rest of this script.
+without_services() (
+    policy=/usr/sbin/policy-rc.d ours=''
+    if ! command -v apt-get >/dev/null || ! can_be_root; then
+        "$@"
+        return
+    fi
+    before=$(services)
+    trap '[ -z "$ours" ] || as_root rm -f "$policy"; disable_new_services "$before"' EXIT
+    if [ ! -e "$policy" ]; then
+        ours=1
+        printf '#!/bin/sh\nexit 101\n' | as_root tee "$policy" >/dev/null || exit
+        as_root chmod 755 "$policy" || exit
+    fi
+    "$@"
+)
 
 # Builds the released binary from its commit, once per machine, for the tests or with every optimisation for the benchmark. It
 # takes the dependencies that the present version has compiled, and leaves the present binaries alone.
