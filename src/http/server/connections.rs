@@ -52,6 +52,8 @@ use crate::metrics::{self, OpenConnection};
 use crate::node::open_files_max;
 use crate::tls::{Keys, begins_with_tls};
 
+/// Released log filters name this target.
+const LOG: &str = "kvdb::http::serve";
 /// Maximum connections at a time, if the process may have enough files open.
 const CONNECTIONS_MAX: usize = 10_000;
 /// Files that the rest of the node needs at most. If the process may have fewer than twice as many, the rest of
@@ -143,24 +145,12 @@ async fn serve_within<A, F>(
     // Connections begin to end when this is dropped.
     let open = watch::Sender::new(());
     let upkeep = tokio::spawn(metrics::upkeep());
-    tokio::pin!(shutdown);
-    let mut is_open = true;
-    while is_open {
-        let accepted = tokio::select! {
-            // A client that is connected already has sent its request: it would be lost with the port.
-            biased;
-            accepted = accept(&listener) => accepted,
-            () = &mut shutdown => {
-                is_open = false;
-                None
-            }
-        };
-        let Some((stream, peer)) = accepted else { continue };
+    let admit = |(stream, peer)| {
         let (builder, tls) = (builder.clone(), tls.clone());
         if let Ok(permit) = permits.clone().try_acquire_owned() {
             let connection = Connection { builder, tls, answer: answer.clone(), peer, limits };
             tokio::spawn(connection.run(stream, open.subscribe(), permit));
-            continue;
+            return;
         }
         metrics::count_accept_error();
         if let Ok(permit) = refusals.clone().try_acquire_owned() {
@@ -168,13 +158,21 @@ async fn serve_within<A, F>(
             let refused = connection.run(stream, open.subscribe(), permit);
             tokio::spawn(timeout(REFUSAL_TIME, refused));
         }
+    };
+    tokio::pin!(shutdown);
+    loop {
+        tokio::select! {
+            biased;
+            () = &mut shutdown => break,
+            accepted = accept(&listener) => accepted.into_iter().for_each(&admit),
+        }
     }
-    drop((listener, open));
+    close(listener).into_iter().for_each(admit);
+    drop(open);
     // Each connection returns its permit when it ends.
     let ended = permits.acquire_many(limits.connections);
     if timeout(limits.finish_time, ended).await.is_err() {
-        tracing::warn!(
-            seconds = limits.finish_time.as_secs(),
+        tracing::warn!(target: LOG, seconds = limits.finish_time.as_secs(),
             "connections were cut that did not end"
         );
     }
@@ -230,12 +228,27 @@ async fn accept(listener: &TcpListener) -> Option<(TcpStream, SocketAddr)> {
         Err(error) => {
             metrics::count_accept_error();
             if !is_clients_fault(&error) {
-                tracing::warn!(%error, "cannot accept a connection");
+                tracing::warn!(target: LOG, %error, "cannot accept a connection");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
             None
         }
     }
+}
+
+/// Closes the port, and returns the connections in its backlog. Their clients have sent a request, and a reset would leave
+/// its outcome unknown.
+fn close(listener: TcpListener) -> Vec<(TcpStream, SocketAddr)> {
+    // Limits what can still arrive to one connection.
+    let _ = SockRef::from(&listener).listen(0);
+    // Tokio's `accept` sees only the connections that its last poll reported.
+    let Ok(listener) = listener.into_std() else { return Vec::new() };
+    let backlog = std::iter::from_fn(|| listener.accept().ok()).take(UNACCEPTED_MAX as usize);
+    let register = |(stream, peer): (std::net::TcpStream, _)| {
+        stream.set_nonblocking(true).ok()?;
+        Some((TcpStream::from_std(stream).ok()?, peer))
+    };
+    backlog.filter_map(register).collect()
 }
 
 /// Returns true if the client closed the connection before it was accepted: this node has no problem then.
@@ -411,7 +424,7 @@ mod tests {
         answer: A,
     ) -> (SocketAddr, oneshot::Sender<()>, tokio::task::JoinHandle<()>)
     where
-        A: Fn(http::Request<Body>, Origin) -> F + Clone + Send + 'static,
+        A: Fn(http::Request<Body>, Origin) -> F + Clone + Send + Sync + 'static,
         F: Future<Output = Response> + Send + 'static,
     {
         start_within(Limits::new(1024), answer).await
@@ -422,7 +435,7 @@ mod tests {
         answer: A,
     ) -> (SocketAddr, oneshot::Sender<()>, tokio::task::JoinHandle<()>)
     where
-        A: Fn(http::Request<Body>, Origin) -> F + Clone + Send + 'static,
+        A: Fn(http::Request<Body>, Origin) -> F + Clone + Send + Sync + 'static,
         F: Future<Output = Response> + Send + 'static,
     {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -515,6 +528,26 @@ mod tests {
         tokio::time::timeout(Duration::from_secs(2), served).await.unwrap().unwrap();
         assert!(TcpStream::connect(addr).await.is_err());
         drop(idle);
+    }
+
+    #[tokio::test]
+    async fn connections_in_the_backlog_are_served_at_shutdown() {
+        use std::io::{Read, Write};
+
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        // Blocking calls, so that the runtime does not notice the connections before the shutdown.
+        let connect = |_| {
+            let mut client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+            client.write_all(b"GET /b HTTP/1.0\r\n\r\n").unwrap();
+            client
+        };
+        let clients: Vec<_> = (0..20).map(connect).collect();
+        serve_within(Limits::new(1024), listener, None, echo, async {}).await;
+        for mut client in clients {
+            let mut response = String::new();
+            client.read_to_string(&mut response).unwrap();
+            assert!(response.ends_with("/b 127.0.0.1"), "{response}");
+        }
     }
 
     #[tokio::test]
