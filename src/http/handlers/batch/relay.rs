@@ -27,6 +27,8 @@ use crate::kv::BucketName;
 
 /// Maximum calls in a group.
 const CALLS_MAX: usize = 64;
+/// No more lines are read while those without a response have this many bytes.
+const READ_AHEAD_BYTES: usize = 64 << 10;
 
 /// Runs a batch on the leader, and passes its responses on.
 pub(crate) async fn relay(
@@ -62,13 +64,30 @@ impl Relay {
                 () = &mut stops => Err(stopping()),
                 lines = tokio::time::timeout(IDLE_TIMEOUT, reader.next()) => lines.map_err(|_| idle()),
             };
-            let lines = lines.unwrap_or_else(|error| vec![reader.end(error)]);
-            let mut rest = &lines[..];
-            while !rest.is_empty() {
-                let Some(done) = self.send(rest).await else { return };
-                rest = rest.get(done..).unwrap_or_default();
+            let mut lines = lines.unwrap_or_else(|error| vec![reader.end(error)]);
+            while !lines.is_empty() {
+                let mut later = Vec::new();
+                let done = tokio::select! {
+                    biased;
+                    done = self.send(&lines) => done,
+                    never = self.read_ahead(&mut reader, &lines, &mut later) => never,
+                };
+                let Some(done) = done else { return };
+                lines = lines.into_iter().skip(done).chain(later).collect();
             }
         }
+    }
+
+    /// Collects the next group while one is in flight, since a client may send each line as its own chunk. Never returns.
+    async fn read_ahead<T>(&self, reader: &mut Reader, lines: &[Line], later: &mut Vec<Line>) -> T {
+        let has_room = |later: &[Line]| {
+            let bytes: usize = lines.iter().chain(later).flatten().map(Bytes::len).sum();
+            lines.len() + later.len() < 2 * CALLS_MAX && bytes < READ_AHEAD_BYTES
+        };
+        while !reader.is_at_end && !self.server.node.is_stopping() && has_room(later) {
+            later.extend(reader.next().await);
+        }
+        std::future::pending().await
     }
 
     async fn until_stopping(&self) {
