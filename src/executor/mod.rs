@@ -31,7 +31,7 @@
 //! | [`bucket_queue`] | one bucket's jobs: waiting, in flight, failed; what an outcome means for them |
 //! | [`turn`] | one turn of a bucket on a thread: run its jobs, propose what they wrote |
 //! | [`job_runner`] | one job in its transaction: permissions, idempotency, limits, the script |
-//! | [`creation`], [`upkeep`] | the jobs that create a bucket, advance its time and remove expired rows |
+//! | [`creation`], [`maintenance`] | the jobs that create a bucket, advance its time and remove expired rows |
 //! | [`stopwatch`] | a script's time, and when its thread must make room for others |
 //! | [`pool`], [`threads`] | buckets take turns on a few threads; long scripts move to slow ones |
 //! | [`space`] | the commands that may be proposed while the disks are nearly full |
@@ -58,6 +58,7 @@ mod creation;
 mod failures;
 mod job;
 mod job_runner;
+mod maintenance;
 mod pool;
 mod proposals;
 mod read_ahead;
@@ -70,7 +71,6 @@ mod threads;
 mod trace;
 mod turn;
 mod turn_snapshot;
-mod upkeep;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
