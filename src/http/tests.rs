@@ -2,6 +2,7 @@
 
 mod admission;
 mod fuzz;
+mod parameters;
 mod watch;
 
 use std::sync::Arc;
@@ -240,7 +241,7 @@ async fn errors_say_whether_the_request_was_applied() {
     assert_ne!(json.header("x-kvdb-revision"), "");
     for (line, status, allow) in [
         ("PUT /b/", 405, "GET, HEAD, DELETE, OPTIONS"),
-        ("GET /", 405, "POST, OPTIONS"),
+        ("PUT /", 405, "GET, HEAD, POST, OPTIONS"),
         ("PATCH /b/scripts/s", 405, "GET, HEAD, PUT, POST, DELETE, OPTIONS"),
         ("POST /b", 400, ""),
         ("PUT /b/k?ttl=x", 400, ""),

@@ -42,6 +42,13 @@ pub(crate) async fn create(
         "keys",
         "signing_keys",
     ])?;
+    if let Some(name) = ["password", "secret", "private"].into_iter().find(|name| fields.flag(name))
+    {
+        let text = format!(
+            "`{name}` would not protect the bucket: set secret_key, write_key and read_key"
+        );
+        return Err(Error::invalid(text).into());
+    }
     let name = match fields.text("id") {
         Some(id) => BucketName::parse(id)?,
         None => server.node.random_bucket_name(),

@@ -57,6 +57,9 @@ fn parse(head: &RequestHead) -> Result<DeletePrefix> {
     let prefix = query.get("prefix").filter(|prefix| !prefix.is_empty()).cloned();
     let prefix = prefix
         .ok_or_else(|| Error::invalid("`prefix` is missing or empty: name the keys to delete"))?;
+    if query.pairs().filter(|(name, _)| *name == "prefix").count() > 1 {
+        return Err(Error::invalid("`prefix` is given twice: send one request for each"));
+    }
     let limit = query.count("limit", usize::MAX)?;
     if limit == 0 {
         return Err(Error::invalid("`limit` is at least 1"));

@@ -14,18 +14,53 @@ use crate::api::data::{Field, OPERATIONS};
 use crate::error::{Error, Result};
 use crate::http::request::body::RequestBody;
 use crate::http::request::head::RequestHead;
+use crate::http::request::names::{Ignored, Others};
 use crate::http::request::text::{parse_whole, without_bom};
-use crate::http::response::{Outcome, from_result};
+use crate::http::response::{Outcome, from_result, with_ignored};
 use crate::http::server::state::ServerState;
 use crate::kv::limits::BATCH_OPERATIONS_MAX;
 use crate::kv::{BatchOperation, Key, Lifetime, Number, Operation};
 
-/// The body: an object, so that other fields can be added beside the list.
-#[derive(Deserialize)]
+/// The body: `txn`, and the fields beside it.
 struct Body<'a> {
-    #[serde(borrow)]
     txn: Operations<'a>,
+    ignored: Result<Ignored>,
 }
+
+impl<'de: 'a, 'a> Deserialize<'de> for Body<'a> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> std::result::Result<Self, D::Error> {
+        struct Object;
+        impl<'de> Visitor<'de> for Object {
+            type Value = Body<'de>;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("an object")
+            }
+
+            fn visit_map<A: MapAccess<'de>>(
+                self,
+                mut fields: A,
+            ) -> std::result::Result<Self::Value, A::Error> {
+                let (mut txn, mut ignored) = (None, Ok(Ignored::default()));
+                while let Some(name) = fields.next_key::<String>()? {
+                    if name != "txn" {
+                        let value = fields.next_value::<&RawValue>()?.get().as_bytes();
+                        ignored = ignored.and_then(|mut all| {
+                            all.add(&name, value, &["txn"], BESIDE_TXN).map(|()| all)
+                        });
+                    } else if txn.replace(fields.next_value()?).is_some() {
+                        return Err(A::Error::duplicate_field("txn"));
+                    }
+                }
+                Ok(Body { txn: txn.ok_or_else(|| A::Error::missing_field("txn"))?, ignored })
+            }
+        }
+        deserializer.deserialize_map(Object)
+    }
+}
+
+/// Clients label their requests with these.
+const BESIDE_TXN: Others = Others::Rejected(&["id", "type", "version"]);
 
 /// The operations as they were sent. The limits are checked while the body is parsed: parsed as a whole, a
 /// large body of nonsense would take many times its size in memory.
@@ -102,11 +137,12 @@ pub(crate) async fn run(
     body: &mut RequestBody,
 ) -> Outcome {
     let body = body.read().await?;
-    let operation = Operation::Batch(parse_steps(&body, server.value_bytes_max)?);
-    from_result(server.execute(head, &body, operation).await)
+    let (steps, ignored) = parse_steps(&body, server.value_bytes_max)?;
+    let response = from_result(server.execute(head, &body, Operation::Batch(steps)).await)?;
+    Ok(with_ignored(response, &ignored))
 }
 
-fn parse_steps(body: &Bytes, value_bytes_max: usize) -> Result<Vec<BatchOperation>> {
+fn parse_steps(body: &Bytes, value_bytes_max: usize) -> Result<(Vec<BatchOperation>, Ignored)> {
     let body: Body<'_> = serde_json::from_slice(without_bom(body)).map_err(|e| {
         if e.to_string().starts_with(TOO_MANY) {
             let text = format!("a transaction has at most {BATCH_OPERATIONS_MAX} operations");
@@ -119,7 +155,7 @@ fn parse_steps(body: &Bytes, value_bytes_max: usize) -> Result<Vec<BatchOperatio
             false => format!("send {{\"txn\":[…]}}: {e}"),
         })
     })?;
-    check_steps(&body.txn, value_bytes_max)
+    Ok((check_steps(&body.txn, value_bytes_max)?, body.ignored?))
 }
 
 /// The same for a list of operations that stands in a line of its own.
@@ -314,7 +350,7 @@ mod tests {
     use super::*;
 
     fn parsed(body: &str) -> Result<Vec<BatchOperation>> {
-        parse_steps(&Bytes::copy_from_slice(body.as_bytes()), 100)
+        parse_steps(&Bytes::copy_from_slice(body.as_bytes()), 100).map(|(steps, _)| steps)
     }
 
     fn value(json: &str) -> String {

@@ -15,8 +15,11 @@ use crate::error::{Error, Result};
 
 /// Ignoring these never weakens a request: it is linearizable anyway, and `format` also applies to errors.
 const HARMLESS: [&str; 4] = ["consistency", "min_revision", "format", "values"];
+const CACHE_BUSTERS: [&str; 9] =
+    ["_", "t", "ts", "v", "cb", "nocache", "cachebust", "cachebuster", "rand"];
 /// The names of other stores and of the command line, with their equivalents.
-const FOREIGN: [(&[&str], &str); 6] = [
+const FOREIGN: [(&[&str], &str); 7] = [
+    (&["dry"], "only scripts and deletion by prefix have a `dry_run`"),
     (
         &[
             "cas",
@@ -47,6 +50,8 @@ const FOREIGN: [(&[&str], &str); 6] = [
             "expiration_ttl",
             "expires_at",
             "expires_in",
+            "ttl_seconds",
+            "ttl_ms",
         ],
         "keys expire by `ttl`, in seconds",
     ),
@@ -100,6 +105,10 @@ static KNOWN: LazyLock<Vec<Known>> = LazyLock::new(|| {
 pub(crate) enum Others {
     /// Known ones are rejected, except these, which cannot matter here.
     Rejected(&'static [&'static str]),
+    /// As `Rejected`, and so is a name without a value. For deleting a bucket: `?a:b` is a key that was not encoded.
+    RejectedOrBare,
+    /// All but cache busters are rejected. For deleting by prefix: any filter that is ignored deletes too much.
+    AllRejected,
     /// Only misspellings of its own are rejected: its URL is passed around with all kinds of parameters.
     Ignored,
     /// A script receives them.
@@ -122,7 +131,18 @@ impl Ignored {
         let shown: String = name.chars().take(NAME_CHARS_MAX).collect();
         let is_tolerated = |name: &str| match others {
             Others::Rejected(tolerated) => tolerated.contains(&name),
-            Others::Ignored | Others::Passed => false,
+            _ => false,
+        };
+        let is_suspect = match others {
+            Others::RejectedOrBare => {
+                value.is_empty() && !name.bytes().all(|byte| byte.is_ascii_digit())
+            }
+            Others::AllRejected => {
+                !CACHE_BUSTERS.contains(&name)
+                    && !name.starts_with("utm_")
+                    && !HARMLESS.contains(&name)
+            }
+            _ => false,
         };
         if !is_tolerated(name) {
             let quoted = shown.escape_debug();
@@ -137,7 +157,8 @@ impl Ignored {
             let known = exact.or_else(|| {
                 KNOWN.iter().find(|known| is_spelling_of(name, &known.name, OTHER_TYPO_BYTES_MIN))
             });
-            if let (Some(Known { name, is_flag, remedy }), Others::Rejected(_)) = (known, others)
+            if let Some(Known { name, is_flag, remedy }) = known
+                && !matches!(others, Others::Ignored | Others::Passed)
                 && !(HARMLESS.contains(&&**name)
                     || is_tolerated(name)
                     || (*is_flag && is_off(value)))
@@ -149,6 +170,11 @@ impl Ignored {
                 };
                 return Err(Error::invalid(format!(
                     "`{quoted}` is not supported here, so nothing was done{remedy}"
+                )));
+            }
+            if is_suspect && known.is_none() && !name.is_empty() {
+                return Err(Error::invalid(format!(
+                    "`{quoted}` is not known, so nothing was deleted. In a key or prefix, write `?` as %3F and `&` as %26"
                 )));
             }
         }
@@ -166,6 +192,11 @@ impl Ignored {
             headers.append(paths::IGNORED, names);
         }
     }
+}
+
+/// Returns true if a name is `dry_run`, however it is spelled.
+pub(crate) fn is_dry_run(name: &str) -> bool {
+    is_spelling_of(name, "dry_run", OWN_TYPO_BYTES_MIN)
 }
 
 /// Returns true if two names differ only in case and separators, or by one typo after the first letter.

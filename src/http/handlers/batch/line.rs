@@ -19,7 +19,9 @@ use crate::http::handlers::transaction::{
     OperationFields, parse_list, parse_step, parse_string, parse_value,
 };
 use crate::http::request::head::RequestHead;
+use crate::http::request::names::is_dry_run;
 use crate::http::request::query::Query;
+use crate::http::request::text::is_off;
 use crate::http::server::state::ServerState;
 use crate::kv::{BucketName, Credential, IdempotencyKey, Operation, ScriptName};
 use crate::script::{HttpRequest, ScriptCall};
@@ -37,6 +39,8 @@ pub(super) struct Parser {
     cookies: Vec<u8>,
     remote_addr: Bytes,
     value_bytes_max: usize,
+    /// True if the query requests a dry run. A script may implement one; an operation would be applied.
+    wants_dry_run: bool,
 }
 
 impl Parser {
@@ -54,6 +58,10 @@ impl Parser {
             cookies: head.cookies().join(&b';'),
             remote_addr: remote_addr.clone().into(),
             value_bytes_max: server.value_bytes_max,
+            wants_dry_run: head
+                .query
+                .pairs()
+                .any(|(name, value)| is_dry_run(name) && !is_off(value)),
         })
     }
 
@@ -85,6 +93,9 @@ impl Parser {
                 vars.flat_map(|(name, value)| [name.as_bytes(), value]).chain([&self.cookies[..]]);
             let once = once.map(|key| key.with_context(context));
             return Ok((Kind::Script, (BucketRequest::Run(call, credential), once)));
+        }
+        if self.wants_dry_run {
+            return Err(Error::invalid("a batch has no dry run: this line was not run"));
         }
         let steps = match fields.remove("txn") {
             None => vec![parse_step(&fields, self.value_bytes_max)?],

@@ -1,0 +1,200 @@
+//! Crosses every endpoint with every parameter: it is honoured, rejected or harmless.
+
+use futures::StreamExt;
+
+use super::*;
+use crate::api::parameters::{ALL, Values};
+use crate::http::endpoints::model::Endpoint;
+use crate::http::request::names::Others;
+
+const OWNER: (&str, &str) = ("authorization", "Bearer s");
+/// Names that are no query parameter of KVdb, but state an intent.
+const INTENTS: [&str; 9] = [
+    "cas",
+    "if_absent",
+    "recurse",
+    "expires_at",
+    "secret_key",
+    "permissions",
+    "TTL",
+    "dryRun",
+    "prefx",
+];
+const UNRELATED: [&str; 6] = ["_", "t", "v", "utm_source", "batch", "state"];
+
+/// Says independently of the table where a known name may be ignored.
+fn is_harmless(endpoint: &str, name: &str) -> bool {
+    match endpoint {
+        _ if ["consistency", "min_revision", "format", "values"].contains(&name) => true,
+        "getKey" | "index" | "live" | "ready" | "metrics" => true,
+        "setKey" | "setKeyByPost" | "count" => ["source", "from"].contains(&name),
+        "deleteKey" => ["source", "ttl", "TTL"].contains(&name),
+        "scriptMetrics" => name == "failures",
+        _ => false,
+    }
+}
+
+/// A value that changes the result, or is invalid, wherever the parameter is honoured.
+fn probe(endpoint: &str, name: &str) -> &'static str {
+    match (name, ALL.iter().find(|own| own.name == name).map(|own| own.values)) {
+        ("policy", _) if endpoint == "showPolicy" => "false",
+        ("prefix" | "start" | "end", _) => "kb",
+        (_, Some(Values::Flag | Values::StrictFlag)) => "true",
+        _ => "x!",
+    }
+}
+
+/// A response, and the bucket after it.
+#[derive(Debug, PartialEq)]
+struct Observed {
+    status: u16,
+    body: String,
+    bucket: String,
+}
+
+struct Fixture {
+    edge: Edge,
+    export: String,
+    version: String,
+    token: String,
+}
+
+impl Fixture {
+    /// Creates the bucket anew if a request has changed it.
+    async fn reset(&mut self) {
+        if self.export == self.state().await {
+            return;
+        }
+        let edge = &self.edge;
+        edge.send("DELETE /b/", &[OWNER], "").await;
+        edge.bucket("id=b&secret_key=s&signing_key=g").await;
+        edge.send("POST /b", &[OWNER], r#"{"txn":[{"incr":"ka"},{"incr":"kb"}]}"#).await;
+        let source = "kvdb.print(kvdb.json.encode(kvdb.var))";
+        self.version = edge.send("PUT /b/scripts/s?readonly", &[OWNER], source).await.body;
+        self.token = edge.send("POST /b/tokens/", &[OWNER, FORM], "permissions=read").await.body;
+        self.export = self.state().await;
+    }
+
+    async fn state(&self) -> String {
+        let export = self.edge.send("GET /b/?export", &[OWNER], "").await;
+        let policy = self.edge.send("GET /b?policy", &[OWNER], "").await;
+        // The first and last lines have the time.
+        let lines = export.body.lines().filter(|line| !line.starts_with("{\"e"));
+        policy.body + &lines.collect::<String>()
+    }
+
+    /// Sends a valid request with one more parameter. Also returns the names that were ignored.
+    async fn observe(&mut self, endpoint: &Endpoint, extra: &str) -> (Observed, String) {
+        self.reset().await;
+        let token = self.token.trim_start_matches("access_token=").split('.').next().unwrap();
+        let names = [
+            ("{bucket}", "b"),
+            ("{key}", "ka"),
+            ("{script}", "s"),
+            ("{token}", token),
+            ("{node}", "9"),
+        ];
+        let path = names
+            .iter()
+            .fold(endpoint.path.to_owned(), |path, (name, value)| path.replace(name, value));
+        let (query, body) = match endpoint.id {
+            "setKey" | "setKeyByPost" | "count" => (String::new(), "7"),
+            "transact" => (String::new(), r#"{"txn":[{"incr":"ka"}]}"#),
+            "runBatch" => (String::new(), r#"{"run":"s"}"#),
+            "putScript" => (String::new(), "return 1"),
+            "tryScript" => ("dry_run".to_owned(), "kvdb.print(kvdb.json.encode(kvdb.var))"),
+            "changePolicy" => (String::new(), "max_keys=9"),
+            "createToken" => (String::new(), "permissions=read"),
+            "rollBackScript" => (format!("rollback={}", self.version), ""),
+            "showPolicy" => ("policy".to_owned(), ""),
+            "deletePrefix" if extra.starts_with("prefix=") => (String::new(), ""),
+            "countPrefix" if extra.starts_with("prefix=") => ("dry_run".to_owned(), ""),
+            "deletePrefix" => ("prefix=k".to_owned(), ""),
+            "countPrefix" => ("prefix=k&dry_run".to_owned(), ""),
+            _ => (endpoint.selected_by.first().map_or("", |own| own.name).to_owned(), ""),
+        };
+        let response = self
+            .edge
+            .answer(&format!("{} {path}?{query}&{extra}", endpoint.method), &[OWNER, FORM], body)
+            .await;
+        let (parts, body) = response.into_parts();
+        // A watch has no end.
+        let first = body.into_data_stream().next().await.map(Result::unwrap).unwrap_or_default();
+        let is_stable = endpoint.path.contains("bucket") || parts.status == 400;
+        let body = if is_stable { masked(&String::from_utf8_lossy(&first)) } else { String::new() };
+        let ignored =
+            parts.headers.get("x-kvdb-ignored").map_or("", |names| names.to_str().unwrap());
+        (
+            Observed { status: parts.status.as_u16(), body, bucket: masked(&self.state().await) },
+            ignored.to_owned(),
+        )
+    }
+}
+
+/// A text without revisions, times and random IDs.
+fn masked(text: &str) -> String {
+    let is_word = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
+    let words = text.split_inclusive(|c| !is_word(c)).filter(|word| word.len() < 22);
+    words.flat_map(str::chars).filter(|c| !c.is_ascii_digit()).collect::<String>()
+        + if text.contains("\"value\":\"1\"") || text.contains("\"deleted\":1") {
+            " one"
+        } else {
+            ""
+        }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_parameter_is_honoured_rejected_or_harmless_on_every_endpoint() {
+    let edge = Edge::start(Options { admin_key: "s".parse().ok(), ..Options::default() }).await;
+    let mut fixture =
+        Fixture { edge, export: String::new(), version: String::new(), token: String::new() };
+    let known = ALL.iter().filter(|own| own.place == "query").map(|own| own.name).chain(INTENTS);
+    let (mut wrong, mut cases) = (Vec::new(), 0);
+    for endpoint in crate::http::endpoints::all() {
+        let (plain, _) = fixture.observe(endpoint, "").await;
+        assert!(
+            plain.status < 300 || endpoint.path.starts_with("/-/cluster/"),
+            "{}: {plain:?}",
+            endpoint.id
+        );
+        let untouched = masked(&fixture.export);
+        let siblings = crate::http::endpoints::all()
+            .filter(|own| own.path == endpoint.path && own.method == endpoint.method);
+        let selectors: Vec<_> =
+            siblings.flat_map(|own| own.selected_by).map(|own| own.name).collect();
+        for name in known.clone().chain(UNRELATED) {
+            let is_selector = selectors.contains(&name);
+            if is_selector
+                && (endpoint.selected_by.is_empty()
+                    || endpoint.selected_by.iter().any(|own| own.name == name))
+            {
+                // That is another row, or this one.
+                continue;
+            }
+            let (seen, ignored) =
+                fixture.observe(endpoint, &format!("{name}={}", probe(endpoint.id, name))).await;
+            let is_rejected = seen.status == 400 && seen.bucket == untouched;
+            let is_ignored = seen == plain && (ignored == name || seen.status >= 400);
+            let is_right = if endpoint.all_parameters().any(|own| own.name == name) {
+                // These two act only on later changes, or on an unhealthy cluster.
+                seen != plain
+                    || [("watchKeys", "prefix"), ("ready", "writes")].contains(&(endpoint.id, name))
+            } else if endpoint.others == Others::Passed {
+                seen.body.contains(name) || (name == "dry_run" && is_rejected)
+            } else if UNRELATED.contains(&name) {
+                let is_strict =
+                    endpoint.id.ends_with("Prefix") && ["batch", "state"].contains(&name);
+                if is_strict { is_rejected } else { is_ignored }
+            } else {
+                is_rejected
+                    || (is_ignored && is_harmless(endpoint.id, name))
+                    || (name, endpoint.id) == ("metrics", "scriptFailures")
+            };
+            cases += 1;
+            if !is_right {
+                wrong.push(format!("{} with `{name}`: {} {}", endpoint.id, seen.status, seen.body));
+            }
+        }
+    }
+    assert!(wrong.is_empty() && cases > 2000, "{cases} cases:\n{}", wrong.join("\n"));
+}
