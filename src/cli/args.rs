@@ -130,7 +130,7 @@ pub(super) enum ClientCommand {
     #[command(after_help = "Examples:\n  kvdb incr shop apples\n  kvdb incr shop apples -2")]
     Incr(Incr),
     /// Delete keys.
-    #[command(after_help = DELETE_EXAMPLES)]
+    #[command(after_help = DELETE_EXAMPLES, override_usage = DELETE_USAGE)]
     Delete(Delete),
     /// List keys, one per line.
     #[command(after_help = LIST_EXAMPLES)]
@@ -174,6 +174,10 @@ Examples:
   kvdb set shop session:1 kim --ttl 30m
   kvdb set shop lock me --if-absent --ttl 10s && echo 'the lock is mine'";
 
+const DELETE_USAGE: &str = "\
+kvdb delete [OPTIONS] <BUCKET> <KEY>...
+       kvdb delete [OPTIONS] <BUCKET> --prefix <PREFIX>";
+
 const DELETE_EXAMPLES: &str = "\
 Examples:
   kvdb delete shop apples pears
@@ -209,8 +213,8 @@ Examples:
 With --bucket, that bucket comes back under a new name, into the cluster that runs. With --data,
 everything does, as a new cluster: other nodes join it with empty directories.
 
-`kvdb bucket history` lists times and revisions. A revision is exact; times are those of the leaders'
-clocks.";
+`kvdb bucket history` lists times and revisions. A revision is exact; times are those of the
+leaders' clocks.";
 
 const CALLS_EXAMPLES: &str = "\
 Examples:

@@ -244,7 +244,19 @@ async fn create(client: &Client, mut new: NewBucket, private: bool) -> Result<()
     }
     let id = created?;
     match private {
-        true => print_record(&[vec![("bucket", id)], generated].concat())?,
+        true => {
+            if let Err(failure) = print_record(&[vec![("bucket", id.clone())], generated].concat())
+            {
+                // Nobody has its keys, so nobody else could delete it.
+                client
+                    .with_key(new.secret_key.as_deref().unwrap_or_default())
+                    .delete_bucket(&id)
+                    .await?;
+                return Err(Failure::Other(format!(
+                    "{failure}; the keys were not saved, so the bucket was deleted again"
+                )));
+            }
+        }
         false => print_line(id.as_bytes())?,
     }
     let has_keys = [&new.secret_key, &new.write_key, &new.read_key].map(Option::is_some);

@@ -131,7 +131,6 @@ async fn send(
             Err(error @ ClientError::Unreachable { .. }) if before > 0 => error.into(),
             Err(
                 error @ (ClientError::Broken { .. }
-                | ClientError::Malformed { .. }
                 | ClientError::Refused { applied: Applied::Unknown, .. }),
             ) => {
                 return Err(tally.broke_off(&error.to_string(), calls.len()));

@@ -187,7 +187,10 @@ fn open_ca(dir: &Path) -> Result<Authority, Error> {
         (authority.ends.saturating_mul(1000), "make a new one with `kvdb cert ca --dir DIR`");
     match time::moment(ends).duration_since(SystemTime::now()) {
         Err(_) => {
-            return Err(Error::invalid(format!("the CA expired at {}: {remedy}", time::show(ends))));
+            return Err(Error::invalid(format!(
+                "the CA expired at {}: {remedy}",
+                time::show(ends)
+            )));
         }
         Ok(left) if left < CA_WARNING => {
             note(&format!("warning: the CA expires at {}; {remedy}", time::show(ends)))

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use crate::client::ClientError;
+use crate::client::FROM_PROXY;
 use crate::error::Error;
 use crate::tls::Fault;
 
@@ -90,6 +91,9 @@ fn advice(error: &ClientError) -> &'static str {
             }
             Fault::Other => "",
         },
+        ClientError::Unreachable { cause, .. } if cause.ends_with(FROM_PROXY) => {
+            "Check that the proxy can reach a node"
+        }
         ClientError::Unreachable { tls: None, .. } => {
             "Start a node with `kvdb start --data DIR`, or name a running one with --url (KVDB_URL)"
         }

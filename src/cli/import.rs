@@ -53,7 +53,7 @@ impl<'i> Import<'i> {
         policy: NewBucket,
         open: bool,
     ) -> Result<Self> {
-        let target = format!("{}/{bucket}", client.status().await?.cluster_id);
+        let target = format!("{}/{bucket}", client.cluster_name().await?);
         let journal = match Journal::open(&format!(
             "import-{:x}",
             xxhash_rust::xxh3::xxh3_128(target.as_bytes())

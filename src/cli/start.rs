@@ -35,6 +35,7 @@ pub(super) fn run(start: Start) -> Result<ExitCode, Failure> {
         Some(path) => read(path)?,
         None => Options::default(),
     };
+    let cautions = start.options.clone().over(file.clone()).cautions();
     let config = Config::settle(start.options, file)
         .map_err(|error| Failure::Usage(format!("the configuration is wrong:\n{error}")))?;
     if start.print_config {
@@ -44,6 +45,9 @@ pub(super) fn run(start: Start) -> Result<ExitCode, Failure> {
     let set_filter = start_logging(&config);
     crash::log_fatal_signals(config.log_format);
     mutant::announce();
+    for caution in cautions {
+        tracing::warn!("{caution}");
+    }
     let edge = runtime("edge", None)?;
     let raft = runtime("raft", Some(RAFT_THREADS))?;
     let force = start.force_new_cluster;

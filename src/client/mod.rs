@@ -27,6 +27,7 @@ pub use self::error::{ClientError, Result};
 pub use self::transport::{Response, parse_urls};
 pub use self::types::{Condition, Entry, ListFormat, ListOptions, ScriptMode, Value, WriteOptions};
 pub use self::watch::{Event, Watch};
+pub(crate) use transport::FROM_PROXY;
 
 /// Says why a node has no path for the cluster's version.
 fn name_older_version(error: ClientError) -> ClientError {
@@ -168,6 +169,16 @@ impl Client {
     /// Deletes a bucket with all its contents.
     pub async fn delete_bucket(&self, bucket: &str) -> Result<()> {
         self.transport.call(self.request(Method::DELETE, &paths::keys(bucket))).await.map(drop)
+    }
+
+    /// Identifies the cluster: by its ID, or by its URL if a proxy blocks the admin API.
+    pub async fn cluster_name(&self) -> Result<String> {
+        match self.status().await {
+            Err(ClientError::Refused { code, .. }) if code == transport::FOREIGN => {
+                Ok(self.transport.url())
+            }
+            status => Ok(status?.cluster_id),
+        }
     }
 
     /// Reads a key. A `stale` read asks only the node, not the leader.

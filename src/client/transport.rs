@@ -18,6 +18,9 @@ use super::error::{ClientError, Result};
 use crate::api::{Applied, ErrorBody, paths};
 use crate::tls::{self, ClientTls};
 
+/// Ends the cause of an error whose response did not come from a node.
+pub(crate) const FROM_PROXY: &str = "from a proxy or another server";
+
 /// Maximum number of redirects in a call.
 pub(super) const REDIRECTS_MAX: usize = 5;
 /// Maximum time to connect.
@@ -28,7 +31,7 @@ const CALL_TIME: Duration = Duration::from_secs(30);
 const STREAM_TIME: Duration = Duration::from_secs(10 * 365 * 86_400);
 
 /// The code of an error that no node has made.
-const FOREIGN: &str = "foreign";
+pub(super) const FOREIGN: &str = "foreign";
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
@@ -218,7 +221,7 @@ impl Transport {
         builder.send().await.map_err(|error| failed(&request.method, &node, &error))
     }
 
-    fn url(&self) -> String {
+    pub(super) fn url(&self) -> String {
         self.urls.join(", ")
     }
 
@@ -247,7 +250,7 @@ impl Transport {
         if is_json && let Ok(ErrorBody { error }) = serde_json::from_slice(&answer.body) {
             return Err(refused(&error.code, error.message, applied.unwrap_or(Applied::Unknown)));
         }
-        let cause = format!("{status} from a proxy or another server");
+        let cause = format!("{status} {FROM_PROXY}");
         Err(match (applied, text(&answer.headers, LOCATION.as_str())) {
             (Some(applied), _) => {
                 refused("", format!("{url}{} answered {status}", request.path_and_query), applied)
@@ -265,7 +268,10 @@ impl Transport {
             _ if status == StatusCode::TOO_MANY_REQUESTS => {
                 refused("rate_limited", format!("{url}: {cause}"), Applied::No)
             }
-            _ => refused(FOREIGN, format!("{url}: {cause}"), Applied::No),
+            _ => {
+                let path = request.path_and_query.split('?').next().unwrap_or_default();
+                refused(FOREIGN, format!("{url}{path}: {cause}"), Applied::No)
+            }
         })
     }
 }

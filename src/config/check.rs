@@ -2,6 +2,8 @@
 //!
 //! Each mistake is one line that names the flag and says what to write instead.
 
+use std::path::Path;
+
 use super::options::{Config, Options};
 use super::values::{CreateBuckets, OwnId, TlsMode, is_unspecified};
 use crate::error::{Error, Result};
@@ -26,6 +28,35 @@ const SNAPSHOT_PACE_MIN: u64 = 1 << 20;
 const LOG_BYTES_MIN: u64 = 1 << 20;
 /// Minimum of `script-memory-bytes`: a script cannot start with less.
 const SCRIPT_MEMORY_MIN: u64 = 1 << 20;
+
+impl Options {
+    /// Lists the options that are valid, but do not give the protection that they suggest.
+    #[must_use]
+    pub fn cautions(&self) -> Vec<&'static str> {
+        let absolute = |path: &Path| std::path::absolute(path).ok();
+        let store = self
+            .backup_to
+            .as_ref()
+            .filter(|store| !store.contains("://"))
+            .and_then(|store| absolute(store.as_ref()));
+        let data = self.data.as_deref().and_then(absolute);
+        let cautions = [
+            (
+                self.tls == Some(TlsMode::Require) && self.tls_cert.is_none(),
+                "--tls require has no effect without --tls-cert: clients use plain HTTP",
+            ),
+            (
+                self.peer_tls == Some(TlsMode::Require) && self.peer_tls_ca.is_none(),
+                "--peer-tls require has no effect without --peer-tls-ca: traffic between nodes is not encrypted",
+            ),
+            (
+                store.zip(data).is_some_and(|(store, data)| store.starts_with(data)),
+                "--backup-to is inside --data: the backup will be lost together with the data",
+            ),
+        ];
+        cautions.into_iter().filter_map(|(applies, text)| applies.then_some(text)).collect()
+    }
+}
 
 impl Config {
     /// Merges the flags (and the environment) with the file and checks the result. An error lists all

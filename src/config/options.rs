@@ -299,8 +299,18 @@ impl Config {
     /// The networks of the trusted proxies.
     pub fn trusted_proxies(&self) -> Result<Vec<IpNet>> {
         let parse = |text: &String| {
-            let network = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
-            network.map_err(|_| Error::invalid(format!("--trusted-proxies `{text}`: write an IP address, or a network such as 10.0.0.0/8")))
+            let wrong =
+                |remedy: &str| Error::invalid(format!("--trusted-proxies `{text}`: {remedy}"));
+            match text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from)) {
+                Ok(network) if network == network.trunc() => Ok(network),
+                // `ip addr` prints this form for a single address.
+                Ok(network) => Err(wrong(&format!(
+                    "write {} for one proxy, or {} to trust the whole network",
+                    network.addr(),
+                    network.trunc()
+                ))),
+                Err(_) => Err(wrong("write an IP address, or a network such as 10.0.0.0/8")),
+            }
         };
         self.trusted_proxies.iter().flat_map(|list| &list.0).map(parse).collect()
     }

@@ -284,3 +284,39 @@ fn a_certificate_is_for_hosts_only() {
         assert!(issue(other).is_err(), "{other}");
     }
 }
+
+#[test]
+fn unusable_files_get_a_remedy_and_keys_are_never_quoted() {
+    let ca = Ca::new();
+    let files = ca.node(1, &ca.path("ca.pem"));
+    let [cert, key, root] =
+        [&files.cert, &files.key, &ca.path("ca.pem")].map(|path| fs::read(path).unwrap());
+    let one_line: Vec<u8> =
+        key.iter().map(|byte| if *byte == b'\n' { b' ' } else { *byte }).collect();
+    let secret = String::from_utf8_lossy(&key).lines().nth(1).unwrap().to_owned();
+    let pfx = b"\x30\x82\x09\x00\x02\x01\x03\x30".to_vec();
+    for (cert, key, remedy) in [
+        (&cert, &one_line, "it is on one line"),
+        (&one_line, &key, "it is on one line"),
+        (&pfx, &key, "openssl pkcs12"),
+        (&cert, &pfx, "openssl pkcs12"),
+        (&[&root[..], &cert].concat(), &key, "wrong order"),
+    ] {
+        fs::write(&files.cert, cert).unwrap();
+        fs::write(&files.key, key).unwrap();
+        let error = refusal(Keys::for_clients(files.clone(), false));
+        assert!(error.contains(remedy) && !error.contains(&secret), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn the_ca_of_a_bundle_is_chosen_by_its_key() {
+    let (ca, other) = (Ca::new(), Ca::new());
+    let [own, foreign] = [&ca, &other].map(|ca| fs::read(ca.path("ca.pem")).unwrap());
+    fs::write(ca.path("own.pem"), &own).unwrap();
+    fs::write(ca.path("ca.pem"), [&foreign[..], &own].concat()).unwrap();
+    let node = Keys::for_peers(ca.node(1, &ca.path("own.pem")), 1, false).unwrap();
+    assert_eq!(meet(&node, peer_client(&node).unwrap(), "node-1.kvdb").await.1, Ok(()));
+    let mixed = Authority::open(&other.path("ca.pem"), &ca.path("ca.key"));
+    assert!(mixed.err().unwrap().to_string().contains("no certificate for the key"));
+}

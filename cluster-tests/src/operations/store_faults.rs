@@ -148,7 +148,7 @@ impl World {
             let time = now() - self.random.u64(..keep * 1000);
             points.push((time, self.restore_at(&cluster, time).await?));
         }
-        let pruned = self.run_backup("prune", &["--keep", &keep.to_string()]);
+        let pruned = self.run_backup("prune", &["--keep", &format!("{keep}s")]);
         Invariant::Recovers.check(pruned.success, || pruned.stderr)?;
         let cutoff = now() - keep * 1000;
         for (time, before) in

@@ -60,7 +60,7 @@ Examples:
         #[command(flatten)]
         selection: Selection,
         /// The retention period, such as 12h or 30d.
-        #[arg(long, value_name = "TIME", value_parser = super::time::seconds)]
+        #[arg(long, value_name = "TIME", value_parser = retention)]
         keep: u64,
         /// Only show how much would be deleted.
         #[arg(long)]
@@ -124,6 +124,14 @@ async fn list(place: &str, key_file: &KeyFile) -> Result<()> {
         note(&format!("{place} holds no restorable backup"));
     }
     print_rows(&["cluster", "from", "until", "rows", "log", "timeline", "encrypted"], &rows)
+}
+
+/// Parses `--keep`. A small number without a unit is probably meant as days, and as seconds would delete the history.
+fn retention(text: &str) -> std::result::Result<u64, String> {
+    match text.parse() {
+        Ok(1..1000_u64) => Err(format!("add a unit: {text}d for days, {text}s for seconds")),
+        _ => super::time::seconds(text),
+    }
 }
 
 async fn apply_retention(

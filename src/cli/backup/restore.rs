@@ -172,7 +172,7 @@ impl Restore {
         printed?;
         note(&format!(
             "start it with the options of your first node, but with `--data {} --node-id {}`, and the other nodes on empty \
-             directories. Keys and tokens that were revoked since work again",
+             directories with --voter. Keys and tokens that were revoked since work again",
             data.display(),
             self.node_id
         ));
