@@ -3,17 +3,29 @@
 use std::os::unix::fs::symlink;
 
 use cluster_tests::launch::{ADMIN_KEY, Launch};
-use cluster_tests::process;
 use cluster_tests::scenario::Scenario;
 use cluster_tests::transcript::Transcript;
+use cluster_tests::{process, tools};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commands_print_what_the_transcript_shows() {
-    let scenario = Scenario::begin("commands");
+    run("commands", "released/0.2", 50).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unreleased_commands_print_what_the_transcript_shows() {
+    if tools::has("openssl") {
+        run("commands-unreleased", "unreleased", 20).await;
+    }
+}
+
+async fn run(name: &'static str, folder: &str, fewest: usize) {
+    let scenario = Scenario::begin(name);
     scenario.phase("start a node");
     let cluster = Launch::of(1).start(&scenario).await;
-    let transcript = Transcript::of_document(include_str!("../released/0.2/commands.md"));
-    assert!(transcript.steps.len() > 50, "{} commands", transcript.steps.len());
+    let path = Scenario::checkout().join("cluster-tests/tests").join(folder).join("commands.md");
+    let transcript = Transcript::of_document(&std::fs::read_to_string(path).unwrap());
+    assert!(transcript.steps.len() > fewest, "{} commands", transcript.steps.len());
     scenario.phase("run the commands");
     let dir = scenario.dir().join("commands");
     std::fs::create_dir(&dir).expect("a directory can be made");

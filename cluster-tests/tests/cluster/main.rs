@@ -8,6 +8,7 @@
 
 mod audit;
 mod backup;
+mod bulk;
 mod commands;
 mod counter;
 mod crashes;

@@ -146,3 +146,15 @@ async fn the_javascript_client_of_the_hosted_service_works_on_every_node() {
     }
     cluster.agree().await;
 }
+
+#[test]
+fn proxies_and_ordinary_clients_get_the_results_of_a_direct_connection() {
+    let scenario = Scenario::begin("proxies");
+    let Some(pytest) = tool("outside/bin/pytest") else { return };
+    let output = run(limited(pytest)
+        .args(["-q", "-p", "no:cacheprovider"])
+        .arg(files().join("proxies"))
+        .env("KVDB_BIN", cluster_tests::process::binary())
+        .env("PYTHONDONTWRITEBYTECODE", "1"));
+    scenario.say(output.trim_end().lines().last().unwrap_or_default());
+}

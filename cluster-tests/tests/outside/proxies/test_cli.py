@@ -69,6 +69,13 @@ def test_bucket_export(cli, cluster, bucket):
     assert {line["key"]: line["value"] for line in lines if "key" in line} == batch.values
 
 
+def test_bucket_import(cli, cluster, bucket, tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    cli("set", bucket, "k", "v")
+    cli("bucket", "import", f"{bucket}-copy", "-", stdin=cli("bucket", "export", bucket))
+    assert stored(cluster.leader, f"{bucket}-copy") == {"k": "v"}
+
+
 def test_delete_by_prefix(cli, cluster, bucket):
     values = {"a/1": "one", "a/2": "two", "ab": "kept"}
     cli("txn", bucket, stdin=json.dumps({"txn": [{"set": k, "value": v} for k, v in values.items()]}).encode())

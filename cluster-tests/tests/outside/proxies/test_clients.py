@@ -109,7 +109,14 @@ def test_httpx_iter_lines(node, bucket):
     assert {line["key"]: line["value"] for line in lines("GET", f"/{bucket}/?export") if "key" in line} == values
 
 
+def batch_requests(node):
+    with node.client() as http:
+        lines = http.get("/metrics").text.splitlines()
+    return sum(int(line.split()[-1]) for line in lines if line.startswith('kvdb_http_requests_total{route="scripts"'))
+
+
 def test_one_http2_frame_per_line(redirecting, node, bucket):
+    before = batch_requests(redirecting.leader)
     batch = Batch(3000, 4)
     pending = batch.lines[::-1]
     connection = h2.connection.H2Connection()
@@ -134,3 +141,5 @@ def test_one_http2_frame_per_line(redirecting, node, bucket):
                     connection.acknowledge_received_data(event.flow_controlled_length, 1)
                 ended |= isinstance(event, h2.events.StreamEnded)
     batch.check(response, redirecting.leader, bucket)
+    # A follower forwards lines in groups, not each frame alone.
+    assert 0 < batch_requests(redirecting.leader) - before < 1000

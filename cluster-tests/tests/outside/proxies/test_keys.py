@@ -65,6 +65,10 @@ def test_delete_by_prefix(http, cluster, bucket):
         assert stored(cluster.leader, bucket) == left
 
 
+def test_start_page_names_the_address_of_the_client(http, route):
+    assert f"curl {route.url}/demo/hello" in http.get("/").text
+
+
 def test_openapi_document_is_public(http, cluster):
     with cluster.leader.client() as direct:
         assert http.get("/-/openapi.json").json() == direct.get("/-/openapi.json").json()
