@@ -72,7 +72,7 @@ def test_bucket_export(cli, cluster, bucket):
 def test_bucket_import(cli, cluster, bucket, tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     cli("set", bucket, "k", "v")
-    cli("bucket", "import", f"{bucket}-copy", "-", stdin=cli("bucket", "export", bucket))
+    cli("bucket", "import", f"{bucket}-copy", "-", "--open", stdin=cli("bucket", "export", bucket))
     assert stored(cluster.leader, f"{bucket}-copy") == {"k": "v"}
 
 
