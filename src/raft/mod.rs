@@ -30,7 +30,8 @@
 //! |---|---|
 //! | [`raft_group`] | the handle that others use: start, read index, leadership, status |
 //! | [`read_index`] | asks a majority before a linearizable read |
-//! | [`membership`] | voters and learners: changes, their guards and their log lines |
+//! | [`membership`] | voters and learners: add, promote, remove, hand over, and the checks before each |
+//! | [`member_changes`] | logs each change of the members |
 //! | [`proposer`] | appends commands and reports the outcome of each |
 //! | [`log`] | the log's files, group commit, recovery after a crash |
 //! | [`replication`] | messages between the nodes, snapshots included |
@@ -62,6 +63,7 @@ mod errors;
 mod feed;
 mod log;
 mod marks;
+mod member_changes;
 mod membership;
 mod proposer;
 mod raft_group;

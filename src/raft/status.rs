@@ -7,7 +7,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant as _, ServerState};
 use tokio::sync::watch;
 
-use super::membership::Roles;
+use super::member_changes::Roles;
 use super::state_machine::StateMachine;
 use super::types::{LogId, Metrics, NodeId, Raft};
 use crate::peer::Addresses;

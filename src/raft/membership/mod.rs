@@ -6,7 +6,6 @@
 //!
 //! A change that could end the cluster's writes is refused at once: [`Members`] knows who answers.
 
-mod changes;
 mod followers;
 mod guards;
 
@@ -23,7 +22,6 @@ use openraft::storage::RaftLogStorage;
 use openraft::type_config::TypeConfigExt;
 use tokio::sync::OwnedMutexGuard;
 
-pub(super) use self::changes::Roles;
 pub use self::followers::Follower;
 use self::guards::{Fitness, Members};
 use super::errors::{not_leader, raft_failed};

@@ -2,10 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::raft::types::{NodeId, StoredMembership};
-
-/// Released log filters name this target.
-const LOG: &str = "kvdb::raft::member_changes";
+use super::types::{NodeId, StoredMembership};
 
 /// The role of each member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,12 +22,12 @@ enum Change {
 
 /// The members in the last committed membership.
 #[derive(Debug, Default)]
-pub(in crate::raft) struct Roles(BTreeMap<NodeId, Role>);
+pub(super) struct Roles(BTreeMap<NodeId, Role>);
 
 impl Roles {
     /// Logs how a committed membership differs from the last one. A node that is not in the last one is only catching
     /// up with changes of long ago.
-    pub(in crate::raft) fn note(&mut self, own: NodeId, membership: &StoredMembership) {
+    pub(super) fn note(&mut self, own: NodeId, membership: &StoredMembership) {
         let voters: BTreeSet<_> = membership.voter_ids().collect();
         let role = |id| if voters.contains(id) { Role::Voter } else { Role::Learner };
         let now = membership.nodes().map(|(id, _)| (*id, role(id))).collect();
@@ -40,10 +37,10 @@ impl Roles {
         }
         for (node, change) in changes(&before, &self.0) {
             match change {
-                Change::Added => tracing::info!(target: LOG, node, "a node was added as a learner"),
-                Change::Promoted => tracing::info!(target: LOG, node, "a learner was made a voter"),
-                Change::Demoted => tracing::info!(target: LOG, node, "a voter was made a learner"),
-                Change::Removed => tracing::info!(target: LOG, node, "a member was removed"),
+                Change::Added => tracing::info!(node, "a node was added as a learner"),
+                Change::Promoted => tracing::info!(node, "a learner was made a voter"),
+                Change::Demoted => tracing::info!(node, "a voter was made a learner"),
+                Change::Removed => tracing::info!(node, "a member was removed"),
             }
         }
     }
