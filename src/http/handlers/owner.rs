@@ -15,7 +15,7 @@ pub(crate) async fn check_owner(
 ) -> std::result::Result<Transaction, Failure> {
     let (bucket, credential) = (head.bucket()?, head.credential()?);
     let mut txn = server.node.group_for(bucket).read(bucket).await?;
-    let checked = tokio::task::block_in_place(|| grant(&mut txn, &credential)?.check_owner());
+    let checked = grant(&mut txn, &credential).and_then(|grant| grant.check_owner());
     checked.map_err(|error| Failure::at(txn.read_revision(), error))?;
     Ok(txn)
 }
