@@ -71,6 +71,19 @@ async fn a_copy_of_a_running_node_does_not_take_its_place() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_check_reads_from_disk_and_not_from_caches() {
+    let site = Site::start("check-footer", 1).await;
+    site.cluster.admin("POST", 1, "/-/cluster/snapshot", "").await;
+    site.ok("cluster check");
+    // The footer of a table is read once and then kept in memory.
+    let tables = format!("'{}'/state/db-*/*.sst", site.cluster.data(1).display());
+    site.shell(&format!(
+        "set -- {tables}; printf rotten | dd conv=notrunc bs=1 of=$1 seek=$(($(stat -c %s $1) - 20))"
+    ));
+    site.fails("cluster check", "no sound majority");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_check_names_the_node_with_a_damaged_table() {
     let site = Site::start("check-disk", 3).await;
     site.ok("cluster transfer 1");
     // The damage must be in rows that nothing else reads: a node that meets it stops.
