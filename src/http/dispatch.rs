@@ -45,7 +45,10 @@ pub(super) async fn dispatch(
             }
             Ok(mut response) => {
                 // The leader has listed them for a forwarded request, unless it is older.
-                if !response.headers().contains_key(paths::IGNORED) || server.node.group().leads() {
+                if !ignored.is_empty()
+                    && (!response.headers().contains_key(paths::IGNORED)
+                        || server.node.group().leads())
+                {
                     ignored.report(response.headers_mut());
                 }
                 return Ok(response);

@@ -65,6 +65,7 @@ use crate::node::Node;
 use crate::peer::{ForwardTarget, Forwarded};
 use crate::tls::Keys;
 
+const TRACE: HeaderName = HeaderName::from_static(paths::TRACE);
 const SERVER_TIMING: HeaderName = HeaderName::from_static("server-timing");
 /// The log target of requests: one line for each, written only if this target is enabled by name.
 pub const REQUESTS: &str = "requests";
@@ -151,7 +152,7 @@ impl Service {
             false if head.method == Method::OPTIONS => {
                 Ok(with_allow(preflight(), known_route, None))
             }
-            false if head.headers.contains_key(paths::TRACE) => {
+            false if head.headers.contains_key(TRACE) => {
                 trace(server, &head, resolved, body).boxed().await
             }
             false => run(server, &head, resolved, body).await,

@@ -304,6 +304,11 @@ impl Fields<'_> {
 
 /// The text of a string; else what is wrong with the field.
 pub(crate) fn parse_string(name: &str, raw: &str) -> std::result::Result<String, String> {
+    // It was validated with the body, so only escapes need a second pass.
+    let inner = raw.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+    if let Some(text) = inner.filter(|text| memchr::memchr(b'\\', text.as_bytes()).is_none()) {
+        return Ok(text.to_owned());
+    }
     serde_json::from_str(raw).map_err(|_| match raw.starts_with('"') {
         // Every other mistake in a string was found when the body was parsed.
         true => format!(

@@ -21,8 +21,7 @@ pub(crate) fn read_idempotency_key(
     head: &RequestHead,
     body: &Bytes,
 ) -> Result<Option<IdempotencyKey>> {
-    let name = HeaderName::from_static(IDEMPOTENCY_KEY);
-    let mut keys = head.headers.get_all(&name).iter();
+    let mut keys = head.headers.get_all(const { HeaderName::from_static(IDEMPOTENCY_KEY) }).iter();
     match (keys.next(), keys.next()) {
         (None, _) => Ok(None),
         (Some(_), Some(_)) => Err(Error::invalid("send one Idempotency-Key only")),

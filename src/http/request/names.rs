@@ -184,6 +184,10 @@ impl Ignored {
         Ok(())
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Lists the names in a response.
     pub(crate) fn report(&self, headers: &mut HeaderMap) {
         if !self.0.is_empty()

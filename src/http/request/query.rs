@@ -120,6 +120,9 @@ fn parse_pair(pair: &[u8]) -> (String, Bytes) {
 }
 
 fn decode(text: &[u8]) -> Vec<u8> {
+    if memchr::memchr2(b'+', b'%', text).is_none() {
+        return text.to_vec();
+    }
     let spaced: Vec<u8> = text.iter().map(|b| if *b == b'+' { b' ' } else { *b }).collect();
     percent_encoding::percent_decode(&spaced).collect()
 }
