@@ -43,6 +43,11 @@ pub fn push_field(text: &mut Vec<u8>, name: &str, value: &[u8]) {
     push_string(text, BASE64_STANDARD.encode(value).as_bytes());
 }
 
+/// Like `serde_json::from_slice`, but validates UTF-8 once instead of once per string.
+pub fn parse<'a, T: serde::Deserialize<'a>>(text: &'a [u8]) -> serde_json::Result<T> {
+    std::str::from_utf8(text).map_or_else(|_| serde_json::from_slice(text), serde_json::from_str)
+}
+
 /// Ends the line of JSON that begins at `start`. U+0085, U+2028 and U+2029 are escaped: some clients split lines there too.
 pub fn end_line(text: &mut Vec<u8>, start: usize) {
     let line = text.get(start..).unwrap_or_default();

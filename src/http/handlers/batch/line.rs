@@ -23,7 +23,7 @@ use crate::http::request::names::is_dry_run;
 use crate::http::request::query::Query;
 use crate::http::request::text::is_off;
 use crate::http::server::state::ServerState;
-use crate::kv::{BucketName, Credential, IdempotencyKey, Operation, ScriptName};
+use crate::kv::{BucketName, Credential, IdempotencyKey, Operation, ScriptName, json};
 use crate::script::{HttpRequest, ScriptCall};
 
 /// The field with a call's `Idempotency-Key`.
@@ -66,7 +66,7 @@ impl Parser {
     }
 
     pub(super) fn parse(&self, line: &Bytes) -> Result<(Kind, executor::Call)> {
-        let OperationFields(mut fields) = serde_json::from_slice(line).map_err(|e| {
+        let OperationFields(mut fields) = json::parse(line).map_err(|e| {
             Error::invalid(match e.is_data() {
                 // The reason could quote a value of any length.
                 true => format!("a call is an object of JSON: see column {}", e.column()),

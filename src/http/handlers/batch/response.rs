@@ -18,7 +18,7 @@ use crate::executor::CallResult;
 use crate::http::response::failure::describe_error;
 use crate::http::response::{JSON_LINES, respond, with_applied};
 use crate::http::server::admission::Admission;
-use crate::kv::json::end_line;
+use crate::kv::json::{self, end_line};
 use crate::kv::{Answer, BucketName, Results};
 use crate::metrics;
 
@@ -117,7 +117,7 @@ fn describe(kind: Kind, answer: &Answer) -> BatchResponse<'_> {
     let mut response = BatchResponse::new(answer.status, applied);
     response.replayed = answer.idempotency_replayed;
     if kind == Kind::Operations
-        && let Ok(Results::<&RawValue> { revision, results }) = serde_json::from_slice(&answer.body)
+        && let Ok(Results::<&RawValue> { revision, results }) = json::parse(&answer.body)
     {
         return BatchResponse { revision: Some(revision), results: Some(results), ..response };
     }
