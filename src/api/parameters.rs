@@ -24,6 +24,8 @@ pub struct Parameter {
 pub enum Values {
     /// Any text.
     Text,
+    /// Any text that is not empty. The parameter is required.
+    RequiredText,
     /// A text that matches this regular expression.
     Pattern(&'static str),
     /// One of these words.
@@ -42,6 +44,7 @@ impl Values {
     pub fn schema(self) -> Value {
         match self {
             Values::Text => json!({ "type": "string" }),
+            Values::RequiredText => json!({ "type": "string", "minLength": 1 }),
             Values::Pattern(pattern) => json!({ "type": "string", "pattern": pattern }),
             Values::OneOf(values) => json!({ "type": "string", "enum": values }),
             Values::Integer(max) => json!({ "type": "integer", "minimum": 0, "maximum": max }),
@@ -80,6 +83,7 @@ parameters! {
     CONSISTENCY: query "consistency", OneOf(&["linearizable", "stale"]), "Default: `linearizable`";
     MIN_REVISION: query "min_revision", Integer(u64::MAX), "Wait up to 2 s for this revision of the bucket";
     PREFIX: query "prefix", Text, "Only keys that begin with this";
+    DELETED_PREFIX: query "deletedPrefix" as "prefix", RequiredText, "Delete the keys that begin with this";
     START: query "start", Text, "Only this key and later ones";
     END: query "end", Text, "Only keys before this one";
     CURSOR: query "cursor", Pattern("^[A-Za-z0-9_-]+$"), "`X-Kvdb-Cursor` of the previous page";

@@ -339,6 +339,7 @@ pub struct NewToken {
     pub permissions: String,
     /// Seconds until it expires.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = crate::kv::limits::TTL_SECONDS_MAX))]
     pub ttl: Option<u64>,
 }
 

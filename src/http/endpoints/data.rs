@@ -44,7 +44,7 @@ const DELETE_PREFIX: Endpoint = Endpoint {
     summary: "Delete all keys that have a prefix; with `limit`, up to 1000 of them atomically",
     method: Method::DELETE,
     path: "/-/buckets/{bucket}/keys",
-    parameters: &[PREFIX, LIMIT, CURSOR, IDEMPOTENCY_KEY],
+    parameters: &[DELETED_PREFIX, LIMIT, CURSOR, IDEMPOTENCY_KEY],
     others: Others::AllRejected,
     advice: "To only count the keys, add `dry_run`",
     needs: Needs::Bucket("`delete` and `enumerate`"),
@@ -156,7 +156,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         id: "countPrefix",
         summary: "Count the keys that a deletion by prefix would delete",
         selected_by: &[DRY_RUN],
-        parameters: &[PREFIX, LIMIT, CURSOR],
+        parameters: &[DELETED_PREFIX, LIMIT, CURSOR],
         audit: None,
         ..DELETE_PREFIX
     },

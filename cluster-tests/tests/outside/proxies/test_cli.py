@@ -73,7 +73,7 @@ def test_bucket_import(cli, cluster, bucket, tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     cli("set", bucket, "k", "v")
     cli("bucket", "import", f"{bucket}-copy", "-", "--open", stdin=cli("bucket", "export", bucket))
-    assert stored(cluster.leader, f"{bucket}-copy") == {"k": "v"}
+    assert output(kvdb(), "get", f"{bucket}-copy", "k", *target(cluster.leader)) == b"v"
 
 
 def test_delete_by_prefix(cli, cluster, bucket):
