@@ -226,6 +226,7 @@ impl Bucket {
 
 async fn create(client: &Client, mut new: NewBucket, private: bool) -> Result<()> {
     let mut generated = Vec::new();
+    let has_secret_key = new.secret_key.is_some();
     let NewBucket { secret_key, write_key, read_key, signing_key, .. } = &mut new;
     for (name, key) in [
         ("secret key", secret_key),
@@ -247,6 +248,11 @@ async fn create(client: &Client, mut new: NewBucket, private: bool) -> Result<()
         true => {
             if let Err(failure) = print_record(&[vec![("bucket", id.clone())], generated].concat())
             {
+                if has_secret_key {
+                    return Err(Failure::Other(format!(
+                        "{failure}; the bucket exists, but its generated keys were not saved"
+                    )));
+                }
                 // Nobody has its keys, so nobody else could delete it.
                 client
                     .with_key(new.secret_key.as_deref().unwrap_or_default())
