@@ -212,6 +212,7 @@ pub fn count_batch_lines(route: &'static str, status: u16, lines: u64) {
 
 /// Starts the counters of failures at zero. Prometheus sees no increase in a series that begins with its first failures.
 pub fn start_at_zero(routes: impl Iterator<Item = (&'static str, &'static str)>) {
+    gauge!("kvdb_http_watches").increment(0.0);
     const STATUSES: [u16; 2] = [500, 503];
     for (route, method) in routes {
         STATUSES.iter().for_each(|status| request_counter((route, method, *status)).increment(0));

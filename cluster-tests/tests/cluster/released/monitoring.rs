@@ -15,8 +15,6 @@ use super::read_all;
 
 /// Maximum wait until a node has written a line.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Time that a watch stays open.
-const WATCH: Duration = Duration::from_millis(200);
 /// Maximum of open files of the node that is to refuse connections.
 const FILES: usize = 100;
 
@@ -98,15 +96,13 @@ fn log_lines(file: &str) -> impl Iterator<Item = (&str, &str)> {
     file.lines().filter_map(|line| line.split_once(": "))
 }
 
-/// Makes the nodes redirect, forward, watch, run a slow script, and refuse connections.
+/// Makes the nodes redirect, forward, run a slow script, and refuse connections.
 async fn cause_requests(cluster: &mut Cluster, leader: u64) {
     let follower = cluster.others(leader).into_iter().next().expect("there are three nodes");
     cluster.create_bucket(leader, "b", "").await;
     cluster.put_script(leader, "b", "slow", SCRIPT).await;
     cluster.http.get(cluster.at(follower, "/b/scripts/slow")).follow().expect(200).await;
     cluster.http.put(cluster.at(follower, "/b/k"), "v").expect(200).await;
-    // A watch has no end, so the call fails.
-    let _ = cluster.http.get(cluster.at(follower, "/b/?watch")).timeout(WATCH).send().await;
 
     let pid = cluster.process(follower).pid().to_string();
     let limit = format!("--nofile={FILES}");
