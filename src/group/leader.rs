@@ -93,7 +93,7 @@ impl Group {
         let mut others = self.0.raft.members();
         others.retain(|member| member.id != self.0.host.identity.node_id);
         let ask = async |member: &MemberInfo| {
-            let answer = self.0.host.peers.forward(member, request.clone());
+            let answer = self.0.host.peers.forward_singly(member, request.clone());
             let late = |_| Err(Error::NoLeader(format!("node {} does not answer", member.id)));
             tokio::time::timeout(OTHERS_TIMEOUT, answer).await.unwrap_or_else(late)
         };

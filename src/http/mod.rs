@@ -43,8 +43,6 @@ use http::header::{ALLOW, CONNECTION};
 use http::{HeaderName, HeaderValue, Method, StatusCode, Version};
 use http_body_util::BodyExt;
 use tokio::net::TcpListener;
-use tokio::runtime::Handle;
-use tokio::task::JoinSet;
 
 use self::endpoints::Route;
 use self::endpoints::model::{Endpoint, Runs};
@@ -93,24 +91,11 @@ impl Service {
         connections::serve(listener, tls, answer, shutdown).await;
     }
 
-    /// The function that runs requests which other nodes forward to this one. They run as a client's do, on
-    /// the runtime that this is called on.
+    /// The function that runs requests which other nodes forward to this one. They run as a client's do.
     #[must_use]
     pub fn forward_target(&self) -> ForwardTarget {
-        let (service, runtime) = (self.clone(), Handle::current());
-        Arc::new(move |forwarded| {
-            // A set, so that the task ends if the peer stops waiting. Boxed, because a spawned future is
-            // copied several times, and this one is large.
-            let mut task = JoinSet::new();
-            task.spawn_on(service.clone().run_forwarded(forwarded).boxed(), &runtime);
-            async move {
-                match task.join_next().await {
-                    Some(Ok(answer)) => answer,
-                    _ => Err(Error::Unknown("a call broke off".to_owned())),
-                }
-            }
-            .boxed()
-        })
+        let service = self.clone();
+        Arc::new(move |forwarded| service.clone().run_forwarded(forwarded).boxed())
     }
 
     async fn run_forwarded(self, forwarded: Forwarded) -> Result<http::Response<Bytes>> {

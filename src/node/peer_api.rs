@@ -16,10 +16,13 @@
 //! | `/peer/disk` | the leader | how much space is on your disk? |
 //! | `/peer/ticket` | a follower | let this client's credential survive a redirect |
 //! | `/peer/http` | a follower | run this client's request |
+//! | `/peer/forward` | a follower | run this stream of clients' requests |
 
 use axum::Router;
+use axum::body::Body;
 use axum::extract::{DefaultBodyLimit, State};
 use axum::middleware::from_fn_with_state;
+use axum::response::Response;
 use axum::routing::post;
 use bytes::Bytes;
 use http::HeaderMap;
@@ -32,7 +35,10 @@ use super::{Node, address, join, own_id};
 use crate::encoding;
 use crate::error::{Error, Result};
 use crate::group::{DISK, READ_INDEX, ReadIndex};
-use crate::peer::{HELLO, PeerResponse, answer_forwarded, authenticate, encode_answer};
+use crate::peer::{
+    FORWARD_STREAM, ForwardTarget, HELLO, PeerResponse, answer_forwarded, answer_stream,
+    authenticate, encode_answer,
+};
 
 /// The routes under `/peer/`.
 pub(super) fn routes(node: Node) -> Router {
@@ -51,12 +57,20 @@ pub(super) fn routes(node: Node) -> Router {
         .route(TICKET, post(ticket))
         .route("/peer/tick", post(tick))
         .route("/peer/http", post(forwarded))
+        .route(FORWARD_STREAM, post(forwarded_stream))
         .layer(DefaultBodyLimit::max(encoding::MAX_BYTES))
         .layer(from_fn_with_state(std::sync::Arc::clone(&node.0.host.identity), authenticate))
         .with_state(node)
 }
 
 impl Node {
+    /// Returns the HTTP interface, for a member that forwards requests.
+    fn target_for(&self, headers: &HeaderMap) -> Result<ForwardTarget> {
+        self.0.host.identity.check_member(headers)?;
+        let starting = || Error::NoLeader("the node is starting".to_owned());
+        self.0.forward_target.get().cloned().ok_or_else(starting)
+    }
+
     /// Reads the question of a node that need only know the cluster secret.
     fn decode_from_stranger<T: DeserializeOwned>(
         &self,
@@ -173,6 +187,13 @@ async fn ticket(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> Pe
 }
 
 async fn forwarded(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> PeerResponse {
-    node.0.host.identity.check_member(&headers)?;
-    answer_forwarded(node.0.forward_target.get().cloned(), &headers, body).await
+    answer_forwarded(node.target_for(&headers)?, &node.0.host.clients, &headers, body).await
+}
+
+async fn forwarded_stream(
+    State(node): State<Node>,
+    headers: HeaderMap,
+    body: Body,
+) -> PeerResponse {
+    Ok(Response::new(answer_stream(node.target_for(&headers)?, &node.0.host.clients, body)))
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt;
 use http::{HeaderMap, StatusCode};
 use reqwest::{Client, RequestBuilder};
 use serde::Serialize;
@@ -11,7 +12,10 @@ use serde::de::DeserializeOwned;
 
 use super::addresses::Addresses;
 use super::connector::Connector;
-use super::forward::{Forwarded, copy_end_to_end, is_answer, write_headers};
+use super::forward::{
+    FORWARD_TIMEOUT, Forwarded, copy_end_to_end, is_answer, outcome_unknown, write_headers,
+};
+use super::forward_stream::ForwardStreams;
 use super::identity::version_of;
 use super::member::MemberInfo;
 use super::wire_error::WireError;
@@ -25,8 +29,6 @@ pub const HELLO: &str = "/peer/hello";
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time until a large answer begins.
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(120);
-/// Time for a forwarded request: longer than the leader takes to give up on it.
-const FORWARD_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Asks other nodes, in this node's name.
 pub struct PeerClient {
@@ -34,6 +36,7 @@ pub struct PeerClient {
     calls: Client,
     /// Connections of their own: a large forwarded body delays no question.
     forwards: Client,
+    streams: ForwardStreams,
     introductions: Client,
 }
 
@@ -42,7 +45,8 @@ impl PeerClient {
     pub fn new(connector: Arc<Connector>) -> Result<Self> {
         let (calls, forwards) = (connector.client()?, connector.client()?);
         let introductions = connector.introducing_client()?;
-        Ok(PeerClient { calls, forwards, introductions, connector })
+        let streams = ForwardStreams::new(Arc::clone(&connector), forwards.clone());
+        Ok(PeerClient { calls, forwards, streams, introductions, connector })
     }
 
     /// The addresses of the members.
@@ -109,6 +113,18 @@ impl PeerClient {
         leader: &MemberInfo,
         request: Forwarded,
     ) -> Result<http::Response<Bytes>> {
+        match self.streams.send(leader, &request) {
+            Some(pending) => pending.response().await,
+            None => self.forward_singly(leader, request).boxed().await,
+        }
+    }
+
+    /// The same to any member, as a request of its own.
+    pub async fn forward_singly(
+        &self,
+        leader: &MemberInfo,
+        request: Forwarded,
+    ) -> Result<http::Response<Bytes>> {
         let mut headers = HeaderMap::new();
         write_headers(&request, &mut headers)?;
         let (id, instance) = (leader.id, &leader.peer.instance);
@@ -169,7 +185,7 @@ fn lost(error: &reqwest::Error) -> Error {
         let why = tls::explain(error).map(|why| format!(": {why}")).unwrap_or_default();
         return Error::NoLeader(format!("the leader is not reachable{why}"));
     }
-    Error::Unknown("the leader was lost while it had the request".to_owned())
+    outcome_unknown()
 }
 
 /// Says what an answer means that the leader's HTTP interface did not make: a peer that refuses a request has

@@ -4,14 +4,21 @@
 //! in headers of our own (`x-kvdb-forward-…`); the client's headers and body travel unchanged.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use axum::response::IntoResponse;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::header::{CONNECTION, CONTENT_LENGTH, HOST, TRANSFER_ENCODING, UPGRADE};
-use http::{HeaderMap, HeaderName, HeaderValue, Method};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use tokio::runtime::Handle;
+use tokio::task::JoinSet;
 
 use super::listener::PeerResponse;
 use crate::error::{Error, Result};
+
+/// Time for a forwarded request: longer than the leader takes to give up on it.
+pub(super) const FORWARD_TIMEOUT: Duration = Duration::from_secs(20);
 
 const METHOD: HeaderName = HeaderName::from_static("x-kvdb-forward-method");
 const PATH: HeaderName = HeaderName::from_static("x-kvdb-forward-path");
@@ -37,7 +44,7 @@ pub struct Forwarded {
     pub hops: u8,
 }
 
-/// Runs forwarded requests on the leader: its HTTP interface.
+/// Runs forwarded requests on the leader: its HTTP interface. After an error, the outcome is unknown.
 pub type ForwardTarget =
     Arc<dyn Fn(Forwarded) -> BoxFuture<'static, Result<http::Response<Bytes>>> + Send + Sync>;
 
@@ -76,15 +83,19 @@ fn read(headers: &HeaderMap, body: Bytes) -> Result<Forwarded> {
 
 /// Runs a forwarded request and marks its answer as one.
 pub async fn answer_forwarded(
-    target: Option<ForwardTarget>,
+    target: ForwardTarget,
+    clients: &Handle,
     headers: &HeaderMap,
     body: Bytes,
 ) -> PeerResponse {
-    let request = read(headers, body)?;
-    let Some(target) = target else {
-        return Err(Error::NoLeader("the node is starting".to_owned()).into());
+    // A set, so that the task ends if the peer stops waiting.
+    let mut task = JoinSet::new();
+    task.spawn_on(target(read(headers, body)?), clients);
+    let Some(Ok(Ok(response))) = task.join_next().await else {
+        // The follower would retry after a refusal.
+        return Ok(StatusCode::INTERNAL_SERVER_ERROR.into_response());
     };
-    let mut response = target(request).await?.map(axum::body::Body::from);
+    let mut response = response.map(axum::body::Body::from);
     response.headers_mut().insert(ANSWERED, HeaderValue::from_static("1"));
     Ok(response)
 }
@@ -94,15 +105,22 @@ pub(super) fn is_answer(headers: &HeaderMap) -> bool {
     headers.contains_key(ANSWERED)
 }
 
-/// Copies the headers that are meant for the other end, not for the next hop (RFC 9110, 7.6.1).
+/// The error of a request that the leader may have run.
+pub(super) fn outcome_unknown() -> Error {
+    Error::Unknown("the leader was lost while it had the request".to_owned())
+}
+
+/// Returns true for a header that is meant for the other end, not for the next hop (RFC 9110, 7.6.1).
+pub(super) fn is_end_to_end(name: &HeaderName) -> bool {
+    let text = name.as_str();
+    let is_internal = text.starts_with("x-kvdb-forward-") || text.starts_with("x-kvdb-peer");
+    let next_hop = [&CONNECTION, &CONTENT_LENGTH, &HOST, &TRANSFER_ENCODING, &UPGRADE];
+    !is_internal && !next_hop.contains(&name) && text != "keep-alive"
+}
+
 pub(super) fn copy_end_to_end(from: &HeaderMap, to: &mut HeaderMap) {
-    let next_hop = [CONNECTION, CONTENT_LENGTH, HOST, TRANSFER_ENCODING, UPGRADE];
-    for (name, value) in from {
-        let internal = name.as_str().starts_with("x-kvdb-forward-")
-            || name.as_str().starts_with("x-kvdb-peer");
-        if !internal && !next_hop.contains(name) && name.as_str() != "keep-alive" {
-            to.append(name, value.clone());
-        }
+    for (name, value) in from.iter().filter(|(name, _)| is_end_to_end(name)) {
+        to.append(name, value.clone());
     }
 }
 

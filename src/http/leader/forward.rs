@@ -42,7 +42,7 @@ pub(crate) async fn forward(server: &ServerState, head: &RequestHead, body: Byte
     check_hops(head.origin.hops)?;
     server.admission.check_body_bytes()?;
     metrics::count_forward();
-    let mut headers = end_to_end(&head.headers);
+    let mut headers = end_to_end(head.headers.clone());
     headers.extend(head.headers.get(HOST).map(|host| (FORWARDED_HOST, host.clone())));
     let request = Forwarded {
         method: head.method.clone(),
@@ -55,7 +55,7 @@ pub(crate) async fn forward(server: &ServerState, head: &RequestHead, body: Byte
     let (parts, body) = server.node.group().forward(request).await?.into_parts();
     let mut response = Response::new(Body::from(body));
     *response.status_mut() = parts.status;
-    *response.headers_mut() = end_to_end(&parts.headers);
+    *response.headers_mut() = end_to_end(parts.headers);
     // An answer that does not say whether the request was applied leaves that unknown.
     if !response.headers().contains_key(APPLIED) {
         response = with_applied(response, Applied::Unknown);
@@ -64,12 +64,11 @@ pub(crate) async fn forward(server: &ServerState, head: &RequestHead, body: Byte
 }
 
 /// The headers without those that are about one connection.
-fn end_to_end(headers: &HeaderMap) -> HeaderMap {
-    let mut kept = headers.clone();
+fn end_to_end(mut headers: HeaderMap) -> HeaderMap {
     for name in &HOP_BY_HOP {
-        kept.remove(name);
+        headers.remove(name);
     }
-    kept
+    headers
 }
 
 #[cfg(test)]
@@ -86,7 +85,7 @@ mod tests {
         {
             headers.insert(HeaderName::from_static(name), HeaderValue::from_static(value));
         }
-        let kept = end_to_end(&headers);
+        let kept = end_to_end(headers);
         let mut names: Vec<_> = kept.keys().map(HeaderName::as_str).collect();
         names.sort_unstable();
         assert_eq!(names, ["authorization", "x-a"]);

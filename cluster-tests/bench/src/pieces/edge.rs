@@ -50,10 +50,7 @@ impl Edge {
         let runtime = builder.worker_threads(1).enable_all().build()?;
         let node = runtime.block_on(Node::start(&config, runtime.handle().clone()))?;
         let calls = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let target = {
-            let _run_there = calls.enter();
-            Service::new(node.clone(), &config).forward_target()
-        };
+        let target = Service::new(node.clone(), &config).forward_target();
         let edge = Edge { target, calls, node, runtime, _directory: directory };
         edge.wait_until_ready()?;
         edge.ask(&request("POST", "/", "id=bench".into()), 201);
