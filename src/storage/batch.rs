@@ -51,6 +51,9 @@ impl Batch {
             }
         }
         let row_cache = &self.db.row_cache;
+        let puts =
+            self.pending.iter().filter(|(_, value)| value.is_some()).map(|(key, _)| &key[..]);
+        self.db.empty_ranges.begin_commit(row_cache.last_commit() + 1, puts);
         row_cache.begin_commit(self.pending);
         for (start, end) in &self.deleted_ranges {
             row_cache.delete_range(start, end);

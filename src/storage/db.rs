@@ -11,6 +11,7 @@ use rocksdb::{
     LruCacheOptions, Options, WriteBatch, WriteBufferManager, WriteOptions,
 };
 
+use super::empty_ranges::EmptyRanges;
 use super::full_disk::wait_for_space;
 use super::read_time::ReadTime;
 use super::row_cache::RowCache;
@@ -102,6 +103,7 @@ pub(super) struct Db {
     rocks: Option<rocksdb::DB>,
     /// Rows that were read recently.
     pub(super) row_cache: RowCache,
+    pub(super) empty_ranges: EmptyRanges,
     pub(super) read_time: ReadTime,
     path: PathBuf,
     /// True if RocksDB made the last writes wait.
@@ -139,10 +141,14 @@ impl Db {
     }
 
     fn open_with(path: &Path, options: &Options) -> Result<Self> {
-        let rocks = rocksdb::DB::open(options, path).map_err(storage_error)?;
-        Ok(Db {
+        rocksdb::DB::open(options, path).map(|rocks| Db::new(rocks, path)).map_err(storage_error)
+    }
+
+    fn new(rocks: rocksdb::DB, path: &Path) -> Self {
+        Db {
             rocks: Some(rocks),
             row_cache: RowCache::default(),
+            empty_ranges: EmptyRanges::default(),
             read_time: ReadTime::default(),
             path: path.to_owned(),
             was_waiting: AtomicBool::new(false),
@@ -150,7 +156,7 @@ impl Db {
             is_closing: AtomicBool::new(false),
             deletes_on_drop: AtomicBool::new(false),
             removed: Mutex::default(),
-        })
+        }
     }
 
     /// Opens a database for reading.
@@ -158,17 +164,7 @@ impl Db {
         let options = options(Tuning::default(), &Memory::new(LOOK_BYTES));
         let rocks =
             rocksdb::DB::open_for_read_only(&options, path, false).map_err(storage_error)?;
-        Ok(Db {
-            rocks: Some(rocks),
-            row_cache: RowCache::default(),
-            read_time: ReadTime::default(),
-            path: path.to_owned(),
-            was_waiting: AtomicBool::new(false),
-            compaction_bytes: Mutex::default(),
-            is_closing: AtomicBool::new(false),
-            deletes_on_drop: AtomicBool::new(false),
-            removed: Mutex::default(),
-        })
+        Ok(Db::new(rocks, path))
     }
 
     pub(super) fn rocks(&self) -> &rocksdb::DB {
@@ -341,7 +337,9 @@ fn options(tuning: Tuning, memory: &Memory) -> Options {
     table.set_pin_top_level_index_and_filter(true);
     table.set_cache_index_and_filter_blocks(true);
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
-    let mut options = Options::default();
+    // Evict the blocks of files that a compaction has replaced. They would fill a large cache, however small the state is.
+    let options = Options::default().get_options_from_string("uncache_aggressiveness=10000");
+    let mut options = options.expect("an option of the linked RocksDB");
     options.set_block_based_table_factory(&table);
     // LZ4 on every level. Zstandard on the last level takes a fifth less disk, but a fifth more processor
     // time for every write: a write reads the old value of its row, and compactions write everything several

@@ -27,6 +27,7 @@ mod batch;
 mod checkpoint;
 mod db;
 mod directory;
+mod empty_ranges;
 mod full_disk;
 #[cfg(test)]
 mod mirror;
