@@ -10,13 +10,17 @@ use crate::backup::{Entries, FORMAT, Manifest, PartStream, ROWS_BYTES, Rows, Sou
 use crate::error::{Error, Result};
 use crate::kv::{SharedView, store};
 use crate::raft::applied_entry;
-use crate::storage::Checkpoint;
+use crate::storage::{Checkpoint, Throttle};
 
 /// Rows are kept below this key.
 const END: &[u8] = &[0xff];
 
 /// Parts that wait to be taken.
 const PARTS_MAX: usize = 2;
+/// A busy node pauses this many times as long as a part of a base took. The receiver's work comes on top.
+const PAUSE_FACTOR: u32 = 15;
+/// After this time a base runs at full speed, so that the backup of a large state is not late.
+const THROTTLED_MAX: Duration = Duration::from_secs(600);
 /// A node that learns and applies within this time what is acknowledged has all of it.
 const CAUGHT_UP: Duration = Duration::from_millis(500);
 const CATCH_UP_ATTEMPTS: usize = 20;
@@ -78,7 +82,19 @@ impl Source for Group {
             let copy = group.hold_state()?;
             let description = serde_json::to_vec(&copy.manifest)
                 .map_err(|error| Error::Internal(format!("a manifest: {error}")))?;
-            if send(description.into()) { copy.send(send) } else { Ok(()) }
+            if !send(description.into()) {
+                return Ok(());
+            }
+            let (applied, begun) = (group.0.raft.applied_index(), Instant::now());
+            let mut throttle = Throttle::new(PAUSE_FACTOR, *applied.borrow());
+            copy.send(&mut |part, worked| {
+                let is_taken = send(part);
+                if is_taken && begun.elapsed() < THROTTLED_MAX {
+                    let applied = *applied.borrow();
+                    std::thread::sleep(throttle.pause(worked, applied));
+                }
+                is_taken
+            })
         }))
     }
 
@@ -139,22 +155,22 @@ impl Group {
 }
 
 impl StateCopy {
-    /// Packs all rows, and hands over one part after the other. Ends early if `send` returns false.
-    fn send(&self, send: &mut dyn FnMut(Bytes) -> bool) -> Result<()> {
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+    /// Packs all rows, and hands over each part with the time that it took. Ends early if `send` returns false.
+    fn send(&self, send: &mut dyn FnMut(Bytes, Duration) -> bool) -> Result<()> {
+        let (mut rows, mut bytes, mut begun) = (Vec::new(), 0, Instant::now());
         for row in self.view.scan(&[], END, false) {
             let (key, value) = row?;
             bytes += key.len() + value.len();
             rows.push((key, value));
             if bytes >= ROWS_BYTES {
-                bytes = 0;
-                if !send(pack(&Rows(std::mem::take(&mut rows)))?.into()) {
+                if !send(pack(&Rows(std::mem::take(&mut rows)))?.into(), begun.elapsed()) {
                     return Ok(());
                 }
+                (bytes, begun) = (0, Instant::now());
             }
         }
         if !rows.is_empty() {
-            send(pack(&Rows(rows))?.into());
+            send(pack(&Rows(rows))?.into(), Duration::ZERO);
         }
         Ok(())
     }

@@ -6,6 +6,35 @@ use std::time::{Duration, Instant};
 /// Bytes from one pause to the next.
 const STRIDE_BYTES: u64 = 1 << 20;
 
+/// A node that applies so many entries a second is busy.
+const BUSY_PER_SECOND: f64 = 4000.0;
+/// Maximum time of a pause for clients: far less than a receiver waits.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// Pauses background work while clients write much, and lets it run at full speed otherwise.
+#[derive(Debug)]
+pub struct Throttle {
+    factor: u32,
+    applied: u64,
+    pause: Duration,
+}
+
+impl Throttle {
+    /// Begins at an applied index. A busy node pauses `factor` times as long as it has worked.
+    #[must_use]
+    pub fn new(factor: u32, applied: u64) -> Self {
+        Throttle { factor, applied, pause: Duration::ZERO }
+    }
+
+    /// Returns the pause after some time of work since the last one.
+    pub fn pause(&mut self, worked: Duration, applied: u64) -> Duration {
+        let entries = applied.saturating_sub(std::mem::replace(&mut self.applied, applied));
+        let is_busy = entries as f64 > BUSY_PER_SECOND * (self.pause + worked).as_secs_f64();
+        self.pause = if is_busy { (self.factor * worked).min(PAUSE_MAX) } else { Duration::ZERO };
+        self.pause
+    }
+}
+
 /// Maximum speed in bytes per second; 0: no limit.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Pace(pub u64);

@@ -8,13 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Compaction;
+use crate::storage::Throttle;
 
-/// A leader that applies so many entries a second is busy.
-const BUSY_PER_SECOND: f64 = 4000.0;
 /// A busy leader rests this many times as long as it has sent.
 const REST_FACTOR: u32 = 7;
-/// Maximum time of a rest: far less than a receiver waits.
-const REST_MAX: Duration = Duration::from_secs(1);
 /// Rests end when the log has used `1 / ROOM_SHARE` of its room.
 const ROOM_SHARE: u64 = 3;
 
@@ -36,19 +33,12 @@ impl Transfer {
     /// Returns a function that says how long to rest, after the sender has worked for some time since its last rest.
     pub(in crate::raft) fn rests(&self) -> impl FnMut(Duration) -> Duration + Send + use<> {
         let (compaction, room_min) = (Arc::clone(&self.compaction), self.room_min);
-        let (mut applied, mut rest) = (compaction.plan().applied_index(), Duration::ZERO);
+        let mut throttle = Throttle::new(REST_FACTOR, compaction.plan().applied_index());
         let mut has_room = true;
         move |worked| {
             let plan = compaction.plan();
-            let entries = plan.applied_index().saturating_sub(applied);
-            let is_busy = entries as f64 > BUSY_PER_SECOND * (rest + worked).as_secs_f64();
-            applied = plan.applied_index();
             has_room &= plan.room() > room_min;
-            rest = match is_busy && has_room {
-                true => (REST_FACTOR * worked).min(REST_MAX),
-                false => Duration::ZERO,
-            };
-            rest
+            if has_room { throttle.pause(worked, plan.applied_index()) } else { Duration::ZERO }
         }
     }
 }
