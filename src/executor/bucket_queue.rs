@@ -397,7 +397,7 @@ mod tests {
     const TERM: u64 = 7;
 
     fn job() -> (Job, Receiver<CallResult>) {
-        Job::of(BucketRequest::Upkeep(Upkeep::Sweep))
+        Job::of(BucketRequest::Upkeep(Upkeep::Sweep { rows: 1 }))
     }
 
     /// Queues a job; returns true if the queue must be scheduled.

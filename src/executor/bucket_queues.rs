@@ -47,7 +47,7 @@ mod tests {
     #[test]
     fn an_idle_queue_is_removed_although_others_hold_it() {
         let (queues, bucket) = (BucketQueues::default(), BucketId(1));
-        let job = || Job::of(BucketRequest::Upkeep(Upkeep::Sweep));
+        let job = || Job::of(BucketRequest::Upkeep(Upkeep::Sweep { rows: 1 }));
         let queue = queues.of(bucket);
         let ((first, _answer), (second, _other)) = (job(), job());
         assert!(matches!(queue.enqueue(first), Ok(Enqueued::Waits { schedule: true })));

@@ -35,7 +35,10 @@ pub enum Upkeep {
         until: u64,
     },
     /// Removes expired rows; the answer is [`MORE`] if there are others.
-    Sweep,
+    Sweep {
+        /// Maximum number of rows.
+        rows: usize,
+    },
     /// Sets the cluster's version, in the directory. Every member has been asked before whether it knows that version.
     RaiseVersion(u32),
 }

@@ -2,7 +2,6 @@
 
 use super::job::{Job, JobOutput, MORE, Upkeep};
 use super::job_runner::JobRunner;
-use crate::kv::limits::SWEEP_ROWS_MAX;
 use crate::kv::{Answer, Effect, Finished, Overlay, Row, Transaction, Write, expiry};
 
 impl JobRunner<'_> {
@@ -14,7 +13,11 @@ impl JobRunner<'_> {
     ) -> (Overlay, JobOutput) {
         let (swept, effect): (_, fn(Vec<Write>) -> Effect) = match upkeep {
             Upkeep::Tick { .. } => (Ok(false), Effect::Write),
-            Upkeep::Sweep => (expiry::sweep(&mut txn, SWEEP_ROWS_MAX), Effect::Sweep),
+            Upkeep::Sweep { rows } => {
+                let next = expiry::sweep(&mut txn, rows);
+                next.iter().flatten().for_each(|at| self.executor.expiries.note(self.bucket, *at));
+                (next.map(|next| next.is_some_and(|at| at <= txn.now())), Effect::Sweep)
+            }
             Upkeep::RaiseVersion(to) => {
                 let row = txn.put_row(Row::cluster_version(), Some(to.to_string().into()));
                 (row.map(|()| false), Effect::Write)
@@ -24,7 +27,7 @@ impl JobRunner<'_> {
         let Finished { overlay, writes, delta, replaced } = txn.finish();
         let wanted = match upkeep {
             Upkeep::Tick { until } => overlay.now() < until.min(now),
-            Upkeep::Sweep | Upkeep::RaiseVersion(_) => !writes.is_empty(),
+            Upkeep::Sweep { .. } | Upkeep::RaiseVersion(_) => !writes.is_empty(),
         };
         match swept {
             Ok(more) => {

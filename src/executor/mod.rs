@@ -32,6 +32,7 @@
 //! | [`turn`] | one turn of a bucket on a thread: run its jobs, propose what they wrote |
 //! | [`job_runner`] | one job in its transaction: permissions, idempotency, limits, the script |
 //! | [`creation`], [`maintenance`] | the jobs that create a bucket, advance its time and remove expired rows |
+//! | [`expiries`] | the time of each bucket's next sweep |
 //! | [`stopwatch`] | a script's time, and when its thread must make room for others |
 //! | [`pool`], [`threads`] | buckets take turns on a few threads; long scripts move to slow ones |
 //! | [`space`] | the commands that may be proposed while the disks are nearly full |
@@ -55,6 +56,7 @@ mod answer_queue;
 mod bucket_queue;
 mod bucket_queues;
 mod creation;
+mod expiries;
 mod failures;
 mod job;
 mod job_runner;
@@ -88,6 +90,7 @@ use crate::storage::State;
 pub use answer_queue::{AnswerQueue, CallResult, is_refusal};
 use bucket_queue::{Enqueued, EnqueuedMany};
 use bucket_queues::BucketQueues;
+pub use expiries::Expiries;
 pub use failures::{Caller, FailedRun, Failures, Problem};
 pub use job::{BucketRequest, MORE, Upkeep};
 use job::{Job, Reply, Unconfirmed};
@@ -144,6 +147,7 @@ pub struct Executor {
     pool: Pool,
     slow_scripts: SlowScripts,
     gate: Gate,
+    expiries: Expiries,
     state: Arc<State>,
     proposer: Proposer,
     ready: ReadyTerm,
@@ -180,6 +184,7 @@ impl Executor {
             pool: Pool::new(settings.threads, settings.slow_max),
             slow_scripts: SlowScripts::new(settings.slow_after),
             gate: Gate::default(),
+            expiries: Expiries::default(),
             state,
             proposer,
             ready,
@@ -203,6 +208,12 @@ impl Executor {
             });
         })?;
         Ok(executor)
+    }
+
+    /// The schedule of sweeps.
+    #[must_use]
+    pub fn expiries(&self) -> &Expiries {
+        &self.expiries
     }
 
     /// Sets the commands that the space on the disks allows from now on.

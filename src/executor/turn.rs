@@ -204,6 +204,7 @@ impl Turn<'_> {
                 return job.answer(Err(error.into()));
             }
         };
+        self.executor.expiries.note_command(&command);
         let Command { id, now, effect, .. } = command;
         let answer_now =
             matches!(effect, Effect::Write(_)) && mutant::is(Mutant::AnswerBeforeApply);

@@ -38,7 +38,10 @@ struct CachingView {
 impl Get for CachingView {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
         // Jobs mostly read different keys, which would only make the search longer.
-        if keyspace::is_in_table(key, Table::Key) {
+        if [Table::Key, Table::Expiry, Table::Idempotency]
+            .iter()
+            .any(|table| keyspace::is_in_table(key, *table))
+        {
             return self.view.get(key);
         }
         let known =

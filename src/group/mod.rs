@@ -21,8 +21,8 @@
 //! | read, on any node | [`read`], [`readonly`] |
 //! | follow the changes of a bucket | [`watch`], which reads the log by [`history`] |
 //!
-//! Beside Raft's own tasks, [`readiness`] decides when a new leader may serve, and those of [`upkeep`] remove what has
-//! expired and watch over Raft and the membership; [`disk`] refuses writes before a disk is full; [`integrity`] counts the
+//! Beside Raft's own tasks, [`readiness`] decides when a new leader may serve, and [`sweep`] removes what has
+//! expired; [`disk`] refuses writes before a disk is full; [`integrity`] counts the
 //! rows again. [`runner`] runs all periodic tasks.
 //!
 //! # A new leader
@@ -54,6 +54,7 @@ mod readonly;
 mod runner;
 mod start;
 mod status;
+mod sweep;
 mod upkeep;
 mod watch;
 

@@ -115,7 +115,7 @@ impl Group {
             group.0.raft.finish_change().map(|()| Next::Interval).boxed()
         });
         tasks.spawn(Task::StateAge, AnyNode, |group, ()| group.check_age().boxed());
-        tasks.spawn(Task::Expiry, Leader, |group, from| group.sweep(from).boxed());
+        tasks.spawn(Task::Expiry, Leader, |group, sweeper| group.sweep(sweeper).boxed());
         tasks.spawn(Task::Reclaim, AnyNode, |group, ()| group.reclaim().boxed());
         tasks.spawn(Task::Disk, AnyNode, |group, ()| group.watch_disk().boxed());
         tasks.spawn(Task::VoterDisks, AnyNodeAndElection, |group, rounds| {

@@ -111,6 +111,15 @@ pub enum Effect {
 }
 
 impl Effect {
+    /// The rows that it writes in the command's own bucket.
+    #[must_use]
+    pub fn writes(&self) -> &[Write] {
+        match self {
+            Effect::Write(writes) | Effect::Sweep(writes) => writes,
+            Effect::CreateBucket { .. } | Effect::DeleteBucket { .. } => &[],
+        }
+    }
+
     /// Returns true if it changes no row.
     #[must_use]
     pub fn is_empty(&self) -> bool {

@@ -2,27 +2,34 @@
 
 use super::idempotency;
 use super::keyspace::{Row, Table};
+use super::limits::SWEEP_BYTES_MAX;
 use super::record::Record;
 use super::token;
 use super::transaction::Transaction;
 use crate::error::{Error, Result};
 
-/// Deletes up to `limit` expired rows. Returns true if there are more.
-pub fn sweep(txn: &mut Transaction, limit: usize) -> Result<bool> {
-    let end = txn.now().saturating_add(1).to_be_bytes();
-    let due = txn.merged(Table::Expiry, b"", Some(&end), false);
-    let due = due.filter(|pair| !matches!(pair, Ok((_, None)))).take(limit + 1);
-    let due: Vec<_> = due.map(|pair| pair.map(|(name, _)| name)).collect::<Result<_>>()?;
-    for name in due.iter().take(limit) {
-        let (expires_at, row) = Row::expiring(name)?;
+/// Deletes up to `limit` expired rows. Returns the expiry time of the first row that remains.
+pub fn sweep(txn: &mut Transaction, limit: usize) -> Result<Option<u64>> {
+    let (mut due, mut bytes, mut next) = (Vec::new(), 0, None);
+    for pair in txn.merged(Table::Expiry, b"", None, false) {
+        let (name, Some(listed)) = pair? else { continue };
+        let (expires_at, row) = Row::expiring(&name)?;
+        if expires_at > txn.now() || due.len() >= limit || bytes >= SWEEP_BYTES_MAX {
+            next = Some(expires_at);
+            break;
+        }
+        bytes += name.len() + row.name.len();
+        due.push((name, listed, expires_at, row));
+    }
+    for (name, listed, expires_at, row) in due {
         // The row may have been written again with another expiry time. Then only the expiry row goes.
         let current = txn.current(&row)?;
         if own_expiry(&row, current.as_deref())? == Some(expires_at) {
             txn.replace_row(row, current.as_ref(), None)?;
         }
-        txn.put_row(Row { table: Table::Expiry, name: name.clone() }, None)?;
+        txn.replace_row(Row { table: Table::Expiry, name }, Some(&listed), None)?;
     }
-    Ok(due.len() > limit)
+    Ok(next)
 }
 
 /// The expiry time in the value of a row.

@@ -27,9 +27,12 @@ pub const POLICY_KEY_BYTES_MAX: usize = 256;
 pub const POLICY_EMAIL_BYTES_MAX: usize = 256;
 /// Maximum time to live, in seconds: ten years. A key that should live longer can have no time to live.
 pub const TTL_SECONDS_MAX: u64 = 10 * 365 * 86_400;
-/// Expired rows that one sweep removes. A sweep is a command like any other, and the next commands wait for
-/// it.
-pub const SWEEP_ROWS_MAX: usize = 500;
+/// Expired rows that one sweep removes, unless it has to catch up. The bucket's other commands wait for it.
+pub const SWEEP_ROWS_MIN: usize = 500;
+/// Maximum rows of a sweep.
+pub const SWEEP_ROWS_MAX: usize = 8000;
+/// Maximum bytes of the names in a sweep.
+pub const SWEEP_BYTES_MAX: usize = 1 << 20;
 /// Maximum operations in one `POST /BUCKET`.
 pub const BATCH_OPERATIONS_MAX: usize = 1000;
 /// Maximum bytes in the results of one `POST /BUCKET`.

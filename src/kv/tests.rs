@@ -483,7 +483,7 @@ fn in_transaction(txn: &mut Transaction, verb: &str, args: &mut ArgumentConsumer
         "list" => output = list(txn, args)?,
         "discard" => txn.discard(),
         "sweep" => {
-            let more = expiry::sweep(txn, next(args)?.parse()?)?;
+            let more = expiry::sweep(txn, next(args)?.parse()?)?.is_some_and(|at| at <= txn.now());
             output = if more { "there is more" } else { "that was all" }.to_owned();
         }
         "clock" => {

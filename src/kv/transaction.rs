@@ -284,7 +284,7 @@ impl Transaction {
     pub fn row(&mut self, row: &Row) -> Result<Option<Bytes>> {
         self.count_read()?;
         let value = self.current(row)?;
-        if row.table == Table::Key && !self.writes.contains_key(row) {
+        if matches!(row.table, Table::Key | Table::Idempotency) && !self.writes.contains_key(row) {
             self.recent.truncate(RECENT_READS - 1);
             self.recent.push_front((row.clone(), value.clone()));
         }
@@ -329,13 +329,16 @@ impl Transaction {
         old.into_iter().for_each(|old| self.delta.remove(&row, old.len()));
         value.iter().for_each(|value| self.delta.add(&row, value.len()));
         let bytes = row.name.len() + value.as_ref().map_or(0, Bytes::len);
-        if value.is_none() && self.before(&row)?.is_none() {
+        let is_written = self.writes.contains_key(&row);
+        if value.is_none()
+            && (if is_written { self.before(&row)?.is_none() } else { old.is_none() })
+        {
             // This transaction created the row and deletes it again: watchers must not hear of it.
             self.writes.remove(&row);
             return Ok(());
         }
         if let Some(old) = old
-            && !self.writes.contains_key(&row)
+            && !is_written
         {
             self.replaced.add(&row, old);
         }
@@ -411,7 +414,8 @@ impl Transaction {
             self.put_row(Row::expiry(from, of), None)?;
         }
         match to {
-            Some(to) => self.put_row(Row::expiry(to, of), Some(Bytes::new())),
+            // No read is needed: a row is listed under its own expiry time only, or under one that has passed.
+            Some(to) => self.replace_row(Row::expiry(to, of), None, Some(Bytes::new())),
             None => Ok(()),
         }
     }
