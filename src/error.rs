@@ -121,7 +121,10 @@ pub enum Error {
     )]
     IdempotencyMismatch,
     /// The bucket has as many recorded answers as it may.
-    #[error("the bucket keeps as many recorded answers as it may: call later, or without a key")]
+    #[error(
+        "the bucket has reached its limit of idempotency records: retry after some have expired, shorten their retention \
+         with X-Kvdb-Idempotency-Ttl, or raise --idempotency-records-max and --idempotency-bytes-max"
+    )]
     IdempotencyFull,
     /// A script failed.
     #[error("{message}")]

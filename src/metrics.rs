@@ -119,6 +119,7 @@ fn describe() {
         "kvdb_certificate_expiry_timestamp_seconds",
         "Time at which the node's certificate ends, in seconds since 1970, by port."
     );
+    describe_gauge!("kvdb_state_memory_limit_bytes", "Memory that the state may use.");
     describe_gauge!("kvdb_disk_size_bytes", "Size of the disk that has the node's data.");
     describe_gauge!("kvdb_disk_free_bytes", "Space left on the disk that has the node's data.");
     describe_gauge!(
@@ -406,6 +407,11 @@ pub fn certificate_ends() -> Option<u64> {
 pub fn observe_certificate(port: &'static str, ends: u64) {
     CERTIFICATES.write().insert(port, ends);
     gauge!("kvdb_certificate_expiry_timestamp_seconds", "port" => port).set(index(ends));
+}
+
+/// Records the value of `--state-memory-bytes`.
+pub fn observe_state_memory(bytes: usize) {
+    gauge!("kvdb_state_memory_limit_bytes").set(index(bytes as u64));
 }
 
 /// Records the space on the node's disk, and if that is less than the reserve.

@@ -207,6 +207,9 @@ tests:
       - { series: 'up{job="kvdb", instance="a"}', values: "1x40" }
       - { series: 'process_resident_memory_bytes{job="kvdb", instance="a"}', values: "1200000000x40" }
       - { series: 'process_resident_memory_bytes{job="kvdb", instance="b"}', values: "900000000x40" }
+      - { series: 'process_resident_memory_bytes{job="kvdb", instance="c"}', values: "3900000000x40" }
+      - { series: 'kvdb_state_memory_limit_bytes{job="kvdb", instance="c"}', values: "3000000000x40" }
+      - { series: 'kvdb_state_memory_limit_bytes{job="kvdb", instance="a"}', values: "67108864x40" }
       - { series: 'process_resident_memory_bytes{job="another", instance="a"}', values: "9000000000x40" }
       - { series: 'process_open_fds{job="kvdb", instance="a"}', values: "900x40" }
       - { series: 'process_max_fds{job="kvdb", instance="a"}', values: "1000x40" }

@@ -191,16 +191,18 @@ groups:
 
   - name: kvdb-resources
     rules:
-      # With default options, a node needs less than 400 MiB. Raise this limit with `--state-memory-bytes`.
+      # Besides its state, a node needs less than 400 MiB, and up to 32 KiB for each watch.
       - alert: KvdbMemoryHigh
-        expr: process_resident_memory_bytes{job=~"kvdb.*"} > 1024 * 1024 * 1024
+        expr: >-
+          process_resident_memory_bytes{job=~"kvdb.*"} > 1024 * 1024 * 1024
+          unless process_resident_memory_bytes - kvdb_state_memory_limit_bytes < 1024 * 1024 * 1024
         for: 15m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanize1024 }}B of memory"
           description: >-
-            If `--state-memory-bytes` is large on purpose, raise the limit in this rule to what the machine can spare.
-            Otherwise look at the number of connections and running scripts, and lower `--script-memory-bytes`.
+            That is over 1 GiB more than `--state-memory-bytes`. Look at the number of connections, watches and running
+            scripts, and lower `--watches-max` or `--script-memory-bytes`.
           docs: guides/sizing.md#memory
 
       - alert: KvdbOpenFilesHigh

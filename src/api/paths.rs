@@ -49,6 +49,8 @@ pub const CREDENTIALS: [&str; 2] = ["access_token", "key"];
 
 /// Names a request that must be applied only once, even if it is sent several times.
 pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
+/// Seconds for which the response to such a request is kept.
+pub const IDEMPOTENCY_TTL: &str = "x-kvdb-idempotency-ttl";
 /// Time at which a key expires, in milliseconds since 1970.
 pub const EXPIRES_AT: &str = "x-kvdb-expires-at";
 /// The outcome of a request that can write: `yes`, `no` or `unknown`.

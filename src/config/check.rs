@@ -224,6 +224,13 @@ impl Config {
         };
         check("--default-ttl", self.default_ttl, 0, TTL_SECONDS_MAX);
         check("--idempotency-seconds", self.idempotency_seconds, 1, TTL_SECONDS_MAX);
+        check("--idempotency-records-max", self.idempotency_records_max, 1, u64::MAX);
+        check("--idempotency-bytes-max", self.idempotency_bytes_max, 1, u64::MAX);
+        for (flag, watches) in
+            [("--watches-max", self.watches_max), ("--bucket-watches-max", self.bucket_watches_max)]
+        {
+            check(flag, watches.unwrap_or(1) as u64, 1, 10_000_000);
+        }
         // A transaction must hold the value, its key and some overhead.
         check(
             "--value-bytes-max",

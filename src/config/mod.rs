@@ -16,6 +16,7 @@
 //! so that nobody has to start a node five times to find five of them.
 
 mod check;
+mod memory;
 mod options;
 mod reference;
 mod tasks;
@@ -23,6 +24,7 @@ mod tasks;
 mod tests;
 mod values;
 
+pub use memory::available_memory;
 pub use options::{Config, Options};
 pub use tasks::{Intervals, Task};
 pub use values::{Addresses, CreateBuckets, LogFormat, OwnId, ScriptRouting, Secret, TlsMode};

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use super::memory::{available_memory, state_memory};
 use super::tasks::Intervals;
 use super::values::{
     Addresses, CreateBuckets, LogFormat, OwnId, ScriptRouting, Secret, TlsMode, is_unspecified,
@@ -115,6 +116,11 @@ table! {
         /// X-Forwarded-For gives scripts, rate limits and the audit log the client's address. Default: none, the
         /// header is ignored.
         trusted_proxies: Addresses, "KVDB_TRUSTED_PROXIES", "CIDR,CIDR,…";
+        /// Maximum number of open watches on this node. Each takes up to 32 KiB, and over HTTP/1 a connection.
+        /// Default: 30000, or fewer if the limit on open files is low; the log says how many.
+        watches_max: usize, "KVDB_WATCHES_MAX", "N";
+        /// Maximum number of open watches of one bucket on this node. Default: three quarters of `watches-max`.
+        bucket_watches_max: usize, "KVDB_BUCKET_WATCHES_MAX", "N";
         /// Place for a backup that the leader keeps, seconds behind: a directory that all nodes share, or
         /// s3://BUCKET/PREFIX with AWS_REGION, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the environment.
         /// The same on every node. Default: none, there is no backup.
@@ -168,8 +174,15 @@ table! {
         /// Maximum size of all keys and values in a bucket, in bytes; 0: no limit. Default: 0.
         bucket_bytes_max: u64 = 0, "KVDB_BUCKET_BYTES_MAX", "N";
         /// Time for which the answer to a request with an Idempotency-Key is kept, in seconds. A repeated
-        /// request gets the same answer until then. Default: 86400 (a day).
+        /// request gets the same answer until then. A request can ask for less with X-Kvdb-Idempotency-Ttl.
+        /// Default: 86400 (a day).
         idempotency_seconds: u64 = 86_400, "KVDB_IDEMPOTENCY_SECONDS", "SECONDS";
+        /// Maximum number of idempotency records in a bucket. Beyond it, requests with a new key are rejected.
+        /// Default: 100000000, enough for 1000 a second for a day.
+        idempotency_records_max: u64 = 100_000_000, "KVDB_IDEMPOTENCY_RECORDS_MAX", "N";
+        /// Maximum size of the idempotency records in a bucket, in bytes. Each has about 100 bytes and the
+        /// response. Default: 34359738368 (32 GiB).
+        idempotency_bytes_max: u64 = 32 << 30, "KVDB_IDEMPOTENCY_BYTES_MAX", "N";
         /// How a script call that arrives at a follower gets to the leader. Default: redirect.
         script_routing: ScriptRouting = ScriptRouting::Redirect, "KVDB_SCRIPT_ROUTING", "HOW";
         /// Maximum size of a value and of a request's body, in bytes. Default: 1048576 (1 MiB).
@@ -223,8 +236,8 @@ table! {
         write_buffer_bytes: usize = 32 << 20, "KVDB_WRITE_BUFFER_BYTES", "N";
         /// Memory for the state, in bytes: a cache of what was read, indexes, and changes that are not in a
         /// file yet. The changes are written to files when they take half of it. More memory makes reads of a
-        /// large state cheaper. Default: 67108864 (64 MiB).
-        state_memory_bytes: usize = 64 << 20, "KVDB_STATE_MEMORY_BYTES", "N";
+        /// large state cheaper. Default: an eighth of the memory of the machine or cgroup, from 64 MiB to 8 GiB.
+        state_memory_bytes: usize = state_memory(available_memory()), "KVDB_STATE_MEMORY_BYTES", "N";
         /// Maximum speed at which a snapshot is sent, and at which its receiver checks it, in bytes per
         /// second. With 0 there is no limit, but a leader pauses while clients write much. The receiver must
         /// finish before the log reaches `log-bytes-max`. Default: 0.

@@ -55,7 +55,8 @@ impl JobRunner<'_> {
         txn: &mut Transaction,
     ) -> Result<Created> {
         if let Some(idempotency_key) = &job.idempotency_key
-            && let Some(answer) = recorded_answer(txn, idempotency_key)?
+            && let Some(answer) =
+                recorded_answer(txn, idempotency_key, &self.executor.settings.idempotency)?
         {
             return Ok(Created::Earlier(answer));
         }
@@ -70,7 +71,7 @@ impl JobRunner<'_> {
                 txn,
                 idempotency_key,
                 &answer,
-                self.executor.settings.idempotency_seconds,
+                &self.executor.settings.idempotency,
             )?;
         }
         Ok(Created::Now(rows, answer))

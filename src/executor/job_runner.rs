@@ -45,7 +45,14 @@ impl JobRunner<'_> {
         }
         let earlier = match &job.idempotency_key {
             Some(idempotency_key) => {
-                answer_of_earlier_call(&job.request, idempotency_key, self.bucket_name, &mut txn)
+                let limits = &self.executor.settings.idempotency;
+                answer_of_earlier_call(
+                    &job.request,
+                    idempotency_key,
+                    limits,
+                    self.bucket_name,
+                    &mut txn,
+                )
             }
             None => Ok(None),
         };
@@ -93,7 +100,7 @@ impl JobRunner<'_> {
                 txn,
                 idempotency_key,
                 &answer,
-                self.executor.settings.idempotency_seconds,
+                &self.executor.settings.idempotency,
             )?;
         }
         self.executor.check_quotas(txn)?;
@@ -154,15 +161,12 @@ impl JobRunner<'_> {
 
     fn deletion(&self, job: &Job, answer: &Answer, now: u64) -> Result<Effect> {
         let directory = match &job.idempotency_key {
-            Some(idempotency_key) => {
-                let seconds = self.executor.settings.idempotency_seconds;
-                idempotency::record_rows(
-                    &idempotency_key.in_directory(self.bucket_name),
-                    answer,
-                    now,
-                    seconds,
-                )?
-            }
+            Some(idempotency_key) => idempotency::record_rows(
+                &idempotency_key.in_directory(self.bucket_name),
+                answer,
+                now,
+                &self.executor.settings.idempotency,
+            )?,
             None => Vec::new(),
         };
         Ok(Effect::DeleteBucket { directory })
@@ -243,6 +247,7 @@ fn replace_secret_key(patch: &PolicyPatch, txn: &mut Transaction) -> Result<Answ
 fn answer_of_earlier_call(
     request: &BucketRequest,
     idempotency_key: &IdempotencyKey,
+    limits: &idempotency::Limits,
     bucket: &str,
     txn: &mut Transaction,
 ) -> Result<Option<Answer>> {
@@ -263,16 +268,17 @@ fn answer_of_earlier_call(
         BucketRequest::ReplaceSecretKey(_) => {}
         BucketRequest::CreateBucket(..) | BucketRequest::Upkeep(_) => return Ok(None),
     }
-    recorded_answer(txn, idempotency_key)
+    recorded_answer(txn, idempotency_key, limits)
 }
 
 pub(super) fn recorded_answer(
     txn: &mut Transaction,
     idempotency_key: &IdempotencyKey,
+    limits: &idempotency::Limits,
 ) -> Result<Option<Answer>> {
     let answer = idempotency::find_answer(txn, idempotency_key)?;
     if answer.is_none() {
-        idempotency::check_capacity(txn)?;
+        idempotency::check_capacity(txn, limits)?;
     }
     Ok(answer)
 }

@@ -83,7 +83,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::clock::ClockAndRandom;
 use crate::error::{Error, Result};
-use crate::kv::{BucketId, IdempotencyKey, Transaction};
+use crate::kv::{BucketId, IdempotencyKey, Transaction, idempotency};
 use crate::raft::{ConfirmLeadership, Proposer};
 use crate::script;
 use crate::storage::State;
@@ -131,8 +131,8 @@ pub struct Settings {
     pub bucket_keys_max: u64,
     /// Bytes of keys and values that a bucket may hold; 0 means no limit.
     pub bucket_bytes_max: u64,
-    /// Seconds for which an answer stays recorded under its `Idempotency-Key`.
-    pub idempotency_seconds: u64,
+    /// Retention and limits of idempotency records.
+    pub idempotency: idempotency::Limits,
 }
 
 /// A request, with the `Idempotency-Key` that its caller gave it.

@@ -163,7 +163,7 @@ mod tests {
     ) -> Option<LoggedCommand> {
         let effect = Effect::Write(Vec::new());
         let command = Command { bucket, prev, id: own, now: 0, seed: 0, replaced: None, effect };
-        Some(LoggedCommand { term: 3, index, bytes: 0, command })
+        Some(LoggedCommand { term: 3, index, command })
     }
 
     /// Bucket 5, made by entry 5, among other buckets, blanks and conflicts. Its place after all, and the

@@ -72,6 +72,7 @@ use crate::raft::{LogStore, RaftGroup, SharedQuery};
 use crate::storage::State;
 use disk::Disk;
 
+pub use crate::raft::{Change, Commit, Kind};
 pub use disk::DISK;
 pub use host::Host;
 pub use integrity::Check;
@@ -81,7 +82,7 @@ pub use readonly::DryRun;
 pub use runner::{Next, Round, RunOn, Runner};
 pub use start::{refuse_lost_log, refuse_old_identity};
 pub use upkeep::TickRequest;
-pub use watch::{Change, Commit, Event, Kind, Reason, Watch};
+pub use watch::{Event, Reason, Watch};
 
 /// A node's part in a Raft group. Cheap to clone.
 #[derive(Clone)]
@@ -104,6 +105,8 @@ struct Inner {
     views: SharedQuery<(SharedView, u64)>,
     /// Bounds how many read the log's history at a time.
     history_readers: Arc<Semaphore>,
+    /// Bounds the batches of the log that watches hold.
+    history_batches: Arc<Semaphore>,
     disk: Disk,
     /// The last check of the data.
     check: Sender<Option<Check>>,

@@ -247,6 +247,7 @@ impl Group {
                         reason,
                         "the leader does not take this node for a member"
                     );
+                    self.0.raft.feed().interrupt();
                 }
                 Err(Error::NoLeader(reason))
             }

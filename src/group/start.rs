@@ -12,9 +12,10 @@ use super::disk::Disk;
 use super::readiness::{RETRY, Signs, keep_ready_term};
 use super::runner::{Next, RunOn, Runner};
 use super::{Group, Host, Inner, READ_INDEX};
-use crate::config::{Config, Task};
+use crate::config::{Config, Task, available_memory};
 use crate::error::{Error, Result};
 use crate::executor::{self, Executor, Readers, Settings, Stats};
+use crate::kv::idempotency;
 use crate::peer::Connector;
 use crate::raft::{
     LogStore, Proposer, RaftGroup, SharedQuery, StateMachine, Timing, applied_index,
@@ -30,6 +31,8 @@ const SLOW_AFTER: Duration = Duration::from_millis(5);
 const QUORUM_AGE_MAX: u64 = 3;
 /// Readers of the log's history at the same time: each keeps a thread and the disk busy, and sometimes the log.
 const HISTORY_READERS_MAX: usize = 4;
+/// Watches that hold a batch of the log, of up to a mebibyte, at the same time. Others wait to resume.
+const HISTORY_BATCHES_MAX: usize = 1024;
 
 impl Group {
     /// Opens the group's log and state in a data directory and starts everything that serves it.
@@ -40,6 +43,11 @@ impl Group {
         connector: Arc<Connector>,
         host: Arc<Host>,
     ) -> Result<Self> {
+        tracing::info!(
+            state_memory_bytes = config.state_memory_bytes,
+            available_memory_bytes = available_memory(),
+            "opening the state"
+        );
         let state = Arc::new(State::open(data, tuning(config))?);
         let log = LogStore::open(&data.log())?;
         refuse_lost_log(&state, &log)?;
@@ -84,6 +92,7 @@ impl Group {
             read_indexes: SharedQuery::default(),
             views: SharedQuery::default(),
             history_readers: Arc::new(Semaphore::new(HISTORY_READERS_MAX)),
+            history_batches: Arc::new(Semaphore::new(HISTORY_BATCHES_MAX)),
             disk: Disk::new(config),
             check: watch::Sender::new(None),
             renewals: AtomicU64::new(0),
@@ -224,6 +233,10 @@ fn settings(config: &Config) -> executor::Settings {
         },
         bucket_keys_max: config.bucket_keys_max,
         bucket_bytes_max: config.bucket_bytes_max,
-        idempotency_seconds: config.idempotency_seconds,
+        idempotency: idempotency::Limits {
+            seconds: config.idempotency_seconds,
+            records_max: config.idempotency_records_max,
+            bytes_max: config.idempotency_bytes_max,
+        },
     }
 }

@@ -8,31 +8,33 @@
 //! Any node serves any watch: revisions and the order of commands are the same everywhere.
 //!
 //! Invariants:
-//! - Commands follow each other without a gap: each names the one before it, or the watch ends.
-//! - Nothing is sent that the caller may not see. Permissions are judged again before a command is sent that changes
-//!   them, and at least every [`JUDGE_EVERY`].
-//! - A watch holds at most one batch of the log and what the feed queues for it.
+//! - No command under the prefix is skipped, or the watch ends.
+//! - Nothing is sent that the caller may not see. Permissions are checked again before a command that revokes any, when
+//!   the caller's token expires, and every [`JUDGE_EVERY`] while the watch is behind.
+//! - A watch holds at most one batch of the log. An idle one wakes only to report its revision.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tokio::sync::watch;
+use tokio::sync::{OwnedSemaphorePermit, watch};
 
 use super::Group;
 use super::history::{Place, STEP, reads_at};
 use super::integrity::until_damaged_is;
-use crate::encoding;
 use crate::error::{Error, Failure, Missing, Result};
 use crate::kv::{
-    BucketId, BucketName, Credential, Effect, Permission, Record, SharedView, Table, Transaction,
-    View, Write, grant, store, transaction,
+    BucketId, BucketName, Credential, Effect, Permission, Row, SharedView, Table, Transaction,
+    View, Write, grant, store, token, transaction,
 };
 use crate::raft::wire::LogId;
-use crate::raft::{LogRange, LoggedCommand, Subscription, applied_entry};
+use crate::raft::{
+    Commit, LogRange, LoggedCommand, Notice, Progress, Received, Subscription, applied_entry,
+    revocations,
+};
 
-/// Time after which the caller's permissions are judged again.
+/// Interval of permission checks for a watch that is behind, and so learns of revocations late.
 const JUDGE_EVERY: Duration = Duration::from_secs(1);
 /// Time of silence after which a watch sends the revision that it has reached.
 const AT_EVERY: Duration = Duration::from_secs(10);
@@ -41,42 +43,11 @@ const AT_EVERY: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug, PartialEq)]
 pub enum Event {
     /// A command that changed keys under the prefix.
-    Commit(Commit),
+    Commit(Arc<Commit>),
     /// Everything up to this revision has been sent.
     At(u64),
     /// Nothing more comes. Has the reason, and the revision up to which everything was sent.
     End(Reason, u64),
-}
-
-/// The changes of one command.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Commit {
-    /// The bucket's revision after it.
-    pub revision: u64,
-    /// The bucket's time, in milliseconds since 1970.
-    pub time: u64,
-    /// Its changes under the prefix, in the order of rows.
-    pub changes: Vec<Change>,
-}
-
-/// One changed key.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Change {
-    /// The key.
-    pub key: Bytes,
-    /// Its change.
-    pub kind: Kind,
-}
-
-/// The change of a key.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Kind {
-    /// Set to this record.
-    Set(Record),
-    /// Deleted.
-    Delete,
-    /// Expired.
-    Expire,
 }
 
 /// The reason for which a watch ends.
@@ -125,62 +96,34 @@ struct Follower {
     bucket: BucketId,
     prefix: Bytes,
     credential: Credential,
+    /// The ID of the credential, if it is a token.
+    token: Option<Bytes>,
 }
 
 impl Follower {
-    /// Fails unless the caller may list and read the keys that it follows. The error names the revision at which that was
-    /// judged.
-    fn judge(&self, view: SharedView, now: u64) -> std::result::Result<(), Failure> {
+    /// Fails unless the caller may list and read the keys that it follows. Returns the time at which its token expires. The
+    /// error names the revision of the check.
+    fn judge(&self, view: SharedView, now: u64) -> std::result::Result<Option<u64>, Failure> {
         let missing = || Error::not_found(Missing::Bucket, String::new());
         let mut txn = transaction::read_only(view, self.bucket, now)?.ok_or_else(missing)?;
         let revision = txn.read_revision();
         self.check(&mut txn).map_err(|error| Failure::at(revision, error))
     }
 
-    fn check(&self, txn: &mut Transaction) -> Result<()> {
+    fn check(&self, txn: &mut Transaction) -> Result<Option<u64>> {
         let grant = grant(txn, &self.credential)?;
         grant.check(Permission::Enumerate, &self.prefix)?;
-        grant.check(Permission::Read, &self.prefix)
+        grant.check(Permission::Read, &self.prefix)?;
+        self.credential.token_id().map_or(Ok(None), |id| token::valid_until(txn, id))
     }
 
-    /// Finds the changes of a command that are under the prefix.
-    fn changes(&self, effect: &Effect) -> Result<Vec<Change>> {
-        let mut changes = Vec::new();
-        for Write { row, value } in writes(effect) {
-            if row.table != Table::Key || !row.name.starts_with(&self.prefix) {
-                continue;
-            }
-            let kind = match value {
-                Some(value) => Kind::Set(encoding::decode("record", value)?),
-                None => removal(effect),
-            };
-            changes.push(Change { key: row.name.clone(), kind });
-        }
-        Ok(changes)
+    fn follows(&self, write: &Write) -> bool {
+        write.row.table == Table::Key && write.row.name.starts_with(&self.prefix)
     }
-}
 
-/// Returns the rows that a command writes in its own bucket.
-fn writes(effect: &Effect) -> &[Write] {
-    match effect {
-        Effect::Write(writes) | Effect::Sweep(writes) => writes,
-        Effect::CreateBucket { .. } | Effect::DeleteBucket { .. } => &[],
+    fn depends_on(&self, revoked: &Row) -> bool {
+        revoked.table == Table::Policy || self.token.as_ref() == Some(&revoked.name)
     }
-}
-
-/// Tells expired keys from deleted ones: only sweeps remove what has expired.
-fn removal(effect: &Effect) -> Kind {
-    match effect {
-        Effect::Sweep(_) => Kind::Expire,
-        Effect::Write(_) | Effect::CreateBucket { .. } | Effect::DeleteBucket { .. } => {
-            Kind::Delete
-        }
-    }
-}
-
-/// Returns true if a command may change permissions.
-fn changes_authority(effect: &Effect) -> bool {
-    writes(effect).iter().any(|write| matches!(write.row.table, Table::Policy | Table::Token))
 }
 
 /// The signs that this node serves no watches any more.
@@ -214,13 +157,17 @@ pub struct Watch {
     /// Commands that were read from the log, and the index up to which it was read.
     read: VecDeque<LoggedCommand>,
     read_to: u64,
+    read_permit: Option<OwnedSemaphorePermit>,
     feed: Subscription,
     /// True if the feed dropped this watch because it read too slowly.
     lapsed: bool,
     closing: Closing,
     /// Time of silence after which it sends the revision that it has reached.
     pub(crate) at_every: Duration,
+    /// The last time at which the caller was known to have access.
     judged: Instant,
+    /// The expiry of the caller's token, in milliseconds since 1970.
+    valid_until: Option<u64>,
     /// The time of the last event.
     told: Option<Instant>,
 }
@@ -239,15 +186,19 @@ impl Group {
         let missing = || Error::not_found(Missing::Bucket, bucket.as_str());
         let (view, now) = self.linearizable_view().await?;
         let id = store::bucket_id(&*view, bucket)?.ok_or_else(missing)?;
-        let follower = Follower { bucket: id, prefix, credential };
-        // The time of the view. If the wait for the revision takes long, permissions are judged again after it.
-        let judged = Instant::now();
+        let token = credential.token_id().map(|id| Bytes::copy_from_slice(id.as_bytes()));
+        // A copy, since a slice would keep the connection's buffer.
+        let prefix = Bytes::copy_from_slice(&prefix);
+        let follower = Follower { bucket: id, prefix, credential, token };
         follower.judge(view, now)?;
         self.wait_for_revision(bucket, since).await?;
-        let feed = self.0.raft.feed().subscribe(id);
+        let feed = self.0.raft.feed();
+        let feed = feed.subscribe(id, follower.prefix.clone(), follower.token.clone());
         // Taken after the subscription began: see `raft::Feed`.
         let view = self.0.state.view();
         let end = place(&*view, id)?.ok_or_else(missing)?;
+        // The feed reports only the revocations after this view.
+        let (judged, valid_until) = (Instant::now(), follower.judge(view.clone(), self.now_ms())?);
         let place = match since {
             Some(since) if since != end.revision => {
                 let applied = applied_entry(&*view)?;
@@ -263,6 +214,7 @@ impl Group {
             until: end.next,
             read: VecDeque::new(),
             read_to: place.next,
+            read_permit: None,
             feed,
             lapsed: false,
             closing: Closing {
@@ -271,6 +223,7 @@ impl Group {
             },
             at_every: AT_EVERY,
             judged,
+            valid_until,
             told: None,
         })
     }
@@ -320,6 +273,12 @@ fn next_entry(applied: Option<LogId>) -> u64 {
 }
 
 impl Watch {
+    /// The number of its bucket.
+    #[must_use]
+    pub fn bucket(&self) -> BucketId {
+        self.follower.bucket
+    }
+
     /// The revision up to which everything was sent.
     #[must_use]
     pub fn revision(&self) -> u64 {
@@ -343,43 +302,91 @@ impl Watch {
             if self.closing.is_due() || self.group.is_removed() {
                 return Err(Cut::End(Reason::Shutdown));
             }
-            if self.judged.elapsed() >= JUDGE_EVERY {
+            if self.judged.elapsed() >= JUDGE_EVERY || self.token_left().is_zero() {
                 self.judge()?;
             }
-            if self.told.is_none_or(|told| told.elapsed() >= self.at_every) {
+            if self.until_at().is_zero() {
+                if self.place.next >= self.until {
+                    self.skip_to(self.feed.progress());
+                }
                 return Ok(Event::At(self.place.revision));
             }
-            if let Some(logged) = self.take().await?
-                && let Some(commit) = self.pass(&logged)?
-            {
+            if let Some(commit) = self.step().await? {
                 return Ok(Event::Commit(commit));
             }
         }
     }
 
-    /// Waits for the next entry. Returns `None` if the caller should check the time, or if the source has changed.
-    async fn take(&mut self) -> std::result::Result<Option<Arc<LoggedCommand>>, Cut> {
+    fn token_left(&self) -> Duration {
+        let left = |until: u64| Duration::from_millis(until.saturating_sub(self.group.now_ms()));
+        self.valid_until.map_or(Duration::MAX, left)
+    }
+
+    fn until_at(&self) -> Duration {
+        self.told.map_or(Duration::ZERO, |told| self.at_every.saturating_sub(told.elapsed()))
+    }
+
+    /// Handles the next entry of the log or notice of the feed, or waits for one.
+    async fn step(&mut self) -> std::result::Result<Option<Arc<Commit>>, Cut> {
         if let Some(logged) = self.read.pop_front() {
-            return Ok(Some(Arc::new(logged)));
+            return self.pass(&logged);
+        }
+        if self.read_permit.take().is_some() {
+            self.read = VecDeque::new();
         }
         self.place.next = self.place.next.max(self.read_to);
         if self.place.next < self.until {
-            self.read_on().await?;
-            return Ok(None);
+            return self.read_on().await.map(|()| None);
         }
-        let told = tokio::select! {
+        match self.feed.receive() {
+            Received::Notice(notice) => match &*notice {
+                // The log had it already.
+                Notice::Command { after, .. } if after.next <= self.place.next => {}
+                Notice::Command { after, commit, revocations } => {
+                    self.place.revision = after.revision - 1;
+                    self.judge_before(revocations.iter())?;
+                    self.skip_to(Some(*after));
+                    return Ok(commit.clone());
+                }
+                Notice::Deleted(revision) => {
+                    self.place.revision = *revision;
+                    return Err(Cut::End(Reason::Deleted));
+                }
+                Notice::Gap(last) => {
+                    self.skip_to(*last);
+                    self.go_back().await?;
+                }
+            },
+            Received::Lagged => self.go_back().await?,
+            Received::Nothing => self.wait().await,
+        }
+        Ok(None)
+    }
+
+    async fn wait(&mut self) {
+        let time = self.until_at().min(self.token_left());
+        tokio::select! {
             biased;
-            () = self.closing.due() => return Err(Cut::End(Reason::Shutdown)),
-            told = tokio::time::timeout(JUDGE_EVERY, self.feed.next()) => told,
-        };
-        match told {
-            Ok(None) => self.go_back().await.map(|()| None),
-            told => Ok(told.ok().flatten()),
+            () = self.feed.ready() => {}
+            () = self.closing.due() => {}
+            () = tokio::time::sleep(time) => {}
+        }
+        // A revocation would have ended the wait.
+        self.judged = Instant::now();
+    }
+
+    /// Moves past commands that the feed has handled.
+    fn skip_to(&mut self, progress: Option<Progress>) {
+        if let Some(Progress { head, revision, next }) = progress
+            && next > self.place.next
+        {
+            self.place = Place { head, revision, next, ..self.place };
         }
     }
 
     /// Reads the next batch of the log.
     async fn read_on(&mut self) -> std::result::Result<(), Cut> {
+        self.read_permit = Arc::clone(&self.group.0.history_batches).acquire_owned().await.ok();
         let (log, bucket, from) = (self.group.0.log.clone(), self.follower.bucket, self.place.next);
         let to = self.until.min(from.saturating_add(STEP));
         let read = move || -> Result<LogRange> {
@@ -416,40 +423,39 @@ impl Watch {
         Ok(())
     }
 
-    /// Moves behind an entry, and returns its changes if it is a command of this bucket with changes under the prefix.
-    fn pass(&mut self, logged: &LoggedCommand) -> std::result::Result<Option<Commit>, Cut> {
-        if logged.index < self.place.next {
-            // The log had it already.
+    /// Moves behind an entry of the log, and returns its changes under the prefix.
+    fn pass(&mut self, logged: &LoggedCommand) -> std::result::Result<Option<Arc<Commit>>, Cut> {
+        let (mut after, command) = (self.place, &logged.command);
+        if !after.pass(logged) {
+            self.place = after;
             return Ok(None);
         }
-        let before = self.place;
-        if !self.place.pass(logged) {
-            let told = logged.index >= self.until;
-            // The feed has applied commands only. If this one does not follow the last, something between them is missing.
-            return if told { Err(Cut::End(Reason::Gone)) } else { Ok(None) };
-        }
-        let effect = &logged.command.effect;
-        if matches!(effect, Effect::DeleteBucket { .. }) {
+        self.judge_before(revocations(command))?;
+        self.place = after;
+        if matches!(command.effect, Effect::DeleteBucket { .. }) {
             return Err(Cut::End(Reason::Deleted));
         }
-        if changes_authority(effect) {
-            // A caller who loses access must not see this command.
-            self.judge().inspect_err(|_| self.place = before)?;
-        }
-        let changes = self.follower.changes(effect)?;
-        let revision = self.place.revision;
-        Ok((!changes.is_empty()).then_some(Commit { revision, time: logged.command.now, changes }))
+        let writes = command.effect.writes().iter().filter(|write| self.follower.follows(write));
+        Ok(Commit::of(command, after.revision, writes)?)
+    }
+
+    /// Checks the permissions if a command may revoke them: a caller who loses access must not see that command.
+    fn judge_before<'r>(
+        &mut self,
+        mut revoked: impl Iterator<Item = &'r Row>,
+    ) -> std::result::Result<(), Cut> {
+        if revoked.any(|row| self.follower.depends_on(row)) { self.judge() } else { Ok(()) }
     }
 
     /// Judges the caller's permissions in the current state.
     fn judge(&mut self) -> std::result::Result<(), Cut> {
         self.judged = Instant::now();
         let judged = self.follower.judge(self.group.0.state.view(), self.group.now_ms());
-        match judged.map_err(|failure| failure.error) {
-            Ok(()) => Ok(()),
-            Err(Error::Unauthorized(_) | Error::Forbidden(_)) => Err(Cut::End(Reason::Revoked)),
-            Err(Error::NotFound { what: Missing::Bucket, .. }) => Err(Cut::End(Reason::Deleted)),
-            Err(error) => Err(Cut::Failed(error)),
-        }
+        self.valid_until = judged.map_err(|failure| match failure.error {
+            Error::Unauthorized(_) | Error::Forbidden(_) => Cut::End(Reason::Revoked),
+            Error::NotFound { what: Missing::Bucket, .. } => Cut::End(Reason::Deleted),
+            error => Cut::Failed(error),
+        })?;
+        Ok(())
     }
 }

@@ -11,6 +11,7 @@ use super::leader::redirect::{redeem_ticket, redirect};
 use super::leader::route::{LeaderRetry, may_redirect, may_run_anywhere};
 use super::request::body::RequestBody;
 use super::request::head::RequestHead;
+use super::request::idempotency::read_retention;
 use super::request::names::Others;
 use super::response::Outcome;
 use super::server::state::ServerState;
@@ -72,6 +73,7 @@ fn check_head(server: &ServerState, head: &RequestHead, endpoint: &Endpoint) -> 
     if !endpoint.takes(&IF_MATCH) {
         head.check_unconditional()?;
     }
+    read_retention(head, server.idempotency_seconds)?;
     match endpoint.runs {
         Runs::Script => script_call::check(head).and_then(|()| redeem_ticket(server, head))?,
         Runs::Batch => batch::check(head).and_then(|()| redeem_ticket(server, head))?,

@@ -77,7 +77,9 @@ impl Service {
     #[must_use]
     pub fn new(node: Node, config: &Config) -> Self {
         metrics::start_at_zero(endpoints::all().map(|own| (own.metric, method_label(&own.method))));
-        Service(Arc::new(ServerState::new(node, config, openapi::document)))
+        metrics::observe_state_memory(config.state_memory_bytes);
+        let watches_max = config.watches_max.unwrap_or_else(connections::default_watches_max);
+        Service(Arc::new(ServerState::new(node, config, watches_max, openapi::document)))
     }
 
     /// Serves connections until `shutdown` is ready, then lets running requests end. With a certificate, they use TLS.
@@ -87,8 +89,9 @@ impl Service {
         tls: Option<Arc<Keys>>,
         shutdown: impl Future<Output = ()>,
     ) {
+        let watches_max = self.0.watches_max;
         let answer = move |request, origin| self.clone().answer(request, origin);
-        connections::serve(listener, tls, answer, shutdown).await;
+        connections::serve(listener, tls, watches_max, answer, shutdown).await;
     }
 
     /// The function that runs requests which other nodes forward to this one. They run as a client's do.

@@ -3,6 +3,7 @@
 mod admission;
 mod fuzz;
 mod parameters;
+mod retention;
 mod watch;
 
 use std::sync::Arc;
@@ -70,6 +71,14 @@ impl Edge {
         Edge { service, node, _directory: Arc::new(directory) }
     }
 
+    async fn restart(self, options: Options) -> Self {
+        self.node.shutdown().await.unwrap();
+        // The directory stays locked until the last handle of the node is dropped.
+        let copy = tempfile::tempdir().unwrap();
+        copy_all(&self._directory.path().join("data"), &copy.path().join("data"));
+        Edge::start_in(copy, options).await
+    }
+
     async fn answer(&self, line: &str, headers: &[(&str, &str)], body: &str) -> Response {
         let (method, uri) = line.split_once(' ').unwrap();
         let mut request = http::Request::builder().method(method).uri(uri);
@@ -94,6 +103,18 @@ impl Edge {
 
     async fn bucket(&self, form: &str) {
         assert_eq!(self.send("POST /", &[FORM], form).await.status, 201, "{form}");
+    }
+}
+
+fn copy_all(from: &std::path::Path, to: &std::path::Path) {
+    std::fs::create_dir(to).unwrap();
+    for entry in std::fs::read_dir(from).unwrap() {
+        let (from, name) = entry.map(|entry| (entry.path(), entry.file_name())).unwrap();
+        if from.is_dir() {
+            copy_all(&from, &to.join(name));
+        } else {
+            std::fs::copy(&from, to.join(name)).unwrap();
+        }
     }
 }
 

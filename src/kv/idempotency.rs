@@ -17,12 +17,23 @@ use sha2::{Digest, Sha256};
 use super::answer::Answer;
 use super::command::Write;
 use super::keyspace::Row;
-use super::limits::{IDEMPOTENCY_BYTES_MAX, IDEMPOTENCY_KEY_BYTES_MAX, IDEMPOTENCY_RECORDS_MAX};
+use super::limits::IDEMPOTENCY_KEY_BYTES_MAX;
 use super::policy::Credential;
 use super::transaction::Transaction;
 use crate::encoding;
 use crate::error::{Error, Result};
 use crate::mutant::{self, Mutant};
+
+/// The limits of a bucket's records, which the leader enforces.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// Retention, unless a call asks for a shorter one.
+    pub seconds: u64,
+    /// Maximum number of records.
+    pub records_max: u64,
+    /// Maximum bytes of records.
+    pub bytes_max: u64,
+}
 
 /// The idempotency key of a call, with a digest that tells other calls from it.
 #[derive(Clone, PartialEq, Eq)]
@@ -32,6 +43,8 @@ pub struct IdempotencyKey {
     digest: [u8; 32],
     /// A digest of the further inputs of a script, such as cookies.
     context: Option<String>,
+    /// The retention that the call asks for. A retry may ask for another, which changes nothing.
+    seconds: Option<u64>,
 }
 
 /// The context is stored as a last header of the response. So the record keeps the format and the digest of 0.2, and retries
@@ -58,7 +71,22 @@ impl IdempotencyKey {
         // No credential and an empty one are different.
         hash.update([u8::from(credential.secret().is_some())]);
         hash.update(credential.secret().unwrap_or_default());
-        Ok(IdempotencyKey { name: key.to_vec(), digest: hash.finalize().into(), context: None })
+        Ok(IdempotencyKey {
+            name: key.to_vec(),
+            digest: hash.finalize().into(),
+            context: None,
+            seconds: None,
+        })
+    }
+
+    /// Asks for a shorter retention.
+    #[must_use]
+    pub fn with_retention(self, seconds: Option<u64>) -> Self {
+        IdempotencyKey { seconds, ..self }
+    }
+
+    fn expires_at(&self, now: u64, limits: &Limits) -> u64 {
+        now.saturating_add(self.seconds.unwrap_or(limits.seconds).saturating_mul(1000))
     }
 
     /// Makes retries differ if these inputs of a script do.
@@ -139,10 +167,10 @@ pub(super) fn expires_at(row: &[u8]) -> Result<u64> {
 }
 
 /// Fails if the bucket has as many records as it may.
-pub fn check_capacity(txn: &Transaction) -> Result<()> {
+pub fn check_capacity(txn: &Transaction, limits: &Limits) -> Result<()> {
     let counts = txn.counts();
-    if counts.idempotency_records < IDEMPOTENCY_RECORDS_MAX
-        && counts.idempotency_bytes < IDEMPOTENCY_BYTES_MAX
+    if counts.idempotency_records < limits.records_max
+        && counts.idempotency_bytes < limits.bytes_max
     {
         return Ok(());
     }
@@ -155,25 +183,25 @@ pub fn record_rows(
     idempotency_key: &IdempotencyKey,
     answer: &Answer,
     now: u64,
-    seconds: u64,
+    limits: &Limits,
 ) -> Result<Vec<Write>> {
     let row = idempotency_key.row();
-    let expires_at = now.saturating_add(seconds.saturating_mul(1000));
+    let expires_at = idempotency_key.expires_at(now, limits);
     let record =
         IdempotencyRecord { digest: idempotency_key.digest, expires_at, answer: answer.clone() };
     let expiry = Write { row: Row::expiry(expires_at, &row), value: Some(Bytes::new()) };
     Ok(vec![expiry, Write { row, value: Some(encoding::encode(&record)?.into()) }])
 }
 
-/// Records an answer for a number of seconds.
+/// Records an answer.
 pub fn record_answer(
     txn: &mut Transaction,
     idempotency_key: &IdempotencyKey,
     answer: &Answer,
-    seconds: u64,
+    limits: &Limits,
 ) -> Result<()> {
     let row = idempotency_key.row();
-    let expires_at = txn.now().saturating_add(seconds.saturating_mul(1000));
+    let expires_at = idempotency_key.expires_at(txn.now(), limits);
     // An expired record that is not swept yet has an expiry row too, with its own time.
     let old: Option<IdempotencyRecord> = match txn.row(&row)? {
         Some(bytes) => Some(encoding::decode("recorded answer", &bytes)?),

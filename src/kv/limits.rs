@@ -51,7 +51,3 @@ pub const TOKEN_TTL_DEFAULT: u64 = 86_400;
 pub const TOKEN_PERMISSIONS_MAX: usize = 32;
 /// Maximum length of an `Idempotency-Key`, in bytes.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
-/// Maximum recorded answers in a bucket.
-pub const IDEMPOTENCY_RECORDS_MAX: u64 = 1_000_000;
-/// Maximum bytes of a bucket's recorded answers.
-pub const IDEMPOTENCY_BYTES_MAX: u64 = 256 << 20;

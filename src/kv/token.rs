@@ -186,6 +186,11 @@ fn find(txn: &mut Transaction, id: &str) -> Result<Option<Token>> {
     Ok(txn.is_alive(Some(token.expires_at)).then_some(token))
 }
 
+/// Returns the expiry time of a token, if it is valid.
+pub fn valid_until(txn: &mut Transaction, id: &str) -> Result<Option<u64>> {
+    Ok(find(txn, id)?.map(|token| token.expires_at))
+}
+
 /// The expiry time in a token's row.
 pub(super) fn expires_at(row: &[u8]) -> Result<u64> {
     Ok(encoding::decode::<Token>("token", row)?.expires_at)

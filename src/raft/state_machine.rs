@@ -47,13 +47,11 @@ use tokio::sync::watch;
 
 use super::applied::{Position, applied_entry, applied_index, read_applied};
 use super::compaction::Compaction;
-use super::feed::Feed;
-use super::log::LoggedCommand;
+use super::feed::{Applied, Feed};
 use super::types::{
     Entry, EntryPayload, LogId, Membership, Payload, Response, Snapshot, SnapshotMeta,
     StoredMembership, TypeConfig,
 };
-use super::wire;
 use crate::encoding;
 use crate::error::{Error, Result};
 use crate::kv::store::{cluster_version, parse_version};
@@ -166,21 +164,6 @@ impl StateMachine {
         }
     }
 
-    /// Publishes the applied commands of a batch; conflicts are left out.
-    fn publish(&self, entries: &[Entry], responses: &[Response]) -> Result<()> {
-        let mut applied = Vec::new();
-        for (entry, response) in entries.iter().zip(responses) {
-            if let EntryPayload::Normal(Payload(bytes)) = &entry.payload
-                && matches!(response, Response(Some(Outcome::Applied { .. })))
-            {
-                let id = wire::LogId::from(entry.log_id);
-                applied.push(LoggedCommand::decode(id.term, id.index, bytes)?);
-            }
-        }
-        self.feed.publish(applied);
-        Ok(())
-    }
-
     pub(super) async fn build_checkpoint(&self) -> Result<Snapshot<Arc<Checkpoint>>> {
         let installs = self.installs.load(Ordering::Acquire);
         let state = Arc::clone(&self.state);
@@ -224,6 +207,7 @@ impl StateMachine {
         let mut batch = self.state.batch();
         let mut position = Position::read(&batch)?;
         let mut responses = Vec::with_capacity(entries.len());
+        let mut applied = Vec::with_capacity(entries.len());
         for entry in entries {
             let id = entry.log_id();
             responses.push(match &entry.payload {
@@ -235,10 +219,11 @@ impl StateMachine {
                     let command: Command = encoding::decode_shared("command", bytes)?;
                     let term = id.committed_leader_id().term;
                     let outcome = kv::apply(&mut batch, term, id.index(), &command)?;
-                    if let (Outcome::Applied { .. }, Some(version)) =
-                        (outcome, command.cluster_version())
-                    {
-                        (self.before_version)(parse_version(version)?)?;
+                    if let Outcome::Applied { revision } = outcome {
+                        if let Some(version) = command.cluster_version() {
+                            (self.before_version)(parse_version(version)?)?;
+                        }
+                        applied.push(Applied { index: id.index(), revision, command });
                     }
                     Response(Some(outcome))
                 }
@@ -260,7 +245,7 @@ impl StateMachine {
         position.write(&mut batch)?;
         batch.commit()?;
         if self.feed.is_watched() {
-            self.publish(entries, &responses)?;
+            self.feed.publish(&applied);
         }
         if let Some(log_id) = position.log_id {
             self.applied.send_replace(log_id.index());

@@ -194,6 +194,7 @@ impl Connection {
         let mut output = std::mem::take(&mut self.output);
         output.clear();
         self.push_head(&mut output, request.method, path);
+        output.extend_from_slice(request.headers.as_bytes());
         // Writing to memory cannot fail.
         let _ = write!(output, "content-length: {}\r\n\r\n", request.body.len());
         output.extend_from_slice(&request.body);

@@ -19,6 +19,8 @@ pub struct Request {
     pub method: &'static str,
     /// The path with its query, encoded.
     pub path: String,
+    /// Header lines of this request alone, each with its CRLF.
+    pub headers: String,
     /// The body.
     pub body: Vec<u8>,
 }
@@ -28,6 +30,7 @@ impl Request {
     pub fn clear(&mut self) {
         self.method = "GET";
         self.path.clear();
+        self.headers.clear();
         self.body.clear();
     }
 }

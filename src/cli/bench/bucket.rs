@@ -164,7 +164,7 @@ impl BenchBucket {
         }
         text.push_str("]}");
         let path = paths::keys(&self.name).trim_end_matches('/').to_owned();
-        Request { method: "POST", path, body: text.into_bytes() }
+        Request { method: "POST", path, body: text.into_bytes(), ..Request::default() }
     }
 
     /// The path that takes many calls in one request.

@@ -17,7 +17,7 @@ use crate::kv::{Deleted, Results};
 const READ: Endpoint = Endpoint { needs: OWNER, runs: Runs::Replica, ..DEFAULT };
 const WRITE: Endpoint = Endpoint {
     method: Method::POST,
-    parameters: &[IDEMPOTENCY_KEY],
+    parameters: &[IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
     runs: Runs::Leader,
     limit: BodyLimit::fixed("a policy", 16 << 10),
     ..READ
@@ -27,7 +27,7 @@ const SET_KEY: Endpoint = Endpoint {
     summary: "Set a key to the body",
     method: Method::PUT,
     path: "/{bucket}/{key}",
-    parameters: &[TTL, IF_MATCH, IF_ABSENT, IDEMPOTENCY_KEY],
+    parameters: &[TTL, IF_MATCH, IF_ABSENT, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
     others: Others::Rejected(&["email", "from", "id", "source"]),
     needs: Needs::Bucket("`write`"),
     body: &[BYTES],
@@ -44,7 +44,7 @@ const DELETE_PREFIX: Endpoint = Endpoint {
     summary: "Delete all keys that have a prefix; with `limit`, up to 1000 of them atomically",
     method: Method::DELETE,
     path: "/-/buckets/{bucket}/keys",
-    parameters: &[DELETED_PREFIX, LIMIT, CURSOR, IDEMPOTENCY_KEY],
+    parameters: &[DELETED_PREFIX, LIMIT, CURSOR, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
     others: Others::AllRejected,
     advice: "To only count the keys, add `dry_run`",
     needs: Needs::Bucket("`delete` and `enumerate`"),
@@ -92,7 +92,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         id: "deleteKey",
         summary: "Delete a key, if it exists",
         method: Method::DELETE,
-        parameters: &[IF_MATCH, IF_ABSENT, IDEMPOTENCY_KEY],
+        parameters: &[IF_MATCH, IF_ABSENT, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
         others: Others::Rejected(&["email", "id", "source", "ttl"]),
         needs: Needs::Bucket("`delete`"),
         body: &[],
@@ -201,7 +201,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         id: "createBucket",
         summary: "Create a bucket",
         path: "/",
-        parameters: &[CREATION_KEY],
+        parameters: &[CREATION_KEY, IDEMPOTENCY_TTL],
         needs: Needs::Creator,
         body: &[
             media(FORM, "NewBucketForm", schema::of::<api::NewBucket>),

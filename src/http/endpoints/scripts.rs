@@ -29,7 +29,7 @@ const READ: Endpoint = Endpoint {
 };
 const WRITE: Endpoint = Endpoint {
     method: Method::POST,
-    parameters: &[IDEMPOTENCY_KEY],
+    parameters: &[IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
     runs: Runs::Leader,
     limit: BodyLimit::value("a request body"),
     ..READ
@@ -38,7 +38,7 @@ const RUN: Endpoint = Endpoint {
     id: "runScript",
     summary: "Run a script, which chooses the response; it finds the query in `kvdb.var`",
     method: Method::GET,
-    parameters: &[CONSISTENCY, MIN_REVISION, IDEMPOTENCY_KEY],
+    parameters: &[CONSISTENCY, MIN_REVISION, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
     needs: Needs::Bucket(
         "`execute`, if a token restricts scripts; the script has the caller's permissions",
     ),
@@ -111,7 +111,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         id: "putScript",
         summary: "Upload a script, and return its version",
         method: Method::PUT,
-        parameters: &[READONLY, RUN_AS, IDEMPOTENCY_KEY],
+        parameters: &[READONLY, RUN_AS, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
         body: &[TEXT],
         limit: SOURCE_LIMIT,
         returns: &[TEXT],
@@ -165,7 +165,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         summary: "Run each line of the body as a transaction of its own",
         method: Method::POST,
         needs: Needs::Bucket("the permissions of each line"),
-        parameters: &[RESUMABLE],
+        parameters: &[RESUMABLE, IDEMPOTENCY_TTL],
         others: Others::Passed,
         runs: Runs::Batch,
         body: &[Media { item: Some(("BatchRequest", data::batch_request)), ..LINES }],

@@ -21,6 +21,7 @@
 //! no piece within [`TAKE_TIME`] is cut off, with `end` behind the pieces that are on their way.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
@@ -28,13 +29,14 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
 use http::{HeaderName, HeaderValue, Method, StatusCode};
 use serde::Serialize;
-use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot};
 
 use crate::api::KeyValue;
 use crate::error::{Error, Failure, Result};
 use crate::group::{Change, Commit, Event, Kind, Reason, Watch};
 use crate::http::request::head::RequestHead;
 use crate::http::response::{self, Outcome};
+use crate::http::server::admission::BucketPermit;
 use crate::http::server::state::ServerState;
 use crate::kv::json::end_line;
 use crate::metrics::OpenWatch;
@@ -70,6 +72,7 @@ pub(crate) async fn watch(server: &ServerState, head: &RequestHead) -> Outcome {
         .watch(bucket, prefix, since, credential)
         .await
         .map_err(with_revision)?;
+    let permit = server.admission.admit_bucket_watch(watch.bucket(), permit)?;
     let revision = watch.revision();
     let (client, body) = open_stream(TAKE_TIME);
     tokio::spawn(send_events(watch, client, permit));
@@ -102,7 +105,7 @@ fn parse_since(head: &RequestHead) -> Result<Option<u64>> {
 }
 
 /// Sends the events of a watch, until it ends or the client is gone.
-async fn send_events(mut watch: Watch, mut client: Client, _permit: OwnedSemaphorePermit) {
+async fn send_events(mut watch: Watch, mut client: Client, _permit: BucketPermit) {
     let _open = OpenWatch::count();
     loop {
         let event = tokio::select! {
@@ -113,7 +116,7 @@ async fn send_events(mut watch: Watch, mut client: Client, _permit: OwnedSemapho
         let sent = match event {
             Ok(Event::Commit(commit)) => client.send_commit(&commit).await,
             Ok(Event::At(revision)) => client.send(format_at(revision)).await,
-            Ok(Event::End(reason, revision)) => return client.end(Vec::new(), reason, revision),
+            Ok(Event::End(reason, revision)) => return client.end(Bytes::new(), reason, revision),
             Err(error) => {
                 // The body breaks off, and the client resumes, here or at another node.
                 tracing::error!(target: "kvdb::http::watch", %error, "a watch failed");
@@ -123,8 +126,8 @@ async fn send_events(mut watch: Watch, mut client: Client, _permit: OwnedSemapho
         match sent {
             Ok(()) => {}
             Err(Unsent::Gone) => return,
-            Err(Unsent::Stuck(rest)) => {
-                return client.end(rest, Reason::Slow, watch.revision());
+            Err(Unsent::Stuck { rest, lacks_commit }) => {
+                return client.end(rest, Reason::Slow, watch.revision() - u64::from(lacks_commit));
             }
         }
     }
@@ -133,7 +136,7 @@ async fn send_events(mut watch: Watch, mut client: Client, _permit: OwnedSemapho
 /// The sending half of a watch's body.
 struct Client {
     pieces: mpsc::Sender<Bytes>,
-    last: oneshot::Sender<Bytes>,
+    last: oneshot::Sender<[Bytes; 2]>,
     time: Duration,
 }
 
@@ -141,8 +144,8 @@ struct Client {
 enum Unsent {
     /// The client has closed the connection.
     Gone,
-    /// The client does not read; this part of the event is left.
-    Stuck(Vec<u8>),
+    /// The client does not read, and `rest` is left. With `lacks_commit`, it ends within a command.
+    Stuck { rest: Bytes, lacks_commit: bool },
 }
 
 /// Returns both halves of a watch's body: pieces, then one last piece. The body ends with an error if the
@@ -151,44 +154,65 @@ fn open_stream(time: Duration) -> (Client, impl Stream<Item = io::Result<Bytes>>
     let (pieces, taken) = mpsc::channel(PIECES_MAX);
     let (last, end) = oneshot::channel();
     let taken = stream::unfold(taken, async |mut taken| Some((Ok(taken.recv().await?), taken)));
-    let end = async { end.await.map_err(|_| io::Error::other("the watch broke off")) };
-    (Client { pieces, last, time }, taken.chain(stream::once(end)))
+    let end = stream::once(end).flat_map(|end| {
+        stream::iter(match end {
+            Ok(last) => {
+                <[Bytes; 2]>::into_iter(last).filter(|piece| !piece.is_empty()).map(Ok).collect()
+            }
+            Err(_) => vec![Err(io::Error::other("the watch broke off"))],
+        })
+    });
+    (Client { pieces, last, time }, taken.chain(end))
 }
 
 impl Client {
-    async fn send(&mut self, text: Vec<u8>) -> std::result::Result<(), Unsent> {
-        let mut rest = Bytes::from(text);
+    async fn send(&mut self, text: impl Into<Bytes>) -> std::result::Result<(), Unsent> {
+        let mut rest: Bytes = text.into();
         while !rest.is_empty() {
             let slot = match tokio::time::timeout(self.time, self.pieces.reserve()).await {
                 Ok(slot) => slot.map_err(|_| Unsent::Gone)?,
-                Err(_) => return Err(Unsent::Stuck(rest.into())),
+                Err(_) => return Err(Unsent::Stuck { rest, lacks_commit: false }),
             };
             slot.send(rest.split_to(PIECE_BYTES.min(rest.len())));
         }
         Ok(())
     }
 
-    /// Sends the changes of a command, and its `commit`. Never holds much more than one piece as text.
-    async fn send_commit(&mut self, commit: &Commit) -> std::result::Result<(), Unsent> {
+    /// Sends the changes of a command, and its `commit`. Watches that share it encode it once; a single watch holds
+    /// little more than one piece as text.
+    async fn send_commit(&mut self, commit: &Arc<Commit>) -> std::result::Result<(), Unsent> {
+        if commit.text.get().is_some() || Arc::strong_count(commit) > 1 {
+            let text = commit.text.get_or_init(|| {
+                let mut text = Vec::new();
+                for change in &commit.changes {
+                    push_change(&mut text, change, commit.revision);
+                }
+                push_commit(&mut text, commit);
+                text.into()
+            });
+            return self.send(text.clone()).await;
+        }
         let mut text = Vec::new();
         for change in &commit.changes {
             push_change(&mut text, change, commit.revision);
             if text.len() >= PIECE_BYTES {
-                self.send(std::mem::take(&mut text)).await?;
+                self.send(std::mem::take(&mut text)).await.map_err(|unsent| match unsent {
+                    Unsent::Stuck { rest, .. } => Unsent::Stuck { rest, lacks_commit: true },
+                    Unsent::Gone => Unsent::Gone,
+                })?;
             }
         }
-        let Commit { revision, time, changes } = commit;
-        let data = CommitData { revision: *revision, changes: changes.len(), time: *time };
-        push_event(&mut text, "commit", Some(*revision), &data);
+        push_commit(&mut text, commit);
         self.send(text).await
     }
 
     /// Sends the last event, behind what is left of the one before it. It has a channel of its own, because
     /// that of the pieces may be full.
-    fn end(self, mut text: Vec<u8>, reason: Reason, revision: u64) {
+    fn end(self, rest: Bytes, reason: Reason, revision: u64) {
+        let mut text = Vec::new();
         push_event(&mut text, "end", None, &End { reason: reason.as_str(), revision });
         // Fails only if the client is gone.
-        let _ = self.last.send(text.into());
+        let _ = self.last.send([rest, text.into()]);
     }
 }
 
@@ -214,6 +238,11 @@ struct CommitData {
 struct End {
     reason: &'static str,
     revision: u64,
+}
+
+fn push_commit(text: &mut Vec<u8>, Commit { revision, time, changes, .. }: &Commit) {
+    let data = CommitData { revision: *revision, changes: changes.len(), time: *time };
+    push_event(text, "commit", Some(*revision), &data);
 }
 
 fn push_change(text: &mut Vec<u8>, change: &Change, revision: u64) {
@@ -301,6 +330,22 @@ mod tests {
         assert!(matches!(since("/b/?watch&since=5", Some("x")), Err(Error::Invalid(_))));
     }
 
+    fn commit_of(value: &[u8]) -> Arc<Commit> {
+        let changes = vec![set(b"k", value, None)];
+        Arc::new(Commit { revision: 8, time: 5, changes, text: Default::default() })
+    }
+
+    #[tokio::test]
+    async fn watches_that_share_a_commit_send_the_same_memory() {
+        let (commit, mut pieces) = (commit_of(b"v"), Vec::new());
+        for commit in [Arc::clone(&commit), commit, commit_of(b"v")] {
+            let (mut client, body) = open_stream(TIME);
+            assert!(client.send_commit(&commit).await.is_ok());
+            pieces.push(std::pin::pin!(body).next().await.unwrap().unwrap());
+        }
+        assert_eq!((pieces[0].as_ptr(), &pieces[0]), (pieces[1].as_ptr(), &pieces[2]));
+    }
+
     /// The time after which a client that takes nothing is cut off.
     const TIME: Duration = Duration::from_millis(300);
 
@@ -315,8 +360,9 @@ mod tests {
     async fn a_client_that_reads_nothing_is_cut_off_between_events() {
         let (mut client, body) = open_stream(TIME);
         let value = vec![b'v'; PIECE_BYTES * (PIECES_MAX + 3)];
-        let commit = Commit { revision: 8, time: 5, changes: vec![set(b"k", &value, None)] };
-        let Err(Unsent::Stuck(rest)) = client.send_commit(&commit).await else {
+        let commit = commit_of(&value);
+        let Err(Unsent::Stuck { rest, lacks_commit: true }) = client.send_commit(&commit).await
+        else {
             panic!("was sent")
         };
         client.end(rest, Reason::Slow, 7);
@@ -331,10 +377,10 @@ mod tests {
     async fn a_slow_client_gets_everything() {
         let (mut client, body) = open_stream(TIME);
         let value = vec![b'v'; PIECE_BYTES * 10];
-        let commit = Commit { revision: 8, time: 5, changes: vec![set(b"k", &value, None)] };
+        let commit = commit_of(&value);
         let sent = tokio::spawn(async move {
             assert!(client.send_commit(&commit).await.is_ok());
-            client.end(Vec::new(), Reason::Shutdown, 8);
+            client.end(Bytes::new(), Reason::Shutdown, 8);
         });
         let (text, whole) = all(body.then(async |piece| {
             tokio::time::sleep(TIME / 3).await;

@@ -8,7 +8,7 @@ use http::header::{ACCEPT, CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH};
 use sha2::{Digest, Sha256};
 
 use super::head::RequestHead;
-use crate::api::paths::{CREDENTIALS, IDEMPOTENCY_KEY};
+use crate::api::paths::{CREDENTIALS, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL};
 use crate::error::{Error, Result};
 use crate::kv::IdempotencyKey;
 
@@ -26,9 +26,27 @@ pub(crate) fn read_idempotency_key(
         (None, _) => Ok(None),
         (Some(_), Some(_)) => Err(Error::invalid("send one Idempotency-Key only")),
         (Some(key), None) => {
-            IdempotencyKey::new(key.as_bytes(), digest_request(head, body), &head.credential()?)
-                .map(Some)
+            let key = IdempotencyKey::new(
+                key.as_bytes(),
+                digest_request(head, body),
+                &head.credential()?,
+            )?;
+            Ok(Some(key.with_retention(read_retention(head, u64::MAX)?)))
         }
+    }
+}
+
+/// Returns the retention that a request asks for. More than `max` is rejected: a late retry would run again.
+pub(crate) fn read_retention(head: &RequestHead, max: u64) -> Result<Option<u64>> {
+    let mut values =
+        head.headers.get_all(const { HeaderName::from_static(IDEMPOTENCY_TTL) }).iter();
+    let Some(value) = values.next() else { return Ok(None) };
+    let seconds = value.to_str().ok().and_then(|text| text.parse().ok());
+    match seconds.filter(|seconds| (1..=max).contains(seconds) && values.next().is_none()) {
+        Some(seconds) => Ok(Some(seconds)),
+        None => Err(Error::invalid(format!(
+            "X-Kvdb-Idempotency-Ttl is one number of seconds, from 1 to {max} (--idempotency-seconds)"
+        ))),
     }
 }
 

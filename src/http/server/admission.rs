@@ -4,7 +4,7 @@
 //! on each of these:
 //!
 //! - lists that are read or sent at a time, and how many of them one bucket has. Another list waits a little.
-//! - open watches.
+//! - open watches, and how many of them one bucket has.
 //! - bytes of request bodies, counted as they arrive until the answer is made, and of large answers, counted
 //!   until they are sent.
 //!
@@ -32,8 +32,6 @@ const BUCKET_SHARE: usize = 4;
 const LIST_WAIT: Duration = Duration::from_secs(2);
 /// Maximum copies at a time: a base and its log, for one backup and for one that was just given up.
 const BACKUPS_MAX: usize = 4;
-/// Maximum open watches: each has a task, and holds events that are not sent yet.
-const WATCHES_MAX: usize = 1024;
 /// Maximum bytes of request bodies and of large answers at a time.
 const BODY_BYTES_MAX: usize = 256 << 20;
 /// Answers up to this size are not counted.
@@ -43,10 +41,12 @@ const ANSWER_BYTES_FREE: u64 = 64 << 10;
 #[derive(Debug)]
 pub(crate) struct Admission {
     lists: Arc<Semaphore>,
-    bucket_lists: BucketLists,
+    bucket_lists: BucketShares,
     list_wait: Duration,
     body_bytes: Arc<Semaphore>,
     watches: Arc<Semaphore>,
+    watches_max: usize,
+    bucket_watches: BucketShares,
     backups: Arc<Semaphore>,
 }
 
@@ -57,27 +57,35 @@ impl Default for Admission {
 }
 
 impl Admission {
-    /// Admits at most this many lists, and this many bytes of bodies.
+    /// Admits at most this many lists, this many bytes of bodies, and no watch.
     pub(crate) fn new(lists: usize, body_bytes: usize) -> Self {
         let semaphore = |permits| Arc::new(Semaphore::new(permits));
         Admission {
-            bucket_lists: BucketLists::new((lists / BUCKET_SHARE).max(1)),
+            bucket_lists: BucketShares::new((lists / BUCKET_SHARE).max(1)),
             lists: semaphore(lists),
             list_wait: LIST_WAIT,
             body_bytes: semaphore(body_bytes),
-            watches: semaphore(WATCHES_MAX),
+            watches: semaphore(0),
+            watches_max: 0,
+            bucket_watches: BucketShares::new(0),
             backups: semaphore(BACKUPS_MAX),
         }
     }
 
+    /// Admits this many watches, and this many of them for one bucket.
+    pub(crate) fn with_watches(self, watches_max: usize, of_bucket: usize) -> Self {
+        let watches = Arc::new(Semaphore::new(watches_max));
+        Admission { watches, watches_max, bucket_watches: BucketShares::new(of_bucket), ..self }
+    }
+
     /// Waits until one more list of a bucket may be read, for [`LIST_WAIT`] at most. To be called only after
     /// the caller was found to be authorised: otherwise strangers could hold all permits.
-    pub(crate) async fn admit_list(&self, bucket: BucketId) -> Result<ListPermit> {
+    pub(crate) async fn admit_list(&self, bucket: BucketId) -> Result<BucketPermit> {
         let permit = async {
             let claim = self.bucket_lists.claim(bucket);
             let of_bucket = claim.permits.clone().acquire_owned().await?;
             let of_node = self.lists.clone().acquire_owned().await?;
-            Ok::<_, AcquireError>(ListPermit { _permits: [of_node, of_bucket], _claim: claim })
+            Ok::<_, AcquireError>(BucketPermit { _permits: [of_node, of_bucket], _claim: claim })
         };
         match tokio::time::timeout(self.list_wait, permit).await {
             Ok(Ok(permit)) => Ok(permit),
@@ -88,8 +96,27 @@ impl Admission {
     /// Admits one more watch, at once or not at all. The watch holds the permit until it ends.
     pub(crate) fn admit_watch(&self) -> Result<OwnedSemaphorePermit> {
         self.watches.clone().try_acquire_owned().map_err(|_| {
-            Error::Overloaded(format!("{WATCHES_MAX} watches are open on this node: ask another"))
+            Error::Overloaded(format!(
+                "{} watches are open on this node: use another node, or raise --watches-max",
+                self.watches_max
+            ))
         })
+    }
+
+    /// Counts an admitted and authorised watch against its bucket's share.
+    pub(crate) fn admit_bucket_watch(
+        &self,
+        bucket: BucketId,
+        of_node: OwnedSemaphorePermit,
+    ) -> Result<BucketPermit> {
+        let claim = self.bucket_watches.claim(bucket);
+        let of_bucket = claim.permits.clone().try_acquire_owned().map_err(|_| {
+            Error::Overloaded(format!(
+                "{} watches of this bucket are open on this node: use another node, or raise --bucket-watches-max",
+                self.bucket_watches.max
+            ))
+        })?;
+        Ok(BucketPermit { _permits: [of_node, of_bucket], _claim: claim })
     }
 
     /// Admits one more copy for a backup, at once or not at all.
@@ -144,18 +171,18 @@ impl Admission {
     }
 }
 
-/// Permits one list to be read and sent, until it is dropped.
+/// Permits one list or watch, until it is dropped.
 #[derive(Debug)]
-pub(crate) struct ListPermit {
-    // Dropped before the claim, which removes the bucket's semaphore with its last list.
+pub(crate) struct BucketPermit {
+    // Dropped before the claim, which removes the bucket's semaphore with its last user.
     _permits: [OwnedSemaphorePermit; 2],
     _claim: BucketClaim,
 }
 
-/// The lists of each bucket that has any under way or waiting.
+/// A semaphore for each bucket whose permits are in use or awaited.
 #[derive(Clone, Debug)]
-struct BucketLists {
-    /// Maximum lists of one bucket at a time.
+struct BucketShares {
+    /// Permits of one bucket.
     max: usize,
     buckets: Arc<Mutex<HashMap<BucketId, BucketEntry>>>,
 }
@@ -163,13 +190,13 @@ struct BucketLists {
 #[derive(Debug)]
 struct BucketEntry {
     permits: Arc<Semaphore>,
-    /// Lists that are under way or waiting.
+    /// Requests that hold or await a permit.
     claims: usize,
 }
 
-impl BucketLists {
+impl BucketShares {
     fn new(max: usize) -> Self {
-        BucketLists { max, buckets: Arc::default() }
+        BucketShares { max, buckets: Arc::default() }
     }
 
     fn claim(&self, bucket: BucketId) -> BucketClaim {
@@ -177,21 +204,21 @@ impl BucketLists {
         let new = || BucketEntry { permits: Arc::new(Semaphore::new(self.max)), claims: 0 };
         let entry = buckets.entry(bucket).or_insert_with(new);
         entry.claims += 1;
-        BucketClaim { lists: self.clone(), bucket, permits: entry.permits.clone() }
+        BucketClaim { shares: self.clone(), bucket, permits: entry.permits.clone() }
     }
 }
 
-/// Keeps a bucket's entry while one of its lists is under way or waiting.
+/// Keeps a bucket's entry while a request holds or awaits one of its permits.
 #[derive(Debug)]
 struct BucketClaim {
-    lists: BucketLists,
+    shares: BucketShares,
     bucket: BucketId,
     permits: Arc<Semaphore>,
 }
 
 impl Drop for BucketClaim {
     fn drop(&mut self) {
-        let mut buckets = self.lists.buckets.lock();
+        let mut buckets = self.shares.buckets.lock();
         if let Some(entry) = buckets.get_mut(&self.bucket) {
             entry.claims -= 1;
             if entry.claims == 0 {
@@ -242,8 +269,8 @@ mod tests {
 
     #[test]
     fn open_watches_are_limited() {
-        let admission = Admission::default();
-        let mut open: Vec<_> = (0..WATCHES_MAX).map(|_| admission.admit_watch().unwrap()).collect();
+        let admission = Admission::default().with_watches(4, 3);
+        let mut open: Vec<_> = (0..4).map(|_| admission.admit_watch().unwrap()).collect();
         assert!(matches!(admission.admit_watch(), Err(Error::Overloaded(_))));
         open.pop();
         assert!(admission.admit_watch().is_ok());

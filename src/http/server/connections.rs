@@ -54,7 +54,11 @@ use crate::tls::{Keys, begins_with_tls};
 
 /// Released log filters name this target.
 const LOG: &str = "kvdb::http::serve";
-/// Maximum connections at a time, if the process may have enough files open.
+/// Minimum default of `--watches-max`. Over HTTP/2, many watches share a connection.
+const WATCHES_MIN: usize = 2048;
+/// Default of `--watches-max`, if the process may have enough files open.
+const WATCHES_DEFAULT: usize = 30_000;
+/// Maximum connections at a time besides those of watches, if the process may have enough files open.
 const CONNECTIONS_MAX: usize = 10_000;
 /// Files that the rest of the node needs at most. If the process may have fewer than twice as many, the rest of
 /// the node gets half.
@@ -103,26 +107,33 @@ struct Limits {
 }
 
 impl Limits {
-    /// The limits of a process that may have this many files open.
-    fn new(files: usize) -> Self {
+    /// The limits of a process that may have this many files and watches open.
+    fn new(files: usize, watches: usize) -> Self {
         let others = OTHER_FILES_MAX.min(files / 2);
-        let connections = CONNECTIONS_MAX.min(files - others);
+        let connections = (CONNECTIONS_MAX + watches).min(files - others);
         let connections = u32::try_from(connections).unwrap_or(u32::MAX);
         Limits { connections, unsent_time: UNSENT_TIME, finish_time: FINISH_TIME }
     }
+}
+
+/// Returns the default of `--watches-max`, which leaves a quarter of the connections to other requests.
+pub(crate) fn default_watches_max() -> usize {
+    let connections = Limits::new(open_files_max(), WATCHES_DEFAULT).connections as usize;
+    (connections / 4 * 3).clamp(WATCHES_MIN, WATCHES_DEFAULT)
 }
 
 /// Serves connections until `shutdown` is ready, then lets running requests end.
 pub(crate) async fn serve<A, F>(
     listener: TcpListener,
     tls: Option<Arc<Keys>>,
+    watches_max: usize,
     answer: A,
     shutdown: impl Future<Output = ()>,
 ) where
     A: Fn(http::Request<Body>, Origin) -> F + Clone + Send + 'static,
     F: Future<Output = Response> + Send + 'static,
 {
-    serve_within(Limits::new(open_files_max()), listener, tls, answer, shutdown).await;
+    serve_within(Limits::new(open_files_max(), watches_max), listener, tls, answer, shutdown).await;
 }
 
 async fn serve_within<A, F>(
@@ -427,7 +438,7 @@ mod tests {
         A: Fn(http::Request<Body>, Origin) -> F + Clone + Send + Sync + 'static,
         F: Future<Output = Response> + Send + 'static,
     {
-        start_within(Limits::new(1024), answer).await
+        start_within(Limits::new(1024, 0), answer).await
     }
 
     async fn start_within<A, F>(
@@ -542,7 +553,7 @@ mod tests {
             client
         };
         let clients: Vec<_> = (0..20).map(connect).collect();
-        serve_within(Limits::new(1024), listener, None, echo, async {}).await;
+        serve_within(Limits::new(1024, 0), listener, None, echo, async {}).await;
         for mut client in clients {
             let mut response = String::new();
             client.read_to_string(&mut response).unwrap();
@@ -565,7 +576,7 @@ mod tests {
         let keys = Keys::for_clients(files, false).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let limits = Limits::new(1024);
+        let limits = Limits::new(1024, 0);
         let served = tokio::spawn(serve_within(limits, listener, Some(keys), echo, async {}));
         tokio::time::sleep(Duration::from_millis(100)).await;
         let trusting = ClientFiles { ca: Some(path("ca.pem")), ..Default::default() };
@@ -580,7 +591,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_connection_beyond_the_limit_is_told_why() {
-        let limits = Limits { connections: 1, ..Limits::new(1024) };
+        let limits = Limits { connections: 1, ..Limits::new(1024, 0) };
         let (addr, _stop, _) = start_within(limits, echo).await;
         let idle = TcpStream::connect(addr).await.unwrap();
         // The server takes connections in their order.
@@ -595,7 +606,7 @@ mod tests {
 
     #[test]
     fn connections_leave_files_for_the_rest_of_the_node() {
-        let connections = |files| Limits::new(files).connections;
+        let connections = |files| Limits::new(files, 0).connections;
         assert_eq!([1024, 5000, 65_536].map(connections), [512, 2952, 10_000]);
     }
 
@@ -608,7 +619,7 @@ mod tests {
     #[tokio::test]
     async fn an_http2_client_that_takes_nothing_is_cut_off() {
         let time = Duration::from_millis(300);
-        let limits = Limits { unsent_time: time, finish_time: time, ..Limits::new(1024) };
+        let limits = Limits { unsent_time: time, finish_time: time, ..Limits::new(1024, 0) };
         let (addr, _stop, _) = start_within(limits, echo).await;
         let mut client = TcpStream::connect(addr).await.unwrap();
         let settings = http2_frame(4, 0, 0, &[0, 4, 0, 0, 0, 0]);

@@ -22,27 +22,38 @@ pub(crate) struct ServerState {
     pub(crate) create_buckets: CreateBuckets,
     /// Time to live, in seconds, of keys in a new bucket whose creator sets none.
     pub(crate) default_ttl: u64,
+    pub(crate) idempotency_seconds: u64,
     pub(crate) script_routing: ScriptRouting,
     pub(crate) trusted_proxies: Vec<IpNet>,
     /// The URL at which clients reach this node.
     pub(crate) url: String,
     pub(crate) admission: Arc<Admission>,
+    pub(crate) watches_max: usize,
     pub(crate) rates: Rates,
     /// Returns the OpenAPI document. Handlers cannot import it: it is made from the table that names them.
     pub(crate) openapi: fn() -> &'static str,
 }
 
 impl ServerState {
-    pub(crate) fn new(node: Node, config: &Config, openapi: fn() -> &'static str) -> Self {
+    pub(crate) fn new(
+        node: Node,
+        config: &Config,
+        watches_max: usize,
+        openapi: fn() -> &'static str,
+    ) -> Self {
+        let of_bucket = config.bucket_watches_max.unwrap_or(watches_max - watches_max / 4);
+        tracing::info!(watches_max, bucket_watches_max = of_bucket, "watch limits");
         ServerState {
             node,
             value_bytes_max: config.value_bytes_max,
             create_buckets: config.create_buckets,
             default_ttl: config.default_ttl,
+            idempotency_seconds: config.idempotency_seconds,
             script_routing: config.script_routing,
             trusted_proxies: config.trusted_proxies().unwrap_or_default(),
             url: config.advertise(),
-            admission: Arc::default(),
+            admission: Arc::new(Admission::default().with_watches(watches_max, of_bucket)),
+            watches_max,
             rates: Rates::new(config),
             openapi,
         }

@@ -9,7 +9,7 @@ async fn edge(lists: usize, body_bytes: usize) -> Edge {
     let mut edge = Edge::start(Options::default()).await;
     edge.bucket("id=b&secret_key=s").await;
     Arc::get_mut(&mut edge.service.0).unwrap().admission =
-        Arc::new(Admission::new(lists, body_bytes));
+        Arc::new(Admission::new(lists, body_bytes).with_watches(1, 1));
     edge
 }
 

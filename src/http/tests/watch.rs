@@ -1,6 +1,5 @@
 //! Watches, as a client sees them.
 
-use std::path::Path;
 use std::time::Duration;
 
 use axum::body::BodyDataStream;
@@ -133,11 +132,7 @@ async fn a_watch_resumes_after_a_restart_until_the_history_is_purged() {
     for value in ["2", "3"] {
         put(&edge, "k", value).await;
     }
-    edge.node.shutdown().await.unwrap();
-    // The directory stays locked until the last handle of the node is dropped.
-    let copy = tempfile::tempdir().unwrap();
-    copy_all(&edge._directory.path().join("data"), &copy.path().join("data"));
-    let edge = Edge::start_in(copy, Options::default()).await;
+    let edge = edge.restart(Options::default()).await;
     let id = first.to_string();
     let mut watch = Watch::open(&edge, "&since=0", &[("last-event-id", &id)]).await;
     let events = watch.events(5).await;
@@ -164,18 +159,20 @@ async fn a_watch_resumes_after_a_restart_until_the_history_is_purged() {
 
 /// The watch of a client that is gone must end.
 #[tokio::test(flavor = "multi_thread")]
-async fn watches_end_when_their_clients_are_gone() {
-    let edge = Edge::start(Options::default()).await;
-    edge.bucket("id=b").await;
+async fn watches_are_limited_by_bucket_and_node_until_their_clients_are_gone() {
+    let edge = Edge::start(Options { watches_max: Some(2000), ..Options::default() }).await;
     let mut open = Vec::new();
-    let full = loop {
-        let answer = edge.answer("GET /b/?watch", &[], "").await;
-        if answer.status() != 200 {
-            break answer.status();
+    for (bucket, all, option) in [("b", 1500, "--bucket-watches-max"), ("c", 2000, "--watches-max")]
+    {
+        edge.bucket(&format!("id={bucket}")).await;
+        let request = format!("GET /{bucket}/?watch");
+        while open.len() < all {
+            open.push(edge.answer(&request, &[], "").await);
         }
-        open.push(answer);
-    };
-    assert_eq!((full.as_u16(), open.len()), (503, 1024));
+        assert!(open.iter().all(|response| response.status() == 200));
+        let full = edge.ask(&request).await;
+        assert!(full.status == 503 && full.body.contains(option), "{}", full.body);
+    }
     drop(open);
     for _ in 0..1_000 {
         if edge.answer("GET /b/?watch", &[], "").await.status() == 200 {
@@ -186,14 +183,26 @@ async fn watches_end_when_their_clients_are_gone() {
     panic!("no watch is admitted");
 }
 
-fn copy_all(from: &Path, to: &Path) {
-    std::fs::create_dir(to).unwrap();
-    for entry in std::fs::read_dir(from).unwrap() {
-        let (from, name) = entry.map(|entry| (entry.path(), entry.file_name())).unwrap();
-        if from.is_dir() {
-            copy_all(&from, &to.join(name));
-        } else {
-            std::fs::copy(&from, to.join(name)).unwrap();
-        }
+#[tokio::test(flavor = "multi_thread")]
+async fn an_idle_watch_ends_when_its_token_expires_or_is_revoked() {
+    // No sweep deletes the expired token.
+    let rarely = Options { task_intervals: Some("expiry=1h".to_owned()), ..Options::default() };
+    let edge = Edge::start(rarely).await;
+    edge.bucket("id=b&secret_key=s&read_key=r&signing_key=g").await;
+    let mut watches = Vec::new();
+    for ttl in [600, 600, 3] {
+        let form = format!("permissions=read,enumerate&ttl={ttl}");
+        let created = edge.send("POST /b/tokens/?key=s", &[FORM], &form).await;
+        let token = created.body.trim().trim_start_matches("access_token=").to_owned();
+        let mut watch = Watch::open(&edge, &format!("&prefix=a&key={token}"), &[]).await;
+        assert!(watch.next().await.unwrap().starts_with("event: at"));
+        watches.push((token, watch));
     }
+    let id = watches[1].0.split_once('.').unwrap().0;
+    assert!(edge.ask(&format!("DELETE /b/tokens/{id}?key=s")).await.status < 300);
+    for (_, watch) in &mut watches[1..] {
+        assert!(watch.next().await.unwrap().starts_with(r#"event: end data: {"reason":"revoked""#));
+    }
+    put(&edge, "a?key=s", "1").await;
+    assert!(watches[0].1.next().await.unwrap().starts_with("event: set"));
 }

@@ -16,8 +16,6 @@ pub struct LoggedCommand {
     pub term: u64,
     /// The entry's index.
     pub index: u64,
-    /// Size of the encoded command.
-    pub bytes: usize,
     /// The command.
     pub command: Command,
 }
@@ -33,14 +31,6 @@ pub struct LogRange {
     pub commands: Vec<LoggedCommand>,
 }
 
-impl LoggedCommand {
-    /// Decodes the command of an entry.
-    pub(in crate::raft) fn decode(term: u64, index: u64, bytes: &[u8]) -> Result<Self> {
-        let command = encoding::decode("command", bytes)?;
-        Ok(LoggedCommand { term, index, bytes: bytes.len(), command })
-    }
-}
-
 impl LogStore {
     /// Reads the entries from index `from` to before `to`, as many as fit into one read. The result begins
     /// later if the first are purged, and is empty if there are none.
@@ -51,7 +41,8 @@ impl LogStore {
         for entry in entries {
             let LogId { term, index } = entry.log_id;
             if let Body::Command(bytes) = &entry.body {
-                range.commands.push(LoggedCommand::decode(term, index, bytes)?);
+                let command = encoding::decode("command", bytes)?;
+                range.commands.push(LoggedCommand { term, index, command });
             }
             range.to = index.saturating_add(1);
         }

@@ -10,8 +10,8 @@ use serde_json::Value;
 use super::help::Help;
 use super::{RELEASES, path, read, read_all};
 
-/// An option of the configuration whose default depends on the machine.
-const OF_THE_MACHINE: &str = "executor-threads";
+/// Options of the configuration whose defaults depend on the machine. They change speed only.
+const OF_THE_MACHINE: [&str; 2] = ["executor-threads", "state-memory-bytes"];
 
 /// Runs the binary, and returns what it printed.
 fn run(args: &[&str]) -> String {
@@ -124,7 +124,7 @@ fn check_configuration(release: &str, options: usize) {
     assert_eq!(then.len(), options);
     for (name, then) in &then {
         assert_eq!(from_file.get(name), Some(then), "`{name}` in the released file");
-        if name != OF_THE_MACHINE {
+        if !OF_THE_MACHINE.contains(&name.as_str()) {
             assert_eq!(defaults.get(name), Some(then), "the default of `{name}`");
         }
     }

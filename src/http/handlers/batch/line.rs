@@ -19,6 +19,7 @@ use crate::http::handlers::transaction::{
     OperationFields, parse_list, parse_step, parse_string, parse_value,
 };
 use crate::http::request::head::RequestHead;
+use crate::http::request::idempotency::read_retention;
 use crate::http::request::names::is_dry_run;
 use crate::http::request::query::Query;
 use crate::http::request::text::is_off;
@@ -32,6 +33,7 @@ const ONCE: &str = "idempotency_key";
 /// Makes calls of lines. Has all that the calls of a request share.
 pub(super) struct Parser {
     credential: Credential,
+    retention: Option<u64>,
     /// The path before a script's name.
     scripts: String,
     headers: Arc<[(String, String)]>,
@@ -52,6 +54,7 @@ impl Parser {
         let remote_addr = &head.origin.remote_addr;
         Ok(Parser {
             credential: head.credential()?,
+            retention: read_retention(head, server.idempotency_seconds)?,
             scripts: paths::scripts(bucket.as_str()),
             headers: script_headers(head),
             vars: script_vars(&head.query, &Query::default(), remote_addr),
@@ -81,7 +84,10 @@ impl Parser {
             Some(raw) => {
                 let key = string(ONCE, raw)?;
                 let digest = self.digest(&fields);
-                Some(IdempotencyKey::new(key.as_bytes(), digest, &self.credential)?)
+                Some(
+                    IdempotencyKey::new(key.as_bytes(), digest, &self.credential)?
+                        .with_retention(self.retention),
+                )
             }
             None => None,
         };

@@ -7,7 +7,7 @@ use super::query::ListQuery;
 use super::walk::{Position, Stop, walk};
 use super::writer::Writer;
 use crate::error::{Error, Result};
-use crate::http::server::admission::ListPermit;
+use crate::http::server::admission::BucketPermit;
 use crate::kv::Transaction;
 
 /// A list under way. To read some keys it moves to a blocking thread, and back.
@@ -17,11 +17,11 @@ pub(super) struct Listing {
     position: Position,
     pub(super) writer: Writer,
     /// Held until nothing reads or waits for this list, even if its client is gone before.
-    _permit: ListPermit,
+    _permit: BucketPermit,
 }
 
 impl Listing {
-    pub(super) fn new(txn: Transaction, query: ListQuery, permit: ListPermit) -> Self {
+    pub(super) fn new(txn: Transaction, query: ListQuery, permit: BucketPermit) -> Self {
         let (range, skip, left) = (query.range.clone(), query.skip, query.limit);
         let position = Position { range, skip, left, last: None };
         let writer = Writer::new(query.format);

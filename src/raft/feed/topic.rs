@@ -1,0 +1,143 @@
+//! The queue that all watches of one prefix share. Adding a notice costs the same for any number of readers.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::notice::Notice;
+
+/// Maximum number of notices in a queue.
+pub(super) const NOTICES_MAX: usize = 8192;
+/// Maximum bytes of notices in a queue. A single notice may be larger.
+pub(super) const BYTES_MAX: usize = 8 << 20;
+/// Maximum bytes of notices in all queues together.
+const ALL_BYTES_MAX: usize = 128 << 20;
+/// Capacity that an empty queue keeps.
+const IDLE_CAPACITY: usize = 16;
+
+/// The result of reading from a queue.
+#[derive(Debug)]
+pub enum Received {
+    /// The next notice.
+    Notice(Arc<Notice>),
+    /// The reader has all notices.
+    Nothing,
+    /// The queue overflowed and dropped the reader's next notice.
+    Lagged,
+}
+
+/// A queue of numbered notices. Each reader has a cursor, the number of its next notice.
+pub(super) struct Topic {
+    queue: Mutex<Queue>,
+    changed: Notify,
+    /// Bytes in all queues.
+    all_bytes: Arc<AtomicUsize>,
+}
+
+#[derive(Default)]
+struct Queue {
+    /// The number of the first slot.
+    first: u64,
+    slots: VecDeque<Slot>,
+    bytes: usize,
+    readers: usize,
+}
+
+struct Slot {
+    notice: Arc<Notice>,
+    bytes: usize,
+    /// Readers that have yet to take it.
+    unread: usize,
+}
+
+impl Queue {
+    fn end(&self) -> u64 {
+        self.first + self.slots.len() as u64
+    }
+}
+
+impl Topic {
+    pub(super) fn new(all_bytes: Arc<AtomicUsize>) -> Self {
+        Topic { queue: Mutex::default(), changed: Notify::new(), all_bytes }
+    }
+
+    /// Adds a reader, and returns its cursor.
+    pub(super) fn join(&self) -> u64 {
+        let mut queue = self.queue.lock();
+        queue.readers += 1;
+        queue.end()
+    }
+
+    /// Removes a reader. Returns true if it was the last.
+    pub(super) fn leave(&self, cursor: u64) -> bool {
+        let mut queue = self.queue.lock();
+        let read = cursor.saturating_sub(queue.first) as usize;
+        queue.slots.iter_mut().skip(read).for_each(|slot| slot.unread -= 1);
+        self.trim(&mut queue);
+        queue.readers -= 1;
+        queue.readers == 0
+    }
+
+    /// Appends a notice. A full queue drops its oldest ones.
+    pub(super) fn push(&self, notice: Arc<Notice>) {
+        let (bytes, mut queue) = (notice.bytes(), self.queue.lock());
+        while !queue.slots.is_empty()
+            && (queue.slots.len() >= NOTICES_MAX
+                || queue.bytes + bytes > BYTES_MAX
+                || self.all_bytes.load(Ordering::Relaxed) + bytes > ALL_BYTES_MAX)
+        {
+            self.pop(&mut queue);
+        }
+        let unread = queue.readers;
+        queue.slots.push_back(Slot { notice, bytes, unread });
+        queue.bytes += bytes;
+        self.all_bytes.fetch_add(bytes, Ordering::Relaxed);
+        drop(queue);
+        self.changed.notify_waiters();
+    }
+
+    /// Takes a reader's next notice, and advances its cursor.
+    pub(super) fn receive(&self, cursor: &mut u64) -> Received {
+        let mut queue = self.queue.lock();
+        let Some(read) = cursor.checked_sub(queue.first) else { return Received::Lagged };
+        let Some(slot) = queue.slots.get_mut(read as usize) else { return Received::Nothing };
+        slot.unread -= 1;
+        *cursor += 1;
+        let notice = Arc::clone(&slot.notice);
+        self.trim(&mut queue);
+        Received::Notice(notice)
+    }
+
+    pub(super) fn is_at_end(&self, cursor: u64) -> bool {
+        self.queue.lock().end() == cursor
+    }
+
+    /// Waits until there is a notice at a cursor.
+    pub(super) async fn ready(&self, cursor: u64) {
+        let changed = self.changed.notified();
+        if self.is_at_end(cursor) {
+            changed.await;
+        }
+    }
+
+    /// Drops the notices that all readers have taken.
+    fn trim(&self, queue: &mut Queue) {
+        while queue.slots.front().is_some_and(|slot| slot.unread == 0) {
+            self.pop(queue);
+        }
+        if queue.slots.is_empty() {
+            queue.slots.shrink_to(IDLE_CAPACITY);
+        }
+    }
+
+    fn pop(&self, queue: &mut Queue) {
+        if let Some(slot) = queue.slots.pop_front() {
+            queue.first += 1;
+            queue.bytes -= slot.bytes;
+            self.all_bytes.fetch_sub(slot.bytes, Ordering::Relaxed);
+        }
+    }
+}
