@@ -291,16 +291,24 @@ BENCH_PROFILE := $(if $(filter command,$(origin PROFILE)),$(PROFILE),release)
 BENCH := $(CARGO_TARGET_DIR)/$(BENCH_PROFILE)/bench
 
 .PHONY: setup-bench
-setup-bench: setup setup-release
+setup-bench: setup
 	@deploy/setup.sh --bench
-	@deploy/setup.sh --released-fast
+	@deploy/tools.sh conda valkey-server 9.0 || echo 'setup: install Valkey 9 or micromamba, or its rows will fail' >&2
+
+.PHONY: build-bench
+build-bench: setup setup-release
 	@$(call profile_flags,$(BENCH_PROFILE)) $(RELEASE_CARGO) build --locked --workspace --bin kvdb --bin bench --profile $(BENCH_PROFILE)
 
 .PHONY: bench
-bench: setup-bench ## Compare KVdb with etcd and Redis, three quarters of an hour; QUICK=1: minutes, ROWS=a,b ROUNDS=n SECONDS=n
+bench: setup-bench build-bench ## Compare KVdb with etcd and Valkey, about an hour; QUICK=1: minutes, ROWS=a,b ROUNDS=n SECONDS=n
+	@$(if $(or $(findstring released,$(ROWS)),$(if $(ROWS),,all)),deploy/setup.sh --released-fast)
 	@# make forwards signals to the process that it started: `exec` makes that the benchmark, not a shell.
 	@exec env KVDB_BIN=$(CARGO_TARGET_DIR)/$(BENCH_PROFILE)/kvdb KVDB_RELEASED=$(KVDB_RELEASED_FAST) $(BENCH) run $(if $(QUICK),--quick) \
 		$(call comma_flag,ROWS,rows) $(call comma_flag,ROUNDS,rounds) $(call comma_flag,SECONDS,seconds)
+
+.PHONY: soak
+soak: build-bench ## Check that throughput, latency, memory and disk do not drift under load, 30 minutes; MINUTES=n
+	@exec env KVDB_BIN=$(CARGO_TARGET_DIR)/$(BENCH_PROFILE)/kvdb $(BENCH) soak $(call comma_flag,MINUTES,minutes)
 
 .PHONY: bench-rows
 bench-rows: setup ## List the rows of `make bench`

@@ -19,7 +19,7 @@
 #        deploy/setup.sh --package  install the tools that make packages and images
 #        deploy/setup.sh --deploy   install the tools that test them
 #        deploy/setup.sh --released build the released binaries that tests run beside the present one
-#        deploy/setup.sh --released-fast  0.1 with every optimisation, for `make bench`
+#        deploy/setup.sh --released-fast  0.2 with every optimisation, for `make bench`
 #
 # environment: KVDB_CACHE           directory for RocksDB and the target directory (~/.cache/kvdb)
 #              CARGO_TARGET_DIR     use this target directory instead
@@ -35,7 +35,7 @@ release_lib_dir="$cache/rocksdb-$version-1"
 # The releases, each with its commit.
 releases=(0.1:e8344d4 0.2:76e9548)
 released_dir="${KVDB_RELEASES:-$cache/released}"
-released_fast="$cache/released/kvdb-e8344d4-optimised"
+released_fast="$cache/released/kvdb-0.2-optimised"
 
 say() { printf 'setup: %s\n' "$*" >&2; }
 die() { say "$*"; exit 1; }
@@ -138,11 +138,10 @@ install_lint() {
 
 has_venv() { python3 -c 'import ensurepip' 2>/dev/null; }
 
-# etcd, Redis and Tarantool. The benchmark starts them itself, with its own ports and data.
+# etcd, Tarantool and nginx. The benchmark starts them itself, with its own ports and data.
 install_bench() {
     local missing=()
     command -v etcd         >/dev/null || missing+=(etcd-server)
-    command -v redis-server >/dev/null || missing+=(redis-server)
     command -v tarantool    >/dev/null || missing+=(tarantool)
     has_server nginx                   || missing+=(nginx-light)
     [ ${#missing[@]} -eq 0 ] && return
@@ -185,7 +184,7 @@ install_each() {
 # Prints the systemd services that exist, of those that come with the packages above.
 services() {
     command -v systemctl >/dev/null || return 0
-    systemctl list-unit-files --no-legend {caddy,etcd,haproxy,nginx,prometheus,redis-server,tarantool}.service \
+    systemctl list-unit-files --no-legend {caddy,etcd,haproxy,nginx,prometheus,tarantool}.service \
         2>/dev/null | cut -d ' ' -f 1 || true
 }
 
@@ -222,7 +221,7 @@ without_services() (
 # takes the dependencies that the present version has compiled, and leaves the present binaries alone.
 # usage: build_released FILE PROFILE COMMIT
 build_released() {
-    local file=$1 profile=$2 release=$3 source="$cache/released/source" target="$cache/released/target" pair
+    local file=$1 profile=$2 release=$3 source="$cache/released/source" target="$cache/released/target" pair flags
     [ -x "$file" ] && return
     if ! git cat-file -e "$release^{commit}" 2>/dev/null; then
         say "what needs an older version will be left out: this clone lacks commit $release (git fetch --unshallow)"
@@ -241,6 +240,9 @@ build_released() {
         fi
         export CARGO_BUILD_BUILD_DIR="$CARGO_TARGET_DIR" CARGO_TARGET_DIR="$target"
         cd "$source"
+        # With its own training profile, as it was shipped.
+        [ "$profile" != release ] || flags=$(deploy/profile.sh)
+        [ -z "${flags:-}" ] || export RUSTFLAGS="$flags"
         cargo build --locked --workspace --bin kvdb --profile "$profile"
     )
     cp "$target/$profile/kvdb" "$file.tmp"
@@ -368,7 +370,7 @@ case "${1:-}" in
     --package) install_package; exit 0 ;;
     --deploy) install_deploy; exit 0 ;;
     --released) build_released_for_tests; exit 0 ;;
-    --released-fast) build_released "$released_fast" release e8344d4; exit 0 ;;
+    --released-fast) build_released "$released_fast" release 76e9548; exit 0 ;;
 esac
 
 install_packages

@@ -12,7 +12,7 @@ say() { printf 'setup: %s\n' "$*" >&2; }
 
 install_conda() {
     local name=$1 version=$2 found
-    found=$("$name" --version 2>/dev/null | sed -n '1s/^[^ ]* v\?\([0-9.]*\).*/\1/p') || true
+    found=$("$name" --version 2>/dev/null | sed -n '1s/^[^ ]* \(server v=\|v\)\?\([0-9.]*\).*/\2/p') || true
     printf '%s\n' "$version" "${found:-0}" | sort --version-sort --check=quiet && return
     command -v micromamba >/dev/null || return 1
     mkdir -p "$tools/bin"

@@ -14,13 +14,13 @@ use bench::report;
 use bench::results::{Results, RowResult, RunSettings};
 use bench::rows::{self, COSTS, Measured, Row, Selection};
 use bench::settings::Settings;
-use bench::supervise;
 use bench::testbed::Testbed;
+use bench::{soak, supervise};
 use clap::{Args, Parser, Subcommand};
 use cluster_tests::process::binary;
 use cluster_tests::scenario::Scenario;
 
-/// Measures KVdb beside etcd and Redis: the same load, on the same machine, one after the other.
+/// Measures KVdb beside etcd and Valkey: the same load, on the same machine, one after the other.
 ///
 /// Prints a line for each row when it is done: `name ours peer ratio target ok|short`. Progress goes to
 /// stderr. The exit status is 0 if all rows were measured, 1 if one could not be measured, 2 for wrong
@@ -32,6 +32,7 @@ use cluster_tests::scenario::Scenario;
 ///   bench run --quick                   everything within minutes, with less data
 ///   bench run --rows put-grpc,restart --rounds 9
 ///   bench docs .kvdb/bench/results.json generates the document again; edit its template and build before
+///   bench soak --minutes 10             sustained load; exits with 1 if a figure drifts
 ///   bench rows                          lists the rows
 #[derive(Parser)]
 #[command(verbatim_doc_comment)]
@@ -44,6 +45,12 @@ struct Cli {
 enum Action {
     /// Measures rows.
     Run(RunArgs),
+    /// Runs sustained load, and checks that throughput, latency, memory and disk stay within 20 %.
+    Soak {
+        /// Duration. The last sixth is compared with the second.
+        #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..=1440))]
+        minutes: u32,
+    },
     /// Lists the rows with descriptions and targets.
     Rows,
     /// Writes the document and the plots from stored results.
@@ -99,6 +106,14 @@ impl RunArgs {
 pub(crate) fn main() -> Result<ExitCode, String> {
     match Cli::parse().command {
         Action::Run(args) => run(&args),
+        Action::Soak { minutes } => supervised(&default_dir(), Settings::FULL, |mut testbed| {
+            let is_steady = soak::run(&mut testbed, minutes, |line| println!("{line}"))?;
+            println!(
+                "{}",
+                if is_steady { "ok" } else { "FAILED: a figure drifted by more than 20 %" }
+            );
+            Ok(is_steady)
+        }),
         Action::Rows => {
             for row in rows::ROWS {
                 let target = row.result(Ok(Measured::default())).target_text();
@@ -124,14 +139,27 @@ fn docs() -> PathBuf {
 fn run(args: &RunArgs) -> Result<ExitCode, String> {
     let settings = args.settings()?;
     let selection = rows::select(&args.rows)?;
-    let dir = args.dir.clone().unwrap_or_else(|| Scenario::checkout().join(".kvdb/bench"));
+    let dir = args.dir.clone().unwrap_or_else(default_dir);
+    supervised(&dir, settings, |testbed| measure_all(args, &selection, testbed, &dir))
+}
+
+fn default_dir() -> PathBuf {
+    Scenario::checkout().join(".kvdb/bench")
+}
+
+/// Runs work in a worker process, and cleans up after it. The work returns true if it succeeded.
+fn supervised(
+    dir: &Path,
+    settings: Settings,
+    work: impl FnOnce(Testbed) -> Result<bool, String>,
+) -> Result<ExitCode, String> {
     match supervise::worker_data_dir()? {
-        None => supervise::supervise(&dir).map(|code| u8::try_from(code).unwrap_or(1).into()),
-        Some(data) => {
-            let testbed = Testbed::new(settings, &data)?;
-            let all = measure_all(args, &selection, testbed, &dir)?;
-            Ok(if all { ExitCode::SUCCESS } else { ExitCode::FAILURE })
-        }
+        None => supervise::supervise(dir).map(|code| u8::try_from(code).unwrap_or(1).into()),
+        Some(data) => Ok(if work(Testbed::new(settings, &data)?)? {
+            ExitCode::SUCCESS
+        } else {
+            ExitCode::FAILURE
+        }),
     }
 }
 
@@ -218,7 +246,7 @@ fn measure(row: &Row, testbed: &mut Testbed) -> RowResult {
 fn versions() -> Vec<(String, String)> {
     let ours = machine::version(&binary()).unwrap_or_default();
     let mut all = vec![("ours".to_owned(), ours)];
-    for name in ["etcd", "redis-server", "tarantool"] {
+    for name in ["etcd", "valkey-server", "tarantool"] {
         let version = find_program(name).and_then(|path| machine::version(&path));
         all.push((name.to_owned(), version.unwrap_or_else(|| "not installed".to_owned())));
     }

@@ -1,4 +1,4 @@
-//! Estimates how long a run takes: for the person who waits, and to keep `QUICK=1` below six minutes.
+//! Estimates how long a run takes: for the person who waits, and to keep `QUICK=1` below seven minutes.
 //!
 //! The times beside the load itself were measured on two cores. Another machine is slower or faster by some
 //! factor, which the estimate learns while rows are done.
@@ -45,7 +45,7 @@ const fn sized(
 const EXPECTED_TIMES: &[ExpectedTime] = &[
     // The first row also starts KVdb and etcd, and fills them.
     rate("transfer-etcd", 10.0, 2.0),
-    rate("transfer-redis", 3.0, 2.0),
+    rate("transfer-valkey", 3.0, 2.0),
     rate("transfer-tarantool", 2.0, 2.0),
     rate("put-grpc", 0.0, 2.0),
     rate("put-gateway", 0.0, 2.0),
@@ -59,7 +59,7 @@ const EXPECTED_TIMES: &[ExpectedTime] = &[
     rate("get-released", 0.0, 2.0),
     rate("put-stream", 0.0, 2.0),
     rate("transfer-stream", 0.0, 2.0),
-    rate("stream-redis", 2.0, 2.0),
+    rate("stream-valkey", 2.0, 2.0),
     rate("stream-skewed", 1.0, 2.0),
     rate("put-256-clients", 0.0, 2.0),
     rate("put-1024-clients", 0.0, 2.0),
@@ -76,6 +76,15 @@ const EXPECTED_TIMES: &[ExpectedTime] = &[
     sized("put-p99", (12.0, 4.0), 2.0, (0.0, 0.0), usize::MAX),
     sized("mixed-p99", (0.0, 0.0), 1.0, (8.0, 0.0), usize::MAX),
     sized("slow-script", (7.0, 3.0), 2.0, (0.0, 0.0), usize::MAX),
+    rate("watch-1000", 0.0, 2.0),
+    sized("watch-10000", (0.0, 0.0), 2.0, (2.0, 2.0), usize::MAX),
+    sized("watch-fanout", (0.0, 0.0), 1.0, (2.0, 2.0), usize::MAX),
+    sized("watch-memory", (4.0, 4.0), 0.0, (0.0, 0.0), 1),
+    rate("put-spread", 2.0, 2.0),
+    rate("transfer-spread", 2.0, 2.0),
+    sized("put-idempotent", (50.0, 5.0), 2.0, (0.0, 0.0), usize::MAX),
+    sized("expiry", (25.0, 6.0), 0.0, (0.0, 0.0), 1),
+    sized("idle-buckets", (45.0, 6.0), 0.0, (0.0, 0.0), 1),
     sized("outage", (0.0, 0.0), 0.0, (17.0, 17.0), usize::MAX),
     sized("memory", (130.0, 25.0), 0.0, (1.0, 1.0), 1),
     sized("restart", (0.0, 0.0), 0.0, (20.0, 5.0), 5),
@@ -143,15 +152,15 @@ mod tests {
     use super::*;
     use crate::rows::ROWS;
 
-    /// The promised six minutes of a quick run, less a fifth for a busy machine.
-    const QUICK_MAX: f64 = 360.0 * 0.8;
+    /// The promised seven minutes of a quick run, less a fifth for a busy machine.
+    const QUICK_MAX: f64 = 420.0 * 0.8;
 
     fn settings(quick: bool) -> Settings {
         if quick { Settings::QUICK } else { Settings::FULL }
     }
 
     #[test]
-    fn a_quick_run_of_all_rows_ends_in_less_than_six_minutes() {
+    fn a_quick_run_of_all_rows_ends_in_less_than_seven_minutes() {
         let settings = settings(true);
         let names = ROWS.iter().map(|row| row.name).chain([COSTS]);
         let all: f64 = names.map(|name| seconds(name, &settings)).sum();

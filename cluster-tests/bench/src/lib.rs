@@ -42,6 +42,7 @@ pub mod costs;
 pub mod estimate;
 pub mod report;
 pub mod rows;
+pub mod soak;
 
 // Instructions of the pieces of a call.
 pub mod instructions;

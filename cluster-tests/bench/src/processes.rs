@@ -16,8 +16,7 @@ pub fn find_program(name: &str) -> Option<PathBuf> {
 
 /// Finds a program in `PATH`, or says how to install it.
 pub fn require_program(name: &str) -> Result<PathBuf, String> {
-    find_program(name)
-        .ok_or_else(|| format!("`{name}` is not installed: `deploy/setup.sh --bench` does it"))
+    find_program(name).ok_or_else(|| format!("`{name}` is not installed: `make bench` installs it"))
 }
 
 /// Returns the words to put before a program's name so that the program dies with the thread that starts it;

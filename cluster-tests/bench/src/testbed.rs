@@ -15,13 +15,13 @@ use tokio::runtime::Runtime;
 
 use crate::clients::etcd_gateway::GatewayPuts;
 use crate::clients::kvdb_http::{self, BANK, KvdbRequests, VALUES};
-use crate::clients::redis::{PipelinedRedisClient, RedisClient, RedisCommands};
 use crate::clients::tarantool::TarantoolClient;
+use crate::clients::valkey::{PipelinedValkeyClient, ValkeyClient, ValkeyCommands};
 use crate::clients::{Operation, RandomData};
 use crate::databases::etcd::EtcdCluster;
 use crate::databases::kvdb::KvdbCluster;
-use crate::databases::redis::RedisServers;
 use crate::databases::tarantool::TarantoolServer;
+use crate::databases::valkey::ValkeyServers;
 use crate::databases::{DatabaseCluster, Dataset};
 use crate::load::{run_etcd_load, run_kvdb_load, run_load, run_stream_load};
 use crate::machine::{self, CpuTime};
@@ -54,7 +54,7 @@ pub struct Testbed {
     ours: Option<KvdbCluster>,
     released: Option<KvdbCluster>,
     etcd: Option<EtcdCluster>,
-    redis: Option<RedisServers>,
+    valkey: Option<ValkeyServers>,
     tarantool: Option<TarantoolServer>,
     /// KVdb and etcd with a million keys each, while rows need them.
     pub million_keys: Option<(KvdbCluster, EtcdCluster)>,
@@ -82,7 +82,7 @@ impl Testbed {
             ours: None,
             released: None,
             etcd: None,
-            redis: None,
+            valkey: None,
             tarantool: None,
             million_keys: None,
             has_records: false,
@@ -145,15 +145,15 @@ impl Testbed {
         self.etcd.as_mut().ok_or_else(|| "etcd is gone".to_owned())
     }
 
-    /// Returns Redis with the usual accounts.
-    pub fn redis(&mut self) -> Result<&RedisServers, String> {
-        if self.redis.is_none() {
-            print_progress("   starting redis");
-            let redis = RedisServers::start(&self.run_dir.create("redis")?)?;
-            redis.insert(&Dataset::accounts(BANK, KEYS))?;
-            self.redis = Some(redis);
+    /// Returns Valkey with the usual accounts.
+    pub fn valkey(&mut self) -> Result<&ValkeyServers, String> {
+        if self.valkey.is_none() {
+            print_progress("   starting valkey");
+            let valkey = ValkeyServers::start(&self.run_dir.create("valkey")?)?;
+            valkey.insert(&Dataset::accounts(BANK, KEYS))?;
+            self.valkey = Some(valkey);
         }
-        self.redis.as_ref().ok_or_else(|| "redis is gone".to_owned())
+        self.valkey.as_ref().ok_or_else(|| "valkey is gone".to_owned())
     }
 
     /// Ends all databases: the next row begins with new ones.
@@ -161,7 +161,7 @@ impl Testbed {
         self.ours = None;
         self.released = None;
         self.etcd = None;
-        self.redis = None;
+        self.valkey = None;
         self.tarantool = None;
         self.million_keys = None;
         self.has_records = false;
@@ -205,30 +205,30 @@ impl Testbed {
         })
     }
 
-    /// Runs load on Redis, each call with `WAIT 1`.
-    pub fn load_redis(&mut self, plan: &Plan, operation: Operation) -> Result<Report, String> {
-        let redis = self.redis()?;
-        let (address, script) = (redis.address().to_owned(), redis.script().to_owned());
+    /// Runs load on Valkey.
+    pub fn load_valkey(&mut self, plan: &Plan, operation: Operation) -> Result<Report, String> {
+        let valkey = self.valkey()?;
+        let (address, script) = (valkey.address().to_owned(), valkey.script().to_owned());
         let seed = self.seed();
         run_load(plan, async |index| {
             let random = RandomData::new(seed, index);
-            RedisCommands::connect(&address, &script, operation, random).await.map(RedisClient)
+            ValkeyCommands::connect(&address, &script, operation, random).await.map(ValkeyClient)
         })
     }
 
-    /// Runs load on Redis, with many calls of each client under way. They do not wait for the replica.
-    pub fn load_redis_stream(
+    /// Runs load on Valkey, with many calls of each client under way.
+    pub fn load_valkey_stream(
         &mut self,
         plan: &Plan,
         operation: Operation,
     ) -> Result<Report, String> {
-        let redis = self.redis()?;
-        let (address, script) = (redis.address().to_owned(), redis.script().to_owned());
+        let valkey = self.valkey()?;
+        let (address, script) = (valkey.address().to_owned(), valkey.script().to_owned());
         let seed = self.seed();
         run_stream_load(plan, async |index| {
             let random = RandomData::new(seed, index);
-            let commands = RedisCommands::connect(&address, &script, operation, random).await?;
-            Ok(PipelinedRedisClient::new(commands))
+            let commands = ValkeyCommands::connect(&address, &script, operation, random).await?;
+            Ok(PipelinedValkeyClient::new(commands))
         })
     }
 

@@ -17,6 +17,8 @@ pub const BALANCE: u64 = 1_000_000;
 pub enum Operation {
     /// Writes a value.
     Put(u64),
+    /// The same with a new idempotency key.
+    PutOnce(u64),
     /// Reads a value, linearizable.
     Get(u64),
     /// Moves an amount of 1 between two accounts, atomically.
@@ -120,6 +122,11 @@ impl RandomData {
         let first = self.random.below(end);
         let second = (first + 1 + self.random.below(end - 1)) % end;
         (first, second)
+    }
+
+    /// Returns a text that is as long and as random as a UUID.
+    pub fn uuid(&mut self) -> String {
+        format!("{:018x}{:018x}", self.random.next(), self.random.next())
     }
 
     /// Returns a value of the usual size.

@@ -68,7 +68,9 @@ impl KvdbRequests {
 fn bucket_of(operation: Operation) -> &'static str {
     match operation {
         Operation::Transfer(_) | Operation::SkewedTransfer(_) | Operation::Count(_) => BANK,
-        Operation::Put(_) | Operation::PutSized(..) | Operation::Get(_) => VALUES,
+        Operation::Put(_) | Operation::PutOnce(_) | Operation::PutSized(..) | Operation::Get(_) => {
+            VALUES
+        }
     }
 }
 
@@ -76,7 +78,10 @@ impl RequestGenerator for KvdbRequests {
     fn next_request(&mut self, _serial: u64, request: &mut Request) {
         let bucket = self.bucket;
         let path = match self.operation {
-            Operation::Put(keys) => {
+            Operation::Put(keys) | Operation::PutOnce(keys) => {
+                if matches!(self.operation, Operation::PutOnce(_)) {
+                    let _ = write!(request.headers, "idempotency-key: {}\r\n", self.random.uuid());
+                }
                 request.method = "PUT";
                 request.body.extend_from_slice(self.random.value().as_bytes());
                 format!("/{bucket}/{}", key(self.random.below(keys)))
@@ -108,7 +113,7 @@ impl RequestGenerator for KvdbRequests {
     fn check_answer(&mut self, answer: &Answer<'_>) -> Result<(), String> {
         answer.expect(200)?;
         let right = match self.operation {
-            Operation::Put(_) | Operation::PutSized(..) => true,
+            Operation::Put(_) | Operation::PutOnce(_) | Operation::PutSized(..) => true,
             Operation::Get(_) => answer.body.len() == VALUE_BYTES,
             Operation::Transfer(_) | Operation::SkewedTransfer(_) => answer.body == b"1",
             Operation::Count(_) => {
@@ -126,6 +131,15 @@ impl LineGenerator for KvdbRequests {
         let (from, to) = match self.operation {
             Operation::Transfer(accounts) => self.random.pair(accounts),
             Operation::SkewedTransfer(accounts) => self.random.skewed_pair(accounts),
+            Operation::PutOnce(keys) => {
+                let (key, once) = (key(self.random.below(keys)), self.random.uuid());
+                let _ = write!(
+                    text,
+                    r#"{{"set":"{key}","value":"{}","idempotency_key":"{once}"}}"#,
+                    self.random.value()
+                );
+                return;
+            }
             Operation::Put(keys)
             | Operation::PutSized(keys, _)
             | Operation::Get(keys)

@@ -11,9 +11,10 @@ pub mod etcd_messages;
 pub mod failover_writer;
 mod input;
 pub mod kvdb_http;
-pub mod redis;
-pub mod redis_protocol;
+pub mod resp;
 pub mod tarantool;
+pub mod valkey;
+pub mod watchers;
 pub mod ycsb;
 
 pub use input::{BALANCE, KEY_BYTES, Operation, RandomData, VALUE_BYTES, account, key, sized_key};

@@ -8,8 +8,8 @@ mod dataset;
 pub mod etcd;
 pub mod kvdb;
 pub mod nginx;
-pub mod redis;
 pub mod tarantool;
+pub mod valkey;
 mod wait;
 
 pub use cluster::{DatabaseCluster, READY};

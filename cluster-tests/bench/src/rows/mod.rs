@@ -7,6 +7,7 @@
 mod background;
 mod backup;
 mod disk;
+mod expiry;
 mod latency;
 mod mixed;
 mod outage;
@@ -18,7 +19,9 @@ mod scripts;
 mod sizes;
 mod streams;
 mod tls;
+mod watches;
 mod web;
+mod writes;
 mod ycsb;
 
 use crate::stats::Direction::{self, AtLeast, AtMost, Reported};
@@ -49,12 +52,12 @@ pub const ROWS: &[Row] = &[
         rates::transfer_etcd,
     ),
     row(
-        "transfer-redis",
+        "transfer-valkey",
         "the same transfer",
-        "Redis EVALSHA, appendfsync always, one replica, WAIT 1",
+        "Valkey EVALSHA, two replicas, appendfsync always, WAITAOF 1 1",
         "1/s",
-        (AtLeast, 1.0),
-        rates::transfer_redis,
+        (AtLeast, 1.4),
+        rates::transfer_valkey,
     ),
     row(
         "transfer-tarantool",
@@ -123,25 +126,25 @@ pub const ROWS: &[Row] = &[
     row(
         "put-released",
         "PUT of 256 bytes, 64 clients",
-        "KVdb as it was released before (e8344d4)",
+        "KVdb 0.2",
         "1/s",
-        (AtLeast, 1.25),
+        (AtLeast, 1.0),
         released::put,
     ),
     row(
         "transfer-released",
         "the transfer, 64 clients",
-        "KVdb as it was released before",
+        "KVdb 0.2",
         "1/s",
-        (AtLeast, 1.25),
+        (AtLeast, 1.0),
         released::transfer,
     ),
     row(
         "get-released",
         "linearizable GET, 64 clients, on the leader",
-        "KVdb as it was released before",
+        "KVdb 0.2",
         "1/s",
-        (AtLeast, 1.25),
+        (AtLeast, 1.0),
         released::get,
     ),
     row(
@@ -161,12 +164,12 @@ pub const ROWS: &[Row] = &[
         streams::transfer,
     ),
     row(
-        "stream-redis",
+        "stream-valkey",
         "the transfer, likewise, between 100,000 accounts",
-        "Redis, pipelined likewise, appendfsync always; its replica is not waited for",
+        "Valkey as above, with one WAITAOF for each 40 calls",
         "1/s",
-        (AtLeast, 0.6),
-        streams::transfer_redis,
+        (AtLeast, 1.0),
+        streams::transfer_valkey,
     ),
     row(
         "stream-skewed",
@@ -283,6 +286,78 @@ pub const ROWS: &[Row] = &[
         scripts::slow_script,
     ),
     row(
+        "watch-1000",
+        "PUT, 64 clients, while 1,000 watchers wait on other prefixes",
+        "KVdb: without watchers",
+        "1/s",
+        (AtLeast, 0.9),
+        watches::thousand,
+    ),
+    row(
+        "watch-10000",
+        "the same with 10,000 watchers",
+        "KVdb: without watchers",
+        "1/s",
+        (AtLeast, 0.9),
+        watches::ten_thousand,
+    ),
+    row(
+        "watch-fanout",
+        "10,000 watchers of one prefix, 10 writes a second: delivery, 99th percentile",
+        "a budget of 250 ms",
+        "ms",
+        (AtMost, 1.0),
+        watches::fanout,
+    ),
+    row(
+        "watch-memory",
+        "memory per idle watcher, of 10,000",
+        "a budget of 32 KiB",
+        "KiB",
+        (AtMost, 1.0),
+        watches::memory,
+    ),
+    row(
+        "put-spread",
+        "PUT, 64 clients, spread over three nodes",
+        "KVdb: all at the leader",
+        "1/s",
+        (AtLeast, 0.8),
+        writes::put_spread,
+    ),
+    row(
+        "transfer-spread",
+        "the transfer likewise, forwarded by the followers",
+        "KVdb: all at the leader",
+        "1/s",
+        (AtLeast, 0.8),
+        writes::transfer_spread,
+    ),
+    row(
+        "put-idempotent",
+        "PUT with a new idempotency key each, 64 clients, after a million of them",
+        "KVdb: without a key",
+        "1/s",
+        (AtLeast, 0.7),
+        writes::idempotent,
+    ),
+    row(
+        "expiry",
+        "a million keys with a TTL of 1 s, written at full speed: time from the last write until none is stored",
+        "a budget of 3 s",
+        "s",
+        (AtMost, 1.0),
+        expiry::backlog,
+    ),
+    row(
+        "idle-buckets",
+        "CPU of an idle leader with 50,000 buckets that have a TTL key",
+        "a budget of 2 % of a core",
+        "%",
+        (AtMost, 1.0),
+        expiry::idle_buckets,
+    ),
+    row(
         "outage",
         "longest time without a write after kill -9 of the leader; 16 writers over all nodes, 300 ms per attempt",
         "etcd with its defaults, over its HTTP gateway",
@@ -292,7 +367,7 @@ pub const ROWS: &[Row] = &[
     ),
     row(
         "memory",
-        "memory per node with 1 million keys of 256 bytes",
+        "memory per node with 1 million keys of 256 bytes, and 64 MiB of state memory",
         "etcd",
         "MiB",
         (AtMost, 0.25),
@@ -376,7 +451,7 @@ mod tests {
             ROWS.iter().map(|row| (row.name, row.direction.sign(), row.target)).collect();
         let expected = [
             ("transfer-etcd", '≥', 12.0),
-            ("transfer-redis", '≥', 1.0),
+            ("transfer-valkey", '≥', 1.4),
             ("transfer-tarantool", '-', 0.0),
             ("put-grpc", '≥', 3.5),
             ("put-gateway", '≥', 5.0),
@@ -385,12 +460,12 @@ mod tests {
             ("hot-counter", '≥', 0.9),
             ("tls", '≥', 0.85),
             ("get-nginx", '≥', 0.85),
-            ("put-released", '≥', 1.25),
-            ("transfer-released", '≥', 1.25),
-            ("get-released", '≥', 1.25),
+            ("put-released", '≥', 1.0),
+            ("transfer-released", '≥', 1.0),
+            ("get-released", '≥', 1.0),
             ("put-stream", '≥', 2.5),
             ("transfer-stream", '≥', 2.5),
-            ("stream-redis", '≥', 0.6),
+            ("stream-valkey", '≥', 1.0),
             ("stream-skewed", '≥', 1.0),
             ("put-256-clients", '-', 0.0),
             ("put-1024-clients", '-', 0.0),
@@ -407,6 +482,15 @@ mod tests {
             ("put-p99", '≤', 0.5),
             ("mixed-p99", '≤', 1.0),
             ("slow-script", '≤', 1.5),
+            ("watch-1000", '≥', 0.9),
+            ("watch-10000", '≥', 0.9),
+            ("watch-fanout", '≤', 1.0),
+            ("watch-memory", '≤', 1.0),
+            ("put-spread", '≥', 0.8),
+            ("transfer-spread", '≥', 0.8),
+            ("put-idempotent", '≥', 0.7),
+            ("expiry", '≤', 1.0),
+            ("idle-buckets", '≤', 1.0),
             ("outage", '≤', 0.7),
             ("memory", '≤', 0.25),
             ("restart", '≤', 0.25),

@@ -17,9 +17,9 @@ fn etcd(testbed: &mut Testbed, operation: Operation, nodes: Nodes) -> Result<f64
     Ok(testbed.load_etcd(&plan, operation, nodes)?.per_second())
 }
 
-fn redis(testbed: &mut Testbed, operation: Operation) -> Result<f64, String> {
+fn valkey(testbed: &mut Testbed, operation: Operation) -> Result<f64, String> {
     let plan = testbed.settings.closed(CLIENTS);
-    Ok(testbed.load_redis(&plan, operation)?.per_second())
+    Ok(testbed.load_valkey(&plan, operation)?.per_second())
 }
 
 fn rounds(
@@ -45,11 +45,11 @@ pub(super) fn transfer_etcd(testbed: &mut Testbed) -> Result<Measured, String> {
     Ok(measured)
 }
 
-pub(super) fn transfer_redis(testbed: &mut Testbed) -> Result<Measured, String> {
+pub(super) fn transfer_valkey(testbed: &mut Testbed) -> Result<Measured, String> {
     let measured = rounds(
         testbed,
         |testbed| ours(testbed, TRANSFER, Nodes::Leader),
-        |testbed| redis(testbed, TRANSFER),
+        |testbed| valkey(testbed, TRANSFER),
     )?;
     check_sum(testbed)?;
     Ok(measured)
@@ -158,17 +158,17 @@ pub(super) fn put_64_kib(testbed: &mut Testbed) -> Result<Measured, String> {
     put_bytes(testbed, 64 << 10)
 }
 
-/// Measures the throughput for several numbers of clients, for the plot: PUT on KVdb and etcd, SET on Redis.
+/// Measures the throughput for several numbers of clients, for the plot: PUT on KVdb and etcd, SET on Valkey.
 pub fn measure_by_clients(testbed: &mut Testbed) -> Result<(), String> {
     for count in [1, 4, 16, 64, 256] {
         let plan = testbed.settings.closed(count);
         let ours = testbed.load_kvdb(&plan, PUT, Nodes::Leader)?.per_second();
         let etcd = testbed.load_etcd(&plan, PUT, Nodes::Leader)?.per_second();
-        let redis = testbed.load_redis(&plan, PUT)?.per_second();
+        let valkey = testbed.load_valkey(&plan, PUT)?.per_second();
         let clients = count as f64;
         testbed.series.clients.add("KVdb, HTTP", (clients, ours));
         testbed.series.clients.add("etcd, gRPC", (clients, etcd));
-        testbed.series.clients.add("Redis, WAIT 1", (clients, redis));
+        testbed.series.clients.add("Valkey, WAITAOF", (clients, valkey));
     }
     Ok(())
 }

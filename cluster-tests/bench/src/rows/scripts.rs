@@ -61,7 +61,7 @@ fn loops_for(testbed: &mut Testbed, time: Duration) -> Result<u64, String> {
 async fn spin(urls: &[String], turns: u64, stop: &AtomicBool) -> Result<u64, String> {
     let mut connection = Connection::new(urls, 0, &[]).await?;
     let path = format!("/{SLOW_BUCKET}/scripts/spin?turns={turns}");
-    let request = Request { method: "POST", path, body: Vec::new() };
+    let request = Request { method: "POST", path, ..Request::default() };
     let mut calls = 0;
     while !stop.load(Ordering::Relaxed) {
         connection.call(&request).await?.expect(200)?;

@@ -38,7 +38,8 @@ fn start_large_databases(testbed: &mut Testbed) -> Result<(), String> {
     }
     testbed.clear();
     let keys = million_keys(testbed);
-    let mut ours = testbed.start_kvdb("million", &Launch::of(3))?;
+    let mut ours =
+        testbed.start_kvdb("million", &Launch::of(3).flag("--state-memory-bytes", 64 << 20))?;
     let mut etcd = testbed.start_etcd("million")?;
     let mut loaded = 0;
     for part in [20, 5, 1] {

@@ -36,15 +36,15 @@ pub(super) fn transfer(testbed: &mut Testbed) -> Result<Measured, String> {
     against_single_calls(testbed, Operation::Transfer(KEYS))
 }
 
-pub(super) fn transfer_redis(testbed: &mut Testbed) -> Result<Measured, String> {
+pub(super) fn transfer_valkey(testbed: &mut Testbed) -> Result<Measured, String> {
     let accounts = Dataset::accounts(BANK, ACCOUNTS);
     testbed.kvdb()?.insert(&accounts)?;
-    testbed.redis()?.insert(&accounts)?;
+    testbed.valkey()?.insert(&accounts)?;
     let (rounds, plan) = (testbed.settings.rounds, testbed.settings.closed(CLIENTS));
     let rounds = testbed.measure_rounds(
         rounds,
         |testbed| stream(testbed, TRANSFER),
-        |testbed| Ok(testbed.load_redis_stream(&plan, TRANSFER)?.per_second()),
+        |testbed| Ok(testbed.load_valkey_stream(&plan, TRANSFER)?.per_second()),
     )?;
     check_sum_of(testbed, ACCOUNTS)?;
     Ok(rounds.into())

@@ -1,4 +1,4 @@
-//! Redis: a primary that syncs each write, and one replica; no snapshots.
+//! Valkey: a primary and two replicas that sync each write; no snapshots.
 
 use std::io::{BufReader, Write};
 use std::net::TcpStream;
@@ -10,8 +10,8 @@ use cluster_tests::place::free_port;
 use super::cluster::READY;
 use super::dataset::Dataset;
 use super::wait::wait_for;
-use crate::clients::redis::TRANSFER;
-use crate::clients::redis_protocol::{self, Reply};
+use crate::clients::resp::{self, Reply};
+use crate::clients::valkey::TRANSFER;
 use crate::processes::{Process, require_program};
 
 /// Commands that are sent before their replies are read.
@@ -19,39 +19,41 @@ const PIPELINE: u64 = 500;
 /// Maximum time to wait for a reply.
 const REPLY: Duration = Duration::from_secs(10);
 
-/// The two servers.
-pub struct RedisServers {
+/// The three servers.
+pub struct ValkeyServers {
     address: String,
     script: String,
     _primary: Process,
-    _replica: Process,
+    _replicas: [Process; 2],
 }
 
-impl RedisServers {
-    /// Starts both servers and waits until the replica follows.
+impl ValkeyServers {
+    /// Starts the servers and waits until the replicas follow.
     pub fn start(dir: &Path) -> Result<Self, String> {
-        let (port, other) = (free_port(), free_port());
+        let port = free_port();
         let primary = server(dir, port, None)?;
-        let replica = server(dir, other, Some(port))?;
+        let replicas =
+            [server(dir, free_port(), Some(port))?, server(dir, free_port(), Some(port))?];
         let address = format!("127.0.0.1:{port}");
-        wait_for("Redis and its replica", READY, || {
-            let info = ask(&address, &["INFO", "replication"])?;
-            match info {
-                Reply::Bulk(Some(text)) if text.windows(12).any(|part| part == b"state=online") => {
+        wait_for("Valkey and its replicas", READY, || {
+            match ask(&address, &["INFO", "replication"])? {
+                Reply::Bulk(Some(text))
+                    if String::from_utf8_lossy(&text).matches("state=online").count() == 2 =>
+                {
                     Ok(())
                 }
                 other => Err(format!(
                     "{other:?}; {}; {}",
                     primary.last_log_line(),
-                    replica.last_log_line()
+                    replicas[0].last_log_line()
                 )),
             }
         })?;
         let script = match ask(&address, &["SCRIPT", "LOAD", TRANSFER])? {
             Reply::Bulk(Some(sha)) => String::from_utf8_lossy(&sha).into_owned(),
-            other => return Err(format!("redis: the script was not loaded: {other:?}")),
+            other => return Err(format!("valkey: the script was not loaded: {other:?}")),
         };
-        Ok(RedisServers { address, script, _primary: primary, _replica: replica })
+        Ok(ValkeyServers { address, script, _primary: primary, _replicas: replicas })
     }
 
     /// Returns the address of the primary.
@@ -74,14 +76,13 @@ impl RedisServers {
             let end = data.keys.end.min(first + PIPELINE);
             let mut output = Vec::new();
             for (key, value) in data.pairs(first..end) {
-                redis_protocol::command(&mut output, &["SET", &key, &value]);
+                resp::command(&mut output, &["SET", &key, &value]);
             }
-            stream.get_mut().write_all(&output).map_err(|e| format!("redis: {e}"))?;
+            stream.get_mut().write_all(&output).map_err(|e| format!("valkey: {e}"))?;
             for _ in first..end {
-                let reply = redis_protocol::read_blocking(&mut stream)
-                    .map_err(|e| format!("redis: {e}"))?;
+                let reply = resp::read_blocking(&mut stream).map_err(|e| format!("valkey: {e}"))?;
                 if reply != Reply::Simple("OK".to_owned()) {
-                    return Err(format!("redis: {reply:?}"));
+                    return Err(format!("valkey: {reply:?}"));
                 }
             }
             first = end;
@@ -105,26 +106,26 @@ fn server(dir: &Path, port: u16, primary: Option<u16>) -> Result<Process, String
         "--appendfsync",
         "always",
     ]);
-    // Redis waits five seconds for more replicas by default; there is only one.
+    // Valkey waits five seconds for more replicas by default.
     args.extend(["--repl-diskless-sync-delay", "0"]);
     let primary = primary.map(|port| port.to_string());
     if let Some(primary) = &primary {
         args.extend(["--replicaof", "127.0.0.1", primary]);
     }
     let args = args.into_iter().map(str::to_owned).collect();
-    Process::start(&require_program("redis-server")?, args, data.join("log"))
+    Process::start(&require_program("valkey-server")?, args, data.join("log"))
 }
 
 fn connect(address: &str) -> Result<BufReader<TcpStream>, String> {
-    let stream = TcpStream::connect(address).map_err(|e| format!("redis: {e}"))?;
-    stream.set_read_timeout(Some(REPLY)).map_err(|e| format!("redis: {e}"))?;
+    let stream = TcpStream::connect(address).map_err(|e| format!("valkey: {e}"))?;
+    stream.set_read_timeout(Some(REPLY)).map_err(|e| format!("valkey: {e}"))?;
     Ok(BufReader::new(stream))
 }
 
 fn ask(address: &str, words: &[&str]) -> Result<Reply, String> {
     let mut stream = connect(address)?;
     let mut output = Vec::new();
-    redis_protocol::command(&mut output, words);
-    stream.get_mut().write_all(&output).map_err(|e| format!("redis: {e}"))?;
-    redis_protocol::read_blocking(&mut stream).map_err(|e| format!("redis: {e}"))
+    resp::command(&mut output, words);
+    stream.get_mut().write_all(&output).map_err(|e| format!("valkey: {e}"))?;
+    resp::read_blocking(&mut stream).map_err(|e| format!("valkey: {e}"))
 }

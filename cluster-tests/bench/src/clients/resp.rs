@@ -1,4 +1,4 @@
-//! Redis' protocol, RESP 2: commands are arrays of bulk strings.
+//! Valkey's protocol, RESP 2: commands are arrays of bulk strings.
 
 use std::io::{BufRead, Error, ErrorKind};
 
@@ -7,7 +7,7 @@ use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt};
 /// Maximum size of a bulk string that is read.
 const BULK_MAX: usize = 16 << 20;
 
-/// A reply. Arrays are missing, since no command here is answered with one.
+/// A reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
     /// `+OK`
@@ -16,6 +16,8 @@ pub enum Reply {
     Integer(i64),
     /// `$5 hello`; none for `$-1`
     Bulk(Option<Vec<u8>>),
+    /// `*2`: so many replies follow.
+    Array(i64),
     /// `-ERR …`
     Error(String),
 }
@@ -40,6 +42,7 @@ fn first_line(line: &str) -> Result<Result<Reply, usize>, Error> {
         "+" => Reply::Simple(rest.to_owned()),
         "-" => Reply::Error(rest.to_owned()),
         ":" => Reply::Integer(number()?),
+        "*" => Reply::Array(number()?),
         "$" => match usize::try_from(number()?) {
             Ok(bytes) if bytes <= BULK_MAX => return Ok(Err(bytes)),
             Ok(_) => return Err(wrong()),
@@ -109,7 +112,7 @@ mod tests {
 
     #[test]
     fn invalid_replies_are_errors() {
-        for text in ["\r\n", "*1\r\n", ":x\r\n", "$99999999999\r\n"] {
+        for text in ["\r\n", "%1\r\n", ":x\r\n", "$99999999999\r\n"] {
             assert!(read_blocking(&mut text.as_bytes()).is_err(), "{text:?}");
         }
     }

@@ -1,0 +1,142 @@
+//! Clients of Valkey: one call at a time, or many under way.
+
+use kvdb::bench::{Client, StreamClient};
+use tokio::io::{AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+
+use super::input::{Operation, RandomData, account, key};
+use super::resp::{self, Reply};
+
+/// The transfer as a Valkey script. Other clients never see a half-done transfer, but a script that fails
+/// half-way keeps what it wrote.
+pub const TRANSFER: &str = "\
+local have, there = tonumber(server.call('GET', KEYS[1])), tonumber(server.call('GET', KEYS[2])) \
+local amount = tonumber(ARGV[1]) \
+if not have or not there or have < amount then return 0 end \
+server.call('SET', KEYS[1], have - amount) \
+server.call('SET', KEYS[2], there + amount) \
+return 1";
+
+/// A connection, and the commands to send over it.
+pub struct ValkeyCommands {
+    address: String,
+    stream: BufReader<TcpStream>,
+    output: Vec<u8>,
+    script: String,
+    operation: Operation,
+    random: RandomData,
+}
+
+impl ValkeyCommands {
+    /// Connects to a server; `script` is the SHA1 of the loaded transfer script.
+    pub async fn connect(
+        address: &str,
+        script: &str,
+        operation: Operation,
+        random: RandomData,
+    ) -> Result<Self, String> {
+        let (stream, script) = (connected(address).await?, script.to_owned());
+        let address = address.to_owned();
+        Ok(ValkeyCommands { address, stream, output: Vec::new(), script, operation, random })
+    }
+
+    /// Adds the next command to the output; returns the expected reply.
+    fn push_command(&mut self) -> Result<Reply, String> {
+        let accounts = match self.operation {
+            Operation::Put(keys) => {
+                let key = key(self.random.below(keys));
+                resp::command(&mut self.output, &["SET", &key, self.random.value()]);
+                return Ok(Reply::Simple("OK".to_owned()));
+            }
+            Operation::Transfer(accounts) => self.random.pair(accounts),
+            Operation::SkewedTransfer(accounts) => self.random.skewed_pair(accounts),
+            Operation::PutOnce(_)
+            | Operation::PutSized(..)
+            | Operation::Get(_)
+            | Operation::Count(_) => {
+                return Err("not asked of Valkey".to_owned());
+            }
+        };
+        let (from, to) = (account(accounts.0), account(accounts.1));
+        let words = ["EVALSHA", &self.script, "2", &from, &to, "1"];
+        resp::command(&mut self.output, &words);
+        Ok(Reply::Integer(1))
+    }
+
+    /// Sends the commands with a `WAITAOF` for the primary and one replica, in one write. Returns their outcomes once they
+    /// are durable.
+    async fn exchange(&mut self, expected: Vec<Reply>) -> Result<Vec<Result<(), String>>, String> {
+        resp::command(&mut self.output, &["WAITAOF", "1", "1", "0"]);
+        self.stream.get_mut().write_all(&self.output).await.map_err(broken)?;
+        self.output.clear();
+        let mut outcomes = Vec::new();
+        for expected in expected {
+            let reply = resp::read(&mut self.stream).await.map_err(broken)?;
+            outcomes.push(if reply == expected {
+                Ok(())
+            } else {
+                Err(format!("valkey: {reply:?}"))
+            });
+        }
+        let mut copies = Vec::new();
+        for _ in 0..3 {
+            copies.push(resp::read(&mut self.stream).await.map_err(broken)?);
+        }
+        match copies[..] {
+            [Reply::Array(2), Reply::Integer(1), Reply::Integer(1..)] => Ok(outcomes),
+            _ => Err(format!("valkey: not synced on a majority: {copies:?}")),
+        }
+    }
+}
+
+async fn connected(address: &str) -> Result<BufReader<TcpStream>, String> {
+    let stream = TcpStream::connect(address).await.map_err(|e| format!("{address}: {e}"))?;
+    stream.set_nodelay(true).map_err(|e| e.to_string())?;
+    Ok(BufReader::new(stream))
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "it maps errors")]
+fn broken(error: std::io::Error) -> String {
+    format!("valkey: {error}")
+}
+
+/// A client with one call at a time.
+pub struct ValkeyClient(pub ValkeyCommands);
+
+impl Client for ValkeyClient {
+    async fn call(&mut self, _serial: u64) -> Result<(), String> {
+        self.0.output.clear();
+        let expected = self.0.push_command()?;
+        self.0.exchange(vec![expected]).await?.into_iter().collect()
+    }
+}
+
+/// A client with many calls under way, which share one `WAITAOF`.
+pub struct PipelinedValkeyClient {
+    commands: ValkeyCommands,
+    expected: Vec<Result<Reply, String>>,
+}
+
+impl PipelinedValkeyClient {
+    /// Creates a client that sends these commands.
+    #[must_use]
+    pub fn new(commands: ValkeyCommands) -> Self {
+        PipelinedValkeyClient { commands, expected: Vec::new() }
+    }
+}
+
+impl StreamClient for PipelinedValkeyClient {
+    fn begin(&mut self, _serial: u64) {
+        self.expected.push(self.commands.push_command());
+    }
+
+    async fn answers(&mut self, outcomes: &mut Vec<Result<(), String>>) -> Result<(), String> {
+        let expected = self.expected.drain(..).collect::<Result<_, _>>()?;
+        let result = self.commands.exchange(expected).await;
+        if result.is_err() {
+            self.commands.output.clear();
+            self.commands.stream = connected(&self.commands.address).await?;
+        }
+        result.map(|all| outcomes.extend(all))
+    }
+}
