@@ -132,6 +132,7 @@ impl Group {
         });
         tasks.spawn(Task::Compaction, AnyNode, |group, index| group.free_space(index).boxed());
         tokio::spawn(self.clone().check_marks());
+        tokio::spawn(self.end_watches());
     }
 
     /// Waits until this node has applied what the leader has.

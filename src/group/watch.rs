@@ -18,11 +18,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::Group;
 use super::history::{Place, STEP, reads_at};
-use super::integrity::until_damaged_is;
 use crate::error::{Error, Failure, Missing, Result};
 use crate::kv::{
     BucketId, BucketName, Credential, Effect, Permission, Row, SharedView, Table, Transaction,
@@ -126,26 +125,6 @@ impl Follower {
     }
 }
 
-/// The signs that this node serves no watches any more.
-struct Closing {
-    stopping: watch::Receiver<bool>,
-    damage: watch::Receiver<Option<String>>,
-}
-
-impl Closing {
-    fn is_due(&self) -> bool {
-        *self.stopping.borrow() || self.damage.borrow().is_some()
-    }
-
-    /// Waits until it is due.
-    async fn due(&mut self) {
-        tokio::select! {
-            _ = self.stopping.wait_for(|stopping| *stopping) => {}
-            () = until_damaged_is(&mut self.damage, true) => {}
-        }
-    }
-}
-
 /// A client that follows a bucket.
 pub struct Watch {
     group: Group,
@@ -161,7 +140,6 @@ pub struct Watch {
     feed: Subscription,
     /// True if the feed dropped this watch because it read too slowly.
     lapsed: bool,
-    closing: Closing,
     /// Time of silence after which it sends the revision that it has reached.
     pub(crate) at_every: Duration,
     /// The last time at which the caller was known to have access.
@@ -217,15 +195,36 @@ impl Group {
             read_permit: None,
             feed,
             lapsed: false,
-            closing: Closing {
-                stopping: self.0.host.shutting_down.subscribe(),
-                damage: self.0.damage.subscribe(),
-            },
             at_every: AT_EVERY,
             judged,
             valid_until,
             told: None,
         })
+    }
+
+    fn serves_watches(&self) -> bool {
+        !*self.0.host.shutting_down.borrow()
+            && self.0.damage.borrow().is_none()
+            && !self.is_removed()
+    }
+
+    /// Wakes all watches when this node stops or its data is damaged, so that they end.
+    pub(super) fn end_watches(&self) -> impl Future<Output = ()> + use<> {
+        let (mut stopping, mut damage) =
+            (self.0.host.shutting_down.subscribe(), self.0.damage.subscribe());
+        let feed = self.0.raft.feed().clone();
+        async move {
+            let follow_damage = async {
+                while damage.changed().await.is_ok() {
+                    feed.interrupt();
+                }
+            };
+            tokio::select! {
+                _ = stopping.wait_for(|stopping| *stopping) => {}
+                () = follow_damage => {}
+            }
+            feed.interrupt();
+        }
     }
 
     /// Finds the place with an earlier revision, if the history reaches back to it.
@@ -299,7 +298,7 @@ impl Watch {
 
     async fn advance(&mut self) -> std::result::Result<Event, Cut> {
         loop {
-            if self.closing.is_due() || self.group.is_removed() {
+            if !self.group.serves_watches() {
                 return Err(Cut::End(Reason::Shutdown));
             }
             if self.judged.elapsed() >= JUDGE_EVERY || self.token_left().is_zero() {
@@ -365,12 +364,7 @@ impl Watch {
 
     async fn wait(&mut self) {
         let time = self.until_at().min(self.token_left());
-        tokio::select! {
-            biased;
-            () = self.feed.ready() => {}
-            () = self.closing.due() => {}
-            () = tokio::time::sleep(time) => {}
-        }
+        let _ = tokio::time::timeout(time, self.feed.ready()).await;
         // A revocation would have ended the wait.
         self.judged = Instant::now();
     }

@@ -63,7 +63,8 @@ pub struct Subscription {
     shared: Arc<Shared>,
     bucket: BucketId,
     prefix: Bytes,
-    token: Option<(Bytes, u64)>,
+    id: u64,
+    token: Option<Bytes>,
     topic: Arc<Topic>,
     cursor: u64,
 }
@@ -72,10 +73,10 @@ impl Feed {
     /// Subscribes to the changes under a prefix from now on, and to the revocation of a token.
     #[must_use]
     pub fn subscribe(&self, bucket: BucketId, prefix: Bytes, token: Option<Bytes>) -> Subscription {
-        let token = token.map(|id| (id, self.0.next_id.fetch_add(1, Ordering::Relaxed)));
+        let id = self.0.next_id.fetch_add(1, Ordering::Relaxed);
         let mut buckets = self.0.buckets.lock();
         let watched = buckets.entry(bucket).or_default();
-        watched.tokens.extend(token.clone().map(|token| (token, prefix.clone())));
+        watched.tokens.extend(token.clone().map(|token| ((token, id), prefix.clone())));
         let new = || Arc::new(Topic::new(Arc::clone(&self.0.bytes)));
         let topic = Arc::clone(watched.topics.entry(prefix.clone()).or_insert_with(new));
         let cursor = topic.join();
@@ -83,7 +84,7 @@ impl Feed {
         // Pairs with the fence of `is_watched`: a state machine that finds no subscription has committed its
         // batch before any view that the subscriber takes after this.
         fence(Ordering::SeqCst);
-        Subscription { shared: Arc::clone(&self.0), bucket, prefix, token, topic, cursor }
+        Subscription { shared: Arc::clone(&self.0), bucket, prefix, id, token, topic, cursor }
     }
 
     /// Returns true if there is any subscription. Must be called after the batch to publish is committed.
@@ -190,7 +191,7 @@ impl Subscription {
 
     /// Waits until there is something to receive.
     pub async fn ready(&self) {
-        self.topic.ready(self.cursor).await;
+        std::future::poll_fn(|context| self.topic.poll_ready(self.id, self.cursor, context)).await;
     }
 
     /// Returns the position of the bucket, if all notices up to it were received.
@@ -203,7 +204,7 @@ impl Subscription {
     /// Skips all notices so far.
     pub fn renew(&mut self) {
         let old = std::mem::replace(&mut self.cursor, self.topic.join());
-        self.topic.leave(old);
+        self.topic.leave(self.id, old);
     }
 }
 
@@ -212,10 +213,10 @@ impl Drop for Subscription {
         let mut buckets = self.shared.buckets.lock();
         self.shared.subscriptions.fetch_sub(1, Ordering::SeqCst);
         let Some(watched) = buckets.get_mut(&self.bucket) else { return };
-        if let Some(token) = &self.token {
-            watched.tokens.remove(token);
+        if let Some(token) = self.token.take() {
+            watched.tokens.remove(&(token, self.id));
         }
-        if self.topic.leave(self.cursor) {
+        if self.topic.leave(self.id, self.cursor) {
             watched.topics.remove(&self.prefix);
         }
         if watched.topics.is_empty() {

@@ -4,7 +4,7 @@ use futures::FutureExt;
 use proptest::collection::{btree_set, vec};
 use proptest::prelude::*;
 
-use super::topic::{BYTES_MAX, NOTICES_MAX};
+use super::topic::{BYTES_MAX, NOTICES_MAX, WAKE_BATCH};
 use super::*;
 use crate::encoding;
 use crate::kv::{CommandId, Record};
@@ -127,6 +127,24 @@ fn a_snapshot_or_a_missing_command_is_a_gap() {
     publish(&feed, 5, vec![set("b", 0)]);
     publish(&feed, 7, vec![set("a", 0)]);
     assert_eq!(received(&mut subscription), ["gap after 1", "gap after 5", "7 a"]);
+}
+
+#[tokio::test]
+async fn a_crowd_is_woken_in_turns_with_other_work() {
+    let (feed, woken) = (Feed::default(), Arc::new(AtomicUsize::new(0)));
+    let (all, mut readers) = (20 * WAKE_BATCH, tokio::task::JoinSet::new());
+    for _ in 0..all {
+        let (subscription, woken) = (subscribe(&feed, ""), Arc::clone(&woken));
+        readers.spawn(async move {
+            subscription.ready().await;
+            woken.fetch_add(1, Ordering::Relaxed);
+        });
+    }
+    tokio::spawn(async {}).await.unwrap();
+    publish(&feed, 1, vec![set("k", 0)]);
+    let before_others = tokio::spawn(async move { woken.load(Ordering::Relaxed) }).await.unwrap();
+    assert!(before_others <= 2 * WAKE_BATCH, "{before_others}");
+    assert_eq!(readers.join_all().await.len(), all);
 }
 
 proptest! {

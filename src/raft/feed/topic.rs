@@ -1,11 +1,12 @@
 //! The queue that all watches of one prefix share. Adding a notice costs the same for any number of readers.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::runtime::Handle;
 
 use super::notice::Notice;
 
@@ -15,6 +16,8 @@ pub(super) const NOTICES_MAX: usize = 8192;
 pub(super) const BYTES_MAX: usize = 8 << 20;
 /// Maximum bytes of notices in all queues together.
 const ALL_BYTES_MAX: usize = 128 << 20;
+/// Readers that are woken at a time. Thousands at once would put all other requests behind them.
+pub(super) const WAKE_BATCH: usize = 64;
 /// Capacity that an empty queue keeps.
 const IDLE_CAPACITY: usize = 16;
 
@@ -32,7 +35,8 @@ pub enum Received {
 /// A queue of numbered notices. Each reader has a cursor, the number of its next notice.
 pub(super) struct Topic {
     queue: Mutex<Queue>,
-    changed: Notify,
+    /// The runtime of the readers.
+    runtime: Option<Handle>,
     /// Bytes in all queues.
     all_bytes: Arc<AtomicUsize>,
 }
@@ -44,6 +48,8 @@ struct Queue {
     slots: VecDeque<Slot>,
     bytes: usize,
     readers: usize,
+    /// The readers that wait for a notice, by their IDs.
+    waiting: HashMap<u64, Waker>,
 }
 
 struct Slot {
@@ -61,7 +67,7 @@ impl Queue {
 
 impl Topic {
     pub(super) fn new(all_bytes: Arc<AtomicUsize>) -> Self {
-        Topic { queue: Mutex::default(), changed: Notify::new(), all_bytes }
+        Topic { queue: Mutex::default(), runtime: Handle::try_current().ok(), all_bytes }
     }
 
     /// Adds a reader, and returns its cursor.
@@ -72,8 +78,9 @@ impl Topic {
     }
 
     /// Removes a reader. Returns true if it was the last.
-    pub(super) fn leave(&self, cursor: u64) -> bool {
+    pub(super) fn leave(&self, reader: u64, cursor: u64) -> bool {
         let mut queue = self.queue.lock();
+        queue.waiting.remove(&reader);
         let read = cursor.saturating_sub(queue.first) as usize;
         queue.slots.iter_mut().skip(read).for_each(|slot| slot.unread -= 1);
         self.trim(&mut queue);
@@ -95,8 +102,17 @@ impl Topic {
         queue.slots.push_back(Slot { notice, bytes, unread });
         queue.bytes += bytes;
         self.all_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let mut waiting = std::mem::take(&mut queue.waiting).into_values();
         drop(queue);
-        self.changed.notify_waiters();
+        match &self.runtime {
+            Some(runtime) if waiting.len() > WAKE_BATCH => drop(runtime.spawn(async move {
+                while waiting.len() > 0 {
+                    waiting.by_ref().take(WAKE_BATCH).for_each(Waker::wake);
+                    tokio::task::yield_now().await;
+                }
+            })),
+            _ => waiting.for_each(Waker::wake),
+        }
     }
 
     /// Takes a reader's next notice, and advances its cursor.
@@ -115,12 +131,14 @@ impl Topic {
         self.queue.lock().end() == cursor
     }
 
-    /// Waits until there is a notice at a cursor.
-    pub(super) async fn ready(&self, cursor: u64) {
-        let changed = self.changed.notified();
-        if self.is_at_end(cursor) {
-            changed.await;
+    /// Polls for a notice at a reader's cursor.
+    pub(super) fn poll_ready(&self, reader: u64, cursor: u64, context: &Context<'_>) -> Poll<()> {
+        let mut queue = self.queue.lock();
+        if queue.end() != cursor {
+            return Poll::Ready(());
         }
+        queue.waiting.insert(reader, context.waker().clone());
+        Poll::Pending
     }
 
     /// Drops the notices that all readers have taken.

@@ -3,8 +3,10 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
+use cluster_tests::http::Http;
 use cluster_tests::launch::Launch;
 use cluster_tests::wait::holds;
+use tokio::task::JoinSet;
 
 use super::row::Measured;
 use crate::clients::kvdb_http::VALUES;
@@ -72,17 +74,10 @@ fn delivery_ms(testbed: &mut Testbed) -> Result<f64, String> {
     let paths = std::iter::repeat_n(format!("/{VALUES}/?watch&prefix=news:"), WATCHERS);
     let watchers = testbed.runtime.block_on(Watchers::open(&url, paths))?;
     let writes = testbed.settings.duration.div_duration_f64(WRITE_EVERY).ceil() as u32;
-    let (begun, mut random, mut due) = (Instant::now(), RandomData::new(0, 0), HashMap::new());
     // Not the runtime of the watchers, behind which the writes would wait.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| error.to_string())?;
-    for at in (0..writes).map(|number| begun + WRITE_EVERY * number) {
-        std::thread::sleep(at.saturating_duration_since(Instant::now()));
-        let put = http.put(format!("{url}/{VALUES}/news:1"), random.value().to_owned());
-        let reply = runtime.block_on(put.send()).map_err(|failure| failure.reason)?;
-        let revision = reply.header("x-kvdb-revision").and_then(|text| text.parse::<u64>().ok());
-        due.insert(revision.filter(|_| reply.status == 200).ok_or_else(|| reply.to_string())?, at);
-    }
+    let due =
+        runtime.map_err(|error| error.to_string())?.block_on(write_on_time(http, url, writes));
     let all = due.len() * WATCHERS;
     wait_for("all events", READY, || {
         holds(watchers.count() == all, || watchers.count().to_string())
@@ -91,6 +86,21 @@ fn delivery_ms(testbed: &mut Testbed) -> Result<f64, String> {
     let delays: Option<Vec<_>> = close(testbed, watchers)?.into_iter().map(delay).collect();
     let mut delays = delays.ok_or("an event that nobody wrote")?;
     Ok(delays.select_nth_unstable(all * 99 / 100).1.as_secs_f64() * 1e3)
+}
+
+/// Writes at a fixed rate, whether or not earlier writes have their response. Returns when each revision was due.
+async fn write_on_time(http: Http, url: String, writes: u32) -> HashMap<u64, Instant> {
+    let (begun, mut random, mut puts) = (Instant::now(), RandomData::new(0, 0), JoinSet::new());
+    for at in (0..writes).map(|number| begun + WRITE_EVERY * number) {
+        let (http, url, value) =
+            (http.clone(), format!("{url}/{VALUES}/news:1"), random.value().to_owned());
+        puts.spawn(async move {
+            tokio::time::sleep_until(at.into()).await;
+            let reply = http.put(url, value).expect(200).await;
+            (reply.header("x-kvdb-revision").and_then(|text| text.parse().ok()).unwrap_or(0), at)
+        });
+    }
+    puts.join_all().await.into_iter().collect()
 }
 
 pub(super) fn memory(testbed: &mut Testbed) -> Result<Measured, String> {
