@@ -8,8 +8,7 @@ impl Random {
     /// Creates the generator of one client; different clients get different numbers.
     #[must_use]
     pub fn new(seed: u64, client: u64) -> Self {
-        let mut random = Random(seed);
-        Random(random.next() ^ Random(client).next())
+        Random(Random(Random(seed).next() ^ client).next())
     }
 
     /// Returns the next number.
@@ -43,6 +42,8 @@ mod tests {
         };
         assert_eq!(draw(1, 2), draw(1, 2));
         assert_ne!(draw(1, 2), draw(1, 3));
+        assert_ne!(draw(1, 2), draw(2, 1));
+        assert_ne!(draw(1, 1), draw(2, 2));
         assert_ne!(draw(1, 2), draw(2, 2));
     }
 

@@ -113,7 +113,8 @@ impl RequestGenerator for KvdbRequests {
     fn check_answer(&mut self, answer: &Answer<'_>) -> Result<(), String> {
         answer.expect(200)?;
         let right = match self.operation {
-            Operation::Put(_) | Operation::PutOnce(_) | Operation::PutSized(..) => true,
+            Operation::Put(_) | Operation::PutSized(..) => true,
+            Operation::PutOnce(_) => answer.header("idempotency-replayed").is_none(),
             Operation::Get(_) => answer.body.len() == VALUE_BYTES,
             Operation::Transfer(_) | Operation::SkewedTransfer(_) => answer.body == b"1",
             Operation::Count(_) => {

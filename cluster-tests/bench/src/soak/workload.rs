@@ -57,6 +57,9 @@ impl RequestGenerator for Requests<'_> {
 
     fn check_answer(&mut self, answer: &Answer<'_>) -> Result<(), String> {
         answer.expect(200)?;
+        if answer.header("idempotency-replayed").is_some() {
+            return Err("a new idempotency key was replayed".to_owned());
+        }
         self.increments.fetch_add(u64::from(self.step == 3), Ordering::Relaxed);
         Ok(())
     }
