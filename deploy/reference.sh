@@ -19,5 +19,5 @@ cat <<'EOF'
 EOF
 "$bin" start --data /var/lib/kvdb --print-config \
     | sed -E -e '/^data = /b' -e 's/^([a-z-]+ = )/# \1/' -e '/^# executor-threads = /s/= .*/= 4/' \
-        -e '/^# state-memory-bytes = /s/= .*/= 1073741824/' -e 's/^# ([a-z-]+) is not set$/# \1 = …/' \
+        -e 's/^# ([a-z-]+) is not set$/# \1 = …/' \
     | sed -e '$!b' -e '/^$/d'

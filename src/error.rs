@@ -120,12 +120,19 @@ pub enum Error {
         "the Idempotency-Key was used for another request or by another caller: choose a new one"
     )]
     IdempotencyMismatch,
-    /// The bucket has as many recorded answers as it may.
+    /// The bucket, or the directory, has as many recorded answers as it may.
     #[error(
-        "the bucket has reached its limit of idempotency records: retry after some have expired, shorten their retention \
-         with X-Kvdb-Idempotency-Ttl, or raise --idempotency-records-max and --idempotency-bytes-max"
+        "the idempotency records of {owner} have reached {option} {max}: retry after some have expired, shorten their \
+         retention with X-Kvdb-Idempotency-Ttl, or raise the option"
     )]
-    IdempotencyFull,
+    IdempotencyFull {
+        /// The owner of the records.
+        owner: &'static str,
+        /// The option with the limit.
+        option: &'static str,
+        /// Its value.
+        max: u64,
+    },
     /// A script failed.
     #[error("{message}")]
     Script {

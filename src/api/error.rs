@@ -189,7 +189,7 @@ impl ErrorCode {
             Error::PreconditionFailed(_) => ErrorCode::PreconditionFailed,
             Error::TooLarge { .. } | Error::Quota { .. } => ErrorCode::TooLarge,
             Error::IdempotencyMismatch => ErrorCode::IdempotencyMismatch,
-            Error::IdempotencyFull => ErrorCode::IdempotencyFull,
+            Error::IdempotencyFull { .. } => ErrorCode::IdempotencyFull,
             Error::Script { .. } => ErrorCode::ScriptError,
             Error::ScriptLimit { .. } => ErrorCode::ScriptLimit,
             Error::Overloaded(_) => ErrorCode::Overloaded,
@@ -277,7 +277,7 @@ mod tests {
             (missing(Missing::Token), "token_not_found 404 - no"),
             (Error::Quota { what: "keys", max: 1 }, "too_large 413 - no"),
             (Error::IdempotencyMismatch, "idempotency_mismatch 422 - no"),
-            (Error::IdempotencyFull, "idempotency_full 429 - no"),
+            (Error::IdempotencyFull { owner: "", option: "", max: 1 }, "idempotency_full 429 - no"),
         ] {
             assert_eq!(row(&error), expected, "{error:?}");
         }

@@ -4,6 +4,7 @@
 
 use std::path::Path;
 
+use super::memory::available_memory;
 use super::options::{Config, Options};
 use super::values::{CreateBuckets, OwnId, TlsMode, is_unspecified};
 use crate::error::{Error, Result};
@@ -41,6 +42,12 @@ impl Options {
             .and_then(|store| absolute(store.as_ref()));
         let data = self.data.as_deref().and_then(absolute);
         let cautions = [
+            (
+                self.state_memory_bytes
+                    .zip(available_memory())
+                    .is_some_and(|(state, all)| state as u64 >= all),
+                "--state-memory-bytes exceeds the memory of this machine or cgroup: the node may be killed as its cache fills",
+            ),
             (
                 self.tls == Some(TlsMode::Require) && self.tls_cert.is_none(),
                 "--tls require has no effect without --tls-cert: clients use plain HTTP",
@@ -225,7 +232,7 @@ impl Config {
         check("--default-ttl", self.default_ttl, 0, TTL_SECONDS_MAX);
         check("--idempotency-seconds", self.idempotency_seconds, 1, TTL_SECONDS_MAX);
         check("--idempotency-records-max", self.idempotency_records_max, 1, u64::MAX);
-        check("--idempotency-bytes-max", self.idempotency_bytes_max, 1, u64::MAX);
+        check("--idempotency-bytes-max", self.idempotency_bytes_max, 1024, u64::MAX);
         for (flag, watches) in
             [("--watches-max", self.watches_max), ("--bucket-watches-max", self.bucket_watches_max)]
         {
@@ -256,7 +263,7 @@ impl Config {
         }
         let write_buffer = self.write_buffer_bytes as u64;
         check("--write-buffer-bytes", write_buffer, WRITE_BUFFER_MIN, 1 << 40);
-        check("--state-memory-bytes", self.state_memory_bytes as u64, STATE_MEMORY_MIN, 1 << 40);
+        check("--state-memory-bytes", self.state_memory_bytes() as u64, STATE_MEMORY_MIN, 1 << 40);
         let pace = self.snapshot_bytes_per_second;
         if pace > 0 {
             check("--snapshot-bytes-per-second", pace, SNAPSHOT_PACE_MIN, u64::MAX);

@@ -116,6 +116,10 @@ table! {
         /// X-Forwarded-For gives scripts, rate limits and the audit log the client's address. Default: none, the
         /// header is ignored.
         trusted_proxies: Addresses, "KVDB_TRUSTED_PROXIES", "CIDR,CIDR,…";
+        /// Memory for the state, in bytes: a cache of what was read, indexes, and changes that are not in a
+        /// file yet. The changes are written to files when they take half of it. More memory makes reads of a
+        /// large state cheaper. Default: an eighth of the memory of the machine or cgroup, from 64 MiB to 8 GiB.
+        state_memory_bytes: usize, "KVDB_STATE_MEMORY_BYTES", "N";
         /// Maximum number of open watches on this node. Each takes up to 32 KiB, and over HTTP/1 a connection.
         /// Default: 30000, or fewer if the limit on open files is low; the log says how many.
         watches_max: usize, "KVDB_WATCHES_MAX", "N";
@@ -234,10 +238,6 @@ table! {
         /// For a while there may be twice as many, and more if transactions are megabytes large.
         /// Default: 33554432 (32 MiB).
         write_buffer_bytes: usize = 32 << 20, "KVDB_WRITE_BUFFER_BYTES", "N";
-        /// Memory for the state, in bytes: a cache of what was read, indexes, and changes that are not in a
-        /// file yet. The changes are written to files when they take half of it. More memory makes reads of a
-        /// large state cheaper. Default: an eighth of the memory of the machine or cgroup, from 64 MiB to 8 GiB.
-        state_memory_bytes: usize = state_memory(available_memory()), "KVDB_STATE_MEMORY_BYTES", "N";
         /// Maximum speed at which a snapshot is sent, and at which its receiver checks it, in bytes per
         /// second. With 0 there is no limit, but a leader pauses while clients write much. The receiver must
         /// finish before the log reaches `log-bytes-max`. Default: 0.
@@ -280,6 +280,12 @@ impl Config {
     #[must_use]
     pub fn data(&self) -> &Path {
         self.data.as_deref().unwrap_or(Path::new(""))
+    }
+
+    /// The memory for the state, in bytes.
+    #[must_use]
+    pub fn state_memory_bytes(&self) -> usize {
+        self.state_memory_bytes.unwrap_or_else(|| state_memory(available_memory()))
     }
 
     /// The base URL at which clients reach this node, without a slash at the end.

@@ -110,13 +110,12 @@ fn the_reference_can_be_read_back_and_has_no_secrets() {
     assert!(text.contains("# - admin: Clients that send the admin key\n# Environment: "), "{text}");
 }
 
-/// `make reference` writes the file. Its threads and state memory are fixed, because these defaults differ by machine.
+/// `make reference` writes the file. Its number of threads is fixed, because the default differs by machine.
 #[test]
 fn deploy_has_the_current_reference() {
     let options = Options {
         data: Some("/var/lib/kvdb".into()),
         executor_threads: Some(4),
-        state_memory_bytes: Some(1 << 30),
         ..Options::default()
     };
     let text = Config::settle(options, Options::default()).unwrap().reference();

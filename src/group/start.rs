@@ -44,7 +44,7 @@ impl Group {
         host: Arc<Host>,
     ) -> Result<Self> {
         tracing::info!(
-            state_memory_bytes = config.state_memory_bytes,
+            state_memory_bytes = config.state_memory_bytes(),
             available_memory_bytes = available_memory(),
             "opening the state"
         );
@@ -205,7 +205,7 @@ pub fn refuse_lost_log(state: &State, log: &LogStore) -> Result<()> {
 fn tuning(config: &Config) -> Tuning {
     Tuning {
         write_buffer_bytes: config.write_buffer_bytes,
-        memory_bytes: config.state_memory_bytes,
+        memory_bytes: config.state_memory_bytes(),
     }
 }
 

@@ -77,8 +77,8 @@ impl Service {
     #[must_use]
     pub fn new(node: Node, config: &Config) -> Self {
         metrics::start_at_zero(endpoints::all().map(|own| (own.metric, method_label(&own.method))));
-        metrics::observe_state_memory(config.state_memory_bytes);
-        let watches_max = config.watches_max.unwrap_or_else(connections::default_watches_max);
+        metrics::observe_state_memory(config.state_memory_bytes());
+        let watches_max = connections::watches_max(config.watches_max);
         Service(Arc::new(ServerState::new(node, config, watches_max, openapi::document)))
     }
 

@@ -16,6 +16,7 @@ use sha2::{Digest, Sha256};
 
 use super::answer::Answer;
 use super::command::Write;
+use super::id::DIRECTORY;
 use super::keyspace::Row;
 use super::limits::IDEMPOTENCY_KEY_BYTES_MAX;
 use super::policy::Credential;
@@ -169,12 +170,16 @@ pub(super) fn expires_at(row: &[u8]) -> Result<u64> {
 /// Fails if the bucket has as many records as it may.
 pub fn check_capacity(txn: &Transaction, limits: &Limits) -> Result<()> {
     let counts = txn.counts();
-    if counts.idempotency_records < limits.records_max
-        && counts.idempotency_bytes < limits.bytes_max
-    {
-        return Ok(());
+    let owner = if txn.bucket() == DIRECTORY { "bucket creations" } else { "this bucket" };
+    for (used, option, max) in [
+        (counts.idempotency_records, "--idempotency-records-max", limits.records_max),
+        (counts.idempotency_bytes, "--idempotency-bytes-max", limits.bytes_max),
+    ] {
+        if used >= max {
+            return Err(Error::IdempotencyFull { owner, option, max });
+        }
     }
-    Err(Error::IdempotencyFull)
+    Ok(())
 }
 
 /// The rows of a record, for a command that writes them without a transaction: the deletion of a bucket,

@@ -116,10 +116,17 @@ impl Limits {
     }
 }
 
-/// Returns the default of `--watches-max`, which leaves a quarter of the connections to other requests.
-pub(crate) fn default_watches_max() -> usize {
-    let connections = Limits::new(open_files_max(), WATCHES_DEFAULT).connections as usize;
-    (connections / 4 * 3).clamp(WATCHES_MIN, WATCHES_DEFAULT)
+/// Returns the limit on watches. The default leaves a quarter of the connections to other requests.
+pub(crate) fn watches_max(option: Option<usize>) -> usize {
+    let wanted = option.unwrap_or(WATCHES_DEFAULT);
+    let connections = Limits::new(open_files_max(), wanted).connections as usize;
+    if connections <= wanted && option.is_some() {
+        tracing::warn!(
+            connections,
+            "--watches-max allows watches to take all connections: raise the limit on open files"
+        );
+    }
+    option.unwrap_or((connections / 4 * 3).clamp(WATCHES_MIN, WATCHES_DEFAULT))
 }
 
 /// Serves connections until `shutdown` is ready, then lets running requests end.

@@ -41,7 +41,8 @@ impl ServerState {
         watches_max: usize,
         openapi: fn() -> &'static str,
     ) -> Self {
-        let of_bucket = config.bucket_watches_max.unwrap_or(watches_max - watches_max / 4);
+        let of_bucket =
+            config.bucket_watches_max.unwrap_or(watches_max - watches_max / 4).min(watches_max);
         tracing::info!(watches_max, bucket_watches_max = of_bucket, "watch limits");
         ServerState {
             node,

@@ -42,7 +42,11 @@ async fn a_full_bucket_keeps_its_records_and_has_room_when_a_short_one_expires()
 
     assert_eq!(add(&edge, "short", "600").await.brief(), "200 4", "its record has expired");
     let full = add(&edge, "third", "600").await;
-    assert!(full.status == 429 && full.body.contains("--idempotency-records-max"), "{}", full.body);
+    assert!(
+        full.status == 429 && full.body.contains("--idempotency-records-max 2"),
+        "{}",
+        full.body
+    );
     assert_eq!(add(&edge, "long", "1").await.brief(), "200 1", "a retry may ask for another time");
     assert_eq!(edge.ask("GET /b/n").await.brief(), "200 4");
 }
