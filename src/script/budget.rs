@@ -244,11 +244,20 @@ impl Budget {
     /// Checks the error of a host function: ends the call if there is no memory left, and notes the line of the
     /// script if the call has met a limit.
     pub(super) fn check_limits(&self, lua: &Lua, error: mlua::Error) -> mlua::Error {
-        let error = if is_out_of_memory(&error) { self.out_of_memory() } else { error };
+        let is_limit = is_out_of_memory(&error) || self.has_starved_handler(lua, &error);
+        let error = if is_limit { self.out_of_memory() } else { error };
         if self.stopped.get() && self.place.borrow().is_none() {
             self.note_place(lua);
         }
         error
+    }
+
+    /// Returns true if mlua's error handler failed for lack of memory. A broken `__tostring` makes it fail too, but its stack
+    /// cannot meet the limit while less than a third is in use.
+    fn has_starved_handler(&self, lua: &Lua, error: &mlua::Error) -> bool {
+        let used = lua.used_memory().saturating_sub(self.idle_bytes.get());
+        matches!(error, mlua::Error::RuntimeError(text) if text == "error in error handling")
+            && 3 * used + LARGE_HEAP_BYTES > self.limits.memory_bytes
     }
 
     /// Turns an error of the database into a message for the script if the script can do something about it.

@@ -152,6 +152,30 @@ fn host_functions_survive_running_out_of_references() {
 }
 
 #[test]
+fn an_error_handler_that_finds_no_memory_is_the_limit() {
+    let source = "local kept = {} for i = 1, 6 do
+        coroutine.wrap(function()
+          table.insert(kept, {kvdb.json.encode(kvdb.json.decode(('['):rep(24) .. (']'):rep(24)))})
+        end)()
+        local _, info = kvdb.get('k') local args = table.create(10 * i, info)
+        kvdb.print(i / 3, unpack(args)) kvdb.say(unpack(args)) kvdb.log(i, unpack(args)) print({}, unpack(args))
+      end";
+    for bytes in [1, 1556, 10_000, 40_000] {
+        let mut world = limited_to(bytes);
+        for _ in 0..3 {
+            let outcome = world.run(source);
+            assert!(
+                outcome.result.is_ok() || is_memory_limit(&outcome),
+                "{bytes}: {:?}",
+                outcome.result
+            );
+        }
+    }
+    let own = world().run("error('error in error handling', 0)");
+    assert!(matches!(own.result, Err(Error::Script { .. })), "{:?}", own.result);
+}
+
+#[test]
 fn large_errors_of_host_functions_count_as_memory() {
     let source = "for i = 1, 100 do pcall(require, 'failing') end kvdb.print('done')";
     assert_eq!(limited_to(8 << 20).prints(source), "done");
