@@ -72,7 +72,7 @@ const REFUSALS_MAX: usize = 64;
 const REFUSAL_TIME: Duration = Duration::from_secs(3);
 /// Maximum time until the first request of a new connection begins.
 const FIRST_REQUEST_TIME: Duration = Duration::from_secs(15);
-/// Time for the first request of a connection that is new when the node stops.
+/// Time for the first request of a connection that is new at shutdown.
 const LAST_REQUEST_TIME: Duration = Duration::from_millis(500);
 /// Maximum time for a TLS handshake.
 const HANDSHAKE_TIME: Duration = Duration::from_secs(10);
