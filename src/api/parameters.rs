@@ -32,8 +32,6 @@ pub enum Values {
     OneOf(&'static [&'static str]),
     /// An integer from 0 to this maximum.
     Integer(u64),
-    /// An integer from 1 to this maximum.
-    Positive(u64),
     /// True unless it is absent or off.
     Flag,
     /// True only if it is empty or on: any other value is meant for the script.
@@ -50,7 +48,6 @@ impl Values {
             Values::Pattern(pattern) => json!({ "type": "string", "pattern": pattern }),
             Values::OneOf(values) => json!({ "type": "string", "enum": values }),
             Values::Integer(max) => json!({ "type": "integer", "minimum": 0, "maximum": max }),
-            Values::Positive(max) => json!({ "type": "integer", "minimum": 1, "maximum": max }),
             Values::Flag | Values::StrictFlag => json!({ "type": "boolean" }),
         }
     }
@@ -118,8 +115,9 @@ parameters! {
     IF_ABSENT: header "IfAbsent" as "If-None-Match", OneOf(&["*"]), "Write only if the key does not exist";
     IDEMPOTENCY_KEY: header "IdempotencyKey" as "Idempotency-Key", Pattern("^[!-~]{1,255}$"),
         "A retry with the same key gets the recorded response";
-    IDEMPOTENCY_TTL: header "IdempotencyTtl" as "X-Kvdb-Idempotency-Ttl", Positive(86_400),
-        "Seconds for which the response is recorded; default and maximum: the node's `--idempotency-seconds`";
+    IDEMPOTENCY_TTL: header "IdempotencyTtl" as "X-Kvdb-Idempotency-Ttl",
+        Pattern("^([1-9][0-9]{0,3}|[1-7][0-9]{4}|8[0-5][0-9]{3}|86[0-3][0-9]{2}|86400)$"),
+        "Seconds for which the response is recorded, from 1 to the node's `--idempotency-seconds` (default: 86400)";
     CREATION_KEY: header "CreationKey" as "Idempotency-Key", Pattern("^[!-~]{16,255}$"),
         "A retry with the same key gets the recorded response; must be unguessable, such as a UUID";
     RESUMABLE: header "Resumable" as "X-Kvdb-Resumable", Flag, "End a batch at its first rate-limited line";

@@ -41,7 +41,8 @@ pub(crate) fn read_retention(head: &RequestHead, max: u64) -> Result<Option<u64>
     let mut values =
         head.headers.get_all(const { HeaderName::from_static(IDEMPOTENCY_TTL) }).iter();
     let Some(value) = values.next() else { return Ok(None) };
-    let seconds = value.to_str().ok().and_then(|text| text.parse().ok());
+    let digits = value.to_str().ok().filter(|text| !text.starts_with(['+', '0']));
+    let seconds = digits.and_then(|text| text.parse().ok());
     match seconds.filter(|seconds| (1..=max).contains(seconds) && values.next().is_none()) {
         Some(seconds) => Ok(Some(seconds)),
         None => Err(Error::invalid(format!(
