@@ -62,7 +62,7 @@ run: binary ## Start one node on 127.0.0.1:7400, with its data in .kvdb/single
 
 .PHONY: binary
 binary: setup
-	@[ -e $(KVDB_BIN) ] || echo 'building KVdb once (about 7 minutes on 2 cores)' >&2
+	@[ -e $(KVDB_BIN) ] || echo 'building KVdb once (about 11 minutes on 2 cores)' >&2
 	@cargo build $(WORKSPACE) --bin kvdb
 
 .PHONY: build
