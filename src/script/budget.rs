@@ -32,6 +32,8 @@ const COLLECT_PART_MIN: usize = 64;
 const BYTES_PER_STEP: usize = 1024;
 /// Size up to which a caught host error does not count as memory, in bytes.
 const SMALL_ERROR_BYTES: usize = 2048;
+/// Luau's message for an error handler that failed. If a script raises this text, a traceback follows it.
+const HANDLER_FAILED: &str = "error in error handling";
 
 /// A result, or the error message that the script gets.
 pub(super) type OrMessage<T> = std::result::Result<T, String>;
@@ -244,20 +246,28 @@ impl Budget {
     /// Checks the error of a host function: ends the call if there is no memory left, and notes the line of the
     /// script if the call has met a limit.
     pub(super) fn check_limits(&self, lua: &Lua, error: mlua::Error) -> mlua::Error {
-        let is_limit = is_out_of_memory(&error) || self.has_starved_handler(lua, &error);
-        let error = if is_limit { self.out_of_memory() } else { error };
+        let error = self.classify(lua, error);
+        let error = if is_out_of_memory(&error) { self.out_of_memory() } else { error };
         if self.stopped.get() && self.place.borrow().is_none() {
             self.note_place(lua);
         }
         error
     }
 
-    /// Returns true if mlua's error handler failed for lack of memory. A broken `__tostring` makes it fail too, but its stack
-    /// cannot meet the limit while less than a third is in use.
-    fn has_starved_handler(&self, lua: &Lua, error: &mlua::Error) -> bool {
-        let used = lua.used_memory().saturating_sub(self.idle_bytes.get());
-        matches!(error, mlua::Error::RuntimeError(text) if text == "error in error handling")
-            && 3 * used + LARGE_HEAP_BYTES > self.limits.memory_bytes
+    /// Turns a failure of mlua's error handler near the limit into a memory error: Luau does not report its cause. A broken
+    /// `__tostring` makes the handler fail too, but it cannot run out of memory while less than a third is in use.
+    pub(super) fn classify(&self, lua: &Lua, error: mlua::Error) -> mlua::Error {
+        let is_near_limit = || {
+            let peak = self.peak_bytes.get().max(lua.used_memory());
+            let peak = peak.saturating_sub(self.idle_bytes.get());
+            3 * peak + LARGE_HEAP_BYTES > self.limits.memory_bytes
+        };
+        match error {
+            mlua::Error::RuntimeError(text) if text == HANDLER_FAILED && is_near_limit() => {
+                mlua::Error::MemoryError(text)
+            }
+            error => error,
+        }
     }
 
     /// Turns an error of the database into a message for the script if the script can do something about it.

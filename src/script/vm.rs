@@ -140,6 +140,7 @@ impl Machine {
         host.begin(call, txn);
         host.budget.begin(watchdog, used);
         let ended = self.call(function, used + host.budget.limits().memory_bytes);
+        let ended = ended.map_err(|error| host.budget.classify(lua, error));
         let cost = host.budget.cost(lua.used_memory());
         let fatal = host.budget.end();
         let Some(session) = host.end() else {

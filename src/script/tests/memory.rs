@@ -176,6 +176,14 @@ fn an_error_handler_that_finds_no_memory_is_the_limit() {
 }
 
 #[test]
+fn an_error_too_large_for_its_traceback_is_the_limit() {
+    let source = "error(('e'):rep(3e6), 0)";
+    assert_eq!(limited_to(8 << 20).limited(source), "memory");
+    let roomy = limited_to(64 << 20).run(source);
+    assert!(matches!(roomy.result, Err(Error::Script { .. })), "{:?}", roomy.result);
+}
+
+#[test]
 fn large_errors_of_host_functions_count_as_memory() {
     let source = "for i = 1, 100 do pcall(require, 'failing') end kvdb.print('done')";
     assert_eq!(limited_to(8 << 20).prints(source), "done");
