@@ -4,7 +4,7 @@
 //! with the call. A name that the table does not have is looked up in the machine's own globals, which are
 //! frozen and the same for all.
 
-use mlua::{Function, Lua, Table, Value};
+use mlua::{Function, Lua, LuaString, Table, Value};
 
 use super::fallible::without_memory_limit;
 
@@ -16,6 +16,8 @@ pub(super) struct Globals {
     pub(super) shared: Table,
     /// Leads to the machine's own globals.
     pub(super) metatable: Table,
+    /// `kvdb` and `_G`, interned once.
+    pub(super) names: [LuaString; 2],
 }
 
 impl Globals {
@@ -30,8 +32,9 @@ impl Globals {
 
     fn make(&self, lua: &Lua) -> mlua::Result<Table> {
         let globals = lua.create_table_with_capacity(0, 2)?;
-        globals.raw_set("kvdb", &self.kvdb)?;
-        globals.raw_set("_G", &globals)?;
+        let [kvdb, itself] = &self.names;
+        globals.raw_set(kvdb, &self.kvdb)?;
+        globals.raw_set(itself, &globals)?;
         globals.set_metatable(Some(self.metatable.clone()))?;
         // Luau may look up library functions when it loads a script: the frozen globals behind cannot change.
         globals.set_safeenv(true);

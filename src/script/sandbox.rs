@@ -152,7 +152,8 @@ impl Sandbox {
         metatable.raw_set("__index", &all)?;
         metatable.raw_set("__metatable", false)?;
         metatable.set_readonly(true);
-        let globals = Globals { kvdb, shared: all.clone(), metatable };
+        let names = [lua.create_string("kvdb")?, lua.create_string("_G")?];
+        let globals = Globals { kvdb, shared: all.clone(), metatable, names };
         all.raw_set("require", functions::require(&lua, host, &globals)?)?;
         lua.sandbox(true)?;
         let meter = Rc::clone(host);

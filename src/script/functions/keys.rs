@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use mlua::{Lua, MultiValue, Table, Value};
+use mlua::{Lua, LuaString, MultiValue, Table, Value};
 
 use crate::error::{Error, Result};
 use crate::kv::{Condition, Key, Lifetime, Number, Permission, Record, Transaction};
@@ -28,6 +28,12 @@ pub(super) fn info_metatable(lua: &Lua) -> mlua::Result<Table> {
     Ok(metatable)
 }
 
+/// The parts that all `info` tables share, made once.
+struct InfoShape {
+    metatable: Table,
+    version: LuaString,
+}
+
 /// Adds the functions to `kvdb`.
 pub(super) fn register(
     lua: &Lua,
@@ -35,7 +41,7 @@ pub(super) fn register(
     kvdb: &Table,
     info_mt: &Table,
 ) -> mlua::Result<()> {
-    let for_get = info_mt.clone();
+    let for_get = InfoShape { metatable: info_mt.clone(), version: lua.create_string("version")? };
     let get = move |host: &Host, lua: &Lua, key| get(host, lua, &for_get, &key);
     kvdb.raw_set("get", function(lua, host, get)?)?;
     let for_set = info_mt.clone();
@@ -47,7 +53,7 @@ pub(super) fn register(
 
 /// Returns value and `info`, only nil if there is no key, or nil, nil and a message. There are no more
 /// results than that, so that `kvdb.say(kvdb.get(key))` prints a single `nil`.
-fn get(host: &Host, lua: &Lua, info_mt: &Table, key: &Value) -> mlua::Result<MultiValue> {
+fn get(host: &Host, lua: &Lua, shape: &InfoShape, key: &Value) -> mlua::Result<MultiValue> {
     let key = match host.key(lua, "get", key, Permission::Read)? {
         Ok(key) => key,
         Err(error) => return get_error(lua, error),
@@ -65,7 +71,7 @@ fn get(host: &Host, lua: &Lua, info_mt: &Table, key: &Value) -> mlua::Result<Mul
                 None => None,
             };
             let make = || {
-                let info = Value::Table(info(lua, info_mt, &record, ttl)?);
+                let info = Value::Table(info(lua, shape, &record, ttl)?);
                 Ok(MultiValue::from_vec(vec![lua_string(lua, &record.value)?, info]))
             };
             without_memory_limit(lua, record.value.len(), make)
@@ -78,13 +84,13 @@ fn get_error(lua: &Lua, error: String) -> mlua::Result<MultiValue> {
     Ok(MultiValue::from_vec(vec![Value::Nil, Value::Nil, lua_string(lua, error)?]))
 }
 
-fn info(lua: &Lua, info_mt: &Table, record: &Record, ttl: Option<u64>) -> mlua::Result<Table> {
-    let info = lua.create_table_from([("version", record.version)])?;
+fn info(lua: &Lua, shape: &InfoShape, record: &Record, ttl: Option<u64>) -> mlua::Result<Table> {
+    let info = lua.create_table_from([(&shape.version, record.version)])?;
     if let Some(expires_at) = record.expires_at {
         info.raw_set("expires_at", expires_at)?;
         info.raw_set("ttl", ttl)?;
     }
-    info.set_metatable(Some(info_mt.clone()))?;
+    info.set_metatable(Some(shape.metatable.clone()))?;
     Ok(info)
 }
 
