@@ -45,6 +45,7 @@ mod calls;
 mod disk;
 mod export;
 mod history;
+mod history_batches;
 mod host;
 mod integrity;
 mod leader;
@@ -105,8 +106,7 @@ struct Inner {
     views: SharedQuery<(SharedView, u64)>,
     /// Bounds how many read the log's history at a time.
     history_readers: Arc<Semaphore>,
-    /// Bounds the batches of the log that watches hold.
-    history_batches: Arc<Semaphore>,
+    history_batches: Arc<history_batches::HistoryBatches>,
     disk: Disk,
     /// The last check of the data.
     check: Sender<Option<Check>>,

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 
 use super::disk::Disk;
+use super::history_batches::HistoryBatches;
 use super::readiness::{RETRY, Signs, keep_ready_term};
 use super::runner::{Next, RunOn, Runner};
 use super::{Group, Host, Inner, READ_INDEX};
@@ -31,8 +32,6 @@ const SLOW_AFTER: Duration = Duration::from_millis(5);
 const QUORUM_AGE_MAX: u64 = 3;
 /// Readers of the log's history at the same time: each keeps a thread and the disk busy, and sometimes the log.
 const HISTORY_READERS_MAX: usize = 4;
-/// Watches that hold a batch of the log, of up to a mebibyte, at the same time. Others wait to resume.
-const HISTORY_BATCHES_MAX: usize = 1024;
 
 impl Group {
     /// Opens the group's log and state in a data directory and starts everything that serves it.
@@ -92,7 +91,7 @@ impl Group {
             read_indexes: SharedQuery::default(),
             views: SharedQuery::default(),
             history_readers: Arc::new(Semaphore::new(HISTORY_READERS_MAX)),
-            history_batches: Arc::new(Semaphore::new(HISTORY_BATCHES_MAX)),
+            history_batches: Arc::new(HistoryBatches::new()),
             disk: Disk::new(config),
             check: watch::Sender::new(None),
             renewals: AtomicU64::new(0),

@@ -18,10 +18,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tokio::sync::OwnedSemaphorePermit;
 
 use super::Group;
 use super::history::{Place, STEP, reads_at};
+use super::history_batches::BatchPermit;
 use crate::error::{Error, Failure, Missing, Result};
 use crate::kv::{
     BucketId, BucketName, Credential, Effect, Permission, Row, SharedView, Table, Transaction,
@@ -136,7 +136,7 @@ pub struct Watch {
     /// Commands that were read from the log, and the index up to which it was read.
     read: VecDeque<LoggedCommand>,
     read_to: u64,
-    read_permit: Option<OwnedSemaphorePermit>,
+    read_permit: Option<BatchPermit>,
     feed: Subscription,
     /// True if the feed dropped this watch because it read too slowly.
     lapsed: bool,
@@ -212,7 +212,7 @@ impl Group {
     pub(super) fn end_watches(&self) -> impl Future<Output = ()> + use<> {
         let (mut stopping, mut damage) =
             (self.0.host.shutting_down.subscribe(), self.0.damage.subscribe());
-        let feed = self.0.raft.feed().clone();
+        let (feed, batches) = (self.0.raft.feed().clone(), Arc::clone(&self.0.history_batches));
         async move {
             let follow_damage = async {
                 while damage.changed().await.is_ok() {
@@ -223,6 +223,7 @@ impl Group {
                 _ = stopping.wait_for(|stopping| *stopping) => {}
                 () = follow_damage => {}
             }
+            batches.close();
             feed.interrupt();
         }
     }
@@ -380,7 +381,8 @@ impl Watch {
 
     /// Reads the next batch of the log.
     async fn read_on(&mut self) -> std::result::Result<(), Cut> {
-        self.read_permit = Arc::clone(&self.group.0.history_batches).acquire_owned().await.ok();
+        let permit = self.group.0.history_batches.acquire(self.follower.bucket).await;
+        self.read_permit = Some(permit.ok_or(Cut::End(Reason::Shutdown))?);
         let (log, bucket, from) = (self.group.0.log.clone(), self.follower.bucket, self.place.next);
         let to = self.until.min(from.saturating_add(STEP));
         let read = move || -> Result<LogRange> {

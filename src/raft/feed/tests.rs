@@ -4,7 +4,7 @@ use futures::FutureExt;
 use proptest::collection::{btree_set, vec};
 use proptest::prelude::*;
 
-use super::topic::{BYTES_MAX, NOTICES_MAX, WAKE_BATCH};
+use super::topic::{ALL_BYTES_MAX, BYTES_MAX, NOTICES_MAX, WAKE_BATCH};
 use super::*;
 use crate::encoding;
 use crate::kv::{CommandId, Record};
@@ -116,6 +116,19 @@ fn a_queue_is_limited_in_bytes_but_holds_at_least_one_notice() {
     assert_eq!(received(&mut subscription), ["1 k"]);
     (2..=3).for_each(|index| publish(&feed, index, vec![set("k", BYTES_MAX / 2)]));
     assert_eq!(received(&mut subscription), ["lagged"]);
+}
+
+#[test]
+fn slow_readers_that_fill_all_queues_leave_room_for_the_burst_of_another() {
+    const KEY: &str = "aaaaaaaaaaaaaaaaaaaaaaaa";
+    let feed = Feed::default();
+    let _slow: Vec<_> = (1..KEY.len()).map(|end| subscribe(&feed, KEY.split_at(end).0)).collect();
+    let mut quick = subscribe(&feed, "b");
+    (1..=400).for_each(|index| publish(&feed, index, vec![set(KEY, 20_000)]));
+    let held = feed.0.bytes.load(Ordering::Relaxed);
+    assert!((ALL_BYTES_MAX / 2..=ALL_BYTES_MAX).contains(&held), "{held}");
+    (401..=403).for_each(|index| publish(&feed, index, vec![set("b", 50_000)]));
+    assert_eq!(received(&mut quick), ["401 b", "402 b", "403 b"]);
 }
 
 #[test]

@@ -14,8 +14,12 @@ use super::notice::Notice;
 pub(super) const NOTICES_MAX: usize = 8192;
 /// Maximum bytes of notices in a queue. A single notice may be larger.
 pub(super) const BYTES_MAX: usize = 8 << 20;
-/// Maximum bytes of notices in all queues together.
-const ALL_BYTES_MAX: usize = 128 << 20;
+/// Maximum bytes of notices in all queues together, besides the newest of each.
+pub(super) const ALL_BYTES_MAX: usize = 128 << 20;
+/// The part of that which only short queues may use, so that slow readers do not make others lag.
+const RESERVED_BYTES: usize = 32 << 20;
+/// Maximum bytes of a short queue.
+const SHORT_BYTES_MAX: usize = 256 << 10;
 /// Readers that are woken at a time. Thousands at once would put all other requests behind them.
 pub(super) const WAKE_BATCH: usize = 64;
 /// Capacity that an empty queue keeps.
@@ -91,11 +95,7 @@ impl Topic {
     /// Appends a notice. A full queue drops its oldest ones.
     pub(super) fn push(&self, notice: Arc<Notice>) {
         let (bytes, mut queue) = (notice.bytes(), self.queue.lock());
-        while !queue.slots.is_empty()
-            && (queue.slots.len() >= NOTICES_MAX
-                || queue.bytes + bytes > BYTES_MAX
-                || self.all_bytes.load(Ordering::Relaxed) + bytes > ALL_BYTES_MAX)
-        {
+        while !queue.slots.is_empty() && !self.has_room(&queue, bytes) {
             self.pop(&mut queue);
         }
         let unread = queue.readers;
@@ -113,6 +113,12 @@ impl Topic {
             })),
             _ => waiting.for_each(Waker::wake),
         }
+    }
+
+    fn has_room(&self, queue: &Queue, bytes: usize) -> bool {
+        let (own, all) = (queue.bytes + bytes, self.all_bytes.load(Ordering::Relaxed) + bytes);
+        let reserved = if own > SHORT_BYTES_MAX { RESERVED_BYTES } else { 0 };
+        queue.slots.len() < NOTICES_MAX && own <= BYTES_MAX && all + reserved <= ALL_BYTES_MAX
     }
 
     /// Takes a reader's next notice, and advances its cursor.

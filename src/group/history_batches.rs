@@ -1,0 +1,88 @@
+//! Bounds the batches of the log that resuming watches hold, with a share for each bucket.
+//!
+//! A watch holds its batch for as long as its client takes to read it. Without shares, slow clients of one bucket could
+//! keep all others from resuming.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use crate::kv::BucketId;
+
+/// Maximum batches, of up to a mebibyte each.
+const BATCHES_MAX: usize = 1024;
+const BUCKET_BATCHES_MAX: usize = BATCHES_MAX / 4;
+
+/// The permits of a node.
+pub(super) struct HistoryBatches {
+    all: Arc<Semaphore>,
+    shares: Mutex<HashMap<BucketId, Weak<Semaphore>>>,
+}
+
+/// Allows one batch until it is dropped.
+pub(super) struct BatchPermit {
+    _permits: [OwnedSemaphorePermit; 2],
+}
+
+impl HistoryBatches {
+    pub(super) fn new() -> Self {
+        HistoryBatches { all: Arc::new(Semaphore::new(BATCHES_MAX)), shares: Mutex::default() }
+    }
+
+    /// Waits for a permit; `None` once this is closed.
+    pub(super) async fn acquire(&self, bucket: BucketId) -> Option<BatchPermit> {
+        let of_bucket = self.share(bucket).acquire_owned().await.ok()?;
+        let of_node = Arc::clone(&self.all).acquire_owned().await.ok()?;
+        Some(BatchPermit { _permits: [of_bucket, of_node] })
+    }
+
+    /// Ends all waits, for a shutdown.
+    pub(super) fn close(&self) {
+        self.all.close();
+        self.shares.lock().values().filter_map(Weak::upgrade).for_each(|share| share.close());
+    }
+
+    fn share(&self, bucket: BucketId) -> Arc<Semaphore> {
+        let mut shares = self.shares.lock();
+        shares.get(&bucket).and_then(Weak::upgrade).unwrap_or_else(|| {
+            // Only before the map grows, which keeps the cost constant on average.
+            if shares.len() == shares.capacity() {
+                shares.retain(|_, share| share.strong_count() > 0);
+            }
+            let share = Arc::new(Semaphore::new(BUCKET_BATCHES_MAX));
+            shares.insert(bucket, Arc::downgrade(&share));
+            share
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    fn take_all(batches: &HistoryBatches, bucket: u64) -> Vec<BatchPermit> {
+        std::iter::from_fn(|| batches.acquire(BucketId(bucket)).now_or_never()?).collect()
+    }
+
+    #[test]
+    fn a_bucket_takes_only_its_share_and_a_shutdown_ends_the_wait() {
+        let batches = HistoryBatches::new();
+        let held = [1, 2, 3, 4, 5].map(|bucket| take_all(&batches, bucket));
+        assert_eq!(held.each_ref().map(Vec::len), [256, 256, 256, 256, 0]);
+        let mut waiting = [1, 5].map(|bucket| batches.acquire(BucketId(bucket)).boxed());
+        assert!(waiting.iter_mut().all(|wait| wait.now_or_never().is_none()));
+        batches.close();
+        assert!(waiting.iter_mut().all(|wait| matches!(wait.now_or_never(), Some(None))));
+    }
+
+    #[test]
+    fn unused_shares_are_forgotten() {
+        let batches = HistoryBatches::new();
+        (0..1000).for_each(|bucket| drop(batches.acquire(BucketId(bucket)).now_or_never()));
+        assert!(batches.shares.lock().len() < 10);
+    }
+}
