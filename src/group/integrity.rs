@@ -14,14 +14,12 @@ use tokio::sync::watch;
 
 use super::Group;
 use crate::error::{Error, Result};
-use crate::kv::{BucketId, DIRECTORY, store};
+use crate::kv::store;
 use crate::raft::{CHECKPOINT, Marked};
 use crate::storage::{Pace, PacedView, State, StopOnDrop, spawn_low_priority};
 
 /// Speed of counting the rows: clients should not notice it.
 const PACE: Pace = Pace(32 << 20);
-/// Meta rows that are read at a time.
-const PAGE: usize = 1000;
 
 /// A check of this node's data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -128,26 +126,19 @@ fn recount(state: &State, has_space: bool, stop: &AtomicBool) -> Result<String> 
 
 /// Names the first bucket whose rows do not match its totals.
 fn find_mismatch(view: &PacedView<'_>) -> Result<String> {
-    let mut from = DIRECTORY;
-    loop {
-        let page = store::buckets_from(view, from, PAGE)?;
-        let Some((last, _)) = page.last() else { return Ok(String::new()) };
-        from = BucketId(last.0 + 1);
-        for (id, meta) in page {
-            let counted = match store::recount(view, id) {
-                Err(Error::Corrupt { what, detail }) => {
-                    return Ok(format!(
-                        "a row of bucket {} cannot be read: {what}: {detail}",
-                        id.0
-                    ));
-                }
-                counted => counted?,
-            };
-            if counted != (meta.counts, meta.digest) {
-                return Ok(format!("the rows of bucket {} do not match their digest", id.0));
+    for bucket in store::each_bucket(view) {
+        let (id, meta) = bucket?;
+        let counted = match store::recount(view, id) {
+            Err(Error::Corrupt { what, detail }) => {
+                return Ok(format!("a row of bucket {} cannot be read: {what}: {detail}", id.0));
             }
+            counted => counted?,
+        };
+        if counted != (meta.counts, meta.digest) {
+            return Ok(format!("the rows of bucket {} do not match their digest", id.0));
         }
     }
+    Ok(String::new())
 }
 
 /// Waits until the data counts as damaged, or as sound.

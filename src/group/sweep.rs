@@ -16,8 +16,6 @@ use crate::executor::{BucketRequest, MORE, Upkeep};
 use crate::kv::limits::{SWEEP_ROWS_MAX, SWEEP_ROWS_MIN};
 use crate::kv::{BucketId, DIRECTORY, store};
 
-/// Meta rows in one read of a new leader's scan.
-const PAGE: usize = 10_000;
 /// Buckets that are swept at the same time: a bucket with a long-running script holds up no other.
 const BUCKETS_AT_A_TIME: usize = 64;
 /// Time after which a bucket with a backlog makes room for others.
@@ -66,12 +64,13 @@ impl Group {
         };
         // Commands of other buckets write its rows, too.
         note(DIRECTORY)?;
-        let mut next = is_new.then_some(DIRECTORY);
-        while let Some(from) = next {
-            let page = store::buckets_from(&*view, from, PAGE)?;
-            next = page.last().map(|(last, _)| BucketId(last.0 + 1));
-            let mut expiring = page.iter().filter(|(_, meta)| meta.counts.expiring > 0);
-            expiring.try_for_each(|(bucket, _)| note(*bucket))?;
+        if is_new {
+            for bucket in store::each_bucket(&*view) {
+                let (id, meta) = bucket?;
+                if meta.counts.expiring > 0 {
+                    note(id)?;
+                }
+            }
         }
         Ok(expiries.take_due(self.now_ms()))
     }

@@ -75,7 +75,7 @@ pub fn meta(view: &(impl Get + ?Sized), bucket: BucketId) -> Result<Option<Bucke
 
 /// Reads the meta rows of all buckets, the directory first.
 pub fn buckets(view: &(impl View + ?Sized)) -> Result<Vec<(BucketId, BucketMeta)>> {
-    buckets_from(view, DIRECTORY, usize::MAX)
+    each_bucket(view).collect()
 }
 
 /// The digest of the meta rows of all buckets, in hex: equal states have the same.
@@ -91,20 +91,15 @@ pub fn first_expiry(view: &(impl View + ?Sized), bucket: BucketId) -> Result<Opt
     }
 }
 
-/// Reads the meta rows of up to `limit` buckets, from the number `from` on.
-pub fn buckets_from(
+/// Iterates over the meta rows of all buckets, the directory first.
+pub fn each_bucket(
     view: &(impl View + ?Sized),
-    from: BucketId,
-    limit: usize,
-) -> Result<Vec<(BucketId, BucketMeta)>> {
-    let (_, end) = keyspace::meta_range();
-    view.scan(&keyspace::meta_key(from), &end, false)
-        .take(limit)
-        .map(|pair| {
-            let (key, value) = pair?;
-            Ok((keyspace::meta_bucket(&key)?, encoding::decode("bucket meta", &value)?))
-        })
-        .collect()
+) -> impl Iterator<Item = Result<(BucketId, BucketMeta)>> {
+    let (start, end) = keyspace::meta_range();
+    view.scan(&start, &end, false).map(|pair| {
+        let (key, value) = pair?;
+        Ok((keyspace::meta_bucket(&key)?, encoding::decode("bucket meta", &value)?))
+    })
 }
 
 /// Reads a row of a bucket.

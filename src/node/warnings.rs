@@ -10,13 +10,11 @@ use crate::api::WarningKind;
 use crate::api::time::show;
 use crate::error::Result;
 use crate::group::Next;
-use crate::kv::{BucketId, BucketMeta, DIRECTORY, View, store};
+use crate::kv::{BucketMeta, DIRECTORY, View, store};
 use crate::peer::{HELLO, NodeId};
 
 /// Milliseconds by which a bucket's time may be ahead of the clock.
 const AHEAD_MS_MAX: u64 = 60_000;
-/// Meta rows that are read at a time.
-const PAGE: usize = 1000;
 /// A scan of all buckets is followed by a pause of this many times its duration.
 const SCAN_PAUSE: u32 = 200;
 
@@ -94,13 +92,8 @@ impl Node {
 }
 
 fn latest_bucket(view: &dyn View) -> Result<BucketMeta> {
-    let (mut from, mut latest) = (BucketId(DIRECTORY.0 + 1), BucketMeta::default());
-    loop {
-        let page = store::buckets_from(view, from, PAGE)?;
-        let Some((last, _)) = page.last() else { return Ok(latest) };
-        from = BucketId(last.0 + 1);
-        latest = page
-            .into_iter()
-            .fold(latest, |latest, (_, meta)| if meta.now > latest.now { meta } else { latest });
-    }
+    store::each_bucket(view).try_fold(BucketMeta::default(), |latest, bucket| {
+        let (id, meta) = bucket?;
+        Ok(if id != DIRECTORY && meta.now > latest.now { meta } else { latest })
+    })
 }
