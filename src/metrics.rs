@@ -79,6 +79,7 @@ fn describe() {
     describe_counter!("kvdb_http_batch_lines", "Lines of batches, by route and status.");
     describe_counter!("kvdb_http_redirects", "Script calls redirected to the leader.");
     describe_counter!("kvdb_http_forwards", "Requests proxied to the leader.");
+    describe_counter!("kvdb_http_unbatched_forwards", "Proxied requests that no stream took.");
     describe_counter!("kvdb_http_accept_errors", "Client connections that could not be accepted.");
     describe_gauge!("kvdb_http_connections", "Open client connections.");
     describe_gauge!("kvdb_http_watches", "Open watches.");
@@ -232,6 +233,11 @@ pub fn count_redirect() {
 /// Counts a request that this node forwarded to the leader.
 pub fn count_forward() {
     counter!("kvdb_http_forwards").increment(1);
+}
+
+/// Counts a forwarded request that travelled alone, not on the shared stream.
+pub fn count_unbatched_forward() {
+    counter!("kvdb_http_unbatched_forwards").increment(1);
 }
 
 /// Counts a connection that could not be accepted.

@@ -115,7 +115,10 @@ impl PeerClient {
     ) -> Result<http::Response<Bytes>> {
         match self.streams.send(leader, &request) {
             Some(pending) => pending.response().await,
-            None => self.forward_singly(leader, request).boxed().await,
+            None => {
+                crate::metrics::count_unbatched_forward();
+                self.forward_singly(leader, request).boxed().await
+            }
         }
     }
 

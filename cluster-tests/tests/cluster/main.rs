@@ -20,6 +20,7 @@ mod durability;
 mod edge;
 mod exactly_once;
 mod failover;
+mod forwarding;
 mod guards;
 mod health;
 mod history;

@@ -27,7 +27,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("config", &["kv", "error", "tls"]),
     ("script", &["kv", "error", "mutant"]),
     ("storage", &["mutant", "kv", "encoding", "error", "version"]),
-    ("peer", &["encoding", "error", "tls", "version"]),
+    ("peer", &["encoding", "error", "metrics", "tls", "version"]),
     ("raft", &["peer", "storage", "kv", "encoding", "error", "metrics", "mutant", "version"]),
     ("executor", &["kv", "clock", "script", "raft", "storage", "encoding", "error", "mutant"]),
     ("api", &["kv", "error"]),

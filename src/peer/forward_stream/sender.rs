@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use axum::BoxError;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
@@ -108,7 +109,10 @@ impl ForwardStreams {
         let (running, instance) = (Arc::clone(&link), leader.peer.instance.clone());
         tokio::spawn(async move {
             let exchange = running.exchange(&connector, &client, &instance);
-            let _ = timeout(LIFETIME + FORWARD_TIMEOUT, exchange).await;
+            let ended = timeout(LIFETIME + FORWARD_TIMEOUT, exchange).await;
+            if let Err(error) = ended.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+                tracing::debug!(leader = running.leader, %error, "a forward stream failed");
+            }
             running.close();
         });
         Arc::clone(newest.insert(link))
@@ -135,23 +139,23 @@ impl Link {
         connector: &Connector,
         client: &Client,
         instance: &str,
-    ) -> Option<()> {
-        let request = connector.post(client, self.leader, instance, FORWARD_STREAM).await.ok()?;
+    ) -> std::result::Result<(), BoxError> {
+        let request = connector.post(client, self.leader, instance, FORWARD_STREAM).await?;
         let batches = stream::unfold(Arc::clone(self), |link| async move {
             Some((Ok::<_, Infallible>(link.next_batch().await?), link))
         });
-        let response = request.body(Body::wrap_stream(batches)).send().await.ok()?;
-        response.status().is_success().then_some(())?;
+        let response = request.body(Body::wrap_stream(batches)).send().await?.error_for_status()?;
         self.open();
         let mut responses =
             Frames::<_, Downstream>::new("forwarded response", response.bytes_stream());
-        loop {
-            let (id, response) = responses.next().await?.ok()?;
+        while let Some(frame) = responses.next().await {
+            let (id, response) = frame?;
             let respond = self.state.lock().waiting.remove(&id);
             if let Some(respond) = respond {
                 let _ = respond.send(response.ok_or_else(outcome_unknown));
             }
         }
+        Ok(())
     }
 
     fn open(&self) {
@@ -209,5 +213,31 @@ impl Drop for Pending {
         if state.waiting.remove(&self.id).is_some() {
             self.link.queue(&mut state, &Upstream::Cancel(self.id));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_request_that_was_never_sent_may_be_retried() {
+        let (state, has_unsent) = Default::default();
+        let link = Link { leader: 1, begun: Instant::now(), state, has_unsent };
+        let queue = || {
+            let (mut state, (respond, response)) = (link.state.lock(), oneshot::channel());
+            let id = state.next_id;
+            link.queue(&mut state, &Upstream::Cancel(id)).unwrap();
+            state.next_id += 1;
+            state.waiting.insert(id, respond);
+            response
+        };
+        let sent = queue();
+        link.next_batch().await.unwrap();
+        let unsent = queue();
+        link.close();
+        assert!(matches!(sent.await, Ok(Err(Error::Unknown(_)))));
+        assert!(matches!(unsent.await, Ok(Err(Error::NoLeader(_)))));
+        assert_eq!(link.next_batch().await, None);
     }
 }

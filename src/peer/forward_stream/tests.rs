@@ -120,8 +120,8 @@ impl Pair {
         }
     }
 
-    async fn until_seen(&self, line: &str) {
-        while self.count(line) == 0 {
+    async fn until_seen(&self, line: &str, times: usize) {
+        while self.count(line) < times {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }
@@ -157,7 +157,7 @@ async fn each_request_runs_once_and_gets_its_response_from_old_and_new_leaders()
 async fn a_broken_stream_leaves_the_outcome_unknown_and_is_replaced() {
     let pair = Pair::start(true).await;
     soon(pair.stream()).await;
-    let cut = pair.until_seen("streamed /hang").map(|()| pair.cut.notify_waiters());
+    let cut = pair.until_seen("streamed /hang", 1).map(|()| pair.cut.notify_waiters());
     let (lost, ()) = soon(async { tokio::join!(pair.forward("/hang"), cut) }).await;
     assert!(matches!(lost, Err(Error::Unknown(_))), "{lost:?}");
     assert_eq!(pair.count("/hang"), 1);
@@ -168,17 +168,12 @@ async fn a_broken_stream_leaves_the_outcome_unknown_and_is_replaced() {
 async fn an_abandoned_request_is_cancelled_and_holds_up_no_other() {
     let pair = Pair::start(true).await;
     soon(pair.stream()).await;
-    let others = async {
-        pair.until_seen("streamed /hang").await;
-        pair.forward("/other").await.unwrap();
-    };
-    let mut kept = Box::pin(pair.forward("/hang"));
-    assert!((&mut kept).now_or_never().is_none());
-    tokio::select! {
-        biased;
-        _ = pair.forward("/hang") => panic!("it has no response"),
-        () = soon(others) => {}
-    }
-    soon(pair.until_seen("cancelled")).await;
+    let mut both = [pair.forward("/hang").boxed(), pair.forward("/hang").boxed()];
+    assert!(both.iter_mut().all(|request| request.now_or_never().is_none()));
+    soon(pair.until_seen("streamed /hang", 2)).await;
+    soon(pair.forward("/other")).await.unwrap();
+    let [abandoned, _kept] = both;
+    drop(abandoned);
+    soon(pair.until_seen("cancelled", 1)).await;
     assert_eq!(pair.count("cancelled"), 1, "the stream is still open for the other");
 }
