@@ -28,7 +28,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::kv::{BucketId, keyspace};
+use crate::kv::{BucketId, Table, keyspace};
 
 /// Number of parts with a lock each. With several, threads rarely wait for one another.
 const SHARDS: usize = 64;
@@ -135,7 +135,8 @@ impl RowCache {
 
     /// Caches a row that a view has read from RocksDB. The view contains the commits up to `at`.
     pub(super) fn insert(&self, key: &[u8], value: Option<&Bytes>, at: u64) {
-        if !is_kept(key, value) {
+        // An idempotency record is rarely read again, and would evict rows that are.
+        if !is_kept(key, value) || keyspace::is_in_table(key, Table::Idempotency) {
             return;
         }
         let hash = self.hash(key);
@@ -344,6 +345,14 @@ mod tests {
         // An older view reads the row again.
         row_cache.insert(&key(deleted), Some(&"v".into()), 0);
         assert_eq!(row_cache.get(&key(deleted), 1), None);
+    }
+
+    #[test]
+    fn idempotency_records_are_not_cached() {
+        let (row_cache, key) =
+            (RowCache::default(), crate::kv::Row::idempotency("i").encode(BucketId(1)));
+        row_cache.insert(&key, None, 0);
+        assert_eq!(row_cache.get(&key, 0), None);
     }
 
     #[test]
