@@ -21,6 +21,19 @@ const CASES: &str = "KVDB_FUZZ_CASES";
 /// Maximum time to make a failing case smaller, in milliseconds.
 const SHRINK_MS: u32 = 60_000;
 
+/// Copies a directory with all that it holds.
+pub(crate) fn copy_all(from: &std::path::Path, to: &std::path::Path) {
+    std::fs::create_dir(to).unwrap();
+    for entry in std::fs::read_dir(from).unwrap() {
+        let (from, name) = entry.map(|entry| (entry.path(), entry.file_name())).unwrap();
+        if from.is_dir() {
+            copy_all(&from, &to.join(name));
+        } else {
+            std::fs::copy(&from, to.join(name)).unwrap();
+        }
+    }
+}
+
 /// Runs a test on a number of generated values, which `KVDB_FUZZ_CASES` overrides. Panics with the smallest
 /// value that fails.
 ///

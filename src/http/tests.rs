@@ -75,7 +75,7 @@ impl Edge {
         self.node.shutdown().await.unwrap();
         // The directory stays locked until the last handle of the node is dropped.
         let copy = tempfile::tempdir().unwrap();
-        copy_all(&self._directory.path().join("data"), &copy.path().join("data"));
+        crate::testing::copy_all(&self._directory.path().join("data"), &copy.path().join("data"));
         Edge::start_in(copy, options).await
     }
 
@@ -103,18 +103,6 @@ impl Edge {
 
     async fn bucket(&self, form: &str) {
         assert_eq!(self.send("POST /", &[FORM], form).await.status, 201, "{form}");
-    }
-}
-
-fn copy_all(from: &std::path::Path, to: &std::path::Path) {
-    std::fs::create_dir(to).unwrap();
-    for entry in std::fs::read_dir(from).unwrap() {
-        let (from, name) = entry.map(|entry| (entry.path(), entry.file_name())).unwrap();
-        if from.is_dir() {
-            copy_all(&from, &to.join(name));
-        } else {
-            std::fs::copy(&from, to.join(name)).unwrap();
-        }
     }
 }
 

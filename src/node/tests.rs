@@ -348,7 +348,7 @@ async fn state_without_a_log_is_refused() {
     let data = dir.path().join("1");
     // The directory stays locked as long as anybody has the node.
     let copy = dir.path().join("copy");
-    copy_all(&data, &copy);
+    crate::testing::copy_all(&data, &copy);
     std::fs::remove_dir_all(copy.join("log")).unwrap();
     let data = DataDir::open(&copy).unwrap();
     let state = State::open(&data, Tuning::default()).unwrap();
@@ -392,16 +392,4 @@ async fn garbage_from_a_peer_is_no_damage_of_this_node() {
     node.stop_if_damaged(&Error::corrupt(crate::storage::DAMAGED, "block checksum mismatch"));
     assert!(!node.is_ready(), "the disk is damaged");
     node.shutdown().await.unwrap();
-}
-
-fn copy_all(from: &std::path::Path, to: &std::path::Path) {
-    std::fs::create_dir(to).unwrap();
-    for entry in std::fs::read_dir(from).unwrap() {
-        let (from, name) = entry.map(|entry| (entry.path(), entry.file_name())).unwrap();
-        if from.is_dir() {
-            copy_all(&from, &to.join(name));
-        } else {
-            std::fs::copy(&from, to.join(name)).unwrap();
-        }
-    }
 }

@@ -89,6 +89,15 @@ mod tests {
     }
 
     #[test]
+    fn a_throttle_pauses_only_while_the_node_is_busy() {
+        let (mut throttle, ms) = (Throttle::new(10, 1000), Duration::from_millis);
+        assert_eq!(throttle.pause(ms(10), 1030), Duration::ZERO);
+        assert_eq!(throttle.pause(ms(10), 1100), ms(100));
+        assert_eq!(throttle.pause(ms(10), 1500), Duration::ZERO, "the pause counts as time");
+        assert_eq!(throttle.pause(ms(500), 9000), PAUSE_MAX);
+    }
+
+    #[test]
     fn without_a_limit_there_are_no_pauses() {
         let mut paced = Pace(0).begin();
         assert_eq!(paced.rest(usize::MAX / 2), Duration::ZERO);

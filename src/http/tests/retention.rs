@@ -52,6 +52,25 @@ async fn a_full_bucket_keeps_its_records_and_has_room_when_a_short_one_expires()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn records_are_limited_in_bytes() {
+    let edge =
+        Edge::start(Options { idempotency_bytes_max: Some(1024), ..Options::default() }).await;
+    edge.bucket("id=b").await;
+    let key = |number: u32| format!("{number:0250}");
+    for number in 1..=4 {
+        assert_eq!(add(&edge, &key(number), "600").await.brief(), format!("200 {number}"));
+    }
+    let full = add(&edge, &key(5), "600").await;
+    assert!(
+        full.status == 429 && full.body.contains("--idempotency-bytes-max 1024"),
+        "{}",
+        full.body
+    );
+    assert_eq!(add(&edge, &key(1), "600").await.brief(), "200 1");
+    assert_eq!(edge.ask("GET /b/n").await.brief(), "200 4");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_retention_that_the_node_would_not_keep_is_rejected() {
     let edge = Edge::start(Options { idempotency_seconds: Some(60), ..Options::default() }).await;
     edge.bucket("id=b").await;

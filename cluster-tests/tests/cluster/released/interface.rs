@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::help::Help;
 use super::{RELEASES, path, read, read_all};
 
-/// Options of the configuration whose defaults depend on the machine. They change speed only.
+/// Options of the configuration whose defaults depend on the machine. They change speed and memory use, but no result.
 const OF_THE_MACHINE: [&str; 2] = ["executor-threads", "state-memory-bytes"];
 
 /// Runs the binary, and returns what it printed.
