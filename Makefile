@@ -6,7 +6,7 @@ SHELL := /bin/bash
 
 # RocksDB is built once per machine, and the target directory is outside of the checkout, so a second clone
 # builds fast. `--env` only prints these paths; `make setup` does the work.
-where := $(shell deploy/setup.sh --env)
+where := $(shell PGO='$(PGO)' deploy/setup.sh --env)
 ifneq ($(.SHELLSTATUS),0)
 $(error cannot build, see the message above)
 endif
@@ -300,14 +300,14 @@ build-bench: setup setup-release
 	@$(call profile_flags,$(BENCH_PROFILE)) $(RELEASE_CARGO) build --locked --workspace --bin kvdb --bin bench --profile $(BENCH_PROFILE)
 
 .PHONY: bench
-bench: setup-bench build-bench ## Compare KVdb with etcd and Valkey, about an hour; QUICK=1: minutes, ROWS=a,b ROUNDS=n SECONDS=n
+bench: setup-bench build-bench ## Compare KVdb with etcd and Valkey, about an hour; QUICK=1: minutes, ROWS=a,b ROUNDS=n SECONDS=n PGO=0
 	@$(if $(or $(findstring released,$(ROWS)),$(if $(ROWS),,all)),deploy/setup.sh --released-fast)
 	@# make forwards signals to the process that it started: `exec` makes that the benchmark, not a shell.
 	@exec env KVDB_BIN=$(CARGO_TARGET_DIR)/$(BENCH_PROFILE)/kvdb KVDB_RELEASED=$(KVDB_RELEASED_FAST) $(BENCH) run $(if $(QUICK),--quick) \
 		$(call comma_flag,ROWS,rows) $(call comma_flag,ROUNDS,rounds) $(call comma_flag,SECONDS,seconds)
 
 .PHONY: soak
-soak: build-bench ## Check that throughput, latency, memory and disk do not drift under load, 30 minutes; MINUTES=n
+soak: build-bench ## Check that throughput, latency, memory and disk do not drift under load, 30 minutes; MINUTES=n PGO=0
 	@exec env KVDB_BIN=$(CARGO_TARGET_DIR)/$(BENCH_PROFILE)/kvdb $(BENCH) soak $(call comma_flag,MINUTES,minutes)
 
 .PHONY: bench-rows

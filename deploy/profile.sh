@@ -5,8 +5,9 @@
 # then optimises for what runs often. A node needs about a sixth less processor time.
 #
 # The profile is made again when the sources have changed. Without llvm-profdata, which rustup installs, there is none, and
-# the release is built all the same. make runs this, and sets the environment of a release.
+# the release is built all the same; so it is with PGO=0. make runs this, and sets the environment of a release.
 set -euo pipefail
+[ "${PGO:-}" != 0 ] || exit 0
 cd "$(dirname "$0")/.."
 
 dir="$CARGO_TARGET_DIR/profile"

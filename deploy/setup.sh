@@ -23,6 +23,7 @@
 #
 # environment: KVDB_CACHE           directory for RocksDB and the target directory (~/.cache/kvdb)
 #              CARGO_TARGET_DIR     use this target directory instead
+#              PGO=0                build 0.2 for `make bench` without profile-guided optimization
 #              KVDB_RELEASES        directory of the released binaries, kvdb-0.1 and kvdb-0.2
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -36,6 +37,7 @@ release_lib_dir="$cache/rocksdb-$version-1"
 releases=(0.1:e8344d4 0.2:76e9548)
 released_dir="${KVDB_RELEASES:-$cache/released}"
 released_fast="$cache/released/kvdb-0.2-optimised"
+[ "${PGO:-}" != 0 ] || released_fast+=-without-pgo
 
 say() { printf 'setup: %s\n' "$*" >&2; }
 die() { say "$*"; exit 1; }
@@ -241,7 +243,7 @@ build_released() {
         export CARGO_BUILD_BUILD_DIR="$CARGO_TARGET_DIR" CARGO_TARGET_DIR="$target"
         cd "$source"
         # With its own training profile, as it was shipped.
-        [ "$profile" != release ] || flags=$(deploy/profile.sh)
+        [ "$profile" != release ] || [ "${PGO:-}" = 0 ] || flags=$(deploy/profile.sh)
         [ -z "${flags:-}" ] || export RUSTFLAGS="$flags"
         cargo build --locked --workspace --bin kvdb --profile "$profile"
     )

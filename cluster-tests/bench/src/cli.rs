@@ -262,7 +262,8 @@ fn build() -> String {
         .current_dir(Scenario::checkout())
         .output();
     let commit = git.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned());
-    format!("profile {profile}, commit {}", commit.unwrap_or_default())
+    let pgo = if std::env::var("PGO").is_ok_and(|pgo| pgo == "0") { " with PGO=0" } else { "" };
+    format!("profile {profile}{pgo}, commit {}", commit.unwrap_or_default())
 }
 
 #[cfg(test)]

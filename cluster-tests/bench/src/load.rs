@@ -61,7 +61,7 @@ pub fn run_load<C: Client + 'static>(
     checked(run(plan, connect, show_progress)?)
 }
 
-/// The same, with many calls of each client under way.
+/// The same, with many calls of each client in flight.
 pub fn run_stream_load<C: StreamClient + 'static>(
     plan: &Plan,
     connect: impl AsyncFn(usize) -> Result<C, String>,

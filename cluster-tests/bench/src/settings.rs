@@ -9,7 +9,7 @@ pub const KEYS: u64 = 10_000;
 /// Number of clients in most rows.
 pub const CLIENTS: usize = 64;
 
-/// Calls that each client has under way where many are.
+/// Calls that each client has in flight where many are.
 pub const IN_FLIGHT: usize = 40;
 
 /// How much is measured.

@@ -216,7 +216,7 @@ impl Testbed {
         })
     }
 
-    /// Runs load on Valkey, with many calls of each client under way.
+    /// Runs load on Valkey, with many calls of each client in flight.
     pub fn load_valkey_stream(
         &mut self,
         plan: &Plan,
@@ -232,7 +232,7 @@ impl Testbed {
         })
     }
 
-    /// Runs load on KVdb's leader, with many calls of each client under way.
+    /// Runs load on KVdb's leader, with many calls of each client in flight.
     pub fn load_kvdb_stream(
         &mut self,
         plan: &Plan,

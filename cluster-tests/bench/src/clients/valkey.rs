@@ -1,4 +1,4 @@
-//! Clients of Valkey: one call at a time, or many under way.
+//! Clients of Valkey: one call at a time, or many in flight.
 
 use kvdb::bench::{Client, StreamClient};
 use tokio::io::{AsyncWriteExt, BufReader};
@@ -111,7 +111,7 @@ impl Client for ValkeyClient {
     }
 }
 
-/// A client with many calls under way, which share one `WAITAOF`.
+/// A client with many calls in flight, which share one `WAITAOF`.
 pub struct PipelinedValkeyClient {
     commands: ValkeyCommands,
     expected: Vec<Result<Reply, String>>,

@@ -149,7 +149,7 @@ pub const ROWS: &[Row] = &[
     ),
     row(
         "put-stream",
-        "PUT of 256 bytes, many calls in a request: 64 clients with 40 under way each",
+        "PUT of 256 bytes, many calls in a request: 64 clients with 40 in flight each",
         "KVdb: 64 clients with one call each",
         "1/s",
         (AtLeast, 2.5),

@@ -4,6 +4,7 @@ use super::row::Measured;
 use crate::clients::kvdb_http::BANK;
 use crate::clients::{BALANCE, Operation};
 use crate::databases::DatabaseCluster as _;
+use crate::databases::kvdb::KvdbCluster;
 use crate::settings::{CLIENTS, KEYS};
 use crate::testbed::{Nodes, Testbed};
 
@@ -71,7 +72,11 @@ fn check_sum(testbed: &mut Testbed) -> Result<(), String> {
 
 /// The same for another number of accounts.
 pub(super) fn check_sum_of(testbed: &mut Testbed, all: u64) -> Result<(), String> {
-    let ours = testbed.kvdb()?;
+    check_accounts(testbed.kvdb()?, all)
+}
+
+/// The same in any cluster.
+pub(super) fn check_accounts(ours: &mut KvdbCluster, all: u64) -> Result<(), String> {
     let reply = ours.call("GET", &format!("/{BANK}/?prefix=a&values=true&limit={all}"))?;
     let values = reply.text();
     let balances = values.lines().filter_map(|line| line.split_once('=')?.1.parse::<u64>().ok());

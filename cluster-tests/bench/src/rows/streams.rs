@@ -1,4 +1,4 @@
-//! Rows with many calls in one request: 64 clients with 40 calls under way each.
+//! Rows with many calls in one request: 64 clients with 40 calls in flight each.
 
 use super::rates::check_sum_of;
 use super::row::Measured;

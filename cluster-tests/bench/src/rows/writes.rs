@@ -2,6 +2,7 @@
 
 use cluster_tests::launch::Launch;
 
+use super::rates::check_accounts;
 use super::row::Measured;
 use crate::clients::Operation;
 use crate::clients::kvdb_http::BANK;
@@ -46,7 +47,9 @@ fn spread(testbed: &mut Testbed, operation: Operation) -> Result<Measured, Strin
             Ok(run_kvdb_load(&plan, &urls, testbed.seed(), operation)?.per_second())
         }
     };
-    Ok(testbed.measure_rounds(rounds, rate(ours.urls()), rate(ours.leader_url()?))?.into())
+    let rounds = testbed.measure_rounds(rounds, rate(ours.urls()), rate(ours.leader_url()?))?;
+    check_accounts(&mut ours, KEYS)?;
+    Ok(rounds.into())
 }
 
 pub(super) fn put_spread(testbed: &mut Testbed) -> Result<Measured, String> {

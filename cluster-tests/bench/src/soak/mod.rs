@@ -97,7 +97,9 @@ fn run_period(
     let (report, [memory, disk]) = usage::during(&nodes, || load(&urls, seed, period));
     let (report, last) = (report?, revision(ours)?);
     for watcher in watchers {
-        testbed.runtime.block_on(watcher.finish(last, READY)).check_whole(since, last)?;
+        let watched = testbed.runtime.block_on(watcher.finish(last, READY));
+        watched.check_whole(since, last)?;
+        holds(watched.connections > 1, || "a watcher never reconnected".to_owned())?;
     }
     let leader = ours.leader_id()?;
     let backup = testbed.runtime.block_on(ours.cluster.try_status(leader))?.backup;
