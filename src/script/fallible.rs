@@ -12,6 +12,8 @@ const GLOBALS: &str = "globals";
 
 /// Prepares a new VM, before it has a memory limit.
 pub(super) fn install(lua: &Lua) -> mlua::Result<()> {
+    // Keeps this message interned: Luau cannot handle a failure to allocate it for a coroutine that it refuses to resume.
+    lua.set_named_registry_value("C stack overflow", true)?;
     lua.set_named_registry_value(GLOBALS, lua.globals())
 }
 

@@ -13,7 +13,8 @@ local raw_find, raw_format, raw_gmatch, raw_gsub, raw_match, raw_rep, raw_split,
 	string.find, string.format, string.gmatch, string.gsub, string.match, string.rep, string.split, string.sub
 local raw_concat, raw_move, raw_sort = table.concat, table.move, table.sort
 local raw_date, raw_time = os.date, os.time
-local co_close, co_create, co_resume = coroutine.close, coroutine.create, coroutine.resume
+local co_close, co_create, co_resume, co_status = coroutine.close, coroutine.create, coroutine.resume, coroutine.status
+local call_unlimited = host.call_unlimited
 local out_of_memory, caught_error, charge, search, weigh_pattern, seconds, format_int64 =
 	host.out_of_memory, host.caught_error, host.charge, host.search, host.weigh_pattern, host.seconds, host.format_int64
 local null, compare = kvdb.json.null, kvdb.compare
@@ -86,7 +87,12 @@ function coroutine.resume(co, ...)
 	return results(co_resume(co, ...))
 end
 
+-- Luau gives a closed coroutine a new, small stack, and cannot handle a failure to allocate it.
 function coroutine.close(co)
+	local status = type(co) == "thread" and co_status(co)
+	if status == "suspended" or status == "dead" then
+		return results(call_unlimited(co_close, co))
+	end
 	return results(co_close(co))
 end
 

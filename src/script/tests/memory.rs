@@ -134,6 +134,41 @@ fn a_table_that_shrinks_at_the_limit_stays_intact() {
     }
 }
 
+/// Luau allocates on behalf of the other coroutine here, and asserts if that fails.
+#[test]
+fn closing_a_coroutine_at_the_limit_is_safe() {
+    let source = "local function deep(d) if d == 0 then coroutine.yield() else deep(d - 1) end end
+        local all = {}
+        while true do
+          local co = coroutine.create(deep) coroutine.resume(co, 30) coroutine.close(co)
+          all = {all, co}
+        end";
+    let all_at_once =
+        "local function deep(d) if d == 0 then coroutine.yield() else deep(d - 1) end end
+        local all = table.create(200)
+        for i = 1, 200 do all[i] = coroutine.create(deep) coroutine.resume(all[i], 9) end
+        local fill = table.create(tonumber(kvdb.var.fill), 0)
+        for i = 1, 200 do coroutine.close(all[i]) end
+        table.create(1e6)";
+    for position in 0..100 {
+        assert_eq!(limited_to((64 << 10) + position * 2048).limited(source), "memory");
+        let mut world = limited_to(1 << 20).var("fill", &(position * 500).to_string());
+        assert_eq!(world.limited(all_at_once), "memory");
+    }
+}
+
+#[test]
+fn closing_a_coroutine_returns_its_error() {
+    let source = "local function failed(e) local co = coroutine.create(error) coroutine.resume(co, e, 0) return co end
+        local own = {}
+        kvdb.say(coroutine.close(failed('no')))
+        kvdb.say(select(2, coroutine.close(failed(own))) == own, select('#', coroutine.close(coroutine.create(print))))
+        local co = coroutine.create(function() kvdb.get({}) end) coroutine.resume(co)
+        kvdb.say(select(2, coroutine.close(co)):match('bad argument'))
+        kvdb.say((pcall(coroutine.close, coroutine.running())), (pcall(coroutine.close, 1)))";
+    assert_eq!(world().prints(source), "falseno\ntrue1\nbad argument\nfalsefalse\n");
+}
+
 /// Each argument takes one of mlua's reference slots, so some call finds none left for its own use.
 #[test]
 fn host_functions_survive_running_out_of_references() {
