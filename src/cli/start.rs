@@ -39,7 +39,7 @@ pub(super) fn run(start: Start) -> Result<ExitCode, Failure> {
     let config = Config::settle(start.options, file)
         .map_err(|error| Failure::Usage(format!("the configuration is wrong:\n{error}")))?;
     if start.print_config {
-        console::print(config.reference().as_bytes())?;
+        console::print(config.reference()?.as_bytes())?;
         return Ok(ExitCode::SUCCESS);
     }
     let set_filter = start_logging(&config);

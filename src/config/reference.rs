@@ -1,8 +1,10 @@
 //! The reference of options, as `kvdb start --print-config` prints it and `deploy/kvdb.toml` holds it.
 
 use clap::Args;
+use serde_json::{Map, Value};
 
 use super::options::{Config, MEANINGS, Options};
+use crate::error::{Error, Result};
 
 /// The options whose values are never printed.
 const SECRETS: [&str; 3] = ["cluster_secret", "other_cluster_secret", "admin_key"];
@@ -10,9 +12,10 @@ const SECRETS: [&str; 3] = ["cluster_secret", "other_cluster_secret", "admin_key
 impl Config {
     /// This configuration as a file that `--config` reads, with the meaning of each option, and without
     /// secrets.
-    #[must_use]
-    pub fn reference(&self) -> String {
-        let values = toml::Table::try_from(self).unwrap_or_default();
+    pub fn reference(&self) -> Result<String> {
+        let values = self.as_toml().map_err(|error| {
+            Error::invalid(format!("the configuration cannot be written as TOML: {error}"))
+        })?;
         let flags = Options::augment_args(clap::Command::new("start"));
         let mut text = String::new();
         for (field, env, meaning) in MEANINGS {
@@ -28,7 +31,16 @@ impl Config {
                 None => format!("# {name} is not set\n\n"),
             };
         }
-        text
+        Ok(text)
+    }
+
+    fn as_toml(&self) -> serde_json::Result<toml::Table> {
+        let mut values: Map<String, Value> = serde_json::from_value(serde_json::to_value(self)?)?;
+        values.retain(|_, value| !value.is_null());
+        // TOML's integers are signed. Its largest one is as good as any higher limit.
+        let too_large = values.values_mut().filter(|value| value.is_u64() && !value.is_i64());
+        too_large.for_each(|value| *value = i64::MAX.into());
+        serde_json::from_value(values.into())
     }
 }
 

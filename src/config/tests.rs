@@ -102,12 +102,20 @@ fn a_base_url_is_scheme_host_and_port() {
 fn the_reference_can_be_read_back_and_has_no_secrets() {
     let options = Options { admin_key: Some("hunter2".parse().unwrap()), ..with_data() };
     let config = Config::settle(options, Options::default()).unwrap();
-    let text = config.reference();
+    let text = config.reference().unwrap();
     assert!(!text.contains("hunter2") && !format!("{config:?}").contains("hunter2"));
     let back = Config::from(Options::parse(&text).unwrap());
     assert_eq!(back, Config { admin_key: None, ..config });
     assert!(text.contains("# Environment: KVDB_SCRIPT_TIME_MS\nscript-time-ms = 1000\n"));
     assert!(text.contains("# - admin: Clients that send the admin key\n# Environment: "), "{text}");
+}
+
+#[test]
+fn the_reference_survives_a_limit_beyond_the_integers_of_toml() {
+    let options = Options { script_fuel: Some(u64::MAX), watches_max: Some(7), ..with_data() };
+    let config = Config::settle(options, Options::default()).unwrap();
+    let back = Config::from(Options::parse(&config.reference().unwrap()).unwrap());
+    assert_eq!(back, Config { script_fuel: i64::MAX.cast_unsigned(), ..config });
 }
 
 /// `make reference` writes the file. Its number of threads is fixed, because the default differs by machine.
@@ -118,7 +126,7 @@ fn deploy_has_the_current_reference() {
         executor_threads: Some(4),
         ..Options::default()
     };
-    let text = Config::settle(options, Options::default()).unwrap().reference();
+    let text = Config::settle(options, Options::default()).unwrap().reference().unwrap();
     let comment = |line: &str| match line.strip_suffix(" is not set") {
         Some(name) => format!("{name} = …"),
         None if line.starts_with(['#']) || line.starts_with("data = ") || line.is_empty() => {
