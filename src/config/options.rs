@@ -184,8 +184,8 @@ table! {
         /// Maximum number of idempotency records in a bucket. Beyond it, requests with a new key are rejected.
         /// Default: 100000000, enough for 1000 a second for a day.
         idempotency_records_max: u64 = 100_000_000, "KVDB_IDEMPOTENCY_RECORDS_MAX", "N";
-        /// Maximum size of the idempotency records in a bucket, in bytes. Each has about 100 bytes and the
-        /// response. Default: 34359738368 (32 GiB).
+        /// Size of a bucket's idempotency records from which new keys are rejected, in bytes; at least 1024.
+        /// Each has about 100 bytes and the response. Default: 34359738368 (32 GiB).
         idempotency_bytes_max: u64 = 32 << 30, "KVDB_IDEMPOTENCY_BYTES_MAX", "N";
         /// How a script call that arrives at a follower gets to the leader. Default: redirect.
         script_routing: ScriptRouting = ScriptRouting::Redirect, "KVDB_SCRIPT_ROUTING", "HOW";
