@@ -79,7 +79,10 @@ fn describe() {
     describe_counter!("kvdb_http_batch_lines", "Lines of batches, by route and status.");
     describe_counter!("kvdb_http_redirects", "Script calls redirected to the leader.");
     describe_counter!("kvdb_http_forwards", "Requests proxied to the leader.");
-    describe_counter!("kvdb_http_unbatched_forwards", "Proxied requests that no stream took.");
+    describe_counter!(
+        "kvdb_http_unbatched_forwards",
+        "Requests proxied individually, not in a batch."
+    );
     describe_counter!("kvdb_http_accept_errors", "Client connections that could not be accepted.");
     describe_gauge!("kvdb_http_connections", "Open client connections.");
     describe_gauge!("kvdb_http_watches", "Open watches.");
@@ -222,7 +225,14 @@ pub fn start_at_zero(routes: impl Iterator<Item = (&'static str, &'static str)>)
     for route in ["key", "script"] {
         STATUSES.iter().for_each(|status| count_batch_lines(route, *status, 0));
     }
-    counter!("kvdb_http_accept_errors").increment(0);
+    for name in [
+        "kvdb_http_accept_errors",
+        "kvdb_http_redirects",
+        "kvdb_http_forwards",
+        "kvdb_http_unbatched_forwards",
+    ] {
+        counter!(name).increment(0);
+    }
 }
 
 /// Counts a script call that was redirected to the leader.
