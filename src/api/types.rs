@@ -373,10 +373,6 @@ pub struct BucketInfo {
     pub max_bytes: u64,
     /// E-mail address of the owner.
     pub email: Option<String>,
-    /// Number of idempotency records; absent before 0.3.
-    pub idempotency_records: Option<u64>,
-    /// Their size in bytes; absent before 0.3.
-    pub idempotency_bytes: Option<u64>,
     /// True if it has a secret key.
     pub has_secret_key: bool,
     /// True if it has a write key.

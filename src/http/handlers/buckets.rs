@@ -173,8 +173,6 @@ fn describe(bucket: &BucketName, txn: &mut Transaction) -> Result<BucketInfo> {
         max_keys: policy.max_keys,
         max_bytes: policy.max_bytes,
         email: policy.email.clone(),
-        idempotency_records: Some(counts.idempotency_records),
-        idempotency_bytes: Some(counts.idempotency_bytes),
         has_secret_key: policy.secret_key.is_some(),
         has_write_key: policy.write_key.is_some(),
         has_read_key: policy.read_key.is_some(),

@@ -67,10 +67,6 @@ async fn records_are_limited_in_bytes() {
         full.body
     );
     assert_eq!(add(&edge, &key(1), "600").await.brief(), "200 1");
-    let (usage, bytes) =
-        (edge.ask("GET /b?policy").await.body, counts(&edge, "b").idempotency_bytes);
-    let expected = format!(r#""idempotency_records":4,"idempotency_bytes":{bytes},"#);
-    assert!(bytes >= 1024 && usage.contains(&expected), "{usage}");
     assert_eq!(edge.ask("GET /b/n").await.brief(), "200 4");
 }
 
