@@ -195,7 +195,7 @@ pub const OPERATIONS: [(&str, &[Field]); 5] = [
         ],
     ),
     ("delete", &[]),
-    ("incr", &[("by", &["number"]), ("ttl", INTEGER)]),
+    ("incr", &[("by", &["number"]), ("ttl", &["integer", "null"])]),
     ("get", &[]),
     ("check", &[("version", &["integer", "null"])]),
 ];
@@ -220,6 +220,7 @@ fn object(fields: &[Field], mut properties: Map<String, Value>, required: &[&str
         let schema = match kinds {
             [] => json!({ "description": "A string is stored verbatim, anything else as JSON" }),
             ["integer"] => json!({ "type": "integer", "minimum": 0 }),
+            ["integer", "null"] => json!({ "type": kinds, "minimum": 0 }),
             [kind] => json!({ "type": kind }),
             kinds => json!({ "type": kinds }),
         };

@@ -53,6 +53,8 @@ async fn generated_requests_get_the_answers_that_the_openapi_document_promises()
         .arg("--config-file")
         .arg(files().join("schemathesis.toml"))
         .args(["run", "--no-color", &cluster.at(1, "/-/openapi.json")])
+        .env("SCHEMATHESIS_HOOKS", files().join("schemathesis_hooks.py"))
+        .env("PYTHONDONTWRITEBYTECODE", "1")
         .current_dir(scenario.dir()));
     scenario.say(output.trim_end().lines().last().unwrap_or_default());
 }
