@@ -30,6 +30,8 @@ use futures::{Stream, StreamExt, stream};
 use http::{HeaderName, HeaderValue, Method, StatusCode};
 use serde::Serialize;
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinSet;
+use tokio_stream::wrappers::ReceiverStream;
 
 use crate::api::KeyValue;
 use crate::error::{Error, Failure, Result};
@@ -75,7 +77,10 @@ pub(crate) async fn watch(server: &ServerState, head: &RequestHead) -> Outcome {
     let permit = server.admission.admit_bucket_watch(watch.bucket(), permit)?;
     let revision = watch.revision();
     let (client, body) = open_stream(TAKE_TIME);
-    tokio::spawn(send_events(watch, client, permit));
+    // The body is dropped when the client is gone, which aborts the task.
+    let mut task = JoinSet::new();
+    task.spawn(send_events(watch, client, permit));
+    let body = body.inspect(move |_| _ = &task);
     let mut response = response::respond(StatusCode::OK, EVENT_STREAM, Bytes::new());
     *response.body_mut() = Body::from_stream(body);
     response.headers_mut().insert(BUFFERING, HeaderValue::from_static("no"));
@@ -104,16 +109,11 @@ fn parse_since(head: &RequestHead) -> Result<Option<u64>> {
     }
 }
 
-/// Sends the events of a watch, until it ends or the client is gone.
+/// Sends the events of a watch, until it ends.
 async fn send_events(mut watch: Watch, mut client: Client, _permit: BucketPermit) {
     let _open = OpenWatch::count();
     loop {
-        let event = tokio::select! {
-            biased;
-            () = client.pieces.closed() => return,
-            event = watch.next() => event,
-        };
-        let sent = match event {
+        let sent = match watch.next().await {
             Ok(Event::Commit(commit)) => client.send_commit(&commit).await,
             Ok(Event::At(revision)) => client.send(format_at(revision)).await,
             Ok(Event::End(reason, revision)) => return client.end(Bytes::new(), reason, revision),
@@ -153,7 +153,7 @@ enum Unsent {
 fn open_stream(time: Duration) -> (Client, impl Stream<Item = io::Result<Bytes>>) {
     let (pieces, taken) = mpsc::channel(PIECES_MAX);
     let (last, end) = oneshot::channel();
-    let taken = stream::unfold(taken, async |mut taken| Some((Ok(taken.recv().await?), taken)));
+    let taken = ReceiverStream::new(taken).map(Ok);
     let end = stream::once(end).flat_map(|end| {
         stream::iter(match end {
             Ok(last) => {

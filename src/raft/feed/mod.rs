@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 use crate::kv::{BucketId, Command, Effect, Row, Table, Write};
 pub use notice::{Change, Commit, Kind, Notice, Progress, revocations};
 pub use topic::Received;
-use topic::Topic;
+use topic::{Ticket, Topic};
 
 /// Distributes applied commands to subscriptions. Cheap to clone.
 #[derive(Clone, Default)]
@@ -67,6 +67,7 @@ pub struct Subscription {
     token: Option<Bytes>,
     topic: Arc<Topic>,
     cursor: u64,
+    ticket: Ticket,
 }
 
 impl Feed {
@@ -84,7 +85,16 @@ impl Feed {
         // Pairs with the fence of `is_watched`: a state machine that finds no subscription has committed its
         // batch before any view that the subscriber takes after this.
         fence(Ordering::SeqCst);
-        Subscription { shared: Arc::clone(&self.0), bucket, prefix, id, token, topic, cursor }
+        Subscription {
+            shared: Arc::clone(&self.0),
+            bucket,
+            prefix,
+            id,
+            token,
+            topic,
+            cursor,
+            ticket: 0,
+        }
     }
 
     /// Returns true if there is any subscription. Must be called after the batch to publish is committed.
@@ -190,8 +200,11 @@ impl Subscription {
     }
 
     /// Waits until there is something to receive.
-    pub async fn ready(&self) {
-        std::future::poll_fn(|context| self.topic.poll_ready(self.id, self.cursor, context)).await;
+    pub async fn ready(&mut self) {
+        std::future::poll_fn(|context| {
+            self.topic.poll_ready(&mut self.ticket, self.cursor, context)
+        })
+        .await;
     }
 
     /// Returns the position of the bucket, if all notices up to it were received.
@@ -204,7 +217,7 @@ impl Subscription {
     /// Skips all notices so far.
     pub fn renew(&mut self) {
         let old = std::mem::replace(&mut self.cursor, self.topic.join());
-        self.topic.leave(self.id, old);
+        self.topic.leave(self.ticket, old);
     }
 }
 
@@ -216,7 +229,7 @@ impl Drop for Subscription {
         if let Some(token) = self.token.take() {
             watched.tokens.remove(&(token, self.id));
         }
-        if self.topic.leave(self.id, self.cursor) {
+        if self.topic.leave(self.ticket, self.cursor) {
             watched.topics.remove(&self.prefix);
         }
         if watched.topics.is_empty() {

@@ -147,7 +147,7 @@ async fn a_crowd_is_woken_in_turns_with_other_work() {
     let (feed, woken) = (Feed::default(), Arc::new(AtomicUsize::new(0)));
     let (all, mut readers) = (20 * WAKE_BATCH, tokio::task::JoinSet::new());
     for _ in 0..all {
-        let (subscription, woken) = (subscribe(&feed, ""), Arc::clone(&woken));
+        let (mut subscription, woken) = (subscribe(&feed, ""), Arc::clone(&woken));
         readers.spawn(async move {
             subscription.ready().await;
             woken.fetch_add(1, Ordering::Relaxed);
@@ -158,6 +158,28 @@ async fn a_crowd_is_woken_in_turns_with_other_work() {
     let before_others = tokio::spawn(async move { woken.load(Ordering::Relaxed) }).await.unwrap();
     assert!(before_others <= 2 * WAKE_BATCH, "{before_others}");
     assert_eq!(readers.join_all().await.len(), all);
+}
+
+#[tokio::test]
+async fn readers_take_turns_when_notices_come_faster_than_they_are_woken() {
+    let (feed, order) = (Feed::default(), Arc::new(Mutex::new(Vec::new())));
+    let (all, mut readers) = (5 * WAKE_BATCH, tokio::task::JoinSet::new());
+    for reader in 0..all {
+        let (mut subscription, order) = (subscribe(&feed, ""), Arc::clone(&order));
+        readers.spawn(async move {
+            loop {
+                subscription.ready().await;
+                received(&mut subscription);
+                order.lock().push(reader);
+            }
+        });
+    }
+    tokio::spawn(async {}).await.unwrap();
+    for index in 1..100 {
+        publish(&feed, index, vec![set("k", 0)]);
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(order.lock()[..3 * all], (0..all).cycle().take(3 * all).collect::<Vec<_>>());
 }
 
 proptest! {

@@ -1,6 +1,6 @@
 //! The queue that all watches of one prefix share. Adding a notice costs the same for any number of readers.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};
@@ -36,6 +36,9 @@ pub enum Received {
     Lagged,
 }
 
+/// A reader's place among those that wait; 0 before it has waited.
+pub(super) type Ticket = u64;
+
 /// A queue of numbered notices. Each reader has a cursor, the number of its next notice.
 pub(super) struct Topic {
     queue: Mutex<Queue>,
@@ -52,8 +55,14 @@ struct Queue {
     slots: VecDeque<Slot>,
     bytes: usize,
     readers: usize,
-    /// The readers that wait for a notice, by their IDs.
-    waiting: HashMap<u64, Waker>,
+    /// The readers that wait for a notice, by their tickets: in the order in which they began to. In another order, an
+    /// unlucky one would wait for two rounds of all the others.
+    waiting: BTreeMap<Ticket, Waker>,
+    last_ticket: Ticket,
+    /// Readers up to this ticket have a notice to take.
+    last_due: Ticket,
+    /// True while a task wakes them.
+    is_waking: bool,
 }
 
 struct Slot {
@@ -66,6 +75,15 @@ struct Slot {
 impl Queue {
     fn end(&self) -> u64 {
         self.first + self.slots.len() as u64
+    }
+
+    /// Removes up to `max` of the readers that have a notice to take.
+    fn take_due(&mut self, max: usize) -> Vec<Waker> {
+        let next = || {
+            let first = self.waiting.first_entry()?;
+            (*first.key() <= self.last_due).then(|| first.remove())
+        };
+        std::iter::from_fn(next).take(max).collect()
     }
 }
 
@@ -82,9 +100,9 @@ impl Topic {
     }
 
     /// Removes a reader. Returns true if it was the last.
-    pub(super) fn leave(&self, reader: u64, cursor: u64) -> bool {
+    pub(super) fn leave(&self, ticket: Ticket, cursor: u64) -> bool {
         let mut queue = self.queue.lock();
-        queue.waiting.remove(&reader);
+        queue.waiting.remove(&ticket);
         let read = cursor.saturating_sub(queue.first) as usize;
         queue.slots.iter_mut().skip(read).for_each(|slot| slot.unread -= 1);
         self.trim(&mut queue);
@@ -93,7 +111,7 @@ impl Topic {
     }
 
     /// Appends a notice. A full queue drops its oldest ones.
-    pub(super) fn push(&self, notice: Arc<Notice>) {
+    pub(super) fn push(self: &Arc<Self>, notice: Arc<Notice>) {
         let (bytes, mut queue) = (notice.bytes(), self.queue.lock());
         while !queue.slots.is_empty() && !self.has_room(&queue, bytes) {
             self.pop(&mut queue);
@@ -102,16 +120,35 @@ impl Topic {
         queue.slots.push_back(Slot { notice, bytes, unread });
         queue.bytes += bytes;
         self.all_bytes.fetch_add(bytes, Ordering::Relaxed);
-        let mut waiting = std::mem::take(&mut queue.waiting).into_values();
-        drop(queue);
+        queue.last_due = queue.last_ticket;
         match &self.runtime {
-            Some(runtime) if waiting.len() > WAKE_BATCH => drop(runtime.spawn(async move {
-                while waiting.len() > 0 {
-                    waiting.by_ref().take(WAKE_BATCH).for_each(Waker::wake);
-                    tokio::task::yield_now().await;
-                }
-            })),
-            _ => waiting.for_each(Waker::wake),
+            _ if queue.is_waking => {}
+            Some(runtime) if queue.waiting.len() > WAKE_BATCH => {
+                queue.is_waking = true;
+                drop(queue);
+                runtime.spawn(Arc::clone(self).wake_in_batches());
+            }
+            _ => {
+                let due = queue.take_due(usize::MAX);
+                drop(queue);
+                due.into_iter().for_each(Waker::wake);
+            }
+        }
+    }
+
+    async fn wake_in_batches(self: Arc<Self>) {
+        loop {
+            let due = {
+                let mut queue = self.queue.lock();
+                let due = queue.take_due(WAKE_BATCH);
+                queue.is_waking = !due.is_empty();
+                due
+            };
+            if due.is_empty() {
+                return;
+            }
+            due.into_iter().for_each(Waker::wake);
+            tokio::task::yield_now().await;
         }
     }
 
@@ -138,12 +175,20 @@ impl Topic {
     }
 
     /// Polls for a notice at a reader's cursor.
-    pub(super) fn poll_ready(&self, reader: u64, cursor: u64, context: &Context<'_>) -> Poll<()> {
+    pub(super) fn poll_ready(
+        &self,
+        ticket: &mut Ticket,
+        cursor: u64,
+        context: &Context<'_>,
+    ) -> Poll<()> {
         let mut queue = self.queue.lock();
         if queue.end() != cursor {
             return Poll::Ready(());
         }
-        queue.waiting.insert(reader, context.waker().clone());
+        queue.waiting.remove(ticket);
+        queue.last_ticket += 1;
+        *ticket = queue.last_ticket;
+        queue.waiting.insert(*ticket, context.waker().clone());
         Poll::Pending
     }
 
