@@ -5,6 +5,7 @@
 //! the name of a bucket, a key or a script, or one client could fill the memory of every Prometheus that collects
 //! them.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -45,9 +46,11 @@ static HANDLE: OnceLock<PrometheusHandle> = OnceLock::new();
 /// Route, method and status of an answer.
 type AnswerKind = (&'static str, &'static str, u16);
 
-/// The metrics of each kind of answer. The recorder could find them by their labels, but would allocate and
-/// hash all labels for each request.
-static ANSWERS: RwLock<BTreeMap<AnswerKind, (Counter, Histogram)>> = RwLock::new(BTreeMap::new());
+thread_local! {
+    /// The metrics of each kind of answer. The recorder could find them by their labels, but would allocate and
+    /// hash all labels for each request.
+    static ANSWERS: RefCell<BTreeMap<AnswerKind, (Counter, Histogram)>> = RefCell::default();
+}
 
 /// The end of each port's certificate, in seconds since 1970.
 static CERTIFICATES: RwLock<BTreeMap<&'static str, u64>> = RwLock::new(BTreeMap::new());
@@ -181,13 +184,11 @@ pub fn observe_request(route: &'static str, method: &'static str, status: u16, t
         return;
     }
     let kind = (route, method, status);
-    let known = ANSWERS.read().get(&kind).cloned();
-    let (count, seconds) = known.unwrap_or_else(|| {
-        let made = answer_metrics(kind);
-        ANSWERS.write().entry(kind).or_insert(made).clone()
+    ANSWERS.with_borrow_mut(|known| {
+        let (count, seconds) = known.entry(kind).or_insert_with(|| answer_metrics(kind));
+        count.increment(1);
+        seconds.record(took.as_secs_f64());
     });
-    count.increment(1);
-    seconds.record(took.as_secs_f64());
 }
 
 fn answer_metrics((route, method, status): AnswerKind) -> (Counter, Histogram) {

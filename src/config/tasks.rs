@@ -38,6 +38,8 @@ pub enum Task {
     StateAge,
     /// Deletes expired rows.
     Expiry,
+    /// Builds the filter of idempotency records.
+    IdempotencyFilter,
     /// Frees the space of deleted buckets.
     Reclaim,
     /// Measures the free space.
@@ -58,6 +60,7 @@ impl Task {
             | Task::Integrity
             | Task::JointMembership
             | Task::Expiry
+            | Task::IdempotencyFilter
             | Task::Disk
             | Task::VoterDisks => Duration::from_secs(1),
             Task::Removal | Task::Reclaim | Task::Compaction => Duration::from_secs(2),

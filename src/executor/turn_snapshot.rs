@@ -38,10 +38,7 @@ struct CachingView {
 impl Get for CachingView {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
         // Jobs mostly read different keys, which would only make the search longer.
-        if [Table::Key, Table::Expiry, Table::Idempotency]
-            .iter()
-            .any(|table| keyspace::is_in_table(key, *table))
-        {
+        if keyspace::is_in_table(key, Table::Key) || keyspace::is_read_once(key) {
             return self.view.get(key);
         }
         let known =

@@ -3,12 +3,11 @@
 //! A watch holds its batch for as long as its client takes to read it. Without shares, slow clients of one bucket could
 //! keep all others from resuming.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
-use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use super::BucketShares;
 use crate::kv::BucketId;
 
 /// Maximum batches, of up to a mebibyte each.
@@ -18,7 +17,7 @@ const BUCKET_BATCHES_MAX: usize = BATCHES_MAX / 4;
 /// The permits of a node.
 pub(super) struct HistoryBatches {
     all: Arc<Semaphore>,
-    shares: Mutex<HashMap<BucketId, Weak<Semaphore>>>,
+    shares: BucketShares,
 }
 
 /// Allows one batch until it is dropped.
@@ -28,12 +27,13 @@ pub(super) struct BatchPermit {
 
 impl HistoryBatches {
     pub(super) fn new() -> Self {
-        HistoryBatches { all: Arc::new(Semaphore::new(BATCHES_MAX)), shares: Mutex::default() }
+        let shares = BucketShares::new(BUCKET_BATCHES_MAX);
+        HistoryBatches { all: Arc::new(Semaphore::new(BATCHES_MAX)), shares }
     }
 
     /// Waits for a permit; `None` once this is closed.
     pub(super) async fn acquire(&self, bucket: BucketId) -> Option<BatchPermit> {
-        let of_bucket = self.share(bucket).acquire_owned().await.ok()?;
+        let of_bucket = self.shares.of(bucket).acquire_owned().await.ok()?;
         let of_node = Arc::clone(&self.all).acquire_owned().await.ok()?;
         Some(BatchPermit { _permits: [of_bucket, of_node] })
     }
@@ -41,20 +41,7 @@ impl HistoryBatches {
     /// Ends all waits, for a shutdown.
     pub(super) fn close(&self) {
         self.all.close();
-        self.shares.lock().values().filter_map(Weak::upgrade).for_each(|share| share.close());
-    }
-
-    fn share(&self, bucket: BucketId) -> Arc<Semaphore> {
-        let mut shares = self.shares.lock();
-        shares.get(&bucket).and_then(Weak::upgrade).unwrap_or_else(|| {
-            // Only before the map grows, which keeps the cost constant on average.
-            if shares.len() == shares.capacity() {
-                shares.retain(|_, share| share.strong_count() > 0);
-            }
-            let share = Arc::new(Semaphore::new(BUCKET_BATCHES_MAX));
-            shares.insert(bucket, Arc::downgrade(&share));
-            share
-        })
+        self.shares.close();
     }
 }
 
@@ -77,12 +64,5 @@ mod tests {
         assert!(waiting.iter_mut().all(|wait| wait.now_or_never().is_none()));
         batches.close();
         assert!(waiting.iter_mut().all(|wait| matches!(wait.now_or_never(), Some(None))));
-    }
-
-    #[test]
-    fn unused_shares_are_forgotten() {
-        let batches = HistoryBatches::new();
-        (0..1000).for_each(|bucket| drop(batches.acquire(BucketId(bucket)).now_or_never()));
-        assert!(batches.shares.lock().len() < 10);
     }
 }

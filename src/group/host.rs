@@ -28,6 +28,8 @@ pub struct Host {
     pub intervals: Intervals,
     /// True once the node is told to stop.
     pub shutting_down: watch::Sender<bool>,
+    /// Has seen its first value only.
+    pub running: watch::Receiver<bool>,
     /// Prepares the data directory for a version of the cluster.
     pub before_version: BeforeVersion,
     /// The reason why this node cannot go on; set once.
@@ -38,7 +40,8 @@ impl Host {
     /// Returns true once the node is told to stop.
     #[must_use]
     pub fn is_shutting_down(&self) -> bool {
-        *self.shutting_down.borrow()
+        // Without the lock, which all requests would contend for.
+        self.running.has_changed().unwrap_or(true)
     }
 
     /// Ends this node, whose process should exit with the reason.

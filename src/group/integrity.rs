@@ -42,6 +42,11 @@ impl Group {
     /// The reason why this node's data counts as damaged, if it does. No read is answered from it then.
     #[must_use]
     pub fn damage(&self) -> Option<String> {
+        // Each request asks, and taking the lock is a write that all cores would contend for.
+        if self.0.never_damaged.as_ref().is_some_and(|seen| matches!(seen.has_changed(), Ok(false)))
+        {
+            return None;
+        }
         self.0.damage.borrow().clone()
     }
 

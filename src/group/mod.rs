@@ -41,6 +41,7 @@
 //! changes in one command with the bucket that is created or deleted (`kv::apply`).
 
 mod backup;
+mod bucket_shares;
 mod calls;
 mod disk;
 mod export;
@@ -74,6 +75,7 @@ use crate::storage::State;
 use disk::Disk;
 
 pub use crate::raft::{Change, Commit, Kind};
+pub use bucket_shares::BucketShares;
 pub use disk::DISK;
 pub use host::Host;
 pub use integrity::Check;
@@ -114,6 +116,8 @@ struct Inner {
     renewals: AtomicU64,
     /// The reason why the data counts as damaged, if it does.
     damage: Sender<Option<String>>,
+    /// Has seen the first value of `damage` only, if that was `None`.
+    never_damaged: Option<Receiver<Option<String>>>,
     /// True if the leader said that this node is not a member.
     removed: AtomicBool,
     /// On the leader: the commit index, and the time since which entries after it have been waiting.

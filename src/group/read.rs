@@ -179,8 +179,7 @@ impl Group {
             // is moved several times.
             return self.clone().take_view().boxed().await;
         }
-        let group = self.clone();
-        self.0.views.ask(move || group.clone().take_view()).await
+        self.0.views.ask(self, Group::take_view).await
     }
 
     /// Takes a linearizable view that is not shared with other reads.
@@ -199,12 +198,11 @@ impl Group {
 
     /// Gets a read index that begins after this call, perhaps for many reads at once.
     async fn shared_read_index(&self) -> Result<ReadIndex> {
-        let group = self.clone();
         if self.leads() {
             // Raft shares it, with those that followers ask for.
-            return group.read_index().await;
+            return self.clone().read_index().await;
         }
-        self.0.read_indexes.ask(move || group.clone().read_index()).await
+        self.0.read_indexes.ask(self, Group::read_index).await
     }
 
     /// Asks the leader, which may be this node, how far the log must be applied.

@@ -60,7 +60,9 @@ impl Group {
         let damage = data.damage()?;
         raft.keep_state_back(damage.is_some());
         let (ready, ready_term) = watch::channel(None);
+        let is_sound = damage.is_none();
         let damage = watch::Sender::new(damage);
+        let never_damaged = is_sound.then(|| damage.subscribe());
         let signs = Signs {
             quorum_age_max: Duration::from_millis(config.election_ms * QUORUM_AGE_MAX),
             skew: host.skew.subscribe(),
@@ -96,6 +98,7 @@ impl Group {
             check: watch::Sender::new(None),
             renewals: AtomicU64::new(0),
             damage,
+            never_damaged,
             removed: AtomicBool::new(false),
             uncommitted: Mutex::default(),
             behind_since: Mutex::default(),
@@ -124,6 +127,7 @@ impl Group {
         });
         tasks.spawn(Task::StateAge, AnyNode, |group, ()| group.check_age().boxed());
         tasks.spawn(Task::Expiry, Leader, |group, sweeper| group.sweep(sweeper).boxed());
+        tasks.spawn(Task::IdempotencyFilter, Leader, |group, ()| group.filter_records().boxed());
         tasks.spawn(Task::Reclaim, AnyNode, |group, ()| group.reclaim().boxed());
         tasks.spawn(Task::Disk, AnyNode, |group, ()| group.watch_disk().boxed());
         tasks.spawn(Task::VoterDisks, AnyNodeAndElection, |group, rounds| {

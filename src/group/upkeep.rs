@@ -1,4 +1,4 @@
-//! Upkeep of buckets: advances their time, and frees the space of deleted ones.
+//! Upkeep of buckets: advances their time, indexes their idempotency records, and frees the space of deleted ones.
 //!
 //! A *tick* is a command that says that it is later. A read asks for one if something has expired and the log does not say so
 //! yet.
@@ -12,6 +12,7 @@ use super::runner::Next;
 use crate::error::Result;
 use crate::executor::{BucketRequest, Upkeep};
 use crate::kv::BucketId;
+use crate::storage::{StopOnDrop, spawn_low_priority};
 
 /// A follower's request for a tick.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -36,6 +37,22 @@ impl Group {
         self.ready().await?;
         let tick = BucketRequest::Upkeep(Upkeep::Tick { until });
         self.run(bucket, tick, None).await.map(drop).map_err(|failure| failure.error)
+    }
+
+    /// Builds the filter of idempotency records, if one is due.
+    pub(super) async fn filter_records(&self) -> Next {
+        if self.0.state.needs_idempotency_filter() {
+            let (state, stop) = (self.0.state.clone(), StopOnDrop::default());
+            let stopped = stop.0.clone();
+            let build = move || state.build_idempotency_filter(&stopped);
+            match async { spawn_low_priority("filter", build)?.await? }.await {
+                Ok(is_built) => {
+                    tracing::debug!(is_built, "a filter of idempotency records was due")
+                }
+                Err(error) => self.0.host.stop_if_damaged(&error),
+            }
+        }
+        Next::Interval
     }
 
     /// Frees the space of one deleted bucket on this node.

@@ -14,10 +14,12 @@
 //! - A watch holds at most one batch of the log. An idle one wakes only to report its revision.
 
 use std::collections::VecDeque;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use tokio::time::Sleep;
 
 use super::Group;
 use super::history::{Place, STEP, reads_at};
@@ -148,6 +150,8 @@ pub struct Watch {
     valid_until: Option<u64>,
     /// The time of the last event.
     told: Option<Instant>,
+    /// Ends a wait. Postponing a timer is much cheaper than starting one.
+    timer: Pin<Box<Sleep>>,
 }
 
 impl Group {
@@ -199,13 +203,12 @@ impl Group {
             judged,
             valid_until,
             told: None,
+            timer: Box::pin(tokio::time::sleep(AT_EVERY)),
         })
     }
 
     fn serves_watches(&self) -> bool {
-        !*self.0.host.shutting_down.borrow()
-            && self.0.damage.borrow().is_none()
-            && !self.is_removed()
+        !self.0.host.is_shutting_down() && self.damage().is_none() && !self.is_removed()
     }
 
     /// Wakes all watches when this node stops or its data is damaged, so that they end.
@@ -365,7 +368,12 @@ impl Watch {
 
     async fn wait(&mut self) {
         let time = self.until_at().min(self.token_left());
-        let _ = tokio::time::timeout(time, self.feed.ready()).await;
+        self.timer.as_mut().reset(tokio::time::Instant::now() + time);
+        tokio::select! {
+            biased;
+            () = self.feed.ready() => {}
+            () = &mut self.timer => {}
+        }
         // A revocation would have ended the wait.
         self.judged = Instant::now();
     }

@@ -78,6 +78,7 @@ pub struct Row {
     /// The table.
     pub table: Table,
     /// The name within the table.
+    #[serde(deserialize_with = "crate::encoding::copied_bytes")]
     pub name: Bytes,
 }
 
@@ -232,6 +233,12 @@ pub fn row_bucket(key: &[u8]) -> Option<BucketId> {
 #[must_use]
 pub fn is_in_table(key: &[u8], table: Table) -> bool {
     key.first() == Some(&ROW) && key.get(ROW_PREFIX_BYTES - 1) == Some(&(table as u8))
+}
+
+/// Returns true for rows that are rarely read twice. In a cache they would only evict others.
+#[must_use]
+pub fn is_read_once(key: &[u8]) -> bool {
+    is_in_table(key, Table::Expiry) || is_in_table(key, Table::Idempotency)
 }
 
 /// The key of a bucket's meta row.

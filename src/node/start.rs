@@ -45,6 +45,7 @@ impl Node {
             tokio::spawn(Arc::clone(keys).follow_files());
         }
         let connector = Arc::new(Connector::new(Arc::clone(&identity), tls.clone()));
+        let (shutting_down, running) = watch::channel(false);
         let host = Arc::new(Host {
             peers: PeerClient::new(Arc::clone(&connector))?,
             before_version: before_version(&stored_identity, &identity),
@@ -53,7 +54,8 @@ impl Node {
             skew: watch::Sender::new(None),
             clients,
             intervals: config.intervals()?,
-            shutting_down: watch::Sender::new(false),
+            shutting_down,
+            running,
             failure: watch::Sender::new(None),
         });
         let data = &stored_identity.data;

@@ -169,8 +169,7 @@ impl RaftGroup {
     /// leader can do this. All calls that arrive while a question is under way share the next one: reads
     /// here, answers of scripts that wrote nothing, and reads of followers.
     pub async fn read_index(&self) -> Result<(u64, u64)> {
-        let raft = self.raft.clone();
-        self.read_indexes.ask(move || read_index(raft.clone())).await
+        self.read_indexes.ask(&self.raft, read_index).await
     }
 
     /// Waits until this node has applied an index.

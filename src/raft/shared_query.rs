@@ -40,16 +40,18 @@ impl<T> Default for SharedQuery<T> {
 
 impl<T: Clone + Send + 'static> SharedQuery<T> {
     /// Returns the answer to a question that is asked after this call. All callers must pass the same
-    /// question, because any of them may be the one that asks. The others still get their answer if a caller
-    /// stops waiting.
-    pub async fn ask<F, A>(&self, question: F) -> Result<T>
+    /// question, because any of them may be the one that asks; only that one clones the context. The others still
+    /// get their answer if a caller stops waiting.
+    pub async fn ask<C, F, A>(&self, context: &C, question: F) -> Result<T>
     where
-        F: Fn() -> A + Send + 'static,
+        C: Clone + Send + 'static,
+        F: Fn(C) -> A + Send + 'static,
         A: Future<Output = Result<T>> + Send + 'static,
     {
         let (sender, answer) = oneshot::channel();
         if self.join(sender) {
-            tokio::spawn(self.clone().run(question));
+            let context = context.clone();
+            tokio::spawn(self.clone().run(move || question(context.clone())));
         }
         answer
             .await
@@ -128,9 +130,9 @@ mod tests {
 
         fn question(
             self: &Arc<Self>,
-        ) -> impl Fn() -> BoxFuture<'static, Result<usize>> + Send + 'static {
+        ) -> impl Fn(()) -> BoxFuture<'static, Result<usize>> + Send + 'static {
             let answerer = Arc::clone(self);
-            move || {
+            move |()| {
                 let answerer = Arc::clone(&answerer);
                 Box::pin(async move {
                     let number = answerer.asked.fetch_add(1, Ordering::Relaxed) + 1;
@@ -153,7 +155,7 @@ mod tests {
     ) -> Vec<tokio::task::JoinHandle<Result<usize>>> {
         let one = || {
             let (query, question) = (query.clone(), answerer.question());
-            tokio::spawn(async move { query.ask(question).await })
+            tokio::spawn(async move { query.ask(&(), question).await })
         };
         let callers = (0..count).map(|_| one()).collect();
         for _ in 0..100 {
@@ -177,7 +179,7 @@ mod tests {
         answerer.permits.add_permits(1);
         assert_eq!(answers(late).await, [2; 50]);
         answerer.permits.add_permits(1);
-        assert_eq!(query.ask(answerer.question()).await, Ok(3), "a new question");
+        assert_eq!(query.ask(&(), answerer.question()).await, Ok(3), "a new question");
     }
 
     #[tokio::test]
@@ -187,7 +189,7 @@ mod tests {
         let stays = callers(&query, &answerer, 1).await;
         // The caller that started to ask and one that waits both stop.
         first.iter().for_each(tokio::task::JoinHandle::abort);
-        let mut gone = Box::pin(query.ask(answerer.question()));
+        let mut gone = Box::pin(query.ask(&(), answerer.question()));
         assert!(gone.as_mut().now_or_never().is_none());
         drop(gone);
         answerer.permits.add_permits(2);
@@ -210,8 +212,8 @@ mod tests {
     #[tokio::test]
     async fn all_callers_get_an_error() {
         let query = SharedQuery::<usize>::default();
-        let refused = || async { Err(Error::NoLeader("an election".to_owned())) };
-        let all = join_all((0..9).map(|_| query.ask(refused))).await;
+        let refused = |()| async { Err(Error::NoLeader("an election".to_owned())) };
+        let all = join_all((0..9).map(|_| query.ask(&(), refused))).await;
         assert!(all.iter().all(|answer| *answer == Err(Error::NoLeader("an election".to_owned()))));
     }
 }

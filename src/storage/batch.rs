@@ -53,6 +53,7 @@ impl Batch {
         let row_cache = &self.db.row_cache;
         let puts =
             self.pending.iter().filter(|(_, value)| value.is_some()).map(|(key, _)| &key[..]);
+        let committing = self.db.idempotency_filter.begin_commit(puts.clone());
         self.db.empty_ranges.begin_commit(row_cache.last_commit() + 1, puts);
         row_cache.begin_commit(self.pending);
         for (start, end) in &self.deleted_ranges {
@@ -63,6 +64,7 @@ impl Batch {
             row_cache.clear();
         }
         row_cache.end_commit();
+        drop(committing);
         written?;
         self.deleted_ranges.into_iter().for_each(|range| self.db.remember_removed(range));
         Ok(())

@@ -13,6 +13,7 @@ use rocksdb::{
 
 use super::empty_ranges::EmptyRanges;
 use super::full_disk::wait_for_space;
+use super::idempotency_filter::IdempotencyFilter;
 use super::read_time::ReadTime;
 use super::row_cache::RowCache;
 use super::threads::{open_files_max, run_blocking};
@@ -104,6 +105,7 @@ pub(super) struct Db {
     /// Rows that were read recently.
     pub(super) row_cache: RowCache,
     pub(super) empty_ranges: EmptyRanges,
+    pub(super) idempotency_filter: IdempotencyFilter,
     pub(super) read_time: ReadTime,
     path: PathBuf,
     /// True if RocksDB made the last writes wait.
@@ -149,6 +151,7 @@ impl Db {
             rocks: Some(rocks),
             row_cache: RowCache::default(),
             empty_ranges: EmptyRanges::default(),
+            idempotency_filter: IdempotencyFilter::default(),
             read_time: ReadTime::default(),
             path: path.to_owned(),
             was_waiting: AtomicBool::new(false),

@@ -29,6 +29,7 @@ mod db;
 mod directory;
 mod empty_ranges;
 mod full_disk;
+mod idempotency_filter;
 #[cfg(test)]
 mod mirror;
 mod pace;

@@ -26,9 +26,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
+use smallvec::SmallVec;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::kv::{BucketId, Table, keyspace};
+use crate::kv::{BucketId, keyspace};
 
 /// Number of parts with a lock each. With several, threads rarely wait for one another.
 const SHARDS: usize = 64;
@@ -48,7 +49,8 @@ const ROW_OVERHEAD: usize = 128;
 
 /// A cached row.
 struct Entry {
-    key: Box<[u8]>,
+    /// Inline if it is short, which saves a cache miss.
+    key: SmallVec<[u8; 40]>,
     /// Number of the commit since which the row has this value.
     since: u64,
     /// `None` if the row does not exist.
@@ -128,6 +130,9 @@ impl RowCache {
     /// Returns the value of a row, for a view that contains the commits up to `at`. Returns `Some(None)` for
     /// a row that does not exist, and `None` if only RocksDB can tell.
     pub(super) fn get(&self, key: &[u8], at: u64) -> Option<Option<Bytes>> {
+        if keyspace::is_read_once(key) {
+            return None;
+        }
         let hash = self.hash(key);
         let from = self.valid_from(keyspace::row_bucket(key)).load(Ordering::Acquire);
         self.shard(hash).get(hash, key, from..=at)
@@ -135,14 +140,16 @@ impl RowCache {
 
     /// Caches a row that a view has read from RocksDB. The view contains the commits up to `at`.
     pub(super) fn insert(&self, key: &[u8], value: Option<&Bytes>, at: u64) {
-        // An idempotency record is rarely read again, and would evict rows that are.
-        if !is_kept(key, value) || keyspace::is_in_table(key, Table::Idempotency) {
+        if !is_kept(key, value) || keyspace::is_read_once(key) {
             return;
         }
         let hash = self.hash(key);
         let mut shard = self.shard(hash);
         if *shard.written(hash) <= at {
-            shard.put(hash, Entry { key: key.into(), since: at, value: value.cloned() });
+            shard.put(
+                hash,
+                Entry { key: SmallVec::from_slice(key), since: at, value: value.cloned() },
+            );
         }
     }
 
@@ -152,7 +159,7 @@ impl RowCache {
     pub(super) fn begin_commit(&self, rows: impl IntoIterator<Item = (Vec<u8>, Option<Bytes>)>) {
         let commit = self.begun.fetch_add(1, Ordering::AcqRel) + 1;
         assert_eq!(commit, self.last_commit() + 1, "a database has one writer");
-        for (key, value) in rows {
+        for (key, value) in rows.into_iter().filter(|(key, _)| !keyspace::is_read_once(key)) {
             let hash = self.hash(&key);
             let mut shard = self.shard(hash);
             *shard.written(hash) = commit;
@@ -160,7 +167,7 @@ impl RowCache {
                 continue;
             }
             if is_kept(&key, value.as_ref()) {
-                shard.put(hash, Entry { key: key.into(), since: commit, value });
+                shard.put(hash, Entry { key: SmallVec::from_slice(&key), since: commit, value });
             } else {
                 shard.remove(hash);
             }

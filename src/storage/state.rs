@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 
@@ -11,10 +11,14 @@ use super::batch::Batch;
 use super::checkpoint::Checkpoint;
 use super::db::{Db, Memory, Tuning, storage_error};
 use super::directory::{DataDir, sync_parent, write_durably};
+use super::idempotency_filter;
 use super::view::{Latest, SnapshotView};
 use crate::error::{Error, Result};
 use crate::kv::keyspace::APPLIED;
 use crate::kv::{Get, SharedView};
+
+/// The filter of idempotency records takes at most `1 / FILTER_SHARE` of the state's memory, in addition to it.
+const FILTER_SHARE: u64 = 8;
 
 /// The replicated state of a node.
 pub struct State {
@@ -136,6 +140,17 @@ impl State {
     #[must_use]
     pub fn reclaim(&self) -> bool {
         self.db().reclaim()
+    }
+
+    /// Returns true if searches for idempotency records call for [`State::build_idempotency_filter`].
+    #[must_use]
+    pub fn needs_idempotency_filter(&self) -> bool {
+        self.db().idempotency_filter.is_due()
+    }
+
+    /// Builds a filter that saves such searches, and returns true if it did. This reads all records, until `stop` is set.
+    pub fn build_idempotency_filter(&self, stop: &AtomicBool) -> Result<bool> {
+        idempotency_filter::build(&self.db(), self.tuning.memory_bytes as u64 / FILTER_SHARE, stop)
     }
 
     fn db(&self) -> Arc<Db> {

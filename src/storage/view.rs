@@ -29,7 +29,7 @@ mod owned {
 pub(super) struct SnapshotView {
     snapshot: owned::OwnedSnapshot,
     /// Number of commits that were done before the snapshot was made.
-    at: u64,
+    pub(super) at: u64,
 }
 
 impl SnapshotView {
@@ -57,7 +57,10 @@ impl Get for Latest {
 
 impl Get for SnapshotView {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
-        let row_cache = &self.snapshot.borrow_owner().row_cache;
+        let Db { row_cache, idempotency_filter, .. } = &**self.snapshot.borrow_owner();
+        if idempotency_filter.excludes(key, self.at) {
+            return Ok(None);
+        }
         if let Some(value) = row_cache.get(key, self.at) {
             return Ok(value);
         }

@@ -170,7 +170,8 @@ impl RequestBody {
     /// Reads and drops what is left of the body, within limits. A client that gets its answer while it still
     /// sends may see a reset connection instead of the answer.
     pub(crate) async fn drain(&mut self) {
-        let Some(body) = self.unread.take().filter(|_| !self.held_back) else { return };
+        let is_pending = |body: &Body| !self.held_back && !http_body::Body::is_end_stream(body);
+        let Some(body) = self.unread.take().filter(is_pending) else { return };
         let rest = async {
             let mut body = Limited::new(body, DRAIN_BYTES_MAX);
             while let Some(Ok(_)) = body.frame().await {}

@@ -11,17 +11,16 @@
 //! A request beyond a limit is refused as overloaded, before it has any effect. An answer is never refused,
 //! since it may report a write that was applied.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::response::Response;
 use bytes::Bytes;
-use parking_lot::Mutex;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 
 use super::counted_body::{count_until_dropped, count_until_sent};
 use crate::error::{Error, Result};
+use crate::group::BucketShares;
 use crate::kv::BucketId;
 
 /// Maximum lists that are read or sent at a time; each holds about its first mebibyte.
@@ -82,10 +81,9 @@ impl Admission {
     /// the caller was found to be authorised: otherwise strangers could hold all permits.
     pub(crate) async fn admit_list(&self, bucket: BucketId) -> Result<BucketPermit> {
         let permit = async {
-            let claim = self.bucket_lists.claim(bucket);
-            let of_bucket = claim.permits.clone().acquire_owned().await?;
+            let of_bucket = self.bucket_lists.of(bucket).acquire_owned().await?;
             let of_node = self.lists.clone().acquire_owned().await?;
-            Ok::<_, AcquireError>(BucketPermit { _permits: [of_node, of_bucket], _claim: claim })
+            Ok::<_, AcquireError>(BucketPermit { _permits: [of_node, of_bucket] })
         };
         match tokio::time::timeout(self.list_wait, permit).await {
             Ok(Ok(permit)) => Ok(permit),
@@ -109,14 +107,13 @@ impl Admission {
         bucket: BucketId,
         of_node: OwnedSemaphorePermit,
     ) -> Result<BucketPermit> {
-        let claim = self.bucket_watches.claim(bucket);
-        let of_bucket = claim.permits.clone().try_acquire_owned().map_err(|_| {
+        let of_bucket = self.bucket_watches.of(bucket).try_acquire_owned().map_err(|_| {
             Error::Overloaded(format!(
                 "{} watches of this bucket are open on this node: use another node, or raise --bucket-watches-max",
                 self.bucket_watches.max
             ))
         })?;
-        Ok(BucketPermit { _permits: [of_node, of_bucket], _claim: claim })
+        Ok(BucketPermit { _permits: [of_node, of_bucket] })
     }
 
     /// Admits one more copy for a backup, at once or not at all.
@@ -174,58 +171,7 @@ impl Admission {
 /// Permits one list or watch, until it is dropped.
 #[derive(Debug)]
 pub(crate) struct BucketPermit {
-    // Dropped before the claim, which removes the bucket's semaphore with its last user.
     _permits: [OwnedSemaphorePermit; 2],
-    _claim: BucketClaim,
-}
-
-/// A semaphore for each bucket whose permits are in use or awaited.
-#[derive(Clone, Debug)]
-struct BucketShares {
-    /// Permits of one bucket.
-    max: usize,
-    buckets: Arc<Mutex<HashMap<BucketId, BucketEntry>>>,
-}
-
-#[derive(Debug)]
-struct BucketEntry {
-    permits: Arc<Semaphore>,
-    /// Requests that hold or await a permit.
-    claims: usize,
-}
-
-impl BucketShares {
-    fn new(max: usize) -> Self {
-        BucketShares { max, buckets: Arc::default() }
-    }
-
-    fn claim(&self, bucket: BucketId) -> BucketClaim {
-        let mut buckets = self.buckets.lock();
-        let new = || BucketEntry { permits: Arc::new(Semaphore::new(self.max)), claims: 0 };
-        let entry = buckets.entry(bucket).or_insert_with(new);
-        entry.claims += 1;
-        BucketClaim { shares: self.clone(), bucket, permits: entry.permits.clone() }
-    }
-}
-
-/// Keeps a bucket's entry while a request holds or awaits one of its permits.
-#[derive(Debug)]
-struct BucketClaim {
-    shares: BucketShares,
-    bucket: BucketId,
-    permits: Arc<Semaphore>,
-}
-
-impl Drop for BucketClaim {
-    fn drop(&mut self) {
-        let mut buckets = self.shares.buckets.lock();
-        if let Some(entry) = buckets.get_mut(&self.bucket) {
-            entry.claims -= 1;
-            if entry.claims == 0 {
-                buckets.remove(&self.bucket);
-            }
-        }
-    }
 }
 
 #[cfg(test)]
@@ -260,10 +206,8 @@ mod tests {
         permits.remove(0);
         permits.push(admit(one).await.unwrap());
         assert!(matches!(admit(one).await, Err(Error::Overloaded(_))));
-        let buckets = || admission.bucket_lists.buckets.lock().len();
-        assert_eq!(buckets(), 2);
         drop(permits);
-        assert_eq!(buckets(), 0, "no entry is left of lists that ended or gave up");
+        assert_eq!(admission.bucket_lists.of(one).available_permits(), 2);
         assert_eq!(admission.lists.available_permits(), 8);
     }
 

@@ -52,6 +52,18 @@ async fn a_full_bucket_keeps_its_records_and_has_room_when_a_short_one_expires()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn retries_are_replayed_once_the_leader_filters_its_lookups() {
+    let edge = Edge::start(Options::default()).await;
+    edge.bucket("id=b").await;
+    for calls in [1200, 2400, 2400] {
+        let line = |number| format!("{{\"incr\":\"n\",\"idempotency_key\":\"{number}\"}}\n");
+        edge.send("POST /b/scripts/", &[], (0..calls).map(line).collect::<String>()).await;
+        assert_eq!(edge.ask("GET /b/n").await.brief(), format!("200 {calls}"));
+        until(&edge, "b", |_| !edge.node.group().state().needs_idempotency_filter()).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn records_are_limited_in_bytes() {
     let edge =
         Edge::start(Options { idempotency_bytes_max: Some(1024), ..Options::default() }).await;
