@@ -144,7 +144,10 @@ impl Link {
         let batches = stream::unfold(Arc::clone(self), |link| async move {
             Some((Ok::<_, Infallible>(link.next_batch().await?), link))
         });
-        let response = request.body(Body::wrap_stream(batches)).send().await?.error_for_status()?;
+        let response = request.body(Body::wrap_stream(batches)).send().await?;
+        if !response.status().is_success() {
+            return Err(format!("status {}", response.status()).into());
+        }
         self.open();
         let mut responses =
             Frames::<_, Downstream>::new("forwarded response", response.bytes_stream());
