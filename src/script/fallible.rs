@@ -5,7 +5,7 @@
 
 #![expect(clippy::disallowed_methods, reason = "this module wraps them")]
 
-use mlua::{Lua, Table};
+use mlua::{Function, Lua, MultiValue, Table, Value};
 
 /// The registry key of the shared globals.
 const GLOBALS: &str = "globals";
@@ -54,4 +54,15 @@ pub(super) fn without_memory_limit<T>(
     let made = make();
     lua.set_memory_limit(limit)?;
     made
+}
+
+/// Calls a function of Luau's library without the memory limit. It must allocate little, and run no script code.
+pub(super) fn call_unlimited(
+    lua: &Lua,
+    (function, argument): (Function, Value),
+) -> mlua::Result<MultiValue> {
+    let limit = lua.set_memory_limit(0)?;
+    let results = function.call(argument);
+    lua.set_memory_limit(limit)?;
+    results
 }

@@ -5,12 +5,13 @@
 
 use std::rc::Rc;
 
-use mlua::{Function, Lua, MultiValue, Table, Value};
+use mlua::{Lua, Table, Value};
 
 use super::numbers::format_int64;
 use crate::script::arguments::{self, lua_string};
 use crate::script::binding::function;
 use crate::script::compile;
+use crate::script::fallible::call_unlimited;
 use crate::script::host::Host;
 use crate::script::messages::{caught_message, caught_text};
 use crate::script::numbers::integer;
@@ -44,7 +45,10 @@ fn helpers(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
         function(lua, host, |host, _, ()| Err::<(), _>(host.budget.out_of_memory()))?,
     )?;
     helpers.raw_set("caught_error", function(lua, host, caught_error)?)?;
-    helpers.raw_set("call_unlimited", function(lua, host, call_unlimited)?)?;
+    helpers.raw_set(
+        "call_unlimited",
+        function(lua, host, |_, lua, call| call_unlimited(lua, call))?,
+    )?;
     helpers.raw_set("format_int64", function(lua, host, format_int64)?)?;
     helpers.raw_set(
         "charge",
@@ -83,18 +87,6 @@ fn caught_error(host: &Host, lua: &Lua, error: Value) -> mlua::Result<Value> {
     };
     let session = host.session()?;
     lua_string(lua, caught_text(lua, session.modules.sources(), &message))
-}
-
-/// Calls a function of Luau's library without the memory limit. It must allocate little, and run no script code.
-fn call_unlimited(
-    _: &Host,
-    lua: &Lua,
-    (function, argument): (Function, Value),
-) -> mlua::Result<MultiValue> {
-    let limit = lua.set_memory_limit(0)?;
-    let results = function.call(argument);
-    lua.set_memory_limit(limit)?;
-    results
 }
 
 fn size(value: &Value) -> usize {
