@@ -63,8 +63,12 @@ impl Watch {
                     return Err(Failure::Other(reason));
                 }
                 ended => {
-                    let cause = ended.err().map(|error| format!(": {error}")).unwrap_or_default();
-                    note(&format!("the watch broke off{cause}; connecting again"));
+                    let cause = match ended {
+                        Ok(Some(event)) => format!("the node ended the watch: {}", event.data),
+                        Ok(None) => "the connection was closed".to_owned(),
+                        Err(error) => format!("the connection failed: {error}"),
+                    };
+                    note(&format!("{cause}; reconnecting"));
                     changes.lines.clear();
                     watch = self.resume(client, &prefix, changes.since).await?;
                 }
