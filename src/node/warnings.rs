@@ -16,7 +16,7 @@ use crate::peer::{HELLO, NodeId};
 /// Milliseconds by which a bucket's time may be ahead of the clock.
 const AHEAD_MS_MAX: u64 = 60_000;
 /// A scan of all buckets is followed by a pause of this many times its duration.
-const SCAN_PAUSE: u32 = 200;
+const SCAN_PAUSE: u32 = 1000;
 
 impl Node {
     /// Sets or clears a warning. Returns true if it has changed.
