@@ -1,5 +1,7 @@
 //! Rows that compare this version with the released one. Machines differ more than versions do.
 
+use kvdb::bench::Plan;
+
 use super::row::Measured;
 use crate::clients::Operation;
 use crate::databases::DatabaseCluster as _;
@@ -8,7 +10,10 @@ use crate::settings::{CLIENTS, KEYS};
 use crate::testbed::{Nodes, Testbed};
 
 fn against_released(testbed: &mut Testbed, operation: Operation) -> Result<Measured, String> {
-    let (rounds, plan) = (testbed.settings.rounds, testbed.settings.closed(CLIENTS));
+    // Versions differ by a few percent and loads by twenty, however long they are: many short rounds tell more.
+    let (parts, whole) = (testbed.settings.scaled(5, 1), testbed.settings.closed(CLIENTS));
+    let plan = Plan { warmup: whole.warmup / parts, duration: whole.duration / parts, ..whole };
+    let rounds = testbed.settings.rounds * parts as usize;
     testbed.released()?;
     let rounds = testbed.measure_rounds(
         rounds,
