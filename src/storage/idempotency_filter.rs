@@ -14,8 +14,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::db::Db;
-use super::view::SnapshotView;
 use crate::error::Result;
 use crate::kv::{Table, View, keyspace, store};
 
@@ -84,47 +82,52 @@ impl IdempotencyFilter {
         let due = self.searches_due.load(Ordering::Relaxed).max(SEARCHES_MIN);
         self.searches.load(Ordering::Relaxed) >= due
     }
-}
 
-/// Builds a filter of at most `bytes_max`, if that pays. Returns true if it did; gives up once `stop` is set.
-pub(super) fn build(db: &Arc<Db>, bytes_max: u64, stop: &AtomicBool) -> Result<bool> {
-    let filter = &db.idempotency_filter;
-    let mut records = 0;
-    for bucket in store::each_bucket(&SnapshotView::new(Arc::clone(db))) {
-        records += bucket?.1.counts.idempotency_records;
+    /// Builds a filter of at most `bytes_max`, if that pays. Returns true if it did; gives up once `stop` is set.
+    /// `take_view` returns a view of the database, and the number of its last commit.
+    pub(super) fn build<V: View>(
+        &self,
+        take_view: impl Fn() -> (V, u64),
+        bytes_max: u64,
+        stop: &AtomicBool,
+    ) -> Result<bool> {
+        let mut records = 0;
+        for bucket in store::each_bucket(&take_view().0) {
+            records += bucket?.1.counts.idempotency_records;
+        }
+        self.searches_due.store(records / RECORDS_PER_SEARCH, Ordering::Relaxed);
+        if !self.is_due() {
+            return Ok(false);
+        }
+        self.searches.store(0, Ordering::Relaxed);
+        let words = (2 * records + SPARE_RECORDS) / RECORDS_PER_WORD;
+        if words * 8 > bytes_max {
+            return Ok(false);
+        }
+        let (bloom, view) = self.install(words, take_view);
+        let filled = bloom.fill(&view, stop);
+        if !matches!(filled, Ok(true)) {
+            *self.current.write() = None;
+        }
+        filled
     }
-    filter.searches_due.store(records / RECORDS_PER_SEARCH, Ordering::Relaxed);
-    if !filter.is_due() {
-        return Ok(false);
-    }
-    filter.searches.store(0, Ordering::Relaxed);
-    let words = (2 * records + SPARE_RECORDS) / RECORDS_PER_WORD;
-    if words * 8 > bytes_max {
-        return Ok(false);
-    }
-    let (bloom, view) = install(db, words);
-    let filled = bloom.fill(&view, stop);
-    if !matches!(filled, Ok(true)) {
-        *filter.current.write() = None;
-    }
-    filled
-}
 
-/// Installs an empty filter. Returns it with a view that has all commits that it misses.
-fn install(db: &Arc<Db>, words: u64) -> (Arc<Bloom>, SnapshotView) {
-    let bloom = Arc::new(Bloom {
-        words: (0..words).map(|_| AtomicU64::new(0)).collect(),
-        records: AtomicU64::new(0),
-        since: AtomicU64::new(u64::MAX),
-    });
-    let _between_commits = db.idempotency_filter.committing.lock();
-    *db.idempotency_filter.current.write() = Some(Arc::clone(&bloom));
-    (bloom, SnapshotView::new(Arc::clone(db)))
+    /// Installs an empty filter. Returns it with a view that has all commits that it misses.
+    fn install<V>(&self, words: u64, take_view: impl Fn() -> V) -> (Arc<Bloom>, V) {
+        let bloom = Arc::new(Bloom {
+            words: (0..words).map(|_| AtomicU64::new(0)).collect(),
+            records: AtomicU64::new(0),
+            since: AtomicU64::new(u64::MAX),
+        });
+        let _between_commits = self.committing.lock();
+        *self.current.write() = Some(Arc::clone(&bloom));
+        (bloom, take_view())
+    }
 }
 
 impl Bloom {
     /// Adds the records of a view. Returns false if it was stopped.
-    fn fill(&self, view: &SnapshotView, stop: &AtomicBool) -> Result<bool> {
+    fn fill(&self, (view, at): &(impl View, u64), stop: &AtomicBool) -> Result<bool> {
         for bucket in store::each_bucket(view) {
             let (id, meta) = bucket?;
             if meta.counts.idempotency_records == 0 {
@@ -139,7 +142,7 @@ impl Bloom {
                 self.insert(&pair?.0);
             }
         }
-        self.since.store(view.at, Ordering::Release);
+        self.since.store(*at, Ordering::Release);
         Ok(true)
     }
 
@@ -176,7 +179,8 @@ mod tests {
     use super::*;
     use crate::kv::{BucketId, BucketMeta, Get, Row, Store};
     use crate::storage::batch::Batch;
-    use crate::storage::db::{Memory, Tuning};
+    use crate::storage::db::{Db, Memory, Tuning};
+    use crate::storage::view::SnapshotView;
 
     const BUCKET: BucketId = BucketId(7);
     static GO_ON: AtomicBool = AtomicBool::new(false);
@@ -185,6 +189,14 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let db = Db::create(&dir.path().join("db"), Tuning::default(), &Memory::new(8 << 20));
         (Arc::new(db.unwrap()), dir)
+    }
+
+    fn build(db: &Arc<Db>, bytes_max: u64, stop: &AtomicBool) -> Result<bool> {
+        db.idempotency_filter.build(|| SnapshotView::numbered(db), bytes_max, stop)
+    }
+
+    fn install(db: &Arc<Db>, words: u64) -> (Arc<Bloom>, (SnapshotView, u64)) {
+        db.idempotency_filter.install(words, || SnapshotView::numbered(db))
     }
 
     fn key(number: u64) -> Vec<u8> {
@@ -240,7 +252,7 @@ mod tests {
         batch.delete(key(0));
         batch.commit().unwrap();
         let (bloom, view) = install(&db, 1000);
-        assert!(view.get(&key(1)).unwrap().is_some(), "it is not filled yet");
+        assert!(view.0.get(&key(1)).unwrap().is_some(), "it is not filled yet");
         assert!(bloom.fill(&view, &GO_ON).unwrap());
         assert_eq!(excluded(&db, 0..2), 1);
         assert!(old.get(&key(0)).unwrap().is_some());

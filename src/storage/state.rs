@@ -11,7 +11,6 @@ use super::batch::Batch;
 use super::checkpoint::Checkpoint;
 use super::db::{Db, Memory, Tuning, storage_error};
 use super::directory::{DataDir, sync_parent, write_durably};
-use super::idempotency_filter;
 use super::view::{Latest, SnapshotView};
 use crate::error::{Error, Result};
 use crate::kv::keyspace::APPLIED;
@@ -150,7 +149,8 @@ impl State {
 
     /// Builds a filter that saves such searches, and returns true if it did. This reads all records, until `stop` is set.
     pub fn build_idempotency_filter(&self, stop: &AtomicBool) -> Result<bool> {
-        idempotency_filter::build(&self.db(), self.tuning.memory_bytes as u64 / FILTER_SHARE, stop)
+        let (db, bytes_max) = (self.db(), self.tuning.memory_bytes as u64 / FILTER_SHARE);
+        db.idempotency_filter.build(|| SnapshotView::numbered(&db), bytes_max, stop)
     }
 
     fn db(&self) -> Arc<Db> {

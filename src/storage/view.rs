@@ -29,13 +29,20 @@ mod owned {
 pub(super) struct SnapshotView {
     snapshot: owned::OwnedSnapshot,
     /// Number of commits that were done before the snapshot was made.
-    pub(super) at: u64,
+    at: u64,
 }
 
 impl SnapshotView {
     pub(super) fn new(db: Arc<Db>) -> Self {
         let at = db.row_cache.last_commit();
         SnapshotView { snapshot: owned::OwnedSnapshot::new(db, |db| db.rocks().snapshot()), at }
+    }
+
+    /// Takes a view, and returns it with the number of its last commit.
+    pub(super) fn numbered(db: &Arc<Db>) -> (Self, u64) {
+        let view = SnapshotView::new(Arc::clone(db));
+        let at = view.at;
+        (view, at)
     }
 
     /// Reads a row from RocksDB, without the cache of recent rows.
