@@ -84,6 +84,7 @@ impl Transcript {
             .args([TIME, "bash", ".commands"])
             .current_dir(dir)
             .env("CURL_HOME", dir)
+            .env("XDG_STATE_HOME", dir.join(".state"))
             .env("PATH", format!("{}:{path}", dir.display()))
             .output()
             .expect("bash and timeout are installed");
