@@ -129,10 +129,8 @@ impl Bloom {
     /// Adds the records of a view. Returns false if it was stopped.
     fn fill(&self, (view, at): &(impl View, u64), stop: &AtomicBool) -> Result<bool> {
         for bucket in store::each_bucket(view) {
-            let (id, meta) = bucket?;
-            if meta.counts.idempotency_records == 0 {
-                continue;
-            }
+            // The counts are not consulted: a wrong one would hide a record, and a retry would run again.
+            let (id, _) = bucket?;
             let start = keyspace::table_start(id, Table::Idempotency);
             let end = keyspace::prefix_end(&start).unwrap_or_else(|| keyspace::rows_end(id));
             for pair in view.scan(&start, &end, false) {
@@ -259,12 +257,23 @@ mod tests {
     }
 
     #[test]
+    fn a_wrong_count_hides_no_record() {
+        let (db, _dir) = open();
+        record(&db, 0..2);
+        record(&db, 0..0);
+        let (bloom, view) = install(&db, 1000);
+        assert!(bloom.fill(&view, &GO_ON).unwrap());
+        assert_eq!(excluded(&db, 0..3), 1);
+    }
+
+    #[test]
     fn no_record_is_missed_while_filters_are_built_beside_commits() {
         let (db, _dir) = open();
         std::thread::scope(|scope| {
             let writer =
                 scope.spawn(|| (0..500).for_each(|batch| record(&db, 8 * batch..8 * batch + 8)));
-            while !writer.is_finished() {
+            let mut is_last = false;
+            while !std::mem::replace(&mut is_last, writer.is_finished()) {
                 let (bloom, view) = install(&db, 100_000);
                 assert!(bloom.fill(&view, &GO_ON).unwrap());
                 let view = SnapshotView::new(Arc::clone(&db));
