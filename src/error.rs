@@ -28,6 +28,14 @@ pub enum Missing {
     Path,
     /// No member of the cluster has this node id.
     Member,
+    /// Nothing was pushed to the bucket.
+    App,
+    /// The app has no file with this path.
+    File,
+    /// The bucket has no secret with this name.
+    Secret,
+    /// The host is not bound.
+    Host,
 }
 
 impl fmt::Display for Missing {
@@ -40,6 +48,10 @@ impl fmt::Display for Missing {
             Missing::Token => "token",
             Missing::Path => "path",
             Missing::Member => "member",
+            Missing::App => "app",
+            Missing::File => "file",
+            Missing::Secret => "secret",
+            Missing::Host => "host",
         })
     }
 }
@@ -107,6 +119,9 @@ pub enum Error {
         /// Its value in bytes.
         max: u64,
     },
+    /// A push is too large. The message names the file.
+    #[error("{0}")]
+    Oversized(String),
     /// The write would exceed a quota of the bucket.
     #[error("the bucket is limited to {max} {what}")]
     Quota {
@@ -149,6 +164,17 @@ pub enum Error {
         /// Its value, with its unit.
         max: String,
     },
+    /// The script of an app failed. Only the owner can look up the cause.
+    #[error("the app failed; request id: {request}")]
+    App {
+        /// The ID in the script's failures and in the log.
+        request: String,
+        /// True if it exceeded a limit.
+        is_limit: bool,
+    },
+    /// The call must run again once a password is hashed. It never reaches a client.
+    #[error("the call waits for a password hash")]
+    NeedsHash,
     /// A bounded queue is full. Nothing was done.
     #[error("overloaded: {0}")]
     Overloaded(String),

@@ -131,6 +131,14 @@ mutants! {
     ProbeIgnoresCommits = "probe-ignores-commits",
     /// A restore rejects the directory that an interrupted one has left.
     RestoreLeftoversKept = "restore-leftovers-kept",
+    /// A push commits one script ahead of the others. Found by app, no fault, app or certificate.
+    PushInTwoEntries = "push-in-two-entries",
+    /// Anybody can call a private script. Found by the tests of apps, like the rest.
+    PrivateCallable = "private-callable",
+    /// Apps are stored before the cluster's version is raised.
+    VersionGateOpen = "version-gate-open",
+    /// The result of `kvdb.password.verify` is reused for another hash.
+    PasswordResultReused = "password-result-reused",
 }
 
 /// Number of calls of [`strikes`] and [`first`]. One counter is enough: a process has at most one mutant.

@@ -9,6 +9,7 @@
 //! |---|---|---|
 //! | 1 | 0.1 | |
 //! | 2 | 0.2 | nodes say their version, and refuse those whose version is older than the cluster's |
+//! | 3 | 0.3 | the tables of apps, secrets and hosts |
 //!
 //! # How to change a message or a row
 //!
@@ -25,7 +26,10 @@
 use crate::error::{Error, Result};
 
 /// The newest version that this binary knows.
-pub const VERSION: u32 = 2;
+pub const VERSION: u32 = 3;
+
+/// The version that adds apps.
+pub const APPS: u32 = 3;
 /// The first version. Its nodes do not say so.
 pub const FIRST: u32 = 1;
 
@@ -36,5 +40,16 @@ pub fn check_known(cluster: u32) -> Result<()> {
     }
     Err(Error::Conflict(format!(
         "the cluster works by version {cluster}, and this binary knows versions up to {VERSION}: install a newer one"
+    )))
+}
+
+/// Fails if a feature needs a later version than the cluster's.
+pub fn require(needed: u32, cluster: u32) -> Result<()> {
+    if cluster >= needed {
+        return Ok(());
+    }
+    Err(Error::Conflict(format!(
+        "this needs cluster version {needed}, and the cluster has {cluster}: upgrade all nodes, then run \
+         `kvdb cluster version --raise`"
     )))
 }

@@ -187,11 +187,13 @@ impl ErrorCode {
             Error::NotAcceptable(_) => ErrorCode::Format,
             Error::Conflict(_) => ErrorCode::Conflict,
             Error::PreconditionFailed(_) => ErrorCode::PreconditionFailed,
-            Error::TooLarge { .. } | Error::Quota { .. } => ErrorCode::TooLarge,
+            Error::TooLarge { .. } | Error::Oversized(_) | Error::Quota { .. } => {
+                ErrorCode::TooLarge
+            }
             Error::IdempotencyMismatch => ErrorCode::IdempotencyMismatch,
             Error::IdempotencyFull { .. } => ErrorCode::IdempotencyFull,
-            Error::Script { .. } => ErrorCode::ScriptError,
-            Error::ScriptLimit { .. } => ErrorCode::ScriptLimit,
+            Error::Script { .. } | Error::App { is_limit: false, .. } => ErrorCode::ScriptError,
+            Error::ScriptLimit { .. } | Error::App { is_limit: true, .. } => ErrorCode::ScriptLimit,
             Error::Overloaded(_) => ErrorCode::Overloaded,
             Error::RateLimited { .. } => ErrorCode::RateLimited,
             Error::DiskFull(_) => ErrorCode::DiskFull,
@@ -204,7 +206,7 @@ impl ErrorCode {
             Error::Behind { .. } => ErrorCode::Behind,
             Error::Unknown(_) => ErrorCode::OutcomeUnknown,
             Error::Corrupt { .. } => ErrorCode::Corrupt,
-            Error::Io(_) | Error::Internal(_) => ErrorCode::Internal,
+            Error::Io(_) | Error::Internal(_) | Error::NeedsHash => ErrorCode::Internal,
         }
     }
 
@@ -215,7 +217,9 @@ impl ErrorCode {
             Missing::Script => ErrorCode::ScriptNotFound,
             Missing::ScriptVersion => ErrorCode::ScriptVersionNotFound,
             Missing::Token => ErrorCode::TokenNotFound,
-            Missing::Path => ErrorCode::PathNotFound,
+            Missing::Path | Missing::App | Missing::File | Missing::Secret | Missing::Host => {
+                ErrorCode::PathNotFound
+            }
             Missing::Member => ErrorCode::MemberNotFound,
         }
     }

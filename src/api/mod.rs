@@ -2,7 +2,7 @@
 //!
 //! - [`paths`]: paths and header names
 //! - [`parameters`]: the parameters of requests
-//! - [`types`], [`data`]: the JSON bodies of requests and responses
+//! - [`types`], [`data`], [`app`]: the JSON bodies of requests and responses
 //! - [`time`]: times as texts
 //! - [`ErrorCode`]: what an error means to a client
 //! - [`schema`]: derives JSON Schemas from these types
@@ -14,6 +14,7 @@
 //!   missing.
 //! - A code says "nothing was written" only if that is certain.
 
+pub mod app;
 pub mod data;
 pub mod error;
 pub mod parameters;

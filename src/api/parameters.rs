@@ -77,6 +77,9 @@ parameters! {
     KEY: path "key", Pattern(r"^[\s\S]{1,1024}$"), "The key: 1 to 1024 bytes, percent-encoded; may contain slashes";
     SCRIPT: path "script", Pattern(r"^[A-Za-z0-9_.-]+(/[A-Za-z0-9_.-]+)*$"), "Name of the script: 1 to 128 bytes";
     TOKEN: path "token", Pattern("^[A-Za-z0-9_-]{22}$"), "ID of the token";
+    FILE: path "file", Pattern(r"^[\s\S]{1,1024}$"), "Path of the file below `public/`, percent-encoded; may contain slashes";
+    SECRET: path "secret", Pattern("^[A-Za-z0-9_]{1,128}$"), "Name of the secret";
+    HOST: path "host", Pattern(r"^([a-z0-9-]{1,40}\.){1,4}[a-z]{1,40}$"), "A DNS name, without scheme and port";
     NODE: path "node", Integer(u64::MAX), "ID of the node";
 
     TTL: query "ttl", Integer(TTL_SECONDS_MAX), "Time to live in seconds, 0 for none; default: the bucket's `default_ttl`";
@@ -113,6 +116,8 @@ parameters! {
         "Write only if the key has this version (`\"12\"`), or exists (`*`)";
     IF_NONE_MATCH: header "IfNoneMatch" as "If-None-Match", Text, "Return 304 if the key still has this version";
     IF_ABSENT: header "IfAbsent" as "If-None-Match", OneOf(&["*"]), "Write only if the key does not exist";
+    IF_APP_VERSION: header "IfAppVersion" as "If-Match", Pattern(r#"^(W/)?"[0-9]{1,18}"$"#), "Push only if the app has this version";
+    IF_NO_APP: header "IfNoApp" as "If-None-Match", OneOf(&["*"]), "Push only if the bucket has no app";
     IDEMPOTENCY_KEY: header "IdempotencyKey" as "Idempotency-Key", Pattern("^[!-~]{1,255}$"),
         "A retry with the same key gets the recorded response";
     IDEMPOTENCY_TTL: header "IdempotencyTtl" as "X-Kvdb-Idempotency-Ttl",
@@ -126,7 +131,7 @@ parameters! {
 
 /// Name, JSON type and meaning of each response header.
 pub const RESPONSE_HEADERS: &[(&str, &str, &str)] = &[
-    ("ETag", "string", "The version of the key, in quotes"),
+    ("ETag", "string", "The version of the key, script or app, in quotes"),
     ("Location", "string", "The URL to call instead, or that of the new bucket"),
     ("Retry-After", "integer", "Seconds to wait before a retry"),
     ("X-Kvdb-Age-Ms", "integer", "Upper bound on the staleness of a stale read"),

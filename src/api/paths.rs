@@ -18,6 +18,8 @@ pub const CLUSTER: &str = "/-/cluster";
 pub const DIGEST: &str = "/-/digest";
 /// Lists all buckets.
 pub const BUCKETS: &str = "/-/buckets";
+/// Lists the bound hosts.
+pub const HOSTS: &str = "/-/hosts";
 /// Adds members.
 pub const MEMBERS: &str = "/-/cluster/members";
 /// Hands over leadership.
@@ -119,6 +121,24 @@ pub fn key(bucket: &str, key: &[u8]) -> Result<String> {
 #[must_use]
 pub fn prefix(bucket: &str) -> String {
     format!("{BUCKETS}{}keys", keys(bucket))
+}
+
+/// The path that pushes a bucket's app.
+#[must_use]
+pub fn app(bucket: &str) -> String {
+    format!("{BUCKETS}{}app", keys(bucket))
+}
+
+/// The path of a secret, or with an empty name, of the list.
+#[must_use]
+pub fn secret(bucket: &str, name: &str) -> String {
+    format!("{BUCKETS}{}secrets/{}", keys(bucket), percent_encode(name.as_bytes(), &ENCODED_NAME))
+}
+
+/// The path that binds a host.
+#[must_use]
+pub fn host(name: &str) -> String {
+    format!("{HOSTS}/{}", percent_encode(name.as_bytes(), &ENCODED_NAME))
 }
 
 /// The path of a bucket's scripts.

@@ -480,6 +480,9 @@ pub struct ScriptFailure {
     /// The Lua stack.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub traceback: Option<String>,
+    /// The request ID in the response of an app.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request: Option<String>,
 }
 
 /// The body of `POST /-/cluster/members`.

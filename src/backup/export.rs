@@ -9,6 +9,8 @@
 //! {"end":{"lines":4,"digest":"…"}}
 //! ```
 //!
+//! Format 2 adds an app: `{"app":{…}}` before the scripts, and `{"file":PATH,"value_base64":…}` after them.
+//!
 //! A value is a text or base64, never a number: tools would write `1.10` as `1.1`. The versions of a script come oldest
 //! first. The last line has the number of those before it and their digest, so a file that was cut shows.
 
@@ -23,10 +25,14 @@ use xxhash_rust::xxh3::Xxh3;
 use super::parts::ROWS_BYTES;
 use crate::encoding;
 use crate::error::{Error, Missing, Result};
-use crate::kv::{BucketId, Policy, Record, Row, Script, SharedView, Table, store};
+use crate::kv::push::{self, AppInfo};
+use crate::kv::{
+    BucketId, File, Policy, Record, Row, Script, SharedView, Table, Transaction, secrets, store,
+    transaction,
+};
 
-/// The number of this format.
-pub const EXPORT_FORMAT: u32 = 1;
+/// The newest format. A bucket without an app is exported in format 1, which 0.2 can import.
+pub const EXPORT_FORMAT: u32 = 2;
 
 /// One line. Each has only the fields of its kind.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -47,6 +53,12 @@ pub struct Line {
     /// The policy, without its keys.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub policy: Option<PolicyLine>,
+    /// The app, without the contents of its scripts and files.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub app: Option<Box<AppInfo>>,
+    /// The path of a static file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub file: Option<String>,
     /// The name of a script.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub script: Option<String>,
@@ -97,6 +109,9 @@ pub struct PolicyLine {
     pub email: Option<String>,
     /// The names of the keys that it had.
     pub keys: Vec<String>,
+    /// The names of the secrets that it had.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub secrets: Vec<String>,
     /// Scripts that are rolled back. This is the only line in which 0.2 ignores unknown fields.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub rolled_back: BTreeMap<String, Rollback>,
@@ -167,8 +182,10 @@ pub fn export(
     };
     let missing = || Error::not_found(Missing::Bucket, bucket.0.to_string());
     let meta = store::meta(&**view, bucket)?.ok_or_else(missing)?;
+    let mut txn = transaction::read_only(view.clone(), bucket, now)?.ok_or_else(missing)?;
+    let app = push::describe(&mut txn)?.map(Box::new);
     let head = Line {
-        export: Some(EXPORT_FORMAT),
+        export: Some(if app.is_some() { EXPORT_FORMAT } else { 1 }),
         bucket: Some(meta.name),
         revision: Some(meta.revision),
         time: Some(now),
@@ -179,11 +196,16 @@ pub fn export(
         Some(bytes) => encoding::decode("policy", &bytes)?,
         None => Policy::default(),
     };
-    let mut policy = PolicyLine::of(&policy);
+    let mut policy = PolicyLine { secrets: secrets::names(&mut txn)?, ..PolicyLine::of(&policy) };
     let scripts = script_lines(view, bucket, &mut policy)?;
     write(Some(Line { policy: Some(policy), ..Line::default() }))?;
-    for script in scripts {
-        write(Some(script))?;
+    let paths: Vec<_> = app.iter().flat_map(|app| app.files.keys().cloned()).collect();
+    let files = paths.into_iter().map(|path| Line::of_file(path, &mut txn));
+    let app = app.map(|app| Line { app: Some(app), ..Line::default() });
+    for line in app.into_iter().chain(scripts).map(Ok).chain(files) {
+        if !write(Some(line?))? {
+            return Ok(());
+        }
     }
     for row in store::rows(&**view, bucket, Table::Key, &[], None, false) {
         let (key, bytes) = row?;
@@ -244,6 +266,15 @@ impl Line {
         }
     }
 
+    fn of_file(path: String, txn: &mut Transaction) -> Result<Self> {
+        let file = File::read(txn, &path)?.ok_or_else(|| Error::not_found(Missing::File, &path))?;
+        Ok(Line {
+            file: Some(path),
+            value_base64: Some(BASE64_STANDARD.encode(file.content)),
+            ..Line::default()
+        })
+    }
+
     fn of_key(key: &[u8], record: Record, later: u64) -> Self {
         let ((key, key_base64), (value, value_base64)) =
             (text_or_base64(key), text_or_base64(&record.value));
@@ -274,6 +305,7 @@ impl PolicyLine {
             max_bytes: policy.max_bytes,
             email: policy.email.clone(),
             keys: keys.map(|(name, _)| name.to_owned()).collect(),
+            secrets: Vec::new(),
             rolled_back: BTreeMap::new(),
         }
     }

@@ -2,6 +2,7 @@
 
 use clap::{Arg, Args, Parser, Subcommand};
 
+use super::app::{Host, Pull, Push, Secret};
 use super::backup::{Backup, Restore};
 use super::bench;
 use super::buckets::Bucket;
@@ -27,6 +28,7 @@ Examples:
   kvdb script put shop hello hello.lua        upload a script
   kvdb script run shop hello name=world       run it
   kvdb watch shop                             print changes as they happen
+  kvdb push shop ./shop --key S               deploy a folder as the bucket's app
   kvdb status                                 show the leader and the other nodes
   kvdb bench                                  measure throughput and latency
 
@@ -147,6 +149,18 @@ pub(super) enum ClientCommand {
     /// Upload, try, run and list scripts.
     #[command(subcommand)]
     Script(Script),
+    /// Deploy a folder as a bucket's app, in one transaction.
+    #[command(after_help = PUSH_EXAMPLES)]
+    Push(Push),
+    /// Write a bucket's app into a folder.
+    #[command(after_help = "Examples:\n  kvdb pull shop ./shop --key S")]
+    Pull(Pull),
+    /// Set, list and remove the secrets of an app.
+    #[command(subcommand)]
+    Secret(Secret),
+    /// Serve apps at host names of their own.
+    #[command(subcommand)]
+    Host(Host),
     /// Create, list and revoke access tokens.
     #[command(subcommand)]
     Token(Token),
@@ -195,6 +209,18 @@ Examples:
   kvdb watch shop
   kvdb watch shop order: --json | jq .key
   kvdb watch jobs done:17 --limit 1     wait until that key changes";
+
+const PUSH_EXAMPLES: &str = "\
+Examples:
+  kvdb push shop ./shop --key S --diff     show the changes, and push nothing
+  kvdb push shop ./shop --key S            serve it at /~shop/
+
+The folder:
+  app.toml     settings, such as main = \"api\"
+  scripts/     lib/db.luau is the script lib/db; private unless listed under [callable]
+  public/      static files
+
+Scripts and files that only the previous push had are removed. Keys and secrets stay.";
 
 const TXN_EXAMPLES: &str = "\
 Examples:

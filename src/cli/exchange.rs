@@ -7,6 +7,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use tokio::sync::mpsc;
 
+use super::app::ImportedApp;
 use super::calls;
 use super::console::{StatusLine, note, print};
 use super::failure::Failure;
@@ -77,6 +78,33 @@ struct Set<'l> {
     expires_at: u64,
 }
 
+impl<'l> Set<'l> {
+    fn of(line: &'l Line, latest: u64) -> Self {
+        Set {
+            set: line.key.as_deref(),
+            set_base64: line.key_base64.as_deref(),
+            value: line.value.as_deref(),
+            value_base64: line.value_base64.as_deref(),
+            content_type: line.content_type.as_deref(),
+            // Version 0.2 stored later times than a node accepts now.
+            expires_at: line.expires_at.unwrap_or_default().min(latest),
+        }
+    }
+}
+
+fn note_omissions(expired: u64, policy: &PolicyLine) {
+    if expired > 0 {
+        note(&format!("{expired} more keys have expired since the export"));
+    }
+    if !policy.secrets.is_empty() {
+        let names = policy.secrets.join(", ");
+        note(&format!(
+            "warning: secrets are not copied; set them with `kvdb secret set`: {}",
+            names.escape_debug()
+        ));
+    }
+}
+
 pub(super) fn cut() -> Failure {
     Failure::Other("the export is cut: its last line is missing".to_owned())
 }
@@ -89,9 +117,9 @@ fn without_mark(line: &[u8]) -> &[u8] {
 pub(super) fn read_head(line: &[u8]) -> Result<Line> {
     let head: Line = serde_json::from_slice(without_mark(line)).unwrap_or_default();
     match head.export {
-        Some(EXPORT_FORMAT) => Ok(head),
+        Some(1..=EXPORT_FORMAT) => Ok(head),
         Some(format) => Err(Failure::Other(format!(
-            "the export has format {format}, and this binary knows format {EXPORT_FORMAT}: use a newer one"
+            "the export has format {format}, and this binary knows formats up to {EXPORT_FORMAT}: use a newer one"
         ))),
         None => Err(Failure::Other("this is no export of `kvdb bucket export`".to_owned())),
     }
@@ -109,12 +137,13 @@ pub(super) async fn fill(
     let (mut number, mut expired, mut uploads) = (1, 0, BTreeMap::new());
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     let latest = (now + TTL_SECONDS_MAX) * 1000;
+    let mut app: Option<ImportedApp<'_>> = None;
     digest.add(without_mark(first));
     while let Some(line) = lines.recv().await {
         let text = line?;
         number += 1;
         let wrong = |why: String| Failure::Other(format!("line {number} of the export: {why}"));
-        let parsed: Line =
+        let mut parsed: Line =
             serde_json::from_slice(&text).map_err(|error| wrong(error.to_string()))?;
         if let Some(end) = parsed.end {
             if end != digest.end() {
@@ -126,30 +155,30 @@ pub(super) async fn fill(
                     "more follows behind its end: import one export at a time".to_owned(),
                 ));
             }
-            if expired > 0 {
-                note(&format!("{expired} more keys have expired since the export"));
+            if let Some(app) = app {
+                app.finish().await?;
             }
+            note_omissions(expired, &policy);
             return Ok((policy, count));
         }
         digest.add(&text);
         if let Some(own) = parsed.policy {
             policy = own;
+        } else if let Some(info) = parsed.app {
+            app = Some(ImportedApp::new(client, bucket, *info));
+        } else if let (Some(app), Some(path)) = (&mut app, &parsed.file) {
+            progress.show("uploading files");
+            app.add_file(path, &parsed.value_base64.unwrap_or_default()).await?;
         } else if let (Some(name), Some(_)) = (&parsed.script, &parsed.source) {
+            // It is callable until the app is pushed, so it must not run as the owner.
+            parsed.run_as.take_if(|_| app.as_ref().is_some_and(|app| app.is_private(name)));
             let versions = uploads.entry(name.clone()).or_default();
             add_script(client, bucket, parsed, &policy, versions).await?;
         } else if parsed.expires_at.is_some_and(|at| moment(at) <= SystemTime::now()) {
             expired += 1;
         } else {
-            let set = Set {
-                set: parsed.key.as_deref(),
-                set_base64: parsed.key_base64.as_deref(),
-                value: parsed.value.as_deref(),
-                value_base64: parsed.value_base64.as_deref(),
-                content_type: parsed.content_type.as_deref(),
-                // Version 0.2 stored later times than a node accepts now.
-                expires_at: parsed.expires_at.unwrap_or_default().min(latest),
-            };
-            let text = serde_json::to_vec(&set).map_err(|error| wrong(error.to_string()))?;
+            let text = serde_json::to_vec(&Set::of(&parsed, latest))
+                .map_err(|error| wrong(error.to_string()))?;
             size += text.len();
             group.push(text);
             count += 1;

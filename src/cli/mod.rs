@@ -11,6 +11,7 @@
 //! | 3 | no node answers, or there is no leader: try again |
 //! | 4 | a write may or may not have happened |
 
+mod app;
 mod args;
 mod backup;
 mod bench;
@@ -103,6 +104,10 @@ async fn ask(client: &Client, command: ClientCommand) -> Result<ExitCode, Failur
         ClientCommand::Restore(restore) => restore.run(client).await?,
         ClientCommand::Calls(calls) => return calls.run(client).await,
         ClientCommand::Script(script) => return script.run(client).await,
+        ClientCommand::Push(push) => push.run(client).await?,
+        ClientCommand::Pull(pull) => pull.run(client).await?,
+        ClientCommand::Secret(secret) => secret.run(client).await?,
+        ClientCommand::Host(host) => host.run(client).await?,
         ClientCommand::Token(token) => token.run(client).await?,
         ClientCommand::Cluster(cluster) => cluster.run(client).await?,
     }

@@ -3,6 +3,7 @@
 //! [`Client`] has a method for each call. `transport.rs` sends the requests, `watch.rs` reads the events of a
 //! watch, and `types.rs` has the options of calls and the answers that are more than a text.
 
+mod app;
 mod backup;
 mod error;
 #[cfg(test)]

@@ -221,6 +221,10 @@ impl Transport {
         builder.send().await.map_err(|error| failed(&request.method, &node, &error))
     }
 
+    pub(super) fn first_url(&self) -> &str {
+        self.urls.first().map_or("", String::as_str)
+    }
+
     pub(super) fn url(&self) -> String {
         self.urls.join(", ")
     }

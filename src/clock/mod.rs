@@ -30,7 +30,7 @@ use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 pub use comparison::{Comparison, ComparisonResult, Skew, is_skewed};
-pub use random::{ClockAndRandom, random_bucket_name, random_name};
+pub use random::{ClockAndRandom, random_bucket_name, random_bytes, random_name};
 
 /// A difference between two clocks from which on it counts as a step.
 const STEP_MS: i64 = 500;

@@ -43,12 +43,18 @@ impl ClockAndRandom {
     /// Draws sixty-four unguessable bits.
     #[must_use]
     pub fn seed(&self) -> u64 {
+        u64::from_le_bytes(self.bytes())
+    }
+
+    /// Draws a few unguessable bytes.
+    #[must_use]
+    pub fn bytes<const N: usize>(&self) -> [u8; N] {
         let mut pool = self.pool.lock();
         loop {
-            if let Some((rest, seed)) = pool.split_last_chunk() {
-                let (left, seed) = (rest.len(), u64::from_le_bytes(*seed));
+            if let Some((rest, &bytes)) = pool.split_last_chunk() {
+                let left = rest.len();
                 pool.truncate(left);
-                return seed;
+                return bytes;
             }
             *pool = random_bytes::<POOL_BYTES>().to_vec();
         }
@@ -56,7 +62,8 @@ impl ClockAndRandom {
 }
 
 /// Unguessable bytes.
-fn random_bytes<const N: usize>() -> [u8; N] {
+#[must_use]
+pub fn random_bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     getrandom::fill(&mut bytes).expect("the operating system has randomness once it has booted");
     bytes

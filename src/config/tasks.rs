@@ -48,6 +48,8 @@ pub enum Task {
     VoterDisks,
     /// Compacts the files on a full disk.
     Compaction,
+    /// Runs the handler of an app's watch again.
+    WatchGrant,
 }
 
 impl Task {
@@ -67,6 +69,7 @@ impl Task {
             Task::Backup => Duration::from_secs(3),
             Task::BucketTimes => Duration::from_secs(5),
             Task::Join => Duration::from_secs(10),
+            Task::WatchGrant => Duration::from_secs(30),
             Task::BackupPrune => Duration::from_secs(3_600),
             Task::BackupVerify => Duration::from_secs(86_400),
         }

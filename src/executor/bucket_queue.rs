@@ -131,7 +131,7 @@ impl BucketQueue {
             inner.waiting = open;
             closed.into_iter().for_each(Job::refuse_not_leader);
         }
-        if inner.waiting.len() >= QUEUE_JOBS_MAX {
+        if inner.waiting.len() >= QUEUE_JOBS_MAX && !job.is_resumed() {
             return Err(Error::Overloaded(format!("{QUEUE_JOBS_MAX} calls wait for this bucket")));
         }
         inner.waiting.push_back(job);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use crate::error::{Error, Result};
-use crate::kv::{Answer, BucketId, Credential, Grant, Policy, Script, ScriptName, Transaction};
+use crate::kv::{Answer, BucketId, Credential, Policy, Script, ScriptName, Transaction};
 use crate::script::{RefusedWrites, ScriptCall};
 
 /// Maximum number of scripts with failures. Beyond it, the one that failed least recently is forgotten.
@@ -29,6 +29,8 @@ pub struct FailedRun {
     pub version: u64,
     /// The kind of caller: `owner`, `key`, `token` or `stranger`.
     pub caller: &'static str,
+    /// The ID that the caller of an app got.
+    pub request: Option<String>,
     /// The cause.
     pub problem: Problem,
 }
@@ -88,20 +90,22 @@ impl Failures {
             Ok(_) => return result,
             Err(error) => Problem::Error(error.clone()),
         };
-        let (script, path, kind) = (call.name.as_str(), &call.request.path, caller.kind());
+        let (script, path, kind) = (call.name.as_str(), call.request.logged_path(), caller.kind());
+        let request = call.request.app.as_ref().map(|_| call.entropy.request_id());
         let run = FailedRun {
             time: txn.now(),
             version: caller.version,
             caller: kind,
+            request: request.clone(),
             problem: problem.clone(),
         };
         if self.keep(txn.bucket(), &call.name, run) {
             // The logger escapes a string field, so no script can forge a log line.
             let error = problem.to_string();
             // The target by which `--log` selects all lines about scripts.
-            tracing::warn!(target: "kvdb::script", script, path, caller = kind, error, "a script failed");
+            tracing::warn!(target: "kvdb::script", script, path, caller = kind, request, error, "a script failed");
         }
-        result.map_err(|error| hide_traceback(error, caller.owner))
+        result.map_err(|error| hide_details(error, caller.owner, request))
     }
 
     /// Returns true if the failure should be logged.
@@ -141,12 +145,11 @@ impl<'c> Caller<'c> {
     /// The sender of a credential, with the permissions and the script that were found for the call.
     pub fn new(
         credential: &'c Credential,
-        grant: &Grant,
+        owner: bool,
         script: &Script,
         txn: &mut Transaction,
     ) -> Self {
-        let (owner, version) = (grant.owner, script.version);
-        Caller { credential, owner, policy: txn.policy(), version }
+        Caller { credential, owner, policy: txn.policy(), version: script.version }
     }
 
     /// The kind of caller, as [`FailedRun::caller`] has it. It is found only for failures: it costs some hashes.
@@ -163,11 +166,18 @@ impl<'c> Caller<'c> {
     }
 }
 
-/// Removes the Lua traceback from an error, unless the caller owns the bucket.
-fn hide_traceback(error: Error, owner: bool) -> Error {
-    match error {
-        Error::Script { message, .. } if !owner => Error::Script { message, traceback: None },
-        other => other,
+/// Removes the Lua traceback from an error, unless the caller owns the bucket. The caller of an app gets only an ID.
+fn hide_details(error: Error, owner: bool, request: Option<String>) -> Error {
+    match (error, request) {
+        (Error::Script { .. }, Some(request)) => Error::App { request, is_limit: false },
+        (
+            Error::ScriptLimit { .. } | Error::TooLarge { .. } | Error::Quota { .. },
+            Some(request),
+        ) => Error::App { request, is_limit: true },
+        (Error::Script { message, .. }, None) if !owner => {
+            Error::Script { message, traceback: None }
+        }
+        (other, _) => other,
     }
 }
 
@@ -186,6 +196,7 @@ mod tests {
             time,
             version: 1,
             caller: "owner",
+            request: None,
             problem: Problem::Error(Error::invalid("x")),
         }
     }
@@ -242,9 +253,9 @@ mod tests {
             message: "script `a` line 1: x".to_owned(),
             traceback: traceback.map(str::to_owned),
         };
-        assert_eq!(hide_traceback(script(Some("a:1")), true), script(Some("a:1")));
-        assert_eq!(hide_traceback(script(Some("a:1")), false), script(None));
+        assert_eq!(hide_details(script(Some("a:1")), true, None), script(Some("a:1")));
+        assert_eq!(hide_details(script(Some("a:1")), false, None), script(None));
         let missing = Error::not_found(Missing::Script, "a");
-        assert_eq!(hide_traceback(missing.clone(), false), missing);
+        assert_eq!(hide_details(missing.clone(), false, None), missing);
     }
 }

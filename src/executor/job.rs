@@ -6,8 +6,10 @@ use super::Admitted;
 use super::answer_queue::{CallResult, Place};
 use super::trace::{Stage, Trace};
 use crate::error::{Error, Result};
-use crate::kv::{BucketName, Command, Counts, Credential, IdempotencyKey, Operation, PolicyPatch};
-use crate::script::ScriptCall;
+use crate::kv::{
+    BucketName, Command, Counts, Credential, HostName, IdempotencyKey, Operation, PolicyPatch,
+};
+use crate::script::{PasswordInput, ScriptCall};
 
 /// A request for a bucket that may write.
 #[derive(Clone, Debug)]
@@ -21,6 +23,8 @@ pub enum BucketRequest {
     ReplaceSecretKey(PolicyPatch),
     /// A new bucket; the directory is asked for it.
     CreateBucket(BucketName, PolicyPatch),
+    /// Binds a host to a bucket, or removes it; in the directory. The admin key is checked before.
+    BindHost(HostName, Option<BucketName>),
     /// A change that the database makes by itself.
     Upkeep(Upkeep),
 }
@@ -125,6 +129,12 @@ impl Job {
         )
     }
 
+    /// Returns true if a password hash was computed for this job.
+    pub(super) fn is_resumed(&self) -> bool {
+        matches!(&self.request, BucketRequest::Run(call, _) if call.passwords.iter().flatten().next().is_some())
+            || self.idempotency_key.as_ref().is_some_and(IdempotencyKey::is_hardened)
+    }
+
     pub(super) fn reach(&self, stage: Stage) {
         self.trace.iter().for_each(|trace| trace.reach(stage));
     }
@@ -164,6 +174,8 @@ pub(super) enum JobOutput {
     Read(CallResult),
     /// The job did not run. The answer leaves at once.
     Refused(Error),
+    /// The run is discarded, and repeated once a password is hashed.
+    Hash(Option<PasswordInput>),
 }
 
 /// An answer that depends on applied state only, and still lacks its read index.

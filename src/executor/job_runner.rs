@@ -9,16 +9,16 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::Executor;
-use super::failures::Caller;
 use super::job::{BucketRequest, Job, JobOutput};
+use super::prepare::prepare;
 use super::stats::Run;
-use crate::error::{Error, Failure, Missing, Result};
+use crate::error::{Error, Failure, Result};
 use crate::kv::{
-    Answer, BucketId, Command, CommandId, Credential, Effect, Finished, Grant, IdempotencyKey,
-    Operation, Overlay, PolicyPatch, Replaced, Script, Transaction, grant, idempotency,
+    Answer, BucketId, Command, CommandId, Credential, Effect, Finished, IdempotencyKey, Operation,
+    Overlay, PolicyPatch, Replaced, Transaction, grant, hosts, idempotency,
 };
 use crate::mutant::{self, Mutant};
-use crate::script::{PreparedCall, ScriptCall, Vm, Watchdog};
+use crate::script::{Handoff, PasswordInput, ScriptCall, Vm, Watchdog};
 
 /// Everything that a job needs to run.
 pub(super) struct JobRunner<'t> {
@@ -29,6 +29,8 @@ pub(super) struct JobRunner<'t> {
     pub(super) bucket: BucketId,
     pub(super) bucket_name: &'t str,
     pub(super) term: u64,
+    /// The hash that the script has asked for.
+    pub(super) password: Option<PasswordInput>,
 }
 
 impl JobRunner<'_> {
@@ -41,6 +43,7 @@ impl JobRunner<'_> {
             BucketRequest::Upkeep(upkeep) => return self.run_upkeep(job, *upkeep, txn),
             BucketRequest::Operation(..)
             | BucketRequest::Run(..)
+            | BucketRequest::BindHost(..)
             | BucketRequest::ReplaceSecretKey(_) => {}
         }
         let earlier = match &job.idempotency_key {
@@ -65,10 +68,23 @@ impl JobRunner<'_> {
                 result
             }
         };
+        if matches!(result, Err(Error::NeedsHash)) {
+            return (txn.finish().overlay, self.suspend(job));
+        }
         if result.is_err() && !mutant::is(Mutant::NoRollback) {
             txn.discard();
         }
         self.conclude(job, result, txn)
+    }
+
+    fn suspend(&mut self, job: &Job) -> JobOutput {
+        match &job.request {
+            BucketRequest::Run(ScriptCall { passwords: Some(_), .. }, _) => {
+                JobOutput::Hash(self.password.take())
+            }
+            // The key's record is that of a single call with a password.
+            _ => JobOutput::Read(Err(Error::IdempotencyMismatch.into())),
+        }
     }
 
     fn run_request(&mut self, job: &Job, mut txn: Transaction) -> (Transaction, Result<Answer>) {
@@ -79,6 +95,7 @@ impl JobRunner<'_> {
             BucketRequest::Operation(operation, credential) => {
                 operation.run(&mut txn, credential, job.seed)
             }
+            BucketRequest::BindHost(host, bucket) => hosts::bind(&mut txn, host, bucket.as_ref()),
             BucketRequest::ReplaceSecretKey(patch) => replace_secret_key(patch, &mut txn),
             BucketRequest::CreateBucket(..) | BucketRequest::Upkeep(_) => {
                 Err(Error::Internal("no request of a client".to_owned()))
@@ -192,16 +209,14 @@ impl JobRunner<'_> {
         job: &Job,
         mut txn: Transaction,
     ) -> (Transaction, Result<Answer>) {
-        let (grant, script) = match find_script(call, credential, &mut txn) {
+        let (prepared, caller) = match prepare(call, credential, job.seed, &mut txn) {
             Ok(found) => found,
             Err(error) => return (txn, Err(error)),
         };
-        let caller = Caller::new(credential, &grant, &script, &mut txn);
-        if script.mode.readonly {
+        if prepared.script.mode.readonly {
             txn.forbid_writes();
         }
-        let grant = if script.mode.as_owner { Grant::owner() } else { grant };
-        let prepared = PreparedCall { call: call.clone(), script, grant, seed: job.seed };
+        let call = &prepared.call;
         let limits = &self.executor.settings.limits;
         let vm = match &mut self.vm {
             Some(vm) => vm,
@@ -213,6 +228,10 @@ impl JobRunner<'_> {
         let begun = Instant::now();
         let report = vm.run(&prepared, txn, Rc::clone(&self.watchdog));
         let took = begun.elapsed();
+        if let Some(Handoff::Password(input)) = report.handoff {
+            self.password = Some(input);
+            return (report.txn, report.result);
+        }
         report.write_log(call);
         let (mut txn, cost) = (report.txn, report.cost);
         let result = report.result.and_then(|answer| self.complete(job, answer, &mut txn));
@@ -222,18 +241,6 @@ impl JobRunner<'_> {
         let result = stats.failures.note(call, &caller, &txn, result, report.refused_writes);
         (txn, result)
     }
-}
-
-/// Finds the script of a call, and the caller's permissions.
-pub fn find_script(
-    call: &ScriptCall,
-    credential: &Credential,
-    txn: &mut Transaction,
-) -> Result<(Grant, Arc<Script>)> {
-    let grant = grant(txn, credential)?;
-    grant.check_execute(&call.name)?;
-    let script = txn.script(&call.name)?;
-    Ok((grant, script.ok_or_else(|| Error::not_found(Missing::Script, call.name.as_str()))?))
 }
 
 fn replace_secret_key(patch: &PolicyPatch, txn: &mut Transaction) -> Result<Answer> {
@@ -262,10 +269,12 @@ fn answer_of_earlier_call(
                 );
             }
         }
-        BucketRequest::Run(call, credential) => {
+        BucketRequest::Run(call, credential) if call.request.app.is_none() => {
             grant(txn, credential)?.check_execute(&call.name)?
         }
-        BucketRequest::ReplaceSecretKey(_) => {}
+        BucketRequest::Run(..)
+        | BucketRequest::ReplaceSecretKey(_)
+        | BucketRequest::BindHost(..) => {}
         BucketRequest::CreateBucket(..) | BucketRequest::Upkeep(_) => return Ok(None),
     }
     recorded_answer(txn, idempotency_key, limits)

@@ -31,6 +31,8 @@
 //! | [`bucket_queue`] | one bucket's jobs: waiting, in flight, failed; what an outcome means for them |
 //! | [`turn`] | one turn of a bucket on a thread: run its jobs, propose what they wrote |
 //! | [`job_runner`] | one job in its transaction: permissions, idempotency, limits, the script |
+//! | [`mod@prepare`] | the script of a call, and its permissions |
+//! | [`passwords`] | the threads that hash passwords between two runs of a job |
 //! | [`creation`], [`maintenance`] | the jobs that create a bucket, advance its time and remove expired rows |
 //! | [`expiries`] | the time of each bucket's next sweep |
 //! | [`stopwatch`] | a script's time, and when its thread must make room for others |
@@ -61,7 +63,9 @@ mod failures;
 mod job;
 mod job_runner;
 mod maintenance;
+mod passwords;
 mod pool;
+mod prepare;
 mod proposals;
 mod read_ahead;
 mod readers;
@@ -94,8 +98,9 @@ pub use expiries::Expiries;
 pub use failures::{Caller, FailedRun, Failures, Problem};
 pub use job::{BucketRequest, MORE, Upkeep};
 use job::{Job, Reply, Unconfirmed};
-pub use job_runner::find_script;
+use passwords::Passwords;
 use pool::Pool;
+pub use prepare::prepare;
 use read_ahead::read_replaced_rows;
 pub use readers::Readers;
 use slow_scripts::SlowScripts;
@@ -145,6 +150,7 @@ pub type ReadyTerm = watch::Receiver<Option<u64>>;
 pub struct Executor {
     queues: BucketQueues,
     pool: Pool,
+    passwords: Passwords,
     slow_scripts: SlowScripts,
     gate: Gate,
     expiries: Expiries,
@@ -182,6 +188,7 @@ impl Executor {
         let executor = Arc::new(Executor {
             queues: BucketQueues::default(),
             pool: Pool::new(settings.threads, settings.slow_max),
+            passwords: Passwords::new((settings.threads / 2).max(1)),
             slow_scripts: SlowScripts::new(settings.slow_after),
             gate: Gate::default(),
             expiries: Expiries::default(),
@@ -199,6 +206,7 @@ impl Executor {
         });
         tokio::spawn(refuse_jobs_after_leadership(Arc::clone(&executor)));
         tokio::spawn(answer_late_jobs(Arc::clone(&executor)));
+        passwords::start(&executor)?;
         let kept = Arc::clone(&executor);
         std::thread::Builder::new().name("keeper".to_owned()).spawn(move || {
             threads::keep_started(&kept.pool, |name, lane| {
@@ -264,7 +272,12 @@ impl Executor {
         answer.await.unwrap_or_else(stopped)
     }
 
-    fn job(&self, (request, idempotency_key): Call, reply: Reply, _admitted: Admitted) -> Job {
+    fn job(&self, (mut request, idempotency_key): Call, reply: Reply, _admitted: Admitted) -> Job {
+        if let BucketRequest::Run(call, _) = &mut request {
+            call.entropy = script::Entropy(self.clock.bytes());
+            // A call of a batch that ran again would lose its place.
+            call.passwords = matches!(reply, Reply::Single(_)).then(Vec::new);
+        }
         let (seed, since, trace) = (self.clock.seed(), self.second(), None);
         Job { request, idempotency_key, seed, attempts: 0, run: 0, since, trace, reply, _admitted }
     }
@@ -343,6 +356,7 @@ impl Executor {
     /// Stops the threads once they are idle.
     pub fn stop(&self) {
         self.pool.stop();
+        self.passwords.stop();
     }
 
     fn admit(&self) -> Result<Admitted> {

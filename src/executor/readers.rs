@@ -17,7 +17,7 @@ use crate::kv::{BucketId, Transaction};
 use crate::script::{self, PreparedCall, Report, Vm, Watchdog};
 
 /// Calls that may wait, in all and for one bucket.
-const QUEUE_MAX: usize = 1024;
+const QUEUE_MAX: usize = 8192;
 const BUCKET_QUEUE_MAX: usize = QUEUE_MAX / 8;
 /// Threads for each thread of the executor. The kernel divides the cores among them, so a long script delays no other.
 const THREADS_FACTOR: usize = 2;

@@ -98,16 +98,13 @@ impl ScriptStats {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
 
     #[test]
     fn runs_are_counted_by_bucket_and_name_and_no_more_than_fit() {
         let stats = Stats::new(Duration::MAX);
         let name = |name: &str| ScriptName::parse(name).unwrap();
-        let call =
-            |of: &str| ScriptCall { name: name(of), vars: Arc::default(), request: Arc::default() };
+        let call = |of: &str| ScriptCall::new(name(of), Default::default(), Default::default());
         let run = |failed, fuel, ms| Run {
             failed,
             again: failed,

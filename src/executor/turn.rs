@@ -161,6 +161,7 @@ impl Turn<'_> {
             bucket: self.queue.bucket,
             bucket_name: &meta.name,
             term,
+            password: None,
         };
         job.reach(Stage::Begun);
         let output = runner.run(&job, txn);
@@ -172,6 +173,10 @@ impl Turn<'_> {
                 self.propose(job, *command, (delta, answer), overlay);
             }
             (overlay, JobOutput::Read(answer)) => self.answer_read(term, job, answer, overlay),
+            (overlay, JobOutput::Hash(input)) => {
+                self.queue.return_overlay(overlay);
+                self.executor.passwords.submit(self.queue.bucket, job, input);
+            }
             (overlay, JobOutput::Refused(error)) => {
                 self.queue.return_overlay(overlay);
                 job.answer(Err(error.into()));
@@ -261,6 +266,7 @@ fn script_of(job: &Job) -> Option<&ScriptCall> {
         BucketRequest::Operation(..)
         | BucketRequest::ReplaceSecretKey(_)
         | BucketRequest::CreateBucket(..)
+        | BucketRequest::BindHost(..)
         | BucketRequest::Upkeep(_) => None,
     }
 }

@@ -11,7 +11,7 @@ use crate::executor::{
     AnswerQueue, BucketRequest, Call, CallResult, FailedRun, Problem, ScriptStats, Upkeep,
 };
 use crate::kv::{
-    BucketId, BucketName, DIRECTORY, IdempotencyKey, Operation, PolicyPatch, ScriptName,
+    BucketId, BucketName, DIRECTORY, HostName, IdempotencyKey, Operation, PolicyPatch, ScriptName,
     idempotency, store, transaction,
 };
 
@@ -108,6 +108,12 @@ impl Group {
         Ok(answer)
     }
 
+    /// Binds a host to a bucket, or removes it; only on the leader.
+    pub async fn bind_host(&self, host: HostName, bucket: Option<BucketName>) -> CallResult {
+        self.ready().await?;
+        self.run(DIRECTORY, BucketRequest::BindHost(host, bucket), None).await
+    }
+
     /// Sets the cluster's version; only on the leader. The caller has asked all members whether they know it.
     pub async fn set_cluster_version(&self, to: u32) -> Result<()> {
         self.ready().await?;
@@ -183,14 +189,24 @@ impl Group {
 }
 
 fn describe_failure(node: u64, run: FailedRun) -> ScriptFailure {
-    let FailedRun { time, version, caller, problem } = run;
+    let FailedRun { time, version, caller, request, problem } = run;
     let error = problem.to_string();
     let (status, traceback) = match problem {
         Problem::RefusedWrites(status, _) => (status, None),
         Problem::Error(error) => {
-            let status = ErrorCode::of(&error).status().as_u16();
+            let status =
+                if request.is_some() { 500 } else { ErrorCode::of(&error).status().as_u16() };
             (status, if let Error::Script { traceback, .. } = error { traceback } else { None })
         }
     };
-    ScriptFailure { time, node, version, caller: caller.to_owned(), status, error, traceback }
+    ScriptFailure {
+        time,
+        node,
+        version,
+        caller: caller.to_owned(),
+        status,
+        error,
+        traceback,
+        request,
+    }
 }

@@ -1,8 +1,9 @@
-//! Scripts that do not write, on any node: read-only scripts and dry runs.
+//! Scripts that do not write, on any node: read-only scripts, an app's GET requests, and dry runs.
 //!
 //! The upload of a script says if it is read-only, and the view that a call runs on decides. A node first looks at
 //! its own state, which may be old. If that says *read-only* and the view disagrees, the call goes to the leader.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,12 +13,14 @@ use sha2::{Digest, Sha256};
 use super::{Consistency, Group};
 use crate::encoding;
 use crate::error::{Error, Failure, Result};
-use crate::executor::{CallResult, Caller, find_script};
+use crate::executor::{CallResult, Caller, prepare};
 use crate::kv::{
     Answer, BucketName, Credential, Grant, Record, Row, Script, ScriptMode, ScriptName, Table,
     Transaction, grant, store,
 };
-use crate::script::{self, PreparedCall, RefusedWrites, Report, ScriptCall};
+use crate::script::{
+    self, Entropy, Handoff, PreparedCall, RefusedWrites, Report, ScriptCall, Secrets,
+};
 
 /// The result of a dry run.
 #[derive(Debug)]
@@ -61,28 +64,43 @@ impl Group {
         consistency: Consistency,
     ) -> Result<Option<(CallResult, Option<Duration>)>> {
         let (mut txn, age) = self.read_with(bucket, consistency).await?;
+        Ok(match prepare(call, credential, self.0.host.clock.seed(), &mut txn) {
+            Ok((prepared, _)) if !prepared.script.mode.readonly => None,
+            found => Some((self.run_on_view(found, txn).await.map(|(answer, _)| answer), age)),
+        })
+    }
+
+    /// Runs an app's `main` on a view. Also returns the prefix that it wants the caller to watch.
+    pub async fn run_app(
+        &self,
+        call: &ScriptCall,
+        mut txn: Transaction,
+    ) -> std::result::Result<(Answer, Option<Bytes>), Failure> {
+        let found = prepare(call, &Credential::NONE, self.0.host.clock.seed(), &mut txn);
+        self.run_on_view(found, txn).await
+    }
+
+    async fn run_on_view(
+        &self,
+        found: Result<(PreparedCall, Caller<'_>)>,
+        mut txn: Transaction,
+    ) -> std::result::Result<(Answer, Option<Bytes>), Failure> {
         let revision = txn.read_revision();
-        let found = find_script(call, credential, &mut txn);
-        let (grant, script) = match found {
-            Ok((_, script)) if !script.mode.readonly => return Ok(None),
-            Ok(found) => found,
-            Err(error) => return Ok(Some((Err(Failure::at(revision, error)), age))),
-        };
+        let failed = |error| Failure::at(revision, error);
+        let (mut prepared, caller) = found.map_err(failed)?;
+        prepared.call.entropy = Entropy(self.0.host.clock.bytes());
         txn.forbid_writes();
-        let caller = Caller::new(credential, &grant, &script, &mut txn);
-        let prepared = self.prepare(call.clone(), script, grant);
-        let result = match self.0.readers.run(prepared, txn, true).await {
-            Ok(Report { txn, result, refused_writes, .. }) => {
-                let failures = &self.0.script_stats.failures;
-                failures.note(call, &caller, &txn, result, refused_writes)
-            }
-            Err(error) => Err(error),
-        };
-        let told = match result {
-            Ok(answer) => Ok(Answer { revision, ..answer }),
-            Err(error) => Err(Failure::at(revision, error)),
-        };
-        Ok(Some((told, age)))
+        let call = prepared.call.clone();
+        let Report { txn, result, refused_writes, handoff, .. } =
+            self.0.readers.run(prepared, txn, true).await.map_err(failed)?;
+        let answer = self
+            .0
+            .script_stats
+            .failures
+            .note(&call, &caller, &txn, result, refused_writes)
+            .map_err(failed)?;
+        let prefix = if let Some(Handoff::Watch(prefix)) = handoff { Some(prefix) } else { None };
+        Ok((Answer { revision, ..answer }, prefix))
     }
 
     /// Runs a source on a view for the bucket's owner, with the owner's permissions or those of another credential, and
@@ -104,20 +122,36 @@ impl Group {
         let script = Script { version: revision, sha256, source, mode: ScriptMode::default() };
         let script = Arc::new(script);
         let begun = Instant::now();
-        let report = self.0.readers.run(self.prepare(call, script, grant), txn, false).await?;
+        let clock = &self.0.host.clock;
+        let call = ScriptCall { entropy: Entropy(clock.bytes()), ..call };
+        let prepared = PreparedCall { call, script, grant, seed: clock.seed(), is_private: false };
+        let report = self.0.readers.run(prepared, txn, false).await?;
         let took = begun.elapsed();
-        let Report { mut txn, result, cost, log, refused_writes } = report;
+        let Report { mut txn, result, cost, log, refused_writes, secrets, .. } = report;
         let result = result.and_then(|answer| {
             self.0.executor.check_quotas(&mut txn)?;
             Ok(answer)
         });
         let (reads, writes) = (txn.traced_reads().to_vec(), key_writes(&txn)?);
-        Ok(DryRun { revision, result, reads, writes, log, refused_writes, cost, took })
+        Ok(DryRun { revision, result, reads, writes, log, refused_writes, cost, took }
+            .masked(&secrets))
     }
+}
 
-    fn prepare(&self, call: ScriptCall, script: Arc<Script>, grant: Grant) -> PreparedCall {
-        let grant = if script.mode.as_owner { Grant::owner() } else { grant };
-        PreparedCall { call, script, grant, seed: self.0.host.clock.seed() }
+impl DryRun {
+    /// Masks secrets in the parts that the script has made.
+    fn masked(mut self, secrets: &Secrets) -> Self {
+        let body = self.result.iter_mut().map(|answer| {
+            answer.headers.iter_mut().for_each(|(_, value)| secrets.mask_text(value));
+            &mut answer.body
+        });
+        let writes = self.writes.iter_mut().flat_map(|(key, value)| value.iter_mut().chain([key]));
+        for bytes in body.chain(&mut self.reads).chain(writes) {
+            if let Cow::Owned(masked) = secrets.mask(bytes) {
+                *bytes = masked.into();
+            }
+        }
+        self
     }
 }
 

@@ -96,7 +96,8 @@ impl From<Error> for Cut {
 struct Follower {
     bucket: BucketId,
     prefix: Bytes,
-    credential: Credential,
+    /// `None` if an app has granted the watch.
+    credential: Option<Credential>,
     /// The ID of the credential, if it is a token.
     token: Option<Bytes>,
 }
@@ -112,10 +113,11 @@ impl Follower {
     }
 
     fn check(&self, txn: &mut Transaction) -> Result<Option<u64>> {
-        let grant = grant(txn, &self.credential)?;
+        let Some(credential) = &self.credential else { return Ok(None) };
+        let grant = grant(txn, credential)?;
         grant.check(Permission::Enumerate, &self.prefix)?;
         grant.check(Permission::Read, &self.prefix)?;
-        self.credential.token_id().map_or(Ok(None), |id| token::valid_until(txn, id))
+        credential.token_id().map_or(Ok(None), |id| token::valid_until(txn, id))
     }
 
     fn follows(&self, write: &Write) -> bool {
@@ -171,9 +173,40 @@ impl Group {
         let token = credential.token_id().map(|id| Bytes::copy_from_slice(id.as_bytes()));
         // A copy, since a slice would keep the connection's buffer.
         let prefix = Bytes::copy_from_slice(&prefix);
-        let follower = Follower { bucket: id, prefix, credential, token };
+        let follower = Follower { bucket: id, prefix, credential: Some(credential), token };
         follower.judge(view, now)?;
         self.wait_for_revision(bucket, since).await?;
+        Ok(self.follow(follower, bucket, since).await?.0)
+    }
+
+    /// Follows a prefix that an app has granted, from a revision that this node has. If there is none, or its history is
+    /// gone, the watch begins now, and comes with the state at which it does.
+    pub async fn watch_granted(
+        &self,
+        (bucket, name): (BucketId, &BucketName),
+        prefix: &Bytes,
+        since: Option<u64>,
+    ) -> std::result::Result<(Watch, Option<Transaction>), Failure> {
+        let follower =
+            || Follower { bucket, prefix: prefix.clone(), credential: None, token: None };
+        if since.is_some() {
+            match self.follow(follower(), name, since).await {
+                Err(Failure { error: Error::RevisionGone { .. }, .. }) => {}
+                followed => return Ok((followed?.0, None)),
+            }
+        }
+        let (watch, view) = self.follow(follower(), name, None).await?;
+        Ok((watch, transaction::read_only(view, bucket, 0)?))
+    }
+
+    /// Starts a watch, and returns it with the view at which the feed takes over.
+    async fn follow(
+        &self,
+        follower: Follower,
+        name: &BucketName,
+        since: Option<u64>,
+    ) -> std::result::Result<(Watch, SharedView), Failure> {
+        let (id, missing) = (follower.bucket, || Error::not_found(Missing::Bucket, name.as_str()));
         let feed = self.0.raft.feed();
         let feed = feed.subscribe(id, follower.prefix.clone(), follower.token.clone());
         // Taken after the subscription began: see `raft::Feed`.
@@ -189,7 +222,7 @@ impl Group {
             }
             _ => end,
         };
-        Ok(Watch {
+        let watch = Watch {
             group: self.clone(),
             follower,
             place,
@@ -204,7 +237,8 @@ impl Group {
             valid_until,
             told: None,
             timer: Box::pin(tokio::time::sleep(AT_EVERY)),
-        })
+        };
+        Ok((watch, view))
     }
 
     fn serves_watches(&self) -> bool {

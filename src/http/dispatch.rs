@@ -38,6 +38,10 @@ pub(super) async fn dispatch(
     if endpoint.body.is_empty() && endpoint.may_write() && endpoint.others != Others::Passed {
         endpoint.check_unused_body(head, &body.read().boxed().await?)?;
     }
+    if endpoint.needs_apps && !server.node.has_apps() {
+        // An older leader would respond that there is no such path.
+        server.node.require_apps().boxed().await?;
+    }
     let retry = LeaderRetry::begin();
     loop {
         let failure = match attempt(server, head, body, endpoint).await {
@@ -70,7 +74,7 @@ fn check_head(server: &ServerState, head: &RequestHead, endpoint: &Endpoint) -> 
     if !endpoint.may_write() {
         return Ok(());
     }
-    if !endpoint.takes(&IF_MATCH) {
+    if !endpoint.all_parameters().any(|own| own.name == IF_MATCH.name) {
         head.check_unconditional()?;
     }
     read_retention(head, server.idempotency_seconds)?;

@@ -7,6 +7,8 @@
 //! 5. One of the `handlers` reads the body and does the work.
 //! 6. `response` renders the result.
 //!
+//! A request to an `app` has no row: it leaves after step 2, and joins again at step 4.
+//!
 //! A request that another node forwarded enters at step 2, by [`Service::forward_target`].
 //!
 //! **An answer always says** whether a request that may change something was applied (`X-Kvdb-Applied`):
@@ -20,6 +22,7 @@
 //! - Queries, headers and bodies are never logged: they may contain keys. `audit` logs who changed scripts, policies
 //!   and members.
 
+mod app;
 mod dispatch;
 mod endpoints;
 mod handlers;
@@ -27,44 +30,41 @@ mod leader;
 mod openapi;
 mod request;
 mod response;
+mod run;
 mod server;
 
 #[cfg(test)]
 mod tests;
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use axum::body::Body;
 use axum::response::Response;
 use bytes::Bytes;
 use futures::FutureExt;
 use http::header::{ALLOW, CONNECTION};
-use http::{HeaderName, HeaderValue, Method, StatusCode, Version};
+use http::{HeaderValue, Method, StatusCode, Version};
 use http_body_util::BodyExt;
 use tokio::net::TcpListener;
 
 use self::endpoints::Route;
 use self::endpoints::model::{Endpoint, Runs};
-use self::request::body::RequestBody;
-use self::request::encoding::Encoding;
 use self::request::head::{Origin, RequestHead};
 use self::response::etag;
-use self::response::failure::{error_response, large_head_response, unknown_encoding_response};
-use self::response::{APPLIED, Outcome, preflight, with_applied};
+use self::response::failure::{error_response, large_head_response};
+use self::response::{APPLIED, preflight, with_applied};
+use self::run::{TRACE, run, trace};
 use self::server::state::ServerState;
 use self::server::{audit, connections, proxies};
-use crate::api::{Applied, ErrorCode, paths};
+use crate::api::{Applied, ErrorCode};
 use crate::config::Config;
 use crate::error::{Error, Result};
-use crate::executor::Trace;
 use crate::metrics;
 use crate::node::Node;
 use crate::peer::{ForwardTarget, Forwarded};
 use crate::tls::Keys;
 
-const TRACE: HeaderName = HeaderName::from_static(paths::TRACE);
-const SERVER_TIMING: HeaderName = HeaderName::from_static("server-timing");
 /// The log target of requests: one line for each, written only if this target is enabled by name.
 pub const REQUESTS: &str = "requests";
 
@@ -76,7 +76,8 @@ impl Service {
     /// The edge of a node.
     #[must_use]
     pub fn new(node: Node, config: &Config) -> Self {
-        metrics::start_at_zero(endpoints::all().map(|own| (own.metric, method_label(&own.method))));
+        let all = endpoints::all().chain([&app::READ, &app::WRITE]);
+        metrics::start_at_zero(all.map(|own| (own.metric, method_label(&own.method))));
         metrics::observe_state_memory(config.state_memory_bytes());
         let watches_max = connections::watches_max(config.watches_max);
         Service(Arc::new(ServerState::new(node, config, watches_max, openapi::document)))
@@ -120,6 +121,11 @@ impl Service {
         let (server, began) = (&self.0, Instant::now());
         let (parts, body) = request.into_parts();
         let mut head = RequestHead::new(parts, origin);
+        if let Some(site) = app::find(server, &head) {
+            use_client_address(server, &mut head);
+            let response = app::serve(server, &mut head, site, body).boxed().await;
+            return finish(server, &head, app::READ.metric, response, began);
+        }
         use_client_address(server, &mut head);
         let route = head.override_method().and_then(|()| Route::of(&mut head));
         let known_route = route.as_ref().ok().copied();
@@ -168,19 +174,30 @@ impl Service {
             response = etag::unless_known(&head, response);
         }
         response::add_common_headers(response.headers_mut());
-        // The client's next request then goes to a node that stays. HTTP/2 has another way to say so.
-        if server.node.is_stopping() && head.origin.hops == 0 && head.version <= Version::HTTP_11 {
-            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-        }
         if let Some(rate) = rate {
             rate.add_headers(response.headers_mut());
         }
         if let Some(action) = endpoint.and_then(|own| own.audit).filter(|_| head.origin.hops == 0) {
             audit::record(server, &head, action, &response);
         }
-        record_answer(&head, first.map_or("none", |own| own.metric), &response, began);
-        if head.method == Method::HEAD { response::without_body(response) } else { response }
+        finish(server, &head, first.map_or("none", |own| own.metric), response, began)
     }
+}
+
+/// The last steps of every response.
+fn finish(
+    server: &ServerState,
+    head: &RequestHead,
+    label: &'static str,
+    mut response: Response,
+    began: Instant,
+) -> Response {
+    // The client's next request then goes to a node that stays. HTTP/2 has another way to say so.
+    if server.node.is_stopping() && head.origin.hops == 0 && head.version <= Version::HTTP_11 {
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    record_answer(head, label, &response, began);
+    if head.method == Method::HEAD { response::without_body(response) } else { response }
 }
 
 /// Replaces a trusted proxy's address by that of its client. The first node does it for a forwarded request.
@@ -194,50 +211,6 @@ fn use_client_address(server: &ServerState, head: &mut RequestHead) {
     {
         head.origin.remote_addr = client.to_string();
     }
-}
-
-/// Runs a request, and says in the answer how long each stage of it took.
-async fn trace(
-    server: &Arc<ServerState>,
-    head: &RequestHead,
-    endpoint: Result<&Endpoint>,
-    body: Body,
-) -> Outcome {
-    let trace = Trace::begin();
-    let mut response = trace.clone().follow(run(server, head, endpoint, body)).await?;
-    // The leader has traced what another node handed on.
-    if !response.headers().contains_key(SERVER_TIMING) {
-        let stage =
-            |(name, took): (_, Duration)| format!("{name};dur={:.3}", took.as_secs_f64() * 1e3);
-        let stages: Vec<_> = trace.stages().into_iter().map(stage).collect();
-        if let Ok(stages) = HeaderValue::from_str(&stages.join(", ")) {
-            response.headers_mut().insert(SERVER_TIMING, stages);
-        }
-    }
-    Ok(response)
-}
-
-async fn run(
-    server: &Arc<ServerState>,
-    head: &RequestHead,
-    endpoint: Result<&Endpoint>,
-    body: Body,
-) -> Outcome {
-    let encoding = endpoint
-        .as_ref()
-        .map_or(Encoding::Plain, |own| Encoding::of(head, own.limit.is_verbatim, &body));
-    let mut body = RequestBody::new(head, body, encoding, server.admission.clone());
-    let outcome = match endpoint {
-        Ok(_) if encoding == Encoding::Unknown => Ok(unknown_encoding_response(head)),
-        Ok(endpoint) => {
-            body.limit_to(endpoint.limit, server.value_bytes_max);
-            dispatch::dispatch(server, head, &mut body, endpoint).await
-        }
-        Err(error) => Err(error.into()),
-    };
-    let outcome = outcome.map(|response| server.admission.count_answer(response));
-    body.drain().await;
-    outcome
 }
 
 fn with_allow(

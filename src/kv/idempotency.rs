@@ -46,11 +46,15 @@ pub struct IdempotencyKey {
     context: Option<String>,
     /// The retention that the call asks for. A retry may ask for another, which changes nothing.
     seconds: Option<u64>,
+    /// A slow hash of both digests, if the request has a password. A fast one would let a reader of the disk test guesses.
+    hardened: Option<Box<[u8; 32]>>,
 }
 
 /// The context is stored as a last header of the response. So the record keeps the format and the digest of 0.2, and retries
 /// are replayed across versions in both directions.
 const CONTEXT: &str = "x-kvdb-context";
+/// The context of a record that has the hardened digest.
+const HARDENED: &str = "argon2id";
 
 // The digest covers a credential, so it must not appear in logs.
 impl std::fmt::Debug for IdempotencyKey {
@@ -77,6 +81,7 @@ impl IdempotencyKey {
             digest: hash.finalize().into(),
             context: None,
             seconds: None,
+            hardened: None,
         })
     }
 
@@ -100,6 +105,25 @@ impl IdempotencyKey {
         }
         let digest = hash.finalize();
         IdempotencyKey { context: Some(hex::encode(digest.split_at(8).0)), ..self }
+    }
+
+    /// Has the record store `slow_hash(digests, salt)` instead of the digests.
+    pub fn harden(
+        &mut self,
+        slow_hash: impl FnOnce(&[u8], &[u8]) -> Result<[u8; 32]>,
+    ) -> Result<()> {
+        if self.hardened.is_none() {
+            let digests =
+                [&self.digest, self.context.as_deref().unwrap_or_default().as_bytes()].concat();
+            self.hardened = Some(Box::new(slow_hash(&digests, &Sha256::digest(&self.name))?));
+        }
+        Ok(())
+    }
+
+    /// Returns true after [`IdempotencyKey::harden`].
+    #[must_use]
+    pub fn is_hardened(&self) -> bool {
+        self.hardened.is_some()
     }
 
     /// The key under which the directory records the deletion of this bucket, or with an empty name, a
@@ -155,8 +179,14 @@ fn decode_answer(
         return Ok(None);
     }
     let context = answer.headers.pop_if(|(name, _)| name == CONTEXT).map(|(_, context)| context);
-    if digest != idempotency_key.digest || (context.is_some() && context != idempotency_key.context)
-    {
+    let is_same = match context.as_deref() {
+        Some(HARDENED) => digest == **idempotency_key.hardened.as_ref().ok_or(Error::NeedsHash)?,
+        _ => {
+            digest == idempotency_key.digest
+                && (context.is_none() || context == idempotency_key.context)
+        }
+    };
+    if !is_same {
         return Err(Error::IdempotencyMismatch);
     }
     Ok(Some(Answer { idempotency_replayed: true, ..answer }))
@@ -214,9 +244,11 @@ pub fn record_answer(
     };
     txn.move_expiry(&row, old.map(|old| old.expires_at), Some(expires_at))?;
     let mut answer = answer.clone();
-    answer
-        .headers
-        .extend(idempotency_key.context.clone().map(|context| (CONTEXT.to_owned(), context)));
-    let record = IdempotencyRecord { digest: idempotency_key.digest, expires_at, answer };
+    let (digest, context) = match &idempotency_key.hardened {
+        Some(hardened) => (**hardened, Some(HARDENED.to_owned())),
+        None => (idempotency_key.digest, idempotency_key.context.clone()),
+    };
+    answer.headers.extend(context.map(|context| (CONTEXT.to_owned(), context)));
+    let record = IdempotencyRecord { digest, expires_at, answer };
     txn.put_row(row, Some(encoding::encode(&record)?.into()))
 }

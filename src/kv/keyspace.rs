@@ -52,6 +52,16 @@ pub enum Table {
     /// Name of a read-only script to nothing. A node looks here to know that it need not send a call to the
     /// leader.
     Readonly = 10,
+    /// Two rows: the `App` that requests read, and its `Manifest`. Since cluster version 3, like the rest.
+    App = 11,
+    /// Path to `File`: the static files of the app.
+    File = 12,
+    /// Name of a private script to nothing.
+    Private = 13,
+    /// Name of a secret to its bytes.
+    Secret = 14,
+    /// In the directory: host name to bucket number.
+    Host = 15,
 }
 
 impl Table {
@@ -67,6 +77,11 @@ impl Table {
             8 => Table::Idempotency,
             9 => Table::ScriptVersion,
             10 => Table::Readonly,
+            11 => Table::App,
+            12 => Table::File,
+            13 => Table::Private,
+            14 => Table::Secret,
+            15 => Table::Host,
             other => return Err(Error::corrupt("row key", format!("table {other}"))),
         })
     }
@@ -83,6 +98,12 @@ pub struct Row {
 }
 
 impl Row {
+    /// The row with a name in a table.
+    #[must_use]
+    pub fn named(table: Table, name: &str) -> Self {
+        Row { table, name: Bytes::copy_from_slice(name.as_bytes()) }
+    }
+
     /// The row of a key.
     #[must_use]
     pub fn key(key: &Key) -> Self {
@@ -303,7 +324,9 @@ mod tests {
             Just(Table::Token),
             Just(Table::Idempotency),
             Just(Table::ScriptVersion),
-            Just(Table::Readonly)
+            Just(Table::Readonly),
+            Just(Table::File),
+            Just(Table::Host)
         ];
         (any::<u64>(), table, prop::collection::vec(any::<u8>(), 0..20))
             .prop_map(|(bucket, table, name)| (BucketId(bucket), Row { table, name: name.into() }))

@@ -51,3 +51,18 @@ pub const TOKEN_TTL_DEFAULT: u64 = 86_400;
 pub const TOKEN_PERMISSIONS_MAX: usize = 32;
 /// Maximum length of an `Idempotency-Key`, in bytes.
 pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
+
+/// Maximum size of a static file, in bytes.
+pub const FILE_BYTES_MAX: usize = 4 << 20;
+/// Maximum length of a static file's path, in bytes.
+pub const FILE_PATH_BYTES_MAX: usize = 1024;
+/// Maximum files of an app: each push rewrites their index.
+pub const FILES_MAX: usize = 10_000;
+/// Maximum size of all files of an app, in bytes.
+pub const FILES_BYTES_MAX: u64 = 256 << 20;
+/// Maximum secrets in a bucket.
+pub const SECRETS_MAX: usize = 1000;
+/// Maximum size of a secret, in bytes: enough for a private key with its certificates.
+pub const SECRET_BYTES_MAX: usize = 16 << 10;
+/// Maximum bound hosts of a cluster.
+pub const HOSTS_MAX: usize = 10_000;

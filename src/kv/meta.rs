@@ -36,7 +36,7 @@ pub struct BucketMeta {
 pub struct Counts {
     /// Keys, including expired ones that are not deleted yet.
     pub keys: u64,
-    /// Bytes of the keys and their rows.
+    /// Bytes of the keys and their rows, and of the app and the secrets.
     pub bytes: u64,
     /// Rows that have an expiry time.
     pub expiring: u64,
@@ -77,7 +77,16 @@ impl Counts {
             Table::Idempotency => {
                 (&mut self.idempotency_records, Some(&mut self.idempotency_bytes))
             }
-            Table::Policy | Table::Bucket | Table::Node | Table::Readonly => return,
+            Table::App | Table::File | Table::Secret => {
+                self.bytes = op(self.bytes, bytes);
+                return;
+            }
+            Table::Policy
+            | Table::Bucket
+            | Table::Node
+            | Table::Readonly
+            | Table::Private
+            | Table::Host => return,
         };
         *count = op(*count, 1);
         if let Some(sum) = sum {

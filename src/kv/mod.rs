@@ -135,23 +135,32 @@ pub mod answer;
 pub mod idempotency;
 pub mod token;
 
+pub mod app;
+pub mod app_config;
 pub mod authority;
 pub mod batch;
 pub mod expiry;
-pub mod script_versions;
-
+pub mod file;
+pub mod hosts;
 pub mod operation;
+pub mod push;
+pub mod script_versions;
+pub mod secrets;
 
 #[cfg(test)]
 pub(crate) mod tests;
 
 pub use answer::{Answer, REFUSED_WRITES};
+pub use app::App;
+pub use app_config::{AppConfig, Callable};
 #[cfg(not(feature = "mutants"))]
 pub use apply::apply;
 pub use apply::{forget_nodes, record_nodes};
 pub use authority::grant;
 pub use batch::{BatchOperation, OperationResult, Results};
 pub use command::{Command, Effect, Outcome, Replaced, Write};
+pub use file::{File, FilePath};
+pub use hosts::HostName;
 pub use id::{BucketId, CommandId, DIRECTORY};
 pub use idempotency::IdempotencyKey;
 pub use keyspace::{Row, Table};
@@ -168,6 +177,7 @@ pub use permission::{Execute, Grant, Permission, parse_permissions};
 pub use policy::{Credential, Policy, PolicyPatch};
 pub use prefix::{DeletePrefix, Deleted};
 pub use record::{Record, Script, ScriptMode};
+pub use secrets::SecretName;
 pub use store::{Get, SharedView, Store, View};
 pub use token::{Token, TokenRequest};
 pub use transaction::{Finished, Lifetime, ListRange, Transaction};

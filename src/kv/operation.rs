@@ -7,6 +7,7 @@
 use bytes::Bytes;
 
 use super::answer::Answer;
+use super::app;
 use super::authority::grant;
 use super::batch::{self, BatchOperation};
 use super::name::{Key, ScriptName};
@@ -14,8 +15,10 @@ use super::number::Number;
 use super::permission::{Grant, Permission};
 use super::policy::{Credential, PolicyPatch};
 use super::prefix::DeletePrefix;
+use super::push::Push;
 use super::record::{ScriptMode, checked_content_type};
 use super::script_versions;
+use super::secrets::{self, SecretName};
 use super::token::{self, TokenRequest};
 use super::transaction::{Lifetime, Transaction};
 use crate::error::{Error, Result};
@@ -80,6 +83,10 @@ pub enum Operation {
         /// The script's name.
         name: ScriptName,
     },
+    /// Replaces the app. The caller has checked that its scripts compile.
+    Push(Box<Push>),
+    /// Sets a secret, or deletes it.
+    SetSecret(SecretName, Option<Bytes>),
     /// Creates a token.
     MintToken(TokenRequest),
     /// Revokes a token.
@@ -179,7 +186,12 @@ impl Operation {
             Operation::RollBack { name, version } => {
                 script_versions::roll_back(txn, name, *version)
             }
-            Operation::DeleteScript { name } => script_versions::delete(txn, name),
+            Operation::DeleteScript { name } => {
+                app::check_not_main(txn, name)?;
+                script_versions::delete(txn, name)
+            }
+            Operation::Push(push) => push.run(txn),
+            Operation::SetSecret(name, value) => secrets::set(txn, name, value.clone()),
             Operation::MintToken(request) => Ok(Answer::text(token::mint(txn, request, seed, 0)?)),
             Operation::RevokeToken { id } => {
                 token::revoke(txn, id)?;
@@ -211,6 +223,8 @@ impl Operation {
             Operation::PutScript { .. }
             | Operation::RollBack { .. }
             | Operation::DeleteScript { .. }
+            | Operation::Push(_)
+            | Operation::SetSecret(..)
             | Operation::MintToken(_)
             | Operation::RevokeToken { .. }
             | Operation::ChangePolicy(_)

@@ -61,6 +61,14 @@ pub(super) fn checked_content_type(content_type: Option<&str>) -> Result<Option<
     }
 }
 
+/// Returns true if a text can be sent as a `Content-Type`.
+#[must_use]
+pub fn is_media_type(text: &str) -> bool {
+    text.len() <= CONTENT_TYPE_BYTES_MAX
+        && text.contains('/')
+        && text.bytes().all(|byte| matches!(byte, b' '..=b'~'))
+}
+
 /// The value of a script's row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Script {

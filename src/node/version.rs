@@ -1,6 +1,7 @@
 //! The version that the cluster works by, and raising it. [`crate::version`] explains the rules.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::join_all;
 
@@ -9,9 +10,13 @@ use super::identity::StoredIdentity;
 use super::peer_messages::RAISE;
 use crate::api::{MemberVersion, Versions};
 use crate::error::{Error, Result};
+use crate::mutant::{self, Mutant};
 use crate::peer::{MemberInfo, PeerIdentity};
 use crate::raft::BeforeVersion;
 use crate::version::{self, VERSION};
+
+/// Maximum wait for a new cluster to set its version.
+const RAISE_WAIT: Duration = Duration::from_secs(2);
 
 /// Prepares a node for a version of the cluster: the data directory refuses older binaries from then on, and this node
 /// refuses those that run them. The version is committed by then.
@@ -55,6 +60,26 @@ impl Node {
         let members: Vec<_> = join_all(members.iter().map(ask)).await;
         let common = members.iter().map(|member| member.version).min().flatten();
         Versions { version: self.cluster_version(), common, members }
+    }
+
+    /// Returns true if the cluster's version allows apps.
+    #[must_use]
+    pub fn has_apps(&self) -> bool {
+        self.cluster_version() >= version::APPS || mutant::is(Mutant::VersionGateOpen)
+    }
+
+    /// Fails unless the cluster's version allows apps. Waits briefly: this node may not have applied it yet.
+    pub async fn require_apps(&self) -> Result<()> {
+        let mut applied = self.group().raft().applied_index();
+        let raised = applied.wait_for(|_| self.has_apps());
+        match tokio::time::timeout(RAISE_WAIT, raised).await.is_ok_and(|raised| raised.is_ok()) {
+            true => Ok(()),
+            // Without a leader, this node cannot tell that the version is too low.
+            false => {
+                self.group().linearizable_view().await?;
+                version::require(version::APPS, self.cluster_version())
+            }
+        }
     }
 
     /// Fails if the leader's binary does not know a version: it would refuse what came with that version as if the request

@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 
+use super::call::Handoff;
 use crate::error::{Error, Result};
 use crate::kv::Answer;
 
@@ -15,9 +16,11 @@ const HEADERS_BYTES_MAX: usize = 8 << 10;
 /// The header that says when to ask again. It is about the refusal, so `kvdb.abort` keeps it.
 pub(super) const RETRY_AFTER: &str = "retry-after";
 
+const SET_COOKIE: &str = "set-cookie";
+
 /// A script that ended before its last line.
 enum Ending {
-    /// By `kvdb.exit` or `kvdb.redirect`.
+    /// By `kvdb.exit`, or a function that ends like it.
     Exit,
     /// By `kvdb.abort`, with an answer of its own.
     Abort { status: u16, message: Bytes },
@@ -31,6 +34,7 @@ pub(super) struct AnswerBuilder {
     pub(super) body: Vec<u8>,
     commit: bool,
     ending: Option<Ending>,
+    pub(super) handoff: Option<Handoff>,
 }
 
 impl AnswerBuilder {
@@ -42,6 +46,30 @@ impl AnswerBuilder {
     /// Ends the script with the answer so far.
     pub(super) fn exit(&mut self) {
         self.ending = Some(Ending::Exit);
+    }
+
+    /// Ends the script, and leaves work to the node.
+    pub(super) fn hand_off(&mut self, handoff: Handoff) {
+        self.handoff = Some(handoff);
+        self.exit();
+    }
+
+    /// Replaces the output with JSON, or with nothing.
+    pub(super) fn set_json(&mut self, status: u16, json: Option<Vec<u8>>) -> Result<()> {
+        self.body.clear();
+        self.set_status(status);
+        self.set_header("content-type", json.is_some().then(|| "application/json".to_owned()))?;
+        self.body = json.unwrap_or_default();
+        Ok(())
+    }
+
+    /// Adds a `Set-Cookie`, even if something was printed. It replaces an earlier one for the same name.
+    pub(super) fn set_cookie(&mut self, cookie: String) -> Result<()> {
+        let name = cookie.split('=').next();
+        self.headers
+            .retain(|(header, other)| header != SET_COOKIE || other.split('=').next() != name);
+        self.headers.push((SET_COOKIE.to_owned(), cookie));
+        self.check_size()
     }
 
     /// Ends the script with another answer. Its writes are discarded.
@@ -71,6 +99,10 @@ impl AnswerBuilder {
             self.headers.retain(|(other, _)| other != name);
             self.headers.extend(value.map(|value| (name.to_owned(), value)));
         }
+        self.check_size()
+    }
+
+    fn check_size(&self) -> Result<()> {
         // A line is `NAME: VALUE` and two characters for its end.
         let line = |(name, value): &(String, String)| name.len() + value.len() + 4;
         if self.headers.iter().map(line).sum::<usize>() > HEADERS_BYTES_MAX {

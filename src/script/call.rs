@@ -4,11 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use sha2::{Digest, Sha256};
 
 use super::limits::Cost;
+use super::password::{PasswordInput, PasswordResult};
 use super::refused_writes::RefusedWrites;
+use super::secrets::Secrets;
 use crate::error::Result;
-use crate::kv::{Answer, Grant, Script, ScriptName, Transaction};
+use crate::kv::{Answer, BucketId, Grant, Script, ScriptName, Transaction};
 
 /// The HTTP request that called the script: `kvdb.req`.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -21,17 +24,83 @@ pub struct HttpRequest {
     pub headers: Arc<[(String, String)]>,
     /// The body.
     pub body: Bytes,
+    /// Set for a request to an app. Then `path` is relative to the app, and `headers` has `authorization`.
+    pub app: Option<AppRequest>,
+}
+
+/// The parts of a request that only apps have.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct AppRequest {
+    /// The URL of the app, without a trailing slash.
+    pub base: String,
+    /// The raw query.
+    pub query: String,
+    /// The bucket to which the request's host is bound; `None` under `/~`.
+    pub bound_to: Option<BucketId>,
+}
+
+impl HttpRequest {
+    /// The path for log lines. The paths of an app may contain tokens.
+    #[must_use]
+    pub fn logged_path(&self) -> &str {
+        self.app.as_ref().map_or(&self.path, |app| &app.base)
+    }
+
+    /// Returns true for a request to an app on a bound host, which has an origin of its own.
+    #[must_use]
+    pub fn is_on_host(&self) -> bool {
+        self.app.as_ref().is_some_and(|app| app.bound_to.is_some())
+    }
+}
+
+/// The random bits from which the UUIDs and salts of a call derive. Unlike its seed, they are never stored.
+#[derive(Clone, Copy, Default)]
+pub struct Entropy(pub [u8; 32]);
+
+impl Entropy {
+    /// Derives the `number`th value for a purpose. It reveals nothing about the others.
+    pub(super) fn derive(&self, purpose: &[u8], number: u64) -> u128 {
+        let hash = Sha256::new_with_prefix(self.0)
+            .chain_update(number.to_be_bytes())
+            .chain_update(purpose);
+        hash.finalize().iter().take(16).fold(0, |bits, byte| bits << 8 | u128::from(*byte))
+    }
+
+    /// The ID by which an app's owner finds the failure of this call.
+    #[must_use]
+    pub fn request_id(&self) -> String {
+        format!("{:016x}", self.derive(b"request", 0) as u64)
+    }
+}
+
+impl std::fmt::Debug for Entropy {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Entropy(…)")
+    }
 }
 
 /// A call of a script, as the caller made it. The script itself is read in the transaction of the call.
 #[derive(Clone, Debug)]
 pub struct ScriptCall {
-    /// The name of the script.
+    /// The name of the script. For an app it is a placeholder, until the transaction finds `main`.
     pub name: ScriptName,
     /// `kvdb.var`: the parameters of the query, the fields of the form, and `remote_addr`.
     pub vars: Arc<BTreeMap<String, Bytes>>,
     /// `kvdb.req`.
     pub request: Arc<HttpRequest>,
+    /// Drawn by the node that runs the call, and kept when it runs again.
+    pub entropy: Entropy,
+    /// The password hashes that earlier runs asked for; `None` if the call cannot run again.
+    pub passwords: Option<Vec<PasswordResult>>,
+}
+
+impl ScriptCall {
+    /// A call that no node has accepted yet.
+    #[must_use]
+    pub fn new(name: ScriptName, vars: BTreeMap<String, Bytes>, request: HttpRequest) -> Self {
+        let (vars, request) = (Arc::new(vars), Arc::new(request));
+        ScriptCall { name, vars, request, entropy: Entropy::default(), passwords: None }
+    }
 }
 
 /// A call that is ready to run, with the script and the permissions that its transaction found.
@@ -45,6 +114,17 @@ pub struct PreparedCall {
     pub grant: Grant,
     /// The seed of the script's random numbers.
     pub seed: u64,
+    /// True for a private script. A refused write fails it.
+    pub is_private: bool,
+}
+
+/// Work that a script has left to the node.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Handoff {
+    /// Compute this, then run the call again.
+    Password(PasswordInput),
+    /// Respond with a watch of this prefix.
+    Watch(Bytes),
 }
 
 /// The result of a call.
@@ -59,6 +139,10 @@ pub struct Report {
     pub log: Vec<String>,
     /// The writes that the script was refused.
     pub refused_writes: RefusedWrites,
+    /// The work that remains.
+    pub handoff: Option<Handoff>,
+    /// The secrets that it read. They are masked in the log and in errors already.
+    pub secrets: Secrets,
 }
 
 impl Report {
@@ -69,7 +153,7 @@ impl Report {
                 // The name by which `--log` selects these lines.
                 target: "kvdb::script",
                 script = call.name.as_str(),
-                path = call.request.path,
+                path = call.request.logged_path(),
                 "{line}"
             );
         }

@@ -15,9 +15,12 @@ use super::call::{HttpRequest, PreparedCall};
 use super::limits::Limits;
 use super::log::Log;
 use super::modules::Modules;
+use super::password::PasswordResult;
 use super::random::Random;
 use super::refused_writes::RefusedWrites;
 use super::scope::Scope;
+use super::secrets::Secrets;
+use super::stack::raise;
 use crate::error::{Error, Result};
 use crate::kv::{Key, Permission, Transaction};
 
@@ -43,6 +46,8 @@ pub(super) struct Session {
     pub(super) tokens: u64,
     pub(super) vars: Arc<BTreeMap<String, Bytes>>,
     pub(super) request: Arc<HttpRequest>,
+    pub(super) passwords: Option<Vec<PasswordResult>>,
+    pub(super) secrets: Secrets,
     /// Holds `kvdb.var` and `kvdb.req` once the script has read one of them. Must be empty before the next call.
     pub(super) fields: Option<Table>,
 }
@@ -59,7 +64,7 @@ impl Host {
 
     /// Begins the session of a call.
     pub(super) fn begin(&self, call: &PreparedCall, txn: Transaction) {
-        self.random.begin(call.seed);
+        self.random.begin(call.seed, call.call.entropy);
         *self.session.borrow_mut() = Some(Session {
             txn,
             scope: Scope::new(call.grant.clone()),
@@ -71,6 +76,8 @@ impl Host {
             tokens: 0,
             vars: Arc::clone(&call.call.vars),
             request: Arc::clone(&call.call.request),
+            passwords: call.call.passwords.clone(),
+            secrets: Secrets::default(),
             fields: None,
         });
     }
@@ -122,20 +129,45 @@ impl Host {
         key: &Value,
         permission: Permission,
     ) -> mlua::Result<OrMessage<Key>> {
-        let bytes = arguments::string(lua, function, 1, key)?;
-        let writes = matches!(permission, Permission::Write | Permission::Delete);
-        let key = {
-            let session = self.session()?;
-            let allowed = |key: &Key| {
-                if writes {
-                    session.txn.check_writable()?;
-                }
-                session.scope.check(permission, key.bytes())
-            };
-            // A key that is too long is the script's to handle.
-            let parsed = Key::parse(bytes).map_err(|error| Error::invalid(error.to_string()));
-            parsed.and_then(|key| allowed(&key).map(|()| key))
-        };
-        if writes { self.write_or_message(lua, function, key) } else { self.or_message(key) }
+        let key = self.session()?.key(arguments::string(lua, function, 1, key)?, permission);
+        if writes(permission) {
+            self.write_or_message(lua, function, key)
+        } else {
+            self.or_message(key)
+        }
     }
+
+    /// As [`Host::or_message`], but raises the message.
+    pub(super) fn or_raise<T>(
+        &self,
+        lua: &Lua,
+        function: &str,
+        result: Result<T>,
+    ) -> mlua::Result<T> {
+        self.or_message(result)?
+            .map_err(|message| raise(lua, &format!("`kvdb.{function}`: {message}")))
+    }
+}
+
+impl Session {
+    /// Parses a key, and checks that the script has this permission for it.
+    pub(super) fn key(&self, bytes: Bytes, permission: Permission) -> Result<Key> {
+        // A key that is too long is the script's to handle.
+        let key = Key::parse(bytes).map_err(|error| Error::invalid(error.to_string()))?;
+        if writes(permission) {
+            self.txn.check_writable().map_err(|error| match self.request.app {
+                Some(_) => Error::Forbidden(format!(
+                    "{} is read-only: use POST, or list the path under `get_writes` in app.toml",
+                    self.request.method
+                )),
+                None => error,
+            })?;
+        }
+        self.scope.check(permission, key.bytes())?;
+        Ok(key)
+    }
+}
+
+fn writes(permission: Permission) -> bool {
+    matches!(permission, Permission::Write | Permission::Delete)
 }

@@ -35,8 +35,8 @@
 //! with an answer in place of the error.
 //!
 //! **What makes a run deterministic.** The same script gives the same answer and the same writes if the data,
-//! the request, the time and the seed are the same. Time stands still during a call. Random numbers follow
-//! from the seed (`random.rs`). No text contains an address of memory, which would differ from run to run.
+//! the request, the time and the random input are the same. Time stands still during a call. Random numbers follow
+//! from that input (`random.rs`). No text contains an address of memory, which would differ from run to run.
 //! Three exceptions remain: the time limit, the order of `pairs` over keys that are tables or functions, and
 //! weak tables.
 //!
@@ -62,18 +62,23 @@ mod log;
 mod messages;
 mod modules;
 mod numbers;
+mod password;
 mod random;
 mod refused_writes;
+mod routes;
 mod sandbox;
 mod scope;
+mod secrets;
 mod stack;
 #[cfg(test)]
 mod tests;
 mod value;
 mod vm;
 
-pub use call::{HttpRequest, PreparedCall, Report, ScriptCall};
+pub use call::{AppRequest, Entropy, Handoff, HttpRequest, PreparedCall, Report, ScriptCall};
 pub use compile::check;
 pub use limits::{Cost, Limits, Watchdog};
+pub use password::{PasswordInput, PasswordResult, slow_hash};
 pub use refused_writes::RefusedWrites;
+pub use secrets::Secrets;
 pub use vm::Vm;

@@ -1,12 +1,13 @@
-//! Random numbers. They follow from the seed of the call, so that the same call gets the same numbers again.
+//! Random values. They follow from the seed and the entropy of the call, so a call that runs again gets the same ones.
 //!
 //! `math.random` uses SplitMix64, which is fast but not secret: from a few numbers, the others can be
-//! computed. UUIDs must stay secret. So both start at different hashes of the seed: numbers of `math.random`
-//! say nothing about UUIDs, and `math.randomseed` does not change them.
+//! computed. UUIDs and salts must stay secret, so they derive from the entropy alone.
 
 use std::cell::Cell;
 
 use sha2::{Digest, Sha256};
+
+use super::call::Entropy;
 
 /// The random numbers of a call.
 #[derive(Default)]
@@ -14,15 +15,18 @@ pub(super) struct Random {
     seed: Cell<u64>,
     /// The state of SplitMix64, once it has been used.
     state: Cell<Option<u64>>,
-    uuids: Cell<u64>,
+    entropy: Cell<Entropy>,
+    /// The number of values that were derived from it.
+    drawn: Cell<u64>,
 }
 
 impl Random {
     /// Starts again with the seed of a call.
-    pub(super) fn begin(&self, seed: u64) {
+    pub(super) fn begin(&self, seed: u64, entropy: Entropy) {
         self.seed.set(seed);
         self.state.set(None);
-        self.uuids.set(0);
+        self.entropy.set(entropy);
+        self.drawn.set(0);
     }
 
     /// Sets the state of `math.random`.
@@ -30,18 +34,24 @@ impl Random {
         self.state.set(Some(seed));
     }
 
-    /// Hashes the seed with a purpose and two numbers. Returns the first half of the hash.
-    fn derive(&self, purpose: &[u8], a: u64, b: u64) -> u128 {
-        let mut hash = Sha256::new();
-        hash.update(purpose);
-        for number in [self.seed.get(), a, b] {
-            hash.update(number.to_be_bytes());
-        }
-        hash.finalize().iter().take(16).fold(0, |bits, byte| bits << 8 | u128::from(*byte))
+    /// The first state of `math.random`: a hash of the seed.
+    fn first_state(&self) -> u64 {
+        let hash =
+            Sha256::new_with_prefix(b"math.random").chain_update(self.seed.get().to_be_bytes());
+        hash.chain_update([0; 16])
+            .finalize()
+            .iter()
+            .take(16)
+            .fold(0, |bits, byte| bits << 8 | u64::from(*byte))
+    }
+
+    /// The next unguessable value.
+    pub(super) fn draw(&self) -> u128 {
+        self.entropy.get().derive(b"value", self.drawn.replace(self.drawn.get() + 1))
     }
 
     fn bits(&self) -> u64 {
-        let first = || self.derive(b"math.random", 0, 0) as u64;
+        let first = || self.first_state();
         let state = self.state.get().unwrap_or_else(first).wrapping_add(0x9e37_79b9_7f4a_7c15);
         self.state.set(Some(state));
         let z = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -65,12 +75,9 @@ impl Random {
         low.wrapping_add_unsigned(offset)
     }
 
-    /// The next UUID, in the form of version 4. The time is part of the hash, because a seed has only 64
-    /// bits.
-    pub(super) fn uuid(&self, now: u64) -> String {
-        let count = self.uuids.get();
-        self.uuids.set(count + 1);
-        let bits = self.derive(b"kvdb.uuid", now, count);
+    /// The next UUID, in the form of version 4.
+    pub(super) fn uuid(&self) -> String {
+        let bits = self.draw();
         let bits = bits & !(0xf << 76) | 4 << 76;
         let bits = bits & !(3 << 62) | 2 << 62;
         format!(
@@ -100,17 +107,17 @@ mod tests {
     }
 
     #[test]
-    fn a_uuid_depends_only_on_seed_time_and_count() {
-        let uuids = |seed, now| {
+    fn a_uuid_depends_only_on_entropy_and_count() {
+        let uuids = |seed, entropy| {
             let random = Random::default();
-            random.begin(seed);
-            let first = random.uuid(now);
+            random.begin(seed, Entropy([entropy; 32]));
+            let first = random.uuid();
             random.reseed(7);
             random.float();
-            (first, random.uuid(now))
+            (first, random.uuid())
         };
-        assert_eq!(uuids(1, 2), uuids(1, 2));
-        let mut all = [uuids(1, 2), uuids(1, 3), uuids(2, 2)].map(|(a, b)| [a, b]).concat();
+        assert_eq!(uuids(1, 2), uuids(2, 2));
+        let mut all = [uuids(1, 2), uuids(1, 3), uuids(1, 4)].map(|(a, b)| [a, b]).concat();
         all.sort();
         all.dedup();
         assert_eq!(all.len(), 6);

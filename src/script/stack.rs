@@ -16,9 +16,12 @@ pub(super) fn raise(lua: &Lua, message: &str) -> mlua::Error {
 
 /// The innermost line of a script that is running.
 pub(super) fn script_line(lua: &Lua) -> Option<String> {
-    let mut positions = (0..FRAMES_MAX).filter_map(|level| position(lua, level));
-    let (name, line) = positions.find(|(source, _)| source != LIBRARY)?;
-    Some(format!("script `{name}` line {line}"))
+    innermost(lua).map(|(name, line)| format!("script `{name}` line {line}"))
+}
+
+/// The name of that script, and the number of the line.
+pub(super) fn innermost(lua: &Lua) -> Option<(String, usize)> {
+    (0..FRAMES_MAX).filter_map(|level| position(lua, level)).find(|(source, _)| source != LIBRARY)
 }
 
 /// Source and line of a frame; `None` for a function that is not written in Lua.

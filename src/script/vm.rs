@@ -9,11 +9,12 @@ use std::rc::Rc;
 use mlua::{Function, Lua};
 
 use super::budget::is_out_of_memory;
-use super::call::{PreparedCall, Report};
+use super::call::{Handoff, PreparedCall, Report};
 use super::host::{Host, Session};
 use super::limits::{Cost, Limits, Watchdog};
 use super::refused_writes::RefusedWrites;
 use super::sandbox::Sandbox;
+use super::secrets::Secrets;
 use super::{compile, messages};
 use crate::error::{Error, Result};
 use crate::kv::Transaction;
@@ -122,6 +123,8 @@ fn not_run(mut txn: Transaction, error: Error) -> Report {
         cost: Cost::default(),
         log: Vec::new(),
         refused_writes: RefusedWrites::default(),
+        handoff: None,
+        secrets: Secrets::default(),
     }
 }
 
@@ -148,19 +151,27 @@ impl Machine {
         };
         let broken = fatal.is_some() || ended.as_ref().is_err_and(is_out_of_memory);
         let result = outcome(host, lua, &session, fatal, ended);
-        let Session { mut txn, answer, log, refused_writes, fields, .. } = session;
+        let Session { mut txn, mut answer, log, mut refused_writes, fields, secrets, .. } = session;
         let broken = broken | fields.is_some_and(|fields| fields.clear().is_err());
-        let result = result.map(|()| {
+        let handoff = answer.handoff.take();
+        refused_writes.first.iter_mut().for_each(|write| secrets.mask_text(write));
+        let result = result.map_err(|error| masked(error, &secrets)).and_then(|()| {
+            if matches!(handoff, Some(Handoff::Password(_))) {
+                return Err(Error::NeedsHash);
+            }
             let (answer, keep) = answer.finish();
             if !keep {
                 txn.discard();
+            } else if call.is_private && refused_writes.count > 0 {
+                return Err(Error::Script { message: refused_writes.to_string(), traceback: None });
             }
-            refused_writes.add_header(answer)
+            Ok(refused_writes.add_header(answer))
         });
         if result.is_err() && !mutant::is(Mutant::NoRollback) {
             txn.discard();
         }
-        let report = Report { txn, result, cost, log: log.finish(), refused_writes };
+        let report =
+            Report { txn, result, cost, log: log.finish(), refused_writes, handoff, secrets };
         (report, broken | self.collect_garbage(lua).is_err())
     }
 
@@ -202,4 +213,11 @@ fn outcome(
         }
         _ => Ok(()),
     }
+}
+
+fn masked(mut error: Error, secrets: &Secrets) -> Error {
+    if let Error::Script { message, traceback } = &mut error {
+        traceback.iter_mut().chain([message]).for_each(|text| secrets.mask_text(text));
+    }
+    error
 }

@@ -59,7 +59,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
         "cli",
         &[
             "http", "node", "client", "bench", "api", "config", "error", "kv", "metrics", "mutant",
-            "tls", "backup", "clock", "storage", "server",
+            "tls", "backup", "clock", "storage", "server", "script",
         ],
     ),
     ("main", &["cli"]),

@@ -44,6 +44,8 @@ pub(crate) struct Endpoint {
     /// Added to the error for a parameter that it does not take.
     pub(crate) advice: &'static str,
     pub(crate) needs: Needs,
+    /// True if the cluster's version must allow apps.
+    pub(crate) needs_apps: bool,
     pub(crate) runs: Runs,
     pub(crate) body: &'static [Media],
     pub(crate) limit: BodyLimit,
@@ -197,6 +199,7 @@ pub(crate) const DEFAULT: Endpoint = Endpoint {
     others: Others::Rejected(&[]),
     advice: "",
     needs: Needs::Nothing,
+    needs_apps: false,
     runs: Runs::Node,
     body: &[],
     limit: BodyLimit::fixed("a request body", 4 << 10),

@@ -99,7 +99,7 @@ fn applied(server: &ServerState) -> Outcome {
     Ok(with_applied(response::json(&server.node.status())?, Applied::Yes))
 }
 
-fn parse_json<T: DeserializeOwned>(body: &Bytes, expected: &str) -> Result<T> {
+pub(super) fn parse_json<T: DeserializeOwned>(body: &Bytes, expected: &str) -> Result<T> {
     serde_json::from_slice(without_bom(body))
         .map_err(|e| Error::invalid(format!("the body is JSON, `{expected}`: {e}")))
 }

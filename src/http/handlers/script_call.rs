@@ -14,6 +14,7 @@ use crate::http::request::body::RequestBody;
 use crate::http::request::head::RequestHead;
 use crate::http::request::idempotency::read_idempotency_key;
 use crate::http::request::query::Query;
+use crate::http::request::site::SITE;
 use crate::http::response::consistency::{parse_consistency, with_age};
 use crate::http::response::{Outcome, from_result};
 use crate::http::server::state::ServerState;
@@ -78,20 +79,22 @@ pub(crate) fn script_call(
     body: Bytes,
 ) -> Result<ScriptCall> {
     let form = parse_form(head, &body)?;
-    Ok(ScriptCall {
-        name: name.clone(),
-        vars: Arc::new(script_vars(&head.query, &form, &head.origin.remote_addr)),
-        request: Arc::new(HttpRequest {
-            method: head.method.as_str().to_owned(),
-            path: head.path.clone(),
-            headers: script_headers(head),
-            body,
-        }),
-    })
+    let request = HttpRequest {
+        method: head.method.as_str().to_owned(),
+        path: head.path.clone(),
+        headers: script_headers(head),
+        body,
+        app: None,
+    };
+    Ok(ScriptCall::new(
+        name.clone(),
+        script_vars(&head.query, &form, &head.origin.remote_addr),
+        request,
+    ))
 }
 
 /// The fields of a body that is a form.
-fn parse_form(head: &RequestHead, body: &Bytes) -> Result<Query> {
+pub(crate) fn parse_form(head: &RequestHead, body: &Bytes) -> Result<Query> {
     if head.is_form() {
         Query::parse_form(body)
     } else if !body.is_empty() && head.has_media_type("multipart/form-data") {
@@ -120,8 +123,9 @@ pub(crate) fn script_vars(
 /// The headers that a script sees.
 pub(crate) fn script_headers(head: &RequestHead) -> Arc<[(String, String)]> {
     let named = head.headers.iter().filter(|(name, _)| {
-        // A script must not see its caller's key. The body that it sees is decoded.
-        *name != AUTHORIZATION && *name != PROXY_AUTHORIZATION && *name != CONTENT_ENCODING
+        // A script must not see its caller's key; an app has credentials of its own. The body that it sees is decoded.
+        let hidden = if head.site.is_some() { SITE } else { AUTHORIZATION };
+        *name != hidden && *name != PROXY_AUTHORIZATION && *name != CONTENT_ENCODING
     });
     let text = |value: &http::HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
     named.map(|(name, value)| (name.as_str().to_owned(), text(value))).collect()

@@ -64,14 +64,21 @@ pub(crate) async fn roll_back(
     from_result(server.execute(head, &body, operation).await)
 }
 
-/// Returns a script's source if it compiles. Compiling takes long, so it is done on a blocking thread.
+/// Returns a script's source if it compiles.
 pub(crate) async fn compile(head: &RequestHead, name: &ScriptName, body: &Bytes) -> Result<String> {
     let source = parse_source(head, body)?;
     let name = name.clone();
+    with_compiler(move || script::check(&name, &source).map(|()| source)).await
+}
+
+/// Runs work that compiles. It takes long, so it is done on a blocking thread.
+pub(super) async fn with_compiler<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
     let permit = COMPILERS.acquire().await;
     let check = move || {
         let _permit = permit;
-        script::check(&name, &source).map(|()| source)
+        work()
     };
     let checked = tokio::task::spawn_blocking(check).await;
     checked.map_err(|e| Error::Internal(format!("compiling: {e}")))?
@@ -208,9 +215,12 @@ fn metrics_request(head: &RequestHead) -> Forwarded {
 
 /// A failure as text: a line about the call, then the message and the traceback.
 fn failure_lines(failure: &ScriptFailure) -> String {
-    let ScriptFailure { time, node, version, caller, status, error, traceback } = failure;
+    let ScriptFailure { time, node, version, caller, status, error, traceback, request } = failure;
     let time = time::show(*time);
-    let head = format!("time={time} status={status} caller={caller} version={version} node={node}");
+    let request = request.as_ref().map(|id| format!(" request={id}")).unwrap_or_default();
+    let head = format!(
+        "time={time} status={status} caller={caller} version={version} node={node}{request}"
+    );
     let traceback = traceback.as_deref().unwrap_or_default();
     let lines = error.lines().chain(traceback.lines());
     lines.fold(head, |text, line| text + "\n  " + line)

@@ -21,10 +21,12 @@
 //! no piece within [`TAKE_TIME`] is cut off, with `end` behind the pieces that are on their way.
 
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
+use axum::response::Response;
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
 use http::{HeaderName, HeaderValue, Method, StatusCode};
@@ -40,6 +42,7 @@ use crate::http::request::head::RequestHead;
 use crate::http::response::{self, Outcome};
 use crate::http::server::admission::BucketPermit;
 use crate::http::server::state::ServerState;
+use crate::kv::Record;
 use crate::kv::json::end_line;
 use crate::metrics::OpenWatch;
 
@@ -51,7 +54,7 @@ const PIECES_MAX: usize = 4;
 const PIECE_BYTES: usize = 64 << 10;
 
 const EVENT_STREAM: HeaderValue = HeaderValue::from_static("text/event-stream");
-const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
+pub(crate) const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 /// Tells nginx to pass events on at once.
 const BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
@@ -75,17 +78,27 @@ pub(crate) async fn watch(server: &ServerState, head: &RequestHead) -> Outcome {
         .await
         .map_err(with_revision)?;
     let permit = server.admission.admit_bucket_watch(watch.bucket(), permit)?;
+    Ok(stream_events(watch, permit, Bytes::new(), std::future::pending()))
+}
+
+/// Responds with `opening`, then with the events of a watch. It also ends when `ended` does.
+pub(crate) fn stream_events(
+    watch: Watch,
+    permit: BucketPermit,
+    opening: Bytes,
+    ended: impl Future<Output = Reason> + Send + 'static,
+) -> Response {
     let revision = watch.revision();
     let (client, body) = open_stream(TAKE_TIME);
     // The body is dropped when the client is gone, which aborts the task.
     let mut task = JoinSet::new();
-    task.spawn(send_events(watch, client, permit));
+    task.spawn(send_events(watch, client, permit, opening, ended));
     let body = body.inspect(move |_| _ = &task);
     let mut response = response::respond(StatusCode::OK, EVENT_STREAM, Bytes::new());
     *response.body_mut() = Body::from_stream(body);
     response.headers_mut().insert(BUFFERING, HeaderValue::from_static("no"));
     response::set_revision(response.headers_mut(), revision);
-    Ok(response)
+    response
 }
 
 /// Adds the revision that an error names, if the failure has none.
@@ -110,10 +123,30 @@ fn parse_since(head: &RequestHead) -> Result<Option<u64>> {
 }
 
 /// Sends the events of a watch, until it ends.
-async fn send_events(mut watch: Watch, mut client: Client, _permit: BucketPermit) {
+async fn send_events(
+    mut watch: Watch,
+    mut client: Client,
+    _permit: BucketPermit,
+    opening: Bytes,
+    ended: impl Future<Output = Reason>,
+) {
     let _open = OpenWatch::count();
+    let mut ended = pin!(ended);
+    if client.send(opening).await.is_err() {
+        return;
+    }
     loop {
-        let sent = match watch.next().await {
+        let revision = watch.revision();
+        let event = tokio::select! {
+            biased;
+            reason = &mut ended => {
+                // The next grant may be for another prefix, so the client must start over.
+                let forget = if reason == Reason::Revoked { "id:\n" } else { "" };
+                return client.end(forget.into(), reason, revision);
+            }
+            event = watch.next() => event,
+        };
+        let sent = match event {
             Ok(Event::Commit(commit)) => client.send_commit(&commit).await,
             Ok(Event::At(revision)) => client.send(format_at(revision)).await,
             Ok(Event::End(reason, revision)) => return client.end(Bytes::new(), reason, revision),
@@ -238,6 +271,19 @@ struct CommitData {
 struct End {
     reason: &'static str,
     revision: u64,
+}
+
+/// The events that replace a client's state: `reset`, a `set` for each key, and `commit`.
+pub(crate) fn format_reset(keys: Vec<(Bytes, Record)>, revision: u64, time: u64) -> Bytes {
+    // An empty ID makes a client that is cut off before the `commit` start over.
+    let (mut text, changes) = (b"id:\n".to_vec(), keys.len());
+    push_event(&mut text, "reset", None, &At { revision });
+    for (key, record) in keys {
+        let version = record.version;
+        push_change(&mut text, &Change { key, kind: Kind::Set(record) }, version);
+    }
+    push_event(&mut text, "commit", Some(revision), &CommitData { revision, changes, time });
+    text.into()
 }
 
 fn push_commit(text: &mut Vec<u8>, Commit { revision, time, changes, .. }: &Commit) {

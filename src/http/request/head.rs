@@ -12,6 +12,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Version, request};
 
 use super::path::PathArgs;
 use super::query::Query;
+use super::site::Site;
 use super::ticket::{Ticket, split_ticket};
 use crate::error::{Error, Result};
 use crate::kv::{BucketName, Credential, Key, ScriptName};
@@ -44,6 +45,8 @@ pub(crate) struct RequestHead {
     /// The path as the client sent it.
     pub(crate) path: String,
     pub(crate) args: PathArgs,
+    /// Set for a request to an app.
+    pub(crate) site: Option<Box<Site>>,
     /// The query as the client sent it, without a ticket.
     pub(crate) raw_query: Option<String>,
     pub(crate) query: Query,
@@ -72,6 +75,7 @@ impl RequestHead {
             path: parts.uri.path().to_owned(),
             query: Query::parse(raw_query.as_deref().unwrap_or_default().as_bytes()),
             args: PathArgs::default(),
+            site: None,
             raw_query,
             ticket: ticket.map(|ticket| Ticket::parse(&ticket)),
             headers: parts.headers,

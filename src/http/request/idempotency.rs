@@ -4,13 +4,13 @@
 
 use bytes::Bytes;
 use http::HeaderName;
-use http::header::{ACCEPT, CONTENT_TYPE, IF_MATCH, IF_NONE_MATCH};
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, IF_MATCH, IF_NONE_MATCH};
 use sha2::{Digest, Sha256};
 
 use super::head::RequestHead;
 use crate::api::paths::{CREDENTIALS, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL};
 use crate::error::{Error, Result};
-use crate::kv::IdempotencyKey;
+use crate::kv::{Credential, HostName, IdempotencyKey};
 
 /// The headers that change what a request does, or how it is answered. A new one belongs here: otherwise a repeat
 /// with another value of it would get the first answer.
@@ -26,11 +26,9 @@ pub(crate) fn read_idempotency_key(
         (None, _) => Ok(None),
         (Some(_), Some(_)) => Err(Error::invalid("send one Idempotency-Key only")),
         (Some(key), None) => {
-            let key = IdempotencyKey::new(
-                key.as_bytes(),
-                digest_request(head, body),
-                &head.credential()?,
-            )?;
+            let credential =
+                if head.site.is_some() { Credential::NONE } else { head.credential()? };
+            let key = IdempotencyKey::new(key.as_bytes(), digest_request(head, body), &credential)?;
             Ok(Some(key.with_retention(read_retention(head, u64::MAX)?)))
         }
     }
@@ -72,6 +70,14 @@ fn digest_request(head: &RequestHead, body: &Bytes) -> [u8; 32] {
         part(if *name == ACCEPT && value == b"*/*" { &[] } else { value });
     }
     part(body);
+    // Any of these may identify the user of an app. Its URL is left out: a retry may go to another node.
+    if let Some(site) = &head.site {
+        let host = head.header(&HOST).filter(|_| site.is_on_host()).and_then(HostName::of_header);
+        part(host.map(|host| host.to_string()).unwrap_or_default().as_bytes());
+        part(site.request.query.as_bytes());
+        part(&head.cookies().join(&b';'));
+        head.headers.get_all(AUTHORIZATION).iter().for_each(|value| part(value.as_bytes()));
+    }
     hash.finalize().into()
 }
 

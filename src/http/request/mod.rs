@@ -9,5 +9,6 @@ pub(super) mod idempotency;
 pub(super) mod names;
 pub(super) mod path;
 pub(super) mod query;
+pub(super) mod site;
 pub(super) mod text;
 pub(super) mod ticket;

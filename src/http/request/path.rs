@@ -18,6 +18,8 @@ pub(crate) struct PathArgs {
     pub(crate) script: Option<ScriptName>,
     pub(crate) token: Option<String>,
     pub(crate) node: Option<u64>,
+    /// A file, secret or host, decoded.
+    pub(crate) name: Option<String>,
 }
 
 /// Returns the template that a path matches, and fills in `args`.
@@ -35,16 +37,26 @@ pub(crate) fn parse<'t>(
     if !path.starts_with("/-/") {
         return parse_in_bucket(path.strip_prefix('/').ok_or_else(no_path)?, args);
     }
-    let segments = |template: &'t str| template.split('/').zip(path.split('/'));
+    // The path of a file is the rest, with its slashes.
+    let sent = |template: &str| {
+        path.splitn(
+            if template.ends_with("{file}") { template.split('/').count() } else { usize::MAX },
+            '/',
+        )
+    };
+    let segments = |template: &'t str| template.split('/').zip(sent(template));
     let matches = |template: &&'t str| {
         template.starts_with("/-/")
-            && template.split('/').count() == path.split('/').count()
+            && template.split('/').count() == sent(template).count()
             && segments(template).all(|(own, sent)| own == sent || own.starts_with('{'))
     };
     let template = templates.find(matches).ok_or_else(no_path)?;
     for (placeholder, sent) in segments(template) {
         match placeholder {
             "{bucket}" => args.bucket = Some(bucket_name(sent)?),
+            "{file}" | "{secret}" | "{host}" => {
+                args.name = Some(String::from_utf8_lossy(&percent_decode(sent)?).into_owned());
+            }
             "{node}" => {
                 args.node = Some(sent.parse().map_err(|_| Error::not_found(Missing::Member, sent))?)
             }
@@ -80,7 +92,7 @@ fn parse_in_bucket(path: &str, args: &mut PathArgs) -> Result<&'static str> {
     })
 }
 
-fn bucket_name(sent: &str) -> Result<BucketName> {
+pub(super) fn bucket_name(sent: &str) -> Result<BucketName> {
     BucketName::parse(&String::from_utf8_lossy(&percent_decode(sent)?))
 }
 

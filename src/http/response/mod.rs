@@ -175,7 +175,7 @@ fn set_script_header(headers: &mut HeaderMap, name: &str, value: &str) {
     if let (Ok(name), Ok(value)) = parsed
         && (name == REFUSED_WRITES || !name.as_str().starts_with(OWN_PREFIX))
     {
-        headers.insert(name, value);
+        headers.append(name, value);
     }
 }
 

@@ -22,6 +22,19 @@ pub(crate) fn client_address(trusted: &[IpNet], peer: &str, headers: &HeaderMap)
     Some(client)
 }
 
+/// Returns the scheme in `X-Forwarded-Proto`, if the peer is a trusted proxy.
+pub(crate) fn client_scheme(
+    trusted: &[IpNet],
+    peer: &str,
+    headers: &HeaderMap,
+) -> Option<&'static str> {
+    let sent = headers.get_all("x-forwarded-proto").iter().next_back()?.as_bytes();
+    let sent = sent.rsplit(|byte| *byte == b',').next()?.trim_ascii();
+    let peer: IpAddr = peer.parse().ok()?;
+    trusted.iter().find(|network| network.contains(&peer))?;
+    ["http", "https"].into_iter().find(|scheme| sent.eq_ignore_ascii_case(scheme.as_bytes()))
+}
+
 /// Some proxies add the port.
 fn parse(entry: &[u8]) -> Option<IpAddr> {
     let text = std::str::from_utf8(entry).ok()?.trim();

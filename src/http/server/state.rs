@@ -4,10 +4,11 @@ use bytes::Bytes;
 use ipnet::IpNet;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::admission::Admission;
 use super::rate::Rates;
-use crate::config::{Config, CreateBuckets, ScriptRouting};
+use crate::config::{Config, CreateBuckets, ScriptRouting, Task};
 use crate::error::{Error, Result};
 use crate::executor::{BucketRequest, CallResult};
 use crate::http::request::head::RequestHead;
@@ -29,6 +30,8 @@ pub(crate) struct ServerState {
     pub(crate) url: String,
     pub(crate) admission: Arc<Admission>,
     pub(crate) watches_max: usize,
+    /// The interval at which the handler of an app's watch runs again.
+    pub(crate) grant_interval: Duration,
     pub(crate) rates: Rates,
     /// Returns the OpenAPI document. Handlers cannot import it: it is made from the table that names them.
     pub(crate) openapi: fn() -> &'static str,
@@ -55,6 +58,7 @@ impl ServerState {
             url: config.advertise(),
             admission: Arc::new(Admission::default().with_watches(watches_max, of_bucket)),
             watches_max,
+            grant_interval: config.intervals().unwrap_or_default().of(Task::WatchGrant),
             rates: Rates::new(config),
             openapi,
         }

@@ -72,6 +72,11 @@ impl Fixture {
         let source = "kvdb.print(kvdb.json.encode(kvdb.var))";
         self.version = edge.send("PUT /b/scripts/s?readonly", &[OWNER], source).await.body;
         self.token = edge.send("POST /b/tokens/", &[OWNER, FORM], "permissions=read").await.body;
+        let app = r#"{"scripts":{},"files":{"f":{"base64":"eA=="}}}"#;
+        edge.send("PUT /-/buckets/b/app", &[OWNER], app).await;
+        edge.send("PUT /-/buckets/b/secrets/S", &[OWNER], "v").await;
+        edge.send("DELETE /-/hosts/h.test", &[OWNER], "").await;
+        edge.send("PUT /-/hosts/h.test", &[OWNER], r#"{"bucket":"b"}"#).await;
         self.export = self.state().await;
     }
 
@@ -80,7 +85,9 @@ impl Fixture {
         let policy = self.edge.send("GET /b?policy", &[OWNER], "").await;
         // The first and last lines have the time.
         let lines = export.body.lines().filter(|line| !line.starts_with("{\"e"));
-        policy.body + &lines.collect::<String>()
+        policy.body
+            + &self.edge.send("GET /-/hosts", &[OWNER], "").await.body
+            + &lines.collect::<String>()
     }
 
     /// Sends a valid request with one more parameter. Also returns the names that were ignored.
@@ -93,6 +100,9 @@ impl Fixture {
             ("{script}", "s"),
             ("{token}", token),
             ("{node}", "9"),
+            ("{file}", "f"),
+            ("{secret}", "S"),
+            ("{host}", "h.test"),
         ];
         let path = names
             .iter()
@@ -101,6 +111,9 @@ impl Fixture {
             "setKey" | "setKeyByPost" | "count" => (String::new(), "7"),
             "transact" => (String::new(), r#"{"txn":[{"incr":"ka"}]}"#),
             "runBatch" => (String::new(), r#"{"run":"s"}"#),
+            "pushApp" => (String::new(), r#"{"scripts":{},"files":{}}"#),
+            "setSecret" => (String::new(), "w"),
+            "bindHost" => (String::new(), r#"{"bucket":"b"}"#),
             "putScript" => (String::new(), "return 1"),
             "tryScript" => ("dry_run".to_owned(), "kvdb.print(kvdb.json.encode(kvdb.var))"),
             "changePolicy" => (String::new(), "max_keys=9"),

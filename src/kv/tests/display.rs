@@ -27,6 +27,9 @@ pub(super) fn show_name(row: &Row) -> String {
         },
         Table::Token => format!("token:{name}"),
         Table::Readonly => format!("readonly:{name}"),
+        Table::App | Table::File | Table::Private | Table::Secret | Table::Host => {
+            format!("{:?}:{name}", row.table).to_lowercase()
+        }
         Table::Idempotency => format!("recorded:{name}"),
         Table::ScriptVersion => match row.name.rsplit_once_zero() {
             Some((script, version)) => format!("version:{}:{version}", script.escape_ascii()),
@@ -75,7 +78,12 @@ pub(super) fn show_row(row: &Row, value: &Bytes) -> Result<String> {
         | Table::Token
         | Table::Idempotency
         | Table::ScriptVersion
-        | Table::Readonly => {
+        | Table::Readonly
+        | Table::App
+        | Table::File
+        | Table::Private
+        | Table::Secret
+        | Table::Host => {
             format!("{name}\n")
         }
     })

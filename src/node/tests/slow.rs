@@ -18,14 +18,9 @@ async fn run(node: &Node, bucket: &BucketName, request: BucketRequest) -> u64 {
 }
 
 fn call(name: &str) -> BucketRequest {
-    let request = HttpRequest {
-        method: "POST".to_owned(),
-        path: String::new(),
-        headers: Arc::default(),
-        body: Bytes::new(),
-    };
-    let (name, vars) = (ScriptName::parse(name).unwrap(), Arc::new(BTreeMap::new()));
-    BucketRequest::Run(ScriptCall { name, vars, request: Arc::new(request) }, Credential::NONE)
+    let request = HttpRequest { method: "POST".to_owned(), ..HttpRequest::default() };
+    let call = ScriptCall::new(ScriptName::parse(name).unwrap(), BTreeMap::new(), request);
+    BucketRequest::Run(call, Credential::NONE)
 }
 
 async fn upload(node: &Node, bucket: &BucketName, name: &str, source: &str) {

@@ -16,6 +16,11 @@ use crate::script::value;
 
 /// The headers that a script may set, apart from those that begin with `x-`.
 const HEADERS: [&str; 5] = ["content-type", "cache-control", "location", "etag", RETRY_AFTER];
+/// Further headers that an app may set.
+const APP_HEADERS: [&str; 6] =
+    ["content-disposition", "content-security-policy", "link", "vary", "allow", "last-modified"];
+/// Only for an app on a bound host: elsewhere a browser would send the password to other buckets.
+const HOST_HEADER: &str = "www-authenticate";
 /// The headers that a script may not set although they begin with `x-`: KVdb sets them itself, or proxies in
 /// front of it would act on them.
 const HEADERS_RESERVED: [&str; 5] =
@@ -78,7 +83,7 @@ fn print<'a>(
     host.budget.charge_bytes(body.len() - before)
 }
 
-fn output_error(max: usize) -> Error {
+pub(super) fn output_error(max: usize) -> Error {
     Error::TooLarge { limit: "output of a script", max: max as u64 }
 }
 
@@ -145,7 +150,7 @@ pub(super) fn write_status(host: &Host, lua: &Lua, value: &Value) -> mlua::Resul
     Ok(())
 }
 
-fn status(lua: &Lua, value: &Value) -> mlua::Result<u16> {
+pub(super) fn status(lua: &Lua, value: &Value) -> mlua::Result<u16> {
     let code = arguments::whole(value).and_then(|code| u16::try_from(code).ok());
     code.filter(|code| (200..600).contains(code))
         .ok_or_else(|| raise(lua, "a status is a whole number from 200 to 599"))
@@ -159,7 +164,7 @@ fn status_in(value: &Value, allowed: &[u16]) -> Option<u16> {
 /// Makes `kvdb.header`. Reading and writing its fields reads and writes the headers of the answer.
 fn headers(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     let read = function(lua, host, |host, lua, (_, name): (Value, Value)| {
-        let name = header_name(lua, &name)?;
+        let name = header_name(host, lua, &name)?;
         let session = host.session()?;
         match session.answer.header(&name) {
             Some(value) => lua_string(lua, value),
@@ -168,7 +173,7 @@ fn headers(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
         }
     })?;
     let write = function(lua, host, |host, lua, (_, name, value): (Value, Value, Value)| {
-        let name = header_name(lua, &name)?;
+        let name = header_name(host, lua, &name)?;
         let value = match &value {
             Value::Nil => None,
             value => Some(header_value(lua, "header", 2, value)?),
@@ -183,7 +188,7 @@ fn headers(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
 }
 
 /// Reads the name of a header in lower case, and checks that scripts may set it.
-fn header_name(lua: &Lua, name: &Value) -> mlua::Result<String> {
+fn header_name(host: &Host, lua: &Lua, name: &Value) -> mlua::Result<String> {
     let name = string_or_none(name).unwrap_or_default().to_ascii_lowercase();
     let token = name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'_');
     let reserved = HEADERS_RESERVED.iter().any(|prefix| name.starts_with(prefix));
@@ -191,7 +196,14 @@ fn header_name(lua: &Lua, name: &Value) -> mlua::Result<String> {
     if token && name.len() <= 128 && (own || HEADERS.contains(&name.as_str())) {
         return Ok(name);
     }
-    let list = HEADERS.join(", ");
+    let request = &host.session()?.request;
+    let mut allowed = HEADERS.to_vec();
+    allowed.extend(APP_HEADERS.iter().filter(|_| request.app.is_some()));
+    allowed.extend(request.is_on_host().then_some(HOST_HEADER));
+    if allowed.contains(&name.as_str()) {
+        return Ok(name);
+    }
+    let list = allowed.join(", ");
     Err(raise(
         lua,
         &format!(

@@ -1,14 +1,16 @@
-//! `kvdb.base64`, `kvdb.sha256`, `kvdb.hmac` and `kvdb.uuid`.
+//! Encoders, hashes, `kvdb.equal` and `kvdb.uuid`.
 
 use std::rc::Rc;
 
 use base64::Engine;
 use base64::alphabet::{self, Alphabet};
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
-use base64::prelude::BASE64_STANDARD;
+use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
 use hmac::{Hmac, KeyInit, Mac};
-use mlua::{Lua, LuaString, MultiValue, Table, Value};
+use mlua::{Function, Lua, LuaString, MultiValue, Table, Value};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode, percent_encode};
 use sha2::{Digest, Sha256};
+use subtle::ConstantTimeEq;
 
 use crate::script::arguments::{lua_string, value_or_message, wrong_type};
 use crate::script::binding::function;
@@ -22,16 +24,36 @@ const HASH_BYTES: usize = 64 << 10;
 const LENIENT: GeneralPurposeConfig =
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent);
 
+/// All but the unreserved characters of RFC 3986.
+pub(super) const RESERVED: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+
 /// Adds the functions to `kvdb`.
 pub(super) fn register(lua: &Lua, host: &Rc<Host>, kvdb: &Table) -> mlua::Result<()> {
-    let base64 = lua.create_table()?;
-    base64.raw_set("encode", function(lua, host, encode)?)?;
-    base64.raw_set("decode", function(lua, host, decode)?)?;
-    base64.set_readonly(true);
-    kvdb.raw_set("base64", base64)?;
+    let library = |name: &str, functions: &[(&str, Function)]| {
+        let table = lua.create_table_from(functions.iter().cloned())?;
+        table.set_readonly(true);
+        kvdb.raw_set(name, table)
+    };
+    let escaper = |name, escape| {
+        function(lua, host, move |host, lua, text| escaped(host, lua, name, &text, escape))
+    };
+    let (encode, decode) = (function(lua, host, encode)?, function(lua, host, decode)?);
+    library(
+        "base64",
+        &[("encode", encode), ("decode", decode), ("encode_url", function(lua, host, encode_url)?)],
+    )?;
+    let encode = escaper("url.encode", |piece, out| {
+        percent_encode(piece, RESERVED).for_each(|part| out.extend(part.bytes()))
+    })?;
+    library("url", &[("encode", encode), ("decode", function(lua, host, decode_url)?)])?;
+    let encode = escaper("hex.encode", |piece, out| out.extend(hex::encode(piece).bytes()))?;
+    library("hex", &[("encode", encode), ("decode", function(lua, host, decode_hex)?)])?;
+    library("html", &[("escape", escaper("html.escape", escape_html)?)])?;
+    kvdb.raw_set("equal", function(lua, host, equal)?)?;
     kvdb.raw_set("sha256", function(lua, host, sha256)?)?;
     kvdb.raw_set("hmac", function(lua, host, hmac)?)?;
-    let uuid = |host: &Host, _: &Lua, ()| Ok(host.random.uuid(host.now()?));
+    let uuid = |host: &Host, _: &Lua, ()| Ok(host.random.uuid());
     kvdb.raw_set("uuid", function(lua, host, uuid)?)
 }
 
@@ -45,6 +67,74 @@ fn encode(host: &Host, lua: &Lua, bytes: Value) -> mlua::Result<Value> {
     let bytes = text(lua, "base64.encode", 1, &bytes)?;
     host.budget.charge_bytes(bytes.as_bytes().len())?;
     lua_string(lua, BASE64_STANDARD.encode(bytes.as_bytes()))
+}
+
+fn encode_url(host: &Host, lua: &Lua, bytes: Value) -> mlua::Result<Value> {
+    let bytes = text(lua, "base64.encode_url", 1, &bytes)?;
+    host.budget.charge_bytes(bytes.as_bytes().len())?;
+    lua_string(lua, BASE64_URL_SAFE_NO_PAD.encode(bytes.as_bytes()))
+}
+
+/// Encodes a string byte by byte. The result is several times as large, and outside of the VM until it is complete.
+fn escaped(
+    host: &Host,
+    lua: &Lua,
+    function: &str,
+    value: &Value,
+    escape: fn(&[u8], &mut Vec<u8>),
+) -> mlua::Result<Value> {
+    let mut out = Vec::new();
+    for piece in text(lua, function, 1, value)?.as_bytes().chunks(HASH_BYTES) {
+        host.budget.charge_bytes(piece.len())?;
+        escape(piece, &mut out);
+        if out.len() > host.budget.limits().memory_bytes {
+            return Err(host.budget.out_of_memory());
+        }
+    }
+    lua_string(lua, out)
+}
+
+fn escape_html(piece: &[u8], out: &mut Vec<u8>) {
+    for byte in piece {
+        out.extend_from_slice(match byte {
+            b'&' => b"&amp;",
+            b'<' => b"&lt;",
+            b'>' => b"&gt;",
+            b'"' => b"&quot;",
+            b'\'' => b"&#39;",
+            other => std::slice::from_ref(other),
+        });
+    }
+}
+
+fn decode_url(host: &Host, lua: &Lua, encoded: Value) -> mlua::Result<Value> {
+    let encoded = text(lua, "url.decode", 1, &encoded)?;
+    host.budget.charge_bytes(encoded.as_bytes().len())?;
+    lua_string(lua, percent_decode(&encoded.as_bytes()).collect::<Vec<u8>>())
+}
+
+fn decode_hex(host: &Host, lua: &Lua, encoded: Value) -> mlua::Result<MultiValue> {
+    let encoded = text(lua, "hex.decode", 1, &encoded)?;
+    host.budget.charge_bytes(encoded.as_bytes().len())?;
+    match hex::decode(encoded.as_bytes()) {
+        Ok(bytes) => value_or_message(lua, Ok(lua_string(lua, bytes)?)),
+        Err(error) => value_or_message(lua, Err(format!("not hex: {error}"))),
+    }
+}
+
+/// Compares two strings in constant time. nil equals nothing, so a missing token never matches another.
+fn equal(host: &Host, lua: &Lua, (a, b): (Value, Value)) -> mlua::Result<bool> {
+    if a.is_nil() || b.is_nil() {
+        return Ok(false);
+    }
+    let digest = |position, value| {
+        let mut hash = Sha256::new();
+        in_pieces(host, &text(lua, "equal", position, value)?.as_bytes(), |piece| {
+            hash.update(piece)
+        })?;
+        mlua::Result::Ok(<[u8; 32]>::from(hash.finalize()))
+    };
+    Ok(digest(1, &a)?.ct_eq(&digest(2, &b)?).into())
 }
 
 /// Decodes base64 and base64url. A text must not mix their alphabets.

@@ -20,6 +20,7 @@ use serde::de::{DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess,
 use crate::kv::number::float_text;
 use crate::script::arguments::{lua_string, value_or_message, wrong_type};
 use crate::script::binding::function;
+use crate::script::budget::OrMessage;
 use crate::script::compile::BYTE_ORDER_MARK;
 use crate::script::fallible::has_metatable;
 use crate::script::host::Host;
@@ -32,8 +33,7 @@ const DEPTH_MAX: usize = 100;
 const TEXT_BYTES_MAX: usize = 8 << 20;
 
 /// Builds `kvdb.json`.
-pub(super) fn table(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
-    let array_mt = lua.create_table()?;
+pub(super) fn table(lua: &Lua, host: &Rc<Host>, array_mt: Table) -> mlua::Result<Table> {
     array_mt.set_readonly(true);
     let empty = lua.create_table()?;
     empty.set_metatable(Some(array_mt.clone()))?;
@@ -50,32 +50,50 @@ pub(super) fn table(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     json.raw_set(
         "encode",
         function(lua, host, move |host, lua, value| {
-            let mut encoder = Encoder { host, lua, array_mt: &array_mt, out: Vec::new() };
-            match encoder.value(&value, 0) {
-                Ok(()) => value_or_message(lua, Ok(lua_string(lua, &encoder.out)?)),
-                Err(Failed::Data(message)) => value_or_message(lua, Err(message)),
-                Err(Failed::Stop(error)) => Err(error),
+            match to_text(host, lua, &array_mt, &value)? {
+                Ok(text) => value_or_message(lua, Ok(lua_string(lua, text)?)),
+                Err(message) => value_or_message(lua, Err(message)),
             }
         })?,
     )?;
-    json.set_readonly(true);
     Ok(json)
+}
+
+/// Encodes a value.
+pub(super) fn to_text(
+    host: &Host,
+    lua: &Lua,
+    array_mt: &Table,
+    value: &Value,
+) -> mlua::Result<OrMessage<Vec<u8>>> {
+    let mut encoder = Encoder { host, lua, array_mt, out: Vec::new() };
+    match encoder.value(value, 0) {
+        Ok(()) => Ok(Ok(encoder.out)),
+        Err(Failed::Data(message)) => Ok(Err(message)),
+        Err(Failed::Stop(error)) => Err(error),
+    }
 }
 
 fn decode(host: &Host, lua: &Lua, array_mt: &Table, text: &Value) -> mlua::Result<MultiValue> {
     let Value::String(text) = text else {
         return Err(wrong_type(lua, "json.decode", 1, "string", text));
     };
-    let text = text.as_bytes();
-    let text = text.strip_prefix(BYTE_ORDER_MARK.as_bytes()).unwrap_or(&text);
+    value_or_message(lua, from_text(host, lua, array_mt, &text.as_bytes())?)
+}
+
+/// Decodes a text.
+pub(super) fn from_text(
+    host: &Host,
+    lua: &Lua,
+    array_mt: &Table,
+    text: &[u8],
+) -> mlua::Result<OrMessage<Value>> {
+    let text = text.strip_prefix(BYTE_ORDER_MARK.as_bytes()).unwrap_or(text);
     let stopped = RefCell::new(None);
     let decoder = Decoder { host, lua, array_mt, stopped: &stopped, depth: 0 };
     let mut deserializer = serde_json::Deserializer::from_slice(text);
     let value = decoder.deserialize(&mut deserializer).and_then(|v| deserializer.end().map(|()| v));
-    match (stopped.take(), value) {
-        (Some(error), _) => Err(error),
-        (None, value) => value_or_message(lua, value.map_err(|error| error.to_string())),
-    }
+    stopped.take().map_or(Ok(value.map_err(|error| error.to_string())), Err)
 }
 
 /// Makes a Lua value of the next JSON value.

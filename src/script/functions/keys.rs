@@ -6,6 +6,7 @@ use bytes::Bytes;
 use mlua::{Lua, LuaString, MultiValue, Table, Value};
 
 use crate::error::{Error, Result};
+use crate::kv::record::is_media_type;
 use crate::kv::{Condition, Key, Lifetime, Number, Permission, Record, Transaction};
 use crate::script::arguments::{self, Options, lua_string, wrong_type};
 use crate::script::binding::function;
@@ -90,18 +91,22 @@ fn info(lua: &Lua, shape: &InfoShape, record: &Record, ttl: Option<u64>) -> mlua
         info.raw_set("expires_at", expires_at)?;
         info.raw_set("ttl", ttl)?;
     }
+    if let Some(content_type) = &record.content_type {
+        info.raw_set("type", content_type.as_str())?;
+    }
     info.set_metatable(Some(shape.metatable.clone()))?;
     Ok(info)
 }
 
 /// The options of `kvdb.set`, its third argument.
 #[derive(Default)]
-struct SetOptions {
+pub(super) struct SetOptions {
     condition: Condition,
     /// Time to live in seconds.
     ttl: Option<i64>,
     /// The key keeps the time at which it expires.
     keep_ttl: bool,
+    pub(super) content_type: Option<String>,
 }
 
 fn set(
@@ -110,8 +115,7 @@ fn set(
     info_mt: &Table,
     (key, value, options): (Value, Value, Value),
 ) -> mlua::Result<Value> {
-    let options = if value::is_info(lua, &options, info_mt)? { Value::Nil } else { options };
-    let options = set_options(lua, &options)?;
+    let options = set_options(lua, "set", info_mt, &options)?;
     let bytes = match value::stored(&value) {
         Some(bytes) => bytes,
         None if value.is_number() => {
@@ -125,17 +129,23 @@ fn set(
         Err(error) => return lua_string(lua, error),
     };
     host.budget.charge_bytes(bytes.len())?;
-    let max = host.budget.limits().value_bytes;
-    let done = if bytes.len() > max {
-        let error = Error::TooLarge { limit: "a value", max: max as u64 };
-        Err(Error::Invalid(error.to_string()))
-    } else {
-        put(&mut host.session()?.txn, &key, bytes, &options)
-    };
+    let done =
+        put(&mut host.session()?.txn, &key, bytes, options, host.budget.limits().value_bytes);
     message_or_nil(lua, host.write_or_message(lua, "set", done)?)
 }
 
-fn put(txn: &mut Transaction, key: &Key, value: Bytes, options: &SetOptions) -> Result<()> {
+pub(super) fn put(
+    txn: &mut Transaction,
+    key: &Key,
+    value: Bytes,
+    options: SetOptions,
+    bytes_max: usize,
+) -> Result<()> {
+    if value.len() > bytes_max {
+        return Err(Error::Invalid(
+            Error::TooLarge { limit: "a value", max: bytes_max as u64 }.to_string(),
+        ));
+    }
     let mut lifetime = options.ttl.map_or(Ok(Lifetime::Default), lifetime)?;
     options.condition.check(txn, key)?;
     if options.keep_ttl
@@ -143,7 +153,7 @@ fn put(txn: &mut Transaction, key: &Key, value: Bytes, options: &SetOptions) -> 
     {
         lifetime = old.expires_at.map_or(Lifetime::Unlimited, Lifetime::Until);
     }
-    txn.set(key, value, None, lifetime)
+    txn.set(key, value, options.content_type, lifetime)
 }
 
 fn lifetime(ttl: i64) -> Result<Lifetime> {
@@ -153,14 +163,27 @@ fn lifetime(ttl: i64) -> Result<Lifetime> {
     }
 }
 
-fn set_options(lua: &Lua, options: &Value) -> mlua::Result<SetOptions> {
+pub(super) fn set_options(
+    lua: &Lua,
+    function: &'static str,
+    info_mt: &Table,
+    options: &Value,
+) -> mlua::Result<SetOptions> {
+    if options.is_nil() || value::is_info(lua, options, info_mt)? {
+        return Ok(SetOptions::default());
+    }
+    let mut content_type = None;
     let (mut absent, mut if_version, mut ttl, mut keep_ttl) = (false, None, None, false);
-    let names = &["ttl", "keep_ttl", "if_absent", "if_version"];
-    Options { lua, function: "set", names }.for_each(3, options, |name, value| {
+    let names = &["ttl", "keep_ttl", "if_absent", "if_version", "type"];
+    Options { lua, function, names }.for_each(3, options, |name, value| {
         match (name, value) {
             ("keep_ttl", Value::Boolean(wanted)) => keep_ttl = *wanted,
             ("if_absent", Value::Boolean(wanted)) => absent = *wanted,
             ("keep_ttl" | "if_absent", _) => return Err("true or false"),
+            ("type", value) => {
+                let text = arguments::string_or_none(value).filter(|text| is_media_type(text));
+                content_type = Some(text.ok_or("a media type")?);
+            }
             ("ttl", value) => {
                 ttl = Some(arguments::whole(value).ok_or("a whole number of seconds")?);
             }
@@ -182,7 +205,7 @@ fn set_options(lua: &Lua, options: &Value) -> mlua::Result<SetOptions> {
     if keep_ttl && ttl.is_some() {
         return Err(raise(lua, "`ttl` and `keep_ttl` exclude each other"));
     }
-    Ok(SetOptions { condition, ttl, keep_ttl })
+    Ok(SetOptions { condition, ttl, keep_ttl, content_type })
 }
 
 fn incr(host: &Host, lua: &Lua, (key, by): (Value, Value)) -> mlua::Result<(Value, Value)> {

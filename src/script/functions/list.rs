@@ -21,6 +21,7 @@ const BATCH_BYTES: usize = 256 << 10;
 struct Listing {
     range: ListRange,
     limit: usize,
+    skip: usize,
     values: bool,
 }
 
@@ -70,18 +71,22 @@ fn list_prefix(session: &Session, prefix: Bytes, values: bool) -> Result<Bytes> 
 fn list_options(lua: &Lua, prefix: Bytes, options: &Value) -> mlua::Result<Listing> {
     let mut range = ListRange { prefix, ..ListRange::default() };
     let (mut limit, mut values, mut after) = (LIST_LIMIT_DEFAULT, false, None);
-    let names = &["limit", "after", "reverse", "values"];
+    let mut skip = 0;
+    let names = &["limit", "after", "reverse", "values", "start", "stop", "skip"];
     Options { lua, function: "list", names }.for_each(2, options, |name, value| {
         match (name, value) {
             ("reverse", Value::Boolean(reverse)) => range.reverse = *reverse,
             ("values", Value::Boolean(wanted)) => values = *wanted,
             ("reverse" | "values", _) => return Err("true or false"),
             ("after", Value::String(key)) => after = Some(value::bytes(key)),
-            ("after", _) => return Err("a key"),
+            ("start", Value::String(key)) => range.start = Some(value::bytes(key)),
+            ("stop", Value::String(key)) => range.end = Some(value::bytes(key)),
+            ("after" | "start" | "stop", _) => return Err("a key"),
             (_, value) => {
                 let wanted =
                     arguments::whole(value).and_then(|wanted| usize::try_from(wanted).ok());
-                limit = wanted.ok_or("a whole number of keys")?;
+                *(if name == "skip" { &mut skip } else { &mut limit }) =
+                    wanted.ok_or("a whole number of keys")?;
             }
         }
         Ok(())
@@ -89,16 +94,16 @@ fn list_options(lua: &Lua, prefix: Bytes, options: &Value) -> mlua::Result<Listi
     if let Some(key) = after {
         go_after(&mut range, key);
     }
-    Ok(Listing { range, limit, values })
+    Ok(Listing { range, limit, skip, values })
 }
 
 /// Makes the range begin after a key, in the range's direction.
 fn go_after(range: &mut ListRange, key: Bytes) {
     if range.reverse {
-        range.end = Some(key);
+        range.end = range.end.take().into_iter().chain([key]).min();
     } else {
         // The smallest key after `key` in byte order.
-        range.start = Some([&key, &b"\0"[..]].concat().into());
+        range.start = range.start.take().max(Some([&key, &b"\0"[..]].concat().into()));
     }
 }
 
@@ -115,7 +120,7 @@ fn collect(
     let mut last = None;
     loop {
         // One more than wanted, to see if there are more.
-        let wanted = batch_keys.min(left.saturating_add(1));
+        let wanted = batch_keys.min(left.saturating_add(listing.skip).saturating_add(1));
         let batch = host.session()?.txn.list(&listing.range, wanted);
         let batch = batch.map_err(|error| host.budget.fail(error))?;
         let bytes: usize = batch.iter().map(|(_, record)| record.value.len()).sum();
@@ -123,6 +128,10 @@ fn collect(
         host.budget.charge_bytes(bytes)?;
         let count = batch.len();
         for (key, record) in batch {
+            if listing.skip > 0 {
+                (listing.skip, last) = (listing.skip - 1, Some(key));
+                continue;
+            }
             if left == 0 {
                 return Ok(last);
             }

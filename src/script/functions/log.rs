@@ -44,7 +44,7 @@ fn write_line<'a>(
     separator: &str,
     other: impl Fn(usize, &Value) -> mlua::Result<LuaString>,
 ) -> mlua::Result<()> {
-    let mut line = Vec::new();
+    let (mut line, longest_secret) = (Vec::new(), host.session()?.secrets.longest());
     for (index, arg) in args.enumerate() {
         let before = line.len();
         if index > 0 {
@@ -55,8 +55,9 @@ fn write_line<'a>(
         }
         host.budget.charge_bytes(line.len() - before)?;
         // The line is cut at this size: the rest need not be collected.
-        line.truncate(LINE_BYTES_MAX + 1);
+        line.truncate(LINE_BYTES_MAX + 1 + longest_secret);
     }
-    host.session()?.log.push(&line);
+    let session = &mut *host.session()?;
+    session.log.push(&session.secrets.mask(&line));
     Ok(())
 }

@@ -9,13 +9,18 @@
 //! - A limit, or damaged data, ends the call.
 
 mod answer;
+mod app;
+mod cookies;
 mod encoding;
 mod json;
+mod key_parts;
 mod keys;
 mod library;
 mod list;
 mod log;
 mod numbers;
+mod password;
+mod records;
 mod request;
 mod require;
 mod tokens;
@@ -41,7 +46,14 @@ pub(super) fn kvdb(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     kvdb.raw_set("now", function(lua, host, |host, _, ()| host.now())?)?;
     tokens::register(lua, host, &kvdb)?;
     numbers::register(lua, host, &kvdb)?;
-    let json = json::table(lua, host)?;
+    let array_mt = lua.create_table()?;
+    let json = json::table(lua, host, array_mt.clone())?;
+    records::register(lua, host, &json, &array_mt, &info_mt)?;
+    json.set_readonly(true);
+    key_parts::register(lua, host, &kvdb, &info_mt)?;
+    app::register(lua, host, &kvdb, &array_mt)?;
+    kvdb.raw_set("cookie", function(lua, host, cookies::set)?)?;
+    password::register(lua, host, &kvdb)?;
     let req_mt = request::metatable(lua, host, &json)?;
     kvdb.raw_set("json", json)?;
     encoding::register(lua, host, &kvdb)?;

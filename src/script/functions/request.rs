@@ -5,7 +5,10 @@ use std::rc::Rc;
 use bytes::Bytes;
 use mlua::{Function, Lua, Table, Value};
 
+use super::cookies;
+use crate::script::arguments::lua_string;
 use crate::script::binding::function;
+use crate::script::call::HttpRequest;
 use crate::script::fallible::without_memory_limit;
 use crate::script::host::{Host, Session};
 use crate::script::value::pushed;
@@ -21,10 +24,14 @@ pub(super) fn vars(session: &Session, lua: &Lua) -> mlua::Result<Table> {
     without_memory_limit(lua, bytes, || lua.create_table_from(vars))
 }
 
-/// Makes the metatable of `kvdb.req`, by which the field `json` is decoded when it is first read.
+/// Makes the metatable of `kvdb.req`, which makes `json` and the fields of apps when they are first read.
 pub(super) fn metatable(lua: &Lua, host: &Rc<Host>, json: &Table) -> mlua::Result<Table> {
     let decode: Function = json.raw_get("decode")?;
     let read = function(lua, host, move |host, lua, (request, name): (Table, Value)| {
+        if let Some(value) = app_field(lua, &host.session()?.request, &name)? {
+            request.raw_set(name, &value)?;
+            return Ok(value);
+        }
         let body = host.session()?.request.body.clone();
         if body.is_empty() || name.as_string().is_none_or(|name| name != "json") {
             return Ok(Value::Nil);
@@ -43,6 +50,16 @@ pub(super) fn metatable(lua: &Lua, host: &Rc<Host>, json: &Table) -> mlua::Resul
     metatable.raw_set("__index", read)?;
     metatable.set_readonly(true);
     Ok(metatable)
+}
+
+fn app_field(lua: &Lua, request: &HttpRequest, name: &Value) -> mlua::Result<Option<Value>> {
+    let (Some(app), Some(name)) = (&request.app, name.as_string()) else { return Ok(None) };
+    Ok(Some(match &*name.as_bytes() {
+        b"base" => lua_string(lua, &app.base)?,
+        b"query" => lua_string(lua, &app.query)?,
+        b"cookies" => Value::Table(cookies::of_request(lua, request)?),
+        _ => return Ok(None),
+    }))
 }
 
 /// Makes `kvdb.req`.

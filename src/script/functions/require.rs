@@ -20,7 +20,7 @@ use crate::script::binding::function;
 use crate::script::compile;
 use crate::script::globals::Globals;
 use crate::script::host::Host;
-use crate::script::stack::raise;
+use crate::script::stack::{innermost, raise};
 use crate::script::value::type_name;
 
 /// Bytes of source that compile in about the time of one step.
@@ -34,7 +34,7 @@ pub(in crate::script) fn require(
 ) -> mlua::Result<Function> {
     let globals = globals.clone();
     function(lua, host, move |host, lua, name: Value| {
-        let name = module_name(lua, &name)?;
+        let name = module_name(host, lua, &name)?;
         host.budget.charge(1)?;
         let known = host.session()?.modules.result(&name);
         if let Some(result) = known.map_err(|error| raise(lua, &error))? {
@@ -51,13 +51,52 @@ pub(in crate::script) fn require(
     })
 }
 
-fn module_name(lua: &Lua, name: &Value) -> mlua::Result<ScriptName> {
+/// Resolves `./x` and `../x`, and takes `a.b` for `a/b` unless a script has that name.
+fn module_name(host: &Host, lua: &Lua, name: &Value) -> mlua::Result<ScriptName> {
     let Some(text) = string_or_none(name) else {
         let got = type_name(name);
         let expected = "the name of a script of this bucket";
         return Err(raise(lua, &format!("`require` takes {expected}, not a {got}")));
     };
-    ScriptName::parse(&text).map_err(|error| raise(lua, &error.to_string()))
+    let is_relative = text.starts_with("./") || text.starts_with("../");
+    let text = if is_relative { resolve(lua, &text)? } else { text };
+    let name = ScriptName::parse(&text).map_err(|error| raise(lua, &error.to_string()))?;
+    if !is_relative
+        && text.contains('.')
+        && let Ok(nested) = ScriptName::parse(&text.replace('.', "/"))
+    {
+        let exists = |name| {
+            Ok::<_, mlua::Error>(
+                host.session()?
+                    .txn
+                    .script(name)
+                    .map_err(|error| host.budget.fail(error))?
+                    .is_some(),
+            )
+        };
+        if !exists(&name)? && exists(&nested)? {
+            return Ok(nested);
+        }
+    }
+    Ok(name)
+}
+
+/// Resolves a path against the script that contains the `require`, which need not be the running module.
+fn resolve(lua: &Lua, path: &str) -> mlua::Result<String> {
+    let (script, _) = innermost(lua).unwrap_or_default();
+    let mut parts: Vec<&str> = script.split('/').collect();
+    parts.pop();
+    for part in path.split('/') {
+        match part {
+            "." => {}
+            ".." if parts.pop().is_some() => {}
+            ".." => {
+                return Err(raise(lua, &format!("{path:?} is outside of the bucket's scripts")));
+            }
+            part => parts.push(part),
+        }
+    }
+    Ok(parts.join("/"))
 }
 
 /// Reads a module from the bucket and makes a function of it.

@@ -82,3 +82,15 @@ kvdb.header["x-a"] = ("h"):rep(n) .. i keep(kvdb.header["x-a"], kvdb.var.long, k
 
 local _, info = kvdb.get("k") local args = table.create(n * i, info)
 kvdb.print(i / 3, unpack(args)) kvdb.say(unpack(args)) kvdb.log(i, unpack(args)) print({}, unpack(args))
+
+local s = ("<é " .. i):rep(n)
+keep(kvdb.url.decode(kvdb.url.encode(s)), kvdb.hex.decode(kvdb.hex.encode(s)), kvdb.hex.decode("x"))
+keep(kvdb.html.escape(s), kvdb.base64.encode_url(s), kvdb.equal(s, s))
+
+local key = kvdb.key("r", i, (":"):rep(n))
+kvdb.json.set(key, { kvdb.json.array({}), table.create(n, key) }, { ttl = n }) keep(kvdb.json.get(key))
+
+kvdb.serve({ ["POST /:first/*rest"] = function(p) keep(p, p.rest) end, ["GET /" .. i] = keep })
+
+kvdb.cookie("c", ("c"):rep(n) .. i) keep(kvdb.req.cookies, kvdb.secret("S"), kvdb.password.verify("p", nil))
+keep(pcall(function() kvdb.watch("k") end))

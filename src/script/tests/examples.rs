@@ -109,8 +109,9 @@ fn counter() {
 #[test]
 fn every_example_compiles() {
     let examples = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/examples");
-    for entry in std::fs::read_dir(examples).unwrap() {
-        let path = entry.unwrap().path();
+    let paths = std::fs::read_dir(examples).unwrap().map(|entry| entry.unwrap().path());
+    // The folders are apps, which `apps::examples` pushes.
+    for path in paths.filter(|path| path.is_file()) {
         let name = path.file_stem().unwrap().to_string_lossy().into_owned();
         let source = std::fs::read_to_string(&path).unwrap();
         crate::script::check(&crate::kv::ScriptName::parse(&name).unwrap(), &source).unwrap();

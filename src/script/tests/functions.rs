@@ -450,6 +450,7 @@ fn var_and_req_show_the_request() {
         path: "/b/scripts/test".to_owned(),
         headers: [("x-a".to_owned(), "1".to_owned()), ("x-a".to_owned(), "2".to_owned())].into(),
         body: Bytes::from_static(b"a\0b"),
+        app: None,
     };
     assert_eq!(
         world.prints("kvdb.print(kvdb.var.name, kvdb.var.remote_addr, kvdb.var.none)"),

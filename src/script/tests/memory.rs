@@ -1,10 +1,13 @@
 //! Any allocation may fail: varied scripts meet the memory limit at many positions.
 
+use std::sync::LazyLock;
+
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::*;
+use crate::script::{AppRequest, PasswordInput};
 use crate::testing::fuzz;
 
 /// Pieces of scripts, separated by blank lines.
@@ -23,6 +26,8 @@ const CONTEXTS: &[&str] = &[
 const ENDINGS: &[&str] = &[
     "",
     "kvdb.exit(201)",
+    "kvdb.respond(201, {#kept, kvdb.var.long})",
+    "kvdb.password.hash(kvdb.var.long)",
     "kvdb.abort(409, 'no ' .. #kept)",
     "kvdb.redirect('/' .. #kept)",
     "kvdb.status = 404 kvdb.commit()",
@@ -42,6 +47,14 @@ fn limited_to(memory_bytes: usize) -> World {
         .var("bytes", "700")
         .var("long", &"v".repeat(5000))
         .policy(signing);
+    static VERIFIED: LazyLock<PasswordResult> =
+        LazyLock::new(|| PasswordInput::Verify("p".into(), None).compute().unwrap());
+    world.passwords.push(VERIFIED.clone());
+    world.store.put(Row::named(Table::Secret, "S").encode(BUCKET), "s".repeat(3000).into());
+    (world.request.method, world.request.path) =
+        ("POST".to_owned(), format!("/a/{}", "b/".repeat(900)));
+    world.request.headers = [("cookie".to_owned(), format!("__Host-a={}", "c".repeat(900)))].into();
+    world.request.app = Some(AppRequest { bound_to: Some(BUCKET), ..AppRequest::default() });
     world.request.body = format!("[{}1]", r#"{"a":[1,"b"]},"#.repeat(100)).into();
     world
 }
@@ -81,7 +94,10 @@ fn fuzz_a_script_meets_the_limit_or_is_unaffected_by_it() {
     fuzz(80, (scripts(), vec(0..1000usize, POSITIONS)), |(source, positions)| {
         let free = limited_to(1 << 30).run(&source);
         let expected = golden(&free);
-        prop_assert!(free.result.is_ok() || expected.contains(": failed "), "{expected}");
+        prop_assert!(
+            free.result.is_ok() || free.handoff.is_some() || expected.contains(": failed "),
+            "{expected}"
+        );
         for position in positions {
             let bytes = 1 + free.cost.memory_bytes * position / 1000;
             let mut world = limited_to(bytes);

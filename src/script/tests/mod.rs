@@ -1,5 +1,6 @@
 //! Tests of everything that scripts can and cannot do. Each test runs scripts on a real machine.
 
+mod apps;
 mod compiler;
 mod examples;
 mod functions;
@@ -23,7 +24,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
-use super::{Cost, HttpRequest, Limits, PreparedCall, Report, ScriptCall, Vm, Watchdog};
+use super::{
+    Cost, Entropy, Handoff, HttpRequest, Limits, PasswordResult, PreparedCall, Report, ScriptCall,
+    Vm, Watchdog,
+};
 use crate::encoding;
 use crate::error::{Error, Result};
 use crate::kv::keyspace;
@@ -48,6 +52,8 @@ struct World {
     seed: u64,
     now: u64,
     readonly: bool,
+    is_private: bool,
+    passwords: Vec<PasswordResult>,
     millis: u64,
 }
 
@@ -63,6 +69,7 @@ struct Outcome {
     took: Duration,
     cost: Cost,
     log: Vec<String>,
+    handoff: Option<Handoff>,
 }
 
 /// Ends a script at a CPU time, which does not depend on the load of the machine.
@@ -118,6 +125,8 @@ impl World {
             seed: 1,
             now: NOW,
             readonly: false,
+            is_private: false,
+            passwords: Vec::new(),
         }
     }
 
@@ -148,10 +157,13 @@ impl World {
                 name: ScriptName::parse("test").unwrap(),
                 vars: Arc::new(self.vars.clone()),
                 request: Arc::new(self.request.clone()),
+                entropy: Entropy(Sha256::digest(self.seed.to_be_bytes()).into()),
+                passwords: Some(self.passwords.clone()),
             },
             script: Arc::new(script(source)),
             grant: self.grant.clone(),
             seed: self.seed,
+            is_private: self.is_private,
         }
     }
 
@@ -187,7 +199,7 @@ impl World {
         let txn = self.transaction();
         let begun = cpu_time();
         let watch = Rc::new(Clock(begun + Duration::from_millis(self.millis)));
-        let Report { txn, result, cost, log, .. } = self.vm.run(&call, txn, watch);
+        let Report { txn, result, cost, log, handoff, .. } = self.vm.run(&call, txn, watch);
         let took = cpu_time() - begun;
         let rows = txn.finish().writes;
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -201,7 +213,7 @@ impl World {
                     (text(&write.row.name), value)
                 })
                 .collect();
-        Outcome { result, writes, rows, took, cost, log }
+        Outcome { result, writes, rows, took, cost, log, handoff }
     }
 
     /// Runs a script that must succeed, and returns what it printed.

@@ -75,7 +75,7 @@ fn an_error_names_the_module_that_cannot_be_required() {
     }
     for name in ["../x", "/etc/passwd", "@self/x", "./x", "a//b", ""] {
         let message = world.fails(&format!("require('{name}')"));
-        let named = ["a script name is 1 to 128", "no such script: "];
+        let named = ["a script name is 1 to 128", "no such script: ", "outside of the bucket"];
         assert!(named.iter().any(|text| message.contains(text)), "{name}: {message}");
     }
     // The script can catch these errors and go on.

@@ -5,9 +5,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use kvdb::error::Result;
-use kvdb::executor::find_script;
+use kvdb::executor::prepare;
 use kvdb::kv::{Credential, Overlay, ScriptName, SharedView, Transaction};
-use kvdb::script::{HttpRequest, Limits, PreparedCall, ScriptCall, Vm, Watchdog};
+use kvdb::script::{HttpRequest, Limits, ScriptCall, Vm, Watchdog};
 
 use super::fixture::{self, BUCKET, NOW};
 use super::piece::ReadyPiece;
@@ -56,12 +56,9 @@ fn running(name: &str, vars: &[(&str, &str)], body: &'static str) -> Result<Read
         path: format!("/{}/scripts/{name}", fixture::NAME),
         headers: [header("host", "localhost:7400"), header("accept", "*/*")].into(),
         body: body.into(),
+        app: None,
     };
-    let call = ScriptCall {
-        name: ScriptName::parse(name)?,
-        vars: Arc::new(vars),
-        request: Arc::new(request),
-    };
+    let call = ScriptCall::new(ScriptName::parse(name)?, vars, request);
     let memory = fixture::memory()?;
     let mut overlay = Overlay::default();
     overlay.trim(&fixture::meta(&memory)?);
@@ -70,9 +67,8 @@ fn running(name: &str, vars: &[(&str, &str)], body: &'static str) -> Result<Read
     Ok(ReadyPiece::new(move || {
         let ahead = std::mem::take(&mut overlay);
         let mut txn = Transaction::new(Arc::clone(&view), BUCKET, ahead, NOW);
-        let found = find_script(&call, &Credential::NONE, &mut txn);
-        let (grant, script) = found.expect("the script is there");
-        let prepared = PreparedCall { call: call.clone(), script, grant, seed: 42 };
+        let (prepared, _) =
+            prepare(&call, &Credential::NONE, 42, &mut txn).expect("the script is there");
         let report = vm.run(&prepared, txn, Rc::clone(&watchdog));
         let answer = report.result.expect("the script ends well");
         let ended = report.txn.finish();

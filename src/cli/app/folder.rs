@@ -1,0 +1,201 @@
+//! Reads the folder of an app: `app.toml`, `scripts/` and `public/`.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use sha2::{Digest, Sha256};
+use walkdir::{DirEntry, WalkDir};
+
+use crate::cli::failure::Failure;
+use crate::kv::limits::{FILE_BYTES_MAX, FILES_BYTES_MAX, FILES_MAX, SCRIPT_SOURCE_BYTES_MAX};
+use crate::kv::{AppConfig, FilePath, ScriptName};
+use crate::script;
+
+pub(super) const CONFIG: &str = "app.toml";
+pub(super) const SCRIPTS: &str = "scripts";
+pub(super) const PUBLIC: &str = "public";
+
+/// A script or a static file on disk.
+pub(super) struct Local {
+    /// Relative to the folder.
+    pub(super) path: PathBuf,
+    pub(super) content: Bytes,
+    pub(super) sha256: String,
+}
+
+/// An app on disk.
+#[derive(Default)]
+pub(super) struct Folder {
+    pub(super) config: AppConfig,
+    pub(super) scripts: BTreeMap<String, Local>,
+    pub(super) files: BTreeMap<String, Local>,
+    /// Remarks about files that are not part of the app.
+    pub(super) skipped: Vec<String>,
+}
+
+pub(super) fn sha256(content: &[u8]) -> String {
+    hex::encode(Sha256::digest(content))
+}
+
+/// An error that names its file.
+pub(super) fn about(path: &Path, problem: impl Display) -> Failure {
+    Failure::Other(format!("{}: {problem}", shown(path)))
+}
+
+/// A path that cannot steer a terminal.
+pub(super) fn shown(path: &Path) -> String {
+    let escape =
+        |c: char| if c.is_control() { c.escape_default().to_string() } else { c.to_string() };
+    path.to_string_lossy().chars().map(escape).collect()
+}
+
+/// Decodes a text file.
+fn text<'c>(path: &Path, content: &'c [u8]) -> Result<&'c str, Failure> {
+    match std::str::from_utf8(content) {
+        Ok(text) if !text.contains('\0') => Ok(text),
+        _ => Err(about(path, "the file is not UTF-8: save it with that encoding")),
+    }
+}
+
+impl Folder {
+    pub(super) fn read(dir: &Path) -> Result<Self, Failure> {
+        std::fs::read_dir(dir).map_err(|error| about(dir, error))?;
+        let mut folder = Folder::default();
+        let config = read_config(dir)?;
+        for path in folder.walk(dir, SCRIPTS)? {
+            folder.add_script(dir, path)?;
+        }
+        let mut bytes = 0;
+        for path in folder.walk(dir, PUBLIC)? {
+            let name =
+                FilePath::parse(name_below(&path, PUBLIC)?).map_err(|error| about(&path, error))?;
+            let file = read_local(dir, path, FILE_BYTES_MAX)?;
+            bytes += file.content.len() as u64;
+            if bytes > FILES_BYTES_MAX {
+                return Err(about(
+                    &file.path,
+                    format!("all files together are limited to {} MiB", FILES_BYTES_MAX >> 20),
+                ));
+            }
+            insert(&mut folder.files, name.to_string(), file)?;
+        }
+        // Pushed, the wrong folder would remove the whole app.
+        if config.is_none() && folder.scripts.is_empty() && folder.files.is_empty() {
+            return Err(about(
+                dir,
+                "this is no app: it has no app.toml, and nothing in scripts/ or public/",
+            ));
+        }
+        folder.config = config.unwrap_or_default();
+        Ok(folder)
+    }
+
+    /// Checks the settings, and compiles the scripts.
+    pub(super) fn check(&self) -> Result<(), Failure> {
+        for (name, local) in &self.scripts {
+            script::check(&ScriptName::parse(name)?, text(&local.path, &local.content)?).map_err(
+                |error| match error.to_string().strip_prefix(&format!("script `{name}` line ")) {
+                    Some(place) => Failure::Other(format!("{}:{place}", shown(&local.path))),
+                    None => about(&local.path, error),
+                },
+            )?;
+        }
+        let has_file = |path: &str| {
+            FilePath::parse(path).is_ok_and(|path| self.files.contains_key(path.as_str()))
+        };
+        Ok(self.config.check(|name| self.scripts.contains_key(name), has_file)?)
+    }
+
+    fn add_script(&mut self, dir: &Path, path: PathBuf) -> Result<(), Failure> {
+        let file_name = name_below(&path, SCRIPTS)?;
+        let name = [".luau", ".lua"].iter().find_map(|extension| file_name.strip_suffix(extension));
+        let Some(name) = name.filter(|name| !name.ends_with(".d")) else {
+            self.skipped.push(format!("skipped {}: scripts end in .luau or .lua", shown(&path)));
+            return Ok(());
+        };
+        let name = ScriptName::parse(name).map_err(|error| about(&path, error))?.to_string();
+        insert(&mut self.scripts, name, read_local(dir, path, SCRIPT_SOURCE_BYTES_MAX)?)
+    }
+
+    /// Lists the regular files of a subfolder, without hidden ones.
+    fn walk(&mut self, dir: &Path, below: &str) -> Result<Vec<PathBuf>, Failure> {
+        match dir.join(below).symlink_metadata() {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+            Ok(found) if !found.is_dir() => {
+                return Err(about(Path::new(below), "must be a folder, and no symbolic link"));
+            }
+            _ => {}
+        }
+        let is_visible = |entry: &DirEntry| {
+            entry.file_name() == ".well-known"
+                || !entry.file_name().as_encoded_bytes().starts_with(b".")
+        };
+        let mut paths = Vec::new();
+        for entry in
+            WalkDir::new(dir.join(below)).sort_by_file_name().into_iter().filter_entry(is_visible)
+        {
+            let entry = entry.map_err(|error| Failure::Other(error.to_string()))?;
+            let path = entry.path().strip_prefix(dir).unwrap_or(entry.path());
+            if entry.file_type().is_file() {
+                paths.push(path.to_owned());
+            } else if !entry.file_type().is_dir() {
+                self.skipped.push(format!(
+                    "skipped {}: it is a symbolic link or a special file",
+                    shown(path)
+                ));
+            }
+            if paths.len() > FILES_MAX {
+                return Err(about(
+                    Path::new(below),
+                    format!("an app is limited to {FILES_MAX} files"),
+                ));
+            }
+        }
+        Ok(paths)
+    }
+}
+
+fn read_config(dir: &Path) -> Result<Option<AppConfig>, Failure> {
+    let path = Path::new(CONFIG);
+    match std::fs::read(dir.join(path)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(about(path, error)),
+        Ok(content) => {
+            let parsed = toml::from_str(text(path, &content)?.trim_start_matches('\u{feff}'));
+            parsed.map(Some).map_err(|error| about(path, error.to_string().trim_end()))
+        }
+    }
+}
+
+fn name_below<'p>(path: &'p Path, below: &str) -> Result<&'p str, Failure> {
+    path.strip_prefix(below)
+        .ok()
+        .and_then(Path::to_str)
+        .ok_or_else(|| about(path, "the name is not UTF-8: rename it"))
+}
+
+fn read_local(dir: &Path, path: PathBuf, bytes_max: usize) -> Result<Local, Failure> {
+    let bytes = dir.join(&path).metadata().map_err(|error| about(&path, error))?.len();
+    if bytes > bytes_max as u64 {
+        return Err(about(
+            &path,
+            format!("it has {bytes} bytes, and the limit is {} KiB", bytes_max >> 10),
+        ));
+    }
+    let content = std::fs::read(dir.join(&path)).map_err(|error| about(&path, error))?;
+    Ok(Local { path, sha256: sha256(&content), content: content.into() })
+}
+
+fn insert(all: &mut BTreeMap<String, Local>, name: String, local: Local) -> Result<(), Failure> {
+    if let Some(other) = all.get(&name) {
+        return Err(about(
+            &local.path,
+            format!("{} has the same name in the app: remove one", shown(&other.path)),
+        ));
+    }
+    all.insert(name, local);
+    Ok(())
+}

@@ -1,0 +1,242 @@
+//! `kvdb push`.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use clap::Args;
+
+use super::changes::{Change, Kind, compare, config_text, diff};
+use super::folder::{CONFIG, Folder, Local, about, shown};
+use super::upload::Upload;
+use crate::api::app::{AppInfo, AppPush, PushedFile, PushedScript};
+use crate::cli::console::{StatusLine, confirm, note, print_lines};
+use crate::cli::failure::Failure;
+use crate::client::Client;
+use crate::kv::Callable;
+use crate::kv::app_config::RunAs;
+use crate::kv::limits::TRANSACTION_BYTES_MAX;
+
+type Result<T> = std::result::Result<T, Failure>;
+
+/// Maximum characters that are kept of a commit's subject.
+const SUBJECT_CHARS_MAX: usize = 200;
+
+#[derive(Debug, Args)]
+pub(crate) struct Push {
+    /// Name of the bucket. It needs a secret key.
+    bucket: String,
+    /// The folder of the app.
+    #[arg(default_value = ".")]
+    dir: PathBuf,
+    /// Print the changes as a diff, and push nothing.
+    #[arg(long)]
+    diff: bool,
+    /// Do not ask before removing a script, changing its mode, or pushing to an open bucket.
+    #[arg(long)]
+    yes: bool,
+    /// Push new files ahead of the rest, if the changes exceed 8 MiB.
+    #[arg(long)]
+    files_first: bool,
+    /// Describe the push. Default: the Git commit of the folder.
+    #[arg(long, value_name = "TEXT")]
+    message: Option<String>,
+}
+
+impl Push {
+    pub(crate) async fn run(self, client: &Client) -> Result<()> {
+        let folder = Folder::read(&self.dir)?;
+        folder.skipped.iter().for_each(|remark| note(remark));
+        folder.check()?;
+        let stored = client.app(&self.bucket).await?;
+        let version = stored.as_ref().map(|app| app.version);
+        let stored = stored.unwrap_or_default();
+        let changes = compare(&folder, &stored);
+        let url = client.app_url(&self.bucket);
+        if version.is_some() && changes.is_empty() && folder.config == stored.config {
+            note(&format!("no changes: version {} is at {url}", stored.version));
+            return Ok(());
+        }
+        if self.diff {
+            return self.print_diff(client, &folder, &stored, &changes).await;
+        }
+        self.check_size(&changes)?;
+        print_lines(summary(&changes, folder.config != stored.config).as_bytes())?;
+        self.confirm_risks(client, &folder, &stored).await?;
+        if folder.config.main.is_none()
+            && folder.config.callable.is_empty()
+            && !folder.scripts.is_empty()
+        {
+            note("no script handles requests: set `main` in app.toml");
+        }
+        let mut upload = Upload::new(client, &self.bucket, version, AppPush::from(&stored));
+        let progress = StatusLine::alone();
+        for (change, local) in
+            changes.iter().filter_map(|change| Some((change, self.goes_ahead(change)?)))
+        {
+            progress.show(&format!("uploading {}", shown(&local.path)));
+            upload.add(change.name, &local.content, None).await?;
+        }
+        let version = upload.finish(&self.describe(&folder, &changes)).await?;
+        drop(progress);
+        print_lines(format!("version {version} is at {url}\n").as_bytes())
+    }
+
+    /// Returns a file that no page of the stored app can link to yet.
+    fn goes_ahead<'c>(&self, change: &Change<'c>) -> Option<&'c Local> {
+        change
+            .local
+            .filter(|_| self.files_first && change.kind == Kind::File && change.stored.is_none())
+    }
+
+    /// Sends only changed content.
+    fn describe(&self, folder: &Folder, changes: &[Change<'_>]) -> AppPush {
+        let mut push = AppPush {
+            config: folder.config.clone(),
+            scripts: folder
+                .scripts
+                .iter()
+                .map(|(name, own)| (name.clone(), PushedScript::stored(&own.sha256)))
+                .collect(),
+            files: folder
+                .files
+                .iter()
+                .map(|(path, own)| (path.clone(), PushedFile::stored(&own.sha256)))
+                .collect(),
+            message: self.message.clone().or_else(|| commit(&self.dir)).unwrap_or_default(),
+        };
+        for change in changes.iter().filter(|change| self.goes_ahead(change).is_none()) {
+            let (name, Some(local)) = (change.name.to_owned(), change.local) else { continue };
+            if change.kind == Kind::File {
+                push.files.insert(name, PushedFile::new(&local.content));
+            } else {
+                let source = String::from_utf8_lossy(&local.content).into_owned();
+                push.scripts.insert(name, PushedScript { source: Some(source), sha256: None });
+            }
+        }
+        push
+    }
+
+    fn check_size(&self, changes: &[Change<'_>]) -> Result<()> {
+        let sent = changes.iter().filter(|change| self.goes_ahead(change).is_none());
+        let weight = |kind| if kind == Kind::Script { 2 } else { 1 };
+        let sizes: Vec<_> = sent
+            .filter_map(|change| {
+                change.local.map(|own| (own.content.len() * weight(change.kind), &own.path))
+            })
+            .collect();
+        let total: usize = sizes.iter().map(|(bytes, _)| bytes).sum();
+        let Some((_, largest)) = sizes.iter().max().filter(|_| total > TRANSACTION_BYTES_MAX)
+        else {
+            return Ok(());
+        };
+        let remedy = if self.files_first {
+            "change fewer at once"
+        } else {
+            "add --files-first, or change fewer at once"
+        };
+        let (total, max) = (total.div_ceil(1 << 20), TRANSACTION_BYTES_MAX >> 20);
+        Err(about(
+            largest,
+            format!(
+                "this is the largest of {total} MiB of changes, and a push is limited to {max} MiB: {remedy}"
+            ),
+        ))
+    }
+
+    async fn print_diff(
+        &self,
+        client: &Client,
+        folder: &Folder,
+        stored: &AppInfo,
+        changes: &[Change<'_>],
+    ) -> Result<()> {
+        if folder.config != stored.config {
+            let (old, new) = (config_text(&stored.config)?, config_text(&folder.config)?);
+            print_lines(diff(Path::new(CONFIG), old.as_bytes(), new.as_bytes()).as_bytes())?;
+        }
+        for change in changes {
+            let (old, new) = (
+                change.download(client, &self.bucket).await?,
+                change.local.map(|own| &own.content[..]),
+            );
+            print_lines(diff(&change.path(), &old, new.unwrap_or_default()).as_bytes())?;
+        }
+        note("nothing was pushed: run it without --diff");
+        Ok(())
+    }
+
+    /// Asks before a push that may break callers, or expose the app's data.
+    async fn confirm_risks(
+        &self,
+        client: &Client,
+        folder: &Folder,
+        stored: &AppInfo,
+    ) -> Result<()> {
+        let mut risks = Vec::new();
+        let bucket = client.bucket(&self.bucket).await?;
+        // Without a secret key, the node rejects the push and says why.
+        if bucket.has_secret_key && !(bucket.has_read_key && bucket.has_write_key) {
+            risks.push(format!(
+                "anyone can use the keys of `{}` through the data API, such as to read or forge sessions: set \
+                 --read-key and --write-key with `kvdb bucket change`",
+                self.bucket
+            ));
+        }
+        for script in client.scripts(&self.bucket).await? {
+            let (name, run_as) =
+                (&script.name, if script.run_as == "owner" { RunAs::Owner } else { RunAs::Caller });
+            let old = match stored.scripts.contains_key(name) {
+                true => stored.config.callable.get(name).copied(),
+                false => Some(Callable { run_as, readonly: script.readonly }),
+            };
+            let new = folder.config.callable.get(name).copied();
+            match folder.scripts.contains_key(name) {
+                true if old != new => risks.push(format!(
+                    "script `{name}` was {}, and becomes {}",
+                    mode(old),
+                    mode(new)
+                )),
+                false if stored.scripts.contains_key(name) => {
+                    risks.push(format!("script `{name}` is removed"))
+                }
+                _ => {}
+            }
+        }
+        risks.iter().for_each(|risk| note(&format!("warning: {risk}")));
+        if risks.is_empty() || self.yes { Ok(()) } else { confirm("Push anyway?") }
+    }
+}
+
+fn mode(callable: Option<Callable>) -> String {
+    let Some(Callable { run_as, readonly }) = callable else { return "private".to_owned() };
+    let who = if run_as == RunAs::Owner { "owner" } else { "caller" };
+    format!("callable as the {who}{}", if readonly { ", read-only" } else { "" })
+}
+
+fn summary(changes: &[Change<'_>], has_new_config: bool) -> String {
+    let line = |change: &Change<'_>| {
+        let verb = match (change.stored, change.local) {
+            (None, _) => "add   ",
+            (_, None) => "remove",
+            _ => "change",
+        };
+        format!("{verb}  {}\n", shown(&change.path()))
+    };
+    has_new_config
+        .then(|| format!("change  {CONFIG}\n"))
+        .into_iter()
+        .chain(changes.iter().map(line))
+        .collect()
+}
+
+/// The commit that a folder is at, if it is in a Git repository.
+fn commit(dir: &Path) -> Option<String> {
+    let git = |args: &[&str]| {
+        let output = Command::new("git").args(args).current_dir(dir).output().ok()?;
+        output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    };
+    let subject: String =
+        git(&["log", "-1", "--format=%h %s"])?.chars().take(SUBJECT_CHARS_MAX).collect();
+    let is_clean = git(&["status", "--porcelain", "."])?.is_empty();
+    Some(if is_clean { subject } else { subject + " (with uncommitted changes)" })
+}

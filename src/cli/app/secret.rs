@@ -1,0 +1,85 @@
+//! `kvdb secret`.
+
+use std::io::IsTerminal;
+
+use bytes::Bytes;
+use clap::Subcommand;
+
+use crate::cli::console::{note, print_lines, read};
+use crate::cli::failure::Failure;
+use crate::client::Client;
+use crate::clock::random_bytes;
+use crate::kv::SecretName;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Secret {
+    /// Set a secret from standard input. Scripts read it with `kvdb.secret`.
+    #[command(after_help = "\
+Examples:
+  kvdb secret set shop JWT_KEY --random --key S
+  kvdb secret set shop PAYMENT_KEY --key S <payment-key.txt
+
+A value of one line loses its line end. Secrets are plain text on disk and in backups.")]
+    Set {
+        /// Name of the bucket.
+        bucket: String,
+        /// Name of the secret: letters, digits and `_`.
+        name: String,
+        /// Generate 256 random bits, as hex.
+        #[arg(long)]
+        random: bool,
+    },
+    /// List the names of the secrets.
+    #[command(after_help = "Examples:\n  kvdb secret list shop --key S")]
+    List {
+        /// Name of the bucket.
+        bucket: String,
+    },
+    /// Remove a secret.
+    #[command(
+        alias = "delete",
+        after_help = "Examples:\n  kvdb secret remove shop JWT_KEY --key S"
+    )]
+    Remove {
+        /// Name of the bucket.
+        bucket: String,
+        /// Name of the secret.
+        name: String,
+    },
+}
+
+impl Secret {
+    pub(crate) async fn run(self, client: &Client) -> Result<(), Failure> {
+        let (bucket, name, random) = match self {
+            Secret::List { bucket } => {
+                let names = client.secrets(&bucket).await?;
+                return print_lines(
+                    names.into_iter().map(|name| name + "\n").collect::<String>().as_bytes(),
+                );
+            }
+            Secret::Set { bucket, name, random } => (bucket, name, Some(random)),
+            Secret::Remove { bucket, name } => (bucket, name, None),
+        };
+        // Before it is sent: `NAME=VALUE` in a path would reach the audit log.
+        SecretName::parse(&name).map_err(|error| {
+            Failure::Usage(format!("{error}; the value comes from standard input"))
+        })?;
+        let value = match random {
+            Some(true) => Some(hex::encode(random_bytes::<32>()).into()),
+            Some(false) => Some(read_value()?),
+            None => None,
+        };
+        Ok(client.set_secret(&bucket, &name, value).await?)
+    }
+}
+
+fn read_value() -> Result<Bytes, Failure> {
+    if std::io::stdin().is_terminal() {
+        note("type the value, then Enter and Ctrl-D");
+    }
+    let input = read("-")?;
+    let text = input.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&input);
+    let line = text.strip_suffix(b"\r\n").or(text.strip_suffix(b"\n"));
+    let line = line.filter(|line| !line.contains(&b'\n') && std::str::from_utf8(line).is_ok());
+    Ok(input.slice_ref(line.unwrap_or(text)))
+}

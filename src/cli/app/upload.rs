@@ -1,0 +1,88 @@
+//! Sends an app. Files that exceed one log entry go ahead in pushes of their own.
+
+use crate::api::app::{AppPush, PushedFile};
+use crate::cli::calls::until_answered;
+use crate::cli::failure::Failure;
+use crate::client::Client;
+use crate::clock::random_name;
+use crate::kv::limits::FILE_BYTES_MAX;
+
+use super::folder::sha256;
+
+/// Bytes that a file's path, type and hashes may add to a push.
+const FILE_OVERHEAD: usize = 512;
+
+/// A series of pushes, each of which replaces the one before.
+pub(super) struct Upload<'u> {
+    client: &'u Client,
+    bucket: &'u str,
+    version: Option<u64>,
+    /// The app that is served meanwhile, with the files that were added.
+    interim: AppPush,
+    /// The paths and hashes of those that are not sent yet, and their size.
+    pending: Vec<(String, String)>,
+    pending_bytes: usize,
+}
+
+impl<'u> Upload<'u> {
+    pub(super) fn new(
+        client: &'u Client,
+        bucket: &'u str,
+        version: Option<u64>,
+        interim: AppPush,
+    ) -> Self {
+        Upload { client, bucket, version, interim, pending: Vec::new(), pending_bytes: 0 }
+    }
+
+    /// Adds a file to the interim app.
+    pub(super) async fn add(
+        &mut self,
+        path: &str,
+        content: &[u8],
+        content_type: Option<String>,
+    ) -> Result<(), Failure> {
+        if self.pending_bytes + content.len() > FILE_BYTES_MAX {
+            self.flush().await?;
+        }
+        self.interim
+            .files
+            .insert(path.to_owned(), PushedFile { content_type, ..PushedFile::new(content) });
+        self.pending.push((path.to_owned(), sha256(content)));
+        self.pending_bytes += content.len() + FILE_OVERHEAD;
+        Ok(())
+    }
+
+    async fn flush(&mut self) -> Result<(), Failure> {
+        if !self.pending.is_empty() {
+            self.version = Some(self.send(&self.interim).await?);
+            self.interim.files.extend(
+                self.pending.drain(..).map(|(path, hash)| (path, PushedFile::stored(&hash))),
+            );
+            self.pending_bytes = 0;
+        }
+        Ok(())
+    }
+
+    /// Pushes the final app, which may name the added files by hash. Returns its version.
+    pub(super) async fn finish(mut self, app: &AppPush) -> Result<u64, Failure> {
+        self.flush().await?;
+        self.send(app).await
+    }
+
+    async fn send(&self, app: &AppPush) -> Result<u64, Failure> {
+        let client = self.client.with_idempotency_key(Some(random_name()));
+        let mut may_be_applied = false;
+        let sent = until_answered(async || {
+            let sent = client.push(self.bucket, app, self.version).await;
+            may_be_applied |=
+                sent.as_ref().is_err_and(|error| Failure::from(error.clone()).code() == 4);
+            sent
+        });
+        sent.await.map_err(|failure| match may_be_applied {
+            true => Failure::Unknown(format!(
+                "the push may or may not be applied: run it again ({failure})"
+            )),
+            false => failure,
+        })
+    }
+}

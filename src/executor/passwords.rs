@@ -1,0 +1,137 @@
+//! The threads that hash passwords. A job waits here between two runs, while its bucket goes on.
+//!
+//! Memory is bounded by the number of threads. Buckets take turns, so a flood of logins delays only its own app.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex};
+
+use super::Executor;
+use super::job::{BucketRequest, Job};
+use crate::error::{Error, Result};
+use crate::kv::BucketId;
+use crate::script::{PasswordInput, slow_hash};
+use crate::storage;
+
+/// Jobs of one bucket that may wait for each thread: about two seconds of work.
+const BUCKET_JOBS_MAX: usize = 64;
+/// The same for all buckets.
+const JOBS_MAX: usize = 4 * BUCKET_JOBS_MAX;
+/// Maximum wait for the first hash of a job. Later, its outcome would be reported as unknown although it did nothing.
+const WAIT_MAX: Duration = Duration::from_secs(4);
+/// The nice value of the threads: hashes get about a tenth of a busy core.
+const NICE: i32 = 10;
+
+pub(super) struct Passwords {
+    threads: usize,
+    inner: Mutex<Inner>,
+    work: Condvar,
+}
+
+#[derive(Default)]
+struct Inner {
+    /// The buckets that have jobs, in the order of their turns.
+    queues: VecDeque<(BucketId, VecDeque<Waiting>)>,
+    is_stopped: bool,
+}
+
+struct Waiting {
+    job: Job,
+    /// `None` if only the digest of the job's idempotency key is needed.
+    input: Option<PasswordInput>,
+    since: Instant,
+}
+
+impl Passwords {
+    pub(super) fn new(threads: usize) -> Self {
+        Passwords { threads, inner: Mutex::default(), work: Condvar::new() }
+    }
+
+    /// Queues a job, or rejects it. One that has had a hash goes first, so that no work is wasted.
+    pub(super) fn submit(&self, bucket: BucketId, job: Job, input: Option<PasswordInput>) {
+        let mut inner = self.inner.lock();
+        let (mut own, mut all) = (0, 0);
+        for (other, queue) in &inner.queues {
+            all += queue.len();
+            own += if *other == bucket { queue.len() } else { 0 };
+        }
+        // A bucket's first job is always accepted while others flood, up to twice the limit.
+        let all_max = JOBS_MAX * self.threads * if own == 0 { 2 } else { 1 };
+        let is_resumed = job.is_resumed();
+        if inner.is_stopped
+            || (!is_resumed && (own >= BUCKET_JOBS_MAX * self.threads || all >= all_max))
+        {
+            drop(inner);
+            return job.answer(Err(overloaded().into()));
+        }
+        let waiting = Waiting { job, input, since: Instant::now() };
+        match inner.queues.iter_mut().find(|(other, _)| *other == bucket) {
+            Some((_, queue)) if is_resumed => queue.push_front(waiting),
+            Some((_, queue)) => queue.push_back(waiting),
+            None => inner.queues.push_back((bucket, VecDeque::from([waiting]))),
+        }
+        self.work.notify_one();
+    }
+
+    /// Ends the threads, and rejects the jobs that wait.
+    pub(super) fn stop(&self) {
+        let stopped = std::mem::replace(
+            &mut *self.inner.lock(),
+            Inner { is_stopped: true, ..Inner::default() },
+        );
+        self.work.notify_all();
+        stopped
+            .queues
+            .into_iter()
+            .flat_map(|(_, queue)| queue)
+            .for_each(|waiting| waiting.job.refuse_not_leader());
+    }
+
+    fn next(&self) -> Option<(BucketId, Waiting)> {
+        let mut inner = self.inner.lock();
+        self.work.wait_while(&mut inner, |inner| inner.queues.is_empty() && !inner.is_stopped);
+        let (bucket, mut queue) = inner.queues.pop_front()?;
+        let waiting = queue.pop_front()?;
+        if !queue.is_empty() {
+            inner.queues.push_back((bucket, queue));
+        }
+        Some((bucket, waiting))
+    }
+}
+
+/// Starts the threads.
+pub(super) fn start(executor: &Arc<Executor>) -> Result<()> {
+    for number in 0..executor.passwords.threads {
+        let executor = Arc::clone(executor);
+        std::thread::Builder::new()
+            .name(format!("password-{number}"))
+            .spawn(move || work(&executor))?;
+    }
+    Ok(())
+}
+
+fn work(executor: &Executor) {
+    storage::lower_priority(NICE);
+    while let Some((bucket, Waiting { mut job, input, since })) = executor.passwords.next() {
+        let is_late = job.reply.is_closed() || (!job.is_resumed() && since.elapsed() > WAIT_MAX);
+        match if is_late { Err(overloaded()) } else { compute(&mut job, input) } {
+            // A bucket's queue has room for every resumed job.
+            Ok(()) => drop(executor.enqueue(bucket, job)),
+            Err(error) => job.answer(Err(error.into())),
+        }
+    }
+}
+
+fn compute(job: &mut Job, input: Option<PasswordInput>) -> Result<()> {
+    job.idempotency_key.iter_mut().try_for_each(|key| key.harden(slow_hash))?;
+    if let (BucketRequest::Run(call, _), Some(input)) = (&mut job.request, input) {
+        call.passwords.get_or_insert_default().push(input.compute()?);
+    }
+    Ok(())
+}
+
+fn overloaded() -> Error {
+    Error::Overloaded("too many calls wait for a password hash: retry later".to_owned())
+}

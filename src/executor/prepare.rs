@@ -1,0 +1,44 @@
+//! Finds the script of a call and its permissions, in the state that the call runs on.
+
+use super::failures::Caller;
+use crate::error::{Error, Missing, Result};
+use crate::kv::{App, Credential, Grant, Transaction, app, grant};
+use crate::mutant::{self, Mutant};
+use crate::script::{PreparedCall, ScriptCall};
+
+/// Prepares a call of a script, or of an app's `main`.
+pub fn prepare<'c>(
+    call: &ScriptCall,
+    credential: &'c Credential,
+    seed: u64,
+    txn: &mut Transaction,
+) -> Result<(PreparedCall, Caller<'c>)> {
+    let mut call = call.clone();
+    let (grant, is_owner, is_private) = match &call.request.app {
+        Some(request) => {
+            // The name may belong to a new bucket by now.
+            let is_same = request.bound_to.is_none_or(|bucket| bucket == txn.bucket());
+            let app = App::read(txn)?
+                .filter(|_| is_same)
+                .ok_or_else(|| Error::not_found(Missing::App, &request.base))?;
+            call.name =
+                app.main.ok_or_else(|| Error::not_found(Missing::Path, &call.request.path))?;
+            (Grant::owner(), false, true)
+        }
+        None => {
+            let grant = grant(txn, credential)?;
+            grant.check_execute(&call.name)?;
+            let (is_owner, is_private) = (grant.owner, app::is_private(txn, &call.name)?);
+            if is_private && !is_owner && !mutant::is(Mutant::PrivateCallable) {
+                return Err(Error::not_found(Missing::Script, call.name.as_str()));
+            }
+            (grant, is_owner, is_private)
+        }
+    };
+    let script = txn
+        .script(&call.name)?
+        .ok_or_else(|| Error::not_found(Missing::Script, call.name.as_str()))?;
+    let caller = Caller::new(credential, is_owner, &script, txn);
+    let grant = if script.mode.as_owner { Grant::owner() } else { grant };
+    Ok((PreparedCall { call, script, grant, seed, is_private }, caller))
+}

@@ -1,0 +1,62 @@
+//! Turns a request into a call of the app's `main`.
+
+use bytes::Bytes;
+
+use crate::error::{Error, Missing, Result};
+use crate::executor::BucketRequest;
+use crate::http::handlers::script_call::{REMOTE_ADDR, parse_form, script_headers};
+use crate::http::request::body::RequestBody;
+use crate::http::request::head::{RequestHead, placeholder};
+use crate::http::request::idempotency::read_idempotency_key;
+use crate::http::request::site::Site;
+use crate::http::response::{Outcome, from_result};
+use crate::http::server::state::ServerState;
+use crate::kv::{App, Credential, ScriptName, Transaction};
+use crate::script::{HttpRequest, ScriptCall};
+
+/// Stands for `main` until a transaction finds its name.
+const MAIN: &str = "main";
+
+pub(super) fn site(head: &RequestHead) -> Result<&Site> {
+    placeholder(&head.site).map(Box::as_ref)
+}
+
+/// Takes a linearizable view of the app.
+pub(super) async fn read_app(server: &ServerState, site: &Site) -> Result<(App, Transaction)> {
+    let mut txn = server.node.group_for(&site.bucket).read(&site.bucket).await?;
+    let is_same = site.request.bound_to.is_none_or(|bucket| bucket == txn.bucket());
+    let app = App::read(&mut txn)?.filter(|_| is_same);
+    Ok((app.ok_or_else(|| Error::not_found(Missing::App, &site.request.base))?, txn))
+}
+
+/// The parts of a request that the app sees.
+pub(super) fn script_call(head: &RequestHead, body: Bytes) -> Result<ScriptCall> {
+    let (site, form) = (site(head)?, parse_form(head, &body)?);
+    let sent = site
+        .query
+        .pairs()
+        .chain(form.pairs())
+        .map(|(name, value)| (name.to_owned(), value.clone()));
+    let vars =
+        sent.chain([(REMOTE_ADDR.to_owned(), head.origin.remote_addr.clone().into())]).collect();
+    let request = HttpRequest {
+        method: head.method.as_str().to_owned(),
+        path: site.path.clone(),
+        headers: script_headers(head),
+        body,
+        app: Some(site.request.clone()),
+    };
+    Ok(ScriptCall::new(ScriptName::parse(MAIN)?, vars, request))
+}
+
+/// Runs `main` on the leader, as one transaction.
+pub(super) async fn write(
+    server: &ServerState,
+    head: &RequestHead,
+    body: &mut RequestBody,
+) -> Outcome {
+    let (bucket, body) = (head.bucket()?, body.read().await?);
+    let idempotency_key = read_idempotency_key(head, &body)?;
+    let request = BucketRequest::Run(script_call(head, body)?, Credential::NONE);
+    from_result(server.node.group_for(bucket).execute(bucket, request, idempotency_key).await)
+}

@@ -1,0 +1,183 @@
+//! Serves apps, at `/~BUCKET/PATH` and on bound hosts.
+//!
+//! GET, HEAD and OPTIONS run on the receiving node. Other requests are forwarded to the leader, because a redirect would
+//! lose their cookies. The receiving node alone finds the app, checks the origin and adds the headers for browsers.
+
+mod call;
+mod live;
+mod origin;
+mod read;
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::response::Response;
+use futures::FutureExt;
+use http::Method;
+use http::header::HOST;
+
+use self::origin::Access;
+use super::endpoints::model::{DEFAULT, Endpoint, Runs};
+use super::request::body::BodyLimit;
+use super::request::head::RequestHead;
+use super::request::names::Others;
+use super::request::site::{SITE, Site, host_of_url, origin_of};
+use super::response::failure::{error_response, large_head_response};
+use super::response::{APPLIED, Outcome, etag, with_applied};
+use super::run::{TRACE, run, trace};
+use super::server::proxies;
+use super::server::state::ServerState;
+use crate::api::parameters::IF_MATCH;
+use crate::api::{Applied, ErrorCode};
+use crate::error::{Error, Failure, Missing, Result};
+use crate::kv::HostName;
+
+/// The row of requests that only read.
+pub(super) const READ: Endpoint = Endpoint {
+    others: Others::Passed,
+    runs: Runs::Replica,
+    limit: BodyLimit::value("a request body"),
+    metric: "app",
+    handler: |server, head, body| read::read(server, head, body).boxed(),
+    ..DEFAULT
+};
+/// The row of all others. Conditions are the script's to check.
+pub(super) const WRITE: Endpoint = Endpoint {
+    method: Method::POST,
+    parameters: &[IF_MATCH],
+    runs: Runs::Leader,
+    handler: |server, head, body| call::write(server, head, body).boxed(),
+    ..READ
+};
+
+/// Returns the app that a request is for; `None` if it is for the API.
+pub(super) fn find(server: &ServerState, head: &RequestHead) -> Option<Result<Site>> {
+    if head.origin.hops > 0 {
+        let site = Site::of_path(&head.path, String::new)?;
+        let header = head.header(&SITE)?;
+        return Some(site.map(|site| site.with_header(header)));
+    }
+    let origin = || {
+        let own = if server.url.starts_with("https:") { "https" } else { "http" };
+        let scheme = proxies::client_scheme(
+            &server.trusted_proxies,
+            &head.origin.remote_addr,
+            &head.headers,
+        );
+        origin_of(scheme.unwrap_or(own), &head.headers).unwrap_or_else(|| server.url.clone())
+    };
+    let on_host = || {
+        let host = HostName::of_header(head.header(&HOST)?)?;
+        let site = Site::of_host(&server.node.group().state().latest(), &host, &head.path, origin)?;
+        // This node may have got its address after the host was bound.
+        Some(site).filter(|_| host_of_url(&server.url) != Some(host))
+    };
+    on_host().or_else(|| Site::of_path(&head.path, origin))
+}
+
+/// Responds to a request for an app.
+pub(super) async fn serve(
+    server: &Arc<ServerState>,
+    head: &mut RequestHead,
+    site: Result<Site>,
+    body: Body,
+) -> Response {
+    let mut access = Access::Own;
+    let is_large = head.has_large_head();
+    let entered = site.and_then(|site| enter(head, site));
+    let rate = server.rates.count(head);
+    let outcome = match rate.map_or(Ok(()), |rate| rate.check()).and(entered) {
+        _ if is_large => Ok(large_head_response(head)),
+        Ok(()) if head.origin.hops > 0 => execute(server, head, Ok(&WRITE), body).await,
+        Ok(()) => admit(server, head, &mut access, body).await,
+        Err(error) => execute(server, head, Err(error), body).await,
+    };
+    let mut response = outcome.unwrap_or_else(|failure| fail(server, head, failure));
+    if !is_safe(&head.method) && !response.headers().contains_key(APPLIED) {
+        response = with_applied(response, Applied::No);
+    }
+    if head.origin.hops == 0 {
+        if head.reads() {
+            response = etag::unless_known(head, response);
+        }
+        access.add_headers(head, response.headers_mut());
+    }
+    rate.inspect(|rate| rate.add_headers(response.headers_mut()));
+    response
+}
+
+/// Gives the head the form in which it is forwarded, on hosts too.
+fn enter(head: &mut RequestHead, mut site: Site) -> Result<()> {
+    site.query = std::mem::take(&mut head.query);
+    site.request.query = head.raw_query.clone().unwrap_or_default();
+    head.path = format!("/~{}{}", site.bucket, site.path);
+    head.args.bucket = Some(site.bucket.clone());
+    head.site = Some(Box::new(site));
+    Ok(())
+}
+
+fn is_safe(method: &Method) -> bool {
+    matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS)
+}
+
+/// Runs a client's request, if its origin may send it.
+async fn admit(
+    server: &Arc<ServerState>,
+    head: &mut RequestHead,
+    access: &mut Access,
+    body: Body,
+) -> Outcome {
+    let checked = Access::of(server, head).await.and_then(|found| {
+        *access = found;
+        access.admit(head, is_safe(&head.method))
+    });
+    if let Err(error) = checked {
+        return execute(server, head, Err(error), body).await;
+    }
+    let site = call::site(head)?;
+    if origin::is_preflight(head) {
+        return Ok(origin::preflight(head));
+    }
+    if site.path.is_empty() {
+        return Ok(read::add_slash(site)?);
+    }
+    let body = if is_safe(&head.method) {
+        let response = execute(server, head, Ok(&READ), body).await?;
+        if response.extensions().get::<read::MayWrite>().is_none() {
+            return Ok(response);
+        }
+        Body::empty()
+    } else {
+        body
+    };
+    if !server.node.has_apps() {
+        // An older leader would not know the path.
+        call::read_app(server, site).await?;
+    }
+    let header = site.to_header()?;
+    head.headers.insert(SITE, header);
+    execute(server, head, Ok(&WRITE), body).await
+}
+
+async fn execute(
+    server: &Arc<ServerState>,
+    head: &RequestHead,
+    endpoint: Result<&Endpoint>,
+    body: Body,
+) -> Outcome {
+    match head.headers.contains_key(TRACE) {
+        true => trace(server, head, endpoint, body).boxed().await,
+        false => run(server, head, endpoint, body).await,
+    }
+}
+
+fn fail(server: &ServerState, head: &RequestHead, mut failure: Failure) -> Response {
+    server.node.stop_if_damaged(&failure.error);
+    // A host does not reveal its bucket's name, which may be all that protects the keys.
+    if let (Some(site), Error::NotFound { what: Missing::Bucket, .. }) =
+        (&head.site, &failure.error)
+    {
+        failure.error = Error::not_found(Missing::App, &site.request.base);
+    }
+    with_applied(error_response(head, &failure), ErrorCode::of(&failure.error).applied())
+}

@@ -1,0 +1,127 @@
+//! Keeps apps apart in browsers: CORS, cross-site request forgery, and the sandbox under `/~`.
+
+use axum::response::Response;
+use http::header::{
+    ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
+    ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE,
+    ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD, CACHE_CONTROL,
+    CONTENT_SECURITY_POLICY, COOKIE, HOST, ORIGIN, SET_COOKIE, VARY, X_CONTENT_TYPE_OPTIONS,
+};
+use http::{HeaderMap, HeaderName, HeaderValue, Method};
+
+use super::call::{read_app, site};
+use crate::error::{Error, Result};
+use crate::http::request::head::RequestHead;
+use crate::http::response;
+use crate::http::server::state::ServerState;
+
+const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+/// Gives a page an origin of its own, without cookies and storage.
+const SANDBOX: HeaderValue = HeaderValue::from_static("sandbox allow-scripts allow-forms");
+
+/// The relation between the sender of a request and the app.
+pub(super) enum Access {
+    /// A page of the app, or no browser.
+    Own,
+    /// An origin in `origins`.
+    Listed(HeaderValue),
+    /// Any origin, without cookies: under `/~`, or by `origins = ["*"]`.
+    Anonymous,
+    /// Another site. It may link to the app, but neither write nor read.
+    Foreign,
+}
+
+impl Access {
+    pub(super) async fn of(server: &ServerState, head: &RequestHead) -> Result<Self> {
+        let (site, origin) = (site(head)?, head.headers.get(ORIGIN));
+        if !site.is_on_host() {
+            return Ok(Access::Anonymous);
+        }
+        // The scheme is not compared: behind a proxy, the node may not know it.
+        let origin_host =
+            head.header(&ORIGIN).and_then(|origin| origin.split_once("://")).map(|(_, host)| host);
+        let is_own = match head.header(&FETCH_SITE) {
+            Some(relation) => matches!(relation, "same-origin" | "none"),
+            None => {
+                origin.is_none()
+                    || origin_host
+                        .zip(head.header(&HOST))
+                        .is_some_and(|(a, b)| a.eq_ignore_ascii_case(b))
+            }
+        };
+        let Some(origin) = origin.filter(|_| !is_own) else {
+            return Ok(if is_own { Access::Own } else { Access::Foreign });
+        };
+        let (app, _) = read_app(server, site).await?;
+        Ok(if app.origins.iter().any(|listed| listed != "*" && listed == origin) {
+            Access::Listed(origin.clone())
+        } else if app.origins.iter().any(|listed| listed == "*") {
+            Access::Anonymous
+        } else {
+            Access::Foreign
+        })
+    }
+
+    /// Rejects a forged request, and removes cookies that the app must not see.
+    pub(super) fn admit(&self, head: &mut RequestHead, is_safe: bool) -> Result<()> {
+        match self {
+            Access::Foreign if !is_safe || is_preflight(head) => Err(Error::Forbidden(
+                "a cross-site request was rejected: list its origin under `origins` in app.toml"
+                    .to_owned(),
+            )),
+            Access::Anonymous => {
+                head.headers.remove(COOKIE);
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Adds the headers that every response of an app has.
+    pub(super) fn add_headers(&self, head: &RequestHead, headers: &mut HeaderMap) {
+        headers.entry(CACHE_CONTROL).or_insert(HeaderValue::from_static("no-store"));
+        headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+        let is_on_host = head.site.as_ref().is_some_and(|site| site.is_on_host());
+        if is_on_host {
+            headers.append(VARY, HeaderValue::from_static("Origin"));
+        } else {
+            // Appended: browsers enforce each policy, so the app's own cannot lift it.
+            headers.append(CONTENT_SECURITY_POLICY, SANDBOX);
+        }
+        match self {
+            Access::Listed(origin) => {
+                // With credentials, `*` is no wildcard.
+                let names: Vec<_> = headers.keys().map(HeaderName::as_str).collect();
+                let exposed = HeaderValue::try_from(names.join(", "));
+                headers.extend(exposed.map(|names| (ACCESS_CONTROL_EXPOSE_HEADERS, names)));
+                headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone());
+                headers.insert(ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
+            }
+            Access::Anonymous => {
+                headers.remove(SET_COOKIE);
+                response::add_common_headers(headers);
+            }
+            Access::Own | Access::Foreign => {}
+        }
+    }
+}
+
+pub(super) fn is_preflight(head: &RequestHead) -> bool {
+    head.method == Method::OPTIONS && head.headers.contains_key(ACCESS_CONTROL_REQUEST_METHOD)
+}
+
+/// Allows the method and headers that an admitted origin asks for.
+pub(super) fn preflight(head: &RequestHead) -> Response {
+    let mut response = response::preflight();
+    let pairs = [
+        (ACCESS_CONTROL_REQUEST_METHOD, ACCESS_CONTROL_ALLOW_METHODS),
+        (ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_ALLOW_HEADERS),
+    ];
+    let echoed = pairs
+        .into_iter()
+        .filter_map(|(asked, allowed)| Some((allowed, head.headers.get(asked)?.clone())));
+    response.headers_mut().extend(echoed);
+    // Shorter than for the API, because a push may change `origins`.
+    response.headers_mut().insert(ACCESS_CONTROL_MAX_AGE, HeaderValue::from_static("600"));
+    response
+}

@@ -1,0 +1,127 @@
+//! The endpoints that manage apps, secrets and hosts.
+
+use futures::FutureExt;
+use http::Method;
+
+use super::model::{
+    BYTES, DEFAULT, Endpoint, JSON, LINES, Media, Needs, OWNER, Runs, TEXT, json, media,
+};
+use crate::api::ErrorCode::{BucketNotFound, PreconditionFailed};
+use crate::api::app::{AppInfo, AppPush, BindHost, HostInfo, PUSH_BYTES_MAX, Pushed};
+use crate::api::parameters::{FORMAT, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL, IF_APP_VERSION, IF_NO_APP};
+use crate::api::{paths, schema};
+use crate::http::handlers::{hosts, push, secrets};
+use crate::http::request::body::BodyLimit;
+use crate::kv::limits::SECRET_BYTES_MAX;
+
+const READ: Endpoint = Endpoint {
+    path: "/-/buckets/{bucket}/app",
+    needs: OWNER,
+    runs: Runs::Replica,
+    metric: "push",
+    ..DEFAULT
+};
+const WRITE: Endpoint = Endpoint {
+    method: Method::PUT,
+    parameters: &[IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
+    needs_apps: true,
+    runs: Runs::Leader,
+    ..READ
+};
+const SECRET: Endpoint =
+    Endpoint { path: "/-/buckets/{bucket}/secrets/{secret}", metric: "secret", ..WRITE };
+const HOST: Endpoint = Endpoint {
+    path: "/-/hosts/{host}",
+    parameters: &[],
+    needs: Needs::Admin,
+    metric: "host",
+    ..WRITE
+};
+
+pub(super) const ENDPOINTS: &[Endpoint] = &[
+    Endpoint {
+        id: "pushApp",
+        summary: "Replace the scripts, files and settings of the app in one transaction",
+        parameters: &[IF_APP_VERSION, IF_NO_APP, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
+        body: &[media(JSON, "AppPush", schema::nullable::<AppPush>)],
+        limit: BodyLimit::fixed("a push", PUSH_BYTES_MAX),
+        returns: &[json::<Pushed>("Pushed")],
+        headers: &["ETag"],
+        errors: &[PreconditionFailed],
+        audit: Some("push an app"),
+        handler: |server, head, body| push::push(server, head, body).boxed(),
+        ..WRITE
+    },
+    Endpoint {
+        id: "getApp",
+        summary: "Get the settings of the app, and the hashes of its scripts and files",
+        returns: &[json::<AppInfo>("App")],
+        headers: &["ETag"],
+        handler: |server, head, _| push::describe(server, head).boxed(),
+        ..READ
+    },
+    Endpoint {
+        id: "getAppFile",
+        summary: "Get the content of a static file",
+        path: "/-/buckets/{bucket}/app/files/{file}",
+        returns: &[Media { kind: "application/octet-stream", ..BYTES }],
+        handler: |server, head, _| push::read_file(server, head).boxed(),
+        ..READ
+    },
+    // Before the path of a secret, which would match too.
+    Endpoint {
+        id: "listSecrets",
+        summary: "List the names of the secrets",
+        path: "/-/buckets/{bucket}/secrets/",
+        parameters: &[FORMAT],
+        returns: &[TEXT, json::<Vec<String>>("Names"), LINES],
+        metric: "secret",
+        handler: |server, head, _| secrets::list(server, head).boxed(),
+        ..READ
+    },
+    Endpoint {
+        id: "setSecret",
+        summary: "Set a secret to the body",
+        body: &[BYTES],
+        limit: BodyLimit::fixed("a secret", SECRET_BYTES_MAX),
+        audit: Some("set a secret"),
+        handler: |server, head, body| secrets::change(server, head, body).boxed(),
+        ..SECRET
+    },
+    Endpoint {
+        id: "deleteSecret",
+        summary: "Delete a secret",
+        method: Method::DELETE,
+        audit: Some("delete a secret"),
+        handler: |server, head, body| secrets::change(server, head, body).boxed(),
+        ..SECRET
+    },
+    Endpoint {
+        id: "listHosts",
+        summary: "List the bound hosts",
+        path: paths::HOSTS,
+        parameters: &[FORMAT],
+        needs: Needs::Admin,
+        returns: &[TEXT, json::<Vec<HostInfo>>("Hosts"), LINES],
+        metric: "host",
+        handler: |server, head, _| hosts::list(server, head).boxed(),
+        ..READ
+    },
+    Endpoint {
+        id: "bindHost",
+        summary: "Serve a bucket's app at a host",
+        body: &[json::<BindHost>("BindHost")],
+        errors: &[BucketNotFound],
+        audit: Some("bind a host"),
+        handler: |server, head, body| hosts::bind(server, head, body).boxed(),
+        ..HOST
+    },
+    Endpoint {
+        id: "removeHost",
+        summary: "Remove a host, which then serves the data API",
+        method: Method::DELETE,
+        audit: Some("remove a host"),
+        handler: |server, head, _| hosts::remove(server, head).boxed(),
+        ..HOST
+    },
+];

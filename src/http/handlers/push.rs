@@ -1,0 +1,185 @@
+//! Pushes an app, and reads it back.
+
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use http::header::{ETAG, IF_MATCH, IF_NONE_MATCH};
+use http::{HeaderValue, StatusCode};
+use sha2::{Digest, Sha256};
+
+use super::owner::{check_owner, read_as_owner};
+use super::scripts::with_compiler;
+use crate::api::app::{AppPush, MESSAGE_BYTES_MAX, PushedFile, PushedScript};
+use crate::error::{Error, Missing, Result};
+use crate::http::request::body::RequestBody;
+use crate::http::request::head::{RequestHead, placeholder};
+use crate::http::request::text::without_bom;
+use crate::http::response::etag::parse_version;
+use crate::http::response::{self, Outcome, from_result, respond};
+use crate::http::server::state::ServerState;
+use crate::kv::limits::FILE_BYTES_MAX;
+use crate::kv::push::{self, Content, Push};
+use crate::kv::record::is_media_type;
+use crate::kv::{File, FilePath, Operation, ScriptName};
+use crate::mutant::{self, Mutant};
+use crate::script;
+
+const BINARY: &str = "application/octet-stream";
+
+/// The content of a file, and its media type.
+type TypedContent = (Content<Bytes>, Option<String>);
+
+/// `PUT /-/buckets/BUCKET/app`.
+pub(crate) async fn push(
+    server: &ServerState,
+    head: &RequestHead,
+    body: &mut RequestBody,
+) -> Outcome {
+    let replaces = parse_condition(head)?;
+    // Compiling is expensive, so not everybody may cause it.
+    check_owner(server, head).await?;
+    let body = body.read().await?;
+    let text = body.clone();
+    let push = with_compiler(move || parse(&text, replaces)).await?;
+    if mutant::is(Mutant::PushInTwoEntries)
+        && let Some((name, Content { data: Some(source), .. })) = push.scripts.last_key_value()
+    {
+        let (name, source, mode) = (name.clone(), source.clone(), Default::default());
+        server.execute(head, &body, Operation::PutScript { name, source, mode }).await?;
+    }
+    from_result(server.execute(head, &body, Operation::Push(Box::new(push))).await)
+}
+
+/// The version that the app must have; 0 if there must be none.
+fn parse_condition(head: &RequestHead) -> Result<Option<u64>> {
+    match (&head.header_texts(&IF_MATCH)?[..], &head.header_texts(&IF_NONE_MATCH)?[..]) {
+        ([], []) => Ok(None),
+        ([], ["*"]) => Ok(Some(0)),
+        // A tag that no app has must not stand for "no app".
+        ([tag], []) if *tag != "*" => {
+            Ok(Some(Some(parse_version(tag)?).filter(|own| *own > 0).unwrap_or(u64::MAX)))
+        }
+        _ => Err(Error::invalid(
+            "a push takes one condition: `If-Match: \"VERSION\"` or `If-None-Match: *`",
+        )),
+    }
+}
+
+fn parse(body: &[u8], replaces: Option<u64>) -> Result<Push> {
+    let sent: AppPush = serde_json::from_slice(without_bom(body))
+        .map_err(|e| Error::invalid(format!("the push is not valid: {e}")))?;
+    if sent.message.len() > MESSAGE_BYTES_MAX {
+        return Err(Error::TooLarge {
+            limit: "the message of a push",
+            max: MESSAGE_BYTES_MAX as u64,
+        });
+    }
+    let (mut scripts, mut files) = (BTreeMap::new(), BTreeMap::new());
+    for (name, script) in sent.scripts {
+        let (name, content) =
+            parse_script(&name, script).map_err(|error| about("script", &name, &error))?;
+        scripts.insert(name, content);
+    }
+    for (path, file) in sent.files {
+        let (parsed, file) =
+            parse_file(&path, file).map_err(|error| about("file", &path, &error))?;
+        if files.insert(parsed, file).is_some() {
+            return Err(about(
+                "file",
+                &path,
+                &Error::invalid("another path differs only in its Unicode form"),
+            ));
+        }
+    }
+    Ok(Push { config: sent.config, scripts, files, message: sent.message, replaces })
+}
+
+fn about(kind: &str, name: &str, error: &Error) -> Error {
+    let subject = format!("{kind} `{}`", name.chars().take(200).collect::<String>().escape_debug());
+    // The compiler names the script itself.
+    let text = Some(error.to_string())
+        .filter(|text| text.starts_with(&subject))
+        .unwrap_or(format!("{subject}: {error}"));
+    if matches!(error, Error::TooLarge { .. }) {
+        Error::Oversized(text)
+    } else {
+        Error::Invalid(text)
+    }
+}
+
+fn parse_script(
+    name: &str,
+    PushedScript { source, sha256 }: PushedScript,
+) -> Result<(ScriptName, Content<String>)> {
+    let name = ScriptName::parse(name)?;
+    source.iter().try_for_each(|source| script::check(&name, source))?;
+    Ok((name, content(source, sha256, "source")?))
+}
+
+fn parse_file(path: &str, file: PushedFile) -> Result<(FilePath, TypedContent)> {
+    let data = file.base64.map(|text| BASE64_STANDARD.decode(text)).transpose();
+    let data = data.map_err(|e| Error::invalid(format!("`base64`: {e}")))?.map(Bytes::from);
+    if data.as_ref().is_some_and(|data| data.len() > FILE_BYTES_MAX) {
+        return Err(Error::TooLarge { limit: "a file", max: FILE_BYTES_MAX as u64 });
+    }
+    if file.content_type.as_deref().is_some_and(|text| !is_media_type(text)) {
+        return Err(Error::invalid("`type` is a media type, such as text/html"));
+    }
+    let content_type = file.content_type.or_else(|| Some(guess_type(path, data.as_ref()?)));
+    Ok((FilePath::parse(path)?, (content(data, file.sha256, "base64")?, content_type)))
+}
+
+/// Names the charset only for UTF-8: a page in another encoding declares its own.
+fn guess_type(path: &str, content: &[u8]) -> String {
+    let is_text = std::str::from_utf8(content).is_ok_and(|text| !text.contains('\0'));
+    match mime_guess::from_path(path).first_raw().unwrap_or(if is_text {
+        "text/plain"
+    } else {
+        BINARY
+    }) {
+        media if is_text && media.starts_with("text/") => format!("{media}; charset=utf-8"),
+        media => media.to_owned(),
+    }
+}
+
+fn content<T: AsRef<[u8]>>(
+    data: Option<T>,
+    sha256: Option<String>,
+    field: &str,
+) -> Result<Content<T>> {
+    let sha256 = match (&data, sha256) {
+        (Some(data), None) => Some(Sha256::digest(data).into()),
+        (None, Some(text)) => hex::decode(text).ok().and_then(|bytes| bytes.try_into().ok()),
+        _ => None,
+    };
+    let sha256 = sha256.ok_or_else(|| {
+        Error::invalid(format!("send either `{field}`, or `sha256` as 64 hex digits"))
+    })?;
+    Ok(Content { sha256, data })
+}
+
+/// `GET /-/buckets/BUCKET/app`.
+pub(crate) async fn describe(server: &ServerState, head: &RequestHead) -> Outcome {
+    let bucket = head.bucket()?;
+    read_as_owner(server, head, |txn| {
+        let app =
+            push::describe(txn)?.ok_or_else(|| Error::not_found(Missing::App, bucket.as_str()))?;
+        let mut response = response::json(&app)?;
+        response.headers_mut().insert(ETAG, response::etag(app.version)?);
+        Ok(response)
+    })
+    .await
+}
+
+/// `GET /-/buckets/BUCKET/app/files/PATH`. Its own media type would let a page run at the origin of the API.
+pub(crate) async fn read_file(server: &ServerState, head: &RequestHead) -> Outcome {
+    let path = FilePath::parse(placeholder(&head.args.name)?)?;
+    read_as_owner(server, head, |txn| {
+        let file = File::read(txn, path.as_str())?
+            .ok_or_else(|| Error::not_found(Missing::File, path.as_str()))?;
+        Ok(respond(StatusCode::OK, HeaderValue::from_static(BINARY), file.content))
+    })
+    .await
+}

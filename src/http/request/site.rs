@@ -1,0 +1,98 @@
+//! Finds the app that a request is for: by its bound host, or by a path under `/~BUCKET`.
+
+use http::header::HOST;
+use http::{HeaderName, HeaderValue, Uri};
+
+use super::path::bucket_name;
+use super::query::Query;
+use crate::error::{Error, Missing, Result};
+use crate::kv::{BucketId, BucketName, Get, HostName, hosts};
+use crate::script::AppRequest;
+
+/// Carries a [`Site`] to the leader, as `BASE` or `BASE BUCKET_ID`. Only the first node looks at hosts and proxies.
+pub(crate) const SITE: HeaderName = HeaderName::from_static("x-kvdb-site");
+
+/// The app of a request.
+#[derive(Clone, Debug)]
+pub(crate) struct Site {
+    pub(crate) bucket: BucketName,
+    /// The raw path within the app; empty if the slash after the bucket is missing.
+    pub(crate) path: String,
+    pub(crate) request: AppRequest,
+    /// The parameters. They are moved here from the head, so that the node interprets none.
+    pub(crate) query: Query,
+}
+
+impl Site {
+    /// Parses a path under `/~`. `origin` is called only for one.
+    pub(crate) fn of_path(path: &str, origin: impl FnOnce() -> String) -> Option<Result<Self>> {
+        let rest = ["/~", "/%7E", "/%7e"].iter().find_map(|start| path.strip_prefix(start))?;
+        let (name, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        Some(
+            bucket_name(name)
+                .map(|bucket| Site::new(format!("{}/~{bucket}", origin()), bucket, path, None)),
+        )
+    }
+
+    /// Looks up the host of a request.
+    pub(crate) fn of_host(
+        state: &impl Get,
+        host: &HostName,
+        path: &str,
+        origin: impl FnOnce() -> String,
+    ) -> Option<Result<Self>> {
+        let binding = hosts::find(state, host).transpose()?;
+        Some(binding.and_then(|binding| {
+            let base = origin();
+            let bucket = binding.name.ok_or_else(|| Error::not_found(Missing::App, &base))?;
+            match path.starts_with('/') {
+                true => Ok(Site::new(base, bucket, path, Some(binding.id))),
+                false => Err(Error::not_found(Missing::Path, path)),
+            }
+        }))
+    }
+
+    fn new(base: String, bucket: BucketName, path: &str, bound_to: Option<BucketId>) -> Self {
+        let request = AppRequest { base, query: String::new(), bound_to };
+        Site { bucket, path: path.to_owned(), request, query: Query::default() }
+    }
+
+    pub(crate) fn is_on_host(&self) -> bool {
+        self.request.bound_to.is_some()
+    }
+
+    /// The value of [`SITE`].
+    pub(crate) fn to_header(&self) -> Result<HeaderValue> {
+        let id = self.request.bound_to.map(|id| format!(" {}", id.0)).unwrap_or_default();
+        HeaderValue::try_from(self.request.base.clone() + &id)
+            .map_err(|e| Error::Internal(format!("site: {e}")))
+    }
+
+    /// Takes over what the first node has found.
+    pub(crate) fn with_header(mut self, header: &str) -> Self {
+        let (base, id) = header.split_once(' ').unwrap_or((header, ""));
+        (self.request.base, self.request.bound_to) =
+            (base.to_owned(), id.parse().ok().map(BucketId));
+        self
+    }
+}
+
+/// Joins a scheme with the `Host` of a request. Apps put this into links, so it keeps only a name and a port.
+pub(crate) fn origin_of(scheme: &str, headers: &http::HeaderMap) -> Option<String> {
+    let sent = headers.get(HOST)?.to_str().ok()?.to_ascii_lowercase();
+    let end = if sent.starts_with('[') {
+        sent.find(']')? + 1
+    } else {
+        sent.find(':').unwrap_or(sent.len())
+    };
+    let (name, port) = sent.split_at(end);
+    let is_legal = |c: char| c.is_ascii_alphanumeric() || "-_.[:]".contains(c);
+    let port = port.strip_prefix(':').and_then(|port| port.parse::<u16>().ok());
+    let port = port.map(|port| format!(":{port}")).unwrap_or_default();
+    (!name.is_empty() && name.chars().all(is_legal)).then(|| format!("{scheme}://{name}{port}"))
+}
+
+/// The host of a node's URL, if it could be bound.
+pub(crate) fn host_of_url(url: &str) -> Option<HostName> {
+    HostName::of_header(url.parse::<Uri>().ok()?.host()?)
+}

@@ -1,0 +1,66 @@
+//! Runs a request whose endpoint is known: limits its body, and traces it if asked to.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use http::{HeaderName, HeaderValue};
+
+use super::dispatch;
+use super::endpoints::model::Endpoint;
+use super::request::body::RequestBody;
+use super::request::encoding::Encoding;
+use super::request::head::RequestHead;
+use super::response::Outcome;
+use super::response::failure::unknown_encoding_response;
+use super::server::state::ServerState;
+use crate::api::paths;
+use crate::error::Result;
+use crate::executor::Trace;
+
+pub(super) const TRACE: HeaderName = HeaderName::from_static(paths::TRACE);
+const SERVER_TIMING: HeaderName = HeaderName::from_static("server-timing");
+
+/// Runs a request, and says in the answer how long each stage of it took.
+pub(super) async fn trace(
+    server: &Arc<ServerState>,
+    head: &RequestHead,
+    endpoint: Result<&Endpoint>,
+    body: Body,
+) -> Outcome {
+    let trace = Trace::begin();
+    let mut response = trace.clone().follow(run(server, head, endpoint, body)).await?;
+    // The leader has traced what another node handed on.
+    if !response.headers().contains_key(SERVER_TIMING) {
+        let stage =
+            |(name, took): (_, Duration)| format!("{name};dur={:.3}", took.as_secs_f64() * 1e3);
+        let stages: Vec<_> = trace.stages().into_iter().map(stage).collect();
+        if let Ok(stages) = HeaderValue::from_str(&stages.join(", ")) {
+            response.headers_mut().insert(SERVER_TIMING, stages);
+        }
+    }
+    Ok(response)
+}
+
+pub(super) async fn run(
+    server: &Arc<ServerState>,
+    head: &RequestHead,
+    endpoint: Result<&Endpoint>,
+    body: Body,
+) -> Outcome {
+    let encoding = endpoint
+        .as_ref()
+        .map_or(Encoding::Plain, |own| Encoding::of(head, own.limit.is_verbatim, &body));
+    let mut body = RequestBody::new(head, body, encoding, server.admission.clone());
+    let outcome = match endpoint {
+        Ok(_) if encoding == Encoding::Unknown => Ok(unknown_encoding_response(head)),
+        Ok(endpoint) => {
+            body.limit_to(endpoint.limit, server.value_bytes_max);
+            dispatch::dispatch(server, head, &mut body, endpoint).await
+        }
+        Err(error) => Err(error.into()),
+    };
+    let outcome = outcome.map(|response| server.admission.count_answer(response));
+    body.drain().await;
+    outcome
+}

@@ -1,0 +1,136 @@
+//! The settings of an app: `app.toml`.
+
+use std::collections::BTreeMap;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::record::ScriptMode;
+use crate::error::{Error, Result};
+
+/// Maximum entries of a list, and maximum bytes of each: every request decodes them.
+const ENTRIES_MAX: usize = 100;
+const ENTRY_BYTES_MAX: usize = 256;
+
+/// The settings of an app, as in `app.toml`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct AppConfig {
+    /// The private script that handles requests.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub main: Option<String>,
+    /// The file that replaces a 404 to a GET that accepts HTML.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fallback: Option<String>,
+    /// Path prefixes of files that may be cached for a year.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub immutable: Vec<String>,
+    /// Path prefixes under which GET may write.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub get_writes: Vec<String>,
+    /// Other origins that may call a bound host; `*` allows all, without cookies.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub origins: Vec<String>,
+    /// The scripts that are public at `/BUCKET/scripts/NAME`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub callable: BTreeMap<String, Callable>,
+}
+
+/// The mode of a public script.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Callable {
+    /// The permissions that it runs with.
+    pub run_as: RunAs,
+    /// True if it cannot write.
+    pub readonly: bool,
+}
+
+/// The permissions of a public script.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum RunAs {
+    /// Those of its caller.
+    #[default]
+    Caller,
+    /// Those of the bucket's owner.
+    Owner,
+}
+
+impl From<Callable> for ScriptMode {
+    fn from(Callable { run_as, readonly }: Callable) -> Self {
+        ScriptMode { readonly, as_owner: run_as == RunAs::Owner }
+    }
+}
+
+impl From<ScriptMode> for Callable {
+    fn from(ScriptMode { readonly, as_owner }: ScriptMode) -> Self {
+        Callable { run_as: if as_owner { RunAs::Owner } else { RunAs::Caller }, readonly }
+    }
+}
+
+impl AppConfig {
+    /// Checks the settings against the scripts and files of a push.
+    pub fn check(
+        &self,
+        has_script: impl Fn(&str) -> bool,
+        has_file: impl Fn(&str) -> bool,
+    ) -> Result<()> {
+        let invalid = |text: String| Err(Error::invalid(format!("app.toml: {text}")));
+        let scripts = self.main.iter().map(|name| ("main", name));
+        for (field, name) in scripts.chain(self.callable.keys().map(|name| ("callable", name))) {
+            if !has_script(name) {
+                return invalid(format!(
+                    "`{field}` names {name:?}, which is no script of the app: write the path below scripts/, without \
+                     the extension"
+                ));
+            }
+        }
+        if let Some(main) = self.main.as_ref().filter(|main| self.callable.contains_key(*main)) {
+            return invalid(format!("`main` must be private: remove {main:?} from [callable]"));
+        }
+        if let Some(path) = self.fallback.as_ref().filter(|path| !has_file(path)) {
+            return invalid(format!(
+                "`fallback` names {path:?}, which is no file of the app: write the path below public/"
+            ));
+        }
+        let prefix =
+            (is_prefix as fn(&str) -> bool, "a path prefix as in a URL, such as \"/assets/\"");
+        let origin = (
+            is_origin as fn(&str) -> bool,
+            "\"*\" or an origin in lower case, such as \"https://example.com\"",
+        );
+        for (field, entries, (is_valid, wanted)) in [
+            ("immutable", &self.immutable, prefix),
+            ("get_writes", &self.get_writes, prefix),
+            ("origins", &self.origins, origin),
+        ] {
+            if entries.len() > ENTRIES_MAX
+                || entries.iter().any(|entry| entry.len() > ENTRY_BYTES_MAX)
+            {
+                return invalid(format!(
+                    "`{field}` has at most {ENTRIES_MAX} entries of {ENTRY_BYTES_MAX} bytes"
+                ));
+            }
+            if let Some(entry) = entries.iter().find(|entry| !is_valid(entry)) {
+                return invalid(format!("{entry:?} in `{field}` is not {wanted}"));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn is_prefix(text: &str) -> bool {
+    text.starts_with('/')
+        && text.bytes().all(|byte| byte.is_ascii_graphic() && !b"*?#".contains(&byte))
+}
+
+/// Accepts only what a browser can send as `Origin`: any other entry would never match.
+fn is_origin(text: &str) -> bool {
+    let Some((scheme, host)) = text.split_once("://") else { return text == "*" };
+    let is_legal = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || ".-_:[]".contains(c);
+    let has_default_port =
+        matches!((scheme, host.rsplit(':').next()), ("http", Some("80")) | ("https", Some("443")));
+    [scheme, host].iter().all(|part| !part.is_empty() && part.chars().all(is_legal))
+        && !has_default_port
+}
