@@ -27,6 +27,8 @@ examples=deploy/examples
 order=(hello print redirect status header exit set get incr delete list scope counter rate_limiter job_queue
     session_store leaderboard shopping_cart feature_flags url_shortener lock inventory_transfer)
 bucket=demo
+app=board
+app_url=""
 admin_key='admin'
 # Only KVdb's own log lines: libraries repeat a warning while a node is down.
 filter=error,kvdb=info
@@ -248,6 +250,14 @@ prepare_bucket() {
     call -X PUT -d '3' "$(url 1)/$bucket/stock:west:apple"
 }
 
+# Pushes the example app, and binds its host. Sets `app_url`.
+push_app() {
+    local kvdb=("$bin" --url "$(url 1)" ${ca:+--ca "$ca"} --key owner --admin-key "$admin_key")
+    call -d "id=$app&secret_key=owner&write_key=writer&read_key=reader" "$(url 1)/"
+    "${kvdb[@]}" push "$app" "$examples/$app" --yes && "${kvdb[@]}" host add "$app.localhost" "$app" || return
+    app_url="$scheme://$app.localhost:$((client_base + 1))/"
+}
+
 run_example() {
     local query
     query=$(note "$2" try)
@@ -338,6 +348,8 @@ up() {
             show_answer "$n" "$name"
         done
     done
+    heading "the app $examples/$app"
+    push_app || say "the app was not pushed; everything else works"
     how_to_use
     while for n in "${nodes[@]}"; do runs "$n" && break; done; do
         sleep 1 &
@@ -351,6 +363,7 @@ how_to_use() {
     heading "the cluster is running; Ctrl-C stops it"
     print_status
     if [ -n "$ca" ]; then curl="curl --cacert $ca"; fi
+    if [ -n "$app_url" ]; then printf '\n  Open %s in a browser: a page with login and live updates.\n' "$app_url"; fi
     cat <<EOF
 
   $curl -L '$(url 1)/$bucket/scripts/hello?name=you'     run a script, on any node
@@ -454,6 +467,18 @@ check_examples() {
     done
 }
 
+check_app() {
+    local n
+    push_app || die "the app was not pushed"
+    for n in "${nodes[@]}"; do
+        # A linearizable read first: the node then knows the host too.
+        call "$(url "$n")/~$app/"
+        expect "n$n the page" 200 '*<title>Board*'
+        call -H "Host: $app.localhost" -d "name=user$n&password=smoke-test" "$(url "$n")/api/register"
+        expect "n$n a new account" 200 "*user$n*"
+    done
+}
+
 # Checks that a key works through a follower's redirect, and that a call without one gets no more rights.
 check_authority() {
     local n
@@ -551,6 +576,8 @@ smoke() {
     check_examples
     heading "smoke: calls with and without a key"
     check_authority
+    heading "smoke: the example app"
+    check_app
     heading "smoke: kill -9 of the leader"
     check_failover
     heading "smoke: the killed node comes back"

@@ -1,0 +1,45 @@
+-- A shared board of notes, which every signed-in page follows live.
+local accounts = require("./accounts")
+
+local NOTES_MAX = 200
+local TEXT_MAX = 280
+
+kvdb.serve({
+	["POST /api/register"] = accounts.register,
+	["POST /api/login"] = accounts.login,
+	["POST /api/logout"] = accounts.logout,
+
+	["GET /api/me"] = function()
+		return { name = accounts.user() }
+	end,
+
+	["GET /api/live"] = function()
+		accounts.user()
+		kvdb.watch(kvdb.key("note", ""))
+	end,
+
+	["POST /api/notes"] = function()
+		local author, text = accounts.user(), kvdb.var.text or ""
+		if not string.find(text, "%S") or (utf8.len(text) or math.huge) > TEXT_MAX then
+			kvdb.respond(422, { error = `A note has 1 to {TEXT_MAX} characters.` })
+		end
+		local _, id = kvdb.incr("last-note")
+		local note = { id = id, author = author, text = text, time = kvdb.now() }
+		kvdb.json.set(kvdb.key("note", id), note)
+		if id > NOTES_MAX then
+			kvdb.delete(kvdb.key("note", id - NOTES_MAX))
+		end
+		kvdb.respond(201, note)
+	end,
+
+	["DELETE /api/notes/:id"] = function(p: { id: string })
+		local user, id = accounts.user(), #p.id < 16 and string.match(p.id, "^%d+$")
+		local key = kvdb.key("note", id and tonumber(id) or 0)
+		local note = kvdb.json.get(key) or kvdb.respond(404, { error = "That note is gone." })
+		if note.author ~= user then
+			kvdb.respond(403, { error = "Only its author can remove a note." })
+		end
+		kvdb.delete(key)
+		kvdb.respond(204)
+	end,
+})
