@@ -21,7 +21,7 @@ impl Bucket {
     #[must_use]
     pub fn of(workload: &str) -> Self {
         let mut bucket = Bucket::default();
-        if workload == "bank" {
+        if matches!(workload, "bank" | "app") {
             for account in 0..ACCOUNTS {
                 bucket.put(account_key(account), BALANCE.to_string(), 0);
             }

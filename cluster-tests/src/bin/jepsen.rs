@@ -252,7 +252,15 @@ impl RunArgs {
         if let Some(name) = unknown {
             return Err(format!("no workload `{name}`; there are {}", all.join(", ")));
         }
-        let workloads = if self.workloads.is_empty() { all } else { self.workloads.clone() };
+        let mut workloads = if self.workloads.is_empty() { all } else { self.workloads.clone() };
+        if matches!(self.knobs, Knobs::Mixed) {
+            if self.workloads.iter().any(|name| name == "app") {
+                return Err(
+                    "the workload `app` needs a cluster version that no release has".to_owned()
+                );
+            }
+            workloads.retain(|name| name != "app");
+        }
         let kinds = nemesis::named(&self.faults)?;
         let time = Duration::from_secs(self.minutes * 60);
         let (nodes, histories, knobs) = (self.nodes, self.histories, self.knobs);

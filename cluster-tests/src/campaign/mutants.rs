@@ -55,6 +55,7 @@ const MUTANTS: &[MutantRow] = &[
     ("no-tick", "expiry", "kill-leader", "expiry linearizable certificate"),
     ("min-revision-ignored", "stale", "partition-minority kill-one", "stale"),
     ("age-zero", "stale", "partition-minority partition-leader", "stale"),
+    ("push-in-two-entries", "app", "", "certificate answers"),
     ("lying-fsync", "set append list", "power-all", "set durability append serializable certificate start"),
 ];
 
@@ -162,6 +163,10 @@ fn finder((_, _, _, checkers): &MutantRow, run: &Run) -> Option<String> {
         .map(|verdict| format!("{} ({})", verdict.checker, verdict.workload))
         .or_else(|| panicked.then(|| "a panic of the node".to_owned()))
         .or_else(|| trouble(STALE).then(|| "members".to_owned()))
+        .or_else(|| {
+            (among(checkers, "answers") && trouble("unexpected: 418"))
+                .then(|| "a mixture".to_owned())
+        })
         .or_else(|| refused.then(|| "nodes that refuse to start".to_owned()))
 }
 
@@ -180,6 +185,9 @@ mod tests {
             |line: &str| Some(line.trim().split_once(" = \"")?.1.strip_suffix("\",")?.to_owned());
         let mut planted: Vec<String> = source.lines().filter_map(arm).collect();
         planted.retain(|name| crate::operations::MUTANTS.iter().all(|row| row.0 != name));
+        let makefile = std::fs::read_to_string(checkout.join("Makefile")).unwrap();
+        // `make app-bugs` has these, with the test that finds each.
+        planted.retain(|name| is_known(name) || !makefile.contains(&format!("{name}=")));
         assert!(planted.len() > 20, "{planted:?}");
         for mutant in planted.iter().map(String::as_str).chain([LYING_FSYNC]) {
             assert!(MUTANTS.iter().any(|row| row.0 == mutant), "`{mutant}` is not hunted");

@@ -2,7 +2,7 @@
 //!
 //! A seed draws a set-up and a sequence of [`Step`]s. One client records each write that the cluster acknowledges
 //! (`record.rs`). After each step, everything that KVdb claims about its backup is compared with that record
-//! (`oracle.rs`). The campaign uses only commands that 0.2 has too, so it can be pointed at that release.
+//! (`oracle.rs`). Apart from pushes, the campaign uses only what 0.2 has too, so it can be pointed at that release.
 
 mod oracle;
 mod plan;

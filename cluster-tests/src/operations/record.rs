@@ -6,6 +6,8 @@ use std::time::UNIX_EPOCH;
 
 /// The key that each write sets to its own number.
 pub(super) const LAST: &str = "last";
+/// Stands for the app, which a write of this key pushes instead. Its value is the number of the write.
+pub(super) const RELEASE: &str = "release";
 
 /// A rule of the campaign.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,10 +118,16 @@ impl Record {
 
     /// Returns the write after which the bucket had exactly this state.
     pub(super) fn identify(&self, found: &State) -> Checked<u64> {
-        let number = found.get(LAST).and_then(|last| last.parse().ok()).unwrap_or(0);
+        let number = [LAST, RELEASE]
+            .iter()
+            .filter_map(|key| found.get(*key)?.parse().ok())
+            .max()
+            .unwrap_or(0);
         let mut values = BTreeMap::new();
         for (number, write) in self.lineage(number) {
-            values.entry(LAST).or_insert_with(|| Some(number.to_string()));
+            if write.key != RELEASE {
+                values.entry(LAST).or_insert_with(|| Some(number.to_string()));
+            }
             values.entry(&write.key).or_insert_with(|| write.value.clone());
         }
         let expected: State =

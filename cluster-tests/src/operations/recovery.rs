@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use super::record::{Checked, Invariant};
-use super::world::{BUCKET, TIMEOUT, World, read_state};
+use super::world::{BUCKET, SECRET_KEY, TIMEOUT, World, read_state};
 use crate::cluster::Cluster;
 use crate::launch::{CLUSTER_SECRET, Launch};
 use crate::place::Place;
@@ -144,7 +144,9 @@ impl World {
     async fn continue_from(&mut self, expected: u64) -> Checked {
         self.ready().await?;
         let node = self.any_node();
-        let found = self.record.identify(&read_state(&self.cluster, node, BUCKET, None).await)?;
+        let found = self
+            .record
+            .identify(&read_state(&self.cluster, node, BUCKET, Some(SECRET_KEY)).await)?;
         Invariant::ExactRestore
             .check(found == expected, || format!("it has write {found}, not {expected}"))?;
         self.record.fork(found);

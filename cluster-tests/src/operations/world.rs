@@ -7,10 +7,12 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
 use serde_json::json;
 
 use super::plan::{Plan, Setup};
-use super::record::{Checked, Invariant, LAST, Record, State, Write, now};
+use super::record::{Checked, Invariant, LAST, RELEASE, Record, State, Write, now};
 use crate::cluster::{CliOutput, Cluster};
 use crate::faulty_s3::{self, FaultyS3, STORE};
 use crate::launch::{CLUSTER_SECRET, Launch};
@@ -19,6 +21,9 @@ use crate::wait::{self, holds};
 
 /// The bucket of the recorded writes.
 pub(super) const BUCKET: &str = "recorded";
+pub(super) const SECRET_KEY: &str = "owner";
+/// One of this many small writes is a push.
+const PUSH_EVERY: u64 = 3;
 /// Maximum time for anything to recover.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(40);
 
@@ -39,6 +44,8 @@ pub(super) struct World {
     pub(super) random: fastrand::Rng,
     pub(super) restores: u64,
     serial: u64,
+    /// False for 0.2.
+    has_apps: bool,
     journal: File,
 }
 
@@ -73,9 +80,8 @@ impl World {
         let mut cluster = Cluster::launch(&launch, dir.join("cluster"));
         cluster.ready().await;
         inspector.ready().await;
-        for bucket in [BUCKET, "probe"] {
-            cluster.create_bucket(1, bucket, "").await;
-        }
+        cluster.create_bucket(1, BUCKET, &format!("secret_key={SECRET_KEY}")).await;
+        cluster.create_bucket(1, "probe", "").await;
         // 0.2 reports an age before it has a backup, which would hide its other faults.
         wait::until("the first backup", TIMEOUT, async || {
             let has_base =
@@ -91,6 +97,7 @@ impl World {
             record: Record::default(),
             restores: 0,
             serial: 10,
+            has_apps: cluster.cli(1, &["push", "--help"]).success,
             cluster,
             launch,
             inspector,
@@ -127,7 +134,12 @@ impl World {
         for _ in 0..count {
             let key = format!("k{}", self.random.u8(..30));
             let value = (self.random.u8(..5) > 0).then(|| format!("v{}", self.record.next()));
-            self.write_one(key, value).await?;
+            match self.record.next() {
+                number if self.has_apps && number.is_multiple_of(PUSH_EVERY) => {
+                    self.write_one(RELEASE.to_owned(), Some(number.to_string())).await?;
+                }
+                _ => self.write_one(key, value).await?,
+            }
         }
         Ok(())
     }
@@ -140,8 +152,14 @@ impl World {
             .map_or(json!({"delete": key}), |value| json!({"set": key, "value": value}));
         let body = json!({"txn": [change, {"set": LAST, "value": number}]}).to_string();
         let node = self.any_node();
-        let call = self.cluster.http.post(self.cluster.at(node, &format!("/{BUCKET}")), body);
-        let call = call.header("idempotency-key", &number).follow();
+        let call = match key.as_str() {
+            RELEASE => self
+                .cluster
+                .http
+                .put(self.cluster.at(node, &format!("/-/buckets/{BUCKET}/app")), app(&number)),
+            _ => self.cluster.http.post(self.cluster.at(node, &format!("/{BUCKET}")), body),
+        };
+        let call = call.bearer(SECRET_KEY).header("idempotency-key", &number);
         let revision = wait::try_until(TIMEOUT, async || {
             let reply = call.clone().send().await.map_err(|failure| failure.reason)?;
             holds(reply.status == 200, || reply.to_string())?;
@@ -211,7 +229,30 @@ impl World {
     }
 }
 
-/// Reads all keys of a bucket.
+/// An app whose script and file both have the number of its write.
+fn app(number: &str) -> String {
+    let (source, file) = (format!("kvdb.print({number})"), format!("{number:0>8}"));
+    let (scripts, files) = (json!({"api": {"source": source}}), json!({number: {"base64": file}}));
+    json!({"config": {"main": "api"}, "scripts": scripts, "files": files}).to_string()
+}
+
+/// The number of a bucket's app, if it has one. A remark follows if its file is wrong.
+async fn read_release(cluster: &Cluster, node: u64, bucket: &str) -> Option<String> {
+    let get = async |path: &str| {
+        wait::until("the app", TIMEOUT, async || {
+            let reply =
+                cluster.http.get(cluster.at(node, &format!("/~{bucket}/{path}"))).send().await;
+            let reply = reply.map_err(|failure| failure.reason)?;
+            holds(reply.status < 500, || reply.to_string()).map(|()| reply)
+        })
+        .await
+    };
+    let number = Some(get("").await).filter(|reply| reply.status == 200)?.text();
+    let is_whole = BASE64_STANDARD.encode(get(&number).await.body) == format!("{number:0>8}");
+    Some(if is_whole { number } else { number + " without its file" })
+}
+
+/// Reads all keys of a bucket, and its app.
 pub(super) async fn read_state(
     cluster: &Cluster,
     node: u64,
@@ -222,5 +263,7 @@ pub(super) async fn read_state(
     let call = if let Some(key) = key { call.bearer(key) } else { call };
     let text = call.must(TIMEOUT).await.text();
     let pairs = text.lines().filter_map(|line| line.split_once('='));
-    pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+    let release =
+        read_release(cluster, node, bucket).await.map(|number| (RELEASE.to_owned(), number));
+    pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).chain(release).collect()
 }

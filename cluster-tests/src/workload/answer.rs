@@ -94,7 +94,10 @@ pub(super) fn code(reply: &Reply) -> Option<String> {
 }
 
 fn is_out_of_time(reply: &Reply) -> bool {
-    error(reply).is_some_and(|error| error.code == "script_limit" && error.message.contains("time"))
+    // An app does not say which limit it was.
+    let may_be_time =
+        |message: &str| message.contains("time") || message.starts_with("the app failed");
+    error(reply).is_some_and(|error| error.code == "script_limit" && may_be_time(&error.message))
 }
 
 /// The answer of a call that reached the state; `None` if the reply is no answer to it.

@@ -4,6 +4,9 @@ use super::{ClientSlot, Generator, PlannedCall};
 use crate::history::Action;
 use crate::model::ACCOUNTS;
 
+/// The first line of all scripts: a call that was refused ends them.
+pub(super) const MUST: &str = "local function must(err) if err then error(err, 2) end end\n";
+
 /// A transfer of too much money has made its writes before it fails: its status rolls them back.
 pub(super) const SCRIPTS: &[(&str, &str)] = &[
     (

@@ -8,7 +8,7 @@ use fastrand::Rng;
 use tokio::sync::watch;
 
 use super::request::request;
-use super::{Generator, PlannedCall, UNEXPECTED, answer, lines};
+use super::{Generator, PlannedCall, UNEXPECTED, answer, app, lines};
 use crate::connections::{Connections, Request};
 use crate::history::{Micros, Operation, Outcome};
 use crate::http::{Failure, Reply};
@@ -253,7 +253,7 @@ impl Client {
     async fn send(&mut self, url: &str, request: Request) -> Result<Reply, Failure> {
         let sent = self.connections.send(url, request.clone());
         match tokio::time::timeout(CALL, sent).await {
-            Ok(reply) => lines::last_answer(&request, reply?),
+            Ok(reply) => lines::last_answer(&request, app::reply(&request, reply?)),
             Err(_) => Err(Failure { sent: true, reason: format!("no end within {CALL:?}") }),
         }
     }

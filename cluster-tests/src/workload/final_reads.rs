@@ -7,7 +7,7 @@
 use std::time::{Duration, Instant};
 
 use super::answer::{code, rows, version};
-use super::{NAMES, leaves_row};
+use super::{NAMES, app, leaves_row};
 use crate::cluster::Cluster;
 use crate::history::{Dump, Operation, Outcome, Resolution};
 use crate::http::Reply;
@@ -94,7 +94,14 @@ pub async fn dump(cluster: &Cluster, node: u64) -> Result<Dump, String> {
         let before = cluster.try_digest(node).await?;
         let mut buckets = Vec::new();
         for bucket in before.buckets.iter().filter(|b| NAMES.contains(&b.name.as_str())) {
-            buckets.push((bucket.name.clone(), all_rows(cluster, node, &bucket.name).await?));
+            let mut rows = all_rows(cluster, node, &bucket.name).await?;
+            if bucket.name == app::BUCKET {
+                let call = cluster.http.get(cluster.at(node, app::PATH)).bearer(app::SECRET_KEY);
+                let reply = call.send().await.map_err(|failure| failure.reason)?;
+                holds(reply.status == 200, || format!("node {node}, the app: {reply}"))?;
+                rows.extend(app::release(&reply).map(|release| (app::RELEASE.to_owned(), release)));
+            }
+            buckets.push((bucket.name.clone(), rows));
         }
         let after = cluster.try_digest(node).await?;
         holds(before == after, || format!("node {node} was written to while it was read"))?;
@@ -114,6 +121,7 @@ async fn all_rows(
     for _ in 0..PAGES_MAX {
         let path = format!("/{bucket}/?values&format=json&limit={PAGE_ROWS}&start={start}");
         let call = cluster.http.get(cluster.at(node, &path)).timeout(ATTEMPT);
+        let call = if bucket == app::BUCKET { call.bearer(app::SECRET_KEY) } else { call };
         let reply = call.send().await.map_err(|failure| failure.reason)?;
         holds(reply.status == 200, || format!("node {node}, a list of `{bucket}`: {reply}"))?;
         let page = rows(&reply.body).ok_or_else(|| format!("node {node}: no list: {reply}"))?;

@@ -19,6 +19,7 @@
 //! - No history of a key, list or prefix gets too long: after some operations a new one replaces it.
 
 mod answer;
+mod app;
 mod append;
 mod bank;
 mod client;
@@ -62,6 +63,7 @@ pub const NAMES: &[&str] = &[
     "expiry",
     "conditional",
     "stale",
+    "app",
 ];
 
 /// The beginning of a reason for an answer that the contract does not know.
@@ -137,6 +139,7 @@ pub(crate) fn generator(workload: &str, slot: ClientSlot) -> Option<Box<dyn Gene
         "expiry" => Box::new(expiry::Expiry::new(slot)),
         "conditional" => Box::new(conditional::Conditional::new(slot)),
         "stale" => Box::new(stale::Stale::new(slot)),
+        "app" => Box::new(app::App::new(slot)),
         _ => return None,
     })
 }
@@ -217,8 +220,8 @@ mod tests {
             }
         }
         // register 4, counter 2, set 2, append 1, bank 2, lock 3, list 3, half 2 and 7 endings;
-        // idempotent 3, transactions 1, expiry 3, conditional 5, stale 3.
-        assert_eq!(kinds.len(), 41, "{kinds:#?}");
+        // idempotent 3, transactions 1, expiry 3, conditional 5, stale 3, app 4.
+        assert_eq!(kinds.len(), 45, "{kinds:#?}");
     }
 
     #[test]

@@ -5,7 +5,7 @@
 
 use serde_json::{Value, json};
 
-use super::PlannedCall;
+use super::{PlannedCall, app};
 use crate::connections::Request;
 use crate::history::{Action, Ending, Micro, Step};
 use crate::model::ACCOUNTS;
@@ -71,6 +71,9 @@ pub(super) fn request(bucket: &str, id: u64, planned: &PlannedCall) -> Request {
         }
         action => script(bucket, id, action),
     };
+    if bucket == app::BUCKET {
+        request = app::request(&planned.action, request);
+    }
     request.headers.push(("accept", "application/json".to_owned()));
     request.headers.extend(condition(planned));
     if planned.idempotent {

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use super::scripts;
+use super::bank::MUST;
+use super::{app, scripts};
 use crate::cluster::Cluster;
 use crate::http::{Call, Reply};
 use crate::model::{ACCOUNTS, BALANCE, account_key};
@@ -12,14 +13,17 @@ use crate::wait::{self, holds};
 const LIMIT: Duration = Duration::from_secs(30);
 /// Timeout of one attempt.
 const ATTEMPT: Duration = Duration::from_secs(5);
-/// The first line of all scripts: a call that was refused ends them.
-const MUST: &str = "local function must(err) if err then error(err, 2) end end\n";
 
 /// Makes the bucket of a workload and its content, by this node. No client may use it yet: steps of unknown
 /// outcome are repeated.
 pub async fn setup(cluster: &Cluster, workload: &str, node: u64) -> Result<(), String> {
     let at = |path: &str| cluster.at(node, path);
-    let form = cluster.http.post(at("/"), format!("id={workload}"));
+    let keys = if workload == app::BUCKET {
+        format!("&secret_key={}", app::SECRET_KEY)
+    } else {
+        String::new()
+    };
+    let form = cluster.http.post(at("/"), format!("id={workload}{keys}"));
     let form = form.header("content-type", "application/x-www-form-urlencoded");
     // An earlier attempt may have made it.
     step(form, |reply| matches!(reply.status, 201 | 409)).await?;
@@ -28,7 +32,11 @@ pub async fn setup(cluster: &Cluster, workload: &str, node: u64) -> Result<(), S
         let put = cluster.http.put(at(&format!("/{workload}/scripts/{name}")), source);
         step(put.header("content-type", "text/plain"), is_done).await?;
     }
-    if workload == "bank" {
+    if workload == app::BUCKET {
+        step(cluster.http.put(at(app::PATH), app::push("")).bearer(app::SECRET_KEY), is_done)
+            .await?;
+    }
+    if ["bank", app::BUCKET].contains(&workload) {
         for account in 0..ACCOUNTS {
             let path = format!("/{workload}/{}", account_key(account));
             step(cluster.http.put(at(&path), BALANCE.to_string()), is_done).await?;

@@ -233,8 +233,8 @@ impl Simulator {
             },
             "set" => Action::Set { key: format!("element/{unique}"), value },
             "append" => self.draw_append(unique),
-            "bank" if reads => Action::Balances,
-            "bank" => Action::Transfer {
+            "bank" | "app" if reads => Action::Balances,
+            "bank" | "app" => Action::Transfer {
                 from: self.rng.u64(0..ACCOUNTS),
                 to: self.rng.u64(0..ACCOUNTS),
                 amount: self.rng.u64(1..60),
