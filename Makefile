@@ -280,6 +280,18 @@ mutants: build-mutants setup-lab ## Check that the tests find planted bugs; MUTA
 	@KVDB_BIN=$(CARGO_TARGET_DIR)/$(PROFILE)/kvdb-mutants $(JEPSEN) mutants --reports $(REPORTS)/mutants \
 		$(call comma_flag,MUTANTS,only) $(call comma_flag,MINUTES,minutes) $(call comma_flag,SEED,seed)
 
+APP_BUGS := push-in-two-entries=apps::push::callers_never private-callable=apps::push::pushed_scripts \
+	version-gate-open=upgrade::apps_wait password-result-reused=apps::logins::a_password_call
+
+.PHONY: app-bugs
+app-bugs: build-mutants setup-nextest setup-released ## Check that the tests of apps find planted bugs
+	@for bug in $(APP_BUGS); do \
+		KVDB_BIN=$(CARGO_TARGET_DIR)/$(PROFILE)/kvdb-mutants KVDB_MUTANT=$${bug%=*} \
+			cargo nextest run --locked --workspace --cargo-profile $(PROFILE) --test cluster --ignore-default-filter $${bug#*=} 2>&1 \
+			| grep -A1 -m1 'panicked at' || { echo "$${bug%=*} NOT CAUGHT"; exit 1; }; \
+		echo "$${bug%=*} caught by $${bug#*=}"; \
+	done
+
 .PHONY: fuzz
 fuzz: setup setup-nextest ## Test generated requests, scripts and bytes under AddressSanitizer, 5 minutes; MINUTES=n CASES=n SEED=n T=memory
 	@.ci/fuzz.sh $(or $(MINUTES),5) $(or $(CASES),500) $(or $(T),fuzz) $(SEED)

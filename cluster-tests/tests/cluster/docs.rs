@@ -15,6 +15,7 @@ const DOCUMENTS: &[(&str, usize)] = &[
     ("README.md", 8),
     ("docs/getting-started.md", 12),
     ("docs/guides/access-control.md", 9),
+    ("docs/guides/apps.md", 28),
     ("docs/guides/connect.md", 3),
     ("docs/guides/export.md", 5),
     ("docs/guides/install.md", 1),
@@ -27,6 +28,7 @@ const DOCUMENTS: &[(&str, usize)] = &[
     ("docs/guides/tls.md", 3),
     ("docs/guides/upgrade.md", 2),
     ("docs/reference/admin-api.md", 4),
+    ("docs/reference/apps.md", 4),
     ("docs/reference/cli.md", 32),
     ("docs/reference/consistency.md", 7),
     ("docs/reference/data-api.md", 45),
@@ -88,6 +90,7 @@ fn libraries(text: &str) -> Vec<Step> {
 fn replacements(cluster: &Cluster) -> Vec<(&'static str, String)> {
     let address = |id: u64| cluster.url(id).trim_start_matches("http://").to_owned();
     vec![
+        (".localhost:7411", address(1).replace("127.0.0.1", ".localhost")),
         ("localhost:7400", address(1)),
         ("localhost:7411", address(1)),
         ("localhost:7412", address(2)),

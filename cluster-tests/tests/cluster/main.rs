@@ -6,6 +6,7 @@
     reason = "a failed expectation fails the test"
 )]
 
+mod apps;
 mod audit;
 mod backup;
 mod bulk;

@@ -16,16 +16,16 @@ use cluster_tests::watcher::Watcher;
 use super::{CALLS, CLIENTS, PATIENCE, Trial};
 
 /// The newest cluster version.
-const VERSION: u64 = 2;
+const VERSION: u64 = 3;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rolling_upgrade_from_0_1() {
-    rolling_upgrade("0.1", 1).await;
+    rolling_upgrade("0.1", "IDENTITY: format 4").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rolling_upgrade_from_0_2() {
-    rolling_upgrade("0.2", 2).await;
+    rolling_upgrade("0.2", "install a newer one").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -38,8 +38,8 @@ async fn snapshots_pass_to_and_from_0_2() {
     snapshots_pass("0.2").await;
 }
 
-/// Upgrades a cluster under load, downgrades it, and upgrades it again. `version` is the release's cluster version.
-async fn rolling_upgrade(name: &str, version: u64) {
+/// Upgrades a cluster under load, downgrades it, and upgrades it again. The release then rejects the data with `refusal`.
+async fn rolling_upgrade(name: &str, refusal: &str) {
     let Some(released) = release(name) else { return };
     let present = process::binary();
     let mut trial = Trial::begin("upgrade", Launch::of(3).binary(&released)).await;
@@ -57,19 +57,18 @@ async fn rolling_upgrade(name: &str, version: u64) {
     last.rotate_left(1);
     let (old, others) = last.split_last().unwrap();
     step(&mut trial, "upgrade again, the leader last", others, &present, &mut writes).await;
-    if version < VERSION {
-        refuse_to_raise(&mut trial.cluster, *old).await;
-    }
+    refuse_to_raise(&mut trial.cluster, *old).await;
     step(&mut trial, "the last one", &[*old], &present, &mut writes).await;
 
     trial.scenario.phase("raise the cluster's version");
     let raised = trial.cluster.cli(others[0], &["cluster", "version", "--raise"]);
-    assert!(raised.success && raised.stdout.contains("works by version 2"), "{}", raised.stderr);
+    assert!(
+        raised.success && raised.stdout.contains(&format!("works by version {VERSION}")),
+        "{}",
+        raised.stderr
+    );
     trial.load.more_acked(CALLS, PATIENCE).await;
     let (scenario, mut cluster) = trial.end().await;
-    if version == VERSION {
-        return;
-    }
 
     scenario.phase("the released binary refuses the data, and says why");
     cluster.stop(*old).await;
@@ -77,7 +76,7 @@ async fn rolling_upgrade(name: &str, version: u64) {
     cluster.restart(*old);
     let exit = cluster.process(*old).exited(PATIENCE).await;
     let log = cluster.log_tail(*old);
-    assert!(!exit.success() && log.contains("IDENTITY") && log.contains("format 4"), "{log}");
+    assert!(!exit.success() && log.contains(refusal), "{log}");
     cluster.process(*old).run_binary(&present);
     cluster.restart(*old);
     cluster.ready().await;
@@ -212,7 +211,7 @@ async fn the_version_waits_for_every_member() {
         }
     });
     let (versions, ()) = tokio::join!(raise, creations);
-    assert_eq!(versions.json()["version"], 2);
+    assert_eq!(versions.json()["version"], VERSION);
     cluster.ready().await;
     cluster.agree().await;
 
@@ -222,4 +221,54 @@ async fn the_version_waits_for_every_member() {
     let log = cluster.log_tail(6);
     assert!(!exit.success() && log.contains("install a newer"), "{log}");
     cluster.destroy(6);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn apps_wait_for_the_raise() {
+    let Some(released) = release("0.2") else { return };
+    let scenario = Scenario::begin("apps-gate");
+    let mut cluster =
+        crate::apps::with_mutant(Launch::of(3).binary(&released)).start(&scenario).await;
+    cluster.create_bucket(1, "shop", "secret_key=s").await;
+    let leader = cluster.leader().await;
+    let order = [cluster.others(leader), vec![leader]].concat();
+    let writes = |cluster: &Cluster| {
+        [
+            (
+                "/-/buckets/shop/app",
+                "s",
+                r#"{"scripts":{},"files":{"index.html":{"base64":"eA=="}}}"#,
+            ),
+            ("/-/buckets/shop/secrets/S", "s", "v"),
+            ("/-/hosts/shop.test", ADMIN_KEY, r#"{"bucket":"shop"}"#),
+        ]
+        .map(|(path, key, body)| cluster.http.put(cluster.at(order[0], path), body).bearer(key))
+    };
+    for id in &order {
+        cluster.stop(*id).await;
+        cluster.process(*id).run_binary(&process::binary());
+        cluster.restart(*id);
+        cluster.ready().await;
+        if *id != order[1] {
+            let [push, secret, host] = writes(&cluster).map(|call| call.expect(409));
+            let replies: [_; 3] = tokio::join!(push, secret, host).into();
+            assert!(replies.iter().all(|reply| reply.text().contains("--raise")), "{replies:?}");
+            cluster.http.post(cluster.at(order[0], "/~shop/"), "").expect(404).await;
+        }
+    }
+    assert!(cluster.cli(leader, &["cluster", "version", "--raise"]).success);
+    for write in writes(&cluster) {
+        write.expect(200).await;
+    }
+    cluster.agree().await;
+    assert_eq!(
+        cluster
+            .http
+            .get(cluster.at(leader, "/"))
+            .header("host", "shop.test")
+            .expect(200)
+            .await
+            .text(),
+        "x"
+    );
 }

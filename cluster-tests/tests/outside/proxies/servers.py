@@ -184,6 +184,7 @@ def configuration(language, proxy, upstreams, certificates):
     for old, new in [listener, *((f"10.0.0.{n}:7400", address) for n, address in enumerate(upstreams, 1))]:
         assert block.count(old) == 1, f"the {language} block must contain `{old}` once"
         block = block.replace(old, new)
+    block = block.replace("shop.example.com:443,", f"https://board.localhost:{proxy.port},")
     others = set(re.findall(r"\d+\.\d+\.\d+\.\d+", block)) - {HOST}
     assert not others, f"the {language} block has addresses that are not replaced: {others}"
     files = {"kvdb.pem": certificates.cert, "kvdb.key": certificates.key, "kvdb-bundle.pem": certificates.bundle}

@@ -1,0 +1,128 @@
+//! Apps: pushes, requests, logins, live pages, copies, and the examples.
+
+mod copies;
+mod examples;
+mod folder;
+mod live;
+mod logins;
+mod push;
+mod serve;
+
+use std::fs;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use cluster_tests::cluster::{CliOutput, Cluster};
+use cluster_tests::http::{Call, Reply};
+use cluster_tests::launch::Launch;
+use cluster_tests::scenario::Scenario;
+use serde_json::{Value, json};
+
+const HOST: &str = "shop.test";
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Passes on the bug that `make app-bugs` plants.
+pub(crate) fn with_mutant(launch: Launch) -> Launch {
+    launch.env(
+        std::env::var("KVDB_MUTANT")
+            .map(|name| ("KVDB_MUTANT".to_owned(), name))
+            .into_iter()
+            .collect(),
+    )
+}
+
+/// A cluster with the private bucket `shop`, whose secret key is `s`.
+struct Shop {
+    cluster: Cluster,
+    /// The node that requests go to: a follower, if there is one.
+    node: u64,
+    scenario: Scenario,
+}
+
+impl Shop {
+    async fn start(name: &'static str, launch: Launch) -> Self {
+        let scenario = Scenario::begin(name);
+        let mut cluster = with_mutant(launch).start(&scenario).await;
+        let node = cluster.followers().await.first().copied().unwrap_or(1);
+        cluster.create_bucket(node, "shop", "secret_key=s&write_key=w&read_key=r").await;
+        Shop { cluster, node, scenario }
+    }
+
+    /// Binds [`HOST`], and waits until all nodes know it.
+    async fn bind(&self) {
+        self.ok(&format!("host add {HOST} shop"));
+        self.cluster.agree().await;
+    }
+
+    fn request(&self, line: &str) -> Call {
+        let (method, path) = line.split_once(' ').unwrap();
+        self.cluster.http.call(method, self.cluster.at(self.node, path))
+    }
+
+    fn on_host(&self, line: &str) -> Call {
+        self.request(line).header("host", HOST)
+    }
+
+    fn push(&self, app: &Value) -> Call {
+        self.request("PUT /-/buckets/shop/app").bearer("s").body(app.to_string())
+    }
+
+    /// Pushes an app with one script.
+    async fn push_main(&self, source: &str) {
+        let app =
+            json!({"config": {"main": "api"}, "scripts": {"api": {"source": source}}, "files": {}});
+        self.push(&app).expect(200).await;
+    }
+
+    async fn revision(&self) -> u64 {
+        revision(&self.request("GET /shop?policy").bearer("s").expect(200).await)
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.scenario.dir().join(name)
+    }
+
+    fn write(&self, name: &str, content: impl AsRef<[u8]>) {
+        fs::create_dir_all(self.path(name).parent().unwrap()).unwrap();
+        fs::write(self.path(name), content).unwrap();
+    }
+
+    fn run(&self, line: &str) -> CliOutput {
+        let mut command = self.cluster.command(self.node);
+        let command =
+            command.args(line.split(' ')).env("KVDB_KEY", "s").current_dir(self.scenario.dir());
+        CliOutput::of(command.env("TMPDIR", self.scenario.dir()))
+    }
+
+    #[track_caller]
+    fn ok(&self, line: &str) -> CliOutput {
+        let output = self.run(line);
+        assert!(output.success, "{line}: {output:?}");
+        output
+    }
+
+    #[track_caller]
+    fn fails(&self, line: &str, why: &str) {
+        let output = self.run(line);
+        assert!(!output.success && output.stderr.contains(why), "{line}: {output:?}");
+    }
+}
+
+fn revision(reply: &Reply) -> u64 {
+    reply.header("x-kvdb-revision").unwrap().parse().unwrap()
+}
+
+fn headers<'r>(reply: &'r Reply, name: &str) -> Vec<&'r str> {
+    reply.headers.get_all(name).iter().map(|value| value.to_str().unwrap()).collect()
+}
+
+/// The cookie of a response, as a browser sends it back.
+fn cookie(reply: &Reply) -> &str {
+    reply.header("set-cookie").unwrap().split(';').next().unwrap()
+}
+
+fn noise(seed: u64, bytes: usize) -> Vec<u8> {
+    let mut content = vec![0; bytes];
+    fastrand::Rng::with_seed(seed).fill(&mut content);
+    content
+}
