@@ -4,6 +4,7 @@
 //! and that of the other database. Some rows compare KVdb with itself, under another load or before a fault;
 //! the second figure is then that of KVdb, too.
 
+mod apps;
 mod background;
 mod backup;
 mod disk;
@@ -122,6 +123,30 @@ pub const ROWS: &[Row] = &[
         "1/s",
         (AtLeast, 0.85),
         web::get_nginx,
+    ),
+    row(
+        "app-transfer",
+        "the transfer through an app with 20 routes, 64 clients",
+        "KVdb: as a plain script",
+        "1/s",
+        (AtLeast, 0.8),
+        apps::transfer,
+    ),
+    row(
+        "app-file",
+        "static file of 256 bytes from one node, 64 clients",
+        "nginx: the same files",
+        "1/s",
+        (AtLeast, 0.8),
+        apps::file,
+    ),
+    row(
+        "login-flood",
+        "1,000 transfers a second while 256 clients log in to the same app, 99th percentile",
+        "KVdb: without logins",
+        "ms",
+        (AtMost, 1.5),
+        apps::login_flood,
     ),
     row(
         "put-released",
@@ -460,6 +485,9 @@ mod tests {
             ("hot-counter", '≥', 0.9),
             ("tls", '≥', 0.85),
             ("get-nginx", '≥', 0.85),
+            ("app-transfer", '≥', 0.8),
+            ("app-file", '≥', 0.8),
+            ("login-flood", '≤', 1.5),
             ("put-released", '≥', 1.0),
             ("transfer-released", '≥', 1.0),
             ("get-released", '≥', 1.0),
