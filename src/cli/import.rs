@@ -219,7 +219,13 @@ impl<'i> Import<'i> {
         if self.policy.secret_key.is_none() {
             fields.push(("secret key", attempt.generated_key.clone()));
         }
-        print_record(&fields)?;
+        print_record(&fields).map_err(|failure| match self.policy.secret_key {
+            Some(_) => failure,
+            None => Failure::Other(format!(
+                "`{}` is complete, but its secret key was not printed ({failure}): run the command again",
+                self.bucket
+            )),
+        })?;
         self.journal.iter().for_each(Journal::clear);
         Ok(())
     }

@@ -9,6 +9,8 @@ use percent_encoding::percent_decode;
 
 use crate::api::paths;
 use crate::client::Entry;
+use crate::error::Error;
+use crate::kv::BucketName;
 
 /// The form of keys.
 #[derive(Clone, Copy, Debug, Args)]
@@ -24,6 +26,11 @@ impl KeyForm {
         let bytes = argument.into_vec();
         if self.encoded { percent_decode(&bytes).collect() } else { bytes }
     }
+}
+
+/// Checks a bucket's name, so that swapped arguments are named in the error.
+pub(super) fn bucket_name(text: &str) -> Result<String, Error> {
+    BucketName::parse(text).map(|_| text.to_owned())
 }
 
 /// Writes an entry as `KEY` or `KEY=VALUE` on one line. If encoded, no byte is lost, and neither part has a

@@ -36,8 +36,10 @@ impl<'r> Route<'r> {
             text.split_at(text.iter().position(|byte| !byte.is_ascii_uppercase())?);
         let pattern = rest.strip_prefix(b" /").filter(|_| !method.is_empty())?;
         let is_misplaced = |at: usize| pattern.iter().skip(at).any(|byte| *byte == b'/');
-        (!memchr::memchr(b'*', pattern).is_some_and(is_misplaced))
-            .then_some(Route { method, pattern })
+        // Other routers write parameters as `{name}`, which would never match.
+        (!memchr::memchr2(b'*', b'{', pattern)
+            .is_some_and(|at| pattern.get(at) == Some(&b'{') || is_misplaced(at)))
+        .then_some(Route { method, pattern })
     }
 
     fn segments(self) -> impl Iterator<Item = &'r [u8]> {

@@ -62,7 +62,13 @@ fn text<'c>(path: &Path, content: &'c [u8]) -> Result<&'c str, Failure> {
 
 impl Folder {
     pub(super) fn read(dir: &Path) -> Result<Self, Failure> {
-        std::fs::read_dir(dir).map_err(|error| about(dir, error))?;
+        for entry in std::fs::read_dir(dir).map_err(|error| about(dir, error))?.flatten() {
+            let is_meant =
+                |own: &&str| entry.file_name().eq_ignore_ascii_case(own) && !dir.join(own).exists();
+            if let Some(meant) = [CONFIG, SCRIPTS, PUBLIC].into_iter().find(is_meant) {
+                return Err(about(&entry.path(), format!("rename it to {meant}")));
+            }
+        }
         let mut folder = Folder::default();
         let config = read_config(dir)?;
         for path in folder.walk(dir, SCRIPTS)? {

@@ -4,6 +4,7 @@ use clap::Subcommand;
 
 use crate::cli::console::{note, print_json};
 use crate::cli::failure::Failure;
+use crate::cli::key::bucket_name;
 use crate::cli::table::print_rows;
 use crate::client::Client;
 
@@ -20,6 +21,7 @@ Only there can an app use cookies. DNS and certificates are yours to set up.")]
         /// The host name, without scheme and port.
         host: String,
         /// Name of the bucket.
+        #[arg(value_parser = bucket_name)]
         bucket: String,
     },
     /// List the bound hosts.

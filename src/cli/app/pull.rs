@@ -10,6 +10,7 @@ use super::changes::{Kind, compare, config_text};
 use super::folder::{CONFIG, Folder, about, shown};
 use crate::cli::console::{StatusLine, confirm, note, print_lines};
 use crate::cli::failure::Failure;
+use crate::cli::key::bucket_name;
 use crate::client::Client;
 use crate::clock::random_name;
 use crate::kv::{FilePath, ScriptName};
@@ -17,6 +18,7 @@ use crate::kv::{FilePath, ScriptName};
 #[derive(Debug, Args)]
 pub(crate) struct Pull {
     /// Name of the bucket.
+    #[arg(value_parser = bucket_name)]
     bucket: String,
     /// The folder; it is created if it is missing.
     #[arg(default_value = ".")]

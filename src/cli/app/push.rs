@@ -11,6 +11,7 @@ use super::upload::Upload;
 use crate::api::app::{AppInfo, AppPush, PushedFile, PushedScript};
 use crate::cli::console::{StatusLine, confirm, note, print_lines};
 use crate::cli::failure::Failure;
+use crate::cli::key::bucket_name;
 use crate::client::Client;
 use crate::kv::Callable;
 use crate::kv::app_config::RunAs;
@@ -24,6 +25,7 @@ const SUBJECT_CHARS_MAX: usize = 200;
 #[derive(Debug, Args)]
 pub(crate) struct Push {
     /// Name of the bucket. It needs a secret key.
+    #[arg(value_parser = bucket_name)]
     bucket: String,
     /// The folder of the app.
     #[arg(default_value = ".")]
@@ -31,7 +33,7 @@ pub(crate) struct Push {
     /// Print the changes as a diff, and push nothing.
     #[arg(long)]
     diff: bool,
-    /// Do not ask before removing a script, changing its mode, or pushing to an open bucket.
+    /// Do not ask before a risky push: one that removes a script or all files, changes a mode, or goes to an open bucket.
     #[arg(long)]
     yes: bool,
     /// Push new files ahead of the rest, if the changes exceed 8 MiB.
@@ -60,7 +62,11 @@ impl Push {
             return self.print_diff(client, &folder, &stored, &changes).await;
         }
         self.check_size(&changes)?;
-        print_lines(summary(&changes, folder.config != stored.config).as_bytes())?;
+        match print_lines(summary(&changes, folder.config != stored.config).as_bytes()) {
+            // Behind `| head`, the push is still to be done.
+            Err(Failure::Closed) => {}
+            printed => printed?,
+        }
         self.confirm_risks(client, &folder, &stored).await?;
         if folder.config.main.is_none()
             && folder.config.callable.is_empty()
@@ -129,11 +135,16 @@ impl Push {
         else {
             return Ok(());
         };
-        let remedy = if self.files_first {
-            "change fewer at once"
-        } else {
-            "add --files-first, or change fewer at once"
-        };
+        let is_new_file =
+            |change: &&Change<'_>| change.kind == Kind::File && change.stored.is_none();
+        let new: usize = changes
+            .iter()
+            .filter(is_new_file)
+            .flat_map(|change| change.local)
+            .map(|own| own.content.len())
+            .sum();
+        let would_fit = !self.files_first && total - new <= TRANSACTION_BYTES_MAX;
+        let remedy = if would_fit { "add --files-first" } else { "change fewer at once" };
         let (total, max) = (total.div_ceil(1 << 20), TRANSACTION_BYTES_MAX >> 20);
         Err(about(
             largest,
@@ -181,6 +192,16 @@ impl Push {
                  --read-key and --write-key with `kvdb bucket change`",
                 self.bucket
             ));
+        }
+        if stored.config.main.is_some() && folder.config.main.is_none() {
+            risks.push("app.toml no longer sets `main`".to_owned());
+        }
+        if !stored.files.is_empty()
+            && !stored.files.keys().any(|path| folder.files.contains_key(path))
+        {
+            risks.push(
+                "every file of the deployed app is removed: is this the right folder?".to_owned(),
+            );
         }
         for script in client.scripts(&self.bucket).await? {
             let (name, run_as) =

@@ -94,7 +94,12 @@ fn redirect(host: &Host, lua: &Lua, (url, code): (Value, Value)) -> mlua::Result
         code => status_in(code, &REDIRECTS)
             .ok_or_else(|| raise(lua, "a redirect's code is 301, 302, 303, 307 or 308"))?,
     };
+    let is_app = host.session()?.request.app.is_some();
     let answer = &mut host.session()?.answer;
+    // Released scripts rely on a redirect after output having no effect.
+    if is_app {
+        answer.body.clear();
+    }
     answer.set_status(code);
     answer.set_header("location", Some(url)).map_err(|error| host.budget.fail(error))?;
     answer.exit();
@@ -221,7 +226,9 @@ fn header_value(lua: &Lua, function: &str, position: usize, value: &Value) -> ml
     if !visible || bytes.len() > HEADER_BYTES_MAX {
         return Err(raise(
             lua,
-            &format!("a header or URL is at most {HEADER_BYTES_MAX} bytes of visible ASCII"),
+            &format!(
+                "a header or URL is at most {HEADER_BYTES_MAX} bytes of visible ASCII: see `kvdb.url.encode`"
+            ),
         ));
     }
     Ok(String::from_utf8_lossy(&bytes).into_owned())

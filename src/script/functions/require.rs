@@ -104,7 +104,10 @@ fn load(host: &Host, lua: &Lua, name: &ScriptName) -> mlua::Result<(Function, Ar
     let found = host.session()?.txn.script(name).map_err(|error| host.budget.fail(error))?;
     let Some(script) = found else {
         let missing = Error::not_found(Missing::Script, name.as_str());
-        return Err(raise(lua, &missing.to_string()));
+        let has_extension =
+            [".lua", ".luau"].iter().any(|extension| name.as_str().ends_with(extension));
+        let hint = if has_extension { "; leave out the extension" } else { "" };
+        return Err(raise(lua, &format!("{missing}{hint}")));
     };
     host.budget.charge(script.source.len() / SOURCE_BYTES_PER_STEP)?;
     let function = compile::load(host, lua, name, &script).map_err(|error| match error {

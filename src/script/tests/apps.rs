@@ -71,6 +71,7 @@ fn the_most_specific_route_wins() {
 fn mistakes_in_routes_are_errors() {
     for (routes, why) in [
         (r#"["/x"] = print"#, "is no route"),
+        (r#"["GET /a/{id}"] = print"#, "is no route"),
         (r#"["GET /*a/b"] = print"#, "is no route"),
         (r#"["GET /other"] = 1"#, "is no route"),
         (r#"["GET /:a"] = print, ["GET /:b"] = print"#, "only in the names"),
@@ -94,6 +95,13 @@ fn respond_replaces_the_output_and_cannot_be_caught() {
         &world().run(&source.replace("STATUS", "409")),
         "409\ncontent-type: application/json\n> [1]",
     );
+}
+
+#[test]
+fn a_redirect_of_an_app_replaces_the_output() {
+    let source = "kvdb.print('x') kvdb.redirect('/a', 303)";
+    expect(&app("POST", "/").run(source), "303\nlocation: /a\ncontent-type: text/plain\n>");
+    expect(&world().run(source), "200\ncontent-type: text/plain\n> x");
 }
 
 #[test]
@@ -261,4 +269,5 @@ fn modules_are_found_relative_to_their_caller() {
         .script("top", "return 't'");
     assert_eq!(world.prints("kvdb.print(require('./lib/a')(), require('lib.b'))"), "btb");
     assert!(world.fails("require('../top')").contains("../top"));
+    assert!(world.fails("require('./top.luau')").contains("leave out the extension"));
 }

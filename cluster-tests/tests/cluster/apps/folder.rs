@@ -124,3 +124,33 @@ async fn files_beyond_one_entry_go_first_and_survive_an_export() {
         assert!(reply.body == noise(number, 4 << 20), "{bucket} {number}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_closed_pipe_or_a_wrong_folder_is_no_success() {
+    let shop = Shop::start("app-accidents", Launch::of(1)).await;
+    let unread = |line: &str| {
+        let (_, closed) = std::io::pipe().unwrap();
+        let mut command = shop.cluster.command(1);
+        CliOutput::of(
+            command
+                .args(line.split(' '))
+                .env("KVDB_KEY", "s")
+                .current_dir(shop.path(""))
+                .stdout(closed),
+        )
+    };
+    shop.write("app/public/index.html", "page");
+    assert!(unread("push shop app").success);
+    shop.write("other/public/favicon.ico", "");
+    assert!(!unread("push shop other").success);
+    shop.fails("push shop other", "every file of the deployed app is removed");
+    shop.write("app/App.toml", "");
+    shop.fails("push shop app", "rename it to app.toml");
+    shop.fails("push ./app shop", "'./app'");
+    assert_eq!(shop.request("GET /~shop/").expect(200).await.text(), "page");
+
+    shop.write("export", shop.ok("bucket export shop").stdout);
+    let lost = unread("bucket import copy export");
+    assert!(!lost.success && lost.stderr.contains("secret key was not printed"), "{lost:?}");
+    assert!(shop.ok("bucket import copy export").stdout.contains("secret key"));
+}
