@@ -79,7 +79,7 @@ parameters! {
     TOKEN: path "token", Pattern("^[A-Za-z0-9_-]{22}$"), "ID of the token";
     FILE: path "file", Pattern(r"^[\s\S]{1,1024}$"), "Path of the file below `public/`, percent-encoded; may contain slashes";
     SECRET: path "secret", Pattern("^[A-Za-z0-9_]{1,128}$"), "Name of the secret";
-    HOST: path "host", Pattern(r"^([a-z0-9-]{1,40}\.){1,4}[a-z]{1,40}$"), "A DNS name, without scheme and port";
+    HOST: path "host", Pattern(r"^[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*\.?$"), "A DNS name without scheme and port; not `localhost` or an IP address";
     NODE: path "node", Integer(u64::MAX), "ID of the node";
 
     TTL: query "ttl", Integer(TTL_SECONDS_MAX), "Time to live in seconds, 0 for none; default: the bucket's `default_ttl`";

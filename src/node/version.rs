@@ -162,8 +162,17 @@ mod tests {
     #[test]
     fn a_version_is_raised_only_if_every_member_knows_it() {
         assert_eq!(newest(&versions(1, &[Some(2), Some(2)])), Ok(2));
-        assert_eq!(newest(&versions(1, &[Some(2), Some(3)])), Ok(2), "this binary does not know 3");
-        assert_eq!(newest(&versions(2, &[Some(2), None])), Ok(2), "there is nothing to raise");
+        assert_eq!(newest(&versions(1, &[Some(2), Some(3)])), Ok(2), "node 1 does not know 3");
+        assert_eq!(
+            newest(&versions(1, &[Some(VERSION + 1)])),
+            Ok(VERSION),
+            "this binary knows no later one"
+        );
+        assert_eq!(
+            newest(&versions(VERSION, &[Some(VERSION), None])),
+            Ok(VERSION),
+            "there is nothing to raise"
+        );
         let refused = |members: &[_]| newest(&versions(1, members)).unwrap_err().to_string();
         assert!(refused(&[Some(2), None, Some(1)]).starts_with("node 2 does not answer"));
         assert!(refused(&[Some(2), Some(2), Some(1)]).starts_with("the binary of node 3"));
