@@ -286,9 +286,9 @@ APP_BUGS := push-in-two-entries=apps::push::callers_never private-callable=apps:
 .PHONY: app-bugs
 app-bugs: build-mutants setup-nextest setup-released ## Check that the tests of apps find planted bugs
 	@for bug in $(APP_BUGS); do \
-		KVDB_BIN=$(CARGO_TARGET_DIR)/$(PROFILE)/kvdb-mutants KVDB_MUTANT=$${bug%=*} \
-			cargo nextest run --locked --workspace --cargo-profile $(PROFILE) --test cluster --ignore-default-filter $${bug#*=} 2>&1 \
-			| grep -A1 -m1 'panicked at' || { echo "$${bug%=*} NOT CAUGHT"; exit 1; }; \
+		output=$$(KVDB_BIN=$(CARGO_TARGET_DIR)/$(PROFILE)/kvdb-mutants KVDB_MUTANT=$${bug%=*} \
+			$(NEXTEST) --test cluster --ignore-default-filter $${bug#*=} || true); \
+		grep -A1 -m1 'panicked at' <<<"$$output" || { echo "$${bug%=*} NOT CAUGHT"; exit 1; }; \
 		echo "$${bug%=*} caught by $${bug#*=}"; \
 	done
 
