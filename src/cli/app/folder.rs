@@ -61,7 +61,8 @@ fn text<'c>(path: &Path, content: &'c [u8]) -> Result<&'c str, Failure> {
 }
 
 impl Folder {
-    pub(super) fn read(dir: &Path) -> Result<Self, Failure> {
+    /// Returns `None` for a folder without any part of an app.
+    pub(super) fn read(dir: &Path) -> Result<Option<Self>, Failure> {
         for entry in std::fs::read_dir(dir).map_err(|error| about(dir, error))?.flatten() {
             let is_meant =
                 |own: &&str| entry.file_name().eq_ignore_ascii_case(own) && !dir.join(own).exists();
@@ -88,15 +89,11 @@ impl Folder {
             }
             insert(&mut folder.files, name.to_string(), file)?;
         }
-        // Pushed, the wrong folder would remove the whole app.
         if config.is_none() && folder.scripts.is_empty() && folder.files.is_empty() {
-            return Err(about(
-                dir,
-                "this is no app: it has no app.toml, and nothing in scripts/ or public/",
-            ));
+            return Ok(None);
         }
         folder.config = config.unwrap_or_default();
-        Ok(folder)
+        Ok(Some(folder))
     }
 
     /// Checks the settings, and compiles the scripts.

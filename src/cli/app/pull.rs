@@ -33,8 +33,8 @@ impl Pull {
         let none =
             || Failure::Other(format!("`{}` has no app: deploy one with `kvdb push`", self.bucket));
         let app = client.app(&self.bucket).await?.ok_or_else(none)?;
-        // Without a readable app there, every file is written.
-        let folder = Folder::read(&self.dir).unwrap_or_default();
+        let folder = if self.dir.exists() { Folder::read(&self.dir)? } else { None };
+        let folder = folder.unwrap_or_default();
         let (mut writes, progress) = (Vec::new(), StatusLine::alone());
         // An equal file keeps its comments.
         if folder.config != app.config || !self.dir.join(CONFIG).exists() {

@@ -46,7 +46,9 @@ pub(crate) struct Push {
 
 impl Push {
     pub(crate) async fn run(self, client: &Client) -> Result<()> {
-        let folder = Folder::read(&self.dir)?;
+        // Pushed, the wrong folder would remove the whole app.
+        let problem = "this is no app: it has no app.toml, and nothing in scripts/ or public/";
+        let folder = Folder::read(&self.dir)?.ok_or_else(|| about(&self.dir, problem))?;
         folder.skipped.iter().for_each(|remark| note(remark));
         folder.check()?;
         let stored = client.app(&self.bucket).await?;

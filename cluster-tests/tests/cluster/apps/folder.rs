@@ -52,9 +52,15 @@ async fn a_folder_is_served_and_pulled_as_it_was_saved() {
     shop.write("app/scripts/api.lua", "mine");
     shop.fails("pull shop app", "scripts/api.lua differs");
     assert_eq!(shop.ok("pull shop app --yes").stdout.lines().count(), 2, "only that file");
+    shop.write("app/app.toml", "main = ");
+    shop.fails("pull shop app --yes", "app.toml");
+    assert!(!shop.path("app/scripts/api.luau").exists(), "a second file for the script `api`");
     fs::create_dir(shop.path("linked")).unwrap();
     symlink(shop.path("app/scripts"), shop.path("linked/public")).unwrap();
     shop.fails("pull shop linked --yes", "symbolic link");
+    fs::create_dir_all(shop.path("nested/scripts")).unwrap();
+    symlink(shop.path("app/scripts/lib"), shop.path("nested/scripts/lib")).unwrap();
+    shop.fails("pull shop nested --yes", "symbolic link, so nothing was written");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
