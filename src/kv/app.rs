@@ -62,7 +62,7 @@ pub(super) fn check_version(txn: &mut Transaction) -> Result<()> {
     }
 }
 
-/// Fails unless the bucket has a secret key. Without one, strangers could be its owner.
+/// Fails unless the bucket has a secret key. Without one, anyone could be its owner.
 pub fn check_secret_key(txn: &mut Transaction) -> Result<()> {
     match txn.policy()?.secret_key {
         Some(_) => Ok(()),

@@ -445,13 +445,10 @@ fn the_scope_cannot_exceed_the_callers_permissions() {
 #[test]
 fn var_and_req_show_the_request() {
     let mut world = world().var("name", "ä").var("remote_addr", "10.0.0.1");
-    world.request = HttpRequest {
-        method: "POST".to_owned(),
-        path: "/b/scripts/test".to_owned(),
-        headers: [("x-a".to_owned(), "1".to_owned()), ("x-a".to_owned(), "2".to_owned())].into(),
-        body: Bytes::from_static(b"a\0b"),
-        app: None,
-    };
+    let headers = [("x-a".to_owned(), "1".to_owned()), ("x-a".to_owned(), "2".to_owned())].into();
+    let (method, path) = ("POST".to_owned(), "/b/scripts/test".to_owned());
+    let body = Bytes::from_static(b"a\0b");
+    world.request = HttpRequest { method, path, headers, body, app: None };
     assert_eq!(
         world.prints("kvdb.print(kvdb.var.name, kvdb.var.remote_addr, kvdb.var.none)"),
         "ä10.0.0.1nil"

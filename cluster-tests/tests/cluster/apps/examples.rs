@@ -71,12 +71,12 @@ impl<'s> User<'s> {
         if reply.body.is_empty() { Value::Null } else { reply.json() }
     }
 
-    async fn ask(&self, line: &str, status: u16) -> Value {
+    async fn request(&self, line: &str, status: u16) -> Value {
         self.send(line, Value::Null, status).await
     }
 
     async fn titles(&self, path: &str) -> String {
-        let page = self.ask(&format!("GET /articles{path}"), 200).await;
+        let page = self.request(&format!("GET /articles{path}"), 200).await;
         let titles: String = page["articles"]
             .as_array()
             .unwrap()
@@ -91,14 +91,14 @@ impl<'s> User<'s> {
 async fn conduit() {
     let shop = deploy("conduit").await;
     let (ann, bob) = (User::register(&shop, "ann").await, User::register(&shop, "bob").await);
-    let stranger = User(&shop, String::new());
-    stranger.ask("GET /user", 401).await;
-    User(&shop, ann.1.clone() + "x").ask("GET /user", 401).await;
-    stranger.ask("POST /users", 422).await;
+    let anonymous = User(&shop, String::new());
+    anonymous.request("GET /user", 401).await;
+    User(&shop, ann.1.clone() + "x").request("GET /user", 401).await;
+    anonymous.request("POST /users", 422).await;
     ann.send("PUT /user", json!({"user": {"email": "BOB@example.com"}}), 422).await;
     ann.send("PUT /user", json!({"user": {"password": "new", "bio": "Hi"}}), 200).await;
     for (password, status) in [("p", 401), ("new", 200)] {
-        stranger
+        anonymous
             .send(
                 "POST /users/login",
                 json!({"user": {"email": "ann@example.com", "password": password}}),
@@ -113,15 +113,15 @@ async fn conduit() {
         let article = json!({"title": title, "description": "d", "body": "b", "tagList": tags});
         author.send("POST /articles", json!({"article": article}), 201).await;
     }
-    assert_eq!(stranger.ask("GET /articles/c-3", 200).await["article"]["tagList"], json!([]));
+    assert_eq!(anonymous.request("GET /articles/c-3", 200).await["article"]["tagList"], json!([]));
     assert_eq!(bob.titles("/feed").await, "/0");
     assert_eq!(
-        bob.ask("POST /profiles/ann/follow", 200).await["profile"],
+        bob.request("POST /profiles/ann/follow", 200).await["profile"],
         json!({"username": "ann", "bio": "Hi", "image": null, "following": true})
     );
     for _ in 0..2 {
         assert_eq!(
-            bob.ask("POST /articles/a-1/favorite", 200).await["article"]["favoritesCount"],
+            bob.request("POST /articles/a-1/favorite", 200).await["article"]["favoritesCount"],
             1
         );
     }
@@ -139,19 +139,19 @@ async fn conduit() {
 
     bob.send("POST /articles/a-1/comments", json!({"comment": {"body": "Nice"}}), 200).await;
     assert_eq!(
-        stranger.ask("GET /articles/a-1/comments", 200).await["comments"][0]["author"]["username"],
+        anonymous.request("GET /articles/a-1/comments", 200).await["comments"][0]["author"]["username"],
         "bob"
     );
-    ann.ask("DELETE /articles/a-1/comments/1", 403).await;
-    bob.ask("DELETE /articles/a-1", 403).await;
+    ann.request("DELETE /articles/a-1/comments/1", 403).await;
+    bob.request("DELETE /articles/a-1", 403).await;
     let renamed =
         ann.send("PUT /articles/a-1", json!({"article": {"title": "New title"}}), 200).await;
     assert_eq!(
         (&renamed["article"]["slug"], &renamed["article"]["tagList"]),
         (&json!("new-title-1"), &json!(["x:", "y"]))
     );
-    ann.ask("DELETE /articles/a-1", 204).await;
-    assert_eq!(stranger.ask("GET /tags", 200).await, json!({"tags": ["y"]}));
+    ann.request("DELETE /articles/a-1", 204).await;
+    assert_eq!(anonymous.request("GET /tags", 200).await, json!({"tags": ["y"]}));
     assert_eq!(bob.titles("?favorited=bob").await, "/0");
     assert_eq!(shop.ok("list shop comment:").stdout, "");
 }

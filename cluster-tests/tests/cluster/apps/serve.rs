@@ -24,7 +24,7 @@ fn echo(origins: &[&str]) -> Value {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_method_reaches_the_app_from_a_follower() {
-    let mut shop = Shop::start("app-methods", Launch::of(3)).await;
+    let shop = Shop::start("app-methods", Launch::of(3)).await;
     shop.request("GET /~shop/").expect(404).await;
     shop.push(&echo(&[])).expect(200).await;
     shop.bind().await;
@@ -76,8 +76,12 @@ async fn every_method_reaches_the_app_from_a_follower() {
         assert_eq!(reply.header("x-kvdb-applied"), Some("yes"));
     }
     shop.request("POST /shop/scripts/api").expect(307).await;
+}
 
-    shop.scenario.phase("an error shows only an ID, by which the owner finds it");
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_error_shows_only_an_id_by_which_the_owner_finds_it() {
+    let mut shop = Shop::start("app-errors", Launch::of(3)).await;
+    shop.push(&echo(&[])).expect(200).await;
     for method in ["GET", "POST"] {
         let text = shop
             .request(&format!("{method} /~shop/fail?token=private"))
@@ -105,6 +109,9 @@ async fn files_have_tags_caching_and_a_fallback() {
     shop.request("PUT /shop/index.html").bearer("w").body("defaced").expect(200).await;
     let page = shop.request("GET /%7Eshop/").expect(200).await;
     assert_eq!((page.text().as_str(), page.header("cache-control")), ("<p>", Some("no-cache")));
+    // The default TTL expires the key. The files below must outlive it.
+    tokio::time::sleep(std::time::Duration::from_millis(1100)).await;
+    shop.request("GET /shop/index.html").bearer("s").expect(404).await;
     let known = shop
         .request("GET /~shop/")
         .header("if-none-match", &format!("W/{}", page.header("etag").unwrap()));
