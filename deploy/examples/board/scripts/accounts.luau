@@ -1,4 +1,4 @@
--- Accounts and sessions. Only a hash of each session ID is stored.
+-- Accounts and sessions. The keys hold only a hash of each session ID.
 local SESSION_SECONDS = 7 * 86400
 local TRIES_MAX = 10
 local TRIES_SECONDS = 600
