@@ -10,7 +10,7 @@ use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::http::Service;
 use crate::metrics;
-use crate::node::{Node, prepare_data};
+use crate::node::{Environment, Node, prepare_data};
 use crate::tls::Keys;
 
 /// A node's client port and data directory, before it has started.
@@ -50,9 +50,10 @@ impl Server {
     }
 
     /// Starts the node on Raft's runtime. This may wait for others: a new node gets its ID from the leader.
-    pub async fn start(self, raft: &Handle) -> Result<Started> {
+    pub async fn start(self, raft: &Handle, environment: Environment) -> Result<Started> {
         let (config, clients) = (self.config.clone(), Handle::current());
-        let started = raft.spawn(async move { Node::start(&config, clients).await }).await;
+        let started =
+            raft.spawn(async move { Node::start_with(&config, clients, environment).await }).await;
         let node = started.map_err(|error| Error::Internal(format!("starting: {error}")))??;
         let service = Service::new(node.clone(), &self.config);
         node.set_forward_target(service.forward_target());

@@ -125,3 +125,32 @@ pub struct HostInfo {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bucket: Option<String>,
 }
+
+/// The body of `POST /-/buckets/BUCKET/dry-run`: a script, and the request that it sees.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DryRunRequest {
+    /// The source.
+    pub source: String,
+    /// Its name, for error messages and relative `require`s. Default: `dry_run`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// The method. Default: POST.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub method: Option<String>,
+    /// A path within the app. With it, the source runs as `main` does on a bound host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub path: Option<String>,
+    /// The raw query.
+    #[serde(default)]
+    pub query: String,
+    /// The headers.
+    #[serde(default)]
+    pub headers: BTreeMap<String, String>,
+    /// The body.
+    #[serde(default)]
+    pub body_base64: String,
+    /// The key or token whose permissions the script gets, or `stranger`. Not with `path`.
+    #[serde(default, rename = "as", skip_serializing_if = "Option::is_none")]
+    pub caller: Option<String>,
+}

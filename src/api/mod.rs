@@ -2,7 +2,7 @@
 //!
 //! - [`paths`]: paths and header names
 //! - [`parameters`]: the parameters of requests
-//! - [`types`], [`data`], [`app`]: the JSON bodies of requests and responses
+//! - [`types`], [`data`], [`app`], [`logs`]: the JSON bodies of requests and responses
 //! - [`time`]: times as texts
 //! - [`ErrorCode`]: what an error means to a client
 //! - [`schema`]: derives JSON Schemas from these types
@@ -17,6 +17,7 @@
 pub mod app;
 pub mod data;
 pub mod error;
+pub mod logs;
 pub mod parameters;
 pub mod paths;
 pub mod schema;

@@ -111,6 +111,12 @@ parameters! {
     ROLLBACK: query "rollback", Integer(u64::MAX), "Make this version current instead of running the script";
     DRY_RUN: query "dry_run", Flag, "Report what would happen, and write nothing";
     DRY_RUN_AS: query "dry_run_as", Text, "A dry run with the permissions of this key or token, or of `stranger`";
+    FOLLOW: query "follow", Flag, "Stream log entries as server-sent events";
+    LOG_SCRIPT: query "logScript" as "script", Text, "Only entries of this script";
+    LOG_REQUEST: query "logRequest" as "request", Text, "Only entries of the request with this ID";
+    LOG_LIMIT: query "logLimit" as "limit", Integer(u64::MAX), "Without `cursor`: only the last entries; default: 100";
+    LOG_CURSOR: query "logCursor" as "cursor", Pattern("^[0-9]{1,18}-[0-9]{1,18}-[0-9]{1,18}(_[0-9]{1,18}-[0-9]{1,18}-[0-9]{1,18})*$"),
+        "`X-Kvdb-Cursor` of the previous response: only newer entries";
 
     IF_MATCH: header "IfMatch" as "If-Match", Pattern(r#"^(\*|(W/)?"[0-9]{1,18}")$"#),
         "Write only if the key has this version (`\"12\"`), or exists (`*`)";
@@ -127,6 +133,7 @@ parameters! {
         "A retry with the same key gets the recorded response; must be unguessable, such as a UUID";
     RESUMABLE: header "Resumable" as "X-Kvdb-Resumable", Flag, "End a batch at its first rate-limited line";
     LAST_EVENT_ID: header "LastEventId" as "Last-Event-ID", Pattern("^[0-9]{1,18}$"), "With `watch`: resume after this revision";
+    LOG_EVENT_ID: header "LogEventId" as "Last-Event-ID", Text, "With `follow`: overrides `cursor`";
 }
 
 /// Name, JSON type and meaning of each response header.

@@ -129,6 +129,18 @@ pub fn app(bucket: &str) -> String {
     format!("{BUCKETS}{}app", keys(bucket))
 }
 
+/// The path of a bucket's log.
+#[must_use]
+pub fn logs(bucket: &str) -> String {
+    format!("{BUCKETS}{}logs", keys(bucket))
+}
+
+/// The path that tries a script with a request.
+#[must_use]
+pub fn dry_run(bucket: &str) -> String {
+    format!("{BUCKETS}{}dry-run", keys(bucket))
+}
+
 /// The path of a secret, or with an empty name, of the list.
 #[must_use]
 pub fn secret(bucket: &str, name: &str) -> String {

@@ -1,8 +1,8 @@
 //! All commands with their options and help texts.
 
-use clap::{Arg, Args, Parser, Subcommand};
+use clap::{Args, Parser, Subcommand};
 
-use super::app::{Host, Pull, Push, Secret};
+use super::app::{AuthorCommand, Host, Pull, Push, Secret};
 use super::backup::{Backup, Restore};
 use super::bench;
 use super::buckets::Bucket;
@@ -11,9 +11,11 @@ use super::cert::Cert;
 use super::cluster::Cluster;
 use super::keys::{Delete, Get, Incr, Set, Txn};
 use super::list::List;
+use super::load::{self, Load};
+use super::logs::{self, Logs};
 use super::manual::Manual;
 use super::scripts::Script;
-use super::server::Server;
+use super::server::{Server, no_server};
 use super::tokens::Token;
 use super::watch::Watch;
 use crate::config::Options;
@@ -21,6 +23,7 @@ use crate::config::Options;
 const EXAMPLES: &str = "\
 Examples:
   kvdb start --data ./data                    run a database of one node
+  kvdb init shop && kvdb dev shop             create an app, and run it while you edit
   kvdb bucket create --id shop                create a bucket that everybody may use
   kvdb set shop apples 3                      set a key
   kvdb incr shop apples 2                     add 2; prints 5
@@ -62,6 +65,8 @@ pub(super) enum Command {
     #[command(after_help = START_EXAMPLES)]
     Start(Box<Start>),
     #[command(flatten)]
+    Author(AuthorCommand),
+    #[command(flatten)]
     Client(ClientCommand),
     /// Measure throughput and latency of a cluster.
     #[command(after_help = bench::EXAMPLES)]
@@ -71,13 +76,6 @@ pub(super) enum Command {
     Cert(Cert),
     #[command(flatten)]
     Manual(Manual),
-}
-
-/// The options of [`Server`], for a command that calls no node: its help does not show them, and its subcommands do not
-/// inherit them.
-fn no_server() -> Vec<Arg> {
-    let server = Server::augment_args(clap::Command::new("server"));
-    server.get_arguments().map(|own| own.clone().global(false).hide(true)).collect()
 }
 
 const START_EXAMPLES: &str = "\
@@ -146,6 +144,9 @@ pub(super) enum ClientCommand {
     /// Make many calls, one for each line of JSON, and print an answer line for each.
     #[command(after_help = CALLS_EXAMPLES)]
     Calls(Calls),
+    /// Load keys from CSV, JSON, or an export of etcd, Consul or Cloudflare KV.
+    #[command(after_help = load::EXAMPLES)]
+    Load(Box<Load>),
     /// Upload, try, run and list scripts.
     #[command(subcommand)]
     Script(Script),
@@ -155,6 +156,9 @@ pub(super) enum ClientCommand {
     /// Write a bucket's app into a folder.
     #[command(after_help = "Examples:\n  kvdb pull shop ./shop --key S")]
     Pull(Pull),
+    /// Show the log lines, failures and slow calls of a bucket's scripts, from all nodes.
+    #[command(after_help = logs::EXAMPLES)]
+    Logs(Logs),
     /// Set, list and remove the secrets of an app.
     #[command(subcommand)]
     Secret(Secret),

@@ -96,6 +96,14 @@ pub(super) fn print_lines(lines: &[u8]) -> Result<(), Failure> {
     print(escape(lines).as_bytes())
 }
 
+/// Prints a report whose reader may leave, as behind `| head`, without ending the work or changing the exit code.
+pub(super) fn report(text: &str) -> Result<(), Failure> {
+    match print_line(text.as_bytes()) {
+        Err(Failure::Closed) => Ok(()),
+        printed => printed,
+    }
+}
+
 /// Returns text that no terminal obeys.
 fn escape(lines: &[u8]) -> String {
     let escaped = |c: char| match is_steering(c) {
@@ -117,7 +125,7 @@ fn is_steering(c: char) -> bool {
 /// Writes a remark or an error to standard error.
 pub(super) fn note(text: &str) {
     // Without a standard error there is nobody to read it; the exit code still tells.
-    let _ = writeln!(std::io::stderr(), "kvdb: {text}");
+    let _ = writeln!(std::io::stderr(), "kvdb: {}", escape(text.as_bytes()));
 }
 
 /// Runs work that leaves something behind if it ends early. After Ctrl-C it fails, and its caller can tidy up.

@@ -110,7 +110,7 @@ pub(super) fn cut() -> Failure {
 }
 
 /// The first line without the mark that some editors write before it.
-fn without_mark(line: &[u8]) -> &[u8] {
+pub(super) fn without_mark(line: &[u8]) -> &[u8] {
     line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line)
 }
 

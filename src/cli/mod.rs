@@ -1,4 +1,4 @@
-//! The command line. `kvdb start` runs a node; every other command sends requests to a running node.
+//! The command line. `kvdb start`, `dev` and `test` run a node; most other commands send requests to one.
 //!
 //! Answers go to standard output, so that they can be piped. Errors and remarks go to standard error. Each
 //! command has its options and its work in one file; `args.rs` lists the commands.
@@ -21,6 +21,7 @@ mod cert;
 mod cluster;
 mod console;
 mod crash;
+mod dry_run;
 mod exchange;
 mod failure;
 mod history;
@@ -30,6 +31,8 @@ mod journal;
 mod key;
 mod keys;
 mod list;
+mod load;
+mod logs;
 mod manual;
 mod prefix;
 mod scripts;
@@ -76,6 +79,7 @@ fn run(cli: Cli) -> Result<ExitCode, Failure> {
     match cli.command {
         Command::Start(start) => start::run(*start),
         Command::Bench(bench) => bench::run(&cli.server, &bench),
+        Command::Author(command) => command.run(),
         Command::Cert(cert) => cert.run().map(|()| ExitCode::SUCCESS),
         Command::Manual(manual) => manual.print(Cli::command()).map(|()| ExitCode::SUCCESS),
         Command::Client(command) => {
@@ -105,6 +109,8 @@ async fn ask(client: &Client, command: ClientCommand) -> Result<ExitCode, Failur
         ClientCommand::Calls(calls) => return calls.run(client).await,
         ClientCommand::Script(script) => return script.run(client).await,
         ClientCommand::Push(push) => push.run(client).await?,
+        ClientCommand::Logs(logs) => logs.run(client).await?,
+        ClientCommand::Load(load) => load.run(client).await?,
         ClientCommand::Pull(pull) => pull.run(client).await?,
         ClientCommand::Secret(secret) => secret.run(client).await?,
         ClientCommand::Host(host) => host.run(client).await?,

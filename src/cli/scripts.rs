@@ -2,23 +2,16 @@
 
 use std::process::ExitCode;
 
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::console::{
-    name_and_value, note, print_json, print_line, print_lines, print_value, read,
-};
+use super::console::{note, print_json, print_line, print_lines, print_value, read};
+use super::dry_run::{self, Try, check_names, parse};
 use super::failure::Failure;
 use super::keys::Once;
 use super::table::{print_record, print_rows};
-use crate::api::DryRun;
 use crate::api::ScriptInfo;
-use crate::api::paths::{CREDENTIALS, REFUSED_WRITES};
-use crate::client::{Client, Entry, ListFormat, Response, ScriptMode};
-
-/// Maximum number of characters that a remark shows of a value.
-const SHOWN_MAX: usize = 200;
+use crate::api::paths::REFUSED_WRITES;
+use crate::client::{Client, ListFormat, Response, ScriptMode};
 
 type Result<T> = std::result::Result<T, Failure>;
 
@@ -39,7 +32,7 @@ Examples:
   kvdb script run shop import --body items.json")]
     Run(Run),
     /// Run a source without uploading it, keep nothing, and tell what it would change.
-    #[command(after_help = "Examples:\n  kvdb script try shop hello.lua name=world")]
+    #[command(after_help = dry_run::EXAMPLES)]
     Try(Try),
     /// List scripts with version and size.
     #[command(after_help = "Examples:\n  kvdb script list shop")]
@@ -144,23 +137,6 @@ pub(super) struct Run {
     once: Once,
 }
 
-#[derive(Debug, Args)]
-pub(super) struct Try {
-    /// Name of the bucket.
-    bucket: String,
-    /// File with the source; `-` reads standard input.
-    file: String,
-    /// Parameters, which the script finds in `kvdb.var`.
-    #[arg(value_name = "NAME=VALUE")]
-    args: Vec<String>,
-    /// Run it with the permissions of this key or token, or of a `stranger`; without it, of the owner.
-    #[arg(long = "as", value_name = "CALLER")]
-    caller: Option<String>,
-    /// Print the whole report as one JSON object.
-    #[arg(long)]
-    json: bool,
-}
-
 impl Script {
     pub(super) async fn run(self, client: &Client) -> Result<ExitCode> {
         match self {
@@ -248,22 +224,6 @@ impl Run {
     }
 }
 
-fn parse(args: &[String]) -> Result<Vec<(String, String)>> {
-    args.iter().map(|arg| name_and_value(arg)).collect()
-}
-
-/// Refuses names that a query cannot pass to a script.
-fn check_names(args: &[(String, String)]) -> Result<()> {
-    match args.iter().find(|(name, _)| CREDENTIALS.contains(&name.as_str())) {
-        None => Ok(()),
-        Some((name, _)) => {
-            let message =
-                format!("here, a parameter cannot be named `{name}`: nodes take it for a key");
-            Err(Failure::Usage(message))
-        }
-    }
-}
-
 fn print_answer(answer: &Response) -> Result<ExitCode> {
     print_value(&answer.body)?;
     if answer.status.as_u16() >= 400 {
@@ -274,60 +234,6 @@ fn print_answer(answer: &Response) -> Result<ExitCode> {
         note(&format!("{}: {}", answer.status, location.to_str().unwrap_or_default()));
     }
     Ok(ExitCode::SUCCESS)
-}
-
-impl Try {
-    async fn run(self, client: &Client) -> Result<ExitCode> {
-        let args = parse(&self.args)?;
-        check_names(&args)?;
-        let (source, caller) = (read(&self.file)?, self.caller.as_deref());
-        let report = client.try_script(&self.bucket, source, &args, caller).await?;
-        let failed = |error: serde_json::Error| Failure::Other(format!("the report: {error}"));
-        let mut ran: DryRun = serde_json::from_slice(&report).map_err(failed)?;
-        if self.json {
-            print_line(&report)?;
-        } else {
-            let binary =
-                ran.output_base64.as_ref().and_then(|text| BASE64_STANDARD.decode(text).ok());
-            print_value(
-                binary.as_deref().unwrap_or(ran.output.as_deref().unwrap_or_default().as_bytes()),
-            )?;
-            let writes: serde_json::Result<Vec<_>> =
-                ran.writes.drain(..).map(Entry::decode).collect();
-            remarks(&ran, &writes.map_err(failed)?).iter().for_each(|remark| note(remark));
-        }
-        Ok(ExitCode::from(u8::from(ran.status >= 400)))
-    }
-}
-
-/// Describes what a script would do.
-fn remarks(ran: &DryRun, writes: &[Entry]) -> Vec<String> {
-    let shown = |bytes: &[u8]| {
-        let text = String::from_utf8_lossy(bytes);
-        let cut: String = text.chars().take(SHOWN_MAX).collect();
-        if cut.len() < text.len() { cut + "…" } else { cut }
-    };
-    let error = ran.error.iter().map(|error| format!("it would fail: {error}"));
-    let logs = ran.logs.iter().map(|line| format!("it would log: {line}"));
-    let writes = writes.iter().map(|entry| match &entry.value {
-        Some(value) => format!("it would set {} to {}", shown(&entry.key), shown(value)),
-        None => format!("it would delete {}", shown(&entry.key)),
-    });
-    let refused = ran.refused_writes.iter().map(|write| format!("it would be refused: {write}"));
-    let mut remarks: Vec<_> = error.chain(logs).chain(writes).chain(refused).collect();
-    if ran.truncated {
-        remarks.push("there is more than a node reports".to_owned());
-    }
-    let cost = ran.cost;
-    remarks.push(format!(
-        "status {}, {} keys read, {} steps, {} µs, {} KiB of memory; nothing was kept",
-        ran.status,
-        ran.reads.len(),
-        cost.fuel,
-        cost.micros,
-        cost.memory.div_ceil(1024)
-    ));
-    remarks
 }
 
 fn print_list(scripts: &[ScriptInfo], json: bool) -> Result<()> {

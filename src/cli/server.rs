@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{Arg, Args};
 
 use crate::client::{Client, ClientError, Result};
 use crate::config::Secret;
@@ -60,4 +60,11 @@ impl Server {
         let files = ClientFiles { ca: ca.clone(), cert: cert.clone(), key: cert_key.clone() };
         ClientTls::load(&files).map_err(|error| ClientError::Invalid(error.to_string()))
     }
+}
+
+/// The options of [`Server`], for a command that calls no node: its help does not show them, and its subcommands do not
+/// inherit them.
+pub(super) fn no_server() -> Vec<Arg> {
+    let server = Server::augment_args(clap::Command::new("server"));
+    server.get_arguments().map(|own| own.clone().global(false).hide(true)).collect()
 }

@@ -17,6 +17,7 @@ use super::failure::Failure;
 use super::{console, crash};
 use crate::config::{Config, LogFormat, Options};
 use crate::error::Error;
+use crate::node::Environment;
 use crate::server::Server;
 use crate::{http, mutant};
 
@@ -25,7 +26,7 @@ use crate::{http, mutant};
 /// the one for clients, so that heartbeats never wait for requests.
 const RAFT_THREADS: usize = 1;
 /// Exit code of a process that a second signal ends: 128 and the number of SIGINT, as shells have it.
-const INTERRUPTED: i32 = 130;
+pub(super) const INTERRUPTED: u8 = 130;
 /// Time that blocking threads have to finish after the node has stopped.
 const LINGER: Duration = Duration::from_secs(5);
 
@@ -60,7 +61,7 @@ pub(super) fn run(start: Start) -> Result<ExitCode, Failure> {
 }
 
 /// Starts a tokio runtime with that many threads, or one per processor.
-fn runtime(name: &str, threads: Option<usize>) -> Result<Runtime, Failure> {
+pub(super) fn runtime(name: &str, threads: Option<usize>) -> Result<Runtime, Failure> {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     if let Some(threads) = threads {
         builder.worker_threads(threads);
@@ -119,7 +120,7 @@ async fn serve(
     tokio::spawn(report_hangups(listen(SignalKind::hangup())?));
     let server = Server::open(config.clone(), force).await.map_err(failed)?;
     let server = tokio::select! {
-        started = server.start(raft) => started.map_err(failed)?,
+        started = server.start(raft, Environment::default()) => started.map_err(failed)?,
         () = stop.received() => {
             tracing::info!("stopped before it had started");
             return Ok(());
@@ -138,7 +139,7 @@ async fn serve(
         tracing::info!("stopping");
         tokio::spawn(async move {
             stop.received().await;
-            std::process::exit(INTERRUPTED);
+            std::process::exit(INTERRUPTED.into());
         });
     };
     let node = server.serve(stopping).await.map_err(Failure::Other)?;
@@ -163,13 +164,13 @@ async fn report_hangups(mut hangups: Signal) {
 }
 
 /// The signals that stop a node.
-struct Stop {
+pub(super) struct Stop {
     terminate: Signal,
     interrupt: Signal,
 }
 
 impl Stop {
-    fn listen() -> Result<Self, Failure> {
+    pub(super) fn listen() -> Result<Self, Failure> {
         Ok(Stop {
             terminate: listen(SignalKind::terminate())?,
             interrupt: listen(SignalKind::interrupt())?,
@@ -177,7 +178,7 @@ impl Stop {
     }
 
     /// Waits for the next signal.
-    async fn received(&mut self) {
+    pub(super) async fn received(&mut self) {
         tokio::select! {
             _ = self.terminate.recv() => {}
             _ = self.interrupt.recv() => {}

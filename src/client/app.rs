@@ -1,16 +1,70 @@
-//! The calls for apps, secrets and hosts.
+//! The calls for apps, their logs, secrets and hosts.
 
 use bytes::Bytes;
-use http::Method;
 use http::header::{IF_MATCH, IF_NONE_MATCH};
+use http::{HeaderMap, Method};
 
 use super::Client;
 use super::error::{ClientError, Result};
-use super::transport::Request;
-use crate::api::app::{AppInfo, AppPush, BindHost, HostInfo, Pushed};
+use super::transport::{Request, Response, text};
+use crate::api::app::{AppInfo, AppPush, BindHost, DryRunRequest, HostInfo, Pushed};
+use crate::api::logs::LogEntry;
 use crate::api::paths;
 
+/// Selects log entries.
+#[derive(Clone, Debug, Default)]
+pub struct LogQuery {
+    /// Only those of this script.
+    pub script: Option<String>,
+    /// Only those of this request.
+    pub request: Option<String>,
+    /// Without a cursor: only the last ones.
+    pub limit: Option<usize>,
+    /// Only those after an earlier page.
+    pub cursor: Option<String>,
+}
+
 impl Client {
+    /// Returns the next log entries, and advances the cursor. Also returns false if a node is missing.
+    pub async fn logs(&self, bucket: &str, query: &mut LogQuery) -> Result<(Vec<LogEntry>, bool)> {
+        let limit = query.limit.map(|limit| limit.to_string());
+        let mut path = format!("{}?format=json", paths::logs(bucket));
+        for (name, value) in [
+            ("script", &query.script),
+            ("request", &query.request),
+            ("limit", &limit),
+            ("cursor", &query.cursor),
+        ] {
+            path.extend(value.iter().map(|value| format!("&{}", paths::pair(name, value))));
+        }
+        let response = self
+            .transport
+            .call(self.request(Method::GET, &path))
+            .await
+            .map_err(name_older_version)?;
+        let entries = serde_json::from_slice(&response.body)
+            .map_err(|error| self.transport.malformed(error))?;
+        query.cursor = text(&response.headers, paths::CURSOR).map(str::to_owned);
+        Ok((entries, !response.headers.contains_key(paths::TRUNCATED)))
+    }
+
+    /// Runs a source with a request, and keeps nothing. Returns a [`DryRun`](crate::api::DryRun) in JSON.
+    pub async fn try_request(&self, bucket: &str, tried: &DryRunRequest) -> Result<Bytes> {
+        let request = self.request(Method::POST, &paths::dry_run(bucket)).json(tried)?;
+        Ok(self.transport.call(request).await.map_err(name_older_version)?.body)
+    }
+
+    /// Sends any request once, as a browser would, and returns any response. Of a watch, it reads the opening.
+    pub async fn send_raw(
+        &self,
+        method: Method,
+        path: &str,
+        headers: HeaderMap,
+        body: Bytes,
+    ) -> Result<Response> {
+        self.transport.send_raw(&Request { headers, body, ..self.request(method, path) }).await
+    }
+
     /// The URL of a bucket's app.
     #[must_use]
     pub fn app_url(&self, bucket: &str) -> String {

@@ -23,6 +23,7 @@ use crate::api::{
 };
 use crate::tls::ClientTls;
 
+pub use self::app::LogQuery;
 pub use self::backup::{Parts, Pieces};
 pub use self::error::{ClientError, Result};
 pub use self::transport::{Response, parse_urls};

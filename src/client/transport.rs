@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, LOCATION};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use memchr::memmem;
 use reqwest::{Url, redirect};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -178,6 +179,41 @@ impl Transport {
             .unwrap_or_else(|| self.malformed("it has no error")))
     }
 
+    /// Sends a request to the first node, and follows no redirect. A stream of events ends at its first `commit` or `at`.
+    pub(super) async fn send_raw(&self, request: &Request) -> Result<Response> {
+        let url = Url::parse(&format!("{}{}", self.first_url(), request.path_and_query));
+        let url = url.map_err(|error| ClientError::Invalid(error.to_string()))?;
+        let mut response = self.send_once(request, url, request.key.as_deref(), CALL_TIME).await?;
+        if !text(response.headers(), CONTENT_TYPE.as_str())
+            .is_some_and(|media| media.starts_with("text/event-stream"))
+        {
+            return read(&request.method, response).await;
+        }
+        let mut body = Vec::new();
+        while let Some(piece) = response
+            .chunk()
+            .await
+            .map_err(|error| failed(&request.method, self.first_url(), &error))?
+        {
+            body.extend_from_slice(&piece);
+            let first = ["event: commit\n", "event: at\n"]
+                .iter()
+                .filter_map(|name| memmem::find(&body, name.as_bytes()))
+                .min();
+            if let Some(end) =
+                first.and_then(|at| Some(at + memmem::find(body.get(at..)?, b"\n\n")? + 2))
+            {
+                body.truncate(end);
+                break;
+            }
+        }
+        Ok(Response {
+            status: response.status(),
+            headers: response.headers().clone(),
+            body: body.into(),
+        })
+    }
+
     /// Sends a request to the first node that can be reached and does not pass it by.
     async fn send_to_any(&self, request: &Request, time: Duration) -> Result<reqwest::Response> {
         let mut last = Err(ClientError::Invalid("no URL of a node".to_owned()));
@@ -229,7 +265,7 @@ impl Transport {
         self.urls.join(", ")
     }
 
-    fn malformed(&self, cause: impl ToString) -> ClientError {
+    pub(super) fn malformed(&self, cause: impl ToString) -> ClientError {
         ClientError::Malformed { url: self.url(), cause: cause.to_string() }
     }
 

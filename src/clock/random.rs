@@ -1,6 +1,7 @@
 //! Randomness of the operating system: seeds for scripts, names that nobody can guess.
 
 use parking_lot::Mutex;
+use sha2::{Digest, Sha256, Sha512};
 
 use super::Clock;
 use crate::kv::BucketName;
@@ -17,8 +18,15 @@ const POOL_BYTES: usize = 4096;
 #[derive(Default)]
 pub struct ClockAndRandom {
     clock: Clock,
+    pool: Mutex<Pool>,
+}
+
+#[derive(Default)]
+struct Pool {
     /// Randomness not used yet, taken from the end.
-    pool: Mutex<Vec<u8>>,
+    bytes: Vec<u8>,
+    /// The state of a hash chain that replaces the operating system's randomness.
+    chain: Option<[u8; 32]>,
 }
 
 impl ClockAndRandom {
@@ -46,18 +54,29 @@ impl ClockAndRandom {
         u64::from_le_bytes(self.bytes())
     }
 
-    /// Draws a few unguessable bytes.
+    /// Draws up to 64 unguessable bytes.
     #[must_use]
     pub fn bytes<const N: usize>(&self) -> [u8; N] {
         let mut pool = self.pool.lock();
         loop {
-            if let Some((rest, &bytes)) = pool.split_last_chunk() {
+            if let Some((rest, &bytes)) = pool.bytes.split_last_chunk() {
                 let left = rest.len();
-                pool.truncate(left);
+                pool.bytes.truncate(left);
                 return bytes;
             }
-            *pool = random_bytes::<POOL_BYTES>().to_vec();
+            pool.bytes = match &mut pool.chain {
+                None => random_bytes::<POOL_BYTES>().to_vec(),
+                Some(chain) => {
+                    *chain = Sha256::digest(*chain).into();
+                    Sha512::digest(*chain).to_vec()
+                }
+            };
         }
+    }
+
+    /// Makes all later draws follow from a seed, which anybody can guess. Only for `kvdb test`.
+    pub fn reseed(&self, seed: &[u8]) {
+        *self.pool.lock() = Pool { bytes: Vec::new(), chain: Some(Sha256::digest(seed).into()) };
     }
 }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use super::logs::{LogKind, Logged, Logs};
 use crate::error::{Error, Result};
 use crate::kv::{Answer, BucketId, Credential, Policy, Script, ScriptName, Transaction};
 use crate::script::{RefusedWrites, ScriptCall};
@@ -77,6 +78,7 @@ impl Failures {
     /// Keeps and logs what went wrong in a run, and returns the result as the caller may see it.
     pub fn note(
         &self,
+        logs: &Logs,
         call: &ScriptCall,
         caller: &Caller<'_>,
         txn: &Transaction,
@@ -99,6 +101,14 @@ impl Failures {
             request: request.clone(),
             problem: problem.clone(),
         };
+        let traceback = match &problem {
+            Problem::Error(Error::Script { traceback, .. }) => traceback.clone(),
+            _ => None,
+        };
+        logs.push(
+            txn.bucket(),
+            Logged::new(call, txn.now(), LogKind::Failure(traceback), problem.to_string()),
+        );
         if self.keep(txn.bucket(), &call.name, run) {
             // The logger escapes a string field, so no script can forge a log line.
             let error = problem.to_string();

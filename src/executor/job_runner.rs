@@ -236,9 +236,11 @@ impl JobRunner<'_> {
         let (mut txn, cost) = (report.txn, report.cost);
         let result = report.result.and_then(|answer| self.complete(job, answer, &mut txn));
         let stats = &self.executor.stats;
-        let run = Run { failed: result.is_err(), again: job.attempts > 0, cost, took };
+        let (time, log) = (txn.now(), &report.log);
+        let run = Run { time, log, failed: result.is_err(), again: job.attempts > 0, cost, took };
         stats.count(self.bucket, call, &run);
-        let result = stats.failures.note(call, &caller, &txn, result, report.refused_writes);
+        let result =
+            stats.failures.note(&stats.logs, call, &caller, &txn, result, report.refused_writes);
         (txn, result)
     }
 }

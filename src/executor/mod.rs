@@ -41,7 +41,7 @@
 //! | [`readers`] | scripts that do not write, on every node; they need no order |
 //! | [`read_ahead`] | the reads from disk that a call would wait for |
 //! | [`trace`] | the stages of a call, for a caller who asks |
-//! | [`stats`], [`failures`] | the calls of each script, their cost, and what went wrong, for its author |
+//! | [`stats`], [`failures`], [`logs`] | the calls of each script, their cost, and what went wrong, for its author |
 //!
 //! # What must hold, and what would go wrong
 //!
@@ -62,6 +62,7 @@ mod expiries;
 mod failures;
 mod job;
 mod job_runner;
+mod logs;
 mod maintenance;
 mod passwords;
 mod pool;
@@ -98,6 +99,7 @@ pub use expiries::Expiries;
 pub use failures::{Caller, FailedRun, Failures, Problem};
 pub use job::{BucketRequest, MORE, Upkeep};
 use job::{Job, Reply, Unconfirmed};
+pub use logs::{LogKind, LogPage, LogPosition, Logged};
 use passwords::Passwords;
 use pool::Pool;
 pub use prepare::prepare;
@@ -138,6 +140,8 @@ pub struct Settings {
     pub bucket_bytes_max: u64,
     /// Retention and limits of idempotency records.
     pub idempotency: idempotency::Limits,
+    /// The cost of new password hashes.
+    pub hash_cost: script::HashCost,
 }
 
 /// A request, with the `Idempotency-Key` that its caller gave it.

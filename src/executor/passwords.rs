@@ -12,7 +12,7 @@ use super::Executor;
 use super::job::{BucketRequest, Job};
 use crate::error::{Error, Result};
 use crate::kv::BucketId;
-use crate::script::{PasswordInput, slow_hash};
+use crate::script::{HashCost, PasswordInput};
 use crate::storage;
 
 /// Jobs of one bucket that may wait for each thread: about two seconds of work.
@@ -116,7 +116,11 @@ fn work(executor: &Executor) {
     storage::lower_priority(NICE);
     while let Some((bucket, Waiting { mut job, input, since })) = executor.passwords.next() {
         let is_late = job.reply.is_closed() || (!job.is_resumed() && since.elapsed() > WAIT_MAX);
-        match if is_late { Err(overloaded()) } else { compute(&mut job, input) } {
+        match if is_late {
+            Err(overloaded())
+        } else {
+            compute(&mut job, input, executor.settings.hash_cost)
+        } {
             // A bucket's queue has room for every resumed job.
             Ok(()) => drop(executor.enqueue(bucket, job)),
             Err(error) => job.answer(Err(error.into())),
@@ -124,10 +128,12 @@ fn work(executor: &Executor) {
     }
 }
 
-fn compute(job: &mut Job, input: Option<PasswordInput>) -> Result<()> {
-    job.idempotency_key.iter_mut().try_for_each(|key| key.harden(slow_hash))?;
+fn compute(job: &mut Job, input: Option<PasswordInput>, cost: HashCost) -> Result<()> {
+    job.idempotency_key
+        .iter_mut()
+        .try_for_each(|key| key.harden(|bytes, salt| cost.slow_hash(bytes, salt)))?;
     if let (BucketRequest::Run(call, _), Some(input)) = (&mut job.request, input) {
-        call.passwords.get_or_insert_default().push(input.compute()?);
+        call.passwords.get_or_insert_default().push(input.compute(cost)?);
     }
     Ok(())
 }

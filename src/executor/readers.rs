@@ -128,7 +128,14 @@ impl Readers {
         if logs {
             report.write_log(&call.call);
             let (failed, took) = (report.result.is_err(), begun.elapsed());
-            let run = Run { failed, again: false, cost: report.cost, took };
+            let run = Run {
+                time: report.txn.now(),
+                log: &report.log,
+                failed,
+                again: false,
+                cost: report.cost,
+                took,
+            };
             self.stats.count(bucket, &call.call, &run);
         }
         // An error means that the client has gone.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::failures::Failures;
+use super::logs::{LogKind, Logged, Logs};
 use crate::kv::{BucketId, ScriptName};
 use crate::script::{Cost, ScriptCall};
 
@@ -31,7 +32,10 @@ pub struct ScriptStats {
 }
 
 /// One run of a script.
-pub(super) struct Run {
+pub(super) struct Run<'r> {
+    /// The time of the call.
+    pub(super) time: u64,
+    pub(super) log: &'r [String],
     pub(super) failed: bool,
     pub(super) again: bool,
     pub(super) cost: Cost,
@@ -43,6 +47,8 @@ pub struct Stats {
     counted: Mutex<Counted>,
     /// The last failures.
     pub failures: Failures,
+    /// The recent log entries.
+    pub logs: Logs,
     slow: Duration,
 }
 
@@ -57,7 +63,12 @@ impl Stats {
     /// Starts at zero. Runs that take at least this long are logged.
     #[must_use]
     pub fn new(slow: Duration) -> Self {
-        Stats { counted: Mutex::default(), failures: Failures::default(), slow }
+        Stats {
+            counted: Mutex::default(),
+            failures: Failures::default(),
+            logs: Logs::default(),
+            slow,
+        }
     }
 
     /// The counts of a script.
@@ -67,11 +78,17 @@ impl Stats {
         counted.scripts.get(&bucket).and_then(|own| own.get(name)).copied().unwrap_or_default()
     }
 
-    pub(super) fn count(&self, bucket: BucketId, call: &ScriptCall, run: &Run) {
+    pub(super) fn count(&self, bucket: BucketId, call: &ScriptCall, run: &Run<'_>) {
         let name = &call.name;
+        for line in run.log {
+            self.logs.push(bucket, Logged::new(call, run.time, LogKind::Line, line.clone()));
+        }
         if run.took >= self.slow {
-            let (path, ms, fuel) = (&call.request.path, run.took.as_millis(), run.cost.fuel);
+            let (path, ms, fuel) =
+                (call.request.logged_path(), run.took.as_millis(), run.cost.fuel);
             tracing::warn!(script = name.as_str(), path, ms, fuel, "a slow script");
+            let message = format!("took {ms} ms and {fuel} steps");
+            self.logs.push(bucket, Logged::new(call, run.time, LogKind::Slow, message));
         }
         let counted = &mut *self.counted.lock();
         let known = counted.scripts.get_mut(&bucket).and_then(|own| own.get_mut(name));
@@ -86,7 +103,7 @@ impl Stats {
 }
 
 impl ScriptStats {
-    fn add(&mut self, run: &Run) {
+    fn add(&mut self, run: &Run<'_>) {
         self.calls += 1;
         self.errors += u64::from(run.failed);
         self.conflicts += u64::from(run.again);
@@ -106,6 +123,8 @@ mod tests {
         let name = |name: &str| ScriptName::parse(name).unwrap();
         let call = |of: &str| ScriptCall::new(name(of), Default::default(), Default::default());
         let run = |failed, fuel, ms| Run {
+            time: 0,
+            log: &[],
             failed,
             again: failed,
             cost: Cost { fuel, memory_bytes: 0 },

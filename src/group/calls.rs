@@ -8,7 +8,8 @@ use super::Group;
 use crate::api::{ErrorCode, ScriptFailure};
 use crate::error::{Error, Failure, Missing, Result};
 use crate::executor::{
-    AnswerQueue, BucketRequest, Call, CallResult, FailedRun, Problem, ScriptStats, Upkeep,
+    AnswerQueue, BucketRequest, Call, CallResult, FailedRun, LogPage, LogPosition, Problem,
+    ScriptStats, Upkeep,
 };
 use crate::kv::{
     BucketId, BucketName, DIRECTORY, HostName, IdempotencyKey, Operation, PolicyPatch, ScriptName,
@@ -164,7 +165,7 @@ impl Group {
     }
 
     /// Finds a bucket's number. Only a linearizable view may say that there is none.
-    async fn bucket_id(&self, name: &BucketName) -> Result<BucketId> {
+    pub(super) async fn bucket_id(&self, name: &BucketName) -> Result<BucketId> {
         if let Some(id) = store::bucket_id(&self.0.state.latest(), name)? {
             return Ok(id);
         }
@@ -179,6 +180,12 @@ impl Group {
         let node = self.0.host.identity.node_id;
         let failures = self.0.script_stats.failures.of(bucket, name).into_iter();
         failures.map(|run| describe_failure(node, run)).collect()
+    }
+
+    /// The log entries of a bucket on this node.
+    #[must_use]
+    pub fn logs(&self, bucket: BucketId, after: Option<LogPosition>) -> LogPage {
+        self.0.script_stats.logs.read(bucket, after)
     }
 
     /// The counts of a script's calls on this node.

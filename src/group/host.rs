@@ -10,6 +10,7 @@ use crate::config::Intervals;
 use crate::error::Error;
 use crate::peer::{PeerClient, PeerIdentity};
 use crate::raft::BeforeVersion;
+use crate::script::HashCost;
 use crate::storage::DAMAGED;
 
 /// The parts of a node that all its groups share: identity, clock, connections, and its end.
@@ -20,6 +21,8 @@ pub struct Host {
     pub peers: PeerClient,
     /// The only time and randomness.
     pub clock: Arc<ClockAndRandom>,
+    /// The cost of new password hashes.
+    pub hash_cost: HashCost,
     /// The clock's distance from the voters'; `None` until the clocks of a majority are known.
     pub skew: watch::Sender<Option<Skew>>,
     /// The runtime on which calls of clients are answered.

@@ -15,7 +15,7 @@ use crate::encoding;
 use crate::error::{Error, Failure, Result};
 use crate::executor::{CallResult, Caller, prepare};
 use crate::kv::{
-    Answer, BucketName, Credential, Grant, Record, Row, Script, ScriptMode, ScriptName, Table,
+    Answer, App, BucketName, Credential, Grant, Record, Row, Script, ScriptMode, ScriptName, Table,
     Transaction, grant, store,
 };
 use crate::script::{
@@ -93,11 +93,10 @@ impl Group {
         let call = prepared.call.clone();
         let Report { txn, result, refused_writes, handoff, .. } =
             self.0.readers.run(prepared, txn, true).await.map_err(failed)?;
-        let answer = self
-            .0
-            .script_stats
+        let stats = &self.0.script_stats;
+        let answer = stats
             .failures
-            .note(&call, &caller, &txn, result, refused_writes)
+            .note(&stats.logs, &call, &caller, &txn, result, refused_writes)
             .map_err(failed)?;
         let prefix = if let Some(Handoff::Watch(prefix)) = handoff { Some(prefix) } else { None };
         Ok((Answer { revision, ..answer }, prefix))
@@ -118,13 +117,17 @@ impl Group {
         let grant = dry_run_grant(&mut txn, owner, run_as);
         let grant = grant.map_err(|error| Failure::at(revision, error))?;
         txn.trace_reads();
+        let is_private = call.request.app.is_some();
+        if is_private && !may_write(&call, &mut txn)? {
+            txn.forbid_writes();
+        }
         let sha256 = Sha256::digest(source.as_bytes()).into();
         let script = Script { version: revision, sha256, source, mode: ScriptMode::default() };
         let script = Arc::new(script);
         let begun = Instant::now();
         let clock = &self.0.host.clock;
         let call = ScriptCall { entropy: Entropy(clock.bytes()), ..call };
-        let prepared = PreparedCall { call, script, grant, seed: clock.seed(), is_private: false };
+        let prepared = PreparedCall { call, script, grant, seed: clock.seed(), is_private };
         let report = self.0.readers.run(prepared, txn, false).await?;
         let took = begun.elapsed();
         let Report { mut txn, result, cost, log, refused_writes, secrets, .. } = report;
@@ -153,6 +156,17 @@ impl DryRun {
         }
         self
     }
+}
+
+/// Returns true if the app would run this request as a transaction that may write.
+fn may_write(call: &ScriptCall, txn: &mut Transaction) -> Result<bool> {
+    let is_listed =
+        |app: App| app.get_writes.iter().any(|prefix| call.request.path.starts_with(prefix));
+    Ok(match call.request.method.as_str() {
+        "GET" => App::read(txn)?.is_some_and(is_listed),
+        "HEAD" | "OPTIONS" => false,
+        _ => true,
+    })
 }
 
 /// The permissions of a dry run, which only the bucket's owner may ask for.

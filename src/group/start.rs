@@ -71,7 +71,7 @@ impl Group {
         tokio::spawn(keep_ready_term(raft.clone(), signs, ready));
         let script_stats = Arc::new(Stats::new(Duration::from_millis(config.script_slow_ms)));
         let executor = Executor::start(
-            settings(config),
+            settings(config, &host),
             Arc::clone(&state),
             Proposer::new(raft.raft().clone(), host.clients.clone()),
             raft.clone(),
@@ -79,7 +79,7 @@ impl Group {
             Arc::clone(&host.clock),
             Arc::clone(&script_stats),
         )?;
-        let Settings { threads, limits, .. } = settings(config);
+        let Settings { threads, limits, .. } = settings(config, &host);
         let readers = Readers::start(threads, limits, Arc::clone(&script_stats))?;
         Ok(Group(Arc::new(Inner {
             host,
@@ -223,7 +223,7 @@ fn timing(config: &Config) -> Timing {
     }
 }
 
-fn settings(config: &Config) -> executor::Settings {
+fn settings(config: &Config, host: &Host) -> executor::Settings {
     executor::Settings {
         threads: config.executor_threads,
         slow_max: SLOW_SCRIPTS_MAX,
@@ -235,6 +235,7 @@ fn settings(config: &Config) -> executor::Settings {
             output_bytes: config.script_output_bytes,
             value_bytes: config.value_bytes_max,
         },
+        hash_cost: host.hash_cost,
         bucket_keys_max: config.bucket_keys_max,
         bucket_bytes_max: config.bucket_bytes_max,
         idempotency: idempotency::Limits {

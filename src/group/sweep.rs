@@ -14,7 +14,7 @@ use super::runner::Next;
 use crate::error::{Error, Missing, Result};
 use crate::executor::{BucketRequest, MORE, Upkeep};
 use crate::kv::limits::{SWEEP_ROWS_MAX, SWEEP_ROWS_MIN};
-use crate::kv::{BucketId, DIRECTORY, store};
+use crate::kv::{BucketId, BucketName, DIRECTORY, store};
 
 /// Buckets that are swept at the same time: a bucket with a long-running script holds up no other.
 const BUCKETS_AT_A_TIME: usize = 64;
@@ -53,6 +53,13 @@ impl Group {
             Err(error) => tracing::error!(target: "kvdb::node::upkeep", %error, "a sweep failed"),
         }
         Next::Interval
+    }
+
+    /// Removes all expired rows of a bucket at once. For `kvdb test`, whose clock jumps.
+    pub async fn sweep_now(&self, name: &BucketName) -> Result<()> {
+        let bucket = self.bucket_id(name).await?;
+        while self.sweep_rows(bucket, SWEEP_ROWS_MAX).await? {}
+        Ok(())
     }
 
     /// Takes the due buckets from the schedule. A new leader fills it first.

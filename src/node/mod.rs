@@ -45,6 +45,7 @@ use backup_record::BackupRecord;
 use identity::StoredIdentity;
 use peer_messages::{ADOPT, Hello, TICKET, TicketAnswer, TicketRequest};
 pub use recovery::{found_restored, prepare_data};
+pub use start::Environment;
 use tickets::Tickets;
 
 /// A node of the cluster. Cheap to clone.

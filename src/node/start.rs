@@ -16,25 +16,42 @@ use super::version::before_version;
 use super::{
     Inner, Node, address, backup, clock, events, integrity, join, members, own_id, peer_api, voting,
 };
-use crate::clock::{Clock, ClockAndRandom};
+use crate::clock::ClockAndRandom;
 use crate::config::{Config, Task};
 use crate::error::Result;
 use crate::group::{Group, Host, RunOn};
 use crate::peer::{Connector, HELLO, MemberInfo, PeerClient, listen};
+use crate::script::HashCost;
 use crate::storage::DataDir;
 
 /// Time for one voter to take leadership over.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The parts of a node that no option changes. `kvdb dev` and `kvdb test` replace them.
+#[derive(Clone, Default)]
+pub struct Environment {
+    /// The time and the randomness.
+    pub clock: Arc<ClockAndRandom>,
+    /// The cost of new password hashes.
+    pub hash_cost: HashCost,
+    /// True if no other node may join. Then there is no peer port.
+    pub is_alone: bool,
+}
 
 impl Node {
     /// Opens the data directory and starts everything except the HTTP interface. The node enters its cluster in the
     /// background; [`Node::is_ready`] tells when it has caught up. The node's own tasks run on the runtime that this
     /// is called on; calls of clients are answered on theirs, which may be another.
     pub async fn start(config: &Config, clients: Handle) -> Result<Self> {
-        Self::start_with(config, clients, Clock::default()).await
+        Self::start_with(config, clients, Environment::default()).await
     }
 
-    pub(super) async fn start_with(config: &Config, clients: Handle, clock: Clock) -> Result<Self> {
+    /// The same in another environment.
+    pub async fn start_with(
+        config: &Config,
+        clients: Handle,
+        environment: Environment,
+    ) -> Result<Self> {
         let data = DataDir::open(config.data())?;
         let node_id = own_id::choose(&data, config).await?;
         let stored_identity = Arc::new(StoredIdentity::open(data, node_id)?);
@@ -50,7 +67,8 @@ impl Node {
             peers: PeerClient::new(Arc::clone(&connector))?,
             before_version: before_version(&stored_identity, &identity),
             identity,
-            clock: Arc::new(ClockAndRandom::new(clock)),
+            clock: environment.clock,
+            hash_cost: environment.hash_cost,
             skew: watch::Sender::new(None),
             clients,
             intervals: config.intervals()?,
@@ -86,7 +104,9 @@ impl Node {
         let routes = raft_routes.merge(peer_api::routes(node.clone()));
         // Before peers can poll this node, which would seem to lack the option.
         backup::start(&node, config)?;
-        listen(&config.peer_listen, routes, tls).await?;
+        if !environment.is_alone {
+            listen(&config.peer_listen, routes, tls).await?;
+        }
         node.start_tasks(config);
         tokio::spawn(node.clone().enter(config.voter));
         Ok(node)

@@ -15,7 +15,7 @@ use tokio::runtime::Handle;
 
 use super::peer_messages::Hello;
 use super::*;
-use crate::clock::{Clock, ClockSource, SystemClocks};
+use crate::clock::{Clock, ClockAndRandom, ClockSource, SystemClocks};
 use crate::config::{Config, Options, OwnId};
 use crate::error::Missing;
 use crate::executor::BucketRequest;
@@ -80,9 +80,9 @@ async fn start_with_clocks(dir: &TempDir, clocks: &[WallClock]) -> Vec<Node> {
     let mut nodes = Vec::new();
     for (id, wall) in (1..).zip(clocks) {
         let config = config(dir, id, &addresses);
-        nodes.push(
-            Node::start_with(&config, Handle::current(), Clock::new(wall.clone())).await.unwrap(),
-        );
+        let clock = Arc::new(ClockAndRandom::new(Clock::new(wall.clone())));
+        let environment = Environment { clock, ..Environment::default() };
+        nodes.push(Node::start_with(&config, Handle::current(), environment).await.unwrap());
     }
     eventually("all ready", || nodes.iter().all(Node::is_ready)).await;
     nodes

@@ -18,6 +18,15 @@ pub struct Limits {
 }
 
 impl Limits {
+    /// The limits of the author's tools, such as a test file. The fuel ends an endless loop within seconds.
+    pub(super) const TOOLS: Limits = Limits {
+        fuel: 300_000_000,
+        time_ms: u64::MAX,
+        memory_bytes: 1 << 30,
+        output_bytes: 1 << 20,
+        value_bytes: 1 << 20,
+    };
+
     /// The error with which a [`Watchdog`] ends a call that took too long.
     #[must_use]
     pub fn time_error(&self) -> Error {

@@ -11,6 +11,34 @@ const MEMORY_KIB_MAX: u32 = 64 << 10;
 /// Maximum product of that memory and the passes.
 const WORK_MAX: u64 = 4 * MEMORY_KIB_MAX as u64;
 
+/// The cost of new hashes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum HashCost {
+    /// 19 MiB and two passes.
+    #[default]
+    Standard,
+    /// Protects nothing. Only for `kvdb test`.
+    Lowest,
+}
+
+impl HashCost {
+    fn argon2(self) -> Result<Argon2<'static>> {
+        match self {
+            HashCost::Standard => Ok(Argon2::default()),
+            HashCost::Lowest => {
+                Ok(Params::new(Params::MIN_M_COST, 1, 1, None).map_err(failed)?.into())
+            }
+        }
+    }
+
+    /// Hashes bytes at the cost of a password.
+    pub fn slow_hash(self, bytes: &[u8], salt: &[u8]) -> Result<[u8; 32]> {
+        let mut hash = [0; 32];
+        self.argon2()?.hash_password_into(bytes, salt, &mut hash).map_err(failed)?;
+        Ok(hash)
+    }
+}
+
 /// The arguments of `kvdb.password.hash` or `kvdb.password.verify`.
 #[derive(Clone, PartialEq)]
 pub enum PasswordInput {
@@ -36,8 +64,8 @@ impl std::fmt::Debug for PasswordInput {
 
 impl PasswordInput {
     /// Does the slow work.
-    pub fn compute(self) -> Result<PasswordResult> {
-        let argon2 = Argon2::default();
+    pub fn compute(self, cost: HashCost) -> Result<PasswordResult> {
+        let argon2 = cost.argon2()?;
         let hash = match &self {
             PasswordInput::Hash(password, salt) => {
                 Some(argon2.hash_password_with_salt(password, salt).map_err(failed)?.to_string())
@@ -45,7 +73,9 @@ impl PasswordInput {
             PasswordInput::Verify(password, Some(hash)) => {
                 argon2.verify_password(password, hash.as_str()).is_ok().then(|| hash.clone())
             }
-            PasswordInput::Verify(password, None) => slow_hash(password, &[0; 16]).map(|_| None)?,
+            PasswordInput::Verify(password, None) => {
+                cost.slow_hash(password, &[0; 16]).map(|_| None)?
+            }
         };
         Ok(PasswordResult { input: self, hash })
     }
@@ -82,13 +112,6 @@ pub(super) fn check_hash(text: &[u8]) -> std::result::Result<String, String> {
         ));
     }
     Ok(text)
-}
-
-/// Hashes bytes at the cost of a password.
-pub fn slow_hash(bytes: &[u8], salt: &[u8]) -> Result<[u8; 32]> {
-    let mut hash = [0; 32];
-    Argon2::default().hash_password_into(bytes, salt, &mut hash).map_err(failed)?;
-    Ok(hash)
 }
 
 fn failed(error: impl std::fmt::Display) -> Error {

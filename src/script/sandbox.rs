@@ -122,6 +122,9 @@ const LIBRARIES: &[(&str, &[&str])] = &[
     ("utf8", &["char", "charpattern", "codepoint", "codes", "len", "offset"]),
 ];
 
+/// Changes the globals before they are frozen. Only the machine of `kvdb test` has one.
+pub(super) type Extension = Box<dyn Fn(&Lua, &Rc<Host>, &Globals) -> mlua::Result<()>>;
+
 /// A Luau machine with nothing but the listed names, `kvdb` and our own `require`.
 pub(super) struct Sandbox {
     pub(super) lua: Lua,
@@ -129,7 +132,7 @@ pub(super) struct Sandbox {
 }
 
 impl Sandbox {
-    pub(super) fn new(host: &Rc<Host>) -> mlua::Result<Self> {
+    pub(super) fn new(host: &Rc<Host>, extension: Option<&Extension>) -> mlua::Result<Self> {
         flags::enable();
         let libs = StdLib::TABLE
             | StdLib::STRING
@@ -155,6 +158,7 @@ impl Sandbox {
         let names = [lua.create_string("kvdb")?, lua.create_string("_G")?];
         let globals = Globals { kvdb, shared: all.clone(), metatable, names };
         all.raw_set("require", functions::require(&lua, host, &globals)?)?;
+        extension.map_or(Ok(()), |extend| extend(&lua, host, &globals))?;
         lua.sandbox(true)?;
         let meter = Rc::clone(host);
         lua.set_interrupt(move |lua| meter.budget.tick(lua));

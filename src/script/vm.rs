@@ -13,7 +13,7 @@ use super::call::{Handoff, PreparedCall, Report};
 use super::host::{Host, Session};
 use super::limits::{Cost, Limits, Watchdog};
 use super::refused_writes::RefusedWrites;
-use super::sandbox::Sandbox;
+use super::sandbox::{Extension, Sandbox};
 use super::secrets::Secrets;
 use super::{compile, messages};
 use crate::error::{Error, Result};
@@ -29,6 +29,7 @@ const GARBAGE_BYTES_MAX: usize = 1 << 20;
 pub struct Vm {
     host: Rc<Host>,
     machine: Option<Machine>,
+    extension: Option<Extension>,
     #[cfg(test)]
     machines_made: u64,
 }
@@ -43,7 +44,12 @@ struct Machine {
 impl Vm {
     /// Makes a machine with these limits for each call.
     pub fn new(limits: Limits) -> Result<Self> {
+        Self::extended(limits, None)
+    }
+
+    pub(super) fn extended(limits: Limits, extension: Option<Extension>) -> Result<Self> {
         let mut vm = Vm {
+            extension,
             host: Rc::new(Host::new(limits)),
             machine: None,
             #[cfg(test)]
@@ -86,7 +92,7 @@ impl Vm {
     fn prepare(&mut self) -> Result<()> {
         if self.machine.is_none() {
             let internal = |error| Error::Internal(format!("script machine: {error}"));
-            let sandbox = Sandbox::new(&self.host).map_err(internal)?;
+            let sandbox = Sandbox::new(&self.host, self.extension.as_ref()).map_err(internal)?;
             sandbox.lua.gc_collect().map_err(internal)?;
             let idle_bytes = Cell::new(sandbox.lua.used_memory());
             self.machine = Some(Machine { sandbox, idle_bytes, runs: 0 });

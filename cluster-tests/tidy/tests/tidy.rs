@@ -25,7 +25,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("kv", &["encoding", "error", "mutant", "version"]),
     ("clock", &["kv"]),
     ("config", &["kv", "error", "tls"]),
-    ("script", &["kv", "error", "mutant"]),
+    ("script", &["kv", "encoding", "error", "mutant"]),
     ("storage", &["mutant", "kv", "encoding", "error", "version"]),
     ("peer", &["encoding", "error", "metrics", "tls", "version"]),
     ("raft", &["peer", "storage", "kv", "encoding", "error", "metrics", "mutant", "version"]),
@@ -43,7 +43,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
         "node",
         &[
             "group", "raft", "peer", "storage", "clock", "api", "kv", "config", "encoding",
-            "error", "metrics", "tls", "version", "backup", "mutant",
+            "error", "metrics", "tls", "version", "backup", "mutant", "script",
         ],
     ),
     (
@@ -77,6 +77,7 @@ const RELEASED: &str = "cluster-tests/tests/released/";
 
 /// Each foreign crate that has a room of its own, and the room.
 const ROOMS: &[(&str, &[&str])] = &[
+    ("annotate_snippets", &["src/cli/app/"]),
     ("governor", &["src/http/server/audit.rs", "src/http/server/rate.rs"]),
     ("rustix", &["src/main.rs", "src/executor/threads.rs", "src/storage/", "src/testing.rs"]),
     ("libc", &["src/cli/crash.rs"]),

@@ -8,13 +8,13 @@ use bytes::Bytes;
 use similar::TextDiff;
 
 use super::folder::{CONFIG, Folder, Local, PUBLIC, SCRIPTS, about, shown};
-use crate::api::app::AppInfo;
+use crate::api::app::{AppInfo, AppPush, PushedFile, PushedScript};
 use crate::cli::failure::Failure;
 use crate::client::Client;
 use crate::kv::AppConfig;
 
 /// After this time, the diff of a file is longer than it needs to be.
-const DIFF_TIME: Duration = Duration::from_secs(1);
+pub(super) const DIFF_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Kind {
@@ -53,6 +53,36 @@ pub(super) fn compare<'c>(folder: &'c Folder, app: &'c AppInfo) -> Vec<Change<'c
         );
     }
     changes
+}
+
+/// Describes a folder as a push. It has the content of `sent`, and the hashes of the rest.
+pub(super) fn describe<'c>(folder: &Folder, sent: impl Iterator<Item = &'c Change<'c>>) -> AppPush {
+    let mut push = AppPush {
+        config: folder.config.clone(),
+        scripts: folder
+            .scripts
+            .iter()
+            .map(|(name, own)| (name.clone(), PushedScript::stored(&own.sha256)))
+            .collect(),
+        files: folder
+            .files
+            .iter()
+            .map(|(path, own)| (path.clone(), PushedFile::stored(&own.sha256)))
+            .collect(),
+        message: String::new(),
+    };
+    for change in sent {
+        let (name, Some(local)) = (change.name.to_owned(), change.local) else { continue };
+        if change.kind == Kind::File {
+            push.files.insert(name, PushedFile::new(&local.content));
+        } else {
+            push.scripts.insert(
+                name,
+                PushedScript { source: Some(local.source().to_owned()), sha256: None },
+            );
+        }
+    }
+    push
 }
 
 impl Change<'_> {

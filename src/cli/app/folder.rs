@@ -9,16 +9,18 @@ use bytes::Bytes;
 use sha2::{Digest, Sha256};
 use walkdir::{DirEntry, WalkDir};
 
+use crate::api::logs::one_line;
 use crate::cli::failure::Failure;
 use crate::kv::limits::{FILE_BYTES_MAX, FILES_BYTES_MAX, FILES_MAX, SCRIPT_SOURCE_BYTES_MAX};
 use crate::kv::{AppConfig, FilePath, ScriptName};
-use crate::script;
 
 pub(super) const CONFIG: &str = "app.toml";
 pub(super) const SCRIPTS: &str = "scripts";
 pub(super) const PUBLIC: &str = "public";
+pub(super) const TESTS: &str = "tests";
 
 /// A script or a static file on disk.
+#[derive(Clone)]
 pub(super) struct Local {
     /// Relative to the folder.
     pub(super) path: PathBuf,
@@ -26,10 +28,19 @@ pub(super) struct Local {
     pub(super) sha256: String,
 }
 
+impl Local {
+    /// The content of a script, which is UTF-8.
+    pub(super) fn source(&self) -> &str {
+        std::str::from_utf8(&self.content).unwrap_or_default()
+    }
+}
+
 /// An app on disk.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Folder {
     pub(super) config: AppConfig,
+    /// The text of `app.toml`.
+    pub(super) config_text: String,
     pub(super) scripts: BTreeMap<String, Local>,
     pub(super) files: BTreeMap<String, Local>,
     /// Remarks about files that are not part of the app.
@@ -47,13 +58,11 @@ pub(super) fn about(path: &Path, problem: impl Display) -> Failure {
 
 /// A path that cannot steer a terminal.
 pub(super) fn shown(path: &Path) -> String {
-    let escape =
-        |c: char| if c.is_control() { c.escape_default().to_string() } else { c.to_string() };
-    path.to_string_lossy().chars().map(escape).collect()
+    one_line(&path.to_string_lossy())
 }
 
 /// Decodes a text file.
-fn text<'c>(path: &Path, content: &'c [u8]) -> Result<&'c str, Failure> {
+pub(super) fn text<'c>(path: &Path, content: &'c [u8]) -> Result<&'c str, Failure> {
     match std::str::from_utf8(content) {
         Ok(text) if !text.contains('\0') => Ok(text),
         _ => Err(about(path, "the file is not UTF-8: save it with that encoding")),
@@ -66,15 +75,13 @@ impl Folder {
         for entry in std::fs::read_dir(dir).map_err(|error| about(dir, error))?.flatten() {
             let is_meant =
                 |own: &&str| entry.file_name().eq_ignore_ascii_case(own) && !dir.join(own).exists();
-            if let Some(meant) = [CONFIG, SCRIPTS, PUBLIC].into_iter().find(is_meant) {
+            if let Some(meant) = [CONFIG, SCRIPTS, PUBLIC, TESTS].into_iter().find(is_meant) {
                 return Err(about(&entry.path(), format!("rename it to {meant}")));
             }
         }
         let mut folder = Folder::default();
         let config = read_config(dir)?;
-        for path in folder.walk(dir, SCRIPTS)? {
-            folder.add_script(dir, path)?;
-        }
+        folder.scripts = folder.read_scripts(dir, SCRIPTS)?;
         let mut bytes = 0;
         for path in folder.walk(dir, PUBLIC)? {
             let name =
@@ -92,38 +99,41 @@ impl Folder {
         if config.is_none() && folder.scripts.is_empty() && folder.files.is_empty() {
             return Ok(None);
         }
-        folder.config = config.unwrap_or_default();
+        (folder.config, folder.config_text) = config.unwrap_or_default();
         Ok(Some(folder))
     }
 
-    /// Checks the settings, and compiles the scripts.
-    pub(super) fn check(&self) -> Result<(), Failure> {
-        for (name, local) in &self.scripts {
-            script::check(&ScriptName::parse(name)?, text(&local.path, &local.content)?).map_err(
-                |error| match error.to_string().strip_prefix(&format!("script `{name}` line ")) {
-                    Some(place) => Failure::Other(format!("{}:{place}", shown(&local.path))),
-                    None => about(&local.path, error),
-                },
-            )?;
+    /// Reads a folder that must have an app.
+    pub(super) fn of_app(dir: &Path) -> Result<Self, Failure> {
+        let problem = "this is no app: it has no app.toml, and nothing in scripts/ or public/. `kvdb init` creates one";
+        Folder::read(dir)?.ok_or_else(|| about(dir, problem))
+    }
+
+    /// Reads the Luau files of a subfolder, by their names without the extension.
+    pub(super) fn read_scripts(
+        &mut self,
+        dir: &Path,
+        below: &str,
+    ) -> Result<BTreeMap<String, Local>, Failure> {
+        let mut scripts = BTreeMap::new();
+        for path in self.walk(dir, below)? {
+            let file_name = name_below(&path, below)?;
+            let name =
+                [".luau", ".lua"].iter().find_map(|extension| file_name.strip_suffix(extension));
+            let Some(name) = name.filter(|name| !name.ends_with(".d")) else {
+                self.skipped
+                    .push(format!("skipped {}: scripts end in .luau or .lua", shown(&path)));
+                continue;
+            };
+            let name = ScriptName::parse(name).map_err(|error| about(&path, error))?.to_string();
+            let local = read_local(dir, path, SCRIPT_SOURCE_BYTES_MAX)?;
+            text(&local.path, &local.content)?;
+            insert(&mut scripts, name, local)?;
         }
-        let has_file = |path: &str| {
-            FilePath::parse(path).is_ok_and(|path| self.files.contains_key(path.as_str()))
-        };
-        Ok(self.config.check(|name| self.scripts.contains_key(name), has_file)?)
+        Ok(scripts)
     }
 
-    fn add_script(&mut self, dir: &Path, path: PathBuf) -> Result<(), Failure> {
-        let file_name = name_below(&path, SCRIPTS)?;
-        let name = [".luau", ".lua"].iter().find_map(|extension| file_name.strip_suffix(extension));
-        let Some(name) = name.filter(|name| !name.ends_with(".d")) else {
-            self.skipped.push(format!("skipped {}: scripts end in .luau or .lua", shown(&path)));
-            return Ok(());
-        };
-        let name = ScriptName::parse(name).map_err(|error| about(&path, error))?.to_string();
-        insert(&mut self.scripts, name, read_local(dir, path, SCRIPT_SOURCE_BYTES_MAX)?)
-    }
-
-    /// Lists the regular files of a subfolder, without hidden ones.
+    /// Lists the regular files of a subfolder, without hidden ones and editors' backups.
     fn walk(&mut self, dir: &Path, below: &str) -> Result<Vec<PathBuf>, Failure> {
         match dir.join(below).symlink_metadata() {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
@@ -133,8 +143,8 @@ impl Folder {
             _ => {}
         }
         let is_visible = |entry: &DirEntry| {
-            entry.file_name() == ".well-known"
-                || !entry.file_name().as_encoded_bytes().starts_with(b".")
+            let name = entry.file_name().as_encoded_bytes();
+            name == b".well-known" || !matches!(name, [b'.', ..] | [.., b'~'] | [b'#', .., b'#'])
         };
         let mut paths = Vec::new();
         for entry in
@@ -161,14 +171,16 @@ impl Folder {
     }
 }
 
-fn read_config(dir: &Path) -> Result<Option<AppConfig>, Failure> {
+fn read_config(dir: &Path) -> Result<Option<(AppConfig, String)>, Failure> {
     let path = Path::new(CONFIG);
     match std::fs::read(dir.join(path)) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         Err(error) => Err(about(path, error)),
         Ok(content) => {
-            let parsed = toml::from_str(text(path, &content)?.trim_start_matches('\u{feff}'));
-            parsed.map(Some).map_err(|error| about(path, error.to_string().trim_end()))
+            let text = text(path, &content)?.trim_start_matches('\u{feff}');
+            let config =
+                toml::from_str(text).map_err(|error| about(path, error.to_string().trim_end()))?;
+            Ok(Some((config, text.to_owned())))
         }
     }
 }

@@ -3,12 +3,14 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use annotate_snippets::Level;
 use clap::Args;
 
-use super::changes::{Change, Kind, compare, config_text, diff};
+use super::changes::{Change, Kind, compare, config_text, describe, diff};
+use super::check;
 use super::folder::{CONFIG, Folder, Local, about, shown};
 use super::upload::Upload;
-use crate::api::app::{AppInfo, AppPush, PushedFile, PushedScript};
+use crate::api::app::{AppInfo, AppPush, MESSAGE_BYTES_MAX};
 use crate::cli::console::{StatusLine, confirm, note, print_lines};
 use crate::cli::failure::Failure;
 use crate::cli::key::bucket_name;
@@ -33,7 +35,8 @@ pub(crate) struct Push {
     /// Print the changes as a diff, and push nothing.
     #[arg(long)]
     diff: bool,
-    /// Do not ask before a risky push: one that removes a script or all files, changes a mode, or goes to an open bucket.
+    /// Confirm a risky push: one that fails `kvdb check`, removes a script, `main` or all files, changes a mode, or goes to
+    /// an open bucket.
     #[arg(long)]
     yes: bool,
     /// Push new files ahead of the rest, if the changes exceed 8 MiB.
@@ -46,11 +49,9 @@ pub(crate) struct Push {
 
 impl Push {
     pub(crate) async fn run(self, client: &Client) -> Result<()> {
-        // Pushed, the wrong folder would remove the whole app.
-        let problem = "this is no app: it has no app.toml, and nothing in scripts/ or public/";
-        let folder = Folder::read(&self.dir)?.ok_or_else(|| about(&self.dir, problem))?;
+        let folder = Folder::of_app(&self.dir)?;
         folder.skipped.iter().for_each(|remark| note(remark));
-        folder.check()?;
+        check::fail_on(&check::errors(&folder)?)?;
         let stored = client.app(&self.bucket).await?;
         let version = stored.as_ref().map(|app| app.version);
         let stored = stored.unwrap_or_default();
@@ -64,6 +65,11 @@ impl Push {
             return self.print_diff(client, &folder, &stored, &changes).await;
         }
         self.check_size(&changes)?;
+        if self.message.as_ref().is_some_and(|message| message.len() > MESSAGE_BYTES_MAX) {
+            return Err(Failure::Usage(format!(
+                "--message is limited to {MESSAGE_BYTES_MAX} bytes"
+            )));
+        }
         match print_lines(summary(&changes, folder.config != stored.config).as_bytes()) {
             // Behind `| head`, the push is still to be done.
             Err(Failure::Closed) => {}
@@ -84,7 +90,9 @@ impl Push {
             progress.show(&format!("uploading {}", shown(&local.path)));
             upload.add(change.name, &local.content, None).await?;
         }
-        let version = upload.finish(&self.describe(&folder, &changes)).await?;
+        let sent = changes.iter().filter(|change| self.goes_ahead(change).is_none());
+        let message = self.message.clone().or_else(|| commit(&self.dir)).unwrap_or_default();
+        let version = upload.finish(&AppPush { message, ..describe(&folder, sent) }).await?;
         drop(progress);
         print_lines(format!("version {version} is at {url}\n").as_bytes())
     }
@@ -94,34 +102,6 @@ impl Push {
         change
             .local
             .filter(|_| self.files_first && change.kind == Kind::File && change.stored.is_none())
-    }
-
-    /// Sends only changed content.
-    fn describe(&self, folder: &Folder, changes: &[Change<'_>]) -> AppPush {
-        let mut push = AppPush {
-            config: folder.config.clone(),
-            scripts: folder
-                .scripts
-                .iter()
-                .map(|(name, own)| (name.clone(), PushedScript::stored(&own.sha256)))
-                .collect(),
-            files: folder
-                .files
-                .iter()
-                .map(|(path, own)| (path.clone(), PushedFile::stored(&own.sha256)))
-                .collect(),
-            message: self.message.clone().or_else(|| commit(&self.dir)).unwrap_or_default(),
-        };
-        for change in changes.iter().filter(|change| self.goes_ahead(change).is_none()) {
-            let (name, Some(local)) = (change.name.to_owned(), change.local) else { continue };
-            if change.kind == Kind::File {
-                push.files.insert(name, PushedFile::new(&local.content));
-            } else {
-                let source = String::from_utf8_lossy(&local.content).into_owned();
-                push.scripts.insert(name, PushedScript { source: Some(source), sha256: None });
-            }
-        }
-        push
     }
 
     fn check_size(&self, changes: &[Change<'_>]) -> Result<()> {
@@ -205,7 +185,18 @@ impl Push {
                 "every file of the deployed app is removed: is this the right folder?".to_owned(),
             );
         }
-        for script in client.scripts(&self.bucket).await? {
+        let scripts = client.scripts(&self.bucket).await?;
+        let single = scripts
+            .iter()
+            .map(|script| &script.name)
+            .filter(|name| !stored.scripts.contains_key(*name));
+        let problems =
+            check::lint(&folder.scripts, &single.chain(folder.scripts.keys()).cloned().collect())?;
+        problems.iter().for_each(|problem| problem.print(Level::WARNING));
+        if !problems.is_empty() {
+            risks.push("these lines will fail when they run".to_owned());
+        }
+        for script in scripts {
             let (name, run_as) =
                 (&script.name, if script.run_as == "owner" { RunAs::Owner } else { RunAs::Caller });
             let old = match stored.scripts.contains_key(name) {

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use clap::Subcommand;
 
 use crate::cli::console::{note, print_lines, read};
+use crate::cli::exchange::without_mark;
 use crate::cli::failure::Failure;
 use crate::client::Client;
 use crate::clock::random_bytes;
@@ -78,7 +79,7 @@ fn read_value() -> Result<Bytes, Failure> {
         note("type the value, then Enter and Ctrl-D");
     }
     let input = read("-")?;
-    let text = input.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&input);
+    let text = without_mark(&input);
     let line = text.strip_suffix(b"\r\n").or(text.strip_suffix(b"\n"));
     let line = line.filter(|line| !line.contains(&b'\n') && std::str::from_utf8(line).is_ok());
     Ok(input.slice_ref(line.unwrap_or(text)))

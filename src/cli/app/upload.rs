@@ -7,10 +7,39 @@ use crate::client::Client;
 use crate::clock::random_name;
 use crate::kv::limits::FILE_BYTES_MAX;
 
-use super::folder::sha256;
+use super::changes::{Kind, compare, describe};
+use super::folder::{CONFIG, Folder, sha256, shown};
 
 /// Bytes that a file's path, type and hashes may add to a push.
 const FILE_OVERHEAD: usize = 512;
+
+/// Makes a local node's app equal to a folder of any size. Returns the paths that changed.
+pub(super) async fn synchronize(
+    client: &Client,
+    bucket: &str,
+    folder: &Folder,
+) -> Result<Vec<String>, Failure> {
+    let stored = client.app(bucket).await?;
+    let (version, stored) = (stored.as_ref().map(|app| app.version), stored.unwrap_or_default());
+    let changes = compare(folder, &stored);
+    let config = (folder.config != stored.config).then(|| CONFIG.to_owned());
+    let paths: Vec<_> =
+        config.into_iter().chain(changes.iter().map(|change| shown(&change.path()))).collect();
+    if paths.is_empty() && version.is_some() {
+        return Ok(paths);
+    }
+    let is_large =
+        changes.iter().flat_map(|change| change.local).map(|own| own.content.len()).sum::<usize>()
+            > FILE_BYTES_MAX / 2;
+    let (ahead, rest): (Vec<_>, Vec<_>) =
+        changes.iter().partition(|change| is_large && change.kind == Kind::File);
+    let mut upload = Upload::new(client, bucket, version, AppPush::from(&stored));
+    for (path, local) in ahead.iter().filter_map(|change| Some((change.name, change.local?))) {
+        upload.add(path, &local.content, None).await?;
+    }
+    upload.finish(&describe(folder, rest.into_iter())).await?;
+    Ok(paths)
+}
 
 /// A series of pushes, each of which replaces the one before.
 pub(super) struct Upload<'u> {

@@ -17,6 +17,15 @@ use crate::script::{HttpRequest, ScriptCall};
 /// Stands for `main` until a transaction finds its name.
 const MAIN: &str = "main";
 
+/// Gives the head the form in which it is forwarded, on hosts too.
+pub(crate) fn enter(head: &mut RequestHead, mut site: Site) {
+    site.query = std::mem::take(&mut head.query);
+    site.request.query = head.raw_query.clone().unwrap_or_default();
+    head.path = format!("/~{}{}", site.bucket, site.path);
+    head.args.bucket = Some(site.bucket.clone());
+    head.site = Some(Box::new(site));
+}
+
 pub(super) fn site(head: &RequestHead) -> Result<&Site> {
     placeholder(&head.site).map(Box::as_ref)
 }
@@ -30,7 +39,7 @@ pub(super) async fn read_app(server: &ServerState, site: &Site) -> Result<(App, 
 }
 
 /// The parts of a request that the app sees.
-pub(super) fn script_call(head: &RequestHead, body: Bytes) -> Result<ScriptCall> {
+pub(crate) fn script_call(head: &RequestHead, body: Bytes) -> Result<ScriptCall> {
     let (site, form) = (site(head)?, parse_form(head, &body)?);
     let sent = site
         .query

@@ -3,7 +3,7 @@
 //! GET, HEAD and OPTIONS run on the receiving node. Other requests are forwarded to the leader, because a redirect would
 //! lose their cookies. The receiving node alone finds the app, checks the origin and adds the headers for browsers.
 
-mod call;
+pub(super) mod call;
 mod live;
 mod origin;
 mod read;
@@ -84,7 +84,7 @@ pub(super) async fn serve(
 ) -> Response {
     let mut access = Access::Own;
     let is_large = head.has_large_head();
-    let entered = site.and_then(|site| enter(head, site));
+    let entered = site.map(|site| call::enter(head, site));
     let rate = server.rates.count(head);
     let outcome = match rate.map_or(Ok(()), |rate| rate.check()).and(entered) {
         _ if is_large => Ok(large_head_response(head)),
@@ -104,16 +104,6 @@ pub(super) async fn serve(
     }
     rate.inspect(|rate| rate.add_headers(response.headers_mut()));
     response
-}
-
-/// Gives the head the form in which it is forwarded, on hosts too.
-fn enter(head: &mut RequestHead, mut site: Site) -> Result<()> {
-    site.query = std::mem::take(&mut head.query);
-    site.request.query = head.raw_query.clone().unwrap_or_default();
-    head.path = format!("/~{}{}", site.bucket, site.path);
-    head.args.bucket = Some(site.bucket.clone());
-    head.site = Some(Box::new(site));
-    Ok(())
 }
 
 fn is_safe(method: &Method) -> bool {

@@ -1,4 +1,4 @@
-//! The endpoints that manage apps, secrets and hosts.
+//! The endpoints that manage apps, secrets and hosts, and help their authors.
 
 use futures::FutureExt;
 use http::Method;
@@ -7,10 +7,13 @@ use super::model::{
     BYTES, DEFAULT, Endpoint, JSON, LINES, Media, Needs, OWNER, Runs, TEXT, json, media,
 };
 use crate::api::ErrorCode::{BucketNotFound, PreconditionFailed};
-use crate::api::app::{AppInfo, AppPush, BindHost, HostInfo, PUSH_BYTES_MAX, Pushed};
-use crate::api::parameters::{FORMAT, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL, IF_APP_VERSION, IF_NO_APP};
-use crate::api::{paths, schema};
-use crate::http::handlers::{hosts, push, secrets};
+use crate::api::app::{
+    AppInfo, AppPush, BindHost, DryRunRequest, HostInfo, PUSH_BYTES_MAX, Pushed,
+};
+use crate::api::logs::LogEntry;
+use crate::api::parameters::*;
+use crate::api::{DryRun, paths, schema};
+use crate::http::handlers::{dry_request, hosts, logs, push, secrets};
 use crate::http::request::body::BodyLimit;
 use crate::kv::limits::SECRET_BYTES_MAX;
 
@@ -30,6 +33,7 @@ const WRITE: Endpoint = Endpoint {
 };
 const SECRET: Endpoint =
     Endpoint { path: "/-/buckets/{bucket}/secrets/{secret}", metric: "secret", ..WRITE };
+const LOGS: Endpoint = Endpoint { path: "/-/buckets/{bucket}/logs", metric: "logs", ..READ };
 const HOST: Endpoint = Endpoint {
     path: "/-/hosts/{host}",
     parameters: &[],
@@ -95,6 +99,36 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         audit: Some("delete a secret"),
         handler: |server, head, body| secrets::change(server, head, body).boxed(),
         ..SECRET
+    },
+    Endpoint {
+        id: "listLogs",
+        summary: "List recent log lines, failures and slow calls from all nodes",
+        parameters: &[LOG_SCRIPT, LOG_REQUEST, LOG_LIMIT, LOG_CURSOR, FORMAT],
+        returns: &[TEXT, json::<Vec<LogEntry>>("LogEntries"), LINES],
+        headers: &["X-Kvdb-Cursor", "X-Kvdb-Truncated"],
+        handler: |server, head, _| logs::list(server, head).boxed(),
+        ..LOGS
+    },
+    Endpoint {
+        id: "followLogs",
+        summary: "Stream them as server-sent events",
+        selected_by: &[FOLLOW],
+        parameters: &[LOG_SCRIPT, LOG_REQUEST, LOG_LIMIT, LOG_CURSOR, LOG_EVENT_ID],
+        returns: &[media("text/event-stream", "Events", schema::of::<String>)],
+        handler: |server, head, _| logs::follow(server, head).boxed(),
+        ..LOGS
+    },
+    Endpoint {
+        id: "tryRequest",
+        summary: "Run a source with a request, and discard its writes",
+        method: Method::POST,
+        path: "/-/buckets/{bucket}/dry-run",
+        body: &[json::<DryRunRequest>("DryRunRequest")],
+        limit: BodyLimit::fixed("a dry run", PUSH_BYTES_MAX),
+        returns: &[json::<DryRun>("DryRun")],
+        metric: "dry_run",
+        handler: |server, head, body| dry_request::run(server, head, body).boxed(),
+        ..READ
     },
     Endpoint {
         id: "listHosts",

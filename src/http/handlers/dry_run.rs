@@ -16,9 +16,10 @@ use crate::http::request::head::RequestHead;
 use crate::http::response::{self, JSON, Outcome, respond, to_json, with_applied};
 use crate::http::server::state::ServerState;
 use crate::kv::{Credential, ScriptName};
+use crate::script::ScriptCall;
 
 /// The script's name in error messages: it has none of its own.
-const NAME: &str = "dry_run";
+pub(super) const NAME: &str = "dry_run";
 /// The parameter with the credential whose permissions the script gets: a key, a token, or [`STRANGER`].
 const RUN_AS: &str = "dry_run_as";
 const STRANGER: &str = "stranger";
@@ -34,7 +35,6 @@ pub(crate) async fn run(
     head: &RequestHead,
     body: &mut RequestBody,
 ) -> Outcome {
-    let bucket = head.bucket()?;
     let body = body.read().await?;
     let name = ScriptName::parse(NAME)?;
     check_owner(server, head).await?;
@@ -44,7 +44,19 @@ pub(crate) async fn run(
     Arc::make_mut(&mut script_call.request).method = Method::POST.as_str().to_owned();
     // The script must not see its caller's key.
     Arc::make_mut(&mut script_call.vars).remove(RUN_AS);
-    let run_as = head.query.text(RUN_AS).map(|text| match &*text {
+    execute(server, head, script_call, source, head.query.text(RUN_AS).as_deref()).await
+}
+
+/// Runs a compiled source, and responds with the report.
+pub(super) async fn execute(
+    server: &ServerState,
+    head: &RequestHead,
+    script_call: ScriptCall,
+    source: String,
+    run_as: Option<&str>,
+) -> Outcome {
+    let bucket = head.bucket()?;
+    let run_as = run_as.map(|text| match text {
         STRANGER => Credential::NONE,
         secret => Credential::new(secret),
     });

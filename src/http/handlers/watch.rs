@@ -94,10 +94,16 @@ pub(crate) fn stream_events(
     let mut task = JoinSet::new();
     task.spawn(send_events(watch, client, permit, opening, ended));
     let body = body.inspect(move |_| _ = &task);
-    let mut response = response::respond(StatusCode::OK, EVENT_STREAM, Bytes::new());
-    *response.body_mut() = Body::from_stream(body);
-    response.headers_mut().insert(BUFFERING, HeaderValue::from_static("no"));
+    let mut response = event_stream(Body::from_stream(body));
     response::set_revision(response.headers_mut(), revision);
+    response
+}
+
+/// Responds with server-sent events.
+pub(super) fn event_stream(body: Body) -> Response {
+    let mut response = response::respond(StatusCode::OK, EVENT_STREAM, Bytes::new());
+    *response.body_mut() = body;
+    response.headers_mut().insert(BUFFERING, HeaderValue::from_static("no"));
     response
 }
 

@@ -63,6 +63,8 @@ const FOREIGN: [(&[&str], &str); 7] = [
     (&["idempotency_key"], "send the header Idempotency-Key"),
     (&paths::CREDENTIALS, "send the credential in the header Authorization"),
 ];
+/// Parameters of newer endpoints. Clients of a release may send these names anywhere, so other endpoints keep ignoring them.
+const UNRESERVED: [&str; 3] = ["follow", "script", "request"];
 /// The shortest names in which a typo is recognised. Shorter ones are too close to unrelated words.
 const OWN_TYPO_BYTES_MIN: usize = 5;
 const OTHER_TYPO_BYTES_MIN: usize = 6;
@@ -79,7 +81,9 @@ struct Known {
 
 static KNOWN: LazyLock<Vec<Known>> = LazyLock::new(|| {
     let known = |name: &str, is_flag, remedy| Known { name: name.to_owned(), is_flag, remedy };
-    let query = parameters::ALL.iter().filter(|own| own.place == "query");
+    let query = parameters::ALL
+        .iter()
+        .filter(|own| own.place == "query" && !UNRESERVED.contains(&own.name));
     let query = query
         .map(|own| known(own.name, matches!(own.values, Values::Flag | Values::StrictFlag), ""));
     let foreign = FOREIGN

@@ -52,7 +52,12 @@ impl Site {
         }))
     }
 
-    fn new(base: String, bucket: BucketName, path: &str, bound_to: Option<BucketId>) -> Self {
+    pub(crate) fn new(
+        base: String,
+        bucket: BucketName,
+        path: &str,
+        bound_to: Option<BucketId>,
+    ) -> Self {
         let request = AppRequest { base, query: String::new(), bound_to };
         Site { bucket, path: path.to_owned(), request, query: Query::default() }
     }

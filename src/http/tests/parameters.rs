@@ -20,7 +20,8 @@ const INTENTS: [&str; 9] = [
     "dryRun",
     "prefx",
 ];
-const UNRELATED: [&str; 6] = ["_", "t", "v", "utm_source", "batch", "state"];
+const UNRELATED: [&str; 9] =
+    ["_", "t", "v", "utm_source", "batch", "state", "follow", "script", "request"];
 
 /// Says independently of the table where a known name may be ignored.
 fn is_harmless(endpoint: &str, name: &str) -> bool {
@@ -69,8 +70,9 @@ impl Fixture {
         edge.send("DELETE /b/", &[OWNER], "").await;
         edge.bucket("id=b&secret_key=s&signing_key=g").await;
         edge.send("POST /b", &[OWNER], r#"{"txn":[{"incr":"ka"},{"incr":"kb"}]}"#).await;
-        let source = "kvdb.print(kvdb.json.encode(kvdb.var))";
+        let source = "print(1) kvdb.print(kvdb.json.encode(kvdb.var))";
         self.version = edge.send("PUT /b/scripts/s?readonly", &[OWNER], source).await.body;
+        edge.send("GET /b/scripts/s", &[OWNER], "").await;
         self.token = edge.send("POST /b/tokens/", &[OWNER, FORM], "permissions=read").await.body;
         let app = r#"{"scripts":{},"files":{"f":{"base64":"eA=="}}}"#;
         edge.send("PUT /-/buckets/b/app", &[OWNER], app).await;
@@ -112,6 +114,7 @@ impl Fixture {
             "transact" => (String::new(), r#"{"txn":[{"incr":"ka"}]}"#),
             "runBatch" => (String::new(), r#"{"run":"s"}"#),
             "pushApp" => (String::new(), r#"{"scripts":{},"files":{}}"#),
+            "tryRequest" => (String::new(), r#"{"source":"return"}"#),
             "setSecret" => (String::new(), "w"),
             "bindHost" => (String::new(), r#"{"bucket":"b"}"#),
             "putScript" => (String::new(), "return 1"),

@@ -30,7 +30,7 @@ use std::rc::Rc;
 use mlua::{Lua, Table, Value};
 
 pub(super) use self::library::replace_library;
-pub(super) use self::require::require;
+pub(super) use self::require::{relative_name, require};
 use super::arguments::string_or_none;
 use super::binding::{freeze, function};
 use super::fallible::without_memory_limit;

@@ -84,19 +84,22 @@ fn module_name(host: &Host, lua: &Lua, name: &Value) -> mlua::Result<ScriptName>
 /// Resolves a path against the script that contains the `require`, which need not be the running module.
 fn resolve(lua: &Lua, path: &str) -> mlua::Result<String> {
     let (script, _) = innermost(lua).unwrap_or_default();
+    let outside = || raise(lua, &format!("{path:?} is outside of the bucket's scripts"));
+    relative_name(&script, path).ok_or_else(outside)
+}
+
+/// Resolves a path against a script's name; `None` if it leaves the bucket's scripts.
+pub(in crate::script) fn relative_name(script: &str, path: &str) -> Option<String> {
     let mut parts: Vec<&str> = script.split('/').collect();
     parts.pop();
     for part in path.split('/') {
         match part {
             "." => {}
-            ".." if parts.pop().is_some() => {}
-            ".." => {
-                return Err(raise(lua, &format!("{path:?} is outside of the bucket's scripts")));
-            }
+            ".." => _ = parts.pop()?,
             part => parts.push(part),
         }
     }
-    Ok(parts.join("/"))
+    Some(parts.join("/"))
 }
 
 /// Reads a module from the bucket and makes a function of it.

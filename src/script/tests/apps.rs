@@ -27,7 +27,7 @@ fn with_hashes(world: &mut World, source: &str) -> (Outcome, usize) {
         let outcome = world.run(source);
         match &outcome.handoff {
             Some(Handoff::Password(input)) => {
-                world.passwords.push(input.clone().compute().unwrap())
+                world.passwords.push(input.clone().compute(Default::default()).unwrap())
             }
             _ => return (outcome, world.passwords.len()),
         }

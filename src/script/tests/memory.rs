@@ -47,8 +47,9 @@ fn limited_to(memory_bytes: usize) -> World {
         .var("bytes", "700")
         .var("long", &"v".repeat(5000))
         .policy(signing);
-    static VERIFIED: LazyLock<PasswordResult> =
-        LazyLock::new(|| PasswordInput::Verify("p".into(), None).compute().unwrap());
+    static VERIFIED: LazyLock<PasswordResult> = LazyLock::new(|| {
+        PasswordInput::Verify("p".into(), None).compute(Default::default()).unwrap()
+    });
     world.passwords.push(VERIFIED.clone());
     world.store.put(Row::named(Table::Secret, "S").encode(BUCKET), "s".repeat(3000).into());
     (world.request.method, world.request.path) =

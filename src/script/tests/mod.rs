@@ -8,6 +8,7 @@ mod fuzz;
 mod hashes;
 mod hints;
 mod limits;
+mod lint;
 mod memory;
 mod modules;
 mod numbers;

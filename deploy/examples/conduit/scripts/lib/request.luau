@@ -2,7 +2,7 @@
 local request = {}
 
 function request.fail(status: number, message: string): never
-	kvdb.respond(status, { errors = { body = { message } } })
+	return kvdb.respond(status, { errors = { body = { message } } })
 end
 
 -- Returns the object under `name` in the JSON body.

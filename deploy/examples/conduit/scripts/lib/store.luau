@@ -26,7 +26,7 @@ end
 function store.members(set: string, owner: string | number): { number }
 	local ids, prefix = {}, kvdb.key(set, owner, "")
 	for _, key in kvdb.list(prefix, { reverse = true, limit = 200000 }) do
-		table.insert(ids, tonumber(string.sub(key, #prefix + 1)))
+		table.insert(ids, tonumber(string.sub(key, #prefix + 1)) :: number)
 	end
 	return ids
 end

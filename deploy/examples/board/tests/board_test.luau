@@ -1,0 +1,59 @@
+-- `kvdb test` runs each test on a new bucket with the app.
+local PASSWORD = "correct horse"
+
+-- Returns a client that is signed in.
+local function register(t: KvdbTest, name: string): KvdbTest
+	local user = t:session()
+	t:eq(user:request("POST", "/api/register", { form = { name = name, password = PASSWORD } }).status, 200)
+	return user
+end
+
+local function login(t: KvdbTest, name: string, password: string): number
+	return t:request("POST", "/api/login", { form = { name = name, password = password } }).status
+end
+
+test("the page is served", function(t)
+	local page = t:request("GET", "/")
+	t:eq(page.status, 200)
+	t:eq(page.headers["content-type"], "text/html; charset=utf-8")
+end)
+
+test("posting needs a login", function(t)
+	t:eq(t:request("POST", "/api/notes", { form = { text = "Hello" } }).status, 401)
+	t:eq(t:list("note:"), {})
+end)
+
+test("others see a posted note", function(t)
+	local kim, ann = register(t, "kim"), register(t, "ann")
+	local note = kim:request("POST", "/api/notes", { form = { text = "Hello" } }).json
+	t:eq(note, { id = 1, author = "kim", text = "Hello", time = t:now() })
+	local events = ann:request("GET", "/api/live").events
+	t:eq(kvdb.json.decode(events[2].data.value), note)
+end)
+
+test("only its author removes a note", function(t)
+	local kim, ann = register(t, "kim"), register(t, "ann")
+	kim:request("POST", "/api/notes", { form = { text = "Hello" } })
+	t:eq(ann:request("DELETE", "/api/notes/1").status, 403)
+	t:eq(kim:request("DELETE", "/api/notes/1").status, 204)
+	t:eq(t:get(kvdb.key("note", 1)), nil)
+end)
+
+test("a session expires after a week", function(t)
+	local kim = register(t, "kim")
+	t:advance("6d")
+	t:eq(kim:request("GET", "/api/me").json, { name = "kim" })
+	t:advance("1d")
+	t:eq(t:list("session:"), {})
+	t:eq(kim:request("GET", "/api/me").status, 401)
+end)
+
+test("ten wrong passwords lock an account for ten minutes", function(t)
+	register(t, "kim")
+	for _ = 1, 10 do
+		t:eq(login(t, "kim", "wrong"), 401)
+	end
+	t:eq(login(t, "kim", PASSWORD), 429)
+	t:advance("10m")
+	t:eq(login(t, "kim", PASSWORD), 200)
+end)

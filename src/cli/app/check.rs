@@ -1,0 +1,170 @@
+//! `kvdb check`, and the same checks before `push`, `dev` and `test`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use annotate_snippets::Level;
+use clap::Args;
+
+use super::folder::{CONFIG, Folder, Local, SCRIPTS, TESTS};
+use super::problem::Problem;
+use crate::cli::console::{note, report};
+use crate::cli::failure::Failure;
+use crate::kv::{FilePath, ScriptName};
+use crate::script::{self, DEFINITIONS, Linter};
+
+type Result<T> = std::result::Result<T, Failure>;
+
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  kvdb check
+  kvdb check ./shop --no-types
+
+It compiles scripts and tests, and checks app.toml, the names below `kvdb` and each literal `require`.
+If luau-lsp is installed, that checks the types.";
+
+#[derive(Debug, Args)]
+pub(crate) struct Check {
+    /// The folder of the app.
+    #[arg(default_value = ".")]
+    dir: PathBuf,
+    /// Do not run luau-lsp.
+    #[arg(long)]
+    no_types: bool,
+}
+
+impl Check {
+    pub(super) fn run(self) -> Result<()> {
+        let mut folder = Folder::of_app(&self.dir)?;
+        folder.skipped.iter().for_each(|remark| note(remark));
+        let modules = test_modules(&mut folder, &self.dir)?;
+        let tests: BTreeMap<_, _> = modules
+            .iter()
+            .filter(|(_, local)| local.path.starts_with(TESTS))
+            .map(|(name, local)| (name.clone(), local.clone()))
+            .collect();
+        let mut problems = all_problems(&folder)?;
+        problems.extend(compile(&tests)?);
+        problems.extend(lint(&tests, &modules.into_keys().collect())?);
+        fail_on(&problems)?;
+        let paths: Vec<_> =
+            folder.scripts.values().chain(tests.values()).map(|local| &*local.path).collect();
+        if !self.no_types && !paths.is_empty() {
+            check_types(&self.dir, &paths)?;
+        }
+        report(&format!("no problems in {CONFIG} and {}", count(paths.len(), "Luau file")))
+    }
+}
+
+pub(super) fn count(number: usize, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+/// The files under `tests/` and `scripts/`, by the names under which a test requires them.
+pub(super) fn test_modules(folder: &mut Folder, dir: &Path) -> Result<BTreeMap<String, Local>> {
+    let tests = folder.read_scripts(dir, TESTS)?;
+    // Without a prefix too: scripts require each other by those names.
+    let parts = [
+        (String::new(), &folder.scripts),
+        (format!("{SCRIPTS}/"), &folder.scripts),
+        (format!("{TESTS}/"), &tests),
+    ];
+    let named = parts.iter().flat_map(|(prefix, files)| {
+        files.iter().map(move |(name, local)| (format!("{prefix}{name}"), local.clone()))
+    });
+    Ok(named.collect())
+}
+
+/// The mistakes for which a node rejects a push.
+pub(super) fn errors(folder: &Folder) -> Result<Vec<Problem>> {
+    let has_file = |path: &str| {
+        FilePath::parse(path).is_ok_and(|path| folder.files.contains_key(path.as_str()))
+    };
+    let config = folder.config.check(|name| folder.scripts.contains_key(name), has_file).err().map(
+        |error| {
+            let message = error.to_string();
+            let quoted = [message.split('"').nth(1), message.split('`').nth(1)];
+            let is_setting =
+                |line: &str, text| !line.trim_start().starts_with('#') && line.contains(text);
+            let line = quoted.into_iter().flatten().find_map(|text| {
+                folder.config_text.lines().position(|line| is_setting(line, text))
+            });
+            let problem = Problem::new(message.trim_start_matches("app.toml: "));
+            problem.at_line(Path::new(CONFIG), &folder.config_text, line.unwrap_or(0) + 1)
+        },
+    );
+    Ok(config.into_iter().chain(compile(&folder.scripts)?).collect())
+}
+
+/// Those, and the mistakes that would fail at run time.
+pub(super) fn all_problems(folder: &Folder) -> Result<Vec<Problem>> {
+    let names = folder.scripts.keys().cloned().collect();
+    Ok([errors(folder)?, lint(&folder.scripts, &names)?].concat())
+}
+
+fn compile(scripts: &BTreeMap<String, Local>) -> Result<Vec<Problem>> {
+    let mut problems = Vec::new();
+    for (name, local) in scripts {
+        if let Err(error) = script::check(&ScriptName::parse(name)?, local.source()) {
+            problems.push(Problem::of_script(&error.to_string(), &[], |_| Some(local)));
+        }
+    }
+    Ok(problems)
+}
+
+/// Finds unknown names, and modules that are not among `modules`.
+pub(super) fn lint(
+    scripts: &BTreeMap<String, Local>,
+    modules: &BTreeSet<String>,
+) -> Result<Vec<Problem>> {
+    let linter = Linter::new()?;
+    let of_script = |(name, local): (&String, &Local)| {
+        let findings = linter.lint(name, local.source(), modules).into_iter();
+        findings
+            .map(|found| Problem::new(&found.message).at(&local.path, local.source(), found.span))
+            .collect::<Vec<_>>()
+    };
+    Ok(scripts.iter().flat_map(of_script).collect())
+}
+
+/// Prints problems, and fails if there are any.
+pub(super) fn fail_on(problems: &[Problem]) -> Result<()> {
+    problems.iter().for_each(|problem| problem.print(Level::ERROR));
+    if problems.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::Other(format!("the app has {}", count(problems.len(), "error"))))
+    }
+}
+
+/// Runs luau-lsp with this version's definitions, since those in the folder may be older.
+fn check_types(dir: &Path, paths: &[&Path]) -> Result<()> {
+    let failed = |error| Failure::Other(format!("cannot run luau-lsp: {error}"));
+    let definitions = tempfile::Builder::new().suffix(".d.luau").tempfile().map_err(failed)?;
+    std::fs::write(&definitions, DEFINITIONS).map_err(failed)?;
+    let mut command = Command::new("luau-lsp");
+    command
+        .args(["analyze", "--platform=standard", "--definitions"])
+        .arg(format!("@kvdb={}", definitions.path().display()));
+    match command.args(paths).current_dir(dir).output() {
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            note("types were not checked: luau-lsp is not installed")
+        }
+        Err(error) => return Err(failed(error)),
+        Ok(output) if output.status.success() => {}
+        Ok(output) => {
+            let text =
+                String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+            // It repeats a module's problems for each script that requires it.
+            let mut seen = BTreeSet::new();
+            let lines: Vec<_> = text
+                .lines()
+                .filter(|line| !line.starts_with("[INFO]") && seen.insert(*line))
+                .collect();
+            return Err(Failure::Other(format!("luau-lsp found problems:\n{}", lines.join("\n"))));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,258 @@
+//! `kvdb dev`: runs a folder on a node of its own, and pushes it on each save.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, TryLockError};
+use std::io::ErrorKind;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use annotate_snippets::Level;
+use clap::Args;
+use tokio::runtime::Handle;
+
+use super::embedded::{Embedded, Runtimes, private_bucket};
+use super::folder::{Folder, about, shown, text};
+use super::problem::Problem;
+use super::watcher::{ENV, Watcher};
+use super::{check, init, upload};
+use crate::api::logs::LogKind;
+use crate::api::{NewBucket, PolicyChange};
+use crate::cli::console::{note, report};
+use crate::cli::failure::Failure;
+use crate::cli::start::Stop;
+use crate::client::{Client, ClientError, LogQuery};
+use crate::clock::random_name;
+use crate::config::Options;
+use crate::kv::SecretName;
+use crate::node::Environment;
+
+type Result<T> = std::result::Result<T, Failure>;
+
+const BUCKET: &str = "app";
+const HOST: &str = "app.localhost";
+/// Within the app's folder.
+const STATE: &str = ".kvdb/dev";
+const LOG_POLL: Duration = Duration::from_millis(100);
+/// Maximum paths that are named after a push.
+const PATHS_SHOWN_MAX: usize = 3;
+
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  kvdb dev
+  kvdb dev ./shop --listen 127.0.0.1:8000 --reset
+
+The data stays in .kvdb/dev between runs. The lines NAME=VALUE of .env are the app's secrets.
+After a save with an error, the last good version keeps running.";
+
+#[derive(Debug, Args)]
+pub(crate) struct Dev {
+    /// The folder of the app.
+    #[arg(default_value = ".")]
+    dir: PathBuf,
+    /// The address to serve on; port 0 chooses a free one.
+    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7400")]
+    listen: String,
+    /// Delete the data of earlier runs first.
+    #[arg(long)]
+    reset: bool,
+}
+
+/// The app on the node.
+struct Session<'s> {
+    dir: &'s Path,
+    client: Client,
+    /// The sources that the node runs.
+    pushed: Folder,
+    secrets: Option<BTreeMap<String, String>>,
+    /// The errors of the last save.
+    problems: Vec<Problem>,
+    logs: LogQuery,
+}
+
+impl Dev {
+    pub(super) fn run(self) -> Result<()> {
+        // A broken app may start, but the wrong folder must not get a data directory.
+        if !self.dir.is_dir() || matches!(Folder::read(&self.dir), Ok(None)) {
+            Folder::of_app(&self.dir)?;
+        }
+        let state = self.dir.join(STATE);
+        let (_lock, key) = self.open_state(&state).map_err(|error| about(&state, error))?;
+        Runtimes::new()?.run(async |raft| self.serve(&state, &key, raft).await)
+    }
+
+    /// Locks the state, and returns the bucket's secret key. It is random, because any web page can call a local port.
+    fn open_state(&self, state: &Path) -> std::io::Result<(File, String)> {
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(state)?;
+        let lock = File::create(state.join("lock"))?;
+        lock.try_lock().map_err(|error| match error {
+            TryLockError::WouldBlock => {
+                std::io::Error::other("another `kvdb dev` is running in this folder")
+            }
+            TryLockError::Error(error) => error,
+        })?;
+        fs::write(state.join(".gitignore"), "*\n")?;
+        if self.reset && state.join("data").exists() {
+            fs::remove_dir_all(state.join("data"))?;
+        }
+        let key = fs::read_to_string(state.join("key"))
+            .ok()
+            .filter(|key| !key.is_empty())
+            .unwrap_or_else(random_name);
+        fs::write(state.join("key"), &key)?;
+        Ok((lock, key))
+    }
+
+    async fn serve(&self, state: &Path, key: &str, raft: &Handle) -> Result<()> {
+        let (mut stop, mut watcher) = (Stop::listen()?, Watcher::start(&self.dir)?);
+        let options = Options { listen: Some(self.listen.clone()), ..Options::default() };
+        let node =
+            Embedded::start(&state.join("data"), options, Environment::default(), raft).await?;
+        let client = node.client.with_key(key);
+        let bucket = private_bucket(BUCKET, key);
+        match client.create_bucket(&bucket).await {
+            // The admin key can replace the secret key, if its file was lost.
+            Err(ClientError::Refused { status: 409, .. }) => {
+                let policy = NewBucket { secret_key: bucket.secret_key, ..Default::default() };
+                client
+                    .change_bucket(BUCKET, &PolicyChange { policy, ..Default::default() })
+                    .await?;
+            }
+            created => drop(created?),
+        }
+        client.bind_host(HOST, Some(BUCKET)).await?;
+        let logs = LogQuery::default();
+        let mut session = Session {
+            dir: &self.dir,
+            client,
+            pushed: Folder::default(),
+            secrets: None,
+            problems: Vec::new(),
+            logs,
+        };
+        session.update().await?;
+        session.pushed.skipped.iter().for_each(|remark| note(remark));
+        let port = node.address.rsplit(':').next().unwrap_or_default();
+        let key_file =
+            init::quoted(&shown(&std::path::absolute(state.join("key")).unwrap_or_default()));
+        report(&format!(
+            "\n  App   http://{HOST}:{port}/\n  Data  export KVDB_URL={} KVDB_KEY=$(cat {key_file}); kvdb list {BUCKET}\n\n\
+             watching for changes; Ctrl-C stops",
+            node.address
+        ))?;
+        loop {
+            session.print_logs().await?;
+            tokio::select! {
+                () = stop.received() => return node.stop().await,
+                reason = node.node.failed() => return Err(Failure::Other(reason)),
+                () = watcher.changed() => {
+                    watcher.settle().await?;
+                    // Their lines refer to the sources before this save.
+                    session.print_logs().await?;
+                    session.update().await?;
+                }
+                () = tokio::time::sleep(LOG_POLL) => {}
+            }
+        }
+    }
+}
+
+impl Session<'_> {
+    /// Pushes the folder, or shows why not.
+    async fn update(&mut self) -> Result<()> {
+        let begun = Instant::now();
+        let (paths, problems) = match self.push().await {
+            Ok(result) => result,
+            Err(failure) => (Vec::new(), vec![Problem::of_lines(&failure.to_string())]),
+        };
+        if !paths.is_empty() {
+            let more = paths.len().saturating_sub(PATHS_SHOWN_MAX);
+            let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+            let named: Vec<_> = paths.into_iter().take(PATHS_SHOWN_MAX).collect();
+            report(&format!(
+                "pushed {}{more} in {} ms",
+                named.join(", "),
+                begun.elapsed().as_millis()
+            ))?;
+        } else if problems.is_empty() && !self.problems.is_empty() {
+            report("no errors: the running version is up to date")?;
+        }
+        if !problems.is_empty() && problems != self.problems {
+            problems.iter().for_each(|problem| problem.print(Level::ERROR));
+            let is_running = self.client.app(BUCKET).await.is_ok_and(|app| app.is_some());
+            note(if is_running {
+                "not pushed: the last good version keeps running"
+            } else {
+                "not pushed: fix the error and save"
+            });
+        }
+        self.problems = problems;
+        Ok(())
+    }
+
+    /// Returns the paths that changed, or the mistakes that prevented it.
+    async fn push(&mut self) -> Result<(Vec<String>, Vec<Problem>)> {
+        let (folder, secrets) = (Folder::of_app(self.dir)?, read_secrets(self.dir)?);
+        let problems = check::all_problems(&folder)?;
+        if !problems.is_empty() {
+            return Ok((Vec::new(), problems));
+        }
+        let mut paths = Vec::new();
+        if self.secrets.as_ref() != Some(&secrets) {
+            for name in self
+                .client
+                .secrets(BUCKET)
+                .await?
+                .iter()
+                .filter(|name| !secrets.contains_key(*name))
+            {
+                self.client.set_secret(BUCKET, name, None).await?;
+            }
+            for (name, value) in &secrets {
+                self.client.set_secret(BUCKET, name, Some(value.clone().into())).await?;
+            }
+            paths.extend((self.secrets.is_some() || !secrets.is_empty()).then(|| ENV.to_owned()));
+            self.secrets = Some(secrets);
+        }
+        paths.extend(upload::synchronize(&self.client, BUCKET, &folder).await?);
+        self.pushed = folder;
+        Ok((paths, problems))
+    }
+
+    async fn print_logs(&mut self) -> Result<()> {
+        for entry in self.client.logs(BUCKET, &mut self.logs).await?.0 {
+            match entry.kind {
+                LogKind::Log => report(&format!("{}: {}", entry.script, entry.message))?,
+                LogKind::Slow => note(&format!("slow call: {} {}", entry.script, entry.message)),
+                LogKind::Gap => note(&entry.message),
+                LogKind::Error => Problem::of_script(&entry.message, &entry.traceback, |name| {
+                    self.pushed.scripts.get(name)
+                })
+                .with_note(&format!("request {}", entry.request))
+                .print(Level::ERROR),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Reads `.env`. A name without a value counts as unset. Errors quote no value.
+fn read_secrets(dir: &Path) -> Result<BTreeMap<String, String>> {
+    let path = Path::new(ENV);
+    let content = match fs::read(dir.join(path)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+        read => read.map_err(|error| about(path, error))?,
+    };
+    let text = text(path, &content)?.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+    let mut secrets = BTreeMap::new();
+    for pair in dotenvy::from_read_iter(text.as_bytes()) {
+        let (name, value) = pair.map_err(|error| {
+            let quoted = if let dotenvy::Error::LineParse(quoted, _) = &error { quoted.as_str() } else { "" };
+            let line = text.lines().position(|line| line.contains(quoted.lines().next().unwrap_or_default())).unwrap_or(0) + 1;
+            about(path, format!("line {line}: write NAME=VALUE, with single quotes around a value that has spaces"))
+        })?;
+        SecretName::parse(&name).map_err(|error| about(path, error))?;
+        secrets.extend((!value.is_empty()).then_some((name, value)));
+    }
+    Ok(secrets)
+}

@@ -1,0 +1,96 @@
+//! Waits for changes to an app's folder.
+//!
+//! It watches folders and not files, so a save by rename is seen like any other.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use notify::{Event, RecommendedWatcher, RecursiveMode, Watcher as _};
+use tokio::sync::mpsc;
+
+use super::folder::{CONFIG, PUBLIC, SCRIPTS, TESTS, about};
+use crate::cli::failure::Failure;
+
+/// The file with the secrets of `kvdb dev`.
+pub(super) const ENV: &str = ".env";
+/// Others, such as `node_modules`, could use up the system's watches.
+const FOLDERS: [&str; 3] = [SCRIPTS, PUBLIC, TESTS];
+/// A save is complete after this time without an event: editors truncate or rename first.
+const QUIET: Duration = Duration::from_millis(30);
+/// Maximum wait for that, while a program keeps writing.
+const SETTLE_MAX: Duration = Duration::from_secs(1);
+
+pub(super) struct Watcher {
+    dir: PathBuf,
+    inner: RecommendedWatcher,
+    events: mpsc::Receiver<()>,
+}
+
+impl Watcher {
+    pub(super) fn start(dir: &Path) -> Result<Self, Failure> {
+        let dir = dir.canonicalize().map_err(|error| about(dir, error))?;
+        let (sender, events) = mpsc::channel(1);
+        let root = dir.clone();
+        let inner = notify::recommended_watcher(move |event: notify::Result<Event>| {
+            // After an error, anything may have changed. A full channel has the news already.
+            if event.is_err() || event.is_ok_and(|event| is_relevant(&root, &event)) {
+                let _ = sender.try_send(());
+            }
+        });
+        let mut watcher =
+            Watcher { inner: inner.map_err(|error| failed(&dir, &error))?, dir, events };
+        watcher
+            .inner
+            .watch(&watcher.dir, RecursiveMode::NonRecursive)
+            .map_err(|error| failed(&watcher.dir, &error))?;
+        watcher.watch_folders()?;
+        Ok(watcher)
+    }
+
+    /// Waits for the first event of a save. Cancelling it loses nothing.
+    pub(super) async fn changed(&mut self) {
+        self.events.recv().await;
+    }
+
+    /// Waits until that save is complete.
+    pub(super) async fn settle(&mut self) -> Result<(), Failure> {
+        let begun = Instant::now();
+        while tokio::time::timeout(QUIET, self.events.recv()).await.is_ok()
+            && begun.elapsed() < SETTLE_MAX
+        {}
+        // A folder may be new, or replaced.
+        self.watch_folders()
+    }
+
+    fn watch_folders(&mut self) -> Result<(), Failure> {
+        for folder in FOLDERS.map(|name| self.dir.join(name)) {
+            match self.inner.watch(&folder, RecursiveMode::Recursive) {
+                Err(error) if matches!(error.kind, notify::ErrorKind::MaxFilesWatch) => {
+                    return Err(failed(&folder, &error));
+                }
+                // Reading the folder reports the other problems.
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+fn is_relevant(root: &Path, event: &Event) -> bool {
+    let is_part = |path: &PathBuf| {
+        let first = path.strip_prefix(root).ok().and_then(|path| path.iter().next());
+        first.is_none_or(|first| {
+            FOLDERS.iter().chain(&[CONFIG, ENV]).any(|name| first.eq_ignore_ascii_case(name))
+        })
+    };
+    event.need_rescan() || (!event.kind.is_access() && event.paths.iter().any(is_part))
+}
+
+fn failed(dir: &Path, error: &notify::Error) -> Failure {
+    about(
+        dir,
+        format!(
+            "cannot watch it: {error}. On Linux, raise the limits under fs.inotify with sysctl"
+        ),
+    )
+}

@@ -1,0 +1,189 @@
+//! `kvdb script try`: runs a source without keeping anything.
+
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use clap::Args;
+
+use super::console::{name_and_value, note, print_line, print_value, read};
+use super::failure::Failure;
+use crate::api::DryRun;
+use crate::api::app::DryRunRequest;
+use crate::api::paths::{self, CREDENTIALS};
+use crate::client::{Client, Entry};
+use crate::kv::ScriptName;
+
+/// Maximum number of characters that a remark shows of a value.
+const SHOWN_MAX: usize = 200;
+
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  kvdb script try shop hello.lua name=world
+  kvdb script try shop scripts/api.luau --path '/items?page=2'
+  kvdb script try shop scripts/api.luau --method PUT --path /items/7 --body item.json \\
+      --header 'Cookie: __Host-sid=…'
+
+Modules come from the bucket. Passwords cannot be hashed in a dry run.";
+
+type Result<T> = std::result::Result<T, Failure>;
+
+#[derive(Debug, Args)]
+pub(super) struct Try {
+    /// Name of the bucket.
+    bucket: String,
+    /// File with the source; `-` reads standard input.
+    file: String,
+    /// Parameters, which the script finds in `kvdb.var`.
+    #[arg(value_name = "NAME=VALUE")]
+    args: Vec<String>,
+    /// Run it with the permissions of this key or token, or of a `stranger`; without it, of the owner.
+    #[arg(long = "as", value_name = "CALLER")]
+    caller: Option<String>,
+    /// The method. Default: POST, or GET with --path and without --body.
+    #[arg(long, short = 'X')]
+    method: Option<String>,
+    /// Run it as an app's `main` for this path and query.
+    #[arg(long, conflicts_with = "caller")]
+    path: Option<String>,
+    /// A header; may be repeated.
+    #[arg(long, short = 'H', value_name = "NAME: VALUE")]
+    header: Vec<String>,
+    /// Send this file as the body; `-` reads standard input. Its type is JSON, unless --header sets another.
+    #[arg(long, value_name = "FILE")]
+    body: Option<String>,
+    /// Print the whole report as one JSON object.
+    #[arg(long)]
+    json: bool,
+}
+
+pub(super) fn parse(args: &[String]) -> Result<Vec<(String, String)>> {
+    args.iter().map(|arg| name_and_value(arg)).collect()
+}
+
+/// Refuses names that a query cannot pass to a script.
+pub(super) fn check_names(args: &[(String, String)]) -> Result<()> {
+    match args.iter().find(|(name, _)| CREDENTIALS.contains(&name.as_str())) {
+        None => Ok(()),
+        Some((name, _)) => {
+            let message =
+                format!("here, a parameter cannot be named `{name}`: nodes take it for a key");
+            Err(Failure::Usage(message))
+        }
+    }
+}
+
+impl Try {
+    pub(super) async fn run(self, client: &Client) -> Result<ExitCode> {
+        let args = parse(&self.args)?;
+        if self.path.is_none() {
+            check_names(&args)?;
+        }
+        if self.file == "-" && self.body.as_deref() == Some("-") {
+            return Err(Failure::Usage(
+                "the source and --body cannot both be standard input".to_owned(),
+            ));
+        }
+        let source = read(&self.file)?;
+        let report = match (&self.method, &self.path, &self.header[..], &self.body) {
+            // Nodes of older versions know only this request.
+            (None, None, [], None) => {
+                client.try_script(&self.bucket, source, &args, self.caller.as_deref()).await?
+            }
+            _ => client.try_request(&self.bucket, &self.request(&source, &args)?).await?,
+        };
+        let failed = |error: serde_json::Error| Failure::Other(format!("the report: {error}"));
+        let mut ran: DryRun = serde_json::from_slice(&report).map_err(failed)?;
+        if self.json {
+            print_line(&report)?;
+        } else {
+            let binary =
+                ran.output_base64.as_ref().and_then(|text| BASE64_STANDARD.decode(text).ok());
+            print_value(
+                binary.as_deref().unwrap_or(ran.output.as_deref().unwrap_or_default().as_bytes()),
+            )?;
+            let writes: serde_json::Result<Vec<_>> =
+                ran.writes.drain(..).map(Entry::decode).collect();
+            remarks(&ran, &writes.map_err(failed)?).iter().for_each(|remark| note(remark));
+        }
+        Ok(ExitCode::from(u8::from(ran.status >= 400)))
+    }
+
+    fn request(&self, source: &[u8], args: &[(String, String)]) -> Result<DryRunRequest> {
+        let source = String::from_utf8(source.to_vec()).map_err(|_| {
+            Failure::Other(format!("{} is not UTF-8: save it with that encoding", self.file))
+        })?;
+        let mut headers: BTreeMap<String, String> = BTreeMap::new();
+        for header in &self.header {
+            let (name, value) = header
+                .split_once(':')
+                .ok_or_else(|| Failure::Usage("write --header 'NAME: VALUE'".to_owned()))?;
+            let (name, value) = (name.trim().to_ascii_lowercase(), value.trim());
+            let separator = if name == "cookie" { "; " } else { ", " };
+            headers
+                .entry(name)
+                .and_modify(|all| all.extend([separator, value]))
+                .or_insert_with(|| value.to_owned());
+        }
+        if self.body.is_some() {
+            headers
+                .entry("content-type".to_owned())
+                .or_insert_with(|| "application/json".to_owned());
+        }
+        let (path, query) =
+            self.path.as_deref().map(|path| path.split_once('?').unwrap_or((path, ""))).unzip();
+        let query = query.filter(|query| !query.is_empty()).map(str::to_owned);
+        let query: Vec<_> = query
+            .into_iter()
+            .chain(args.iter().map(|(name, value)| paths::pair(name, value)))
+            .collect();
+        let is_get = path.is_some() && self.body.is_none();
+        // Relative `require`s start from the script's place in the app.
+        let name = self
+            .file
+            .rsplit_once("scripts/")
+            .and_then(|(_, name)| ScriptName::parse(name.rsplit_once('.')?.0).ok());
+        Ok(DryRunRequest {
+            source,
+            name: name.map(|name| name.to_string()),
+            method: self.method.as_deref().or(is_get.then_some("GET")).map(str::to_ascii_uppercase),
+            path: path.map(str::to_owned),
+            query: query.join("&"),
+            headers,
+            body_base64: BASE64_STANDARD
+                .encode(self.body.as_deref().map(read).transpose()?.unwrap_or_default()),
+            caller: self.caller.clone(),
+        })
+    }
+}
+
+/// Describes what a script would do.
+fn remarks(ran: &DryRun, writes: &[Entry]) -> Vec<String> {
+    let shown = |bytes: &[u8]| {
+        let text = String::from_utf8_lossy(bytes);
+        let cut: String = text.chars().take(SHOWN_MAX).collect();
+        if cut.len() < text.len() { cut + "…" } else { cut }
+    };
+    let error = ran.error.iter().map(|error| format!("it would fail: {error}"));
+    let logs = ran.logs.iter().map(|line| format!("it would log: {line}"));
+    let writes = writes.iter().map(|entry| match &entry.value {
+        Some(value) => format!("it would set {} to {}", shown(&entry.key), shown(value)),
+        None => format!("it would delete {}", shown(&entry.key)),
+    });
+    let refused = ran.refused_writes.iter().map(|write| format!("it would be refused: {write}"));
+    let mut remarks: Vec<_> = error.chain(logs).chain(writes).chain(refused).collect();
+    if ran.truncated {
+        remarks.push("there is more than a node reports".to_owned());
+    }
+    let cost = ran.cost;
+    remarks.push(format!(
+        "status {}, {} keys read, {} steps, {} µs, {} KiB of memory; nothing was kept",
+        ran.status,
+        ran.reads.len(),
+        cost.fuel,
+        cost.micros,
+        cost.memory.div_ceil(1024)
+    ));
+    remarks
+}

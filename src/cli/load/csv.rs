@@ -1,0 +1,307 @@
+//! Reads tables as spreadsheets save them: with any common separator and line end, title rows and empty rows.
+
+use std::io::{self, Read};
+
+use ::csv::{ByteRecord, ReaderBuilder, Trim};
+
+use super::rows::{Layout, RECORD_BYTES_MAX, Row, Sink, excerpt, position};
+
+const DELIMITERS: [u8; 4] = *b",;\t|";
+/// Maximum lines above the header.
+const TITLE_LINES_MAX: usize = 20;
+
+/// The place and the form of the header, or of the first row.
+struct Start {
+    offset: usize,
+    lines: u64,
+    delimiter: u8,
+    is_padded: bool,
+}
+
+/// Parses `opening` and then `rest`.
+pub(super) fn parse(
+    opening: &[u8],
+    rest: impl Read,
+    layout: &Layout,
+    sink: &mut dyn Sink,
+) -> Result<(), String> {
+    let start = find_start(opening, layout, sink)?;
+    let trims = layout.trim || start.is_padded;
+    let inner = opening.split_at(start.offset).1.chain(rest).chain(&b"\n"[..]);
+    let text = Quotes {
+        inner,
+        delimiter: start.delimiter,
+        trims,
+        state: State::Between,
+        after_return: false,
+        line: start.lines + 1,
+        opened: 0,
+        bytes: 0,
+    };
+    let trim = if trims { Trim::All } else { Trim::None };
+    let mut reader = ReaderBuilder::new()
+        .delimiter(start.delimiter)
+        .has_headers(false)
+        .flexible(true)
+        .trim(trim)
+        .from_reader(text);
+    let (mut record, mut table) = (ByteRecord::new(), None);
+    while reader.read_byte_record(&mut record).map_err(|error| error.to_string())? {
+        // The record's own position would be that of blank lines before it.
+        let line = start.lines + reader.position().line()
+            - 1
+            - memchr::memchr_iter(b'\n', record.as_slice()).count() as u64;
+        let mut read = || {
+            let cells = record.iter().map(std::str::from_utf8).collect::<Result<Vec<_>, _>>();
+            let cells = cells
+                .map_err(|_| "it is not UTF-8: name the encoding, as in --encoding windows-1252")?;
+            if cells.iter().all(|cell| cell.trim().is_empty()) {
+                return Ok(());
+            }
+            let is_header = table.is_none() && !layout.no_header;
+            let table = match &table {
+                Some(table) => table,
+                None => table.insert(Table::new(&cells, layout)?),
+            };
+            if is_header { Ok(()) } else { sink.row(table.row(&cells, line)?) }
+        };
+        read().map_err(|problem: String| format!("line {line}: {problem}"))?;
+    }
+    Ok(())
+}
+
+fn split(line: &[u8], delimiter: u8) -> Vec<String> {
+    let mut reader = ReaderBuilder::new().delimiter(delimiter).has_headers(false).from_reader(line);
+    let record = reader.byte_records().next().and_then(Result::ok).unwrap_or_default();
+    record.iter().map(|cell| String::from_utf8_lossy(cell).into_owned()).collect()
+}
+
+/// Finds the first line that has the key's column. Lines above it must be titles, with fewer cells.
+fn find_start(opening: &[u8], layout: &Layout, sink: &mut dyn Sink) -> Result<Start, String> {
+    let delimiters = layout.delimiter.map_or(DELIMITERS.to_vec(), |own| vec![own]);
+    let filled = |line: &[u8], delimiter| {
+        split(line, delimiter).iter().filter(|cell| !cell.trim().is_empty()).count()
+    };
+    let end = if opening.contains(&b'\n') { b'\n' } else { b'\r' };
+    let (mut offset, mut above) = (0, Vec::<&[u8]>::new());
+    for (lines, line) in
+        (0..).zip(opening.split_inclusive(|byte| *byte == end).take(TITLE_LINES_MAX + 1))
+    {
+        let is_hint = line.trim_ascii().len() <= 5 && line.starts_with(b"sep=");
+        let fits = |delimiter: &u8| {
+            let cells = split(line, *delimiter);
+            let names: Vec<_> = cells.iter().map(|name| name.trim().trim_matches('"')).collect();
+            let has_key = if layout.no_header {
+                filled(line, *delimiter) > 0
+            } else {
+                position(&names, layout.key_field()).is_some()
+            };
+            cells.len() > 1 && has_key && !is_hint
+        };
+        match delimiters.iter().copied().filter(fits).collect::<Vec<_>>()[..] {
+            [delimiter]
+                if above.iter().all(|title| filled(title, delimiter) < filled(line, delimiter)) =>
+            {
+                above
+                    .iter()
+                    .filter(|title| filled(title, delimiter) > 0)
+                    .for_each(|_| sink.remark("title lines above the header, which are skipped"));
+                let is_padded = !layout.no_header
+                    && split(line, delimiter).iter().skip(1).all(|name| name.starts_with(' '));
+                return Ok(Start { offset, lines, delimiter, is_padded });
+            }
+            [] if !layout.no_header || is_hint || line.trim_ascii().is_empty() => {}
+            [_] => {
+                return Err(format!(
+                    "line {} has the header, but the lines above it look like rows: remove them",
+                    lines + 1
+                ));
+            }
+            _ => {
+                return Err(format!(
+                    "line {}: the separator is not clear: name it with --delimiter",
+                    lines + 1
+                ));
+            }
+        }
+        above.extend((!is_hint).then_some(line));
+        offset += line.len();
+    }
+    let first = above
+        .iter()
+        .find(|line| !line.trim_ascii().is_empty())
+        .map(|line| excerpt(line.trim_ascii()))
+        .unwrap_or_default();
+    Err(format!(
+        "no header has a column `{}` and another; the first line is {first}. Pass --key-field NAME, --no-header or --delimiter",
+        layout.key_field()
+    ))
+}
+
+/// The columns of a table.
+struct Table {
+    /// The index and the name of each column that has one.
+    columns: Vec<(usize, String)>,
+    key: usize,
+    value: Option<usize>,
+    has_header: bool,
+}
+
+impl Table {
+    fn new(first: &[&str], layout: &Layout) -> Result<Self, String> {
+        let name = |(index, cell): (usize, &&str)| {
+            (index, if layout.no_header { (index + 1).to_string() } else { cell.trim().to_owned() })
+        };
+        let columns: Vec<_> =
+            first.iter().enumerate().map(name).filter(|(_, name)| !name.is_empty()).collect();
+        let names: Vec<_> = columns.iter().map(|(_, name)| name.as_str()).collect();
+        if let Some((_, name)) = names
+            .iter()
+            .enumerate()
+            .find(|(index, name)| names.iter().take(*index).any(|other| other == *name))
+        {
+            return Err(format!("two columns are named {}", excerpt(name.as_bytes())));
+        }
+        let (key, value) = layout.choose(&names)?;
+        Ok(Table { columns, key, value, has_header: !layout.no_header })
+    }
+
+    fn row(&self, cells: &[&str], line: u64) -> Result<Row, String> {
+        let own: Option<Vec<&str>> =
+            self.columns.iter().map(|(index, _)| cells.get(*index).copied()).collect();
+        let own = own.ok_or_else(|| {
+            format!("it has too few cells: {} of {}", cells.len(), self.columns.len())
+        })?;
+        let is_extra = |(index, cell): &(usize, &&str)| {
+            !cell.trim().is_empty() && self.columns.iter().all(|(own, _)| own != index)
+        };
+        if let Some((index, cell)) = cells.iter().enumerate().find(is_extra) {
+            return Err(format!(
+                "cell {} ({}) has no column: name one, or put quotes around a text with separators",
+                index + 1,
+                excerpt(cell.as_bytes())
+            ));
+        }
+        if self.has_header
+            && own
+                .iter()
+                .zip(&self.columns)
+                .all(|(cell, (_, name))| cell.trim_start_matches('\u{feff}').trim() == name)
+        {
+            return Err("it repeats the header: remove it".to_owned());
+        }
+        let cell = |index: usize| own.get(index).copied().unwrap_or_default();
+        check_key(cell(self.key))?;
+        let value = self.value.map(|index| cell(index).to_owned()).unwrap_or_else(|| {
+            let text = |text: &str| serde_json::Value::from(text).to_string();
+            let fields = self
+                .columns
+                .iter()
+                .zip(&own)
+                .map(|((_, name), cell)| format!("{}:{}", text(name), text(cell)));
+            format!("{{{}}}", fields.collect::<Vec<_>>().join(","))
+        });
+        Ok(Row::new(line, cell(self.key).to_owned(), value))
+    }
+}
+
+/// Rejects keys that are most likely not what their author sees in the spreadsheet.
+fn check_key(key: &str) -> Result<(), String> {
+    let is_rounded = key.split_once("E+").is_some_and(|(digits, exponent)| {
+        digits.replace(',', ".").parse::<f64>().is_ok() && exponent.parse::<u8>().is_ok()
+    });
+    if is_rounded {
+        return Err(format!(
+            "a spreadsheet has rounded the key {}: format that column as text",
+            excerpt(key.as_bytes())
+        ));
+    }
+    if key.trim() != key {
+        return Err(format!(
+            "the key {} begins or ends with a space: remove it, or pass --trim",
+            excerpt(key.as_bytes())
+        ));
+    }
+    Ok(())
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum State {
+    Between,
+    Plain,
+    Quoted,
+    /// After a quote within a quoted cell: its end, or the first of two.
+    Closed,
+}
+
+/// Rejects misplaced quotes, with which `csv` would silently merge rows. Also turns every line end outside of quotes into `\n`.
+struct Quotes<R> {
+    inner: R,
+    delimiter: u8,
+    trims: bool,
+    state: State,
+    after_return: bool,
+    line: u64,
+    /// The line of the last opening quote.
+    opened: u64,
+    /// Of the current record.
+    bytes: usize,
+}
+
+impl<R> Quotes<R> {
+    /// Returns the byte to pass on.
+    fn step(&mut self, byte: u8) -> io::Result<Option<u8>> {
+        let is_line_feed_of_pair =
+            std::mem::replace(&mut self.after_return, byte == b'\r') && byte == b'\n';
+        let is_end = matches!(byte, b'\r' | b'\n');
+        self.line += u64::from(is_end && !is_line_feed_of_pair);
+        self.bytes += 1;
+        self.state = match (self.state, byte) {
+            (State::Quoted, _) if self.bytes > RECORD_BYTES_MAX => return Err(self.unclosed()),
+            _ if self.bytes > RECORD_BYTES_MAX => {
+                return Err(io::Error::other(format!("line {} is too long", self.line)));
+            }
+            (State::Quoted, b'"') => State::Closed,
+            (State::Quoted, _) | (State::Closed, b'"') => State::Quoted,
+            _ if is_end => {
+                (self.state, self.bytes) = (State::Between, 0);
+                return Ok((!is_line_feed_of_pair).then_some(b'\n'));
+            }
+            _ if byte == self.delimiter => State::Between,
+            (State::Between | State::Closed, b' ') if self.trims => return Ok(None),
+            (State::Between, b'"') => {
+                self.opened = self.line;
+                State::Quoted
+            }
+            (State::Closed, _) => {
+                let (opened, line) = (self.opened, self.line);
+                return Err(io::Error::other(format!(
+                    "line {opened}: text follows a quoted cell's end in line {line}: write a quote within a cell twice"
+                )));
+            }
+            (State::Between | State::Plain, _) => State::Plain,
+        };
+        Ok(Some(byte))
+    }
+
+    fn unclosed(&self) -> io::Error {
+        io::Error::other(format!("line {}: a quote is never closed", self.opened))
+    }
+}
+
+impl<R: Read> Read for Quotes<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let mut kept = Vec::with_capacity(buffer.len());
+        while kept.is_empty() {
+            match self.inner.read(buffer)? {
+                0 if self.state == State::Quoted => return Err(self.unclosed()),
+                0 => break,
+                read => buffer
+                    .iter()
+                    .take(read)
+                    .try_for_each(|byte| self.step(*byte).map(|byte| kept.extend(byte)))?,
+            }
+        }
+        kept.as_slice().read(buffer)
+    }
+}

@@ -1,0 +1,239 @@
+//! Opens the file, and parses it into batches on a thread of its own.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read, Seek};
+
+use encoding_rs_io::DecodeReaderBytesBuilder;
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+
+use super::duplicates::Duplicates;
+use super::rows::{Expiry, Format, Layout, Row, Sink};
+use super::{csv, json};
+use crate::cli::console::StatusLine;
+use crate::cli::failure::Failure;
+use crate::clock::wall_ms;
+use crate::kv::Key;
+use crate::kv::limits::{BATCH_OPERATIONS_MAX, TTL_SECONDS_MAX};
+
+/// Maximum rows of a batch: each takes two operations.
+const BATCH_ROWS_MAX: usize = BATCH_OPERATIONS_MAX / 2;
+/// Bytes from which a batch takes no further row.
+const BATCH_BYTES: usize = 1 << 20;
+/// The bytes in which the format and the header are looked for.
+const OPENING_BYTES: u64 = 256 << 10;
+
+pub(super) struct Input {
+    name: String,
+    file: File,
+    layout: Layout,
+}
+
+/// The findings of a whole pass.
+pub(super) struct Findings {
+    pub(super) remarks: Vec<String>,
+    pub(super) duplicates: Option<String>,
+}
+
+/// The batches of one pass.
+pub(super) struct Batches<'i> {
+    input: &'i Input,
+    batches: mpsc::Receiver<Vec<Row>>,
+    parser: JoinHandle<Result<Findings, String>>,
+}
+
+impl Input {
+    /// A pipe is copied to a temporary file, because it cannot be read twice.
+    pub(super) fn open(path: &str, layout: &Layout) -> Result<Self, Failure> {
+        let name = if path == "-" { "standard input" } else { path }.to_owned();
+        let open = || {
+            let mut pipe: Box<dyn Read> = match path {
+                "-" => Box::new(io::stdin()),
+                path => match File::open(path)? {
+                    file if file.metadata()?.is_file() => return Ok(file),
+                    other => Box::new(other),
+                },
+            };
+            let (mut copy, progress) = (tempfile::tempfile()?, StatusLine::alone());
+            progress.show(&format!("reading {name}"));
+            io::copy(&mut pipe, &mut copy).map(|_| copy)
+        };
+        let file =
+            open().map_err(|error| Failure::Other(format!("cannot read {name}: {error}")))?;
+        let by_extension = match path.rsplit('.').next().map(str::to_ascii_lowercase).as_deref() {
+            Some("csv" | "tsv") => Some(Format::Csv),
+            Some("json") => Some(Format::Json),
+            Some("jsonl" | "ndjson") => Some(Format::Jsonl),
+            _ => None,
+        };
+        Ok(Input {
+            name,
+            file,
+            layout: Layout { format: layout.format.or(by_extension), ..layout.clone() },
+        })
+    }
+
+    pub(super) fn error(&self, problem: impl Display) -> Failure {
+        Failure::Other(format!("{}: {problem}", self.name))
+    }
+
+    /// Begins a pass.
+    pub(super) fn read(&self, finds_duplicates: bool) -> Result<Batches<'_>, Failure> {
+        let file = self
+            .file
+            .try_clone()
+            .and_then(|mut file| file.rewind().map(|()| file))
+            .map_err(|error| self.error(error))?;
+        let duplicates = finds_duplicates
+            .then(Duplicates::new)
+            .transpose()
+            .map_err(|error| self.error(error))?;
+        let ((sender, batches), layout) = (mpsc::channel(2), self.layout.clone());
+        let parser = tokio::task::spawn_blocking(move || {
+            let mut batcher = Batcher {
+                layout: &layout,
+                sender,
+                rows: Vec::new(),
+                bytes: 0,
+                remarks: BTreeMap::new(),
+                duplicates,
+            };
+            parse(file, &layout, &mut batcher)?;
+            batcher.flush()?;
+            let remarks =
+                batcher.remarks.iter().map(|(about, count)| format!("{about}: {count}")).collect();
+            let duplicates = batcher
+                .duplicates
+                .map_or(Ok(None), Duplicates::find)
+                .map_err(|error| error.to_string())?;
+            Ok(Findings { remarks, duplicates })
+        });
+        Ok(Batches { input: self, batches, parser })
+    }
+}
+
+impl Batches<'_> {
+    /// Returns `None` at the end and after a mistake: [`Batches::finish`] tells which.
+    pub(super) async fn next(&mut self) -> Option<Vec<Row>> {
+        self.batches.recv().await
+    }
+
+    pub(super) async fn finish(self) -> Result<Findings, Failure> {
+        self.parser
+            .await
+            .map_err(|error| self.input.error(error))?
+            .map_err(|problem| self.input.error(problem))
+    }
+}
+
+fn parse(file: File, layout: &Layout, sink: &mut dyn Sink) -> Result<(), String> {
+    let mut file = BufReader::new(file);
+    let start = file.fill_buf().map_err(|error| error.to_string())?;
+    if let Some(problem) = foreign_format(start).filter(|_| layout.encoding.is_none()) {
+        return Err(problem.to_owned());
+    }
+    // Invalid UTF-8 passes through, so that the parsers can name its line.
+    let encoding = layout.encoding.filter(|encoding| *encoding != encoding_rs::UTF_8);
+    let mut text = DecodeReaderBytesBuilder::new()
+        .encoding(encoding)
+        .utf8_passthru(true)
+        .bom_override(true)
+        .strip_bom(true)
+        .build(file);
+    let mut opening = Vec::new();
+    text.by_ref()
+        .take(OPENING_BYTES)
+        .read_to_end(&mut opening)
+        .map_err(|error| error.to_string())?;
+    let format = layout.format.unwrap_or_else(|| json::guess(&opening).unwrap_or(Format::Csv));
+    let is_table = layout.delimiter.is_some() || layout.no_header || layout.trim;
+    let has_fields =
+        layout.key_field.is_some() || layout.value_field.is_some() || layout.whole_record;
+    match format {
+        _ if opening.trim_ascii().is_empty() && opening.len() < OPENING_BYTES as usize => Ok(()),
+        Format::Csv => csv::parse(&opening, text, layout, sink),
+        _ if is_table => Err("--delimiter, --no-header and --trim are for --format csv".to_owned()),
+        Format::Etcd | Format::Consul | Format::Cloudflare if has_fields => {
+            Err("this format has fixed fields: none can be chosen".to_owned())
+        }
+        format => json::parse(BufReader::new(opening.chain(text)), format, layout, sink),
+    }
+}
+
+/// The remedy for a file that is no text, by its first bytes.
+fn foreign_format(start: &[u8]) -> Option<&'static str> {
+    match start {
+        [0x1f, 0x8b, ..] | [0x28, 0xb5, 0x2f, 0xfd, ..] => {
+            Some("it is compressed: pipe it through `zcat` or `zstdcat`, and name `-` as the file")
+        }
+        [b'P', b'K', 3, 4, ..] | [0xd0, 0xcf, 0x11, 0xe0, ..] => {
+            Some("it is a workbook or an archive: save the sheet as CSV")
+        }
+        [_, 0, _, 0, ..] | [0, _, 0, _, ..] => {
+            Some("it is UTF-16 without a byte order mark: pass --encoding utf-16le or utf-16be")
+        }
+        _ => None,
+    }
+}
+
+/// Validates rows, and sends them on in batches.
+struct Batcher<'b> {
+    layout: &'b Layout,
+    sender: mpsc::Sender<Vec<Row>>,
+    rows: Vec<Row>,
+    bytes: usize,
+    remarks: BTreeMap<&'static str, u64>,
+    duplicates: Option<Duplicates>,
+}
+
+impl Batcher<'_> {
+    fn flush(&mut self) -> Result<(), String> {
+        self.bytes = 0;
+        match std::mem::take(&mut self.rows) {
+            rows if rows.is_empty() => Ok(()),
+            rows => self.sender.blocking_send(rows).map_err(|_| "stopped".to_owned()),
+        }
+    }
+}
+
+impl Sink for Batcher<'_> {
+    fn row(&mut self, mut row: Row) -> Result<(), String> {
+        if row.key.is_empty() {
+            return Err("the key is empty".to_owned());
+        }
+        row.key = [self.layout.prefix.as_bytes(), &row.key].concat().into();
+        Key::parse(row.key.clone())
+            .map_err(|error| format!("{error}, unlike {}", super::rows::excerpt(&row.key)))?;
+        row.expiry = row.expiry.or(self.layout.ttl.map(Expiry::Ttl));
+        let seconds = match row.expiry {
+            Some(Expiry::At(at)) if at <= wall_ms() => {
+                self.remark("expired keys, which are skipped");
+                return Ok(());
+            }
+            Some(Expiry::At(at)) => at.saturating_sub(wall_ms()) / 1000,
+            Some(Expiry::Ttl(seconds)) => seconds,
+            None => 0,
+        };
+        if seconds > TTL_SECONDS_MAX {
+            return Err("the key expires in more than ten years, which is the limit".to_owned());
+        }
+        if let Some(duplicates) = &mut self.duplicates {
+            duplicates
+                .add(&row.key, row.line)
+                .map_err(|error| format!("a temporary file: {error}"))?;
+        }
+        let bytes = row.key.len() + row.value.len();
+        if self.rows.len() >= BATCH_ROWS_MAX || self.bytes + bytes > BATCH_BYTES {
+            self.flush()?;
+        }
+        self.bytes += bytes;
+        self.rows.push(row);
+        Ok(())
+    }
+
+    fn remark(&mut self, about: &'static str) {
+        *self.remarks.entry(about).or_default() += 1;
+    }
+}

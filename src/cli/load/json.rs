@@ -1,0 +1,339 @@
+//! Reads JSON, JSON lines and the exports of other stores, one record at a time.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io::{self, BufRead, Read};
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use serde::de::{
+    self, DeserializeOwned, DeserializeSeed, IgnoredAny, MapAccess, SeqAccess, Visitor,
+};
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
+
+use super::rows::{Expiry, Format, Layout, RECORD_BYTES_MAX, Row, Sink};
+
+type Result<T> = std::result::Result<T, String>;
+
+/// Tells JSON from JSON lines by the opening of a file; `None` for anything else.
+pub(super) fn guess(opening: &[u8]) -> Option<Format> {
+    let mut values = serde_json::Deserializer::from_slice(opening).into_iter::<IgnoredAny>();
+    let has_two = values.next().is_some_and(|first| first.is_ok()) && values.next().is_some();
+    matches!(opening.trim_ascii_start().first(), Some(b'{' | b'[')).then_some(if has_two {
+        Format::Jsonl
+    } else {
+        Format::Json
+    })
+}
+
+pub(super) fn parse(
+    text: impl BufRead,
+    format: Format,
+    layout: &Layout,
+    sink: &mut dyn Sink,
+) -> Result<()> {
+    let place = Place { line: Cell::new(1), bytes: Cell::new(0) };
+    let mut deserializer = serde_json::Deserializer::from_reader(Counted(text, &place));
+    let mut parser = Parser { format, layout, sink, place: &place, problem: None };
+    let parsed = match format {
+        Format::Jsonl => deserializer
+            .into_iter::<Box<RawValue>>()
+            .try_for_each(|record| parser.take(None, &record?)),
+        _ => deserializer.deserialize_any(&mut parser).and_then(|()| deserializer.end()),
+    };
+    parsed.map_err(|error| {
+        parser.problem.unwrap_or_else(|| match error.to_string() {
+            text if text.starts_with("trailing characters") => {
+                format!("{text}: for a record on each line, pass --format jsonl")
+            }
+            text if text.starts_with("invalid unicode") => {
+                format!("{text}: name the encoding, as in --encoding windows-1252")
+            }
+            text if error.is_eof() => format!("{text}: the file is incomplete"),
+            text => text,
+        })
+    })
+}
+
+/// The parser's place in the text.
+struct Place {
+    line: Cell<u64>,
+    /// Since the last record.
+    bytes: Cell<usize>,
+}
+
+/// `serde_json` reads byte by byte, so this knows its place.
+struct Counted<'p, R>(R, &'p Place);
+
+impl<R: BufRead> Read for Counted<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let Counted(text, Place { line, bytes }) = self;
+        let read = text.read(buffer)?;
+        line.set(
+            line.get() + buffer.iter().take(read).filter(|byte| **byte == b'\n').count() as u64,
+        );
+        bytes.set(bytes.get() + read);
+        match bytes.get() > RECORD_BYTES_MAX {
+            true => Err(io::Error::other(format!(
+                "line {}: a record is larger than {} MiB",
+                line.get(),
+                RECORD_BYTES_MAX >> 20
+            ))),
+            false => Ok(read),
+        }
+    }
+}
+
+struct Parser<'p> {
+    format: Format,
+    layout: &'p Layout,
+    sink: &'p mut dyn Sink,
+    place: &'p Place,
+    /// The mistake that stopped the parser. serde would add a position of its own.
+    problem: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct EtcdRecord {
+    key: String,
+    #[serde(default)]
+    value: String,
+    #[serde(default)]
+    lease: i64,
+}
+
+#[derive(Deserialize)]
+struct ConsulRecord {
+    key: String,
+    flags: u64,
+    value: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct CloudflareRecord {
+    key: Option<String>,
+    value: Box<RawValue>,
+    #[serde(default)]
+    base64: bool,
+    expiration: Option<f64>,
+    expiration_ttl: Option<f64>,
+    metadata: Option<IgnoredAny>,
+}
+
+impl Parser<'_> {
+    /// Takes an element of an array, or a member of an object.
+    fn take<E: de::Error>(
+        &mut self,
+        name: Option<String>,
+        record: &RawValue,
+    ) -> std::result::Result<(), E> {
+        self.place.bytes.set(0);
+        let line = self.place.line.get() - record.get().matches('\n').count() as u64;
+        let row = match (self.format, name) {
+            (Format::Etcd, _) => self.etcd(line, record),
+            (Format::Consul, _) => self.consul(line, record),
+            (Format::Cloudflare, Some(_)) if record.get() == "null" => {
+                self.sink.remark("missing keys, which are skipped");
+                return Ok(());
+            }
+            (Format::Cloudflare, name) if name.is_none() || record.get().starts_with('{') => {
+                self.cloudflare(line, name, record)
+            }
+            (_, Some(name)) if name == "header" && record.get().contains("\"cluster_id\"") => {
+                Err(other_format("etcd"))
+            }
+            (_, Some(name)) => stored(record).map(|value| Row::new(line, name, value)),
+            (_, None) => self.record(line, record),
+        };
+        row.and_then(|row| self.sink.row(row))
+            .map_err(|problem| self.stop(format!("line {line}: {problem}")))
+    }
+
+    fn stop<E: de::Error>(&mut self, problem: String) -> E {
+        self.problem = Some(problem);
+        E::custom("stopped")
+    }
+
+    /// Reads an object with a key field, or a pair.
+    fn record(&self, line: u64, record: &RawValue) -> Result<Row> {
+        if let Ok((key, value)) = serde_json::from_str::<(&RawValue, &RawValue)>(record.get()) {
+            return Ok(Row::new(line, key_of(key)?, stored(value)?));
+        }
+        let fields: BTreeMap<String, &RawValue> = serde_json::from_str(record.get())
+            .map_err(|_| "a record is an object, or a pair [KEY, VALUE]")?;
+        let has = |name: &str| fields.contains_key(name);
+        let is_open = self.layout.value_field.is_none() && !self.layout.whole_record;
+        let is_pair = is_open && has("key") && has("value");
+        if is_pair && has("flags") {
+            return Err(other_format("consul"));
+        } else if is_pair
+            && ["base64", "expiration", "expiration_ttl", "metadata"].into_iter().any(has)
+        {
+            return Err(other_format("cloudflare"));
+        } else if has("export") && !has(self.layout.key_field()) {
+            return Err("this is an export of KVdb: use `kvdb bucket import`".to_owned());
+        }
+        let (key, value) =
+            self.layout.choose(&fields.keys().map(String::as_str).collect::<Vec<_>>())?;
+        let field = |index: usize| fields.values().nth(index).copied().unwrap_or(record);
+        if is_open && value.is_none() && fields.len() == 1 {
+            return Err("the record has a key, but no value".to_owned());
+        }
+        Ok(Row::new(line, key_of(field(key))?, stored(value.map_or(record, field))?))
+    }
+
+    fn etcd(&mut self, line: u64, record: &RawValue) -> Result<Row> {
+        let EtcdRecord { key, value, lease } = decode(record, "etcd")?;
+        if lease != 0 {
+            self.sink.remark("warning: keys whose lease is not copied, and which expire only by --ttl or the bucket's default");
+        }
+        Ok(Row::new(line, base64(&key)?, base64(&value)?))
+    }
+
+    fn consul(&mut self, line: u64, record: &RawValue) -> Result<Row> {
+        let ConsulRecord { key, flags, value } = decode(record, "Consul")?;
+        if flags != 0 {
+            self.sink.remark("warning: keys whose flags are not copied");
+        }
+        Ok(Row::new(line, key, base64(&value.unwrap_or_default())?))
+    }
+
+    fn cloudflare(&mut self, line: u64, name: Option<String>, record: &RawValue) -> Result<Row> {
+        let record: CloudflareRecord = decode(record, "Cloudflare KV")?;
+        if record.value.get() == "null" {
+            return Err("the value is null".to_owned());
+        }
+        if record.metadata.is_some() {
+            self.sink.remark("warning: keys whose metadata is not copied");
+        }
+        let (key, value) =
+            (name.or(record.key).ok_or("the record has no `key`")?, stored(&record.value)?);
+        let ttl = record.expiration_ttl.map(|seconds| Expiry::Ttl(seconds as u64));
+        let expiry = ttl.or(record.expiration.map(|seconds| Expiry::At((seconds * 1000.0) as u64)));
+        Ok(Row {
+            expiry,
+            ..Row::new(line, key, if record.base64 { base64(&value)? } else { value.into() })
+        })
+    }
+
+    fn visit_etcd<'de, A: MapAccess<'de>>(
+        &mut self,
+        mut members: A,
+    ) -> std::result::Result<(), A::Error> {
+        while let Some(name) = members.next_key::<String>()? {
+            match name.as_str() {
+                "kvs" => members.next_value_seed(&mut *self)?,
+                "more" if members.next_value()? => {
+                    return Err(self.stop(
+                        "etcd has more keys than this export: make it without --limit".to_owned(),
+                    ));
+                }
+                "more" => {}
+                "header" | "count" => drop(members.next_value::<Box<RawValue>>()?),
+                _ => return Err(self.stop("this is no output of `etcdctl get -w json`".to_owned())),
+            }
+        }
+        Ok(())
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for &mut Parser<'_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(
+        self,
+        deserializer: D,
+    ) -> std::result::Result<(), D::Error> {
+        deserializer.deserialize_seq(self)
+    }
+}
+
+impl<'de> Visitor<'de> for &mut Parser<'_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an array or an object")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut records: A) -> std::result::Result<(), A::Error> {
+        while let Some(record) = records.next_element::<Box<RawValue>>()? {
+            self.take(None, &record)?;
+        }
+        Ok(())
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> std::result::Result<(), A::Error> {
+        let Layout { key_field, value_field, .. } = self.layout;
+        match self.format {
+            Format::Etcd => return self.visit_etcd(members),
+            Format::Consul => {
+                return Err(
+                    self.stop("an export of Consul is an array, and this is an object".to_owned())
+                );
+            }
+            _ if key_field.is_some() || value_field.is_some() => {
+                return Err(self.stop("fields are chosen from an array of records, and this is an object: select the array with `jq`, or pass --format jsonl".to_owned()));
+            }
+            _ => {}
+        }
+        let mut is_first = true;
+        while let Some((name, value)) = members.next_entry::<String, Box<RawValue>>()? {
+            // One line of JSON lines is also an object with the keys `key` and `value`.
+            if std::mem::take(&mut is_first) && name == "key" {
+                return Err(self.stop(
+                    "this looks like a record and not like an object of keys: pass --format jsonl"
+                        .to_owned(),
+                ));
+            }
+            self.take(Some(name), &value)?;
+        }
+        Ok(())
+    }
+}
+
+fn other_format(name: &str) -> String {
+    format!(
+        "this looks like the format `{name}`: pass --format {name}, or choose a field with --value-field"
+    )
+}
+
+fn decode<T: DeserializeOwned>(record: &RawValue, store: &str) -> Result<T> {
+    serde_json::from_str(record.get()).map_err(|error| {
+        format!(
+            "this is no record of {store}: {}",
+            error.to_string().split(" at line ").next().unwrap_or_default()
+        )
+    })
+}
+
+fn base64(text: &str) -> Result<Vec<u8>> {
+    BASE64_STANDARD.decode(text).map_err(|error| format!("a field is not base64: {error}"))
+}
+
+fn key_of(value: &RawValue) -> Result<String> {
+    match value.get().as_bytes().first() {
+        Some(b'"' | b'-' | b'0'..=b'9') => stored(value),
+        _ => Err(format!(
+            "a key is a string or a number, not {}",
+            super::rows::excerpt(value.get().as_bytes())
+        )),
+    }
+}
+
+/// The text of a string, or else JSON without whitespace. Numbers keep their digits.
+fn stored(value: &RawValue) -> Result<String> {
+    if value.get().starts_with('"') {
+        return serde_json::from_str(value.get())
+            .map_err(|_| "a string has half of a surrogate pair".to_owned());
+    }
+    let (mut is_string, mut is_escaped) = (false, false);
+    let is_kept = |c: &char| {
+        is_string ^= *c == '"' && !is_escaped;
+        is_escaped = *c == '\\' && !is_escaped;
+        is_string || !c.is_ascii_whitespace()
+    };
+    Ok(value.get().chars().filter(is_kept).collect())
+}

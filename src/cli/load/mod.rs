@@ -1,0 +1,186 @@
+//! `kvdb load`: writes the rows of a file into an existing bucket.
+//!
+//! It reads the file twice, in constant memory. The first pass finds mistakes and conflicts before anything is written.
+//! The second skips the keys that have their value already, so a rerun continues where an interrupted one stopped.
+
+mod csv;
+mod duplicates;
+mod input;
+mod json;
+mod rows;
+mod target;
+
+use clap::Args;
+
+use self::input::Input;
+use self::rows::{Layout, Row};
+use self::target::{Present, Target};
+use super::console::{StatusLine, note, report, unless_stopped};
+use super::failure::Failure;
+use super::key::bucket_name;
+use crate::client::Client;
+
+type Result<T> = std::result::Result<T, Failure>;
+
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  kvdb load shop prices.csv --dry-run                   the columns `key` and `value`
+  kvdb load shop users.csv --key-field id --prefix user:     each row as a JSON object
+  kvdb load shop settings.json                          {\"KEY\": VALUE, …}
+  etcdctl get '' --prefix -w json | kvdb load shop - --format etcd
+  consul kv export | kvdb load shop - --format consul
+
+The whole file is checked before anything is written. If a load is interrupted, run it again.";
+
+#[derive(Debug, Args)]
+pub(super) struct Load {
+    /// Name of the bucket.
+    #[arg(value_parser = bucket_name)]
+    bucket: String,
+    /// The file; `-` reads standard input.
+    file: String,
+    #[command(flatten)]
+    layout: Layout,
+    /// Replace keys that have another value. Of rows with the same key, the last wins.
+    #[arg(long)]
+    overwrite: bool,
+    /// Leave keys that have another value as they are.
+    #[arg(long, conflicts_with = "overwrite")]
+    keep_existing: bool,
+    /// Check the file, say what would change, and write nothing.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// Rows, by what the bucket has under their keys.
+#[derive(Default)]
+struct Tally {
+    rows: u64,
+    new: u64,
+    equal: u64,
+    different: u64,
+    first_different: Option<Row>,
+}
+
+impl Tally {
+    fn add(&mut self, rows: &[Row], present: &[Present]) {
+        self.rows += rows.len() as u64;
+        for (row, present) in rows.iter().zip(present) {
+            match present {
+                Present::No => self.new += 1,
+                Present::Equal => self.equal += 1,
+                Present::Different => {
+                    self.different += 1;
+                    self.first_different.get_or_insert_with(|| row.clone());
+                }
+            }
+        }
+    }
+}
+
+impl Load {
+    pub(super) async fn run(self, client: &Client) -> Result<()> {
+        let (input, target) =
+            (Input::open(&self.file, &self.layout)?, Target { client, bucket: &self.bucket });
+        let checked = self.check(&input, &target).await?;
+        if self.dry_run {
+            return report(&format!("{}; nothing was written", self.summary(&checked)));
+        }
+        let mut done = Tally::default();
+        unless_stopped(self.write(&input, &target, checked.rows, &mut done)).await.map_err(
+            |failure| {
+                let text = format!(
+                    "{failure}. {} of {} rows are loaded: run the same command again to continue",
+                    done.rows, checked.rows
+                );
+                if failure.code() == 4 { Failure::Unknown(text) } else { Failure::Other(text) }
+            },
+        )?;
+        report(&self.summary(&done))
+    }
+
+    async fn check(&self, input: &Input, target: &Target<'_>) -> Result<Tally> {
+        let (mut batches, progress) = (input.read(true)?, StatusLine::alone());
+        let (mut tally, mut first, mut largest) = (Tally::default(), None, None::<Row>);
+        while let Some(rows) = batches.next().await {
+            let present = if self.overwrite && !self.dry_run {
+                Vec::new()
+            } else {
+                target.compare(&rows).await?
+            };
+            tally.add(&rows, &present);
+            first = first.or_else(|| rows.first().cloned());
+            largest = largest.into_iter().chain(rows).max_by_key(|row| row.value.len());
+            progress.show(&format!("checking: {} rows", tally.rows));
+        }
+        drop(progress);
+        let read = batches.finish().await?;
+        read.remarks.iter().for_each(|remark| note(remark));
+        match read.duplicates {
+            Some(found) if self.overwrite => note(&format!("warning: {found}; the last wins")),
+            Some(found) => {
+                return Err(input
+                    .error(format!("{found}: remove them, or let the last win with --overwrite")));
+            }
+            None => {}
+        }
+        let (Some(first), Some(largest)) = (first, largest) else {
+            return Err(input.error("it has no rows to load"));
+        };
+        target.probe(&largest).await?;
+        if self.dry_run {
+            note(&format!("the first row is {}", first.describe()));
+        }
+        match tally.first_different.as_ref().filter(|_| !self.overwrite && !self.keep_existing) {
+            Some(row) => Err(conflict(&tally, row, "nothing was written: ")),
+            None => Ok(tally),
+        }
+    }
+
+    async fn write(
+        &self,
+        input: &Input,
+        target: &Target<'_>,
+        total: u64,
+        tally: &mut Tally,
+    ) -> Result<()> {
+        let (mut batches, progress) = (input.read(false)?, StatusLine::alone());
+        while let Some(rows) = batches.next().await {
+            let present = if self.overwrite {
+                target.overwrite(&rows).await.map(|()| Vec::new())
+            } else {
+                target.insert(&rows).await
+            }?;
+            tally.add(&rows, &present);
+            progress.show(&format!("loading: {} of {total} rows", tally.rows));
+            if let Some(row) = tally.first_different.as_ref().filter(|_| !self.keep_existing) {
+                return Err(conflict(tally, row, "the bucket has changed meanwhile: "));
+            }
+        }
+        batches.finish().await?;
+        if tally.rows > total { Err(input.error("it has changed meanwhile")) } else { Ok(()) }
+    }
+
+    fn summary(&self, Tally { rows, new, equal, different, .. }: &Tally) -> String {
+        let rows = if *rows == 1 { "1 row".to_owned() } else { format!("{rows} rows") };
+        match (self.overwrite, self.dry_run) {
+            (true, false) => format!("{rows}: all written"),
+            (true, true) => {
+                format!("{rows}: {new} new, {equal} unchanged, {different} to overwrite")
+            }
+            (false, _) if self.keep_existing => {
+                format!("{rows}: {new} new, {equal} unchanged, {different} kept with another value")
+            }
+            (false, _) => format!("{rows}: {new} new, {equal} unchanged"),
+        }
+    }
+}
+
+fn conflict(tally: &Tally, first: &Row, context: &str) -> Failure {
+    Failure::Other(format!(
+        "{context}{} of the keys exist with another value, first {} in line {}. Choose --overwrite or --keep-existing",
+        tally.different,
+        rows::excerpt(&first.key),
+        first.line
+    ))
+}

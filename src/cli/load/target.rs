@@ -1,0 +1,132 @@
+//! Compares rows with a bucket, and writes them: one transaction for each batch.
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use serde_json::{Value, json};
+
+use super::rows::{Expiry, Row};
+use crate::api::KeyValue;
+use crate::cli::calls::until_answered;
+use crate::cli::failure::Failure;
+use crate::client::{Client, ClientError, Entry};
+use crate::kv::Results;
+
+type Result<T> = std::result::Result<T, Failure>;
+
+/// Attempts to insert a batch while other clients create its keys.
+const ATTEMPTS_MAX: usize = 10;
+
+/// The state of a row's key in the bucket.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Present {
+    No,
+    Equal,
+    Different,
+}
+
+pub(super) struct Target<'t> {
+    pub(super) client: &'t Client,
+    pub(super) bucket: &'t str,
+}
+
+impl Target<'_> {
+    pub(super) async fn compare(&self, rows: &[Row]) -> Result<Vec<Present>> {
+        let reads = rows.iter().map(|row| json!({"get_base64": BASE64_STANDARD.encode(&row.key)}));
+        let response = match self.transact(reads).await {
+            // The stored values are too large for one response.
+            Err(failure) if status(&failure) == Some(413) && rows.len() > 1 => {
+                let (left, right) = rows.split_at(rows.len() / 2);
+                return Ok([
+                    Box::pin(self.compare(left)).await?,
+                    Box::pin(self.compare(right)).await?,
+                ]
+                .concat());
+            }
+            response => response?,
+        };
+        let compare = |(row, stored): (&Row, KeyValue)| {
+            Ok(match Entry::decode(KeyValue { key: Some(String::new()), ..stored })?.value {
+                None => Present::No,
+                Some(value) if value == row.value => Present::Equal,
+                Some(_) => Present::Different,
+            })
+        };
+        let stored = serde_json::from_slice::<Results<Vec<KeyValue>>>(&response);
+        let present =
+            stored.and_then(|stored| rows.iter().zip(stored.results).map(compare).collect());
+        present.map_err(|error| Failure::Other(format!("the response of the node: {error}")))
+    }
+
+    /// Writes the rows whose keys are missing. A check guards each, so neither a retry nor a race overwrites anything.
+    pub(super) async fn insert(&self, rows: &[Row]) -> Result<Vec<Present>> {
+        let mut first: Option<Vec<Present>> = None;
+        for _ in 0..ATTEMPTS_MAX {
+            let present = self.compare(rows).await?;
+            let missing = rows.iter().zip(&present).filter(|(_, present)| **present == Present::No);
+            let guarded = missing.flat_map(|(row, _)| {
+                [
+                    json!({"check_base64": BASE64_STANDARD.encode(&row.key), "version": null}),
+                    set(row),
+                ]
+            });
+            let written = if present.contains(&Present::No) {
+                self.transact(guarded).await.map(drop)
+            } else {
+                Ok(())
+            };
+            // An earlier attempt may have been applied without a response: those keys still count as new.
+            let first = first.get_or_insert_with(|| present.clone());
+            let overall = |(first, now): (&Present, &Present)| {
+                if *now == Present::Equal && *first == Present::No { *first } else { *now }
+            };
+            match written {
+                Err(failure) if status(&failure) == Some(409) => {}
+                written => {
+                    return written.map(|()| first.iter().zip(&present).map(overall).collect());
+                }
+            }
+        }
+        Err(Failure::Other("other clients keep writing the same keys".to_owned()))
+    }
+
+    pub(super) async fn overwrite(&self, rows: &[Row]) -> Result<()> {
+        self.transact(rows.iter().map(set)).await.map(drop)
+    }
+
+    /// Tests the permission and the node's size limit, by a transaction that always fails at its last operation.
+    pub(super) async fn probe(&self, row: &Row) -> Result<()> {
+        let key = BASE64_STANDARD.encode(&row.key);
+        let operations =
+            [set(row), json!({"set_base64": key, "value": "x"}), json!({"incr_base64": key})];
+        match self.transact(operations.into_iter()).await {
+            Err(failure) if status(&failure) == Some(413) => {
+                Err(Failure::Other(format!("line {}: {failure}", row.line)))
+            }
+            Err(failure) if status(&failure) != Some(400) => Err(failure),
+            _ => Ok(()),
+        }
+    }
+
+    async fn transact(&self, operations: impl Iterator<Item = Value>) -> Result<Bytes> {
+        let body = Bytes::from(json!({"txn": operations.collect::<Value>()}).to_string());
+        until_answered(async || self.client.transaction(self.bucket, body.clone()).await).await
+    }
+}
+
+fn set(row: &Row) -> Value {
+    let (key, value) = (BASE64_STANDARD.encode(&row.key), BASE64_STANDARD.encode(&row.value));
+    match row.expiry {
+        None => json!({"set_base64": key, "value_base64": value}),
+        Some(Expiry::Ttl(ttl)) => json!({"set_base64": key, "value_base64": value, "ttl": ttl}),
+        Some(Expiry::At(at)) => json!({"set_base64": key, "value_base64": value, "expires_at": at}),
+    }
+}
+
+fn status(failure: &Failure) -> Option<u16> {
+    if let Failure::Client(ClientError::Refused { status, .. }) = failure {
+        Some(*status)
+    } else {
+        None
+    }
+}

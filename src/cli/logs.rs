@@ -1,0 +1,89 @@
+//! `kvdb logs`.
+
+use std::time::Duration;
+
+use clap::Args;
+
+use super::console::{note, print_json, print_line};
+use super::failure::Failure;
+use super::key::bucket_name;
+use crate::client::{Client, LogQuery};
+
+/// The interval at which `--follow` polls.
+const POLL: Duration = Duration::from_millis(200);
+
+pub(super) const EXAMPLES: &str = "\
+Examples:
+  kvdb logs shop --key S
+  kvdb logs shop --follow --script api
+  kvdb logs shop --request 5f0c1e9a7b3d2c48     the ID in an app's 500 response
+
+Each node keeps the last mebibyte of a bucket's entries in memory, until it restarts.";
+
+#[derive(Debug, Args)]
+pub(super) struct Logs {
+    /// Name of the bucket.
+    #[arg(value_parser = bucket_name)]
+    bucket: String,
+    /// Keep printing new entries, until Ctrl-C.
+    #[arg(long, short)]
+    follow: bool,
+    /// Only entries of calls of this script. For an app, that is its `main`.
+    #[arg(long, value_name = "NAME")]
+    script: Option<String>,
+    /// Only entries of this request.
+    #[arg(long, value_name = "ID")]
+    request: Option<String>,
+    /// Begin with this many recent entries.
+    #[arg(long, short = 'n', alias = "tail", value_name = "N", default_value_t = 100)]
+    limit: usize,
+    /// Print a JSON object on each line.
+    #[arg(long)]
+    json: bool,
+}
+
+impl Logs {
+    pub(super) async fn run(self, client: &Client) -> Result<(), Failure> {
+        let mut query = LogQuery {
+            script: self.script,
+            request: self.request,
+            limit: Some(self.limit),
+            cursor: None,
+        };
+        // Each problem is reported once, when it begins.
+        let mut last_problem = None;
+        loop {
+            let (entries, problem) =
+                match client.logs(&self.bucket, &mut query).await.map_err(Failure::from) {
+                    Ok((entries, true)) => (entries, None),
+                    Ok((entries, false)) => {
+                        (entries, Some("a node did not respond: its entries are missing"))
+                    }
+                    Err(failure) if failure.may_pass() && query.cursor.is_some() => {
+                        (Vec::new(), Some("the cluster is unavailable; retrying"))
+                    }
+                    Err(failure) => return Err(failure),
+                };
+            for entry in &entries {
+                if self.json {
+                    print_json(entry)
+                } else {
+                    print_line(entry.to_string().as_bytes())
+                }?;
+            }
+            if problem != last_problem {
+                note(problem.unwrap_or("all nodes respond again"));
+                last_problem = problem;
+            }
+            if !self.follow {
+                if entries.is_empty() {
+                    note(
+                        "no entries: a node keeps only recent ones, and none from before its restart",
+                    );
+                }
+                return Ok(());
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! `POST /-/buckets/BUCKET/dry-run`: a dry run with a method, a path, headers and a body.
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use http::header::HOST;
+
+use super::dry_run::{self, NAME};
+use super::owner::check_owner;
+use super::script_call::script_call;
+use super::scripts::with_compiler;
+use crate::api::app::DryRunRequest;
+use crate::api::paths;
+use crate::error::{Error, Result};
+use crate::http::app::call;
+use crate::http::request::body::RequestBody;
+use crate::http::request::head::RequestHead;
+use crate::http::request::site::{Site, origin_of};
+use crate::http::request::text::without_bom;
+use crate::http::response::Outcome;
+use crate::http::server::state::ServerState;
+use crate::kv::ScriptName;
+use crate::script::{self, ScriptCall};
+
+/// Runs the source on this node, on a linearizable view.
+pub(crate) async fn run(
+    server: &ServerState,
+    head: &RequestHead,
+    body: &mut RequestBody,
+) -> Outcome {
+    let bound_to = check_owner(server, head).await?.bucket();
+    let request: DryRunRequest = serde_json::from_slice(without_bom(&body.read().await?))
+        .map_err(|error| Error::invalid(format!("the dry run: {error}")))?;
+    let name = ScriptName::parse(request.name.as_deref().unwrap_or(NAME))?;
+    let (mut tried, body) = (parse_head(head, &request, &name)?, parse_body(server, &request)?);
+    let call = match &request.path {
+        None => script_call(&tried, &name, body)?,
+        Some(_) if request.caller.is_some() => {
+            return Err(Error::invalid(
+                "`as` cannot be used with `path`: an app runs as the owner",
+            )
+            .into());
+        }
+        Some(path) => {
+            let base = origin_of("https", &tried.headers).unwrap_or_else(|| server.url.clone());
+            call::enter(&mut tried, Site::new(base, head.bucket()?.clone(), path, Some(bound_to)));
+            ScriptCall { name: name.clone(), ..call::script_call(&tried, body)? }
+        }
+    };
+    let source = request.source;
+    let source = with_compiler(move || script::check(&name, &source).map(|()| source)).await?;
+    dry_run::execute(server, head, call, source, request.caller.as_deref()).await
+}
+
+/// The head of the request that the script sees.
+fn parse_head(
+    own: &RequestHead,
+    request: &DryRunRequest,
+    name: &ScriptName,
+) -> Result<RequestHead> {
+    let direct = paths::script(own.bucket()?.as_str(), name.as_str());
+    let path = request.path.as_ref().unwrap_or(&direct);
+    if !path.starts_with('/') || path.contains(['?', '#']) {
+        return Err(Error::invalid("`path` begins with a slash, and has no query"));
+    }
+    let builder = http::Request::builder()
+        .method(request.method.as_deref().unwrap_or("POST"))
+        .uri(format!("{path}?{}", request.query));
+    let builder =
+        request.headers.iter().fold(builder, |builder, (name, value)| builder.header(name, value));
+    let built = builder
+        .body(())
+        .map_err(|error| Error::invalid(format!("the request of the dry run: {error}")))?;
+    let mut head = RequestHead::new(built.into_parts().0, own.origin.clone());
+    if let Some(host) = own.headers.get(HOST) {
+        head.headers.entry(HOST).or_insert(host.clone());
+    }
+    Ok(head)
+}
+
+fn parse_body(server: &ServerState, request: &DryRunRequest) -> Result<Bytes> {
+    let body = BASE64_STANDARD.decode(&request.body_base64);
+    match body.map_err(|error| Error::invalid(format!("`body_base64`: {error}")))? {
+        body if body.len() <= server.value_bytes_max => Ok(body.into()),
+        _ => Err(Error::TooLarge { limit: "a request body", max: server.value_bytes_max as u64 }),
+    }
+}

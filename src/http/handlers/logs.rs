@@ -1,0 +1,209 @@
+//! `GET /-/buckets/BUCKET/logs`: merges the log entries that each node keeps of a bucket.
+//!
+//! A cursor has the reader's position on every node, so it is valid at any of them.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use bytes::Bytes;
+use futures::{StreamExt, stream};
+use http::header::AUTHORIZATION;
+use http::{HeaderMap, HeaderValue, Method};
+use serde::{Deserialize, Serialize};
+
+use super::owner::check_owner;
+use super::watch::{LAST_EVENT_ID, event_stream};
+use crate::api::logs::{LogEntry, LogKind, one_line};
+use crate::api::{ErrorCode, paths};
+use crate::error::{Error, Failure, Result};
+use crate::executor::{self, LogPosition, Logged};
+use crate::http::request::head::RequestHead;
+use crate::http::response::format::{Format, format_rows};
+use crate::http::response::{self, Outcome, to_json};
+use crate::http::server::state::ServerState;
+use crate::kv::BucketId;
+use crate::peer::Forwarded;
+
+const LIMIT_DEFAULT: usize = 100;
+/// The interval at which a stream polls the nodes.
+const POLL: Duration = Duration::from_millis(250);
+
+/// The position on each node.
+type Cursor = BTreeMap<u64, (u64, u64)>;
+
+/// The entries of one node or of all.
+#[derive(Default, Serialize, Deserialize)]
+struct Page {
+    entries: Vec<LogEntry>,
+    cursor: Cursor,
+    /// True if a node did not respond.
+    is_partial: bool,
+}
+
+/// Lists entries, oldest first.
+pub(crate) async fn list(server: &ServerState, head: &RequestHead) -> Outcome {
+    let cursor = parse_cursor(head.query.text("cursor").as_deref())?;
+    if head.origin.hops > 0 {
+        let bucket = check_owner(server, head).await?.bucket();
+        return Ok(response::json(&own_page(server, head, bucket, &cursor))?);
+    }
+    let format = Format::of(head)?;
+    let page = gather(server, head, cursor).await?;
+    let mut response = format_rows(&page.entries, format, ToString::to_string)?;
+    if let Ok(cursor) = HeaderValue::try_from(format_cursor(&page.cursor)) {
+        response.headers_mut().insert(paths::CURSOR, cursor);
+    }
+    if page.is_partial {
+        response.headers_mut().insert(paths::TRUNCATED, HeaderValue::from_static("true"));
+    }
+    Ok(response)
+}
+
+/// Streams entries until the key is revoked or the node stops.
+pub(crate) async fn follow(server: &Arc<ServerState>, head: &RequestHead) -> Outcome {
+    let sent = head.query.text("cursor");
+    let cursor = parse_cursor(head.header(&LAST_EVENT_ID).or(sent.as_deref()))?;
+    let bucket = check_owner(server, head).await?.bucket();
+    let permit = server.admission.admit_bucket_watch(bucket, server.admission.admit_watch()?)?;
+    let first = gather(server, head, cursor).await?;
+    let opening = format_events(&first)?;
+    let state = (Arc::clone(server), head.clone(), first.cursor, permit);
+    let rest = stream::unfold(state, async |(server, head, cursor, permit)| {
+        tokio::time::sleep(POLL).await;
+        let page = match gather(&server, &head, cursor.clone()).await {
+            _ if server.node.is_stopping() => return None,
+            Ok(page) => page,
+            Err(failure) if ErrorCode::of(&failure.error).is_retryable() => {
+                Page { cursor, ..Page::default() }
+            }
+            Err(_) => return None,
+        };
+        // The comment keeps proxies from closing an idle stream.
+        let events =
+            if page.entries.is_empty() { ":\n".into() } else { format_events(&page).ok()? };
+        Some((events, (server, head, page.cursor, permit)))
+    });
+    Ok(event_stream(Body::from_stream(
+        stream::iter([opening]).chain(rest).map(Ok::<_, Infallible>),
+    )))
+}
+
+async fn gather(
+    server: &ServerState,
+    head: &RequestHead,
+    cursor: Cursor,
+) -> std::result::Result<Page, Failure> {
+    let limit = head.query.count("limit", LIMIT_DEFAULT)?;
+    let bucket = check_owner(server, head).await?.bucket();
+    let mut page = own_page(server, head, bucket, &cursor);
+    for response in server.node.group().ask_others(&peer_request(head, &cursor)?).await {
+        match response.map(|response| serde_json::from_slice::<Page>(response.body())) {
+            Ok(Ok(other)) => {
+                page.entries.extend(other.entries);
+                page.cursor.extend(other.cursor);
+            }
+            _ => page.is_partial = true,
+        }
+    }
+    page.entries.sort_by_key(|entry| entry.time);
+    if cursor.is_empty() {
+        page.entries.drain(..page.entries.len().saturating_sub(limit));
+    }
+    page.cursor = cursor.into_iter().chain(page.cursor).collect();
+    Ok(page)
+}
+
+fn own_page(server: &ServerState, head: &RequestHead, bucket: BucketId, cursor: &Cursor) -> Page {
+    let node = server.node.id();
+    let after = cursor.get(&node).map(|&(epoch, next)| LogPosition { epoch, next });
+    let kept = server.node.group().logs(bucket, after);
+    let gap = kept.entries.first().filter(|_| kept.dropped > 0).map(|first| LogEntry {
+        time: first.time,
+        node,
+        kind: LogKind::Gap,
+        script: String::new(),
+        request: String::new(),
+        message: format!("{} entries were dropped before they were read", kept.dropped),
+        traceback: Vec::new(),
+    });
+    let matches = |name, own: &str| head.query.get(name).is_none_or(|wanted| wanted == own);
+    let is_wanted = |entry: &Logged| {
+        matches("script", entry.script.as_str()) && matches("request", &entry.request)
+    };
+    let entries = kept.entries.into_iter().filter(is_wanted).map(|entry| describe(node, entry));
+    let cursor = Cursor::from([(node, (kept.position.epoch, kept.position.next))]);
+    Page { entries: gap.into_iter().chain(entries).collect(), cursor, is_partial: false }
+}
+
+fn describe(node: u64, Logged { time, script, request, kind, message }: Logged) -> LogEntry {
+    let (kind, traceback) = match kind {
+        executor::LogKind::Line => (LogKind::Log, None),
+        executor::LogKind::Slow => (LogKind::Slow, None),
+        executor::LogKind::Failure(traceback) => (LogKind::Error, traceback),
+    };
+    let traceback = traceback.unwrap_or_default().lines().map(one_line).collect();
+    LogEntry {
+        time,
+        node,
+        kind,
+        script: script.to_string(),
+        request,
+        message: one_line(&message),
+        traceback,
+    }
+}
+
+/// The request for another node's own entries.
+fn peer_request(head: &RequestHead, cursor: &Cursor) -> Result<Forwarded> {
+    let mut path_and_query =
+        format!("{}?cursor={}", paths::logs(head.bucket()?.as_str()), format_cursor(cursor));
+    for name in ["script", "request"].into_iter().chain(paths::CREDENTIALS) {
+        if let Some(value) = head.query.get(name) {
+            path_and_query += &format!("&{name}={}", paths::parameter(value));
+        }
+    }
+    let key = head.headers.get(AUTHORIZATION).map(|key| (AUTHORIZATION, key.clone()));
+    Ok(Forwarded {
+        method: Method::GET,
+        path_and_query,
+        headers: HeaderMap::from_iter(key),
+        body: Bytes::new(),
+        remote_addr: head.origin.remote_addr.clone(),
+        hops: 1,
+    })
+}
+
+fn parse_cursor(text: Option<&str>) -> Result<Cursor> {
+    let position = |text: &str| match text
+        .split('-')
+        .map(|part| part.parse().ok())
+        .collect::<Option<Vec<u64>>>()?[..]
+    {
+        [node, epoch, next] => Some((node, (epoch, next))),
+        _ => None,
+    };
+    let positions = text.unwrap_or_default().split_terminator('_').map(position);
+    positions
+        .collect::<Option<_>>()
+        .ok_or_else(|| Error::invalid("the cursor is not from an earlier response"))
+}
+
+fn format_cursor(cursor: &Cursor) -> String {
+    let positions = cursor.iter().map(|(node, (epoch, next))| format!("{node}-{epoch}-{next}"));
+    positions.collect::<Vec<_>>().join("_")
+}
+
+/// An event for each entry, then one with the cursor.
+fn format_events(page: &Page) -> Result<Bytes> {
+    let mut events = Vec::new();
+    for entry in &page.entries {
+        events.extend([b"event: entry\ndata: ", &to_json(entry)?[..], b"\n\n"].concat());
+    }
+    let (cursor, is_partial) = (format_cursor(&page.cursor), page.is_partial);
+    events
+        .extend(format!("event: at\nid: {cursor}\ndata: {{\"partial\":{is_partial}}}\n\n").bytes());
+    Ok(events.into())
+}

@@ -1,0 +1,169 @@
+//! Finds mistakes that compile but fail at run time: names that `kvdb` does not have, and missing modules.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::rc::Rc;
+
+use mlua::{Table, Value};
+
+use super::functions::relative_name;
+use super::host::Host;
+use super::lexer::{Located, Token, tokens};
+use super::limits::Limits;
+use super::sandbox::Sandbox;
+use crate::error::{Error, Result};
+
+/// The definitions of `kvdb` and `test` for editors.
+pub const DEFINITIONS: &str = include_str!("kvdb.d.luau");
+
+/// The fields that are made for each call, and so cannot be listed.
+pub(super) const COMPUTED: &[&str] = &[
+    "kvdb.req",
+    "kvdb.req.base",
+    "kvdb.req.body",
+    "kvdb.req.cookies",
+    "kvdb.req.headers",
+    "kvdb.req.json",
+    "kvdb.req.method",
+    "kvdb.req.path",
+    "kvdb.req.query",
+    "kvdb.scope.permissions",
+    "kvdb.scope.prefix",
+    "kvdb.status",
+    "kvdb.var",
+];
+/// Minimum Jaro-Winkler similarity of a suggestion.
+const SIMILARITY_MIN: f64 = 0.8;
+
+/// A mistake in a source.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Finding {
+    /// Its place, in bytes.
+    pub span: Range<usize>,
+    /// The cause and the remedy.
+    pub message: String,
+}
+
+/// Checks sources against the functions that scripts really have.
+pub struct Linter {
+    /// Such as `kvdb.json.encode`.
+    pub(super) names: BTreeSet<String>,
+}
+
+impl Linter {
+    /// Lists the names in a sandbox.
+    pub fn new() -> Result<Self> {
+        let mut names = COMPUTED.iter().map(|name| (*name).to_owned()).collect();
+        let sandbox = Sandbox::new(&Rc::new(Host::new(Limits::TOOLS)), None);
+        sandbox
+            .and_then(|sandbox| list("kvdb", &sandbox.globals.kvdb, &mut names))
+            .map_err(|error| Error::Internal(format!("script machine: {error}")))?;
+        Ok(Linter { names })
+    }
+
+    /// Checks a source that compiles. `scripts` are the names that it may require.
+    #[must_use]
+    pub fn lint(&self, name: &str, source: &str, scripts: &BTreeSet<String>) -> Vec<Finding> {
+        let tokens = tokens(source);
+        let is_global = |name| {
+            let declares = |pair: &[Located<'_>]| matches!(pair, [(_, Token::Word("local" | "function")), (_, Token::Word(own))] if *own == name);
+            !tokens.windows(2).any(declares)
+        };
+        let (has_kvdb, has_require) = (is_global("kvdb"), is_global("require"));
+        let (mut findings, mut rest, mut is_field) = (Vec::new(), &tokens[..], false);
+        while let Some(((at, token), after)) = rest.split_first() {
+            findings.extend(match token {
+                Token::Word("kvdb") if has_kvdb && !is_field => self.check_fields(*at, after),
+                Token::Word("require") if has_require && !is_field => {
+                    check_module(name, after, scripts)
+                }
+                _ => None,
+            });
+            (rest, is_field) = (after, matches!(token, Token::Sign("." | ":")));
+        }
+        findings
+    }
+
+    fn check_fields(&self, start: usize, mut rest: &[Located<'_>]) -> Option<Finding> {
+        let mut table = "kvdb".to_owned();
+        while let [(_, Token::Sign(sign @ ("." | ":"))), (at, Token::Word(field)), after @ ..] =
+            rest
+        {
+            let prefix = format!("{table}.");
+            let fields = self.names.iter().filter_map(|name| name.strip_prefix(&prefix));
+            let fields: Vec<_> = fields.filter(|field| !field.contains('.')).collect();
+            let message = match (*sign, fields.contains(field)) {
+                // `kvdb.var` and its like take any name.
+                _ if fields.is_empty() => return None,
+                (".", true) => {
+                    (table, rest) = (prefix + field, after);
+                    continue;
+                }
+                (_, true) => format!("write `{table}.{field}` with a dot"),
+                (_, false) => match nearest(field, fields.iter().copied()) {
+                    Some(meant) => {
+                        format!("`{table}.{field}` does not exist: did you mean `{table}.{meant}`?")
+                    }
+                    None => format!(
+                        "`{table}.{field}` does not exist: `{table}` has {}",
+                        fields.join(", ")
+                    ),
+                },
+            };
+            return Some(Finding { span: start..at + field.len(), message });
+        }
+        None
+    }
+}
+
+fn list(path: &str, table: &Table, names: &mut BTreeSet<String>) -> mlua::Result<()> {
+    table.for_each(|name: String, value: Value| {
+        let name = format!("{path}.{name}");
+        value.as_table().map_or(Ok(()), |inner| list(&name, inner, names))?;
+        names.insert(name);
+        Ok(())
+    })
+}
+
+/// Checks the argument of a `require`, if it is one literal.
+fn check_module(
+    script: &str,
+    after: &[Located<'_>],
+    scripts: &BTreeSet<String>,
+) -> Option<Finding> {
+    let (at, text) = match after {
+        [(_, Token::Sign("(")), (at, Token::Text(text)), (_, Token::Sign(")")), ..]
+        | [(at, Token::Text(text)), ..] => (*at, *text),
+        _ => return None,
+    };
+    let finding = |message| Some(Finding { span: at..at + text.len(), message });
+    let name = match text.starts_with("./") || text.starts_with("../") {
+        true => match relative_name(script, text) {
+            Some(name) => name,
+            None => return finding(format!("`{text}` is outside of scripts/")),
+        },
+        false if scripts.contains(&text.replace('.', "/")) => return None,
+        false => text.to_owned(),
+    };
+    if scripts.contains(&name) {
+        return None;
+    }
+    let remedy =
+        match nearest(&name, scripts.iter().map(String::as_str).filter(|other| *other != script)) {
+            _ if name.ends_with(".lua") || name.ends_with(".luau") => {
+                "leave out the extension".to_owned()
+            }
+            Some(meant) => format!("did you mean `{meant}`?"),
+            None => "create it, or correct the name".to_owned(),
+        };
+    finding(format!("there is no module `{name}`: {remedy}"))
+}
+
+fn nearest<'n>(name: &str, known: impl Iterator<Item = &'n str>) -> Option<&'n str> {
+    let name = name.to_ascii_lowercase();
+    let similar = known.map(|other| (strsim::jaro_winkler(&name, other), other));
+    similar
+        .filter(|(score, _)| *score >= SIMILARITY_MIN)
+        .max_by(|a, b| a.0.total_cmp(&b.0))
+        .map(|(_, other)| other)
+}

@@ -1,0 +1,314 @@
+-- `test`, and the methods of the `t` that each test receives. `node` is the `TestHost` of test_file.rs.
+local node = ...
+local json, url = kvdb.json, kvdb.url
+
+-- The parts of `kvdb` that need no bucket and no request.
+local PURE = { "base64", "compare", "equal", "hex", "hmac", "html", "json", "key", "log", "sha256", "url", "uuid" }
+local DEPTH_MAX = 100
+-- Values up to this length are shown in the message, longer ones as a diff.
+local SHORT = 40
+
+type Options = { [string]: any }
+
+local function fail(message: string): never
+	return error(message, 0)
+end
+
+local function sorted_keys(values: { [any]: any }): { any }
+	local keys = {}
+	for key in values do
+		table.insert(keys, key)
+	end
+	table.sort(keys, function(a, b)
+		if type(a) == "number" and type(b) == "number" then
+			return a < b
+		end
+		return type(a) .. tostring(a) < type(b) .. tostring(b)
+	end)
+	return keys
+end
+
+-- Renders a value as Luau, one field a line.
+local function show(value: any, indent: string): string
+	if type(value) == "string" then
+		local is_text = utf8.len(value) ~= nil
+		return '"' .. string.gsub(value, if is_text then '[%c"\\]' else '[%c"\\\128-\255]', function(c)
+			return if c == "\n" then "\\n" elseif c == '"' or c == "\\" then `\\{c}` else string.format("\\x%02x", string.byte(c))
+		end) .. '"'
+	elseif type(value) ~= "table" then
+		return tostring(value)
+	elseif next(value) == nil then
+		return "{}"
+	elseif #indent > 2 * DEPTH_MAX then
+		fail("a table contains itself, or is nested too deeply")
+	end
+	local lines = { "{" }
+	for index, key in sorted_keys(value) do
+		local is_name = type(key) == "string" and string.match(key, "^[%a_][%w_]*$")
+		local label = if key == index then "" elseif is_name then `{key} = ` else `[{show(key, indent)}] = `
+		table.insert(lines, `{indent}  {label}{show(value[key], indent .. "  ")},`)
+	end
+	return `{table.concat(lines, "\n")}\n{indent}}`
+end
+
+local function is_equal(a: any, b: any, depth: number): boolean
+	if a == b or type(a) ~= "table" or type(b) ~= "table" or depth > DEPTH_MAX then
+		return a == b
+	end
+	for key, value in a do
+		if not is_equal(value, b[key], depth + 1) then
+			return false
+		end
+	end
+	for key in b do
+		if a[key] == nil then
+			return false
+		end
+	end
+	return true
+end
+
+local function expect(value: any, kind: string, what: string): any
+	return if type(value) == kind then value else fail(`{what} is a {kind}, not {show(value, "")}`)
+end
+
+-- Rejects unknown options: a misspelt one would test something else.
+local function options_of(method: string, given: Options?, known: { string }): Options
+	local options = expect(given or {}, "table", `the options of t:{method}`)
+	for name in options do
+		if not table.find(known, name) then
+			fail(`t:{method} has no option {show(name, "")}: it takes {table.concat(known, ", ")}`)
+		end
+	end
+	return options
+end
+
+local function encode(value: any): string
+	local text, problem = json.encode(value)
+	return text or fail(problem)
+end
+
+local function form(fields: Options): string
+	local pairs = {}
+	for _, name in sorted_keys(expect(fields, "table", "a form")) do
+		if type(fields[name]) == "table" then
+			fail(`the field {show(name, "")} of a form cannot be a table: send it as json`)
+		end
+		table.insert(pairs, `{url.encode(tostring(name))}={url.encode(tostring(fields[name]))}`)
+	end
+	return table.concat(pairs, "&")
+end
+
+-- Returns the headers and the body of a request.
+local function content(options: Options): ({ [string]: string }, string)
+	if (options.json ~= nil and (options.form or options.body)) or (options.form and options.body) then
+		fail("a request has only one of json, form and body")
+	end
+	local headers, body = {}, options.body or ""
+	if options.json ~= nil then
+		headers["content-type"], body = "application/json", encode(options.json)
+	elseif options.form then
+		headers["content-type"], body = "application/x-www-form-urlencoded", form(options.form)
+	end
+	for name, value in expect(options.headers or {}, "table", "`headers`") do
+		headers[string.lower(name)] = tostring(value)
+	end
+	return headers, expect(body, "string", "`body`")
+end
+
+-- Returns a response, and its cookies.
+local function send(caller: string?, method: string, path: string, headers: Options, body: string): (Options, { string })
+	local status, fields, text = node.send({ caller = caller, method = method, path = path, headers = headers, body = body })
+	local response, cookies = { status = status, headers = {}, body = text } :: Options, {}
+	for _, field in fields do
+		local name, value = field[1], field[2]
+		response.headers[name] = if response.headers[name] then `{response.headers[name]}, {value}` else value
+		if name == "set-cookie" then
+			table.insert(cookies, value)
+		end
+	end
+	local media = response.headers["content-type"] or ""
+	if string.find(media, "json", 1, true) then
+		response.json = json.decode(text)
+	elseif string.find(media, "text/event-stream", 1, true) then
+		response.events = {}
+		for event, data in string.gmatch(text, "event: (%a+)\n.-data: ([^\n]*)\n\n") do
+			table.insert(response.events, { event = event, data = json.decode(data) })
+		end
+	end
+	return response, cookies
+end
+
+-- Calls the API as the owner. Any error other than a missing key fails the test.
+local function api(method: string, path: string, body: string?, media: string?): Options
+	local response = send("owner", method, path, { ["content-type"] = media }, body or "")
+	if response.status >= 400 and not (method == "GET" and response.status == 404) then
+		fail((string.gsub(response.body, "%s+$", "")))
+	end
+	return response
+end
+
+local function transact(operation: Options): Options
+	return api("POST", "/{bucket}", encode({ txn = { operation } }), "application/json").json.results[1]
+end
+
+local methods = {}
+
+local function session(): Options
+	return setmetatable({ cookies = {}, _expiries = {} }, { __index = methods }) :: any
+end
+
+function methods.session(): Options
+	return session()
+end
+
+function methods.request(t: Options, method: string, path: string, given: Options?): Options
+	if string.sub(expect(path, "string", "the path of t:request(method, path)"), 1, 1) ~= "/" then
+		fail(`the path of t:request begins with a slash, unlike {show(path, "")}`)
+	end
+	local options = options_of("request", given, { "json", "form", "body", "headers", "query" })
+	local headers, body = content(options)
+	local jar = {}
+	for _, name in sorted_keys(t.cookies) do
+		if (t._expiries[name] or math.huge) <= node.now() then
+			t.cookies[name], t._expiries[name] = nil, nil
+		else
+			table.insert(jar, `__Host-{name}={url.encode(t.cookies[name])}`)
+		end
+	end
+	headers.cookie = headers.cookie or (if #jar > 0 then table.concat(jar, "; ") else nil)
+	if options.query then
+		path ..= (if string.find(path, "?", 1, true) then "&" else "?") .. form(options.query)
+	end
+	local response, cookies = send(nil, string.upper(expect(method, "string", "the method")), path, headers, body)
+	for _, cookie in cookies do
+		local name, value = string.match(cookie, "^__Host%-([^=]+)=([^;]*)")
+		local age = tonumber(string.match(cookie, "; Max%-Age=(%d+)") or "")
+		t.cookies[name] = if age == 0 then nil else url.decode(value)
+		t._expiries[name] = if age and age > 0 then node.now() + age * 1000 else nil
+	end
+	return response
+end
+
+function methods.call(_: Options, script: string, vars: Options?, given: Options?): Options
+	local options = options_of("call", given, { "as", "json", "body", "headers" })
+	local path, query = `/\{bucket}/scripts/{expect(script, "string", "the script of t:call")}`, form(vars or {})
+	local headers, body = content(options)
+	if options.json == nil and not options.body then
+		headers["content-type"], body = "application/x-www-form-urlencoded", query
+	else
+		path ..= `?{query}`
+	end
+	return (send(expect(options.as or "owner", "string", "`as`"), "POST", path, headers, body))
+end
+
+function methods.token(_: Options, given: Options?): string
+	local options = table.clone(options_of("token", given, { "permissions", "prefix", "ttl" }))
+	options.permissions = table.concat(expect(options.permissions, "table", "`permissions`"), ",")
+	local response = api("POST", "/{bucket}/tokens/", form(options), "application/x-www-form-urlencoded")
+	return (string.gsub(string.gsub(response.body, "^access_token=", ""), "%s+$", ""))
+end
+
+function methods.get(_: Options, key: string): string?
+	local response = api("GET", `/\{bucket}/{url.encode(expect(key, "string", "a key"))}`)
+	return if response.status == 200 then response.body else nil
+end
+
+function methods.set(_: Options, key: string, value: any, given: Options?)
+	if value == nil then
+		transact({ delete_base64 = kvdb.base64.encode(expect(key, "string", "a key")) })
+		return
+	end
+	transact({
+		set_base64 = kvdb.base64.encode(expect(key, "string", "a key")),
+		value_base64 = kvdb.base64.encode(if type(value) == "string" then value else encode(value)),
+		ttl = options_of("set", given, { "ttl" }).ttl,
+	})
+end
+
+function methods.list(_: Options, prefix: string?): { string }
+	return api("GET", `/\{bucket}/?format=json&limit=1000000&prefix={url.encode(prefix or "")}`).json
+end
+
+function methods.secret(_: Options, name: string, value: string)
+	local path = `/-/buckets/\{bucket}/secrets/{url.encode(expect(name, "string", "the name of a secret"))}`
+	api("PUT", path, expect(value, "string", "a secret"))
+end
+
+function methods.now(): number
+	return node.now()
+end
+
+function methods.advance(_: Options, duration: string | number)
+	node.advance(tostring(duration))
+end
+
+function methods.eq(_: Options, ...: any)
+	local actual, expected, message = ...
+	if select("#", ...) < 2 then
+		fail("t:eq takes the actual and the expected value")
+	elseif is_equal(actual, expected, 0) then
+		return
+	end
+	local about, got, wanted = if message then `{message}: ` else "", show(actual, ""), show(expected, "")
+	if #got <= SHORT and #wanted <= SHORT and not string.find(got .. wanted, "\n", 1, true) then
+		fail(`{about}expected {wanted}, got {got}`)
+	end
+	if type(actual) == "string" and type(expected) == "string" then
+		got, wanted = string.gsub(got, "\\n", "\\n\n"), string.gsub(wanted, "\\n", "\\n\n")
+	end
+	node.mismatch(wanted, got)
+	fail(`{about}the values differ`)
+end
+
+for name, method in table.clone(methods) do
+	methods[name] = function(t, ...)
+		if type(t) ~= "table" or not rawget(t, "_expiries") then
+			fail(`write t:{name} with a colon`)
+		end
+		return method(t, ...)
+	end
+end
+
+-- `names` is nil while a test runs.
+local names: { string }?, bodies: { (Options) -> () } = nil, {}
+
+local function test(name: string, body: (Options) -> ())
+	local known = names or fail("a test cannot contain another test")
+	if table.find(known, expect(name, "string", "the name of a test")) then
+		fail(`two tests are named {show(name, "")}`)
+	end
+	table.insert(bodies, expect(body, "function", "the second argument of test"))
+	table.insert(known, name)
+end
+
+local function run(load_file: () -> ())
+	names, bodies = {}, {}
+	load_file()
+	local index = node.select(names)
+	names = nil
+	if index then
+		bodies[index](session())
+	end
+end
+
+local function unavailable(name: string): () -> ()
+	return function()
+		fail(`kvdb.{name} is for scripts: in a test, use t:get, t:set, t:now, t:call or t:request`)
+	end
+end
+
+local replaced: Options = { json = table.clone(json), password = {} }
+for name, value in kvdb do
+	if type(value) == "function" and not table.find(PURE, name) then
+		replaced[name] = unavailable(name)
+	end
+end
+for library, functions in { json = { "get", "set" }, password = { "hash", "verify" } } do
+	for _, name in functions do
+		replaced[library][name] = unavailable(`{library}.{name}`)
+	end
+	table.freeze(replaced[library])
+end
+
+return test, run, replaced

@@ -1,0 +1,92 @@
+//! The linter, and the definitions for editors.
+
+use std::collections::BTreeSet;
+
+use super::*;
+use crate::script::lint::COMPUTED;
+use crate::script::{AppRequest, DEFINITIONS, Linter, check};
+
+/// The text and the message of each finding.
+fn findings(source: &str) -> Vec<(&str, String)> {
+    check(&ScriptName::parse("lib/a").unwrap(), source).unwrap();
+    let scripts = ["api", "lib/a", "lib/store"].map(str::to_owned).into();
+    let found = Linter::new().unwrap().lint("lib/a", source, &scripts);
+    found.into_iter().map(|found| (&source[found.span], found.message)).collect()
+}
+
+#[test]
+fn mistakes_are_found_with_their_place_and_a_remedy() {
+    for (source, place, remedy) in [
+        ("kvdb.sett('a', 1)", "kvdb.sett", "did you mean `kvdb.set`?"),
+        ("local _ = 'é' .. kvdb.json\n  .decod('1')", "kvdb.json\n  .decod", "`kvdb.json.decode`"),
+        ("print(`a{ #{1} }b{kvdb.Now()}`)", "kvdb.Now", "`kvdb.now`"),
+        ("print('\\'', `\\u{41}`, kvdb.req.cookie)", "kvdb.req.cookie", "`kvdb.req.cookies`"),
+        ("--[==[ ]] ]==] kvdb:get('a')", "kvdb:get", "write `kvdb.get` with a dot"),
+        ("kvdb.url.zzz()", "kvdb.url.zzz", "`kvdb.url` has decode, encode"),
+        ("require('./stor')", "./stor", "did you mean `lib/store`?"),
+        ("require 'lib/store.luau'", "lib/store.luau", "leave out the extension"),
+        ("require(\"../../api\")", "../../api", "outside"),
+    ] {
+        let found = findings(source);
+        assert!(
+            matches!(&found[..], [(text, message)] if *text == place && message.contains(remedy)),
+            "{source}: {found:?}"
+        );
+    }
+}
+
+#[test]
+fn correct_code_has_no_findings() {
+    for source in [
+        "-- kvdb.sett\nprint('kvdb.sett', [[kvdb.sett]], `kvdb.sett \\{kvdb.sett}`)",
+        "local t = {} print(t.kvdb.sett, t:require('x'), kvdb['future'], pcall(require, 'x'))",
+        "print(kvdb.var.anything, kvdb.req.json.a.b, kvdb.req.path:sub(2), kvdb.header.etag, kvdb.scope.prefix:len())",
+        "require('./store') require('../api') require('lib.store') require('lib/' .. kvdb.var.name)",
+        "local kvdb = {} kvdb.own = 1",
+    ] {
+        assert_eq!(findings(source), [], "{source}");
+    }
+}
+
+/// The fields of a table type in the definitions, with `true` for a function.
+fn declared(opening: &str, root: &str) -> BTreeMap<String, bool> {
+    let body = DEFINITIONS.split_once(opening).unwrap().1.split_once("\n}").unwrap().0;
+    let (mut path, mut fields) = (vec![root], BTreeMap::new());
+    for line in body.lines().filter(|line| !line.trim().starts_with("--")) {
+        if let Some((name, kind)) = line.trim().split_once(": ") {
+            path.truncate(line.len() - line.trim_start().len());
+            path.push(name);
+            fields.insert(path.join("."), kind.contains("->"));
+        }
+    }
+    fields
+}
+
+#[test]
+fn the_definitions_have_the_names_and_functions_of_the_live_api() {
+    let declared = declared("declare kvdb: {", "kvdb");
+    assert_eq!(declared.keys().cloned().collect::<BTreeSet<_>>(), Linter::new().unwrap().names);
+    assert!(COMPUTED.iter().all(|name| declared.contains_key(*name)));
+    let mut world = world();
+    world.request = HttpRequest {
+        body: "1".into(),
+        app: Some(AppRequest::default()),
+        ..HttpRequest::default()
+    };
+    for (name, is_function) in declared {
+        let kind = world.run(&format!("kvdb.print(type({name}))")).result.unwrap().body;
+        assert!(kind != "nil" && (kind == "function") == is_function, "{name} is {kind:?}");
+    }
+}
+
+#[test]
+fn the_definitions_have_the_methods_of_a_test() {
+    let harness = include_str!("../test_file.luau").lines();
+    let methods = harness.filter_map(|line| {
+        Some(format!("t.{}", line.strip_prefix("function methods.")?.split_once('(')?.0))
+    });
+    let declared = declared("export type KvdbTest = {", "t")
+        .into_iter()
+        .filter(|(_, is_function)| *is_function);
+    assert_eq!(declared.map(|(name, _)| name).collect::<BTreeSet<_>>(), methods.collect());
+}
