@@ -1,11 +1,17 @@
-//! Apps: pushes, requests, logins, live pages, copies, and the examples.
+//! Apps: pushes, requests, logins, live pages, copies, the examples, and the tools of their authors.
 
 mod copies;
+mod dev;
+mod dry_run;
 mod examples;
 mod folder;
 mod live;
+mod load;
 mod logins;
+mod logs;
+mod project;
 mod push;
+mod runner;
 mod serve;
 
 use std::fs;

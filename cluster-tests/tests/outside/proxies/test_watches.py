@@ -37,3 +37,14 @@ def test_idle_watch_stays_open(idle_watches, route_name, http):
     assert [next(stream)[0], next(stream)[0]] == ["at", "at"]
     assert http.put(f"/{bucket}/late", content="one").status_code == 200
     assert next_change(stream)[1]["key"] == "late"
+
+
+def test_log_entries_arrive_and_resume(route, http, bucket):
+    assert http.put(f"/{bucket}/scripts/say?readonly", content="print(kvdb.var.word)").status_code == 200
+    resume = {}
+    for word in ("one", "two"):
+        with route.client() as reader, reader.stream("GET", f"/-/buckets/{bucket}/logs?follow", headers=resume) as response:
+            assert http.get(f"/{bucket}/scripts/say", params={"word": word}).status_code == 200
+            lines = response.iter_lines()
+            assert f'"message":"{word}"' in next(line for line in lines if '"kind":"log"' in line)
+            resume = {"Last-Event-ID": next(line for line in lines if line.startswith("id: "))[4:]}

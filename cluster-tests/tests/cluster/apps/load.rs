@@ -1,0 +1,276 @@
+//! `kvdb load`.
+
+use std::collections::BTreeMap;
+
+use cluster_tests::wait::{holds, until};
+
+use super::project::Running;
+use super::*;
+
+const TABLE: &str = "key,value\napple,3\nJosé,\"a, \"\"b\"\"; c\"\n007,\"two\nlines\"\nempty,\n";
+
+impl Shop {
+    /// The keys under a prefix, without it.
+    async fn stored(&self, prefix: &str) -> BTreeMap<String, String> {
+        let list = self
+            .request(&format!("GET /shop/?values&format=json&limit=1000000&prefix={prefix}"))
+            .bearer("s");
+        let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        let pairs = list.must(TIMEOUT).await.json();
+        pairs
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|pair| (text(&pair[0])[prefix.len()..].to_owned(), text(&pair[1])))
+            .collect()
+    }
+}
+
+fn pairs(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
+    pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_form_of_a_file_gives_the_same_keys() {
+    let shop = Shop::start("load-forms", Launch::of(1)).await;
+    let expected =
+        pairs(&[("apple", "3"), ("José", "a, \"b\"; c"), ("007", "two\nlines"), ("empty", "")]);
+    let table = |separator: &str, end: &str| {
+        TABLE
+            .replace(", ", "\0")
+            .replace(',', separator)
+            .replace('\0', ", ")
+            .replace('\n', end)
+            .replace(&format!("two{end}"), "two\n")
+    };
+    let records: Vec<_> =
+        expected.iter().map(|(key, value)| json!({"key": key, "value": value})).collect();
+    let base64 = |text: &String| base64::Engine::encode(&base64::prelude::BASE64_STANDARD, text);
+    let mapped = |record: &dyn Fn(&String, &String) -> Value| {
+        expected.iter().map(|(key, value)| record(key, value)).collect::<Value>()
+    };
+    let etcd = mapped(&|key, value| {
+        if value.is_empty() {
+            json!({"key": base64(key)})
+        } else {
+            json!({"key": base64(key), "version": 1, "value": base64(value)})
+        }
+    });
+    let forms: Vec<(&str, Vec<u8>)> = vec![
+        ("a.csv", TABLE.into()),
+        ("a.csv", format!("\u{feff}sep=;\r\n{}", table(";", "\r\n")).into()),
+        (
+            "a.txt",
+            format!("\u{feff}{}", table("\t", "\r\n"))
+                .encode_utf16()
+                .flat_map(u16::to_le_bytes)
+                .collect(),
+        ),
+        (
+            "a.csv",
+            format!(
+                "Price list,,\n,,\n{},,\n\n",
+                table(",", ",\n").replace("key,value", "Key,VALUE")
+            )
+            .into(),
+        ),
+        ("a.csv", table(", ", "\n").trim_end().into()),
+        ("a.csv --no-header", table("|", "\r\n").split_once('\n').unwrap().1.into()),
+        ("a.csv --encoding windows-1252", TABLE.chars().map(|c| c as u8).collect()),
+        ("a.json", format!("\u{feff}{:#}", json!(expected)).replace('\n', "\r\n").into()),
+        ("a.json", json!(records).to_string().into()),
+        (
+            "a.txt",
+            records.iter().map(|record| format!("{record}\r\n\r\n")).collect::<String>().into(),
+        ),
+        ("a.json", mapped(&|key, value| json!([key, value])).to_string().into()),
+        (
+            "a.json --format etcd",
+            json!({"header": {"cluster_id": 1}, "kvs": etcd, "count": 4}).to_string().into(),
+        ),
+        (
+            "a.json --format consul",
+            mapped(&|key, value| json!({"key": key, "flags": 0, "value": base64(value)}))
+                .to_string()
+                .into(),
+        ),
+        (
+            "a.json --format cloudflare",
+            mapped(&|key, value| json!({"key": key, "value": base64(value), "base64": true}))
+                .to_string()
+                .into(),
+        ),
+    ];
+    for (number, (arguments, content)) in forms.iter().enumerate() {
+        shop.write(arguments.split(' ').next().unwrap(), content);
+        assert_eq!(
+            shop.ok(&format!("load shop {arguments} --prefix {number}:")).stdout,
+            "4 rows: 4 new, 0 unchanged\n"
+        );
+        assert_eq!(shop.stored(&format!("{number}:")).await, expected, "form {number}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_keep_their_fields_digits_and_expiry() {
+    let shop = Shop::start("load-records", Launch::of(1)).await;
+    shop.write("users.csv", "name;id\rKim;01\r");
+    shop.write("users.jsonl", "{\"id\": 2, \"big\": 12345678901234567890, \"s\": \"a \\\" b\"}");
+    shop.ok("load shop users.csv --key-field id --prefix user:");
+    shop.ok("load shop users.jsonl --key-field id --prefix user: --ttl 1h");
+    let users = [
+        ("01", r#"{"name":"Kim","id":"01"}"#),
+        ("2", r#"{"id":2,"big":12345678901234567890,"s":"a \" b"}"#),
+    ];
+    assert_eq!(shop.stored("user:").await, pairs(&users));
+    assert!(
+        shop.request("GET /shop/user:2")
+            .bearer("s")
+            .expect(200)
+            .await
+            .header("x-kvdb-expires-at")
+            .is_some()
+    );
+
+    let soon = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() + 600;
+    shop.write("cf.json", json!([{"key": "old", "value": "", "expiration": 5}, {"key": "soon", "value": "", "expiration": soon, "metadata": {}}]).to_string());
+    let remarks = shop.ok("load shop cf.json --format cloudflare --prefix cf:").stderr;
+    assert!(
+        remarks.contains("are skipped: 1") && remarks.contains("metadata is not copied: 1"),
+        "{remarks}"
+    );
+    let stored = shop.request("GET /shop/cf:soon").bearer("s").expect(200).await;
+    assert_eq!(stored.header("x-kvdb-expires-at"), Some(&*format!("{soon}000")));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mistake_names_its_line_and_nothing_is_written() {
+    let shop = Shop::start("load-mistakes", Launch::of(1)).await;
+    let revision = shop.revision().await;
+    // More than a batch of good rows comes first.
+    let good = (0..1200)
+        .fold("Title\r\n\r\nkey,value\r\n\r\nx,\"1\n2\"\r\n".to_owned(), |text, n| {
+            text + &format!("k{n},v\r\n")
+        });
+    let large = format!("a,{}", "x".repeat((1 << 20) + 1));
+    for (last, why) in [
+        (&b"a,\"open\r\nb,2"[..], "line 1207: a quote is never closed"),
+        (b"a,\"open\r\nb,\"2\"", "line 1207: text follows a quoted cell's end in line 1208"),
+        (b"a,1,5", "line 1207: cell 3 (`5`) has no column"),
+        (b"a", "line 1207: it has too few cells"),
+        (b",1", "line 1207: the key is empty"),
+        (b"a ,1", "line 1207: the key `a ` begins or ends with a space"),
+        (b"1.23E+11,1", "line 1207: a spreadsheet has rounded"),
+        (b"Jos\xe9,1", "line 1207: it is not UTF-8"),
+        (b"key,value", "line 1207: it repeats the header"),
+        (b"scripts/a,1", "line 1207: keys may not begin with"),
+        (b"k3,again", "line 1207 repeats the key of line 10"),
+        (large.as_bytes(), "line 1207: a value is limited"),
+    ] {
+        shop.write("a.csv", [good.as_bytes(), last].concat());
+        shop.fails("load shop a.csv", why);
+    }
+    for (file, content, why) in [
+        ("a.csv", "id,name\n1,a", "the first line is `id,name`"),
+        ("a.csv", "key,value,note\n1,a,b", "--value-field value"),
+        ("a.csv", "a,1\nkey,2\nb,3", "look like rows"),
+        ("a.csv", "key,value\n", "no rows"),
+        (
+            "a.json",
+            "[\n{\"key\":\"a\",\"value\":1},\n{\"value\":\n1}]",
+            "line 3: there is no field `key`",
+        ),
+        ("a.json", "{\"a\":1,\n\"b\":", "line 2 column 4: the file is incomplete"),
+        ("a.json", "[{\"key\":\"a\",\"flags\":0,\"value\":\"eA==\"}]", "--format consul"),
+        ("a.json", "{\"header\":{\"cluster_id\":1},\"kvs\":[]}", "--format etcd"),
+        ("a.json --format etcd", "{\"kvs\":[{\"key\":\"eA==\"}],\"more\":true}", "without --limit"),
+        ("a.csv --key r --dry-run", TABLE, "`write` is missing"),
+    ] {
+        shop.write(file.split(' ').next().unwrap(), content);
+        shop.fails(&format!("load shop {file}"), why);
+    }
+    assert_eq!(
+        shop.ok("load shop a.csv --dry-run").stdout,
+        "4 rows: 4 new, 0 unchanged; nothing was written\n"
+    );
+    assert_eq!(shop.revision().await, revision);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn existing_values_change_only_on_request() {
+    let shop = Shop::start("load-existing", Launch::of(1)).await;
+    // Together they exceed one response.
+    for n in 0..9 {
+        shop.request(&format!("PUT /shop/k{n}"))
+            .bearer("s")
+            .body(vec![b'x'; 1 << 20])
+            .expect(200)
+            .await;
+    }
+    shop.write(
+        "a.csv",
+        (0..10).fold("key,value\n".to_owned(), |text, n| text + &format!("k{n},new\n")),
+    );
+    let changed =
+        async || shop.stored("k").await.into_values().filter(|value| value == "new").count();
+    shop.fails("load shop a.csv", "9 of the keys exist with another value, first `k0` in line 2");
+    assert!(
+        shop.ok("load shop a.csv --overwrite --dry-run")
+            .stdout
+            .contains("1 new, 0 unchanged, 9 to overwrite")
+    );
+    assert_eq!(changed().await, 0);
+    assert_eq!(
+        shop.ok("load shop a.csv --keep-existing").stdout,
+        "10 rows: 1 new, 0 unchanged, 9 kept with another value\n"
+    );
+    assert_eq!(changed().await, 1);
+    shop.ok("load shop a.csv --overwrite");
+    assert_eq!(changed().await, 10);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_load_survives_its_own_kill_and_that_of_the_leader() {
+    let mut shop = Shop::start("load-kills", Launch::of(3)).await;
+    let expected: BTreeMap<_, _> =
+        (0..60_000).map(|n| (format!("{n:05}"), format!("value {n}"))).collect();
+    shop.write("a.json", json!(expected).to_string());
+    let mut command = shop.cluster.command(shop.node);
+    command.args(["load", "shop", "--key", "s"]).arg(shop.path("a.json"));
+    let reaches = async |shop: &Shop, key: &str| {
+        let get = async || {
+            holds(
+                shop.request(&format!("GET /shop/{key}"))
+                    .bearer("s")
+                    .send()
+                    .await
+                    .is_ok_and(|reply| reply.status == 200),
+                String::new,
+            )
+        };
+        until(key, TIMEOUT, get).await;
+    };
+    let first = Running::start(&mut command, &shop.path("first.log"));
+    reaches(&shop, "01000").await;
+    drop(first);
+    let written = shop.stored("").await.len();
+    assert!(written < 50_000, "the load was too quick to be killed half-way: {written}");
+    let version = async |shop: &Shop| {
+        shop.request("GET /shop/00000")
+            .bearer("s")
+            .expect(200)
+            .await
+            .header("etag")
+            .unwrap()
+            .to_owned()
+    };
+    let before = version(&shop).await;
+
+    let mut second = Running::start(&mut command, &shop.path("second.log"));
+    reaches(&shop, &format!("{:05}", written + 1000)).await;
+    let leader = shop.cluster.leader().await;
+    shop.cluster.kill(leader);
+    assert!(second.ends().await.success(), "{}", second.output());
+    assert!(shop.stored("").await == expected);
+    assert_eq!(version(&shop).await, before, "a rerun writes no key again");
+}

@@ -1,0 +1,206 @@
+//! `kvdb init`, `check` and `types`, and the helpers for commands that work on a folder.
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::process::{Child, Command, ExitStatus, Stdio};
+
+use cluster_tests::process;
+use cluster_tests::wait::{holds, until};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use super::*;
+
+/// The folder `app` of an author, without a cluster.
+pub(super) struct Project(pub(super) Scenario);
+
+impl Project {
+    pub(super) fn new(name: &'static str) -> Self {
+        let project = Project(Scenario::begin(name));
+        ["app", "tmp", "bin"]
+            .iter()
+            .for_each(|dir| fs::create_dir(project.0.dir().join(dir)).unwrap());
+        project
+    }
+
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        self.0.dir().join("app").join(name)
+    }
+
+    pub(super) fn write(&self, name: &str, content: impl AsRef<[u8]>) {
+        fs::create_dir_all(self.path(name).parent().unwrap()).unwrap();
+        fs::write(self.path(name), content).unwrap();
+    }
+
+    /// It finds only the programs in `../bin`.
+    pub(super) fn command(&self, line: &str) -> Command {
+        let mut command = process::command();
+        command.args(line.split(' ')).current_dir(self.path(""));
+        command.env("TMPDIR", self.path("../tmp")).env("PATH", self.path("../bin"));
+        command
+    }
+
+    /// Runs a command, and returns all its output.
+    #[track_caller]
+    pub(super) fn expect(&self, line: &str, succeeds: bool, parts: &[&str]) -> String {
+        let output = CliOutput::of(&mut self.command(line));
+        let text = output.stdout + &output.stderr;
+        assert_eq!(output.success, succeeds, "{line}:\n{text}");
+        parts
+            .iter()
+            .for_each(|part| assert!(text.contains(part), "{line}: no {part:?} in\n{text}"));
+        text
+    }
+}
+
+/// A command in the background. Dropping it kills it.
+pub(super) struct Running {
+    child: Child,
+    log: PathBuf,
+    seen: usize,
+}
+
+impl Running {
+    pub(super) fn start(command: &mut Command, log: &Path) -> Self {
+        let file = fs::File::create(log).unwrap();
+        let child = command
+            .stdin(Stdio::null())
+            .stdout(file.try_clone().unwrap())
+            .stderr(file)
+            .spawn()
+            .unwrap();
+        Running { child, log: log.to_owned(), seen: 0 }
+    }
+
+    pub(super) fn output(&self) -> String {
+        String::from_utf8_lossy(&fs::read(&self.log).unwrap()).into_owned()
+    }
+
+    /// Waits for a text in new output, and returns that output up to the end of the text.
+    pub(super) async fn prints(&mut self, text: &str) -> String {
+        let new = until(text, TIMEOUT, async || {
+            let new = self.output().split_off(self.seen);
+            new.find(text).map(|at| new[..at + text.len()].to_owned()).ok_or(new)
+        })
+        .await;
+        self.seen += new.len();
+        new
+    }
+
+    pub(super) async fn ends(&mut self) -> ExitStatus {
+        until("the command to end", TIMEOUT * 2, async || {
+            holds(self.child.try_wait().unwrap().is_some(), || self.output())
+        })
+        .await;
+        self.child.wait().unwrap()
+    }
+
+    pub(super) async fn interrupt(&mut self) -> ExitStatus {
+        kill(Pid::from_raw(self.child.id().cast_signed()), Signal::SIGINT).unwrap();
+        self.ends().await
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+#[test]
+fn init_creates_a_working_app_and_overwrites_nothing() {
+    let project = Project::new("init");
+    project.write("public/index.html", "mine");
+    project.expect("init", false, &["public/index.html: it exists already"]);
+    assert_eq!(fs::read_dir(project.path("")).unwrap().count(), 1, "nothing was written");
+    fs::remove_file(project.path("public/index.html")).unwrap();
+    project.write(".gitignore", "mine");
+    project.expect(
+        "init",
+        true,
+        &["create  scripts/api.luau", "kept .gitignore: add this to it\n.kvdb/\n.env"],
+    );
+    assert_eq!(fs::read_to_string(project.path(".gitignore")).unwrap(), "mine");
+    fs::remove_file(project.path("app.toml")).unwrap();
+    assert_eq!(
+        project.expect("init", true, &["create  app.toml"]).matches("create").count(),
+        1,
+        "it completes an interrupted run"
+    );
+
+    project.expect("check", true, &["no problems", "luau-lsp is not installed"]);
+    project.expect("test", true, &["passed, 0 failed"]);
+    let settings: Value =
+        fs::read_to_string(project.path(".vscode/settings.json")).unwrap().parse().unwrap();
+    let definitions =
+        project.path(settings["luau-lsp.types.definitionFiles"]["@kvdb"].as_str().unwrap());
+    fs::write(&definitions, "older").unwrap();
+    project.expect("types", true, &[]);
+    assert_eq!(
+        fs::read_to_string(definitions).unwrap(),
+        project.expect("types -", true, &["declare kvdb"])
+    );
+    let example = Scenario::checkout().join("deploy/examples/board");
+    assert!(
+        Command::new("diff")
+            .args(["-r", "-x", ".*", "-x", "*.d.luau"])
+            .arg(example)
+            .arg(project.path(""))
+            .status()
+            .unwrap()
+            .success()
+    );
+}
+
+#[test]
+fn check_reports_every_mistake_with_its_line() {
+    let project = Project::new("check");
+    project.expect("check", false, &["this is no app"]);
+    project.write("app.toml", "# ap\r\nmain = 'ap'\r\n");
+    project.write(
+        "scripts/api.luau",
+        "\u{feff}local db = require('./lib/dbb')\r\nkvdb.sett('a', '\u{1b}[2J\u{9b}')\r\n",
+    );
+    project.write("scripts/lib/db.luau", "return {\n");
+    project.write("tests/a_test.luau", "require('../scripts/lib/db')\nrequire('./helper')\n");
+    let places = [
+        "app.toml:2:1",
+        "scripts/api.luau:1:",
+        "scripts/api.luau:2:1",
+        "scripts/lib/db.luau:1:",
+        "tests/a_test.luau:2:10",
+    ];
+    let text = project.expect(
+        "check",
+        false,
+        &[&places[..], &["did you mean `lib/db`?", "2 | kvdb.sett(", "5 errors"]].concat(),
+    );
+    assert!(!text.contains(['\u{1b}', '\u{9b}']), "{text:?}");
+}
+
+#[test]
+fn check_fails_if_luau_lsp_does() {
+    let project = Project::new("check-types");
+    project.write("scripts/api.luau", "return");
+    let analyzer =
+        "#!/bin/sh\nread -r first <\"${4#@kvdb=}\"\necho \"$1 $5: $first\" >&2\nexit 1\n";
+    project.write("../bin/luau-lsp", analyzer);
+    fs::set_permissions(project.path("../bin/luau-lsp"), fs::Permissions::from_mode(0o755))
+        .unwrap();
+    project.expect("check", false, &["analyze scripts/api.luau: -- Definitions of KVdb"]);
+    project.expect("check --no-types", true, &["no problems"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn push_needs_consent_for_what_check_finds() {
+    let shop = Shop::start("push-check", Launch::of(1)).await;
+    shop.write("app/scripts/api.luau", "require('single')\n");
+    shop.fails("push shop app", "there is no module `single`");
+    shop.request("GET /-/buckets/shop/app").bearer("s").expect(404).await;
+    shop.request("PUT /shop/scripts/single").bearer("s").body("return 1").expect(200).await;
+    shop.ok("push shop app");
+    shop.write("app/scripts/api.luau", "kvdb.sett()\n");
+    shop.fails("push shop app", "scripts/api.luau:1:1");
+    shop.ok("push shop app --yes");
+}
