@@ -86,6 +86,12 @@ pub fn resident_bytes(pid: u32) -> f64 {
     value_of(&format!("/proc/{pid}/status"), "VmRSS:") * 1024.0
 }
 
+/// Returns the most memory that a process has had resident.
+#[must_use]
+pub fn peak_resident_bytes(pid: u32) -> f64 {
+    value_of(&format!("/proc/{pid}/status"), "VmHWM:") * 1024.0
+}
+
 /// Returns the bytes that a process wrote to disk.
 #[must_use]
 pub fn written_bytes(pid: u32) -> f64 {

@@ -20,6 +20,7 @@ mod scripts;
 mod sizes;
 mod streams;
 mod tls;
+mod tools;
 mod watches;
 mod web;
 mod writes;
@@ -383,6 +384,30 @@ pub const ROWS: &[Row] = &[
         expiry::idle_buckets,
     ),
     row(
+        "dev-save",
+        "`kvdb dev`: time from a save until the new script responds",
+        "a budget of 200 ms",
+        "ms",
+        (AtMost, 1.0),
+        tools::save,
+    ),
+    row(
+        "test-100",
+        "`kvdb test`: 100 tests that each register a user and post a note",
+        "a budget of 3 s",
+        "s",
+        (AtMost, 1.0),
+        tools::tests,
+    ),
+    row(
+        "load-memory",
+        "`kvdb load`: peak memory for 1 million rows of CSV",
+        "KVdb: for 100,000 rows",
+        "MiB",
+        (AtMost, 1.2),
+        tools::load_memory,
+    ),
+    row(
         "outage",
         "longest time without a write after kill -9 of the leader; 16 writers over all nodes, 300 ms per attempt",
         "etcd with its defaults, over its HTTP gateway",
@@ -519,6 +544,9 @@ mod tests {
             ("put-idempotent", '≥', 0.7),
             ("expiry", '≤', 1.0),
             ("idle-buckets", '≤', 1.0),
+            ("dev-save", '≤', 1.0),
+            ("test-100", '≤', 1.0),
+            ("load-memory", '≤', 1.2),
             ("outage", '≤', 0.7),
             ("memory", '≤', 0.25),
             ("restart", '≤', 0.25),
