@@ -19,6 +19,7 @@ const DOCUMENTS: &[(&str, usize)] = &[
     ("docs/guides/connect.md", 3),
     ("docs/guides/export.md", 5),
     ("docs/guides/install.md", 1),
+    ("docs/guides/load.md", 5),
     ("docs/guides/load-testing.md", 1),
     ("docs/guides/monitoring.md", 2),
     ("docs/guides/restore.md", 10),
@@ -26,6 +27,7 @@ const DOCUMENTS: &[(&str, usize)] = &[
     ("docs/guides/script-recipes.md", 14),
     ("docs/guides/scripts.md", 20),
     ("docs/guides/tls.md", 3),
+    ("docs/guides/tutorial.md", 20),
     ("docs/guides/upgrade.md", 2),
     ("docs/reference/admin-api.md", 4),
     ("docs/reference/apps.md", 4),
@@ -35,6 +37,7 @@ const DOCUMENTS: &[(&str, usize)] = &[
     ("docs/reference/http.md", 5),
     ("docs/reference/lua-api.md", 24),
     ("docs/reference/script-api.md", 23),
+    ("docs/reference/tools.md", 7),
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
