@@ -133,6 +133,16 @@ impl Try {
         }
         let (path, query) =
             self.path.as_deref().map(|path| path.split_once('?').unwrap_or((path, ""))).unzip();
+        if path.is_some_and(|path| !path.starts_with('/'))
+            || self.path.iter().any(|path| path.contains([' ', '#']))
+        {
+            return Err(Failure::Usage("--path must begin with a slash, and have no space or `#`: write them as %20 and %23".to_owned()));
+        }
+        if self.body.as_deref().is_some_and(|body| body.starts_with(['{', '['])) {
+            return Err(Failure::Usage(
+                "--body takes a file, or `-` for standard input".to_owned(),
+            ));
+        }
         let query = query.filter(|query| !query.is_empty()).map(str::to_owned);
         let query: Vec<_> = query
             .into_iter()
@@ -171,7 +181,12 @@ fn remarks(ran: &DryRun, writes: &[Entry]) -> Vec<String> {
         Some(value) => format!("it would set {} to {}", shown(&entry.key), shown(value)),
         None => format!("it would delete {}", shown(&entry.key)),
     });
-    let refused = ran.refused_writes.iter().map(|write| format!("it would be refused: {write}"));
+    let is_new = |write: &&String| ran.error.as_ref().is_none_or(|error| !error.contains(*write));
+    let refused = ran
+        .refused_writes
+        .iter()
+        .filter(is_new)
+        .map(|write| format!("it would be refused: {write}"));
     let mut remarks: Vec<_> = error.chain(logs).chain(writes).chain(refused).collect();
     if ran.truncated {
         remarks.push("there is more than a node reports".to_owned());

@@ -76,7 +76,9 @@ impl Logs {
                 last_problem = problem;
             }
             if !self.follow {
-                if entries.is_empty() {
+                if entries.is_empty() && (query.script.is_some() || query.request.is_some()) {
+                    note("no recent entry matches the filter");
+                } else if entries.is_empty() {
                     note(
                         "no entries: a node keeps only recent ones, and none from before its restart",
                     );

@@ -116,6 +116,13 @@ local function content(options: Options): ({ [string]: string }, string)
 	return headers, expect(body, "string", "`body`")
 end
 
+-- Two misspelt fields would be equal.
+local function check_field(_: Options, name: any)
+	if name ~= "json" and name ~= "events" then
+		fail(`a response has no field {show(name, "")}: it has status, headers, body, json and events`)
+	end
+end
+
 -- Returns a response, and its cookies.
 local function send(caller: string?, method: string, path: string, headers: Options, body: string): (Options, { string })
 	local status, fields, text = node.send({ caller = caller, method = method, path = path, headers = headers, body = body })
@@ -136,7 +143,7 @@ local function send(caller: string?, method: string, path: string, headers: Opti
 			table.insert(response.events, { event = event, data = json.decode(data) })
 		end
 	end
-	return response, cookies
+	return setmetatable(response, { __index = check_field }) :: any, cookies
 end
 
 -- Calls the API as the owner. Any error other than a missing key fails the test.
@@ -288,7 +295,9 @@ local function run(load_file: () -> ())
 	local index = node.select(names)
 	names = nil
 	if index then
-		bodies[index](session())
+		if (bodies[index] :: any)(session()) == false then
+			fail("the test returned false: check values with t:eq or assert")
+		end
 	end
 end
 

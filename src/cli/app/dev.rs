@@ -243,16 +243,50 @@ fn read_secrets(dir: &Path) -> Result<BTreeMap<String, String>> {
         Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
         read => read.map_err(|error| about(path, error))?,
     };
-    let text = text(path, &content)?.trim_start_matches('\u{feff}').replace("\r\n", "\n");
     let mut secrets = BTreeMap::new();
-    for pair in dotenvy::from_read_iter(text.as_bytes()) {
-        let (name, value) = pair.map_err(|error| {
-            let quoted = if let dotenvy::Error::LineParse(quoted, _) = &error { quoted.as_str() } else { "" };
-            let line = text.lines().position(|line| line.contains(quoted.lines().next().unwrap_or_default())).unwrap_or(0) + 1;
-            about(path, format!("line {line}: write NAME=VALUE, with single quotes around a value that has spaces"))
+    let lines = text(path, &content)?.trim_start_matches('\u{feff}').lines().map(str::trim);
+    for (number, line) in
+        (1..).zip(lines).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
+    {
+        let wrong = |why: &str| about(path, format!("line {number}: {why}"));
+        let (name, value) = parse_line(line).ok_or_else(|| {
+            wrong("write NAME=VALUE on one line, with quotes around a value that has spaces")
         })?;
-        SecretName::parse(&name).map_err(|error| about(path, error))?;
-        secrets.extend((!value.is_empty()).then_some((name, value)));
+        SecretName::parse(name).map_err(|error| wrong(&error.to_string()))?;
+        if secrets.insert(name.to_owned(), value.to_owned()).is_some() {
+            return Err(wrong(&format!("{name} is set twice")));
+        }
     }
+    secrets.retain(|_, value| !value.is_empty());
     Ok(secrets)
+}
+
+/// Nothing is expanded or unescaped, unlike in dotenv libraries: that would change a secret with `$` in it.
+fn parse_line(line: &str) -> Option<(&str, &str)> {
+    let (name, value) = line.strip_prefix("export ").unwrap_or(line).split_once('=')?;
+    let value = value.trim_start();
+    let (value, rest) = match value.chars().next() {
+        Some(quote @ ('"' | '\'')) => value.get(1..)?.split_once(quote)?,
+        _ => value.split_once(char::is_whitespace).unwrap_or((value, "")),
+    };
+    matches!(rest.trim_start().chars().next(), None | Some('#')).then_some((name.trim(), value))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_secret_is_taken_literally() {
+        for (line, value) in [
+            ("A=$2b$10$x", Some("$2b$10$x")),
+            (r#"A={"a":"b\n"}"#, Some(r#"{"a":"b\n"}"#)),
+            ("export A = \"pa$s #1\" # mine", Some("pa$s #1")),
+            ("A=a#b # mine", Some("a#b")),
+            ("A='open", None),
+            ("A=two words", None),
+        ] {
+            assert_eq!(parse_line(line), value.map(|value| ("A", value)), "{line}");
+        }
+    }
 }

@@ -133,7 +133,7 @@ fn find_start(opening: &[u8], layout: &Layout, sink: &mut dyn Sink) -> Result<St
         .map(|line| excerpt(line.trim_ascii()))
         .unwrap_or_default();
     Err(format!(
-        "no header has a column `{}` and another; the first line is {first}. Pass --key-field NAME, --no-header or --delimiter",
+        "there is no header with the column `{}` and at least one more; the first line is {first}. Pass --key-field NAME, --no-header or --delimiter",
         layout.key_field()
     ))
 }

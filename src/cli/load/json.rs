@@ -36,7 +36,8 @@ pub(super) fn parse(
 ) -> Result<()> {
     let place = Place { line: Cell::new(1), bytes: Cell::new(0) };
     let mut deserializer = serde_json::Deserializer::from_reader(Counted(text, &place));
-    let mut parser = Parser { format, layout, sink, place: &place, problem: None };
+    let mut parser =
+        Parser { format, layout, sink, place: &place, problem: None, has_values: None };
     let parsed = match format {
         Format::Jsonl => deserializer
             .into_iter::<Box<RawValue>>()
@@ -45,7 +46,7 @@ pub(super) fn parse(
     };
     parsed.map_err(|error| {
         parser.problem.unwrap_or_else(|| match error.to_string() {
-            text if text.starts_with("trailing characters") => {
+            text if text.starts_with("trailing characters") && format == Format::Json => {
                 format!("{text}: for a record on each line, pass --format jsonl")
             }
             text if text.starts_with("invalid unicode") => {
@@ -93,6 +94,38 @@ struct Parser<'p> {
     place: &'p Place,
     /// The mistake that stopped the parser. serde would add a position of its own.
     problem: Option<String>,
+    /// Set once a record is read: true if the records have a field for the value.
+    has_values: Option<bool>,
+}
+
+/// The fields of an object, and a name that occurs twice.
+#[derive(Default)]
+struct Fields<'de>(BTreeMap<String, &'de RawValue>, Option<String>);
+
+impl<'de> Deserialize<'de> for Fields<'de> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> std::result::Result<Self, D::Error> {
+        deserializer.deserialize_map(Fields::default())
+    }
+}
+
+impl<'de> Visitor<'de> for Fields<'de> {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(
+        mut self,
+        mut members: A,
+    ) -> std::result::Result<Self, A::Error> {
+        while let Some((name, value)) = members.next_entry::<String, _>()? {
+            if self.0.insert(name.clone(), value).is_some() {
+                self.1 = Some(name);
+            }
+        }
+        Ok(self)
+    }
 }
 
 #[derive(Deserialize)]
@@ -158,12 +191,26 @@ impl Parser<'_> {
     }
 
     /// Reads an object with a key field, or a pair.
-    fn record(&self, line: u64, record: &RawValue) -> Result<Row> {
+    fn record(&mut self, line: u64, record: &RawValue) -> Result<Row> {
         if let Ok((key, value)) = serde_json::from_str::<(&RawValue, &RawValue)>(record.get()) {
-            return Ok(Row::new(line, key_of(key)?, stored(value)?));
+            return match (key.get(), value.get()) {
+                ("\"key\"", "\"value\"") if line == 1 => {
+                    Err("it is a header: remove it".to_owned())
+                }
+                (key, _) if key.starts_with('{') => {
+                    Err("it is an array of records: pass --format json".to_owned())
+                }
+                _ => Ok(Row::new(line, key_of(key)?, stored(value)?)),
+            };
         }
-        let fields: BTreeMap<String, &RawValue> = serde_json::from_str(record.get())
+        let Fields(fields, repeated) = serde_json::from_str(record.get())
             .map_err(|_| "a record is an object, or a pair [KEY, VALUE]")?;
+        if let Some(name) = repeated {
+            return Err(format!(
+                "the record has the field {} twice",
+                super::rows::excerpt(name.as_bytes())
+            ));
+        }
         let has = |name: &str| fields.contains_key(name);
         let is_open = self.layout.value_field.is_none() && !self.layout.whole_record;
         let is_pair = is_open && has("key") && has("value");
@@ -182,11 +229,18 @@ impl Parser<'_> {
         if is_open && value.is_none() && fields.len() == 1 {
             return Err("the record has a key, but no value".to_owned());
         }
+        if *self.has_values.get_or_insert(value.is_some()) != value.is_some() {
+            return Err(
+                "only some records have the field `value`: correct that, or pass --whole-record"
+                    .to_owned(),
+            );
+        }
         Ok(Row::new(line, key_of(field(key))?, stored(value.map_or(record, field))?))
     }
 
     fn etcd(&mut self, line: u64, record: &RawValue) -> Result<Row> {
         let EtcdRecord { key, value, lease } = decode(record, "etcd")?;
+        self.has_values = self.has_values.max(Some(!value.is_empty()));
         if lease != 0 {
             self.sink.remark("warning: keys whose lease is not copied, and which expire only by --ttl or the bucket's default");
         }
@@ -235,6 +289,11 @@ impl Parser<'_> {
                 "header" | "count" => drop(members.next_value::<Box<RawValue>>()?),
                 _ => return Err(self.stop("this is no output of `etcdctl get -w json`".to_owned())),
             }
+        }
+        if self.has_values == Some(false) {
+            return Err(
+                self.stop("no key has a value: make the export without --keys-only".to_owned())
+            );
         }
         Ok(())
     }

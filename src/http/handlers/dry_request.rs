@@ -61,7 +61,7 @@ fn parse_head(
     let direct = paths::script(own.bucket()?.as_str(), name.as_str());
     let path = request.path.as_ref().unwrap_or(&direct);
     if !path.starts_with('/') || path.contains(['?', '#']) {
-        return Err(Error::invalid("`path` begins with a slash, and has no query"));
+        return Err(Error::invalid("`path` must begin with a slash; a query belongs in `query`"));
     }
     let builder = http::Request::builder()
         .method(request.method.as_deref().unwrap_or("POST"))

@@ -198,8 +198,8 @@ async fn every_parameter_is_honoured_rejected_or_harmless_on_every_endpoint() {
             } else if endpoint.others == Others::Passed {
                 seen.body.contains(name) || (name == "dry_run" && is_rejected)
             } else if UNRELATED.contains(&name) {
-                let is_strict =
-                    endpoint.id.ends_with("Prefix") && ["batch", "state"].contains(&name);
+                let is_strict = endpoint.id.ends_with("Prefix")
+                    && ["batch", "state", "follow", "script", "request"].contains(&name);
                 if is_strict { is_rejected } else { is_ignored }
             } else {
                 is_rejected

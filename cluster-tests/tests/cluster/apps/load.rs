@@ -30,11 +30,8 @@ fn pairs(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
     pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_form_of_a_file_gives_the_same_keys() {
-    let shop = Shop::start("load-forms", Launch::of(1)).await;
-    let expected =
-        pairs(&[("apple", "3"), ("José", "a, \"b\"; c"), ("007", "two\nlines"), ("empty", "")]);
+/// The arguments and the content of each form of these rows.
+fn forms(expected: &BTreeMap<String, String>) -> Vec<(&'static str, Vec<u8>)> {
     let table = |separator: &str, end: &str| {
         TABLE
             .replace(", ", "\0")
@@ -56,7 +53,7 @@ async fn every_form_of_a_file_gives_the_same_keys() {
             json!({"key": base64(key), "version": 1, "value": base64(value)})
         }
     });
-    let forms: Vec<(&str, Vec<u8>)> = vec![
+    vec![
         ("a.csv", TABLE.into()),
         ("a.csv", format!("\u{feff}sep=;\r\n{}", table(";", "\r\n")).into()),
         (
@@ -100,8 +97,15 @@ async fn every_form_of_a_file_gives_the_same_keys() {
                 .to_string()
                 .into(),
         ),
-    ];
-    for (number, (arguments, content)) in forms.iter().enumerate() {
+    ]
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_form_of_a_file_gives_the_same_keys() {
+    let shop = Shop::start("load-forms", Launch::of(1)).await;
+    let expected =
+        pairs(&[("apple", "3"), ("José", "a, \"b\"; c"), ("007", "two\nlines"), ("empty", "")]);
+    for (number, (arguments, content)) in forms(&expected).iter().enumerate() {
         shop.write(arguments.split(' ').next().unwrap(), content);
         assert_eq!(
             shop.ok(&format!("load shop {arguments} --prefix {number}:")).stdout,
@@ -184,6 +188,10 @@ async fn a_mistake_names_its_line_and_nothing_is_written() {
         ("a.json", "[{\"key\":\"a\",\"flags\":0,\"value\":\"eA==\"}]", "--format consul"),
         ("a.json", "{\"header\":{\"cluster_id\":1},\"kvs\":[]}", "--format etcd"),
         ("a.json --format etcd", "{\"kvs\":[{\"key\":\"eA==\"}],\"more\":true}", "without --limit"),
+        ("a.json --format etcd", r#"{"kvs":[{"key":"eA=="}]}"#, "without --keys-only"),
+        ("a.json", r#"[{"key":"a","value":1},{"key":"b","vaule":2}]"#, "only some records"),
+        ("a.json", r#"[{"key":"a","key":"b","value":1}]"#, "the field `key` twice"),
+        ("a.jsonl", "[\"key\",\"value\"]\n[\"a\",1]", "line 1: it is a header"),
         ("a.csv --key r --dry-run", TABLE, "`write` is missing"),
     ] {
         shop.write(file.split(' ').next().unwrap(), content);

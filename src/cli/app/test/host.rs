@@ -279,6 +279,12 @@ impl TestHost for TestNode {
 
     fn send(&self, request: TestRequest) -> Result<TestResponse, String> {
         let bucket = self.bucket();
+        // The 404 for a misspelt name would pass for that of a private script.
+        let script =
+            request.path.strip_prefix("/{bucket}/scripts/").and_then(|rest| rest.split('?').next());
+        if let Some(name) = script.filter(|name| !self.app.folder.scripts.contains_key(*name)) {
+            return Err(format!("the app has no script {name:?}"));
+        }
         let response = self
             .app
             .runtime

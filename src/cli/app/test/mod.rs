@@ -11,12 +11,13 @@ use std::time::Instant;
 
 use clap::Args;
 use tokio::runtime::Handle;
+use walkdir::{DirEntry, WalkDir};
 
 use self::host::{App, TestClock, TestNode};
 use self::outcome::{Failed, Outcome, junit};
 use super::check;
 use super::embedded::{Embedded, Runtimes};
-use super::folder::{Folder, Local, TESTS, about, shown};
+use super::folder::{Folder, Local, SCRIPTS, TESTS, about, shown};
 use super::problem::{Problem, has_colors};
 use super::watcher::Watcher;
 use crate::cli::console::{note, report};
@@ -68,6 +69,9 @@ pub(crate) struct Test {
 
 impl Test {
     pub(super) fn run(self) -> Result<ExitCode> {
+        if self.dir.is_file() {
+            return Err(about(&self.dir, "name the app's folder, and select a file with --filter"));
+        }
         if self.watch {
             return Runtimes::new()?.run(async |_| self.rerun_on_save().await);
         }
@@ -76,6 +80,7 @@ impl Test {
         let mut folder = Folder::of_app(&self.dir)?;
         let modules = check::test_modules(&mut folder, &self.dir)?;
         check::fail_on(&check::all_problems(&folder)?)?;
+        check_none_left_out(&self.dir, &folder)?;
         let files = test_files(&modules)?;
         let data = tempfile::Builder::new()
             .prefix("kvdb-test-")
@@ -228,16 +233,52 @@ impl Test {
     }
 }
 
+/// Fails if a link or a file in another place may hold tests that would not run.
+fn check_none_left_out(dir: &Path, folder: &Folder) -> Result<()> {
+    let is_link = |remark: &&String| {
+        remark.starts_with(&format!("skipped {TESTS}/")) && remark.contains("symbolic link")
+    };
+    if let Some(remark) = folder.skipped.iter().find(is_link) {
+        return Err(Failure::Other(format!(
+            "{remark}, and may hold tests: replace it with a copy"
+        )));
+    }
+    let is_nearby = |entry: &DirEntry| {
+        entry.depth() != 1
+            || !entry.file_type().is_dir()
+            || ["test", "spec", SCRIPTS].iter().any(|name| entry.file_name() == *name)
+    };
+    let is_test = |entry: &DirEntry| {
+        entry
+            .file_name()
+            .to_str()
+            .is_some_and(|name| name.ends_with("_test.luau") && !name.starts_with('.'))
+    };
+    let declares = |entry: &DirEntry| {
+        std::fs::read_to_string(entry.path()).is_ok_and(|source| declares_tests(&source))
+    };
+    match WalkDir::new(dir)
+        .into_iter()
+        .filter_entry(is_nearby)
+        .flatten()
+        .find(|entry| is_test(entry) && declares(entry))
+    {
+        Some(entry) => Err(about(entry.path(), format!("it declares tests: move it to {TESTS}/"))),
+        None => Ok(()),
+    }
+}
+
+fn declares_tests(source: &str) -> bool {
+    source.lines().any(|line| line.starts_with("test("))
+}
+
 /// The names of the test files. Fails if there is none, or if tests would be left out.
 fn test_files(modules: &Modules) -> Result<Vec<String>> {
     let (files, helpers): (Vec<_>, Vec<_>) = modules
         .iter()
         .filter(|(_, local)| local.path.starts_with(TESTS))
         .partition(|(name, _)| name.ends_with(SUFFIX));
-    if let Some((_, local)) = helpers
-        .iter()
-        .find(|(_, local)| local.source().lines().any(|line| line.starts_with("test(")))
-    {
+    if let Some((_, local)) = helpers.iter().find(|(_, local)| declares_tests(local.source())) {
         return Err(about(
             &local.path,
             format!("it declares tests, so its name must end in {SUFFIX}.luau"),
