@@ -346,3 +346,25 @@ tests:
         exp_samples:
           - { labels: '{alertname="KvdbWarning", kind="other_cluster"}', value: 1 }
           - { labels: '{alertname="KvdbWarning", kind="lost_entries"}', value: 1 }
+
+  - name: jobs that stay failed, paused or late across an election, and ones that recover in time
+    interval: 1m
+    input_series:
+      - { series: 'up{job="kvdb", instance="a"}', values: "1x70" }
+      # No node leads in minute 10 and in minute 40.
+      - { series: 'kvdb_jobs_failed{job="kvdb-failed", instance="a"}', values: "2x9 0x60" }
+      - { series: 'kvdb_jobs_failed{job="kvdb-failed", instance="b"}', values: "0x10 2x9 0x49" }
+      - { series: 'kvdb_jobs_paused{job="kvdb-paused", instance="a"}', values: "5x39 0x30" }
+      - { series: 'kvdb_jobs_paused{job="kvdb-paused", instance="b"}', values: "0x40 5x29" }
+      - { series: 'kvdb_job_lag_seconds{job="kvdb-late", instance="a"}', values: "0+30x70" }
+      - { series: 'kvdb_job_lag_seconds{job="kvdb-late", instance="b"}', values: "0x70" }
+      - { series: 'kvdb_jobs_failed{job="kvdb", instance="a"}', values: "1x10 0x59" }
+      - { series: 'kvdb_jobs_paused{job="kvdb", instance="a"}', values: "5x50 0x19" }
+      - { series: 'kvdb_job_lag_seconds{job="kvdb", instance="a"}', values: "290x30 900x5 0x33" }
+    promql_expr_test:
+      - expr: 'group by (alertname, job) (count_over_time(ALERTS{alertstate="firing"}[70m]))'
+        eval_time: 70m
+        exp_samples:
+          - { labels: '{alertname="KvdbJobsFailed", job="kvdb-failed"}', value: 1 }
+          - { labels: '{alertname="KvdbJobsPaused", job="kvdb-paused"}', value: 1 }
+          - { labels: '{alertname="KvdbJobsLate", job="kvdb-late"}', value: 1 }

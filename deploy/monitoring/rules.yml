@@ -286,6 +286,42 @@ groups:
             `kvdb backup verify STORE`.
           docs: guides/backup.md#verify-backups
 
+  - name: kvdb-jobs
+    rules:
+      # Only the leader counts jobs. The windows bridge an election, during which every node reports 0.
+      - alert: KvdbJobsFailed
+        expr: max by (job) (max_over_time(kvdb_jobs_failed[2m])) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} has {{ $value | humanize }} failed jobs"
+          description: >-
+            They have no attempt left, and block their queues. `kvdb job status BUCKET` counts them, also with the admin
+            key. The bucket's owner lists them with `kvdb job list BUCKET --state failed`, and retries or cancels them.
+          docs: guides/jobs.md#operate
+
+      - alert: KvdbJobsPaused
+        expr: max by (job) (max_over_time(kvdb_jobs_paused[2m])) > 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} has {{ $value | humanize }} jobs in paused buckets"
+          description: >-
+            A bucket was paused, restored or imported; `kvdb job status BUCKET` shows the reason. Resume its jobs with
+            `kvdb job resume BUCKET`, but those of a copy only once the original has stopped.
+          docs: guides/jobs.md#after-a-restore
+
+      - alert: KvdbJobsLate
+        expr: max by (job) (max_over_time(kvdb_job_lag_seconds[2m])) > 300
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Jobs of {{ $labels.job }} start {{ $value | humanizeDuration }} late"
+          description: >-
+            Jobs become due faster than they finish. Look for a full disk on the leader, slow scripts, a slow endpoint
+            with too little `concurrency`, or a bucket at `--bucket-jobs-per-second`.
+          docs: guides/jobs.md#operate
+
   - name: kvdb-requests
     rules:
       # `health` answers 503 on purpose. Below a request a second, a share says little.

@@ -19,6 +19,7 @@ const DOCUMENTS: &[(&str, usize)] = &[
     ("docs/guides/connect.md", 3),
     ("docs/guides/export.md", 5),
     ("docs/guides/install.md", 1),
+    ("docs/guides/jobs.md", 18),
     ("docs/guides/load.md", 5),
     ("docs/guides/load-testing.md", 1),
     ("docs/guides/monitoring.md", 2),
