@@ -281,7 +281,11 @@ mutants: build-mutants setup-lab ## Check that the tests find planted bugs; MUTA
 		$(call comma_flag,MUTANTS,only) $(call comma_flag,MINUTES,minutes) $(call comma_flag,SEED,seed)
 
 APP_BUGS := push-in-two-entries=apps::push::callers_never private-callable=apps::push::pushed_scripts \
-	version-gate-open=upgrade::apps_wait password-result-reused=apps::logins::a_password_call
+	version-gate-open=upgrade::apps_wait password-result-reused=apps::logins::a_password_call \
+	job-removed-later=apps::jobs::a_job_commits no-rollback=apps::jobs::a_failing_job main-as-target=apps::jobs::only_the_owner \
+	no-job-scan=apps::jobs::a_new_leader next-run-from-now=apps::jobs::repeating_jobs cluster-id-ignored=apps::jobs::copies \
+	job-version-unchecked=apps::sends::a_late_response send-before-claim=apps::sends::a_request_is_sent \
+	failed-reply-resends=apps::sends::a_failing_reply ip-literal-unchecked=apps::sends::nothing_is_sent
 
 .PHONY: app-bugs
 app-bugs: build-mutants setup-nextest setup-released ## Check that the tests of apps find planted bugs

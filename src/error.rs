@@ -36,6 +36,8 @@ pub enum Missing {
     Secret,
     /// The host is not bound.
     Host,
+    /// The bucket has no job with this ID.
+    Job,
 }
 
 impl fmt::Display for Missing {
@@ -52,6 +54,7 @@ impl fmt::Display for Missing {
             Missing::File => "file",
             Missing::Secret => "secret",
             Missing::Host => "host",
+            Missing::Job => "job",
         })
     }
 }

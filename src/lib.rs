@@ -21,6 +21,7 @@
 //! - [`encoding`]: the one binary encoding, for files and for messages between nodes.
 //! - [`kv`]: the data, and the commands that change it.
 //! - [`clock`]: the time and the randomness of a node.
+//! - [`outbound`]: sends the requests of jobs to allowed addresses.
 //! - [`config`]: all options of a node.
 //! - [`script`]: runs Lua in a transaction, and limits what it uses.
 //! - [`storage`]: keeps the data in RocksDB.
@@ -49,6 +50,7 @@ pub mod clock;
 pub mod encoding;
 pub mod kv;
 
+pub mod outbound;
 pub mod script;
 pub mod storage;
 

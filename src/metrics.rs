@@ -89,6 +89,14 @@ fn describe() {
     describe_counter!("kvdb_http_accept_errors", "Client connections that could not be accepted.");
     describe_gauge!("kvdb_http_connections", "Open client connections.");
     describe_gauge!("kvdb_http_watches", "Open watches.");
+    describe_counter!("kvdb_job_attempts", "Attempts of jobs, by kind and outcome.");
+    describe_gauge!("kvdb_jobs", "Jobs in all buckets; 0 on followers.");
+    describe_gauge!("kvdb_jobs_failed", "Jobs that have no attempt left; 0 on followers.");
+    describe_gauge!("kvdb_jobs_paused", "Jobs in paused buckets; 0 on followers.");
+    describe_gauge!(
+        "kvdb_job_lag_seconds",
+        "Time since the oldest job that has not started was due."
+    );
     describe_gauge!("kvdb_raft_is_leader", "1 on the leader, else 0.");
     describe_gauge!("kvdb_raft_term", "Raft term of the node.");
     describe_gauge!("kvdb_raft_last_log_index", "Index of the last log entry.");
@@ -233,6 +241,37 @@ pub fn start_at_zero(routes: impl Iterator<Item = (&'static str, &'static str)>)
         "kvdb_http_unbatched_forwards",
     ] {
         counter!(name).increment(0);
+    }
+}
+
+/// Counts an attempt of a `script` or of a `send`.
+pub fn count_job_attempt(kind: &'static str, is_success: bool) {
+    counter!("kvdb_job_attempts", "kind" => kind, "outcome" => if is_success { "ok" } else { "failed" }).increment(1);
+}
+
+/// The jobs of all buckets.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct JobFigures {
+    /// All of them.
+    pub jobs: u64,
+    /// Those without an attempt left.
+    pub failed: u64,
+    /// Those in paused buckets.
+    pub paused: u64,
+    /// The time since the oldest that has not started was due.
+    pub lag_ms: u64,
+}
+
+/// Records them.
+pub fn observe_jobs(JobFigures { jobs, failed, paused, lag_ms }: JobFigures) {
+    gauge!("kvdb_jobs").set(index(jobs));
+    gauge!("kvdb_jobs_failed").set(index(failed));
+    gauge!("kvdb_jobs_paused").set(index(paused));
+    gauge!("kvdb_job_lag_seconds").set(Duration::from_millis(lag_ms).as_secs_f64());
+    for (kind, outcome) in
+        [("script", "ok"), ("script", "failed"), ("send", "ok"), ("send", "failed")]
+    {
+        counter!("kvdb_job_attempts", "kind" => kind, "outcome" => outcome).increment(0);
     }
 }
 

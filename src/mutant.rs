@@ -139,6 +139,28 @@ mutants! {
     VersionGateOpen = "version-gate-open",
     /// The result of `kvdb.password.verify` is reused for another hash.
     PasswordResultReused = "password-result-reused",
+    /// A job that has run is removed by a second command. Found by the tests of jobs, like the rest.
+    JobRemovedLater = "job-removed-later",
+    /// A step applies to a job that has changed since the scheduler read it.
+    JobVersionUnchecked = "job-version-unchecked",
+    /// A new leader does not look for the jobs that exist.
+    NoJobScan = "no-job-scan",
+    /// A request is sent before its claim is applied.
+    SendBeforeClaim = "send-before-claim",
+    /// Each attempt of a send has another idempotency key.
+    NewKeyPerAttempt = "new-key-per-attempt",
+    /// A request is sent again if its reply script fails.
+    FailedReplyResends = "failed-reply-resends",
+    /// A job does not wait for the one before it in its queue.
+    QueueSkipsHead = "queue-skips-head",
+    /// The next occurrence of a job counts from its run.
+    NextRunFromNow = "next-run-from-now",
+    /// A restored cluster runs its jobs.
+    ClusterIdIgnored = "cluster-id-ignored",
+    /// An app's `main` can be the script of a job.
+    MainAsTarget = "main-as-target",
+    /// An endpoint whose host is an IP address is not checked.
+    IpLiteralUnchecked = "ip-literal-unchecked",
 }
 
 /// Number of calls of [`strikes`] and [`first`]. One counter is enough: a process has at most one mutant.

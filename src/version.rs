@@ -9,7 +9,7 @@
 //! |---|---|---|
 //! | 1 | 0.1 | |
 //! | 2 | 0.2 | nodes say their version, and refuse those whose version is older than the cluster's |
-//! | 3 | 0.3 | the tables of apps, secrets and hosts |
+//! | 3 | 0.3 | the tables of apps, secrets, hosts and jobs |
 //!
 //! # How to change a message or a row
 //!

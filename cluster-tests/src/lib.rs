@@ -31,6 +31,7 @@ pub mod transcript;
 // Tools and services of others.
 pub mod faulty_s3;
 pub mod object_store;
+pub mod receiver;
 pub mod tools;
 
 // Clients that keep account of what they were told.

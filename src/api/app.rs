@@ -153,4 +153,7 @@ pub struct DryRunRequest {
     /// The key or token whose permissions the script gets, or `stranger`. Not with `path`.
     #[serde(default, rename = "as", skip_serializing_if = "Option::is_none")]
     pub caller: Option<String>,
+    /// Runs the source as the script of this job. Not with `path` or `as`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job: Option<super::jobs::DryRunJob>,
 }

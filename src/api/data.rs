@@ -97,6 +97,9 @@ pub struct DryRun<'a> {
     pub reads: Vec<String>,
     /// The keys that it wrote.
     pub writes: Vec<KeyValue>,
+    /// The jobs that it scheduled or cancelled.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub jobs: Vec<super::jobs::JobWrite>,
     /// The lines that it logged.
     pub logs: Vec<String>,
     /// The first writes that were rejected, with the reasons.

@@ -217,9 +217,12 @@ impl ErrorCode {
             Missing::Script => ErrorCode::ScriptNotFound,
             Missing::ScriptVersion => ErrorCode::ScriptVersionNotFound,
             Missing::Token => ErrorCode::TokenNotFound,
-            Missing::Path | Missing::App | Missing::File | Missing::Secret | Missing::Host => {
-                ErrorCode::PathNotFound
-            }
+            Missing::Path
+            | Missing::App
+            | Missing::File
+            | Missing::Secret
+            | Missing::Host
+            | Missing::Job => ErrorCode::PathNotFound,
             Missing::Member => ErrorCode::MemberNotFound,
         }
     }

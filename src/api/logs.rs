@@ -36,6 +36,9 @@ pub struct LogEntry {
     /// The ID of the request.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub request: String,
+    /// The ID of the job, instead.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub job: String,
     /// One line of text.
     pub message: String,
     /// The Lua stack of an error, innermost first.
@@ -45,12 +48,16 @@ pub struct LogEntry {
 
 impl fmt::Display for LogEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let LogEntry { time, node, kind, script, request, message, traceback } = self;
+        let LogEntry { time, node, kind, script, request, job, message, traceback } = self;
         write!(f, "{} node={node} ", show_exactly(*time))?;
+        let (about, script) = (
+            if job.is_empty() { format!("request={request}") } else { format!("job={job}") },
+            if script.is_empty() { "send" } else { script },
+        );
         match kind {
-            LogKind::Log => write!(f, "request={request} {script}: {message}"),
-            LogKind::Error => write!(f, "request={request} ERROR {script}: {message}"),
-            LogKind::Slow => write!(f, "request={request} SLOW {script}: {message}"),
+            LogKind::Log => write!(f, "{about} {script}: {message}"),
+            LogKind::Error => write!(f, "{about} ERROR {script}: {message}"),
+            LogKind::Slow => write!(f, "{about} SLOW {script}: {message}"),
             LogKind::Gap => write!(f, "GAP {message}"),
         }?;
         traceback.iter().try_for_each(|line| write!(f, "\n    {line}"))

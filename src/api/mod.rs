@@ -17,6 +17,7 @@
 pub mod app;
 pub mod data;
 pub mod error;
+pub mod jobs;
 pub mod logs;
 pub mod parameters;
 pub mod paths;

@@ -80,6 +80,7 @@ parameters! {
     FILE: path "file", Pattern(r"^[\s\S]{1,1024}$"), "Path of the file below `public/`, percent-encoded; may contain slashes";
     SECRET: path "secret", Pattern("^[A-Za-z0-9_]{1,128}$"), "Name of the secret";
     HOST: path "host", Pattern(r"^[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*\.?$"), "A DNS name without scheme and port; not `localhost` or an IP address";
+    JOB: path "job", Pattern(r"^[^\x00-\x1f\x7f]{1,255}$"), "ID of the job, percent-encoded";
     NODE: path "node", Integer(u64::MAX), "ID of the node";
 
     TTL: query "ttl", Integer(TTL_SECONDS_MAX), "Time to live in seconds, 0 for none; default: the bucket's `default_ttl`";
@@ -112,8 +113,11 @@ parameters! {
     DRY_RUN: query "dry_run", Flag, "Report what would happen, and write nothing";
     DRY_RUN_AS: query "dry_run_as", Text, "A dry run with the permissions of this key or token, or of `stranger`";
     FOLLOW: query "follow", Flag, "Stream log entries as server-sent events";
+    JOB_STATE: query "jobState" as "state", OneOf(&["scheduled", "queued", "sending", "failed"]), "Only jobs in this state";
+    JOB_PREFIX: query "jobPrefix" as "prefix", Text, "Only jobs whose ID begins with this";
+    JOB_LIMIT: query "jobLimit" as "limit", Integer(u64::MAX), "Maximum number of jobs; default and maximum: 10000";
     LOG_SCRIPT: query "logScript" as "script", Text, "Only entries of this script";
-    LOG_REQUEST: query "logRequest" as "request", Text, "Only entries of the request with this ID";
+    LOG_REQUEST: query "logRequest" as "request", Text, "Only entries of the request or job with this ID";
     LOG_LIMIT: query "logLimit" as "limit", Integer(u64::MAX), "Without `cursor`: only the last entries; default: 100";
     LOG_CURSOR: query "logCursor" as "cursor", Pattern("^[0-9]{1,18}-[0-9]{1,18}-[0-9]{1,18}(_[0-9]{1,18}-[0-9]{1,18}-[0-9]{1,18})*$"),
         "`X-Kvdb-Cursor` of the previous response: only newer entries";

@@ -147,6 +147,18 @@ pub fn secret(bucket: &str, name: &str) -> String {
     format!("{BUCKETS}{}secrets/{}", keys(bucket), percent_encode(name.as_bytes(), &ENCODED_NAME))
 }
 
+/// The path of a job, or with an empty ID, of the list.
+#[must_use]
+pub fn job(bucket: &str, id: &str) -> String {
+    format!("{BUCKETS}{}jobs/{}", keys(bucket), percent_encode(id.as_bytes(), &ENCODED_NAME))
+}
+
+/// The path of a bucket's scheduler.
+#[must_use]
+pub fn scheduler(bucket: &str) -> String {
+    format!("{BUCKETS}{}scheduler", keys(bucket))
+}
+
 /// The path that binds a host.
 #[must_use]
 pub fn host(name: &str) -> String {

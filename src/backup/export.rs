@@ -9,7 +9,8 @@
 //! {"end":{"lines":4,"digest":"…"}}
 //! ```
 //!
-//! Format 2 adds an app: `{"app":{…}}` before the scripts, and `{"file":PATH,"value_base64":…}` after them.
+//! Format 2 adds an app: `{"app":{…}}` before the scripts, `{"file":PATH,"value_base64":…}` after them, and
+//! `{"job":{…}}` after the keys.
 //!
 //! A value is a text or base64, never a number: tools would write `1.10` as `1.1`. The versions of a script come oldest
 //! first. The last line has the number of those before it and their digest, so a file that was cut shows.
@@ -25,6 +26,7 @@ use xxhash_rust::xxh3::Xxh3;
 use super::parts::ROWS_BYTES;
 use crate::encoding;
 use crate::error::{Error, Missing, Result};
+use crate::kv::jobs::{self, JobInfo};
 use crate::kv::push::{self, AppInfo};
 use crate::kv::{
     BucketId, File, Policy, Record, Row, Script, SharedView, Table, Transaction, secrets, store,
@@ -89,6 +91,9 @@ pub struct Line {
     /// The time at which the key expires, in milliseconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<u64>,
+    /// A job. Those of a queue come in its order.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub job: Option<Box<JobInfo>>,
     /// The last line.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub end: Option<End>,
@@ -212,6 +217,12 @@ pub fn export(
         let record: Record = encoding::decode("record", &bytes)?;
         let is_over = record.expires_at.is_some_and(|at| at <= now);
         if !is_over && !write(Some(Line::of_key(&key, record, later)))? {
+            return Ok(());
+        }
+    }
+    for id in jobs::in_order(&txn)? {
+        let job = jobs::read(&mut txn, &id)?.map(|job| Box::new(JobInfo::new(&id, job)));
+        if !write(Some(Line { job, ..Line::default() }))? {
             return Ok(());
         }
     }

@@ -9,6 +9,7 @@ use super::buckets::Bucket;
 use super::calls::Calls;
 use super::cert::Cert;
 use super::cluster::Cluster;
+use super::jobs::Job;
 use super::keys::{Delete, Get, Incr, Set, Txn};
 use super::list::List;
 use super::load::{self, Load};
@@ -159,6 +160,9 @@ pub(super) enum ClientCommand {
     /// Show the log lines, failures and slow calls of a bucket's scripts, from all nodes.
     #[command(after_help = logs::EXAMPLES)]
     Logs(Logs),
+    /// List, create, retry, cancel and pause the jobs of an app.
+    #[command(subcommand)]
+    Job(Job),
     /// Set, list and remove the secrets of an app.
     #[command(subcommand)]
     Secret(Secret),

@@ -11,7 +11,9 @@ use super::console::{name_and_value, note, print_line, print_value, read};
 use super::failure::Failure;
 use crate::api::DryRun;
 use crate::api::app::DryRunRequest;
+use crate::api::jobs::target;
 use crate::api::paths::{self, CREDENTIALS};
+use crate::api::time::show;
 use crate::client::{Client, Entry};
 use crate::kv::ScriptName;
 
@@ -24,6 +26,7 @@ Examples:
   kvdb script try shop scripts/api.luau --path '/items?page=2'
   kvdb script try shop scripts/api.luau --method PUT --path /items/7 --body item.json \\
       --header 'Cookie: __Host-sid=…'
+  kvdb script try shop scripts/paid.luau --job '{\"args\":{\"order\":7},\"response\":{\"status\":402}}'
 
 Modules come from the bucket. Passwords cannot be hashed in a dry run.";
 
@@ -53,6 +56,9 @@ pub(super) struct Try {
     /// Send this file as the body; `-` reads standard input. Its type is JSON, unless --header sets another.
     #[arg(long, value_name = "FILE")]
     body: Option<String>,
+    /// Run it as the script of a job: JSON with `args`, and for a reply, `response`.
+    #[arg(long, value_name = "JSON", conflicts_with_all = ["args", "caller", "method", "path", "header", "body"])]
+    job: Option<String>,
     /// Print the whole report as one JSON object.
     #[arg(long)]
     json: bool,
@@ -88,7 +94,7 @@ impl Try {
         let source = read(&self.file)?;
         let report = match (&self.method, &self.path, &self.header[..], &self.body) {
             // Nodes of older versions know only this request.
-            (None, None, [], None) => {
+            (None, None, [], None) if self.job.is_none() => {
                 client.try_script(&self.bucket, source, &args, self.caller.as_deref()).await?
             }
             _ => client.try_request(&self.bucket, &self.request(&source, &args)?).await?,
@@ -164,6 +170,12 @@ impl Try {
             body_base64: BASE64_STANDARD
                 .encode(self.body.as_deref().map(read).transpose()?.unwrap_or_default()),
             caller: self.caller.clone(),
+            job: self
+                .job
+                .as_deref()
+                .map(serde_json::from_str)
+                .transpose()
+                .map_err(|error| Failure::Usage(format!("--job: {error}")))?,
         })
     }
 }
@@ -187,7 +199,16 @@ fn remarks(ran: &DryRun, writes: &[Entry]) -> Vec<String> {
         .iter()
         .filter(is_new)
         .map(|write| format!("it would be refused: {write}"));
-    let mut remarks: Vec<_> = error.chain(logs).chain(writes).chain(refused).collect();
+    let jobs = ran.jobs.iter().map(|write| match &write.job {
+        Some(job) => format!(
+            "it would schedule {} for {} as job {}",
+            target(job),
+            show(job.at.unwrap_or_default()),
+            write.id
+        ),
+        None => format!("it would cancel job {}", write.id),
+    });
+    let mut remarks: Vec<_> = error.chain(logs).chain(writes).chain(jobs).chain(refused).collect();
     if ran.truncated {
         remarks.push("there is more than a node reports".to_owned());
     }

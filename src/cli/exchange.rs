@@ -169,6 +169,9 @@ pub(super) async fn fill(
         } else if let (Some(app), Some(path)) = (&mut app, &parsed.file) {
             progress.show("uploading files");
             app.add_file(path, &parsed.value_base64.unwrap_or_default()).await?;
+        } else if let (Some(app), Some(job)) = (&mut app, parsed.job.take()) {
+            progress.show("creating jobs");
+            app.add_job(*job).await?;
         } else if let (Some(name), Some(_)) = (&parsed.script, &parsed.source) {
             // It is callable until the app is pushed, so it must not run as the owner.
             parsed.run_as.take_if(|_| app.as_ref().is_some_and(|app| app.is_private(name)));

@@ -31,8 +31,8 @@ pub(super) struct Logs {
     /// Only entries of calls of this script. For an app, that is its `main`.
     #[arg(long, value_name = "NAME")]
     script: Option<String>,
-    /// Only entries of this request.
-    #[arg(long, value_name = "ID")]
+    /// Only entries of this request or job.
+    #[arg(long, visible_alias = "job", value_name = "ID")]
     request: Option<String>,
     /// Begin with this many recent entries.
     #[arg(long, short = 'n', alias = "tail", value_name = "N", default_value_t = 100)]

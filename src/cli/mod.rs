@@ -27,6 +27,7 @@ mod failure;
 mod history;
 mod import;
 mod integrity;
+mod jobs;
 mod journal;
 mod key;
 mod keys;
@@ -109,6 +110,7 @@ async fn ask(client: &Client, command: ClientCommand) -> Result<ExitCode, Failur
         ClientCommand::Calls(calls) => return calls.run(client).await,
         ClientCommand::Script(script) => return script.run(client).await,
         ClientCommand::Push(push) => push.run(client).await?,
+        ClientCommand::Job(job) => job.run(client).await?,
         ClientCommand::Logs(logs) => logs.run(client).await?,
         ClientCommand::Load(load) => load.run(client).await?,
         ClientCommand::Pull(pull) => pull.run(client).await?,

@@ -136,7 +136,7 @@ impl Client {
 }
 
 /// An older node reports a missing path, where a newer one would name the app, secret or host.
-fn name_older_version(error: ClientError) -> ClientError {
+pub(super) fn name_older_version(error: ClientError) -> ClientError {
     match error {
         ClientError::Refused { status, message, applied, .. }
             if message.starts_with("no such path") =>

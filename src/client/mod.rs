@@ -6,6 +6,7 @@
 mod app;
 mod backup;
 mod error;
+mod jobs;
 #[cfg(test)]
 mod tests;
 mod transport;
@@ -26,6 +27,7 @@ use crate::tls::ClientTls;
 pub use self::app::LogQuery;
 pub use self::backup::{Parts, Pieces};
 pub use self::error::{ClientError, Result};
+pub use self::jobs::JobQuery;
 pub use self::transport::{Response, parse_urls};
 pub use self::types::{Condition, Entry, ListFormat, ListOptions, ScriptMode, Value, WriteOptions};
 pub use self::watch::{Event, Watch};

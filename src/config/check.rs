@@ -130,6 +130,7 @@ impl Config {
             }
         }
         mistakes.extend(self.trusted_proxies().err().map(|error| error.to_string()));
+        mistakes.extend(self.outbound_allow().err().map(|error| error.to_string()));
         if self.listen == self.peer_listen && !self.listen.ends_with(":0") {
             mistakes.push("--listen and --peer-listen are the same: choose two ports".to_owned());
         }

@@ -27,4 +27,6 @@ mod values;
 pub use memory::available_memory;
 pub use options::{Config, Options};
 pub use tasks::{Intervals, Task};
-pub use values::{Addresses, CreateBuckets, LogFormat, OwnId, ScriptRouting, Secret, TlsMode};
+pub use values::{
+    Addresses, CreateBuckets, LogFormat, OwnId, ScriptRouting, Secret, TlsMode, Toggle,
+};

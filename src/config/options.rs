@@ -10,10 +10,12 @@ use serde::{Deserialize, Serialize};
 use super::memory::{available_memory, state_memory};
 use super::tasks::Intervals;
 use super::values::{
-    Addresses, CreateBuckets, LogFormat, OwnId, ScriptRouting, Secret, TlsMode, is_unspecified,
+    Addresses, CreateBuckets, LogFormat, OwnId, ScriptRouting, Secret, TlsMode, Toggle,
+    is_unspecified,
 };
 use crate::error::{Error, Result};
 use crate::kv::limits::VALUE_BYTES_MAX;
+use crate::outbound::Allowed;
 use crate::tls::{Files, Keys};
 
 /// Makes [`Options`], [`Config`] and [`MEANINGS`] from one table.
@@ -116,6 +118,9 @@ table! {
         /// X-Forwarded-For gives scripts, rate limits and the audit log the client's address. Default: none, the
         /// header is ignored.
         trusted_proxies: Addresses, "KVDB_TRUSTED_PROXIES", "CIDR,CIDR,…";
+        /// Addresses to which jobs may send requests, separated by commas: `public` for the internet, or addresses and
+        /// networks, as in `public,10.1.0.0/16`. The same on every node. Default: none, nothing is sent.
+        outbound_allow: Addresses, "KVDB_OUTBOUND_ALLOW", "CIDR,CIDR,…";
         /// Memory for the state, in bytes: a cache of what was read, indexes, and changes that are not in a
         /// file yet. The changes are written to files when they take half of it. More memory makes reads of a
         /// large state cheaper. Default: an eighth of the memory of the machine or cgroup, from 64 MiB to 8 GiB.
@@ -197,6 +202,10 @@ table! {
         /// Maximum number of requests per second that this node accepts for one bucket; 0: no limit.
         /// Default: 0.
         bucket_requests_per_second: u32 = 0, "KVDB_BUCKET_REQUESTS_PER_SECOND", "N";
+        /// With `off`, this node starts no job while it leads. Jobs can still be scheduled and cancelled. Default: on.
+        jobs: Toggle = Toggle::On, "KVDB_JOBS", "on|off";
+        /// Maximum number of jobs that one bucket starts per second; 0: no limit. Further ones wait. Default: 200.
+        bucket_jobs_per_second: u32 = 200, "KVDB_BUCKET_JOBS_PER_SECOND", "N";
         /// Maximum number of steps of a script call: function calls, loop iterations and steps of pattern
         /// matching. Default: 100000000.
         script_fuel: u64 = 100_000_000, "KVDB_SCRIPT_FUEL", "N";
@@ -332,6 +341,11 @@ impl Config {
             }
         };
         self.trusted_proxies.iter().flat_map(|list| &list.0).map(parse).collect()
+    }
+
+    /// The addresses to which jobs may send.
+    pub fn outbound_allow(&self) -> Result<Allowed> {
+        Allowed::parse(self.outbound_allow.as_ref().map_or(&[], |list| &list.0))
     }
 
     /// The intervals of periodic tasks.

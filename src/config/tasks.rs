@@ -50,6 +50,8 @@ pub enum Task {
     Compaction,
     /// Runs the handler of an app's watch again.
     WatchGrant,
+    /// Reads the schedule of each bucket with jobs again.
+    Jobs,
 }
 
 impl Task {
@@ -70,6 +72,7 @@ impl Task {
             Task::BucketTimes => Duration::from_secs(5),
             Task::Join => Duration::from_secs(10),
             Task::WatchGrant => Duration::from_secs(30),
+            Task::Jobs => Duration::from_secs(60),
             Task::BackupPrune => Duration::from_secs(3_600),
             Task::BackupVerify => Duration::from_secs(86_400),
         }

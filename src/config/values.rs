@@ -36,6 +36,16 @@ pub enum TlsMode {
     Allow,
 }
 
+/// A feature that is on by default.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub enum Toggle {
+    /// It is on.
+    On,
+    /// It is off.
+    Off,
+}
+
 /// The number of a node, or the wish for a free one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged, expecting = "`node-id` is a number or \"auto\"")]

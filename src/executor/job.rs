@@ -4,10 +4,11 @@ use tokio::sync::oneshot;
 
 use super::Admitted;
 use super::answer_queue::{CallResult, Place};
+use super::steps::Step;
 use super::trace::{Stage, Trace};
 use crate::error::{Error, Result};
 use crate::kv::{
-    BucketName, Command, Counts, Credential, HostName, IdempotencyKey, Operation, PolicyPatch,
+    BucketName, Command, Counts, Credential, HostName, IdempotencyKey, Operation, PolicyPatch, jobs,
 };
 use crate::script::{PasswordInput, ScriptCall};
 
@@ -25,6 +26,10 @@ pub enum BucketRequest {
     CreateBucket(BucketName, PolicyPatch),
     /// Binds a host to a bucket, or removes it; in the directory. The admin key is checked before.
     BindHost(HostName, Option<BucketName>),
+    /// Pauses or resumes a bucket's scheduled jobs for the operator. The admin key is checked before.
+    ChangeJobs(Box<jobs::Change>),
+    /// A step of a scheduled job.
+    Step(Box<Step>),
     /// A change that the database makes by itself.
     Upkeep(Upkeep),
 }

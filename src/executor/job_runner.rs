@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::Executor;
+use super::failures::Caller;
 use super::job::{BucketRequest, Job, JobOutput};
 use super::prepare::prepare;
 use super::stats::Run;
@@ -18,7 +19,7 @@ use crate::kv::{
     Overlay, PolicyPatch, Replaced, Transaction, grant, hosts, idempotency,
 };
 use crate::mutant::{self, Mutant};
-use crate::script::{Handoff, PasswordInput, ScriptCall, Vm, Watchdog};
+use crate::script::{Handoff, PasswordInput, PreparedCall, ScriptCall, Vm, Watchdog};
 
 /// Everything that a job needs to run.
 pub(super) struct JobRunner<'t> {
@@ -44,6 +45,8 @@ impl JobRunner<'_> {
             BucketRequest::Operation(..)
             | BucketRequest::Run(..)
             | BucketRequest::BindHost(..)
+            | BucketRequest::ChangeJobs(_)
+            | BucketRequest::Step(_)
             | BucketRequest::ReplaceSecretKey(_) => {}
         }
         let earlier = match &job.idempotency_key {
@@ -95,6 +98,8 @@ impl JobRunner<'_> {
             BucketRequest::Operation(operation, credential) => {
                 operation.run(&mut txn, credential, job.seed)
             }
+            BucketRequest::Step(step) => return self.run_step(step, job, txn),
+            BucketRequest::ChangeJobs(change) => change.run(&mut txn, job.seed),
             BucketRequest::BindHost(host, bucket) => hosts::bind(&mut txn, host, bucket.as_ref()),
             BucketRequest::ReplaceSecretKey(patch) => replace_secret_key(patch, &mut txn),
             BucketRequest::CreateBucket(..) | BucketRequest::Upkeep(_) => {
@@ -216,6 +221,16 @@ impl JobRunner<'_> {
         if prepared.script.mode.readonly {
             txn.forbid_writes();
         }
+        self.run_prepared(&prepared, &caller, job, txn)
+    }
+
+    pub(super) fn run_prepared(
+        &mut self,
+        prepared: &PreparedCall,
+        caller: &Caller<'_>,
+        job: &Job,
+        txn: Transaction,
+    ) -> (Transaction, Result<Answer>) {
         let call = &prepared.call;
         let limits = &self.executor.settings.limits;
         let vm = match &mut self.vm {
@@ -226,7 +241,7 @@ impl JobRunner<'_> {
             },
         };
         let begun = Instant::now();
-        let report = vm.run(&prepared, txn, Rc::clone(&self.watchdog));
+        let report = vm.run(prepared, txn, Rc::clone(&self.watchdog));
         let took = begun.elapsed();
         if let Some(Handoff::Password(input)) = report.handoff {
             self.password = Some(input);
@@ -240,7 +255,7 @@ impl JobRunner<'_> {
         let run = Run { time, log, failed: result.is_err(), again: job.attempts > 0, cost, took };
         stats.count(self.bucket, call, &run);
         let result =
-            stats.failures.note(&stats.logs, call, &caller, &txn, result, report.refused_writes);
+            stats.failures.note(&stats.logs, call, caller, &txn, result, report.refused_writes);
         (txn, result)
     }
 }
@@ -276,8 +291,11 @@ fn answer_of_earlier_call(
         }
         BucketRequest::Run(..)
         | BucketRequest::ReplaceSecretKey(_)
+        | BucketRequest::ChangeJobs(_)
         | BucketRequest::BindHost(..) => {}
-        BucketRequest::CreateBucket(..) | BucketRequest::Upkeep(_) => return Ok(None),
+        BucketRequest::CreateBucket(..) | BucketRequest::Step(_) | BucketRequest::Upkeep(_) => {
+            return Ok(None);
+        }
     }
     recorded_answer(txn, idempotency_key, limits)
 }

@@ -5,7 +5,8 @@ use std::collections::{HashMap, VecDeque};
 use parking_lot::Mutex;
 
 use crate::clock::wall_ms;
-use crate::kv::{BucketId, ScriptName};
+use crate::kv::BucketId;
+use crate::kv::jobs::JobId;
 use crate::script::ScriptCall;
 
 /// Maximum bytes of a bucket's entries: about 5,000 short lines.
@@ -30,10 +31,12 @@ pub enum LogKind {
 pub struct Logged {
     /// The time of the call, in Unix milliseconds.
     pub time: u64,
-    /// The script that was called.
-    pub script: ScriptName,
-    /// The ID of the request.
+    /// The script that was called; empty for a send.
+    pub script: String,
+    /// The ID of the request, or that of the job.
     pub request: String,
+    /// True for a job.
+    pub is_job: bool,
     /// The kind.
     pub kind: LogKind,
     /// The text.
@@ -42,22 +45,33 @@ pub struct Logged {
 
 impl Logged {
     pub(super) fn new(call: &ScriptCall, time: u64, kind: LogKind, message: String) -> Self {
+        let request =
+            call.job.as_ref().map_or_else(|| call.entropy.request_id(), |job| job.id.clone());
         Logged {
             time,
-            script: call.name.clone(),
-            request: call.entropy.request_id(),
+            script: call.name.to_string(),
+            request,
+            is_job: call.job.is_some(),
             kind,
+            message,
+        }
+    }
+
+    /// A failed attempt to send.
+    pub(super) fn of_send(job: &JobId, time: u64, message: String) -> Self {
+        Logged {
+            time,
+            script: String::new(),
+            request: job.to_string(),
+            is_job: true,
+            kind: LogKind::Failure(None),
             message,
         }
     }
 
     fn bytes(&self) -> usize {
         let traceback = if let LogKind::Failure(Some(text)) = &self.kind { text.len() } else { 0 };
-        size_of::<Self>()
-            + self.script.as_str().len()
-            + self.request.len()
-            + self.message.len()
-            + traceback
+        size_of::<Self>() + self.script.len() + self.request.len() + self.message.len() + traceback
     }
 }
 
@@ -144,6 +158,7 @@ impl Logs {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::kv::ScriptName;
 
     fn line(time: u64, bytes: usize) -> Logged {
         let call = ScriptCall::new(

@@ -34,6 +34,7 @@
 //! | [`mod@prepare`] | the script of a call, and its permissions |
 //! | [`passwords`] | the threads that hash passwords between two runs of a job |
 //! | [`creation`], [`maintenance`] | the jobs that create a bucket, advance its time and remove expired rows |
+//! | [`steps`], [`step_runner`], [`wakeups`] | the steps of an app's scheduled jobs, and news of them for the scheduler |
 //! | [`expiries`] | the time of each bucket's next sweep |
 //! | [`stopwatch`] | a script's time, and when its thread must make room for others |
 //! | [`pool`], [`threads`] | buckets take turns on a few threads; long scripts move to slow ones |
@@ -73,11 +74,14 @@ mod readers;
 mod slow_scripts;
 mod space;
 mod stats;
+mod step_runner;
+mod steps;
 mod stopwatch;
 mod threads;
 mod trace;
 mod turn;
 mod turn_snapshot;
+mod wakeups;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -88,7 +92,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::clock::ClockAndRandom;
 use crate::error::{Error, Result};
-use crate::kv::{BucketId, IdempotencyKey, Transaction, idempotency};
+use crate::kv::{BucketId, IdempotencyKey, ScriptName, Transaction, idempotency};
 use crate::raft::{ConfirmLeadership, Proposer};
 use crate::script;
 use crate::storage::State;
@@ -109,8 +113,10 @@ use slow_scripts::SlowScripts;
 pub use space::Allowed;
 use space::Gate;
 pub use stats::{ScriptStats, Stats};
+pub use steps::{Action, BatchTime, DONE, FAILED, Step};
 use trace::Stage;
 pub use trace::Trace;
+pub use wakeups::{Lanes, Wakeups};
 
 /// Jobs that may wait for one bucket; more are refused.
 const QUEUE_JOBS_MAX: usize = 8192;
@@ -158,6 +164,7 @@ pub struct Executor {
     slow_scripts: SlowScripts,
     gate: Gate,
     expiries: Expiries,
+    wakeups: Wakeups,
     state: Arc<State>,
     proposer: Proposer,
     ready: ReadyTerm,
@@ -196,6 +203,7 @@ impl Executor {
             slow_scripts: SlowScripts::new(settings.slow_after),
             gate: Gate::default(),
             expiries: Expiries::default(),
+            wakeups: Wakeups::default(),
             state,
             proposer,
             ready,
@@ -226,6 +234,18 @@ impl Executor {
     #[must_use]
     pub fn expiries(&self) -> &Expiries {
         &self.expiries
+    }
+
+    /// The changes of scheduled jobs.
+    #[must_use]
+    pub fn wakeups(&self) -> &Wakeups {
+        &self.wakeups
+    }
+
+    /// Returns true if a script is known to need the slow lane.
+    #[must_use]
+    pub fn is_slow(&self, bucket: BucketId, script: &ScriptName) -> bool {
+        self.slow_scripts.contains(bucket, script)
     }
 
     /// Sets the commands that the space on the disks allows from now on.
@@ -281,6 +301,10 @@ impl Executor {
             call.entropy = script::Entropy(self.clock.bytes());
             // A call of a batch that ran again would lose its place.
             call.passwords = matches!(reply, Reply::Single(_)).then(Vec::new);
+        } else if let BucketRequest::Step(step) = &mut request
+            && let Action::Fire(call, _) = &mut step.action
+        {
+            call.entropy = script::Entropy(self.clock.bytes());
         }
         let (seed, since, trace) = (self.clock.seed(), self.second(), None);
         Job { request, idempotency_key, seed, attempts: 0, run: 0, since, trace, reply, _admitted }

@@ -64,7 +64,16 @@ impl Gate {
 fn is_deletion(effect: &Effect) -> bool {
     match effect {
         Effect::Write(writes) => {
-            let stored = writes.iter().filter(|write| write.value.is_some());
+            // Cancelling a job schedules the next of its queue, and pausing only changes a flag.
+            let cancels =
+                writes.iter().any(|write| write.row.table == Table::Job && write.value.is_none());
+            let is_bookkeeping = |table| {
+                table == Table::Scheduler
+                    || (cancels && matches!(table, Table::Job | Table::Due | Table::Queue))
+            };
+            let stored = writes
+                .iter()
+                .filter(|write| write.value.is_some() && !is_bookkeeping(write.row.table));
             let is_record =
                 |write: &Write| matches!(write.row.table, Table::Idempotency | Table::Expiry);
             let bytes = |write: &Write| write.value.as_ref().map_or(0, bytes::Bytes::len);

@@ -16,10 +16,12 @@ use super::job::{BucketRequest, Job, JobOutput, Unconfirmed};
 use super::job_runner::JobRunner;
 use super::pool::Lane;
 use super::proposals::{TURN_TIME_MAX, TurnProposals};
+use super::steps::Action;
 use super::stopwatch::Stopwatch;
 use super::threads;
 use super::trace::Stage;
 use super::turn_snapshot::TurnSnapshot;
+use super::wakeups::Lanes;
 use crate::encoding;
 use crate::error::{Error, Missing, Result};
 use crate::kv::{
@@ -211,6 +213,7 @@ impl Turn<'_> {
         };
         self.executor.expiries.note_command(&command);
         let Command { id, now, effect, .. } = command;
+        let lanes = Lanes::of(&effect);
         let answer_now =
             matches!(effect, Effect::Write(_)) && mutant::is(Mutant::AnswerBeforeApply);
         overlay.push(id, now, &overlay_writes(effect), delta);
@@ -219,7 +222,11 @@ impl Turn<'_> {
             return;
         }
         let (executor, queue) = (Arc::clone(self.executor), Arc::clone(self.queue));
-        let done = move |outcome| settle(&executor, queue, id, outcome);
+        let done = move |outcome| {
+            // The scheduler reads applied state only, so it must not look earlier.
+            lanes.into_iter().for_each(|lanes| executor.wakeups.note(queue.bucket, lanes));
+            settle(&executor, queue, id, outcome);
+        };
         let payload = payload.into();
         self.proposals.push(Proposal { payload, done: Box::new(done) });
         if answer_now {
@@ -263,10 +270,18 @@ fn overlay_writes(effect: Effect) -> Vec<Write> {
 fn script_of(job: &Job) -> Option<&ScriptCall> {
     match &job.request {
         BucketRequest::Run(call, _) => Some(call),
+        BucketRequest::Step(step) => {
+            if let Action::Fire(call, _) = &step.action {
+                Some(call)
+            } else {
+                None
+            }
+        }
         BucketRequest::Operation(..)
         | BucketRequest::ReplaceSecretKey(_)
         | BucketRequest::CreateBucket(..)
         | BucketRequest::BindHost(..)
+        | BucketRequest::ChangeJobs(_)
         | BucketRequest::Upkeep(_) => None,
     }
 }

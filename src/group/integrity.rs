@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use super::Group;
 use crate::error::{Error, Result};
-use crate::kv::store;
+use crate::kv::{jobs, store};
 use crate::raft::{CHECKPOINT, Marked};
 use crate::storage::{Pace, PacedView, State, StopOnDrop, spawn_low_priority};
 
@@ -141,6 +141,10 @@ fn find_mismatch(view: &PacedView<'_>) -> Result<String> {
         };
         if counted != (meta.counts, meta.digest) {
             return Ok(format!("the rows of bucket {} do not match their digest", id.0));
+        }
+        // The digest matches, so every node has the same rows: a new copy would not help.
+        if let Some(problem) = jobs::find_inconsistency(view, id)? {
+            tracing::error!(bucket = id.0, problem, "the jobs of a bucket are inconsistent");
         }
     }
     Ok(String::new())

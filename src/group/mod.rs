@@ -49,6 +49,7 @@ mod history;
 mod history_batches;
 mod host;
 mod integrity;
+mod jobs;
 mod leader;
 mod read;
 mod readiness;
@@ -79,6 +80,7 @@ pub use bucket_shares::BucketShares;
 pub use disk::DISK;
 pub use host::Host;
 pub use integrity::Check;
+pub use jobs::{Stepped, outcome as describe_response};
 pub use leader::Leader;
 pub use read::{Consistency, READ_INDEX, ReadIndex};
 pub use readonly::DryRun;
@@ -100,6 +102,7 @@ struct Inner {
     /// The threads that run scripts which do not write.
     readers: Arc<Readers>,
     script_stats: Arc<Stats>,
+    jobs: jobs::shared::Shared,
     /// The term in which this node leads and may serve; `None` while it may not.
     ready_term: Receiver<Option<u64>>,
     /// Reads that wait for a read index of another leader, and share it.

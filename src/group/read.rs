@@ -254,7 +254,8 @@ impl Group {
     }
 
     /// The node's time, in milliseconds since 1970.
-    pub(super) fn now_ms(&self) -> u64 {
+    #[must_use]
+    pub fn now_ms(&self) -> u64 {
         self.0.host.clock.now_ms()
     }
 }

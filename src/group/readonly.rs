@@ -14,6 +14,7 @@ use super::{Consistency, Group};
 use crate::encoding;
 use crate::error::{Error, Failure, Result};
 use crate::executor::{CallResult, Caller, prepare};
+use crate::kv::jobs::{JobId, JobInfo};
 use crate::kv::{
     Answer, App, BucketName, Credential, Grant, Record, Row, Script, ScriptMode, ScriptName, Table,
     Transaction, grant, store,
@@ -33,6 +34,8 @@ pub struct DryRun {
     pub reads: Vec<Bytes>,
     /// Keys that it would have written, in byte order, with their values; `None` where removed.
     pub writes: Vec<(Bytes, Option<Bytes>)>,
+    /// Jobs that it would have scheduled; `None` where cancelled.
+    pub jobs: Vec<(String, Option<JobInfo>)>,
     /// The lines that it logged.
     pub log: Vec<String>,
     /// The writes that it was refused.
@@ -117,8 +120,8 @@ impl Group {
         let grant = dry_run_grant(&mut txn, owner, run_as);
         let grant = grant.map_err(|error| Failure::at(revision, error))?;
         txn.trace_reads();
-        let is_private = call.request.app.is_some();
-        if is_private && !may_write(&call, &mut txn)? {
+        let is_private = call.request.app.is_some() || call.job.is_some();
+        if call.request.app.is_some() && !may_write(&call, &mut txn)? {
             txn.forbid_writes();
         }
         let sha256 = Sha256::digest(source.as_bytes()).into();
@@ -136,7 +139,8 @@ impl Group {
             Ok(answer)
         });
         let (reads, writes) = (txn.traced_reads().to_vec(), key_writes(&txn)?);
-        Ok(DryRun { revision, result, reads, writes, log, refused_writes, cost, took }
+        let jobs = job_writes(&txn, &secrets)?;
+        Ok(DryRun { revision, result, reads, writes, jobs, log, refused_writes, cost, took }
             .masked(&secrets))
     }
 }
@@ -193,4 +197,18 @@ fn key_writes(txn: &Transaction) -> Result<Vec<(Bytes, Option<Bytes>)>> {
         Ok(record.value)
     };
     keys.map(|(row, bytes)| Ok((row.name.clone(), bytes.map(value).transpose()?))).collect()
+}
+
+/// Describes the jobs that a transaction has changed. One that contains a secret loses its payloads.
+fn job_writes(txn: &Transaction, secrets: &Secrets) -> Result<Vec<(String, Option<JobInfo>)>> {
+    let describe = |(row, value): (&Row, Option<&Bytes>)| {
+        let id = JobId::parse(&String::from_utf8_lossy(&secrets.mask(&row.name)))?;
+        let info = value
+            .map(|value| encoding::decode("job", value))
+            .transpose()?
+            .map(|job| JobInfo::new(&id, job));
+        let has_secret = value.is_some_and(|value| matches!(secrets.mask(value), Cow::Owned(_)));
+        Ok((id.to_string(), if has_secret { info.map(JobInfo::brief) } else { info }))
+    };
+    txn.writes().filter(|(row, _)| row.table == Table::Job).map(describe).collect()
 }

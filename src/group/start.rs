@@ -89,6 +89,7 @@ impl Group {
             executor,
             readers,
             script_stats,
+            jobs: super::jobs::shared::Shared::new(config)?,
             ready_term,
             read_indexes: SharedQuery::default(),
             views: SharedQuery::default(),
@@ -128,6 +129,9 @@ impl Group {
         tasks.spawn(Task::StateAge, AnyNode, |group, ()| group.check_age().boxed());
         tasks.spawn(Task::Expiry, Leader, |group, sweeper| group.sweep(sweeper).boxed());
         tasks.spawn(Task::IdempotencyFilter, Leader, |group, ()| group.filter_records().boxed());
+        if self.runs_jobs() {
+            tasks.spawn(Task::Jobs, Leader, |group, ()| group.schedule_jobs().boxed());
+        }
         tasks.spawn(Task::Reclaim, AnyNode, |group, ()| group.reclaim().boxed());
         tasks.spawn(Task::Disk, AnyNode, |group, ()| group.watch_disk().boxed());
         tasks.spawn(Task::VoterDisks, AnyNodeAndElection, |group, rounds| {

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::jobs::{DeclaredJob, Endpoint, EndpointConfig};
+use super::limits::DECLARED_MAX;
 use super::record::ScriptMode;
 use crate::error::{Error, Result};
 
@@ -34,6 +36,12 @@ pub struct AppConfig {
     /// The scripts that are public at `/BUCKET/scripts/NAME`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub callable: BTreeMap<String, Callable>,
+    /// Repeating jobs, by name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub jobs: BTreeMap<String, DeclaredJob>,
+    /// The places to which scripts may send, by name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub endpoints: BTreeMap<String, EndpointConfig>,
 }
 
 /// The mode of a public script.
@@ -77,7 +85,11 @@ impl AppConfig {
         has_file: impl Fn(&str) -> bool,
     ) -> Result<()> {
         let invalid = |text: String| Err(Error::invalid(format!("app.toml: {text}")));
-        let scripts = self.main.iter().map(|name| ("main", name));
+        let scripts = self
+            .main
+            .iter()
+            .map(|name| ("main", name))
+            .chain(self.jobs.values().map(|job| ("script", &job.script)));
         for (field, name) in scripts.chain(self.callable.keys().map(|name| ("callable", name))) {
             if !has_script(name) {
                 return invalid(format!(
@@ -116,7 +128,36 @@ impl AppConfig {
                 return invalid(format!("{entry:?} in `{field}` is not {wanted}"));
             }
         }
-        Ok(())
+        self.check_jobs()
+    }
+
+    fn check_jobs(&self) -> Result<()> {
+        let about = |table: &str, name: &str, error: Error| {
+            Error::invalid(format!("app.toml: `{table}.{}`: {error}", name.escape_debug()))
+        };
+        if self.jobs.len().max(self.endpoints.len()) > DECLARED_MAX {
+            return Err(Error::invalid(format!(
+                "app.toml: an app is limited to {DECLARED_MAX} jobs and as many endpoints"
+            )));
+        }
+        for (name, job) in &self.jobs {
+            job.check(name).map_err(|error| about("jobs", name, error))?;
+            if self.main.as_ref() == Some(&job.script) || self.callable.contains_key(&job.script) {
+                return Err(about(
+                    "jobs",
+                    name,
+                    Error::invalid(
+                        "its script cannot be `main` or [callable]: share code through a module",
+                    ),
+                ));
+            }
+        }
+        let check = |(name, endpoint): (&String, &EndpointConfig)| {
+            Endpoint::from(endpoint.clone())
+                .check(name)
+                .map_err(|error| about("endpoints", name, error))
+        };
+        self.endpoints.iter().try_for_each(check)
     }
 }
 

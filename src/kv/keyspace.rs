@@ -52,7 +52,7 @@ pub enum Table {
     /// Name of a read-only script to nothing. A node looks here to know that it need not send a call to the
     /// leader.
     Readonly = 10,
-    /// Two rows: the `App` that requests read, and its `Manifest`. Since cluster version 3, like the rest.
+    /// The `App` that requests read, its `Manifest`, its declared jobs and its endpoints. Since cluster version 3, like the rest.
     App = 11,
     /// Path to `File`: the static files of the app.
     File = 12,
@@ -62,6 +62,14 @@ pub enum Table {
     Secret = 14,
     /// In the directory: host name to bucket number.
     Host = 15,
+    /// ID to `Job`.
+    Job = 16,
+    /// Endpoint (empty for scripts), `00`, time and ID of a job's next step, to nothing.
+    Due = 17,
+    /// Queue and `00` to its length; with a position after that, to the ID of a job.
+    Queue = 18,
+    /// One row with an empty name: the `Scheduler`.
+    Scheduler = 19,
 }
 
 impl Table {
@@ -82,6 +90,10 @@ impl Table {
             13 => Table::Private,
             14 => Table::Secret,
             15 => Table::Host,
+            16 => Table::Job,
+            17 => Table::Due,
+            18 => Table::Queue,
+            19 => Table::Scheduler,
             other => return Err(Error::corrupt("row key", format!("table {other}"))),
         })
     }
@@ -259,7 +271,9 @@ pub fn is_in_table(key: &[u8], table: Table) -> bool {
 /// Returns true for rows that are rarely read twice. In a cache they would only evict others.
 #[must_use]
 pub fn is_read_once(key: &[u8]) -> bool {
-    is_in_table(key, Table::Expiry) || is_in_table(key, Table::Idempotency)
+    is_in_table(key, Table::Expiry)
+        || is_in_table(key, Table::Due)
+        || is_in_table(key, Table::Idempotency)
 }
 
 /// The key of a bucket's meta row.

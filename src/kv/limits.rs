@@ -66,3 +66,16 @@ pub const SECRETS_MAX: usize = 1000;
 pub const SECRET_BYTES_MAX: usize = 16 << 10;
 /// Maximum bound hosts of a cluster.
 pub const HOSTS_MAX: usize = 10_000;
+
+/// Maximum jobs of a bucket, and maximum bytes of them.
+pub const JOBS_MAX: u64 = 200_000;
+/// See [`JOBS_MAX`].
+pub const JOBS_BYTES_MAX: u64 = 256 << 20;
+/// Maximum bytes of a job's arguments, of its request, and of the body of its response.
+pub const JOB_PAYLOAD_BYTES_MAX: usize = 64 << 10;
+/// Maximum length of a job's ID, of a queue's name and of a send's idempotency key, in bytes.
+pub const JOB_NAME_BYTES_MAX: usize = 255;
+/// Maximum endpoints of an app, and maximum jobs that it declares.
+pub const DECLARED_MAX: usize = 100;
+/// Maximum open requests of a bucket, and so of an endpoint.
+pub const BUCKET_SENDS_MAX: u32 = 32;

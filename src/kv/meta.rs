@@ -36,7 +36,7 @@ pub struct BucketMeta {
 pub struct Counts {
     /// Keys, including expired ones that are not deleted yet.
     pub keys: u64,
-    /// Bytes of the keys and their rows, and of the app and the secrets.
+    /// Bytes of the keys and their rows, and of the app, the secrets and the jobs.
     pub bytes: u64,
     /// Rows that have an expiry time.
     pub expiring: u64,
@@ -77,7 +77,7 @@ impl Counts {
             Table::Idempotency => {
                 (&mut self.idempotency_records, Some(&mut self.idempotency_bytes))
             }
-            Table::App | Table::File | Table::Secret => {
+            Table::App | Table::File | Table::Secret | Table::Job => {
                 self.bytes = op(self.bytes, bytes);
                 return;
             }
@@ -86,7 +86,10 @@ impl Counts {
             | Table::Node
             | Table::Readonly
             | Table::Private
-            | Table::Host => return,
+            | Table::Host
+            | Table::Due
+            | Table::Queue
+            | Table::Scheduler => return,
         };
         *count = op(*count, 1);
         if let Some(sum) = sum {

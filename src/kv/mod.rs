@@ -142,6 +142,7 @@ pub mod batch;
 pub mod expiry;
 pub mod file;
 pub mod hosts;
+pub mod jobs;
 pub mod operation;
 pub mod push;
 pub mod script_versions;

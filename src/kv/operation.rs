@@ -10,6 +10,7 @@ use super::answer::Answer;
 use super::app;
 use super::authority::grant;
 use super::batch::{self, BatchOperation};
+use super::jobs;
 use super::name::{Key, ScriptName};
 use super::number::Number;
 use super::permission::{Grant, Permission};
@@ -87,6 +88,8 @@ pub enum Operation {
     Push(Box<Push>),
     /// Sets a secret, or deletes it.
     SetSecret(SecretName, Option<Bytes>),
+    /// Changes a job, or pauses or resumes all.
+    ChangeJobs(Box<jobs::Change>),
     /// Creates a token.
     MintToken(TokenRequest),
     /// Revokes a token.
@@ -192,6 +195,7 @@ impl Operation {
             }
             Operation::Push(push) => push.run(txn),
             Operation::SetSecret(name, value) => secrets::set(txn, name, value.clone()),
+            Operation::ChangeJobs(change) => change.run(txn, seed),
             Operation::MintToken(request) => Ok(Answer::text(token::mint(txn, request, seed, 0)?)),
             Operation::RevokeToken { id } => {
                 token::revoke(txn, id)?;
@@ -225,6 +229,7 @@ impl Operation {
             | Operation::DeleteScript { .. }
             | Operation::Push(_)
             | Operation::SetSecret(..)
+            | Operation::ChangeJobs(_)
             | Operation::MintToken(_)
             | Operation::RevokeToken { .. }
             | Operation::ChangePolicy(_)

@@ -12,6 +12,7 @@ use super::answer::Answer;
 use super::app::{self, App};
 use super::app_config::AppConfig;
 use super::file::{File, FilePath};
+use super::jobs::{self, Endpoint};
 use super::keyspace::{Row, Table};
 use super::limits::{FILES_BYTES_MAX, FILES_MAX, TRANSACTION_BYTES_MAX};
 use super::name::ScriptName;
@@ -43,6 +44,8 @@ pub struct Push {
     pub message: String,
     /// The version that the app must have; 0 if there must be none.
     pub replaces: Option<u64>,
+    /// The ID of this cluster, in which the app's jobs may run.
+    pub cluster: String,
 }
 
 /// The stored index of an app.
@@ -117,7 +120,10 @@ pub fn describe(txn: &mut Transaction) -> Result<Option<AppInfo>> {
         }
     }
     let main = main.map(|name| name.to_string());
-    let config = AppConfig { main, fallback, immutable, get_writes, origins, callable };
+    let (jobs, endpoints) = (jobs::declared(txn)?, Endpoint::all(txn)?);
+    let endpoints = endpoints.into_iter().map(|(name, endpoint)| (name, endpoint.into())).collect();
+    let config =
+        AppConfig { main, fallback, immutable, get_writes, origins, callable, jobs, endpoints };
     Ok(Some(AppInfo { version, time, message, config, scripts, files }))
 }
 
@@ -136,6 +142,11 @@ impl Push {
         let (mut app, new) = (self.app(old_version)?, self.manifest(&old, txn.now())?);
         self.write_scripts(txn, &old)?;
         self.write_files(txn, &old, &new)?;
+        if old_app.as_ref().is_some_and(|old| old.main != app.main) {
+            // The former `main` may be the script of a job now.
+            txn.put_row(App::row(), None)?;
+        }
+        jobs::declare(txn, &self.config.jobs, &self.config.endpoints, &self.cluster)?;
         if txn.writes().next().is_some()
             || old_app.as_ref() != Some(&app)
             || old.scripts != new.scripts

@@ -123,6 +123,7 @@ pub struct Transaction {
     /// a write needs the row that it replaces.
     recent: VecDeque<(Row, Option<Bytes>)>,
     now: u64,
+    clock: u64,
     saw_pending_expiry: bool,
     readonly: bool,
     /// The policy, after it was first read.
@@ -135,8 +136,9 @@ impl Transaction {
     /// Begins a transaction at time `now`. The overlay must have been trimmed to this view.
     #[must_use]
     pub fn new(view: SharedView, bucket: BucketId, overlay: Overlay, now: u64) -> Self {
-        let now = now.max(overlay.now());
+        let (clock, now) = (now, now.max(overlay.now()));
         Transaction {
+            clock,
             view,
             bucket,
             overlay,
@@ -266,6 +268,12 @@ impl Transaction {
     #[must_use]
     pub fn now(&self) -> u64 {
         self.now
+    }
+
+    /// The node's clock when the transaction began. After a clock was set back, it is behind [`Transaction::now`].
+    #[must_use]
+    pub fn clock(&self) -> u64 {
+        self.clock
     }
 
     /// The bucket's revision after this transaction is applied.

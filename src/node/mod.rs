@@ -38,6 +38,7 @@ use tokio::task::JoinHandle;
 pub use crate::clock::{Skew, random_bucket_name};
 use crate::error::{Error, Failure, Result};
 use crate::group::{Group, Host, Leader};
+pub use crate::group::{Stepped, describe_response};
 use crate::kv::{BucketName, Credential, grant};
 use crate::peer::{ForwardTarget, HELLO, NodeId, check_recent};
 pub use crate::storage::open_files_max;

@@ -11,6 +11,7 @@ use super::password::{PasswordInput, PasswordResult};
 use super::refused_writes::RefusedWrites;
 use super::secrets::Secrets;
 use crate::error::Result;
+use crate::kv::jobs::Response;
 use crate::kv::{Answer, BucketId, Grant, Script, ScriptName, Transaction};
 
 /// The HTTP request that called the script: `kvdb.req`.
@@ -79,6 +80,21 @@ impl std::fmt::Debug for Entropy {
     }
 }
 
+/// The job that a script runs for: `kvdb.job`.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct JobContext {
+    /// Its ID.
+    pub id: String,
+    /// Its arguments, as JSON.
+    pub args: Option<String>,
+    /// The scheduled time.
+    pub due: u64,
+    /// The number of this attempt, from 1.
+    pub attempt: u32,
+    /// Set for the reply to a send.
+    pub response: Option<Response>,
+}
+
 /// A call of a script, as the caller made it. The script itself is read in the transaction of the call.
 #[derive(Clone, Debug)]
 pub struct ScriptCall {
@@ -92,6 +108,8 @@ pub struct ScriptCall {
     pub entropy: Entropy,
     /// The password hashes that earlier runs asked for; `None` if the call cannot run again.
     pub passwords: Option<Vec<PasswordResult>>,
+    /// Set for a job.
+    pub job: Option<Arc<JobContext>>,
 }
 
 impl ScriptCall {
@@ -99,7 +117,7 @@ impl ScriptCall {
     #[must_use]
     pub fn new(name: ScriptName, vars: BTreeMap<String, Bytes>, request: HttpRequest) -> Self {
         let (vars, request) = (Arc::new(vars), Arc::new(request));
-        ScriptCall { name, vars, request, entropy: Entropy::default(), passwords: None }
+        ScriptCall { name, vars, request, entropy: Entropy::default(), passwords: None, job: None }
     }
 }
 

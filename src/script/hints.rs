@@ -21,7 +21,7 @@ const ELSEWHERE: [(&str, &str); 8] = [
     ("redis", "kvdb"),
 ];
 /// Fields of `kvdb` that differ from call to call, and so are not in the table itself.
-const OF_CALLS: [&str; 3] = ["req", "status", "var"];
+const OF_CALLS: [&str; 4] = ["job", "req", "status", "var"];
 /// Words that look like calls if a parenthesis follows.
 const KEYWORDS: [&str; 13] = [
     "and", "do", "else", "elseif", "function", "if", "in", "not", "or", "return", "then", "until",

@@ -11,7 +11,7 @@ use super::answer::AnswerBuilder;
 use super::arguments;
 use super::budget::{Budget, OrMessage};
 use super::cache::Cache;
-use super::call::{HttpRequest, PreparedCall};
+use super::call::{HttpRequest, JobContext, PreparedCall};
 use super::limits::Limits;
 use super::log::Log;
 use super::modules::Modules;
@@ -48,6 +48,7 @@ pub(super) struct Session {
     pub(super) request: Arc<HttpRequest>,
     pub(super) passwords: Option<Vec<PasswordResult>>,
     pub(super) secrets: Secrets,
+    pub(super) job: Option<Arc<JobContext>>,
     /// Holds `kvdb.var` and `kvdb.req` once the script has read one of them. Must be empty before the next call.
     pub(super) fields: Option<Table>,
 }
@@ -78,6 +79,7 @@ impl Host {
             request: Arc::clone(&call.call.request),
             passwords: call.call.passwords.clone(),
             secrets: Secrets::default(),
+            job: call.call.job.clone(),
             fields: None,
         });
     }
@@ -154,6 +156,13 @@ impl Session {
     pub(super) fn key(&self, bytes: Bytes, permission: Permission) -> Result<Key> {
         // A key that is too long is the script's to handle.
         let key = Key::parse(bytes).map_err(|error| Error::invalid(error.to_string()))?;
+        self.check_writable(permission)?;
+        self.scope.check(permission, key.bytes())?;
+        Ok(key)
+    }
+
+    /// Fails if the permission is one to write, and the call is read-only.
+    pub(super) fn check_writable(&self, permission: Permission) -> Result<()> {
         if writes(permission) {
             self.txn.check_writable().map_err(|error| match self.request.app {
                 Some(_) => Error::Forbidden(format!(
@@ -163,8 +172,7 @@ impl Session {
                 None => error,
             })?;
         }
-        self.scope.check(permission, key.bytes())?;
-        Ok(key)
+        Ok(())
     }
 }
 

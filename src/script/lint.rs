@@ -18,6 +18,12 @@ pub const DEFINITIONS: &str = include_str!("kvdb.d.luau");
 
 /// The fields that are made for each call, and so cannot be listed.
 pub(super) const COMPUTED: &[&str] = &[
+    "kvdb.job",
+    "kvdb.job.args",
+    "kvdb.job.attempt",
+    "kvdb.job.due",
+    "kvdb.job.id",
+    "kvdb.job.response",
     "kvdb.req",
     "kvdb.req.base",
     "kvdb.req.body",

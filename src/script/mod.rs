@@ -78,7 +78,9 @@ mod tests;
 mod value;
 mod vm;
 
-pub use call::{AppRequest, Entropy, Handoff, HttpRequest, PreparedCall, Report, ScriptCall};
+pub use call::{
+    AppRequest, Entropy, Handoff, HttpRequest, JobContext, PreparedCall, Report, ScriptCall,
+};
 pub use compile::check;
 pub use limits::{Cost, Limits, Watchdog};
 pub use lint::{DEFINITIONS, Finding, Linter};

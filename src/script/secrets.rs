@@ -12,7 +12,8 @@ const MASK: &[u8] = b"[secret]";
 pub struct Secrets(Vec<Bytes>);
 
 impl Secrets {
-    pub(super) fn add(&mut self, value: &Bytes) {
+    /// Adds a value to mask.
+    pub fn add(&mut self, value: &Bytes) {
         if !self.0.contains(value) {
             self.0.insert(self.0.partition_point(|other| other.len() > value.len()), value.clone());
         }

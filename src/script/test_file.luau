@@ -7,6 +7,7 @@ local PURE = { "base64", "compare", "equal", "hex", "hmac", "html", "json", "key
 local DEPTH_MAX = 100
 -- Values up to this length are shown in the message, longer ones as a diff.
 local SHORT = 40
+local MOCK_OPTIONS = { "status", "headers", "json", "body" }
 
 type Options = { [string]: any }
 
@@ -246,8 +247,53 @@ function methods.now(): number
 	return node.now()
 end
 
-function methods.advance(_: Options, duration: string | number)
-	node.advance(tostring(duration))
+-- By endpoint: the response or its function, and the requests so far.
+local mocks: { [string]: { response: any, requests: { Options } } } = {}
+
+function methods.mock(_: Options, endpoint: string, response: any): { Options }
+	if not (api("GET", "/-/buckets/{bucket}/app").json.config.endpoints or {})[expect(endpoint, "string", "an endpoint")] then
+		fail(`app.toml has no endpoint {show(endpoint, "")}`)
+	elseif type(response) ~= "function" then
+		options_of("mock", response, MOCK_OPTIONS)
+	end
+	local requests = if mocks[endpoint] then mocks[endpoint].requests else {}
+	mocks[endpoint] = { response = response or {}, requests = requests }
+	return requests
+end
+
+local function decode_form(text: string): Options
+	local fields = {}
+	for name, value in string.gmatch(text, "([^&=]+)=([^&]*)") do
+		fields[url.decode(name)] = url.decode(value)
+	end
+	return fields
+end
+
+-- Records a request, and returns the response of its mock.
+local function respond(request: Options): Options
+	local mock = mocks[request.endpoint] or fail(`a job sends to "{request.endpoint}": call t:mock("{request.endpoint}") first`)
+	local media, path, query = request.headers["content-type"] or "", string.match(request.path, "^([^?]*)%??(.*)$")
+	request.endpoint, request.path, request.query, request.time = nil, path, decode_form(query), node.now()
+	request.json = if string.find(media, "json", 1, true) then json.decode(request.body) else nil
+	request.form = if string.find(media, "urlencoded", 1, true) then decode_form(request.body) else nil
+	request.headers["idempotency-key"], request.headers["webhook-id"] = request.idempotency_key, request.idempotency_key
+	table.insert(mock.requests, request)
+	local given = if type(mock.response) == "function" then mock.response(request) else mock.response
+	local options = options_of("mock", given, MOCK_OPTIONS)
+	local headers, body = content(options)
+	return { status = expect(options.status or 200, "number", "`status`"), headers = headers, body = body }
+end
+
+function methods.advance(_: Options, duration: (string | number)?)
+	node.advance(tostring(duration or 0))
+	local request = node.proceed(nil)
+	while request do
+		request = node.proceed(respond(request))
+	end
+end
+
+function methods.jobs(): { Options }
+	return api("GET", "/-/buckets/{bucket}/jobs/?format=json").json
 end
 
 function methods.eq(_: Options, ...: any)
@@ -290,7 +336,7 @@ local function test(name: string, body: (Options) -> ())
 end
 
 local function run(load_file: () -> ())
-	names, bodies = {}, {}
+	names, bodies, mocks = {}, {}, {}
 	load_file()
 	local index = node.select(names)
 	names = nil

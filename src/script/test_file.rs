@@ -20,6 +20,7 @@ use super::vm::Vm;
 use super::{compile, value};
 use crate::encoding;
 use crate::error::{Error, Result};
+use crate::kv::jobs::{Response, Send};
 use crate::kv::memory::MemoryStore;
 use crate::kv::{
     BucketId, Grant, Overlay, Row, Script, ScriptMode, ScriptName, Store, Transaction,
@@ -64,8 +65,10 @@ pub trait TestHost {
     fn send(&self, request: TestRequest) -> std::result::Result<TestResponse, String>;
     /// The time, in Unix milliseconds.
     fn now(&self) -> u64;
-    /// Advances the time by seconds, or by a duration such as `1h`.
+    /// Begins to advance the time by seconds, or by a duration such as `1h`.
     fn advance(&self, duration: &str) -> std::result::Result<(), String>;
+    /// Settles the last send, and goes on to the next one or to the end of that time.
+    fn proceed(&self, response: Option<Response>) -> std::result::Result<Option<Send>, String>;
     /// Receives the values of a failed `t:eq` that are too long for its message.
     fn mismatch(&self, expected: String, actual: String);
 }
@@ -171,6 +174,11 @@ fn install(
         Ok(())
     };
     node.raw_set("mismatch", function(lua, host, mismatch)?)?;
+    let own = Rc::clone(tests);
+    node.raw_set(
+        "proceed",
+        function(lua, host, move |_, lua, response| proceed(&*own, lua, response))?,
+    )?;
     let harness =
         compile::load_bytecode(lua, LIBRARY, &compile::compile(include_str!("test_file.luau"))?)?;
     let (test, run, replaced): (Function, Function, Table) = harness.call(node)?;
@@ -193,4 +201,32 @@ fn send(tests: &dyn TestHost, lua: &Lua, request: &Table) -> mlua::Result<(u16, 
     let headers =
         lua.create_sequence_from(response.headers.into_iter().map(|(name, value)| [name, value]))?;
     Ok((response.status, headers, lua.create_string(&response.body)?))
+}
+
+fn proceed(
+    tests: &dyn TestHost,
+    lua: &Lua,
+    response: Option<Table>,
+) -> mlua::Result<Option<Table>> {
+    let read = |response: Table| {
+        let headers = response.raw_get::<Table>("headers")?.pairs().collect::<mlua::Result<_>>()?;
+        let body = value::bytes(&response.raw_get("body")?);
+        mlua::Result::Ok(Response {
+            status: response.raw_get("status")?,
+            headers,
+            body,
+            ..Response::default()
+        })
+    };
+    let next = tests.proceed(response.map(read).transpose()?).map_err(|why| raise(lua, &why))?;
+    let Some(Send { endpoint, request, key, .. }) = next else { return Ok(None) };
+    let sent = lua.create_table_from([
+        ("endpoint", endpoint),
+        ("method", request.method),
+        ("path", request.path),
+        ("idempotency_key", key),
+    ])?;
+    sent.raw_set("headers", request.headers)?;
+    sent.raw_set("body", lua.create_string(&request.body)?)?;
+    Ok(Some(sent))
 }

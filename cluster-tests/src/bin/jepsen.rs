@@ -165,7 +165,10 @@ fn wrong(mistake: &str) -> ExitCode {
 
 fn list() -> ExitCode {
     campaign::print_line("workloads:");
-    workload::NAMES.iter().for_each(|name| campaign::print_line(&format!("  {name}")));
+    workload::NAMES
+        .iter()
+        .chain([&campaign::JOBS])
+        .for_each(|name| campaign::print_line(&format!("  {name}")));
     campaign::print_line("faults:");
     for kind in nemesis::kinds() {
         campaign::print_line(&format!("  {:24} {}", kind.name, kind.about));
@@ -247,19 +250,24 @@ async fn mutants(
 
 impl RunArgs {
     fn settings(&self) -> Result<Settings, String> {
-        let all: Vec<String> = workload::NAMES.iter().map(|name| (*name).to_owned()).collect();
+        let all: Vec<String> = workload::NAMES
+            .iter()
+            .chain([&campaign::JOBS])
+            .map(|name| (*name).to_owned())
+            .collect();
         let unknown = self.workloads.iter().find(|name| !all.contains(name));
         if let Some(name) = unknown {
             return Err(format!("no workload `{name}`; there are {}", all.join(", ")));
         }
         let mut workloads = if self.workloads.is_empty() { all } else { self.workloads.clone() };
         if matches!(self.knobs, Knobs::Mixed) {
-            if self.workloads.iter().any(|name| name == "app") {
+            let needs_apps = |name: &String| name == "app" || name == campaign::JOBS;
+            if self.workloads.iter().any(needs_apps) {
                 return Err(
-                    "the workload `app` needs a cluster version that no release has".to_owned()
+                    "`app` and `jobs` need a cluster version that no release has".to_owned()
                 );
             }
-            workloads.retain(|name| name != "app");
+            workloads.retain(|name| !needs_apps(name));
         }
         let kinds = nemesis::named(&self.faults)?;
         let time = Duration::from_secs(self.minutes * 60);

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use super::jobs::{self, JOBS, Jobs};
 use super::plan::{Plan, plant_mutant};
 use super::schedule::{Round, Schedule};
 use super::{Knobs, members};
@@ -39,6 +40,7 @@ const READ: Duration = Duration::from_secs(60);
 struct LiveHistory {
     testbed: Testbed,
     clients: Clients,
+    jobs: Option<Jobs>,
     began: Instant,
     faults: Vec<FaultRecord>,
 }
@@ -57,7 +59,7 @@ pub async fn run(plan: &Plan, isolation: &Isolation, scratch: &Path) -> Run {
         Err(trouble) => run.troubles.push(format!("the cluster did not start: {trouble}")),
     }
     run.took = micros(began.elapsed());
-    run.verdicts = check::judge(&run.operations, &run.dumps, &run.faults);
+    run.verdicts.extend(check::judge(&run.operations, &run.dumps, &run.faults));
     run.verdicts.extend(coverage(plan, &run));
     run.verdicts.extend(lost_buckets(plan, &run));
     if is_clean(&run) {
@@ -142,7 +144,10 @@ fn coverage(plan: &Plan, run: &Run) -> Vec<Verdict> {
 fn lost_buckets(plan: &Plan, run: &Run) -> Vec<Verdict> {
     let lost = run.dumps.iter().flat_map(|dump| {
         let has = |name: &String| dump.buckets.iter().any(|(bucket, _)| bucket == name);
-        plan.workloads.iter().filter(move |name| !has(name)).map(|name| (dump.node, name))
+        plan.workloads
+            .iter()
+            .filter(move |name| *name != JOBS && !has(name))
+            .map(|name| (dump.node, name))
     });
     lost.map(|(node, name)| Verdict {
         checker: "durability".to_owned(),
@@ -172,16 +177,25 @@ impl LiveHistory {
             })
             .collect();
         let binaries = plan.knobs.binaries()?;
-        let launch = Launch { flags: plan.flags.clone(), binaries, ..Launch::of(plan.nodes) };
+        let workloads: Vec<_> =
+            plan.workloads.iter().filter(|name| *name != JOBS).cloned().collect();
+        let (has_jobs, mut flags) = (workloads.len() < plan.workloads.len(), plan.flags.clone());
+        flags.extend(jobs::flags(isolation).into_iter().filter(|_| has_jobs));
+        let launch = Launch { flags, binaries, ..Launch::of(plan.nodes) };
         let mut cluster = Cluster::launch_at(&launch, PathBuf::from(dir), places?);
         cluster.try_ready(START).await?;
         let first = cluster.leader().await;
-        for name in &plan.workloads {
+        for name in &workloads {
             workload::setup(&cluster, name, first).await?;
         }
+        let jobs = if has_jobs {
+            Some(Jobs::start(&cluster, first, isolation, plan.time).await?)
+        } else {
+            None
+        };
         let began = Instant::now();
         let clients = workload::Plan {
-            workloads: plan.workloads.clone(),
+            workloads,
             clients: plan.clients,
             rate: plan.rate,
             seed: plan.seed,
@@ -190,7 +204,7 @@ impl LiveHistory {
         let clients = Clients::start(&clients, nodes(&cluster), began);
         let rng = fastrand::Rng::with_seed(plan.seed ^ 0xfa17);
         let testbed = Testbed { cluster, lab, rng, last_id: plan.nodes, troubles: Vec::new() };
-        Ok(LiveHistory { testbed, clients, began, faults: Vec::new() })
+        Ok(LiveHistory { testbed, clients, jobs, began, faults: Vec::new() })
     }
 
     /// Runs the rounds of the schedule until the time is over.
@@ -227,13 +241,18 @@ impl LiveHistory {
         if kinds.iter().any(|kind| nemesis::needs_quorum(kind)) {
             members::reconcile(&mut self.testbed).await;
         }
-        self.clients.set_nodes(nodes(&self.testbed.cluster));
+        self.set_nodes();
         if kinds.iter().any(|kind| kind.alone) {
             // The next fault may damage another node: this one must be healthy first.
             if let Err(why) = try_heal(&mut self.testbed.cluster).await {
                 self.testbed.troubles.push(format!("not healed after a fault alone: {why}"));
             }
         }
+    }
+
+    fn set_nodes(&self) {
+        self.clients.set_nodes(nodes(&self.testbed.cluster));
+        self.jobs.iter().for_each(|jobs| jobs.set_nodes(&self.testbed.cluster));
     }
 
     async fn install(&mut self, kind: &Kind, mut fault: Box<dyn Fault>) -> (usize, Box<dyn Fault>) {
@@ -248,7 +267,7 @@ impl LiveHistory {
             confirmed,
             undo_failed: None,
         });
-        self.clients.set_nodes(nodes(&self.testbed.cluster));
+        self.set_nodes();
         (self.faults.len() - 1, fault)
     }
 
@@ -275,7 +294,7 @@ fn restart_ended_nodes(Testbed { cluster, troubles, .. }: &mut Testbed) {
 
 /// Heals, stops the clients, reads every node, and fills the record.
 async fn finish(live: LiveHistory, run: &mut Run) {
-    let LiveHistory { mut testbed, clients, faults, .. } = live;
+    let LiveHistory { mut testbed, clients, jobs, faults, .. } = live;
     restart_ended_nodes(&mut testbed);
     members::reconcile(&mut testbed).await;
     if let Err(why) = try_heal(&mut testbed.cluster).await {
@@ -283,6 +302,9 @@ async fn finish(live: LiveHistory, run: &mut Run) {
         drop_dead_nodes(&mut testbed);
     }
     run.operations = clients.stop().await;
+    if let Some(jobs) = jobs {
+        run.verdicts.push(jobs.finish(&testbed.cluster).await);
+    }
     run.faults = faults;
     run.troubles = workload::unexpected(&run.operations);
     // This also waits until nothing is applied any more: the dumps rely on that.

@@ -6,6 +6,7 @@
 //! report of its history, which is judged all the same.
 
 mod history;
+mod jobs;
 mod members;
 mod mutants;
 mod plan;
@@ -16,6 +17,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 pub use history::run;
+pub use jobs::JOBS;
 pub use mutants::{MutantResult, hunt, is_known};
 pub use plan::Plan;
 pub use trial::{Trial, TrialResult, try_faults};

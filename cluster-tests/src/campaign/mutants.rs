@@ -56,6 +56,8 @@ const MUTANTS: &[MutantRow] = &[
     ("min-revision-ignored", "stale", "partition-minority kill-one", "stale"),
     ("age-zero", "stale", "partition-minority partition-leader", "stale"),
     ("push-in-two-entries", "app", "", "certificate answers"),
+    ("new-key-per-attempt", "jobs", "kill-leader", "jobs"),
+    ("queue-skips-head", "jobs", "kill-leader", "jobs"),
     ("lying-fsync", "set append list", "power-all", "set durability append serializable certificate start"),
 ];
 
@@ -199,7 +201,10 @@ mod tests {
     fn what_is_hunted_with_exists() {
         for (mutant, workloads, faults, checkers) in MUTANTS {
             for name in workloads.split(' ') {
-                assert!(workload::NAMES.contains(&name), "{mutant}: {name}");
+                assert!(
+                    workload::NAMES.contains(&name) || name == crate::campaign::JOBS,
+                    "{mutant}: {name}"
+                );
             }
             let names: Vec<String> = faults.split_whitespace().map(str::to_owned).collect();
             assert!(names.is_empty() || nemesis::named(&names).is_ok(), "{mutant}: {faults}");

@@ -2,8 +2,9 @@
 //!
 //! A seed draws a set-up and a sequence of [`Step`]s. One client records each write that the cluster acknowledges
 //! (`record.rs`). After each step, everything that KVdb claims about its backup is compared with that record
-//! (`oracle.rs`). Apart from pushes, the campaign uses only what 0.2 has too, so it can be pointed at that release.
+//! (`oracle.rs`). Apart from pushes and jobs, the campaign uses only what 0.2 has too, so it can be pointed at that release.
 
+mod jobs;
 mod oracle;
 mod plan;
 mod record;

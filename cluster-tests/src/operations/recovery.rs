@@ -150,6 +150,10 @@ impl World {
         Invariant::ExactRestore
             .check(found == expected, || format!("it has write {found}, not {expected}"))?;
         self.record.fork(found);
+        if let Some(pending) = self.pending_jobs.clone() {
+            let id = format!("due-{}", self.serial());
+            super::jobs::resume(&self.cluster, &pending, &id).await?;
+        }
         self.write(3).await
     }
 

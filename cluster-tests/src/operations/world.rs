@@ -46,6 +46,8 @@ pub(super) struct World {
     serial: u64,
     /// False for 0.2.
     has_apps: bool,
+    /// The list of the jobs that every restore must have.
+    pub(super) pending_jobs: Option<String>,
     journal: File,
 }
 
@@ -82,6 +84,8 @@ impl World {
         inspector.ready().await;
         cluster.create_bucket(1, BUCKET, &format!("secret_key={SECRET_KEY}")).await;
         cluster.create_bucket(1, "probe", "").await;
+        let has_apps = cluster.cli(1, &["push", "--help"]).success;
+        let pending_jobs = if has_apps { Some(super::jobs::create(&cluster).await) } else { None };
         // 0.2 reports an age before it has a backup, which would hide its other faults.
         wait::until("the first backup", TIMEOUT, async || {
             let has_base =
@@ -97,7 +101,8 @@ impl World {
             record: Record::default(),
             restores: 0,
             serial: 10,
-            has_apps: cluster.cli(1, &["push", "--help"]).success,
+            has_apps,
+            pending_jobs,
             cluster,
             launch,
             inspector,

@@ -24,7 +24,8 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("encoding", &["error"]),
     ("kv", &["encoding", "error", "mutant", "version"]),
     ("clock", &["kv"]),
-    ("config", &["kv", "error", "tls"]),
+    ("outbound", &["kv", "error", "mutant", "tls"]),
+    ("config", &["kv", "error", "tls", "outbound"]),
     ("script", &["kv", "encoding", "error", "mutant"]),
     ("storage", &["mutant", "kv", "encoding", "error", "version"]),
     ("peer", &["encoding", "error", "metrics", "tls", "version"]),
@@ -36,7 +37,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
         "group",
         &[
             "executor", "raft", "peer", "script", "storage", "clock", "api", "kv", "config",
-            "encoding", "error", "mutant", "backup",
+            "encoding", "error", "mutant", "backup", "outbound", "metrics",
         ],
     ),
     (
@@ -88,7 +89,7 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("clap", &["src/cli/", "src/config/"]),
     ("axum", &["src/http/", "src/peer/", "src/raft/", "src/node/"]),
     ("object_store", &["src/backup/store/s3.rs"]),
-    ("reqwest", &["src/client/", "src/peer/", "src/raft/replication/"]),
+    ("reqwest", &["src/client/", "src/outbound/", "src/peer/", "src/raft/replication/"]),
     ("rustls", &["src/tls/"]),
     ("tokio_rustls", &["src/tls/"]),
     ("rcgen", &["src/tls/"]),

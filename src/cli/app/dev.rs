@@ -56,6 +56,9 @@ pub(crate) struct Dev {
     /// Delete the data of earlier runs first.
     #[arg(long)]
     reset: bool,
+    /// Addresses to which jobs may send, as for `kvdb start`: `127.0.0.1`, `public`, or networks. Default: none.
+    #[arg(long, value_name = "CIDR,CIDR,…")]
+    outbound_allow: Option<String>,
 }
 
 /// The app on the node.
@@ -105,7 +108,14 @@ impl Dev {
 
     async fn serve(&self, state: &Path, key: &str, raft: &Handle) -> Result<()> {
         let (mut stop, mut watcher) = (Stop::listen()?, Watcher::start(&self.dir)?);
-        let options = Options { listen: Some(self.listen.clone()), ..Options::default() };
+        let outbound_allow = self
+            .outbound_allow
+            .as_deref()
+            .map(str::parse)
+            .transpose()
+            .map_err(|error| Failure::Usage(format!("--outbound-allow: {error}")))?;
+        let options =
+            Options { listen: Some(self.listen.clone()), outbound_allow, ..Options::default() };
         let node =
             Embedded::start(&state.join("data"), options, Environment::default(), raft).await?;
         let client = node.client.with_key(key);
@@ -132,6 +142,11 @@ impl Dev {
         };
         session.update().await?;
         session.pushed.skipped.iter().for_each(|remark| note(remark));
+        if self.outbound_allow.is_none() && !session.pushed.config.endpoints.is_empty() {
+            note(
+                "warning: the app has endpoints, but nothing is sent without --outbound-allow, such as `public` or `127.0.0.1`",
+            );
+        }
         let port = node.address.rsplit(':').next().unwrap_or_default();
         let key_file =
             init::quoted(&shown(&std::path::absolute(state.join("key")).unwrap_or_default()));
@@ -228,7 +243,11 @@ impl Session<'_> {
                 LogKind::Error => Problem::of_script(&entry.message, &entry.traceback, |name| {
                     self.pushed.scripts.get(name)
                 })
-                .with_note(&format!("request {}", entry.request))
+                .with_note(&if entry.job.is_empty() {
+                    format!("request {}", entry.request)
+                } else {
+                    format!("job {}", entry.job)
+                })
                 .print(Level::ERROR),
             }
         }

@@ -2,16 +2,27 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
+use futures::future::try_join_all;
 
 use super::upload::Upload;
 use crate::api::app::{AppInfo, AppPush};
+use crate::api::jobs::{JobInfo, PutJob, SchedulerChange};
+use crate::cli::calls::until_answered;
+use crate::cli::console::note;
 use crate::cli::failure::Failure;
 use crate::client::Client;
 use crate::kv::AppConfig;
 
+/// Jobs that are created at once.
+const GROUP_JOBS: usize = 32;
+
 pub(crate) struct ImportedApp<'a> {
     info: AppInfo,
     upload: Upload<'a>,
+    client: &'a Client,
+    bucket: &'a str,
+    /// Jobs that are not created yet; `None` until the bucket is paused.
+    jobs: Option<Vec<JobInfo>>,
 }
 
 impl<'a> ImportedApp<'a> {
@@ -19,7 +30,13 @@ impl<'a> ImportedApp<'a> {
         // Without `main`, no request runs on a part of the keys.
         let config = AppConfig { callable: info.config.callable.clone(), ..AppConfig::default() };
         let interim = AppPush { config, files: Default::default(), ..AppPush::from(&info) };
-        ImportedApp { info, upload: Upload::new(client, bucket, None, interim) }
+        ImportedApp {
+            info,
+            upload: Upload::new(client, bucket, None, interim),
+            client,
+            bucket,
+            jobs: None,
+        }
     }
 
     pub(crate) fn is_private(&self, script: &str) -> bool {
@@ -35,7 +52,43 @@ impl<'a> ImportedApp<'a> {
             .await
     }
 
-    pub(crate) async fn finish(self) -> Result<(), Failure> {
+    pub(crate) async fn add_job(&mut self, job: JobInfo) -> Result<(), Failure> {
+        // The jobs of a group arrive in any order.
+        let conflicts =
+            |other: &JobInfo| job.job.queue.is_some() && other.job.queue == job.job.queue;
+        if self
+            .jobs
+            .as_ref()
+            .is_none_or(|jobs| jobs.len() >= GROUP_JOBS || jobs.iter().any(conflicts))
+        {
+            self.flush_jobs().await?;
+        }
+        self.jobs.get_or_insert_default().push(job);
+        Ok(())
+    }
+
+    /// The first call pauses the bucket: its jobs may have run in the original.
+    async fn flush_jobs(&mut self) -> Result<(), Failure> {
+        let ImportedApp { client, bucket, .. } = *self;
+        let Some(jobs) = self.jobs.replace(Vec::new()) else {
+            let pause = SchedulerChange { paused: true, copy: true, overdue: None };
+            return until_answered(async || client.change_scheduler(bucket, &pause).await).await;
+        };
+        let put = async |job: JobInfo| {
+            let (id, job) = (job.id.clone(), PutJob::Exported(job));
+            until_answered(async || client.put_job(bucket, &id, &job).await).await
+        };
+        try_join_all(jobs.into_iter().map(put)).await.map(drop)
+    }
+
+    pub(crate) async fn finish(mut self) -> Result<(), Failure> {
+        let AppConfig { jobs, endpoints, .. } = &self.info.config;
+        if self.jobs.is_some() || !jobs.is_empty() || !endpoints.is_empty() {
+            self.flush_jobs().await?;
+            note(
+                "warning: the jobs of a copy are paused: once the original has stopped, run `kvdb job resume`",
+            );
+        }
         self.upload.finish(&AppPush::from(&self.info)).await.map(drop)
     }
 }

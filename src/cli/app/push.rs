@@ -13,6 +13,7 @@ use super::upload::Upload;
 use crate::api::app::{AppInfo, AppPush, MESSAGE_BYTES_MAX};
 use crate::cli::console::{StatusLine, confirm, note, print_lines};
 use crate::cli::failure::Failure;
+use crate::cli::jobs::note_standstill;
 use crate::cli::key::bucket_name;
 use crate::client::Client;
 use crate::kv::Callable;
@@ -35,7 +36,7 @@ pub(crate) struct Push {
     /// Print the changes as a diff, and push nothing.
     #[arg(long)]
     diff: bool,
-    /// Confirm a risky push: one that fails `kvdb check`, removes a script, `main` or all files, changes a mode, or goes to
+    /// Confirm a risky push: one that fails `kvdb check`, removes a script, an endpoint, `main` or all files, changes a mode, or goes to
     /// an open bucket.
     #[arg(long)]
     yes: bool,
@@ -94,6 +95,7 @@ impl Push {
         let message = self.message.clone().or_else(|| commit(&self.dir)).unwrap_or_default();
         let version = upload.finish(&AppPush { message, ..describe(&folder, sent) }).await?;
         drop(progress);
+        note_standstill(client, &self.bucket).await;
         print_lines(format!("version {version} is at {url}\n").as_bytes())
     }
 
@@ -185,6 +187,15 @@ impl Push {
                 "every file of the deployed app is removed: is this the right folder?".to_owned(),
             );
         }
+        let removed = stored
+            .config
+            .endpoints
+            .keys()
+            .filter(|name| !folder.config.endpoints.contains_key(*name));
+        risks
+            .extend(removed.map(|name| {
+                format!("endpoint `{name}` is removed, so its pending jobs will fail")
+            }));
         let scripts = client.scripts(&self.bucket).await?;
         let single = scripts
             .iter()

@@ -88,9 +88,8 @@ fn revision(text: &str) -> std::result::Result<Revision, String> {
 
 /// Reads a time with its zone. Without one, it could be hours off.
 fn moment(text: &str) -> std::result::Result<u64, String> {
-    let time = chrono::DateTime::parse_from_rfc3339(text)
-        .ok()
-        .and_then(|time| time.timestamp_millis().try_into().ok());
+    let time =
+        text.parse::<jiff::Timestamp>().ok().and_then(|time| time.as_millisecond().try_into().ok());
     time.ok_or_else(|| {
         "write an RFC 3339 time with its zone: 2026-12-22T09:00:00Z or 2026-12-22T10:00:00+01:00"
             .to_owned()
@@ -172,7 +171,7 @@ impl Restore {
         printed?;
         note(&format!(
             "start it with the options of your first node, but with `--data {} --node-id {}`, and the other nodes on empty \
-             directories with --voter. Keys and tokens that were revoked since work again",
+             directories with --voter. Keys and tokens that were revoked since work again. Jobs are paused until `kvdb job resume --all`",
             data.display(),
             self.node_id
         ));

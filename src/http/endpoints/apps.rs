@@ -1,4 +1,4 @@
-//! The endpoints that manage apps, secrets and hosts, and help their authors.
+//! The endpoints that manage apps, their secrets, jobs and hosts, and help their authors.
 
 use futures::FutureExt;
 use http::Method;
@@ -10,10 +10,11 @@ use crate::api::ErrorCode::{BucketNotFound, PreconditionFailed};
 use crate::api::app::{
     AppInfo, AppPush, BindHost, DryRunRequest, HostInfo, PUSH_BYTES_MAX, Pushed,
 };
+use crate::api::jobs::{JobInfo, PutJob, SchedulerChange, SchedulerInfo};
 use crate::api::logs::LogEntry;
 use crate::api::parameters::*;
 use crate::api::{DryRun, paths, schema};
-use crate::http::handlers::{dry_request, hosts, logs, push, secrets};
+use crate::http::handlers::{dry_request, hosts, jobs, logs, push, secrets};
 use crate::http::request::body::BodyLimit;
 use crate::kv::limits::SECRET_BYTES_MAX;
 
@@ -34,6 +35,20 @@ const WRITE: Endpoint = Endpoint {
 const SECRET: Endpoint =
     Endpoint { path: "/-/buckets/{bucket}/secrets/{secret}", metric: "secret", ..WRITE };
 const LOGS: Endpoint = Endpoint { path: "/-/buckets/{bucket}/logs", metric: "logs", ..READ };
+const JOB: Endpoint = Endpoint {
+    path: "/-/buckets/{bucket}/jobs/{job}",
+    metric: "job",
+    handler: |server, head, body| jobs::change(server, head, body).boxed(),
+    ..WRITE
+};
+const SCHEDULER: Endpoint = Endpoint {
+    path: "/-/buckets/{bucket}/scheduler",
+    parameters: &[],
+    needs: Needs::OwnerOrAdmin,
+    ..JOB
+};
+/// Room for arguments and a request or response, each escaped in JSON.
+const JOB_BYTES_MAX: usize = 1 << 20;
 const HOST: Endpoint = Endpoint {
     path: "/-/hosts/{host}",
     parameters: &[],
@@ -129,6 +144,65 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         metric: "dry_run",
         handler: |server, head, body| dry_request::run(server, head, body).boxed(),
         ..READ
+    },
+    // Before the path of a job, which would match too.
+    Endpoint {
+        id: "listJobs",
+        summary: "List the jobs by ID, without their payloads",
+        path: "/-/buckets/{bucket}/jobs/",
+        parameters: &[JOB_STATE, JOB_PREFIX, JOB_LIMIT, CURSOR, FORMAT],
+        returns: &[TEXT, json::<Vec<JobInfo>>("Jobs"), LINES],
+        headers: &["X-Kvdb-Cursor", "X-Kvdb-Truncated"],
+        metric: "job",
+        handler: |server, head, _| jobs::list(server, head).boxed(),
+        ..READ
+    },
+    Endpoint {
+        id: "getJob",
+        summary: "Get a job with its progress",
+        path: JOB.path,
+        returns: &[json::<JobInfo>("Job")],
+        metric: "job",
+        handler: |server, head, _| jobs::read(server, head).boxed(),
+        ..READ
+    },
+    Endpoint {
+        id: "putJob",
+        summary: "Create or replace a job",
+        body: &[json::<PutJob>("PutJob")],
+        limit: BodyLimit::fixed("a job", JOB_BYTES_MAX),
+        audit: Some("put a job"),
+        ..JOB
+    },
+    Endpoint {
+        id: "runJob",
+        summary: "Run a job now, or retry a failed one",
+        method: Method::POST,
+        audit: Some("run a job"),
+        ..JOB
+    },
+    Endpoint {
+        id: "cancelJob",
+        summary: "Cancel a job",
+        method: Method::DELETE,
+        audit: Some("cancel a job"),
+        ..JOB
+    },
+    Endpoint {
+        id: "getScheduler",
+        summary: "Count the jobs, and tell whether they are paused",
+        method: Method::GET,
+        returns: &[json::<SchedulerInfo>("Scheduler")],
+        handler: |server, head, _| jobs::status(server, head).boxed(),
+        ..SCHEDULER
+    },
+    Endpoint {
+        id: "changeScheduler",
+        summary: "Pause or resume the jobs",
+        body: &[json::<SchedulerChange>("SchedulerChange")],
+        audit: Some("pause or resume jobs"),
+        handler: |server, head, body| jobs::pause_or_resume(server, head, body).boxed(),
+        ..SCHEDULER
     },
     Endpoint {
         id: "listHosts",

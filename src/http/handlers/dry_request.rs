@@ -10,6 +10,7 @@ use super::owner::check_owner;
 use super::script_call::script_call;
 use super::scripts::with_compiler;
 use crate::api::app::DryRunRequest;
+use crate::api::jobs::DryRunJob;
 use crate::api::paths;
 use crate::error::{Error, Result};
 use crate::http::app::call;
@@ -20,7 +21,7 @@ use crate::http::request::text::without_bom;
 use crate::http::response::Outcome;
 use crate::http::server::state::ServerState;
 use crate::kv::ScriptName;
-use crate::script::{self, ScriptCall};
+use crate::script::{self, HttpRequest, JobContext, ScriptCall};
 
 /// Runs the source on this node, on a linearizable view.
 pub(crate) async fn run(
@@ -34,6 +35,7 @@ pub(crate) async fn run(
     let name = ScriptName::parse(request.name.as_deref().unwrap_or(NAME))?;
     let (mut tried, body) = (parse_head(head, &request, &name)?, parse_body(server, &request)?);
     let call = match &request.path {
+        _ if request.job.is_some() => job_call(server, &request, &name)?,
         None => script_call(&tried, &name, body)?,
         Some(_) if request.caller.is_some() => {
             return Err(Error::invalid(
@@ -50,6 +52,29 @@ pub(crate) async fn run(
     let source = request.source;
     let source = with_compiler(move || script::check(&name, &source).map(|()| source)).await?;
     dry_run::execute(server, head, call, source, request.caller.as_deref()).await
+}
+
+/// The call that a job would make.
+fn job_call(
+    server: &ServerState,
+    request: &DryRunRequest,
+    name: &ScriptName,
+) -> Result<ScriptCall> {
+    if request.path.is_some() || request.caller.is_some() {
+        return Err(Error::invalid("`job` cannot be used with `path` or `as`"));
+    }
+    let DryRunJob { args, response } = request.job.clone().unwrap_or_default();
+    let (args, response) =
+        (args.map(|args| args.to_string()), response.map(|response| response.build()).transpose()?);
+    let job = JobContext {
+        id: NAME.to_owned(),
+        args,
+        due: server.node.group().now_ms(),
+        attempt: 1,
+        response,
+    };
+    let call = ScriptCall::new(name.clone(), Default::default(), HttpRequest::default());
+    Ok(ScriptCall { job: Some(job.into()), ..call })
 }
 
 /// The head of the request that the script sees.

@@ -9,6 +9,7 @@ use serde_json::value::{RawValue, to_raw_value};
 use super::owner::check_owner;
 use super::script_call::script_call;
 use super::scripts::compile;
+use crate::api::jobs::JobWrite;
 use crate::api::{self, Applied, DryRunCost, ErrorCode, Headers, KeyValue, text_fields};
 use crate::group::DryRun;
 use crate::http::request::body::RequestBody;
@@ -74,6 +75,8 @@ fn report(ran: &DryRun) -> api::DryRun<'_> {
         key.len() + value.as_ref().map_or(0, Bytes::len).min(TEXT_BYTES_MAX)
     });
     let logs = first_items(&ran.log, String::len);
+    let jobs =
+        first_items(&ran.jobs, |(id, info)| id.len() + to_json(info).map_or(0, |json| json.len()));
     let (status, headers, body, error) = match &ran.result {
         Ok(answer) => (answer.status, &answer.headers[..], &answer.body[..], None),
         Err(error) => {
@@ -92,10 +95,15 @@ fn report(ran: &DryRun) -> api::DryRun<'_> {
             || writes.len() < ran.writes.len()
             || writes.iter().any(|(_, value)| is_value_cut(value))
             || logs.len() < ran.log.len()
+            || jobs.len() < ran.jobs.len()
             || (ran.refused_writes.first.len() as u64) < ran.refused_writes.count,
         error: error.map(|error| String::from_utf8_lossy(beginning(error.as_bytes())).into_owned()),
         reads: reads.iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect(),
         writes: writes.iter().map(describe_write).collect(),
+        jobs: jobs
+            .iter()
+            .map(|(id, info)| JobWrite { id: id.clone(), job: info.clone().map(|info| info.job) })
+            .collect(),
         logs: logs.to_vec(),
         refused_writes: ran.refused_writes.first.clone(),
         cost: DryRunCost { fuel: ran.cost.fuel, micros, memory: ran.cost.memory_bytes as u64 },
@@ -158,6 +166,7 @@ mod tests {
         let text = |text: &'static str| Bytes::from_static(text.as_bytes());
         let ran = DryRun {
             revision: 7,
+            jobs: Vec::new(),
             result,
             reads: vec![text("a"), Bytes::from_static(b"\xff")],
             writes: vec![(text("b"), Some(text("9007199254740993"))), (text("c"), None)],
@@ -196,6 +205,7 @@ mod tests {
         let value = controls(1 << 20);
         let ran = DryRun {
             revision: 7,
+            jobs: Vec::new(),
             result: Ok(Answer { body: controls(8 << 20), ..Answer::text("") }),
             reads: (0..50_000).map(key).collect(),
             writes: (0..50_000).map(|i| (key(i), Some(value.clone()))).collect(),

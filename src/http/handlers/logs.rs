@@ -126,6 +126,7 @@ fn own_page(server: &ServerState, head: &RequestHead, bucket: BucketId, cursor: 
         kind: LogKind::Gap,
         script: String::new(),
         request: String::new(),
+        job: String::new(),
         message: format!("{} entries were dropped before they were read", kept.dropped),
         traceback: Vec::new(),
     });
@@ -138,22 +139,19 @@ fn own_page(server: &ServerState, head: &RequestHead, bucket: BucketId, cursor: 
     Page { entries: gap.into_iter().chain(entries).collect(), cursor, is_partial: false }
 }
 
-fn describe(node: u64, Logged { time, script, request, kind, message }: Logged) -> LogEntry {
+fn describe(
+    node: u64,
+    Logged { time, script, request, is_job, kind, message }: Logged,
+) -> LogEntry {
     let (kind, traceback) = match kind {
         executor::LogKind::Line => (LogKind::Log, None),
         executor::LogKind::Slow => (LogKind::Slow, None),
         executor::LogKind::Failure(traceback) => (LogKind::Error, traceback),
     };
+    let (request, job) =
+        if is_job { (String::new(), one_line(&request)) } else { (request, String::new()) };
     let traceback = traceback.unwrap_or_default().lines().map(one_line).collect();
-    LogEntry {
-        time,
-        node,
-        kind,
-        script: script.to_string(),
-        request,
-        message: one_line(&message),
-        traceback,
-    }
+    LogEntry { time, node, kind, script, request, job, message: one_line(&message), traceback }
 }
 
 /// The request for another node's own entries.

@@ -10,6 +10,7 @@ pub(super) mod dry_run;
 pub(super) mod health;
 pub(super) mod hosts;
 pub(super) mod index;
+pub(super) mod jobs;
 pub(super) mod keys;
 pub(super) mod list;
 pub(super) mod logs;

@@ -41,8 +41,8 @@ pub(crate) async fn push(
     // Compiling is expensive, so not everybody may cause it.
     check_owner(server, head).await?;
     let body = body.read().await?;
-    let text = body.clone();
-    let push = with_compiler(move || parse(&text, replaces)).await?;
+    let (text, cluster) = (body.clone(), server.node.group().cluster_id().to_owned());
+    let push = with_compiler(move || parse(&text, replaces, cluster)).await?;
     if mutant::is(Mutant::PushInTwoEntries)
         && let Some((name, Content { data: Some(source), .. })) = push.scripts.last_key_value()
     {
@@ -67,7 +67,7 @@ fn parse_condition(head: &RequestHead) -> Result<Option<u64>> {
     }
 }
 
-fn parse(body: &[u8], replaces: Option<u64>) -> Result<Push> {
+fn parse(body: &[u8], replaces: Option<u64>, cluster: String) -> Result<Push> {
     let sent: AppPush = serde_json::from_slice(without_bom(body))
         .map_err(|e| Error::invalid(format!("the push is not valid: {e}")))?;
     if sent.message.len() > MESSAGE_BYTES_MAX {
@@ -93,7 +93,7 @@ fn parse(body: &[u8], replaces: Option<u64>) -> Result<Push> {
             ));
         }
     }
-    Ok(Push { config: sent.config, scripts, files, message: sent.message, replaces })
+    Ok(Push { config: sent.config, scripts, files, message: sent.message, replaces, cluster })
 }
 
 fn about(kind: &str, name: &str, error: &Error) -> Error {

@@ -8,6 +8,8 @@ use crate::http::endpoints::model::Endpoint;
 use crate::http::request::names::Others;
 
 const OWNER: (&str, &str) = ("authorization", "Bearer s");
+const JOB: &str = r#"{"script":"p","at":1800000000000}"#;
+const PAUSE: &str = r#"{"paused":true}"#;
 /// Names that are no query parameter of KVdb, but state an intent.
 const INTENTS: [&str; 9] = [
     "cas",
@@ -74,8 +76,10 @@ impl Fixture {
         self.version = edge.send("PUT /b/scripts/s?readonly", &[OWNER], source).await.body;
         edge.send("GET /b/scripts/s", &[OWNER], "").await;
         self.token = edge.send("POST /b/tokens/", &[OWNER, FORM], "permissions=read").await.body;
-        let app = r#"{"scripts":{},"files":{"f":{"base64":"eA=="}}}"#;
+        let app = r#"{"scripts":{"p":{"source":""}},"files":{"f":{"base64":"eA=="}}}"#;
         edge.send("PUT /-/buckets/b/app", &[OWNER], app).await;
+        edge.send("PUT /-/buckets/b/scheduler", &[OWNER], PAUSE).await;
+        edge.send("PUT /-/buckets/b/jobs/j", &[OWNER], JOB).await;
         edge.send("PUT /-/buckets/b/secrets/S", &[OWNER], "v").await;
         edge.send("DELETE /-/hosts/h.test", &[OWNER], "").await;
         edge.send("PUT /-/hosts/h.test", &[OWNER], r#"{"bucket":"b"}"#).await;
@@ -87,6 +91,8 @@ impl Fixture {
         let policy = self.edge.send("GET /b?policy", &[OWNER], "").await;
         // The first and last lines have the time.
         let lines = export.body.lines().filter(|line| !line.starts_with("{\"e"));
+        // A job that is run gets the time too.
+        let lines = lines.map(|line| line.split("\"next\"").next().unwrap());
         policy.body
             + &self.edge.send("GET /-/hosts", &[OWNER], "").await.body
             + &lines.collect::<String>()
@@ -104,6 +110,7 @@ impl Fixture {
             ("{node}", "9"),
             ("{file}", "f"),
             ("{secret}", "S"),
+            ("{job}", "j"),
             ("{host}", "h.test"),
         ];
         let path = names
@@ -116,6 +123,8 @@ impl Fixture {
             "pushApp" => (String::new(), r#"{"scripts":{},"files":{}}"#),
             "tryRequest" => (String::new(), r#"{"source":"return"}"#),
             "setSecret" => (String::new(), "w"),
+            "putJob" => (String::new(), JOB),
+            "changeScheduler" => (String::new(), PAUSE),
             "bindHost" => (String::new(), r#"{"bucket":"b"}"#),
             "putScript" => (String::new(), "return 1"),
             "tryScript" => ("dry_run".to_owned(), "kvdb.print(kvdb.json.encode(kvdb.var))"),

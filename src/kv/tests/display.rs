@@ -27,9 +27,15 @@ pub(super) fn show_name(row: &Row) -> String {
         },
         Table::Token => format!("token:{name}"),
         Table::Readonly => format!("readonly:{name}"),
-        Table::App | Table::File | Table::Private | Table::Secret | Table::Host => {
-            format!("{:?}:{name}", row.table).to_lowercase()
-        }
+        Table::App
+        | Table::File
+        | Table::Private
+        | Table::Secret
+        | Table::Host
+        | Table::Job
+        | Table::Due
+        | Table::Queue
+        | Table::Scheduler => format!("{:?}:{name}", row.table).to_lowercase(),
         Table::Idempotency => format!("recorded:{name}"),
         Table::ScriptVersion => match row.name.rsplit_once_zero() {
             Some((script, version)) => format!("version:{}:{version}", script.escape_ascii()),
@@ -83,7 +89,11 @@ pub(super) fn show_row(row: &Row, value: &Bytes) -> Result<String> {
         | Table::File
         | Table::Private
         | Table::Secret
-        | Table::Host => {
+        | Table::Host
+        | Table::Job
+        | Table::Due
+        | Table::Queue
+        | Table::Scheduler => {
             format!("{name}\n")
         }
     })

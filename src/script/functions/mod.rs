@@ -12,6 +12,7 @@ mod answer;
 mod app;
 mod cookies;
 mod encoding;
+mod jobs;
 mod json;
 mod key_parts;
 mod keys;
@@ -54,13 +55,14 @@ pub(super) fn kvdb(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     app::register(lua, host, &kvdb, &array_mt)?;
     kvdb.raw_set("cookie", function(lua, host, cookies::set)?)?;
     password::register(lua, host, &kvdb)?;
+    jobs::register(lua, host, &kvdb, &array_mt)?;
     let req_mt = request::metatable(lua, host, &json)?;
     kvdb.raw_set("json", json)?;
     encoding::register(lua, host, &kvdb)?;
     answer::register(lua, host, &kvdb, &info_mt)?;
     log::register(lua, host, &kvdb, &info_mt)?;
     let read = function(lua, host, move |host, lua, (fields, name): (Table, Value)| {
-        field(host, lua, &fields, &name, &req_mt)
+        field(host, lua, &fields, &name, (&req_mt, &array_mt))
     })?;
     let fields = lua.create_table()?;
     fields.set_metatable(Some(lua.create_table_from([("__index", read)])?))?;
@@ -78,7 +80,7 @@ fn field(
     lua: &Lua,
     fields: &Table,
     name: &Value,
-    req_mt: &Table,
+    (req_mt, array_mt): (&Table, &Table),
 ) -> mlua::Result<Value> {
     let Value::String(name) = name else { return Ok(Value::Nil) };
     let mut session = host.session()?;
@@ -86,6 +88,10 @@ fn field(
         b"status" => return Ok(answer::read_status(&session)),
         b"var" => request::vars(&session, lua)?,
         b"req" => request::request(&session, lua, req_mt)?,
+        b"job" => match &session.job {
+            Some(job) => jobs::context(host, lua, array_mt, job)?,
+            None => return Ok(Value::Nil),
+        },
         _ => return Ok(Value::Nil),
     };
     without_memory_limit(lua, 0, || fields.raw_set(name, &table))?;

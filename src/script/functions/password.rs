@@ -65,7 +65,7 @@ fn result_of(host: &Host, lua: &Lua, input: PasswordInput) -> mlua::Result<Optio
         return Err(raise(
             lua,
             "`kvdb.password` needs a single call that may write, such as a POST: no GET of an app, read-only script, \
-             batch or dry run",
+             batch, job or dry run",
         ));
     };
     if let Some(hash) = input.find(results) {

@@ -94,3 +94,8 @@ kvdb.serve({ ["POST /:first/*rest"] = function(p) keep(p, p.rest) end, ["GET /" 
 
 kvdb.cookie("c", ("c"):rep(n) .. i) keep(kvdb.req.cookies, kvdb.secret("S"), kvdb.password.verify("p", nil))
 keep(pcall(function() kvdb.watch("k") end))
+
+local text = ("j"):rep(n) .. i
+keep(pcall(function() return kvdb.schedule("s", { text }, { id = "j", queue = text }) end))
+keep(pcall(function() return kvdb.send("e", { json = { text }, query = { q = text } }) end))
+keep(pcall(function() return kvdb.cancel("j") end))

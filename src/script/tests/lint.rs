@@ -73,6 +73,12 @@ fn the_definitions_have_the_names_and_functions_of_the_live_api() {
         app: Some(AppRequest::default()),
         ..HttpRequest::default()
     };
+    let response = Some(crate::kv::jobs::Response::default());
+    world.job = Some(Arc::new(crate::script::JobContext {
+        args: Some("1".to_owned()),
+        response,
+        ..Default::default()
+    }));
     for (name, is_function) in declared {
         let kind = world.run(&format!("kvdb.print(type({name}))")).result.unwrap().body;
         assert!(kind != "nil" && (kind == "function") == is_function, "{name} is {kind:?}");

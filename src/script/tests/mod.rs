@@ -55,6 +55,7 @@ struct World {
     readonly: bool,
     is_private: bool,
     passwords: Vec<PasswordResult>,
+    job: Option<Arc<super::JobContext>>,
     millis: u64,
 }
 
@@ -128,6 +129,7 @@ impl World {
             readonly: false,
             is_private: false,
             passwords: Vec::new(),
+            job: None,
         }
     }
 
@@ -160,6 +162,7 @@ impl World {
                 request: Arc::new(self.request.clone()),
                 entropy: Entropy(Sha256::digest(self.seed.to_be_bytes()).into()),
                 passwords: Some(self.passwords.clone()),
+                job: self.job.clone(),
             },
             script: Arc::new(script(source)),
             grant: self.grant.clone(),

@@ -21,7 +21,7 @@ async fn a_dry_run_sees_the_request_as_the_app_would_and_keeps_nothing() {
     assert!(output.stderr.contains("it would set item to a b"), "{output:?}");
     shop.fails(&format!("{tried} --path /page"), "GET is read-only");
     shop.ok(&format!("{tried} --path /open/page"));
-    shop.fails(&format!("{tried} --path items"), "begins with a slash");
+    shop.fails(&format!("{tried} --path items"), "must begin with a slash");
     shop.write("plain.luau", "kvdb.print(kvdb.req.method, ' ', kvdb.req.json.n, ' ', kvdb.var.a, ' ', kvdb.set('k', '\\27'))");
     assert_eq!(
         shop.ok("script try shop plain.luau a=1 --body body.json --as r").stdout,

@@ -5,6 +5,7 @@ mod dev;
 mod dry_run;
 mod examples;
 mod folder;
+mod jobs;
 mod live;
 mod load;
 mod logins;
@@ -12,6 +13,7 @@ mod logs;
 mod project;
 mod push;
 mod runner;
+mod sends;
 mod serve;
 
 use std::fs;
@@ -22,6 +24,7 @@ use cluster_tests::cluster::{CliOutput, Cluster};
 use cluster_tests::http::{Call, Reply};
 use cluster_tests::launch::Launch;
 use cluster_tests::scenario::Scenario;
+use cluster_tests::wait::{holds, until};
 use serde_json::{Value, json};
 
 const HOST: &str = "shop.test";
@@ -78,6 +81,53 @@ impl Shop {
         let app =
             json!({"config": {"main": "api"}, "scripts": {"api": {"source": source}}, "files": {}});
         self.push(&app).expect(200).await;
+    }
+
+    /// Pushes private scripts, and a `main` with a POST route for each path.
+    async fn push_jobs(
+        &self,
+        mut config: Value,
+        scripts: &[(&str, &str)],
+        routes: &[(&str, &str)],
+    ) {
+        let routes: String = routes
+            .iter()
+            .map(|(path, body)| format!("['POST /{path}'] = function() {body} end,\n"))
+            .collect();
+        let main = format!("kvdb.serve({{{routes}}})");
+        let scripts: Value = scripts
+            .iter()
+            .copied()
+            .chain([("api", &*main)])
+            .map(|(name, source)| (name, json!({"source": source})))
+            .collect();
+        config["main"] = json!("api");
+        self.push(&json!({"config": config, "scripts": scripts, "files": {}})).expect(200).await;
+    }
+
+    async fn post(&self, route: &str) -> Reply {
+        self.request(&format!("POST /~shop/{route}")).must(TIMEOUT).await
+    }
+
+    /// Waits until a path has a text in its response, and returns that.
+    async fn shows(&self, path: &str, text: &str) -> String {
+        until(&format!("{text} at {path}"), TIMEOUT, async || {
+            let reply = self
+                .request(&format!("GET {path}"))
+                .bearer("s")
+                .send()
+                .await
+                .map_err(|failure| failure.reason)?;
+            holds(reply.status == 200 && reply.text().contains(text), || reply.to_string())
+                .map(|()| reply.text())
+        })
+        .await
+    }
+
+    /// Waits until so many jobs are left, and returns all keys.
+    async fn keys_at(&self, jobs: usize) -> String {
+        self.shows("/-/buckets/shop/scheduler", &format!("\"jobs\":{jobs},")).await;
+        self.shows("/shop/?values", "").await.trim_end().replace('\n', " ")
     }
 
     async fn revision(&self) -> u64 {

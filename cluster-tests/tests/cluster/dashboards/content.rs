@@ -8,7 +8,7 @@ const DAY: f64 = 86400.0;
 const MIB: f64 = 1024.0 * 1024.0;
 
 pub(super) fn kvdb() -> Value {
-    let rows = vec![overview(), requests(), replication(), disk(), resources(), clients()];
+    let rows = vec![overview(), requests(), replication(), disk(), resources(), clients(), jobs()];
     dashboard("KVdb", "Nodes and clusters of KVdb; see docs/reference/metrics.md.", rows)
 }
 
@@ -285,4 +285,30 @@ fn clients() -> Row {
         .query("sum(rate(kvdb_http_forwards_total{@}[@]))", "forwarded"),
     ];
     Row { title: "Clients", panels }
+}
+
+fn jobs() -> Row {
+    let panels = vec![
+        Panel::lines(
+            "Jobs",
+            "short",
+            "The leader counts them. `kvdb job list BUCKET --state failed` shows errors.",
+        )
+        .query("sum(kvdb_jobs{@})", "all")
+        .query("sum(kvdb_jobs_failed{@})", "failed")
+        .query("sum(kvdb_jobs_paused{@})", "paused"),
+        Panel::lines(
+            "Attempts of jobs",
+            "ops",
+            "A failed attempt is retried until the job has none left.",
+        )
+        .query(
+            "sum by (kind, outcome) (rate(kvdb_job_attempts_total{@}[@]))",
+            "{{kind}} {{outcome}}",
+        ),
+        Panel::lines("Lag of jobs", "s", "Time since the oldest job that has not started was due.")
+            .query("max(kvdb_job_lag_seconds{@})", "lag"),
+    ];
+    let panels = panels.into_iter().map(|panel| panel.size(8, 8)).collect();
+    Row { title: "Jobs", panels }
 }

@@ -43,7 +43,8 @@ def test_log_entries_arrive_and_resume(route, http, bucket):
     assert http.put(f"/{bucket}/scripts/say?readonly", content="print(kvdb.var.word)").status_code == 200
     resume = {}
     for word in ("one", "two"):
-        with route.client() as reader, reader.stream("GET", f"/-/buckets/{bucket}/logs?follow", headers=resume) as response:
+        path = f"/-/buckets/{bucket}/logs?follow"
+        with route.client() as reader, reader.stream("GET", path, headers=resume) as response:
             assert http.get(f"/{bucket}/scripts/say", params={"word": word}).status_code == 200
             lines = response.iter_lines()
             assert f'"message":"{word}"' in next(line for line in lines if '"kind":"log"' in line)

@@ -18,11 +18,12 @@ use crate::cli::app::upload::synchronize;
 use crate::cli::failure::Failure;
 use crate::client::{Client, LogQuery};
 use crate::clock::{Clock, ClockAndRandom, ClockSource, random_name};
-use crate::config::Options;
+use crate::config::{Options, Toggle};
+use crate::kv::jobs::{Endpoint, JobId, Response, Send};
 use crate::kv::limits::TTL_SECONDS_MAX;
 use crate::kv::{BucketName, FilePath};
-use crate::node::{Environment, Node};
-use crate::script::{HashCost, TestHost, TestRequest, TestResponse};
+use crate::node::{Environment, Node, Stepped, describe_response};
+use crate::script::{HashCost, Secrets, TestHost, TestRequest, TestResponse};
 
 /// Every test starts at 2030-01-01T00:00:00Z.
 pub(super) const START_MS: u64 = 1_893_456_000_000;
@@ -31,6 +32,8 @@ const APP_HOST: &str = "app.test";
 const BODY_SHOWN_MAX: usize = 200;
 /// Maximum errors of the app that are shown with a failure.
 const CAUSES_MAX: usize = 3;
+/// Maximum steps of jobs in one `t:advance`.
+const STEPS_MAX: usize = 20_000;
 
 /// The options of a node for tests.
 pub(super) fn options() -> Options {
@@ -41,6 +44,8 @@ pub(super) fn options() -> Options {
         // Time varies with the machine's load. Fuel still ends an endless loop.
         script_time_ms: Some(60_000),
         script_slow_ms: Some(60_000),
+        // `advance` runs them, each at its time.
+        jobs: Some(Toggle::Off),
         // A sweep would draw a seed at an unforeseeable moment, so `advance` sweeps instead.
         task_intervals: Some("expiry=10y".to_owned()),
         ..Options::default()
@@ -111,6 +116,10 @@ struct State {
     pushed: Folder,
     mismatch: Option<(String, String)>,
     last_request: Option<String>,
+    /// The time to which the clock is advancing, and the steps so far.
+    advancing: (u64, usize),
+    /// The job whose mock is responding, its version and its endpoint.
+    claimed: Option<(JobId, u64, String)>,
 }
 
 impl TestNode {
@@ -151,6 +160,14 @@ impl TestNode {
                 client.bind_host(APP_HOST, None).await?;
             }
             client.bind_host(APP_HOST, Some(&bucket)).await?;
+            // A push needs them, although no request is sent.
+            for endpoint in folder.config.endpoints.values() {
+                for name in Endpoint::from(endpoint.clone()).secrets()? {
+                    client
+                        .set_secret(&bucket, &name, Some(derived_key(&name, "test").into()))
+                        .await?;
+                }
+            }
             synchronize(&client, &bucket, &pushed).await
         })?;
         clock.node.reseed(seed.as_bytes());
@@ -254,6 +271,42 @@ impl TestNode {
         })
     }
 
+    /// Settles the last send, and runs jobs until the next one or until the end of `t:advance`.
+    async fn run_jobs(&self, response: Option<Response>) -> Result<Option<Send>, Failure> {
+        let bucket = BucketName::parse(&self.bucket())?;
+        let (group, claimed) =
+            (self.app.node.group_for(&bucket), self.state.borrow_mut().claimed.take());
+        if let Some(((id, version, endpoint), response)) = claimed.zip(response) {
+            group
+                .settle_job(
+                    &bucket,
+                    id,
+                    version,
+                    describe_response(&endpoint, response, &Secrets::default()),
+                )
+                .await?;
+        }
+        let (end, steps) = self.state.borrow().advancing;
+        for step in steps + 1..=STEPS_MAX {
+            self.state.borrow_mut().advancing.1 = step;
+            match group.step_next_job(&bucket).await? {
+                Stepped::Ran => {}
+                Stepped::Idle(Some(wake)) if wake <= end => self.app.clock.set(wake),
+                Stepped::Idle(_) => {
+                    self.app.clock.set(end.max(self.now()));
+                    return Ok(group.sweep_now(&bucket).await.map(|()| None)?);
+                }
+                Stepped::Claimed(id, version, send) => {
+                    self.state.borrow_mut().claimed = Some((id, version, send.endpoint.clone()));
+                    return Ok(Some(*send));
+                }
+            }
+        }
+        Err(Failure::Other(format!(
+            "the jobs took more than {STEPS_MAX} steps: advance by less, or end the job that schedules itself"
+        )))
+    }
+
     fn client_of(&self, caller: &str) -> Result<Client, Failure> {
         Ok(match caller {
             "owner" => self.owner(),
@@ -321,10 +374,14 @@ impl TestHost for TestNode {
             .or_else(|| humantime::parse_duration(duration).ok())
             .filter(|by| by.as_secs() <= 10 * TTL_SECONDS_MAX);
         let by = by.ok_or_else(|| format!("t:advance takes seconds or a duration such as \"90m\", up to 100 years, not {duration:?}"))?;
-        self.app.clock.set(self.now() + (by.as_micros() as u64 + 500) / 1000);
-        let bucket = BucketName::parse(&self.bucket()).map_err(|error| error.to_string())?;
-        let swept = self.app.runtime.block_on(self.app.node.group_for(&bucket).sweep_now(&bucket));
-        swept.map_err(|error| error.to_string())
+        let state = &mut *self.state.borrow_mut();
+        (state.advancing, state.claimed) =
+            ((self.now() + (by.as_micros() as u64 + 500) / 1000, 0), None);
+        Ok(())
+    }
+
+    fn proceed(&self, response: Option<Response>) -> Result<Option<Send>, String> {
+        self.app.runtime.block_on(self.run_jobs(response)).map_err(|failure| failure.to_string())
     }
 
     fn mismatch(&self, expected: String, actual: String) {

@@ -1,0 +1,102 @@
+//! The targets, stated a second time.
+
+use std::collections::BTreeSet;
+
+use super::*;
+
+#[test]
+fn every_target_has_its_row() {
+    let targets: Vec<_> =
+        ROWS.iter().map(|row| (row.name, row.direction.sign(), row.target)).collect();
+    let expected = [
+        ("transfer-etcd", '≥', 12.0),
+        ("transfer-valkey", '≥', 1.4),
+        ("transfer-tarantool", '-', 0.0),
+        ("put-grpc", '≥', 3.5),
+        ("put-gateway", '≥', 5.0),
+        ("get-leader", '≥', 5.0),
+        ("get-spread", '≥', 5.0),
+        ("hot-counter", '≥', 0.9),
+        ("tls", '≥', 0.85),
+        ("get-nginx", '≥', 0.85),
+        ("app-transfer", '≥', 0.8),
+        ("app-file", '≥', 0.8),
+        ("login-flood", '≤', 1.5),
+        ("put-released", '≥', 1.0),
+        ("transfer-released", '≥', 1.0),
+        ("get-released", '≥', 1.0),
+        ("put-stream", '≥', 2.5),
+        ("transfer-stream", '≥', 2.5),
+        ("stream-valkey", '≥', 1.0),
+        ("stream-skewed", '≥', 1.0),
+        ("put-256-clients", '-', 0.0),
+        ("put-1024-clients", '-', 0.0),
+        ("put-16-bytes", '-', 0.0),
+        ("put-4-kib", '-', 0.0),
+        ("put-64-kib", '-', 0.0),
+        ("ycsb-a", '-', 0.0),
+        ("ycsb-b", '-', 0.0),
+        ("ycsb-c", '-', 0.0),
+        ("ycsb-d", '-', 0.0),
+        ("ycsb-e", '-', 0.0),
+        ("ycsb-f", '-', 0.0),
+        ("put-p50", '≤', 0.7),
+        ("put-p99", '≤', 0.5),
+        ("mixed-p99", '≤', 1.0),
+        ("slow-script", '≤', 1.5),
+        ("watch-1000", '≥', 0.9),
+        ("watch-10000", '≥', 0.9),
+        ("watch-fanout", '≤', 1.0),
+        ("watch-memory", '≤', 1.0),
+        ("put-spread", '≥', 0.8),
+        ("transfer-spread", '≥', 0.8),
+        ("put-idempotent", '≥', 0.7),
+        ("expiry", '≤', 1.0),
+        ("idle-buckets", '≤', 1.0),
+        ("dev-save", '≤', 1.0),
+        ("test-100", '≤', 1.0),
+        ("load-memory", '≤', 1.2),
+        ("jobs-idle", '≤', 1.0),
+        ("job-start", '≤', 1.0),
+        ("job-rate", '≥', 0.5),
+        ("send-hanging", '≤', 1.0),
+        ("outage", '≤', 0.7),
+        ("memory", '≤', 0.25),
+        ("restart", '≤', 0.25),
+        ("disk-bytes", '≤', 1.0),
+        ("five-million", '≥', 0.85),
+        ("rejoin", '≥', 0.8),
+        ("backup", '≥', 0.85),
+    ];
+    assert_eq!(targets, expected);
+}
+
+#[test]
+fn row_names_need_no_quotes_in_a_shell() {
+    let names: BTreeSet<_> = ROWS.iter().map(|row| row.name).collect();
+    assert_eq!(names.len(), ROWS.len());
+    let plain =
+        |name: &str| name.chars().all(|c| c.is_ascii_lowercase() || c == '-' || c.is_ascii_digit());
+    assert!(names.iter().all(|name| plain(name)));
+}
+
+#[test]
+fn rows_are_selected_by_name_in_table_order() {
+    let names = ["restart".to_owned(), "put-grpc".to_owned()];
+    let some = select(&names).unwrap();
+    let chosen_names: Vec<_> = some.rows.iter().map(|row| row.name).collect();
+    assert_eq!((chosen_names, some.costs), (vec!["put-grpc", "restart"], false));
+    let all = select(&[]).unwrap();
+    assert_eq!((all.rows.len(), all.costs), (ROWS.len(), true));
+    let costs = select(&[COSTS.to_owned()]).unwrap();
+    assert_eq!((costs.rows.len(), costs.costs), (0, true));
+    let refused = select(&["put".to_owned()]).err().unwrap();
+    assert!(refused.contains("put-gateway"), "{refused}");
+}
+
+#[test]
+fn failed_row_is_marked_and_explained() {
+    let failed = ROWS[0].result(Err("no etcd".to_owned()));
+    assert_eq!((failed.verdict(), failed.note.as_str()), ("failed", "failed: no etcd"));
+    assert!(failed.line().ends_with(" failed"));
+}

@@ -1,0 +1,153 @@
+//! Outbound requests, to a receiver on loopback.
+
+use cluster_tests::receiver::{Received, Receiver};
+
+use super::*;
+
+const REPLY: (&str, &str) = ("reply", "kvdb.incr(`{kvdb.job.args}:{kvdb.job.response.status}`)");
+
+/// The first part of a path is the status: always, `once` before 200, or `hang`.
+fn status(request: &Received) -> Option<u16> {
+    match request.path.split(['/', '?']).nth(1).unwrap() {
+        "hang" => None,
+        "once" => Some(if request.repeats == 0 { 503 } else { 200 }),
+        status => status.parse().ok(),
+    }
+}
+
+/// An app whose route `send` passes on its variables.
+async fn start(name: &'static str, launch: Launch, reply: (&str, &str)) -> (Shop, Receiver) {
+    let (shop, receiver) =
+        (Shop::start(name, launch).await, Receiver::start("127.0.0.1", status).await);
+    shop.request("PUT /-/buckets/shop/secrets/KEY")
+        .bearer("s")
+        .body("hunter2hunter2")
+        .expect(200)
+        .await;
+    let endpoint = json!({"url": receiver.url, "headers": {"Authorization": "Bearer ${KEY}"}, "concurrency": 32});
+    let short = json!({"url": receiver.url, "timeout": 1});
+    let send = "local v = kvdb.var for i = 1, tonumber(v.n) or 1 do
+        kvdb.send(v.to or 'a', {path = `/{v.path}`, json = {i = i}}, {id = v.id, reply = v.reply, args = v.reply and v.id, attempts = tonumber(v.attempts)})
+        end if v.fail then kvdb.respond(409) end";
+    let routes = [("send", send), ("cancel", "return {kvdb.cancel(kvdb.var.id)}")];
+    shop.push_jobs(
+        json!({"endpoints": {"a": endpoint, "b": endpoint, "short": short}}),
+        &[reply],
+        &routes,
+    )
+    .await;
+    (shop, receiver)
+}
+
+fn allowing(nodes: u64) -> Launch {
+    Launch::of(nodes).flag("--outbound-allow", "127.0.0.1")
+}
+
+async fn arrive(receiver: &Receiver, path: &str, count: usize) {
+    until(path, TIMEOUT, async || {
+        holds(receiver.requests(path).len() >= count, || format!("{:?}", receiver.requests("")))
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_is_sent_after_its_commit_and_its_reply_runs_once() {
+    let (shop, receiver) = start("sends-once", allowing(3), REPLY).await;
+    shop.request("POST /~shop/send?path=204&fail=1").expect(409).await;
+    for query in [
+        "path=201&id=paid&reply=reply",
+        "path=402&id=declined&reply=reply",
+        "path=once&id=retried&reply=reply",
+        "path=401&id=x&attempts=1",
+    ] {
+        shop.post(&format!("send?{query}")).await;
+    }
+    let job = shop.shows("/-/buckets/shop/jobs/x", "\"failed\"").await;
+    let logs = shop.ok("logs shop --job x").stdout;
+    assert!(
+        [job, logs]
+            .iter()
+            .all(|text| text.contains("status 401 Bearer") && !text.contains("hunter2"))
+    );
+    shop.ok("job run shop retried");
+    assert_eq!(shop.keys_at(1).await, "declined:402=1 paid:201=1 retried:200=1");
+    assert_eq!(shop.ok("logs shop --job declined").stdout, "", "its reply handles it");
+    let count = |path| receiver.requests(path).len();
+    assert_eq!(["/204", "/201", "/402", "/401", "/once"].map(count), [0, 1, 1, 1, 2]);
+    let (paid, retried) = (receiver.requests("/201").remove(0), receiver.requests("/once"));
+    assert_eq!(
+        [paid.header("authorization"), paid.header("content-type"), &paid.body],
+        ["Bearer hunter2hunter2", "application/json", r#"{"i":1}"#]
+    );
+    let keys = [&paid, &retried[0], &retried[1]].map(|request| request.header("idempotency-key"));
+    assert!(keys[0] != keys[1] && keys[1] == keys[2], "{keys:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_failing_reply_does_not_send_again() {
+    let reply = (
+        "reply",
+        "assert(kvdb.job.attempt > 1, 'not yet') kvdb.incr(kvdb.job.response.idempotency_key)",
+    );
+    let (shop, receiver) = start("sends-reply", allowing(1), reply).await;
+    shop.post("send?path=200&id=x&reply=reply").await;
+    let (keys, requests) = (shop.keys_at(0).await, receiver.requests(""));
+    assert_eq!((keys, requests.len()), (format!("{}=1", requests[0].header("idempotency-key")), 1));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nothing_is_sent_to_an_address_that_is_not_allowed() {
+    for (name, launch) in [
+        ("sends-off", Launch::of(1)),
+        ("sends-other", Launch::of(1).flag("--outbound-allow", "127.0.0.2")),
+    ] {
+        let (shop, receiver) = start(name, launch, REPLY).await;
+        shop.post("send?path=200&id=x").await;
+        shop.shows("/-/buckets/shop/jobs/x", "--outbound-allow").await;
+        assert_eq!(receiver.requests("").len(), 0);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_late_response_leaves_a_replaced_job_alone() {
+    let (shop, receiver) = start("sends-late", allowing(1), REPLY).await;
+    shop.post("send?path=hang&id=x").await;
+    arrive(&receiver, "/hang", 1).await;
+    assert_eq!(shop.post("cancel?id=x").await.json(), json!([false, "started"]));
+    shop.fails("job run shop x", "being sent");
+    shop.ok(r#"job put shop x {"script":"reply","delay":3600}"#);
+    receiver.release();
+    shop.shows("/metrics", "kvdb_job_attempts_total{kind=\"send\",outcome=\"ok\"} 1").await;
+    // Its steps follow that settlement.
+    shop.post("send?path=200&id=y&reply=reply").await;
+    shop.shows("/shop/y:200", "1").await;
+    assert!(shop.ok("job show shop x").stdout.contains("scheduled"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_endpoint_that_hangs_blocks_no_other() {
+    let (shop, receiver) = start("sends-hang", allowing(1), REPLY).await;
+    shop.post("send?path=hang&n=100").await;
+    arrive(&receiver, "/hang", 32).await;
+    shop.post("send?to=b&path=200&n=20").await;
+    shop.keys_at(100).await;
+    assert_eq!(["/hang", "/200"].map(|path| receiver.requests(path).len()), [32, 20]);
+    receiver.release();
+    shop.keys_at(0).await;
+    assert_eq!(receiver.requests("/hang").len(), 100);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_leader_repeats_an_open_request_unless_it_is_at_most_once() {
+    let (mut shop, receiver) = start("sends-leader", allowing(3), REPLY).await;
+    let leader = shop.cluster.leader().await;
+    shop.post("send?to=short&path=hang/again&id=again&reply=reply").await;
+    shop.post("send?to=short&path=hang/single&id=single&reply=reply&attempts=1").await;
+    arrive(&receiver, "/hang", 2).await;
+    shop.cluster.kill(leader);
+    receiver.release();
+    assert_eq!(shop.keys_at(0).await, "again:200=1 single:0=1");
+    let again = receiver.requests("/hang/again");
+    assert_eq!((again.len(), receiver.requests("/hang/single").len()), (2, 1));
+    assert_eq!(again[0].header("idempotency-key"), again[1].header("idempotency-key"));
+}

@@ -1,0 +1,77 @@
+//! The JSON bodies of jobs and of a bucket's scheduler.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+pub use crate::kv::jobs::{JobInfo, JobSpec, Json, Overdue, Paused, ResponseSpec, State};
+
+/// The body of `PUT /-/buckets/BUCKET/jobs/ID`.
+#[derive(Clone, Debug, Serialize, JsonSchema)]
+#[serde(untagged)]
+pub enum PutJob {
+    /// A new job.
+    New(JobSpec),
+    /// A job of an export, with its progress. The bucket must be paused as a copy.
+    Exported(JobInfo),
+}
+
+/// The jobs of a bucket in total.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct SchedulerInfo {
+    /// The number of jobs.
+    pub jobs: u64,
+    /// Of them, the failed ones.
+    pub failed: u64,
+    /// Their size.
+    pub bytes: u64,
+    /// The reason for a pause; absent if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub paused: Option<Paused>,
+    /// False if the leader runs with `--jobs off`.
+    pub enabled: bool,
+}
+
+/// The body of `PUT /-/buckets/BUCKET/scheduler`.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SchedulerChange {
+    /// True pauses the jobs, and false resumes them.
+    pub paused: bool,
+    /// When pausing: marks the bucket as a copy, as an import does.
+    #[serde(default)]
+    pub copy: bool,
+    /// When resuming: the treatment of jobs that are due. Default: `fail` for a copy, else `run`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overdue: Option<Overdue>,
+}
+
+/// The `kvdb.job` of a dry run.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct DryRunJob {
+    /// Its arguments.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub args: Option<Json>,
+    /// The response, for a reply script.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub response: Option<ResponseSpec>,
+}
+
+/// A job that a dry run would write.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct JobWrite {
+    /// Its ID.
+    pub id: String,
+    /// The job; absent if it would be cancelled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job: Option<JobSpec>,
+}
+
+/// The script or the endpoint of a job, as lists show it.
+#[must_use]
+pub fn target(job: &JobSpec) -> String {
+    match (&job.script, &job.endpoint) {
+        (Some(script), _) => script.clone(),
+        (None, endpoint) => format!("send:{}", endpoint.as_deref().unwrap_or_default()),
+    }
+}

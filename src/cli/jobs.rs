@@ -1,0 +1,311 @@
+//! `kvdb job`.
+
+use clap::{Args, Subcommand};
+
+use super::console::{StatusLine, note, print_json, read, report};
+use super::exchange::without_mark;
+use super::failure::Failure;
+use super::table::{print_record, print_rows};
+use crate::api::BucketSize;
+use crate::api::jobs::{
+    JobInfo, Overdue, Paused, PutJob, SchedulerChange, SchedulerInfo, State, target,
+};
+use crate::api::logs::one_line;
+use crate::api::time::show;
+use crate::client::{Client, JobQuery, ListFormat};
+use crate::kv::jobs::JobId;
+
+type Result<T> = std::result::Result<T, Failure>;
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Job {
+    /// List the jobs of a bucket.
+    #[command(
+        after_help = "Examples:\n  kvdb job list shop --key S\n  kvdb job list shop --state failed --key S"
+    )]
+    List {
+        /// Name of the bucket.
+        bucket: String,
+        /// Only jobs in this state.
+        #[arg(long, value_parser = ["scheduled", "queued", "sending", "failed"])]
+        state: Option<String>,
+        /// Only jobs whose ID begins with this.
+        #[arg(long)]
+        prefix: Option<String>,
+        /// Print a JSON object on each line.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Print a job as JSON, with its arguments and its last error.
+    #[command(after_help = "Examples:\n  kvdb job show shop app:nightly --key S")]
+    Show(Named),
+    /// Create or replace a job.
+    #[command(after_help = r#"Examples:
+  kvdb job put shop remind-7 '{"script":"remind","args":{"order":7},"delay":3600}' --key S
+  kvdb job put shop ping '{"endpoint":"hooks","request":{"json":{"test":true}}}' --key S"#)]
+    Put {
+        #[command(flatten)]
+        named: Named,
+        /// The job as JSON; `-` reads standard input.
+        json: String,
+    },
+    /// Remove a job, even one whose request may have been sent.
+    #[command(alias = "delete", after_help = "Examples:\n  kvdb job cancel shop remind-7 --key S")]
+    Cancel(Named),
+    /// Make a job due now, or retry failed ones. It does not wait for the result.
+    #[command(
+        alias = "retry",
+        after_help = "Examples:\n  kvdb job run shop app:nightly --key S\n  kvdb job run shop --failed --key S"
+    )]
+    Run {
+        /// Name of the bucket.
+        bucket: String,
+        /// ID of the job.
+        #[arg(required_unless_present = "failed", conflicts_with = "failed", value_parser = job_id)]
+        id: Option<String>,
+        /// Retry all failed jobs.
+        #[arg(long)]
+        failed: bool,
+    },
+    /// Count the jobs of a bucket, and show whether they are paused.
+    #[command(after_help = "Examples:\n  kvdb job status shop --key S")]
+    Status {
+        /// Name of the bucket.
+        bucket: String,
+        /// Print JSON.
+        #[arg(long)]
+        json: bool,
+    },
+    /// Start no further job. Requests on their way still end.
+    #[command(
+        after_help = "Examples:\n  kvdb job pause shop --key S\n  kvdb job pause --all --admin-key A"
+    )]
+    Pause(Buckets),
+    /// Resume jobs after a pause, a restore or an import.
+    #[command(
+        after_help = "Examples:\n  kvdb job resume shop --key S\n  kvdb job resume --all --overdue run --admin-key A"
+    )]
+    Resume {
+        #[command(flatten)]
+        buckets: Buckets,
+        /// Run the jobs that are due, or fail them for review. Default: fail in a restored or imported copy, else run.
+        #[arg(long, value_parser = ["run", "fail"])]
+        overdue: Option<String>,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Named {
+    /// Name of the bucket.
+    bucket: String,
+    /// ID of the job.
+    #[arg(value_parser = job_id)]
+    id: String,
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Buckets {
+    /// Name of the bucket.
+    #[arg(required_unless_present = "all", conflicts_with = "all")]
+    bucket: Option<String>,
+    /// All buckets. Needs the admin key.
+    #[arg(long)]
+    all: bool,
+}
+
+fn job_id(text: &str) -> std::result::Result<String, String> {
+    JobId::parse(text).map(|id| id.to_string()).map_err(|error| error.to_string())
+}
+
+impl Job {
+    pub(super) async fn run(self, client: &Client) -> Result<()> {
+        match self {
+            Job::List { bucket, state, prefix, json } => {
+                let jobs = list(client, &bucket, JobQuery { state, prefix, cursor: None }).await?;
+                match json {
+                    true => jobs.iter().try_for_each(print_json),
+                    false => print_rows(
+                        &["id", "state", "target", "next", "attempted", "queue", "error"],
+                        &jobs.iter().map(row).collect::<Vec<_>>(),
+                    ),
+                }?;
+                note_standstill(client, &bucket).await;
+                Ok(())
+            }
+            Job::Show(Named { bucket, id }) => print_json(&client.job(&bucket, &id).await?),
+            Job::Put { named: Named { bucket, id }, json } => {
+                let json = if json == "-" { read("-")? } else { json.into() };
+                let job = serde_json::from_slice(without_mark(&json)).map_err(|error| {
+                    Failure::Usage(format!(
+                        r#"a job is JSON, such as {{"script":"NAME","delay":60}}: {error}"#
+                    ))
+                })?;
+                client.put_job(&bucket, &id, &PutJob::New(job)).await?;
+                note_standstill(client, &bucket).await;
+                Ok(())
+            }
+            Job::Cancel(Named { bucket, id }) => Ok(client.cancel_job(&bucket, &id).await?),
+            Job::Run { bucket, id, .. } => run(client, &bucket, id).await,
+            Job::Status { bucket, json: true } => print_json(&client.scheduler(&bucket).await?),
+            Job::Status { bucket, json: false } => {
+                let info = client.scheduler(&bucket).await?;
+                let state = standstill(&bucket, &info).unwrap_or_else(|| "running".to_owned());
+                let SchedulerInfo { jobs, failed, bytes, .. } = info;
+                print_record(&[
+                    ("state", state),
+                    ("jobs", jobs.to_string()),
+                    ("failed", failed.to_string()),
+                    ("bytes", bytes.to_string()),
+                ])
+            }
+            Job::Pause(buckets) => {
+                buckets.change(client, SchedulerChange { paused: true, ..Default::default() }).await
+            }
+            Job::Resume { buckets, overdue } => {
+                let overdue = overdue
+                    .map(|overdue| if overdue == "run" { Overdue::Run } else { Overdue::Fail });
+                buckets.change(client, SchedulerChange { overdue, ..Default::default() }).await
+            }
+        }
+    }
+}
+
+async fn list(client: &Client, bucket: &str, mut query: JobQuery) -> Result<Vec<JobInfo>> {
+    let mut jobs = client.jobs(bucket, &mut query).await?;
+    while query.cursor.is_some() {
+        jobs.extend(client.jobs(bucket, &mut query).await?);
+    }
+    Ok(jobs)
+}
+
+fn row(info: &JobInfo) -> Vec<String> {
+    let next = if matches!(info.state, State::Scheduled | State::Sending) {
+        show(info.next)
+    } else {
+        String::new()
+    };
+    let attempted = format!("{}/{}", info.attempted, info.job.attempts.unwrap_or_default());
+    let (queue, error) = (
+        info.job.queue.clone().unwrap_or_default(),
+        one_line(info.error.as_deref().unwrap_or_default()),
+    );
+    vec![
+        info.id.clone(),
+        info.state.as_str().to_owned(),
+        target(&info.job),
+        next,
+        attempted,
+        queue,
+        error,
+    ]
+}
+
+/// Runs one job, or else all failed ones.
+async fn run(client: &Client, bucket: &str, id: Option<String>) -> Result<()> {
+    let failed = JobQuery { state: Some(State::Failed.as_str().to_owned()), ..JobQuery::default() };
+    let ids = match id {
+        Some(id) => vec![id],
+        None => list(client, bucket, failed).await?.into_iter().map(|job| job.id).collect(),
+    };
+    let progress = StatusLine::alone();
+    for (done, id) in ids.iter().enumerate() {
+        progress.show(&format!("{done} of {} jobs", ids.len()));
+        client.run_job(bucket, id).await?;
+    }
+    drop(progress);
+    report(&format!("jobs that are due now: {}; `kvdb logs {bucket}` shows failures", ids.len()))?;
+    note_standstill(client, bucket).await;
+    Ok(())
+}
+
+/// The reason why a bucket's jobs do not run, with the remedy.
+fn standstill(bucket: &str, info: &SchedulerInfo) -> Option<String> {
+    match info.paused {
+        Some(Paused::Request) => Some(format!("paused: `kvdb job resume {bucket}` resumes them")),
+        Some(Paused::Copy) => Some(format!(
+            "paused, because this is a restored or imported copy: once the original has stopped, run `kvdb job resume {bucket}`"
+        )),
+        None if !info.enabled => Some("off: the leader runs with --jobs off".to_owned()),
+        None => None,
+    }
+}
+
+/// Warns if a bucket's jobs do not run. It follows a command that has succeeded, and so cannot fail.
+pub(super) async fn note_standstill(client: &Client, bucket: &str) {
+    if let Some(reason) =
+        client.scheduler(bucket).await.ok().and_then(|info| standstill(bucket, &info))
+    {
+        note(&format!("warning: the jobs are {reason}"));
+    }
+}
+
+impl Buckets {
+    /// One bucket's failure does not keep the others from changing.
+    async fn change(self, client: &Client, change: SchedulerChange) -> Result<()> {
+        let Some(bucket) = self.bucket else {
+            let mut failures = 0;
+            for bucket in all_buckets(client).await? {
+                if let Err(failure) = change_one(client, &bucket, change, true).await {
+                    note(&format!("{bucket}: {failure}"));
+                    failures += 1;
+                }
+            }
+            return if failures == 0 {
+                Ok(())
+            } else {
+                Err(Failure::Other(format!("buckets that were not changed: {failures}")))
+            };
+        };
+        change_one(client, &bucket, change, false).await
+    }
+}
+
+async fn change_one(
+    client: &Client,
+    bucket: &str,
+    change: SchedulerChange,
+    is_quiet: bool,
+) -> Result<()> {
+    let before = client.scheduler(bucket).await?;
+    let state = if change.paused { "paused" } else { "resumed" };
+    if before.paused.is_some() == change.paused && change.overdue != Some(Overdue::Run) {
+        return if is_quiet {
+            Ok(())
+        } else {
+            report(&format!(
+                "{bucket}: {}",
+                if change.paused { "paused already" } else { "not paused" }
+            ))
+        };
+    }
+    client.change_scheduler(bucket, &change).await?;
+    report(&format!("{bucket}: {state}, with {} jobs", before.jobs))?;
+    let fails = change
+        .overdue
+        .map_or(before.paused == Some(Paused::Copy), |overdue| overdue == Overdue::Fail);
+    if fails && before.jobs > 0 {
+        note(&format!(
+            "overdue jobs fail instead of running: review them with `kvdb job list {bucket} --state failed`"
+        ));
+    }
+    if !change.paused && !before.enabled {
+        note("warning: the leader runs with --jobs off");
+    }
+    Ok(())
+}
+
+async fn all_buckets(client: &Client) -> Result<Vec<String>> {
+    let (mut names, mut cursor) = (Vec::new(), None);
+    loop {
+        let page;
+        (page, cursor) = client.buckets("", ListFormat::JsonLines, cursor.as_deref()).await?;
+        for bucket in serde_json::Deserializer::from_slice(&page).into_iter::<BucketSize>() {
+            names.push(
+                bucket.map_err(|error| Failure::Other(format!("the list of buckets: {error}")))?.id,
+            );
+        }
+        if cursor.is_none() {
+            return Ok(names);
+        }
+    }
+}

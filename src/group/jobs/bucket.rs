@@ -1,0 +1,285 @@
+//! The task that starts one bucket's due jobs.
+//!
+//! Scripts and each endpoint have a *lane*, so none waits behind another. The task keeps only the place of each lane's next
+//! job, and sleeps until the earliest: pending jobs cost neither memory nor CPU.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{BoxFuture, join_all};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use tokio::time::Instant;
+
+use super::send;
+use super::shared::Inbox;
+use crate::config::Task;
+use crate::error::{Error, Missing, Result};
+use crate::executor::{Action, BatchTime, BucketRequest, DONE, FAILED, Lanes};
+use crate::group::Group;
+use crate::kv::jobs::{self, Change, Due, Endpoint, Job, Scheduler, Work};
+use crate::kv::limits::BUCKET_SENDS_MAX;
+use crate::kv::{BucketId, SharedView, Transaction};
+use crate::metrics;
+use crate::mutant::{self, Mutant};
+
+/// Maximum scripts that are proposed together.
+const BATCH_MAX: usize = 128;
+/// The pause while a limit, a full disk or an error prevents a start.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// The end of a batch of scripts, or of one send.
+struct Finished {
+    lane: String,
+    started: Due,
+    /// The place to look at again, because a step had no effect.
+    again: Option<Due>,
+}
+
+struct Bucket {
+    group: Group,
+    id: BucketId,
+    lanes: Lanes,
+    /// The first job of each running batch or send, by lane.
+    open: BTreeMap<String, BTreeSet<jobs::JobId>>,
+    running: FuturesUnordered<BoxFuture<'static, Finished>>,
+    /// The starts that the rate limit allows, and the time of that count.
+    tokens: (f64, Instant),
+    /// Lanes take turns at going first.
+    round: usize,
+}
+
+impl Drop for Bucket {
+    fn drop(&mut self) {
+        self.group.0.jobs.figures.lock().remove(&self.id);
+    }
+}
+
+/// Runs until the bucket is gone, or is found without jobs at a rescan.
+pub(super) async fn run(group: Group, id: BucketId, inbox: Arc<Inbox>) -> BucketId {
+    let (interval, tokens) = (
+        group.0.host.intervals.of(Task::Jobs),
+        (f64::from(group.0.jobs.per_second), Instant::now()),
+    );
+    let mut bucket = Bucket {
+        group,
+        id,
+        lanes: Lanes::default(),
+        open: BTreeMap::new(),
+        running: FuturesUnordered::new(),
+        tokens,
+        round: 0,
+    };
+    let mut rescan = Instant::now();
+    loop {
+        // Taken before the view, which so has all that it names.
+        bucket.lanes.merge(inbox.lanes.lock().take().unwrap_or_default());
+        let is_rescan = rescan <= Instant::now();
+        let wait = match bucket.start_due(is_rescan) {
+            Ok(None) | Err(Error::NotFound { what: Missing::Bucket, .. }) => return id,
+            Ok(Some(wait)) => wait,
+            Err(error) => {
+                bucket.group.0.host.stop_if_damaged(&error);
+                interval
+            }
+        };
+        if is_rescan {
+            // It also notices a step of the clock.
+            rescan = Instant::now() + interval;
+        }
+        tokio::select! {
+            () = inbox.changed.notified() => {}
+            () = tokio::time::sleep(wait.min(rescan.saturating_duration_since(Instant::now()))) => {}
+            Some(finished) = bucket.running.next() => bucket.finish(finished),
+        }
+    }
+}
+
+impl Bucket {
+    /// Starts what it may. Returns the time until there is more to start; `None` if the task should end.
+    fn start_due(&mut self, is_rescan: bool) -> Result<Option<Duration>> {
+        let (view, mut txn) = self.group.applied(self.id)?;
+        let scheduler = Scheduler::read(&mut txn)?;
+        if is_rescan {
+            if scheduler.jobs == 0 && self.running.is_empty() {
+                return Ok(None);
+            }
+            self.lanes = Lanes(Due::firsts(&*view, self.id)?.into_iter().collect());
+        }
+        let wait = if scheduler.paused(self.group.cluster_id()).is_some() {
+            Duration::MAX
+        } else if self.group.0.executor.takes_writes() {
+            self.start_lanes(&view, &mut txn)?
+        } else {
+            10 * PAUSE
+        };
+        let oldest = self.lanes.0.values().map(|due| due.wake).filter(|wake| *wake > 0).min();
+        self.group.0.jobs.figures.lock().insert(self.id, (scheduler, oldest));
+        Ok(Some(wait))
+    }
+
+    fn start_lanes(&mut self, view: &SharedView, txn: &mut Transaction) -> Result<Duration> {
+        let (now, rate) = (txn.clock(), f64::from(self.group.0.jobs.per_second));
+        self.tokens = (
+            (self.tokens.0 + self.tokens.1.elapsed().as_secs_f64() * rate).min(rate),
+            Instant::now(),
+        );
+        let mut due: Vec<_> = self
+            .lanes
+            .0
+            .iter()
+            .filter(|(_, first)| first.wake <= now)
+            .map(|(lane, _)| lane.clone())
+            .collect();
+        self.round += 1;
+        let (first, mut wait) = (self.round % due.len().max(1), Duration::MAX);
+        due.rotate_left(first);
+        for (done, lane) in due.iter().enumerate() {
+            let share = if rate == 0.0 {
+                usize::MAX
+            } else {
+                (self.tokens.0.floor() / (due.len() - done) as f64).ceil() as usize
+            };
+            let room = self.room(txn, lane)?;
+            let started = self.start_lane(view, txn, lane, room.min(share))?;
+            self.tokens.0 -= started as f64;
+            // A full lane goes on when one of its steps ends.
+            if started < room && self.lanes.0.get(lane).is_some_and(|first| first.wake <= now) {
+                wait = PAUSE;
+            }
+        }
+        let later = self
+            .lanes
+            .0
+            .values()
+            .filter(|first| first.wake > now)
+            .map(|first| Duration::from_millis(first.wake - now));
+        Ok(later.fold(wait, Duration::min))
+    }
+
+    /// The number of jobs that a lane may start now.
+    fn room(&self, txn: &mut Transaction, lane: &str) -> Result<usize> {
+        let own = self.open.get(lane).map_or(0, BTreeSet::len);
+        if lane.is_empty() {
+            return Ok(if own == 0 { BATCH_MAX } else { 0 });
+        }
+        let sends: usize =
+            self.open.iter().filter(|(lane, _)| !lane.is_empty()).map(|(_, open)| open.len()).sum();
+        // The first request is always allowed, so that hanging endpoints block no other.
+        let of_bucket =
+            (BUCKET_SENDS_MAX as usize).saturating_sub(sends).max(usize::from(own == 0));
+        Ok(Endpoint::read(txn, lane)?
+            .map_or(1, |endpoint| endpoint.concurrency())
+            .saturating_sub(own)
+            .min(of_bucket))
+    }
+
+    /// Starts up to `limit` jobs, and moves the lane's place past them.
+    fn start_lane(
+        &mut self,
+        view: &SharedView,
+        txn: &mut Transaction,
+        lane: &str,
+        limit: usize,
+    ) -> Result<usize> {
+        let Some(first) = self.lanes.0.get(lane).filter(|_| limit > 0) else { return Ok(0) };
+        let (mut batch, mut started, mut next) = (Vec::new(), 0, None);
+        for due in first.onwards(&**view, self.id, lane) {
+            let (due, open) = (due?, self.open.entry(lane.to_owned()).or_default());
+            if open.contains(&due.id()) {
+                continue;
+            }
+            let may_start = due.wake <= txn.clock() && started < limit;
+            let shared = &self.group.0.jobs;
+            let pools = [Some(&shared.sends), open.is_empty().then_some(&shared.first_sends)];
+            let permit = (may_start && !lane.is_empty()).then(|| {
+                pools
+                    .into_iter()
+                    .flatten()
+                    .find_map(|pool| Arc::clone(pool).try_acquire_owned().ok())
+            });
+            if !may_start || matches!(permit, Some(None)) {
+                next = Some(due);
+                break;
+            }
+            let job = jobs::read(txn, &due.id())?
+                .ok_or_else(|| Error::corrupt("due row", "it names no job"))?;
+            started += 1;
+            match permit.flatten() {
+                Some(permit) => {
+                    open.insert(due.id());
+                    let (group, bucket, lane) = (self.group.clone(), self.id, lane.to_owned());
+                    self.running.push(Box::pin(async move {
+                        // The job may have moved within the lane, where it was skipped as open.
+                        let again =
+                            (!send::run(&group, bucket, &due.id(), job).await).then(Due::default);
+                        drop(permit);
+                        Finished { lane, started: due, again }
+                    }));
+                }
+                None => batch.push((due, job)),
+            }
+        }
+        match next {
+            Some(next) => self.lanes.0.insert(lane.to_owned(), next),
+            None => self.lanes.0.remove(lane),
+        };
+        if let Some((first, _)) = batch.first() {
+            self.open.entry(String::new()).or_default().insert(first.id());
+            self.running.push(fire(self.group.clone(), self.id, batch).boxed());
+        }
+        Ok(started)
+    }
+
+    fn finish(&mut self, Finished { lane, started, again }: Finished) {
+        if self
+            .open
+            .get_mut(&lane)
+            .is_some_and(|open| open.remove(&started.id()) && open.is_empty())
+        {
+            self.open.remove(&lane);
+        }
+        again.into_iter().for_each(|again| self.lanes.lower(lane.clone(), again));
+    }
+}
+
+/// Runs a batch of scripts, in their order.
+async fn fire(group: Group, bucket: BucketId, batch: Vec<(Due, Job)>) -> Finished {
+    let (shared, time) = (&group.0.jobs, Arc::<BatchTime>::default());
+    let started = batch.first().map(|(due, _)| due.clone()).unwrap_or_default();
+    let is_slow = |(_, job): &(Due, Job)| matches!(&job.work, Work::Script { script, .. } if group.0.executor.is_slow(bucket, script));
+    let permits = (
+        if batch.iter().any(is_slow) { Some(shared.slow.acquire().await) } else { None },
+        shared.steps.acquire_many(batch.len() as u32).await,
+    );
+    let step = async |(due, job): (Due, Job)| {
+        let (id, version) = (due.id(), job.version);
+        let result = group.step(bucket, id.clone(), version, Action::of(&id, job, &time)).await;
+        if mutant::is(Mutant::JobRemovedLater)
+            && result.as_ref().is_ok_and(|answer| answer.body == DONE)
+        {
+            let _ = group
+                .run(bucket, BucketRequest::ChangeJobs(Box::new(Change::Cancel(id))), None)
+                .await;
+        }
+        (due, result)
+    };
+    let (mut again, mut has_error) = (None, false);
+    for (due, result) in join_all(batch.into_iter().map(step)).await {
+        match result {
+            Ok(answer) if answer.body == DONE || answer.body == FAILED => {
+                metrics::count_job_attempt("script", answer.body == DONE)
+            }
+            result => {
+                has_error |= result.is_err();
+                again.get_or_insert(due);
+            }
+        }
+    }
+    drop(permits);
+    if has_error || !time.pause().is_zero() {
+        tokio::time::sleep(if has_error { time.pause().max(PAUSE) } else { time.pause() }).await;
+    }
+    Finished { lane: String::new(), started, again }
+}

@@ -1,0 +1,159 @@
+//! The scheduler: on the leader, a task for each bucket that has jobs.
+//!
+//! It reads applied state only, and proposes steps that check the job's version. So it needs no state that survives a term.
+
+mod bucket;
+mod send;
+pub(super) mod shared;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use tokio::task::JoinSet;
+
+pub use self::send::outcome;
+use self::shared::Inbox;
+use super::Group;
+use super::runner::Next;
+use crate::error::{Error, Missing, Result};
+use crate::executor::{Action, BatchTime, BucketRequest, DONE, Lanes, Step};
+use crate::kv::jobs::{self, Due, JobId, Response, Scheduler, Send, Work};
+use crate::kv::{Answer, BucketId, BucketName, SharedView, Transaction, store, transaction};
+use crate::metrics::JobFigures;
+use crate::mutant::{self, Mutant};
+
+/// The result of [`Group::step_next_job`].
+pub enum Stepped {
+    /// No job is due before this time, or at all.
+    Idle(Option<u64>),
+    /// A step was taken.
+    Ran,
+    /// This request is claimed, at this version.
+    Claimed(JobId, u64, Box<Send>),
+}
+
+impl Group {
+    /// The ID of the cluster.
+    #[must_use]
+    pub fn cluster_id(&self) -> &str {
+        self.0.host.identity.cluster_id().unwrap_or_default()
+    }
+
+    /// Returns false under `--jobs off`.
+    #[must_use]
+    pub fn runs_jobs(&self) -> bool {
+        self.0.jobs.is_on
+    }
+
+    /// Runs until this node stops leading. Dropping it aborts the tasks, and with them their requests.
+    pub(super) async fn schedule_jobs(&self) -> Next {
+        let (wakeups, group) = (self.0.executor.wakeups(), self.clone());
+        match tokio::task::spawn_blocking(move || group.buckets_with_jobs()).await {
+            Ok(Ok(buckets)) => {
+                buckets.into_iter().for_each(|bucket| wakeups.note(bucket, Lanes::default()))
+            }
+            Ok(Err(error)) => self.0.host.stop_if_damaged(&error),
+            Err(_) => return Next::Interval,
+        }
+        let (mut inboxes, mut tasks) = (HashMap::<BucketId, Arc<Inbox>>::new(), JoinSet::new());
+        loop {
+            tokio::select! {
+                changes = wakeups.take() => for (bucket, lanes) in changes {
+                    let inbox = inboxes.entry(bucket).or_insert_with(|| {
+                        let inbox = Arc::<Inbox>::default();
+                        tasks.spawn_on(bucket::run(self.clone(), bucket, Arc::clone(&inbox)), &self.0.host.clients);
+                        inbox
+                    });
+                    inbox.lanes.lock().get_or_insert_default().merge(lanes);
+                    inbox.changed.notify_one();
+                },
+                Some(Ok(bucket)) = tasks.join_next() => {
+                    // A job may have come while the task ended.
+                    if let Some(lanes) = inboxes.remove(&bucket).and_then(|inbox| inbox.lanes.lock().take()) {
+                        wakeups.note(bucket, lanes);
+                    }
+                }
+            }
+        }
+    }
+
+    fn buckets_with_jobs(&self) -> Result<Vec<BucketId>> {
+        let (view, mut buckets) = (self.0.state.view(), Vec::new());
+        for bucket in store::each_bucket(&*view).filter(|_| !mutant::is(Mutant::NoJobScan)) {
+            let (id, _) = bucket?;
+            buckets.extend(store::row(&*view, id, &Scheduler::row())?.map(|_| id));
+        }
+        Ok(buckets)
+    }
+
+    /// The totals over all buckets; zero unless this node leads.
+    #[must_use]
+    pub fn job_figures(&self) -> JobFigures {
+        let (mut all, now) = (JobFigures::default(), self.now_ms());
+        for (scheduler, oldest) in self.0.jobs.figures.lock().values() {
+            all.jobs += scheduler.jobs;
+            all.failed += scheduler.failed;
+            match scheduler.paused(self.cluster_id()) {
+                Some(_) => all.paused += scheduler.jobs,
+                None => {
+                    all.lag_ms = all.lag_ms.max(oldest.map_or(0, |wake| now.saturating_sub(wake)))
+                }
+            }
+        }
+        all
+    }
+
+    /// A view of a bucket's applied state.
+    fn applied(&self, bucket: BucketId) -> Result<(SharedView, Transaction)> {
+        let view = self.0.state.view();
+        let txn = transaction::read_only(Arc::clone(&view), bucket, self.now_ms())?;
+        Ok((view, txn.ok_or_else(|| Error::not_found(Missing::Bucket, bucket.0.to_string()))?))
+    }
+
+    async fn step(
+        &self,
+        bucket: BucketId,
+        id: JobId,
+        version: u64,
+        action: Action,
+    ) -> Result<Answer> {
+        let step = Step { id, version, cluster: self.cluster_id().into(), action };
+        self.run(bucket, BucketRequest::Step(Box::new(step)), None)
+            .await
+            .map_err(|failure| failure.error)
+    }
+
+    /// Takes the step that is due first. For `kvdb test`, which runs without a scheduler.
+    pub async fn step_next_job(&self, name: &BucketName) -> Result<Stepped> {
+        let bucket = self.bucket_id(name).await?;
+        let (view, mut txn) = self.applied(bucket)?;
+        let first = Due::firsts(&*view, bucket)?.into_iter().map(|(_, due)| due).min();
+        let Some(due) = first.as_ref().filter(|due| due.wake <= txn.clock()) else {
+            return Ok(Stepped::Idle(first.map(|due| due.wake)));
+        };
+        let id = due.id();
+        let job = jobs::read(&mut txn, &id)?
+            .ok_or_else(|| Error::corrupt("due row", "it names no job"))?;
+        let action = Action::of(&id, job.clone(), &Arc::<BatchTime>::default());
+        let answer = self.step(bucket, id.clone(), job.version, action).await?;
+        Ok(match job.work {
+            Work::Send(send) if answer.body == DONE => {
+                Stepped::Claimed(id, answer.revision, Box::new(send))
+            }
+            _ => Stepped::Ran,
+        })
+    }
+
+    /// Settles such a claim.
+    pub async fn settle_job(
+        &self,
+        name: &BucketName,
+        id: JobId,
+        version: u64,
+        response: Response,
+    ) -> Result<()> {
+        self.step(self.bucket_id(name).await?, id, version, Action::Settle(response))
+            .await
+            .map(drop)
+    }
+}

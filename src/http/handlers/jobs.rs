@@ -1,0 +1,144 @@
+//! Lists and changes the jobs of a bucket, and pauses or resumes them.
+
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use http::{HeaderValue, Method};
+
+use super::cluster::parse_json;
+use super::owner::{check_owner, read_as_owner};
+use crate::api::Applied;
+use crate::api::jobs::{JobInfo, Json, Paused, SchedulerChange, SchedulerInfo, State, target};
+use crate::api::time::show;
+use crate::error::{Error, Missing, Result};
+use crate::executor::BucketRequest;
+use crate::http::request::body::RequestBody;
+use crate::http::request::head::{RequestHead, placeholder};
+use crate::http::response::format::{Format, format_rows};
+use crate::http::response::{self, CURSOR, Outcome, TRUNCATED, from_result, with_applied};
+use crate::http::server::state::ServerState;
+use crate::kv::Operation;
+use crate::kv::jobs::{self, Change, JobId, Scheduler};
+use crate::kv::limits::LIST_LIMIT_DEFAULT;
+
+const JOB_EXAMPLE: &str = r#"{"script":"NAME","delay":60}"#;
+
+/// `GET /-/buckets/BUCKET/jobs/`. The cursor of a page is the first ID of the next one.
+pub(crate) async fn list(server: &ServerState, head: &RequestHead) -> Outcome {
+    let (format, asked) = (Format::of(head)?, head.query.count("limit", usize::MAX)?);
+    let state =
+        head.query.text("state").map(|state| serde_json::from_value::<State>(Json::from(&*state)));
+    let state = state
+        .transpose()
+        .map_err(|_| Error::invalid("`state` is scheduled, queued, sending or failed"))?;
+    let prefix = head.query.get("prefix").cloned().unwrap_or_default();
+    let start =
+        BASE64_URL_SAFE_NO_PAD.decode(head.query.get("cursor").cloned().unwrap_or_default());
+    let start = start
+        .map_err(|_| Error::invalid("`cursor` must be the X-Kvdb-Cursor of the previous page"))?;
+    let limit = asked.min(LIST_LIMIT_DEFAULT);
+    read_as_owner(server, head, |txn| {
+        let is_wanted = |row: &Result<(JobId, jobs::Job)>| {
+            row.as_ref().map_or(true, |(_, job)| state.is_none_or(|state| job.state == state))
+        };
+        let rows = jobs::list(txn, &prefix, &start).filter(is_wanted).take(limit + 1);
+        let mut rows: Vec<_> = rows
+            .map(|row| row.map(|(id, job)| JobInfo::new(&id, job).brief()))
+            .collect::<Result<_>>()?;
+        let next = rows.split_off(limit.min(rows.len())).pop();
+        let mut response = format_rows(&rows, format, line)?;
+        if let Some(cursor) =
+            next.and_then(|next| HeaderValue::try_from(BASE64_URL_SAFE_NO_PAD.encode(next.id)).ok())
+        {
+            response.headers_mut().insert(CURSOR, cursor);
+            if limit < asked {
+                response.headers_mut().insert(TRUNCATED, HeaderValue::from_static("true"));
+            }
+        }
+        Ok(response)
+    })
+    .await
+}
+
+fn line(JobInfo { id, state, next, attempted, job, .. }: &JobInfo) -> String {
+    format!(
+        "{id} state={} target={} next={} attempted={attempted}",
+        state.as_str(),
+        target(job),
+        show(*next)
+    )
+}
+
+/// `GET /-/buckets/BUCKET/jobs/ID`.
+pub(crate) async fn read(server: &ServerState, head: &RequestHead) -> Outcome {
+    let id = JobId::parse(placeholder(&head.args.name)?)?;
+    read_as_owner(server, head, |txn| {
+        let job =
+            jobs::read(txn, &id)?.ok_or_else(|| Error::not_found(Missing::Job, id.as_str()))?;
+        response::json(&JobInfo::new(&id, job))
+    })
+    .await
+}
+
+/// `PUT`, `POST` and `DELETE /-/buckets/BUCKET/jobs/ID`.
+pub(crate) async fn change(
+    server: &ServerState,
+    head: &RequestHead,
+    body: &mut RequestBody,
+) -> Outcome {
+    let (id, body) = (JobId::parse(placeholder(&head.args.name)?)?, body.read().await?);
+    let change = match head.method {
+        Method::PUT => parse_job(id, &body)?,
+        Method::DELETE => Change::Cancel(id),
+        _ => Change::Run(id),
+    };
+    from_result(server.execute(head, &body, Operation::ChangeJobs(Box::new(change))).await)
+}
+
+/// Tells the two forms apart first, so that an error names the field.
+fn parse_job(id: JobId, body: &Bytes) -> Result<Change> {
+    match parse_json::<serde_json::Map<String, Json>>(body, JOB_EXAMPLE)?.contains_key("job") {
+        true => Ok(Change::Restore(id, parse_json(body, r#"{"id":…,"state":…,"job":{…}}"#)?)),
+        false => Ok(Change::Put(id, parse_json(body, JOB_EXAMPLE)?)),
+    }
+}
+
+/// `GET /-/buckets/BUCKET/scheduler`, on the leader: its `--jobs` counts.
+pub(crate) async fn status(server: &ServerState, head: &RequestHead) -> Outcome {
+    let (bucket, is_admin) = (head.bucket()?, server.node.is_admin(&head.credential()?));
+    let group = server.node.group_for(bucket);
+    let mut txn =
+        if is_admin { group.read(bucket).await? } else { check_owner(server, head).await? };
+    let scheduler = Scheduler::read(&mut txn)?;
+    let Scheduler { jobs, failed, bytes, .. } = scheduler;
+    let info = SchedulerInfo {
+        jobs,
+        failed,
+        bytes,
+        paused: scheduler.paused(group.cluster_id()),
+        enabled: group.runs_jobs(),
+    };
+    Ok(with_applied(response::json(&info)?, Applied::No))
+}
+
+/// `PUT /-/buckets/BUCKET/scheduler`.
+pub(crate) async fn pause_or_resume(
+    server: &ServerState,
+    head: &RequestHead,
+    body: &mut RequestBody,
+) -> Outcome {
+    let (bucket, body) = (head.bucket()?, body.read().await?);
+    let group = server.node.group_for(bucket);
+    let cluster = group.cluster_id().to_owned();
+    let change = Box::new(match parse_json(&body, r#"{"paused":true}"#)? {
+        SchedulerChange { paused: true, copy, overdue: None } => {
+            Change::Pause(if copy { Paused::Copy } else { Paused::Request }, cluster)
+        }
+        SchedulerChange { paused: false, copy: false, overdue } => Change::Resume(overdue, cluster),
+        _ => return Err(Error::invalid("`copy` is for pausing, and `overdue` for resuming").into()),
+    });
+    from_result(match server.node.is_admin(&head.credential()?) {
+        true => group.execute(bucket, BucketRequest::ChangeJobs(change), None).await,
+        false => server.execute(head, &body, Operation::ChangeJobs(change)).await,
+    })
+}

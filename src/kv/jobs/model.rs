@@ -1,0 +1,249 @@
+//! The stored types. bincode stores positions, so fields and variants must not change.
+
+use std::fmt;
+
+use bytes::Bytes;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::repeat::Repeat;
+use super::request::Request;
+use crate::encoding;
+use crate::error::{Error, Result};
+use crate::kv::limits::JOB_NAME_BYTES_MAX;
+use crate::kv::{Row, ScriptName, Table, Transaction};
+use crate::mutant::{self, Mutant};
+
+/// Begins the ID of a job that `app.toml` declares.
+pub const DECLARED_PREFIX: &str = "app:";
+/// Attempts of a job that does not say.
+pub(super) const ATTEMPTS_DEFAULT: u32 = 10;
+
+/// The ID of a job.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct JobId(String);
+
+impl JobId {
+    /// Checks an ID.
+    pub fn parse(id: &str) -> Result<Self> {
+        check_name("a job's ID", id).map(|()| JobId(id.to_owned()))
+    }
+
+    pub(super) fn of_row(name: &[u8]) -> Self {
+        JobId(String::from_utf8_lossy(name).into_owned())
+    }
+
+    /// The ID as text.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    pub(super) fn row(&self) -> Row {
+        Row::named(Table::Job, &self.0)
+    }
+}
+
+impl fmt::Display for JobId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// No URL can name `.` and `..`, and a zero byte ends a name in an index.
+pub(super) fn check_name(what: &str, name: &str) -> Result<()> {
+    if matches!(name, "" | "." | "..")
+        || name.len() > JOB_NAME_BYTES_MAX
+        || name.contains(char::is_control)
+    {
+        return Err(Error::invalid(format!(
+            "{what} is 1 to {JOB_NAME_BYTES_MAX} bytes of text, without control characters"
+        )));
+    }
+    Ok(())
+}
+
+/// A job.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Job {
+    /// The revision of its last write.
+    pub version: u64,
+    /// Its number among the jobs that were scheduled or retried.
+    pub(super) number: u64,
+    /// The thing to do.
+    pub work: Work,
+    pub(super) repeat: Option<Repeat>,
+    /// Its queue, and its position there.
+    pub(super) queue: Option<(String, u64)>,
+    /// The scheduled time.
+    pub due: u64,
+    /// The time of its next step: the scheduled time, a retry, or the end of a claim.
+    pub wake: u64,
+    /// The state.
+    pub state: State,
+    /// The attempts that have begun.
+    pub attempts: u32,
+    pub(super) attempts_max: u32,
+    /// The time of the first attempt to send.
+    pub(super) first_claim: Option<u64>,
+    /// The cause of the last failure.
+    pub error: Option<String>,
+}
+
+/// The thing that a job does.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Work {
+    /// Runs a script.
+    Script {
+        /// The script.
+        script: ScriptName,
+        /// Its arguments, as JSON.
+        args: Option<String>,
+        /// Set for the reply to a send.
+        response: Option<Response>,
+    },
+    /// Sends a request.
+    Send(Send),
+}
+
+/// A request to send.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Send {
+    /// The name of the endpoint.
+    pub endpoint: String,
+    /// The request.
+    pub request: Request,
+    /// The idempotency key of every attempt.
+    pub key: String,
+    /// The script that gets the response, and its arguments.
+    pub(super) reply: Option<(ScriptName, Option<String>)>,
+}
+
+/// The outcome of a request.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Response {
+    /// The status; 0 if the outcome is unknown.
+    pub status: u16,
+    /// The headers, with names in lower case.
+    pub headers: Vec<(String, String)>,
+    /// The beginning of the body.
+    pub body: Bytes,
+    /// True if there was more.
+    pub truncated: bool,
+    /// That of the request. A reply needs it to look the request up, or to send it again.
+    pub idempotency_key: String,
+    /// Describes any outcome but a success.
+    pub error: Option<String>,
+}
+
+impl Response {
+    /// The outcome of a request without a response.
+    #[must_use]
+    pub fn failed(error: impl Into<String>) -> Self {
+        Response { error: Some(error.into()), ..Response::default() }
+    }
+
+    /// Returns true for 2xx.
+    #[must_use]
+    pub fn is_success(&self) -> bool {
+        (200..300).contains(&self.status)
+    }
+}
+
+/// The state of a job.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum State {
+    /// It waits for its time, or for a retry.
+    Scheduled,
+    /// It waits for the job before it in its queue.
+    Queued,
+    /// Its request is claimed, and may be on its way.
+    Sending,
+    /// It has no attempt left. It blocks its queue until it is retried or cancelled.
+    Failed,
+}
+
+impl State {
+    /// The name, as in JSON.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            State::Scheduled => "scheduled",
+            State::Queued => "queued",
+            State::Sending => "sending",
+            State::Failed => "failed",
+        }
+    }
+}
+
+impl Job {
+    /// The name of its endpoint; empty for a script.
+    #[must_use]
+    pub fn lane(&self) -> &str {
+        match &self.work {
+            Work::Script { .. } => "",
+            Work::Send(send) => &send.endpoint,
+        }
+    }
+
+    /// Returns true if a receiver may have seen its request.
+    pub(super) fn has_started(&self) -> bool {
+        self.first_claim.is_some() || matches!(self.work, Work::Script { response: Some(_), .. })
+    }
+}
+
+/// The reason why a bucket's jobs do not run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Paused {
+    /// Somebody paused them.
+    Request,
+    /// The bucket is a restored or imported copy, whose jobs may have run in the original.
+    Copy,
+}
+
+/// The totals and the settings of a bucket's jobs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Scheduler {
+    /// The number of jobs.
+    pub jobs: u64,
+    /// Of them, the failed ones.
+    pub failed: u64,
+    /// The bytes of their rows.
+    pub bytes: u64,
+    /// The last [`Job::number`].
+    pub(super) sequence: u64,
+    pub(super) paused: Option<Paused>,
+    /// The cluster in which the jobs may run.
+    pub(super) cluster: String,
+    /// Jobs up to this number that were due by this time are not run: see `Overdue::Fail`.
+    pub(super) cutoff: (u64, u64),
+}
+
+impl Scheduler {
+    /// Its row.
+    #[must_use]
+    pub fn row() -> Row {
+        Row::named(Table::Scheduler, "")
+    }
+
+    /// Reads it. A bucket that has none has no jobs.
+    pub fn read(txn: &mut Transaction) -> Result<Self> {
+        txn.row(&Scheduler::row())?
+            .map_or(Ok(Scheduler::default()), |row| encoding::decode("scheduler", &row))
+    }
+
+    pub(super) fn write(&self, txn: &mut Transaction) -> Result<()> {
+        txn.put_row(Scheduler::row(), Some(encoding::encode(self)?.into()))
+    }
+
+    /// The reason why no job runs in this cluster, if there is one.
+    #[must_use]
+    pub fn paused(&self, cluster: &str) -> Option<Paused> {
+        let is_copy = !self.cluster.is_empty()
+            && self.cluster != cluster
+            && !mutant::is(Mutant::ClusterIdIgnored);
+        if is_copy { Some(Paused::Copy) } else { self.paused }
+    }
+}

@@ -1,0 +1,207 @@
+//! The part of an outbound request that a script chooses.
+
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::error::{Error, Result};
+use crate::kv::limits::JOB_PAYLOAD_BYTES_MAX;
+
+/// Headers that frame a request, or that the node sets.
+const RESERVED: [&str; 14] = [
+    "connection",
+    "content-length",
+    "expect",
+    "host",
+    "idempotency-key",
+    "keep-alive",
+    "proxy-authorization",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+    "webhook-id",
+    "webhook-signature",
+    "webhook-timestamp",
+];
+const METHODS: [&str; 6] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE"];
+const ENCODED: AsciiSet = NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+const HEADERS_MAX: usize = 64;
+
+/// A request as it is stored.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Request {
+    /// The method.
+    pub method: String,
+    /// The path and query that follow the endpoint's URL.
+    pub path: String,
+    /// The headers, with names in lower case.
+    pub headers: BTreeMap<String, String>,
+    /// The body.
+    pub body: Bytes,
+}
+
+/// A request to an endpoint. It has at most one of `json`, `form`, `body` and `body_base64`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct RequestSpec {
+    /// Default: POST.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub method: Option<String>,
+    /// Appended to the endpoint's URL.
+    pub path: String,
+    /// Appended to the path.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub query: BTreeMap<String, String>,
+    /// The headers.
+    pub headers: BTreeMap<String, String>,
+    /// A body of JSON.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub json: Option<serde_json::Value>,
+    /// A URL-encoded body.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub form: Option<BTreeMap<String, String>>,
+    /// A body of text.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub body: Option<String>,
+    /// Any other body.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub body_base64: Option<String>,
+}
+
+impl RequestSpec {
+    /// Validates and encodes it.
+    pub fn build(&self) -> Result<Request> {
+        let method = self.method.as_deref().unwrap_or("POST").to_ascii_uppercase();
+        if !METHODS.contains(&method.as_str()) {
+            return Err(Error::invalid(format!("`method` is one of {}", METHODS.join(", "))));
+        }
+        check_path(&self.path)?;
+        let separator = if self.query.is_empty() {
+            ""
+        } else if self.path.contains('?') {
+            "&"
+        } else {
+            "?"
+        };
+        let path = format!("{}{separator}{}", self.path, encode_pairs(&self.query));
+        let mut headers = checked_headers(&self.headers)?;
+        let (body, media) = match (&self.json, &self.form, &self.body, &self.body_base64) {
+            (Some(json), None, None, None) => (json.to_string().into(), Some("application/json")),
+            (None, Some(form), None, None) => {
+                (encode_pairs(form).into(), Some("application/x-www-form-urlencoded"))
+            }
+            (None, None, text, base64) if text.is_none() || base64.is_none() => {
+                (decode_body(text.as_deref(), base64.as_deref())?, None)
+            }
+            _ => return Err(Error::invalid("a request has only one of `json`, `form` and `body`")),
+        };
+        if let Some(media) = media {
+            headers.entry("content-type".to_owned()).or_insert_with(|| media.to_owned());
+        }
+        if path.len()
+            + body.len()
+            + headers.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>()
+            > JOB_PAYLOAD_BYTES_MAX
+        {
+            return Err(too_large("a request"));
+        }
+        Ok(Request { method, path, headers, body })
+    }
+}
+
+impl From<Request> for RequestSpec {
+    fn from(Request { method, path, headers, body }: Request) -> Self {
+        let (body, body_base64) = encode_body(&body);
+        RequestSpec {
+            method: Some(method),
+            path,
+            headers,
+            body,
+            body_base64,
+            ..RequestSpec::default()
+        }
+    }
+}
+
+pub(super) fn too_large(what: &str) -> Error {
+    Error::invalid(format!(
+        "{what} is limited to {} KiB: store the data in a key, and pass its name",
+        JOB_PAYLOAD_BYTES_MAX >> 10
+    ))
+}
+
+/// A body as text, or else in base64.
+pub(super) fn encode_body(body: &[u8]) -> (Option<String>, Option<String>) {
+    match std::str::from_utf8(body) {
+        Ok(text) => (Some(text.to_owned()), None),
+        Err(_) => (None, Some(BASE64_STANDARD.encode(body))),
+    }
+}
+
+pub(super) fn decode_body(text: Option<&str>, base64: Option<&str>) -> Result<Bytes> {
+    match base64 {
+        Some(base64) => BASE64_STANDARD
+            .decode(base64)
+            .map(Bytes::from)
+            .map_err(|error| Error::invalid(format!("`body_base64`: {error}"))),
+        None => Ok(text.unwrap_or_default().to_owned().into()),
+    }
+}
+
+fn encode_pairs(pairs: &BTreeMap<String, String>) -> String {
+    let pair = |(name, value): (&String, &String)| {
+        format!("{}={}", utf8_percent_encode(name, &ENCODED), utf8_percent_encode(value, &ENCODED))
+    };
+    pairs.iter().map(pair).collect::<Vec<_>>().join("&")
+}
+
+/// Keeps a request below the endpoint's path, even at a receiver that decodes slashes.
+fn check_path(path: &str) -> Result<()> {
+    let is_legal = path.bytes().all(|byte| byte.is_ascii_graphic() && !b"#\\".contains(&byte));
+    if !is_legal || !(path.is_empty() || path.starts_with(['/', '?'])) {
+        return Err(Error::invalid(
+            "`path` must begin with a slash, and be percent-encoded: see `kvdb.url.encode`",
+        ));
+    }
+    let decoded =
+        percent_decode_str(path.split('?').next().unwrap_or_default()).decode_utf8_lossy();
+    if decoded
+        .split(['/', '\\'])
+        .any(|segment| matches!(segment.split(';').next(), Some("." | "..")))
+    {
+        return Err(Error::invalid("`path` cannot have `.` or `..` between slashes"));
+    }
+    Ok(())
+}
+
+/// Validates headers, and puts their names in lower case.
+pub(super) fn checked_headers(
+    headers: &BTreeMap<String, String>,
+) -> Result<BTreeMap<String, String>> {
+    if headers.len() > HEADERS_MAX {
+        return Err(Error::invalid(format!("a request is limited to {HEADERS_MAX} headers")));
+    }
+    let check = |(name, value): (&String, &String)| {
+        let name = name.to_ascii_lowercase();
+        let is_token = !name.is_empty()
+            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+        if !is_token || value.contains(|c: char| c.is_control() && c != '\t') {
+            return Err(Error::invalid(
+                "a header has a name of letters, digits and dashes, and a value of one line",
+            ));
+        }
+        if RESERVED.contains(&name.as_str()) {
+            let remedy =
+                if name == "idempotency-key" { ": pass the option `idempotency_key`" } else { "" };
+            return Err(Error::invalid(format!("the node sets the header `{name}`{remedy}")));
+        }
+        Ok((name, value.clone()))
+    };
+    headers.iter().map(check).collect()
+}

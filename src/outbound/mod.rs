@@ -1,0 +1,285 @@
+//! Sends the requests of jobs: once, to an allowed address, without redirects or proxies.
+
+mod address;
+mod signature;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use http::{HeaderMap, HeaderName, HeaderValue, Method};
+use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+use reqwest::{Client, Url, redirect};
+
+pub use self::address::Allowed;
+use crate::error::{Error, Result};
+use crate::kv::jobs::{Endpoint, Response, Send};
+use crate::kv::limits::JOB_PAYLOAD_BYTES_MAX;
+use crate::mutant::{self, Mutant};
+use crate::tls::{self, ClientTls};
+
+/// Receivers mostly close an idle connection later. A request on one that they just closed would count as an attempt.
+const IDLE_TIME: Duration = Duration::from_secs(4);
+/// Maximum bytes that are kept of a response's headers.
+const HEADER_BYTES_MAX: usize = 16 << 10;
+
+/// Finds the addresses of a host name. Tests inject their own.
+pub type Resolver =
+    Arc<dyn Fn(String) -> BoxFuture<'static, io::Result<Vec<IpAddr>>> + std::marker::Send + Sync>;
+
+/// The operating system's resolver.
+#[must_use]
+pub fn system_resolver() -> Resolver {
+    Arc::new(|host| {
+        async move {
+            Ok(tokio::net::lookup_host((host, 0)).await?.map(|address| address.ip()).collect())
+        }
+        .boxed()
+    })
+}
+
+/// One attempt to send.
+pub struct Attempt<'a> {
+    /// The request.
+    pub send: &'a Send,
+    /// Its endpoint, with the values of the secrets.
+    pub endpoint: &'a Endpoint,
+    /// The leader's clock, in Unix milliseconds.
+    pub now: u64,
+    /// The time for the whole attempt.
+    pub timeout: Duration,
+    /// The addresses of the cluster's members, as URLs or as `HOST:PORT`.
+    pub members: Vec<String>,
+}
+
+/// The HTTP client of a node's jobs.
+pub struct Outbound {
+    guard: Guard,
+    tls: ClientTls,
+    client: Client,
+}
+
+/// Resolves names for reqwest, which then connects to the addresses that were checked and to no others.
+#[derive(Clone)]
+struct Guard {
+    allowed: Arc<Allowed>,
+    resolver: Resolver,
+    /// The members that listen on the request's port.
+    members: Vec<IpAddr>,
+}
+
+impl Guard {
+    fn check(&self, address: IpAddr) -> std::result::Result<IpAddr, String> {
+        let address = address.to_canonical();
+        let is_local = address.is_loopback() || address.is_unspecified();
+        if self.members.contains(&address) || (is_local && !self.members.is_empty()) {
+            return Err(format!("{address} is a node of this cluster at that port"));
+        }
+        self.allowed.check(address).map(|()| address)
+    }
+
+    async fn addresses(&self, host: &str) -> io::Result<Vec<IpAddr>> {
+        match literal(host) {
+            Some(address) => Ok(vec![address]),
+            None => (self.resolver)(host.to_owned()).await,
+        }
+    }
+}
+
+impl Resolve for Guard {
+    fn resolve(&self, name: Name) -> Resolving {
+        let guard = self.clone();
+        Box::pin(async move {
+            let checked: Vec<_> = guard
+                .addresses(name.as_str())
+                .await?
+                .into_iter()
+                .map(|address| guard.check(address))
+                .collect();
+            match checked.first() {
+                Some(Err(why)) if checked.iter().all(std::result::Result::is_err) => {
+                    Err(why.clone().into())
+                }
+                _ => Ok(Box::new(
+                    checked.into_iter().flatten().map(|address| SocketAddr::new(address, 0)),
+                ) as Addrs),
+            }
+        })
+    }
+}
+
+fn literal(host: &str) -> Option<IpAddr> {
+    host.trim_matches(['[', ']']).parse().ok()
+}
+
+impl Outbound {
+    /// A client that trusts the system's CAs.
+    pub fn new(allowed: Allowed, resolver: Resolver) -> Result<Self> {
+        let (guard, tls) = (
+            Guard { allowed: Arc::new(allowed), resolver, members: Vec::new() },
+            ClientTls::default(),
+        );
+        Ok(Outbound { client: client(guard.clone(), &tls)?, guard, tls })
+    }
+
+    /// Makes an attempt. Without a response, the status is 0.
+    pub async fn send(&self, attempt: &Attempt<'_>) -> Response {
+        let mut response = Response::default();
+        let sent =
+            tokio::time::timeout(attempt.timeout, self.request(attempt, &mut response)).await;
+        match sent.unwrap_or_else(|_| {
+            Err(format!("no response within {} s", attempt.timeout.as_secs_f64().round()))
+        }) {
+            Ok(()) => response,
+            // The status decides, even if the body breaks off.
+            Err(_) if response.status > 0 => Response { truncated: true, ..response },
+            Err(error) => Response::failed(error),
+        }
+    }
+
+    async fn request(
+        &self,
+        attempt: &Attempt<'_>,
+        result: &mut Response,
+    ) -> std::result::Result<(), String> {
+        self.guard.allowed.check_any()?;
+        let Attempt { send, endpoint, .. } = attempt;
+        let url = join(&endpoint.url, &send.request.path)?;
+        let guard =
+            Guard { members: self.members_at(&url, &attempt.members).await, ..self.guard.clone() };
+        // reqwest calls no resolver for an IP address.
+        if !mutant::is(Mutant::IpLiteralUnchecked) {
+            url.host_str().and_then(literal).map(|address| guard.check(address)).transpose()?;
+        }
+        // The shared client's resolver does not know the port.
+        let own = (!guard.members.is_empty())
+            .then(|| client(guard, &self.tls))
+            .transpose()
+            .map_err(|error| error.to_string())?;
+        let method: Method = send.request.method.parse().map_err(|_| "the method is not valid")?;
+        let request =
+            own.as_ref().unwrap_or(&self.client).request(method, url).headers(headers(attempt)?);
+        let mut response =
+            request.body(send.request.body.clone()).send().await.map_err(describe)?;
+        (result.status, result.headers) =
+            (response.status().as_u16(), kept_headers(response.headers()));
+        let mut body = Vec::new();
+        while body.len() <= JOB_PAYLOAD_BYTES_MAX
+            && let Some(piece) = response.chunk().await.map_err(describe)?
+        {
+            body.extend_from_slice(&piece);
+        }
+        result.truncated = body.len() > JOB_PAYLOAD_BYTES_MAX;
+        body.truncate(JOB_PAYLOAD_BYTES_MAX);
+        result.body = body.into();
+        Ok(())
+    }
+
+    /// The addresses of the members that have the port of a URL. One that cannot be resolved counts as loopback.
+    async fn members_at(&self, url: &Url, members: &[String]) -> Vec<IpAddr> {
+        let mut addresses = Vec::new();
+        for member in members {
+            let member = Url::parse(&if member.contains("://") {
+                member.clone()
+            } else {
+                format!("http://{member}")
+            })
+            .ok();
+            let member = member
+                .filter(|member| member.port_or_known_default() == url.port_or_known_default());
+            if let Some(host) = member.as_ref().and_then(Url::host_str) {
+                addresses.extend(
+                    self.guard
+                        .addresses(host)
+                        .await
+                        .unwrap_or_else(|_| vec![[127, 0, 0, 1].into()]),
+                );
+            }
+        }
+        addresses
+    }
+}
+
+fn client(guard: Guard, tls: &ClientTls) -> Result<Client> {
+    let builder = Client::builder()
+        .tls_backend_preconfigured(tls.config(&[b"http/1.1"])?)
+        .dns_resolver(guard)
+        .redirect(redirect::Policy::none())
+        .retry(reqwest::retry::never())
+        .no_proxy()
+        .pool_idle_timeout(IDLE_TIME)
+        .user_agent(concat!("kvdb/", env!("CARGO_PKG_VERSION")));
+    builder.build().map_err(|error| Error::Internal(format!("the outbound client: {error}")))
+}
+
+/// Appends a request's path and query to those of the endpoint.
+fn join(base: &str, path_and_query: &str) -> std::result::Result<Url, String> {
+    let url = Url::parse(base).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
+    let mut url = url.ok_or("the endpoint's `url` is no HTTP or HTTPS URL")?;
+    let (path, query) = path_and_query.split_once('?').unwrap_or((path_and_query, ""));
+    if !path.is_empty() {
+        url.set_path(&format!("{}{path}", url.path().trim_end_matches('/')));
+    }
+    if !query.is_empty() {
+        url.set_query(Some(&url.query().map_or(query.to_owned(), |own| format!("{own}&{query}"))));
+    }
+    Ok(url)
+}
+
+/// The script's headers, then the endpoint's, then the node's.
+fn headers(
+    Attempt { send, endpoint, now, .. }: &Attempt<'_>,
+) -> std::result::Result<HeaderMap, String> {
+    let seconds = (now / 1000).to_string();
+    let signature = signature::sign(&endpoint.sign, &send.key, &seconds, &send.request.body)?;
+    let own = [
+        ("idempotency-key", &send.key),
+        ("webhook-id", &send.key),
+        ("webhook-timestamp", &seconds),
+        ("webhook-signature", &signature),
+    ];
+    let chosen = send
+        .request
+        .headers
+        .iter()
+        .chain(&endpoint.headers)
+        .map(|(name, value)| (name.as_str(), value));
+    let mut headers = HeaderMap::new();
+    for (name, value) in chosen.chain(own.into_iter().filter(|(_, value)| !value.is_empty())) {
+        let header =
+            HeaderName::try_from(name).ok().zip(HeaderValue::from_bytes(value.as_bytes()).ok());
+        let (name, value) = header.ok_or_else(|| {
+            format!("the header `{name}` has a control character, maybe from a secret")
+        })?;
+        headers.insert(name, value);
+    }
+    Ok(headers)
+}
+
+fn kept_headers(headers: &HeaderMap) -> Vec<(String, String)> {
+    let (mut kept, mut bytes) = (BTreeMap::<String, String>::new(), 0);
+    for (name, value) in headers {
+        let value = String::from_utf8_lossy(value.as_bytes());
+        if bytes + name.as_str().len() + value.len() <= HEADER_BYTES_MAX {
+            bytes += name.as_str().len() + value.len();
+            kept.entry(name.to_string())
+                .and_modify(|all| all.extend([", ", &value]))
+                .or_insert_with(|| value.to_string());
+        }
+    }
+    kept.into_iter().collect()
+}
+
+/// The innermost cause. reqwest's own text has the URL, which may contain a secret.
+fn describe(error: reqwest::Error) -> String {
+    let error = error.without_url();
+    let causes =
+        std::iter::successors(Some(&error as &dyn std::error::Error), |cause| cause.source());
+    tls::explain(&error).or(causes.last().map(ToString::to_string)).unwrap_or_default()
+}
