@@ -137,7 +137,7 @@ impl Job {
                 let json = if json == "-" { read("-")? } else { json.into() };
                 let job = serde_json::from_slice(without_mark(&json)).map_err(|error| {
                     Failure::Usage(format!(
-                        r#"a job is JSON, such as {{"script":"NAME","delay":60}}: {error}"#
+                        r#"a job is JSON, such as {{"script":"NAME","delay":SECONDS}}: {error}"#
                     ))
                 })?;
                 client.put_job(&bucket, &id, &PutJob::New(job)).await?;
@@ -267,16 +267,13 @@ async fn change_one(
     is_quiet: bool,
 ) -> Result<()> {
     let before = client.scheduler(bucket).await?;
-    let state = if change.paused { "paused" } else { "resumed" };
+    if !change.paused && !before.enabled && (!is_quiet || before.jobs > 0) {
+        note("warning: the leader runs with --jobs off");
+    }
+    let (state, unchanged) =
+        if change.paused { ("paused", "paused already") } else { ("resumed", "not paused") };
     if before.paused.is_some() == change.paused && change.overdue != Some(Overdue::Run) {
-        return if is_quiet {
-            Ok(())
-        } else {
-            report(&format!(
-                "{bucket}: {}",
-                if change.paused { "paused already" } else { "not paused" }
-            ))
-        };
+        return if is_quiet { Ok(()) } else { report(&format!("{bucket}: {unchanged}")) };
     }
     client.change_scheduler(bucket, &change).await?;
     report(&format!("{bucket}: {state}, with {} jobs", before.jobs))?;
@@ -287,9 +284,11 @@ async fn change_one(
         note(&format!(
             "overdue jobs fail instead of running: review them with `kvdb job list {bucket} --state failed`"
         ));
-    }
-    if !change.paused && !before.enabled {
-        note("warning: the leader runs with --jobs off");
+    } else if !change.paused && before.failed > 0 {
+        note(&format!(
+            "{} jobs stay failed, and block their queues: `kvdb job run {bucket} --failed` retries them",
+            before.failed
+        ));
     }
     Ok(())
 }

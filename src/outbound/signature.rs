@@ -25,6 +25,6 @@ pub(super) fn sign(
     };
     let signatures: Option<Vec<_>> = keys.iter().map(sign).collect();
     signatures.map(|all| all.join(" ")).ok_or_else(|| {
-        "a key under `sign` is not base64: make one with `kvdb secret set --random` or `openssl rand -base64 32`".to_owned()
+        "a key under `sign` is not base64: make one with `openssl rand -base64 32`".to_owned()
     })
 }

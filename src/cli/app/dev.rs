@@ -71,6 +71,8 @@ struct Session<'s> {
     /// The errors of the last save.
     problems: Vec<Problem>,
     logs: LogQuery,
+    /// True until the warning that nothing is sent.
+    lacks_outbound: bool,
 }
 
 impl Dev {
@@ -139,14 +141,10 @@ impl Dev {
             secrets: None,
             problems: Vec::new(),
             logs,
+            lacks_outbound: self.outbound_allow.is_none(),
         };
         session.update().await?;
         session.pushed.skipped.iter().for_each(|remark| note(remark));
-        if self.outbound_allow.is_none() && !session.pushed.config.endpoints.is_empty() {
-            note(
-                "warning: the app has endpoints, but nothing is sent without --outbound-allow, such as `public` or `127.0.0.1`",
-            );
-        }
         let port = node.address.rsplit(':').next().unwrap_or_default();
         let key_file =
             init::quoted(&shown(&std::path::absolute(state.join("key")).unwrap_or_default()));
@@ -200,6 +198,11 @@ impl Session<'_> {
             } else {
                 "not pushed: fix the error and save"
             });
+        }
+        if !self.pushed.config.endpoints.is_empty() && std::mem::take(&mut self.lacks_outbound) {
+            note(
+                "warning: the app has endpoints, but nothing is sent without --outbound-allow, such as `public` or `127.0.0.1`",
+            );
         }
         self.problems = problems;
         Ok(())

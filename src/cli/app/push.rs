@@ -79,6 +79,7 @@ impl Push {
         self.confirm_risks(client, &folder, &stored).await?;
         if folder.config.main.is_none()
             && folder.config.callable.is_empty()
+            && folder.config.jobs.is_empty()
             && !folder.scripts.is_empty()
         {
             note("no script handles requests: set `main` in app.toml");

@@ -90,7 +90,12 @@ impl Group {
     #[must_use]
     pub fn job_figures(&self) -> JobFigures {
         let (mut all, now) = (JobFigures::default(), self.now_ms());
-        for (scheduler, oldest) in self.0.jobs.figures.lock().values() {
+        let figures = self.0.jobs.figures.lock().clone();
+        // The task of a deleted bucket only ends at its next rescan.
+        for (_, (scheduler, oldest)) in figures
+            .iter()
+            .filter(|(bucket, (scheduler, _))| scheduler.jobs > 0 && self.applied(**bucket).is_ok())
+        {
             all.jobs += scheduler.jobs;
             all.failed += scheduler.failed;
             match scheduler.paused(self.cluster_id()) {

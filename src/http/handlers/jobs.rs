@@ -9,8 +9,9 @@ use super::cluster::parse_json;
 use super::owner::{check_owner, read_as_owner};
 use crate::api::Applied;
 use crate::api::jobs::{JobInfo, Json, Paused, SchedulerChange, SchedulerInfo, State, target};
+use crate::api::logs::one_line;
 use crate::api::time::show;
-use crate::error::{Error, Missing, Result};
+use crate::error::{Error, Result};
 use crate::executor::BucketRequest;
 use crate::http::request::body::RequestBody;
 use crate::http::request::head::{RequestHead, placeholder};
@@ -60,9 +61,11 @@ pub(crate) async fn list(server: &ServerState, head: &RequestHead) -> Outcome {
     .await
 }
 
-fn line(JobInfo { id, state, next, attempted, job, .. }: &JobInfo) -> String {
+fn line(JobInfo { id, state, next, attempted, job, error, .. }: &JobInfo) -> String {
+    let error =
+        error.as_ref().map(|error| format!(" error={}", one_line(error))).unwrap_or_default();
     format!(
-        "{id} state={} target={} next={} attempted={attempted}",
+        "{id} state={} target={} next={} attempted={attempted}{error}",
         state.as_str(),
         target(job),
         show(*next)
@@ -73,8 +76,7 @@ fn line(JobInfo { id, state, next, attempted, job, .. }: &JobInfo) -> String {
 pub(crate) async fn read(server: &ServerState, head: &RequestHead) -> Outcome {
     let id = JobId::parse(placeholder(&head.args.name)?)?;
     read_as_owner(server, head, |txn| {
-        let job =
-            jobs::read(txn, &id)?.ok_or_else(|| Error::not_found(Missing::Job, id.as_str()))?;
+        let job = jobs::read(txn, &id)?.ok_or_else(|| id.missing())?;
         response::json(&JobInfo::new(&id, job))
     })
     .await

@@ -13,7 +13,7 @@ use super::spec::{DeclaredJob, JobInfo, JobSpec, shorten};
 use super::step::{CLAIM_MARGIN_MS, check_script};
 use super::table;
 use crate::encoding;
-use crate::error::{Error, Missing, Result};
+use crate::error::{Error, Result};
 use crate::kv::{Answer, Row, SecretName, Table, Transaction, app, secrets};
 
 /// A change by the bucket's owner.
@@ -59,13 +59,10 @@ impl Change {
     pub fn run(&self, txn: &mut Transaction, seed: u64) -> Result<Answer> {
         app::check_version(txn)?;
         let key = hex::encode(Sha256::digest(seed.to_be_bytes()).split_at(16).0);
-        let existing = |txn: &mut Transaction, id: &JobId| {
-            table::read(txn, id)?.ok_or_else(|| Error::not_found(Missing::Job, id.as_str()))
-        };
+        let existing =
+            |txn: &mut Transaction, id: &JobId| table::read(txn, id)?.ok_or_else(|| id.missing());
         match self {
-            Change::Put(id, spec) => {
-                check_not_declared(id).and_then(|()| put(txn, id, spec, &key))?
-            }
+            Change::Put(id, spec) => schedule(txn, id, spec, &key)?,
             Change::Restore(id, info) => restore(txn, id, info)?,
             Change::Cancel(id) => {
                 check_not_declared(id)?;
@@ -94,12 +91,12 @@ fn check_not_declared(id: &JobId) -> Result<()> {
     }
 }
 
-/// Creates or replaces a job for a script.
+/// Creates a job, or replaces one that has not sent its request.
 pub fn schedule(txn: &mut Transaction, id: &JobId, spec: &JobSpec, key: &str) -> Result<()> {
     check_not_declared(id)?;
     if table::read(txn, id)?.is_some_and(|old| old.has_started()) {
         return Err(Error::Conflict(format!(
-            "the job `{id}` has sent its request, and cannot be replaced"
+            "the job `{id}` has sent its request, and cannot be replaced: wait for it, or cancel it with `kvdb job cancel`"
         )));
     }
     put(txn, id, spec, key)
@@ -156,12 +153,14 @@ fn check_targets(txn: &mut Transaction, work: &Work) -> Result<()> {
 /// Targets are not checked: the original may have jobs whose script is gone.
 fn restore(txn: &mut Transaction, id: &JobId, info: &JobInfo) -> Result<()> {
     check_not_declared(id)?;
-    if Scheduler::read(txn)?.paused != Some(Paused::Copy) {
+    let scheduler = Scheduler::read(txn)?;
+    if scheduler.paused != Some(Paused::Copy) {
         return Err(Error::Conflict(
             "a job with its progress can only be put into a bucket that is paused as a copy"
                 .to_owned(),
         ));
     }
+    Scheduler { is_importing: true, ..scheduler }.write(txn)?;
     let state = if info.state == State::Failed { State::Failed } else { State::Scheduled };
     let job = info.job.build((txn.now(), txn.clock()), "")?;
     let job = Job {
@@ -203,6 +202,11 @@ fn resume(txn: &mut Transaction, overdue: Option<Overdue>, cluster: &str) -> Res
     // `run` also takes back an earlier `fail`, which a long queue meets one job at a time.
     if reason.is_none() && (overdue != Some(Overdue::Run) || old.cutoff == (0, 0)) {
         return Ok(());
+    }
+    if old.is_importing {
+        return Err(Error::Conflict(
+            "the import of this bucket is not complete: wait for it, or run it again".to_owned(),
+        ));
     }
     check_secrets(txn)?;
     let fails = overdue.map_or(reason == Some(Paused::Copy), |overdue| overdue == Overdue::Fail);
@@ -253,6 +257,8 @@ pub fn declare(
     let scheduler = Scheduler::read(txn)?;
     if scheduler.cluster.is_empty() {
         Scheduler { cluster: cluster.to_owned(), ..scheduler.clone() }.write(txn)?;
+    } else if scheduler.is_importing {
+        Scheduler { is_importing: false, ..scheduler.clone() }.write(txn)?;
     }
     let old = Endpoint::all(txn)?;
     for name in old.keys().chain(endpoints.keys()) {

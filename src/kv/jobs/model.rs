@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::repeat::Repeat;
 use super::request::Request;
 use crate::encoding;
-use crate::error::{Error, Result};
+use crate::error::{Error, Missing, Result};
 use crate::kv::limits::JOB_NAME_BYTES_MAX;
 use crate::kv::{Row, ScriptName, Table, Transaction};
 use crate::mutant::{self, Mutant};
@@ -37,6 +37,17 @@ impl JobId {
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
+    }
+
+    /// The error for a job that does not exist.
+    #[must_use]
+    pub fn missing(&self) -> Error {
+        let hint = if self.0.contains(':') {
+            String::new()
+        } else {
+            format!(" (the ID of a job in app.toml begins with `{DECLARED_PREFIX}`)")
+        };
+        Error::not_found(Missing::Job, format!("{self}{hint}"))
     }
 
     pub(super) fn row(&self) -> Row {
@@ -219,6 +230,8 @@ pub struct Scheduler {
     pub(super) cluster: String,
     /// Jobs up to this number that were due by this time are not run: see `Overdue::Fail`.
     pub(super) cutoff: (u64, u64),
+    /// True from an import's first job until its push.
+    pub(super) is_importing: bool,
 }
 
 impl Scheduler {

@@ -17,9 +17,9 @@ const SEND_WINDOW_MS: u64 = 23 * HOUR_MS;
 const SCRIPT_BACKOFF_MS: (u64, u64) = (2000, HOUR_MS);
 const SEND_BACKOFF_MS: (u64, u64) = (5000, 4 * HOUR_MS);
 
-const OVERDUE: &str =
-    "it was overdue when the bucket's jobs were resumed, and may have run in the original";
-const LOST: &str = "the outcome is unknown: the leader was lost during the attempt, or the attempts took more than 23 hours";
+const OVERDUE: &str = "it was overdue when the bucket's jobs were resumed: in a copy, it may have run in the original";
+const LOST: &str = "the outcome is unknown: the leader was lost during the last attempt";
+const TOO_LATE: &str = "the first attempt was more than 23 hours ago, so the receiver may have forgotten the idempotency key";
 
 /// Fails unless a job may run this script. No request can reach a private script other than `main`.
 pub fn check_script(txn: &mut Transaction, name: &ScriptName) -> Result<()> {
@@ -82,6 +82,12 @@ pub fn fail(txn: &mut Transaction, id: &JobId, job: &Job, error: &str) -> Result
         let work = Work::Send(Send { endpoint, request, key: "again".to_owned(), reply: None });
         return table::update(txn, id, Some(job), Some(Job { work, ..job.clone() }));
     }
+    let error = &match &job.work {
+        Work::Script { response: Some(Response { error: Some(cause), .. }), .. } => {
+            format!("{error} (in the reply to: {cause})")
+        }
+        _ => error.to_owned(),
+    };
     let attempts = job.attempts.saturating_add(1);
     let wake = txn.clock() + backoff(SCRIPT_BACKOFF_MS, 2, attempts);
     if attempts >= job.attempts_max
@@ -116,7 +122,8 @@ pub fn claim(txn: &mut Transaction, id: &JobId, job: &Job) -> Result<bool> {
     let first_claim = job.first_claim.unwrap_or(txn.clock());
     if job.attempts >= job.attempts_max || txn.clock() > first_claim.saturating_add(SEND_WINDOW_MS)
     {
-        return finish(txn, id, job, Response::failed(LOST)).map(|()| false);
+        let error = if job.attempts >= job.attempts_max { LOST } else { TOO_LATE };
+        return finish(txn, id, job, Response::failed(error)).map(|()| false);
     }
     let timeout = Endpoint::read(txn, job.lane())?.map_or(0, |endpoint| endpoint.timeout_ms());
     let wake = txn.clock() + timeout + CLAIM_MARGIN_MS;

@@ -276,6 +276,19 @@ fn a_copy_is_paused_and_its_overdue_jobs_fail() {
     assert_eq!(bucket.run(Scheduler::read).unwrap().cutoff, (0, 0));
 }
 
+#[test]
+fn a_partial_import_cannot_be_resumed() {
+    let (mut bucket, resume) = (Bucket::new(), Change::Resume(None, "first".to_owned()));
+    bucket.put("a", json!({"script": "s"})).unwrap();
+    let restore = Change::Restore(id("b"), JobInfo::new(&id("a"), bucket.job("a").unwrap()));
+    assert!(bucket.change(&restore).is_err(), "only a copy takes it");
+    bucket.change(&Change::Pause(Paused::Copy, "first".to_owned())).unwrap();
+    bucket.change(&restore).unwrap();
+    assert!(bucket.change(&resume).unwrap_err().to_string().contains("not complete"));
+    bucket.push(json!({})).unwrap();
+    bucket.change(&resume).unwrap();
+}
+
 proptest! {
     /// The model is the order of each queue.
     #[test]

@@ -83,6 +83,10 @@ async fn a_failing_job_keeps_no_writes_and_blocks_only_its_queue() {
     shop.ok("set shop fixed 1");
     shop.ok("job run shop --failed");
     assert_eq!(shop.keys_at(0).await, "fixed=1 order=013 runs=1");
+    shop.ok(r#"job put shop j {"script":"count","delay":60}"#);
+    shop.shows("/metrics", "\nkvdb_jobs 1\n").await;
+    shop.ok("bucket delete shop --yes");
+    assert!(shop.shows("/metrics", "").await.contains("\nkvdb_jobs 0\n"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -115,6 +115,8 @@ async fn a_late_response_leaves_a_replaced_job_alone() {
     arrive(&receiver, "/hang", 1).await;
     assert_eq!(shop.post("cancel?id=x").await.json(), json!([false, "started"]));
     shop.fails("job run shop x", "being sent");
+    shop.fails(r#"job put shop x {"endpoint":"a"}"#, "cannot be replaced");
+    shop.ok("job cancel shop x");
     shop.ok(r#"job put shop x {"script":"reply","delay":3600}"#);
     receiver.release();
     shop.shows("/metrics", "kvdb_job_attempts_total{kind=\"send\",outcome=\"ok\"} 1").await;
