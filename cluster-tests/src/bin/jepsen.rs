@@ -260,6 +260,10 @@ impl RunArgs {
             return Err(format!("no workload `{name}`; there are {}", all.join(", ")));
         }
         let mut workloads = if self.workloads.is_empty() { all } else { self.workloads.clone() };
+        if workloads == [campaign::JOBS] {
+            // A history needs operations, and jobs add none.
+            workloads.push("counter".to_owned());
+        }
         if matches!(self.knobs, Knobs::Mixed) {
             let needs_apps = |name: &String| name == "app" || name == campaign::JOBS;
             if self.workloads.iter().any(needs_apps) {

@@ -56,8 +56,8 @@ const MUTANTS: &[MutantRow] = &[
     ("min-revision-ignored", "stale", "partition-minority kill-one", "stale"),
     ("age-zero", "stale", "partition-minority partition-leader", "stale"),
     ("push-in-two-entries", "app", "", "certificate answers"),
-    ("new-key-per-attempt", "jobs", "kill-leader", "jobs"),
-    ("queue-skips-head", "jobs", "kill-leader", "jobs"),
+    ("new-key-per-attempt", "jobs counter", "kill-leader", "jobs"),
+    ("queue-skips-head", "jobs counter", "kill-leader", "jobs"),
     ("lying-fsync", "set append list", "power-all", "set durability append serializable certificate start"),
 ];
 

@@ -166,6 +166,34 @@ async fn repeating_jobs_do_not_drift_and_stop_while_paused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_disk_delays_jobs_and_allows_cancelling_them() {
+    let mut shop = Shop::start("jobs-disk", Launch::of(1)).await;
+    let schedule =
+        "for i = 1, 3 do kvdb.schedule('append', i, {queue = 'q', id = `j{i}`, attempts = 1}) end";
+    shop.push_jobs(json!({}), &[APPEND], &[("go", schedule)]).await;
+    shop.ok("job pause shop");
+    shop.post("go").await;
+    // With 80 % of its reserve, a node takes only deletions.
+    let disk = nix::sys::statvfs::statvfs(shop.scenario.dir()).unwrap();
+    let reserve =
+        format!("--disk-reserve-bytes={}", disk.blocks_available() * disk.fragment_size() / 4 * 5);
+    let restart = async |shop: &mut Shop, is_full| {
+        shop.cluster.kill(1);
+        shop.cluster.process(1).set_switch(&reserve, is_full);
+        shop.cluster.restart(1);
+        shop.shows("/-/buckets/shop/scheduler", "").await;
+    };
+    restart(&mut shop, true).await;
+    shop.request("POST /~shop/go").expect(507).await;
+    shop.ok("job resume shop");
+    shop.ok("job cancel shop j1");
+    tokio::time::sleep(Duration::from_millis(500)).await;
+    assert_eq!(shop.keys_at(2).await, "");
+    restart(&mut shop, false).await;
+    assert_eq!(shop.keys_at(0).await, "order=23");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn copies_keep_their_jobs_and_are_paused() {
     let mut shop = Shop::start("jobs-copies", Launch::of(1)).await;
     let schedule = "for i = 1, 3 do kvdb.schedule('append', i, {queue = 'q', id = `z{9 - i}`}) end

@@ -240,6 +240,7 @@ async fn apps_wait_for_the_raise() {
                 r#"{"scripts":{},"files":{"index.html":{"base64":"eA=="}}}"#,
             ),
             ("/-/buckets/shop/secrets/S", "s", "v"),
+            ("/-/buckets/shop/scheduler", "s", r#"{"paused":true}"#),
             ("/-/hosts/shop.test", ADMIN_KEY, r#"{"bucket":"shop"}"#),
         ]
         .map(|(path, key, body)| cluster.http.put(cluster.at(order[0], path), body).bearer(key))
@@ -250,8 +251,8 @@ async fn apps_wait_for_the_raise() {
         cluster.restart(*id);
         cluster.ready().await;
         if *id != order[1] {
-            let [push, secret, host] = writes(&cluster).map(|call| call.expect(409));
-            let replies: [_; 3] = tokio::join!(push, secret, host).into();
+            let [push, secret, jobs, host] = writes(&cluster).map(|call| call.expect(409));
+            let replies: [_; 4] = tokio::join!(push, secret, jobs, host).into();
             assert!(replies.iter().all(|reply| reply.text().contains("--raise")), "{replies:?}");
             cluster.http.post(cluster.at(order[0], "/~shop/"), "").expect(404).await;
         }
