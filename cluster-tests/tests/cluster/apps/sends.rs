@@ -69,7 +69,6 @@ async fn a_request_is_sent_after_its_commit_and_its_reply_runs_once() {
             .iter()
             .all(|text| text.contains("status 401 Bearer") && !text.contains("hunter2"))
     );
-    shop.ok("job run shop retried");
     assert_eq!(shop.keys_at(1).await, "declined:402=1 paid:201=1 retried:200=1");
     assert_eq!(shop.ok("logs shop --job declined").stdout, "", "its reply handles it");
     let count = |path| receiver.requests(path).len();
