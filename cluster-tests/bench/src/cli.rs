@@ -71,7 +71,7 @@ struct RunArgs {
     /// Rounds of a row. Default: 5; quick: 1.
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=99))]
     rounds: Option<u16>,
-    /// Duration of the counted load in seconds. Default: 5; quick: 1.
+    /// Duration of the counted load in seconds. Default: 5; quick: 0.7.
     #[arg(long)]
     seconds: Option<f64>,
     /// Write docs/performance.md and docs/plots even if only some rows were measured.

@@ -36,8 +36,8 @@ impl Settings {
     /// Settings to finish within minutes, as a first look.
     pub const QUICK: Settings = Settings {
         rounds: 1,
-        duration: Duration::from_millis(1000),
-        warmup: Duration::from_millis(300),
+        duration: Duration::from_millis(700),
+        warmup: Duration::from_millis(200),
         quick: true,
     };
 
