@@ -119,7 +119,7 @@ class Server:
         self.url = f"{'https' if self.ca else 'http'}://{self.address}"
 
     def start(self, stack, *command, env=None):
-        with self.log.open("wb") as log:
+        with self.log.open("ab") as log:
             streams = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log}
             self.process = stack.enter_context(child(*command, env=env, cwd=self.directory, **streams))
 
@@ -145,28 +145,53 @@ class Server:
 
 
 class Cluster:
-    def __init__(self, stack, directory, *options):
-        self.nodes = [Server(directory / f"node-{n}") for n in (1, 2, 3)]
+    # The default election timeout is long, because a busy machine must not cause an election.
+    def __init__(self, stack, directory, *options, nodes=3, election_ms=3000):
+        self.stack = stack
+        self.nodes = [Server(directory / f"node-{n}") for n in range(1, nodes + 1)]
+        self.commands = {}
         peers = [f"{HOST}:{next(PORTS)}" for _ in self.nodes]
         for n, (node, peer) in enumerate(zip(self.nodes, peers, strict=True), 1):
             # Hundreds of megabytes: a failed run keeps only the logs.
             stack.callback(shutil.rmtree, node.directory / "data", ignore_errors=True)
-            node.start(
-                stack,
+            self.commands[node] = (
                 *(kvdb(), "start", "--node-id", n, "--data", node.directory / "data", "--listen", node.address),
                 *("--peer-listen", peer, "--join", ",".join(peers), "--cluster-secret", "test"),
-                # A busy machine must not cause an election.
-                *("--election-ms", 3000, *options),
+                *("--election-ms", election_ms, *options),
             )
+            node.start(stack, *self.commands[node])
 
     def wait_until_ready(self):
         for node in self.nodes:
             node.wait_until_ready()
 
+    def kill(self, node):
+        node.process.kill()
+        node.process.wait()
+
+    def restart(self, node):
+        """Starts a killed node and waits until it is ready. The node dies with the calling thread."""
+        node.start(self.stack, *self.commands[node])
+        node.wait_until_ready()
+
+    def find_leader(self):
+        """Waits for a live node that names itself as the leader."""
+
+        def leads(n, node):
+            if node.process.poll() is not None:
+                return False
+            try:
+                with node.client() as http:
+                    return http.get("/-/cluster").json()["leader"] == n
+            except httpx.TransportError:
+                return False
+
+        return wait_for("a leader", lambda: [node for n, node in enumerate(self.nodes, 1) if leads(n, node)])[0]
+
     @cached_property
     def leader(self):
-        with self.nodes[0].client() as http:
-            return self.nodes[wait_for("a leader", lambda: http.get("/-/cluster").json()["leader"]) - 1]
+        """The leader at the first use. After `kill`, use `find_leader`."""
+        return self.find_leader()
 
     @property
     def follower(self):
