@@ -1,0 +1,240 @@
+import { batch } from "./batch.js";
+import { Call } from "./call.js";
+import { encodeQuery, parseNumber, parseWire, percentEncode, toBytes, toLatin1 } from "./encoding.js";
+import { KvdbError } from "./errors.js";
+import { decodeTransaction, encodeOperation, onlyReads } from "./operations.js";
+import { Entry, decodeItem, decodePair } from "./values.js";
+import { watch } from "./watch.js";
+
+/** @typedef {import("./encoding.js").Json} Json */
+/** @typedef {import("./encoding.js").Key} Key */
+/** @typedef {import("./encoding.js").Value} Value */
+/** @typedef {import("./operations.js").Operation} Operation */
+/** @typedef {{signal?: AbortSignal}} Abortable */
+/** @typedef {Abortable & {consistency?: "linearizable" | "stale", minRevision?: number}} ReadOptions */
+/** @typedef {Abortable & {idempotencyKey?: string}} WriteOptions */
+/** @typedef {WriteOptions & {ttl?: number, ifVersion?: number, ifAbsent?: boolean}} KeyOptions `ttl` is in seconds. */
+
+/**
+ * @typedef {object} Range
+ * @property {Key} [prefix]
+ * @property {Key} [start]
+ * @property {Key} [end] Exclusive.
+ * @property {boolean} [reverse]
+ * @property {number} [limit] Maximum number of keys in all.
+ * @property {number} [pageSize] Keys per request. Default: 1,000, or 100 with values.
+ */
+
+const FORM = "application/x-www-form-urlencoded";
+/** Query parameters that would change what a script call does. In a form they are ordinary. */
+const RESERVED = ["key", "access_token", "rollback", "format"];
+
+/** Get one from `Client.bucket`. */
+export class Bucket {
+  #nodes;
+  #key;
+
+  /**
+   * @param {import("./nodes.js").Nodes} nodes
+   * @param {string} name
+   * @param {string} [key]
+   */
+  constructor(nodes, name, key) {
+    if (typeof name !== "string" || !/^[\w-]{1,64}$/.test(name) || name === "-") {
+      throw new KvdbError("invalid", "a bucket name is 1 to 64 characters of A-Z a-z 0-9 _ -");
+    }
+    /** @readonly */
+    this.name = name;
+    this.#nodes = nodes;
+    this.#key = key;
+  }
+
+  /**
+   * Returns null if the key is missing.
+   * @param {Key} key
+   * @param {ReadOptions} [options]
+   */
+  async get(key, { consistency, minRevision, signal } = {}) {
+    const query = { consistency, min_revision: minRevision };
+    try {
+      return await this.#call(keyPath(key), { query, signal }).complete(({ body, headers }) => {
+        const expiresAt = Number(headers.get("x-kvdb-expires-at")) || undefined;
+        const type = headers.get("content-type") ?? undefined;
+        return new Entry(key, body, { version: versionOf(headers), type, expiresAt });
+      });
+    } catch (error) {
+      if (error instanceof KvdbError && error.code === "key_not_found") return null;
+      throw error;
+    }
+  }
+
+  /**
+   * Returns the new version.
+   * @param {Key} key
+   * @param {Value} value
+   * @param {KeyOptions & {type?: string}} [options]
+   */
+  async set(key, value, options = {}) {
+    return versionOf((await this.#write("PUT", key, toBytes(value), options)).headers);
+  }
+
+  /**
+   * Returns the sum: a bigint if it is an integer beyond 2^53.
+   * @param {Key} key
+   * @param {number | bigint} [by]
+   * @param {KeyOptions} [options]
+   */
+  async incr(key, by = 1, options = {}) {
+    return parseNumber((await this.#write("PATCH", key, by, options)).text());
+  }
+
+  /**
+   * Succeeds even if the key is missing.
+   * @param {Key} key
+   * @param {WriteOptions & {ifVersion?: number}} [options]
+   */
+  async delete(key, options = {}) {
+    await this.#write("DELETE", key, undefined, options);
+  }
+
+  /**
+   * Iterates over keys with their values, in byte order. Each page is read at its own revision.
+   * @param {Range & ReadOptions} [options]
+   */
+  list(options = {}) {
+    return this.#pages(true, decodePair, options);
+  }
+
+  /**
+   * Like `list`, without values.
+   * @param {Range & ReadOptions} [options]
+   */
+  keys(options = {}) {
+    return this.#pages(false, decodeItem, options);
+  }
+
+  /**
+   * Runs operations atomically. A failed `check` throws `conflict`.
+   * @template {readonly Operation[] | []} T
+   * @param {T} operations
+   * @param {WriteOptions} [options]
+   * @returns {Promise<{revision: number, results: {[N in keyof T]: import("./operations.js").Result<T[N]>}}>}
+   */
+  async txn(operations, { idempotencyKey, signal } = {}) {
+    const copy = [...operations];
+    const body = JSON.stringify({ txn: copy.map(encodeOperation) });
+    const request = { method: "POST", headers: { "content-type": "application/json" }, body, idempotencyKey, signal };
+    const call = this.#call("", request, { readOnly: onlyReads(copy) });
+    return call.complete((response) => /** @type {Json} */ (decodeTransaction(copy, parseWire(response.text()))));
+  }
+
+  /**
+   * Calls a script. Whatever status it sets is a result, not an error.
+   * @param {string} name
+   * @param {import("./encoding.js").Query} [params] The script's `kvdb.var`.
+   * @param {WriteOptions & {body?: Value, headers?: Record<string, string>}} [options]
+   */
+  async run(name, params = {}, { body, headers, idempotencyKey, signal } = {}) {
+    if (/^\.{0,2}$/.test(name)) throw new KvdbError("invalid", "a script name cannot be empty, `.` or `..`");
+    const reserved = body !== undefined && RESERVED.find((one) => Object.hasOwn(params, one));
+    if (reserved) throw new KvdbError("invalid", `with a body, the parameter \`${reserved}\` is reserved: rename it`);
+    const form = { body: encodeQuery(params), headers: { ...headers, "content-type": FORM } };
+    const content = body === undefined ? form : { body, headers, query: params };
+    const request = { ...content, method: "POST", idempotencyKey, signal };
+    return this.#call(`/scripts/${percentEncode(name)}`, request, { script: true }).complete((response) => response);
+  }
+
+  /**
+   * Runs each line as its own transaction, and yields the results in order. Nothing is sent until you iterate.
+   * @param {Iterable<import("./batch.js").BatchLine> | AsyncIterable<import("./batch.js").BatchLine>} lines
+   * @param {Abortable} [options]
+   */
+  batch(lines, { signal } = {}) {
+    return batch(this.#nodes, this.#request("/scripts/", { signal }), lines);
+  }
+
+  /**
+   * Yields each transaction under a prefix once and in order, across reconnections.
+   * @param {import("./watch.js").WatchOptions} [options]
+   */
+  watch(options = {}) {
+    return watch(this.#nodes, this.#request("/", { signal: options.signal }), options);
+  }
+
+  /**
+   * @template T
+   * @param {boolean} values
+   * @param {(item: Json) => T} decode
+   * @param {Range & ReadOptions} options
+   * @returns {AsyncGenerator<T, void>}
+   */
+  async *#pages(values, decode, { limit = Infinity, pageSize = values ? 100 : 1000, minRevision, signal, ...range }) {
+    if (!(pageSize >= 1 && limit >= 0)) throw new KvdbError("invalid", "`pageSize` starts at 1, and `limit` at 0");
+    /** @type {string | undefined} */
+    let cursor;
+    while (limit > 0) {
+      const query = { ...range, values, cursor, limit: Math.min(limit, pageSize), min_revision: minRevision };
+      /** @type {T[]} */
+      const items = await this.#call("/", { query, signal }).complete((response) => {
+        cursor = response.headers.get("x-kvdb-cursor") ?? undefined;
+        return parseWire(response.text()).map(decode);
+      });
+      yield* items;
+      limit = cursor ? limit - items.length : 0;
+    }
+  }
+
+  /**
+   * @param {string} method
+   * @param {Key} key
+   * @param {Value | undefined} body
+   * @param {KeyOptions & {type?: string}} options
+   */
+  #write(method, key, body, { ttl, type, ifVersion, ifAbsent, idempotencyKey, signal }) {
+    const headers = {
+      "content-type": type,
+      "if-match": ifVersion === undefined ? undefined : `"${ifVersion}"`,
+      "if-none-match": ifAbsent ? "*" : undefined,
+    };
+    const request = { method, query: { ttl }, headers, body, idempotencyKey, signal };
+    return this.#call(keyPath(key), request).complete((response) => response);
+  }
+
+  /**
+   * @param {string} path
+   * @param {Partial<import("./call.js").RequestOptions>} request
+   * @param {import("./call.js").Traits} [traits]
+   */
+  #call(path, request, traits) {
+    return new Call(this.#nodes, this.#request(path, request), { expect: "x-kvdb-revision", ...traits });
+  }
+
+  /**
+   * @param {string} path
+   * @param {Partial<import("./call.js").RequestOptions>} request
+   */
+  #request(path, request) {
+    return { ...request, path: `/${this.name}${path}`, key: this.#key };
+  }
+}
+
+/**
+ * Rejects keys whose URL would name something else, such as the bucket itself.
+ * @param {Key} key
+ */
+function keyPath(key) {
+  const text = toLatin1(toBytes(key));
+  if (/^($|scripts\/|tokens\/)/.test(text)) {
+    throw new KvdbError("invalid", "a key cannot be empty or start with `scripts/` or `tokens/`");
+  }
+  if (text === "." || text === "..") throw new KvdbError("invalid", "a URL cannot name the key `.` or `..`: use `txn`");
+  return `/${percentEncode(key)}`;
+}
+
+/**
+ * Proxies may turn `"5"` into `W/"5"` or `"5-gzip"`.
+ * @param {Headers} headers
+ */
+function versionOf(headers) {
+  return Number(/\d+/.exec(headers.get("etag") ?? "")?.[0] ?? headers.get("x-kvdb-revision"));
+}

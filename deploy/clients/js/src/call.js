@@ -1,0 +1,273 @@
+import { encodeQuery, mergeHeaders, randomId, toBytes, toLatin1 } from "./encoding.js";
+import { Failure, KvdbError, errorDetail, failureOf } from "./errors.js";
+import { Exchange } from "./exchange.js";
+import { sleep, stopwatch } from "./time.js";
+import { KvdbResponse } from "./values.js";
+
+/** @typedef {import("./errors.js").Applied} Applied */
+
+/**
+ * @typedef {object} RequestOptions
+ * @property {string} [method] Default: GET. Any other than GET and HEAD counts as a write.
+ * @property {string} path Percent-encoded, with a leading slash.
+ * @property {import("./encoding.js").Query} [query]
+ * @property {Record<string, string | undefined>} [headers]
+ * @property {import("./encoding.js").Value} [body]
+ * @property {string} [key] Replaces the client's credential. An empty one sends none.
+ * @property {string | null} [idempotencyKey] Default: a random one. Pass `null` for an endpoint that takes none, such
+ *   as a dry run: the request is then retried only while it is certain that nothing was applied.
+ * @property {AbortSignal} [signal]
+ */
+
+/**
+ * @typedef {object} Traits
+ * @property {string} [expect] A header without which a response is not from KVdb.
+ * @property {boolean} [readOnly] True for a POST that writes nothing.
+ * @property {boolean} [script] True if any status that a script sets is a result.
+ * @property {"generated" | "supplied"} [lineKeys] For a batch: the origin of the idempotency keys in its body.
+ */
+
+const REDIRECTS_MAX = 4;
+/** Seconds. A caller's own key is meant to outlive the process. */
+const SUPPLIED_KEY_RETENTION = 86_400;
+const RETENTION_LIMIT = /^X-Kvdb-Idempotency-Ttl .* from 1 to (\d+)/;
+
+/** One logical request: its attempts, and their combined outcome. */
+export class Call {
+  /** @type {Applied} The outcome of the failed attempts. It never returns to "no". */
+  applied = "no";
+  /** @type {Applied} The outcome of the current attempt, should it fail now. */
+  #attempt = "no";
+  /** @type {Exchange | undefined} */
+  #exchange;
+  #nodes;
+  #request;
+  #traits;
+  /** @type {Headers} */
+  #headers;
+  #writes;
+  /** Seconds for which the server is asked to keep the response; 0 without an idempotency key. */
+  #retention = 0;
+  #url = "";
+  #failures = 0;
+  /** Consecutive failures that only another node could avoid. */
+  #streak = 0;
+  /** True after a redirect that a browser hid: either to the leader, or the response of a script that committed. */
+  #hidden = false;
+  #progressed = false;
+  #sinceStart = stopwatch();
+  #sinceSent = stopwatch();
+  /** @type {(() => number) | undefined} Runs from the first attempt that may have been applied. */
+  #sinceDoubt;
+
+  /**
+   * @param {import("./nodes.js").Nodes} nodes
+   * @param {RequestOptions} request
+   * @param {Traits} [traits]
+   */
+  constructor(nodes, request, traits = {}) {
+    const { path, key = nodes.key, idempotencyKey } = request;
+    if (!path.startsWith("/")) throw new KvdbError("invalid", "a path starts with a slash");
+    const method = request.method?.toUpperCase() ?? "GET";
+    this.#nodes = nodes;
+    this.#request = { ...request, method };
+    this.#traits = traits;
+    this.#headers = mergeHeaders(
+      { accept: "application/json" },
+      nodes.headers,
+      { authorization: key ? `Bearer ${toLatin1(toBytes(key))}` : undefined },
+      request.headers ?? {},
+      { "idempotency-key": idempotencyKey ?? undefined },
+    );
+    const supplied = this.#headers.has("idempotency-key");
+    const reads = method === "GET" || method === "HEAD";
+    if (reads && request.body !== undefined) throw new KvdbError("invalid", `a ${method} request has no body`);
+    this.#writes = supplied || !(reads || traits.readOnly);
+    if (this.#writes && !supplied && idempotencyKey !== null) this.#headers.set("idempotency-key", randomId());
+    if (this.#headers.has("idempotency-key") || traits.lineKeys) {
+      const minimum = supplied || traits.lineKeys === "supplied" ? SUPPLIED_KEY_RETENTION : 0;
+      this.#retention = Math.max(minimum, Math.ceil(nodes.deadline / 500) + 60);
+    }
+  }
+
+  /**
+   * Retries until a whole response has arrived and `decode` accepts it.
+   * @template T
+   * @param {(response: KvdbResponse) => T} decode
+   */
+  async complete(decode) {
+    const body = this.#request.body === undefined ? undefined : toBytes(this.#request.body);
+    for (;;) {
+      try {
+        const { exchange, response } = await this.#reachLeader(body);
+        const whole = await this.#read(exchange, response);
+        const fromScript = this.#traits.script && response.headers.has("x-kvdb-applied") && !errorDetail(whole);
+        if (fromScript || this.#succeeded(response)) return decode(whole);
+        throw failureOf(whole, exchange.origin);
+      } catch (error) {
+        await this.recover(error);
+      } finally {
+        this.close();
+      }
+    }
+  }
+
+  /**
+   * Makes one attempt at a streamed response.
+   * @param {BodyInit} [body]
+   * @param {import("./encoding.js").Query} [moreQuery]
+   */
+  async open(body, moreQuery) {
+    const { exchange, response } = await this.#reachLeader(body, moreQuery);
+    if (this.#succeeded(response)) return exchange;
+    throw failureOf(await this.#read(exchange, response), exchange.origin);
+  }
+
+  /**
+   * Records a failed attempt and waits until the next one is due, or throws the final error.
+   * @param {unknown} failure
+   */
+  async recover(failure) {
+    this.close();
+    if (!(failure instanceof Failure)) throw failure;
+    this.applied = this.#combined(this.#writes ? (failure.applied ?? this.#attempt) : "no");
+    if (this.#writes && (this.applied !== "no" || this.#hidden)) this.#sinceDoubt ??= this.#sinceSent;
+    if (this.#progressed) [this.#sinceStart, this.#progressed] = [stopwatch(), false];
+    this.#checkSignal();
+    const limit = Number(failure.code === "invalid" && RETENTION_LIMIT.exec(failure.message)?.[1]);
+    if (limit > 0 && limit < this.#retention) {
+      this.#retention = this.#nodes.retentionMax = limit;
+      if (this.#remaining > 0) return;
+    }
+    if (failure.retry === "never") throw this.#error(failure);
+    if (failure.code !== "rate_limited") this.#nodes.passOver(this.#url);
+    const backoff = Math.min(1000, 20 * 2 ** this.#failures++) * (0.5 + Math.random() / 2);
+    const pause = Math.max(backoff, failure.wait);
+    this.#streak = failure.retry === "elsewhere" ? this.#streak + 1 : 0;
+    // Two rounds, because the leader may change during one.
+    if (this.#streak >= 2 * this.#nodes.urls.length || pause >= this.#remaining) throw this.#error(failure);
+    await sleep(pause, this.#request.signal);
+    this.#checkSignal();
+    // The process may have been suspended meanwhile.
+    if (this.#remaining <= 0) throw this.#error(failure);
+  }
+
+  /** Notes that a stream has advanced, so that its next failure starts a new deadline. */
+  progress() {
+    this.#progressed = true;
+  }
+
+  close() {
+    this.#exchange?.close();
+  }
+
+  /**
+   * Sends the request, and follows redirects to the leader but no others.
+   * @param {BodyInit} [body]
+   * @param {import("./encoding.js").Query} [moreQuery]
+   */
+  async #reachLeader(body, moreQuery) {
+    const { method, path, query } = this.#request;
+    const search = encodeQuery({ ...query, ...moreQuery });
+    const headers = new Headers(this.#headers);
+    this.#retention = Math.min(this.#retention, this.#nodes.retentionMax);
+    if (this.#retention) headers.set("x-kvdb-idempotency-ttl", String(this.#retention));
+    this.#url = this.#nodes.current;
+    this.#sinceSent = stopwatch();
+    /** @type {RequestInit} */
+    const init = { method, headers, body, redirect: "manual" };
+    let url = this.#url + path + (search && (path.includes("?") ? "&" : "?") + search);
+    for (let hops = 0; hops <= REDIRECTS_MAX; hops++) {
+      const { exchange, response } = await this.#send(url, init);
+      if (response.type === "opaqueredirect") {
+        // Browsers hide a redirect's target. A batch is redirected only to the leader, so they may follow that.
+        this.#hidden = !this.#traits.lineKeys;
+        if (this.#hidden) throw hiddenRedirect();
+        init.redirect = "follow";
+      } else if (response.status === 307 && response.headers.get("x-kvdb-applied") === "no") {
+        url = leaderLocation(url, response);
+        // The ticket in the location replaces the key.
+        headers.delete("authorization");
+        this.#nodes.prefer(url);
+      } else {
+        if (response.redirected) this.#nodes.prefer(response.url);
+        return { exchange, response };
+      }
+    }
+    throw new Failure("no_leader", "the nodes disagree about the leader: try again", { applied: "no" });
+  }
+
+  /**
+   * @param {string} url
+   * @param {RequestInit} init
+   */
+  async #send(url, init) {
+    this.close();
+    this.#attempt = "no";
+    this.#checkSignal();
+    const timeout = Math.min(this.#nodes.timeout, this.#remaining);
+    if (timeout <= 0) throw new Failure("timeout", "the deadline passed before the request was sent");
+    const exchange = (this.#exchange = new Exchange(url, this.#request.signal));
+    if (this.#writes) this.#attempt = "unknown";
+    const response = await exchange.send(this.#nodes.fetch, init, timeout);
+    const applied = response.headers.get("x-kvdb-applied");
+    if (applied === "yes" || applied === "no") this.#attempt = applied;
+    return { exchange, response };
+  }
+
+  /**
+   * @param {Exchange} exchange
+   * @param {Response} response
+   */
+  async #read(exchange, { status, headers }) {
+    return new KvdbResponse(status, headers, await exchange.bytes(this.#nodes.timeout), this.#combined(this.#attempt));
+  }
+
+  /** @param {Response} response */
+  #succeeded({ ok, status, headers }) {
+    const expected = this.#writes ? "x-kvdb-applied" : this.#traits.expect;
+    const accepted = ok || status === 304 || (status < 400 && this.#attempt === "yes");
+    return accepted && (!expected || headers.has(expected));
+  }
+
+  /** @param {Applied} applied */
+  #combined(applied) {
+    return applied === "no" || this.applied === "yes" ? this.applied : applied;
+  }
+
+  /** Milliseconds left for attempts. Half of the retention is a margin for requests in transit and for clock skew. */
+  get #remaining() {
+    const safe = this.#sinceDoubt ? this.#retention * 500 - this.#sinceDoubt() : Infinity;
+    return Math.min(this.#nodes.deadline - this.#sinceStart(), safe);
+  }
+
+  #checkSignal() {
+    if (this.#request.signal?.aborted) throw this.#error(new Failure("aborted", "the call was aborted"));
+  }
+
+  /** @param {Failure} failure */
+  #error({ code, message, status, response }) {
+    // A script runs only if there is no recorded response, so a hidden one was not the script's.
+    const doubt = this.#writes && this.#hidden && !code.startsWith("script_");
+    return new KvdbError(code, message, { status, applied: this.#combined(doubt ? "unknown" : "no"), response });
+  }
+}
+
+/**
+ * @param {string} from
+ * @param {Response} response
+ */
+function leaderLocation(from, response) {
+  const location = response.headers.get("location") ?? "";
+  const allowed = from.startsWith("https:") ? /^https:\/\// : /^https?:\/\//;
+  if (allowed.test(location) && URL.canParse(location)) return location;
+  const message = "the leader's URL is invalid or lacks TLS: fix --advertise, or use --script-routing forward";
+  throw new Failure("redirect", message, { status: 307, retry: "elsewhere" });
+}
+
+function hiddenRedirect() {
+  const message =
+    "browsers hide redirects: list every node in `urls` or use --script-routing forward, " +
+    "and call a script that redirects with `batch`";
+  return new Failure("redirect", message, { applied: "no", retry: "elsewhere" });
+}

@@ -1,0 +1,55 @@
+import { Bucket } from "./bucket.js";
+import { Call } from "./call.js";
+import { parseWire } from "./encoding.js";
+import { Nodes } from "./nodes.js";
+
+/**
+ * @typedef {object} Policy
+ * @property {string} [id] Default: a random name.
+ * @property {string} [secretKey]
+ * @property {string} [writeKey]
+ * @property {string} [readKey]
+ * @property {string} [signingKey]
+ * @property {number} [defaultTtl]
+ * @property {number} [maxKeys]
+ * @property {number} [maxBytes]
+ * @property {string} [email]
+ */
+
+export class Client {
+  #nodes;
+
+  /** @param {import("./nodes.js").ClientOptions} options */
+  constructor(options) {
+    this.#nodes = new Nodes(options);
+  }
+
+  /**
+   * @param {string} name
+   * @param {{key?: string}} [options] `key` replaces the client's credential.
+   */
+  bucket(name, { key } = {}) {
+    return new Bucket(this.#nodes, name, key);
+  }
+
+  /**
+   * Returns the new bucket, which uses its secret key if it has one.
+   * @param {Policy} [policy]
+   * @param {import("./bucket.js").WriteOptions & {key?: string}} [options]
+   */
+  async createBucket(policy = {}, options = {}) {
+    const fields = Object.entries(policy).map(([name, value]) => [name.replace(/[A-Z]/g, "_$&").toLowerCase(), value]);
+    const body = JSON.stringify(Object.fromEntries(fields));
+    const request = { ...options, method: "POST", path: "/", headers: { "content-type": "application/json" }, body };
+    const { id } = await new Call(this.#nodes, request).complete((response) => parseWire(response.text()));
+    return this.bucket(id, { key: policy.secretKey });
+  }
+
+  /**
+   * Calls any endpoint, with retries. A status of 400 or above throws a `KvdbError`.
+   * @param {import("./call.js").RequestOptions} request
+   */
+  async request(request) {
+    return new Call(this.#nodes, request).complete((response) => response);
+  }
+}

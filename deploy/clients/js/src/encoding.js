@@ -1,0 +1,130 @@
+import { Failure, KvdbError } from "./errors.js";
+
+/** @typedef {string | Uint8Array} Key Keys are returned as strings, unless they are not UTF-8. */
+/** @typedef {string | Uint8Array | number | bigint} Value Numbers are stored as text. */
+/** @typedef {Record<string, Value | boolean | undefined>} Query */
+/** @typedef {ReturnType<typeof JSON.parse>} Json */
+
+const encoder = new TextEncoder();
+const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
+const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
+
+/** @param {Value} value */
+export function toBytes(value) {
+  // A copy, so that every retry sends the same bytes.
+  if (value instanceof Uint8Array) return new Uint8Array(value);
+  if (!["string", "number", "bigint"].includes(typeof value)) {
+    throw new KvdbError("invalid", "expected a string, Uint8Array, number or bigint: use JSON.stringify for objects");
+  }
+  if (/\p{Surrogate}/u.test(String(value))) {
+    throw new KvdbError("invalid", "a string has a lone surrogate, which UTF-8 cannot encode: pass a Uint8Array");
+  }
+  return encoder.encode(String(value));
+}
+
+/** @param {Uint8Array} bytes */
+export function toText(bytes) {
+  return decoder.decode(bytes);
+}
+
+/**
+ * Returns a string with one character per byte.
+ * @param {Uint8Array} bytes
+ */
+export function toLatin1(bytes) {
+  let text = "";
+  for (let at = 0; at < bytes.length; at += 8192) text += String.fromCharCode(...bytes.subarray(at, at + 8192));
+  return text;
+}
+
+/** @param {Value} value */
+export function percentEncode(value) {
+  return toLatin1(toBytes(value)).replace(/[^\w.~-]/g, (c) => `%${c.charCodeAt(0).toString(16).padStart(2, "0")}`);
+}
+
+/** @param {Query} query */
+export function encodeQuery(query) {
+  return Object.entries(query)
+    .flatMap(([name, value]) => (value === undefined ? [] : [[name, typeof value === "boolean" ? `${value}` : value]]))
+    .map((pair) => pair.map(percentEncode).join("="))
+    .join("&");
+}
+
+/** @param {Record<string, string | undefined>[]} layers */
+export function mergeHeaders(...layers) {
+  const headers = new Headers();
+  for (const [name, value] of layers.flatMap(Object.entries)) {
+    if (value === undefined) continue;
+    if (!/^[\w!#$%&'*+.^`|~-]+$/.test(name) || /[^\t -~\x80-\xff]/.test(value)) {
+      throw new KvdbError("invalid", "the key or a header contains a character that HTTP does not allow");
+    }
+    headers.set(name, value);
+  }
+  return headers;
+}
+
+/**
+ * Returns the field `NAME`, or `NAME_base64` for bytes.
+ * @param {string} name
+ * @param {Value} value
+ */
+export function encodeField(name, value) {
+  const bytes = toBytes(value);
+  return value instanceof Uint8Array ? { [`${name}_base64`]: btoa(toLatin1(bytes)) } : { [name]: String(value) };
+}
+
+/**
+ * @param {Json} fields
+ * @param {string} name
+ * @returns {Key | undefined}
+ */
+export function decodeField(fields, name) {
+  const base64 = fields[`${name}_base64`];
+  if (base64 === undefined) return fields[name] ?? undefined;
+  const text = atob(base64);
+  return new Uint8Array(text.length).map((_, at) => text.charCodeAt(at));
+}
+
+/**
+ * Returns a bigint for an integer that a number would round.
+ * @param {string} text
+ */
+export function parseNumber(text) {
+  const number = Number(text);
+  return /^-?\d+$/.test(text) && !Number.isSafeInteger(number) ? BigInt(text) : number;
+}
+
+/**
+ * Like `JSON.parse`, but integers beyond 2^53 become bigints.
+ * @param {string} text
+ * @returns {Json}
+ */
+export function parseJson(text) {
+  const plain = JSON.parse(text);
+  if (!/\d{16}/.test(text)) return plain;
+  const mark = randomId();
+  const marked = text.replace(STRING_OR_NUMBER, (token) => (/^-?\d{16,}$/.test(token) ? `"${mark}${token}"` : token));
+  return JSON.parse(marked, (_, value) =>
+    typeof value === "string" && value.startsWith(mark) ? parseNumber(value.slice(mark.length)) : value,
+  );
+}
+
+/**
+ * Parses the server's JSON with every number as a string: a stored `1.50` is sent unquoted, and must keep its spelling.
+ * @param {string} text
+ * @returns {Json}
+ */
+export function parseWire(text) {
+  try {
+    // First as it is, because the pattern takes quadratic time on a string that was cut off.
+    JSON.parse(text);
+    return JSON.parse(text.replace(STRING_OR_NUMBER, (token) => (token[0] === '"' ? token : `"${token}"`)));
+  } catch {
+    throw new Failure("unexpected_response", "the response is not complete JSON: check any proxy");
+  }
+}
+
+/** Not `randomUUID`, which pages served without TLS lack. */
+export function randomId() {
+  return Array.from(crypto.getRandomValues(new Uint32Array(4)), (n) => n.toString(16).padStart(8, "0")).join("");
+}

@@ -1,0 +1,15 @@
+export { Bucket } from "./bucket.js";
+export { Client } from "./client.js";
+export { KvdbError } from "./errors.js";
+export { Entry, KvdbResponse } from "./values.js";
+
+/** @typedef {import("./errors.js").Applied} Applied */
+/** @typedef {import("./batch.js").BatchLine} BatchLine */
+/** @typedef {import("./batch.js").BatchResult} BatchResult */
+/** @typedef {import("./watch.js").Change} Change */
+/** @typedef {import("./nodes.js").ClientOptions} ClientOptions */
+/** @typedef {import("./encoding.js").Key} Key */
+/** @typedef {import("./operations.js").Operation} Operation */
+/** @typedef {import("./call.js").RequestOptions} RequestOptions */
+/** @typedef {import("./encoding.js").Value} Value */
+/** @typedef {import("./watch.js").WatchEvent} WatchEvent */

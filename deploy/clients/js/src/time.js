@@ -1,0 +1,22 @@
+/** Uses both clocks: the monotonic one stops while the machine sleeps, and the other can be set back. */
+export function stopwatch() {
+  const [monotonic, wall] = [performance.now(), Date.now()];
+  return () => Math.max(performance.now() - monotonic, Date.now() - wall);
+}
+
+/**
+ * Ends early if the signal aborts.
+ * @param {number} time
+ * @param {AbortSignal} [signal]
+ */
+export function sleep(time, signal) {
+  return new Promise((resolve) => {
+    const wake = () => {
+      clearTimeout(timer);
+      signal?.removeEventListener("abort", wake);
+      resolve(undefined);
+    };
+    const timer = setTimeout(wake, time);
+    signal?.addEventListener("abort", wake);
+  });
+}
