@@ -1,0 +1,143 @@
+// The frame of a bucket's sections, and the choice of its key.
+
+import { Bucket, keys, session } from "../api.js";
+import { appSection } from "../app/section.js";
+import { jobsSection } from "../app/jobs.js";
+import { dataSection } from "../data/section.js";
+import { details, needsKey } from "../errors.js";
+import { fill, h } from "../lib/dom.js";
+import { count, size } from "../lib/format.js";
+import { repeat, successive } from "../lib/tasks.js";
+import { bucketLink, mayDiscard, rebuild } from "../router.js";
+import { logsSection } from "../scripts/logs.js";
+import { scriptsSection } from "../scripts/section.js";
+import { action, button, field, form, input, submit } from "../ui/controls.js";
+import { ask } from "../ui/dialog.js";
+import { empty, load } from "../ui/feedback.js";
+import { icon } from "../ui/icons.js";
+import { card } from "../ui/layout.js";
+import { accessSection } from "./policy.js";
+
+/** @import { Bytes } from "../lib/bytes.js" */
+/** @import { Route } from "../router.js" */
+/** @import { IconName } from "../ui/icons.js" */
+/** @typedef {{element: HTMLElement, select?: (item: Bytes) => void}} Section */
+
+/** @type {Map<string, [string, IconName, (bucket: Bucket, signal: AbortSignal) => Section]>} */
+const SECTIONS = new Map([
+  ["data", ["Data", "bucket", dataSection]],
+  ["scripts", ["Scripts", "code", scriptsSection]],
+  ["logs", ["Logs", "lines", logsSection]],
+  ["jobs", ["Jobs", "clock", jobsSection]],
+  ["app", ["App", "grid", appSection]],
+  ["access", ["Access", "lock", accessSection]],
+]);
+const USAGE_MS = 3000;
+const KEY_HINT = "The secret key opens everything; a token opens its keys. It stays in this tab's memory.";
+
+/** @param {Route} route @param {AbortSignal} signal */
+export function bucketPage(route, signal) {
+  const name = route.bucket;
+  const title = h("div", "row", h("h1", {}, name));
+  const head = h("div", "page-head", title);
+  const content = h("div", "column");
+  /** @type {(route: Route) => void} */
+  let update = (next) => void (route = next);
+
+  load(content, signal, async () => {
+    const bucket = await findKey(name, signal).catch((error) => {
+      if (details(error).code !== "bucket_not_found") throw error;
+    });
+    if (bucket === null) return unlockForm(name);
+    if (!bucket) {
+      const back = h("a", { class: "button", href: "#/" }, "Go to buckets");
+      return empty("bucket", "No such bucket", "Check the name, or create the bucket.", back);
+    }
+    title.append(usage(bucket, signal), button("Change key", () => changeKey(name), { kind: "quiet", symbol: "lock" }));
+    const sections = sectionSwitch(bucket, signal);
+    head.append(sections.navigation);
+    update = sections.update;
+    update(route);
+    return sections.element;
+  });
+  return { element: h("div", "column", head, content), update: (/** @type {Route} */ next) => update(next) };
+}
+
+/** @param {Bucket} bucket @param {AbortSignal} signal */
+function sectionSwitch(bucket, signal) {
+  const links = [...SECTIONS].map(([id, [label, symbol]]) =>
+    h("a", { href: bucketLink(bucket.name, id), "data-section": id }, icon(symbol), label));
+  const element = h("div", "column");
+  const nextSignal = successive(signal);
+  /** @type {(Section & {id: string}) | undefined} */
+  let shown;
+  /** @param {Route} route */
+  function update({ section: id, item }) {
+    for (const link of links) link.ariaCurrent = link.dataset.section === id ? "page" : null;
+    if (shown?.id !== id) {
+      const section = SECTIONS.get(id)?.[2] ?? (() => ({ element: empty("alert", "No such page", "Choose one above.") }));
+      shown = { id, ...section(bucket, nextSignal()) };
+      fill(element, shown.element);
+    }
+    shown.select?.(item);
+  }
+  return { navigation: h("nav", { "aria-label": "Bucket" }, links), element, update };
+}
+
+/** @param {Bucket} bucket @param {AbortSignal} signal */
+function usage(bucket, signal) {
+  const element = h("span", "grow hint");
+  /** @param {AbortSignal} round */
+  async function refresh(round) {
+    const policy = await bucket.policy(round);
+    fill(element, `${count(policy.keys, "key")} · ${size(policy.bytes)}`);
+  }
+  repeat(USAGE_MS, signal, refresh, (error) => fill(element, needsKey(error) && "Limited access"));
+  return element;
+}
+
+/**
+ * Opens a bucket with the key that was used before, that of the command line, or none. Null if none of them fits.
+ * @param {string} name
+ * @param {AbortSignal} signal
+ */
+async function findKey(name, signal) {
+  const known = [keys.buckets.get(name), session.key].filter((key) => typeof key === "string");
+  for (const key of [...new Set(known), undefined]) {
+    try {
+      return await open(name, key, signal);
+    } catch (error) {
+      if (!needsKey(error)) throw error;
+    }
+  }
+  return null;
+}
+
+/** @param {string} name @param {string | undefined} key @param {AbortSignal} [signal] */
+async function open(name, key, signal) {
+  const bucket = new Bucket(name, key);
+  await bucket.call({ path: `/${name}/`, query: { limit: 1 }, signal }).catch((error) => {
+    // A token may be valid only for a prefix.
+    if (!key || details(error).code !== "forbidden") throw error;
+  });
+  keys.remember(name, key);
+  return bucket;
+}
+
+/** @param {string} name */
+function unlockForm(name) {
+  const key = input({ type: "password", required: true });
+  const errors = h("div", "slot");
+  const buttons = h("div", "row end", submit("Open bucket"));
+  const unlock = action(buttons, errors, () => open(name, key.value).then(rebuild));
+  const fields = form("stack pad", unlock, field("Key or token", key, KEY_HINT), errors, buttons);
+  return h("div", "page", h("div", "narrow", card("This bucket needs a key", null, fields)));
+}
+
+/** @param {string} name */
+async function changeKey(name) {
+  if (!(await mayDiscard())) return;
+  const key = input({ type: "password", required: true });
+  const body = field("Key or token", key, KEY_HINT);
+  if (await ask({ title: "Change key", body, verb: "Use key", run: () => open(name, key.value) })) rebuild();
+}

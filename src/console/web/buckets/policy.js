@@ -1,0 +1,129 @@
+// The section Access: the policy in words, its keys and limits, and the bucket's deletion.
+
+import { keys } from "../api.js";
+import { randomKey } from "../lib/bytes.js";
+import { h } from "../lib/dom.js";
+import { count, duration, size } from "../lib/format.js";
+import { rebuild, show } from "../router.js";
+import { button, checkbox, field, input } from "../ui/controls.js";
+import { ask } from "../ui/dialog.js";
+import { load, notice, toast } from "../ui/feedback.js";
+import { badge, card, facts, table } from "../ui/layout.js";
+import { showText } from "../ui/text.js";
+import { tokensCard } from "./tokens.js";
+
+/** @import { Bucket } from "../api.js" */
+/** @import { Policy } from "../types.js" */
+/** @typedef {keyof typeof KEY_NAMES} KeyField */
+
+export const KEY_NAMES = {
+  secret_key: "Secret key",
+  write_key: "Write key",
+  read_key: "Read key",
+  signing_key: "Signing key",
+};
+
+/** @param {Bucket} bucket @param {AbortSignal} signal */
+export function accessSection(bucket, signal) {
+  const content = load(h("div", "stack"), signal, async () => {
+    const policy = await bucket.policy(signal);
+    const remove = button("Delete bucket", () => deleteBucket(bucket), { kind: "danger", symbol: "trash" });
+    return [
+      keysCard(bucket, policy),
+      tokensCard(bucket, policy, signal),
+      h("div", "columns", limitsCard(bucket, policy),
+        card("Danger zone", remove, h("p", "pad muted", "Deleting the bucket removes all its keys, scripts and tokens."))),
+    ];
+  });
+  return { element: h("div", "page", content) };
+}
+
+/** As `kvdb bucket show` says it. @param {Policy} policy */
+function anonymousRights({ has_secret_key: secret, has_write_key: write, has_read_key: read }) {
+  if (write && read) return "only run scripts";
+  if (read) return "write and delete keys, and run scripts";
+  if (write) return secret ? "read keys and run scripts" : "read and list keys, and run scripts";
+  return secret ? "read, write and delete keys, and run scripts" : "do everything, even delete the bucket";
+}
+
+/** @param {Bucket} bucket @param {Policy} policy */
+function keysCard(bucket, policy) {
+  /** @type {[KeyField, boolean, string, string][]} */
+  const meanings = [
+    ["secret_key", policy.has_secret_key, "Its holder may do everything.", "The policy can never be changed."],
+    ["write_key", policy.has_write_key, "Its holder may write and delete keys.", "Anyone may write and delete keys."],
+    ["read_key", policy.has_read_key, "Its holder may read keys.", "Anyone may read keys."],
+    ["signing_key", policy.signing_keys > 0, "The owner may create tokens.", "There can be no tokens."],
+  ];
+  const rows = meanings.map(([key, isSet, ifSet, ifUnset]) => ({ key, isSet, meaning: isSet ? ifSet : ifUnset }));
+  const list = table({
+    Key: ({ key }) => KEY_NAMES[key],
+    State: ({ isSet }) => (isSet ? badge("Set", "good") : badge("Not set", "warning")),
+    Meaning: ({ meaning }) => meaning,
+    Actions: ({ key, isSet }) => {
+      const verb = isSet ? "Replace" : "Set";
+      return policy.has_secret_key && button(verb, () => setKey(bucket, key, isSet), { name: `${verb} ${KEY_NAMES[key]}` });
+    },
+  }, rows);
+  const summary = notice(policy.has_write_key ? "info" : "warning", `Anonymous callers may ${anonymousRights(policy)}.`);
+  return card("Policy", null, h("div", "pad", summary), list.element);
+}
+
+/** @param {Bucket} bucket @param {object} change */
+const changePolicy = (bucket, change) => bucket.call({ method: "PATCH", path: `/${bucket.name}`, json: change });
+
+/** @param {Bucket} bucket @param {KeyField} name @param {boolean} isSet */
+async function setKey(bucket, name, isSet) {
+  const key = input({ value: randomKey(), required: true, class: "mono", pattern: "[!-~]+" });
+  const keep = checkbox("Keep the tokens of the current key valid");
+  const signs = name === "signing_key";
+  const effect = signs ? "Existing tokens stop working, unless you keep them." : "The current key stops working at once.";
+  const body = [
+    isSet && h("p", {}, effect),
+    field("New key", key, "Copy it now. It cannot be shown again."),
+    isSet && signs && keep.element,
+  ];
+  async function run() {
+    await changePolicy(bucket, { [name]: key.value, keep_signing_key: keep.box.checked || undefined });
+    if (name === "secret_key") keys.remember(bucket.name, key.value);
+  }
+  const verb = isSet ? "Replace" : "Set";
+  if (!(await ask({ title: `${verb} the ${KEY_NAMES[name].toLowerCase()}`, body, verb, danger: isSet, run }))) return;
+  toast("Key changed");
+  rebuild();
+}
+
+/** @param {Bucket} bucket @param {Policy} policy */
+function limitsCard(bucket, policy) {
+  const ttl = policy.default_ttl;
+  const edit = policy.has_secret_key && button("Edit", () => editLimits(bucket, policy), { name: "Edit limits" });
+  return card("Limits", edit, h("div", "pad", facts({
+    Expiry: ttl ? `By default, keys expire after ${duration(ttl)}` : "By default, keys never expire",
+    Keys: `${count(policy.keys, "key")}, ${policy.max_keys ? `of at most ${count(policy.max_keys, "key")}` : "no quota"}`,
+    Size: `${size(policy.bytes)}, ${policy.max_bytes ? `of at most ${size(policy.max_bytes)}` : "no quota"}`,
+    Contact: policy.email && showText(policy.email),
+  })));
+}
+
+/** @param {Bucket} bucket @param {Policy} policy */
+async function editLimits(bucket, policy) {
+  const names = /** @type {const} */ (["default_ttl", "max_keys", "max_bytes"]);
+  const labels = ["Default expiry in seconds", "Maximum keys", "Maximum bytes"];
+  const inputs = names.map((name) => input({ name, value: policy[name], required: true, pattern: "\\d+" }));
+  const body = inputs.map((control, index) => field(labels[index], control, "0 for none"));
+  // Only what was edited, so that someone else's change to another limit stays.
+  const edited = () => inputs.filter((control) => control.value !== control.defaultValue);
+  const run = () => changePolicy(bucket, Object.fromEntries(edited().map(({ name, value }) => [name, value])));
+  if (await ask({ title: "Edit limits", body, verb: "Save", run })) rebuild();
+}
+
+/** @param {Bucket} bucket */
+async function deleteBucket(bucket) {
+  const name = input({ required: true, pattern: bucket.name.replaceAll("-", "\\-"), title: bucket.name });
+  const body = [h("p", {}, "All its keys, scripts and tokens are deleted for good."), field("Type its name to confirm", name)];
+  const run = () => bucket.call({ method: "DELETE", path: `/${bucket.name}/` });
+  if (!(await ask({ title: `Delete ${bucket.name}?`, body, verb: "Delete bucket", danger: true, run }))) return;
+  keys.forget(bucket.name);
+  toast("Bucket deleted");
+  show("#/");
+}

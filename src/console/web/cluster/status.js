@@ -1,0 +1,65 @@
+// Polls the cluster's status once for everything that shows it.
+
+import { call } from "../api.js";
+import { details } from "../errors.js";
+import { repeat } from "../lib/tasks.js";
+
+/** @import { ClusterStatus } from "../types.js" */
+/** @typedef {{tone: "" | "good" | "warning" | "danger", text: string}} Health */
+/**
+ * @typedef {object} Report
+ * @property {Health} health
+ * @property {ClusterStatus} [status]
+ * @property {unknown} [error] Why nothing works.
+ * @property {boolean} [denied] True if something in between rejects `/-/cluster`.
+ */
+
+export const POLL_MS = 2000;
+const DEADLINE_MS = 4000;
+
+/** @type {Set<(report: Report) => void>} */
+const listeners = new Set();
+/** @type {Report} */
+let latest = { health: { tone: "", text: "Connecting" } };
+let isPolling = false;
+
+/** Reports now and after every poll. @param {AbortSignal} signal @param {(report: Report) => void} listener */
+export function monitorCluster(signal, listener) {
+  listeners.add(listener);
+  signal.addEventListener("abort", () => listeners.delete(listener));
+  listener(latest);
+  if (!isPolling) repeat(POLL_MS, new AbortController().signal, refresh, onError);
+  isPolling = true;
+}
+
+/** True for a rejection that did not come from a node or the console. @param {unknown} error */
+export function isDenied(error) {
+  const { status = 0, code } = details(error);
+  return status >= 400 && status < 500 && code !== "console_token";
+}
+
+/** @param {Report} report */
+function publish(report) {
+  latest = report;
+  for (const listener of listeners) listener(report);
+}
+
+/** @param {AbortSignal} signal */
+async function refresh(signal) {
+  const status = /** @type {ClusterStatus} */ ((await call({ path: "/-/cluster", deadline: DEADLINE_MS, signal })).json());
+  publish({ status, health: healthOf(status) });
+}
+
+/** @param {unknown} error */
+function onError(error) {
+  if (isDenied(error)) publish({ denied: true, health: { tone: "", text: "Status denied" } });
+  else publish({ error, health: { tone: "danger", text: "Not connected" } });
+}
+
+/** @param {ClusterStatus} status @returns {Health} */
+function healthOf({ has_quorum, members, warnings, backup }) {
+  if (has_quorum === false) return { tone: "danger", text: "No quorum" };
+  if (members.some(({ alive, data }) => alive === false || data === "damaged")) return { tone: "warning", text: "Degraded" };
+  if (warnings || backup?.failure || backup?.verify_failure) return { tone: "warning", text: "Needs attention" };
+  return { tone: "good", text: "Healthy" };
+}

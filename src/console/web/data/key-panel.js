@@ -1,0 +1,211 @@
+// One key: its value and metadata, and edits that overwrite nobody's change.
+
+import { details } from "../errors.js";
+import { fromArray, fromText, toArray, toText } from "../lib/bytes.js";
+import { fill, h } from "../lib/dom.js";
+import { isJson } from "../lib/editable.js";
+import { dateTime, parseDuration, size } from "../lib/format.js";
+import { bucketLink, guard, mayDiscard, navigate, show } from "../router.js";
+import { action, button, field, form, iconButton, input, shortcuts, submit } from "../ui/controls.js";
+import { ask, inform } from "../ui/dialog.js";
+import { diffView } from "../ui/diff-view.js";
+import { empty, load, notice, toast } from "../ui/feedback.js";
+import { badge } from "../ui/layout.js";
+import { showBytes } from "../ui/text.js";
+import { deleteKey, readKey, writeKey } from "./store.js";
+import { ValueEditor } from "./value-editor.js";
+
+/** @import { Bucket } from "../api.js" */
+/** @import { Bytes } from "../lib/bytes.js" */
+/** @import { Stored } from "./store.js" */
+
+/** No request can be larger. */
+const UPLOAD_BYTES_MAX = 8 << 20;
+
+export class KeyPanel {
+  element = h("div", "column");
+  #name = input({ class: "grow mono", "aria-label": "Key", placeholder: "Key, such as user:1:name", required: true });
+  #value = new ValueEditor();
+  #type = input({ placeholder: "text/plain" });
+  #expiry = input({ title: "Such as 90, 30m or 7d; 0 for never" });
+  #summary = h("span", "grow hint");
+  #unsaved = h("span", { hidden: true }, badge("Unsaved", "warning"));
+  #conflict = h("div", "slot");
+  #errors = h("div", "slot");
+  #body = h("div", "column");
+  /** What the edits are based on. @type {Stored | null} */
+  #base = null;
+  /** What the bucket had at the last read; undefined before the first. @type {Stored | null | undefined} */
+  #latest;
+  #bucket;
+  #key;
+  #signal;
+
+  /** @param {Bucket} bucket @param {Bytes | null} key Null for a new key. @param {AbortSignal} signal */
+  constructor(bucket, key, signal) {
+    this.#bucket = bucket;
+    this.#key = key;
+    this.#signal = signal;
+    guard(signal, () => this.#isDirty());
+    const back = iconButton("Back to keys", "chevron", () => navigate(bucketLink(bucket.name)));
+    back.classList.add("back");
+    const title = key === null ? this.#name : h("h2", { tabindex: key.length > 100 && 0 }, showBytes(key));
+    const remove = key !== null && iconButton("Delete key", "trash", () => this.#delete());
+    const save = this.#action(() => this.#save(this.#base));
+    const editor = form("column gutters", save, h("div", "toolbar", back, title, this.#unsaved, remove), this.#body);
+    shortcuts(editor, { s: () => editor.requestSubmit() });
+    editor.addEventListener("input", () => (this.#unsaved.hidden = !this.#isDirty()));
+    this.element.append(editor);
+    if (key === null) this.#adopt(null);
+    else load(this.#body, signal, () => readKey(bucket, key, signal).then((stored) => this.#adopt(stored)));
+  }
+
+  /** @param {string} prefix */
+  focusName(prefix) {
+    this.#name.defaultValue = prefix;
+    this.#name.focus();
+    this.#name.setSelectionRange(prefix.length, prefix.length);
+  }
+
+  /** Shows the current value, or a conflict if there are edits. */
+  async refresh() {
+    // A save ends with a read of its own.
+    if (this.#latest !== undefined && !this.element.ariaBusy) await this.#compare();
+  }
+
+  async #compare() {
+    if (this.#key === null) return;
+    const known = this.#latest;
+    const latest = await readKey(this.#bucket, this.#key, this.#signal, known);
+    if (latest === known || known !== this.#latest) return;
+    this.#latest = latest;
+    if (this.#isDirty() && !this.#hasSaved(latest)) this.#showConflict(latest);
+    else this.#adopt(latest);
+  }
+
+  /** @param {() => Promise<unknown>} task */
+  #action(task) {
+    return action(this.element, this.#errors, task);
+  }
+
+  #isDirty() {
+    const named = this.#name.value !== this.#name.defaultValue;
+    return named || this.#expiry.value !== "" || !this.#hasSaved(this.#base ?? { value: "", type: "" });
+  }
+
+  /** @param {{value: Bytes, type: string} | null} stored */
+  #hasSaved(stored) {
+    return this.#expiry.value === "" && this.#value.bytes === stored?.value && this.#type.value === stored.type;
+  }
+
+  /** Replaces the edits, and returns the content of the panel. @param {Stored | null} stored */
+  #adopt(stored) {
+    const keepsValue = this.#base !== null && this.#value.bytes === stored?.value;
+    if (!keepsValue) this.#value.set(stored?.value ?? "", stored?.type ?? "", this.#base ? this.#value.view : "");
+    this.#type.value = stored?.type ?? "";
+    this.#expiry.value = "";
+    this.#rebase(stored);
+    if (!stored && this.#key !== null) {
+      fill(this.#body, empty("file", "No such key", "It was deleted, has expired or never existed."));
+    } else if (!this.#body.contains(this.#value.element)) {
+      fill(this.#body, this.#layout());
+    }
+    return [...this.#body.children];
+  }
+
+  /** @param {Stored | null} stored */
+  #rebase(stored) {
+    this.#base = this.#latest = stored;
+    this.#expiry.placeholder = stored ? (stored.expiresAt ? dateTime(stored.expiresAt) : "Never") : "Bucket's default";
+    this.#unsaved.hidden = !this.#isDirty();
+    fill(this.#summary, stored && `${size(stored.size)} · version ${stored.version}`);
+    fill(this.#conflict);
+  }
+
+  #layout() {
+    const picker = h("input", { type: "file", hidden: true });
+    picker.addEventListener("change", this.#action(() => this.#upload(picker)));
+    const tools = [
+      iconButton("Upload a file as the value", "upload", () => picker.click()),
+      iconButton("Download the value", "download", () => download(this.#key ?? "value", this.#value.bytes)),
+    ];
+    const fields = [field("Content type", this.#type), field("Expires (90, 30m, 7d; 0: never)", this.#expiry)];
+    return h("div", "column gutters",
+      h("div", "toolbar", this.#value.tabs, this.#summary, tools, picker),
+      this.#conflict, this.#errors, this.#value.element,
+      h("div", "toolbar foot row fields", fields, submit("Save")));
+  }
+
+  /** @param {HTMLInputElement} picker */
+  async #upload(picker) {
+    const [file] = picker.files ?? [];
+    picker.value = "";
+    if (!file) return;
+    if (file.size > UPLOAD_BYTES_MAX) throw new Error(`This file has ${size(file.size)}, too much for a value.`);
+    if (this.#value.bytes !== (this.#base?.value ?? "") && !(await mayDiscard())) return;
+    this.#value.set(fromArray(new Uint8Array(await file.arrayBuffer())), file.type);
+    this.#type.value = file.type;
+    this.#unsaved.hidden = !this.#isDirty();
+  }
+
+  /** @param {Stored | null} over The stored state that this write replaces. */
+  async #save(over) {
+    const key = this.#key ?? fromText(this.#name.value);
+    const [value, typed, lifetime] = [this.#value.bytes, this.#type.value, this.#expiry.value];
+    const type = over && typed === this.#base?.type ? over.type : typed;
+    const kept = over ? (over.expiresAt ? { expires_at: over.expiresAt } : { ttl: 0 }) : {};
+    const expiry = lifetime ? { ttl: parseDuration(lifetime) } : kept;
+    if (this.#value.view === "JSON" && !isJson(toText(value) ?? "") && !(await confirmInvalidJson())) return;
+    try {
+      const version = await writeKey(this.#bucket, key, over?.version ?? null, { value, type, expiry });
+      // Whatever was typed during the request remains an edit.
+      if (this.#expiry.value === lifetime) this.#expiry.value = "";
+      if (this.#type.value === typed) this.#type.value = type;
+      const expiresAt = lifetime ? expiry.ttl && Date.now() + expiry.ttl * 1000 : over?.expiresAt;
+      this.#rebase({ value, type, version, size: value.length, expiresAt: expiresAt ?? 0 });
+    } catch (error) {
+      if (details(error).code !== "conflict") throw error;
+      if (this.#key === null) throw new Error("This key exists already. Choose another name, or open it to edit it.");
+      await this.#compare();
+      throw new Error("Not saved, because someone else changed this key.");
+    }
+    toast("Saved");
+    if (this.#key === null && !this.#signal.aborted) show(bucketLink(this.#bucket.name, "data", key));
+  }
+
+  /** @param {Stored | null} theirs */
+  #showConflict(theirs) {
+    const [before, after] = [toText(theirs?.value ?? ""), toText(this.#value.bytes)];
+    const compare = () => inform("From their value to yours", diffView(before ?? "", toText(this.#value.bytes) ?? ""));
+    const discard = async () => (await mayDiscard()) && this.#adopt(this.#latest ?? null);
+    const overwrite = this.#action(async () => (await confirmOverwrite()) && this.#save(theirs));
+    fill(this.#conflict, notice("warning",
+      theirs ? "Someone else changed this key while you were editing." : "This key was deleted or has expired.",
+      theirs && before !== null && after !== null && button("Compare", compare),
+      button("Discard mine", discard),
+      button("Overwrite", overwrite)));
+  }
+
+  async #delete() {
+    const [key, stored] = [this.#key, this.#base];
+    if (key === null || !stored) return;
+    const body = h("p", {}, h("code", {}, showBytes(key)), " is deleted for good, unless it has changed since you saw it.");
+    const run = () => deleteKey(this.#bucket, key, stored.version);
+    if (!(await ask({ title: "Delete this key?", body, verb: "Delete", danger: true, run }))) return;
+    toast("Key deleted");
+    show(bucketLink(this.#bucket.name));
+  }
+}
+
+const confirmInvalidJson = () =>
+  ask({ title: "Save invalid JSON?", body: h("p", {}, "Programs that parse this value will fail."), verb: "Save anyway" });
+
+const confirmOverwrite = () =>
+  ask({ title: "Overwrite their change?", body: h("p", {}, "Your value replaces it."), verb: "Overwrite", danger: true });
+
+/** @param {Bytes} key @param {Bytes} value */
+function download(key, value) {
+  const href = URL.createObjectURL(new Blob([toArray(value)], { type: "application/octet-stream" }));
+  h("a", { href, download: key.replace(/[^\w.-]+/g, "_") }).click();
+  URL.revokeObjectURL(href);
+}

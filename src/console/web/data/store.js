@@ -1,0 +1,91 @@
+// Reads and writes keys. Names go into queries and transactions, because not every key has a URL.
+
+import { fromFields, fromText, toArray } from "../lib/bytes.js";
+
+/** @import { Bucket } from "../api.js" */
+/** @import { Bytes } from "../lib/bytes.js" */
+/** @import { TreeEntry } from "../types.js" */
+/** @typedef {{size: number, version: number, type: string, expiresAt: number}} Metadata `expiresAt` is 0 for never. */
+/** @typedef {Metadata & {name: Bytes, isFolder: boolean}} Entry */
+/** @typedef {Metadata & {value: Bytes}} Stored */
+
+/** A page ends early among expired keys; so many are read in search of an entry. */
+const EMPTY_PAGES_MAX = 10;
+
+/**
+ * @param {Bucket} bucket
+ * @param {{prefix: Bytes, delimiter?: string, limit: number, cursor?: string}} query
+ * @param {AbortSignal} [signal]
+ */
+export async function listKeys(bucket, query, signal) {
+  const prefix = toArray(query.prefix);
+  for (let { cursor } = query, pages = 1; ; pages++) {
+    const response = await bucket.call({ path: bucket.route("keys"), query: { ...query, prefix, cursor }, signal });
+    const page = /** @type {{revision: number, entries: TreeEntry[], cursor?: string}} */ (response.json());
+    cursor = page.cursor;
+    if (page.entries.length > 0 || !cursor || pages === EMPTY_PAGES_MAX) {
+      return { ...page, entries: page.entries.map(parseEntry) };
+    }
+  }
+}
+
+/** @param {TreeEntry} entry @returns {Entry} */
+const parseEntry = (entry) => ({
+  name: fromFields(entry.key ?? entry.prefix, entry.key_base64 ?? entry.prefix_base64),
+  isFolder: (entry.prefix ?? entry.prefix_base64) !== undefined,
+  size: entry.size ?? 0,
+  version: entry.version ?? 0,
+  type: entry.type ?? "",
+  expiresAt: entry.expires_at ?? 0,
+});
+
+/**
+ * Returns null for a missing key, and `known` if that is still current. The version is read before the value: if a
+ * write comes between, saving fails its check instead of overwriting that write.
+ * @param {Bucket} bucket
+ * @param {Bytes} key
+ * @param {AbortSignal} signal
+ * @param {Stored | null} [known]
+ * @returns {Promise<Stored | null>}
+ */
+export async function readKey(bucket, key, signal, known) {
+  const [entry] = (await listKeys(bucket, { prefix: key, limit: 1 }, signal)).entries;
+  if (entry?.name !== key) return null;
+  if (entry.version === known?.version) return Object.assign(known, entry);
+  const query = { prefix: toArray(key), limit: 1, values: true, format: "jsonl" };
+  const line = (await bucket.call({ path: `/${bucket.name}/`, query, signal })).text().trim();
+  if (!line) return null;
+  const [name, value] = JSON.parse(line);
+  if ((typeof name === "string" ? fromText(name) : atob(name.key_base64)) !== key) return null;
+  // A number keeps its spelling, such as 1.50.
+  if (typeof value === "number") return { ...entry, value: line.slice(line.lastIndexOf(",") + 1, -1) };
+  return { ...entry, value: typeof value === "string" ? fromText(value) : atob(value.value_base64) };
+}
+
+/**
+ * Runs an operation if the key still has this version; null requires that it is absent. Otherwise fails with 409.
+ * Returns the new revision, which is also the version of a written key.
+ * @param {Bucket} bucket
+ * @param {Bytes} key
+ * @param {number | null} version
+ * @param {object} operation
+ */
+async function ifUnchanged(bucket, key, version, operation) {
+  const txn = [{ check_base64: btoa(key), version }, operation];
+  const response = await bucket.call({ method: "POST", path: `/${bucket.name}`, json: { txn } });
+  return /** @type {{revision: number}} */ (response.json()).revision;
+}
+
+/**
+ * @param {Bucket} bucket
+ * @param {Bytes} key
+ * @param {number | null} version
+ * @param {{value: Bytes, type: string, expiry: {ttl?: number, expires_at?: number}}} content
+ */
+export function writeKey(bucket, key, version, { value, type, expiry }) {
+  const operation = { set_base64: btoa(key), value_base64: btoa(value), type: type || undefined, ...expiry };
+  return ifUnchanged(bucket, key, version, operation);
+}
+
+/** @param {Bucket} bucket @param {Bytes} key @param {number} version */
+export const deleteKey = (bucket, key, version) => ifUnchanged(bucket, key, version, { delete_base64: btoa(key) });

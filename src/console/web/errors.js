@@ -1,0 +1,39 @@
+// Turns errors into a cause and a remedy.
+
+/** @typedef {{message?: string, status?: number, code?: string, applied?: string}} Details */
+
+export const UNKNOWN_OUTCOME =
+  "The outcome is unknown: this write may or may not have been applied. Check before you repeat it.";
+
+/** @param {unknown} error @returns {Details} */
+export const details = (error) => (error instanceof Error ? error : { message: String(error) });
+
+/** @param {unknown} error */
+export const needsKey = (error) => ["unauthorized", "forbidden"].includes(details(error).code ?? "");
+
+/** @param {unknown} error */
+export const isUnknownOutcome = (error) => details(error).applied === "unknown";
+
+/** Resolves to null if the API does not find the thing. @template T @param {Promise<T>} request */
+export const orMissing = (request) =>
+  request.catch((error) => {
+    if (details(error).status === 404 && details(error).code !== "bucket_not_found") return null;
+    throw error;
+  });
+
+/** @param {string} text */
+const sentence = (text) => text.replace(/^./, (first) => first.toUpperCase()).replace(/\.?$/, ".");
+
+/** @param {unknown} error */
+export function explain(error) {
+  const { message = "", code } = details(error);
+  if (isUnknownOutcome(error)) return UNKNOWN_OUTCOME;
+  if (code === "console_token") {
+    return "This tab has no valid token, as after a restart of the console. Open the address that `kvdb console` printed.";
+  }
+  if (code === "unreachable") return "No node responds. Check that the cluster is running, and the console's `--url`.";
+  if (code === "timeout") return "No response in time. Check the cluster, and the network to it.";
+  if (code === "connection") return "No response from the console. Check that `kvdb console` or `kvdb dev` is still running.";
+  if (needsKey(error)) return `${sentence(message)} Use another key.`;
+  return code ? sentence(message) : message;
+}

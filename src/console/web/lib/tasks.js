@@ -1,0 +1,50 @@
+// Background work that ends with an AbortSignal, and rests while the tab is hidden.
+
+/**
+ * Resolves after the delay, or as soon as the signal aborts.
+ * @param {number} ms
+ * @param {AbortSignal} signal
+ * @returns {Promise<void>}
+ */
+export function sleep(ms, signal) {
+  return new Promise((resolve) => {
+    const timer = setTimeout(wake, signal.aborted ? 0 : ms);
+    signal.addEventListener("abort", wake);
+    function wake() {
+      clearTimeout(timer);
+      signal.removeEventListener("abort", wake);
+      resolve();
+    }
+  });
+}
+
+/**
+ * Runs `task` again and again, with a pause in between. The task's own signal also aborts when the tab is hidden:
+ * browsers allow six connections to a host for all tabs together.
+ * @param {number} pauseMs
+ * @param {AbortSignal} signal
+ * @param {(signal: AbortSignal) => Promise<void>} task
+ * @param {(error: unknown) => void} onError
+ */
+export async function repeat(pauseMs, signal, task, onError) {
+  while (!signal.aborted) {
+    const round = new AbortController();
+    const end = () => round.abort();
+    signal.addEventListener("abort", end, { signal: round.signal });
+    document.addEventListener("visibilitychange", end, { signal: round.signal });
+    if (!document.hidden) await task(round.signal).catch((error) => round.signal.aborted || onError(error));
+    await sleep(pauseMs, round.signal);
+    end();
+  }
+}
+
+/** Returns a source of signals, each of which aborts the one before. @param {AbortSignal} parent */
+export function successive(parent) {
+  let current = new AbortController();
+  parent.addEventListener("abort", () => current.abort());
+  return () => {
+    current.abort();
+    current = new AbortController();
+    return parent.aborted ? parent : current.signal;
+  };
+}

@@ -1,0 +1,72 @@
+// Starts the console, and maps routes to pages.
+
+import { openSession, takeToken } from "./api.js";
+import { bucketPage } from "./buckets/page.js";
+import { homePage } from "./buckets/home.js";
+import { clusterPage } from "./cluster/page.js";
+import { monitorCluster } from "./cluster/status.js";
+import { explain } from "./errors.js";
+import { fill, h, takeFocus } from "./lib/dom.js";
+import { successive } from "./lib/tasks.js";
+import { bucketLink, restoreAddress, startRouter } from "./router.js";
+import { sidebar } from "./sidebar.js";
+import { button } from "./ui/controls.js";
+import { empty, errorNotice, loading, toasts } from "./ui/feedback.js";
+import { showMessage } from "./ui/text.js";
+
+/** @import { Route } from "./router.js" */
+/** @typedef {{element: HTMLElement, update?: (route: Route) => void}} Page */
+
+const forever = new AbortController().signal;
+
+/** @param {Route} route @param {AbortSignal} signal @returns {Page} */
+function createPage(route, signal) {
+  if (route.page === "cluster") return clusterPage(signal);
+  return route.bucket ? bucketPage(route, signal) : homePage(signal);
+}
+
+function showShell() {
+  const side = sidebar();
+  const banner = h("div", "slot banner");
+  const content = h("div", "column");
+  const skip = h("button", { type: "button", class: "skip", onclick: () => takeFocus(content) }, "Skip to content");
+  fill(document.body, h("div", "shell", side.element, h("main", "column", banner, content, toasts)));
+  side.element.prepend(skip);
+  let problem = "";
+  monitorCluster(forever, ({ error }) => {
+    const next = error ? explain(error) : "";
+    if (next !== problem) fill(banner, next && errorNotice(error));
+    problem = next;
+  });
+  const nextSignal = successive(forever);
+  /** @type {(Page & {id: string}) | undefined} */
+  let page;
+  startRouter((route, rebuild) => {
+    const id = `${route.page}/${route.bucket}`;
+    document.title = `${route.bucket || (route.page === "cluster" ? "Cluster" : "Buckets")} · KVdb`;
+    side.update(route, rebuild);
+    if (page?.id === id && !rebuild) return page.update?.(route);
+    page = { id, ...createPage(route, nextSignal()) };
+    fill(content, page.element);
+  });
+}
+
+let started = false;
+
+async function start() {
+  fill(document.body, h("main", {}, loading()));
+  try {
+    const { bucket } = await openSession();
+    if (location.hash.length <= 2) history.replaceState(null, "", bucket && !location.hash ? bucketLink(bucket) : "#/");
+  } catch (error) {
+    const state = empty("lock", "Not connected", showMessage(explain(error)), button("Try again", start));
+    return fill(document.body, h("main", "shell", h("h1", "unseen", "KVdb console"), state));
+  }
+  if (!started) showShell();
+  started = true;
+}
+
+// The address of a restarted console can be pasted into an open tab, which keeps its edits.
+addEventListener("hashchange", () => takeToken() && (started ? restoreAddress() : start()));
+takeToken();
+start();

@@ -1,0 +1,74 @@
+// Routes are in the fragment: `#/`, `#/cluster` and `#/buckets/NAME/SECTION/ITEM`. Also guards unsaved edits.
+
+import { percentDecode, percentEncode } from "./lib/bytes.js";
+import { h } from "./lib/dom.js";
+import { ask } from "./ui/dialog.js";
+
+/** @import { Bytes } from "./lib/bytes.js" */
+/** @typedef {{page: string, bucket: string, section: string, item: Bytes}} Route */
+
+/** @type {Set<() => boolean>} */
+const guards = new Set();
+const hasUnsavedEdits = () => [...guards].some((isDirty) => isDirty());
+
+/** @type {(route: Route, rebuild: boolean) => void} */
+let render = () => {};
+let shownHash = "";
+
+/** @param {string} bucket @param {string} [section] @param {Bytes} [item] */
+export const bucketLink = (bucket, section = "data", item = "") =>
+  `#/buckets/${bucket}/${section}${item && `/${percentEncode(item)}`}`;
+
+/** @param {string} hash @returns {Route} */
+function parse(hash) {
+  const [, page = "", bucket = "", section = "", ...item] = hash.split("/");
+  return { page, bucket, section: section || "data", item: percentDecode(item.join("/")) };
+}
+
+/** Protects edits until the signal aborts. @param {AbortSignal} signal @param {() => boolean} isDirty */
+export function guard(signal, isDirty) {
+  if (signal.aborted) return;
+  guards.add(isDirty);
+  signal.addEventListener("abort", () => guards.delete(isDirty));
+}
+
+/** Resolves to true if there are no unsaved edits, or if they may be discarded. */
+export const mayDiscard = async () =>
+  !hasUnsavedEdits() || ask({
+    title: "Discard unsaved changes?",
+    body: h("p", {}, "Your edits have not been saved, and cannot be recovered."),
+    verb: "Discard",
+    danger: true,
+  });
+
+/** Shows a route without asking. @param {string} [hash] @param {{rebuild?: boolean}} [options] */
+export function show(hash = shownHash, { rebuild = false } = {}) {
+  if (hash !== location.hash) history.pushState(null, "", hash);
+  shownHash = hash;
+  render(parse(hash), rebuild);
+}
+
+/** @param {string} hash */
+export async function navigate(hash) {
+  if (await mayDiscard()) show(hash);
+}
+
+/** Builds the current page anew. */
+export const rebuild = () => show(shownHash, { rebuild: true });
+
+/** Restores the address after a fragment that is no route. */
+export const restoreAddress = () => history.replaceState(null, "", shownHash || "#/");
+
+/** @param {typeof render} onRoute */
+export function startRouter(onRoute) {
+  render = onRoute;
+  addEventListener("beforeunload", (event) => hasUnsavedEdits() && event.preventDefault());
+  addEventListener("hashchange", () => {
+    const wanted = location.hash;
+    if (wanted === shownHash) return;
+    if (hasUnsavedEdits()) restoreAddress();
+    for (const dialog of document.querySelectorAll("dialog")) dialog.close();
+    navigate(wanted);
+  });
+  show(location.hash);
+}

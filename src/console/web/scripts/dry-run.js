@@ -1,0 +1,139 @@
+// Runs the editor's source against live data without committing, and shows what it would do.
+
+import { details, explain } from "../errors.js";
+import { fromFields, fromText } from "../lib/bytes.js";
+import { fill, h } from "../lib/dom.js";
+import { isJson } from "../lib/editable.js";
+import { duration, number, size } from "../lib/format.js";
+import { VERBATIM, action, field, form, input, select } from "../ui/controls.js";
+import { notice } from "../ui/feedback.js";
+import { icon } from "../ui/icons.js";
+import { badge, facts, muted } from "../ui/layout.js";
+import { showBody, showBytes, showMessage, showText } from "../ui/text.js";
+import { requestFields } from "./request-fields.js";
+
+/** @import { Bucket } from "../api.js" */
+/** @import { Child } from "../lib/dom.js" */
+/** @import { DryRun, Write } from "../types.js" */
+/**
+ * @typedef {object} Subject
+ * @property {() => {name?: string, source: string}} script
+ * @property {(message: string) => boolean} onError Gets "" for no error. True if it has shown the message.
+ */
+
+const ROLES = { script: "Owner's call", stranger: "Anonymous call", app: "App request", job: "Job" };
+const VALUE_SHOWN_MAX = 300;
+
+/** @param {Bucket} bucket @param {keyof typeof ROLES} initialRole @param {Subject} subject */
+export function dryRunTab(bucket, initialRole, subject) {
+  const role = select(ROLES, initialRole);
+  const target = input({ class: "mono" });
+  const args = h("textarea", { ...VERBATIM, rows: 2, placeholder: "{}" });
+  const request = requestFields(initialRole === "app" ? "GET" : "POST");
+  const [targetField, argsField] = [field("Query", target), field("Arguments as JSON", args)];
+  const more = h("details", {}, h("summary", {}, "Method, headers and body"), h("div", "stack", request.method, request.content));
+  const result = h("div", { class: "stack", "aria-live": "polite" },
+    h("p", "hint", "A dry run executes the editor's text against live data, and commits nothing. Ctrl-Enter starts it."));
+  const start = h("div", {}, h("button", { type: "submit" }, icon("play"), "Run"));
+
+  function adapt() {
+    more.hidden = targetField.hidden = role.value === "job";
+    argsField.hidden = role.value !== "job";
+    targetField.querySelector("label")?.replaceChildren(role.value === "app" ? "Path and query" : "Query");
+    target.placeholder = role.value === "app" ? "/api/items?limit=10" : "name=value&n=2";
+  }
+  role.addEventListener("change", adapt);
+  adapt();
+
+  function readInput() {
+    if (role.value === "job") return jobInput(args.value);
+    const { body, ...head } = request.read();
+    const place = role.value === "app" ? splitTarget(target.value) : { query: escapeTarget(target.value.replace(/^\?/, "")) };
+    return { ...head, ...place, body_base64: btoa(fromText(body)), as: role.value === "stranger" ? "stranger" : undefined };
+  }
+
+  const run = action(start, result, async () => {
+    try {
+      const outcome = await dryRun(bucket, { ...subject.script(), ...readInput() });
+      subject.onError(outcome.error ?? "");
+      fill(result, dryRunResult(outcome));
+    } catch (error) {
+      if (details(error).code !== "invalid" || !subject.onError(explain(error))) throw error;
+      fill(result, h("p", "hint", "The script does not compile. The editor marks the line."));
+    }
+  });
+  const fields = h("div", "row fields", field("Run as", role), targetField, argsField, start);
+  return { element: h("div", "stack", form("stack tight", run, fields, more), result), run };
+}
+
+/** Percent-encodes what a URL cannot contain. @param {string} text */
+export const escapeTarget = (text) => text.replace(/[^!-~]|["#<>`\\]/gu, encodeURIComponent);
+
+/** @param {string} text */
+export function splitTarget(text) {
+  const [path, ...query] = escapeTarget(text).split("?");
+  return { path: path.replace(/^\/?/, "/"), query: query.join("?") };
+}
+
+/** @param {string} args */
+function jobInput(args) {
+  if (args && !isJson(args)) throw new Error("The arguments are not JSON. Enter an object such as {\"id\": 1}.");
+  return { job: args ? { args: JSON.parse(args) } : {} };
+}
+
+/** @param {Bucket} bucket @param {object} json @returns {Promise<DryRun>} */
+export async function dryRun(bucket, json) {
+  const request = { method: "POST", path: bucket.route("dry-run"), json, idempotencyKey: null };
+  const response = await bucket.call(request).catch((error) => {
+    // The client takes any POST for a write.
+    throw Object.assign(error, { applied: "no" });
+  });
+  // A written number keeps its spelling, such as 1.50.
+  return JSON.parse(response.text().replace(/(?<=[,{]"value":)-?\d[\d.eE+-]*(?=[,}])/g, '"$&"'));
+}
+
+/** @param {number} status */
+export const statusBadge = (status) => badge(`Status ${status}`, status < 400 ? "good" : status < 500 ? "warning" : "danger");
+
+/** @param {DryRun} run */
+export function dryRunResult(run) {
+  const { fuel, micros, memory } = run.cost;
+  const output = fromFields(run.output, run.output_base64);
+  const jobs = (run.jobs ?? []).map(({ id, job }) =>
+    job ? [muted(job.script ? "run " : "send to "), showText(job.script ?? job.endpoint ?? "")] : [muted("cancel "), showText(id)]);
+  return [
+    h("div", "row", statusBadge(run.status), h("span", "hint", "Nothing was committed")),
+    run.error && notice("danger", showMessage(run.error)),
+    run.truncated && notice("warning", "The result was too large, and is truncated."),
+    h("div", "figures small", facts({ Time: duration(micros / 1e6), Fuel: number(fuel), Memory: size(memory) })),
+    output && part("Output", showBody(output)),
+    lines("Reads", run.reads.map(showText), "No keys"),
+    lines("Writes", run.writes.map(showWrite), "No keys"),
+    lines("Rejected writes", (run.refused_writes ?? []).map(showMessage)),
+    lines("Jobs", jobs),
+    lines("Log", run.logs.map(showText)),
+    headerList(Object.entries(run.headers)),
+  ];
+}
+
+/** @param {[string, string][]} headers */
+export const headerList = (headers) =>
+  lines("Response headers", headers.map(([name, value]) => [muted(`${name}: `), showText(value)]));
+
+/** @param {string} title @param {Child} content */
+const part = (title, content) => h("div", { class: "stack tight", role: "group", "aria-label": title }, h("h3", {}, title), content);
+
+/** @param {string} title @param {Child[]} items @param {string} [absence] Without it, an empty list is left out. */
+function lines(title, items, absence) {
+  if (items.length === 0) return absence && part(title, h("p", "hint", absence));
+  return part(title, h("ul", "lines", items.map((item) => h("li", {}, item))));
+}
+
+/** @param {Write} write */
+function showWrite(write) {
+  const key = showBytes(fromFields(write.key, write.key_base64));
+  if (write.value_base64 !== undefined) return [key, muted(` = ${size(atob(write.value_base64).length)} of binary data`)];
+  if (typeof write.value !== "string") return [key, muted(" is deleted")];
+  const value = write.value.length > VALUE_SHOWN_MAX ? `${write.value.slice(0, VALUE_SHOWN_MAX)}…` : write.value;
+  return [key, muted(" = "), h("span", "token-string", showText(value))];
+}

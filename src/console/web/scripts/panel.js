@@ -1,0 +1,215 @@
+// One script: its editor and mode, beside dry runs, versions and failures.
+
+import { details, explain } from "../errors.js";
+import { fill, h } from "../lib/dom.js";
+import { editableText } from "../lib/editable.js";
+import { successive } from "../lib/tasks.js";
+import { bucketLink, guard, mayDiscard, navigate, show } from "../router.js";
+import { action, button, checkbox, form, iconButton, input, select, shortcuts, submit, tabs } from "../ui/controls.js";
+import { ask } from "../ui/dialog.js";
+import { diffView } from "../ui/diff-view.js";
+import { Editor } from "../ui/editor.js";
+import { notice, toast } from "../ui/feedback.js";
+import { badge, remark } from "../ui/layout.js";
+import { code, showMessage } from "../ui/text.js";
+import { dryRunTab } from "./dry-run.js";
+import { failuresTab, versionsTab } from "./history.js";
+import { readApp, readScript, scriptPath, uploadScript } from "./store.js";
+
+/** @import { Bucket } from "../api.js" */
+/** @import { App, Mode, ScriptInfo } from "../types.js" */
+/** @typedef {Mode & {source: string, version: number}} Saved The version of a new script is 0. */
+
+/** @type {Saved} */
+const TEMPLATE = {
+  source: 'local name = kvdb.var.name or "world"\nkvdb.say("Hello, " .. name)\n',
+  readonly: false,
+  run_as: "caller",
+  version: 0,
+};
+
+export class ScriptPanel {
+  element = h("div", "column");
+  #nameInput = input({
+    class: "grow mono",
+    "aria-label": "Script name",
+    placeholder: "Name",
+    required: true,
+    pattern: "[\\w.\\-]+(/[\\w.\\-]+)*",
+    title: "Letters, digits, _, - and ., optionally separated by slashes",
+  });
+  #title = h("div", "row grow");
+  #unsaved = h("span", { hidden: true }, badge("Unsaved", "warning"));
+  #runAs = select({ caller: "Runs as caller", owner: "Runs as owner" }, "caller", { "aria-label": "Permissions" });
+  #readonly = checkbox("Read-only");
+  #editor = new Editor("Source", "lua", "");
+  #changed = h("div", "slot");
+  #errors = h("div", "slot");
+  #inspector = h("div", { class: "scroll pad", tabindex: 0 });
+  #tabs = tabs("Inspector", ["Dry run", "Versions", "Failures"], this.#inspector, (name) => this.#showTab(name));
+  #tab = "";
+  #saved = TEMPLATE;
+  #text = editableText("");
+  #bucket;
+  #signal;
+  #isPushed;
+  #onCreated;
+  #dryRun;
+  #nextTabSignal;
+
+  /**
+   * @param {Bucket} bucket
+   * @param {(Saved & {name: string}) | undefined} script Undefined for a new one.
+   * @param {App | null} app
+   * @param {AbortSignal} signal
+   * @param {(name: string) => void} onCreated
+   */
+  constructor(bucket, script, app, signal, onCreated) {
+    this.name = script?.name ?? "";
+    this.#bucket = bucket;
+    this.#signal = signal;
+    this.#isPushed = Object.hasOwn(app?.scripts ?? {}, this.name);
+    this.#onCreated = onCreated;
+    this.#nextTabSignal = successive(signal);
+    const role = this.name && this.name === app?.config.main ? "app" : "script";
+    this.#dryRun = dryRunTab(bucket, role, {
+      script: () => ({ name: this.name || this.#nameInput.value || undefined, source: this.#source }),
+      onError: (message) => this.#showError(message),
+    });
+    const save = action(this.element, this.#errors, () => this.#save());
+    const back = iconButton("Back to scripts", "chevron", () => navigate(bucketLink(bucket.name, "scripts")));
+    back.classList.add("back");
+    const toolbar = form("toolbar", save, back, this.#title, this.#runAs, this.#readonly.element, submit("Save"));
+    this.element.append(toolbar, h("div", "workbench",
+      h("div", "column gutters", this.#changed, this.#errors, this.#editor.element),
+      h("div", "inspector", this.#tabs.element, this.#inspector)));
+    shortcuts(this.element, { s: () => toolbar.requestSubmit(), Enter: () => this.#runDry() });
+    this.element.addEventListener("input", () => (this.#unsaved.hidden = !this.#isDirty()));
+    guard(signal, () => this.#isDirty());
+    this.#adopt(script ?? TEMPLATE);
+    this.#tabs.show("Dry run");
+  }
+
+  get version() {
+    return this.#saved.version;
+  }
+
+  /** Follows what the bucket has now, unless there are edits. @param {ScriptInfo | undefined} current */
+  async observe(current) {
+    if (!this.name || this.element.ariaBusy || current?.version === this.version) return;
+    const version = this.version;
+    const script = current && !this.#isDirty() && (await readScript(this.#bucket, this.name, this.#signal));
+    if (version !== this.version) return;
+    if (script && !this.#isDirty()) return this.#adopt(script);
+    if (this.#changed.hasChildNodes()) return;
+    const reload = action(this.element, this.#errors, async () => (await mayDiscard()) && this.#reload());
+    const message = `Someone else has ${current ? "changed" : "deleted"} this script.`;
+    fill(this.#changed, notice("warning", message, current && button("Discard mine", reload)));
+  }
+
+  get #source() {
+    return this.#text.restore(this.#editor.textarea.value);
+  }
+
+  get #mode() {
+    return { readonly: this.#readonly.box.checked, run_as: this.#runAs.value };
+  }
+
+  #isDirty() {
+    const { readonly, run_as } = this.#mode;
+    const named = !this.name && this.#nameInput.value !== "";
+    return named || this.#source !== this.#saved.source || readonly !== this.#saved.readonly || run_as !== this.#saved.run_as;
+  }
+
+  /** Replaces the edits. @param {Saved} saved */
+  #adopt(saved) {
+    this.#text = editableText(saved.source);
+    this.#editor.setText(this.#text.shown);
+    this.#runAs.value = saved.run_as;
+    this.#readonly.box.checked = saved.readonly;
+    fill(this.#errors);
+    this.#rebase(saved);
+  }
+
+  /** @param {Saved} saved */
+  #rebase(saved) {
+    this.#saved = saved;
+    this.#unsaved.hidden = !this.#isDirty();
+    const remove = iconButton("Delete script", "trash", () => this.#delete());
+    const labels = [badge(`Version ${saved.version}`), this.#isPushed && badge("Pushed", "accent")];
+    fill(this.#title, this.name ? [h("h2", "fit", this.name), labels, remove] : this.#nameInput, this.#unsaved);
+    fill(this.#changed);
+    if (this.#tab && this.#tab !== "Dry run") this.#showTab(this.#tab);
+  }
+
+  async #reload() {
+    const script = await readScript(this.#bucket, this.name, this.#signal);
+    if (script) this.#adopt(script);
+  }
+
+  /** @param {string} tab */
+  #showTab(tab) {
+    this.#tab = tab;
+    const script = { bucket: this.#bucket, name: this.name, ...this.#saved, signal: this.#nextTabSignal() };
+    if (tab === "Dry run") fill(this.#inspector, this.#dryRun.element);
+    else if (!this.name) fill(this.#inspector, remark("Save the script first."));
+    else if (tab === "Failures") fill(this.#inspector, failuresTab(script));
+    else fill(this.#inspector, versionsTab(script, () => this.#reload()));
+  }
+
+  #runDry() {
+    if (this.#tab !== "Dry run") this.#tabs.show("Dry run");
+    this.#dryRun.run();
+  }
+
+  /** Shows an error at its line. False if it names no line of this script. @param {string} message */
+  #showError(message) {
+    const [, name, number] = /^script `([^`]+)` line (\d+)/i.exec(message) ?? [];
+    const line = name === (this.name || this.#nameInput.value || "dry_run") ? Number(number) : 0;
+    this.#editor.markError(line);
+    const go = button(`Go to line ${line}`, () => this.#editor.goTo(line));
+    fill(this.#errors, line > 0 && notice("danger", showMessage(message), go));
+    return line > 0;
+  }
+
+  async #save() {
+    const [name, source, mode] = [this.name || this.#nameInput.value, this.#source, this.#mode];
+    if (!(await this.#mayUpload(name, source))) return;
+    try {
+      const version = await uploadScript(this.#bucket, name, source, mode);
+      const isNew = !this.name;
+      this.name = name;
+      this.#editor.markError(0);
+      this.#rebase({ ...mode, source, version });
+      toast(`Saved as version ${version}`);
+      if (isNew && !this.#signal.aborted) this.#onCreated(name);
+    } catch (error) {
+      if (details(error).code !== "invalid" || !this.#showError(explain(error))) throw error;
+    }
+  }
+
+  /** Uploads cannot be conditional, so this looks just before. @param {string} name @param {string} source */
+  async #mayUpload(name, source) {
+    const app = await readApp(this.#bucket, this.#signal);
+    this.#isPushed = Object.hasOwn(app?.scripts ?? {}, name);
+    const pushed = h("p", {}, "It belongs to the app. The next ", code("kvdb push"), " replaces your change.");
+    if (this.#isPushed && !(await ask({ title: "Change a pushed script?", body: pushed, verb: "Save anyway" }))) return false;
+    const theirs = await readScript(this.#bucket, name, this.#signal);
+    if (!theirs || theirs.version === this.version) return true;
+    return ask({
+      title: this.name ? "Someone else has changed this script" : "This script exists already",
+      body: [h("p", {}, `Saving replaces version ${theirs.version} as follows.`), diffView(theirs.source, source)],
+      verb: "Replace",
+      danger: true,
+    });
+  }
+
+  async #delete() {
+    const body = h("p", {}, code(this.name), " and all its versions are deleted for good.",
+      this.#isPushed && " It was pushed, so the app may stop working.");
+    const run = () => this.#bucket.call({ method: "DELETE", path: scriptPath(this.#bucket, this.name) });
+    if (!(await ask({ title: "Delete this script?", body, verb: "Delete", danger: true, run }))) return;
+    toast("Script deleted");
+    show(bucketLink(this.#bucket.name, "scripts"));
+  }
+}

@@ -1,0 +1,46 @@
+// The parts of the API's responses that the console uses. src/api has the definitions.
+
+/**
+ * @typedef {{version: string, urls: string[], key: string | null, admin_key: string | null,
+ *   bucket: string | null}} Session
+ * @typedef {{id: string, keys: number, bytes: number, scripts: number, tokens: number}} BucketSize
+ * @typedef {BucketSize & {default_ttl: number, max_keys: number, max_bytes: number, email: string | null,
+ *   has_secret_key: boolean, has_write_key: boolean, has_read_key: boolean, signing_keys: number}} Policy
+ * @typedef {{id: string, prefix: string, permissions: string[], expires_at: number}} TokenInfo
+ *
+ * @typedef {{key?: string, key_base64?: string, prefix?: string, prefix_base64?: string, size?: number,
+ *   version?: number, type?: string, expires_at?: number}} TreeEntry
+ *
+ * @typedef {{readonly: boolean, run_as: string}} Mode
+ * @typedef {Mode & {name: string, version: number, bytes: number, sha256: string}} ScriptInfo
+ * @typedef {{time: number, node: number, version: number, caller: string, status: number, error: string,
+ *   traceback?: string}} Failure
+ * @typedef {{key?: string, key_base64?: string, value?: unknown, value_base64?: string}} Write
+ * @typedef {{status: number, headers: Record<string, string>, output?: string, output_base64?: string, error?: string,
+ *   reads: string[], writes: Write[], jobs?: {id: string, job?: JobSpec}[], logs: string[], refused_writes?: string[],
+ *   cost: {fuel: number, micros: number, memory: number}, truncated?: boolean}} DryRun
+ * @typedef {{time: number, node: number, kind: string, script?: string, request?: string, job?: string,
+ *   message: string, traceback?: string[]}} LogEntry
+ *
+ * @typedef {{script?: string, endpoint?: string, cron?: string, timezone?: string, every?: number, queue?: string,
+ *   attempts?: number}} JobSpec
+ * @typedef {{id: string, state: string, next: number, attempted: number, error?: string, job: JobSpec}} Job
+ * @typedef {{jobs: number, failed: number, paused?: "request" | "copy", enabled: boolean}} Scheduler
+ *
+ * @typedef {{main?: string, fallback?: string, immutable?: string[], get_writes?: string[], origins?: string[],
+ *   callable?: Record<string, Mode>, jobs?: Record<string, JobSpec>,
+ *   endpoints?: Record<string, {url: string}>}} AppConfig
+ * @typedef {{version: number, time: number, message: string, config: AppConfig, scripts: Record<string, unknown>,
+ *   files: Record<string, {type: string, bytes: number}>}} App
+ *
+ * @typedef {{id: number, role: string, url: string, alive: boolean | null, silent_ms: number | null,
+ *   lag_entries: number | null, version: string | null, disk_free_bytes: number | null,
+ *   disk_size_bytes: number | null, certificate_ends_at: number | null, data: string | null}} Member
+ * @typedef {{age_seconds: number, failure?: string, restorable_until?: number, verified_at?: number,
+ *   verify_failure?: string}} Backup
+ * @typedef {{cluster_id: string, node_id: number, leader: number | null, term: number, committed_index: number,
+ *   has_quorum: boolean | null, no_quorum_reason: string | null, backup?: Backup, warnings?: Record<string, string>,
+ *   members: Member[]}} ClusterStatus
+ */
+
+export {};

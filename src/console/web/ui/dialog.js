@@ -1,0 +1,49 @@
+// Modal dialogs.
+
+import { h, uniqueId } from "../lib/dom.js";
+import { action, button, form, submit } from "./controls.js";
+
+/** @import { Child } from "../lib/dom.js" */
+
+/** @param {string} title @param {...Child} content */
+function open(title, ...content) {
+  const id = uniqueId();
+  const dialog = h("dialog", { "aria-labelledby": id }, h("h2", { id }, title), ...content);
+  dialog.addEventListener("close", () => dialog.remove());
+  document.body.append(dialog);
+  dialog.showModal();
+  return dialog;
+}
+
+/** @param {HTMLDialogElement} dialog */
+const closed = (dialog) => new Promise((resolve) => dialog.addEventListener("close", resolve));
+
+/** Shows something until it is closed. @param {string} title @param {...Child} content */
+export function inform(title, ...content) {
+  const footer = h("div", "row end", button("Close", () => dialog.close()));
+  const dialog = open(title, h("div", "stack", ...content, footer));
+  return closed(dialog);
+}
+
+/**
+ * Asks for confirmation or input, and then runs `run`, whose failure keeps the dialog open. Resolves to true if it
+ * was confirmed and succeeded.
+ * @param {{title: string, body: Child, verb: string, danger?: boolean, run?: () => Promise<unknown>}} question
+ */
+export async function ask({ title, body, verb, danger, run }) {
+  const errors = h("div", "slot");
+  const buttons = h("div", "row end");
+  let succeeded = false;
+  const confirm = action(buttons, errors, async () => {
+    await run?.();
+    succeeded = true;
+    dialog.close();
+  });
+  // Closing would not stop the request, only hide its outcome.
+  const cancel = button("Cancel", () => buttons.ariaBusy || dialog.close());
+  buttons.append(cancel, submit(verb, danger ? "primary danger" : "primary"));
+  const dialog = open(title, form("stack", confirm, body, errors, buttons));
+  dialog.addEventListener("keydown", (event) => event.key === "Escape" && buttons.ariaBusy && event.preventDefault());
+  await closed(dialog);
+  return succeeded;
+}

@@ -1,0 +1,85 @@
+// Loading, empty and error states, and notifications.
+
+import { explain, needsKey } from "../errors.js";
+import { fill, h } from "../lib/dom.js";
+import { repeat } from "../lib/tasks.js";
+import { icon } from "./icons.js";
+import { showMessage } from "./text.js";
+
+/** @import { Child } from "../lib/dom.js" */
+/** @import { IconName } from "./icons.js" */
+
+const TOAST_MS = 4000;
+const TOASTS_MAX = 3;
+
+export const toasts = h("div", { class: "toasts", role: "status" });
+
+/** Reports a success. @param {...Child} message */
+export function toast(...message) {
+  const element = h("div", "toast", ...message);
+  if (toasts.childElementCount === TOASTS_MAX) toasts.firstElementChild?.remove();
+  toasts.append(element);
+  setTimeout(() => element.remove(), TOAST_MS);
+}
+
+/**
+ * @param {"info" | "warning" | "danger"} tone
+ * @param {Child} message
+ * @param {...Child} actions
+ */
+export function notice(tone, message, ...actions) {
+  const attributes = { class: `notice ${tone}`, role: tone === "info" ? undefined : "alert" };
+  return h("div", attributes, icon("alert"), h("div", "grow", message), actions.some(Boolean) && h("div", "row", ...actions));
+}
+
+/** @param {unknown} error @param {...Child} actions */
+export const errorNotice = (error, ...actions) => notice("danger", showMessage(explain(error)), ...actions);
+
+/**
+ * @param {IconName} symbol
+ * @param {string} title
+ * @param {Child} advice
+ * @param {...Child} actions
+ */
+export const empty = (symbol, title, advice, ...actions) =>
+  h("div", "empty", icon(symbol), h("h2", {}, title), h("p", {}, advice), ...actions);
+
+export const loading = () => h("div", { class: "loading", role: "status" }, "Loading…");
+
+/**
+ * Fills a container with what `render` returns, or with its error and a way to retry.
+ * @param {HTMLElement} container
+ * @param {AbortSignal} signal
+ * @param {() => Promise<Child>} render
+ */
+export function load(container, signal, render) {
+  const retry = h("button", { type: "button", onclick: () => load(container, signal, render) }, "Try again");
+  fill(container, loading());
+  render()
+    .catch((error) => h("div", "pad", errorNotice(error, !needsKey(error) && retry)))
+    .then((content) => signal.aborted || fill(container, content));
+  return container;
+}
+
+/**
+ * Calls `refresh` periodically. The returned element shows the first load, and any failure until the next success.
+ * @param {number} pauseMs
+ * @param {AbortSignal} signal
+ * @param {(signal: AbortSignal, succeed: () => void) => Promise<void>} refresh May report its success before it ends.
+ */
+export function poll(pauseMs, signal, refresh) {
+  const state = h("div", "slot", loading());
+  /** @type {string | null} */
+  let problem = null;
+  /** @param {unknown} error */
+  function onError(error) {
+    if (explain(error) !== problem) fill(state, errorNotice(error));
+    problem = explain(error);
+  }
+  function succeed() {
+    problem = null;
+    fill(state);
+  }
+  repeat(pauseMs, signal, (round) => refresh(round, succeed).then(succeed), onError);
+  return state;
+}
