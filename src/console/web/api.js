@@ -59,7 +59,10 @@ export async function openSession() {
 /** A browser resolves `..`, so that deleting a script of that name would delete its bucket. @param {string} path */
 function checkPath(path) {
   if (/[\\\t\n\r]|\/(\.|%2e){1,2}([/?#]|$)/i.test(path)) {
-    throw new KvdbError("invalid", "a browser cannot request a path with `.`, `..` or a backslash: use the command line");
+    throw new KvdbError(
+      "invalid",
+      "a browser cannot request a path with `.`, `..` or a backslash: use the command line",
+    );
   }
 }
 

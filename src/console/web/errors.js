@@ -29,11 +29,11 @@ export function explain(error) {
   const { message = "", code } = details(error);
   if (isUnknownOutcome(error)) return UNKNOWN_OUTCOME;
   if (code === "console_token") {
-    return "This tab has no valid token, as after a restart of the console. Open the address that `kvdb console` printed.";
+    return "This tab has no valid token, as after a restart. Open the address that `kvdb console` printed.";
   }
   if (code === "unreachable") return "No node responds. Check that the cluster is running, and the console's `--url`.";
   if (code === "timeout") return "No response in time. Check the cluster, and the network to it.";
-  if (code === "connection") return "No response from the console. Check that `kvdb console` or `kvdb dev` is still running.";
+  if (code === "connection") return "No response from the console. Check that `kvdb console` is still running.";
   if (needsKey(error)) return `${sentence(message)} Use another key.`;
   return code ? sentence(message) : message;
 }

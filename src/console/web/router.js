@@ -34,7 +34,8 @@ export function guard(signal, isDirty) {
 
 /** Resolves to true if there are no unsaved edits, or if they may be discarded. */
 export const mayDiscard = async () =>
-  !hasUnsavedEdits() || ask({
+  !hasUnsavedEdits() ||
+  ask({
     title: "Discard unsaved changes?",
     body: h("p", {}, "Your edits have not been saved, and cannot be recovered."),
     verb: "Discard",
@@ -63,12 +64,20 @@ export const restoreAddress = () => history.replaceState(null, "", shownHash || 
 export function startRouter(onRoute) {
   render = onRoute;
   addEventListener("beforeunload", (event) => hasUnsavedEdits() && event.preventDefault());
+  // Asking before a link is followed leaves the history as it is.
+  addEventListener("click", (event) => {
+    const link = event.target instanceof Element && event.target.closest("a[href^='#']");
+    if (!(link instanceof HTMLAnchorElement) || event.ctrlKey || event.metaKey || !hasUnsavedEdits()) return;
+    event.preventDefault();
+    if (link.hash !== shownHash) navigate(link.hash);
+  });
   addEventListener("hashchange", () => {
     const wanted = location.hash;
     if (wanted === shownHash) return;
-    if (hasUnsavedEdits()) restoreAddress();
-    for (const dialog of document.querySelectorAll("dialog")) dialog.close();
-    navigate(wanted);
+    // A dialog may hold keys that cannot be shown again.
+    const isModal = document.querySelector("dialog[open]") !== null;
+    if (isModal || hasUnsavedEdits()) restoreAddress();
+    if (!isModal) navigate(wanted);
   });
   show(location.hash);
 }

@@ -17,12 +17,21 @@ export function sidebar() {
   const shortcuts = h("div", "shortcuts");
   const heading = h("div", { class: "label", hidden: true }, "Go to bucket");
   const setShortcuts = liveList(shortcuts, (/** @type {string} */ name) =>
-    h("a", { href: bucketLink(name) }, icon("bucket"), h("span", "ellipsis", name)));
-  const element = h("header", "sidebar",
-    h("div", "brand", h("img", { src: "/src/console/web/logo.svg", alt: "", width: 24, height: 24 }), "KVdb",
-      h("span", "muted", "console")),
+    h("a", { href: bucketLink(name) }, icon("bucket"), h("span", "ellipsis", name)),
+  );
+  const element = h(
+    "header",
+    "sidebar",
+    h(
+      "div",
+      "brand",
+      h("img", { src: "/src/console/web/logo.svg", alt: "", width: 24, height: 24 }),
+      "KVdb",
+      h("span", "muted", "console"),
+    ),
     h("nav", { "aria-label": "Main" }, buckets, cluster, heading, shortcuts),
-    h("div", "sidebar-foot", healthLight(), themeButton()));
+    h("div", "sidebar-foot", healthLight(), themeButton()),
+  );
 
   /** @type {string[]} */
   let listed = [];

@@ -31,7 +31,9 @@ export function jobsSection(bucket, signal) {
   /** @param {() => Promise<unknown>} change */
   const perform = (change) => action(errors, errors, () => change().then(reload))();
   const list = jobTable(bucket, perform, signal);
-  const showScheduler = liveView(summary, (/** @type {Scheduler} */ scheduler) => schedulerBar(bucket, scheduler, reload));
+  const showScheduler = liveView(summary, (/** @type {Scheduler} */ scheduler) =>
+    schedulerBar(bucket, scheduler, reload),
+  );
 
   /** @param {AbortSignal} round */
   async function refresh(round) {
@@ -82,7 +84,8 @@ function jobTable(bucket, perform, signal) {
     Attempts: ({ attempted, job }) => `${attempted} of ${job.attempts}`,
     Actions: ({ id, state }) => {
       const verb = state === "failed" ? "Retry" : "Run now";
-      const run = () => bucket.call({ method: "POST", path: jobPath(bucket, id) }).then(() => toast("The job is due now"));
+      const run = () =>
+        bucket.call({ method: "POST", path: jobPath(bucket, id) }).then(() => toast("The job is due now"));
       return [
         ["failed", "scheduled"].includes(state) && button(verb, () => perform(run), { name: `${verb} ${id}` }),
         button("Cancel", () => perform(() => cancel(bucket, id)), { kind: "danger", name: `Cancel ${id}` }),
@@ -93,7 +96,8 @@ function jobTable(bucket, perform, signal) {
 
 /** @param {Bucket} bucket @param {string} id @param {AbortSignal} signal */
 function showJob(bucket, id, signal) {
-  const read = async () => showBlock(editableJson((await bucket.call({ path: jobPath(bucket, id), signal })).text()).shown);
+  const read = async () =>
+    showBlock(editableJson((await bucket.call({ path: jobPath(bucket, id), signal })).text()).shown);
   return inform("Job", load(h("div"), signal, read));
 }
 
@@ -113,15 +117,26 @@ function schedulerBar(bucket, { jobs, failed, paused, enabled }, reload) {
     copy: [h("p", {}, "This bucket is a copy, so its overdue jobs may have run in the original."), overdue],
     running: h("p", {}, "No job of this bucket starts until you resume. Open requests finish."),
   }[paused ?? "running"];
-  const run = () => bucket.call({
-    method: "PUT",
-    path: bucket.route("scheduler"),
-    json: { paused: !paused, overdue: paused === "copy" ? overdue.value : undefined },
-  });
+  const run = () =>
+    bucket.call({
+      method: "PUT",
+      path: bucket.route("scheduler"),
+      json: { paused: !paused, overdue: paused === "copy" ? overdue.value : undefined },
+    });
   const toggle = button(verb, () => ask({ title: `${verb} all jobs?`, body, verb, run }).then(reload));
-  const status = h("span", `status ${paused || !enabled ? "warning" : "good"}`, !enabled ? "Off" : paused ? "Paused" : "Running");
+  const status = h(
+    "span",
+    `status ${paused || !enabled ? "warning" : "good"}`,
+    !enabled ? "Off" : paused ? "Paused" : "Running",
+  );
   return [
-    h("div", "row", status, h("span", "grow hint", `· ${count(jobs, "job")}, ${failed} failed`), (jobs > 0 || paused) && toggle),
+    h(
+      "div",
+      "row",
+      status,
+      h("span", "grow hint", `· ${count(jobs, "job")}, ${failed} failed`),
+      (jobs > 0 || paused) && toggle,
+    ),
     !enabled && notice("warning", showMessage("No job starts, because the leader runs with `--jobs off`.")),
   ];
 }

@@ -42,11 +42,20 @@ export function requestCard(bucket, { config: { main } }) {
   const tryOut = action(buttons, result, async () => {
     const { body, ...request } = read();
     const source = (await bucket.call({ path: `${scriptPath(bucket, main ?? "")}?source` })).text();
-    fill(result, dryRunResult(await dryRun(bucket, { ...request, name: main, source, body_base64: btoa(fromText(body)) })));
+    fill(
+      result,
+      dryRunResult(await dryRun(bucket, { ...request, name: main, source, body_base64: btoa(fromText(body)) })),
+    );
   });
   fill(buttons, main && button("Dry run", tryOut, { symbol: "play" }), submit("Send"));
-  const hint = h("p", "hint", "Send uses ", code(`/~${bucket.name}/`), ", which has no cookies, and adds no key. ",
-    "A dry run acts as on a bound host, and commits nothing.");
+  const hint = h(
+    "p",
+    "hint",
+    "Send uses ",
+    code(`/~${bucket.name}/`),
+    ", which has no cookies, and adds no key. ",
+    "A dry run acts as on a bound host, and commits nothing.",
+  );
   const line = h("div", "row fields", fields.method, field("Path and query", target));
   return card("Request", null, form("pad stack", send, line, fields.content, hint, buttons, result));
 }
@@ -57,7 +66,10 @@ async function exchange(bucket, { method, path, query, headers, body }) {
   const renamed = Object.entries(headers).map(([name, value]) => [name.replace(RENAMED, "x-relayed-$&"), value]);
   const init = { method, headers: Object.fromEntries(renamed), body: body || undefined };
   const start = performance.now();
-  const response = await relay(`/~${bucket.name}${path}${query && `?${query}`}`, { ...init, signal: AbortSignal.timeout(TIMEOUT_MS) });
+  const response = await relay(`/~${bucket.name}${path}${query && `?${query}`}`, {
+    ...init,
+    signal: AbortSignal.timeout(TIMEOUT_MS),
+  });
   const took = duration((performance.now() - start) / 1000);
   const { bytes, isWhole } = await readSome(response);
   const isUnknown = response.headers.get("x-kvdb-applied") === "unknown";
@@ -85,7 +97,7 @@ async function readSome(response) {
     reader?.cancel().catch(() => {});
   };
   const timer = setTimeout(stop, READ_MS);
-  for (let chunk; (chunk = (await reader?.read().catch(stop))?.value); ) {
+  for (let chunk; (chunk = (await reader?.read().catch(stop))?.value);) {
     bytes += fromArray(chunk);
     if (bytes.length > BODY_BYTES_MAX) stop();
   }

@@ -19,9 +19,6 @@ import { requestCard } from "./request.js";
 /** @import { Child } from "../lib/dom.js" */
 /** @import { App } from "../types.js" */
 
-/** The most that a cluster can have. */
-const HOSTS_MAX = 10_000;
-
 /** @param {Bucket} bucket @param {AbortSignal} signal */
 export function appSection(bucket, signal) {
   const content = load(h("div", "stack"), signal, async () => {
@@ -29,11 +26,18 @@ export function appSection(bucket, signal) {
     const [hosts, secrets] = [hostsCard(bucket, signal), secretsCard(bucket, signal)];
     if (app) {
       const files = filesCard(bucket, app, signal);
-      return h("div", "columns",
-        h("div", "stack", configurationCard(bucket, app), files, hosts, secrets), h("div", "stack", requestCard(bucket, app)));
+      return h(
+        "div",
+        "columns",
+        h("div", "stack", configurationCard(bucket, app), files, hosts, secrets),
+        h("div", "stack", requestCard(bucket, app)),
+      );
     }
     const advice = "An app is a folder of scripts and static files. It needs a bucket with a secret key, in KVDB_KEY.";
-    const command = copyable("In the app's folder", `kvdb push ${bucket.name} --url ${shellWord(session.urls.join(","))}`);
+    const command = copyable(
+      "In the app's folder",
+      `kvdb push ${bucket.name} --url ${shellWord(session.urls.join(","))}`,
+    );
     return [h("div", "card", empty("grid", "No app is pushed", advice, command)), h("div", "columns", hosts, secrets)];
   });
   return { element: h("div", "page", content) };
@@ -46,20 +50,39 @@ const each = (items, show) => (items?.length ? items.map((item) => h("div", {}, 
 function configurationCard(bucket, { version, time, message, config }) {
   const script = (/** @type {string} */ name) => h("a", { href: bucketLink(bucket.name, "scripts", name) }, code(name));
   const url = `${session.urls[0]}/~${bucket.name}/`;
-  return card("Configuration", null, h("div", "pad", facts({
-    Address: h("a", { href: url, target: "_blank", rel: "noreferrer" }, url),
-    Pushed: `Version ${version}, ${dateTime(time)}`,
-    Message: message && showText(message),
-    "Main script": config.main ? script(config.main) : muted("None: only files are served"),
-    Fallback: config.fallback && code(config.fallback),
-    Immutable: each(config.immutable, code),
-    "GET may write": each(config.get_writes, code),
-    Origins: each(config.origins, code),
-    Callable: each(Object.entries(config.callable ?? {}), ([name, mode]) => [code(name), muted(` ${modeInWords(mode)}`)]),
-    "Repeating jobs": each(Object.entries(config.jobs ?? {}), ([name, job]) =>
-      [code(name), muted(" runs "), code(job.script ?? ""), muted(" ", showText(repetition(job)))]),
-    Endpoints: each(Object.entries(config.endpoints ?? {}), ([name, { url }]) => [code(name), " ", muted(showText(url))]),
-  })));
+  return card(
+    "Configuration",
+    null,
+    h(
+      "div",
+      "pad",
+      facts({
+        Address: h("a", { href: url, target: "_blank", rel: "noreferrer" }, url),
+        Pushed: `Version ${version}, ${dateTime(time)}`,
+        Message: message && showText(message),
+        "Main script": config.main ? script(config.main) : muted("None: only files are served"),
+        Fallback: config.fallback && code(config.fallback),
+        Immutable: each(config.immutable, code),
+        "GET may write": each(config.get_writes, code),
+        Origins: each(config.origins, code),
+        Callable: each(Object.entries(config.callable ?? {}), ([name, mode]) => [
+          code(name),
+          muted(` ${modeInWords(mode)}`),
+        ]),
+        "Repeating jobs": each(Object.entries(config.jobs ?? {}), ([name, job]) => [
+          code(name),
+          muted(" runs "),
+          code(job.script ?? ""),
+          muted(" ", showText(repetition(job))),
+        ]),
+        Endpoints: each(Object.entries(config.endpoints ?? {}), ([name, { url }]) => [
+          code(name),
+          " ",
+          muted(showText(url)),
+        ]),
+      }),
+    ),
+  );
 }
 
 /** @param {Bucket} bucket @param {App} app @param {AbortSignal} signal */
@@ -72,32 +95,53 @@ function filesCard(bucket, app, signal) {
     const read = async () => showBody(fromArray((await bucket.call({ path, signal })).body));
     return inform("File", code(name), load(h("div"), signal, read));
   }
-  return card("Files", null, pagedTable({
-    Path: ([path]) => h("button", { type: "button", class: "link", onclick: () => showFile(path) }, code(path)),
-    Type: ([, file]) => showText(file.type.split(";")[0]),
-    Size: ([, file]) => size(file.bytes),
-  }, files));
+  return card(
+    "Files",
+    null,
+    pagedTable(
+      {
+        Path: ([path]) => h("button", { type: "button", class: "link", onclick: () => showFile(path) }, code(path)),
+        Type: ([, file]) => showText(file.type.split(";")[0]),
+        Size: ([, file]) => size(file.bytes),
+      },
+      files,
+    ),
+  );
 }
 
 /** @param {string[]} names @param {string} label @param {string} command */
 const namesWithCommand = (names, label, command) =>
-  h("div", "pad stack", h("div", "row names", names.length ? names.map(code) : muted("None")), copyable(label, command));
+  h(
+    "div",
+    "pad stack",
+    h("div", "row names", names.length ? names.map(code) : muted("None")),
+    copyable(label, command),
+  );
 
 /** @param {Bucket} bucket @param {AbortSignal} signal */
 function hostsCard(bucket, signal) {
-  return card("Hosts", null, load(h("div"), signal, async () => {
-    if (!keys.admin) return remark("Listing hosts needs the admin key. Enter it under ", h("a", { href: "#/" }, "Buckets"), ".");
-    const response = await adminCall({ path: "/-/hosts", query: { limit: HOSTS_MAX }, signal });
-    const hosts = /** @type {{host: string, bucket?: string}[]} */ (response.json());
-    const own = hosts.filter((host) => host.bucket === bucket.name).map(({ host }) => host);
-    return namesWithCommand(own, "Bind a host", `kvdb host add HOST ${bucket.name}`);
-  }));
+  return card(
+    "Hosts",
+    null,
+    load(h("div"), signal, async () => {
+      if (!keys.admin)
+        return remark("Listing hosts needs the admin key. Enter it under ", h("a", { href: "#/" }, "Buckets"), ".");
+      const response = await adminCall({ path: "/-/hosts", signal });
+      const hosts = /** @type {{host: string, bucket?: string}[]} */ (response.json());
+      const own = hosts.filter((host) => host.bucket === bucket.name).map(({ host }) => host);
+      return namesWithCommand(own, "Bind a host", `kvdb host add HOST ${bucket.name}`);
+    }),
+  );
 }
 
 /** @param {Bucket} bucket @param {AbortSignal} signal */
 function secretsCard(bucket, signal) {
-  return card("Secrets", h("span", "hint", "Values cannot be read"), load(h("div"), signal, async () => {
-    const names = /** @type {string[]} */ (await bucket.get(bucket.route("secrets/"), signal));
-    return namesWithCommand(names, "Set a secret", `kvdb secret set ${bucket.name} NAME`);
-  }));
+  return card(
+    "Secrets",
+    h("span", "hint", "Values cannot be read"),
+    load(h("div"), signal, async () => {
+      const names = /** @type {string[]} */ (await bucket.get(bucket.route("secrets/"), signal));
+      return namesWithCommand(names, "Set a secret", `kvdb secret set ${bucket.name} NAME`);
+    }),
+  );
 }

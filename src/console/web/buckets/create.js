@@ -24,14 +24,19 @@ const PRESETS = [
     hint: "Anyone can read a key by its name. Writing needs a key or a token.",
     fields: ["secret_key", "write_key", "signing_key"],
   },
-  { label: "Open", hint: "Anyone can do everything, even delete the bucket. This cannot be changed later.", fields: [] },
+  {
+    label: "Open",
+    hint: "Anyone can do everything, even delete the bucket. This cannot be changed later.",
+    fields: [],
+  },
 ];
 
 export async function createBucket() {
   const name = input({ required: true, pattern: BUCKET_NAME });
   const radios = PRESETS.map((_, index) => h("input", { type: "radio", name: "access", checked: index === 0 }));
   const choices = PRESETS.map(({ label, hint }, index) =>
-    h("label", "choice", radios[index], h("span", {}, label, h("span", "hint", hint))));
+    h("label", "choice", radios[index], h("span", {}, label, h("span", "hint", hint))),
+  );
   // Generated once, so that they also fit a bucket whose creation had an unknown outcome.
   const generated = Object.fromEntries(PRESETS[0].fields.map((key) => [key, randomKey()]));
   const chosen = () => PRESETS[radios.findIndex((radio) => radio.checked)].fields;

@@ -20,11 +20,19 @@ const PAGE = 50;
 /** @param {AbortSignal} signal */
 export function homePage(signal) {
   const name = input({ required: true, pattern: BUCKET_NAME, title: "1 to 64 letters, digits, _ and -" });
-  const open = form("row fields pad", () => navigate(bucketLink(name.value)), field("Bucket name", name), submit("Open", ""));
+  const open = form(
+    "row fields pad",
+    () => navigate(bucketLink(name.value)),
+    field("Bucket name", name),
+    submit("Open", ""),
+  );
   const create = button("New bucket", createBucket, { kind: "primary", symbol: "plus" });
-  const element = h("div", "column",
+  const element = h(
+    "div",
+    "column",
     h("div", "page-head", h("div", "row", h("h1", "grow", "Buckets"), create)),
-    h("div", "page", h("div", "stack", bucketList(signal), card("Open by name", null, open))));
+    h("div", "page", h("div", "stack", bucketList(signal), card("Open by name", null, open))),
+  );
   return { element };
 }
 
@@ -64,14 +72,18 @@ function bucketList(signal) {
 /** @param {BucketSize[]} buckets @param {boolean} filtered */
 function bucketTable(buckets, filtered) {
   if (buckets.length === 0 && filtered) return empty("bucket", "No bucket matches", "Try a shorter prefix.");
-  if (buckets.length === 0) return empty("bucket", "No buckets yet", "Choose New bucket to hold keys, scripts or an app.");
-  return table({
-    Name: ({ id }) => h("a", { href: bucketLink(id), class: "mono" }, h("bdi", {}, id)),
-    Keys: (bucket) => number(bucket.keys),
-    Size: (bucket) => size(bucket.bytes),
-    Scripts: (bucket) => number(bucket.scripts),
-    Tokens: (bucket) => number(bucket.tokens),
-  }, buckets).element;
+  if (buckets.length === 0)
+    return empty("bucket", "No buckets yet", "Choose New bucket to hold keys, scripts or an app.");
+  return table(
+    {
+      Name: ({ id }) => h("a", { href: bucketLink(id), class: "mono" }, h("bdi", {}, id)),
+      Keys: (bucket) => number(bucket.keys),
+      Size: (bucket) => size(bucket.bytes),
+      Scripts: (bucket) => number(bucket.scripts),
+      Tokens: (bucket) => number(bucket.tokens),
+    },
+    buckets,
+  ).element;
 }
 
 /** @param {string} title */

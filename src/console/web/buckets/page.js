@@ -53,7 +53,10 @@ export function bucketPage(route, signal) {
       const back = h("a", { class: "button", href: "#/" }, "Go to buckets");
       return empty("bucket", "No such bucket", "Check the name, or create the bucket.", back);
     }
-    title.append(usage(bucket, signal), button("Change key", () => changeKey(name), { kind: "quiet", symbol: "lock" }));
+    title.append(
+      usage(bucket, signal),
+      button("Change key", () => changeKey(name), { kind: "quiet", symbol: "lock" }),
+    );
     const sections = sectionSwitch(bucket, signal);
     head.append(sections.navigation);
     update = sections.update;
@@ -66,7 +69,8 @@ export function bucketPage(route, signal) {
 /** @param {Bucket} bucket @param {AbortSignal} signal */
 function sectionSwitch(bucket, signal) {
   const links = [...SECTIONS].map(([id, [label, symbol]]) =>
-    h("a", { href: bucketLink(bucket.name, id), "data-section": id }, icon(symbol), label));
+    h("a", { href: bucketLink(bucket.name, id), "data-section": id }, icon(symbol), label),
+  );
   const element = h("div", "column");
   const nextSignal = successive(signal);
   /** @type {(Section & {id: string}) | undefined} */
@@ -75,7 +79,8 @@ function sectionSwitch(bucket, signal) {
   function update({ section: id, item }) {
     for (const link of links) link.ariaCurrent = link.dataset.section === id ? "page" : null;
     if (shown?.id !== id) {
-      const section = SECTIONS.get(id)?.[2] ?? (() => ({ element: empty("alert", "No such page", "Choose one above.") }));
+      const section =
+        SECTIONS.get(id)?.[2] ?? (() => ({ element: empty("alert", "No such page", "Choose one above.") }));
       shown = { id, ...section(bucket, nextSignal()) };
       fill(element, shown.element);
     }

@@ -3,7 +3,7 @@
 import { keys } from "../api.js";
 import { randomKey } from "../lib/bytes.js";
 import { h } from "../lib/dom.js";
-import { count, duration, size } from "../lib/format.js";
+import { duration, number, size } from "../lib/format.js";
 import { rebuild, show } from "../router.js";
 import { button, checkbox, field, input } from "../ui/controls.js";
 import { ask } from "../ui/dialog.js";
@@ -31,8 +31,16 @@ export function accessSection(bucket, signal) {
     return [
       keysCard(bucket, policy),
       tokensCard(bucket, policy, signal),
-      h("div", "columns", limitsCard(bucket, policy),
-        card("Danger zone", remove, h("p", "pad muted", "Deleting the bucket removes all its keys, scripts and tokens."))),
+      h(
+        "div",
+        "columns",
+        limitsCard(bucket, policy),
+        card(
+          "Danger zone",
+          remove,
+          h("p", "pad muted", "Deleting the bucket removes all its keys, scripts and tokens."),
+        ),
+      ),
     ];
   });
   return { element: h("div", "page", content) };
@@ -56,16 +64,24 @@ function keysCard(bucket, policy) {
     ["signing_key", policy.signing_keys > 0, "The owner may create tokens.", "There can be no tokens."],
   ];
   const rows = meanings.map(([key, isSet, ifSet, ifUnset]) => ({ key, isSet, meaning: isSet ? ifSet : ifUnset }));
-  const list = table({
-    Key: ({ key }) => KEY_NAMES[key],
-    State: ({ isSet }) => (isSet ? badge("Set", "good") : badge("Not set", "warning")),
-    Meaning: ({ meaning }) => meaning,
-    Actions: ({ key, isSet }) => {
-      const verb = isSet ? "Replace" : "Set";
-      return policy.has_secret_key && button(verb, () => setKey(bucket, key, isSet), { name: `${verb} ${KEY_NAMES[key]}` });
+  const list = table(
+    {
+      Key: ({ key }) => KEY_NAMES[key],
+      State: ({ isSet }) => (isSet ? badge("Set", "good") : badge("Not set", "warning")),
+      Meaning: ({ meaning }) => meaning,
+      Actions: ({ key, isSet }) => {
+        const verb = isSet ? "Replace" : "Set";
+        return (
+          policy.has_secret_key && button(verb, () => setKey(bucket, key, isSet), { name: `${verb} ${KEY_NAMES[key]}` })
+        );
+      },
     },
-  }, rows);
-  const summary = notice(policy.has_write_key ? "info" : "warning", `Anonymous callers may ${anonymousRights(policy)}.`);
+    rows,
+  );
+  const summary = notice(
+    policy.has_write_key ? "info" : "warning",
+    `Anonymous callers may ${anonymousRights(policy)}.`,
+  );
   return card("Policy", null, h("div", "pad", summary), list.element);
 }
 
@@ -77,7 +93,9 @@ async function setKey(bucket, name, isSet) {
   const key = input({ value: randomKey(), required: true, class: "mono", pattern: "[!-~]+" });
   const keep = checkbox("Keep the tokens of the current key valid");
   const signs = name === "signing_key";
-  const effect = signs ? "Existing tokens stop working, unless you keep them." : "The current key stops working at once.";
+  const effect = signs
+    ? "Existing tokens stop working, unless you keep them."
+    : "The current key stops working at once.";
   const body = [
     isSet && h("p", {}, effect),
     field("New key", key, "Copy it now. It cannot be shown again."),
@@ -97,12 +115,20 @@ async function setKey(bucket, name, isSet) {
 function limitsCard(bucket, policy) {
   const ttl = policy.default_ttl;
   const edit = policy.has_secret_key && button("Edit", () => editLimits(bucket, policy), { name: "Edit limits" });
-  return card("Limits", edit, h("div", "pad", facts({
-    Expiry: ttl ? `By default, keys expire after ${duration(ttl)}` : "By default, keys never expire",
-    Keys: `${count(policy.keys, "key")}, ${policy.max_keys ? `of at most ${count(policy.max_keys, "key")}` : "no quota"}`,
-    Size: `${size(policy.bytes)}, ${policy.max_bytes ? `of at most ${size(policy.max_bytes)}` : "no quota"}`,
-    Contact: policy.email && showText(policy.email),
-  })));
+  return card(
+    "Limits",
+    edit,
+    h(
+      "div",
+      "pad",
+      facts({
+        Expiry: ttl ? `By default, keys expire after ${duration(ttl)}` : "By default, keys never expire",
+        Keys: `${number(policy.keys)}, ${policy.max_keys ? `of at most ${number(policy.max_keys)}` : "no quota"}`,
+        Size: `${size(policy.bytes)}, ${policy.max_bytes ? `of at most ${size(policy.max_bytes)}` : "no quota"}`,
+        Contact: policy.email && showText(policy.email),
+      }),
+    ),
+  );
 }
 
 /** @param {Bucket} bucket @param {Policy} policy */
@@ -120,7 +146,10 @@ async function editLimits(bucket, policy) {
 /** @param {Bucket} bucket */
 async function deleteBucket(bucket) {
   const name = input({ required: true, pattern: bucket.name.replaceAll("-", "\\-"), title: bucket.name });
-  const body = [h("p", {}, "All its keys, scripts and tokens are deleted for good."), field("Type its name to confirm", name)];
+  const body = [
+    h("p", {}, "All its keys, scripts and tokens are deleted for good."),
+    field("Type its name to confirm", name),
+  ];
   const run = () => bucket.call({ method: "DELETE", path: `/${bucket.name}/` });
   if (!(await ask({ title: `Delete ${bucket.name}?`, body, verb: "Delete bucket", danger: true, run }))) return;
   keys.forget(bucket.name);

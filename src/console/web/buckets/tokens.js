@@ -20,28 +20,50 @@ export function tokensCard(bucket, policy, signal) {
   const content = h("div");
   const nextSignal = successive(signal);
   /** @returns {HTMLElement} */
-  const reload = () => load(content, nextSignal(), async () => {
-    const tokens = /** @type {TokenInfo[]} */ (await bucket.get(`/${bucket.name}/tokens/`, signal));
-    if (tokens.length === 0) return remark("No tokens. Create one to give a browser or a device access to a prefix.");
-    return pagedTable({
-      ID: ({ id }) => code(id),
-      Prefix: ({ prefix }) => (prefix ? code(prefix) : muted("All keys")),
-      Permissions: ({ permissions }) => h("bdi", {}, permissions.join(", ")),
-      Expires: (token) => dateTime(token.expires_at),
-      Actions: ({ id }) => button("Revoke", () => revoke(bucket, id).then(reload), { kind: "danger", name: `Revoke ${id}` }),
-    }, tokens);
-  });
+  const reload = () =>
+    load(content, nextSignal(), async () => {
+      const tokens = /** @type {TokenInfo[]} */ (await bucket.get(`/${bucket.name}/tokens/`, signal));
+      if (tokens.length === 0) return remark("No tokens. Create one to give a browser or a device access to a prefix.");
+      return pagedTable(
+        {
+          ID: ({ id }) => code(id),
+          Prefix: ({ prefix }) => (prefix ? code(prefix) : muted("All keys")),
+          Permissions: ({ permissions }) => h("bdi", {}, permissions.join(", ")),
+          Expires: (token) => dateTime(token.expires_at),
+          Actions: ({ id }) =>
+            button("Revoke", () => revoke(bucket, id).then(reload), { kind: "danger", name: `Revoke ${id}` }),
+        },
+        tokens,
+      );
+    });
   reload();
-  return card("Tokens", button("New token", () => create(bucket).then(reload), { symbol: "plus" }), content);
+  return card(
+    "Tokens",
+    button("New token", () => create(bucket).then(reload), { symbol: "plus" }),
+    content,
+  );
 }
 
 /** @param {Bucket} bucket */
 async function create(bucket) {
-  const [prefix, scripts, ttl] = [input({ class: "mono" }), input({ class: "mono" }), input({ value: "1d", required: true })];
+  const [prefix, scripts, ttl] = [
+    input({ class: "mono" }),
+    input({ class: "mono" }),
+    input({ value: "1d", required: true }),
+  ];
   const boxes = PERMISSIONS.map((name) => checkbox(name, name === "read"));
   const body = [
     field("Prefix", prefix, "End it with a separator, since user:1 also covers user:12. Empty for all keys."),
-    h("fieldset", {}, h("legend", {}, "Permissions"), h("div", "row", boxes.map(({ element }) => element))),
+    h(
+      "fieldset",
+      {},
+      h("legend", {}, "Permissions"),
+      h(
+        "div",
+        "row",
+        boxes.map(({ element }) => element),
+      ),
+    ),
     field("Scripts", scripts, "Names, separated by commas. Empty lets the token run any script."),
     field("Lifetime", ttl, "Such as 30m, 12h or 7d"),
   ];
@@ -49,7 +71,10 @@ async function create(bucket) {
   async function run() {
     const permissions = [
       ...PERMISSIONS.filter((_, index) => boxes[index].box.checked),
-      ...scripts.value.split(/[,\s]+/).filter(Boolean).map((name) => `execute:${name}`),
+      ...scripts.value
+        .split(/[,\s]+/)
+        .filter(Boolean)
+        .map((name) => `execute:${name}`),
     ];
     const json = { prefix: prefix.value, permissions: permissions.join(","), ttl: parseDuration(ttl.value) };
     const response = await bucket.call({ method: "POST", path: `/${bucket.name}/tokens/`, json });

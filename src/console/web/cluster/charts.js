@@ -27,7 +27,10 @@ export function charts(liveMembers, signal) {
   let last = { time: 0, samples: /** @type {Map<number, Counters>} */ (new Map()) };
 
   function draw() {
-    fill(throughput, chart(points, { requests: "Requests", errors: "5xx" }, (rate) => `${number(rate)}/s`));
+    fill(
+      throughput,
+      chart(points, { requests: "Requests", errors: "5xx" }, (rate) => `${number(rate)}/s`),
+    );
     fill(latency, chart(points, { p50: "Median", p99: "99th percentile" }, duration));
   }
 
@@ -36,7 +39,8 @@ export function charts(liveMembers, signal) {
     const { samples, missing } = await scrape(liveMembers(), round);
     if (round.aborted) return;
     const time = Date.now();
-    if (last.samples.size > 0) points.push({ time, rates: ratesBetween(last.samples, samples, (time - last.time) / 1000) });
+    if (last.samples.size > 0)
+      points.push({ time, rates: ratesBetween(last.samples, samples, (time - last.time) / 1000) });
     if (points.length > POINTS_MAX) points = points.filter((_, index) => index % 2 === 0 || index > POINTS_MAX / 2);
     last = { time, samples };
     showProblem(missing.join(" "));
@@ -57,7 +61,9 @@ async function scrape(nodes, signal) {
       const headers = { "x-kvdb-console-node": String(node) };
       samples.set(node, parseCounters((await call({ path: "/metrics", headers, deadline: SCRAPE_MS, signal })).text()));
     } catch (error) {
-      const cause = isDenied(error) ? "a proxy denies `/metrics`" : "its advertised URL does not respond from this machine";
+      const cause = isDenied(error)
+        ? "a proxy denies `/metrics`"
+        : "its advertised URL does not respond from this machine";
       missing.push(`The charts lack node ${node}: ${cause}.`);
     }
   }
@@ -91,15 +97,31 @@ function chart(points, labels, format) {
   });
   const legend = series.map((values, index) => {
     const value = values.at(-1) ?? NaN;
-    return h("span", `legend series-${index}`, `${labels[names[index]]} `, h("b", {}, Number.isFinite(value) ? format(value) : "–"));
+    return h(
+      "span",
+      `legend series-${index}`,
+      `${labels[names[index]]} `,
+      h("b", {}, Number.isFinite(value) ? format(value) : "–"),
+    );
   });
-  const plot = svg("svg", { viewBox: "0 0 100 100", preserveAspectRatio: "none" },
-    svg("path", { class: "grid", d: "M0 0H100M0 50H100M0 100H100" }), lines.reverse());
+  const plot = svg(
+    "svg",
+    { viewBox: "0 0 100 100", preserveAspectRatio: "none" },
+    svg("path", { class: "grid", d: "M0 0H100M0 50H100M0 100H100" }),
+    lines.reverse(),
+  );
   return [
     h("div", "row", legend),
-    h("div", { class: "chart-plot", "aria-hidden": true },
-      h("div", "axis vertical", [top, top / 2, 0].map((value) => h("span", {}, value ? format(value) : "0"))),
+    h(
+      "div",
+      { class: "chart-plot", "aria-hidden": true },
+      h(
+        "div",
+        "axis vertical",
+        [top, top / 2, 0].map((value) => h("span", {}, value ? format(value) : "0")),
+      ),
       plot,
-      h("div", "axis horizontal", h("span", {}, clockTime(start)), h("span", {}, clockTime(start + span)))),
+      h("div", "axis horizontal", h("span", {}, clockTime(start)), h("span", {}, clockTime(start + span))),
+    ),
   ];
 }

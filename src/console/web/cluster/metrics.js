@@ -9,7 +9,8 @@ const MONITORING = /route="(metrics|cluster|health)"/;
 /** @param {string} text @returns {Counters} */
 export function parseCounters(text) {
   const counters = new Map();
-  const add = (/** @type {string} */ name, /** @type {number} */ n) => counters.set(name, (counters.get(name) ?? 0) + n);
+  const add = (/** @type {string} */ name, /** @type {number} */ n) =>
+    counters.set(name, (counters.get(name) ?? 0) + n);
   for (const [, name, labels = "", digits] of text.matchAll(/^kvdb_http_(\w+)(\{.*\})? (\S+)$/gm)) {
     const value = MONITORING.test(labels) ? 0 : Number(digits);
     if (name === "requests_total") add("requests", value);
@@ -40,7 +41,12 @@ export function ratesBetween(before, after, seconds) {
   }
   if (nodes === 0) return undefined;
   const rate = (/** @type {string} */ name) => Math.max(0, increase.get(name) ?? 0) / seconds;
-  return { requests: rate("requests"), errors: rate("errors"), p50: quantile(increase, 0.5), p99: quantile(increase, 0.99) };
+  return {
+    requests: rate("requests"),
+    errors: rate("errors"),
+    p50: quantile(increase, 0.5),
+    p99: quantile(increase, 0.99),
+  };
 }
 
 /** Interpolates within a bucket, as Prometheus does. @param {Counters} counters @param {number} q */
@@ -49,7 +55,8 @@ function quantile(counters, q) {
   const rank = q * (counters.get("Infinity") ?? 0);
   let [lower, below] = [0, 0];
   for (const [bound, total] of buckets.sort(([a], [b]) => a - b)) {
-    if (rank > 0 && total >= rank) return bound === Infinity ? lower : lower + ((bound - lower) * (rank - below)) / (total - below);
+    if (rank > 0 && total >= rank)
+      return bound === Infinity ? lower : lower + ((bound - lower) * (rank - below)) / (total - below);
     [lower, below] = [bound, total];
   }
   return NaN;

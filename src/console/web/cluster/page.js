@@ -16,16 +16,35 @@ const CERTIFICATE_WARNING_MS = 30 * 86_400_000;
 
 /** @param {AbortSignal} signal */
 export function clusterPage(signal) {
-  const [overview, warnings, backup, commands] = [h("div", "figures"), h("div", "slot stack"), h("div"), h("div", "pad stack")];
+  const [overview, warnings, backup, commands] = [
+    h("div", "figures"),
+    h("div", "slot stack"),
+    h("div"),
+    h("div", "pad stack"),
+  ];
   const showOverview = liveView(overview, facts);
-  const showWarnings = liveView(warnings, (/** @type {string[]} */ all) => all.map((text) => notice("warning", showMessage(text))));
+  const showWarnings = liveView(warnings, (/** @type {string[]} */ all) =>
+    all.map((text) => notice("warning", showMessage(text))),
+  );
   const showBackup = liveView(backup, backupFacts);
   const showCommands = liveView(commands, operations);
   const members = memberTable();
   /** @type {number[]} */
   let alive = [];
-  const dashboard = h("div", "stack", warnings, overview, card("Members", null, members.element), charts(() => alive, signal),
-    h("div", "columns", card("Backup", null, backup), card("Operations", h("span", "hint", "With KVDB_ADMIN_KEY set"), commands)));
+  const dashboard = h(
+    "div",
+    "stack",
+    warnings,
+    overview,
+    card("Members", null, members.element),
+    charts(() => alive, signal),
+    h(
+      "div",
+      "columns",
+      card("Backup", null, backup),
+      card("Operations", h("span", "hint", "With KVDB_ADMIN_KEY set"), commands),
+    ),
+  );
   const state = h("div");
   const showState = liveView(state, (/** @type {keyof typeof STATES | null} */ name) => name && STATES[name]());
   const identity = h("span", "hint");
@@ -45,7 +64,9 @@ export function clusterPage(signal) {
       "Committed entries": number(committed),
     });
     showWarnings(warningsOf(status));
-    members.update(status.members.map((member) => ({ ...member, role: member.id === leader ? "leader" : member.role })));
+    members.update(
+      status.members.map((member) => ({ ...member, role: member.id === leader ? "leader" : member.role })),
+    );
     showBackup(status.backup);
     showCommands(status.members.find(({ id, role, alive }) => id !== leader && role === "voter" && alive)?.id);
   });
@@ -56,13 +77,21 @@ export function clusterPage(signal) {
 const STATES = {
   loading,
   failed: () => empty("cluster", "No status", "It appears as soon as a node responds again."),
-  denied: () => empty("lock", "The status is denied",
-    showMessage("A proxy rejects `/-/cluster`. To see the members and charts, start the console with a node's own `--url`.")),
+  denied: () =>
+    empty(
+      "lock",
+      "The status is denied",
+      showMessage(
+        "A proxy rejects `/-/cluster`. To see the members and charts, start the console with a node's own `--url`.",
+      ),
+    ),
 };
 
 /** @param {ClusterStatus} status */
-const warningsOf = ({ no_quorum_reason: reason, warnings = {} }) =>
-  [...(reason ? [`The cluster accepts no writes: ${reason}`] : []), ...Object.values(warnings)];
+const warningsOf = ({ no_quorum_reason: reason, warnings = {} }) => [
+  ...(reason ? [`The cluster accepts no writes: ${reason}`] : []),
+  ...Object.values(warnings),
+];
 
 function memberTable() {
   const unknown = () => muted("–");
@@ -70,13 +99,17 @@ function memberTable() {
     Node: (/** @type {Member} */ { id, url }) => [h("b", {}, id), " ", muted(code(url))],
     Role: ({ role }) => badge(role, role === "leader" ? "accent" : ""),
     State: ({ alive, silent_ms: silent }) =>
-      alive === false ? badge(`silent${silent ? ` for ${duration(Math.round(silent / 1000))}` : ""}`, "danger")
-        : alive ? badge("alive", "good") : unknown(),
+      alive === false
+        ? badge(`silent${silent ? ` for ${duration(Math.round(silent / 1000))}` : ""}`, "danger")
+        : alive
+          ? badge("alive", "good")
+          : unknown(),
     Lag: ({ lag_entries: lag }) => (lag === null ? unknown() : `${number(lag)} ${lag === 1 ? "entry" : "entries"}`),
     "Free disk": ({ disk_free_bytes: free, disk_size_bytes: total }) =>
       free === null || !total ? unknown() : [size(free), muted(` of ${size(total)}`)],
     Certificate: ({ certificate_ends_at: end }) => (end ? certificate(end) : unknown()),
-    Scrub: ({ data }) => (data ? badge(data, data === "sound" ? "good" : data === "damaged" ? "danger" : "warning") : unknown()),
+    Scrub: ({ data }) =>
+      data ? badge(data, data === "sound" ? "good" : data === "damaged" ? "danger" : "warning") : unknown(),
     Version: ({ version }) => version ?? unknown(),
   });
 }
@@ -85,19 +118,27 @@ function memberTable() {
 function certificate(end) {
   const left = end - Date.now();
   if (left > CERTIFICATE_WARNING_MS) return `until ${dateTime(end).slice(0, 10)}`;
-  return left > 0 ? badge(`${count(Math.floor(left / 86_400_000), "day")} left`, "warning") : badge("expired", "danger");
+  return left > 0
+    ? badge(`${count(Math.floor(left / 86_400_000), "day")} left`, "warning")
+    : badge("expired", "danger");
 }
 
 /** @param {Backup | undefined} backup */
 function backupFacts(backup) {
-  if (!backup) return remark(showMessage("This node has no continuous backup. Start the nodes with `--backup-to` for one."));
+  if (!backup)
+    return remark(showMessage("This node has no continuous backup. Start the nodes with `--backup-to` for one."));
   const failure = (/** @type {string | undefined} */ text) => text && h("span", "problem", showMessage(text));
-  return h("div", "pad", facts({
-    Age: duration(backup.age_seconds),
-    "Restorable until": backup.restorable_until ? dateTime(backup.restorable_until) : muted("Not yet"),
-    Failure: failure(backup.failure),
-    Verified: failure(backup.verify_failure) ?? (backup.verified_at ? dateTime(backup.verified_at) : muted("Not yet")),
-  }));
+  return h(
+    "div",
+    "pad",
+    facts({
+      Age: duration(backup.age_seconds),
+      "Restorable until": backup.restorable_until ? dateTime(backup.restorable_until) : muted("Not yet"),
+      Failure: failure(backup.failure),
+      Verified:
+        failure(backup.verify_failure) ?? (backup.verified_at ? dateTime(backup.verified_at) : muted("Not yet")),
+    }),
+  );
 }
 
 /** @param {number | undefined} successor */

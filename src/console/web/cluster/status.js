@@ -46,7 +46,9 @@ function publish(report) {
 
 /** @param {AbortSignal} signal */
 async function refresh(signal) {
-  const status = /** @type {ClusterStatus} */ ((await call({ path: "/-/cluster", deadline: DEADLINE_MS, signal })).json());
+  const status = /** @type {ClusterStatus} */ (
+    (await call({ path: "/-/cluster", deadline: DEADLINE_MS, signal })).json()
+  );
   publish({ status, health: healthOf(status) });
 }
 
@@ -59,7 +61,8 @@ function onError(error) {
 /** @param {ClusterStatus} status @returns {Health} */
 function healthOf({ has_quorum, members, warnings, backup }) {
   if (has_quorum === false) return { tone: "danger", text: "No quorum" };
-  if (members.some(({ alive, data }) => alive === false || data === "damaged")) return { tone: "warning", text: "Degraded" };
+  if (members.some(({ alive, data }) => alive === false || data === "damaged"))
+    return { tone: "warning", text: "Degraded" };
   if (warnings || backup?.failure || backup?.verify_failure) return { tone: "warning", text: "Needs attention" };
   return { tone: "good", text: "Healthy" };
 }

@@ -27,8 +27,8 @@ export class KeyPanel {
   #name = input({ class: "grow mono", "aria-label": "Key", placeholder: "Key, such as user:1:name", required: true });
   #value = new ValueEditor();
   #type = input({ placeholder: "text/plain" });
-  #expiry = input({ title: "Such as 90, 30m or 7d; 0 for never" });
-  #summary = h("span", "grow hint");
+  #expiry = input({ title: "Enter a lifetime such as 90, 30m or 7d, or 0 for never" });
+  #summary = h("span", "grow hint summary");
   #unsaved = h("span", { hidden: true }, badge("Unsaved", "warning"));
   #conflict = h("div", "slot");
   #errors = h("div", "slot");
@@ -37,6 +37,8 @@ export class KeyPanel {
   #base = null;
   /** What the bucket had at the last read; undefined before the first. @type {Stored | null | undefined} */
   #latest;
+  /** Ends with the first read, or with the running action. @type {Promise<unknown>} */
+  #settled = Promise.resolve();
   #bucket;
   #key;
   #signal;
@@ -57,7 +59,7 @@ export class KeyPanel {
     editor.addEventListener("input", () => (this.#unsaved.hidden = !this.#isDirty()));
     this.element.append(editor);
     if (key === null) this.#adopt(null);
-    else load(this.#body, signal, () => readKey(bucket, key, signal).then((stored) => this.#adopt(stored)));
+    else load(this.#body, signal, () => this.#track(readKey(bucket, key, signal).then((own) => this.#adopt(own))));
   }
 
   /** @param {string} prefix */
@@ -69,8 +71,9 @@ export class KeyPanel {
 
   /** Shows the current value, or a conflict if there are edits. */
   async refresh() {
-    // A save ends with a read of its own.
-    if (this.#latest !== undefined && !this.element.ariaBusy) await this.#compare();
+    await this.#settled;
+    if (this.#latest === undefined) return;
+    await this.#compare().catch((error) => this.#signal.aborted || Promise.reject(error));
   }
 
   async #compare() {
@@ -85,7 +88,13 @@ export class KeyPanel {
 
   /** @param {() => Promise<unknown>} task */
   #action(task) {
-    return action(this.element, this.#errors, task);
+    return action(this.element, this.#errors, () => this.#track(task()));
+  }
+
+  /** Makes a refresh wait for the work. @template T @param {Promise<T>} work */
+  #track(work) {
+    this.#settled = work.catch(() => {});
+    return work;
   }
 
   #isDirty() {
@@ -120,20 +129,29 @@ export class KeyPanel {
     this.#unsaved.hidden = !this.#isDirty();
     fill(this.#summary, stored && `${size(stored.size)} · version ${stored.version}`);
     fill(this.#conflict);
+    fill(this.#errors);
   }
 
   #layout() {
     const picker = h("input", { type: "file", hidden: true });
-    picker.addEventListener("change", this.#action(() => this.#upload(picker)));
+    picker.addEventListener(
+      "change",
+      this.#action(() => this.#upload(picker)),
+    );
     const tools = [
       iconButton("Upload a file as the value", "upload", () => picker.click()),
       iconButton("Download the value", "download", () => download(this.#key ?? "value", this.#value.bytes)),
     ];
-    const fields = [field("Content type", this.#type), field("Expires (90, 30m, 7d; 0: never)", this.#expiry)];
-    return h("div", "column gutters",
+    const fields = [field("Content type", this.#type), field("Expires", this.#expiry)];
+    return h(
+      "div",
+      "column gutters",
       h("div", "toolbar", this.#value.tabs, this.#summary, tools, picker),
-      this.#conflict, this.#errors, this.#value.element,
-      h("div", "toolbar foot row fields", fields, submit("Save")));
+      this.#conflict,
+      this.#errors,
+      this.#value.element,
+      h("div", "toolbar foot row fields", fields, submit("Save")),
+    );
   }
 
   /** @param {HTMLInputElement} picker */
@@ -175,21 +193,39 @@ export class KeyPanel {
 
   /** @param {Stored | null} theirs */
   #showConflict(theirs) {
-    const [before, after] = [toText(theirs?.value ?? ""), toText(this.#value.bytes)];
-    const compare = () => inform("From their value to yours", diffView(before ?? "", toText(this.#value.bytes) ?? ""));
+    // A key that keeps changing must not keep replacing the buttons.
+    if (theirs && this.#conflict.hasChildNodes()) return;
+    const isText = theirs && toText(theirs.value) !== null && toText(this.#value.bytes) !== null;
+    const text = (/** @type {Bytes | undefined} */ bytes) => toText(bytes ?? "") ?? "";
+    const changes = () => isText && diffView(text(this.#latest?.value), text(this.#value.bytes));
     const discard = async () => (await mayDiscard()) && this.#adopt(this.#latest ?? null);
-    const overwrite = this.#action(async () => (await confirmOverwrite()) && this.#save(theirs));
-    fill(this.#conflict, notice("warning",
-      theirs ? "Someone else changed this key while you were editing." : "This key was deleted or has expired.",
-      theirs && before !== null && after !== null && button("Compare", compare),
-      button("Discard mine", discard),
-      button("Overwrite", overwrite)));
+    const overwrite = this.#action(async () => {
+      const seen = this.#latest ?? null;
+      const body = [h("p", {}, "Your value replaces theirs."), changes()];
+      if (await ask({ title: "Overwrite their change?", body, verb: "Overwrite", danger: true }))
+        await this.#save(seen);
+    });
+    fill(
+      this.#conflict,
+      notice(
+        "warning",
+        theirs ? "Someone else changed this key while you were editing." : "This key was deleted or has expired.",
+        isText && button("Compare", () => inform("From their value to yours", changes())),
+        button("Discard mine", discard),
+        button("Overwrite", overwrite),
+      ),
+    );
   }
 
   async #delete() {
     const [key, stored] = [this.#key, this.#base];
     if (key === null || !stored) return;
-    const body = h("p", {}, h("code", {}, showBytes(key)), " is deleted for good, unless it has changed since you saw it.");
+    const body = h(
+      "p",
+      {},
+      h("code", {}, showBytes(key)),
+      " is deleted for good, unless it has changed since you saw it.",
+    );
     const run = () => deleteKey(this.#bucket, key, stored.version);
     if (!(await ask({ title: "Delete this key?", body, verb: "Delete", danger: true, run }))) return;
     toast("Key deleted");
@@ -198,10 +234,11 @@ export class KeyPanel {
 }
 
 const confirmInvalidJson = () =>
-  ask({ title: "Save invalid JSON?", body: h("p", {}, "Programs that parse this value will fail."), verb: "Save anyway" });
-
-const confirmOverwrite = () =>
-  ask({ title: "Overwrite their change?", body: h("p", {}, "Your value replaces it."), verb: "Overwrite", danger: true });
+  ask({
+    title: "Save invalid JSON?",
+    body: h("p", {}, "Programs that parse this value will fail."),
+    verb: "Save anyway",
+  });
 
 /** @param {Bytes} key @param {Bytes} value */
 function download(key, value) {

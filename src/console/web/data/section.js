@@ -56,17 +56,27 @@ class DataSection {
     this.#nextPanelSignal = successive(signal);
     this.#tree = new Tree(bucket, "", ":");
     const absence = h("div");
-    this.#showAbsence = liveView(absence, (/** @type {string} */ reason) =>
-      (reason === "filter" && empty("file", "No key matches", "Try a shorter prefix.")) ||
-      (reason === "empty" && empty("file", "No keys yet", "Choose New key, or write one over HTTP. It appears here at once.")));
+    this.#showAbsence = liveView(
+      absence,
+      (/** @type {string} */ reason) =>
+        (reason === "filter" && empty("file", "No key matches", "Try a shorter prefix.")) ||
+        (reason === "empty" &&
+          empty("file", "No keys yet", "Choose New key, or write one over HTTP. It appears here at once.")),
+    );
     const create = button("New key", () => this.#create(), { symbol: "plus" });
-    this.element = h("div", "split",
-      h("section", { class: "split-list wide", "aria-label": "Key browser" },
+    this.element = h(
+      "div",
+      "split",
+      h(
+        "section",
+        { class: "split-list wide", "aria-label": "Key browser" },
         h("div", "toolbar", this.#filter, this.#delimiter, create),
         this.#problem,
         h("div", "scroll", this.#state, this.#view.element, absence),
-        h("div", "toolbar foot", this.#live)),
-      this.#detail);
+        h("div", "toolbar foot", this.#live),
+      ),
+      this.#detail,
+    );
     this.#filter.addEventListener("input", () => this.#reroot(fromText(this.#filter.value)));
     this.#delimiter.addEventListener("change", () => {
       this.#guessDelimiter = false;
@@ -78,9 +88,9 @@ class DataSection {
   /** @param {Bytes} key */
   select = (key) => {
     this.#selected = key;
-    this.#open(key ? key : undefined);
+    this.#open(key || undefined);
     for (const prefix of this.#tree.reveal(key)) this.#read(prefix);
-    this.#view.draw(this.#tree, key);
+    this.#draw();
     // The watch must cover the open key.
     if (key && !key.startsWith(this.#tree.root)) this.#reroot(this.#tree.root);
   };
@@ -88,13 +98,15 @@ class DataSection {
   /** Opens a key, a new one for null, or none. @param {Bytes | null | undefined} key */
   #open(key) {
     const signal = this.#nextPanelSignal();
+    const wasInTree = this.#view.element.contains(document.activeElement);
     this.#panel = key === undefined ? undefined : new KeyPanel(this.#bucket, key, signal);
     this.element.classList.toggle("open", key !== undefined);
-    fill(this.#detail, this.#panel?.element ?? empty("file", "No key is open", "Select a key to see and edit its value."));
+    fill(
+      this.#detail,
+      this.#panel?.element ?? empty("file", "No key is open", "Select a key to see and edit its value."),
+    );
     // On a phone, the panel replaces the tree.
-    if (this.#panel && this.#view.element.contains(document.activeElement) && !this.#view.element.offsetParent) {
-      takeFocus(this.#detail);
-    }
+    if (wasInTree && !this.#view.element.offsetParent) takeFocus(this.#detail);
   }
 
   async #create() {
@@ -107,7 +119,10 @@ class DataSection {
   /** @param {Bytes} root */
   #reroot(root) {
     this.#tree = new Tree(this.#bucket, root, this.#delimiter.value);
-    fill(this.#state, poll(REFRESH_MS, this.#nextTreeSignal(), (...round) => this.#follow(...round)));
+    fill(
+      this.#state,
+      poll(REFRESH_MS, this.#nextTreeSignal(), (...round) => this.#follow(...round)),
+    );
   }
 
   /**
@@ -150,6 +165,7 @@ class DataSection {
   }
 
   #draw() {
+    if (!this.#tree.isLoaded) return;
     this.#view.draw(this.#tree, this.#selected);
     this.#showAbsence(this.#view.element.hidden ? (this.#tree.root ? "filter" : "empty") : "");
   }

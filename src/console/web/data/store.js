@@ -51,7 +51,8 @@ const parseEntry = (entry) => ({
 export async function readKey(bucket, key, signal, known) {
   const [entry] = (await listKeys(bucket, { prefix: key, limit: 1 }, signal)).entries;
   if (entry?.name !== key) return null;
-  if (entry.version === known?.version) return Object.assign(known, entry);
+  // After a write with a TTL, `known` has only an estimate of the expiry.
+  if (entry.version === known?.version) return Object.assign(known, { expiresAt: entry.expiresAt });
   const query = { prefix: toArray(key), limit: 1, values: true, format: "jsonl" };
   const line = (await bucket.call({ path: `/${bucket.name}/`, query, signal })).text().trim();
   if (!line) return null;

@@ -44,7 +44,8 @@ export class TreeView {
       if (item.lastChild.textContent !== note) item.lastChild.textContent = note;
     }
     // The focused row is gone: its neighbor takes over.
-    if (focused >= 0 && this.#indexOf(document.activeElement) < 0) (this.#items[focused] ?? this.#items.at(-1))?.focus();
+    if (focused >= 0 && this.#indexOf(document.activeElement) < 0)
+      (this.#items[focused] ?? this.#items.at(-1))?.focus();
     if (!this.#items.some((item) => item.tabIndex === 0)) this.#setTabStop(0);
   }
 

@@ -9,7 +9,8 @@ import { listKeys } from "./store.js";
 /** @typedef {{pages: Pages, entries: Entry[], reads: number}} Folder */
 /**
  * A row `back` or `forward` turns the page of the folder `parent`.
- * @typedef {{kind: "key" | "folder" | "back" | "forward", name: Bytes, parent: Bytes, depth: number, entry?: Entry}} Row
+ * @typedef {{kind: "key" | "folder" | "back" | "forward", name: Bytes, parent: Bytes, depth: number,
+ *   entry?: Entry}} Row
  */
 
 export const PAGE = 100;
@@ -19,6 +20,8 @@ export class Tree {
   #bucket;
   /** By prefix, in the order of opening. The first is the root. @type {Map<Bytes, Folder>} */
   #open = new Map();
+  /** True once the root has been read. */
+  isLoaded = false;
 
   /** @param {Bucket} bucket @param {Bytes} root @param {string} delimiter */
   constructor(bucket, root, delimiter) {
@@ -54,7 +57,7 @@ export class Tree {
   reveal(key) {
     const opened = [];
     const within = this.delimiter && key.startsWith(this.root);
-    for (let end = this.root.length; within && (end = key.indexOf(this.delimiter, end) + 1) > 0; ) {
+    for (let end = this.root.length; within && (end = key.indexOf(this.delimiter, end) + 1) > 0;) {
       const prefix = key.slice(0, end);
       if (!this.isOpen(prefix) && this.open(prefix)) opened.push(prefix);
     }
@@ -75,6 +78,7 @@ export class Tree {
     const page = await listKeys(this.#bucket, query, signal);
     // A response that was overtaken must not replace a newer one.
     if (read === folder.reads) [folder.entries, folder.pages.next] = [page.entries, page.cursor];
+    this.isLoaded ||= prefix === this.root;
     return page.revision;
   }
 

@@ -2,17 +2,19 @@
 
 import { fromText, hex, toText } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
-import { editableJson, editableText, isJson } from "../lib/editable.js";
+import { LINES_MAX, editableJson, editableText, isJson } from "../lib/editable.js";
 import { number } from "../lib/format.js";
-import { VERBATIM, tabs } from "../ui/controls.js";
+import { VERBATIM, button, tabs } from "../ui/controls.js";
 import { Editor } from "../ui/editor.js";
-import { empty } from "../ui/feedback.js";
+import { empty, notice } from "../ui/feedback.js";
 import { pageButtons } from "../ui/layout.js";
 
 /** @import { Bytes } from "../lib/bytes.js" */
 /** @import { Editable } from "../lib/editable.js" */
 
 const HEX_PAGE = 4096;
+const PREVIEW_LINES = 500;
+const HIGHLIGHT_LENGTH_MAX = 400_000;
 const SIGNATURES = { "image/png": "\x89PNG", "image/jpeg": "\xff\xd8\xff", "image/gif": "GIF8" };
 
 export class ValueEditor {
@@ -53,14 +55,39 @@ export class ValueEditor {
   /** @param {boolean} asJson */
   #textView(asJson) {
     const text = toText(this.#bytes);
-    if (text === null) return empty("file", "Not text", "This value is not UTF-8. View it as hex, or upload a replacement.");
-    const editable = asJson && isJson(text) ? editableJson(text) : editableText(text);
-    const editor = asJson ? new Editor("Value", "json", editable.shown) : undefined;
-    const textarea = editor?.textarea ?? h("textarea", { ...VERBATIM, "aria-label": "Value" }, editable.shown);
+    if (text === null) return empty("file", "Not text", "This value is not UTF-8. View it as hex, or upload another.");
+    const editable = asJson ? editableJson(text) : editableText(text);
+    const edit = () => this.#edit(editable, asJson && editable.shown.length < HIGHLIGHT_LENGTH_MAX);
+    const lines = editable.shown.split("\n", LINES_MAX + 1);
+    if (lines.length <= LINES_MAX) return edit();
+    const message = `This is the start of more than ${number(LINES_MAX)} lines. An editor would be slow.`;
+    return [
+      h(
+        "div",
+        "pad",
+        notice(
+          "info",
+          message,
+          button("Edit anyway", () => fill(this.element, edit())),
+        ),
+      ),
+      scrollingText("Start of the value", lines.slice(0, PREVIEW_LINES).join("\n")),
+    ];
+  }
+
+  /** @param {Editable} editable @param {boolean} highlight */
+  #edit(editable, highlight) {
+    const editor = highlight ? new Editor("Value", "json", editable.shown) : undefined;
+    const plain = { ...VERBATIM, "aria-label": "Value", placeholder: "Empty value" };
+    const textarea = editor?.textarea ?? h("textarea", plain, editable.shown);
     this.#editing = { textarea, editable };
     return editor?.element ?? textarea;
   }
 }
+
+/** @param {string} label @param {string} [text] */
+const scrollingText = (label, text) =>
+  h("pre", { class: "scroll", tabindex: 0, role: "group", "aria-label": label }, text);
 
 /** @param {Bytes} bytes @param {string} type */
 function imageType(bytes, type) {
@@ -87,9 +114,12 @@ function imageView(bytes, type) {
 
 /** @param {Bytes} bytes */
 function hexView(bytes) {
-  const dump = h("pre", { class: "scroll", tabindex: 0, role: "group", "aria-label": "Hex dump" });
+  const dump = scrollingText("Hex dump");
   const range = h("span", "grow hint");
-  const pager = pageButtons(() => show(start - HEX_PAGE), () => show(start + HEX_PAGE));
+  const pager = pageButtons(
+    () => show(start - HEX_PAGE),
+    () => show(start + HEX_PAGE),
+  );
   pager.element.prepend(range);
   let start = 0;
   /** @param {number} first */
@@ -105,5 +135,7 @@ function hexView(bytes) {
 }
 
 /** @param {number} offset @param {Bytes} line */
-const hexLine = (offset, line) =>
-  `${offset.toString(16).padStart(6, "0")}  ${[...line].map(hex).join(" ").padEnd(47)}  ${line.replace(/[^ -~]/g, ".")}`;
+function hexLine(offset, line) {
+  const digits = [...line].map(hex).join(" ").padEnd(47);
+  return `${offset.toString(16).padStart(6, "0")}  ${digits}  ${line.replace(/[^ -~]/g, ".")}`;
+}

@@ -7,7 +7,8 @@ import { diff } from "./diff.js";
 const JSON_TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s{}[\],:"]+/g;
 /** Indentation makes deeply nested JSON grow quadratically. */
 const DEPTH_MAX = 32;
-const INDENTED_LENGTH_MAX = 4 << 20;
+/** A textarea takes about a second to lay out 50,000 lines. */
+export const LINES_MAX = 20_000;
 
 /**
  * A textarea turns every line break into LF, and would let a byte order mark be deleted unseen.
@@ -56,11 +57,12 @@ export function isJson(text) {
  */
 export function editableJson(original) {
   const text = editableText(original);
+  if (!isJson(original)) return text;
   const tokens = tokenize(text.shown);
   const ending = text.shown.slice(text.shown.trimEnd().length);
   for (const space of ["", " "]) {
-    /** @param {string[]} all */
-    const join = (all) => all.map((token) => (token === "," || token === ":" ? token + space : token)).join("") + ending;
+    const spaced = (/** @type {string} */ token) => (token === "," || token === ":" ? token + space : token);
+    const join = (/** @type {string[]} */ all) => all.map(spaced).join("") + ending;
     if (join(tokens) !== text.shown) continue;
     return {
       shown: indent(tokens) ?? text.shown,
@@ -75,15 +77,18 @@ const tokenize = (json) => json.match(JSON_TOKEN) ?? [];
 
 /** Returns null if the result would be too large. @param {string[]} tokens */
 function indent(tokens) {
-  let [text, depth] = ["", 0];
-  const newLine = () => `\n${"  ".repeat(Math.max(depth, 0))}`;
+  let [text, depth, lines] = ["", 0, 1];
+  function newLine() {
+    lines++;
+    return `\n${"  ".repeat(depth)}`;
+  }
   for (const token of tokens) {
     const change = Number(token === "{" || token === "[") - Number(token === "}" || token === "]");
     depth += change;
     if (change < 0) text += newLine() + token;
     else if (change > 0 || token === ",") text += token + newLine();
     else text += token === ":" ? ": " : token;
-    if (depth > DEPTH_MAX || text.length > INDENTED_LENGTH_MAX) return null;
+    if (depth > DEPTH_MAX || lines > LINES_MAX) return null;
   }
   return text;
 }

@@ -20,7 +20,9 @@ export function duration(seconds) {
   if (seconds > 0 && seconds < 1) return `${number(seconds * 1000)} ms`;
   if (seconds < 120) return `${number(seconds)} s`;
   if (seconds < 2 * SECONDS.h) return `${Math.round(seconds / 60)} min`;
-  return seconds < 2 * SECONDS.d ? `${Math.round(seconds / SECONDS.h)} h` : count(Math.round(seconds / SECONDS.d), "day");
+  return seconds < 2 * SECONDS.d
+    ? `${Math.round(seconds / SECONDS.h)} h`
+    : count(Math.round(seconds / SECONDS.d), "day");
 }
 
 /** Local time as `2030-01-31 23:59:59`. @param {number} unixMs */

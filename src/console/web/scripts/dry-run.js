@@ -21,7 +21,7 @@ import { requestFields } from "./request-fields.js";
  * @property {(message: string) => boolean} onError Gets "" for no error. True if it has shown the message.
  */
 
-const ROLES = { script: "Owner's call", stranger: "Anonymous call", app: "App request", job: "Job" };
+const ROLES = { script: "Owner", stranger: "Stranger", app: "App", job: "Job" };
 const VALUE_SHOWN_MAX = 300;
 
 /** @param {Bucket} bucket @param {keyof typeof ROLES} initialRole @param {Subject} subject */
@@ -31,9 +31,21 @@ export function dryRunTab(bucket, initialRole, subject) {
   const args = h("textarea", { ...VERBATIM, rows: 2, placeholder: "{}" });
   const request = requestFields(initialRole === "app" ? "GET" : "POST");
   const [targetField, argsField] = [field("Query", target), field("Arguments as JSON", args)];
-  const more = h("details", {}, h("summary", {}, "Method, headers and body"), h("div", "stack", request.method, request.content));
-  const result = h("div", { class: "stack", "aria-live": "polite" },
-    h("p", "hint", "A dry run executes the editor's text against live data, and commits nothing. Ctrl-Enter starts it."));
+  const more = h(
+    "details",
+    {},
+    h("summary", {}, "Method, headers and body"),
+    h("div", "stack", request.method, request.content),
+  );
+  const result = h(
+    "div",
+    { class: "stack", "aria-live": "polite" },
+    h(
+      "p",
+      "hint",
+      "A dry run executes the editor's text against live data, and commits nothing. Ctrl-Enter starts it.",
+    ),
+  );
   const start = h("div", {}, h("button", { type: "submit" }, icon("play"), "Run"));
 
   function adapt() {
@@ -48,8 +60,14 @@ export function dryRunTab(bucket, initialRole, subject) {
   function readInput() {
     if (role.value === "job") return jobInput(args.value);
     const { body, ...head } = request.read();
-    const place = role.value === "app" ? splitTarget(target.value) : { query: escapeTarget(target.value.replace(/^\?/, "")) };
-    return { ...head, ...place, body_base64: btoa(fromText(body)), as: role.value === "stranger" ? "stranger" : undefined };
+    const place =
+      role.value === "app" ? splitTarget(target.value) : { query: escapeTarget(target.value.replace(/^\?/, "")) };
+    return {
+      ...head,
+      ...place,
+      body_base64: btoa(fromText(body)),
+      as: role.value === "stranger" ? "stranger" : undefined,
+    };
   }
 
   const run = action(start, result, async () => {
@@ -77,7 +95,7 @@ export function splitTarget(text) {
 
 /** @param {string} args */
 function jobInput(args) {
-  if (args && !isJson(args)) throw new Error("The arguments are not JSON. Enter an object such as {\"id\": 1}.");
+  if (args && !isJson(args)) throw new Error('The arguments are not JSON. Enter an object such as {"id": 1}.');
   return { job: args ? { args: JSON.parse(args) } : {} };
 }
 
@@ -93,14 +111,18 @@ export async function dryRun(bucket, json) {
 }
 
 /** @param {number} status */
-export const statusBadge = (status) => badge(`Status ${status}`, status < 400 ? "good" : status < 500 ? "warning" : "danger");
+export const statusBadge = (status) =>
+  badge(`Status ${status}`, status < 400 ? "good" : status < 500 ? "warning" : "danger");
 
 /** @param {DryRun} run */
 export function dryRunResult(run) {
   const { fuel, micros, memory } = run.cost;
   const output = fromFields(run.output, run.output_base64);
   const jobs = (run.jobs ?? []).map(({ id, job }) =>
-    job ? [muted(job.script ? "run " : "send to "), showText(job.script ?? job.endpoint ?? "")] : [muted("cancel "), showText(id)]);
+    job
+      ? [muted(job.script ? "run " : "send to "), showText(job.script ?? job.endpoint ?? "")]
+      : [muted("cancel "), showText(id)],
+  );
   return [
     h("div", "row", statusBadge(run.status), h("span", "hint", "Nothing was committed")),
     run.error && notice("danger", showMessage(run.error)),
@@ -118,21 +140,33 @@ export function dryRunResult(run) {
 
 /** @param {[string, string][]} headers */
 export const headerList = (headers) =>
-  lines("Response headers", headers.map(([name, value]) => [muted(`${name}: `), showText(value)]));
+  lines(
+    "Response headers",
+    headers.map(([name, value]) => [muted(`${name}: `), showText(value)]),
+  );
 
 /** @param {string} title @param {Child} content */
-const part = (title, content) => h("div", { class: "stack tight", role: "group", "aria-label": title }, h("h3", {}, title), content);
+const part = (title, content) =>
+  h("div", { class: "stack tight", role: "group", "aria-label": title }, h("h3", {}, title), content);
 
 /** @param {string} title @param {Child[]} items @param {string} [absence] Without it, an empty list is left out. */
 function lines(title, items, absence) {
   if (items.length === 0) return absence && part(title, h("p", "hint", absence));
-  return part(title, h("ul", "lines", items.map((item) => h("li", {}, item))));
+  return part(
+    title,
+    h(
+      "ul",
+      "lines",
+      items.map((item) => h("li", {}, item)),
+    ),
+  );
 }
 
 /** @param {Write} write */
 function showWrite(write) {
   const key = showBytes(fromFields(write.key, write.key_base64));
-  if (write.value_base64 !== undefined) return [key, muted(` = ${size(atob(write.value_base64).length)} of binary data`)];
+  if (write.value_base64 !== undefined)
+    return [key, muted(` = ${size(atob(write.value_base64).length)} of binary data`)];
   if (typeof write.value !== "string") return [key, muted(" is deleted")];
   const value = write.value.length > VALUE_SHOWN_MAX ? `${write.value.slice(0, VALUE_SHOWN_MAX)}…` : write.value;
   return [key, muted(" = "), h("span", "token-string", showText(value))];

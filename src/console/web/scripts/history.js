@@ -47,11 +47,19 @@ function versionEntry(current, info, onRollback) {
     toast(`Rolled back to version ${version}`);
     await onRollback();
   });
-  const actions = version === current.version ? badge("Current", "good") : [
-    button("Diff", toggle, { name: `Diff of version ${version}` }),
-    button("Roll back", rollBack, { name: `Roll back to version ${version}` }),
-  ];
-  const label = h("div", "grow", h("b", {}, `Version ${version}`), h("div", "hint", `${size(info.bytes)} · ${modeInWords(info)}`));
+  const actions =
+    version === current.version
+      ? badge("Current", "good")
+      : [
+          button("Diff", toggle, { name: `Diff of version ${version}` }),
+          button("Roll back", rollBack, { name: `Roll back to version ${version}` }),
+        ];
+  const label = h(
+    "div",
+    "grow",
+    h("b", {}, `Version ${version}`),
+    h("div", "hint", `${size(info.bytes)} · ${modeInWords(info)}`),
+  );
   entry.append(h("div", "row", label, actions), extra);
   return entry;
 }
@@ -59,23 +67,33 @@ function versionEntry(current, info, onRollback) {
 /** @param {Current} current */
 export function failuresTab({ bucket, name, signal }) {
   const list = h("div", "stack tight");
-  const reload = () => load(list, signal, async () => {
-    const response = await bucket.call({ path: `${scriptPath(bucket, name)}?failures`, signal });
-    const failures = /** @type {Failure[]} */ (response.json());
-    return [
-      response.headers.has("x-kvdb-truncated") && notice("warning", "A node did not respond. Its failures are missing."),
-      failures.length === 0 && empty("code", "No recent failures", "Failed calls appear here with their traceback."),
-      failures.reverse().map(failureEntry),
-    ];
-  });
-  const head = h("div", "row", h("span", "grow hint", "The last ten of each node, since it started."), button("Refresh", reload));
+  const reload = () =>
+    load(list, signal, async () => {
+      const response = await bucket.call({ path: `${scriptPath(bucket, name)}?failures`, signal });
+      const failures = /** @type {Failure[]} */ (response.json());
+      return [
+        response.headers.has("x-kvdb-truncated") &&
+          notice("warning", "A node did not respond. Its failures are missing."),
+        failures.length === 0 && empty("code", "No recent failures", "Failed calls appear here with their traceback."),
+        failures.reverse().map(failureEntry),
+      ];
+    });
+  const head = h(
+    "div",
+    "row",
+    h("span", "grow hint", "The last ten of each node, since it started."),
+    button("Refresh", reload),
+  );
   return h("div", "stack", head, reload());
 }
 
 /** @param {Failure} failure */
 const failureEntry = ({ time, node, version, caller, status, error, traceback }) =>
-  h("div", "entry stack tight",
+  h(
+    "div",
+    "entry stack tight",
     h("div", "row", badge(String(status), status < 400 ? "warning" : "danger"), dateTime(time)),
     error.split("\n").map((line) => h("p", "wrap", showMessage(line))),
     traceback && showBlock(traceback),
-    h("div", "hint", `Version ${version} · caller: ${caller} · node ${node}`));
+    h("div", "hint", `Version ${version} · caller: ${caller} · node ${node}`),
+  );

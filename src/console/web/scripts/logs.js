@@ -20,10 +20,20 @@ export function logsSection(bucket, signal) {
   const request = input({ type: "search", "aria-label": "Request or job ID", placeholder: "Request or job ID" });
   const follow = checkbox("Follow", true);
   const state = h("div", "gutters");
-  const partial = h("div", { class: "slot", hidden: true }, notice("warning", "A node did not respond. Its entries are missing."));
+  const partial = h(
+    "div",
+    { class: "slot", hidden: true },
+    notice("warning", "A node did not respond. Its entries are missing."),
+  );
   const list = h("ul");
-  const advice = ["Lines of ", code("print"), " and ", code("kvdb.log"), ", failures and slow calls appear here. ",
-    "Nodes keep them in memory until they restart."];
+  const advice = [
+    "Lines of ",
+    code("print"),
+    " and ",
+    code("kvdb.log"),
+    ", failures and slow calls appear here. ",
+    "Nodes keep them in memory until they restart.",
+  ];
   const none = h("div", { hidden: true }, empty("lines", "No entries", advice));
   const scroller = h("div", { class: "scroll", tabindex: 0, role: "group", "aria-label": "Log entries" }, list, none);
   const nextSignal = successive(signal);
@@ -33,7 +43,12 @@ export function logsSection(bucket, signal) {
   /** @param {AbortSignal} round */
   async function refresh(round) {
     if (cursor !== undefined && !follow.box.checked) return;
-    const query = { script: script.value || undefined, request: request.value || undefined, limit: ENTRIES_MAX, cursor };
+    const query = {
+      script: script.value || undefined,
+      request: request.value || undefined,
+      limit: ENTRIES_MAX,
+      cursor,
+    };
     const response = await bucket.call({ path: bucket.route("logs"), query, signal: round });
     if (round.aborted) return;
     const wasAtEnd = scroller.scrollHeight - scroller.scrollTop - scroller.clientHeight < 40;
@@ -60,9 +75,12 @@ export function logsSection(bucket, signal) {
 /** @param {LogEntry} entry */
 function logLine({ time, node, kind, script, request, job, message, traceback = [] }) {
   const stack = traceback.map((line) => h("div", "muted", "  ", showText(line)));
-  return h("li", `log-line ${kind}`,
+  return h(
+    "li",
+    `log-line ${kind}`,
     h("time", { class: "muted", title: dateTime(time) }, clockTime(time)),
     h("span", "log-script ellipsis", showText(script ?? (job ? "send" : ""))),
     h("div", "grow", kind !== "log" && h("b", {}, `${kind.toUpperCase()} `), showText(message), stack),
-    muted(showText(job ? `job ${job}` : (request ?? "")), ` · node ${node}`));
+    muted(showText(job ? `job ${job}` : (request ?? "")), ` · node ${node}`),
+  );
 }

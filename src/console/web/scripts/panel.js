@@ -28,6 +28,12 @@ const TEMPLATE = {
   version: 0,
 };
 
+/** @param {Mode} a @param {Mode} b */
+const hasSameMode = (a, b) => a.readonly === b.readonly && a.run_as === b.run_as;
+
+/** @param {Mode & {version: number}} a @param {Saved} b */
+const isSame = (a, b) => a.version === b.version && hasSameMode(a, b);
+
 export class ScriptPanel {
   element = h("div", "column");
   #nameInput = input({
@@ -80,9 +86,15 @@ export class ScriptPanel {
     const back = iconButton("Back to scripts", "chevron", () => navigate(bucketLink(bucket.name, "scripts")));
     back.classList.add("back");
     const toolbar = form("toolbar", save, back, this.#title, this.#runAs, this.#readonly.element, submit("Save"));
-    this.element.append(toolbar, h("div", "workbench",
-      h("div", "column gutters", this.#changed, this.#errors, this.#editor.element),
-      h("div", "inspector", this.#tabs.element, this.#inspector)));
+    this.element.append(
+      toolbar,
+      h(
+        "div",
+        "workbench",
+        h("div", "column gutters", this.#changed, this.#errors, this.#editor.element),
+        h("div", "inspector", this.#tabs.element, this.#inspector),
+      ),
+    );
     shortcuts(this.element, { s: () => toolbar.requestSubmit(), Enter: () => this.#runDry() });
     this.element.addEventListener("input", () => (this.#unsaved.hidden = !this.#isDirty()));
     guard(signal, () => this.#isDirty());
@@ -96,9 +108,9 @@ export class ScriptPanel {
 
   /** Follows what the bucket has now, unless there are edits. @param {ScriptInfo | undefined} current */
   async observe(current) {
-    if (!this.name || this.element.ariaBusy || current?.version === this.version) return;
+    if (!this.name || this.element.ariaBusy || (current && isSame(current, this.#saved))) return;
     const version = this.version;
-    const script = current && !this.#isDirty() && (await readScript(this.#bucket, this.name, this.#signal));
+    const script = current && !this.#isDirty() && (await readScript(this.#bucket, this.name));
     if (version !== this.version) return;
     if (script && !this.#isDirty()) return this.#adopt(script);
     if (this.#changed.hasChildNodes()) return;
@@ -116,9 +128,8 @@ export class ScriptPanel {
   }
 
   #isDirty() {
-    const { readonly, run_as } = this.#mode;
     const named = !this.name && this.#nameInput.value !== "";
-    return named || this.#source !== this.#saved.source || readonly !== this.#saved.readonly || run_as !== this.#saved.run_as;
+    return named || this.#source !== this.#saved.source || !hasSameMode(this.#mode, this.#saved);
   }
 
   /** Replaces the edits. @param {Saved} saved */
@@ -154,7 +165,11 @@ export class ScriptPanel {
     if (tab === "Dry run") fill(this.#inspector, this.#dryRun.element);
     else if (!this.name) fill(this.#inspector, remark("Save the script first."));
     else if (tab === "Failures") fill(this.#inspector, failuresTab(script));
-    else fill(this.#inspector, versionsTab(script, () => this.#reload()));
+    else
+      fill(
+        this.#inspector,
+        versionsTab(script, () => this.#reload()),
+      );
   }
 
   #runDry() {
@@ -193,9 +208,10 @@ export class ScriptPanel {
     const app = await readApp(this.#bucket, this.#signal);
     this.#isPushed = Object.hasOwn(app?.scripts ?? {}, name);
     const pushed = h("p", {}, "It belongs to the app. The next ", code("kvdb push"), " replaces your change.");
-    if (this.#isPushed && !(await ask({ title: "Change a pushed script?", body: pushed, verb: "Save anyway" }))) return false;
+    if (this.#isPushed && !(await ask({ title: "Change a pushed script?", body: pushed, verb: "Save anyway" })))
+      return false;
     const theirs = await readScript(this.#bucket, name, this.#signal);
-    if (!theirs || theirs.version === this.version) return true;
+    if (!theirs || isSame(theirs, this.#saved)) return true;
     return ask({
       title: this.name ? "Someone else has changed this script" : "This script exists already",
       body: [h("p", {}, `Saving replaces version ${theirs.version} as follows.`), diffView(theirs.source, source)],
@@ -205,8 +221,13 @@ export class ScriptPanel {
   }
 
   async #delete() {
-    const body = h("p", {}, code(this.name), " and all its versions are deleted for good.",
-      this.#isPushed && " It was pushed, so the app may stop working.");
+    const body = h(
+      "p",
+      {},
+      code(this.name),
+      " and all its versions are deleted for good.",
+      this.#isPushed && " It was pushed, so the app may stop working.",
+    );
     const run = () => this.#bucket.call({ method: "DELETE", path: scriptPath(this.#bucket, this.name) });
     if (!(await ask({ title: "Delete this script?", body, verb: "Delete", danger: true, run }))) return;
     toast("Script deleted");

@@ -15,73 +15,91 @@ import { listScripts, readApp, readScript } from "./store.js";
 const REFRESH_MS = 2000;
 
 /** @param {Bucket} bucket @param {AbortSignal} signal */
-export function scriptsSection(bucket, signal) {
-  const list = h("nav", { "aria-label": "Scripts" });
-  const none = h("div", { hidden: true }, remark("No scripts yet."));
-  const setNames = liveList(list, (/** @type {string} */ name) =>
-    h("a", { class: "item", href: bucketLink(bucket.name, "scripts", name) }, icon("code"), h("span", "mono ellipsis", name)));
-  const detail = h("div", "column");
-  const nextSignal = successive(signal);
+export const scriptsSection = (bucket, signal) => new ScriptsSection(bucket, signal);
+
+class ScriptsSection {
+  #list = h("nav", { "aria-label": "Scripts" });
+  #setNames = liveList(this.#list, (/** @type {string} */ name) =>
+    h("a", { class: "item", href: this.#link(name) }, icon("code"), h("span", "mono ellipsis", name)),
+  );
+  #none = h("div", { hidden: true }, remark("No scripts yet."));
+  #detail = h("div", "column");
   /** @type {string[]} */
-  let names = [];
-  let selected = "";
+  #names = [];
+  #selected = "";
   /** @type {ScriptPanel | undefined} */
-  let panel;
+  #panel;
+  #bucket;
+  #nextSignal;
 
-  const draw = () => setNames(names).forEach((link, at) => (link.ariaCurrent = names[at] === selected ? "true" : null));
-
-  /** @param {AbortSignal} round */
-  async function refresh(round) {
-    const [asked, version] = [panel, panel?.version];
-    const scripts = await listScripts(bucket, round);
-    names = scripts.map(({ name }) => name);
-    none.hidden = names.length > 0;
-    draw();
-    // After a save in the meantime, the list is older than the panel.
-    if (asked?.version === version) await asked?.observe(scripts.find(({ name }) => name === asked.name));
-  }
-
-  /** Opens a script, or a new one for an empty name. @param {string} name */
-  function open(name) {
-    const own = nextSignal();
-    element.classList.add("open");
-    load(detail, own, async () => {
-      const [script, app] = await Promise.all([name ? readScript(bucket, name, own) : undefined, readApp(bucket, own)]);
-      if (name && !script) return empty("code", "No such script", "It was deleted, or never existed.", backLink());
-      panel = new ScriptPanel(bucket, script, app, own, (saved) => {
-        history.replaceState(null, "", bucketLink(bucket.name, "scripts", saved));
-        names = [...new Set([...names, saved])].sort();
-        show(location.hash);
-      });
-      return panel.element;
-    });
-  }
-
-  const backLink = () => h("a", { class: "button", href: bucketLink(bucket.name, "scripts") }, "Back to scripts");
-
-  async function create() {
-    if (!(await mayDiscard())) return;
-    show(bucketLink(bucket.name, "scripts"));
-    open("");
+  /** @param {Bucket} bucket @param {AbortSignal} signal */
+  constructor(bucket, signal) {
+    this.#bucket = bucket;
+    this.#nextSignal = successive(signal);
+    const create = button("New script", () => this.#create(), { symbol: "plus" });
+    const state = poll(REFRESH_MS, signal, (round) => this.#refresh(round));
+    const list = h("div", "split-list", h("div", "toolbar", create), state, h("div", "scroll", this.#list, this.#none));
+    this.element = h("div", "split", list, this.#detail);
   }
 
   /** @param {string} name */
-  function select(name) {
-    selected = name;
-    draw();
-    if (name && name === panel?.name) return;
-    panel = undefined;
-    if (name) return open(name);
-    nextSignal();
-    element.classList.remove("open");
-    fill(detail, empty("code", "No script is open", "Scripts are written in Lua, and each call is one transaction."));
+  select(name) {
+    this.#selected = name;
+    this.#draw();
+    if (name && name === this.#panel?.name) return;
+    this.#panel = undefined;
+    if (name) return this.#open(name);
+    this.#nextSignal();
+    this.element.classList.remove("open");
+    const advice = "Select one, or choose New script. Scripts are written in Lua, and each call is one transaction.";
+    fill(this.#detail, empty("code", "No script is open", advice));
   }
 
-  const element = h("div", "split",
-    h("div", "split-list",
-      h("div", "toolbar", button("New script", create, { symbol: "plus" })),
-      poll(REFRESH_MS, signal, refresh),
-      h("div", "scroll", list, none)),
-    detail);
-  return { element, select };
+  /** @param {string} [name] */
+  #link(name) {
+    return bucketLink(this.#bucket.name, "scripts", name);
+  }
+
+  #draw() {
+    const links = this.#setNames(this.#names);
+    links.forEach((link, index) => (link.ariaCurrent = this.#names[index] === this.#selected ? "true" : null));
+  }
+
+  /** @param {AbortSignal} signal */
+  async #refresh(signal) {
+    const [panel, version] = [this.#panel, this.#panel?.version];
+    const scripts = await listScripts(this.#bucket, signal);
+    this.#names = scripts.map(({ name }) => name);
+    this.#none.hidden = scripts.length > 0;
+    this.#draw();
+    // After a save in the meantime, the list is older than the panel.
+    if (panel?.version === version) await panel?.observe(scripts.find(({ name }) => name === panel.name));
+  }
+
+  /** Opens a script, or a new one for an empty name. @param {string} name */
+  #open(name) {
+    const [bucket, signal] = [this.#bucket, this.#nextSignal()];
+    this.element.classList.add("open");
+    load(this.#detail, signal, async () => {
+      const script = name ? await readScript(bucket, name, signal) : undefined;
+      const back = h("a", { class: "button", href: this.#link() }, "Back to scripts");
+      if (name && !script) return empty("code", "No such script", "It was deleted, or never existed.", back);
+      const app = await readApp(bucket, signal);
+      this.#panel = new ScriptPanel(bucket, script, app, signal, (created) => this.#onCreated(created));
+      return this.#panel.element;
+    });
+  }
+
+  async #create() {
+    if (!(await mayDiscard())) return;
+    show(this.#link());
+    this.#open("");
+  }
+
+  /** @param {string} name */
+  #onCreated(name) {
+    this.#names = [...new Set([...this.#names, name])].sort();
+    this.#none.hidden = true;
+    show(this.#link(name));
+  }
 }

@@ -8,7 +8,8 @@ import { fromText, sha256 } from "../lib/bytes.js";
 /** @import { App, Mode, ScriptInfo } from "../types.js" */
 
 /** @param {Bucket} bucket @param {string} name */
-export const scriptPath = (bucket, name) => `/${bucket.name}/scripts/${name.split("/").map(encodeURIComponent).join("/")}`;
+export const scriptPath = (bucket, name) =>
+  `/${bucket.name}/scripts/${name.split("/").map(encodeURIComponent).join("/")}`;
 
 /** @param {Bucket} bucket @param {AbortSignal} [signal] */
 export const listScripts = async (bucket, signal) =>
@@ -26,11 +27,13 @@ export const readApp = async (bucket, signal) =>
  * The version is read first, so that an upload in between shows up as a conflict.
  * @param {Bucket} bucket
  * @param {string} name
- * @param {AbortSignal} signal
+ * @param {AbortSignal} [signal]
  */
 export async function readScript(bucket, name, signal) {
   const info = await findScript(bucket, name, signal);
-  return info && { ...info, source: (await bucket.call({ path: `${scriptPath(bucket, name)}?source`, signal })).text() };
+  return (
+    info && { ...info, source: (await bucket.call({ path: `${scriptPath(bucket, name)}?source`, signal })).text() }
+  );
 }
 
 /**
@@ -67,7 +70,7 @@ export async function readVersion(bucket, version, signal) {
 async function* lines(stream) {
   const reader = stream.pipeThrough(new TextDecoderStream()).getReader();
   try {
-    for (let rest = "", chunk; !(chunk = await reader.read()).done; ) {
+    for (let rest = "", chunk; !(chunk = await reader.read()).done;) {
       const complete = (rest + chunk.value).split("\n");
       rest = complete.pop() ?? "";
       yield* complete;

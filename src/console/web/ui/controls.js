@@ -32,7 +32,9 @@ export const input = (attributes) => h("input", { type: "text", ...VERBATIM, ...
  * @param {Attributes} [attributes]
  */
 export function select(labels, selected, attributes = {}) {
-  const options = Object.entries(labels).map(([value, text]) => h("option", { value, selected: value === selected }, text));
+  const options = Object.entries(labels).map(([value, text]) =>
+    h("option", { value, selected: value === selected }, text),
+  );
   return h("select", attributes, options);
 }
 
@@ -101,10 +103,11 @@ export function shortcuts(scope, handlers) {
 export function copyable(label, text) {
   const value = h("code", {}, text);
   // Without the clipboard, the selection leaves only Ctrl-C to press.
-  const copy = () => navigator.clipboard.writeText(text).then(
-    () => toast("Copied"),
-    () => getSelection()?.selectAllChildren(value),
-  );
+  const copy = () =>
+    navigator.clipboard.writeText(text).then(
+      () => toast("Copied"),
+      () => getSelection()?.selectAllChildren(value),
+    );
   const line = h("div", "copyable", value, iconButton(`Copy: ${label}`, "copy", copy));
   return h("div", "field", h("span", "label", label), line);
 }
@@ -118,7 +121,8 @@ export function copyable(label, text) {
  */
 export function tabs(label, names, panel, onSelect) {
   const buttons = names.map((name) =>
-    h("button", { type: "button", role: "tab", id: uniqueId(), onclick: () => show(name) }, name));
+    h("button", { type: "button", role: "tab", id: uniqueId(), onclick: () => show(name) }, name),
+  );
   const element = h("div", { class: "tabs", role: "tablist", "aria-label": label }, buttons);
   /** @param {string} name */
   function show(name) {

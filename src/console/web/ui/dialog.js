@@ -20,7 +20,11 @@ const closed = (dialog) => new Promise((resolve) => dialog.addEventListener("clo
 
 /** Shows something until it is closed. @param {string} title @param {...Child} content */
 export function inform(title, ...content) {
-  const footer = h("div", "row end", button("Close", () => dialog.close()));
+  const footer = h(
+    "div",
+    "row end",
+    button("Close", () => dialog.close()),
+  );
   const dialog = open(title, h("div", "stack", ...content, footer));
   return closed(dialog);
 }

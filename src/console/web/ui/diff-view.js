@@ -19,8 +19,17 @@ export function diffView(before, after) {
     if (rows.length >= LINES_MAX) break;
     if (index > next) rows.push(h("div", "diff-gap", count(index - next, "unchanged line")));
     next = index + 1;
-    const content = h(kind === "same" ? "span" : kind === "added" ? "ins" : "del", {}, showText(text.replaceAll("\t", "  ")));
-    const margin = h("span", "diff-margin", kind !== "removed" && number, { same: "  ", added: " +", removed: " −" }[kind]);
+    const content = h(
+      kind === "same" ? "span" : kind === "added" ? "ins" : "del",
+      {},
+      showText(text.replaceAll("\t", "  ")),
+    );
+    const margin = h(
+      "span",
+      "diff-margin",
+      kind !== "removed" && number,
+      { same: "  ", added: " +", removed: " −" }[kind],
+    );
     rows.push(h("div", `diff-${kind}`, margin, content));
   }
   return h("div", "diff", rows, next < lines.length && h("div", "diff-gap", count(lines.length - next, "more line")));

@@ -27,10 +27,13 @@ export class Editor {
     const hint = h("div", { class: "editor-hint", id: uniqueId() }, "Tab indents. Esc, then Tab leaves the editor.");
     this.#language = language;
     this.textarea = h("textarea", { ...VERBATIM, wrap: "off", "aria-label": label, "aria-describedby": hint.id });
-    this.element = h("div", "editor",
+    this.element = h(
+      "div",
+      "editor",
       h("div", { class: "editor-gutter", "aria-hidden": true }, this.#gutter),
       h("div", "editor-text", h("div", { "aria-hidden": true }, this.#marker, this.#copy), this.textarea),
-      hint);
+      hint,
+    );
     this.textarea.addEventListener("input", () => this.#changed());
     this.textarea.addEventListener("scroll", () => this.#draw());
     this.textarea.addEventListener("keydown", (event) => this.#onKey(event));
@@ -79,14 +82,19 @@ export class Editor {
     const last = Math.min(first + LINES_DRAWN, this.#starts.length);
     const end = this.#starts[last] ?? value.length;
     let at = this.#starts[first];
-    const parts = tokensIn(this.#language, value, at, end).slice(0, TOKENS_MAX).flatMap((token) => {
-      const before = value.slice(at, token.start);
-      at = token.end;
-      return [before, h("span", `token-${token.kind}`, value.slice(token.start, token.end))];
-    });
+    const parts = tokensIn(this.#language, value, at, end)
+      .slice(0, TOKENS_MAX)
+      .flatMap((token) => {
+        const before = value.slice(at, token.start);
+        at = token.end;
+        return [before, h("span", `token-${token.kind}`, value.slice(token.start, token.end))];
+      });
     fill(this.#copy, parts, value.slice(at, end));
     const numbers = Array.from({ length: last - first }, (_, index) => first + index + 1);
-    fill(this.#gutter, numbers.map((line) => h("div", line === this.#errorLine ? "error-line" : "", line)));
+    fill(
+      this.#gutter,
+      numbers.map((line) => h("div", line === this.#errorLine ? "error-line" : "", line)),
+    );
     const top = first * LINE_HEIGHT - scrollTop;
     this.#copy.style.translate = `${-scrollLeft}px ${top}px`;
     this.#gutter.style.translate = `0 ${top}px`;

@@ -29,7 +29,8 @@ export function toast(...message) {
  */
 export function notice(tone, message, ...actions) {
   const attributes = { class: `notice ${tone}`, role: tone === "info" ? undefined : "alert" };
-  return h("div", attributes, icon("alert"), h("div", "grow", message), actions.some(Boolean) && h("div", "row", ...actions));
+  const buttons = actions.some(Boolean) && h("div", "row", ...actions);
+  return h("div", attributes, icon(tone === "info" ? "info" : "alert"), h("div", "grow", message), buttons);
 }
 
 /** @param {unknown} error @param {...Child} actions */

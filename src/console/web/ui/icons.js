@@ -11,6 +11,7 @@ const PATHS = {
   download: "M8 2.5v8M5 7.5l3 3 3-3M3 13.5h10",
   file: "M3.5 2h6l3 3v9h-9zM9 2v3.5h3.5",
   grid: "M2.5 2.5h4v4h-4zM9.5 2.5h4v4h-4zM2.5 9.5h4v4h-4zM9.5 9.5h4v4h-4z",
+  info: "M8 2a6 6 0 1 0 .01 0M8 7.5V11M8 5.2v.01",
   lines: "M2.5 4h11M2.5 8h11M2.5 12h7",
   lock: "M3.5 7h9v6.5h-9zM5.5 7V5a2.5 2.5 0 0 1 5 0v2",
   more: "M3.5 8h.01M8 8h.01M12.5 8h.01",
@@ -25,4 +26,8 @@ const PATHS = {
 
 /** @param {IconName} name */
 export const icon = (name) =>
-  svg("svg", { class: `icon icon-${name}`, viewBox: "0 0 16 16", "aria-hidden": true }, svg("path", { d: PATHS[name] }));
+  svg(
+    "svg",
+    { class: `icon icon-${name}`, viewBox: "0 0 16 16", "aria-hidden": true },
+    svg("path", { d: PATHS[name] }),
+  );

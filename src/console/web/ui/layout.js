@@ -22,7 +22,11 @@ export const remark = (...text) => h("p", "pad muted", ...text);
 /** Names with their values; those without one are left out. @param {Record<string, Child>} values */
 export function facts(values) {
   const present = Object.entries(values).filter(([, value]) => value);
-  return h("dl", "facts", present.map(([name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value))));
+  return h(
+    "dl",
+    "facts",
+    present.map(([name, value]) => h("div", {}, h("dt", {}, name), h("dd", {}, value))),
+  );
 }
 
 /**
@@ -33,11 +37,17 @@ export function facts(values) {
  */
 export function table(columns, items = []) {
   const headings = Object.keys(columns).map((name) =>
-    h("th", { scope: "col" }, h("span", name === "Actions" ? "unseen" : "", name)));
+    h("th", { scope: "col" }, h("span", name === "Actions" ? "unseen" : "", name)),
+  );
   const body = h("tbody");
   const element = h("table", {}, h("thead", {}, h("tr", {}, headings)), body);
   const setRows = liveList(body, (/** @type {T} */ item) =>
-    h("tr", {}, Object.entries(columns).map(([name, cell]) => h("td", { "data-label": name }, h("div", {}, cell(item))))));
+    h(
+      "tr",
+      {},
+      Object.entries(columns).map(([name, cell]) => h("td", { "data-label": name }, h("div", {}, cell(item)))),
+    ),
+  );
   /** @param {T[]} rows */
   function update(rows) {
     element.hidden = rows.length === 0;
@@ -82,7 +92,10 @@ export function cursorPager(pages, reload) {
 export function pagedTable(columns, items) {
   const PAGE = 50;
   const container = h("div");
-  const pager = pageButtons(() => show(start - PAGE), () => show(start + PAGE));
+  const pager = pageButtons(
+    () => show(start - PAGE),
+    () => show(start + PAGE),
+  );
   let start = 0;
   /** @param {number} first */
   function show(first) {

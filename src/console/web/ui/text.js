@@ -44,7 +44,7 @@ export const showBlock = (text) => h("pre", "block", escaped(text, INVISIBLE_IN_
 export function showBody(bytes) {
   const text = toText(bytes);
   if (text === null) return h("p", "muted", `${size(bytes.length)} of binary data`);
-  return showBlock(isJson(text) ? editableJson(text).shown : text);
+  return showBlock(isJson(text) ? editableJson(text).shown : text.replaceAll("\r\n", "\n"));
 }
 
 /** A name within a sentence. @param {string} text */

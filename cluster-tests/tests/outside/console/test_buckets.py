@@ -1,0 +1,109 @@
+"""Buckets, their keys and tokens."""
+
+from harness import ADMIN_KEY, Bucket, Console, button, confirm, field, row
+from playwright.sync_api import expect
+
+
+def bearer(key):
+    return {"authorization": f"Bearer {key}"}
+
+
+def test_a_new_bucket_is_private_and_its_keys_work(page, console, http):
+    page.goto(console.url)
+    button(page, "New bucket").click()
+    field(page, "Name").fill("created")
+    confirm(page, "Create bucket")
+    expect(page.locator("dialog code")).to_have_count(4)
+    secret, write, read, _ = page.locator("dialog code").all_inner_texts()
+    confirm(page, "Close")
+    expect(page.get_by_text("No keys yet")).to_be_visible()
+
+    assert http.put("/created/a", content="1").status_code == 403
+    assert http.put("/created/a", content="1", headers=bearer(write)).status_code == 200
+    assert http.get("/created/a").status_code == 403
+    assert http.get("/created/a", headers=bearer(read)).text == "1"
+    expect(row(page, "a")).to_be_visible()
+
+    page.get_by_role("link", name="Access").click()
+    expect(page.get_by_text("Anonymous callers may only run scripts.")).to_be_visible()
+    button(page, "Delete bucket").click()
+    button(page.get_by_role("dialog"), "Delete bucket").click()
+    assert http.get("/created?policy", headers=bearer(secret)).status_code == 200
+    field(page, "Type its name to confirm").fill("created")
+    confirm(page, "Delete bucket")
+    assert http.get("/created?policy", headers=bearer(secret)).status_code == 404
+
+
+def test_keys_are_asked_for_and_never_stored(page, stack, node, http):
+    bucket = Bucket(node, http, secret_key="typed-secret")
+    bucket.set("hidden", "1")
+    page.goto(Console(stack, node.url).url)
+    expect(page.get_by_text("Listing buckets needs the admin key")).to_be_visible()
+    field(page, "Bucket name").fill(bucket.name)
+    button(page, "Open").click()
+    field(page, "Key or token").fill(ADMIN_KEY)
+    button(page, "Open bucket").click()
+    expect(page.get_by_role("alert")).to_contain_text("fits no key")
+    field(page, "Key or token").fill(bucket.key)
+    button(page, "Open bucket").click()
+    expect(row(page, "hidden")).to_be_visible()
+
+    page.get_by_role("link", name="Buckets").click()
+    button(page, "Enter admin key").click()
+    field(page, "Admin key").fill(ADMIN_KEY)
+    confirm(page, "Use key")
+    field(page, "Filter buckets by prefix").fill(bucket.name)
+    page.get_by_role("table").get_by_role("link", name=bucket.name, exact=True).click()
+    expect(row(page, "hidden")).to_be_visible()
+
+    stored = page.evaluate("JSON.stringify([localStorage, sessionStorage, document.cookie, location.href])")
+    assert bucket.key not in stored
+    assert ADMIN_KEY not in stored
+    page.reload()
+    expect(field(page, "Key or token")).to_be_visible()
+
+
+def test_tokens_limits_and_key_rotation(page, console, bucket, http):
+    console.open(page, bucket.route("access"))
+    button(page, "New token").click()
+    field(page, "Prefix").fill("user:1:")
+    field(page, "write").check()
+    confirm(page, "Create token")
+    token = page.locator("dialog code").inner_text()
+    confirm(page, "Close")
+
+    def write(key):
+        return http.put(f"/{bucket.name}/{key}", content="1", headers=bearer(token)).status_code
+
+    assert (write("user:1:a"), write("user:2:a")) == (200, 403)
+    button(page, f"Revoke {token.split('.')[0]}").click()
+    confirm(page, "Revoke")
+    assert write("user:1:a") == 401
+
+    button(page, "Replace Secret key").click()
+    bucket.key = field(page, "New key").input_value()
+    confirm(page, "Replace")
+    button(page, "Edit limits").click()
+    bucket.call("PATCH", "", json={"max_bytes": 4096})
+    field(page, "Maximum keys").fill("50")
+    confirm(page, "Save")
+    expect(page.get_by_text("1, of at most 50")).to_be_visible()
+    policy = bucket.call("GET", "?policy").json()
+    assert (policy["max_keys"], policy["max_bytes"]) == (50, 4096)
+
+
+def test_a_token_opens_its_prefix(page, console, bucket):
+    bucket.set("user:1:name", "mine")
+    scope = {"prefix": "user:1:", "permissions": "read,enumerate"}
+    console.open(page, bucket.route())
+    button(page, "Change key").click()
+    field(page, "Key or token").fill(bucket.call("POST", "/tokens/", json=scope).json()["access_token"])
+    confirm(page, "Use key")
+    expect(page.get_by_role("alert")).to_contain_text("user:1:")
+    field(page, "Filter keys by prefix").fill("user:1:")
+    row(page, "user:1:name").click()
+    expect(field(page, "Value")).to_have_value("mine")
+    field(page, "Value").fill("changed")
+    button(page, "Save").click()
+    expect(page.get_by_role("alert")).to_contain_text("write")
+    assert bucket.get("user:1:name").text == "mine"

@@ -1,0 +1,77 @@
+"""The cluster's page, and the loss of the leader."""
+
+import time
+
+from harness import SECRET_KEY, Bucket, Console, button, expect_toast, field, start_cluster
+from playwright.sync_api import expect
+
+RATES = """async (texts) => {
+    const { parseCounters, ratesBetween } = await import("/src/console/web/cluster/metrics.js");
+    const [before, after] = texts.map((nodes) => new Map(nodes.map((text, node) => [node, parseCounters(text)])));
+    return ratesBetween(before, after, 2);
+}"""
+
+
+def figure(page, name):
+    return page.locator(f"dt:text-is('{name}') + dd")
+
+
+def scrape(cluster):
+    texts = []
+    for node in cluster.nodes:
+        with node.client() as http:
+            texts.append(http.get("/metrics").text)
+    return texts
+
+
+def test_the_console_outlives_the_leader_that_is_its_only_url(page, stack, tmp_path):
+    cluster = start_cluster(stack, tmp_path, "--backup-to", tmp_path / "backup", election_ms=1500)
+    leader = cluster.find_leader()
+    number = cluster.nodes.index(leader) + 1
+    bucket = Bucket(cluster.follower, stack.enter_context(cluster.follower.client()))
+    console = Console(stack, leader.url, "--key", SECRET_KEY)
+    console.open(page, "/cluster")
+    expect(figure(page, "Leader")).to_have_text(f"Node {number}")
+    expect(figure(page, "Members alive")).to_have_text("3 of 3")
+    expect(figure(page, "Age")).to_be_visible()
+    expect(field(page, "Throughput")).to_contain_text("Requests 0/s")
+
+    # Through a follower, so two nodes count each of them.
+    before = scrape(cluster)
+    for n in range(20):
+        bucket.set("a", f"before {n}")
+    rates = page.evaluate(RATES, [before, scrape(cluster)])
+    assert (rates["requests"], rates["errors"]) == (10, 0)
+    assert 0 < rates["p50"] <= rates["p99"]
+    expect(field(page, "Latency").locator("path.series-0")).not_to_have_attribute("d", "")
+
+    console.open(page, bucket.route("data", "a"))
+    expect(field(page, "Value")).to_have_value("before 19")
+    field(page, "Value").fill("during")
+    cluster.kill(leader)
+    button(page, "Save").click()
+    expect_toast(page, "Saved")
+    assert bucket.get("a").text == "during"
+    bucket.set("a", "after")
+    expect(field(page, "Value")).to_have_value("after")
+
+    page.get_by_role("link", name="Cluster").click()
+    expect(figure(page, "Leader")).to_have_text(f"Node {cluster.nodes.index(cluster.find_leader()) + 1}")
+    expect(figure(page, "State")).to_have_text("Degraded")
+    expect(page.get_by_role("row").filter(has_text=leader.url)).to_contain_text("silent")
+
+
+def test_problems_are_named(page, console, http):
+    def deny(route):
+        route.fulfill(status=403, content_type="text/html", body="<h1>Forbidden</h1>")
+
+    status = http.get("/-/cluster").json()
+    status["members"][0] |= {"certificate_ends_at": int(time.time() + 3.5 * 86_400) * 1000, "lag_entries": 1200}
+    status["backup"] = {"age_seconds": 7200, "failure": "the disk is full"}
+    page.route("**/relay/-/cluster", lambda route: route.fulfill(json=status))
+    page.route("**/relay/metrics", deny)
+    console.open(page, "/cluster")
+    for text in ("3 days left", "1,200 entries", "the disk is full", "a proxy denies /metrics"):
+        expect(page.get_by_role("main")).to_contain_text(text)
+    page.route("**/relay/-/cluster", deny)
+    expect(page.get_by_text("A proxy rejects /-/cluster")).to_be_visible()

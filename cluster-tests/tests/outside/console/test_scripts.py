@@ -1,0 +1,113 @@
+"""The script editor, dry runs, versions and logs."""
+
+from harness import button, confirm, expect_toast, field, set_hidden, tab, type_over
+from playwright.sync_api import expect
+
+BROKEN = """\
+local have = tonumber(kvdb.get("apples") or 0)
+if have > 0
+  kvdb.incr("apples", -tonumber(kvdb.var.n))
+  kvdb.set("price", "1.50")
+end
+kvdb.say("had " .. have)
+"""
+
+
+def test_a_script_is_written_fixed_tried_and_rolled_back(page, console, bucket):
+    bucket.set("apples", "5")
+    console.open(page, bucket.route("scripts"))
+    button(page, "New script").click()
+    field(page, "Script name").fill("shop/buy")
+    field(page, "Source").fill(BROKEN)
+    button(page, "Save").click()
+    expect(page.get_by_role("alert")).to_contain_text("line 3: Expected 'then'")
+    expect(page.locator(".error-line")).to_have_text("3")
+    assert bucket.scripts() == {}
+
+    type_over(field(page, "Source"), "> 0", "> 0 then")
+    button(page, "Run").click()
+    expect(page.get_by_text("Status 500")).to_be_visible()
+    expect(page.locator(".error-line")).to_have_text("3")
+    field(page, "Query").fill("n=2")
+    button(page, "Run").click()
+    expect(field(page, "Output")).to_contain_text("had 5")
+    expect(field(page, "Reads").get_by_role("listitem")).to_have_text(["apples"])
+    expect(field(page, "Writes").get_by_role("listitem")).to_have_text(["apples = 3", "price = 1.50"])
+    fixed = BROKEN.replace("> 0", "> 0 then")
+    direct = bucket.call("POST", "~/dry-run", json={"source": fixed, "query": "n=2"}).json()
+    expect(page.locator("dt:text('Fuel') + dd")).to_have_text(str(direct["cost"]["fuel"]))
+    assert bucket.get("apples").text == "5"
+
+    button(page, "Save").click()
+    expect_toast(page, "Saved")
+    first = bucket.scripts()["shop/buy"]["version"]
+    expect(page.get_by_text(f"Version {first}", exact=True)).to_be_visible()
+    type_over(field(page, "Source"), "had ", "there were ")
+    button(page, "Save").click()
+    expect(page.get_by_text("Unsaved")).to_be_hidden()
+    assert bucket.source("shop/buy") == fixed.replace("had ", "there were ")
+
+    tab(page, "Versions").click()
+    button(page, f"Diff of version {first}").click()
+    expect(page.locator("del")).to_have_text('kvdb.say("there were " .. have)')
+    expect(page.locator("ins")).to_have_text('kvdb.say("had " .. have)')
+    button(page, f"Roll back to version {first}").click()
+    confirm(page, "Roll back")
+    expect(field(page, "Source")).to_have_value(fixed)
+    assert bucket.call("POST", "/scripts/shop/buy?n=1").text == "had 5\n"
+
+    button(page, "Delete script").click()
+    confirm(page, "Delete")
+    assert bucket.scripts() == {}
+
+
+def test_saving_keeps_the_mode_and_asks_before_replacing_a_newer_version(page, console, bucket):
+    bucket.put_script("s", "print(1)")
+    console.open(page, bucket.route("scripts", "s"))
+    expect(field(page, "Source")).to_have_value("print(1)")
+    bucket.put_script("s", "print(2)", run_as="owner", readonly="true")
+    expect(field(page, "Source")).to_have_value("print(2)")
+    field(page, "Source").fill("print(3)")
+    button(page, "Save").click()
+    expect_toast(page, "Saved")
+    saved = bucket.scripts()["s"]
+    assert (saved["run_as"], saved["readonly"], bucket.source("s")) == ("owner", True, "print(3)")
+
+    set_hidden(page, True)
+    field(page, "Source").fill("print('mine')")
+    bucket.put_script("s", "print('theirs')")
+    button(page, "Save").click()
+    expect(page.locator("dialog del")).to_have_text("print('theirs')")
+    confirm(page, "Cancel")
+    assert bucket.source("s") == "print('theirs')"
+    page.get_by_role("link", name="Logs").click()
+    expect(page.get_by_role("dialog")).to_contain_text("Discard unsaved changes?")
+
+
+def test_a_script_name_cannot_address_its_bucket(page, console, bucket):
+    console.open(page, bucket.route("scripts"))
+    button(page, "New script").click()
+    field(page, "Script name").fill("../victim")
+    button(page, "Save").click()
+    expect(page.get_by_role("alert")).to_contain_text("cannot request a path")
+    assert bucket.get("victim").status_code == 404
+
+
+def test_failures_and_logs(page, console, bucket):
+    bucket.put_script("fails", 'error("broken " .. kvdb.var.n)')
+    bucket.put_script("chatty", "for n = 1, 30 do print(kvdb.var.n) end")
+    bucket.request("POST", "/scripts/fails?n=1")
+    console.open(page, bucket.route("scripts", "fails"))
+    tab(page, "Failures").click()
+    expect(page.locator(".entry")).to_contain_text("script fails line 1: broken 1")
+
+    page.get_by_role("link", name="Logs").click()
+    entries = field(page, "Log entries").get_by_role("listitem")
+    expect(entries).to_have_count(1)
+    for n in range(20):
+        bucket.call("POST", f"/scripts/chatty?n=call-{n}")
+    expect(entries.last).to_contain_text("call-19")
+    assert entries.count() == 500
+    field(page, "Script").fill("fails")
+    expect(entries).to_have_count(1)
+    expect(entries).to_contain_text("broken 1")
