@@ -75,7 +75,7 @@ export class Bucket {
    * @param {KeyOptions & {type?: string}} [options]
    */
   async set(key, value, options = {}) {
-    return versionOf((await this.#write("PUT", key, toBytes(value), options)).headers);
+    return this.#write("PUT", key, toBytes(value), options).complete(({ headers }) => versionOf(headers));
   }
 
   /**
@@ -85,7 +85,7 @@ export class Bucket {
    * @param {KeyOptions} [options]
    */
   async incr(key, by = 1, options = {}) {
-    return parseNumber((await this.#write("PATCH", key, by, options)).text());
+    return this.#write("PATCH", key, by, options).complete((response) => parseNumber(response.text()));
   }
 
   /**
@@ -94,7 +94,7 @@ export class Bucket {
    * @param {WriteOptions & {ifVersion?: number}} [options]
    */
   async delete(key, options = {}) {
-    await this.#write("DELETE", key, undefined, options);
+    await this.#write("DELETE", key, undefined, options).complete(() => {});
   }
 
   /**
@@ -196,8 +196,7 @@ export class Bucket {
       "if-match": ifVersion === undefined ? undefined : `"${ifVersion}"`,
       "if-none-match": ifAbsent ? "*" : undefined,
     };
-    const request = { method, query: { ttl }, headers, body, idempotencyKey, signal };
-    return this.#call(keyPath(key), request).complete((response) => response);
+    return this.#call(keyPath(key), { method, query: { ttl }, headers, body, idempotencyKey, signal });
   }
 
   /**

@@ -205,11 +205,10 @@ export class Call {
     this.close();
     this.#attempt = "no";
     this.#checkSignal();
-    const timeout = Math.min(this.#nodes.timeout, this.#remaining);
-    if (timeout <= 0) throw new Failure("timeout", "the deadline passed before the request was sent");
+    if (this.#remaining <= 0) throw new Failure("timeout", "the deadline passed before the request was sent");
     const exchange = (this.#exchange = new Exchange(url, this.#request.signal));
     if (this.#writes) this.#attempt = "unknown";
-    const response = await exchange.send(this.#nodes.fetch, init, timeout);
+    const response = await exchange.send(this.#nodes.fetch, init, this.#nodes.timeout);
     const applied = response.headers.get("x-kvdb-applied");
     if (applied === "yes" || applied === "no") this.#attempt = applied;
     return { exchange, response };

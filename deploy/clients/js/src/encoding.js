@@ -90,7 +90,8 @@ export function decodeField(fields, name) {
  * @param {string} text
  */
 export function parseNumber(text) {
-  const number = Number(text);
+  const number = Number.parseFloat(text);
+  if (Number.isNaN(number)) throw new Failure("unexpected_response", "the response is no number: check any proxy");
   return /^-?\d+$/.test(text) && !Number.isSafeInteger(number) ? BigInt(text) : number;
 }
 

@@ -29,7 +29,8 @@ export class Nodes {
     this.key = key;
     this.headers = headers;
     this.fetch = fetch;
-    this.timeout = timeout;
+    // An attempt near the deadline is not cut short, which would make its outcome unknown.
+    this.timeout = Math.min(timeout, deadline);
     this.deadline = deadline;
   }
 

@@ -1,0 +1,33 @@
+"""A client for KVdb that retries writes safely across nodes."""
+
+from ._async import AsyncBucket, AsyncClient
+from ._errors import KvdbError
+from ._operations import BatchResult, Check, Delete, Get, Incr, Operation, Run, Set, Txn, TxnResult
+from ._sync import Bucket, Client
+from ._values import Applied, Entry, Key, Response, Value
+from ._watch import Change, WatchEvent
+
+__all__ = [
+    "Applied",
+    "AsyncBucket",
+    "AsyncClient",
+    "BatchResult",
+    "Bucket",
+    "Change",
+    "Check",
+    "Client",
+    "Delete",
+    "Entry",
+    "Get",
+    "Incr",
+    "Key",
+    "KvdbError",
+    "Operation",
+    "Response",
+    "Run",
+    "Set",
+    "Txn",
+    "TxnResult",
+    "Value",
+    "WatchEvent",
+]

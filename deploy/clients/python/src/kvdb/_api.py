@@ -1,0 +1,252 @@
+"""The methods of clients and buckets, as flows. `_sync` and `_async` publish them."""
+
+import re
+import sys
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, Literal
+
+from ._batch import BatchLine, run_batch
+from ._call import Call, Request
+from ._effects import Emit, Flow, Stream, T
+from ._encoding import (
+    Query,
+    decode_item,
+    decode_pair,
+    encode_json,
+    encode_query,
+    parse_number,
+    parse_wire,
+    percent_encode,
+    to_bytes,
+)
+from ._errors import KvdbError
+from ._nodes import Nodes
+from ._operations import BatchResult, Operation, Txn, TxnResult, decode_transaction, encode, only_reads
+from ._values import Entry, Key, Response, Value
+from ._watch import WatchEvent, run_watch
+
+Consistency = Literal["linearizable", "stale"]
+
+JSON = {"content-type": "application/json"}
+# Query parameters that would change what a script call does. In a form they are ordinary.
+RESERVED = ("key", "access_token", "rollback", "format")
+
+
+class Scope:
+    """A client's nodes, and for a bucket its name and credential."""
+
+    def __init__(self, nodes: Nodes, name: str | None = None, key: str | None = None) -> None:
+        if name is not None and (name == "-" or not re.fullmatch(r"[\w-]{1,64}", name, re.ASCII)):
+            raise KvdbError("invalid", "a bucket name is 1 to 64 characters of A-Z a-z 0-9 _ -")
+        self.nodes, self.name, self.key = nodes, name, key
+
+    def request(self, method: str, path: str, **options: Any) -> Request:
+        return Request(method, f"/{self.name}{path}", self.key, **options)
+
+    def call(self, method: str, path: str, **options: Any) -> Call:
+        return Call(self.nodes, self.request(method, path, **options))
+
+
+def request(
+    scope: Scope,
+    /,
+    method: str,
+    path: str,
+    *,
+    query: Query | None = None,
+    headers: Mapping[str, str] | None = None,
+    body: Value | None = None,
+    key: str | None = None,
+    idempotency_key: str | Literal[False] | None = None,
+) -> Flow[Response]:
+    """Calls any endpoint, with retries. `path` is percent-encoded. A status of 400 or above raises `KvdbError`.
+
+    Any method but GET and HEAD counts as a write. Pass `idempotency_key=False` for an endpoint that takes none, such as
+    a dry run: the request is then retried only while it is certain that nothing was applied.
+    """
+    content = None if body is None else to_bytes(body)
+    sent = Request(method.upper(), path, key, query or {}, headers or {}, content, idempotency_key, expect=None)
+    return Call(scope.nodes, sent).complete(lambda response: response)
+
+
+def create_bucket(scope: Scope, /, policy: Mapping[str, object], idempotency_key: str | None) -> Flow[str]:
+    body = encode_json({name: value for name, value in policy.items() if value is not None})
+    sent = Request("POST", "/", None, headers=JSON, body=body, idempotency_key=idempotency_key)
+    return Call(scope.nodes, sent).complete(lambda response: str(parse_wire(response.body)["id"]))
+
+
+def get(
+    scope: Scope, /, key: Key, *, consistency: Consistency | None = None, min_revision: int | None = None
+) -> Flow[Entry | None]:
+    """Returns None if the key is missing."""
+    call = scope.call("GET", key_path(key), query={"consistency": consistency, "min_revision": min_revision})
+    try:
+        response = yield from call.complete(lambda response: response)
+    except KvdbError as error:
+        if error.code == "key_not_found":
+            return None
+        raise
+    expires_at = int(response.headers.get("x-kvdb-expires-at", 0)) or None
+    return Entry(key, response.body, version_of(response), response.headers.get("content-type"), expires_at)
+
+
+def put(
+    scope: Scope,
+    /,
+    key: Key,
+    value: Value,
+    *,
+    ttl: int | None = None,
+    type: str | None = None,
+    if_version: int | None = None,
+    if_absent: bool = False,
+    idempotency_key: str | None = None,
+) -> Flow[int]:
+    """Returns the new version. `ttl` is in seconds."""
+    headers = {"content-type": type, **conditions(if_version, if_absent)}
+    options = {"query": {"ttl": ttl}, "headers": headers, "idempotency_key": idempotency_key}
+    return scope.call("PUT", key_path(key), body=to_bytes(value), **options).complete(version_of)
+
+
+def incr(
+    scope: Scope,
+    /,
+    key: Key,
+    by: int | float = 1,
+    *,
+    ttl: int | None = None,
+    if_version: int | None = None,
+    if_absent: bool = False,
+    idempotency_key: str | None = None,
+) -> Flow[int | float]:
+    """Returns the sum."""
+    options = {"query": {"ttl": ttl}, "headers": conditions(if_version, if_absent), "idempotency_key": idempotency_key}
+    call = scope.call("PATCH", key_path(key), body=to_bytes(by), **options)
+    return call.complete(lambda response: parse_number(response.text))
+
+
+def delete(
+    scope: Scope, /, key: Key, *, if_version: int | None = None, idempotency_key: str | None = None
+) -> Flow[None]:
+    """Succeeds even if the key is missing."""
+    call = scope.call("DELETE", key_path(key), headers=conditions(if_version, False), idempotency_key=idempotency_key)
+    return call.complete(lambda _: None)
+
+
+def entries(
+    scope: Scope,
+    /,
+    *,
+    prefix: Key | None = None,
+    start: Key | None = None,
+    end: Key | None = None,
+    reverse: bool = False,
+    limit: int | None = None,
+    page_size: int = 100,
+    consistency: Consistency | None = None,
+    min_revision: int | None = None,
+) -> Stream[Entry]:
+    """Iterates over keys with their values, in byte order. Each page is read at its own revision."""
+    query: Query = {"prefix": prefix, "start": start, "end": end, "reverse": reverse, "values": True}
+    query = {**query, "consistency": consistency, "min_revision": min_revision}
+    return pages(scope, decode_pair, query, limit, page_size)
+
+
+def keys(
+    scope: Scope,
+    /,
+    *,
+    prefix: Key | None = None,
+    start: Key | None = None,
+    end: Key | None = None,
+    reverse: bool = False,
+    limit: int | None = None,
+    page_size: int = 1000,
+    consistency: Consistency | None = None,
+    min_revision: int | None = None,
+) -> Stream[Key]:
+    """Like `list`, without values."""
+    query: Query = {"prefix": prefix, "start": start, "end": end, "reverse": reverse}
+    query = {**query, "consistency": consistency, "min_revision": min_revision}
+    return pages(scope, decode_item, query, limit, page_size)
+
+
+def txn(scope: Scope, /, operations: Iterable[Operation], *, idempotency_key: str | None = None) -> Flow[TxnResult]:
+    """Runs operations atomically. A failed `Check` raises `conflict`."""
+    line = Txn(list(operations))
+    options = {"headers": JSON, "idempotency_key": idempotency_key, "read_only": only_reads(line)}
+    call = scope.call("POST", "", body=encode_json(encode(line)), **options)
+    return call.complete(lambda response: decode_transaction(line, parse_wire(response.body)))
+
+
+def run(
+    scope: Scope,
+    /,
+    name: str,
+    params: Query | None = None,
+    *,
+    body: Value | None = None,
+    headers: Mapping[str, str] | None = None,
+    idempotency_key: str | None = None,
+) -> Flow[Response]:
+    """Calls a script, with `params` as its `kvdb.var`. Whatever status it sets is a result, not an error."""
+    if name in ("", ".", ".."):
+        raise KvdbError("invalid", "a script name cannot be empty, `.` or `..`")
+    params, headers = params or {}, headers or {}
+    if body is None:
+        body, params = encode_query(params), {}
+        headers = {**headers, "content-type": "application/x-www-form-urlencoded"}
+    elif reserved := [one for one in RESERVED if one in params]:
+        raise KvdbError("invalid", f"with a body, the parameter `{reserved[0]}` is reserved: rename it")
+    options = {"query": params, "headers": headers, "idempotency_key": idempotency_key, "script": True}
+    call = scope.call("POST", f"/scripts/{percent_encode(name)}", body=to_bytes(body), **options)
+    return call.complete(lambda response: response)
+
+
+def batch(scope: Scope, /, lines: Iterable[BatchLine]) -> Stream[BatchResult]:
+    """Runs each line as its own transaction, and yields the results in order. Nothing is sent until you iterate."""
+    return run_batch(scope.nodes, scope.request("POST", "/scripts/"), lines)
+
+
+def watch(
+    scope: Scope, /, *, prefix: Key | None = None, since: int | None = None, snapshot: bool = False, idle: float = 25
+) -> Stream[WatchEvent]:
+    """Yields each transaction under a prefix once and in order, across reconnections.
+
+    Starts now, after the revision `since`, or with `snapshot` with a `reset`. Reconnects after `idle` seconds of
+    silence; nodes write every 10 s.
+    """
+    return run_watch(scope.nodes, scope.request("GET", "/", query={"prefix": prefix}), since, snapshot, idle)
+
+
+def pages(scope: Scope, decode: Callable[[Any], T], query: Query, limit: int | None, page_size: int) -> Stream[T]:
+    left, cursor = sys.maxsize if limit is None else limit, None
+    if page_size < 1 or left < 0:
+        raise KvdbError("invalid", "`page_size` starts at 1, and `limit` at 0")
+    while left > 0:
+        call = scope.call("GET", "/", query={**query, "cursor": cursor, "limit": min(left, page_size)})
+        items, headers = yield from call.complete(lambda page: (parse_wire(page.body), page.headers))
+        cursor = headers.get("x-kvdb-cursor")
+        for item in items:
+            yield Emit(decode(item))
+        left = left - len(items) if cursor else 0
+
+
+def conditions(if_version: int | None, if_absent: bool) -> dict[str, str | None]:
+    return {"if-match": None if if_version is None else f'"{if_version}"', "if-none-match": "*" if if_absent else None}
+
+
+def key_path(key: Key) -> str:
+    """Rejects keys whose URL would name something else, such as the bucket itself."""
+    data = to_bytes(key)
+    if not data or data.startswith((b"scripts/", b"tokens/")):
+        raise KvdbError("invalid", "a key cannot be empty or start with `scripts/` or `tokens/`")
+    if data in (b".", b".."):
+        raise KvdbError("invalid", "a URL cannot name the key `.` or `..`: use `txn`")
+    return f"/{percent_encode(data)}"
+
+
+def version_of(response: Response) -> int:
+    # Proxies may turn `"5"` into `W/"5"` or `"5-gzip"`.
+    digits = re.search(r"\d+", response.headers.get("etag", ""))
+    return int(digits[0] if digits else response.headers["x-kvdb-revision"])

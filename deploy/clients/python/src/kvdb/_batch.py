@@ -1,0 +1,106 @@
+"""Batches that resume after a failure."""
+
+import secrets
+from collections import deque
+from collections.abc import Iterable
+from dataclasses import replace
+from typing import Any
+
+import httpx
+
+from ._call import Call, Request
+from ._effects import Emit, Lines, Stream
+from ._encoding import decode_field, encode_json, parse_wire, to_bytes
+from ._errors import Failure, KvdbError, rejection
+from ._nodes import Nodes
+from ._operations import BatchResult, Operation, Run, Txn, decode_result, decode_transaction, encode, only_reads
+from ._values import Applied, Response
+
+LINES_MAX = 1000
+BYTES_MAX = 1 << 20
+HEADERS = {"content-type": "application/jsonl", "x-kvdb-resumable": "true"}
+
+BatchLine = Operation | Txn | Run
+Pending = deque[tuple[BatchLine, bytes]]
+
+
+def run_batch(nodes: Nodes, request: Request, lines: Iterable[BatchLine]) -> Stream[BatchResult]:
+    """Sends the lines in chunks, each after the one before is complete."""
+    chunk: Pending = deque()
+    size = 0
+    for line in lines:
+        fields = encode(line)
+        if not only_reads(line):
+            fields.setdefault("idempotency_key", secrets.token_hex(16))
+        text = encode_json(fields) + b"\n"
+        if len(chunk) == LINES_MAX or (chunk and size + len(text) > BYTES_MAX):
+            yield from send_chunk(nodes, request, chunk)
+            size = 0
+        # A copy, because a generator may reuse its list.
+        chunk.append((replace(line, operations=list(line.operations)) if isinstance(line, Txn) else line, text))
+        size += len(text)
+    if chunk:
+        yield from send_chunk(nodes, request, chunk)
+
+
+def send_chunk(nodes: Nodes, request: Request, pending: Pending) -> Stream[BatchResult]:
+    """After a failure, resends from the first line without a result. Lines that already ran are replayed."""
+    request = replace(request, headers=HEADERS, idempotency_key=False, line_keys="generated")
+    if any(line.idempotency_key is not None for line, _ in pending):
+        request.line_keys = "supplied"
+    call = Call(nodes, request)
+    try:
+        while pending:
+            try:
+                request.body = b"".join(text for _, text in pending)
+                yield from call.open()
+                yield from read_results(call, pending)
+            except Failure as failure:
+                if pending:
+                    yield from call.recover(failure)
+    except KvdbError as error:
+        # Every line that was sent gets a result.
+        for _ in pending:
+            yield Emit(BatchResult(error.status, error.applied, error=error))
+        raise
+
+
+def read_results(call: Call, pending: Pending) -> Stream[BatchResult]:
+    """Removes each line from `pending` as its result arrives."""
+    lines = Lines()
+    while (text := (yield from lines.next())) is not None and pending:
+        response = parse_wire(text)
+        failure = rejection(int(response["status"]), response["error"]) if "error" in response else None
+        if failure and failure.retry != "never":
+            # Only these two guarantee that no later line ran, and only as the last response.
+            is_last = (yield from lines.next()) is None
+            if len(pending) > 1 and not (is_last and failure.code in ("no_leader", "rate_limited")):
+                failure.applied = "unknown"
+            raise failure
+        applied = call.applied if response["applied"] == "no" else response["applied"]
+        result = decode_line(pending[0][0], response, applied)
+        pending.popleft()
+        call.progress()
+        yield Emit(result)
+    if pending:
+        raise Failure("connection", "the batch's response ended early: check any proxy")
+
+
+def decode_line(line: BatchLine, response: dict[str, Any], applied: Applied) -> BatchResult:
+    status = int(response["status"])
+    if "error" in response:
+        failure = rejection(status, response["error"])
+        return BatchResult(status, applied, error=KvdbError(failure.code, failure.message, status, applied))
+    if isinstance(line, Run):
+        headers = {"content-type": "text/plain", **response.get("headers", {})}
+        if "revision" in response:
+            headers["x-kvdb-revision"] = response["revision"]
+        if response.get("replayed"):
+            headers["idempotency-replayed"] = "true"
+        body = to_bytes(decode_field(response, "body") or b"")
+        return BatchResult(status, applied, Response(status, httpx.Headers(headers, "utf-8"), body, applied))
+    if "results" not in response:
+        raise Failure("unexpected_response", f"a line has status {status} and no results")
+    if isinstance(line, Txn):
+        return BatchResult(status, applied, decode_transaction(line, response))
+    return BatchResult(status, applied, decode_result(line, response["results"][0]))

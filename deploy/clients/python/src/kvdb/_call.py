@@ -1,0 +1,201 @@
+"""One logical request: its attempts, and their combined outcome."""
+
+import math
+import random
+import re
+import secrets
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Literal
+
+import httpx
+
+from ._effects import Flow, Send, Sleep, T, read_body
+from ._encoding import Headers, Query, encode_query, merge_headers
+from ._errors import Failure, KvdbError, error_detail, failure_of
+from ._nodes import DAY, Nodes, parse_url
+from ._values import Applied, Response
+
+REDIRECTS_MAX = 4
+RETENTION_LIMIT = re.compile(r"X-Kvdb-Idempotency-Ttl .* from 1 to (\d+)")
+
+
+@dataclass(repr=False)
+class Request:
+    method: str
+    path: str
+    key: str | None
+    query: Query = field(default_factory=dict)
+    headers: Headers = field(default_factory=dict)
+    body: bytes | None = None
+    idempotency_key: str | Literal[False] | None = None
+    expect: str | None = "x-kvdb-revision"
+    """A header without which the response to a read is not from KVdb."""
+    read_only: bool = False
+    """True for a POST that writes nothing."""
+    script: bool = False
+    """True if any status that a script sets is a result."""
+    line_keys: Literal["generated", "supplied"] | None = None
+    """For a batch: the origin of the idempotency keys in its body."""
+
+
+class Stopwatch:
+    """Uses both clocks: the monotonic one stops while the machine sleeps, and the other can be set back."""
+
+    def __init__(self) -> None:
+        self.monotonic, self.wall = time.monotonic(), time.time()
+
+    def elapsed(self) -> float:
+        return max(time.monotonic() - self.monotonic, time.time() - self.wall)
+
+
+class Call:
+    def __init__(self, nodes: Nodes, request: Request) -> None:
+        if not request.path.startswith("/"):
+            raise KvdbError("invalid", "a path starts with a slash")
+        self.nodes, self.request = nodes, request
+        key = nodes.key if request.key is None else request.key
+        self.headers = merge_headers(
+            {"accept": "application/json"},
+            nodes.headers,
+            {"authorization": f"Bearer {key}" if key else None},
+            request.headers,
+            {"idempotency-key": None if request.idempotency_key is False else request.idempotency_key},
+        )
+        supplied = "idempotency-key" in self.headers
+        self.writes = supplied or not (request.method in ("GET", "HEAD") or request.read_only)
+        if self.writes and request.idempotency_key is not False:
+            self.headers.setdefault("idempotency-key", secrets.token_hex(16))
+        # Seconds for which the server is asked to keep the response; 0 without an idempotency key.
+        self.retention = 0
+        if "idempotency-key" in self.headers or request.line_keys:
+            # A caller's own key is meant to outlive the process.
+            minimum = DAY if supplied or request.line_keys == "supplied" else 0
+            self.retention = max(minimum, math.ceil(2 * nodes.deadline) + 60)
+        # The outcome of the failed attempts. It never returns to "no".
+        self.applied: Applied = "no"
+        # The outcome of the current attempt, should it fail now.
+        self._attempt: Applied = "no"
+        self._url = nodes.current
+        self._backoff = 0.02
+        # Consecutive failures that only another node could avoid.
+        self._streak = 0
+        self._progressed = False
+        self._since_start = self._since_sent = Stopwatch()
+        # Runs from the first attempt that may have been applied.
+        self._since_doubt: Stopwatch | None = None
+
+    def complete(self, decode: Callable[[Response], T]) -> Flow[T]:
+        """Retries until a whole response has arrived and `decode` accepts it."""
+        while True:
+            try:
+                head = yield from self._reach_leader(None)
+                response = yield from self._read(head)
+                from_script = self.request.script and "x-kvdb-applied" in head.headers and not error_detail(response)
+                if from_script or self._succeeded(head):
+                    return decode(response)
+                raise failure_of(response, self._url)
+            except Failure as failure:
+                yield from self.recover(failure)
+
+    def open(self, idle: float | None = None) -> Flow[None]:
+        """Makes one attempt at a streamed response, which may be silent for `idle` seconds."""
+        head = yield from self._reach_leader(idle)
+        if not self._succeeded(head):
+            raise failure_of((yield from self._read(head)), self._url)
+
+    def progress(self) -> None:
+        """Notes that a stream has advanced, so that its next failure starts a new deadline."""
+        self._progressed = True
+
+    def recover(self, failure: Failure) -> Flow[None]:
+        """Records a failed attempt and waits until the next one is due, or raises the final error."""
+        if self.writes:
+            self.applied = self._combined(failure.applied or self._attempt)
+        if self.applied != "no":
+            self._since_doubt = self._since_doubt or self._since_sent
+        if self._progressed:
+            self._since_start, self._progressed = Stopwatch(), False
+        limit = RETENTION_LIMIT.match(failure.message) if failure.code == "invalid" else None
+        if limit and 0 < int(limit[1]) < self.retention:
+            self.retention = self.nodes.retention_max = int(limit[1])
+            if self._remaining() > 0:
+                return
+        if failure.retry != "never":
+            if failure.code != "rate_limited":
+                self.nodes.pass_over(self._url)
+            pause = max(self._backoff * random.uniform(0.5, 1), failure.wait)
+            self._backoff = min(1, 2 * self._backoff)
+            self._streak = self._streak + 1 if failure.retry == "elsewhere" else 0
+            # Two rounds, because the leader may change during one.
+            if self._streak < 2 * len(self.nodes.urls) and pause < self._remaining():
+                yield Sleep(pause)
+                # The process may have been suspended meanwhile.
+                if self._remaining() > 0:
+                    return
+        raise KvdbError(failure.code, failure.message, failure.status, self.applied, failure.response) from None
+
+    def _reach_leader(self, idle: float | None) -> Flow[httpx.Response]:
+        """Sends the request, and follows redirects to the leader but no others."""
+        headers = {name.encode(): value.encode() for name, value in self.headers.items()}
+        self.retention = min(self.retention, self.nodes.retention_max)
+        if self.retention:
+            headers[b"x-kvdb-idempotency-ttl"] = b"%d" % self.retention
+        self._url, self._since_sent = self.nodes.current, Stopwatch()
+        url = self._url + self.request.path
+        if search := encode_query(self.request.query):
+            url += ("&" if "?" in url else "?") + search
+        for _ in range(REDIRECTS_MAX + 1):
+            head = yield from self._send(url, headers, idle)
+            if head.status_code != 307 or self._attempt != "no" or "x-kvdb-applied" not in head.headers:
+                return head
+            url = leader_location(url, head)
+            # The ticket in the location replaces the key.
+            headers.pop(b"authorization", None)
+            self.nodes.prefer(url)
+        raise Failure("no_leader", "the nodes disagree about the leader: try again")
+
+    def _send(self, url: str, headers: dict[bytes, bytes], idle: float | None) -> Flow[httpx.Response]:
+        self._attempt = "no"
+        if self._remaining() <= 0:
+            raise Failure("timeout", "the deadline passed before the request was sent")
+        timeouts = httpx.Timeout(self.nodes.timeout).as_dict()
+        try:
+            request = httpx.Request(
+                self.request.method, url, headers=headers, content=self.request.body, extensions={"timeout": timeouts}
+            )
+        except httpx.InvalidURL:
+            raise Failure("invalid", "the path is too long or not percent-encoded", retry="never") from None
+        if self.writes:
+            self._attempt = "unknown"
+        head: httpx.Response = yield Send(request)
+        # httpcore looks the timeout up again when it starts on the body.
+        timeouts["read"] = idle or self.nodes.timeout
+        if (applied := head.headers.get("x-kvdb-applied")) in ("yes", "no"):
+            self._attempt = applied
+        return head
+
+    def _read(self, head: httpx.Response) -> Flow[Response]:
+        return Response(head.status_code, head.headers, (yield from read_body()), self._combined(self._attempt))
+
+    def _succeeded(self, head: httpx.Response) -> bool:
+        expected = "x-kvdb-applied" if self.writes else self.request.expect
+        accepted = head.is_success or head.status_code == 304 or (head.status_code < 400 and self._attempt == "yes")
+        return accepted and (not expected or expected in head.headers)
+
+    def _combined(self, applied: Applied) -> Applied:
+        return self.applied if applied == "no" or self.applied == "yes" else applied
+
+    def _remaining(self) -> float:
+        """Seconds left for attempts. Half of the retention is a margin for requests in transit and for clock skew."""
+        safe = self.retention / 2 - self._since_doubt.elapsed() if self._since_doubt else math.inf
+        return min(self.nodes.deadline - self._since_start.elapsed(), safe)
+
+
+def leader_location(origin: str, head: httpx.Response) -> str:
+    location: str = head.headers.get("location", "")
+    if (url := parse_url(location)) and (url.scheme == "https" or origin.startswith("http:")):
+        return location
+    message = "the leader's URL is invalid or lacks TLS: fix --advertise, or use --script-routing forward"
+    raise Failure("redirect", message, 307, retry="elsewhere")

@@ -1,0 +1,91 @@
+"""The I/O that a flow can ask for.
+
+All logic is in flows: generators that yield these effects and receive their results. `_sync` and `_async` perform them.
+"""
+
+from collections.abc import Generator
+from dataclasses import dataclass
+from typing import Any, Generic, TypeVar
+
+import httpx
+
+from ._errors import Failure
+
+T = TypeVar("T")
+
+# Maximum bytes of a buffered response, line or watch event.
+BUFFER_MAX = 256 << 20
+
+
+@dataclass
+class Send:
+    """Closes the previous response and sends a request. Results in the response, with its body unread."""
+
+    request: httpx.Request
+
+
+class Read:
+    """Results in the next piece of the body, or None at its end."""
+
+
+@dataclass
+class Sleep:
+    """Closes the response and waits."""
+
+    seconds: float
+
+
+@dataclass
+class Emit(Generic[T]):
+    """Hands an item to the caller's loop."""
+
+    item: T
+
+
+Effect = Send | Read | Sleep
+Flow = Generator[Effect, Any, T]
+Stream = Generator[Effect | Emit[T], Any, None]
+
+
+def advance(flow: Stream[T], result: object) -> Effect | Emit[T] | None:
+    """Resumes a flow with the result or failure of its last effect. Returns its next step, or None at its end."""
+    try:
+        return flow.throw(result) if isinstance(result, Failure) else flow.send(result)
+    except StopIteration:
+        return None
+
+
+def as_stream(flow: Flow[T]) -> Stream[T]:
+    yield Emit((yield from flow))
+
+
+def check_size(size: int) -> None:
+    if size > BUFFER_MAX:
+        message = f"the response exceeds {BUFFER_MAX >> 20} MiB: use a longer prefix or a smaller page"
+        raise Failure("too_large", message, retry="never")
+
+
+def read_body() -> Flow[bytes]:
+    body = bytearray()
+    while (piece := (yield Read())) is not None:
+        body += piece
+        check_size(len(body))
+    return bytes(body)
+
+
+class Lines:
+    """The lines of a body. One that was cut off is dropped."""
+
+    def __init__(self) -> None:
+        self.buffer = bytearray()
+
+    def next(self) -> Flow[bytes | None]:
+        searched = 0
+        while (end := self.buffer.find(b"\n", searched)) < 0:
+            check_size(searched := len(self.buffer))
+            if (piece := (yield Read())) is None:
+                return None
+            self.buffer += piece
+        line = bytes(self.buffer[:end])
+        del self.buffer[: end + 1]
+        return line

@@ -1,0 +1,105 @@
+"""Errors, and which of them are retried."""
+
+import ssl
+from dataclasses import dataclass
+from typing import Any, Literal
+
+import httpx
+
+from ._values import Applied, Response
+
+
+class KvdbError(Exception):
+    """A failed call.
+
+    `code` is the server's error code or one of the client's, such as `timeout`. `status` is 0 without a response.
+    `applied` is the outcome of all attempts together.
+    """
+
+    def __init__(
+        self, code: str, message: str, status: int = 0, applied: Applied = "no", response: Response | None = None
+    ) -> None:
+        super().__init__(code, message, status, applied)
+        self.code = code
+        self.message = f"{message} (the write may have been applied)" if applied == "unknown" else message
+        self.status = status
+        self.applied = applied
+        self.response = response
+
+    def __str__(self) -> str:
+        return self.message
+
+
+@dataclass(eq=False)
+class Failure(Exception):
+    """The failure of one attempt. Callers never see it."""
+
+    code: str
+    message: str
+    status: int = 0
+    applied: Applied | None = None
+    """Default: what the attempt has shown so far."""
+    retry: Literal["never", "elsewhere", "until-deadline"] = "until-deadline"
+    wait: float = 0
+    """Minimum seconds before a retry."""
+    response: Response | None = None
+
+
+def rejection(status: int, detail: dict[str, Any], response: Response | None = None) -> Failure:
+    """Interprets an error that a node reported."""
+    code, applied = detail["code"], detail["applied"]
+    message = "\n".join(filter(None, [detail["message"], detail.get("traceback")]))
+    # A redirect's ticket is lost when the leader restarts.
+    lost_ticket = code == "unauthorized" and "kvdb_ticket" in message
+    transient = detail["retryable"] or applied == "unknown" or lost_ticket
+    wait = 1 if code == "rate_limited" else 0
+    return Failure(code, message, status, applied, "until-deadline" if transient else "never", wait, response)
+
+
+def error_detail(response: Response) -> dict[str, Any] | None:
+    """Returns the error in a response, if a node wrote it."""
+    if response.status < 400 or response.headers.get("x-kvdb-applied") == "yes":
+        return None
+    try:
+        document = response.json()
+    except ValueError:
+        return None
+    match document:
+        case {"error": {"code": str(), "message": str(), "applied": str(), "retryable": bool()} as detail}:
+            return dict(detail)
+    return None
+
+
+def failure_of(response: Response, url: str) -> Failure:
+    """Interprets a response that is no success."""
+    status = response.status
+    if detail := error_detail(response):
+        return rejection(status, detail, response)
+    wait = 0
+    if applied := response.headers.get("x-kvdb-applied"):
+        # A script's own status, or an error in a format that the caller asked for.
+        code, message, transient = "http_error", response.text[:1000] or f"status {status}", applied == "unknown"
+    else:
+        code = "unexpected_response"
+        message = f"{url} returned status {status} without a KVdb response: check the URL and any proxy"
+        transient = status < 300 or status >= 500 or status in (408, 429)
+        wait = int(after) if (after := response.headers.get("retry-after", "")).isdecimal() else 0
+    return Failure(code, message, status, None, "until-deadline" if transient else "never", wait, response)
+
+
+def network_failure(error: Exception, url: httpx.URL) -> Failure:
+    """Omits the error's message, which may quote headers."""
+    origin = f"{url.scheme}://{url.netloc.decode()}"
+    cause: BaseException = error
+    while not isinstance(cause, OSError) and (deeper := cause.__cause__ or cause.__context__):
+        cause = deeper
+    unsent = isinstance(error, httpx.ConnectError | httpx.ConnectTimeout | httpx.PoolTimeout)
+    applied: Applied | None = "no" if unsent else None
+    if isinstance(error, httpx.TimeoutException):
+        return Failure("timeout", f"{origin} did not respond in time", applied=applied)
+    if isinstance(cause, ssl.SSLCertVerificationError):
+        message = f"the certificate of {origin} is not trusted ({cause.verify_message}): check its names and `tls`"
+        return Failure("tls", message, applied=applied, retry="elsewhere")
+    reason = getattr(cause, "strerror", None) or type(error).__name__
+    message = f"the connection to {origin} failed ({reason}): check the address, the node and the TLS settings"
+    return Failure("connection", message, applied=applied)

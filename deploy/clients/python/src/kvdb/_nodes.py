@@ -1,0 +1,60 @@
+"""The settings of a client, and what its calls have learned about the cluster."""
+
+import ssl
+import sys
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+import httpx
+
+from ._errors import KvdbError
+
+DAY = 86_400
+
+
+class Nodes:
+    def __init__(
+        self, urls: str | Iterable[str], key: str | None, headers: Mapping[str, str], timeout: float, deadline: float
+    ) -> None:
+        self.urls = list(dict.fromkeys(map(base_url, [urls] if isinstance(urls, str) else urls)))
+        if not self.urls:
+            raise KvdbError("invalid", "`urls` is empty: name at least one node")
+        if not (0 < timeout <= DAY and 0 < deadline <= DAY):
+            raise KvdbError("invalid", "`timeout` and `deadline` are seconds, above 0 and at most a day")
+        self.key, self.headers, self.deadline = key, dict(headers), deadline
+        # An attempt near the deadline is not cut short, which would make its outcome unknown.
+        self.timeout = min(timeout, deadline)
+        # The node that gets the next request.
+        self.current = self.urls[0]
+        # The server's `--idempotency-seconds`, once it has rejected a longer retention.
+        self.retention_max = sys.maxsize
+
+    def pass_over(self, url: str) -> None:
+        """Moves on from a node that failed, unless a concurrent call already has."""
+        if url == self.current:
+            self.current = self.urls[(self.urls.index(url) + 1) % len(self.urls)]
+
+    def prefer(self, location: str) -> None:
+        """Sends later requests straight to the leader, if it is one of the configured nodes."""
+        self.current = next((url for url in self.urls if location.startswith(f"{url}/")), self.current)
+
+
+def transport_options(tls: ssl.SSLContext | None) -> dict[str, Any]:
+    """Requests bypass `httpx.Client`, which would log tickets and reject a script's redirect to `mailto:`."""
+    # Each watch holds a connection, so the default of 100 would block other calls.
+    return {"verify": tls or True, "limits": httpx.Limits(max_connections=1000, max_keepalive_connections=32)}
+
+
+def parse_url(text: str) -> httpx.URL | None:
+    try:
+        url = httpx.URL(text)
+    except httpx.InvalidURL:
+        return None
+    return url if url.scheme in ("http", "https") and url.host and not url.userinfo else None
+
+
+def base_url(text: str) -> str:
+    url = parse_url(text)
+    if not url or url.query or url.fragment:
+        raise KvdbError("invalid", "a URL has the form http[s]://HOST[:PORT][/PREFIX]; pass a credential as `key`")
+    return str(url).rstrip("/?#")

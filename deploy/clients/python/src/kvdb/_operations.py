@@ -1,0 +1,142 @@
+"""The operations of transactions and batches, and their results."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from ._encoding import decode_entry, encode_field, parse_number, to_bytes
+from ._errors import KvdbError
+from ._values import Applied, Entry, Key, Response, Value
+
+
+@dataclass(frozen=True)
+class Line:
+    idempotency_key: str | None = field(default=None, kw_only=True)
+    """Only for a line of a batch. Default: a random one."""
+
+
+@dataclass(frozen=True)
+class Get(Line):
+    """Results in an `Entry`, or None."""
+
+    key: Key
+
+
+@dataclass(frozen=True)
+class Set(Line):
+    """Results in the new version."""
+
+    key: Key
+    value: Value
+    ttl: int | None = None
+    expires_at: int | None = None
+    type: str | None = None
+
+
+@dataclass(frozen=True)
+class Incr(Line):
+    """Results in the sum."""
+
+    key: Key
+    by: int | float | None = None
+    """Default: 1."""
+    ttl: int | None = None
+
+
+@dataclass(frozen=True)
+class Delete(Line):
+    """Results in True if the key existed."""
+
+    key: Key
+
+
+@dataclass(frozen=True)
+class Check(Line):
+    """Fails the transaction unless the key has this version, or with None, is absent."""
+
+    key: Key
+    version: int | None
+
+
+Operation = Get | Set | Incr | Delete | Check
+Result = Entry | int | float | bool | None
+
+
+@dataclass(frozen=True)
+class Txn(Line):
+    """A transaction in a batch. Results in a `TxnResult`."""
+
+    operations: Sequence[Operation]
+
+
+@dataclass(frozen=True)
+class Run(Line):
+    """A script call in a batch. Results in a `Response`."""
+
+    name: str
+    params: Mapping[str, str | int | float | None] | None = None
+    body: Value | None = None
+
+
+@dataclass(frozen=True)
+class TxnResult:
+    revision: int
+    results: list[Result]
+
+
+@dataclass(frozen=True)
+class BatchResult:
+    status: int
+    applied: Applied
+    value: Result | TxnResult | Response = None
+    error: KvdbError | None = None
+
+
+def encode(line: Operation | Txn | Run) -> dict[str, Any]:
+    fields: Mapping[str, Any]
+    match line:
+        case Get(key):
+            fields = encode_field("get", key)
+        case Set(key, value, ttl, expires_at, media_type):
+            options = {"ttl": ttl, "expires_at": expires_at, "type": media_type}
+            fields = {**encode_field("set", key), **encode_field("value", value), **options}
+        case Incr(key, by, ttl):
+            fields = {**encode_field("incr", key), "by": None if by is None else str(by), "ttl": ttl}
+        case Delete(key):
+            fields = encode_field("delete", key)
+        case Check(key, version):
+            fields = {**encode_field("check", key), "version": version}
+        case Txn(operations):
+            fields = {"txn": [encode(operation) for operation in operations]}
+        case Run(name, params, body):
+            content = {} if body is None else encode_field("body", body)
+            fields = {"run": name, "params": params and encode_params(params), **content}
+        case _:
+            raise KvdbError("invalid", "expected an operation, such as kvdb.Set(key, value)")
+    fields = {**fields, "idempotency_key": line.idempotency_key}
+    return {name: item for name, item in fields.items() if item is not None or name == "version"}
+
+
+def encode_params(params: Mapping[str, str | int | float | None]) -> dict[str, str]:
+    if any(not isinstance(value, str | int | float | None) for value in params.values()):
+        raise KvdbError("invalid", "a parameter in a batch is a string or a number: send other data in `body`")
+    return {name: to_bytes(value).decode() for name, value in params.items() if value is not None}
+
+
+def decode_result(operation: Operation, result: dict[str, Any]) -> Result:
+    match operation:
+        case Get(key):
+            return decode_entry(key, result)
+        case Set():
+            return int(result["version"])
+        case Incr():
+            return parse_number(result["value"])
+    return bool(result.get("deleted") or result.get("ok"))
+
+
+def decode_transaction(txn: Txn, response: dict[str, Any]) -> TxnResult:
+    return TxnResult(int(response["revision"]), list(map(decode_result, txn.operations, response["results"])))
+
+
+def only_reads(line: Operation | Txn | Run) -> bool:
+    return all(map(only_reads, line.operations)) if isinstance(line, Txn) else isinstance(line, Get | Check)

@@ -1,0 +1,48 @@
+"""What calls return."""
+
+import json
+from dataclasses import dataclass
+from typing import Any, Literal
+
+import httpx
+
+Applied = Literal["yes", "no", "unknown"]
+# Keys are returned as strings, unless they are not UTF-8.
+Key = str | bytes
+# Numbers are stored as text.
+Value = str | bytes | int | float
+
+
+@dataclass(frozen=True)
+class Entry:
+    """A key and its value. Lists return nothing else, and only `get` returns the media type."""
+
+    key: Key
+    value: bytes
+    version: int | None = None
+    type: str | None = None
+    expires_at: int | None = None
+    """In Unix milliseconds."""
+
+    @property
+    def text(self) -> str:
+        return self.value.decode(errors="replace")
+
+    def json(self) -> Any:
+        return json.loads(self.value)
+
+
+@dataclass(frozen=True)
+class Response:
+    status: int
+    headers: httpx.Headers
+    body: bytes
+    applied: Applied
+    """The outcome of all attempts together."""
+
+    @property
+    def text(self) -> str:
+        return self.body.decode(errors="replace")
+
+    def json(self) -> Any:
+        return json.loads(self.body)
