@@ -1,0 +1,20 @@
+// Type-checked against the installed package, and never run.
+import { Client, KvdbError, type Applied, type Entry, type WatchEvent } from "kvdb";
+
+const bucket = new Client({ urls: ["http://127.0.0.1"], fetch }).bucket("b", { key: "k" });
+
+export const entry: Entry | null = await bucket.get(new Uint8Array([255]));
+export const sum: number | bigint = await bucket.incr("n", 1n, { ttl: 60 });
+export const results: [Entry | null, number] = (await bucket.txn([{ get: "a" }, { set: "b", value: 1 }])).results;
+export const events: AsyncIterable<WatchEvent> = bucket.watch({ prefix: "a", since: 1 });
+export const entries: AsyncIterable<Entry> = bucket.list({ prefix: "a" });
+export const applied: Applied = new KvdbError("code", "message").applied;
+
+// @ts-expect-error The key may be missing.
+(await bucket.get("k")).text();
+// @ts-expect-error Objects are not values.
+await bucket.set("k", {});
+// @ts-expect-error The option is misspelt.
+await bucket.set("k", "v", { ifVersoin: 1 });
+// @ts-expect-error `set` needs a value.
+await bucket.txn([{ set: "k" }]);

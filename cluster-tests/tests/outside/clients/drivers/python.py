@@ -1,0 +1,148 @@
+"""Performs steps from stdin with the Python client. It has no retry code. usage: python.py sync|async"""
+
+import asyncio
+import dataclasses
+import inspect
+import itertools
+import json
+import re
+import ssl
+import sys
+import traceback
+from concurrent.futures import ThreadPoolExecutor
+
+import httpx
+import kvdb
+
+IS_ASYNC = sys.argv[1] == "async"
+KINDS = {"get": kvdb.Get, "set": kvdb.Set, "incr": kvdb.Incr, "delete": kvdb.Delete, "check": kvdb.Check}
+KINDS |= {"txn": lambda items, **rest: kvdb.Txn([operation(item) for item in items], **rest), "run": kvdb.Run}
+
+
+def decode(fields):
+    if "$int" in fields:
+        return int(fields["$int"])
+    return bytes.fromhex(fields["$hex"]) if "$hex" in fields else fields
+
+
+def encode(value):
+    match value:
+        case int() if abs(value) >= 2**53:
+            return {"$int": str(value)}
+        case bytes():
+            return {"$hex": value.hex()}
+        case list():
+            return [encode(item) for item in value]
+        case dict() | httpx.Headers():
+            return {name: encode(item) for name, item in value.items()}
+        case kvdb.KvdbError():
+            report = "".join(traceback.format_exception(value)) + repr(value)
+            return {**vars(value), "response": None, "report": report}
+    if not dataclasses.is_dataclass(value):
+        return value
+    fields = {name.replace("expires_at", "expiresAt"): item for name, item in vars(value).items()}
+    if isinstance(value, kvdb.Entry | kvdb.Response):
+        fields |= {"text": value.text, "json": value.json() if value.text[:1] + value.text[-1:] == "{}" else None}
+    return encode(fields)
+
+
+def snake_case(fields):
+    return {re.sub("[A-Z]", r"_\g<0>", name).lower(): value for name, value in fields.items()}
+
+
+def operation(fields):
+    (kind, key), *rest = snake_case(fields).items()
+    return KINDS[kind](key, **dict(rest))
+
+
+def connect(tls=None, **options):
+    if tls:
+        options["tls"] = ssl.create_default_context(cafile=tls["ca"])
+        if "cert" in tls:
+            options["tls"].load_cert_chain(tls["cert"], tls["key"])
+    return (kvdb.AsyncClient if IS_ASYNC else kvdb.Client)(**options)
+
+
+async def resolve(result):
+    return await result if inspect.isawaitable(result) else result
+
+
+def count(bucket, key, times, workers, last, since=None):
+    """Returns the sums of concurrent increments, and the values that a watch saw up to `last`."""
+    events = bucket.watch(prefix=key, since=since)
+    next(events)
+
+    def observe():
+        seen = []
+        while not seen or seen[-1] < last:
+            seen.append(next(events).changes[0].entry.json())
+        return seen
+
+    with ThreadPoolExecutor(workers + 1) as pool:
+        seen = pool.submit(observe)
+        return {"sums": list(pool.map(bucket.incr, [key] * times)), "seen": seen.result()}
+
+
+async def count_async(bucket, key, times, workers, last, since=None):
+    events = bucket.watch(prefix=key, since=since)
+    await anext(events)
+
+    async def observe():
+        seen = []
+        while not seen or seen[-1] < last:
+            seen.append((await anext(events)).changes[0].entry.json())
+        return seen
+
+    async def work():
+        return [await bucket.incr(key) for _ in range(times // workers)]
+
+    seen, *sums = await asyncio.gather(observe(), *(work() for _ in range(workers)))
+    return {"sums": list(itertools.chain(*sums)), "seen": seen}
+
+
+class Driver:
+    def __init__(self):
+        self.clients, self.stream = {}, None
+
+    async def call(self, step, reply):
+        call, args, options = step["call"], step.get("args", []), snake_case(step.get("options", {}))
+        if (name := json.dumps(step["client"])) not in self.clients:
+            self.clients[name] = connect(**step["client"])
+        client = self.clients[name]
+        bucket = client.bucket(step["bucket"], key=step.get("key"))
+        if call in ("txn", "batch"):
+            lines = [operation(fields) for fields in args[0]]
+            args = [itertools.cycle(lines) if step.get("endless") else lines]
+        if call in ("list", "keys", "batch", "watch", "close") and self.stream:
+            await resolve(self.stream.aclose() if IS_ASYNC else self.stream.close())
+        if call in ("list", "keys", "batch", "watch"):
+            self.stream = getattr(bucket, call)(*args, **options)
+        if call in ("list", "keys", "batch", "watch", "next"):
+            items = reply["value"] = []
+            while len(items) != step.get("take") and (item := await self.next()) is not None:
+                items.append(item)
+        elif call == "count":
+            reply["value"] = await resolve((count_async if IS_ASYNC else count)(bucket, *args))
+        elif call == "createBucket":
+            reply["value"] = (await resolve(client.create_bucket(**options))).name
+        elif call != "close":
+            reply["value"] = await resolve(getattr(client if call == "request" else bucket, call)(*args, **options))
+
+    async def next(self):
+        return await anext(self.stream, None) if IS_ASYNC else next(self.stream, None)
+
+    async def serve(self):
+        for line in sys.stdin:
+            step, reply = json.loads(line, object_hook=decode), {}
+            try:
+                await asyncio.wait_for(self.call(step, reply), step.get("cancelAfter"))
+            except kvdb.KvdbError as error:
+                reply["error"] = error
+            except TimeoutError:
+                reply["error"] = {"code": "aborted"}
+            except Exception:
+                reply["error"] = {"crash": traceback.format_exc()}
+            print(json.dumps(encode(reply)), flush=True)
+
+
+asyncio.run(Driver().serve())

@@ -1,0 +1,49 @@
+"""The installed packages have types, and the examples of the manual print what their comments say."""
+
+import json
+import re
+import sys
+
+import pytest
+from runners import CHECKOUT
+
+MANUAL = "docs/guides/connect.md"
+EXAMPLES = [
+    (MANUAL, "python"),
+    (MANUAL, "js"),
+    ("deploy/clients/python/README.md", "python"),
+    ("deploy/clients/js/README.md", "js"),
+]
+
+
+def test_the_javascript_package_has_types_and_no_dependencies(installation):
+    options = ("--strict", "--noEmit", "--skipDefaultLibCheck", "--target", "es2022", "--module", "nodenext")
+    assert installation.run("tsc", *options, "consumer.ts") == ""
+    assert "dependencies" not in json.loads((installation.directory / "node_modules/kvdb/package.json").read_text())
+
+
+def test_the_python_package_has_types(installation):
+    assert (installation.directory / "site/kvdb/py.typed").exists()
+
+
+@pytest.fixture(scope="module")
+def block(clusters, installation):
+    """Returns a function that finds a code block, after the manual's commands have prepared its bucket."""
+
+    def block(page, language):
+        blocks = re.findall(r"^```(\w*)\n(.*?)^```$", (CHECKOUT / page).read_text(), re.MULTILINE | re.DOTALL)
+        (text,) = [text for name, text in blocks if name == language]
+        return re.sub(r"localhost:741(\d)", lambda port: clusters["default"].nodes[int(port[1]) - 1].address, text)
+
+    commands = re.findall(r"^\$ (.*<<'END'\n(?s:.*?)^END$|.*)", block(MANUAL, ""), re.MULTILINE)
+    installation.run("bash", "-ec", "\n".join(commands))
+    return block
+
+
+@pytest.mark.parametrize("page, language", EXAMPLES)
+def test_example(page, language, block, installation):
+    source = block(page, language)
+    command = (sys.executable, "-c") if language == "python" else ("node", "--input-type=module", "--eval")
+    expected = re.findall(r" (?:#|//) (.*)", source)
+    assert expected
+    assert installation.run(*command, source).splitlines() == expected
