@@ -24,6 +24,8 @@ import { KvdbResponse } from "./values.js";
 
 const LINES_MAX = 1000;
 const CHARACTERS_MAX = 1 << 20;
+/** As the last response, these errors guarantee that no later line ran. */
+const ENDINGS = ["no_leader", "rate_limited", "bucket_not_found"];
 
 /**
  * Sends the lines in chunks, each after the one before is complete.
@@ -95,10 +97,9 @@ async function* readResults(call, responses, pending) {
     }
     const response = parseWire(text);
     const failure = response.error && rejection(Number(response.status), response.error);
-    if (failure && failure.retry !== "never") {
+    if (failure && (failure.retry !== "never" || ENDINGS.includes(failure.code))) {
       stop = failure;
-      // Only these two guarantee that no later line ran.
-      if (pending.length > 1 && !["no_leader", "rate_limited"].includes(stop.code)) stop.applied = "unknown";
+      if (pending.length > 1 && !ENDINGS.includes(stop.code)) stop.applied = "unknown";
       continue;
     }
     const result = decodeLine(pending[0].line, response, response.applied === "no" ? call.applied : response.applied);

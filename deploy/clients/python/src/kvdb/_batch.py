@@ -18,6 +18,8 @@ from ._values import Applied, Response
 
 LINES_MAX = 1000
 BYTES_MAX = 1 << 20
+# As the last response, these errors guarantee that no later line ran.
+ENDINGS = ("no_leader", "rate_limited", "bucket_not_found")
 HEADERS = {"content-type": "application/jsonl", "x-kvdb-resumable": "true"}
 
 BatchLine = Operation | Txn | Run
@@ -71,10 +73,9 @@ def read_results(call: Call, pending: Pending) -> Stream[BatchResult]:
     while (text := (yield from lines.next())) is not None and pending:
         response = parse_wire(text)
         failure = rejection(int(response["status"]), response["error"]) if "error" in response else None
-        if failure and failure.retry != "never":
-            # Only these two guarantee that no later line ran, and only as the last response.
+        if failure and (failure.retry != "never" or failure.code in ENDINGS):
             is_last = (yield from lines.next()) is None
-            if len(pending) > 1 and not (is_last and failure.code in ("no_leader", "rate_limited")):
+            if len(pending) > 1 and not (is_last and failure.code in ENDINGS):
                 failure.applied = "unknown"
             raise failure
         applied = call.applied if response["applied"] == "no" else response["applied"]
