@@ -69,6 +69,9 @@ def test_a_hidden_tab_holds_no_stream(page, console, bucket, http):
     set_hidden(page, True)
     wait_for("the end of the watch", lambda: watches() == 0)
     bucket.set("missed", "1")
+    # Two of the page's refresh intervals, in which nothing may happen.
+    page.evaluate("new Promise((resolve) => setTimeout(resolve, 1000))")
+    assert (watches(), row(page, "missed").count()) == (0, 0)
     set_hidden(page, False)
     expect(row(page, "missed")).to_be_visible()
 

@@ -51,6 +51,7 @@ def test_a_script_is_written_fixed_tried_and_rolled_back(page, console, bucket):
     button(page, f"Diff of version {first}").click()
     expect(page.locator("del")).to_have_text('kvdb.say("there were " .. have)')
     expect(page.locator("ins")).to_have_text('kvdb.say("had " .. have)')
+    confirm(page, "Close")
     button(page, f"Roll back to version {first}").click()
     confirm(page, "Roll back")
     expect(field(page, "Source")).to_have_value(fixed)

@@ -55,7 +55,7 @@ def test_an_edit_keeps_all_other_bytes(page, console, bucket):
         "crlf": "one\r\nOLD\r\nthree\r\n",
         "mixed": "one\r\ntwo\nOLD\r\nfour\rfive\n",
         "bom": "\ufeffOLD",
-        "controls": "\n\x00\x1b\x7f\u202eשלום OLD\u2028\t ",
+        "controls": "\n\x00\x1b\x7f\u202e\u05e9\u05dc OLD\u2028\t ",
         "compact": '{"id":18446744073709551615,"price":1.50,"e":"\\u00e9","a":[],"s":"OLD","s":1E400}\n',
         "spaced": '\ufeff{"id": 9007199254740993, "s": "OLD"}',
         "irregular": '{ "id" :9007199254740993,\r\n\t"s":"OLD" }',

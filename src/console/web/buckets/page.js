@@ -73,18 +73,18 @@ function sectionSwitch(bucket, signal) {
   );
   const element = h("div", "column");
   const nextSignal = successive(signal);
-  /** @type {(Section & {id: string}) | undefined} */
+  /** @type {{id: string, section: Section} | undefined} */
   let shown;
   /** @param {Route} route */
   function update({ section: id, item }) {
     for (const link of links) link.ariaCurrent = link.dataset.section === id ? "page" : null;
     if (shown?.id !== id) {
-      const section =
+      const create =
         SECTIONS.get(id)?.[2] ?? (() => ({ element: empty("alert", "No such page", "Choose one above.") }));
-      shown = { id, ...section(bucket, nextSignal()) };
-      fill(element, shown.element);
+      shown = { id, section: create(bucket, nextSignal()) };
+      fill(element, shown.section.element);
     }
-    shown.select?.(item);
+    shown.section.select?.(item);
   }
   return { navigation: h("nav", { "aria-label": "Bucket" }, links), element, update };
 }

@@ -86,14 +86,14 @@ class DataSection {
   }
 
   /** @param {Bytes} key */
-  select = (key) => {
+  select(key) {
     this.#selected = key;
     this.#open(key || undefined);
     for (const prefix of this.#tree.reveal(key)) this.#read(prefix);
     this.#draw();
     // The watch must cover the open key.
     if (key && !key.startsWith(this.#tree.root)) this.#reroot(this.#tree.root);
-  };
+  }
 
   /** Opens a key, a new one for null, or none. @param {Bytes | null | undefined} key */
   #open(key) {

@@ -1,10 +1,10 @@
 // A script's versions and recent failures.
 
-import { fill, h } from "../lib/dom.js";
+import { h } from "../lib/dom.js";
 import { dateTime, size } from "../lib/format.js";
 import { mayDiscard } from "../router.js";
-import { action, button } from "../ui/controls.js";
-import { ask } from "../ui/dialog.js";
+import { button } from "../ui/controls.js";
+import { ask, inform } from "../ui/dialog.js";
 import { diffView } from "../ui/diff-view.js";
 import { empty, load, notice, toast } from "../ui/feedback.js";
 import { badge } from "../ui/layout.js";
@@ -31,37 +31,28 @@ export function versionsTab(current, onRollback) {
 function versionEntry(current, info, onRollback) {
   const { bucket, name, signal } = current;
   const { version } = info;
-  const extra = h("div", "slot stack tight");
-  const entry = h("div", "entry stack tight");
-  const changes = async () => [
-    h("p", "hint", `From the current version ${current.version} to version ${version}:`),
-    diffView(current.source, await readVersion(bucket, info, signal)),
-  ];
-  const toggle = () => (extra.hasChildNodes() ? fill(extra) : load(extra, signal, changes));
-  const rollBack = action(entry, extra, async () => {
+  const changes = () =>
+    load(h("div", "stack tight"), signal, async () => [
+      h("p", "hint", `From the current version ${current.version} to version ${version}:`),
+      diffView(current.source, await readVersion(bucket, info, signal)),
+    ]);
+  async function rollBack() {
     if (!(await mayDiscard())) return;
-    const effect = h("p", {}, `Calls use it from now on. It ${modeInWords(info)}. Later versions stay stored.`);
-    const body = [effect, load(h("div", "stack tight"), signal, changes)];
-    const run = () => bucket.call({ method: "POST", path: scriptPath(bucket, name), query: { rollback: version } });
-    if (!(await ask({ title: `Roll back to version ${version}?`, body, verb: "Roll back", run }))) return;
-    toast(`Rolled back to version ${version}`);
-    await onRollback();
-  });
-  const actions =
-    version === current.version
-      ? badge("Current", "good")
-      : [
-          button("Diff", toggle, { name: `Diff of version ${version}` }),
-          button("Roll back", rollBack, { name: `Roll back to version ${version}` }),
-        ];
-  const label = h(
-    "div",
-    "grow",
-    h("b", {}, `Version ${version}`),
-    h("div", "hint", `${size(info.bytes)} · ${modeInWords(info)}`),
-  );
-  entry.append(h("div", "row", label, actions), extra);
-  return entry;
+    const effect = h("p", {}, `Calls use it from now on, and later versions stay stored. Mode: ${modeInWords(info)}.`);
+    async function run() {
+      await bucket.call({ method: "POST", path: scriptPath(bucket, name), query: { rollback: version } });
+      toast(`Rolled back to version ${version}`);
+      await onRollback();
+    }
+    await ask({ title: `Roll back to version ${version}?`, body: [effect, changes()], verb: "Roll back", run });
+  }
+  const actions = [
+    button("Diff", () => inform(`Version ${version}`, changes()), { name: `Diff of version ${version}` }),
+    button("Roll back", rollBack, { name: `Roll back to version ${version}` }),
+  ];
+  const summary = h("div", "hint", `${size(info.bytes)} · ${modeInWords(info)}`);
+  const label = h("div", "grow", h("b", {}, `Version ${version}`), summary);
+  return h("div", "entry", h("div", "row", label, version === current.version ? badge("Current", "good") : actions));
 }
 
 /** @param {Current} current */
