@@ -14,6 +14,11 @@ ADMIN_KEY = "admin"
 SECRET_KEY = "secret"
 DESKTOP = {"width": 1280, "height": 800}
 PHONE = {"width": 375, "height": 740}
+# Otherwise every test's window starts processes for its address bar, which cost as much as the page.
+NO_WINDOW_PAGES = (
+    "--disable-features=InitialWebUI,PreloadTopChromeWebUI,SpareRendererForSitePerProcess,"
+    "WebUIOmniboxAimPopup,WebUIOmniboxFullPopup,WebUIOmniboxPopup,WebUIReloadButton"
+)
 
 expect.set_options(timeout=DEADLINE * 1000)
 
@@ -48,7 +53,7 @@ def chromium():
     # Playwright adds its own pipe, and the rule for all hosts would also match the console's address.
     flags = [f"{flag}, EXCLUDE {HOST}" if "resolver" in flag else flag for flag in FLAGS if "pipe" not in flag]
     with sync_playwright() as playwright:
-        yield playwright.chromium.launch(executable_path=tool("chromium"), args=flags)
+        yield playwright.chromium.launch(executable_path=tool("chromium"), args=[*flags, NO_WINDOW_PAGES])
 
 
 @contextmanager
@@ -146,6 +151,11 @@ def set_hidden(page, hidden):
         document.dispatchEvent(new Event("visibilitychange"));
     }"""
     page.evaluate(script, hidden)
+
+
+def poll_now(page):
+    """A tab that becomes visible does not wait for its next poll."""
+    set_hidden(page, False)
 
 
 def type_over(textarea, old, new):

@@ -2,7 +2,7 @@
 
 import time
 
-from harness import SECRET_KEY, Bucket, Console, button, expect_toast, field, start_cluster
+from harness import SECRET_KEY, Bucket, Console, button, expect_toast, field, poll_now, start_cluster
 from playwright.sync_api import expect
 
 RATES = """async (texts) => {
@@ -74,4 +74,5 @@ def test_problems_are_named(page, console, http):
     for text in ("3 days left", "1,200 entries", "the disk is full", "a proxy denies /metrics"):
         expect(page.get_by_role("main")).to_contain_text(text)
     page.route("**/relay/-/cluster", deny)
+    poll_now(page)
     expect(page.get_by_text("A proxy rejects /-/cluster")).to_be_visible()

@@ -1,11 +1,10 @@
 """A million keys cost the page no more than a few hundred."""
 
-import json
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
-from harness import SECRET_KEY, Bucket, Console, button, expect_toast, field, row, start_cluster
+from harness import SECRET_KEY, Console, button, expect_toast, field, row
 from playwright.sync_api import expect
 
 PAGE = 100
@@ -14,14 +13,6 @@ ELEMENTS_MAX = 8000
 LONGEST_TASK = """new PerformanceObserver((list) => {
     window.longestTask = Math.max(window.longestTask ?? 0, ...list.getEntries().map((task) => task.duration));
 }).observe({type: "longtask"})"""
-
-
-def load_million(bucket):
-    """Loads the keys from `k:000:000` to `k:999:999`."""
-    line = json.dumps({"txn": [{"set": f"k:FOLDER:{n:03}", "value": ""} for n in range(1000)]}) + "\n"
-    for first in range(0, 1000, 100):
-        bucket.call("POST", "/scripts/", content="".join(line.replace("FOLDER", f"{first + n:03}") for n in range(100)))
-    assert bucket.call("GET", "?policy").json()["keys"] == 1_000_000
 
 
 def flood(bucket, stop):
@@ -37,14 +28,12 @@ def names(page):
     return page.locator("[role=treeitem] bdi")
 
 
-def test_a_million_keys(page, stack, tmp_path):
-    node = start_cluster(stack, tmp_path, nodes=1).leader
-    bucket = Bucket(node, stack.enter_context(node.client()))
-    load_million(bucket)
+def test_a_million_keys(page, stack, million):
+    bucket = million.result()
     requests = []
     page.on("request", lambda request: f"/{bucket.name}" in request.url and requests.append(request.url))
     page.add_init_script(LONGEST_TASK)
-    Console(stack, node.url, "--key", SECRET_KEY).open(page, bucket.route())
+    Console(stack, bucket.node.url, "--key", SECRET_KEY).open(page, bucket.route())
     expect(page.get_by_text("1,000,000 keys")).to_be_visible()
 
     browse_flat(page, bucket)

@@ -3,7 +3,7 @@
 import re
 from http.server import BaseHTTPRequestHandler
 
-from harness import SECRET_KEY, Console, button, expect_toast, field
+from harness import SECRET_KEY, Console, button, expect_toast, field, poll_now
 from playwright.sync_api import expect
 from servers import HOST, PORTS, Server, kvdb, mock, wait_for
 
@@ -72,11 +72,14 @@ def test_edits_survive_a_restart_of_the_console(page, stack, node, bucket):
     field(page, "Value").fill("draft")
     banner = page.locator(".banner")
     console.stop()
+    poll_now(page)
     expect(banner).to_contain_text("No response from the console")
     restarted = Console(stack, *options)
+    poll_now(page)
     expect(banner).to_contain_text("This tab has no valid token")
     page.goto(restarted.url)
     button(page, "Save").click()
     expect_toast(page, "Saved")
     assert bucket.get("a").text == "draft"
+    poll_now(page)
     expect(banner).to_be_hidden()

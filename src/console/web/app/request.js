@@ -19,7 +19,7 @@ import { code, showBody } from "../ui/text.js";
 /** @typedef {{method: string, path: string, query: string, headers: Record<string, string>, body: string}} Request */
 
 /** A watch never ends, so a response is read for a while only. */
-const READ_MS = 2000;
+const READ_MS = 1000;
 const BODY_BYTES_MAX = 1 << 20;
 const TIMEOUT_MS = 30_000;
 /** A page cannot set these. The relay removes the prefix. */

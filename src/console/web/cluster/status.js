@@ -15,7 +15,7 @@ import { repeat } from "../lib/tasks.js";
  */
 
 export const POLL_MS = 2000;
-const DEADLINE_MS = 4000;
+const DEADLINE_MS = 3000;
 
 /** @type {Set<(report: Report) => void>} */
 const listeners = new Set();

@@ -6,7 +6,7 @@
  * @param {AbortSignal} signal
  * @returns {Promise<void>}
  */
-export function sleep(ms, signal) {
+function sleep(ms, signal) {
   return new Promise((resolve) => {
     const timer = setTimeout(wake, signal.aborted ? 0 : ms);
     signal.addEventListener("abort", wake);
@@ -19,21 +19,23 @@ export function sleep(ms, signal) {
 }
 
 /**
- * Runs `task` again and again, with a pause in between. The task's own signal also aborts when the tab is hidden:
+ * Runs `task` again and again, at most once in each interval. The task's own signal also aborts when the tab is hidden:
  * browsers allow six connections to a host for all tabs together.
- * @param {number} pauseMs
+ * @param {number} intervalMs
  * @param {AbortSignal} signal
  * @param {(signal: AbortSignal) => Promise<void>} task
  * @param {(error: unknown) => void} onError
  */
-export async function repeat(pauseMs, signal, task, onError) {
+export async function repeat(intervalMs, signal, task, onError) {
   while (!signal.aborted) {
+    const start = performance.now();
     const round = new AbortController();
     const end = () => round.abort();
     signal.addEventListener("abort", end, { signal: round.signal });
     document.addEventListener("visibilitychange", end, { signal: round.signal });
     if (!document.hidden) await task(round.signal).catch((error) => round.signal.aborted || onError(error));
-    await sleep(pauseMs, round.signal);
+    // Even a slow task leaves a pause.
+    await sleep(Math.max(start + intervalMs - performance.now(), intervalMs / 10), round.signal);
     end();
   }
 }

@@ -64,11 +64,11 @@ export function load(container, signal, render) {
 
 /**
  * Calls `refresh` periodically. The returned element shows the first load, and any failure until the next success.
- * @param {number} pauseMs
+ * @param {number} intervalMs
  * @param {AbortSignal} signal
  * @param {(signal: AbortSignal, succeed: () => void) => Promise<void>} refresh May report its success before it ends.
  */
-export function poll(pauseMs, signal, refresh) {
+export function poll(intervalMs, signal, refresh) {
   const state = h("div", "slot", loading());
   /** @type {string | null} */
   let problem = null;
@@ -81,6 +81,6 @@ export function poll(pauseMs, signal, refresh) {
     problem = null;
     fill(state);
   }
-  repeat(pauseMs, signal, (round) => refresh(round, succeed).then(succeed), onError);
+  repeat(intervalMs, signal, (round) => refresh(round, succeed).then(succeed), onError);
   return state;
 }
