@@ -28,9 +28,9 @@ impl Lanes {
 
     /// The due rows that a command writes; `None` if it changes no job.
     pub(super) fn of(effect: &Effect) -> Option<Self> {
-        // Writes are sorted by table, and each change of a job writes the last one.
+        // Writes are sorted by table, and each change of a job writes the scheduler's row.
         let writes = effect.writes();
-        writes.last().filter(|last| last.row.table == Table::Scheduler)?;
+        writes.binary_search_by_key(&Table::Scheduler, |write| write.row.table).ok()?;
         let mut lanes = Lanes::default();
         let rows =
             writes.iter().filter(|write| write.row.table == Table::Due && write.value.is_some());

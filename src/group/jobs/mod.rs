@@ -8,6 +8,7 @@ pub(super) mod shared;
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::task::JoinSet;
 
@@ -21,6 +22,8 @@ use crate::kv::jobs::{self, Due, JobId, Response, Scheduler, Send, Work};
 use crate::kv::{Answer, BucketId, BucketName, SharedView, Transaction, store, transaction};
 use crate::metrics::JobFigures;
 use crate::mutant::{self, Mutant};
+
+const SCAN_RETRY: Duration = Duration::from_secs(5);
 
 /// The result of [`Group::step_next_job`].
 pub enum Stepped {
@@ -52,7 +55,11 @@ impl Group {
             Ok(Ok(buckets)) => {
                 buckets.into_iter().for_each(|bucket| wakeups.note(bucket, Lanes::default()))
             }
-            Ok(Err(error)) => self.0.host.stop_if_damaged(&error),
+            // Without the scan, buckets whose jobs do not change would never be served.
+            Ok(Err(error)) => {
+                self.0.host.stop_if_damaged(&error);
+                return Next::Within(SCAN_RETRY);
+            }
             Err(_) => return Next::Interval,
         }
         let (mut inboxes, mut tasks) = (HashMap::<BucketId, Arc<Inbox>>::new(), JoinSet::new());
