@@ -2,7 +2,7 @@
 //!
 //! - [`paths`]: paths and header names
 //! - [`parameters`]: the parameters of requests
-//! - [`types`], [`data`], [`app`], [`logs`]: the JSON bodies of requests and responses
+//! - [`types`], [`data`], [`app`], [`logs`], [`tree`]: the JSON bodies of requests and responses
 //! - [`time`]: times as texts
 //! - [`ErrorCode`]: what an error means to a client
 //! - [`schema`]: derives JSON Schemas from these types
@@ -23,6 +23,7 @@ pub mod parameters;
 pub mod paths;
 pub mod schema;
 pub mod time;
+pub mod tree;
 pub mod types;
 
 pub use crate::kv::Deleted;

@@ -94,6 +94,8 @@ parameters! {
     LIMIT: query "limit", Integer(u64::MAX), "Maximum number of keys; default of a list: 10000";
     SKIP: query "skip", Integer(u64::MAX), "Number of keys to skip; default: 0";
     REVERSE: query "reverse", Flag, "Descending order";
+    DELIMITER: query "delimiter", Text, "Group the keys that have this text after the prefix; default: none";
+    TREE_LIMIT: query "treeLimit" as "limit", Integer(u64::MAX), "Maximum number of entries; default: 200, and at most 1000";
     VALUES: query "values", Flag, "Include values";
     FORMAT: query "format", OneOf(&["text", "json", "jsonl"]), "Overrides `Accept`; default: `text`";
     WATCH: query "watch", Flag, "Stream changes instead of listing";

@@ -34,7 +34,7 @@ const DOCUMENTS: &[(&str, usize)] = &[
     ("docs/reference/apps.md", 4),
     ("docs/reference/cli.md", 32),
     ("docs/reference/consistency.md", 7),
-    ("docs/reference/data-api.md", 45),
+    ("docs/reference/data-api.md", 47),
     ("docs/reference/http.md", 5),
     ("docs/reference/lua-api.md", 24),
     ("docs/reference/script-api.md", 23),

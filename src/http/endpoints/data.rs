@@ -151,6 +151,17 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         handler: |server, head, body| buckets::delete(server, head, body).boxed(),
         ..WRITE
     },
+    Endpoint {
+        id: "browseKeys",
+        summary: "List one level of keys with their size, version, type and expiry",
+        path: DELETE_PREFIX.path,
+        parameters: &[PREFIX, DELIMITER, TREE_LIMIT, CURSOR, CONSISTENCY, MIN_REVISION],
+        needs: Needs::Bucket("`enumerate` and `read`"),
+        returns: &[json::<api::tree::Level>("Level")],
+        metric: DELETE_PREFIX.metric,
+        handler: |server, head, _| list::tree::browse(server, head).boxed(),
+        ..READ
+    },
     DELETE_PREFIX,
     Endpoint {
         id: "countPrefix",

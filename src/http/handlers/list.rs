@@ -22,6 +22,7 @@ mod cursor;
 mod listing;
 mod query;
 mod stream;
+pub(crate) mod tree;
 mod walk;
 mod writer;
 
@@ -38,7 +39,7 @@ use crate::http::request::head::RequestHead;
 use crate::http::response::consistency::{parse_consistency, with_age};
 use crate::http::response::{self, CURSOR, Outcome, TRUNCATED, respond};
 use crate::http::server::state::ServerState;
-use crate::kv::{Credential, Permission, Transaction, grant};
+use crate::kv::{Credential, ListRange, Permission, Transaction, grant};
 
 /// Bytes of a list that are written before its answer begins.
 const HEAD_BYTES: usize = 1 << 20;
@@ -66,7 +67,7 @@ async fn answer_list(
     let credential = head.credential()?;
     let revision = txn.read_revision();
     let fail = |error| Failure { error, revision: Some(revision) };
-    let (txn, query) = check_permission(txn, query, credential).await.map_err(fail)?;
+    let txn = check_permission(txn, &query.range, query.values, credential).await.map_err(fail)?;
     let permit = server.admission.admit_list(txn.bucket()).await.map_err(fail)?;
     let (format, has_limit) = (query.format, query.has_limit);
     let listing = Listing::new(txn, query, permit);
@@ -113,16 +114,18 @@ fn make_body(
 /// Returns the view if the caller may read from it what the query asks for.
 async fn check_permission(
     mut txn: Transaction,
-    query: ListQuery,
+    range: &ListRange,
+    reads_values: bool,
     credential: Credential,
-) -> Result<(Transaction, ListQuery)> {
+) -> Result<Transaction> {
+    let prefix = range.prefix.clone();
     on_blocking_thread(move || {
         let grant = grant(&mut txn, &credential)?;
-        grant.check(Permission::Enumerate, &query.range.prefix)?;
-        if query.values {
-            grant.check(Permission::Read, &query.range.prefix)?;
+        grant.check(Permission::Enumerate, &prefix)?;
+        if reads_values {
+            grant.check(Permission::Read, &prefix)?;
         }
-        Ok((txn, query))
+        Ok(txn)
     })
     .await
 }

@@ -22,8 +22,8 @@ const INTENTS: [&str; 9] = [
     "dryRun",
     "prefx",
 ];
-const UNRELATED: [&str; 9] =
-    ["_", "t", "v", "utm_source", "batch", "state", "follow", "script", "request"];
+const UNRELATED: [&str; 10] =
+    ["_", "t", "v", "utm_source", "batch", "delimiter", "state", "follow", "script", "request"];
 
 /// Says independently of the table where a known name may be ignored.
 fn is_harmless(endpoint: &str, name: &str) -> bool {
@@ -42,6 +42,7 @@ fn probe(endpoint: &str, name: &str) -> &'static str {
     match (name, ALL.iter().find(|own| own.name == name).map(|own| own.values)) {
         ("policy", _) if endpoint == "showPolicy" => "false",
         ("prefix" | "start" | "end", _) => "kb",
+        ("delimiter", _) => "k",
         (_, Some(Values::Flag | Values::StrictFlag)) => "true",
         _ => "x!",
     }
@@ -208,7 +209,8 @@ async fn every_parameter_is_honoured_rejected_or_harmless_on_every_endpoint() {
                 seen.body.contains(name) || (name == "dry_run" && is_rejected)
             } else if UNRELATED.contains(&name) {
                 let is_strict = endpoint.id.ends_with("Prefix")
-                    && ["batch", "state", "follow", "script", "request"].contains(&name);
+                    && ["batch", "delimiter", "state", "follow", "script", "request"]
+                        .contains(&name);
                 if is_strict { is_rejected } else { is_ignored }
             } else {
                 is_rejected

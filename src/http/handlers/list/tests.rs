@@ -8,6 +8,7 @@ use tokio::time::Instant;
 use super::cursor::Cursor;
 use super::stream::{BYTES_PER_SECOND, LIST_TIME, ReadTime, receive_chunks, send_chunks};
 use super::*;
+use crate::api::tree::Entry;
 use crate::encoding;
 use crate::http::request::head::Origin;
 use crate::http::server::admission::Admission;
@@ -311,4 +312,76 @@ async fn a_list_breaks_off_at_a_damaged_row() {
     let text: Vec<u8> = got.into_iter().filter_map(Result::ok).flatten().collect();
     assert!(text.len() > HEAD_BYTES, "the part before was sent");
     assert!(serde_json::from_slice::<serde_json::Value>(&text).is_err(), "it never looks complete");
+}
+
+/// Reads all pages of a level. Returns the names, and the number of pages.
+fn level(
+    txn: &Transaction,
+    prefix: &[u8],
+    delimiter: &[u8],
+    limit: usize,
+) -> (Vec<serde_json::Value>, usize) {
+    let (mut entries, mut pages, mut start) = (Vec::new(), 1, None);
+    loop {
+        let range = ListRange { prefix: prefix.to_vec().into(), start, ..ListRange::default() };
+        let page = tree::read_level(txn, range, delimiter, limit).unwrap();
+        assert!(page.entries.len() <= limit);
+        entries.extend(page.entries.iter().map(|entry| serde_json::json!(entry)));
+        let Some(cursor) = page.cursor else { return (entries, pages) };
+        start = Some(tree::parse_cursor(cursor.as_bytes(), prefix).unwrap());
+        pages += 1;
+    }
+}
+
+#[test]
+fn fuzz_the_pages_of_a_level_have_each_key_or_its_group_once() {
+    use proptest::collection::{btree_map, vec};
+
+    let name = |lengths| vec(proptest::sample::select(&b"a:\0\xff"[..]), lengths);
+    let cases =
+        (btree_map(name(1..5), proptest::bool::ANY, 0..60), name(0..2), name(0..3), 1..5usize);
+    crate::testing::fuzz(300, cases, |(keys, prefix, delimiter, limit)| {
+        let (mut store, mut expected) = (MemoryStore::default(), Vec::new());
+        for (key, is_live) in keys {
+            let record = Record {
+                version: 3,
+                expires_at: (!is_live).then_some(0),
+                content_type: None,
+                value: "v".into(),
+            };
+            store.put(
+                Row::key(&Key::parse(key.clone()).unwrap()).encode(BUCKET),
+                encoding::encode(&record).unwrap().into(),
+            );
+            if is_live && key.starts_with(&prefix) {
+                let ends_group = |end: &usize| {
+                    !delimiter.is_empty() && key[prefix.len()..*end].ends_with(&delimiter)
+                };
+                let entry = match (prefix.len()..=key.len()).find(ends_group) {
+                    Some(end) => Entry::group(&key[..end]),
+                    None => Entry::key(&key, record),
+                };
+                expected.push(serde_json::json!(entry));
+            }
+        }
+        expected.dedup();
+        let mut meta = BucketMeta::default();
+        meta.counts.expiring = 1;
+        store.put(meta_key(BUCKET), encoding::encode(&meta).unwrap().into());
+        proptest::prop_assert_eq!(level(&read(store), &prefix, &delimiter, limit).0, expected);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_page_of_a_level_skips_groups_and_reads_a_bounded_amount() {
+    let grouped = (0..10_000).map(|n| (format!("group:{n}"), Vec::new()));
+    let large = (0..10).map(|n| (format!("large:{n}"), vec![0; 1 << 20]));
+    let txn = read(stored(grouped.chain(large)));
+    let counted = |prefix| {
+        let (entries, pages) = level(&txn, prefix, b":", 1000);
+        (entries.len(), pages)
+    };
+    assert_eq!(counted(b""), (2, 1));
+    assert_eq!(counted(b"large:"), (10, 3));
 }

@@ -8,8 +8,8 @@ use crate::kv::{ListRange, Transaction};
 
 /// Maximum keys of one walk, and maximum bytes of keys and rows. That takes some milliseconds, and is the
 /// longest that a list goes on whose client is gone.
-const STEPS_MAX: usize = 4096;
-const BYTES_MAX: usize = 4 << 20;
+pub(super) const STEPS_MAX: usize = 4096;
+pub(super) const BYTES_MAX: usize = 4 << 20;
 
 /// The position of a walk.
 #[derive(Clone, Debug, PartialEq)]
