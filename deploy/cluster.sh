@@ -29,6 +29,7 @@ order=(hello print redirect status header exit set get incr delete list scope co
 bucket=demo
 app=board
 app_url=""
+console_url=""
 admin_key='admin'
 # Only KVdb's own log lines: libraries repeat a warning while a node is down.
 filter=error,kvdb=info
@@ -316,6 +317,22 @@ follow_logs() {
     done
 }
 
+# Starts the web console, which ends with the followers of the logs. Sets `console_url`.
+start_console() {
+    local log=$dir/console.log pid
+    rm -f "$log"
+    # The address has a token.
+    (umask 077 && : >"$log")
+    KVDB_KEY=owner KVDB_ADMIN_KEY=$admin_key "$bin" console --url "$(url 1)" ${ca:+--ca "$ca"} >"$log" 2>&1 9>&- &
+    pid=$!
+    followers+=("$pid")
+    disown
+    until console_url=$(grep -o 'http://[^ ]*#token=.*' "$log"); do
+        kill -0 "$pid" 2>/dev/null || { cat "$log" >&2; return 1; }
+        sleep 0.05
+    done
+}
+
 end_up() {
     trap '' INT TERM
     heading "stopping"
@@ -350,6 +367,7 @@ up() {
     done
     heading "the app $examples/$app"
     push_app || say "the app was not pushed; everything else works"
+    start_console || say "the console did not start; everything else works"
     how_to_use
     while for n in "${nodes[@]}"; do runs "$n" && break; done; do
         sleep 1 &
@@ -364,6 +382,7 @@ how_to_use() {
     print_status
     if [ -n "$ca" ]; then curl="curl --cacert $ca"; fi
     if [ -n "$app_url" ]; then printf '\n  Open %s in a browser: a page with login and live updates.\n' "$app_url"; fi
+    if [ -n "$console_url" ]; then printf '  Open %s for the console.\n' "$console_url"; fi
     cat <<EOF
 
   $curl -L '$(url 1)/$bucket/scripts/hello?name=you'     run a script, on any node

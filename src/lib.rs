@@ -35,6 +35,7 @@
 //! - [`http`]: serves clients.
 //! - [`server`]: assembles a node with its HTTP interface.
 //! - [`client`]: sends requests to a node.
+//! - [`console`]: serves the web console, and relays its requests.
 //! - [`cli`]: the command line.
 //! - `main`: the program `kvdb`.
 
@@ -72,3 +73,4 @@ pub mod backup;
 pub mod bench;
 pub mod cli;
 pub mod client;
+pub mod console;

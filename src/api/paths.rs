@@ -24,6 +24,8 @@ pub const HOSTS: &str = "/-/hosts";
 pub const MEMBERS: &str = "/-/cluster/members";
 /// Hands over leadership.
 pub const LEADER: &str = "/-/cluster/leader";
+/// Names the command that starts the web console.
+pub const CONSOLE: &str = "/-/console";
 /// The OpenAPI document.
 pub const OPENAPI: &str = "/-/openapi.json";
 /// The version that the cluster works by.

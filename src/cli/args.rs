@@ -19,6 +19,7 @@ use super::scripts::Script;
 use super::server::{Server, no_server};
 use super::tokens::Token;
 use super::watch::Watch;
+use super::web::{self, Web};
 use crate::config::Options;
 
 const EXAMPLES: &str = "\
@@ -33,6 +34,7 @@ Examples:
   kvdb script run shop hello name=world       run it
   kvdb watch shop                             print changes as they happen
   kvdb push shop ./shop --key S               deploy a folder as the bucket's app
+  kvdb console                                browse data, scripts and the cluster
   kvdb status                                 show the leader and the other nodes
   kvdb bench                                  measure throughput and latency
 
@@ -118,6 +120,9 @@ pub(super) enum ClientCommand {
         #[arg(long)]
         json: bool,
     },
+    /// Serve the web console on a loopback port.
+    #[command(after_help = web::EXAMPLES)]
+    Console(Web),
     /// Create, show, change and delete buckets.
     #[command(subcommand)]
     Bucket(Bucket),

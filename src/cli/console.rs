@@ -7,9 +7,9 @@ use std::io::{ErrorKind, IsTerminal, Read, Write};
 
 use bytes::Bytes;
 use serde::Serialize;
-use tokio::signal::unix::{SignalKind, signal};
 
 use super::failure::Failure;
+use super::signals::Stop;
 
 /// Maximum size of a file or of standard input: more than any node takes.
 const INPUT_BYTES_MAX: u64 = 64 << 20;
@@ -132,12 +132,10 @@ pub(super) fn note(text: &str) {
 pub(super) async fn unless_stopped<T>(
     work: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
-    let terminate = signal(SignalKind::terminate());
-    let mut terminate = terminate.map_err(|error| Failure::Other(format!("signals: {error}")))?;
+    let mut stop = Stop::listen()?;
     tokio::select! {
         done = work => done,
-        _ = tokio::signal::ctrl_c() => Err(Failure::Other("stopped".to_owned())),
-        _ = terminate.recv() => Err(Failure::Other("stopped".to_owned())),
+        () = stop.received() => Err(Failure::Other("stopped".to_owned())),
     }
 }
 

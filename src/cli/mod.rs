@@ -38,11 +38,13 @@ mod manual;
 mod prefix;
 mod scripts;
 mod server;
+mod signals;
 mod start;
 mod table;
 mod time;
 mod tokens;
 mod watch;
+mod web;
 
 use std::process::ExitCode;
 
@@ -97,6 +99,7 @@ fn run(cli: Cli) -> Result<ExitCode, Failure> {
 async fn ask(client: &Client, command: ClientCommand) -> Result<ExitCode, Failure> {
     match command {
         ClientCommand::Status { json } => cluster::print_status(client, json).await?,
+        ClientCommand::Console(web) => web.run(client).await?,
         ClientCommand::Bucket(bucket) => bucket.run(client).await?,
         ClientCommand::Get(get) => get.run(client).await?,
         ClientCommand::Set(set) => set.run(client).await?,

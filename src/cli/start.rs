@@ -9,11 +9,12 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use tokio::runtime::{Handle, Runtime};
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::signal::unix::{Signal, SignalKind};
 use tracing_subscriber::EnvFilter;
 
 use super::args::{Start, VERSION};
 use super::failure::Failure;
+use super::signals::{Stop, listen};
 use super::{console, crash};
 use crate::config::{Config, LogFormat, Options};
 use crate::error::Error;
@@ -150,39 +151,12 @@ async fn serve(
     Ok(())
 }
 
-fn listen(kind: SignalKind) -> Result<Signal, Failure> {
-    signal(kind).map_err(|error| Failure::Other(format!("signals: {error}")))
-}
-
 /// Operators send SIGHUP to reload certificates. Their files are polled anyway, so it only must not end the process.
 async fn report_hangups(mut hangups: Signal) {
     while hangups.recv().await.is_some() {
         tracing::info!(
             "SIGHUP: changed certificates are reloaded within a second; other options need a restart"
         );
-    }
-}
-
-/// The signals that stop a node.
-pub(super) struct Stop {
-    terminate: Signal,
-    interrupt: Signal,
-}
-
-impl Stop {
-    pub(super) fn listen() -> Result<Self, Failure> {
-        Ok(Stop {
-            terminate: listen(SignalKind::terminate())?,
-            interrupt: listen(SignalKind::interrupt())?,
-        })
-    }
-
-    /// Waits for the next signal.
-    pub(super) async fn received(&mut self) {
-        tokio::select! {
-            _ = self.terminate.recv() => {}
-            _ = self.interrupt.recv() => {}
-        }
     }
 }
 

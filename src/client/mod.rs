@@ -7,6 +7,7 @@ mod app;
 mod backup;
 mod error;
 mod jobs;
+mod relay;
 #[cfg(test)]
 mod tests;
 mod transport;

@@ -29,7 +29,7 @@ const CONNECT_TIME: Duration = Duration::from_secs(3);
 /// Maximum time for a call: longer than any script and any election.
 const CALL_TIME: Duration = Duration::from_secs(30);
 /// Maximum time for an answer that has no end by itself.
-const STREAM_TIME: Duration = Duration::from_secs(10 * 365 * 86_400);
+pub(super) const STREAM_TIME: Duration = Duration::from_secs(10 * 365 * 86_400);
 
 /// The code of an error that no node has made.
 pub(super) const FOREIGN: &str = "foreign";
@@ -108,7 +108,7 @@ fn parse_url(text: &str) -> Result<String> {
 pub(super) struct Transport {
     http: reqwest::Client,
     /// Each node is asked if those before it cannot be reached, or have nothing to answer with.
-    urls: Vec<String>,
+    pub(super) urls: Vec<String>,
 }
 
 impl Transport {
@@ -129,7 +129,12 @@ impl Transport {
 
     /// Returns the transport to another node.
     pub(super) fn at(&self, url: &str) -> Self {
-        Transport { urls: vec![url.trim_end_matches('/').to_owned()], ..self.clone() }
+        self.at_any(vec![url.trim_end_matches('/').to_owned()])
+    }
+
+    /// Returns the transport to other nodes, which are tried in this order.
+    pub(super) fn at_any(&self, urls: Vec<String>) -> Self {
+        Transport { urls, http: self.http.clone() }
     }
 
     /// Sends a request and parses the JSON in the answer.
@@ -144,19 +149,30 @@ impl Transport {
         self.check(&request, &answer).map(|()| answer)
     }
 
-    /// Sends a request, and sends it again to the node that a redirect names as the leader.
+    /// Sends a request to the leader if a node redirects it, and reads the response.
     pub(super) async fn send(&self, request: &Request) -> Result<Response> {
-        let response = self.send_to_any(request, CALL_TIME).await?;
-        let mut answer = read(&request.method, response).await?;
+        read(&request.method, self.follow(request, CALL_TIME).await?).await
+    }
+
+    /// Sends a request, and sends it again to the node that a redirect names as the leader.
+    pub(super) async fn follow(
+        &self,
+        request: &Request,
+        time: Duration,
+    ) -> Result<reqwest::Response> {
+        let mut response = self.send_to_any(request, time).await?;
         for _ in 0..REDIRECTS_MAX {
-            let Some(location) = leader_redirect(&answer) else { return Ok(answer) };
+            let Some(location) = leader_redirect(&response) else { return Ok(response) };
             let url = Url::parse(location).map_err(|error| self.malformed(error))?;
+            // Read to its end, the connection can be reused.
+            read(&request.method, response).await?;
             // The location contains a ticket instead of the key, which must not reach other hosts.
-            let response = self.send_once(request, url, None, CALL_TIME).await?;
-            answer = read(&request.method, response).await?;
+            let mut request = request.clone();
+            request.headers.remove(AUTHORIZATION);
+            response = self.send_once(&request, url, None, time).await?;
         }
-        if leader_redirect(&answer).is_none() {
-            return Ok(answer);
+        if leader_redirect(&response).is_none() {
+            return Ok(response);
         }
         Err(ClientError::Refused {
             status: StatusCode::SERVICE_UNAVAILABLE.as_u16(),
@@ -389,12 +405,13 @@ fn passes_by(request: &Request, response: &reqwest::Response) -> bool {
 
 /// Returns the target of a redirect to the leader. Such a redirect says that nothing was done; a redirect
 /// from a script says that its call was.
-fn leader_redirect(answer: &Response) -> Option<&str> {
-    let undone = text(&answer.headers, paths::APPLIED) == Some("no");
-    if answer.status != StatusCode::TEMPORARY_REDIRECT || !undone {
+fn leader_redirect(response: &reqwest::Response) -> Option<&str> {
+    let headers = response.headers();
+    let undone = text(headers, paths::APPLIED) == Some("no");
+    if response.status() != StatusCode::TEMPORARY_REDIRECT || !undone {
         return None;
     }
-    text(&answer.headers, LOCATION.as_str())
+    text(headers, LOCATION.as_str())
 }
 
 /// Returns the innermost cause. reqwest's own text adds nothing but the URL, which may contain a ticket.

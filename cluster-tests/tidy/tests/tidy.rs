@@ -56,11 +56,12 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ),
     ("server", &["http", "node", "config", "error", "metrics", "tls"]),
     ("client", &["api", "error", "tls"]),
+    ("console", &["api", "client", "clock"]),
     (
         "cli",
         &[
             "http", "node", "client", "bench", "api", "config", "error", "kv", "metrics", "mutant",
-            "tls", "backup", "clock", "storage", "server", "script",
+            "tls", "backup", "clock", "storage", "server", "script", "console",
         ],
     ),
     ("main", &["cli"]),
@@ -87,7 +88,7 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("rocksdb", &["src/storage/"]),
     ("openraft", &["src/raft/"]),
     ("clap", &["src/cli/", "src/config/"]),
-    ("axum", &["src/http/", "src/peer/", "src/raft/", "src/node/"]),
+    ("axum", &["src/console/", "src/http/", "src/peer/", "src/raft/", "src/node/"]),
     ("object_store", &["src/backup/store/s3.rs"]),
     ("reqwest", &["src/client/", "src/outbound/", "src/peer/", "src/raft/replication/"]),
     ("rustls", &["src/tls/"]),

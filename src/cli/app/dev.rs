@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File, TryLockError};
 use std::io::ErrorKind;
+use std::net::Ipv4Addr;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -20,10 +21,11 @@ use crate::api::logs::LogKind;
 use crate::api::{NewBucket, PolicyChange};
 use crate::cli::console::{note, report};
 use crate::cli::failure::Failure;
-use crate::cli::start::Stop;
+use crate::cli::signals::Stop;
 use crate::client::{Client, ClientError, LogQuery};
 use crate::clock::random_name;
 use crate::config::Options;
+use crate::console::Console;
 use crate::kv::SecretName;
 use crate::node::Environment;
 
@@ -145,14 +147,15 @@ impl Dev {
         };
         session.update().await?;
         session.pushed.skipped.iter().for_each(|remark| note(remark));
-        let port = node.address.rsplit(':').next().unwrap_or_default();
-        let key_file =
-            init::quoted(&shown(&std::path::absolute(state.join("key")).unwrap_or_default()));
-        report(&format!(
-            "\n  App   http://{HOST}:{port}/\n  Data  export KVDB_URL={} KVDB_KEY=$(cat {key_file}); kvdb list {BUCKET}\n\n\
-             watching for changes; Ctrl-C stops",
-            node.address
-        ))?;
+        let console = Console::bind(
+            (Ipv4Addr::LOCALHOST, 0).into(),
+            session.client.clone(),
+            Some(BUCKET.to_owned()),
+        )
+        .await;
+        let console = console.map_err(|error| Failure::Other(format!("the console: {error}")))?;
+        print_addresses(&node.address, &console, state)?;
+        tokio::spawn(console.serve());
         loop {
             session.print_logs().await?;
             tokio::select! {
@@ -168,6 +171,21 @@ impl Dev {
             }
         }
     }
+}
+
+fn print_addresses(address: &str, console: &Console, state: &Path) -> Result<()> {
+    let port = address.rsplit(':').next().unwrap_or_default();
+    let key_file =
+        init::quoted(&shown(&std::path::absolute(state.join("key")).unwrap_or_default()));
+    report(&format!(
+        "
+  App      http://{HOST}:{port}/
+  Console  {}
+  Data     export KVDB_URL={address} KVDB_KEY=$(cat {key_file}); kvdb list {BUCKET}
+
+watching for changes; Ctrl-C stops",
+        console.url()
+    ))
 }
 
 impl Session<'_> {

@@ -50,6 +50,15 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         ..DEFAULT
     },
     Endpoint {
+        id: "console",
+        summary: "Name the command that starts the web console",
+        path: paths::CONSOLE,
+        returns: &[TEXT],
+        metric: "console",
+        handler: |server, head, _| ready(Ok(index::console(server, head))).boxed(),
+        ..DEFAULT
+    },
+    Endpoint {
         id: "live",
         summary: "Return 200 while the process runs",
         path: paths::LIVEZ,

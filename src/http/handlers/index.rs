@@ -25,7 +25,16 @@ Create a public bucket, set a key, and read it:
 
 All endpoints: {url}{openapi}
 The command line: kvdb --help
+The web console: kvdb console --url {url}
 "
+    ))
+}
+
+/// `GET /-/console`: the console cannot share an origin with the HTML that buckets serve.
+pub(crate) fn console(server: &ServerState, head: &RequestHead) -> Response {
+    text(format!(
+        "The web console runs on your machine:\n\n  kvdb console --url {}\n",
+        base_url(server, head)
     ))
 }
 

@@ -1,5 +1,6 @@
 //! Apps: pushes, requests, logins, live pages, copies, the examples, and the tools of their authors.
 
+mod console;
 mod copies;
 mod dev;
 mod dry_run;
