@@ -347,6 +347,10 @@ golden: setup setup-nextest ## Update the expected output of the golden scripts;
 dashboard: setup ## Generate deploy/monitoring/dashboard.json from cluster-tests/tests/cluster/dashboards/content.rs
 	@UPDATE_GOLDENFILES=1 cargo test $(WORKSPACE) --test cluster -- made_from
 
+.PHONY: screenshots
+screenshots: binary setup-clients ## Capture the README's picture of the console, and every screen into .kvdb/screenshots
+	@PYTHONDONTWRITEBYTECODE=1 $(KVDB_TOOLS)/outside/bin/python cluster-tests/tests/outside/console/screenshots.py
+
 .PHONY: reference
 reference: binary ## Generate deploy/kvdb.toml from the table of options
 	@deploy/reference.sh >deploy/kvdb.toml.new

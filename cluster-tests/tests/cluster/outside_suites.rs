@@ -149,14 +149,29 @@ async fn the_javascript_client_of_the_hosted_service_works_on_every_node() {
     cluster.agree().await;
 }
 
-#[test]
-fn proxies_and_ordinary_clients_get_the_results_of_a_direct_connection() {
-    let scenario = Scenario::begin("proxies");
+/// Runs the pytest suite in a folder.
+fn pytest(suite: &'static str) {
+    let scenario = Scenario::begin(suite);
     let Some(pytest) = tool("outside/bin/pytest") else { return };
     let output = run(limited(pytest)
         .args(["-q", "-p", "no:cacheprovider"])
-        .arg(files().join("proxies"))
+        .arg(files().join(suite))
         .env("KVDB_BIN", cluster_tests::process::binary())
         .env("PYTHONDONTWRITEBYTECODE", "1"));
     scenario.say(output.trim_end().lines().last().unwrap_or_default());
+}
+
+#[test]
+fn proxies_and_ordinary_clients_get_the_results_of_a_direct_connection() {
+    pytest("proxies");
+}
+
+#[test]
+fn the_installed_client_libraries_pass_their_cases_and_survive_leader_kills() {
+    pytest("clients");
+}
+
+#[test]
+fn the_console_works_in_chromium() {
+    pytest("console");
 }
