@@ -104,6 +104,7 @@ parameters! {
     FROM: query "from", Integer(u64::MAX), "The first log entry";
     POLICY: query "policy", Flag, "Return the policy";
     SOURCE: query "source", StrictFlag, "Return the source instead of running the script";
+    SCRIPT_VERSION: query "scriptVersion" as "version", Integer(u64::MAX), "With `source`: that of this version; default: the current one";
     VERSIONS: query "versions", StrictFlag, "List the versions instead of running the script";
     METRICS: query "metrics", StrictFlag, "Return this node's statistics instead of running the script";
     FAILURES: query "failures", StrictFlag, "List recent failures on all nodes instead of running the script";
@@ -125,9 +126,9 @@ parameters! {
         "`X-Kvdb-Cursor` of the previous response: only newer entries";
 
     IF_MATCH: header "IfMatch" as "If-Match", Pattern(r#"^(\*|(W/)?"[0-9]{1,18}")$"#),
-        "Write only if the key has this version (`\"12\"`), or exists (`*`)";
+        "Write only if the key or script has this version (`\"12\"`), or exists (`*`)";
     IF_NONE_MATCH: header "IfNoneMatch" as "If-None-Match", Text, "Return 304 if the key still has this version";
-    IF_ABSENT: header "IfAbsent" as "If-None-Match", OneOf(&["*"]), "Write only if the key does not exist";
+    IF_ABSENT: header "IfAbsent" as "If-None-Match", OneOf(&["*"]), "Write only if the key or script does not exist";
     IF_APP_VERSION: header "IfAppVersion" as "If-Match", Pattern(r#"^(W/)?"[0-9]{1,18}"$"#), "Push only if the app has this version";
     IF_NO_APP: header "IfNoApp" as "If-None-Match", OneOf(&["*"]), "Push only if the bucket has no app";
     IDEMPOTENCY_KEY: header "IdempotencyKey" as "Idempotency-Key", Pattern("^[!-~]{1,255}$"),

@@ -71,6 +71,8 @@ pub enum Operation {
         source: String,
         /// How calls run it.
         mode: ScriptMode,
+        /// The condition on the current version.
+        condition: Condition,
     },
     /// Makes calls run an earlier version of a script.
     RollBack {
@@ -117,7 +119,7 @@ impl Operation {
     }
 }
 
-/// A condition on a key's version, checked before the key is written.
+/// A condition on the version of a key or script, checked before it is written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Condition {
     /// No condition.
@@ -137,7 +139,10 @@ impl Condition {
         if self == Condition::Any {
             return Ok(());
         }
-        let version = txn.get(key)?.map(|record| record.version);
+        self.check_version("key", txn.get(key)?.map(|record| record.version))
+    }
+
+    fn check_version(self, kind: &str, version: Option<u64>) -> Result<()> {
         let holds = match self {
             Condition::Any => true,
             Condition::Version(expected) => {
@@ -151,10 +156,10 @@ impl Condition {
         }
         Err(Error::PreconditionFailed(match version {
             Some(version) if self == Condition::Absent => {
-                format!("the key exists already: the key has version {version}")
+                format!("the {kind} exists already: the {kind} has version {version}")
             }
-            Some(version) => format!("the key has version {version}"),
-            None => "the key does not exist".to_owned(),
+            Some(version) => format!("the {kind} has version {version}"),
+            None => format!("the {kind} does not exist"),
         }))
     }
 }
@@ -183,7 +188,8 @@ impl Operation {
             }
             Operation::Batch(operations) => batch::run(operations, txn),
             Operation::DeletePrefix(deletion) => deletion.run(txn),
-            Operation::PutScript { name, source, mode } => {
+            Operation::PutScript { name, source, mode, condition } => {
+                condition.check_version("script", txn.script(name)?.map(|script| script.version))?;
                 script_versions::upload(txn, name, source, *mode)
             }
             Operation::RollBack { name, version } => {

@@ -52,12 +52,20 @@ pub(super) fn roll_back(txn: &mut Transaction, name: &ScriptName, version: u64) 
     if txn.script(name)?.is_none() {
         return Err(Error::not_found(Missing::Script, name.as_str()));
     }
-    let Some(bytes) = txn.row(&Row::script_version(name, version))? else {
-        return Err(Error::not_found(Missing::ScriptVersion, format!("{version} of `{name}`")));
-    };
+    let bytes = version_row(txn, name, version)?;
     let Script { mode, .. } = encoding::decode("script", &bytes)?;
     make_current(txn, name, Some((mode, bytes)))?;
     Ok(answer(version))
+}
+
+/// Reads a stored version of a script.
+pub fn read(txn: &mut Transaction, name: &ScriptName, version: u64) -> Result<Script> {
+    encoding::decode("script", &version_row(txn, name, version)?)
+}
+
+fn version_row(txn: &mut Transaction, name: &ScriptName, version: u64) -> Result<Bytes> {
+    let row = txn.row(&Row::script_version(name, version))?;
+    row.ok_or_else(|| Error::not_found(Missing::ScriptVersion, format!("{version} of `{name}`")))
 }
 
 /// Sets the version that calls run, or removes it.

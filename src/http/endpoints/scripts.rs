@@ -7,7 +7,7 @@ use serde_json::json;
 use super::model::{
     BYTES, DEFAULT, Endpoint, JSON, JSONL, LINES, Media, Needs, OWNER, Runs, TEXT, json, media,
 };
-use crate::api::ErrorCode::{ScriptError, ScriptLimit, ScriptNotFound, ScriptVersionNotFound};
+use crate::api::ErrorCode::{PreconditionFailed, ScriptError, ScriptLimit, ScriptNotFound, ScriptVersionNotFound};
 use crate::api::parameters::*;
 use crate::api::{self, data, schema};
 use crate::http::handlers::{batch, dry_run, script_call, scripts};
@@ -74,6 +74,8 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         id: "scriptSource",
         summary: "Get the source",
         selected_by: &[SOURCE],
+        parameters: &[SCRIPT_VERSION],
+        errors: &[ScriptNotFound, ScriptVersionNotFound],
         returns: &[TEXT],
         handler: |server, head, _| scripts::read_source(server, head).boxed(),
         ..READ
@@ -111,12 +113,12 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         id: "putScript",
         summary: "Upload a script, and return its version",
         method: Method::PUT,
-        parameters: &[READONLY, RUN_AS, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
+        parameters: &[READONLY, RUN_AS, IF_MATCH, IF_ABSENT, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
         body: &[TEXT],
         limit: SOURCE_LIMIT,
         returns: &[TEXT],
         headers: &["ETag"],
-        errors: &[],
+        errors: &[PreconditionFailed],
         audit: Some("upload a script"),
         handler: |server, head, body| scripts::upload(server, head, body).boxed(),
         ..WRITE

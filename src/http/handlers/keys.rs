@@ -110,7 +110,7 @@ fn parse_lifetime(head: &RequestHead) -> Result<Lifetime> {
 }
 
 /// The condition on the key's current version that `If-Match` or `If-None-Match` sets.
-fn parse_condition(head: &RequestHead) -> Result<Condition> {
+pub(super) fn parse_condition(head: &RequestHead) -> Result<Condition> {
     let header = |name: &HeaderName| match head.header_texts(name)?.as_slice() {
         [] => Ok(None),
         [text] => Ok(Some(*text)),

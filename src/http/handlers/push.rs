@@ -47,7 +47,8 @@ pub(crate) async fn push(
         && let Some((name, Content { data: Some(source), .. })) = push.scripts.last_key_value()
     {
         let (name, source, mode) = (name.clone(), source.clone(), Default::default());
-        server.execute(head, &body, Operation::PutScript { name, source, mode }).await?;
+        let upload = Operation::PutScript { name, source, mode, condition: Default::default() };
+        server.execute(head, &body, upload).await?;
     }
     from_result(server.execute(head, &body, Operation::Push(Box::new(push))).await)
 }

@@ -6,6 +6,7 @@ use http::{HeaderValue, Method};
 use serde::Deserialize;
 use tokio::sync::Semaphore;
 
+use super::keys::parse_condition;
 use super::owner::{check_owner, read_as_owner};
 use super::source::parse_source;
 use crate::api::{ScriptFailure, ScriptInfo, ScriptMetrics, time};
@@ -15,7 +16,7 @@ use crate::http::request::head::RequestHead;
 use crate::http::response::format::{Format, format_rows};
 use crate::http::response::{self, Outcome, TRUNCATED, from_result, text};
 use crate::http::server::state::ServerState;
-use crate::kv::{Operation, Script, ScriptMode, ScriptName, Transaction, script_versions};
+use crate::kv::{Operation, Script, ScriptMode, ScriptName, script_versions};
 use crate::peer::Forwarded;
 use crate::script;
 
@@ -31,11 +32,11 @@ pub(crate) async fn upload(
 ) -> Outcome {
     let name = head.script()?;
     let body = body.read().await?;
-    let mode = parse_mode(head)?;
+    let (mode, condition) = (parse_mode(head)?, parse_condition(head)?);
     // Compiling is expensive, so not everybody may cause it.
     check_owner(server, head).await?;
     let source = compile(head, name, &body).await?;
-    let operation = Operation::PutScript { name: name.clone(), source, mode };
+    let operation = Operation::PutScript { name: name.clone(), source, mode, condition };
     from_result(server.execute(head, &body, operation).await)
 }
 
@@ -99,11 +100,16 @@ pub(crate) async fn delete(
 /// `GET …?source`: a script's source, for the bucket's owner.
 pub(crate) async fn read_source(server: &ServerState, head: &RequestHead) -> Outcome {
     let name = head.script()?;
-    let find = |txn: &mut Transaction| {
-        let script = txn.script(name)?;
-        script.ok_or_else(|| Error::not_found(Missing::Script, name.as_str()))
-    };
-    read_as_owner(server, head, |txn| Ok(text(find(txn)?.source.clone()))).await
+    let version = head.query.text("version").map(|version| version.parse()).transpose();
+    let version = version.map_err(|_| Error::invalid("`version` is a number, as GET …?versions lists them"))?;
+    read_as_owner(server, head, |txn| {
+        let current = txn.script(name)?.ok_or_else(|| Error::not_found(Missing::Script, name.as_str()))?;
+        Ok(text(match version {
+            Some(version) => script_versions::read(txn, name, version)?.source,
+            None => current.source.clone(),
+        }))
+    })
+    .await
 }
 
 /// `GET /BUCKET/scripts/`: names, versions and sizes, for the bucket's owner.

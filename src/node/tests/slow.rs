@@ -26,7 +26,7 @@ fn call(name: &str) -> BucketRequest {
 async fn upload(node: &Node, bucket: &BucketName, name: &str, source: &str) {
     let name = ScriptName::parse(name).unwrap();
     let (source, mode) = (source.to_owned(), ScriptMode::default());
-    let put = operation(Operation::PutScript { name, source, mode });
+    let put = operation(Operation::PutScript { name, source, mode, condition: Default::default() });
     node.group().execute(bucket, put, None).await.unwrap();
 }
 

@@ -79,8 +79,12 @@ def test_saving_keeps_the_mode_and_asks_before_replacing_a_newer_version(page, c
     bucket.put_script("s", "print('theirs')")
     button(page, "Save").click()
     expect(page.locator("dialog del")).to_have_text("print('theirs')")
+    # Consent covers only the version that the dialog shows.
+    bucket.put_script("s", "print('newer')")
+    button(page, "Replace").click()
+    expect(page.locator("dialog del")).to_have_text("print('newer')")
     confirm(page, "Cancel")
-    assert bucket.source("s") == "print('theirs')"
+    assert bucket.source("s") == "print('newer')"
     page.get_by_role("link", name="Logs").click()
     expect(page.get_by_role("dialog")).to_contain_text("Discard unsaved changes?")
 

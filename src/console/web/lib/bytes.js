@@ -50,7 +50,3 @@ export const percentDecode = (encoded) =>
 const hexOf = (array) => fromArray(array).replace(/[^]/g, hex);
 
 export const randomKey = () => hexOf(crypto.getRandomValues(new Uint8Array(16)));
-
-/** @param {string} text */
-export const sha256 = async (text) =>
-  hexOf(new Uint8Array(await crypto.subtle.digest("SHA-256", new TextEncoder().encode(text))));

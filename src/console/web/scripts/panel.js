@@ -188,14 +188,15 @@ export class ScriptPanel {
   }
 
   async #save() {
-    const [name, source, mode] = [this.name || this.#nameInput.value, this.#source, this.#mode];
-    if (!(await this.#mayUpload(name, source))) return;
+    const [name, script] = [this.name || this.#nameInput.value, { ...this.#mode, source: this.#source }];
+    if (!(await this.#mayChangePushed(name))) return;
     try {
-      const version = await uploadScript(this.#bucket, name, source, mode);
+      const version = await this.#upload(name, script, this.version);
+      if (!version) return;
       const isNew = !this.name;
       this.name = name;
       this.#editor.markError(0);
-      this.#rebase({ ...mode, source, version });
+      this.#rebase({ ...script, version });
       toast(`Saved as version ${version}`);
       if (isNew && !this.#signal.aborted) this.#onCreated(name);
     } catch (error) {
@@ -203,21 +204,37 @@ export class ScriptPanel {
     }
   }
 
-  /** Uploads cannot be conditional, so this looks just before. @param {string} name @param {string} source */
-  async #mayUpload(name, source) {
+  /** @param {string} name */
+  async #mayChangePushed(name) {
     const app = await readApp(this.#bucket, this.#signal);
     this.#isPushed = Object.hasOwn(app?.scripts ?? {}, name);
-    const pushed = h("p", {}, "It belongs to the app. The next ", code("kvdb push"), " replaces your change.");
-    if (this.#isPushed && !(await ask({ title: "Change a pushed script?", body: pushed, verb: "Save anyway" })))
-      return false;
+    const body = h("p", {}, "It belongs to the app. The next ", code("kvdb push"), " replaces your change.");
+    return !this.#isPushed || ask({ title: "Change a pushed script?", body, verb: "Save anyway" });
+  }
+
+  /**
+   * Replaces only a version that the user has seen. Returns the new one, or 0 if the user declines.
+   * @param {string} name
+   * @param {Mode & {source: string}} script
+   * @param {number} replaces
+   * @returns {Promise<number>}
+   */
+  async #upload(name, script, replaces) {
+    try {
+      return await uploadScript(this.#bucket, name, script, replaces);
+    } catch (error) {
+      if (details(error).code !== "precondition_failed") throw error;
+    }
     const theirs = await readScript(this.#bucket, name, this.#signal);
-    if (!theirs || isSame(theirs, this.#saved)) return true;
-    return ask({
-      title: this.name ? "Someone else has changed this script" : "This script exists already",
-      body: [h("p", {}, `Saving replaces version ${theirs.version} as follows.`), diffView(theirs.source, source)],
+    const change = theirs ? `Saving replaces version ${theirs.version} as follows.` : "Saving creates it again.";
+    const changed = `Someone else has ${theirs ? "changed" : "deleted"} this script`;
+    const agreed = await ask({
+      title: this.name ? changed : "This script exists already",
+      body: [h("p", {}, change), diffView(theirs?.source ?? "", script.source)],
       verb: "Replace",
       danger: true,
     });
+    return agreed ? this.#upload(name, script, theirs?.version ?? 0) : 0;
   }
 
   async #delete() {
