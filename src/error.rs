@@ -182,7 +182,7 @@ pub enum Error {
     #[error("overloaded: {0}")]
     Overloaded(String),
     /// The rate limit of this node is exceeded. Nothing was done.
-    #[error("too many requests {whose}: this node takes {per_second} a second, ask again later")]
+    #[error("too many requests {whose}: this node accepts {per_second} per second; retry later")]
     RateLimited {
         /// The group of requests that the limit counts.
         whose: &'static str,

@@ -251,7 +251,7 @@ pub fn export_restored(
     let view = state.view();
     let missing = || {
         Error::Conflict(format!(
-            "the backup has no bucket `{bucket}` at that moment: if it was deleted, choose an earlier one"
+            "the backup has no bucket `{bucket}` at that restore point: if it was deleted, choose an earlier one"
         ))
     };
     let id = store::bucket_id(&*view, bucket)?.ok_or_else(missing)?;

@@ -111,7 +111,7 @@ fn begins_later(bucket: &BucketName, revision: u64, next: Option<(&Base, Option<
     Error::Conflict(match next {
         Some((base, Some(found))) if found == revision => format!(
             "the backup begins after the write that gave the bucket `{bucket}` revision {revision}, so other buckets may have \
-             later writes there: take that by `--index {}`, or bring back this bucket alone",
+             later writes there: take that by `--index {}`, or restore only this bucket",
             base.manifest.index
         ),
         Some((_, Some(found))) => format!(
@@ -120,7 +120,7 @@ fn begins_later(bucket: &BucketName, revision: u64, next: Option<(&Base, Option<
         ),
         _ => format!(
             "the backup begins after revision {revision} of the bucket `{bucket}`: choose a later one; `kvdb backup list` \
-             shows from when on it has every moment"
+             shows the restorable periods"
         ),
     })
 }

@@ -40,9 +40,9 @@ Examples:
 
 Exit codes:
   0  success
-  1  the request was refused, or what it names does not exist
+  1  the request was rejected, or its target does not exist
   2  the command line is wrong
-  3  no node answers, or there is no leader: try again
+  3  no node is reachable, or there is no leader: retry
   4  a write may or may not have happened";
 
 /// The version. A build that can plant bugs for tests says so.
@@ -102,7 +102,7 @@ pub(super) struct Start {
     /// Print the configuration with the meaning of each option, and exit.
     #[arg(long)]
     pub(super) print_config: bool,
-    /// Make a new cluster of this node alone, out of its data: after a majority of the nodes is lost for good. Writes
+    /// Bootstrap a single-node cluster from this node's data, after a permanent loss of quorum. Writes
     /// that only the others had are lost.
     #[arg(long)]
     pub(super) force_new_cluster: bool,
@@ -147,7 +147,7 @@ pub(super) enum ClientCommand {
     /// Change several keys at once: all operations happen, or none.
     #[command(after_help = TXN_EXAMPLES)]
     Txn(Txn),
-    /// Make many calls, one for each line of JSON, and print an answer line for each.
+    /// Send a pipelined batch of JSON lines, and print a response line for each.
     #[command(after_help = CALLS_EXAMPLES)]
     Calls(Calls),
     /// Load keys from CSV, JSON, or an export of etcd, Consul or Cloudflare KV.
@@ -180,7 +180,7 @@ pub(super) enum ClientCommand {
     /// Back up the whole cluster, and check backups.
     #[command(subcommand)]
     Backup(Backup),
-    /// Bring back any moment that a backup has: a bucket, or everything as a new cluster.
+    /// Point-in-time restore of one bucket, or of all data as a new cluster.
     #[command(after_help = RESTORE_EXAMPLES)]
     Restore(Box<Restore>),
     /// Show and change the members of the cluster.
@@ -249,8 +249,8 @@ Examples:
   kvdb restore --from /backups --data ./restored --revision shop@812
   kvdb start --data ./restored
 
-With --bucket, that bucket comes back under a new name, into the cluster that runs. With --data,
-everything does, as a new cluster: other nodes join it with empty directories.
+With --bucket, that bucket is restored into the running cluster. With --data,
+all data is restored as a new cluster: other nodes join it with empty directories.
 
 `kvdb bucket history` lists times and revisions. A revision is exact; times are those of the
 leaders' clocks.";

@@ -98,7 +98,7 @@ Examples:
         #[arg(long)]
         open: bool,
     },
-    /// Print the last writes with their times, to find the moment to go back to.
+    /// Print the last writes with their times, to choose a restore point.
     #[command(after_help = "\
 Examples:
   kvdb bucket history shop

@@ -68,7 +68,7 @@ Examples:
         #[command(flatten)]
         life: Life,
     },
-    /// Show for whom certificates are, who signed them, and when they end.
+    /// Show the names, issuer and expiry of certificates.
     #[command(after_help = "Examples:\n  kvdb cert show certs/*.pem")]
     Show {
         /// Files with certificates in PEM format.

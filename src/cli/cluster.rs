@@ -49,24 +49,24 @@ pub(super) enum Cluster {
         /// Node id of the voter.
         id: u64,
     },
-    /// Show the version that the cluster works by, or raise it after an upgrade.
+    /// Show the cluster version, or raise it after a rolling upgrade.
     #[command(after_help = "Examples:\n  kvdb cluster version\n  kvdb cluster version --raise")]
     Version {
-        /// Raise it to the newest that all members know. Their older binaries cannot come back then.
+        /// Raise it to the latest that all members support. This is irreversible and prevents a downgrade.
         #[arg(long)]
         raise: bool,
         /// Print one JSON object.
         #[arg(long)]
         json: bool,
     },
-    /// Check the data of all members: each counts its rows again, and they compare their digests.
+    /// Scrub all members: recompute the digests from the rows, and compare them.
     ///
     /// The nodes do it by themselves every --check-hours, too. It reads all data, slowly. Exits with 1 if a member differs.
     #[command(after_help = "Examples:\n  kvdb cluster check")]
     Check,
-    /// Give the node that --url names a new copy of the data, from the leader.
+    /// Resync the node at --url from the leader.
     ///
-    /// A node whose data is damaged answers no reads until it has one. It counts for no majority meanwhile.
+    /// A corrupt node serves no reads until it is resynced. During the resync, the other voters must form a quorum.
     #[command(after_help = "Examples:\n  kvdb cluster renew --url 10.0.0.2:7400")]
     Renew,
     /// Make the node that --url names take a snapshot and purge its log.
@@ -145,7 +145,7 @@ fn status_text(status: &Status, for_people: bool) -> String {
 }
 
 fn backup_text(backup: &BackupStatus) -> String {
-    let failure = backup.failure.iter().map(|why| format!(", and does not go on: {why}"));
+    let failure = backup.failure.iter().map(|why| format!(", and is failing: {why}"));
     let failure: String = failure.collect();
     let verified = match (backup.verified_at.map(show), &backup.verify_failure) {
         (Some(at), Some(problem)) => format!("{at}, FAILED: {problem}"),

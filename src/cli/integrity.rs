@@ -47,7 +47,7 @@ pub(super) async fn check(client: &Client) -> Result<(), Failure> {
         },
         Some(MemberStatus { id, url, data: Some(DataState::Damaged), .. }) => {
             Err(Failure::Other(format!(
-                "the data of node {id} is damaged: `kvdb cluster renew --url {url}` gives it a new copy"
+                "the data of node {id} is corrupt: resync it with `kvdb cluster renew --url {url}`"
             )))
         }
         Some(_) => Err(Failure::Other(

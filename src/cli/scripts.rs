@@ -25,7 +25,7 @@ Examples:
 
 Without --readonly and --run-as, a script keeps the mode that it has.")]
     Put(Put),
-    /// Run a script and print its answer.
+    /// Run a script and print its response.
     #[command(after_help = "\
 Examples:
   kvdb script run shop hello name=world

@@ -26,7 +26,7 @@ Permissions: read, write, delete, enumerate (list and watch), execute (any scrip
         /// Only for keys that begin with this; end it with a separator, as in `user:1:`.
         #[arg(long, default_value = "")]
         prefix: String,
-        /// Time until the token ends: seconds, or with a unit as in 1h; without it, a day.
+        /// Time until the token expires: seconds, or with a unit as in 1h; without it, a day.
         #[arg(long, value_name = "TIME", value_parser = time::seconds)]
         ttl: Option<u64>,
     },

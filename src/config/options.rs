@@ -111,8 +111,8 @@ table! {
         /// Another cluster secret that this node knows besides `cluster-secret`, while the nodes change from one to
         /// the other. Default: none.
         other_cluster_secret: Secret, "KVDB_OTHER_CLUSTER_SECRET", "SECRET";
-        /// Key that a client must send to change the cluster, for example to add a node. Default: none,
-        /// nobody can change it.
+        /// Key for administration: membership, hosts, backups and resetting secret keys. It gives access to all data.
+        /// Default: none, these operations are disabled.
         admin_key: Secret, "KVDB_ADMIN_KEY", "KEY";
         /// Addresses or networks of reverse proxies, separated by commas, as in `10.0.0.5,10.1.0.0/16`. Their
         /// X-Forwarded-For gives scripts, rate limits and the audit log the client's address. Default: none, the
@@ -130,7 +130,7 @@ table! {
         watches_max: usize, "KVDB_WATCHES_MAX", "N";
         /// Maximum number of open watches of one bucket on this node. Default: three quarters of `watches-max`.
         bucket_watches_max: usize, "KVDB_BUCKET_WATCHES_MAX", "N";
-        /// Place for a backup that the leader keeps, seconds behind: a directory that all nodes share, or
+        /// Store for continuous backups, which the leader writes: a directory that all nodes share, or
         /// s3://BUCKET/PREFIX with AWS_REGION, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the environment.
         /// The same on every node. Default: none, there is no backup.
         backup_to: String, "KVDB_BACKUP_TO", "STORE";
@@ -146,12 +146,12 @@ table! {
         tls_cert: PathBuf, "KVDB_TLS_CERT", "FILE";
         /// Key of `tls-cert`, in PEM format. Required with it.
         tls_key: PathBuf, "KVDB_TLS_KEY", "FILE";
-        /// CAs of clients, in PEM format. With it, each client must show a certificate that one of them has
+        /// CAs of clients, in PEM format. Enables mTLS: each client must present a certificate that one of them has
         /// signed. Default: none, clients need no certificate.
         tls_client_ca: PathBuf, "KVDB_TLS_CLIENT_CA", "FILE";
-        /// CAs of the cluster's nodes, in PEM format. With it, the nodes encrypt what they say to each other,
-        /// and each must show a certificate that one of these CAs has signed. Default: none, the nodes speak
-        /// without TLS.
+        /// CAs of the cluster's nodes, in PEM format. Enables mutual TLS (mTLS) between nodes:
+        /// each must present a certificate signed by one of these CAs. Default: none, peer traffic is
+        /// unencrypted.
         peer_tls_ca: PathBuf, "KVDB_PEER_TLS_CA", "FILE";
         /// Certificate of this node for the other nodes, in PEM format. `kvdb cert node` makes one.
         /// Default: `tls-cert`.
@@ -182,8 +182,8 @@ table! {
         bucket_keys_max: u64 = 0, "KVDB_BUCKET_KEYS_MAX", "N";
         /// Maximum size of all keys and values in a bucket, in bytes; 0: no limit. Default: 0.
         bucket_bytes_max: u64 = 0, "KVDB_BUCKET_BYTES_MAX", "N";
-        /// Time for which the answer to a request with an Idempotency-Key is kept, in seconds. A repeated
-        /// request gets the same answer until then. A request can ask for less with X-Kvdb-Idempotency-Ttl.
+        /// Retention of the response to a request with an Idempotency-Key, in seconds. A retry
+        /// gets the same response until then. A request can shorten it with X-Kvdb-Idempotency-Ttl.
         /// Default: 86400 (a day).
         idempotency_seconds: u64 = 86_400, "KVDB_IDEMPOTENCY_SECONDS", "SECONDS";
         /// Maximum number of idempotency records in a bucket. Beyond it, requests with a new key are rejected.
@@ -229,7 +229,7 @@ table! {
         /// Maximum difference between a leader's clock and the median of the voters' clocks, in milliseconds.
         /// Beyond it, the leader gives writes no more timestamps and hands over leadership. Default: 5000.
         clock_skew_max_ms: u64 = 5000, "KVDB_CLOCK_SKEW_MAX_MS", "MS";
-        /// Time for which a node that is told to stop still takes connections and requests, in seconds.
+        /// Time to drain connections in a graceful shutdown, in seconds. The node keeps serving requests, but
         /// `/readyz` is 503 meanwhile, so a load balancer sends no more. Choose more than the time that your
         /// load balancer takes to notice. Default: 0.
         drain_seconds: u64 = 0, "KVDB_DRAIN_SECONDS", "SECONDS";
@@ -251,13 +251,13 @@ table! {
         /// second. With 0 there is no limit, but a leader pauses while clients write much. The receiver must
         /// finish before the log reaches `log-bytes-max`. Default: 0.
         snapshot_bytes_per_second: u64 = 0, "KVDB_SNAPSHOT_BYTES_PER_SECOND", "N";
-        /// Space that writes leave free on the disk of `data`, in bytes. With less, a node refuses writes, and takes
-        /// them again once there is more. Reads and deletions go on. Default: 134217728 (128 MiB).
+        /// Space that writes leave free on the disk of `data`, in bytes. With less, a node rejects writes until
+        /// space is freed. Reads and deletions continue. Default: 134217728 (128 MiB).
         disk_reserve_bytes: u64 = 128 << 20, "KVDB_DISK_RESERVE_BYTES", "N";
-        /// Hours from one check of the data to the next. The nodes count all rows again, slowly, and compare
-        /// their digests; 0: never. Default: 24.
+        /// Hours between scrubs, in which the nodes recompute their digests from the rows and compare
+        /// them; 0: never. Default: 24.
         check_hours: u64 = 24, "KVDB_CHECK_HOURS", "HOURS";
-        /// Days from which every moment can be restored out of `backup-to`; 0: for ever. Default: 30.
+        /// Retention of `backup-to` for point-in-time restore, in days; 0: forever. Default: 30.
         backup_keep_days: u64 = 30, "KVDB_BACKUP_KEEP_DAYS", "DAYS";
         /// Format of log lines. Default: text.
         log_format: LogFormat = LogFormat::Text, "KVDB_LOG_FORMAT", "HOW";

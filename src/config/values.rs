@@ -20,9 +20,9 @@ pub enum CreateBuckets {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum ScriptRouting {
-    /// The follower answers 307, and the client calls the leader.
+    /// The follower redirects the client to the leader with 307.
     Redirect,
-    /// The follower calls the leader and passes on its answer.
+    /// The follower forwards the request to the leader.
     Forward,
 }
 

@@ -202,7 +202,7 @@ impl Node {
     pub fn check_sound(&self, id: NodeId) -> Result<()> {
         match self.answer_of(id).and_then(|answer| answer.about.data) {
             Some(DataState::Damaged | DataState::Renewing) => Err(Error::Conflict(format!(
-                "the data of node {id} is damaged, so it cannot lead: give it a new copy by `kvdb cluster renew` first"
+                "the data of node {id} is corrupt, so it cannot lead: resync it with `kvdb cluster renew` first"
             ))),
             _ => Ok(()),
         }

@@ -47,7 +47,7 @@ pub(crate) struct Bench {
     /// Number of concurrent clients, with a connection each.
     #[arg(long, default_value = "64")]
     pub(super) clients: usize,
-    /// Calls that each client has under way, up to 1000; several travel in one request. Not with --rate or --trace.
+    /// Calls that each client has in flight, up to 1000, in a pipelined batch. Not with --rate or --trace.
     #[arg(
         long, value_name = "CALLS", default_value = "1", conflicts_with = "rate",
         value_parser = clap::value_parser!(u64).range(1..=1000)

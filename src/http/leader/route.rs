@@ -68,7 +68,7 @@ impl LeaderRetry {
             return Err(failure);
         }
         if Instant::now() >= self.deadline {
-            let waited = "an election is under way, ask again";
+            let waited = "an election is in progress; retry";
             return Err(Error::NoLeader(waited.to_owned()).into());
         }
         tokio::time::sleep(RETRY_PAUSE).await;

@@ -87,7 +87,7 @@ impl Admission {
         };
         match tokio::time::timeout(self.list_wait, permit).await {
             Ok(Ok(permit)) => Ok(permit),
-            _ => Err(Error::Overloaded("too many lists are under way".to_owned())),
+            _ => Err(Error::Overloaded("too many lists are in flight".to_owned())),
         }
     }
 

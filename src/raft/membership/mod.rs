@@ -126,7 +126,7 @@ impl RaftGroup {
         let (begin, turn) = (Instant::now(), self.begin_change().await?);
         self.check(id, wait, |members| {
             let remedy =
-                "nothing was changed. Start it if it is down, and ask again once it has caught up";
+                "nothing was changed. Start it if it is down, and retry once it has caught up";
             let mut voters = members.voters.clone();
             voters.insert(id);
             voters.retain(|voter| Some(*voter) != gone);
@@ -140,7 +140,7 @@ impl RaftGroup {
             Ok(caught_up) => caught_up.map(|_| ()).map_err(|error| refused(error, false))?,
             Err(_) => {
                 return Err(Error::Conflict(format!(
-                    "node {id} has not caught up yet: nothing was changed, ask again"
+                    "node {id} has not caught up yet: nothing was changed; retry"
                 )));
             }
         }
@@ -217,7 +217,7 @@ impl RaftGroup {
     async fn begin_change(&self) -> Result<OwnedMutexGuard<()>> {
         let turn = Arc::clone(&self.changes).lock_owned();
         tokio::time::timeout(PATIENCE, turn).await.map_err(|_| {
-            Error::NoLeader("another change of the members is under way: ask again".to_owned())
+            Error::NoLeader("another membership change is in progress: retry".to_owned())
         })
     }
 

@@ -36,7 +36,7 @@ impl ListQuery {
         if let Some(cursor) = &cursor {
             if skip > 0 {
                 return Err(Error::invalid(
-                    "a cursor goes on behind what was skipped: leave `skip` out",
+                    "a cursor continues after the skipped keys: omit `skip`",
                 ));
             }
             cursor.narrow(&mut range)?;
