@@ -11,7 +11,8 @@ A case has a new bucket whose secret key is `$key`, and these fields:
 
 An expected object matches one with more fields. An unknown `$name` matches anything but null, and is remembered.
 `{"$hex": …}` is bytes, `{"$int": …}` a 64-bit integer, `{"$repeat": [TEXT_OR_LIST, N]}` a repetition, and
-`{"$match": …}` a regular expression. A string also matches its UTF-8 bytes.
+`{"$match": …}` a regular expression. `{"$unset": 1}` is the version of a listed entry: undefined or None. A batch's
+`last` is one more line, or "throw" for an input that fails there. A string also matches its UTF-8 bytes.
 """
 
 import json

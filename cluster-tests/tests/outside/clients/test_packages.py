@@ -14,11 +14,11 @@ EXAMPLES = [
     ("deploy/clients/python/README.md", "python"),
     ("deploy/clients/js/README.md", "js"),
 ]
+TSC = ("tsc", "--strict", "--noEmit", "--skipDefaultLibCheck", "--target", "es2022", "--module", "nodenext")
 
 
 def test_the_javascript_package_has_types_and_no_dependencies(installation):
-    options = ("--strict", "--noEmit", "--skipDefaultLibCheck", "--target", "es2022", "--module", "nodenext")
-    assert installation.run("tsc", *options, "consumer.ts") == ""
+    assert installation.run(*TSC, "consumer.ts") == ""
     assert "dependencies" not in json.loads((installation.directory / "node_modules/kvdb/package.json").read_text())
 
 
@@ -36,8 +36,13 @@ def block(clusters, installation):
         return re.sub(r"localhost:741(\d)", lambda port: clusters["default"].nodes[int(port[1]) - 1].address, text)
 
     commands = re.findall(r"^\$ (.*<<'END'\n(?s:.*?)^END$|.*)", block(MANUAL, ""), re.MULTILINE)
-    installation.run("bash", "-ec", "\n".join(commands))
-    return block
+    token = installation.run("bash", "-ec", "\n".join(commands)).split("access_token=")[1].strip()
+    return lambda page, language: block(page, language).replace("ACCESS_TOKEN", token)
+
+
+def test_the_javascript_example_is_strict_typescript(block, installation):
+    (installation.directory / "example.ts").write_text(block(MANUAL, "js"))
+    assert installation.run(*TSC, "example.ts") == ""
 
 
 @pytest.mark.parametrize("page, language", EXAMPLES)

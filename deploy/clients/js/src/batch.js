@@ -2,6 +2,7 @@ import { Call } from "./call.js";
 import { decodeField, parseWire, randomId, toBytes, toLatin1 } from "./encoding.js";
 import { Failure, KvdbError, rejection } from "./errors.js";
 import { decodeResult, decodeTransaction, encodeOperation, onlyReads } from "./operations.js";
+import { checkLine } from "./options.js";
 import { KvdbResponse } from "./values.js";
 
 /** @typedef {import("./errors.js").Applied} Applied */
@@ -35,20 +36,66 @@ const ENDINGS = ["no_leader", "rate_limited", "bucket_not_found"];
  * @returns {AsyncGenerator<BatchResult, void>}
  */
 export async function* batch(nodes, request, lines) {
+  let [finished, wrote] = [0, false];
+  /** @type {Pending[]} */
+  let pending = [];
+  try {
+    for await (pending of chunks(lines)) {
+      for await (const result of sendChunk(nodes, request, pending)) {
+        finished++;
+        wrote ||= result.applied !== "no";
+        yield result;
+      }
+    }
+  } catch (error) {
+    if (!(error instanceof KvdbError)) throw error;
+    // Every line that was sent gets a result.
+    yield* pending.map(() => ({ status: error.status, applied: error.applied, error }));
+    throw ending(error, finished + 1, wrote);
+  }
+}
+
+/**
+ * Reports the outcome of the whole batch. After a part was applied, neither "no" nor "yes" would be true.
+ * @param {KvdbError} error
+ * @param {number} line
+ * @param {boolean} wrote
+ */
+function ending({ code, message, status, applied, response, cause }, line, wrote) {
+  const text = `the batch ended at line ${line}${wrote ? ", and earlier lines are not undone" : ""}: ${message}`;
+  const error = new KvdbError(code, text, { status, response });
+  error.applied = wrote ? "unknown" : applied;
+  if (cause !== undefined) error.cause = cause;
+  return error;
+}
+
+/**
+ * If a line is invalid or the input throws, the lines before it still form a chunk.
+ * @param {Iterable<BatchLine> | AsyncIterable<BatchLine>} lines
+ * @returns {AsyncGenerator<Pending[], void>}
+ */
+async function* chunks(lines) {
   /** @type {Pending[]} */
   let chunk = [];
   let size = 0;
-  for await (const line of lines) {
-    const text = encodeLine(line);
-    if (chunk.length === LINES_MAX || (chunk.length > 0 && size + text.length > CHARACTERS_MAX)) {
-      yield* sendChunk(nodes, request, chunk);
-      [chunk, size] = [[], 0];
+  try {
+    for await (const line of lines) {
+      checkLine(line);
+      const text = encodeLine(line);
+      if (chunk.length === LINES_MAX || (chunk.length > 0 && size + text.length > CHARACTERS_MAX)) {
+        yield chunk;
+        [chunk, size] = [[], 0];
+      }
+      // A copy, because a generator may reuse its object.
+      chunk.push({ line: { ...line }, text });
+      size += text.length;
     }
-    // A copy, because a generator may reuse its object.
-    chunk.push({ line: { ...line }, text });
-    size += text.length;
+  } catch (cause) {
+    if (chunk.length > 0) yield chunk;
+    const { code, message } = cause instanceof KvdbError ? cause : { code: "invalid", message: String(cause) };
+    throw Object.assign(new KvdbError(code, message), { cause });
   }
-  if (chunk.length > 0) yield* sendChunk(nodes, request, chunk);
+  if (chunk.length > 0) yield chunk;
 }
 
 /**
@@ -71,10 +118,6 @@ async function* sendChunk(nodes, request, pending) {
         if (pending.length > 0) await call.recover(failure);
       }
     }
-  } catch (error) {
-    // Every line that was sent gets a result.
-    if (error instanceof KvdbError) yield* pending.map(() => ({ status: error.status, applied: error.applied, error }));
-    throw error;
   } finally {
     call.close();
   }

@@ -3,6 +3,7 @@ import { Call } from "./call.js";
 import { encodeQuery, parseNumber, parseWire, percentEncode, toBytes, toLatin1 } from "./encoding.js";
 import { KvdbError } from "./errors.js";
 import { decodeTransaction, encodeOperation, onlyReads } from "./operations.js";
+import { checkOperations, checkOptions, checkParams } from "./options.js";
 import { Entry, decodeItem, decodePair } from "./values.js";
 import { watch } from "./watch.js";
 
@@ -54,7 +55,9 @@ export class Bucket {
    * @param {Key} key
    * @param {ReadOptions} [options]
    */
-  async get(key, { consistency, minRevision, signal } = {}) {
+  async get(key, options = {}) {
+    checkOptions("get", options);
+    const { consistency, minRevision, signal } = options;
     const query = { consistency, min_revision: minRevision };
     try {
       return await this.#call(keyPath(key), { query, signal }).complete(({ body, headers }) => {
@@ -75,6 +78,7 @@ export class Bucket {
    * @param {KeyOptions & {type?: string}} [options]
    */
   async set(key, value, options = {}) {
+    checkOptions("set", options);
     return this.#write("PUT", key, toBytes(value), options).complete(({ headers }) => versionOf(headers));
   }
 
@@ -85,6 +89,7 @@ export class Bucket {
    * @param {KeyOptions} [options]
    */
   async incr(key, by = 1, options = {}) {
+    checkOptions("incr", options);
     return this.#write("PATCH", key, by, options).complete((response) => parseNumber(response.text()));
   }
 
@@ -94,14 +99,16 @@ export class Bucket {
    * @param {WriteOptions & {ifVersion?: number}} [options]
    */
   async delete(key, options = {}) {
+    checkOptions("delete", options);
     await this.#write("DELETE", key, undefined, options).complete(() => {});
   }
 
   /**
-   * Iterates over keys with their values, in byte order. Each page is read at its own revision.
+   * Iterates over keys with their values, in byte order and without versions. Each page is read at its own revision.
    * @param {Range & ReadOptions} [options]
    */
   list(options = {}) {
+    checkOptions("list", options);
     return this.#pages(true, decodePair, options);
   }
 
@@ -110,6 +117,7 @@ export class Bucket {
    * @param {Range & ReadOptions} [options]
    */
   keys(options = {}) {
+    checkOptions("keys", options);
     return this.#pages(false, decodeItem, options);
   }
 
@@ -120,8 +128,10 @@ export class Bucket {
    * @param {WriteOptions} [options]
    * @returns {Promise<{revision: number, results: {[N in keyof T]: import("./operations.js").Result<T[N]>}}>}
    */
-  async txn(operations, { idempotencyKey, signal } = {}) {
-    const copy = [...operations];
+  async txn(operations, options = {}) {
+    checkOptions("txn", options);
+    const { idempotencyKey, signal } = options;
+    const copy = checkOperations(operations);
     const body = JSON.stringify({ txn: copy.map(encodeOperation) });
     const request = { method: "POST", headers: { "content-type": "application/json" }, body, idempotencyKey, signal };
     const call = this.#call("", request, { readOnly: onlyReads(copy) });
@@ -134,7 +144,10 @@ export class Bucket {
    * @param {import("./encoding.js").Query} [params] The script's `kvdb.var`.
    * @param {WriteOptions & {body?: Value, headers?: Record<string, string>}} [options]
    */
-  async run(name, params = {}, { body, headers, idempotencyKey, signal } = {}) {
+  async run(name, params = {}, options = {}) {
+    checkOptions("run", options);
+    checkParams(params);
+    const { body, headers, idempotencyKey, signal } = options;
     if (/^\.{0,2}$/.test(name)) throw new KvdbError("invalid", "a script name cannot be empty, `.` or `..`");
     const reserved = body !== undefined && RESERVED.find((one) => Object.hasOwn(params, one));
     if (reserved) throw new KvdbError("invalid", `with a body, the parameter \`${reserved}\` is reserved: rename it`);
@@ -149,8 +162,10 @@ export class Bucket {
    * @param {Iterable<import("./batch.js").BatchLine> | AsyncIterable<import("./batch.js").BatchLine>} lines
    * @param {Abortable} [options]
    */
-  batch(lines, { signal } = {}) {
-    return batch(this.#nodes, this.#request("/scripts/", { signal }), lines);
+  batch(lines, options = {}) {
+    checkOptions("batch", options);
+    const results = batch(this.#nodes, this.#request("/scripts/", options), lines);
+    return Object.defineProperty(results, "then", { value: rejectAwait });
   }
 
   /**
@@ -158,6 +173,7 @@ export class Bucket {
    * @param {import("./watch.js").WatchOptions} [options]
    */
   watch(options = {}) {
+    checkOptions("watch", options);
     return watch(this.#nodes, this.#request("/", { signal: options.signal }), options);
   }
 
@@ -215,6 +231,11 @@ export class Bucket {
   #request(path, request) {
     return { ...request, path: `/${this.name}${path}`, key: this.#key };
   }
+}
+
+/** Without a `then` that throws, `await bucket.batch(lines)` would send nothing and look like a success. */
+function rejectAwait() {
+  throw new KvdbError("invalid", "a batch cannot be awaited: use `for await (const result of bucket.batch(lines))`");
 }
 
 /**

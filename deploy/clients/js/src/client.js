@@ -2,6 +2,7 @@ import { Bucket } from "./bucket.js";
 import { Call } from "./call.js";
 import { parseWire } from "./encoding.js";
 import { Nodes } from "./nodes.js";
+import { checkOptions } from "./options.js";
 
 /**
  * @typedef {object} Policy
@@ -21,6 +22,7 @@ export class Client {
 
   /** @param {import("./nodes.js").ClientOptions} options */
   constructor(options) {
+    checkOptions("Client", options);
     this.#nodes = new Nodes(options);
   }
 
@@ -28,8 +30,9 @@ export class Client {
    * @param {string} name
    * @param {{key?: string}} [options] `key` replaces the client's credential.
    */
-  bucket(name, { key } = {}) {
-    return new Bucket(this.#nodes, name, key);
+  bucket(name, options = {}) {
+    checkOptions("bucket", options);
+    return new Bucket(this.#nodes, name, options.key);
   }
 
   /**
@@ -38,6 +41,8 @@ export class Client {
    * @param {import("./bucket.js").WriteOptions & {key?: string}} [options]
    */
   async createBucket(policy = {}, options = {}) {
+    checkOptions("policy", policy);
+    checkOptions("createBucket", options);
     const fields = Object.entries(policy).map(([name, value]) => [name.replace(/[A-Z]/g, "_$&").toLowerCase(), value]);
     const body = JSON.stringify(Object.fromEntries(fields));
     const request = { ...options, method: "POST", path: "/", headers: { "content-type": "application/json" }, body };
@@ -50,6 +55,7 @@ export class Client {
    * @param {import("./call.js").RequestOptions} request
    */
   async request(request) {
+    checkOptions("request", request);
     return new Call(this.#nodes, request).complete((response) => response);
   }
 }

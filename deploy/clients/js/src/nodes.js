@@ -18,7 +18,7 @@ export class Nodes {
   retentionMax = Infinity;
 
   /** @param {ClientOptions} options */
-  constructor({ urls, key, headers = {}, fetch, timeout = 10_000, deadline = 30_000 }) {
+  constructor({ urls = [], key, headers = {}, fetch, timeout = 10_000, deadline = 30_000 }) {
     this.urls = [...new Set([urls].flat().map(baseUrl))];
     if (this.urls.length === 0) throw new KvdbError("invalid", "`urls` is empty: name at least one node");
     if (![timeout, deadline].every((time) => time > 0 && time <= DAY_MS)) {

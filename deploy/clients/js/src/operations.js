@@ -26,7 +26,7 @@ import { decodeEntry } from "./values.js";
 const BYTES = ["get", "set", "incr", "delete", "check", "value", "body"];
 
 /**
- * Renames and encodes fields. Unknown ones are kept, so that the server rejects them.
+ * Renames and encodes fields.
  * @param {object} operation
  * @returns {Json}
  */

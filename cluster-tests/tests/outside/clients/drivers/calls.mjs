@@ -7,6 +7,8 @@ let stream;
 
 function decode(_, value) {
   if (value?.$int) return BigInt(value.$int);
+  // A reviver that returns undefined would remove the property.
+  for (const name in Object(value) === value ? value : {}) if (value[name]?.$unset) value[name] = undefined;
   if (value?.$hex === undefined) return value;
   return new Uint8Array(value.$hex.length / 2).map((_, n) => parseInt(value.$hex.slice(2 * n, 2 * n + 2), 16));
 }
@@ -26,8 +28,11 @@ function parsed(content) {
   return { text, json: text.startsWith("{") && text.endsWith("}") ? content.json() : null };
 }
 
-function* endless(lines) {
-  for (;;) yield* lines;
+function* input({ args: [lines], endless, last }) {
+  do yield* lines;
+  while (endless);
+  if (last === "throw") throw new Error("boom");
+  if (last) yield last;
 }
 
 async function take(items, count = Infinity) {
@@ -73,7 +78,7 @@ async function call(step, reply, fetchWith) {
   if (step.cancelAfter) options.signal = AbortSignal.timeout(step.cancelAfter * 1000);
   if (["list", "keys", "batch", "watch"].includes(call)) {
     await stream?.return();
-    stream = bucket[call](...(step.endless ? [endless(args[0])] : args), options);
+    stream = bucket[call](...(call === "batch" ? [input(step)] : args), options);
   }
   if (["list", "keys", "batch", "watch", "next"].includes(call)) await take((reply.value = []), step.take);
   else if (call === "close") await stream?.return();

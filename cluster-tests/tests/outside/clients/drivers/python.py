@@ -52,7 +52,22 @@ def snake_case(fields):
 
 def operation(fields):
     (kind, key), *rest = snake_case(fields).items()
-    return KINDS[kind](key, **dict(rest))
+    if kind == "check" and fields["version"] is None:
+        return kvdb.Check(key, kvdb.ABSENT)
+    return KINDS[kind](key, **arguments(dict(rest)))
+
+
+def arguments(fields):
+    return {name: None if value == {"$unset": 1} else value for name, value in snake_case(fields).items()}
+
+
+def lines_of(step):
+    lines = map(operation, step["args"][0])
+    yield from itertools.cycle(lines) if step.get("endless") else lines
+    if step.get("last") == "throw":
+        raise ValueError("boom")
+    if "last" in step:
+        yield operation(step["last"])
 
 
 def connect(tls=None, **options):
@@ -105,14 +120,13 @@ class Driver:
         self.clients, self.stream = {}, None
 
     async def call(self, step, reply):
-        call, args, options = step["call"], step.get("args", []), snake_case(step.get("options", {}))
+        call, args, options = step["call"], step.get("args", []), arguments(step.get("options", {}))
         if (name := json.dumps(step["client"])) not in self.clients:
             self.clients[name] = connect(**step["client"])
         client = self.clients[name]
         bucket = client.bucket(step["bucket"], key=step.get("key"))
         if call in ("txn", "batch"):
-            lines = [operation(fields) for fields in args[0]]
-            args = [itertools.cycle(lines) if step.get("endless") else lines]
+            args = [lines_of(step)]
         if call in ("list", "keys", "batch", "watch", "close") and self.stream:
             await resolve(self.stream.aclose() if IS_ASYNC else self.stream.close())
         if call in ("list", "keys", "batch", "watch"):

@@ -4,10 +4,11 @@ from ._async import AsyncBucket, AsyncClient
 from ._errors import KvdbError
 from ._operations import BatchResult, Check, Delete, Get, Incr, Operation, Run, Set, Txn, TxnResult
 from ._sync import Bucket, Client
-from ._values import Applied, Entry, Key, Response, Value
+from ._values import ABSENT, Applied, Entry, Key, Response, Value
 from ._watch import Change, WatchEvent
 
 __all__ = [
+    "ABSENT",
     "Applied",
     "AsyncBucket",
     "AsyncClient",
@@ -31,3 +32,8 @@ __all__ = [
     "Value",
     "WatchEvent",
 ]
+
+# So that `help` and tracebacks show `kvdb.Entry`, not `kvdb._values.Entry`.
+for _name in __all__:
+    if isinstance(_member := globals()[_name], type):
+        _member.__module__ = __name__

@@ -3,9 +3,10 @@
 import re
 import sys
 from collections.abc import Callable, Iterable, Mapping
+from datetime import timedelta
 from typing import Any, Literal
 
-from ._batch import BatchLine, run_batch
+from ._batch import BatchLine, Progress, run_batch
 from ._call import Call, Request
 from ._effects import Emit, Flow, Stream, T
 from ._encoding import (
@@ -18,14 +19,17 @@ from ._encoding import (
     parse_wire,
     percent_encode,
     to_bytes,
+    to_seconds,
 )
 from ._errors import KvdbError
 from ._nodes import Nodes
-from ._operations import BatchResult, Operation, Txn, TxnResult, decode_transaction, encode, only_reads
-from ._values import Entry, Key, Response, Value
+from ._operations import NO_VERSION, BatchResult, Operation, Txn, TxnResult, decode_transaction, encode, only_reads
+from ._values import OMITTED, Entry, Key, Response, Sentinel, Ttl, Value
 from ._watch import WatchEvent, run_watch
 
 Consistency = Literal["linearizable", "stale"]
+# None is rejected. The type allows it because `Entry.version` does.
+Version = int | Literal[Sentinel.OMITTED] | None
 
 JSON = {"content-type": "application/json"}
 # Query parameters that would change what a script call does. In a form they are ordinary.
@@ -70,7 +74,8 @@ def request(
 
 
 def create_bucket(scope: Scope, /, policy: Mapping[str, object], idempotency_key: str | None) -> Flow[str]:
-    body = encode_json({name: value for name, value in policy.items() if value is not None})
+    fields = {name: to_seconds(value) if isinstance(value, timedelta) else value for name, value in policy.items()}
+    body = encode_json({name: value for name, value in fields.items() if value is not None})
     sent = Request("POST", "/", None, headers=JSON, body=body, idempotency_key=idempotency_key)
     return Call(scope.nodes, sent).complete(lambda response: str(parse_wire(response.body)["id"]))
 
@@ -96,15 +101,15 @@ def put(
     key: Key,
     value: Value,
     *,
-    ttl: int | None = None,
+    ttl: Ttl | None = None,
     type: str | None = None,
-    if_version: int | None = None,
+    if_version: Version = OMITTED,
     if_absent: bool = False,
     idempotency_key: str | None = None,
 ) -> Flow[int]:
-    """Returns the new version. `ttl` is in seconds."""
+    """Returns the new version. `ttl` is seconds or a timedelta."""
     headers = {"content-type": type, **conditions(if_version, if_absent)}
-    options = {"query": {"ttl": ttl}, "headers": headers, "idempotency_key": idempotency_key}
+    options = {"query": {"ttl": to_seconds(ttl)}, "headers": headers, "idempotency_key": idempotency_key}
     return scope.call("PUT", key_path(key), body=to_bytes(value), **options).complete(version_of)
 
 
@@ -114,19 +119,20 @@ def incr(
     key: Key,
     by: int | float = 1,
     *,
-    ttl: int | None = None,
-    if_version: int | None = None,
+    ttl: Ttl | None = None,
+    if_version: Version = OMITTED,
     if_absent: bool = False,
     idempotency_key: str | None = None,
 ) -> Flow[int | float]:
     """Returns the sum."""
-    options = {"query": {"ttl": ttl}, "headers": conditions(if_version, if_absent), "idempotency_key": idempotency_key}
+    headers = conditions(if_version, if_absent)
+    options = {"query": {"ttl": to_seconds(ttl)}, "headers": headers, "idempotency_key": idempotency_key}
     call = scope.call("PATCH", key_path(key), body=to_bytes(by), **options)
     return call.complete(lambda response: parse_number(response.text))
 
 
 def delete(
-    scope: Scope, /, key: Key, *, if_version: int | None = None, idempotency_key: str | None = None
+    scope: Scope, /, key: Key, *, if_version: Version = OMITTED, idempotency_key: str | None = None
 ) -> Flow[None]:
     """Succeeds even if the key is missing."""
     call = scope.call("DELETE", key_path(key), headers=conditions(if_version, False), idempotency_key=idempotency_key)
@@ -146,7 +152,7 @@ def entries(
     consistency: Consistency | None = None,
     min_revision: int | None = None,
 ) -> Stream[Entry]:
-    """Iterates over keys with their values, in byte order. Each page is read at its own revision."""
+    """Iterates over keys with their values, in byte order and without versions. Each page has its own revision."""
     query: Query = {"prefix": prefix, "start": start, "end": end, "reverse": reverse, "values": True}
     query = {**query, "consistency": consistency, "min_revision": min_revision}
     return pages(scope, decode_pair, query, limit, page_size)
@@ -205,7 +211,7 @@ def run(
 
 def batch(scope: Scope, /, lines: Iterable[BatchLine]) -> Stream[BatchResult]:
     """Runs each line as its own transaction, and yields the results in order. Nothing is sent until you iterate."""
-    return run_batch(scope.nodes, scope.request("POST", "/scripts/"), lines)
+    return run_batch(scope.nodes, scope.request("POST", "/scripts/"), lines, Progress())
 
 
 def watch(
@@ -232,8 +238,13 @@ def pages(scope: Scope, decode: Callable[[Any], T], query: Query, limit: int | N
         left = left - len(items) if cursor else 0
 
 
-def conditions(if_version: int | None, if_absent: bool) -> dict[str, str | None]:
-    return {"if-match": None if if_version is None else f'"{if_version}"', "if-none-match": "*" if if_absent else None}
+def conditions(if_version: Version, if_absent: bool) -> dict[str, str | None]:
+    if if_version is None:
+        raise KvdbError("invalid", f"`if_version` is None: {NO_VERSION}, or omit it to write unconditionally")
+    if not isinstance(if_absent, bool):
+        raise KvdbError("invalid", "`if_absent` must be True or False")
+    etag = None if if_version is OMITTED else f'"{if_version}"'
+    return {"if-match": etag, "if-none-match": "*" if if_absent else None}
 
 
 def key_path(key: Key) -> str:

@@ -12,7 +12,9 @@ import httpx
 from . import _api
 from ._effects import Effect, Emit, Flow, Read, Sleep, Stream, T, advance, as_stream
 from ._errors import network_failure
+from ._help import describe_methods
 from ._nodes import Nodes, transport_options
+from ._values import Ttl
 
 P = ParamSpec("P")
 
@@ -66,6 +68,9 @@ async def complete(http: httpx.AsyncHTTPTransport, flow: Flow[T]) -> T:
 class Handle:
     _http: httpx.AsyncHTTPTransport
     _scope: _api.Scope
+
+    def __init_subclass__(cls) -> None:
+        describe_methods(cls, is_async=True)
 
 
 def method(
@@ -135,7 +140,7 @@ class AsyncClient(Handle):
         *,
         secret_key: str | None = None,
         idempotency_key: str | None = None,
-        **policy: str | int,
+        **policy: str | Ttl,
     ) -> AsyncBucket:
         """Returns the new bucket, which uses its secret key if it has one. `policy` has fields such as `write_key`."""
         flow = _api.create_bucket(self._scope, {"id": id, "secret_key": secret_key, **policy}, idempotency_key)

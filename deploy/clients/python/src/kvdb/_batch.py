@@ -1,8 +1,9 @@
 """Batches that resume after a failure."""
 
 import secrets
+import warnings
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from typing import Any
 
@@ -26,48 +27,87 @@ BatchLine = Operation | Txn | Run
 Pending = deque[tuple[BatchLine, bytes]]
 
 
-def run_batch(nodes: Nodes, request: Request, lines: Iterable[BatchLine]) -> Stream[BatchResult]:
+class Progress:
+    """How far a batch has come. Like a coroutine, it warns if it is dropped before it has started."""
+
+    def __init__(self) -> None:
+        self.started = self.wrote = False
+        self.finished = 0
+
+    def __del__(self) -> None:
+        if not self.started:
+            message = "a batch was never iterated, so nothing was sent: loop over its results"
+            warnings.warn(message, RuntimeWarning, stacklevel=2)
+
+    def record(self, result: BatchResult) -> None:
+        self.finished += 1
+        self.wrote |= result.applied != "no"
+
+    def ending(self, error: KvdbError) -> KvdbError:
+        """Reports the outcome of the whole batch. After a part was applied, neither "no" nor "yes" would be true."""
+        kept = ", and earlier lines are not undone" if self.wrote else ""
+        message = f"the batch ended at line {self.finished + 1}{kept}: {error.message}"
+        ending = KvdbError(error.code, message, error.status, response=error.response)
+        ending.applied = "unknown" if self.wrote else error.applied
+        return ending
+
+
+def run_batch(nodes: Nodes, request: Request, lines: Iterable[BatchLine], progress: Progress) -> Stream[BatchResult]:
     """Sends the lines in chunks, each after the one before is complete."""
+    progress.started = True
+    pending: Pending = deque()
+    try:
+        for pending in chunks(lines):
+            yield from send_chunk(nodes, request, pending, progress)
+    except KvdbError as error:
+        # Every line that was sent gets a result.
+        for _ in pending:
+            yield Emit(BatchResult(error.status, error.applied, error=error))
+        raise progress.ending(error) from error.__cause__
+
+
+def chunks(lines: Iterable[BatchLine]) -> Iterator[Pending]:
+    """If a line is invalid or the input raises, the lines before it still form a chunk."""
     chunk: Pending = deque()
     size = 0
-    for line in lines:
-        fields = encode(line)
-        if not only_reads(line):
-            fields.setdefault("idempotency_key", secrets.token_hex(16))
-        text = encode_json(fields) + b"\n"
-        if len(chunk) == LINES_MAX or (chunk and size + len(text) > BYTES_MAX):
-            yield from send_chunk(nodes, request, chunk)
-            size = 0
-        # A copy, because a generator may reuse its list.
-        chunk.append((replace(line, operations=list(line.operations)) if isinstance(line, Txn) else line, text))
-        size += len(text)
+    try:
+        for line in lines:
+            fields = encode(line)
+            if not only_reads(line):
+                fields.setdefault("idempotency_key", secrets.token_hex(16))
+            text = encode_json(fields) + b"\n"
+            if len(chunk) == LINES_MAX or (chunk and size + len(text) > BYTES_MAX):
+                yield chunk
+                chunk, size = deque(), 0
+            # A copy, because a generator may reuse its list.
+            chunk.append((replace(line, operations=list(line.operations)) if isinstance(line, Txn) else line, text))
+            size += len(text)
+    except Exception as cause:
+        if chunk:
+            yield chunk
+        code, message = (cause.code, cause.message) if isinstance(cause, KvdbError) else ("invalid", repr(cause))
+        raise KvdbError(code, message) from cause
     if chunk:
-        yield from send_chunk(nodes, request, chunk)
+        yield chunk
 
 
-def send_chunk(nodes: Nodes, request: Request, pending: Pending) -> Stream[BatchResult]:
+def send_chunk(nodes: Nodes, request: Request, pending: Pending, progress: Progress) -> Stream[BatchResult]:
     """After a failure, resends from the first line without a result. Lines that already ran are replayed."""
     request = replace(request, headers=HEADERS, idempotency_key=False, line_keys="generated")
     if any(line.idempotency_key is not None for line, _ in pending):
         request.line_keys = "supplied"
     call = Call(nodes, request)
-    try:
-        while pending:
-            try:
-                request.body = b"".join(text for _, text in pending)
-                yield from call.open()
-                yield from read_results(call, pending)
-            except Failure as failure:
-                if pending:
-                    yield from call.recover(failure)
-    except KvdbError as error:
-        # Every line that was sent gets a result.
-        for _ in pending:
-            yield Emit(BatchResult(error.status, error.applied, error=error))
-        raise
+    while pending:
+        try:
+            request.body = b"".join(text for _, text in pending)
+            yield from call.open()
+            yield from read_results(call, pending, progress)
+        except Failure as failure:
+            if pending:
+                yield from call.recover(failure)
 
 
-def read_results(call: Call, pending: Pending) -> Stream[BatchResult]:
+def read_results(call: Call, pending: Pending, progress: Progress) -> Stream[BatchResult]:
     """Removes each line from `pending` as its result arrives."""
     lines = Lines()
     while (text := (yield from lines.next())) is not None and pending:
@@ -82,6 +122,7 @@ def read_results(call: Call, pending: Pending) -> Stream[BatchResult]:
         result = decode_line(pending[0][0], response, applied)
         pending.popleft()
         call.progress()
+        progress.record(result)
         yield Emit(result)
     if pending:
         raise Failure("connection", "the batch's response ended early: check any proxy")

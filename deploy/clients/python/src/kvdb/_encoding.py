@@ -1,14 +1,16 @@
 """Converts keys and values to and from their forms in URLs, headers and JSON."""
 
 import json
+import math
 import re
 from base64 import b64decode, b64encode
 from collections.abc import Mapping
+from datetime import timedelta
 from typing import Any
 from urllib.parse import quote
 
 from ._errors import Failure, KvdbError
-from ._values import Entry, Key, Value
+from ._values import Entry, Key, Ttl, Value
 
 Query = Mapping[str, Value | None]
 Headers = Mapping[str, str | None]
@@ -25,6 +27,15 @@ def to_bytes(value: Value) -> bytes:
         return (value if isinstance(value, str) else str(value)).encode()
     except UnicodeEncodeError:
         raise KvdbError("invalid", "a string has a lone surrogate, which UTF-8 cannot encode: pass bytes") from None
+
+
+def to_seconds(ttl: Ttl | None) -> int | None:
+    """Never turns a timedelta into 0, which means no expiry."""
+    if not isinstance(ttl, timedelta):
+        return ttl
+    if ttl <= timedelta(0):
+        raise KvdbError("invalid", "a timedelta for a TTL must be positive: pass 0 for no expiry")
+    return math.ceil(ttl.total_seconds())
 
 
 def percent_encode(value: Value) -> str:

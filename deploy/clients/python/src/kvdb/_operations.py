@@ -2,11 +2,13 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, Literal
 
-from ._encoding import decode_entry, encode_field, parse_number, to_bytes
+from ._encoding import decode_entry, encode_field, parse_number, to_bytes, to_seconds
 from ._errors import KvdbError
-from ._values import Applied, Entry, Key, Response, Value
+from ._values import ABSENT, Applied, Entry, Key, Response, Sentinel, Ttl, Value
+
+NO_VERSION = "entries from `list` have no version, so use `get`"
 
 
 @dataclass(frozen=True)
@@ -28,7 +30,7 @@ class Set(Line):
 
     key: Key
     value: Value
-    ttl: int | None = None
+    ttl: Ttl | None = None
     expires_at: int | None = None
     type: str | None = None
 
@@ -40,7 +42,7 @@ class Incr(Line):
     key: Key
     by: int | float | None = None
     """Default: 1."""
-    ttl: int | None = None
+    ttl: Ttl | None = None
 
 
 @dataclass(frozen=True)
@@ -52,10 +54,11 @@ class Delete(Line):
 
 @dataclass(frozen=True)
 class Check(Line):
-    """Fails the transaction unless the key has this version, or with None, is absent."""
+    """Fails the transaction unless the key has this version, or with `ABSENT`, is absent."""
 
     key: Key
-    version: int | None
+    version: int | Literal[Sentinel.ABSENT] | None
+    """None is rejected. The type allows it because `Entry.version` does."""
 
 
 Operation = Get | Set | Incr | Delete | Check
@@ -98,14 +101,16 @@ def encode(line: Operation | Txn | Run) -> dict[str, Any]:
         case Get(key):
             fields = encode_field("get", key)
         case Set(key, value, ttl, expires_at, media_type):
-            options = {"ttl": ttl, "expires_at": expires_at, "type": media_type}
+            options = {"ttl": to_seconds(ttl), "expires_at": expires_at, "type": media_type}
             fields = {**encode_field("set", key), **encode_field("value", value), **options}
         case Incr(key, by, ttl):
-            fields = {**encode_field("incr", key), "by": None if by is None else str(by), "ttl": ttl}
+            fields = {**encode_field("incr", key), "by": None if by is None else str(by), "ttl": to_seconds(ttl)}
         case Delete(key):
             fields = encode_field("delete", key)
+        case Check(_, None):
+            raise KvdbError("invalid", f"a check's version is None: {NO_VERSION}, or kvdb.ABSENT for an absent key")
         case Check(key, version):
-            fields = {**encode_field("check", key), "version": version}
+            fields = {**encode_field("check", key), "version": None if version is ABSENT else version}
         case Txn(operations):
             fields = {"txn": [encode(operation) for operation in operations]}
         case Run(name, params, body):

@@ -2,7 +2,9 @@
 
 import json
 from dataclasses import dataclass
-from typing import Any, Literal
+from datetime import timedelta
+from enum import Enum
+from typing import Any, Final, Literal
 
 import httpx
 
@@ -11,6 +13,22 @@ Applied = Literal["yes", "no", "unknown"]
 Key = str | bytes
 # Numbers are stored as text.
 Value = str | bytes | int | float
+# A number is in seconds.
+Ttl = int | timedelta
+
+
+class Sentinel(Enum):
+    """Distinct from None, which is the version of a listed entry."""
+
+    ABSENT = "absent"
+    OMITTED = "omitted"
+
+    def __repr__(self) -> str:
+        return self.name
+
+
+ABSENT: Final = Sentinel.ABSENT
+OMITTED: Final = Sentinel.OMITTED
 
 
 @dataclass(frozen=True)
