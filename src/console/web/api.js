@@ -52,7 +52,7 @@ const client = (options) => new Client({ urls: RELAY, headers: tokenHeader(), de
 export async function openSession() {
   const response = await client({ urls: location.origin, deadline: 2000 }).request({ path: "/session" });
   Object.assign(session, response.json());
-  keys.admin = session.admin_key ?? "";
+  keys.admin = session.admin_key ?? keys.admin;
   return session;
 }
 

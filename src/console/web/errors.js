@@ -8,8 +8,16 @@ export const UNKNOWN_OUTCOME =
 /** @param {unknown} error @returns {Details} */
 export const details = (error) => (error instanceof Error ? error : { message: String(error) });
 
+export const KEY_ERRORS = ["unauthorized", "forbidden"];
+
 /** @param {unknown} error */
-export const needsKey = (error) => ["unauthorized", "forbidden"].includes(details(error).code ?? "");
+export const needsKey = (error) => KEY_ERRORS.includes(details(error).code ?? "");
+
+/** @param {unknown} error */
+export function isDeniedByProxy(error) {
+  const { code, status } = details(error);
+  return code === "unexpected_response" && (status === 401 || status === 403);
+}
 
 /** @param {unknown} error */
 export const isUnknownOutcome = (error) => details(error).applied === "unknown";
@@ -26,7 +34,7 @@ const sentence = (text) => text.replace(/^./, (first) => first.toUpperCase()).re
 
 /** @param {unknown} error */
 export function explain(error) {
-  const { message = "", code } = details(error);
+  const { message = "", code, status } = details(error);
   if (isUnknownOutcome(error)) return UNKNOWN_OUTCOME;
   if (code === "console_token") {
     return "This tab has no valid token, as after a restart. Open the address that `kvdb console` printed.";
@@ -34,6 +42,11 @@ export function explain(error) {
   if (code === "unreachable") return "No node responds. Check that the cluster is running, and the console's `--url`.";
   if (code === "timeout") return "No response in time. Check the cluster, and the network to it.";
   if (code === "connection") return "No response from the console. Check that `kvdb console` is still running.";
+  if (isDeniedByProxy(error)) return "A proxy denies this request. Start the console with a node's own `--url`.";
+  // The client's message would name the relay.
+  if (code === "unexpected_response") {
+    return `Status ${status} did not come from a node. Check the console's \`--url\`, and any proxy.`;
+  }
   if (needsKey(error)) return `${sentence(message)} Use another key.`;
   return code ? sentence(message) : message;
 }

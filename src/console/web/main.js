@@ -11,7 +11,7 @@ import { successive } from "./lib/tasks.js";
 import { bucketLink, restoreAddress, startRouter } from "./router.js";
 import { sidebar } from "./sidebar.js";
 import { button } from "./ui/controls.js";
-import { empty, errorNotice, loading, toasts } from "./ui/feedback.js";
+import { clearErrors, empty, errorNotice, loading, toasts } from "./ui/feedback.js";
 import { showMessage } from "./ui/text.js";
 
 /** @import { Route } from "./router.js" */
@@ -35,7 +35,7 @@ function showShell() {
   let problem = "";
   monitorCluster(forever, ({ error }) => {
     const next = error ? explain(error) : "";
-    if (next !== problem) fill(banner, next && errorNotice(error));
+    if (next !== problem || !banner.hasChildNodes()) fill(banner, next && errorNotice(error));
     problem = next;
   });
   const nextSignal = successive(forever);
@@ -66,7 +66,16 @@ async function start() {
   started = true;
 }
 
-// The address of a restarted console can be pasted into an open tab, which keeps its edits.
-addEventListener("hashchange", () => takeToken() && (started ? restoreAddress() : start()));
+/** The address of a restarted console can be pasted into an open tab, which keeps its edits. */
+function reconnect() {
+  restoreAddress();
+  // The banner reports a failure.
+  openSession().then(
+    () => clearErrors(["console_token", "connection"]),
+    () => {},
+  );
+}
+
+addEventListener("hashchange", () => takeToken() && (started ? reconnect() : start()));
 takeToken();
 start();

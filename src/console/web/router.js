@@ -9,7 +9,7 @@ import { ask } from "./ui/dialog.js";
 
 /** @type {Set<() => boolean>} */
 const guards = new Set();
-const hasUnsavedEdits = () => [...guards].some((isDirty) => isDirty());
+export const hasUnsavedEdits = () => [...guards].some((isDirty) => isDirty());
 
 /** @type {(route: Route, rebuild: boolean) => void} */
 let render = () => {};

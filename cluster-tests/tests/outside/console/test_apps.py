@@ -44,7 +44,9 @@ def test_a_job_is_retried_and_another_cancelled(page, console, app):
     confirm(page, "Pause")
     assert app.call("GET", "~/scheduler").json()["paused"] == "request"
     button(page, "Cancel later").click()
-    confirm(page, "Remove job")
+    confirm(page, "Keep job")
+    button(page, "Cancel later").click()
+    confirm(page, "Cancel job")
     assert app.call("GET", "~/jobs/").json() == []
     expect(page.get_by_text("No jobs here")).to_be_visible()
     button(page, "Resume").click()
@@ -58,7 +60,9 @@ def test_the_app_is_described(page, console, app, http):
     bound.raise_for_status()
     console.open(page, app.route("app"))
     expect(field(page, "Configuration")).to_contain_text(f"Version {app.call('GET', '~/app').json()['version']},")
-    expect(field(page, "Hosts")).to_contain_text("notes.localhost")
+    for card in ("Configuration", "Hosts"):
+        link = field(page, card).locator("a[target]")
+        expect(link).to_have_attribute("href", f"http://notes.localhost:{app.node.port}/")
     expect(field(page, "Secrets")).to_contain_text("PAY_KEY")
     button(page, "page.html").click()
     expect(page.locator("dialog pre")).to_have_text(FILES["public/page.html"])

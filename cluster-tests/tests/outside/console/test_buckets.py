@@ -1,6 +1,6 @@
 """Buckets, their keys and tokens."""
 
-from harness import ADMIN_KEY, Bucket, Console, button, confirm, field, row
+from harness import ADMIN_KEY, Bucket, Console, button, confirm, expect_toast, field, row
 from playwright.sync_api import expect
 
 
@@ -107,3 +107,14 @@ def test_a_token_opens_its_prefix(page, console, bucket):
     button(page, "Save").click()
     expect(page.get_by_role("alert")).to_contain_text("write")
     assert bucket.get("user:1:name").text == "mine"
+
+    # Another key saves the same draft.
+    bucket.call("PATCH", "", json={"secret_key": "rotated"})
+    bucket.key = "rotated"
+    button(page, "Change key").click()
+    field(page, "Key or token").fill(bucket.key)
+    confirm(page, "Use key")
+    expect(page.get_by_role("alert")).to_have_count(0)
+    button(page, "Save").click()
+    expect_toast(page, "Saved")
+    assert bucket.get("user:1:name").text == "changed"

@@ -58,7 +58,11 @@ def test_the_console_outlives_the_leader_that_is_its_only_url(page, stack, tmp_p
     page.get_by_role("link", name="Cluster").click()
     expect(figure(page, "Leader")).to_have_text(f"Node {cluster.nodes.index(cluster.find_leader()) + 1}")
     expect(figure(page, "State")).to_have_text("Degraded")
-    expect(page.get_by_role("row").filter(has_text=leader.url)).to_contain_text("silent")
+    dead = page.get_by_role("row").filter(has_text=leader.url)
+    expect(dead).to_contain_text("silent")
+    expect(dead.locator("[data-label=Lag]")).not_to_contain_text("entr")
+    expect(field(page, "Operations")).to_contain_text(cluster.follower.url)
+    expect(field(page, "Operations")).not_to_contain_text(leader.url)
 
 
 def test_problems_are_named(page, console, http):
@@ -76,3 +80,6 @@ def test_problems_are_named(page, console, http):
     page.route("**/relay/-/cluster", deny)
     poll_now(page)
     expect(page.get_by_text("A proxy rejects /-/cluster")).to_be_visible()
+    page.route("**/relay/-/buckets?*", deny)
+    page.get_by_role("link", name="Buckets").click()
+    expect(field(page, "All buckets")).to_contain_text("A proxy denies the list of buckets")

@@ -1,6 +1,7 @@
 """Editing keys, live updates and conflicts."""
 
 import re
+import signal
 import time
 
 from harness import button, confirm, expect_toast, field, row, set_hidden
@@ -46,6 +47,31 @@ def test_a_key_is_created_and_deleted(page, console, bucket):
     expect(row(page, "user:")).to_have_count(0)
 
 
+def test_typing_while_a_new_key_is_saved_remains_an_edit(page, console, bucket, node):
+    bucket.call("PATCH", "", json={"default_ttl": 3600})
+    console.open(page, bucket.route())
+    button(page, "New key").click()
+    field(page, "Key").fill("nk")
+    field(page, "Value").fill("first")
+    set_hidden(page, True)
+    node.process.send_signal(signal.SIGSTOP)
+    try:
+        button(page, "Save").click()
+        field(page, "Value").fill("first more")
+    finally:
+        node.process.send_signal(signal.SIGCONT)
+    expect(page.get_by_role("heading", name="nk")).to_be_visible()
+    expect(field(page, "Value")).to_have_value("first more")
+    expect(page.get_by_text("Unsaved")).to_be_visible()
+    expect(field(page, "Expires")).to_have_attribute("placeholder", re.compile(r":\d\d UTC"))
+    first = bucket.get("nk")
+    button(page, "Save").click()
+    expect(page.get_by_text("Unsaved")).to_be_hidden()
+    second = bucket.get("nk")
+    assert (first.text, second.text) == ("first", "first more")
+    assert second.headers["x-kvdb-expires-at"] == first.headers["x-kvdb-expires-at"]
+
+
 def test_changes_of_another_client_appear(page, console, bucket):
     bucket.set("room:a", "first")
     console.open(page, bucket.route("data", "room:a"))
@@ -84,7 +110,7 @@ def test_a_conflicting_edit_overwrites_nothing(page, console, bucket):
     set_hidden(page, True)
     bucket.set("note", "theirs", "text/markdown")
     button(page, "Save").click()
-    expect(page.get_by_text("Not saved, because someone else changed this key.")).to_be_visible()
+    expect(page.get_by_role("alert")).to_contain_text("Not saved, because someone else changed this key.")
     assert bucket.get("note").text == "theirs"
     expect(field(page, "Value")).to_have_value("mine")
 
@@ -104,6 +130,20 @@ def test_a_conflicting_edit_overwrites_nothing(page, console, bucket):
     button(page.get_by_role("dialog"), "Delete").click()
     expect(page.get_by_role("dialog").get_by_role("alert")).to_be_visible()
     assert bucket.get("note").text == "later"
+    confirm(page, "Cancel")
+
+    bucket.set("note", "brief", ttl=1)
+    expect(page.get_by_role("alert")).to_contain_text("expired")
+    button(page, "Overwrite").click()
+    expect(page.get_by_role("dialog")).to_contain_text("was deleted. If you create it again, it never expires")
+    confirm(page, "Cancel")
+    field(page, "Expires").fill("2h")
+    button(page, "Overwrite").click()
+    expect(page.get_by_role("dialog")).to_contain_text("it expires in 2 h")
+    confirm(page, "Create again")
+    expect(page.get_by_text("Unsaved")).to_be_hidden()
+    stored = bucket.get("note")
+    assert (stored.text, "x-kvdb-expires-at" in stored.headers) == ("draft", True)
 
 
 def test_unsaved_edits_are_not_lost_silently(page, console, bucket):

@@ -87,6 +87,15 @@ def test_saving_keeps_the_mode_and_asks_before_replacing_a_newer_version(page, c
     assert bucket.source("s") == "print('newer')"
     page.get_by_role("link", name="Logs").click()
     expect(page.get_by_role("dialog")).to_contain_text("Discard unsaved changes?")
+    confirm(page, "Cancel")
+
+    bucket.call("DELETE", "/scripts/s")
+    button(page, "Save").click()
+    expect(page.get_by_role("dialog")).to_contain_text("Someone else has deleted this script")
+    assert bucket.scripts() == {}
+    confirm(page, "Create again")
+    expect(page.get_by_text("Unsaved")).to_be_hidden()
+    assert bucket.source("s") == "print('mine')"
 
 
 def test_a_script_name_cannot_address_its_bucket(page, console, bucket):

@@ -62,6 +62,8 @@ def test_the_development_server_opens_its_bucket(page, stack, tmp_path):
     page.get_by_role("link", name="Scripts").click()
     page.get_by_role("link", name="hello").click()
     expect(field(page, "Source")).to_have_value("print(1)")
+    page.get_by_role("link", name="App", exact=True).click()
+    expect(field(page, "Configuration").get_by_role("link")).to_have_text(f"http://app.localhost:{dev.port}/")
 
 
 def test_edits_survive_a_restart_of_the_console(page, stack, node, bucket):
@@ -77,7 +79,10 @@ def test_edits_survive_a_restart_of_the_console(page, stack, node, bucket):
     restarted = Console(stack, *options)
     poll_now(page)
     expect(banner).to_contain_text("This tab has no valid token")
+    button(page, "Save").click()
+    expect(page.locator("form").get_by_role("alert")).to_contain_text("This tab has no valid token")
     page.goto(restarted.url)
+    expect(page.get_by_text("This tab has no valid token")).to_have_count(0)
     button(page, "Save").click()
     expect_toast(page, "Saved")
     assert bucket.get("a").text == "draft"

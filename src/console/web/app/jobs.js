@@ -105,7 +105,8 @@ function showJob(bucket, id, signal) {
 async function cancel(bucket, id) {
   const body = h("p", {}, code(id), " is removed and does not run again. A request that was sent is not undone.");
   const run = () => bucket.call({ method: "DELETE", path: jobPath(bucket, id) });
-  if (await ask({ title: "Cancel this job?", body, verb: "Remove job", danger: true, run })) toast("Job cancelled");
+  const question = { title: "Cancel this job?", body, verb: "Cancel job", decline: "Keep job", danger: true, run };
+  if (await ask(question)) toast("Job cancelled");
 }
 
 /** @param {Bucket} bucket @param {Scheduler} scheduler @param {() => void} reload */

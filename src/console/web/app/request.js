@@ -54,7 +54,8 @@ export function requestCard(bucket, { config: { main } }) {
     "Send uses ",
     code(`/~${bucket.name}/`),
     ", which has no cookies, and adds no key. ",
-    "A dry run acts as on a bound host, and commits nothing.",
+    "A dry run acts as on a bound host, and commits nothing. ",
+    "It calls only the main script, so it skips static files and the fallback.",
   );
   const line = h("div", "row fields", fields.method, field("Path and query", target));
   return card("Request", null, form("pad stack", send, line, fields.content, hint, buttons, result));

@@ -2,7 +2,7 @@
 
 import { adminCall, keys, session } from "../api.js";
 import { fromArray } from "../lib/bytes.js";
-import { h } from "../lib/dom.js";
+import { fill, h } from "../lib/dom.js";
 import { dateTime, shellWord, size } from "../lib/format.js";
 import { bucketLink } from "../router.js";
 import { modeInWords } from "../scripts/history.js";
@@ -19,17 +19,21 @@ import { requestCard } from "./request.js";
 /** @import { Child } from "../lib/dom.js" */
 /** @import { App } from "../types.js" */
 
+const NO_HOST = "An app that uses cookies, storage or absolute paths needs a bound host.";
+
 /** @param {Bucket} bucket @param {AbortSignal} signal */
 export function appSection(bucket, signal) {
   const content = load(h("div", "stack"), signal, async () => {
     const app = await readApp(bucket, signal);
-    const [hosts, secrets] = [hostsCard(bucket, signal), secretsCard(bucket, signal)];
+    const address = h("div", {}, appLink(`${session.urls[0]}/~${bucket.name}/`), h("div", "hint", NO_HOST));
+    const hosts = hostsCard(bucket, signal, (own) => own.length > 0 && fill(address, each(own.map(hostUrl), appLink)));
+    const secrets = secretsCard(bucket, signal);
     if (app) {
       const files = filesCard(bucket, app, signal);
       return h(
         "div",
         "columns",
-        h("div", "stack", configurationCard(bucket, app), files, hosts, secrets),
+        h("div", "stack", configurationCard(bucket, app, address), files, hosts, secrets),
         h("div", "stack", requestCard(bucket, app)),
       );
     }
@@ -46,10 +50,18 @@ export function appSection(bucket, signal) {
 /** @template T @param {T[] | undefined} items @param {(item: T) => Child} show */
 const each = (items, show) => (items?.length ? items.map((item) => h("div", {}, show(item))) : undefined);
 
-/** @param {Bucket} bucket @param {App} app */
-function configurationCard(bucket, { version, time, message, config }) {
+/** @param {string} url @param {Child} [label] */
+const appLink = (url, label = url) => h("a", { href: url, target: "_blank", rel: "noreferrer" }, label);
+
+/** A bound host has the scheme and port of the cluster's URL. @param {string} host */
+function hostUrl(host) {
+  const { protocol, port } = new URL(session.urls[0]);
+  return `${protocol}//${host}${port && `:${port}`}/`;
+}
+
+/** @param {Bucket} bucket @param {App} app @param {HTMLElement} address */
+function configurationCard(bucket, { version, time, message, config }, address) {
   const script = (/** @type {string} */ name) => h("a", { href: bucketLink(bucket.name, "scripts", name) }, code(name));
-  const url = `${session.urls[0]}/~${bucket.name}/`;
   return card(
     "Configuration",
     null,
@@ -57,7 +69,7 @@ function configurationCard(bucket, { version, time, message, config }) {
       "div",
       "pad",
       facts({
-        Address: h("a", { href: url, target: "_blank", rel: "noreferrer" }, url),
+        Address: address,
         Pushed: `Version ${version}, ${dateTime(time)}`,
         Message: message && showText(message),
         "Main script": config.main ? script(config.main) : muted("None: only files are served"),
@@ -109,17 +121,12 @@ function filesCard(bucket, app, signal) {
   );
 }
 
-/** @param {string[]} names @param {string} label @param {string} command */
+/** @param {HTMLElement[]} names @param {string} label @param {string} command */
 const namesWithCommand = (names, label, command) =>
-  h(
-    "div",
-    "pad stack",
-    h("div", "row names", names.length ? names.map(code) : muted("None")),
-    copyable(label, command),
-  );
+  h("div", "pad stack", h("div", "row names", names.length ? names : muted("None")), copyable(label, command));
 
-/** @param {Bucket} bucket @param {AbortSignal} signal */
-function hostsCard(bucket, signal) {
+/** @param {Bucket} bucket @param {AbortSignal} signal @param {(hosts: string[]) => unknown} onLoad */
+function hostsCard(bucket, signal, onLoad) {
   return card(
     "Hosts",
     null,
@@ -129,7 +136,9 @@ function hostsCard(bucket, signal) {
       const response = await adminCall({ path: "/-/hosts", signal });
       const hosts = /** @type {{host: string, bucket?: string}[]} */ (response.json());
       const own = hosts.filter((host) => host.bucket === bucket.name).map(({ host }) => host);
-      return namesWithCommand(own, "Bind a host", `kvdb host add HOST ${bucket.name}`);
+      onLoad(own);
+      const links = own.map((host) => appLink(hostUrl(host), code(host)));
+      return namesWithCommand(links, "Bind a host", `kvdb host add HOST ${bucket.name}`);
     }),
   );
 }
@@ -141,7 +150,7 @@ function secretsCard(bucket, signal) {
     h("span", "hint", "Values cannot be read"),
     load(h("div"), signal, async () => {
       const names = /** @type {string[]} */ (await bucket.get(bucket.route("secrets/"), signal));
-      return namesWithCommand(names, "Set a secret", `kvdb secret set ${bucket.name} NAME`);
+      return namesWithCommand(names.map(code), "Set a secret", `kvdb secret set ${bucket.name} NAME`);
     }),
   );
 }

@@ -1,7 +1,7 @@
 // The list of buckets.
 
 import { BUCKET_NAME, adminCall, keys } from "../api.js";
-import { needsKey } from "../errors.js";
+import { isDeniedByProxy, needsKey } from "../errors.js";
 import { h } from "../lib/dom.js";
 import { number, size } from "../lib/format.js";
 import { Pages } from "../lib/pages.js";
@@ -11,6 +11,7 @@ import { button, field, form, input, submit } from "../ui/controls.js";
 import { ask } from "../ui/dialog.js";
 import { empty, load } from "../ui/feedback.js";
 import { card, cursorPager, table } from "../ui/layout.js";
+import { showMessage } from "../ui/text.js";
 import { createBucket } from "./create.js";
 
 /** @import { BucketSize } from "../types.js" */
@@ -61,7 +62,9 @@ function bucketList(signal) {
         return bucketTable(/** @type {BucketSize[]} */ (response.json()), filter.value !== "");
       } catch (error) {
         if (needsKey(error)) return locked("The cluster rejected the admin key");
-        throw error;
+        if (!isDeniedByProxy(error)) throw error;
+        const advice = "Open a bucket by name, or start the console with a node's own `--url`.";
+        return empty("lock", "A proxy denies the list of buckets", showMessage(advice));
       }
     });
   }

@@ -4,16 +4,16 @@ import { Bucket, keys, session } from "../api.js";
 import { appSection } from "../app/section.js";
 import { jobsSection } from "../app/jobs.js";
 import { dataSection } from "../data/section.js";
-import { details, needsKey } from "../errors.js";
+import { KEY_ERRORS, details, needsKey } from "../errors.js";
 import { fill, h } from "../lib/dom.js";
 import { count, size } from "../lib/format.js";
 import { repeat, successive } from "../lib/tasks.js";
-import { bucketLink, mayDiscard, rebuild } from "../router.js";
+import { bucketLink, hasUnsavedEdits, rebuild } from "../router.js";
 import { logsSection } from "../scripts/logs.js";
 import { scriptsSection } from "../scripts/section.js";
 import { action, button, field, form, input, submit } from "../ui/controls.js";
 import { ask } from "../ui/dialog.js";
-import { empty, load } from "../ui/feedback.js";
+import { clearErrors, empty, load, toast } from "../ui/feedback.js";
 import { icon } from "../ui/icons.js";
 import { card } from "../ui/layout.js";
 import { accessSection } from "./policy.js";
@@ -55,7 +55,7 @@ export function bucketPage(route, signal) {
     }
     title.append(
       usage(bucket, signal),
-      button("Change key", () => changeKey(name), { kind: "quiet", symbol: "lock" }),
+      button("Change key", () => changeKey(bucket), { kind: "quiet", symbol: "lock" }),
     );
     const sections = sectionSwitch(bucket, signal);
     head.append(sections.navigation);
@@ -139,10 +139,13 @@ function unlockForm(name) {
   return h("div", "page", h("div", "narrow", card("This bucket needs a key", null, fields)));
 }
 
-/** @param {string} name */
-async function changeKey(name) {
-  if (!(await mayDiscard())) return;
+/** @param {Bucket} bucket */
+async function changeKey(bucket) {
   const key = input({ type: "password", required: true });
   const body = field("Key or token", key, KEY_HINT);
-  if (await ask({ title: "Change key", body, verb: "Use key", run: () => open(name, key.value) })) rebuild();
+  const run = async () => (bucket.key = (await open(bucket.name, key.value)).key);
+  if (!(await ask({ title: "Change key", body, verb: "Use key", run }))) return;
+  if (!hasUnsavedEdits()) return rebuild();
+  clearErrors(KEY_ERRORS);
+  toast("Key changed. Your edits are still unsaved.");
 }

@@ -2,7 +2,7 @@
 
 import { call } from "../api.js";
 import { fill, h, liveView, svg } from "../lib/dom.js";
-import { clockTime, duration, number } from "../lib/format.js";
+import { clockTime, duration, number, zone } from "../lib/format.js";
 import { repeat } from "../lib/tasks.js";
 import { errorNotice, notice } from "../ui/feedback.js";
 import { card } from "../ui/layout.js";
@@ -104,6 +104,7 @@ function chart(points, labels, format) {
       h("b", {}, Number.isFinite(value) ? format(value) : "–"),
     );
   });
+  const times = [clockTime(start), `${clockTime(start + span)} ${zone(start + span)}`];
   const plot = svg(
     "svg",
     { viewBox: "0 0 100 100", preserveAspectRatio: "none" },
@@ -121,7 +122,7 @@ function chart(points, labels, format) {
         [top, top / 2, 0].map((value) => h("span", {}, value ? format(value) : "0")),
       ),
       plot,
-      h("div", "axis horizontal", h("span", {}, clockTime(start)), h("span", {}, clockTime(start + span))),
+      h("div", "axis horizontal", h("span", {}, times[0]), h("span", {}, times[1])),
     ),
   ];
 }

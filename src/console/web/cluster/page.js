@@ -68,7 +68,8 @@ export function clusterPage(signal) {
       status.members.map((member) => ({ ...member, role: member.id === leader ? "leader" : member.role })),
     );
     showBackup(status.backup);
-    showCommands(status.members.find(({ id, role, alive }) => id !== leader && role === "voter" && alive)?.id);
+    const successor = status.members.find(({ id, role, alive }) => id !== leader && role === "voter" && alive)?.id;
+    showCommands({ successor, urls: liveUrls(status) });
   });
   const head = h("div", "page-head", h("div", "row", h("h1", {}, "Cluster"), identity));
   return { element: h("div", "column", head, h("div", "page", state, dashboard)) };
@@ -104,7 +105,8 @@ function memberTable() {
         : alive
           ? badge("alive", "good")
           : unknown(),
-    Lag: ({ lag_entries: lag }) => (lag === null ? unknown() : `${number(lag)} ${lag === 1 ? "entry" : "entries"}`),
+    Lag: ({ alive, lag_entries: lag }) =>
+      lag === null || alive === false ? unknown() : `${number(lag)} ${lag === 1 ? "entry" : "entries"}`,
     "Free disk": ({ disk_free_bytes: free, disk_size_bytes: total }) =>
       free === null || !total ? unknown() : [size(free), muted(` of ${size(total)}`)],
     Certificate: ({ certificate_ends_at: end }) => (end ? certificate(end) : unknown()),
@@ -141,12 +143,27 @@ function backupFacts(backup) {
   );
 }
 
-/** @param {number | undefined} successor */
-function operations(successor) {
-  const url = `--url ${shellWord(session.urls.join(","))}`;
+/** @param {string} url */
+const isTls = (url) => url.startsWith("https:");
+
+/**
+ * The console's own URLs are known to work from this machine, but may lead to a member that is down.
+ * @param {ClusterStatus} status
+ */
+function liveUrls({ members, node_id: responder }) {
+  const live = members.filter(({ id, alive }) => alive || id === responder).map(({ url }) => url);
+  const usable = session.urls.some(isTls) ? live.filter(isTls) : live;
+  return live.length === members.length || usable.length === 0 ? session.urls : usable;
+}
+
+/** @param {{successor: number | undefined, urls: string[]}} targets */
+function operations({ successor, urls }) {
+  const url = `--url ${shellWord(urls.join(","))}`;
+  const tls = "Add the TLS options that the cluster needs: `--ca`, `--cert` and `--cert-key`.";
   return [
     successor && copyable("Transfer leadership", `kvdb cluster transfer ${successor} ${url}`),
     copyable("Check every member's data", `kvdb cluster check ${url}`),
     copyable("Add a member", `kvdb cluster add PEER_ADDRESS ${url}`),
+    urls.some(isTls) && h("p", "hint", showMessage(tls)),
   ];
 }

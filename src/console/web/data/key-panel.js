@@ -2,7 +2,7 @@
 
 import { details } from "../errors.js";
 import { fromArray, fromText, toArray, toText } from "../lib/bytes.js";
-import { fill, h } from "../lib/dom.js";
+import { fill, h, uniqueId } from "../lib/dom.js";
 import { isJson } from "../lib/editable.js";
 import { dateTime, parseDuration, size } from "../lib/format.js";
 import { bucketLink, guard, mayDiscard, navigate, show } from "../router.js";
@@ -12,6 +12,7 @@ import { diffView } from "../ui/diff-view.js";
 import { empty, load, notice, toast } from "../ui/feedback.js";
 import { badge } from "../ui/layout.js";
 import { showBytes } from "../ui/text.js";
+import { confirmInvalidJson, confirmOverwrite, confirmRecreation } from "./questions.js";
 import { deleteKey, readKey, writeKey } from "./store.js";
 import { ValueEditor } from "./value-editor.js";
 
@@ -21,16 +22,20 @@ import { ValueEditor } from "./value-editor.js";
 
 /** No request can be larger. */
 const UPLOAD_BYTES_MAX = 8 << 20;
+const EXPIRY_HINT = "Expires takes a lifetime, not a date: 90, 30m or 7d, or 0 for never.";
 
 export class KeyPanel {
   element = h("div", "column");
   #name = input({ class: "grow mono", "aria-label": "Key", placeholder: "Key, such as user:1:name", required: true });
   #value = new ValueEditor();
   #type = input({ placeholder: "text/plain" });
-  #expiry = input({ title: "Enter a lifetime such as 90, 30m or 7d, or 0 for never" });
+  #expiryHint = h("div", { class: "hint", id: uniqueId() }, EXPIRY_HINT);
+  #expiry = input({ "aria-describedby": this.#expiryHint.id });
+  #toolbar = h("div", "toolbar");
   #summary = h("span", "grow hint summary");
   #unsaved = h("span", { hidden: true }, badge("Unsaved", "warning"));
   #conflict = h("div", "slot");
+  #conflictText = h("span");
   #errors = h("div", "slot");
   #body = h("div", "column");
   /** What the edits are based on. @type {Stored | null} */
@@ -49,17 +54,27 @@ export class KeyPanel {
     this.#key = key;
     this.#signal = signal;
     guard(signal, () => this.#isDirty());
-    const back = iconButton("Back to keys", "chevron", () => navigate(bucketLink(bucket.name)));
-    back.classList.add("back");
-    const title = key === null ? this.#name : h("h2", { tabindex: key.length > 100 && 0 }, showBytes(key));
-    const remove = key !== null && iconButton("Delete key", "trash", () => this.#delete());
+    this.#drawToolbar();
     const save = this.#action(() => this.#save(this.#base));
-    const editor = form("column gutters", save, h("div", "toolbar", back, title, this.#unsaved, remove), this.#body);
+    const editor = form("column gutters", save, this.#toolbar, this.#body);
     shortcuts(editor, { s: () => editor.requestSubmit() });
     editor.addEventListener("input", () => (this.#unsaved.hidden = !this.#isDirty()));
     this.element.append(editor);
     if (key === null) this.#adopt(null);
     else load(this.#body, signal, () => this.#track(readKey(bucket, key, signal).then((own) => this.#adopt(own))));
+  }
+
+  get key() {
+    return this.#key;
+  }
+
+  #drawToolbar() {
+    const key = this.#key;
+    const back = iconButton("Back to keys", "chevron", () => navigate(bucketLink(this.#bucket.name)));
+    back.classList.add("back");
+    const title = key === null ? this.#name : h("h2", { tabindex: key.length > 100 && 0 }, showBytes(key));
+    const remove = key !== null && iconButton("Delete key", "trash", () => this.#delete());
+    fill(this.#toolbar, back, title, this.#unsaved, remove);
   }
 
   /** @param {string} prefix */
@@ -80,7 +95,8 @@ export class KeyPanel {
     if (this.#key === null) return;
     const known = this.#latest;
     const latest = await readKey(this.#bucket, this.#key, this.#signal, known);
-    if (latest === known || known !== this.#latest) return;
+    if (known !== this.#latest) return;
+    if (latest === known) return this.#showExpiry();
     this.#latest = latest;
     if (this.#isDirty() && !this.#hasSaved(latest)) this.#showConflict(latest);
     else this.#adopt(latest);
@@ -98,7 +114,7 @@ export class KeyPanel {
   }
 
   #isDirty() {
-    const named = this.#name.value !== this.#name.defaultValue;
+    const named = this.#key === null && this.#name.value !== this.#name.defaultValue;
     return named || this.#expiry.value !== "" || !this.#hasSaved(this.#base ?? { value: "", type: "" });
   }
 
@@ -125,11 +141,16 @@ export class KeyPanel {
   /** @param {Stored | null} stored */
   #rebase(stored) {
     this.#base = this.#latest = stored;
-    this.#expiry.placeholder = stored ? (stored.expiresAt ? dateTime(stored.expiresAt) : "Never") : "Bucket's default";
+    this.#showExpiry();
     this.#unsaved.hidden = !this.#isDirty();
     fill(this.#summary, stored && `${size(stored.size)} · version ${stored.version}`);
     fill(this.#conflict);
     fill(this.#errors);
+  }
+
+  #showExpiry() {
+    const stored = this.#base;
+    this.#expiry.placeholder = stored ? (stored.expiresAt ? dateTime(stored.expiresAt) : "Never") : "Bucket's default";
   }
 
   #layout() {
@@ -150,7 +171,7 @@ export class KeyPanel {
       this.#conflict,
       this.#errors,
       this.#value.element,
-      h("div", "toolbar foot row fields", fields, submit("Save")),
+      h("div", "toolbar foot row fields", fields, submit("Save"), this.#expiryHint),
     );
   }
 
@@ -174,8 +195,11 @@ export class KeyPanel {
     const kept = over ? (over.expiresAt ? { expires_at: over.expiresAt } : { ttl: 0 }) : {};
     const expiry = lifetime ? { ttl: parseDuration(lifetime) } : kept;
     if (this.#value.view === "JSON" && !isJson(toText(value) ?? "") && !(await confirmInvalidJson())) return;
+    const isNew = this.#key === null;
+    this.#name.readOnly = true;
     try {
       const version = await writeKey(this.#bucket, key, over?.version ?? null, { value, type, expiry });
+      this.#key = key;
       // Whatever was typed during the request remains an edit.
       if (this.#expiry.value === lifetime) this.#expiry.value = "";
       if (this.#type.value === typed) this.#type.value = type;
@@ -183,16 +207,31 @@ export class KeyPanel {
       this.#rebase({ value, type, version, size: value.length, expiresAt: expiresAt ?? 0 });
     } catch (error) {
       if (details(error).code !== "conflict") throw error;
-      if (this.#key === null) throw new Error("This key exists already. Choose another name, or open it to edit it.");
-      await this.#compare();
-      throw new Error("Not saved, because someone else changed this key.");
+      if (isNew) throw new Error("This key exists already. Choose another name, or open it to edit it.");
+      return await this.#reportRejection();
+    } finally {
+      this.#name.readOnly = false;
     }
+    // Learns the default expiry, which the next save must keep. A refresh repeats this if it fails.
+    if (!over && !lifetime) await this.#compare().catch(() => {});
     toast("Saved");
-    if (this.#key === null && !this.#signal.aborted) show(bucketLink(this.#bucket.name, "data", key));
+    if (!isNew || this.#signal.aborted) return;
+    this.#drawToolbar();
+    show(bucketLink(this.#bucket.name, "data", key));
+  }
+
+  async #reportRejection() {
+    await this.#compare();
+    const cause = this.#latest ? "someone else changed this key" : "this key has expired or was deleted";
+    const message = `Not saved, because ${cause}.`;
+    if (!this.#conflict.hasChildNodes()) throw new Error(message);
+    fill(this.#conflictText, message);
   }
 
   /** @param {Stored | null} theirs */
   #showConflict(theirs) {
+    const changed = "Someone else changed this key while you were editing.";
+    fill(this.#conflictText, theirs ? changed : "This key has expired or was deleted.");
     // A key that keeps changing must not keep replacing the buttons.
     if (theirs && this.#conflict.hasChildNodes()) return;
     const isText = theirs && toText(theirs.value) !== null && toText(this.#value.bytes) !== null;
@@ -201,15 +240,16 @@ export class KeyPanel {
     const discard = async () => (await mayDiscard()) && this.#adopt(this.#latest ?? null);
     const overwrite = this.#action(async () => {
       const seen = this.#latest ?? null;
-      const body = [h("p", {}, "Your value replaces theirs."), changes()];
-      if (await ask({ title: "Overwrite their change?", body, verb: "Overwrite", danger: true }))
-        await this.#save(seen);
+      const agreed = seen
+        ? confirmOverwrite(changes())
+        : confirmRecreation(this.#bucket, this.#expiry.value, this.#signal);
+      if (await agreed) await this.#save(seen);
     });
     fill(
       this.#conflict,
       notice(
         "warning",
-        theirs ? "Someone else changed this key while you were editing." : "This key was deleted or has expired.",
+        this.#conflictText,
         isText && button("Compare", () => inform("From their value to yours", changes())),
         button("Discard mine", discard),
         button("Overwrite", overwrite),
@@ -232,13 +272,6 @@ export class KeyPanel {
     show(bucketLink(this.#bucket.name));
   }
 }
-
-const confirmInvalidJson = () =>
-  ask({
-    title: "Save invalid JSON?",
-    body: h("p", {}, "Programs that parse this value will fail."),
-    verb: "Save anyway",
-  });
 
 /** @param {Bytes} key @param {Bytes} value */
 function download(key, value) {

@@ -88,7 +88,8 @@ class DataSection {
   /** @param {Bytes} key */
   select(key) {
     this.#selected = key;
-    this.#open(key || undefined);
+    // A new key keeps its panel when it is saved, and with it any later edits.
+    if (key !== this.#panel?.key) this.#open(key || undefined);
     for (const prefix of this.#tree.reveal(key)) this.#read(prefix);
     this.#draw();
     // The watch must cover the open key.

@@ -25,8 +25,14 @@ export function duration(seconds) {
     : count(Math.round(seconds / SECONDS.d), "day");
 }
 
-/** Local time as `2030-01-31 23:59:59`. @param {number} unixMs */
-export const dateTime = (unixMs) => new Date(unixMs).toLocaleString("sv");
+/** The local time zone at that time, as `UTC+5:30`. @param {number} unixMs */
+export function zone(unixMs) {
+  const local = new Date(unixMs).toLocaleString("en", { timeZoneName: "shortOffset" });
+  return local.replace(/.*GMT(\+0$)?/, "UTC");
+}
+
+/** Local time as `2030-01-31 23:59:59 UTC+1`. @param {number} unixMs */
+export const dateTime = (unixMs) => `${new Date(unixMs).toLocaleString("sv")} ${zone(unixMs)}`;
 
 /** @param {number} unixMs */
 export const clockTime = (unixMs) => new Date(unixMs).toLocaleTimeString("sv");

@@ -1,7 +1,7 @@
 // The section Logs. It polls, because a tab has only one stream to spare.
 
 import { fill, h } from "../lib/dom.js";
-import { clockTime, dateTime } from "../lib/format.js";
+import { clockTime, dateTime, zone } from "../lib/format.js";
 import { successive } from "../lib/tasks.js";
 import { checkbox, input } from "../ui/controls.js";
 import { empty, notice, poll } from "../ui/feedback.js";
@@ -68,7 +68,8 @@ export function logsSection(bucket, signal) {
   }
   for (const filter of [script, request]) filter.addEventListener("input", restart);
   restart();
-  const toolbar = h("div", "toolbar", script, request, h("span", "grow"), follow.element);
+  const times = h("span", "hint", `Times in ${zone(Date.now())}`);
+  const toolbar = h("div", "toolbar", script, request, h("span", "grow"), times, follow.element);
   return { element: h("div", "column logs gutters", toolbar, state, partial, scroller) };
 }
 

@@ -231,7 +231,7 @@ export class ScriptPanel {
     const agreed = await ask({
       title: this.name ? changed : "This script exists already",
       body: [h("p", {}, change), diffView(theirs?.source ?? "", script.source)],
-      verb: "Replace",
+      verb: theirs ? "Replace" : "Create again",
       danger: true,
     });
     return agreed ? this.#upload(name, script, theirs?.version ?? 0) : 0;

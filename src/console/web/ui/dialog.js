@@ -32,9 +32,10 @@ export function inform(title, ...content) {
 /**
  * Asks for confirmation or input, and then runs `run`, whose failure keeps the dialog open. Resolves to true if it
  * was confirmed and succeeded.
- * @param {{title: string, body: Child, verb: string, danger?: boolean, run?: () => Promise<unknown>}} question
+ * @param {{title: string, body: Child, verb: string, decline?: string, danger?: boolean,
+ *   run?: () => Promise<unknown>}} question
  */
-export async function ask({ title, body, verb, danger, run }) {
+export async function ask({ title, body, verb, decline = "Cancel", danger, run }) {
   const errors = h("div", "slot");
   const buttons = h("div", "row end");
   let succeeded = false;
@@ -44,7 +45,7 @@ export async function ask({ title, body, verb, danger, run }) {
     dialog.close();
   });
   // Closing would not stop the request, only hide its outcome.
-  const cancel = button("Cancel", () => buttons.ariaBusy || dialog.close());
+  const cancel = button(decline, () => buttons.ariaBusy || dialog.close());
   buttons.append(cancel, submit(verb, danger ? "primary danger" : "primary"));
   const dialog = open(title, form("stack", confirm, body, errors, buttons));
   dialog.addEventListener("keydown", (event) => event.key === "Escape" && buttons.ariaBusy && event.preventDefault());

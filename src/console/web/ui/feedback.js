@@ -1,6 +1,6 @@
 // Loading, empty and error states, and notifications.
 
-import { explain, needsKey } from "../errors.js";
+import { details, explain, isUnknownOutcome, needsKey } from "../errors.js";
 import { fill, h } from "../lib/dom.js";
 import { repeat } from "../lib/tasks.js";
 import { icon } from "./icons.js";
@@ -34,7 +34,20 @@ export function notice(tone, message, ...actions) {
 }
 
 /** @param {unknown} error @param {...Child} actions */
-export const errorNotice = (error, ...actions) => notice("danger", showMessage(explain(error)), ...actions);
+export function errorNotice(error, ...actions) {
+  const element = notice("danger", showMessage(explain(error)), ...actions);
+  // An unknown outcome remains unknown when its cause is gone.
+  if (!isUnknownOutcome(error)) element.dataset.code = details(error).code ?? "";
+  return element;
+}
+
+/** Removes the errors whose cause is gone, and repeats the loads that they stopped. @param {string[]} codes */
+export function clearErrors(codes) {
+  for (const element of document.querySelectorAll(codes.map((code) => `[data-code="${code}"]`).join())) {
+    element.querySelector(".retry")?.dispatchEvent(new Event("click"));
+    element.remove();
+  }
+}
 
 /**
  * @param {IconName} symbol
@@ -54,7 +67,8 @@ export const loading = () => h("div", { class: "loading", role: "status" }, "Loa
  * @param {() => Promise<Child>} render
  */
 export function load(container, signal, render) {
-  const retry = h("button", { type: "button", onclick: () => load(container, signal, render) }, "Try again");
+  const onclick = () => load(container, signal, render);
+  const retry = h("button", { type: "button", class: "retry", onclick }, "Try again");
   fill(container, loading());
   render()
     .catch((error) => h("div", "pad", errorNotice(error, !needsKey(error) && retry)))
@@ -74,7 +88,7 @@ export function poll(intervalMs, signal, refresh) {
   let problem = null;
   /** @param {unknown} error */
   function onError(error) {
-    if (explain(error) !== problem) fill(state, errorNotice(error));
+    if (explain(error) !== problem || !state.hasChildNodes()) fill(state, errorNotice(error));
     problem = explain(error);
   }
   function succeed() {
