@@ -13,7 +13,6 @@ const TEMPLATE: &str = include_str!("performance.md");
 pub fn document(results: &Results, plots: &[Plot]) -> String {
     let parts = [
         ("table", table(&results.rows)),
-        ("verdict", verdict(&results.rows)),
         ("notes", notes(&results.rows)),
         ("costs", costs::table(&results.costs)),
         ("machine", machine(results)),
@@ -30,7 +29,7 @@ pub fn document(results: &Results, plots: &[Plot]) -> String {
 
 fn table(rows: &[RowResult]) -> String {
     let mut text =
-        "| row | KVdb | compared with | target | ratio | ratios of the rounds | |\n|---|---|---|---|---|---|---|\n"
+        "| row | KVdb | compared with | ratio | ratios of the rounds |\n|---|---|---|---|---|\n"
             .to_owned();
     for row in rows {
         let ratio = format_figure(Summary::of(&row.rounds).ratio);
@@ -38,10 +37,8 @@ fn table(rows: &[RowResult]) -> String {
             format!("`{}`", row.name),
             row.what.clone(),
             row.peer.clone(),
-            row.target_text(),
             format!("**{ratio}**"),
             spread(&row.rounds),
-            row.verdict().to_owned(),
         ];
         text += &format!("| {} |\n", cells.join(" | "));
     }
@@ -57,16 +54,6 @@ fn spread(rounds: &[Round]) -> String {
         1 => "1 round".to_owned(),
         count => format!("{}–{}, {count} rounds", format_figure(least), format_figure(most)),
     }
-}
-
-fn verdict(rows: &[RowResult]) -> String {
-    let targets = || rows.iter().filter(|row| row.has_target());
-    let met = targets().filter(|row| row.met()).count();
-    let short: Vec<_> =
-        targets().filter(|row| !row.met()).map(|row| format!("`{}`", row.name)).collect();
-    let others =
-        if short.is_empty() { String::new() } else { format!(" Short: {}.", short.join(", ")) };
-    format!("{met} of {} targets are met.{others}", targets().count())
 }
 
 fn notes(rows: &[RowResult]) -> String {
@@ -96,13 +83,14 @@ fn machine(results: &Results) -> String {
 fn versions(results: &Results) -> String {
     let named = results.versions.iter().map(|(name, version)| format!("{name}: {version}"));
     let mut all: Vec<_> = named.collect();
-    all.push(format!("ours was built as: {}", results.build));
+    all.push(format!("KVdb build: {}", results.build));
     all.join("; ")
 }
 
 fn how(results: &Results) -> String {
     let how = &results.how;
-    let scaled = if how.quick { ", with data scaled down: a look, not a measurement" } else { "" };
+    let scaled =
+        if how.quick { ", with data scaled down: not suitable for publication" } else { "" };
     format!(
         "{} rounds of {} s after {} s of warm-up{scaled}",
         how.rounds, how.seconds, how.warmup_seconds
@@ -138,19 +126,18 @@ mod tests {
     fn table_has_ratios_and_no_absolute_figures() {
         let text = rendered();
         let line = text.lines().find(|line| line.starts_with("| `put-grpc`")).unwrap();
-        assert!(line.ends_with("| ≥ 4 | **4.00** | 3.00–4.50, 3 rounds | ok |"), "{line}");
+        assert!(line.ends_with("| **4.00** | 3.00–4.50, 3 rounds |"), "{line}");
         assert!(!line.contains("9,000"), "{line}");
         let line = text.lines().find(|line| line.starts_with("| `get-leader`")).unwrap();
-        assert!(line.ends_with("| **3.00** | 1 round | short |"), "{line}");
+        assert!(line.ends_with("| **3.00** | 1 round |"), "{line}");
     }
 
     #[test]
     fn all_placeholders_of_the_template_are_replaced() {
         let text = rendered();
         assert!(!text.contains("{{"), "{text}");
-        assert!(text.contains("1 of 2 targets are met. Short: `get-leader`."));
         assert!(text.contains("- `get-leader`: 100 keys"));
         assert!(text.contains("a quarter of a processor: `get-leader` 1"));
-        assert!(text.contains("etcd: 3.4.23; ours was built as: release"));
+        assert!(text.contains("etcd: 3.4.23; KVdb build: release"));
     }
 }

@@ -104,7 +104,7 @@ pub const ROWS: &[Row] = &[
     ),
     row(
         "hot-counter",
-        "a script that counts, 64 clients, all on one key",
+        "a script that increments, 64 clients, all on one key",
         "KVdb: the same script over 10,000 keys",
         "1/s",
         (AtLeast, 0.9),
@@ -176,7 +176,7 @@ pub const ROWS: &[Row] = &[
     ),
     row(
         "put-stream",
-        "PUT of 256 bytes, many calls in a request: 64 clients with 40 in flight each",
+        "PUT of 256 bytes, pipelined: 64 clients with 40 in flight each",
         "KVdb: 64 clients with one call each",
         "1/s",
         (AtLeast, 2.5),
@@ -274,7 +274,7 @@ pub const ROWS: &[Row] = &[
     ),
     row(
         "ycsb-f",
-        "YCSB F: half reads, half reads with an update behind them",
+        "YCSB F: half reads, half read-modify-writes",
         "etcd gRPC",
         "1/s",
         (Reported, 0.0),
@@ -482,7 +482,7 @@ pub const ROWS: &[Row] = &[
     ),
     row(
         "rejoin",
-        "PUT on the leader while a follower comes back by a snapshot of 1 GiB, 64 clients",
+        "PUT on the leader while a follower catches up from a snapshot of 1 GiB, 64 clients",
         "KVdb: before that follower was stopped",
         "1/s",
         (AtLeast, 0.8),
