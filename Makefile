@@ -201,11 +201,11 @@ instructions: setup setup-release setup-valgrind
 	@$(RELEASE_CARGO) build --locked --package bench --bin instructions --profile counted
 
 .PHONY: bench-micro
-bench-micro: setup setup-release ## Measure the time of each piece of a call, with criterion; P=script selects by name
+bench-micro: setup setup-release ## Measure the time of each stage of a call, with criterion; P=script selects by name
 	@$(RELEASE_CARGO) bench --locked --package bench --bench road -- $(P)
 
 .PHONY: bench-check
-bench-check: instructions ## Check that no piece of a call executes more instructions than before; P=script selects
+bench-check: instructions ## Check that no stage of a call executes more instructions than before; P=script selects
 	@$(INSTRUCTIONS) check $(P)
 
 .PHONY: bench-baseline
@@ -213,7 +213,7 @@ bench-baseline: instructions ## Count the instructions again, and store them for
 	@$(INSTRUCTIONS) baseline
 
 .PHONY: bench-profile
-bench-profile: instructions ## Show where a piece spends its instructions; P=script_transfer
+bench-profile: instructions ## Show where a stage spends its instructions; P=script_transfer
 	@mkdir -p .kvdb
 	@$(INSTRUCTIONS) profile $(or $(P),script_transfer) .kvdb/profile
 	@callgrind_annotate --auto=no --inclusive=$(if $(INCLUSIVE),yes,no) .kvdb/profile

@@ -164,7 +164,7 @@ async fn keep_window(
             return;
         }
         let answered = tokio::time::timeout(CALL_MAX, client.answers(&mut outcomes)).await;
-        let answered = answered.unwrap_or_else(|_| Err(format!("no answer within {CALL_MAX:?}")));
+        let answered = answered.unwrap_or_else(|_| Err(format!("no response in {CALL_MAX:?}")));
         run.count(&mut begun, &mut outcomes, answered.as_ref().err());
         if answered.is_err() {
             tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
@@ -187,7 +187,7 @@ async fn call(
             result = &mut call => return result,
             _ = timeout_check.tick() => {
                 if begun.elapsed() > most {
-                    return Err(format!("no answer within {most:?}"));
+                    return Err(format!("no response in {most:?}"));
                 }
             }
         }
@@ -375,7 +375,7 @@ mod tests {
             Fake(async |serial| if serial == 0 { std::future::pending().await } else { Ok(()) });
         let mut timeout_check = slow_tick(MS);
         let why = call(&mut client, 0, &mut timeout_check, MS * 20).await.unwrap_err();
-        assert_eq!(why, "no answer within 20ms");
+        assert_eq!(why, "no response in 20ms");
         assert_eq!(call(&mut client, 1, &mut timeout_check, MS * 20).await, Ok(()));
     }
 

@@ -262,7 +262,7 @@ Examples:
 
 Each line is a transaction of its own:
   {\"run\":\"buy\",\"params\":{\"n\":2}}    {\"set\":\"apples\",\"value\":3}    {\"txn\":[…]}
-With an \"idempotency_key\", a call that is sent again happens once.
+With an \"idempotency_key\", a retried request is applied once.
 
 Exit codes are as ever; 1 also where a call failed.";
 

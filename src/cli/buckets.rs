@@ -139,7 +139,7 @@ pub(super) struct Policy {
     /// Key that signs tokens; `kvdb token` needs it.
     #[arg(long, value_name = "KEY")]
     signing_key: Option<String>,
-    /// Time that a key lives if its write does not say: seconds, or as in 30m; 0: for ever.
+    /// Default time to live (TTL) of keys: seconds, or as in 30m; 0: for ever.
     #[arg(long, value_name = "TIME", value_parser = time::seconds)]
     default_ttl: Option<u64>,
     /// Maximum number of keys; 0: no limit.

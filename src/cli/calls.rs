@@ -66,8 +66,7 @@ impl Calls {
             note(&format!("{failed} of {answered} calls failed"));
         }
         if unknown > 0 {
-            let text =
-                format!("{unknown} of them may have been applied: their answers say `unknown`");
+            let text = format!("{unknown} of them may have been applied: responses say `unknown`");
             return Err(Failure::Unknown(text));
         }
         Ok(ExitCode::from(u8::from(failed > 0)))
@@ -119,7 +118,7 @@ async fn send(
                 match refusal {
                     _ if calls.is_empty() => break,
                     Some(why) => Failure::NoWrites(why),
-                    None => return Err(tally.broke_off("the answers ended early", calls.len())),
+                    None => return Err(tally.broke_off("responses ended early", calls.len())),
                 }
             }
             Err(ClientError::Refused { code, message, .. })
@@ -197,8 +196,8 @@ impl Tally {
         let (next, last) =
             (self.next_line(), self.waiting.get(calls.saturating_sub(1)).unwrap_or(&self.lines));
         Failure::Unknown(format!(
-            "{why}: the calls in lines {next} to {last} may have run or not, like any whose answer says `unknown`; later ones were \
-             not sent. With an `idempotency_key` each, they can be sent again"
+            "{why}: the calls in lines {next} to {last} may have run or not, like any whose response is `unknown`; later ones were \
+             not sent. With an `idempotency_key` each, they can be retried"
         ))
     }
 }

@@ -42,7 +42,7 @@ pub(super) async fn check(client: &Client) -> Result<(), Failure> {
         None => match status.members.iter().find(|member| is_silent(member)) {
             None => Ok(()),
             Some(MemberStatus { id, .. }) => Err(Failure::Other(format!(
-                "node {id} gave no answer: start it, or upgrade it, and check again"
+                "node {id} did not respond: start or upgrade it, and check again"
             ))),
         },
         Some(MemberStatus { id, url, data: Some(DataState::Damaged), .. }) => {

@@ -76,7 +76,7 @@ pub(super) enum Job {
         #[arg(long)]
         json: bool,
     },
-    /// Start no further job. Requests on their way still end.
+    /// Start no further job. Requests in flight still finish.
     #[command(
         after_help = "Examples:\n  kvdb job pause shop --key S\n  kvdb job pause --all --admin-key A"
     )]

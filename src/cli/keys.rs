@@ -30,7 +30,7 @@ pub(super) struct Get {
     /// With --info: print one JSON object.
     #[arg(long, requires = "info")]
     json: bool,
-    /// Ask only this node, not the leader: faster, and maybe old.
+    /// Read from this node, not the leader: faster, maybe stale.
     #[arg(long)]
     stale: bool,
 }
@@ -137,7 +137,7 @@ struct OnlyIf {
 /// The option of calls that must happen only once.
 #[derive(Debug, Args)]
 pub(super) struct Once {
-    /// Makes the call happen once, however often it is repeated under this id within a day.
+    /// Apply the request once, however often it is retried with this id within a day.
     #[arg(long, value_name = "ID")]
     idempotency_key: Option<String>,
 }

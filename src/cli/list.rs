@@ -47,7 +47,7 @@ pub(super) struct List {
     /// Print a JSON text on each line: "KEY", or with --values ["KEY",VALUE].
     #[arg(long, conflicts_with = "encoded")]
     json: bool,
-    /// Ask only this node, not the leader: faster, and maybe old.
+    /// Read from this node, not the leader: faster, maybe stale.
     #[arg(long)]
     stale: bool,
 }

@@ -100,7 +100,7 @@ pub(super) struct Put {
     script: Named,
     /// File with the source; `-` reads standard input.
     file: String,
-    /// The script cannot write, and every node runs it; --readonly=false takes that back.
+    /// The script cannot write, and every node runs it; --readonly=false reverts that.
     #[arg(
         long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
         default_missing_value = "true"
@@ -154,7 +154,7 @@ impl Script {
                 let format = if json { ListFormat::JsonLines } else { ListFormat::Text };
                 let (failures, is_whole) = client.script_failures(&bucket, &name, format).await?;
                 if !is_whole {
-                    note("a node did not answer: its failures are missing here");
+                    note("a node did not respond: its failures are missing");
                 }
                 print_lines(&failures)?;
             }

@@ -14,7 +14,7 @@ const HEADING: &str = "Connection";
 /// The node to call, and the keys to send.
 #[derive(Debug, Args)]
 pub(super) struct Server {
-    /// URL of a node, or of several with commas: the first that can answer is asked.
+    /// URL of a node, or of several with commas: the first available one is used.
     #[arg(long, global = true, help_heading = HEADING, env = "KVDB_URL", default_value = "http://127.0.0.1:7400")]
     pub(super) url: String,
     /// Secret key, write key or read key of the bucket, or an access token.
@@ -30,7 +30,7 @@ pub(super) struct Server {
     /// CAs of the nodes' certificates, in PEM format, for https URLs. Default: those of this machine.
     #[arg(long, global = true, help_heading = HEADING, env = "KVDB_CA", value_name = "FILE")]
     pub(super) ca: Option<PathBuf>,
-    /// Certificate of this client, in PEM format, if the nodes ask for one.
+    /// Certificate of this client, in PEM format, if the nodes require one.
     #[arg(long, global = true, help_heading = HEADING, env = "KVDB_CERT", value_name = "FILE")]
     pub(super) cert: Option<PathBuf>,
     /// Key of that certificate.

@@ -40,7 +40,7 @@ pub enum ClientError {
         applied: Applied,
     },
     /// This version does not understand the answer.
-    #[error("the answer of {url} cannot be read: {cause}")]
+    #[error("unreadable response from {url}: {cause}")]
     Malformed {
         /// The server.
         url: String,

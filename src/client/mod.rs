@@ -38,7 +38,7 @@ pub(crate) use transport::FROM_PROXY;
 fn name_older_version(error: ClientError) -> ClientError {
     match error {
         ClientError::Refused { status, code, applied, .. } if code == "path_not_found" => {
-            let message = "this node runs version 0.1, which knows no cluster version: ask another";
+            let message = "this node runs version 0.1, which knows no cluster version: try another";
             ClientError::Refused { status, code, message: message.to_owned(), applied }
         }
         other => other,

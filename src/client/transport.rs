@@ -309,7 +309,7 @@ impl Transport {
         let cause = format!("{status} {FROM_PROXY}");
         Err(match (applied, text(&answer.headers, LOCATION.as_str())) {
             (Some(applied), _) => {
-                refused("", format!("{url}{} answered {status}", request.path_and_query), applied)
+                refused("", format!("{url}{} returned {status}", request.path_and_query), applied)
             }
             (None, Some(to)) if status.is_redirection() => refused(
                 FOREIGN,

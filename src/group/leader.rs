@@ -62,7 +62,7 @@ impl Group {
                 })
             }
             Some(_) => Err(Error::NotLeader { leader: None }),
-            None => Err(Error::NoLeader("an election is under way".to_owned())),
+            None => Err(Error::NoLeader("election in progress".to_owned())),
         }
     }
 

@@ -54,14 +54,14 @@ impl Group {
             return Err(format!("the clock of the leader, node {id}, is off: set it right"));
         }
         if self.damage().is_some() {
-            return Err(format!("the data of the leader, node {id}, is damaged: it hands over"));
+            return Err(format!("the data of the leader, node {id}, is corrupt: it hands over"));
         }
         let voters = self.0.raft.members().iter().filter(|member| member.voter).count();
         if voters < 2 || self.0.raft.quorum_age().is_some_and(|age| age < ANSWERED_LATELY) {
             return Err(format!("node {id} leads, and has not applied the whole log yet: wait"));
         }
         Err(format!(
-            "no quorum: node {id} leads, and fewer than {} of the {voters} voters answer: start the others, or mend the \
+            "no quorum: node {id} leads, and fewer than {} of the {voters} voters respond: start the others, or fix the \
              network between them",
             voters / 2 + 1
         ))

@@ -325,7 +325,7 @@ async fn conditions_are_checked_or_refused_but_never_ignored() {
     edge.bucket("id=b").await;
     edge.send("PUT /b/scripts/s", &[], "kvdb.incr('runs', 1)").await;
     for (line, headers) in [
-        ("PUT /b/scripts/s", &[("if-none-match", "*")][..]),
+        ("POST /b/scripts/s?rollback=1", &[("if-none-match", "*")][..]),
         ("DELETE /b/scripts/s", &[("if-match", "\"1\"")]),
         ("POST /b/scripts/s", &[("if-match", "*")]),
         ("GET /b/scripts/s", &[("if-match", "\"1\"")]),

@@ -189,7 +189,8 @@ impl Operation {
             Operation::Batch(operations) => batch::run(operations, txn),
             Operation::DeletePrefix(deletion) => deletion.run(txn),
             Operation::PutScript { name, source, mode, condition } => {
-                condition.check_version("script", txn.script(name)?.map(|script| script.version))?;
+                condition
+                    .check_version("script", txn.script(name)?.map(|script| script.version))?;
                 script_versions::upload(txn, name, source, *mode)
             }
             Operation::RollBack { name, version } => {

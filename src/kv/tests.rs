@@ -558,7 +558,12 @@ fn parse_operation(args: &mut ArgumentConsumer) -> ScriptResult<Operation> {
                 readonly: args.take_key("mode").is_some_and(|mode| mode == "readonly"),
                 as_owner: false,
             };
-            Operation::PutScript { name: ScriptName::parse(name)?, source: value(args)?, mode, condition }
+            Operation::PutScript {
+                name: ScriptName::parse(name)?,
+                source: value(args)?,
+                mode,
+                condition,
+            }
         }
         "roll-back" => {
             let version = next(args)?.parse()?;

@@ -15,14 +15,14 @@ impl Node {
     /// Fails with the reason if nothing can be written, as far as this node knows.
     pub fn check_writes(&self) -> std::result::Result<(), String> {
         if self.group().is_removed() {
-            return Err("this node was removed from its cluster: ask the members".to_owned());
+            return Err("this node was removed from its cluster: use the members".to_owned());
         }
         match self.group().leader() {
             Leader::ThisNode => self.check_commits(),
             Leader::Other(leader) => self.check_other_leader(leader.id),
             Leader::Unknown => {
                 let why = "no quorum: no node leads, because fewer than a majority of the voters \
-                    reach each other, or because an election is under way";
+                    reach each other, or an election is in progress";
                 Err(why.to_owned())
             }
         }
@@ -62,9 +62,7 @@ impl Node {
         };
         match answer.about.leads {
             Some(true) => answer.about.commits_nothing.map_or(Ok(()), Err),
-            Some(false) => {
-                Err(format!("no quorum: an election is under way, of node {id} or another"))
-            }
+            Some(false) => Err(format!("no quorum: election in progress, of node {id} or another")),
             // A leader of version 0.1 says nothing. It answers a read only if it has a quorum.
             None if self.group().state_age() <= SILENCE_MAX => Ok(()),
             None => Err(format!("no quorum: the leader, node {id}, answers no reads")),

@@ -65,7 +65,7 @@ async fn refuse_majority(config: &Config, identity: &Identity) -> Result<()> {
         None => Ok(()),
         Some(Hello { node_id, peer_addr, .. }) => Err(Error::Conflict(format!(
             "node {node_id} at {peer_addr} is of the same cluster and knows its leader: the majority is there. Start this \
-             node without --force-new-cluster, or ask again in some seconds if the others have just stopped"
+             node without --force-new-cluster, or retry in a few seconds if the others have just stopped"
         ))),
     }
 }

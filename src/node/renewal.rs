@@ -28,7 +28,7 @@ impl Node {
         let (others, voters) = (others.count(), voters.count());
         if others <= voters / 2 {
             return Err(Error::Conflict(format!(
-                "{others} of the other voters answer, and nothing could be written with fewer than {}: start them first",
+                "{others} of the other voters respond, and nothing can be written with fewer than {}: start them first",
                 voters / 2 + 1
             )));
         }

@@ -74,7 +74,7 @@ impl Tickets {
         let mut issued_tickets = self.0.lock();
         issued_tickets.sweep(issued);
         if issued_tickets.tickets.len() >= TICKETS_MAX {
-            return Err(Error::Overloaded(format!("{TICKETS_MAX} redirects are under way")));
+            return Err(Error::Overloaded(format!("{TICKETS_MAX} redirects are in flight")));
         }
         let nonce = random_name();
         let ticket = Ticket { credential: credential.clone(), request, issued };

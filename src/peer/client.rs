@@ -90,7 +90,7 @@ impl PeerClient {
             return Ok(response);
         }
         let (status, text) = (response.status(), response.text().await.unwrap_or_default());
-        Err(Error::NoLeader(format!("{} answered {status}: {text}", peer.peer_addr)))
+        Err(Error::NoLeader(format!("{} returned {status}: {text}", peer.peer_addr)))
     }
 
     /// Asks a member for its version. Any answer tells it.
@@ -158,7 +158,7 @@ async fn call<Q: Serialize, A: DeserializeOwned>(
     let bytes = response.bytes().await.map_err(|error| unreachable(address, &error))?;
     if !status.is_success() {
         let text = String::from_utf8_lossy(&bytes);
-        return Err(Error::NoLeader(format!("{address} answered {status}: {text}")));
+        return Err(Error::NoLeader(format!("{address} returned {status}: {text}")));
     }
     // A question proposes nothing: an unreadable answer is as good as none.
     let answer: std::result::Result<A, WireError> = encoding::decode("peer answer", &bytes)
@@ -173,7 +173,7 @@ pub async fn ask_version(request: RequestBuilder, address: &str) -> Result<u32> 
     let response = request.send().await.map_err(|error| unreachable(address, &error))?;
     match response.status() {
         status if status.is_success() => Ok(version_of(response.headers())),
-        status => Err(Error::NoLeader(format!("{address} answered {status}"))),
+        status => Err(Error::NoLeader(format!("{address} returned {status}"))),
     }
 }
 
@@ -197,7 +197,7 @@ fn not_run(status: StatusCode) -> Error {
     if status.is_client_error() || status == StatusCode::SERVICE_UNAVAILABLE {
         return Error::NoLeader(format!("the leader does not take requests: {status}"));
     }
-    Error::Unknown(format!("the leader answered {status}"))
+    Error::Unknown(format!("the leader returned {status}"))
 }
 
 #[cfg(test)]

@@ -149,7 +149,7 @@ impl Connector {
         let why = match shaken.await {
             Ok(Ok(_)) => None,
             Ok(Err(why)) => Some(why),
-            Err(_) => Some("it does not answer a handshake".to_owned()),
+            Err(_) => Some("no response to the handshake".to_owned()),
         };
         self.tls_known.lock().insert(address.to_owned(), (why.is_none(), Instant::now()));
         match (&why, last) {

@@ -157,7 +157,7 @@ impl RaftGroup {
     /// Founds the cluster with these voters. One node does it, once in a cluster's life.
     pub async fn found_cluster(&self, voters: BTreeMap<NodeId, Peer>) -> Result<()> {
         let founded = self.raft.initialize(voters).await;
-        founded.map_err(|e| Error::Internal(format!("founding the cluster: {e}")))
+        founded.map_err(|e| Error::Internal(format!("cluster bootstrap: {e}")))
     }
 
     /// Returns true if the log holds a membership.

@@ -40,6 +40,6 @@ pub(super) async fn read_index(raft: Raft<StateMachine>) -> Result<(u64, u64)> {
         Ok(Err(RaftError::APIError(other))) => Err(Error::NoLeader(other.to_string())),
         // A read proposes nothing, so another node can serve the call.
         Ok(Err(RaftError::Fatal(e))) => Err(Error::NoLeader(format!("this node stopped: {e}"))),
-        Err(_) => Err(Error::NoLeader("no quorum answered in time".to_owned())),
+        Err(_) => Err(Error::NoLeader("no quorum response in time".to_owned())),
     }
 }

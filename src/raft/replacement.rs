@@ -28,7 +28,7 @@ impl RaftGroup {
         // Read last: the checkpoint may hold entries of every term up to this one.
         let vote = self.raft.server_metrics().borrow_watched().vote;
         if self.keeps_state_back.load(Ordering::Relaxed) {
-            return Err(Error::NoLeader("the data of the leader is damaged, too".to_owned()));
+            return Err(Error::NoLeader("the data of the leader is corrupt, too".to_owned()));
         }
         match vote.committed && vote.leader_id.voted_for == self.identity.node_id {
             true => Ok((vote, checkpoint)),

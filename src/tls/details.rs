@@ -26,7 +26,7 @@ pub struct Details {
 
 /// Parses a certificate.
 pub(super) fn details(der: &[u8]) -> Result<Details> {
-    let damaged = |error| Error::invalid(format!("a certificate is damaged: {error}"));
+    let damaged = |error| Error::invalid(format!("a certificate is corrupt: {error}"));
     let (_, cert) = X509Certificate::from_der(der).map_err(damaged)?;
     let common_name = |name: &x509_parser::x509::X509Name<'_>| {
         let found = name.iter_common_name().next().and_then(|name| name.as_str().ok());

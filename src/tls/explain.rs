@@ -120,7 +120,7 @@ fn explain_alert(alert: AlertDescription) -> String {
             "the other end does not trust the CA of the certificate that it was shown".to_owned()
         }
         AlertDescription::CertificateExpired => {
-            "the other end was shown a certificate that has ended".to_owned()
+            "the other end was shown an expired certificate".to_owned()
         }
         AlertDescription::BadCertificate | AlertDescription::CertificateUnknown => {
             "the other end does not accept the certificate that it was shown".to_owned()

@@ -94,7 +94,7 @@ fn not_pem(bytes: &[u8], error: &pem::Error) -> Option<&'static str> {
             "it is on one line: restore the line breaks of the PEM format"
         }
         (_, pem::Error::MissingSectionEnd { .. }) => "it ends too early: copy it again",
-        _ => "its PEM text is damaged: copy it again",
+        _ => "its PEM text is corrupt: copy it again",
     })
 }
 

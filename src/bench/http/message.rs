@@ -93,7 +93,7 @@ pub(super) async fn read_answer(stream: &mut Stream, input: &mut Vec<u8>) -> Res
             break head;
         }
         if input.len() > HEAD_MAX {
-            return Err("an answer with an endless head".to_owned());
+            return Err("the response head is too long".to_owned());
         }
     };
     input.reserve(head.end.saturating_sub(input.len()));
@@ -101,7 +101,7 @@ pub(super) async fn read_answer(stream: &mut Stream, input: &mut Vec<u8>) -> Res
         read_some(stream, input).await?;
     }
     if input.len() > head.end {
-        return Err("more came than was asked for".to_owned());
+        return Err("more data than requested".to_owned());
     }
     Ok(head)
 }
@@ -132,17 +132,17 @@ fn parse_head(input: &[u8]) -> Result<Option<Head>, String> {
         } else if let Some(value) = header_value(line, b"connection") {
             close = value.eq_ignore_ascii_case("close");
         } else if header_value(line, b"transfer-encoding").is_some() {
-            return Err("a chunked answer, which this client does not read".to_owned());
+            return Err("this client does not read chunked responses".to_owned());
         }
     }
     let status = status.unwrap_or_default();
     let length: usize = match (status, length) {
         (204 | 304, _) => 0,
         (_, Some(length)) => length,
-        (_, None) => return Err("an answer without a content-length".to_owned()),
+        (_, None) => return Err("a response without content-length".to_owned()),
     };
     if length > BODY_MAX {
-        return Err(format!("an answer of {length} bytes; at most {BODY_MAX} are read"));
+        return Err(format!("a response of {length} bytes; the limit is {BODY_MAX}"));
     }
     Ok(Some(Head { status, body: at, end: at + length, close }))
 }
@@ -150,7 +150,7 @@ fn parse_head(input: &[u8]) -> Result<Option<Head>, String> {
 pub(super) fn status_of(line: &[u8]) -> Result<u16, String> {
     let status = line.strip_prefix(b"HTTP/1.1 ").and_then(|rest| rest.get(..3));
     let status = status.and_then(|digits| std::str::from_utf8(digits).ok()?.parse().ok());
-    status.ok_or_else(|| "what answers does not speak HTTP/1.1".to_owned())
+    status.ok_or_else(|| "the response is not HTTP/1.1".to_owned())
 }
 
 #[cfg(test)]

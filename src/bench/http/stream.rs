@@ -73,7 +73,7 @@ impl<L: LineGenerator> LineClient<L> {
         }
         while !self.answers.contains(&b'\n') {
             if decode_chunks(&mut self.input, &mut self.answers)? {
-                return Err("the answers ended before the calls".to_owned());
+                return Err("fewer responses than requests".to_owned());
             }
             if !self.answers.contains(&b'\n')
                 && stream.read_buf(&mut self.input).await.map_err(broken)? == 0

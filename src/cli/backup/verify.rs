@@ -64,7 +64,7 @@ impl Verify {
             }
             return printed;
         }
-        let text = "the backup is damaged or incomplete, but its latest point is restorable. `kvdb backup list` shows the \
+        let text = "the backup is corrupt or incomplete, but its latest point is restorable. `kvdb backup list` shows the \
             restorable periods, and `kvdb backup create --full` adds a new base";
         Err(Failure::Other(text.to_owned()))
     }

@@ -51,7 +51,7 @@ fn measure(
     console::print(output::report(bench, &bucket.note(), &report, stages).as_bytes())?;
     runtime.block_on(bucket.check(&report))?;
     if report.done + report.failed == 0 {
-        console::note("no call was answered in time: try a longer --duration");
+        console::note("no response arrived in time: try a longer --duration");
     }
     Ok(ExitCode::from(u8::from(report.failed > 0 || report.done == 0)))
 }

@@ -13,12 +13,12 @@ Examples:
   kvdb bench --rate 2000                       2000 a second: what a user would wait
   kvdb bench --work mixed --reads 95 --json    95 reads in 100 calls; JSON for a program
   kvdb bench --script transfer                 money between accounts; their sum is checked
-  kvdb bench --script counter --keys 1         all clients count at one key
-  kvdb bench --in-flight 40                    64 clients with 40 calls under way each
+  kvdb bench --script counter --keys 1         all increment the same key
+  kvdb bench --in-flight 40                    64 clients with 40 calls in flight each
   kvdb bench --bucket shop --script sell --arg item={key} --arg n={number}
                                                a script of your own
 
-Without --rate a client calls again when it is answered (closed loop): that finds the peak, and
+Without --rate a client calls again after each response (closed loop): that finds the peak, and
 hides how long a stall was. With --rate calls are due at a steady pace and latency counts from when
 a call was due (open loop): measure latency so, at a rate below the peak.
 
@@ -53,7 +53,7 @@ pub(crate) struct Bench {
         value_parser = clap::value_parser!(u64).range(1..=1000)
     )]
     pub(super) in_flight: u64,
-    /// Make this many calls per second; without it, a client calls again when it is answered.
+    /// Make this many calls per second; without it, a client calls again after each response.
     #[arg(long, value_name = "PER_SECOND")]
     pub(super) rate: Option<f64>,
     /// Duration of the counted calls, in seconds.

@@ -146,8 +146,8 @@ fn json(bench: &Bench, report: &Report, stages: Option<&Stages>) -> String {
 fn text(bench: &Bench, note: &str, report: &Report) -> String {
     let pace = match bench.rate {
         Some(rate) => format!("{rate} calls due a second"),
-        None if bench.in_flight > 1 => format!("each with {} calls under way", bench.in_flight),
-        None => "each calling when answered".to_owned(),
+        None if bench.in_flight > 1 => format!("each with {} calls in flight", bench.in_flight),
+        None => "each in a closed loop".to_owned(),
     };
     let mut text = format!(
         "{}: {} clients, {pace}; {} keys, values of {} bytes\n{note}\n\n",

@@ -8,7 +8,7 @@ const STAGES: [(&str, &str); 5] = [
     ("wait", "it waits for the calls of its bucket before it"),
     ("run", "it runs"),
     ("commit", "a majority gets it on disk; it is applied"),
-    ("answer", "the answer is made"),
+    ("answer", "response is built"),
 ];
 /// Width of the bar for the longest stage.
 const BAR: f64 = 30.0;

@@ -7,7 +7,9 @@ use serde_json::json;
 use super::model::{
     BYTES, DEFAULT, Endpoint, JSON, JSONL, LINES, Media, Needs, OWNER, Runs, TEXT, json, media,
 };
-use crate::api::ErrorCode::{PreconditionFailed, ScriptError, ScriptLimit, ScriptNotFound, ScriptVersionNotFound};
+use crate::api::ErrorCode::{
+    PreconditionFailed, ScriptError, ScriptLimit, ScriptNotFound, ScriptVersionNotFound,
+};
 use crate::api::parameters::*;
 use crate::api::{self, data, schema};
 use crate::http::handlers::{batch, dry_run, script_call, scripts};

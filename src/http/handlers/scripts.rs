@@ -16,7 +16,7 @@ use crate::http::request::head::RequestHead;
 use crate::http::response::format::{Format, format_rows};
 use crate::http::response::{self, Outcome, TRUNCATED, from_result, text};
 use crate::http::server::state::ServerState;
-use crate::kv::{Operation, Script, ScriptMode, ScriptName, script_versions};
+use crate::kv::{Operation, Script, ScriptMode, ScriptName, Transaction, script_versions};
 use crate::peer::Forwarded;
 use crate::script;
 
@@ -101,9 +101,11 @@ pub(crate) async fn delete(
 pub(crate) async fn read_source(server: &ServerState, head: &RequestHead) -> Outcome {
     let name = head.script()?;
     let version = head.query.text("version").map(|version| version.parse()).transpose();
-    let version = version.map_err(|_| Error::invalid("`version` is a number, as GET …?versions lists them"))?;
+    let version = version
+        .map_err(|_| Error::invalid("`version` is a number, as GET …?versions lists them"))?;
     read_as_owner(server, head, |txn| {
-        let current = txn.script(name)?.ok_or_else(|| Error::not_found(Missing::Script, name.as_str()))?;
+        let current =
+            txn.script(name)?.ok_or_else(|| Error::not_found(Missing::Script, name.as_str()))?;
         Ok(text(match version {
             Some(version) => script_versions::read(txn, name, version)?.source,
             None => current.source.clone(),

@@ -119,9 +119,7 @@ impl Admission {
     /// Admits one more copy for a backup, at once or not at all.
     pub(crate) fn admit_backup(&self) -> Result<OwnedSemaphorePermit> {
         self.backups.clone().try_acquire_owned().map_err(|_| {
-            Error::Overloaded(
-                "backups are under way on this node: ask another, or later".to_owned(),
-            )
+            Error::Overloaded("backups are running on this node: ask another, or later".to_owned())
         })
     }
 
@@ -131,7 +129,7 @@ impl Admission {
         held: &mut Option<OwnedSemaphorePermit>,
         bytes: usize,
     ) -> Result<()> {
-        let full = || Error::Overloaded("too many bytes of bodies are under way".to_owned());
+        let full = || Error::Overloaded("too many bytes of bodies are in flight".to_owned());
         let count = u32::try_from(bytes).map_err(|_| full())?;
         let more = self.body_bytes.clone().try_acquire_many_owned(count).map_err(|_| full())?;
         match held {
@@ -145,7 +143,7 @@ impl Admission {
     /// cannot be refused once it has arrived.
     pub(crate) fn check_body_bytes(&self) -> Result<()> {
         match self.body_bytes.available_permits() {
-            0 => Err(Error::Overloaded("too many bytes of bodies are under way".to_owned())),
+            0 => Err(Error::Overloaded("too many bytes of bodies are in flight".to_owned())),
             _ => Ok(()),
         }
     }

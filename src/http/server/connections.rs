@@ -199,7 +199,7 @@ async fn serve_within<A, F>(
 
 /// The answer to a request on a connection beyond the limit.
 async fn refuse_beyond_limit(request: http::Request<Body>, origin: Origin) -> Response {
-    let text = "too many connections are open on this node: close idle ones, or ask another";
+    let text = "too many connections are open on this node: close idle ones, or try another";
     refuse(request, origin, Error::Overloaded(text.to_owned())).await
 }
 

@@ -75,7 +75,7 @@ impl Members {
     pub(super) fn check_quorum(&self, voters: &BTreeSet<NodeId>) -> Result<()> {
         let Some(missing) = self.missing(voters) else { return Ok(()) };
         Err(Error::Conflict(format!(
-            "nothing could be written afterwards: {missing}. Bring them back first, or remove those instead"
+            "nothing could be written afterwards: {missing}. Recover them first, or remove those instead"
         )))
     }
 

@@ -342,7 +342,7 @@ fn refused(error: ChangeError, may_be_proposed: bool) -> Error {
         }
         RaftError::APIError(ClientWriteError::ForwardToLeader(to)) => not_leader(&to),
         RaftError::APIError(ClientWriteError::ChangeMembershipError(InProgress(_))) => {
-            Error::NoLeader("another change of membership is under way".to_owned())
+            Error::NoLeader("another membership change is in progress".to_owned())
         }
         RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => {
             Error::Conflict(format!("membership: {error}"))

@@ -161,7 +161,7 @@ impl PeerClient {
                 let body = check_accepted(response)?.bytes_stream();
                 Ok(Box::pin(body.take_until(over)))
             }
-            Err(_) => Err(unreachable("no answer to a stream")),
+            Err(_) => Err(unreachable("no stream response")),
         }
     }
 
@@ -293,7 +293,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             self.check_version().await?;
             let pace = self.context.snapshot_pace;
             if self.context.keeps_state_back.load(Ordering::Relaxed) {
-                return Err(unreachable("the state of this node is damaged, and not sent"));
+                return Err(unreachable("the state of this node is corrupt, and not sent"));
             }
             let transfer = Transfer::begin(&self.context.compaction);
             let parts =

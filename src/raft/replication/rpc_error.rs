@@ -22,7 +22,7 @@ pub(super) fn check_accepted(
 ) -> Result<reqwest::Response, RpcError> {
     match response {
         Ok(response) if response.status().is_success() => Ok(response),
-        Ok(response) => Err(unreachable(format!("the peer answered {}", response.status()))),
+        Ok(response) => Err(unreachable(format!("the peer returned {}", response.status()))),
         Err(error) => Err(unreachable(with_causes(&error))),
     }
 }

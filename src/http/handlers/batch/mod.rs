@@ -48,8 +48,7 @@ const OUTPUT_BYTES_MAX: usize = 8 << 20;
 /// Fails if the head asks for anything that holds for one call only.
 pub(crate) fn check(head: &RequestHead) -> Result<()> {
     if head.headers.contains_key(IDEMPOTENCY_KEY) {
-        let text =
-            "many calls cannot share an Idempotency-Key: give each line its `idempotency_key`";
+        let text = "a batch cannot share an Idempotency-Key: give each line its `idempotency_key`";
         return Err(Error::invalid(text));
     }
     Ok(())

@@ -55,7 +55,7 @@ impl Cursor {
         if prefix != Some(&range.prefix) || self.reverse != range.reverse {
             return Err(Error::invalid(
                 "the cursor is of another list: send it with the `prefix` and `reverse` that its \
-                 page was asked with",
+                 request had",
             ));
         }
         move_behind(range, &self.key);

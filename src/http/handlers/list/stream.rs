@@ -30,7 +30,7 @@ pub(super) fn stream_list(node: Node, listing: Listing) -> Body {
     tokio::spawn(async move {
         let sent = tokio::select! {
             sent = sending => sent,
-            () = node.group().damaged() => Err(Error::Conflict("the node's data is damaged".to_owned())),
+            () = node.group().damaged() => Err(Error::Conflict("the node's data is corrupt".to_owned())),
         };
         if let Err(error) = sent {
             node.stop_if_damaged(&error);
