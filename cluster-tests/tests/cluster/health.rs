@@ -93,7 +93,7 @@ async fn a_follower_learns_that_its_leader_has_lost_the_quorum() {
     others[1..].iter().for_each(|id| cluster.pause(*id));
     let why = until_unwritable(&cluster, others[0]).await;
     scenario.say(&why);
-    let told = format!("no quorum: node {leader} leads, and fewer than 3 of the 5 voters answer");
+    let told = format!("no quorum: node {leader} leads, and fewer than 3 of the 5 voters respond");
     wait::until("the leader's own reason", KNOWN, async || {
         let why = until_unwritable(&cluster, others[0]).await;
         holds(why.starts_with(&told), || why)
