@@ -47,7 +47,7 @@ pub(super) fn confirm(question: &str) -> Result<(), Failure> {
     let mut answer = String::new();
     let _ = write!(std::io::stderr(), "{question} [y/N] ");
     let read = std::io::stdin().read_line(&mut answer);
-    read.map_err(|error| Failure::Other(format!("unreadable response: {error}")))?;
+    read.map_err(|error| Failure::Other(format!("cannot read the confirmation: {error}")))?;
     match answer.trim().to_lowercase().as_str() {
         "y" | "yes" => Ok(()),
         _ => Err(Failure::Other("nothing was done".to_owned())),

@@ -40,6 +40,7 @@
  *   verify_failure?: string}} Backup
  * @typedef {{cluster_id: string, node_id: number, leader: number | null, term: number, committed_index: number,
  *   has_quorum: boolean | null, no_quorum_reason: string | null, backup?: Backup, warnings?: Record<string, string>,
+ *   renewal_failure?: string | null,
  *   members: Member[]}} ClusterStatus
  */
 

@@ -83,3 +83,17 @@ def test_problems_are_named(page, console, http):
     page.route("**/relay/-/buckets?*", deny)
     page.get_by_role("link", name="Buckets").click()
     expect(field(page, "All buckets")).to_contain_text("A proxy denies the list of buckets")
+
+
+def test_healthy_needs_a_confirmed_quorum_and_no_failure(page, console, http):
+    status, changes = http.get("/-/cluster").json(), {}
+    page.route("**/relay/-/cluster", lambda route: route.fulfill(json=status | changes))
+    console.open(page, "/cluster")
+    expect(figure(page, "State")).to_have_text("Healthy")
+    for change, state in [
+        ({"renewal_failure": "the disk is full"}, "Needs attention"),
+        ({"has_quorum": None}, "Quorum unknown"),
+    ]:
+        changes.update(change)
+        poll_now(page)
+        expect(figure(page, "State")).to_have_text(state)

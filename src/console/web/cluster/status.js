@@ -59,10 +59,13 @@ function onError(error) {
 }
 
 /** @param {ClusterStatus} status @returns {Health} */
-function healthOf({ has_quorum, members, warnings, backup }) {
+function healthOf({ has_quorum, members, warnings, backup, renewal_failure }) {
   if (has_quorum === false) return { tone: "danger", text: "No quorum" };
   if (members.some(({ alive, data }) => alive === false || data === "damaged"))
     return { tone: "warning", text: "Degraded" };
-  if (warnings || backup?.failure || backup?.verify_failure) return { tone: "warning", text: "Needs attention" };
+  // Version 0.1 does not report it.
+  if (!has_quorum) return { tone: "warning", text: "Quorum unknown" };
+  if (warnings || renewal_failure || backup?.failure || backup?.verify_failure)
+    return { tone: "warning", text: "Needs attention" };
   return { tone: "good", text: "Healthy" };
 }

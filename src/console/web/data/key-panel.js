@@ -38,9 +38,9 @@ export class KeyPanel {
   #conflictText = h("span");
   #errors = h("div", "slot");
   #body = h("div", "column");
-  /** What the edits are based on. @type {Stored | null} */
+  /** The stored state on which the edits are based. @type {Stored | null} */
   #base = null;
-  /** What the bucket had at the last read; undefined before the first. @type {Stored | null | undefined} */
+  /** The state at the last read; undefined before the first. @type {Stored | null | undefined} */
   #latest;
   /** Ends with the first read, or with the running action. @type {Promise<unknown>} */
   #settled = Promise.resolve();

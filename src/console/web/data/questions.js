@@ -1,4 +1,4 @@
-// What the key panel asks before it saves.
+// Confirms a save that could lose data.
 
 import { h } from "../lib/dom.js";
 import { duration, parseDuration } from "../lib/format.js";

@@ -21,7 +21,7 @@ import { requestFields } from "./request-fields.js";
  * @property {(message: string) => boolean} onError Gets "" for no error. True if it has shown the message.
  */
 
-const ROLES = { script: "Owner", stranger: "Stranger", app: "App", job: "Job" };
+const ROLES = { script: "Owner", anonymous: "Anonymous", app: "App", job: "Job" };
 const VALUE_SHOWN_MAX = 300;
 
 /** @param {Bucket} bucket @param {keyof typeof ROLES} initialRole @param {Subject} subject */
@@ -66,7 +66,7 @@ export function dryRunTab(bucket, initialRole, subject) {
       ...head,
       ...place,
       body_base64: btoa(fromText(body)),
-      as: role.value === "stranger" ? "stranger" : undefined,
+      as: role.value === "anonymous" ? "stranger" : undefined,
     };
   }
 
