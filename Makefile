@@ -16,8 +16,9 @@ $(foreach pair,$(where),$(eval export $(pair)))
 PROFILE := test-release
 export KVDB_BIN := $(CARGO_TARGET_DIR)/$(PROFILE)/kvdb
 export PATH := $(KVDB_TOOLS)/bin:$(PATH)
+LATEST_RELEASE := 0.3
 # The release that mixed-version campaigns and the package test start from.
-export KVDB_RELEASED ?= $(KVDB_RELEASES)/kvdb-$(or $(RELEASE),0.1)
+export KVDB_RELEASED ?= $(KVDB_RELEASES)/kvdb-$(or $(RELEASE),$(LATEST_RELEASE))
 # With the whole workspace and one profile, each dependency has the same features everywhere and is compiled once.
 WORKSPACE := --locked --workspace --profile $(PROFILE)
 # Unit tests compile the whole crate again; optimising it would take longer than running them.
@@ -182,7 +183,7 @@ smoke: binary ## Test a cluster end to end, and kill its leader; half a minute
 	@$(CLUSTER) smoke
 
 .PHONY: package-test
-package-test: binary setup-package ## Test the packages, the image and the manifests of deploy/; as root. K=kubernetes selects
+package-test: binary setup-package ## Test the packages, the image and the manifests of deploy/; as root. K=kubernetes selects, RELEASE=0.2
 	@deploy/setup.sh --deploy
 	@deploy/tools.sh conda rclone 1.65 || echo 'setup: install rclone 1.65 or later, or its test will be skipped' >&2
 	@deploy/setup.sh --released
@@ -241,13 +242,15 @@ SHORT = $(JEPSEN) run --seed 20261124 --seconds 20
 # Two at a time: a campaign has its own namespaces, and limits its request rate.
 .PHONY: jepsen-short
 jepsen-short: build setup-lab setup-released ## Run the fault campaigns of CI, under three minutes; always the same faults
-	@$(MAKE) --no-print-directory --jobs 2 --keep-going --output-sync short-campaign short-mixed-0.1 short-mixed-0.2
+	@$(MAKE) --no-print-directory --jobs 2 --keep-going --output-sync short-campaign short-mixed-0.3 short-mixed-0.2 short-mixed-0.1
 
 short-campaign:
 	@$(SHORT) --reports $(REPORTS) --minutes 2
 
+# Four histories in all take as long as the campaign beside them. Most upgrades start from the latest release.
 short-mixed-%:
-	@KVDB_RELEASED=$(KVDB_RELEASES)/kvdb-$* $(SHORT) --reports $(REPORTS)-mixed-$* --knobs mixed --histories 2 --nodes 3
+	@KVDB_RELEASED=$(KVDB_RELEASES)/kvdb-$* $(SHORT) --reports $(REPORTS)-mixed-$* --knobs mixed --nodes 3 \
+		--histories $(if $(filter $(LATEST_RELEASE),$*),2,1)
 
 .PHONY: faults
 faults: build setup-lab ## Check that each kind of fault can be injected and removed; FAULTS=a,b NODES=n

@@ -24,7 +24,7 @@
 # environment: KVDB_CACHE           directory for RocksDB and the target directory (~/.cache/kvdb)
 #              CARGO_TARGET_DIR     use this target directory instead
 #              PGO=0                build 0.2 for `make bench` without profile-guided optimization
-#              KVDB_RELEASES        directory of the released binaries, kvdb-0.1 and kvdb-0.2
+#              KVDB_RELEASES        directory of the released binaries: kvdb-0.1, kvdb-0.2 and so on
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -34,7 +34,7 @@ version=$(sed -n '/^name = "librocksdb-sys"$/{n;s/^version = "\(.*\)"$/\1/p}' Ca
 lib_dir="$cache/rocksdb-$version-tests-1"
 release_lib_dir="$cache/rocksdb-$version-1"
 # The releases, each with its commit.
-releases=(0.1:e8344d4 0.2:76e9548)
+releases=(0.1:e8344d4 0.2:76e9548 0.3:2d5523e)
 released_dir="${KVDB_RELEASES:-$cache/released}"
 released_fast="$cache/released/kvdb-0.2-optimised"
 [ "${PGO:-}" != 0 ] || released_fast+=-without-pgo

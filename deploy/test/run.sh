@@ -4,7 +4,7 @@
 # usage: deploy/test/run.sh BINARY [ARGUMENT…]     arguments of pytest, such as `-k kubernetes`
 #
 # environment: KVDB_CACHE      directory for a bare Debian system and the Python packages (~/.cache/kvdb)
-#              KVDB_RELEASED   binary of version 0.1, to test the upgrade from; skipped if it is missing
+#              KVDB_RELEASED   binary of a release, to test the upgrade from; skipped if it is missing
 #
 # The TLS manifests need kubectl, and the backup to S3 needs rclone; their tests are skipped otherwise.
 # Needs root, for namespaces and chroot. All nodes run in a network of their own, and end with this script.

@@ -139,10 +139,11 @@ def test_the_tarball_brings_the_service_too(debian: Debian) -> None:
     assert debian.service().stop(60) == 0
 
 
-@pytest.mark.skipif(not RELEASED.exists(), reason="KVDB_RELEASED names no binary of version 0.1")
+@pytest.mark.skipif(not RELEASED.exists(), reason="KVDB_RELEASED names no released binary")
 def test_upgraded_from_the_released_version(debian: Debian) -> None:
     """The new version opens the data of the old one, and dpkg asks nothing about changed options."""
     debian.install(RELEASED)
+    released = debian.run("kvdb", "--version")
     configure(debian)
     service = debian.service()
     url = f"http://{service.address}:7400"
@@ -153,7 +154,7 @@ def test_upgraded_from_the_released_version(debian: Debian) -> None:
     assert 'listen = "0.0.0.0:7400"' in (debian.root / "etc/kvdb/kvdb.toml").read_text()
     service = debian.service()
     assert answer(f"http://{service.address}:7400/kept/key") == (200, "value")
-    assert "0.1" not in debian.run("kvdb", "--version")
+    assert debian.run("kvdb", "--version") != released
     assert service.stop(60) == 0
 
 
