@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs three nodes on this machine: to try KVdb (`up`), or as an end-to-end test (`smoke`).
 #
-# usage: deploy/cluster.sh up            start, run the example scripts, and stay until Ctrl-C
+# usage: deploy/cluster.sh up            start, upload the examples, and stay until Ctrl-C
 #        deploy/cluster.sh smoke         test the same on other ports, and kill the leader
 #        deploy/cluster.sh load          put new nodes under each kind of load for some seconds: for profile.sh
 #        deploy/cluster.sh status        show the state of each node, and the leader
@@ -265,18 +265,6 @@ run_example() {
     call -g -L "$(url "$1")/$bucket/scripts/$2${query:-?name=world}"
 }
 
-show_answer() {
-    local first=1 line
-    while IFS= read -r line; do
-        if [ $first = 1 ]; then
-            printf '  n%s  %-18s %s  %s\n' "$1" "$2" "$(tint 36 "$status")" "$line"
-        else
-            printf '  %27s%s\n' '' "$line"
-        fi
-        first=0
-    done <<<"$body${location:+to $location}"
-}
-
 print_status() {
     local n status
     printf '  %-5s%-10s%-8s%-6s%-9s%-10s%-10s%s\n' node state leader term applied committed snapshot url
@@ -307,7 +295,6 @@ show_status() {
 # Prints new lines of all logs, each with the name of its node.
 follow_logs() {
     local n
-    followers=()
     for n in "${nodes[@]}"; do
         touch "$(log "$n")"
         tail -n 0 -F "$(log "$n")" 2>/dev/null 9>&- \
@@ -345,29 +332,21 @@ end_up() {
 }
 
 up() {
-    local n name
+    local n followers=()
     choose_standing
     take_turn cluster
     need_free_ports
     choose_tls
-    follow_logs
     trap end_up INT TERM
     trap 'stop_nodes || true; kill "${followers[@]}" 2>/dev/null || true' EXIT
-    heading "three nodes"
+    say "starting three nodes"
     for n in "${nodes[@]}"; do start_node "$n"; done
     wait_ready "${nodes[@]}"
-    heading "the bucket '$bucket', and the scripts of $examples"
     prepare_bucket
-    heading "each script, called on each node with curl -L; some show how a call is refused"
-    for name in "${order[@]}"; do
-        for n in "${nodes[@]}"; do
-            run_example "$n" "$name"
-            show_answer "$n" "$name"
-        done
-    done
-    heading "the app $examples/$app"
-    push_app || say "the app was not pushed; everything else works"
+    push_app >"$dir/push.log" 2>&1 || { cat "$dir/push.log" >&2; say "the app was not pushed; everything else works"; }
     start_console || say "the console did not start; everything else works"
+    # Only from here on: the lines of a normal start would bury the addresses.
+    follow_logs
     how_to_use
     while for n in "${nodes[@]}"; do runs "$n" && break; done; do
         sleep 1 &
@@ -377,23 +356,19 @@ up() {
 }
 
 how_to_use() {
-    local curl=curl
     heading "the cluster is running; Ctrl-C stops it"
-    print_status
-    if [ -n "$ca" ]; then curl="curl --cacert $ca"; fi
-    if [ -n "$app_url" ]; then printf '\n  Open %s in a browser: a page with login and live updates.\n' "$app_url"; fi
-    if [ -n "$console_url" ]; then printf '  Open %s for the console.\n' "$console_url"; fi
+    printf '\n  API      %s, also on ports %s and %s\n' "$(tint 1 "$(url 1)")" $((client_base + 2)) $((client_base + 3))
+    if [ -n "$app_url" ]; then say "  App      $app_url"; fi
+    if [ -n "$console_url" ]; then say "  Console  $console_url"; fi
     cat <<EOF
 
-  $curl -L '$(url 1)/$bucket/scripts/hello?name=you'     run a script, on any node
-  $curl -X PUT -d 3 $(url 2)/$bucket/apples               set a key
-  $curl -X PATCH -d +2 $(url 3)/$bucket/apples            count: 5
-  $curl '$(url 1)/$bucket/?values'                        list
-  $curl -X PUT --data-binary @my.lua $(url 1)/$bucket/scripts/my
-
-  In another terminal: make status, make kill-leader, make stop; or the command line, \`kvdb --help\`, after
+  In another terminal:
+    curl ${ca:+--cacert $ca }-L '$(url 1)/$bucket/scripts/hello?name=you'
+    make status; make kill-leader
     export KVDB_URL=$(url 1) ${ca:+KVDB_CA=$PWD/$ca }PATH=\$PATH:${bin%/*}
-  The admin key of this cluster is '$admin_key'. Logs and data: $dir
+    kvdb --help
+
+  The admin key is '$admin_key'. The bucket '$bucket' has the scripts of $examples. Logs and data: $dir
 EOF
 }
 
