@@ -24,7 +24,9 @@ WORKSPACE := --locked --workspace --profile $(PROFILE)
 # Unit tests compile the whole crate again; optimising it would take longer than running them.
 UNOPTIMISED := --config profile.$(PROFILE).package.kvdb.opt-level=0
 NEXTEST := .ci/nextest.sh --workspace --cargo-profile $(PROFILE) $(UNOPTIMISED)
-CLUSTER := deploy/cluster.sh
+# Tests must not inherit the user's KVDB_, proxy and AWS variables. .ci/nextest.sh and deploy/test/run.sh use it too.
+ISOLATED := .ci/isolated.sh
+CLUSTER := $(ISOLATED) deploy/cluster.sh
 
 .PHONY: help
 help: ## List all targets
@@ -40,7 +42,7 @@ setup: ## Install missing tools and build RocksDB, once per machine; other targe
 # --- Run
 
 .PHONY: cluster
-cluster: binary ## Start three nodes on this machine, and run the example scripts; Ctrl-C stops them. TLS=1: with TLS
+cluster: binary ## Start three nodes on this machine, with the example scripts and app; Ctrl-C stops them. TLS=1: with TLS
 	@TLS='$(TLS)' $(CLUSTER) up
 
 .PHONY: status
@@ -101,11 +103,11 @@ package: setup setup-release setup-package ## Make a Debian package, a tarball a
 # --- Check
 
 .PHONY: quick
-quick: fmt clippy lint build setup-nextest ## Run before a commit: formatting, linters, unit tests, the HTTP contract and the manual's examples
+quick: fmt clippy lint build setup-nextest setup-tests ## Run before a commit: formatting, linters, unit tests, the HTTP contract and the manual's examples
 	@$(NEXTEST) --tests -E 'not binary(cluster) | test(/^(edge|commands|docs|scripts|released::interface)::/)'
 
 .PHONY: test
-test: build setup-nextest setup-s3 ## Run the unit tests and the cluster tests
+test: build setup-nextest setup-s3 setup-tests ## Run the unit tests and the cluster tests
 	@$(NEXTEST) --tests
 
 .PHONY: check
@@ -117,7 +119,7 @@ unit: setup setup-nextest ## Run the unit tests; T=executor selects by name
 	@$(NEXTEST) --tests -E 'kind(lib)' $(T)
 
 .PHONY: cluster-test
-cluster-test: build setup-nextest setup-s3 ## Run the cluster tests; T=failover selects by name, V=1 shows their output
+cluster-test: build setup-nextest setup-s3 setup-tests ## Run the cluster tests; T=failover selects by name, V=1 shows their output
 	@$(NEXTEST) --test cluster $(if $(T),--ignore-default-filter $(T)) $(if $(V),--no-capture)
 
 .PHONY: test-extra
@@ -159,14 +161,17 @@ advisories: setup-deny ## Check for known vulnerabilities with cargo-deny; downl
 tidy: ## Check the architecture: imports between modules, lengths of files and functions
 	@cargo test --locked --quiet --profile $(PROFILE) --package tidy --test tidy
 
-.PHONY: setup-deny setup-nextest setup-s3 setup-released setup-clients
+.PHONY: setup-deny setup-nextest setup-tests setup-s3 setup-released setup-clients
 setup-deny:
 	@deploy/tools.sh crate cargo-deny 0.18.9
 
 setup-nextest:
 	@deploy/tools.sh crate cargo-nextest 0.9.128
 
-# Tests report what these three could not install as skipped.
+# Tests report what these four could not install as skipped.
+setup-tests:
+	@deploy/setup.sh --tests
+
 setup-s3:
 	@deploy/setup.sh --python && deploy/tools.sh packages cluster-tests/tests/s3 || echo 'setup: the S3 tests will be skipped' >&2
 
@@ -226,7 +231,7 @@ bench-profile: instructions ## Show where a stage spends its instructions; P=scr
 setup-lab: setup
 	@deploy/setup.sh --lab
 
-JEPSEN := $(CARGO_TARGET_DIR)/$(PROFILE)/jepsen
+JEPSEN := $(ISOLATED) $(CARGO_TARGET_DIR)/$(PROFILE)/jepsen
 REPORTS ?= .kvdb/jepsen
 comma_flag = $(if $($(1)),--$(2) $($(1)))
 
@@ -256,7 +261,7 @@ short-mixed-%:
 faults: build setup-lab ## Check that each kind of fault can be injected and removed; FAULTS=a,b NODES=n
 	@$(JEPSEN) faults $(call comma_flag,FAULTS,only) $(call comma_flag,NODES,nodes) $(call comma_flag,SEED,seed)
 
-OPERATIONS := $(CARGO_TARGET_DIR)/$(PROFILE)/operations
+OPERATIONS := $(ISOLATED) $(CARGO_TARGET_DIR)/$(PROFILE)/operations
 
 .PHONY: operations
 operations: build ## Test backups, restores and recovery under faults; SEEDS=200 SEED=n SETUP=a,b STEPS=a,b
@@ -307,7 +312,7 @@ fuzz: setup setup-nextest ## Test generated requests, scripts and bytes under Ad
 
 # Measures the release build, unless the command line names a PROFILE.
 BENCH_PROFILE := $(if $(filter command,$(origin PROFILE)),$(PROFILE),release)
-BENCH := $(CARGO_TARGET_DIR)/$(BENCH_PROFILE)/bench
+BENCH := $(ISOLATED) $(CARGO_TARGET_DIR)/$(BENCH_PROFILE)/bench
 
 .PHONY: setup-bench
 setup-bench: setup
@@ -352,7 +357,7 @@ dashboard: setup ## Generate deploy/monitoring/dashboard.json from cluster-tests
 
 .PHONY: screenshots
 screenshots: binary setup-clients ## Capture the README's picture of the console, and every screen into .kvdb/screenshots
-	@PYTHONDONTWRITEBYTECODE=1 $(KVDB_TOOLS)/outside/bin/python cluster-tests/tests/outside/console/screenshots.py
+	@PYTHONDONTWRITEBYTECODE=1 $(ISOLATED) $(KVDB_TOOLS)/outside/bin/python cluster-tests/tests/outside/console/screenshots.py
 
 .PHONY: reference
 reference: binary ## Generate deploy/kvdb.toml from the table of options

@@ -11,6 +11,8 @@
 set -euo pipefail
 shopt -s lastpipe
 export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1} SEED=${SEED:-1}
+# Downloads may need the user's proxy, which nextest and the tests do not get.
+cargo fetch --locked --target "$(rustc --print host-tuple)"
 skips=$(mktemp)
 trap 'rm -f "$skips"' EXIT
 [ -n "${KVDB_NO_SKIPS:-}" ] || export KVDB_SKIPS=$skips
@@ -20,7 +22,7 @@ trap : INT
 total=0 passed=0 skipped=() code=0
 starting='^ +Starting ([0-9]+) tests? across'
 pass='^ +(PASS|LEAK) \[ *([0-9]+)\.[0-9]+s\].* ([^ ]+)$'
-cargo nextest run --locked --color never "$@" 2>&1 | while IFS= read -r line; do
+"$(dirname "$0")/isolated.sh" cargo nextest run --locked --color never "$@" 2>&1 | while IFS= read -r line; do
     if [[ $line =~ $starting ]]; then
         total=${BASH_REMATCH[1]}
         echo "running $total tests; those that pass within a second are not listed"

@@ -13,6 +13,7 @@
 #        deploy/setup.sh --valgrind install valgrind, which counts instructions
 #        deploy/setup.sh --lab      install the tools of fault campaigns; without root, only list them
 #        deploy/setup.sh --clients  install the clients, proxies and tools of others that tests use
+#        deploy/setup.sh --tests    install the programs that `make test` runs
 #        deploy/setup.sh --python   install Python, which runs the S3 server of the tests
 #        deploy/setup.sh --lint     install what the linters need
 #        deploy/setup.sh --bench    install the databases, and the web server, that `make bench` compares with KVdb
@@ -110,6 +111,14 @@ install_lab() {
         return
     fi
     install "${missing[@]}"
+}
+
+# A minimal system lacks these. Only root can mount the disk images of the tests.
+install_tests() {
+    local missing=()
+    command -v openssl >/dev/null || missing+=(openssl)
+    [ "$(id -u)" != 0 ] || has_server mkfs.ext4 || missing+=(e2fsprogs)
+    [ ${#missing[@]} -eq 0 ] || (install "${missing[@]}") || say "tests that need these will be skipped: ${missing[*]}"
 }
 
 # curl, Python's requests, node, a browser, promtool and three proxies. Tests skip what is missing and say so.
@@ -365,6 +374,7 @@ case "${1:-}" in
         exit 0 ;;
     --valgrind) install_valgrind; exit 0 ;;
     --lab) install_lab; exit 0 ;;
+    --tests) install_tests; exit 0 ;;
     --python) has_venv || install python3-venv; exit 0 ;;
     --lint) install_lint; exit 0 ;;
     --clients) install_clients; exit 0 ;;

@@ -62,9 +62,8 @@ touch "$work/bundle/rootfs/etc/hosts"
 
 export KVDB_TEST_BUNDLE=$work/bundle KVDB_TEST_PACKAGES=$work/packages KVDB_TEST_RELEASED=$work/released
 export KVDB_TEST_DEBIAN=$cache/debian
-for name in "${!KVDB_@}"; do case "$name" in KVDB_TEST_*) ;; *) unset "$name" ;; esac; done
 # shellcheck disable=SC2016 # the inner shell expands it
-unshare --net --mount --pid --fork --mount-proc --kill-child -- bash -c '
+../../.ci/isolated.sh unshare --net --mount --pid --fork --mount-proc --kill-child -- bash -c '
     set -e
     mount -t tmpfs tmpfs /run
     ip link set lo up
