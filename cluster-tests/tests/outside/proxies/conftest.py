@@ -27,7 +27,7 @@ def certificates(tmp_path_factory):
 def clusters(stack, tmp_path_factory):
     """Starts all clusters together, so that their elections overlap."""
     options = {
-        "proxied": BEHIND_PROXY,
+        "proxied": (*BEHIND_PROXY, "--admin-key", "admin"),
         "limited": (*BEHIND_PROXY, "--client-requests-per-second", 2),
         "default": (),
     }

@@ -19,6 +19,8 @@ import httpx
 GUIDE = Path(__file__).resolve().parents[4] / "docs/guides/proxy.md"
 PROXIES = ["nginx", "caddy", "haproxy"]
 HOST = "127.0.0.1"
+# Stands for the guide's shop.example.com.
+APP_HOST = "board.localhost"
 # Seconds. Generous, because other tests share the machine.
 DEADLINE = 30
 
@@ -209,7 +211,8 @@ def configuration(language, proxy, upstreams, certificates):
     for old, new in [listener, *((f"10.0.0.{n}:7400", address) for n, address in enumerate(upstreams, 1))]:
         assert block.count(old) == 1, f"the {language} block must contain `{old}` once"
         block = block.replace(old, new)
-    block = block.replace("shop.example.com:443,", f"https://board.localhost:{proxy.port},")
+    block = block.replace("shop.example.com:443,", f"https://{APP_HOST}:{proxy.port},")
+    block = block.replace("shop.example.com", APP_HOST).replace(re.escape("shop.example.com"), re.escape(APP_HOST))
     others = set(re.findall(r"\d+\.\d+\.\d+\.\d+", block)) - {HOST}
     assert not others, f"the {language} block has addresses that are not replaced: {others}"
     files = {"kvdb.pem": certificates.cert, "kvdb.key": certificates.key, "kvdb-bundle.pem": certificates.bundle}

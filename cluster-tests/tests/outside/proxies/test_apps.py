@@ -5,10 +5,9 @@ import json
 import pytest
 from browser import chromium
 from data import events
-from servers import GUIDE, HOST, PROXIES, Cluster, kvdb, output, wait_for
+from servers import APP_HOST, GUIDE, HOST, PROXIES, Cluster, kvdb, output, wait_for
 
 BOARD = GUIDE.parents[2] / "deploy/examples/board"
-NAME = "board.localhost"
 
 
 @pytest.fixture(scope="module")
@@ -19,7 +18,7 @@ def site(stack, tmp_path_factory, proxies_for):
     proxies = proxies_for([node.address for node in cluster.nodes])
     admin = (kvdb(), "--url", cluster.leader.url, "--admin-key", "admin")
     output(*admin, "bucket", "create", "--id", "board", "--secret-key", "s", "--write-key", "w", "--read-key", "r")
-    output(*admin, "host", "add", NAME, "board")
+    output(*admin, "host", "add", APP_HOST, "board")
     output(kvdb(), "--url", proxies["nginx"].url, "--ca", proxies["nginx"].ca, "--key", "s", "push", "board", BOARD)
     for node in cluster.nodes:
         with node.client() as http:
@@ -33,7 +32,7 @@ def site(stack, tmp_path_factory, proxies_for):
 def test_login_and_live_updates(site, name, http2):
     proxy, user = site[1][name], f"{name}-{http2:d}"
     with proxy.client(http2=http2) as http, proxy.client(http2=http2) as watcher:
-        http.headers.update({"Host": f"{NAME}:{proxy.port}", "Origin": f"https://{NAME}:{proxy.port}"})
+        http.headers.update({"Host": f"{APP_HOST}:{proxy.port}", "Origin": f"https://{APP_HOST}:{proxy.port}"})
         page = http.get("/")
         assert page.content == (BOARD / "public/index.html").read_bytes()
         assert http.get("/", headers={"If-None-Match": page.headers["etag"]}).status_code == 304
@@ -74,19 +73,19 @@ def test_login_and_watch_survive_a_leader_change_in_chromium(site, tmp_path):
         page.run(f"compose.text.value = {json.dumps(text)}; compose.requestSubmit()")
 
     with chromium(tmp_path) as browser:
-        writer = browser.open(f"https://{NAME}:{port}/")
+        writer = browser.open(f"https://{APP_HOST}:{port}/")
         writer.until("!login.hidden")
         writer.run("login.elements.name.value = 'ann'; login.password.value = 'long-enough'")
         writer.run("login.querySelector('[value=register]').click()")
         post(writer, hostile)
-        reader = browser.open(f"https://{NAME}:{port}/")
+        reader = browser.open(f"https://{APP_HOST}:{port}/")
         wait_for("the first note", lambda: reader.run(notes) == [hostile])
         assert (reader.run("document.cookie"), reader.run("document.title")[:5]) == ("", "Board")
 
         other = browser.open(f"https://other.localhost:{port}/~board/")
         assert other.run("origin") == "null"
         forged = "{method: 'POST', mode: 'no-cors', credentials: 'include'}"
-        other.run(f"fetch('https://{NAME}:{port}/api/notes?text=forged', {forged}).then(() => 1, () => 1)")
+        other.run(f"fetch('https://{APP_HOST}:{port}/api/notes?text=forged', {forged}).then(() => 1, () => 1)")
 
         cluster.leader.process.kill()
         post(writer, "after")
