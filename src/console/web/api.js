@@ -2,6 +2,9 @@
 
 import { Client, KvdbError } from "../../../deploy/clients/js/src/index.js";
 import { toArray } from "./lib/bytes.js";
+import { tryStream } from "./lib/streams.js";
+import { sleep } from "./lib/tasks.js";
+import { storedToken } from "./token.js";
 
 /** @import { ClientOptions, RequestOptions } from "../../../deploy/clients/js/src/index.js" */
 /** @import { Bytes } from "./lib/bytes.js" */
@@ -12,6 +15,8 @@ import { toArray } from "./lib/bytes.js";
 export const BUCKET_NAME = "[\\w\\-]{1,64}";
 /** Longer than a failover. */
 const DEADLINE_MS = 15_000;
+/** How often a tab without a stream looks for changes. */
+const CHANGE_POLL_MS = 1000;
 const RELAY = `${location.origin}/relay`;
 
 /** @type {Session} */
@@ -35,19 +40,14 @@ export const keys = {
   },
 };
 
-/** Moves a token from the address to this tab's storage. False if the address has none. */
-export function takeToken() {
-  const token = /^#token=([\w-]*)/.exec(location.hash)?.[1];
-  if (token === undefined) return false;
-  sessionStorage.setItem("token", token);
-  history.replaceState(null, "", "/");
-  return true;
-}
-
-const tokenHeader = () => ({ "x-kvdb-console": sessionStorage.getItem("token") ?? "" });
+const tokenHeader = (token = storedToken()) => ({ "x-kvdb-console": token });
 
 /** @param {Partial<ClientOptions>} options */
 const client = (options) => new Client({ urls: RELAY, headers: tokenHeader(), deadline: DEADLINE_MS, ...options });
+
+/** Fails unless the console accepts the token. @param {string} token */
+export const verifyToken = (token) =>
+  client({ urls: location.origin, headers: tokenHeader(token) }).request({ path: "/session" });
 
 export async function openSession() {
   const response = await client({ urls: location.origin, deadline: 2000 }).request({ path: "/session" });
@@ -121,13 +121,28 @@ export class Bucket {
   }
 
   /**
+   * Resolves when a key under the prefix may have changed after a revision. Polls while other tabs hold all streams.
+   * @param {Bytes} prefix
+   * @param {number} since
+   * @param {AbortSignal} signal
+   */
+  async nextChange(prefix, since, signal) {
+    const query = { prefix: toArray(prefix), limit: 1 };
+    while (!(await tryStream(() => this.#nextCommit(prefix, since, signal)))) {
+      await sleep(CHANGE_POLL_MS, signal);
+      const response = await this.call({ path: this.route("keys"), query, signal });
+      if (/** @type {{revision: number}} */ (response.json()).revision !== since) return;
+    }
+  }
+
+  /**
    * Resolves when a key under the prefix changes after a revision, or when the watch breaks off. It is not resumed,
    * because the client would load every value if the history were gone.
    * @param {Bytes} prefix
    * @param {number} since
    * @param {AbortSignal} signal
    */
-  async nextChange(prefix, since, signal) {
+  async #nextCommit(prefix, since, signal) {
     const broken = new AbortController();
     let connections = 0;
     /** @type {ClientOptions["fetch"]} */

@@ -1,21 +1,25 @@
 // Starts the console, and maps routes to pages.
 
-import { openSession, takeToken } from "./api.js";
+import { openSession, session, verifyToken } from "./api.js";
 import { bucketPage } from "./buckets/page.js";
 import { homePage } from "./buckets/home.js";
 import { clusterPage } from "./cluster/page.js";
 import { monitorCluster } from "./cluster/status.js";
-import { explain } from "./errors.js";
+import { details, explain } from "./errors.js";
 import { fill, h, takeFocus } from "./lib/dom.js";
-import { successive } from "./lib/tasks.js";
+import { sleep, successive } from "./lib/tasks.js";
 import { bucketLink, restoreAddress, startRouter } from "./router.js";
 import { sidebar } from "./sidebar.js";
+import { requestToken, shareToken, takeToken } from "./token.js";
 import { button } from "./ui/controls.js";
 import { clearErrors, empty, errorNotice, loading, toasts } from "./ui/feedback.js";
 import { showMessage } from "./ui/text.js";
 
 /** @import { Route } from "./router.js" */
 /** @typedef {{element: HTMLElement, update?: (route: Route) => void}} Page */
+
+/** How long "Not connected" waits for another tab's token. A later one still connects. */
+const HANDOVER_MS = 300;
 
 const forever = new AbortController().signal;
 
@@ -52,18 +56,33 @@ function showShell() {
 }
 
 let started = false;
+const nextAttempt = successive(forever);
 
 async function start() {
+  const attempt = nextAttempt();
   fill(document.body, h("main", {}, loading()));
   try {
-    const { bucket } = await openSession();
-    if (location.hash.length <= 2) history.replaceState(null, "", bucket && !location.hash ? bucketLink(bucket) : "#/");
+    await openSession();
   } catch (error) {
-    const state = empty("lock", "Not connected", showMessage(explain(error)), button("Try again", start));
-    return fill(document.body, h("main", "shell", h("h1", "unseen", "KVdb console"), state));
+    return showNotConnected(error, attempt);
   }
-  if (!started) showShell();
+  if (attempt.aborted) return;
+  const { bucket } = session;
+  if (location.hash.length <= 2) history.replaceState(null, "", bucket && !location.hash ? bucketLink(bucket) : "#/");
   started = true;
+  shareToken();
+  showShell();
+}
+
+/** @param {unknown} error @param {AbortSignal} attempt */
+async function showNotConnected(error, attempt) {
+  if (details(error).code === "console_token") {
+    requestToken(verifyToken, start, attempt);
+    await sleep(HANDOVER_MS, attempt);
+  }
+  if (attempt.aborted) return;
+  const state = empty("lock", "Not connected", showMessage(explain(error)), button("Try again", start));
+  fill(document.body, h("main", "shell", h("h1", "unseen", "KVdb console"), state));
 }
 
 /** The address of a restarted console can be pasted into an open tab, which keeps its edits. */

@@ -4,6 +4,7 @@ import itertools
 import re
 import subprocess
 from contextlib import contextmanager
+from http.server import BaseHTTPRequestHandler
 from urllib.parse import quote
 
 from browser import FLAGS
@@ -70,6 +71,16 @@ def checked_page(browser, **options):
     assert problems == []
 
 
+class Blank(BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.send_response(200)
+        self.send_header("content-type", "text/html")
+        self.end_headers()
+
+    def log_message(self, *_):
+        pass
+
+
 class Bucket:
     """A private bucket, accessed without the console."""
 
@@ -114,6 +125,11 @@ class Bucket:
 
     def route(self, section="data", item=""):
         return f"/buckets/{self.name}/{section}" + (f"/{quote(item, safe='')}" if item else "")
+
+
+def watches(http):
+    """The number of watches that a node serves."""
+    return float(re.search(r"^kvdb_http_watches (.*)", http.get("/metrics").text, re.MULTILINE)[1])
 
 
 def button(scope, name):

@@ -1,9 +1,8 @@
 """The console's token, and what happens without it or without the console."""
 
 import re
-from http.server import BaseHTTPRequestHandler
 
-from harness import SECRET_KEY, Console, button, expect_toast, field, poll_now
+from harness import SECRET_KEY, Blank, Console, button, expect_toast, field, poll_now
 from playwright.sync_api import expect
 from servers import HOST, PORTS, Server, kvdb, mock, wait_for
 
@@ -18,16 +17,6 @@ FROM_ELSEWHERE = """async ([origin, token, path, key]) => {
     const results = await Promise.allSettled(attempts.map(async (response) => (await response).text()));
     return results.map((result) => result.value ?? "").join("");
 }"""
-
-
-class Blank(BaseHTTPRequestHandler):
-    def do_GET(self):
-        self.send_response(200)
-        self.send_header("content-type", "text/html")
-        self.end_headers()
-
-    def log_message(self, *_):
-        pass
 
 
 def test_a_page_of_another_origin_cannot_use_the_relay(page, console, bucket):

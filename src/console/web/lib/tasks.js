@@ -6,7 +6,7 @@
  * @param {AbortSignal} signal
  * @returns {Promise<void>}
  */
-function sleep(ms, signal) {
+export function sleep(ms, signal) {
   return new Promise((resolve) => {
     const timer = setTimeout(wake, signal.aborted ? 0 : ms);
     signal.addEventListener("abort", wake);
@@ -19,8 +19,8 @@ function sleep(ms, signal) {
 }
 
 /**
- * Runs `task` again and again, at most once in each interval. The task's own signal also aborts when the tab is hidden:
- * browsers allow six connections to a host for all tabs together.
+ * Runs `task` again and again, at most once in each interval. The task's own signal also aborts when the tab is hidden,
+ * which leaves its stream to the tabs that are visible.
  * @param {number} intervalMs
  * @param {AbortSignal} signal
  * @param {(signal: AbortSignal) => Promise<void>} task
