@@ -4,7 +4,7 @@ import re
 import signal
 import time
 
-from harness import button, confirm, expect_toast, field, row, set_hidden
+from harness import button, confirm, expect_toast, field, row, set_hidden, watches
 from playwright.sync_api import expect
 from servers import wait_for
 
@@ -86,20 +86,46 @@ def test_changes_of_another_client_appear(page, console, bucket):
 
 
 def test_a_hidden_tab_holds_no_stream(page, console, bucket, http):
-    def watches():
-        return float(re.search(r"^kvdb_http_watches (.*)", http.get("/metrics").text, re.MULTILINE)[1])
-
-    wait_for("the end of earlier watches", lambda: watches() == 0)
+    wait_for("the end of earlier watches", lambda: watches(http) == 0)
     console.open(page, bucket.route())
-    wait_for("one watch", lambda: watches() == 1)
+    wait_for("one watch", lambda: watches(http) == 1)
     set_hidden(page, True)
-    wait_for("the end of the watch", lambda: watches() == 0)
+    wait_for("the end of the watch", lambda: watches(http) == 0)
     bucket.set("missed", "1")
     # Two of the page's refresh intervals, in which nothing may happen.
     page.evaluate("new Promise((resolve) => setTimeout(resolve, 1000))")
-    assert (watches(), row(page, "missed").count()) == (0, 0)
+    assert (watches(http), row(page, "missed").count()) == (0, 0)
     set_hidden(page, False)
     expect(row(page, "missed")).to_be_visible()
+
+
+def test_the_tree_goes_to_a_linked_key(page, console, bucket):
+    # The cursor of a name with `???~~~` has both characters that base64url replaces.
+    folder, key = "u250:", "u250:k220???~~~"
+    names = [key, *(f"u{n:03}:a" for n in range(400)), *(f"{folder}k{n:03}" for n in range(400))]
+    bucket.txn(*({"set": name, "value": name} for name in names))
+    selected = page.get_by_role("treeitem", selected=True)
+
+    def follow(name, label):
+        page.goto(f"{console.origin}/#{bucket.route('data', name)}")
+        expect(selected).to_contain_text(label)
+        expect(selected).to_be_in_viewport()
+
+    console.open(page, bucket.route("data", key))
+    follow(key, "k220???~~~")
+    # Far down on this page, and then on an earlier one.
+    follow(f"{folder}k310", "k310")
+    follow(f"{folder}k150", "k150")
+    row(page, "Next 100").first.click()
+    row(page, "Previous 100").click()
+    expect(selected).to_contain_text("k150")
+    row(page, "First 100").last.click()
+    expect(row(page, "k000")).to_be_visible()
+
+    field(page, "Group keys").select_option("Flat")
+    follow("u399:a", "u399:a")
+    follow("u090:a", "u090:a")
+    expect(row(page, "First 100")).to_have_count(0)
 
 
 def test_a_conflicting_edit_overwrites_nothing(page, console, bucket):

@@ -93,6 +93,30 @@ def test_json_is_indented_without_rounding(page, console, bucket):
     assert page.locator("*").count() < 1000
 
 
+def test_invalid_json_with_a_json_type_needs_consent(page, console, bucket):
+    console.open(page, bucket.route())
+    button(page, "New key").click()
+    field(page, "Key").fill("order")
+    field(page, "Value").fill("{id: 1}")
+    for type in ("application/json", "Application/LD+JSON; charset=utf-8"):
+        field(page, "Content type").fill(type)
+        button(page, "Save").click()
+        expect(page.get_by_role("dialog")).to_contain_text("Save invalid JSON?")
+        confirm(page, "Cancel")
+    assert bucket.get("order").status_code == 404
+    field(page, "Content type").fill("application/jsonl")
+    save(page)
+
+    field(page, "Content type").fill("application/json")
+    button(page, "Save").click()
+    confirm(page, "Save anyway")
+    expect(page.get_by_text("Unsaved")).to_be_hidden()
+    assert bucket.get("order").headers["content-type"].startswith("application/json")
+    field(page, "Value").fill('{"id": 1}')
+    save(page)
+    assert bucket.get("order").text == '{"id": 1}'
+
+
 def test_a_million_lines_are_not_put_into_the_editor_unasked(page, console, bucket):
     bucket.set("lines", "first".ljust(MEBIBYTE, "\n"))
     console.open(page, bucket.route("data", "lines"))

@@ -3,7 +3,7 @@
 import { details } from "../errors.js";
 import { fromArray, fromText, toArray, toText } from "../lib/bytes.js";
 import { fill, h, uniqueId } from "../lib/dom.js";
-import { isJson } from "../lib/editable.js";
+import { isJson, isJsonType } from "../lib/editable.js";
 import { dateTime, parseDuration, size } from "../lib/format.js";
 import { bucketLink, guard, mayDiscard, navigate, show } from "../router.js";
 import { action, button, field, form, iconButton, input, shortcuts, submit } from "../ui/controls.js";
@@ -194,7 +194,8 @@ export class KeyPanel {
     const type = over && typed === this.#base?.type ? over.type : typed;
     const kept = over ? (over.expiresAt ? { expires_at: over.expiresAt } : { ttl: 0 }) : {};
     const expiry = lifetime ? { ttl: parseDuration(lifetime) } : kept;
-    if (this.#value.view === "JSON" && !isJson(toText(value) ?? "") && !(await confirmInvalidJson())) return;
+    const expectsJson = this.#value.view === "JSON" || isJsonType(type);
+    if (expectsJson && !isJson(toText(value) ?? "") && !(await confirmInvalidJson())) return;
     const isNew = this.#key === null;
     this.#name.readOnly = true;
     try {

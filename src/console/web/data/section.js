@@ -40,6 +40,8 @@ class DataSection {
   /** @type {KeyPanel | undefined} */
   #panel;
   #selected = "";
+  /** True until the tree has shown the selected key. */
+  #mustScroll = false;
   #guessDelimiter = true;
   #bucket;
   #signal;
@@ -88,9 +90,11 @@ class DataSection {
   /** @param {Bytes} key */
   select(key) {
     this.#selected = key;
+    this.#mustScroll = key !== "";
     // A new key keeps its panel when it is saved, and with it any later edits.
     if (key !== this.#panel?.key) this.#open(key || undefined);
-    for (const prefix of this.#tree.reveal(key)) this.#read(prefix);
+    // Choosing the delimiter builds another tree, and reveals the key there.
+    if (!this.#guessDelimiter) for (const prefix of this.#tree.reveal(key)) this.#read(prefix);
     this.#draw();
     // The watch must cover the open key.
     if (key && !key.startsWith(this.#tree.root)) this.#reroot(this.#tree.root);
@@ -168,6 +172,7 @@ class DataSection {
   #draw() {
     if (!this.#tree.isLoaded) return;
     this.#view.draw(this.#tree, this.#selected);
+    if (this.#mustScroll && this.#view.scrollTo(this.#selected)) this.#mustScroll = false;
     this.#showAbsence(this.#view.element.hidden ? (this.#tree.root ? "filter" : "empty") : "");
   }
 

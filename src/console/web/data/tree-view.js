@@ -9,6 +9,8 @@ import { PAGE } from "./tree.js";
 /** @import { Bytes } from "../lib/bytes.js" */
 /** @import { Row, Tree } from "./tree.js" */
 
+const TURNS = { first: "First", back: "Previous", forward: "Next" };
+
 export class TreeView {
   element = h("div", { role: "tree", "aria-label": "Keys", hidden: true });
   /** @type {Row[]} */
@@ -47,6 +49,13 @@ export class TreeView {
     if (focused >= 0 && this.#indexOf(document.activeElement) < 0)
       (this.#items[focused] ?? this.#items.at(-1))?.focus();
     if (!this.#items.some((item) => item.tabIndex === 0)) this.#setTabStop(0);
+  }
+
+  /** Scrolls to a key's row. False if there is none. @param {Bytes} key */
+  scrollTo(key) {
+    const item = this.#items[this.#rows.findIndex(({ kind, name }) => kind === "key" && name === key)];
+    item?.scrollIntoView({ block: "nearest" });
+    return item !== undefined;
   }
 
   /** Moves the focus to the first row of a folder's page. @param {Bytes} parent */
@@ -92,9 +101,9 @@ export class TreeView {
 function renderRow({ kind, name, parent, depth }) {
   const item = h("div", { role: "treeitem", class: "item", tabindex: -1, "aria-level": depth + 1 });
   item.style.setProperty("--depth", String(depth));
-  if (kind === "back" || kind === "forward") {
+  if (kind !== "key" && kind !== "folder") {
     item.classList.add("turn");
-    item.append(icon("more"), `${kind === "back" ? "Previous" : "Next"} ${PAGE}`);
+    item.append(icon("more"), `${TURNS[kind]} ${PAGE}`);
     return item;
   }
   // At the top, a filter may end within a segment, or within a character.

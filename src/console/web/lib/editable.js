@@ -49,6 +49,9 @@ export function isJson(text) {
   }
 }
 
+/** True for a media type such as `application/json` or `application/ld+json; charset=utf-8`. @param {string} type */
+export const isJsonType = (type) => /^\s*[^\s/;]+\/([^\s;]+\+)?json\s*(;|$)/i.test(type);
+
 /**
  * Indents JSON that is stored on one line, if that can be undone exactly. Only white space changes: numbers and
  * strings are never parsed.
