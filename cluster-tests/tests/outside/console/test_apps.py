@@ -1,12 +1,13 @@
 """Apps and their jobs."""
 
 import pytest
-from harness import ADMIN_KEY, button, confirm, expect_toast, field
+from harness import ADMIN_KEY, button, confirm, expect_toast, field, poll_now, tab
 from playwright.sync_api import expect
 from servers import wait_for
 
 FILES = {
-    "app.toml": 'main = "api"\n',
+    "app.toml": 'main = "api"\n[callable]\nopen = {}\n',
+    "scripts/open.luau": "print(1)",
     "public/page.html": "<h1 id=injected>Hello</h1>",
     "scripts/work.luau": 'assert(kvdb.get("ready"), "not ready") kvdb.incr("done")',
     "scripts/api.luau": """kvdb.serve({
@@ -14,6 +15,7 @@ FILES = {
             kvdb.set("note", kvdb.req.body)
             return {kvdb.req.headers.authorization}
         end,
+        ["GET /log"] = function() print("note " .. kvdb.var.n) end,
         ["GET /old"] = function() kvdb.redirect("/new") end,
         ["GET /live"] = function() kvdb.watch("note") end,
     })""",
@@ -52,6 +54,90 @@ def test_a_job_is_retried_and_another_cancelled(page, console, app):
     button(page, "Resume").click()
     confirm(page, "Resume")
     assert "paused" not in app.call("GET", "~/scheduler").json()
+
+
+def test_a_declared_job_cannot_be_cancelled(page, console, app, tmp_path):
+    (tmp_path / "app.toml").write_text(FILES["app.toml"] + '[jobs]\nyearly = {script = "work", cron = "0 0 1 1 *"}\n')
+    app.push(tmp_path)
+    app.call("PUT", "~/jobs/later", json={"script": "work", "delay": 3600})
+    console.open(page, app.route("jobs"))
+    expect(button(page, "Cancel later")).to_be_visible()
+    declared = page.get_by_role("row").filter(has_text="app:yearly")
+    expect(declared.get_by_role("button")).to_have_text(["app:yearly", "Run now"])
+    expect(declared).to_contain_text("change app.toml")
+
+
+def test_pasted_names_are_found_despite_spaces(page, console, app, http):
+    for n in (1, 2):
+        http.get(f"/~{app.name}/log?n={n}").raise_for_status()
+        app.call("PUT", f"~/jobs/job-{n}", json={"script": "work", "delay": 3600})
+    console.open(page, app.route("logs"))
+    entries = field(page, "Log entries").get_by_role("listitem")
+    expect(entries).to_have_count(2)
+    field(page, "Request or job ID").fill(f" {app.call('GET', '~/logs').json()[0]['request']} ")
+    expect(entries).to_contain_text(["note 1"])
+    field(page, "Script").fill("api ")
+    expect(entries).to_have_count(1)
+
+    page.get_by_role("link", name="Jobs").click()
+    jobs = page.get_by_role("button", name="Cancel job-")
+    expect(jobs).to_have_count(2)
+    field(page, "Filter jobs by ID prefix").fill("job-2 ")
+    expect(jobs).to_have_count(1)
+
+    page.get_by_role("link", name="Buckets").click()
+    with page.expect_response(lambda response: f"prefix={app.name}" in response.url):
+        field(page, "Filter buckets by prefix").fill(f"{app.name} ")
+    expect(field(page, "All buckets").get_by_role("link", name=app.name, exact=True)).to_be_visible()
+
+
+def test_private_scripts_are_shown_to_run_as_the_owner(page, console, app):
+    for name in ("api", "work"):
+        console.open(page, app.route("scripts", name))
+        expect(field(page, "Source")).to_have_value(FILES[f"scripts/{name}.luau"])
+        expect(page.get_by_text("Private: runs as owner")).to_be_visible()
+        expect(field(page, "Permissions")).to_be_hidden()
+    tab(page, "Versions").click()
+    expect(page.locator(".entry")).to_contain_text("runs as owner")
+    # The stored mode stays, so that the next push finds no change of mode.
+    field(page, "Source").fill("print(2)")
+    button(page, "Save").click()
+    confirm(page, "Save anyway")
+    expect(page.get_by_text("Unsaved")).to_be_hidden()
+    assert app.scripts()["work"]["run_as"] == "caller"
+
+    page.get_by_role("link", name="open", exact=True).click()
+    expect(field(page, "Permissions")).to_be_visible()
+    expect(page.get_by_text("Private: runs as owner")).to_be_hidden()
+
+
+def test_the_address_follows_the_live_members(page, console, app, http):
+    status = http.get("/-/cluster").json()
+    (own,) = status["members"]
+    other = own | {"id": 2, "url": "http://node-2.localhost:7"}
+
+    def report(responder, *members):
+        status.update(node_id=responder, members=members)
+        poll_now(page)
+
+    page.route("**/relay/-/cluster", lambda route: route.fulfill(json=status))
+    console.open(page, app.route("app"))
+    address = field(page, "Configuration").locator("a[target]")
+    by_own, by_other = (f"{url}/~{app.name}/" for url in (app.node.url, other["url"]))
+    expect(address).to_have_attribute("href", by_own)
+    # The member advertises another name than the console's URL has.
+    dead = own | {"alive": False, "url": f"http://localhost:{app.node.port}"}
+    report(2, dead, other)
+    expect(address).to_have_attribute("href", by_other)
+    # No member has the console's URL, as with a proxy.
+    report(2, dead | {"url": "http://node-1.localhost:7"}, other)
+    expect(address).to_have_attribute("href", by_own)
+
+    http.put("/-/hosts/moved.localhost", json={"bucket": app.name}, auth=(ADMIN_KEY, "")).raise_for_status()
+    report(2, dead, other)
+    page.reload()
+    for card in ("Configuration", "Hosts"):
+        expect(field(page, card).locator("a[target]")).to_have_attribute("href", "http://moved.localhost:7/")
 
 
 def test_the_app_is_described(page, console, app, http):

@@ -63,6 +63,8 @@ def test_the_console_outlives_the_leader_that_is_its_only_url(page, stack, tmp_p
     expect(dead.locator("[data-label=Lag]")).not_to_contain_text("entr")
     expect(field(page, "Operations")).to_contain_text(cluster.follower.url)
     expect(field(page, "Operations")).not_to_contain_text(leader.url)
+    console.open(page, bucket.route("app"))
+    expect(page.get_by_text("kvdb push bucket-")).to_contain_text(cluster.follower.url)
 
 
 def test_problems_are_named(page, console, http):

@@ -16,6 +16,8 @@ import { code, showBlock, showMessage, showText } from "../ui/text.js";
 
 const REFRESH_MS = 1500;
 const PAGE = 50;
+/** Begins the ID of a job in app.toml, which only a push can remove. */
+const DECLARED_PREFIX = "app:";
 const STATES = { "": "All states", scheduled: "Scheduled", queued: "Queued", sending: "Sending", failed: "Failed" };
 
 /** @param {Bucket} bucket @param {AbortSignal} signal */
@@ -37,7 +39,7 @@ export function jobsSection(bucket, signal) {
 
   /** @param {AbortSignal} round */
   async function refresh(round) {
-    const query = { prefix: prefix.value, state: state.value || undefined, limit: PAGE, cursor: pages.cursor };
+    const query = { prefix: prefix.value.trim(), state: state.value || undefined, limit: PAGE, cursor: pages.cursor };
     const response = await bucket.call({ path: bucket.route("jobs/"), query, signal: round });
     showScheduler(/** @type {Scheduler} */ (await bucket.get(bucket.route("scheduler"), round)));
     const jobs = /** @type {Job[]} */ (response.json());
@@ -73,6 +75,7 @@ function jobTable(bucket, perform, signal) {
   return table({
     ID: (/** @type {Job} */ { id, error }) => [
       h("button", { type: "button", class: "link", onclick: () => showJob(bucket, id, signal) }, code(id)),
+      id.startsWith(DECLARED_PREFIX) && h("div", "hint", "To remove it, change app.toml and push"),
       error && h("div", "hint problem", showMessage(error)),
     ],
     Target: ({ job }) => [
@@ -88,7 +91,8 @@ function jobTable(bucket, perform, signal) {
         bucket.call({ method: "POST", path: jobPath(bucket, id) }).then(() => toast("The job is due now"));
       return [
         ["failed", "scheduled"].includes(state) && button(verb, () => perform(run), { name: `${verb} ${id}` }),
-        button("Cancel", () => perform(() => cancel(bucket, id)), { kind: "danger", name: `Cancel ${id}` }),
+        !id.startsWith(DECLARED_PREFIX) &&
+          button("Cancel", () => perform(() => cancel(bucket, id)), { kind: "danger", name: `Cancel ${id}` }),
       ];
     },
   });

@@ -1,6 +1,7 @@
 // The section App: what `kvdb push` deployed.
 
-import { adminCall, keys, session } from "../api.js";
+import { adminCall, keys } from "../api.js";
+import { withLiveUrls } from "../cluster/urls.js";
 import { fromArray } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
 import { dateTime, shellWord, size } from "../lib/format.js";
@@ -25,8 +26,11 @@ const NO_HOST = "An app that uses cookies, storage or absolute paths needs a bou
 export function appSection(bucket, signal) {
   const content = load(h("div", "stack"), signal, async () => {
     const app = await readApp(bucket, signal);
-    const address = h("div", {}, appLink(`${session.urls[0]}/~${bucket.name}/`), h("div", "hint", NO_HOST));
-    const hosts = hostsCard(bucket, signal, (own) => own.length > 0 && fill(address, each(own.map(hostUrl), appLink)));
+    const byPath = withLiveUrls(signal, ([url]) => appLink(`${url}/~${bucket.name}/`));
+    const address = h("div", {}, byPath, h("div", "hint", NO_HOST));
+    const byHost = (/** @type {string[]} */ own) =>
+      withLiveUrls(signal, ([url]) => each(own, (host) => appLink(hostUrl(host, url))));
+    const hosts = hostsCard(bucket, signal, (own) => own.length > 0 && fill(address, byHost(own)));
     const secrets = secretsCard(bucket, signal);
     if (app) {
       const files = filesCard(bucket, app, signal);
@@ -38,9 +42,8 @@ export function appSection(bucket, signal) {
       );
     }
     const advice = "An app is a folder of scripts and static files. It needs a bucket with a secret key, in KVDB_KEY.";
-    const command = copyable(
-      "In the app's folder",
-      `kvdb push ${bucket.name} --url ${shellWord(session.urls.join(","))}`,
+    const command = withLiveUrls(signal, (urls) =>
+      copyable("In the app's folder", `kvdb push ${bucket.name} --url ${shellWord(urls.join(","))}`),
     );
     return [h("div", "card", empty("grid", "No app is pushed", advice, command)), h("div", "columns", hosts, secrets)];
   });
@@ -53,9 +56,9 @@ const each = (items, show) => (items?.length ? items.map((item) => h("div", {}, 
 /** @param {string} url @param {Child} [label] */
 const appLink = (url, label = url) => h("a", { href: url, target: "_blank", rel: "noreferrer" }, label);
 
-/** A bound host has the scheme and port of the cluster's URL. @param {string} host */
-function hostUrl(host) {
-  const { protocol, port } = new URL(session.urls[0]);
+/** A bound host has the scheme and port of the cluster's URL. @param {string} host @param {string} url */
+function hostUrl(host, url) {
+  const { protocol, port } = new URL(url);
   return `${protocol}//${host}${port && `:${port}`}/`;
 }
 
@@ -137,8 +140,10 @@ function hostsCard(bucket, signal, onLoad) {
       const hosts = /** @type {{host: string, bucket?: string}[]} */ (response.json());
       const own = hosts.filter((host) => host.bucket === bucket.name).map(({ host }) => host);
       onLoad(own);
-      const links = own.map((host) => appLink(hostUrl(host), code(host)));
-      return namesWithCommand(links, "Bind a host", `kvdb host add HOST ${bucket.name}`);
+      return withLiveUrls(signal, ([url]) => {
+        const links = own.map((host) => appLink(hostUrl(host, url), code(host)));
+        return namesWithCommand(links, "Bind a host", `kvdb host add HOST ${bucket.name}`);
+      });
     }),
   );
 }

@@ -54,7 +54,7 @@ function bucketList(signal) {
     const signal = nextSignal();
     load(content, signal, async () => {
       if (!keys.admin) return locked("Listing buckets needs the admin key");
-      const query = { prefix: filter.value, limit: PAGE, cursor: pages.cursor };
+      const query = { prefix: filter.value.trim(), limit: PAGE, cursor: pages.cursor };
       try {
         const response = await adminCall({ path: "/-/buckets", query, signal });
         pages.next = response.headers.get("x-kvdb-cursor") ?? undefined;

@@ -1,6 +1,5 @@
 // The cluster's members, backup and load. It changes nothing: operations appear as commands.
 
-import { session } from "../api.js";
 import { fill, h, liveView } from "../lib/dom.js";
 import { count, dateTime, duration, number, shellWord, size } from "../lib/format.js";
 import { copyable } from "../ui/controls.js";
@@ -9,6 +8,7 @@ import { badge, card, facts, muted, remark, table } from "../ui/layout.js";
 import { code, showMessage } from "../ui/text.js";
 import { charts } from "./charts.js";
 import { monitorCluster } from "./status.js";
+import { isTls, liveUrls } from "./urls.js";
 
 /** @import { Backup, ClusterStatus, Member } from "../types.js" */
 
@@ -141,19 +141,6 @@ function backupFacts(backup) {
         failure(backup.verify_failure) ?? (backup.verified_at ? dateTime(backup.verified_at) : muted("Not yet")),
     }),
   );
-}
-
-/** @param {string} url */
-const isTls = (url) => url.startsWith("https:");
-
-/**
- * The console's own URLs are known to work from this machine, but may lead to a member that is down.
- * @param {ClusterStatus} status
- */
-function liveUrls({ members, node_id: responder }) {
-  const live = members.filter(({ id, alive }) => alive || id === responder).map(({ url }) => url);
-  const usable = session.urls.some(isTls) ? live.filter(isTls) : live;
-  return live.length === members.length || usable.length === 0 ? session.urls : usable;
 }
 
 /** @param {{successor: number | undefined, urls: string[]}} targets */

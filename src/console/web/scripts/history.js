@@ -13,7 +13,10 @@ import { readVersion, scriptPath } from "./store.js";
 
 /** @import { Bucket } from "../api.js" */
 /** @import { Failure, Mode, ScriptInfo } from "../types.js" */
-/** @typedef {{bucket: Bucket, name: string, source: string, version: number, signal: AbortSignal}} Current */
+/**
+ * @typedef {{bucket: Bucket, name: string, source: string, version: number, isPrivate: boolean,
+ *   signal: AbortSignal}} Current
+ */
 
 /** @param {Mode} mode */
 export const modeInWords = ({ readonly, run_as }) => `runs as ${run_as}${readonly ? ", read-only" : ""}`;
@@ -31,6 +34,7 @@ export function versionsTab(current, onRollback) {
 function versionEntry(current, info, onRollback) {
   const { bucket, name, signal } = current;
   const { version } = info;
+  const mode = modeInWords(current.isPrivate ? { ...info, run_as: "owner" } : info);
   const changes = () =>
     load(h("div", "stack tight"), signal, async () => [
       h("p", "hint", `From the current version ${current.version} to version ${version}:`),
@@ -38,7 +42,7 @@ function versionEntry(current, info, onRollback) {
     ]);
   async function rollBack() {
     if (!(await mayDiscard())) return;
-    const effect = h("p", {}, `Calls use it from now on, and later versions stay stored. Mode: ${modeInWords(info)}.`);
+    const effect = h("p", {}, `Calls use it from now on, and later versions stay stored. Mode: ${mode}.`);
     async function run() {
       await bucket.call({ method: "POST", path: scriptPath(bucket, name), query: { rollback: version } });
       toast(`Rolled back to version ${version}`);
@@ -50,7 +54,7 @@ function versionEntry(current, info, onRollback) {
     button("Diff", () => inform(`Version ${version}`, changes()), { name: `Diff of version ${version}` }),
     button("Roll back", rollBack, { name: `Roll back to version ${version}` }),
   ];
-  const summary = h("div", "hint", `${size(info.bytes)} · ${modeInWords(info)}`);
+  const summary = h("div", "hint", `${size(info.bytes)} · ${mode}`);
   const label = h("div", "grow", h("b", {}, `Version ${version}`), summary);
   return h("div", "entry", h("div", "row", label, version === current.version ? badge("Current", "good") : actions));
 }

@@ -1,4 +1,4 @@
-// The section Logs. It polls, because a tab has only one stream to spare.
+// The section Logs. It polls, because all tabs share a few connections.
 
 import { fill, h } from "../lib/dom.js";
 import { clockTime, dateTime, zone } from "../lib/format.js";
@@ -44,8 +44,8 @@ export function logsSection(bucket, signal) {
   async function refresh(round) {
     if (cursor !== undefined && !follow.box.checked) return;
     const query = {
-      script: script.value || undefined,
-      request: request.value || undefined,
+      script: script.value.trim() || undefined,
+      request: request.value.trim() || undefined,
       limit: ENTRIES_MAX,
       cursor,
     };

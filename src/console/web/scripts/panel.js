@@ -14,7 +14,7 @@ import { badge, remark } from "../ui/layout.js";
 import { code, showMessage } from "../ui/text.js";
 import { dryRunTab } from "./dry-run.js";
 import { failuresTab, versionsTab } from "./history.js";
-import { readApp, readScript, scriptPath, uploadScript } from "./store.js";
+import { isPrivate, readApp, readScript, scriptPath, uploadScript } from "./store.js";
 
 /** @import { Bucket } from "../api.js" */
 /** @import { App, Mode, ScriptInfo } from "../types.js" */
@@ -27,6 +27,8 @@ const TEMPLATE = {
   run_as: "caller",
   version: 0,
 };
+
+const PRIVATE_HINT = "Only the app, its jobs and the owner can call it, because app.toml does not list it as callable.";
 
 /** @param {Mode} a @param {Mode} b */
 const hasSameMode = (a, b) => a.readonly === b.readonly && a.run_as === b.run_as;
@@ -47,6 +49,7 @@ export class ScriptPanel {
   #title = h("div", "row grow");
   #unsaved = h("span", { hidden: true }, badge("Unsaved", "warning"));
   #runAs = select({ caller: "Runs as caller", owner: "Runs as owner" }, "caller", { "aria-label": "Permissions" });
+  #runsAsOwner = h("span", { class: "hint", title: PRIVATE_HINT }, "Private: runs as owner");
   #readonly = checkbox("Read-only");
   #editor = new Editor("Source", "lua", "");
   #changed = h("div", "slot");
@@ -58,7 +61,7 @@ export class ScriptPanel {
   #text = editableText("");
   #bucket;
   #signal;
-  #isPushed;
+  #app;
   #onCreated;
   #dryRun;
   #nextTabSignal;
@@ -74,7 +77,7 @@ export class ScriptPanel {
     this.name = script?.name ?? "";
     this.#bucket = bucket;
     this.#signal = signal;
-    this.#isPushed = Object.hasOwn(app?.scripts ?? {}, this.name);
+    this.#app = app;
     this.#onCreated = onCreated;
     this.#nextTabSignal = successive(signal);
     const role = this.name && this.name === app?.config.main ? "app" : "script";
@@ -85,7 +88,8 @@ export class ScriptPanel {
     const save = action(this.element, this.#errors, () => this.#save());
     const back = iconButton("Back to scripts", "chevron", () => navigate(bucketLink(bucket.name, "scripts")));
     back.classList.add("back");
-    const toolbar = form("toolbar", save, back, this.#title, this.#runAs, this.#readonly.element, submit("Save"));
+    const mode = [this.#runAs, this.#runsAsOwner, this.#readonly.element];
+    const toolbar = form("toolbar", save, back, this.#title, mode, submit("Save"));
     this.element.append(
       toolbar,
       h(
@@ -110,6 +114,8 @@ export class ScriptPanel {
   async observe(current) {
     if (!this.name || this.element.ariaBusy || (current && isSame(current, this.#saved))) return;
     const version = this.version;
+    // The change may be a push.
+    this.#app = await readApp(this.#bucket);
     const script = current && !this.#isDirty() && (await readScript(this.#bucket, this.name));
     if (version !== this.version) return;
     if (script && !this.#isDirty()) return this.#adopt(script);
@@ -117,6 +123,14 @@ export class ScriptPanel {
     const reload = action(this.element, this.#errors, async () => (await mayDiscard()) && this.#reload());
     const message = `Someone else has ${current ? "changed" : "deleted"} this script.`;
     fill(this.#changed, notice("warning", message, current && button("Discard mine", reload)));
+  }
+
+  get #isPushed() {
+    return Object.hasOwn(this.#app?.scripts ?? {}, this.name);
+  }
+
+  get #isPrivate() {
+    return isPrivate(this.#app, this.name);
   }
 
   get #source() {
@@ -146,6 +160,8 @@ export class ScriptPanel {
   #rebase(saved) {
     this.#saved = saved;
     this.#unsaved.hidden = !this.#isDirty();
+    this.#runAs.hidden = this.#isPrivate;
+    this.#runsAsOwner.hidden = !this.#isPrivate;
     const remove = iconButton("Delete script", "trash", () => this.#delete());
     const labels = [badge(`Version ${saved.version}`), this.#isPushed && badge("Pushed", "accent")];
     fill(this.#title, this.name ? [h("h2", "fit", this.name), labels, remove] : this.#nameInput, this.#unsaved);
@@ -161,7 +177,8 @@ export class ScriptPanel {
   /** @param {string} tab */
   #showTab(tab) {
     this.#tab = tab;
-    const script = { bucket: this.#bucket, name: this.name, ...this.#saved, signal: this.#nextTabSignal() };
+    const signal = this.#nextTabSignal();
+    const script = { bucket: this.#bucket, name: this.name, ...this.#saved, isPrivate: this.#isPrivate, signal };
     if (tab === "Dry run") fill(this.#inspector, this.#dryRun.element);
     else if (!this.name) fill(this.#inspector, remark("Save the script first."));
     else if (tab === "Failures") fill(this.#inspector, failuresTab(script));
@@ -206,10 +223,10 @@ export class ScriptPanel {
 
   /** @param {string} name */
   async #mayChangePushed(name) {
-    const app = await readApp(this.#bucket, this.#signal);
-    this.#isPushed = Object.hasOwn(app?.scripts ?? {}, name);
+    this.#app = await readApp(this.#bucket, this.#signal);
+    if (!Object.hasOwn(this.#app?.scripts ?? {}, name)) return true;
     const body = h("p", {}, "It belongs to the app. The next ", code("kvdb push"), " replaces your change.");
-    return !this.#isPushed || ask({ title: "Change a pushed script?", body, verb: "Save anyway" });
+    return ask({ title: "Change a pushed script?", body, verb: "Save anyway" });
   }
 
   /**

@@ -21,6 +21,14 @@ export const findScript = async (bucket, name, signal) =>
 export const readApp = async (bucket, signal) =>
   /** @type {App | null} */ (await orMissing(bucket.get(bucket.route("app"), signal)));
 
+/**
+ * True for a script that only the app, its jobs and the owner can call. It runs as the owner, whatever its mode says.
+ * @param {App | null} app
+ * @param {string} name
+ */
+export const isPrivate = (app, name) =>
+  app !== null && Object.hasOwn(app.scripts, name) && !Object.hasOwn(app.config.callable ?? {}, name);
+
 /** @param {Bucket} bucket @param {ScriptInfo} info @param {AbortSignal} [signal] */
 export const readVersion = async (bucket, { name, version }, signal) =>
   (await bucket.call({ path: scriptPath(bucket, name), query: { source: true, version }, signal })).text();
