@@ -22,6 +22,13 @@ def test_the_javascript_package_has_types_and_no_dependencies(installation):
     assert "dependencies" not in json.loads((installation.directory / "node_modules/kvdb/package.json").read_text())
 
 
+def test_the_javascript_types_need_only_what_node_declares(installation):
+    names = ("AbortSignal", "Headers", "RequestInit", "Response")
+    (installation.directory / "node.d.ts").write_text("".join(f"interface {name} {{}}\n" for name in names))
+    (installation.directory / "server.ts").write_text('export { Client } from "kvdb";')
+    assert installation.run(*TSC, "--lib", "es2022", "node.d.ts", "server.ts") == ""
+
+
 def test_the_python_package_has_types(installation):
     assert (installation.directory / "site/kvdb/py.typed").exists()
 

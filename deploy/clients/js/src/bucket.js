@@ -1,6 +1,6 @@
 import { batch } from "./batch.js";
 import { Call } from "./call.js";
-import { encodeQuery, parseNumber, parseWire, percentEncode, toBytes, toLatin1 } from "./encoding.js";
+import { encodeQuery, exact, parseNumber, parseWire, percentEncode, toBytes, toLatin1 } from "./encoding.js";
 import { KvdbError } from "./errors.js";
 import { decodeTransaction, encodeOperation, onlyReads } from "./operations.js";
 import { checkOperations, checkOptions, checkParams } from "./options.js";
@@ -11,6 +11,7 @@ import { watch } from "./watch.js";
 /** @typedef {import("./encoding.js").Key} Key */
 /** @typedef {import("./encoding.js").Value} Value */
 /** @typedef {import("./operations.js").Operation} Operation */
+/** @typedef {import("./values.js").VersionedEntry} VersionedEntry */
 /** @typedef {{signal?: AbortSignal}} Abortable */
 /** @typedef {Abortable & {consistency?: "linearizable" | "stale", minRevision?: number}} ReadOptions */
 /** @typedef {Abortable & {idempotencyKey?: string}} WriteOptions */
@@ -63,7 +64,7 @@ export class Bucket {
       return await this.#call(keyPath(key), { query, signal }).complete(({ body, headers }) => {
         const expiresAt = Number(headers.get("x-kvdb-expires-at")) || undefined;
         const type = headers.get("content-type") ?? undefined;
-        return new Entry(key, body, { version: versionOf(headers), type, expiresAt });
+        return /** @type {VersionedEntry} */ (new Entry(key, body, { version: versionOf(headers), type, expiresAt }));
       });
     } catch (error) {
       if (error instanceof KvdbError && error.code === "key_not_found") return null;
@@ -79,7 +80,7 @@ export class Bucket {
    */
   async set(key, value, options = {}) {
     checkOptions("set", options);
-    return this.#write("PUT", key, toBytes(value), options).complete(({ headers }) => versionOf(headers));
+    return this.#write("PUT", key, toBytes(exact(value)), options).complete(({ headers }) => versionOf(headers));
   }
 
   /**
@@ -90,7 +91,7 @@ export class Bucket {
    */
   async incr(key, by = 1, options = {}) {
     checkOptions("incr", options);
-    return this.#write("PATCH", key, by, options).complete((response) => parseNumber(response.text()));
+    return this.#write("PATCH", key, exact(by), options).complete((response) => parseNumber(response.text()));
   }
 
   /**
@@ -189,12 +190,21 @@ export class Bucket {
     /** @type {string | undefined} */
     let cursor;
     while (limit > 0) {
-      const query = { ...range, values, cursor, limit: Math.min(limit, pageSize), min_revision: minRevision };
+      pageSize = Math.min(limit, pageSize);
+      const query = { ...range, values, cursor, limit: pageSize, min_revision: minRevision };
       /** @type {T[]} */
-      const items = await this.#call("/", { query, signal }).complete((response) => {
-        cursor = response.headers.get("x-kvdb-cursor") ?? undefined;
-        return parseWire(response.text()).map(decode);
-      });
+      let items;
+      try {
+        items = await this.#call("/", { query, signal }).complete((response) => {
+          cursor = response.headers.get("x-kvdb-cursor") ?? undefined;
+          return parseWire(response.text()).map(decode);
+        });
+      } catch (error) {
+        // Without a status, it is the page that exceeded this client's buffer.
+        if (!(error instanceof KvdbError && error.code === "too_large" && !error.status && pageSize > 1)) throw error;
+        pageSize = Math.ceil(pageSize / 4);
+        continue;
+      }
       yield* items;
       limit = cursor ? limit - items.length : 0;
     }

@@ -114,7 +114,7 @@ export class Call {
 
   /**
    * Makes one attempt at a streamed response.
-   * @param {BodyInit} [body]
+   * @param {Uint8Array} [body]
    * @param {import("./encoding.js").Query} [moreQuery]
    */
   async open(body, moreQuery) {
@@ -163,7 +163,7 @@ export class Call {
 
   /**
    * Sends the request, and follows redirects to the leader but no others.
-   * @param {BodyInit} [body]
+   * @param {Uint8Array} [body]
    * @param {import("./encoding.js").Query} [moreQuery]
    */
   async #reachLeader(body, moreQuery) {
@@ -175,7 +175,7 @@ export class Call {
     this.#url = this.#nodes.current;
     this.#sinceSent = stopwatch();
     /** @type {RequestInit} */
-    const init = { method, headers, body, redirect: "manual" };
+    const init = { method, headers, body: /** @type {BodyInit | undefined} */ (body), redirect: "manual" };
     let url = this.#url + path + (search && (path.includes("?") ? "&" : "?") + search);
     for (let hops = 0; hops <= REDIRECTS_MAX; hops++) {
       const { exchange, response } = await this.#send(url, init);

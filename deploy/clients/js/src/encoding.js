@@ -22,6 +22,23 @@ export function toBytes(value) {
   return encoder.encode(String(value));
 }
 
+/**
+ * Turns a large integer into a bigint, because `String(2 ** 60)` rounds its last digits. From 1e21, both sides use
+ * floating point.
+ * @param {Value} value
+ */
+export function exact(value) {
+  return typeof value === "number" && Number.isInteger(value) && Math.abs(value) < 1e21 ? BigInt(value) : value;
+}
+
+/**
+ * Returns a key as a string. Bytes that are not UTF-8 become U+FFFD.
+ * @param {Key} key
+ */
+export function keyText(key) {
+  return typeof key === "string" ? key : toText(key);
+}
+
 /** @param {Uint8Array} bytes */
 export function toText(bytes) {
   return decoder.decode(bytes);

@@ -1,5 +1,6 @@
 export { Bucket } from "./bucket.js";
 export { Client } from "./client.js";
+export { keyText } from "./encoding.js";
 export { KvdbError } from "./errors.js";
 export { Entry, KvdbResponse } from "./values.js";
 
@@ -12,4 +13,5 @@ export { Entry, KvdbResponse } from "./values.js";
 /** @typedef {import("./operations.js").Operation} Operation */
 /** @typedef {import("./call.js").RequestOptions} RequestOptions */
 /** @typedef {import("./encoding.js").Value} Value */
+/** @typedef {import("./values.js").VersionedEntry} VersionedEntry */
 /** @typedef {import("./watch.js").WatchEvent} WatchEvent */

@@ -1,4 +1,4 @@
-import { encodeField, parseNumber } from "./encoding.js";
+import { encodeField, exact, parseNumber } from "./encoding.js";
 import { KvdbError } from "./errors.js";
 import { decodeEntry } from "./values.js";
 
@@ -17,13 +17,13 @@ import { decodeEntry } from "./values.js";
 /**
  * The entry of `get`, the version of `set`, the sum of `incr`, whether `delete` found the key, or true for `check`.
  * @template {Operation} [O=Operation]
- * @typedef {O extends {get: Key} ? import("./values.js").Entry | null
+ * @typedef {O extends {get: Key} ? import("./values.js").VersionedEntry | null
  *   : O extends {set: Key} ? number
  *   : O extends {incr: Key} ? number | bigint
  *   : boolean} Result
  */
 
-const BYTES = ["get", "set", "incr", "delete", "check", "value", "body"];
+const BYTES = ["get", "set", "incr", "delete", "check", "body"];
 
 /**
  * Renames and encodes fields.
@@ -34,7 +34,8 @@ export function encodeOperation(operation) {
   const fields = Object.entries(operation).map(([name, value]) => {
     if (value === undefined) return {};
     if (BYTES.includes(name)) return encodeField(name, value);
-    if (name === "by") return { by: String(value) };
+    if (name === "value") return encodeField(name, exact(value));
+    if (name === "by") return { by: String(exact(value)) };
     // JSON would turn it into null, which means "absent" or "default".
     if (typeof value === "number" && !Number.isFinite(value)) throw new KvdbError("invalid", `\`${name}\` is ${value}`);
     return { [name === "expiresAt" ? "expires_at" : name]: value };

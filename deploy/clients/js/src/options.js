@@ -34,6 +34,9 @@ const OPERATIONS = {
 /** @type {Record<string, string[]>} */
 const LINES = { ...OPERATIONS, txn: [], run: ["params", "body"] };
 
+/** An unset environment variable must not open a bucket. */
+const ACCESS_KEYS = ["secretKey", "writeKey", "readKey"];
+
 const NO_VERSION = "entries from `list` have no version, so use `get`";
 
 /**
@@ -46,6 +49,8 @@ export function checkOptions(method, options) {
     throw invalid(`\`ifVersion\` is ${fields.ifVersion}: ${NO_VERSION}, or omit it to write unconditionally`);
   }
   if ("ifAbsent" in fields && typeof fields.ifAbsent !== "boolean") throw invalid("`ifAbsent` must be true or false");
+  const unset = ACCESS_KEYS.find((name) => name in fields && (fields[name] ?? null) === null);
+  if (unset) throw invalid(`\`${unset}\` is ${fields[unset]}: omit it to create a bucket without that protection`);
 }
 
 /**

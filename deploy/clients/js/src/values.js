@@ -31,6 +31,8 @@ export class Entry {
   }
 }
 
+/** @typedef {Entry & {version: number}} VersionedEntry What `get` returns, also in a transaction. */
+
 export class KvdbResponse {
   /**
    * @param {number} status
@@ -65,7 +67,8 @@ export function decodeEntry(key, fields) {
   const value = decodeField(fields, "value");
   if (value === undefined) return null;
   const expiresAt = Number(fields.expires_at) || undefined;
-  return new Entry(key, toBytes(value), { version: Number(fields.version ?? fields.revision), expiresAt });
+  const version = Number(fields.version ?? fields.revision);
+  return /** @type {VersionedEntry} */ (new Entry(key, toBytes(value), { version, expiresAt }));
 }
 
 /**

@@ -1,5 +1,5 @@
 // Type-checked against the installed package, and never run.
-import { Client, KvdbError, type Applied, type Entry, type WatchEvent } from "kvdb";
+import { Client, KvdbError, keyText, type Applied, type Entry, type WatchEvent } from "kvdb";
 
 const bucket = new Client({ urls: ["http://127.0.0.1"], fetch }).bucket("b", { key: "k" });
 
@@ -10,6 +10,13 @@ export const events: AsyncIterable<WatchEvent> = bucket.watch({ prefix: "a", sin
 export const entries: AsyncIterable<Entry> = bucket.list({ prefix: "a" });
 export const applied: Applied = new KvdbError("code", "message").applied;
 
+const read = await bucket.get("k");
+const [inTxn] = (await bucket.txn([{ get: "k" }])).results;
+if (read && inTxn) await bucket.txn([{ check: "k", version: read.version }, { check: "k", version: inTxn.version }]);
+for await (const key of bucket.keys()) keyText(key).startsWith("a");
+
+// @ts-expect-error A listed entry has no version.
+for await (const { key, version } of bucket.list()) await bucket.txn([{ check: key, version }]);
 // @ts-expect-error The key may be missing.
 (await bucket.get("k")).text();
 // @ts-expect-error Objects are not values.
