@@ -44,14 +44,20 @@ class Installation:
         self.run(*pip, "install", *offline, "--target", "site", *self.directory.glob("*.whl"))
         shutil.rmtree(sources)
 
-    def start(self, *command, **options):
-        return child(*command, env=self.env, cwd=self.directory, stdout=subprocess.PIPE, text=True, **options)
+    def start(self, *command, env=None, **options):
+        env = self.env | (env or {})
+        return child(*command, env=env, cwd=self.directory, stdout=subprocess.PIPE, text=True, **options)
 
-    def run(self, *command):
-        with self.start(*command, stderr=subprocess.PIPE) as process:
+    def run(self, *command, env=None, quiet=False):
+        with self.start(*command, env=env, stderr=subprocess.PIPE) as process:
             stdout, stderr = process.communicate(timeout=STEP_DEADLINE)
-        assert process.returncode == 0, f"{command}:\n{stdout}{stderr}"
+        assert process.returncode == 0 and not (quiet and stderr), f"{stdout}{stderr}\nfrom {command}"
         return stdout
+
+    def python(self, *arguments, env):
+        """Fails on any warning, such as one of an unclosed socket or a lost task."""
+        warnings = ("-W", "always::ResourceWarning", "-W", "ignore:This process:DeprecationWarning")
+        return self.run(sys.executable, *warnings, *arguments, env=env, quiet=True)
 
     def serve(self):
         directory = self.directory

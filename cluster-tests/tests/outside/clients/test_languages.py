@@ -1,9 +1,13 @@
 """What only one language has, and cases.json cannot express."""
 
+import re
 import sys
+from contextlib import suppress
+from http.server import BaseHTTPRequestHandler
 from textwrap import dedent
 
 import pytest
+from servers import mock
 from table import KEY, create_bucket
 
 
@@ -79,3 +83,76 @@ def test_a_ttl_can_be_a_timedelta(run):
             print(error.code)
     """
     assert run("python", source) == ["[24, 24, 24, 24, 24]", "invalid"]
+
+
+def test_a_member_of_an_enum_is_sent_as_its_value(run):
+    source = """
+        from enum import Enum
+        two, half = Enum("Count", {"TWO": 2}, type=int).TWO, Enum("Share", {"HALF": 0.5}, type=float).HALF
+        Text = Enum("Text", {"BUCKET": bucket.name, "KEY": "%s"}, type=str)
+        bucket = client.bucket(Text.BUCKET, key=Text.KEY)
+        version = Enum("Version", {"FIRST": bucket.set("a", two)}, type=int)
+        bucket.incr("a", half, if_version=version.FIRST)
+        bucket.txn([kvdb.Set("b", half), kvdb.Incr("b", two)])
+        print([entry.text for entry in bucket.list()])
+    """.replace("%s", KEY)
+    assert run("python", source) == ["['2.5', '2.5']"]
+
+
+def test_a_large_javascript_number_is_exact(run):
+    source = """
+        await bucket.incr("a", 2 ** 60);
+        await bucket.set("b", 2 ** 60);
+        await bucket.txn([{ incr: "c", by: 2 ** 60 }, { set: "d", value: 2 ** 60 }]);
+        for await (const { error } of bucket.batch([{ incr: "e", by: 2 ** 60 }])) if (error) throw error;
+        for await (const entry of bucket.list()) console.log(entry.text());
+    """
+    assert run("js", source) == [str(2**60)] * 5
+
+
+def test_an_unset_access_key_does_not_silently_open_a_bucket(run):
+    source = """
+        const policies = [{ secretKey: undefined }, { writeKey: null }, { readKey: undefined }, { id: undefined }];
+        for (const policy of policies) {
+          console.log(await client.createBucket(policy).then(() => "created", (error) => error.code));
+        }
+    """
+    assert run("js", source) == ["invalid", "invalid", "invalid", "created"]
+    source = """
+        import warnings
+        warnings.showwarning = lambda message, category, file, *_: print(file, str(message).split()[0])
+        client.create_bucket()
+        client.create_bucket(secret_key=None)
+        client.create_bucket(secret_key="owner", write_key=None)
+    """
+    assert run("python", source) == ["<string> `secret_key`", "<string> `write_key`"]
+
+
+class HugePages(BaseHTTPRequestHandler):
+    """Has two keys, in pages of one. A page of more than 25 would never end."""
+
+    def do_GET(self):
+        self.send_response_only(200)
+        self.send_header("x-kvdb-revision", "1")
+        if is_first := "cursor=" not in self.path:
+            self.send_header("x-kvdb-cursor", "next")
+        self.end_headers()
+        with suppress(ConnectionError):
+            while int(re.search(r"limit=(\d+)", self.path)[1]) > 25:
+                self.wfile.write(b" " * (1 << 20))
+            self.wfile.write(b'[["a",1]]' if is_first else b'[[{"key_base64":"Yv8="},2]]')
+
+
+LIST_KEYS = {
+    "python": "for entry in kvdb.Client('URL').bucket('b').list(): print(kvdb.key_text(entry.key))",
+    "js": """
+        const { keyText } = await import("kvdb");
+        for await (const { key } of new Client({ urls: "URL" }).bucket("b").list()) console.log(keyText(key));
+    """,
+}
+
+
+@pytest.mark.parametrize("language", LIST_KEYS)
+def test_a_list_takes_smaller_pages_if_one_is_too_large(language, run):
+    with mock(HugePages) as address:
+        assert run(language, LIST_KEYS[language].replace("URL", f"http://{address}")) == ["a", "b\ufffd"]

@@ -4,7 +4,7 @@ from ._async import AsyncBucket, AsyncClient
 from ._errors import KvdbError
 from ._operations import BatchResult, Check, Delete, Get, Incr, Operation, Run, Set, Txn, TxnResult
 from ._sync import Bucket, Client
-from ._values import ABSENT, Applied, Entry, Key, Response, Value
+from ._values import ABSENT, Applied, Entry, Key, Response, Value, key_text
 from ._watch import Change, WatchEvent
 
 __all__ = [
@@ -31,6 +31,7 @@ __all__ = [
     "TxnResult",
     "Value",
     "WatchEvent",
+    "key_text",
 ]
 
 # So that `help` and tracebacks show `kvdb.Entry`, not `kvdb._values.Entry`.

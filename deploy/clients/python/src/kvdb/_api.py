@@ -2,6 +2,7 @@
 
 import re
 import sys
+import warnings
 from collections.abc import Callable, Iterable, Mapping
 from datetime import timedelta
 from typing import Any, Literal
@@ -20,6 +21,7 @@ from ._encoding import (
     percent_encode,
     to_bytes,
     to_seconds,
+    to_text,
 )
 from ._errors import KvdbError
 from ._nodes import Nodes
@@ -30,6 +32,8 @@ from ._watch import WatchEvent, run_watch
 Consistency = Literal["linearizable", "stale"]
 # None is rejected. The type allows it because `Entry.version` does.
 Version = int | Literal[Sentinel.OMITTED] | None
+# None warns: it is what an unset environment variable gives.
+AccessKey = str | Literal[Sentinel.OMITTED] | None
 
 JSON = {"content-type": "application/json"}
 # Query parameters that would change what a script call does. In a form they are ordinary.
@@ -45,7 +49,7 @@ class Scope:
         self.nodes, self.name, self.key = nodes, name, key
 
     def request(self, method: str, path: str, **options: Any) -> Request:
-        return Request(method, f"/{self.name}{path}", self.key, **options)
+        return Request(method, f"/{to_text(self.name)}{path}", self.key, **options)
 
     def call(self, method: str, path: str, **options: Any) -> Call:
         return Call(self.nodes, self.request(method, path, **options))
@@ -74,8 +78,12 @@ def request(
 
 
 def create_bucket(scope: Scope, /, policy: Mapping[str, object], idempotency_key: str | None) -> Flow[str]:
+    for name in ("secret_key", "write_key", "read_key"):
+        if policy.get(name, OMITTED) is None:
+            message = f"`{name}` is None, so the bucket is created without that protection: omit it if you mean that"
+            warnings.warn(message, RuntimeWarning, stacklevel=3)
     fields = {name: to_seconds(value) if isinstance(value, timedelta) else value for name, value in policy.items()}
-    body = encode_json({name: value for name, value in fields.items() if value is not None})
+    body = encode_json({name: value for name, value in fields.items() if value is not None and value is not OMITTED})
     sent = Request("POST", "/", None, headers=JSON, body=body, idempotency_key=idempotency_key)
     return Call(scope.nodes, sent).complete(lambda response: str(parse_wire(response.body)["id"]))
 
@@ -230,8 +238,16 @@ def pages(scope: Scope, decode: Callable[[Any], T], query: Query, limit: int | N
     if page_size < 1 or left < 0:
         raise KvdbError("invalid", "`page_size` starts at 1, and `limit` at 0")
     while left > 0:
-        call = scope.call("GET", "/", query={**query, "cursor": cursor, "limit": min(left, page_size)})
-        items, headers = yield from call.complete(lambda page: (parse_wire(page.body), page.headers))
+        page_size = min(left, page_size)
+        call = scope.call("GET", "/", query={**query, "cursor": cursor, "limit": page_size})
+        try:
+            items, headers = yield from call.complete(lambda page: (parse_wire(page.body), page.headers))
+        except KvdbError as error:
+            # Without a status, it is the page that exceeded this client's buffer.
+            if error.code != "too_large" or error.status or page_size == 1:
+                raise
+            page_size = max(1, page_size // 4)
+            continue
         cursor = headers.get("x-kvdb-cursor")
         for item in items:
             yield Emit(decode(item))
@@ -243,7 +259,7 @@ def conditions(if_version: Version, if_absent: bool) -> dict[str, str | None]:
         raise KvdbError("invalid", f"`if_version` is None: {NO_VERSION}, or omit it to write unconditionally")
     if not isinstance(if_absent, bool):
         raise KvdbError("invalid", "`if_absent` must be True or False")
-    etag = None if if_version is OMITTED else f'"{if_version}"'
+    etag = None if if_version is OMITTED else f'"{to_text(if_version)}"'
     return {"if-match": etag, "if-none-match": "*" if if_absent else None}
 
 

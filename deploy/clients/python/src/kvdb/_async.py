@@ -1,72 +1,223 @@
 """Performs flows with asyncio."""
 
 import asyncio
+import os
 import ssl
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterable, Mapping
-from contextlib import aclosing
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Hashable, Iterable, Mapping
+from contextlib import suppress
 from functools import wraps
 from typing import Any, Concatenate, ParamSpec
 
 import httpx
 
 from . import _api
-from ._effects import Effect, Emit, Flow, Read, Sleep, Stream, T, advance, as_stream
+from ._effects import Effect, Emit, Flow, Read, Send, Sleep, Stream, T, as_stream
 from ._errors import network_failure
+from ._exchange import Exchange, Kind
 from ._help import describe_methods
-from ._nodes import Nodes, transport_options
-from ._values import Ttl
+from ._nodes import Nodes
+from ._pool import ONE_CONNECTION, Connection, Pool, lost
+from ._values import OMITTED, Ttl
 
 P = ParamSpec("P")
 
+# Seconds that a closed connection waits for its attempt to connect, before it resorts to cancelling it.
+CONNECT_GRACE = 1
 
-class Exchange:
-    """The request in progress."""
 
-    def __init__(self, http: httpx.AsyncHTTPTransport) -> None:
-        self.http = http
-        self.response: httpx.Response | None = None
+class AsyncConnection(Connection):
+    """Does its I/O in tasks of its own, which a caller's cancellation does not reach.
+
+    httpx can lose a socket when it is cancelled, so the I/O is stopped by shutting the socket down instead.
+    """
+
+    LAZY_IMPORTS = (*Connection.LAZY_IMPORTS, "anyio._backends._asyncio")
+
+    def __init__(self, tls: ssl.SSLContext) -> None:
+        super().__init__(tls)
+        self.http = httpx.AsyncHTTPTransport(verify=tls, limits=ONE_CONNECTION)
+        self.loop = asyncio.get_running_loop()
+        self.pending: asyncio.Task[object] | None = None
+        self.closing: asyncio.Task[None] | None = None
+        self.closed = False
+        self.lifetime: AsyncGenerator[None, None] | None = None
+        self.stream: Any = None
         self.url: httpx.URL
         self.pieces: AsyncIterator[bytes]
 
+    @staticmethod
+    def context() -> Hashable:
+        return os.getpid(), asyncio.get_running_loop()
+
+    def is_orphan(self) -> bool:
+        return super().is_orphan() or self.loop.is_closed()
+
+    def is_here(self) -> bool:
+        try:
+            return self.loop is asyncio.get_running_loop() and not self.is_orphan()
+        except RuntimeError:
+            return False
+
+    async def perform(self, effect: Send | Read) -> object:
+        """After a cancellation, the next call continues the same effect."""
+        if self.interrupted or not self.is_here():
+            return lost()
+        if not self.lifetime:
+            self.lifetime = self.close_with_loop()
+            await anext(self.lifetime)
+        task = self.pending = self.pending or self.loop.create_task(self.transfer(effect))
+        if not task.done():
+            await asyncio.wait([task])
+        self.pending = None
+        # Whatever was read: a shutdown can look like the end of a body.
+        if self.interrupted or task.cancelled():
+            return lost()
+        self.reusable = task.result() is None
+        return task.result()
+
+    async def transfer(self, effect: Send | Read) -> object:
+        if self.interrupted:
+            return lost()
+        try:
+            if isinstance(effect, Read):
+                return await anext(self.pieces, None)
+            self.url, effect.request.extensions["trace"] = effect.request.url, self.trace
+            response = await self.http.handle_async_request(effect.request)
+            self.pieces = response.aiter_bytes()
+            return response
+        # httpx passes a TLS alert on unwrapped.
+        except (httpx.RequestError, ssl.SSLError) as error:
+            return network_failure(error, self.url)
+
+    async def trace(self, event: str, details: dict[str, Any]) -> None:
+        if event == "connection.connect_tcp.complete":
+            self.stream = details["return_value"]
+        self.observe(event, details)
+
+    async def close_with_loop(self) -> AsyncGenerator[None, None]:
+        """A loop has no other hook for its end than that it closes asynchronous generators."""
+        try:
+            yield
+        finally:
+            if not self.closed:
+                # Or `close_transport` would close this generator while it runs.
+                self.lifetime = None
+                self.close()
+                await self.wait_closed()
+
+    def dispose(self) -> None:
+        if self.is_here():
+            # The end of `asyncio.run` cancels every task.
+            if not self.closing or self.closing.cancelled():
+                self.closing = self.loop.create_task(self.close_transport())
+            return
+        try:
+            self.loop.call_soon_threadsafe(self.dispose)
+        except RuntimeError:
+            # The loop was closed without its shutdown steps. Only the garbage collector can free the socket.
+            self.forget()
+
+    async def close_transport(self) -> None:
+        if (task := self.pending) and not task.done():
+            await asyncio.wait([task], timeout=CONNECT_GRACE)
+            task.cancel()
+            await asyncio.wait([task])
+        await self.http.aclose()
+        if self.stream:
+            # The transport does not know a stream whose TLS handshake was cancelled.
+            with suppress(OSError):
+                await self.stream.aclose()
+        self.closed = True
+        self.forget()
+        if self.lifetime:
+            await self.lifetime.aclose()
+
+    async def wait_closed(self) -> None:
+        if self.closing and self.is_here():
+            await asyncio.wait([self.closing])
+
+
+class AsyncExchange(Exchange[AsyncConnection, T]):
+    # The step in progress, which outlives a cancelled `next`.
+    step: Effect | Emit[T] | None = None
+    finished = running = False
+
+    async def next(self) -> T:
+        if self.running:
+            raise RuntimeError("another task is already waiting for this iterator")
+        self.running = True
+        try:
+            self.step = self.step or (None if self.finished else self.advance(None))
+            while self.step and not isinstance(self.step, Emit):
+                result = await self.perform(self.step)
+                self.step = None if self.finished else self.advance(result)
+            if not isinstance(self.step, Emit):
+                raise StopAsyncIteration
+            item, self.step = self.step.item, None
+            return item
+        except Exception:
+            await self.aclose()
+            raise
+        finally:
+            self.running = False
+
     async def perform(self, effect: Effect) -> object:
-        if isinstance(effect, Read):
-            return await anext(self.pieces, None)
-        await self.aclose()
-        if isinstance(effect, Sleep):
-            await asyncio.sleep(effect.seconds)
-            return None
-        self.url = effect.request.url
-        self.response = await self.http.handle_async_request(effect.request)
-        self.pieces = self.response.aiter_bytes()
-        return self.response
+        if not isinstance(effect, Sleep):
+            return await self.connection.perform(effect) if self.connection else None
+        # It polls, because `close` may come from another thread or loop.
+        while not self.finished and (seconds := self.nap()):  # noqa: ASYNC110
+            await asyncio.sleep(seconds)
+        return None
 
     async def aclose(self) -> None:
-        if self.response:
-            await self.response.aclose()
+        connection, self.finished, self.step = self.connection, True, None
+        self.release()
+        self.flow.close()
+        # An attempt to connect cannot be shut down, and must not delay the caller.
+        if connection and (connection.socket or not connection.pending):
+            await connection.wait_closed()
 
 
-async def iterate(http: httpx.AsyncHTTPTransport, flow: Stream[T]) -> AsyncGenerator[T, None]:
-    async with aclosing(Exchange(http)) as exchange:
-        result: object = None
-        while step := advance(flow, result):
-            if isinstance(step, Emit):
-                result = None
-                yield step.item
-            else:
-                try:
-                    result = await exchange.perform(step)
-                # httpx passes a TLS alert on unwrapped.
-                except (httpx.RequestError, ssl.SSLError) as error:
-                    result = network_failure(error, exchange.url)
+class Items(AsyncGenerator[T, None]):
+    """Unlike a native generator, it survives a cancelled `anext`, such as a timeout of `asyncio.wait_for`."""
+
+    def __init__(self, exchange: AsyncExchange[T]) -> None:
+        self._exchange = exchange
+
+    def __anext__(self) -> Coroutine[Any, Any, T]:
+        return self.asend(None)
+
+    async def asend(self, value: None) -> T:
+        try:
+            return await self._exchange.next()
+        finally:
+            # Or the traceback of a cancelled task would keep the connection open.
+            del self
+
+    async def athrow(self, kind: Any, value: Any = None, traceback: Any = None) -> T:
+        await self.aclose()
+        raise value if isinstance(value, BaseException) else kind
+
+    async def aclose(self) -> None:
+        await self._exchange.aclose()
+
+    def __del__(self) -> None:
+        self._exchange.release()
 
 
-async def complete(http: httpx.AsyncHTTPTransport, flow: Flow[T]) -> T:
-    (result,) = [item async for item in iterate(http, as_stream(flow))]
-    return result
+async def complete(pool: Pool[AsyncConnection], flow: Flow[T]) -> T:
+    exchange = AsyncExchange(pool, as_stream(flow), "call")
+    try:
+        return await exchange.next()
+    except asyncio.CancelledError:
+        await exchange.aclose()
+        raise
+    finally:
+        exchange.release()
 
 
 class Handle:
-    _http: httpx.AsyncHTTPTransport
+    _pool: Pool[AsyncConnection]
     _scope: _api.Scope
 
     def __init_subclass__(cls) -> None:
@@ -78,17 +229,17 @@ def method(
 ) -> Callable[Concatenate[Handle, P], Coroutine[Any, Any, T]]:
     @wraps(flow)
     async def call(self: Handle, /, *args: P.args, **options: P.kwargs) -> T:
-        return await complete(self._http, flow(self._scope, *args, **options))
+        return await complete(self._pool, flow(self._scope, *args, **options))
 
     return call
 
 
 def iterator(
-    flow: Callable[Concatenate[_api.Scope, P], Stream[T]],
+    flow: Callable[Concatenate[_api.Scope, P], Stream[T]], kind: Kind = "iterator"
 ) -> Callable[Concatenate[Handle, P], AsyncGenerator[T, None]]:
     @wraps(flow)
     def call(self: Handle, /, *args: P.args, **options: P.kwargs) -> AsyncGenerator[T, None]:
-        return iterate(self._http, flow(self._scope, *args, **options))
+        return Items(AsyncExchange(self._pool, flow(self._scope, *args, **options), kind))
 
     return call
 
@@ -98,7 +249,7 @@ class AsyncBucket(Handle):
 
     def __init__(self, client: "AsyncClient", name: str, key: str | None) -> None:
         self.name = name
-        self._http, self._scope = client._http, _api.Scope(client._scope.nodes, name, key)
+        self._pool, self._scope = client._pool, _api.Scope(client._scope.nodes, name, key)
 
     get = method(_api.get)
     set = method(_api.put)
@@ -109,11 +260,11 @@ class AsyncBucket(Handle):
     txn = method(_api.txn)
     run = method(_api.run)
     batch = iterator(_api.batch)
-    watch = iterator(_api.watch)
+    watch = iterator(_api.watch, "watch")
 
 
 class AsyncClient(Handle):
-    """Like `Client`, for asyncio. A cancelled write may still be applied."""
+    """Like `Client`, for asyncio, in any number of event loops. A cancelled write may still be applied."""
 
     def __init__(
         self,
@@ -126,7 +277,7 @@ class AsyncClient(Handle):
         deadline: float = 30,
     ) -> None:
         self._scope = _api.Scope(Nodes(urls, key, headers or {}, timeout, deadline))
-        self._http = httpx.AsyncHTTPTransport(**transport_options(tls))
+        self._pool = Pool(AsyncConnection, tls)
 
     request = method(_api.request)
 
@@ -138,16 +289,19 @@ class AsyncClient(Handle):
         self,
         id: str | None = None,
         *,
-        secret_key: str | None = None,
+        secret_key: _api.AccessKey = OMITTED,
         idempotency_key: str | None = None,
         **policy: str | Ttl,
     ) -> AsyncBucket:
         """Returns the new bucket, which uses its secret key if it has one. `policy` has fields such as `write_key`."""
         flow = _api.create_bucket(self._scope, {"id": id, "secret_key": secret_key, **policy}, idempotency_key)
-        return self.bucket(await complete(self._http, flow), key=secret_key)
+        return self.bucket(await complete(self._pool, flow), key=None if secret_key is OMITTED else secret_key)
 
     async def aclose(self) -> None:
-        await self._http.aclose()
+        """Closes the connections and ends the watches, in every event loop. A later call connects again."""
+        self._pool.close()
+        for connection in self._pool.open.copy():
+            await connection.wait_closed()
 
     async def __aenter__(self) -> "AsyncClient":
         return self

@@ -1,5 +1,6 @@
 """Batches that resume after a failure."""
 
+import os
 import secrets
 import warnings
 from collections import deque
@@ -32,7 +33,7 @@ class Progress:
 
     def __init__(self) -> None:
         self.started = self.wrote = False
-        self.finished = 0
+        self.finished = self.pid = 0
 
     def __del__(self) -> None:
         if not self.started:
@@ -42,6 +43,11 @@ class Progress:
     def record(self, result: BatchResult) -> None:
         self.finished += 1
         self.wrote |= result.applied != "no"
+
+    def check_process(self) -> None:
+        """A child has copies of the parent's results and idempotency keys, so both would claim the same writes."""
+        if self.pid != os.getpid():
+            raise KvdbError("invalid", "only the process that started a batch can continue it", applied="unknown")
 
     def ending(self, error: KvdbError) -> KvdbError:
         """Reports the outcome of the whole batch. After a part was applied, neither "no" nor "yes" would be true."""
@@ -54,7 +60,7 @@ class Progress:
 
 def run_batch(nodes: Nodes, request: Request, lines: Iterable[BatchLine], progress: Progress) -> Stream[BatchResult]:
     """Sends the lines in chunks, each after the one before is complete."""
-    progress.started = True
+    progress.started, progress.pid = True, os.getpid()
     pending: Pending = deque()
     try:
         for pending in chunks(lines):
@@ -98,6 +104,7 @@ def send_chunk(nodes: Nodes, request: Request, pending: Pending, progress: Progr
         request.line_keys = "supplied"
     call = Call(nodes, request)
     while pending:
+        progress.check_process()
         try:
             request.body = b"".join(text for _, text in pending)
             yield from call.open()
@@ -124,6 +131,7 @@ def read_results(call: Call, pending: Pending, progress: Progress) -> Stream[Bat
         call.progress()
         progress.record(result)
         yield Emit(result)
+        progress.check_process()
     if pending:
         raise Failure("connection", "the batch's response ended early: check any proxy")
 

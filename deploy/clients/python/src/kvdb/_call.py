@@ -12,7 +12,7 @@ from typing import Literal
 import httpx
 
 from ._effects import Flow, Send, Sleep, T, read_body
-from ._encoding import Headers, Query, encode_query, merge_headers
+from ._encoding import Headers, Query, encode_query, merge_headers, to_text
 from ._errors import Failure, KvdbError, error_detail, failure_of
 from ._nodes import DAY, Nodes, parse_url
 from ._values import Applied, Response
@@ -59,7 +59,7 @@ class Call:
         self.headers = merge_headers(
             {"accept": "application/json"},
             nodes.headers,
-            {"authorization": f"Bearer {key}" if key else None},
+            {"authorization": "Bearer " + to_text(key) if key else None},
             request.headers,
             {"idempotency-key": None if request.idempotency_key is False else request.idempotency_key},
         )
@@ -123,7 +123,7 @@ class Call:
             if self._remaining() > 0:
                 return
         if failure.retry != "never":
-            if failure.code != "rate_limited":
+            if failure.code != "rate_limited" and failure.retry != "same-node":
                 self.nodes.pass_over(self._url)
             pause = max(self._backoff * random.uniform(0.5, 1), failure.wait)
             self._backoff = min(1, 2 * self._backoff)

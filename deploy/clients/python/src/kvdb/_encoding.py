@@ -24,9 +24,18 @@ def to_bytes(value: Value) -> bytes:
     if not isinstance(value, str | int | float):
         raise KvdbError("invalid", "expected str, bytes, int or float: use json.dumps for other values")
     try:
-        return (value if isinstance(value, str) else str(value)).encode()
+        return to_text(value).encode()
     except UnicodeEncodeError:
         raise KvdbError("invalid", "a string has a lone surrogate, which UTF-8 cannot encode: pass bytes") from None
+
+
+def to_text(value: object) -> str:
+    """Like `str`, which however returns the name of an enum's member instead of its value."""
+    if isinstance(value, str):
+        return str.__str__(value)
+    if isinstance(value, float):
+        return float.__repr__(value)
+    return int.__repr__(value) if isinstance(value, int) and not isinstance(value, bool) else str(value)
 
 
 def to_seconds(ttl: Ttl | None) -> int | None:

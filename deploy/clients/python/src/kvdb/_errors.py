@@ -39,7 +39,7 @@ class Failure(Exception):
     status: int = 0
     applied: Applied | None = None
     """Default: what the attempt has shown so far."""
-    retry: Literal["never", "elsewhere", "until-deadline"] = "until-deadline"
+    retry: Literal["never", "elsewhere", "same-node", "until-deadline"] = "until-deadline"
     wait: float = 0
     """Minimum seconds before a retry."""
     response: Response | None = None
@@ -93,7 +93,7 @@ def network_failure(error: Exception, url: httpx.URL) -> Failure:
     cause: BaseException = error
     while not isinstance(cause, OSError) and (deeper := cause.__cause__ or cause.__context__):
         cause = deeper
-    unsent = isinstance(error, httpx.ConnectError | httpx.ConnectTimeout | httpx.PoolTimeout)
+    unsent = isinstance(error, httpx.ConnectError | httpx.ConnectTimeout)
     applied: Applied | None = "no" if unsent else None
     if isinstance(error, httpx.TimeoutException):
         return Failure("timeout", f"{origin} did not respond in time", applied=applied)

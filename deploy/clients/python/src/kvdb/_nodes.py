@@ -1,9 +1,7 @@
 """The settings of a client, and what its calls have learned about the cluster."""
 
-import ssl
 import sys
 from collections.abc import Iterable, Mapping
-from typing import Any
 
 import httpx
 
@@ -37,12 +35,6 @@ class Nodes:
     def prefer(self, location: str) -> None:
         """Sends later requests straight to the leader, if it is one of the configured nodes."""
         self.current = next((url for url in self.urls if location.startswith(f"{url}/")), self.current)
-
-
-def transport_options(tls: ssl.SSLContext | None) -> dict[str, Any]:
-    """Requests bypass `httpx.Client`, which would log tickets and reject a script's redirect to `mailto:`."""
-    # Each watch holds a connection, so the default of 100 would block other calls.
-    return {"verify": tls or True, "limits": httpx.Limits(max_connections=1000, max_keepalive_connections=32)}
 
 
 def parse_url(text: str) -> httpx.URL | None:

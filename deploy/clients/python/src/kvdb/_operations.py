@@ -4,9 +4,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
-from ._encoding import decode_entry, encode_field, parse_number, to_bytes, to_seconds
+from ._encoding import decode_entry, encode_field, parse_number, to_bytes, to_seconds, to_text
 from ._errors import KvdbError
-from ._values import ABSENT, Applied, Entry, Key, Response, Sentinel, Ttl, Value
+from ._values import ABSENT, Applied, Entry, Key, Sentinel, Ttl, Value
 
 NO_VERSION = "entries from `list` have no version, so use `get`"
 
@@ -84,14 +84,16 @@ class Run(Line):
 @dataclass(frozen=True)
 class TxnResult:
     revision: int
-    results: list[Result]
+    results: list[Any]
+    """One per operation, with the type that its class describes."""
 
 
 @dataclass(frozen=True)
 class BatchResult:
     status: int
     applied: Applied
-    value: Result | TxnResult | Response = None
+    value: Any = None
+    """Has the type that the line's class describes."""
     error: KvdbError | None = None
 
 
@@ -104,7 +106,7 @@ def encode(line: Operation | Txn | Run) -> dict[str, Any]:
             options = {"ttl": to_seconds(ttl), "expires_at": expires_at, "type": media_type}
             fields = {**encode_field("set", key), **encode_field("value", value), **options}
         case Incr(key, by, ttl):
-            fields = {**encode_field("incr", key), "by": None if by is None else str(by), "ttl": to_seconds(ttl)}
+            fields = {**encode_field("incr", key), "by": None if by is None else to_text(by), "ttl": to_seconds(ttl)}
         case Delete(key):
             fields = encode_field("delete", key)
         case Check(_, None):

@@ -1,71 +1,90 @@
 """Performs flows with blocking I/O."""
 
 import ssl
+import threading
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
-from contextlib import closing
 from functools import wraps
 from typing import Concatenate, ParamSpec
 
 import httpx
 
 from . import _api
-from ._effects import Effect, Emit, Flow, Read, Sleep, Stream, T, advance, as_stream
+from ._effects import Emit, Flow, Read, Send, Sleep, Stream, T, as_stream
 from ._errors import network_failure
+from ._exchange import Exchange, Kind
 from ._help import describe_methods
-from ._nodes import Nodes, transport_options
-from ._values import Ttl
+from ._nodes import Nodes
+from ._pool import ONE_CONNECTION, Connection, Pool, lost
+from ._values import OMITTED, Ttl
 
 P = ParamSpec("P")
 
 
-class Exchange:
-    """The request in progress."""
-
-    def __init__(self, http: httpx.HTTPTransport) -> None:
-        self.http = http
-        self.response: httpx.Response | None = None
+class SyncConnection(Connection):
+    def __init__(self, tls: ssl.SSLContext) -> None:
+        super().__init__(tls)
+        self.http = httpx.HTTPTransport(verify=tls, limits=ONE_CONNECTION)
+        self.in_use = threading.Lock()
         self.url: httpx.URL
         self.pieces: Iterator[bytes]
 
-    def perform(self, effect: Effect) -> object:
-        if isinstance(effect, Read):
-            return next(self.pieces, None)
-        self.close()
-        if isinstance(effect, Sleep):
-            time.sleep(effect.seconds)
-            return None
-        self.url = effect.request.url
-        self.response = self.http.handle_request(effect.request)
-        self.pieces = self.response.iter_bytes()
-        return self.response
+    def perform(self, effect: Send | Read) -> object:
+        if self.is_orphan():
+            return lost()
+        with self.in_use:
+            result = None if self.interrupted else self.transfer(effect)
+        if self.interrupted:
+            self.dispose()
+            # Whatever was read: a shutdown can look like the end of a body.
+            return lost()
+        self.reusable = result is None
+        return result
 
-    def close(self) -> None:
-        if self.response:
-            self.response.close()
+    def transfer(self, effect: Send | Read) -> object:
+        try:
+            if isinstance(effect, Read):
+                return next(self.pieces, None)
+            self.url, effect.request.extensions["trace"] = effect.request.url, self.observe
+            response = self.http.handle_request(effect.request)
+            self.pieces = response.iter_bytes()
+            return response
+        except httpx.RequestError as error:
+            return network_failure(error, self.url)
+
+    def dispose(self) -> None:
+        # Otherwise `perform` does this.
+        if self.in_use.acquire(blocking=False):
+            try:
+                self.http.close()
+                self.forget()
+            finally:
+                self.in_use.release()
 
 
-def iterate(http: httpx.HTTPTransport, flow: Stream[T]) -> Generator[T, None, None]:
-    with closing(Exchange(http)) as exchange:
+def iterate(exchange: Exchange[SyncConnection, T]) -> Generator[T, None, None]:
+    try:
         result: object = None
-        while step := advance(flow, result):
+        while step := exchange.advance(result):
+            result = None
             if isinstance(step, Emit):
-                result = None
                 yield step.item
-            else:
-                try:
-                    result = exchange.perform(step)
-                except httpx.RequestError as error:
-                    result = network_failure(error, exchange.url)
+            elif isinstance(step, Sleep):
+                while seconds := exchange.nap():
+                    time.sleep(seconds)
+            elif exchange.connection:
+                result = exchange.connection.perform(step)
+    finally:
+        exchange.release()
 
 
-def complete(http: httpx.HTTPTransport, flow: Flow[T]) -> T:
-    (result,) = iterate(http, as_stream(flow))
+def complete(pool: Pool[SyncConnection], flow: Flow[T]) -> T:
+    (result,) = iterate(Exchange(pool, as_stream(flow), "call"))
     return result
 
 
 class Handle:
-    _http: httpx.HTTPTransport
+    _pool: Pool[SyncConnection]
     _scope: _api.Scope
 
     def __init_subclass__(cls) -> None:
@@ -75,17 +94,17 @@ class Handle:
 def method(flow: Callable[Concatenate[_api.Scope, P], Flow[T]]) -> Callable[Concatenate[Handle, P], T]:
     @wraps(flow)
     def call(self: Handle, /, *args: P.args, **options: P.kwargs) -> T:
-        return complete(self._http, flow(self._scope, *args, **options))
+        return complete(self._pool, flow(self._scope, *args, **options))
 
     return call
 
 
 def iterator(
-    flow: Callable[Concatenate[_api.Scope, P], Stream[T]],
+    flow: Callable[Concatenate[_api.Scope, P], Stream[T]], kind: Kind = "iterator"
 ) -> Callable[Concatenate[Handle, P], Generator[T, None, None]]:
     @wraps(flow)
     def call(self: Handle, /, *args: P.args, **options: P.kwargs) -> Generator[T, None, None]:
-        return iterate(self._http, flow(self._scope, *args, **options))
+        return iterate(Exchange(self._pool, flow(self._scope, *args, **options), kind))
 
     return call
 
@@ -95,7 +114,7 @@ class Bucket(Handle):
 
     def __init__(self, client: "Client", name: str, key: str | None) -> None:
         self.name = name
-        self._http, self._scope = client._http, _api.Scope(client._scope.nodes, name, key)
+        self._pool, self._scope = client._pool, _api.Scope(client._scope.nodes, name, key)
 
     get = method(_api.get)
     set = method(_api.put)
@@ -106,11 +125,11 @@ class Bucket(Handle):
     txn = method(_api.txn)
     run = method(_api.run)
     batch = iterator(_api.batch)
-    watch = iterator(_api.watch)
+    watch = iterator(_api.watch, "watch")
 
 
 class Client(Handle):
-    """A client that threads can share.
+    """A client that threads can share, and that forked processes can inherit.
 
     `urls` are nodes or proxies. An attempt fails after `timeout` seconds of silence, and a call is retried for
     `deadline` seconds. `tls` holds a private CA or a client certificate.
@@ -127,7 +146,7 @@ class Client(Handle):
         deadline: float = 30,
     ) -> None:
         self._scope = _api.Scope(Nodes(urls, key, headers or {}, timeout, deadline))
-        self._http = httpx.HTTPTransport(**transport_options(tls))
+        self._pool = Pool(SyncConnection, tls)
 
     request = method(_api.request)
 
@@ -139,16 +158,17 @@ class Client(Handle):
         self,
         id: str | None = None,
         *,
-        secret_key: str | None = None,
+        secret_key: _api.AccessKey = OMITTED,
         idempotency_key: str | None = None,
         **policy: str | Ttl,
     ) -> Bucket:
         """Returns the new bucket, which uses its secret key if it has one. `policy` has fields such as `write_key`."""
         flow = _api.create_bucket(self._scope, {"id": id, "secret_key": secret_key, **policy}, idempotency_key)
-        return self.bucket(complete(self._http, flow), key=secret_key)
+        return self.bucket(complete(self._pool, flow), key=None if secret_key is OMITTED else secret_key)
 
     def close(self) -> None:
-        self._http.close()
+        """Closes the connections and ends the watches, also in other threads. A later call connects again."""
+        self._pool.close()
 
     def __enter__(self) -> "Client":
         return self

@@ -31,6 +31,11 @@ ABSENT: Final = Sentinel.ABSENT
 OMITTED: Final = Sentinel.OMITTED
 
 
+def key_text(key: Key) -> str:
+    """Returns a key as a string. Bytes that are not UTF-8 become U+FFFD."""
+    return key if isinstance(key, str) else key.decode(errors="replace")
+
+
 @dataclass(frozen=True)
 class Entry:
     """A key and its value. Lists return nothing else, and only `get` returns the media type."""
