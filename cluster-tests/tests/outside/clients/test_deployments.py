@@ -83,5 +83,4 @@ def test_gunicorn_with_preload(record, threads, installation):
             paths = [f"/{worker}/{n}" for n in ROUNDS for worker in WORKERS]
             reports = list(pool.map(lambda path: http.get(path).raise_for_status().json(), paths))
     record.check(reports)
-    # Besides one to the node per thread: those of the callers, which gunicorn may not have closed yet.
-    assert max(report["sockets"] for report in reports) <= threads + 3 * len(WORKERS)
+    assert 1 <= max(report["connections"] for report in reports) <= threads

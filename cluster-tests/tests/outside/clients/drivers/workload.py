@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 import kvdb
+from kvdb import _pool
 
 WORKERS = range(4)
 ROUNDS = range(int(os.environ["ROUNDS"]))
@@ -35,6 +36,14 @@ def sockets() -> set[str]:
     return {link for link in links if link.startswith("socket:")}
 
 
+def connections_to_node() -> int:
+    port = f":{int(os.environ['URL'].rpartition(':')[2]):04X}"
+    rows = [line.split() for line in Path("/proc/self/net/tcp").read_text().splitlines()]
+    return len(sockets() & {f"socket:[{row[9]}]" for row in rows if row[2].endswith(port)})
+
+
+# On a busy machine, an idle connection would expire while a test expects it to stay.
+_pool.IDLE_SECONDS = _pool.ONE_CONNECTION.keepalive_expiry = 3600
 # A collection would hide a leak.
 gc.disable()
 BEFORE = sockets()
@@ -157,7 +166,7 @@ def cancelled() -> list[list[Report]]:
 
 def application(environ: dict[str, Any], start_response: Callable[..., object]) -> Iterable[bytes]:
     worker, n = map(int, environ["PATH_INFO"].split("/")[1:])
-    report = visit(worker, n) | {"inherited": len(sockets() & PRELOADED), "sockets": len(sockets() - BEFORE)}
+    report = visit(worker, n) | {"inherited": len(sockets() & PRELOADED), "connections": connections_to_node()}
     start_response("200 OK", [])
     return [json.dumps(report).encode()]
 
