@@ -340,12 +340,14 @@ tests:
       - { series: 'kvdb_warning{job="kvdb", instance="a", kind="lost_entries"}', values: "1x3 0x16" }
       - { series: 'kvdb_warning{job="kvdb", instance="b", kind="lost_entries"}', values: "0x3 1x3 0x12" }
       - { series: 'kvdb_warning{job="kvdb", instance="a", kind="time_ahead"}', values: "0x5 1x2 0x12" }
+      - { series: 'kvdb_warning{job="kvdb", instance="b", kind="disk_wait"}', values: "0x5 1x14" }
     promql_expr_test:
       - expr: 'group by (alertname, kind) (count_over_time(ALERTS{alertstate="firing"}[20m]))'
         eval_time: 20m
         exp_samples:
           - { labels: '{alertname="KvdbWarning", kind="other_cluster"}', value: 1 }
           - { labels: '{alertname="KvdbWarning", kind="lost_entries"}', value: 1 }
+          - { labels: '{alertname="KvdbWarning", kind="disk_wait"}', value: 1 }
 
   - name: jobs that stay failed, paused or late across an election, and ones that recover in time
     interval: 1m
@@ -368,3 +370,34 @@ tests:
           - { labels: '{alertname="KvdbJobsFailed", job="kvdb-failed"}', value: 1 }
           - { labels: '{alertname="KvdbJobsPaused", job="kvdb-paused"}', value: 1 }
           - { labels: '{alertname="KvdbJobsLate", job="kvdb-late"}', value: 1 }
+
+  - name: repeating jobs that keep failing, and one that succeeds after a few retries
+    interval: 1m
+    input_series:
+      - { series: 'up{job="kvdb", instance="a"}', values: "1x70" }
+      # It fails every ten minutes, on another leader from minute 25.
+      - { series: 'kvdb_repeating_job_failures_total{job="kvdb-often", instance="a"}', values: "0x9 1x9 2x50" }
+      - { series: 'kvdb_repeating_job_failures_total{job="kvdb-often", instance="b"}', values: "0x29 1x9 2x30" }
+      # One occurrence uses up its ten attempts, with pauses that double.
+      - series: 'kvdb_repeating_job_failures_total{job="kvdb-nightly", instance="a"}'
+        values: "0x9 5 6 7x1 8x3 9x8 10x43"
+      - { series: 'kvdb_repeating_job_failures_total{job="kvdb", instance="a"}', values: "0x9 5 6 7x58" }
+    promql_expr_test:
+      - expr: 'group by (alertname, job) (count_over_time(ALERTS{alertstate="firing"}[70m]))'
+        eval_time: 70m
+        exp_samples:
+          - { labels: '{alertname="KvdbRepeatingJobFails", job="kvdb-often"}', value: 1 }
+          - { labels: '{alertname="KvdbRepeatingJobFails", job="kvdb-nightly"}', value: 1 }
+
+  - name: jobs that stay off on one node, and on another only during a repair
+    interval: 1m
+    input_series:
+      - { series: 'up{job="kvdb", instance="a"}', values: "1x70" }
+      - { series: 'kvdb_jobs_enabled{job="kvdb", instance="a"}', values: "0x70" }
+      - { series: 'kvdb_jobs_enabled{job="kvdb", instance="b"}', values: "0x50 1x19" }
+      - { series: 'kvdb_jobs_enabled{job="kvdb", instance="c"}', values: "1x70" }
+    promql_expr_test:
+      - expr: 'group by (alertname, instance) (count_over_time(ALERTS{alertstate="firing"}[70m]))'
+        eval_time: 70m
+        exp_samples:
+          - { labels: '{alertname="KvdbJobsOff", instance="a"}', value: 1 }

@@ -322,6 +322,31 @@ groups:
             with too little `concurrency`, or a bucket at `--bucket-jobs-per-second`.
           docs: guides/jobs.md#operate
 
+      # A repeating job never stays failed, so KvdbJobsFailed misses it. The wait is longer than the window: a job that
+      # succeeds within a few retries does not fire, and one that uses up its ten attempts does.
+      - alert: KvdbRepeatingJobFails
+        expr: sum by (job) (increase(kvdb_repeating_job_failures_total[15m])) > 0
+        for: 20m
+        labels: { severity: warning }
+        annotations:
+          summary: "A repeating job of {{ $labels.job }} keeps failing"
+          description: >-
+            The leader's log has `a script failed` with the script's name. The bucket's owner sees the error with
+            `kvdb job list BUCKET`, and each attempt with `kvdb logs BUCKET --job ID`.
+          docs: guides/jobs.md#operate
+
+      # Followers count too, because any of them may become the leader.
+      - alert: KvdbJobsOff
+        expr: kvdb_jobs_enabled == 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} runs with --jobs off"
+          description: >-
+            While this node leads, no job runs and the other alerts on jobs are silent. Restart it without the option,
+            or remove this alert if the cluster is meant to run no jobs.
+          docs: guides/jobs.md#operate
+
   - name: kvdb-requests
     rules:
       # `health` answers 503 on purpose. Below a request a second, a share says little.
