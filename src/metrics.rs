@@ -92,6 +92,8 @@ fn describe() {
     describe_counter!("kvdb_job_attempts", "Attempts of jobs, by kind and outcome.");
     describe_gauge!("kvdb_jobs", "Jobs in all buckets; 0 on followers.");
     describe_gauge!("kvdb_jobs_failed", "Jobs that have no attempt left; 0 on followers.");
+    describe_gauge!("kvdb_jobs_enabled", "0 under --jobs off, else 1.");
+    describe_counter!("kvdb_repeating_job_failures", "Failed attempts of repeating jobs.");
     describe_gauge!("kvdb_jobs_paused", "Jobs in paused buckets; 0 on followers.");
     describe_gauge!(
         "kvdb_job_lag_seconds",
@@ -249,6 +251,11 @@ pub fn count_job_attempt(kind: &'static str, is_success: bool) {
     counter!("kvdb_job_attempts", "kind" => kind, "outcome" => if is_success { "ok" } else { "failed" }).increment(1);
 }
 
+/// Counts a failed attempt of a repeating job. Such a job never stays failed, so no gauge shows it.
+pub fn count_repeating_job_failure() {
+    counter!("kvdb_repeating_job_failures").increment(1);
+}
+
 /// The jobs of all buckets.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct JobFigures {
@@ -263,7 +270,9 @@ pub struct JobFigures {
 }
 
 /// Records them.
-pub fn observe_jobs(JobFigures { jobs, failed, paused, lag_ms }: JobFigures) {
+pub fn observe_jobs(JobFigures { jobs, failed, paused, lag_ms }: JobFigures, is_enabled: bool) {
+    gauge!("kvdb_jobs_enabled").set(u8::from(is_enabled));
+    counter!("kvdb_repeating_job_failures").increment(0);
     gauge!("kvdb_jobs").set(index(jobs));
     gauge!("kvdb_jobs_failed").set(index(failed));
     gauge!("kvdb_jobs_paused").set(index(paused));

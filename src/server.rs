@@ -81,7 +81,9 @@ impl Started {
         let drained = async {
             stop.await;
             node.begin_shutdown();
-            tokio::time::sleep(Duration::from_secs(config.drain_seconds)).await;
+            // Followers redirect clients to this port for as long as the node leads.
+            let drain = tokio::time::sleep(Duration::from_secs(config.drain_seconds));
+            tokio::join!(drain, node.handed_over());
         };
         tokio::select! {
             () = service.serve(listener, tls, drained) => {}

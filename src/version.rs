@@ -10,6 +10,7 @@
 //! | 1 | 0.1 | |
 //! | 2 | 0.2 | nodes say their version, and refuse those whose version is older than the cluster's |
 //! | 3 | 0.3 | the tables of apps, secrets, hosts and jobs |
+//! | 4 | 0.4 | jobs that refer to secrets; encrypted cookies in idempotency records |
 //!
 //! # How to change a message or a row
 //!
@@ -26,8 +27,10 @@
 use crate::error::{Error, Result};
 
 /// The newest version that this binary knows.
-pub const VERSION: u32 = 3;
+pub const VERSION: u32 = 4;
 
+/// The version that keeps secrets out of imported jobs and recorded responses.
+pub const HIDDEN_SECRETS: u32 = 4;
 /// The version that adds apps.
 pub const APPS: u32 = 3;
 /// The first version. Its nodes do not say so.

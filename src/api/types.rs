@@ -146,11 +146,14 @@ pub enum WarningKind {
     OtherCluster,
     /// A bucket's time is ahead of the clock.
     TimeAhead,
+    /// The log or the state is waiting for space on a full disk.
+    DiskWait,
 }
 
 impl WarningKind {
     /// All kinds.
-    pub const ALL: [Self; 3] = [Self::LostEntries, Self::OtherCluster, Self::TimeAhead];
+    pub const ALL: [Self; 4] =
+        [Self::LostEntries, Self::OtherCluster, Self::TimeAhead, Self::DiskWait];
 
     /// Its name in the status and in metrics.
     #[must_use]
@@ -159,6 +162,7 @@ impl WarningKind {
             Self::LostEntries => "lost_entries",
             Self::OtherCluster => "other_cluster",
             Self::TimeAhead => "time_ahead",
+            Self::DiskWait => "disk_wait",
         }
     }
 }

@@ -24,9 +24,10 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::parts::ROWS_BYTES;
+use crate::clock::random_name;
 use crate::encoding;
 use crate::error::{Error, Missing, Result};
-use crate::kv::jobs::{self, JobInfo};
+use crate::kv::jobs::{self, JobInfo, references};
 use crate::kv::push::{self, AppInfo};
 use crate::kv::{
     BucketId, File, Policy, Record, Row, Script, SharedView, Table, Transaction, secrets, store,
@@ -220,8 +221,11 @@ pub fn export(
             return Ok(());
         }
     }
+    let (secrets, marker) = (secrets::distinct(&mut txn)?, random_name());
     for id in jobs::in_order(&txn)? {
-        let job = jobs::read(&mut txn, &id)?.map(|job| Box::new(JobInfo::new(&id, job)));
+        let job =
+            jobs::read(&mut txn, &id)?.map(|job| references::describe(&id, job, &secrets, &marker));
+        let job = job.transpose()?.map(Box::new);
         if !write(Some(Line { job, ..Line::default() }))? {
             return Ok(());
         }

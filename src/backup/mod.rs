@@ -48,7 +48,7 @@ pub use prune::{Pruned, Retention, prune};
 pub use restore::{Restored, export_restored, restore};
 pub use source::{PartStream, Source};
 pub use stopped::{is_data_of_node, verify_stopped};
-pub use store::Store;
+pub use store::{Store, prefix_warning};
 pub use timeline::{Timeline, clusters, timelines};
 pub use until::{Moment, Until};
 pub use verify::{Verifier, verify_sample};

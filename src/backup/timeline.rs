@@ -215,6 +215,13 @@ impl Timeline {
         format!("{}/checked", self.name)
     }
 
+    /// Returns true if the store was opened with a key, and a base is plain. Anybody who can write to the store can add one.
+    #[must_use]
+    pub fn lacks_encryption(&self, store: &Store) -> bool {
+        store.keys.recipient().is_some()
+            && self.bases.iter().any(|base| base.manifest.recipient.is_none())
+    }
+
     /// Reads `checked`. Without it, coverage ends with the last command.
     pub(super) async fn read_checked(&self, store: &Store) -> Result<Option<Checked>> {
         let text = store

@@ -146,7 +146,7 @@ pub(super) struct Policy {
     #[arg(long, value_name = "N")]
     max_keys: Option<u64>,
     /// Maximum size of all keys and values; 0: no limit.
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", value_parser = crate::config::parse_size::<u64>)]
     max_bytes: Option<u64>,
     /// Address of the owner, kept with the policy.
     #[arg(long, value_name = "ADDRESS")]
@@ -201,8 +201,20 @@ impl Bucket {
             Bucket::Change { bucket, policy, keep_signing_key, drop_previous_signing_key } => {
                 let previous_signing_key = drop_previous_signing_key.then_some("");
                 let policy = policy.named(None);
+                let opened = [
+                    ("--write-key", &policy.write_key, "write and delete"),
+                    ("--read-key", &policy.read_key, "read"),
+                ]
+                .into_iter()
+                .filter(|(_, key, _)| key.as_deref() == Some(""))
+                .map(|(flag, _, right)| {
+                    format!("warning: {flag} is empty, so anonymous callers may {right} keys")
+                });
+                let warnings: Vec<_> = opened.collect();
                 let change = PolicyChange { policy, keep_signing_key, previous_signing_key };
-                Ok(client.change_bucket(&bucket, &change).await?)
+                client.change_bucket(&bucket, &change).await?;
+                warnings.iter().for_each(|warning| note(warning));
+                Ok(())
             }
             Bucket::Export { bucket } => exchange::export(client, &bucket).await,
             Bucket::Import { bucket, file, policy, open } => {

@@ -89,6 +89,9 @@ impl Cluster {
             Cluster::Version { raise, json } => {
                 let versions =
                     if raise { client.raise_version().await? } else { client.versions().await? };
+                if raise {
+                    check_raised(&versions)?;
+                }
                 return match json {
                     true => print_json(&versions),
                     false => print(versions_text(&versions).as_bytes()),
@@ -96,6 +99,19 @@ impl Cluster {
             }
         };
         print(members_text(&status).as_bytes())
+    }
+}
+
+/// Fails if a member's newer binary could not raise the version. An older node reports success at the version that it knows.
+fn check_raised(Versions { version, members, .. }: &Versions) -> Result<(), Failure> {
+    let is_newer = |member: &MemberVersion| member.version > Some(*version);
+    match members.iter().find(|member| !is_newer(member)) {
+        Some(MemberVersion { id, .. }) if members.iter().any(is_newer) => {
+            Err(Failure::Other(format!(
+                "the cluster is still at version {version}, because node {id} does not support a later one: install the new binary there first"
+            )))
+        }
+        _ => Ok(()),
     }
 }
 

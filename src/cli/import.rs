@@ -212,6 +212,13 @@ impl<'i> Import<'i> {
                 public.join(", ")
             ));
         }
+        if until_answered(async || own.app(self.bucket).await).await?.is_some() {
+            note(&format!(
+                "warning: the copy's app is public at {}, where its `main` runs as the owner on the copied data: push \
+                 another app, or delete the copy when you are done",
+                own.app_url(self.bucket)
+            ));
+        }
         let mut fields = vec![
             ("bucket", self.bucket.to_owned()),
             ("keys", attempt.keys.unwrap_or(0).to_string()),

@@ -239,6 +239,22 @@ pub(super) async fn note_standstill(client: &Client, bucket: &str) {
     }
 }
 
+/// Warns if jobs need a script that has just been removed. Like [`note_standstill`], it cannot fail.
+pub(super) async fn note_orphans(client: &Client, bucket: &str, script: &str) {
+    let jobs = list(client, bucket, JobQuery::default()).await.unwrap_or_default();
+    let needs = |info: &&JobInfo| {
+        [&info.job.script, &info.job.reply].iter().any(|name| name.as_deref() == Some(script))
+    };
+    let mut orphans = jobs.iter().filter(needs);
+    if let Some(first) = orphans.next() {
+        note(&format!(
+            "warning: jobs that need this script will fail: {}, such as `{}`. Upload it again, or cancel them with `kvdb job cancel`",
+            orphans.count() + 1,
+            one_line(&first.id)
+        ));
+    }
+}
+
 impl Buckets {
     /// One bucket's failure does not keep the others from changing.
     async fn change(self, client: &Client, change: SchedulerChange) -> Result<()> {

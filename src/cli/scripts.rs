@@ -7,6 +7,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use super::console::{note, print_json, print_line, print_lines, print_value, read};
 use super::dry_run::{self, Try, check_names, parse};
 use super::failure::Failure;
+use super::jobs::note_orphans;
 use super::keys::Once;
 use super::table::{print_record, print_rows};
 use crate::api::ScriptInfo;
@@ -149,7 +150,10 @@ impl Script {
             }
             Script::Versions { script, json } => print_versions(client, &script, json).await?,
             Script::Rollback { script, version } => roll_back(client, &script, version).await?,
-            Script::Remove(Named { bucket, name }) => client.remove_script(&bucket, &name).await?,
+            Script::Remove(Named { bucket, name }) => {
+                client.remove_script(&bucket, &name).await?;
+                note_orphans(client, &bucket, &name).await;
+            }
             Script::Failures { script: Named { bucket, name }, json } => {
                 let format = if json { ListFormat::JsonLines } else { ListFormat::Text };
                 let (failures, is_whole) = client.script_failures(&bucket, &name, format).await?;

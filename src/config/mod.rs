@@ -27,6 +27,7 @@ mod values;
 pub use memory::available_memory;
 pub use options::{Config, Options};
 pub use tasks::{Intervals, Task};
+pub use values::size::parse as parse_size;
 pub use values::{
     Addresses, CreateBuckets, LogFormat, OwnId, ScriptRouting, Secret, TlsMode, Toggle,
 };

@@ -11,7 +11,7 @@ use super::memory::{available_memory, state_memory};
 use super::tasks::Intervals;
 use super::values::{
     Addresses, CreateBuckets, LogFormat, OwnId, ScriptRouting, Secret, TlsMode, Toggle,
-    is_unspecified,
+    is_unspecified, size,
 };
 use crate::error::{Error, Result};
 use crate::kv::limits::VALUE_BYTES_MAX;
@@ -21,11 +21,12 @@ use crate::tls::{Files, Keys};
 /// Makes [`Options`], [`Config`] and [`MEANINGS`] from one table.
 ///
 /// Options under `optional` may stay unset, because "not set" has a meaning of its own. Options under
-/// `with_default` always have a value in [`Config`]. `switches` are off by default; the flag needs no value.
+/// `with_default` always have a value in [`Config`]. `switches` are off by default; the flag needs no value. One that
+/// ends with `size` also takes a unit.
 macro_rules! table {
     (
-        optional { $( $(#[doc = $optional_doc:literal])+ $optional:ident: $optional_type:ty, $optional_env:literal, $optional_value:literal; )* }
-        with_default { $( $(#[doc = $doc:literal])+ $field:ident: $type:ty = $default:expr, $env:literal, $value:literal; )* }
+        optional { $( $(#[doc = $optional_doc:literal])+ $optional:ident: $optional_type:ty, $optional_env:literal, $optional_value:literal $(, $optional_size:ident)?; )* }
+        with_default { $( $(#[doc = $doc:literal])+ $field:ident: $type:ty = $default:expr, $env:literal, $value:literal $(, $size:ident)?; )* }
         switches { $( $(#[doc = $switch_doc:literal])+ $switch:ident, $switch_env:literal; )* }
     ) => {
         /// The options that one source sets: the command line with the environment, or the file.
@@ -35,11 +36,19 @@ macro_rules! table {
             $(
                 $(#[doc = $optional_doc])+
                 #[arg(long, env = $optional_env, value_name = $optional_value, hide_env_values = true)]
+                $(
+                    #[arg(value_parser = $optional_size::parse::<$optional_type>)]
+                    #[serde(default, deserialize_with = "size::deserialize")]
+                )?
                 pub $optional: Option<$optional_type>,
             )*
             $(
                 $(#[doc = $doc])+
                 #[arg(long, env = $env, value_name = $value, hide_env_values = true)]
+                $(
+                    #[arg(value_parser = $size::parse::<$type>)]
+                    #[serde(default, deserialize_with = "size::deserialize")]
+                )?
                 pub $field: Option<$type>,
             )*
             $(
@@ -124,7 +133,7 @@ table! {
         /// Memory for the state, in bytes: a cache of what was read, indexes, and changes that are not in a
         /// file yet. The changes are written to files when they take half of it. More memory makes reads of a
         /// large state cheaper. Default: an eighth of the memory of the machine or cgroup, from 64 MiB to 8 GiB.
-        state_memory_bytes: usize, "KVDB_STATE_MEMORY_BYTES", "N";
+        state_memory_bytes: usize, "KVDB_STATE_MEMORY_BYTES", "N", size;
         /// Maximum number of open watches on this node. Each takes up to 32 KiB, and over HTTP/1 a connection.
         /// Default: 30000, or fewer if the limit on open files is low; the log says how many.
         watches_max: usize, "KVDB_WATCHES_MAX", "N";
@@ -181,7 +190,7 @@ table! {
         /// Maximum number of keys in a bucket; 0: no limit. Default: 0.
         bucket_keys_max: u64 = 0, "KVDB_BUCKET_KEYS_MAX", "N";
         /// Maximum size of all keys and values in a bucket, in bytes; 0: no limit. Default: 0.
-        bucket_bytes_max: u64 = 0, "KVDB_BUCKET_BYTES_MAX", "N";
+        bucket_bytes_max: u64 = 0, "KVDB_BUCKET_BYTES_MAX", "N", size;
         /// Retention of the response to a request with an Idempotency-Key, in seconds. A retry
         /// gets the same response until then. A request can shorten it with X-Kvdb-Idempotency-Ttl.
         /// Default: 86400 (a day).
@@ -191,11 +200,11 @@ table! {
         idempotency_records_max: u64 = 100_000_000, "KVDB_IDEMPOTENCY_RECORDS_MAX", "N";
         /// Size of a bucket's idempotency records from which new keys are rejected, in bytes; at least 1024.
         /// Each has about 100 bytes and the response. Default: 34359738368 (32 GiB).
-        idempotency_bytes_max: u64 = 32 << 30, "KVDB_IDEMPOTENCY_BYTES_MAX", "N";
+        idempotency_bytes_max: u64 = 32 << 30, "KVDB_IDEMPOTENCY_BYTES_MAX", "N", size;
         /// How a script call that arrives at a follower gets to the leader. Default: redirect.
         script_routing: ScriptRouting = ScriptRouting::Redirect, "KVDB_SCRIPT_ROUTING", "HOW";
         /// Maximum size of a value and of a request's body, in bytes. Default: 1048576 (1 MiB).
-        value_bytes_max: usize = VALUE_BYTES_MAX, "KVDB_VALUE_BYTES_MAX", "N";
+        value_bytes_max: usize = VALUE_BYTES_MAX, "KVDB_VALUE_BYTES_MAX", "N", size;
         /// Maximum number of requests per second that this node accepts from one client address;
         /// 0: no limit. Default: 0.
         client_requests_per_second: u32 = 0, "KVDB_CLIENT_REQUESTS_PER_SECOND", "N";
@@ -209,14 +218,14 @@ table! {
         /// Maximum number of steps of a script call: function calls, loop iterations and steps of pattern
         /// matching. Default: 100000000.
         script_fuel: u64 = 100_000_000, "KVDB_SCRIPT_FUEL", "N";
-        /// Maximum duration of a script call, in milliseconds. Default: 1000.
+        /// Maximum CPU time of a script call, in milliseconds. Default: 1000.
         script_time_ms: u64 = 1000, "KVDB_SCRIPT_TIME_MS", "MS";
         /// Duration from which a script call is logged as slow, in milliseconds. Default: 100.
         script_slow_ms: u64 = 100, "KVDB_SCRIPT_SLOW_MS", "MS";
         /// Maximum memory of a script call, in bytes. Default: 33554432 (32 MiB).
-        script_memory_bytes: usize = 32 << 20, "KVDB_SCRIPT_MEMORY_BYTES", "N";
+        script_memory_bytes: usize = 32 << 20, "KVDB_SCRIPT_MEMORY_BYTES", "N", size;
         /// Maximum size of what a script call prints, in bytes. Default: 8388608 (8 MiB).
-        script_output_bytes: usize = 8 << 20, "KVDB_SCRIPT_OUTPUT_BYTES", "N";
+        script_output_bytes: usize = 8 << 20, "KVDB_SCRIPT_OUTPUT_BYTES", "N", size;
         /// Number of threads that run scripts and writes. Scripts that are known to compute for long run on
         /// further threads with a lower priority. Default: the number of processors.
         executor_threads: usize = processors(), "KVDB_EXECUTOR_THREADS", "N";
@@ -242,18 +251,18 @@ table! {
         /// Maximum size of the log, in bytes; 0: no limit. Beyond it, the node takes a snapshot and purges
         /// the log to half of this size, even if that keeps fewer entries than `keep-entries`.
         /// Default: 1073741824 (1 GiB).
-        log_bytes_max: u64 = 1 << 30, "KVDB_LOG_BYTES_MAX", "N";
+        log_bytes_max: u64 = 1 << 30, "KVDB_LOG_BYTES_MAX", "N", size;
         /// Size of the changes that the state collects in memory before it writes them to a file, in bytes.
         /// For a while there may be twice as many, and more if transactions are megabytes large.
         /// Default: 33554432 (32 MiB).
-        write_buffer_bytes: usize = 32 << 20, "KVDB_WRITE_BUFFER_BYTES", "N";
+        write_buffer_bytes: usize = 32 << 20, "KVDB_WRITE_BUFFER_BYTES", "N", size;
         /// Maximum speed at which a snapshot is sent, and at which its receiver checks it, in bytes per
         /// second. With 0 there is no limit, but a leader pauses while clients write much. The receiver must
         /// finish before the log reaches `log-bytes-max`. Default: 0.
-        snapshot_bytes_per_second: u64 = 0, "KVDB_SNAPSHOT_BYTES_PER_SECOND", "N";
+        snapshot_bytes_per_second: u64 = 0, "KVDB_SNAPSHOT_BYTES_PER_SECOND", "N", size;
         /// Space that writes leave free on the disk of `data`, in bytes. With less, a node rejects writes until
         /// space is freed. Reads and deletions continue. Default: 134217728 (128 MiB).
-        disk_reserve_bytes: u64 = 128 << 20, "KVDB_DISK_RESERVE_BYTES", "N";
+        disk_reserve_bytes: u64 = 128 << 20, "KVDB_DISK_RESERVE_BYTES", "N", size;
         /// Hours between scrubs, in which the nodes recompute their digests from the rows and compare
         /// them; 0: never. Default: 24.
         check_hours: u64 = 24, "KVDB_CHECK_HOURS", "HOURS";

@@ -88,6 +88,29 @@ mod auto {
     }
 }
 
+/// Sizes: a number of bytes, or one with a unit such as `1GiB` or `500MB`.
+pub(super) mod size {
+    use serde::{Deserialize, Deserializer, de};
+
+    /// Parses one.
+    pub fn parse<T: TryFrom<u64>>(text: &str) -> Result<T, &'static str> {
+        let bytes = text.parse().or_else(|_| parse_size::parse_size(text)).ok();
+        bytes
+            .and_then(|bytes| bytes.try_into().ok())
+            .ok_or("write bytes, or a size such as 64MiB or 1GB")
+    }
+
+    pub(in crate::config) fn deserialize<'de, D: Deserializer<'de>, T: TryFrom<u64>>(
+        deserializer: D,
+    ) -> Result<Option<T>, D::Error> {
+        let text = match toml::Value::deserialize(deserializer)? {
+            toml::Value::String(text) => text,
+            other => other.to_string(),
+        };
+        parse(&text).map(Some).map_err(de::Error::custom)
+    }
+}
+
 /// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]

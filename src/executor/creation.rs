@@ -71,6 +71,7 @@ impl JobRunner<'_> {
                 txn,
                 idempotency_key,
                 &answer,
+                None,
                 &self.executor.settings.idempotency,
             )?;
         }

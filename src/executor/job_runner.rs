@@ -14,12 +14,13 @@ use super::job::{BucketRequest, Job, JobOutput};
 use super::prepare::prepare;
 use super::stats::Run;
 use crate::error::{Error, Failure, Result};
+use crate::kv::idempotency::HeaderUse;
 use crate::kv::{
     Answer, BucketId, Command, CommandId, Credential, Effect, Finished, IdempotencyKey, Operation,
     Overlay, PolicyPatch, Replaced, Transaction, grant, hosts, idempotency,
 };
 use crate::mutant::{self, Mutant};
-use crate::script::{Handoff, PasswordInput, PreparedCall, ScriptCall, Vm, Watchdog};
+use crate::script::{Handoff, PasswordInput, PreparedCall, Report, ScriptCall, Vm, Watchdog};
 
 /// Everything that a job needs to run.
 pub(super) struct JobRunner<'t> {
@@ -106,12 +107,18 @@ impl JobRunner<'_> {
                 Err(Error::Internal("no request of a client".to_owned()))
             }
         };
-        let result = result.and_then(|answer| self.complete(job, answer, &mut txn));
+        let result = result.and_then(|answer| self.complete(job, answer, None, &mut txn));
         (txn, result)
     }
 
     /// Records the answer of a call with an idempotency key, and checks the bucket's limits.
-    fn complete(&self, job: &Job, answer: Answer, txn: &mut Transaction) -> Result<Answer> {
+    fn complete(
+        &self,
+        job: &Job,
+        answer: Answer,
+        used: Option<HeaderUse>,
+        txn: &mut Transaction,
+    ) -> Result<Answer> {
         let answer = Answer { revision: txn.revision(), ..answer };
         if let Some(idempotency_key) = &job.idempotency_key
             && answer.is_completed()
@@ -122,6 +129,7 @@ impl JobRunner<'_> {
                 txn,
                 idempotency_key,
                 &answer,
+                used,
                 &self.executor.settings.idempotency,
             )?;
         }
@@ -247,9 +255,20 @@ impl JobRunner<'_> {
             self.password = Some(input);
             return (report.txn, report.result);
         }
+        if needs_slow_digest(job, call, &report) {
+            return (report.txn, Err(Error::NeedsHash));
+        }
         report.write_log(call);
+        let used = job.idempotency_key.as_ref().map(|_| report.header_use());
         let (mut txn, cost) = (report.txn, report.cost);
-        let result = report.result.and_then(|answer| self.complete(job, answer, &mut txn));
+        let result = report.result.and_then(|answer| self.complete(job, answer, used, &mut txn));
+        // A job's failure quotes the output.
+        let result = result.map(|answer| match call.job {
+            Some(_) => {
+                Answer { body: report.secrets.mask(&answer.body).into_owned().into(), ..answer }
+            }
+            None => answer,
+        });
         let stats = &self.executor.stats;
         let (time, log) = (txn.now(), &report.log);
         let run = Run { time, log, failed: result.is_err(), again: job.attempts > 0, cost, took };
@@ -258,6 +277,24 @@ impl JobRunner<'_> {
             stats.failures.note(&stats.logs, call, caller, &txn, result, report.refused_writes);
         (txn, result)
     }
+}
+
+/// Returns true if a call that hashed no password is about to be recorded, although its request seems to have one. The
+/// record's fast digest would let a reader of the disk test guesses.
+fn needs_slow_digest(job: &Job, call: &ScriptCall, report: &Report) -> bool {
+    let mentions_password = |text: &[u8]| {
+        let text = text.to_ascii_lowercase();
+        [&b"pass"[..], b"pwd"].iter().any(|word| memchr::memmem::find(&text, word).is_some())
+    };
+    let is_basic =
+        |(name, value): &(String, String)| name == "authorization" && value.starts_with("Basic");
+    job.idempotency_key.as_ref().is_some_and(|key| !key.is_hardened())
+        && call.passwords.is_some()
+        && report.result.as_ref().is_ok_and(Answer::is_completed)
+        && report.uses_passwords()
+        && (mentions_password(&call.request.body)
+            || call.vars.keys().any(|name| mentions_password(name.as_bytes()))
+            || call.request.headers.iter().any(is_basic))
 }
 
 fn replace_secret_key(patch: &PolicyPatch, txn: &mut Transaction) -> Result<Answer> {

@@ -44,7 +44,9 @@ pub struct Logged {
 }
 
 impl Logged {
-    pub(super) fn new(call: &ScriptCall, time: u64, kind: LogKind, message: String) -> Self {
+    /// An entry about a call.
+    #[must_use]
+    pub fn new(call: &ScriptCall, time: u64, kind: LogKind, message: String) -> Self {
         let request =
             call.job.as_ref().map_or_else(|| call.entropy.request_id(), |job| job.id.clone());
         Logged {
@@ -116,7 +118,7 @@ struct Ring {
 }
 
 impl Logs {
-    pub(super) fn push(&self, bucket: BucketId, entry: Logged) {
+    pub(crate) fn push(&self, bucket: BucketId, entry: Logged) {
         let inner = &mut *self.0.lock();
         inner.ticks = (inner.ticks + 1).max(wall_ms() * 1000);
         let end = LogPosition { epoch: inner.ticks, next: 0 };

@@ -78,6 +78,7 @@ mod step_runner;
 mod steps;
 mod stopwatch;
 mod threads;
+mod time_limit;
 mod trace;
 mod turn;
 mod turn_snapshot;

@@ -6,15 +6,16 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 
 use super::stats::{Run, Stats};
+use super::time_limit::TimeLimit;
 use crate::error::{Error, Result};
 use crate::kv::{BucketId, Transaction};
-use crate::script::{self, PreparedCall, Report, Vm, Watchdog};
+use crate::script::{self, PreparedCall, Report, Vm};
 
 /// Calls that may wait, in all and for one bucket.
 const QUEUE_MAX: usize = 8192;
@@ -122,7 +123,7 @@ impl Readers {
                 Err(error) => return tracing::error!(%error, "no script machine"),
             },
         };
-        let watchdog = Rc::new(TimeLimit { limits: self.limits.clone(), begun: Instant::now() });
+        let watchdog = Rc::new(TimeLimit::start(&self.limits));
         let (bucket, begun) = (txn.bucket(), Instant::now());
         let report = vm.run(&call, txn, watchdog);
         if logs {
@@ -194,20 +195,5 @@ fn count_down(counts: &mut BTreeMap<BucketId, usize>, bucket: BucketId) {
         if *count == 0 {
             counts.remove(&bucket);
         }
-    }
-}
-
-/// Ends a script when its time is over.
-struct TimeLimit {
-    limits: script::Limits,
-    begun: Instant,
-}
-
-impl Watchdog for TimeLimit {
-    fn check(&self) -> Result<()> {
-        if self.begun.elapsed() > Duration::from_millis(self.limits.time_ms) {
-            return Err(self.limits.time_error());
-        }
-        Ok(())
     }
 }

@@ -1,5 +1,6 @@
 //! Runs a step in its transaction.
 
+use std::sync::Arc;
 use std::time::Instant;
 
 use super::failures::Caller;
@@ -8,10 +9,10 @@ use super::job_runner::JobRunner;
 use super::logs::{LogKind, Logged};
 use super::steps::{Action, DONE, FAILED, Step};
 use crate::error::{Error, Missing, Result};
-use crate::kv::jobs::{self, Response, State, step};
+use crate::kv::jobs::{self, Response, State, Work, references, step};
 use crate::kv::{Answer, Credential, Grant, Transaction};
 use crate::mutant::{self, Mutant};
-use crate::script::{PreparedCall, ScriptCall};
+use crate::script::{JobContext, PreparedCall, ScriptCall};
 
 /// Maximum bytes of a script's output that its failure quotes.
 const OUTPUT_QUOTED_MAX: usize = 200;
@@ -126,12 +127,16 @@ fn prepare(
     let script = txn
         .script(&call.name)?
         .ok_or_else(|| Error::not_found(Missing::Script, call.name.as_str()))?;
+    let mut call = call.clone();
+    if let (Work::Script { args, response, .. }, Some(job)) =
+        (references::resolve(txn, due.work.clone())?, &mut call.job)
+    {
+        let secrets = references::quoted(txn, args.as_deref(), response.as_ref())?;
+        *job = Arc::new(JobContext { id: job.id.clone(), args, response, secrets, ..**job });
+    }
     static NOBODY: Credential = Credential::NONE;
     let caller = Caller::new(&NOBODY, true, &script, txn);
-    Ok((
-        PreparedCall { call: call.clone(), script, grant: Grant::owner(), seed, is_private: true },
-        caller,
-    ))
+    Ok((PreparedCall { call, script, grant: Grant::owner(), seed, is_private: true }, caller))
 }
 
 fn check_status(answer: &Answer) -> Result<()> {

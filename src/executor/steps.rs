@@ -49,6 +49,7 @@ impl Action {
             due: job.due,
             attempt: job.attempts.saturating_add(1),
             response,
+            secrets: Vec::new(),
         };
         let call = ScriptCall::new(script, Default::default(), HttpRequest::default());
         Action::Fire(ScriptCall { job: Some(Arc::new(context)), ..call }, Arc::clone(batch))

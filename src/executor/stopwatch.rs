@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use super::pool::Lane;
 use super::proposals::{TURN_TIME_MAX, TurnProposals};
 use super::threads;
+use super::time_limit::TimeLimit;
 use crate::error::Result;
 use crate::script::Watchdog;
 
@@ -14,10 +15,7 @@ use crate::script::Watchdog;
 pub(super) struct Stopwatch {
     proposals: Rc<TurnProposals>,
     lane: Rc<Cell<Lane>>,
-    begun: Instant,
-    /// The thread's time on a core when the script was first checked. It has hardly run by then, and a script that ends
-    /// before costs no system call.
-    computed_before: Cell<Option<Duration>>,
+    time: TimeLimit,
     /// The last time at which the thread let others have its core.
     yielded: Cell<Instant>,
     /// The beginning of the period over which the script's share of a core is counted, and its time on a core until then.
@@ -29,10 +27,9 @@ impl Stopwatch {
         let (proposals, lane) = (Rc::clone(proposals), Rc::clone(lane));
         let now = Instant::now();
         Stopwatch {
+            time: TimeLimit::start(&proposals.executor.settings.limits),
             proposals,
             lane,
-            begun: now,
-            computed_before: Cell::new(None),
             yielded: Cell::new(now),
             share_since: Cell::new((now, Duration::ZERO)),
         }
@@ -40,8 +37,7 @@ impl Stopwatch {
 
     /// The script's time on a core.
     pub(super) fn computed(&self) -> Duration {
-        let before = self.computed_before.get();
-        before.map_or(Duration::ZERO, |before| threads::time_on_core().saturating_sub(before))
+        self.time.computed()
     }
 
     /// Lets others have the core now and then, if the script has had its share.
@@ -82,18 +78,13 @@ impl Stopwatch {
 
 impl Watchdog for Stopwatch {
     fn check(&self) -> Result<()> {
-        if self.computed_before.get().is_none() {
-            self.computed_before.set(Some(threads::time_on_core()));
-        }
-        let elapsed = self.begun.elapsed();
+        let elapsed = self.time.elapsed();
         let settings = &self.proposals.executor.settings;
         // The commands before this script do not wait for it.
         if elapsed > TURN_TIME_MAX {
             self.proposals.send();
         }
-        if elapsed > Duration::from_millis(settings.limits.time_ms) {
-            return Err(settings.limits.time_error());
-        }
+        self.time.check_at(elapsed)?;
         if elapsed > settings.slow_after {
             self.leave_fast_lane()?;
         }

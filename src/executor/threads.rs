@@ -25,10 +25,9 @@ use super::pool::{Lane, Pool};
 use crate::storage;
 
 /// The nice value of the slow lane, relative to the rest of the node. The scheduler gives nice 0 a weight of 1024, nice 5
-/// one of 335 and nice 10 one of 110. A script's time limit goes by the wall clock, and the lower priority must not bring
-/// harmless scripts to it. With nice 5 a script takes at most three times as long, on the busiest machine: beside three
-/// threads that never sleep on each core, 50 ms of computing take half a second, within the limit of one second. With
-/// nice 10 they would take one and a half.
+/// one of 335 and nice 10 one of 110. The lower priority must not bring harmless scripts to the wall-clock bound
+/// ([`super::time_limit`]). With nice 5 a script takes at most three times as long, on the busiest machine: beside three
+/// threads that never sleep on each core, 50 ms of computing take half a second. With nice 10 they would take one and a half.
 const NICE: i32 = 5;
 /// Time after which a script in the slow lane lets others have its core. The kernel lets a computing thread finish its time
 /// slice of about 3 ms before a thread that wakes, whatever the priorities. A thread that yields gives up its slice.

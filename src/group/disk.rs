@@ -25,7 +25,7 @@ use parking_lot::Mutex;
 use super::Group;
 use super::runner::Next;
 use crate::config::Config;
-use crate::error::Result;
+use crate::error::{MAKE_SPACE, Result};
 use crate::executor::Allowed;
 use crate::peer::{MemberInfo, NodeId};
 use crate::storage::Space;
@@ -127,6 +127,17 @@ impl Group {
     #[must_use]
     pub fn disk_is_full(&self) -> bool {
         self.disk_share() < ENOUGH
+    }
+
+    /// Describes why this node makes no progress, if its log or its state is waiting for space.
+    #[must_use]
+    pub fn space_wait(&self) -> Option<String> {
+        (self.0.log.waits_for_space() || self.0.state.waits_for_space()).then(|| {
+            format!(
+                "the disk of node {} is or was just full, and the node is waiting to write to it: {MAKE_SPACE}",
+                self.0.host.identity.node_id
+            )
+        })
     }
 
     /// The space on the disk of this node's data; `None` until it is known.

@@ -13,11 +13,11 @@ use sha2::{Digest, Sha256};
 use super::{Consistency, Group};
 use crate::encoding;
 use crate::error::{Error, Failure, Result};
-use crate::executor::{CallResult, Caller, prepare};
-use crate::kv::jobs::{JobId, JobInfo};
+use crate::executor::{CallResult, Caller, LogKind, Logged, prepare};
+use crate::kv::jobs::{JobId, JobInfo, JobSpec, references};
 use crate::kv::{
-    Answer, App, BucketName, Credential, Grant, Record, Row, Script, ScriptMode, ScriptName, Table,
-    Transaction, grant, store,
+    Answer, App, BucketId, BucketName, Credential, Grant, Record, Row, Script, ScriptMode,
+    ScriptName, Table, Transaction, grant, store,
 };
 use crate::script::{
     self, Entropy, Handoff, PreparedCall, RefusedWrites, Report, ScriptCall, Secrets,
@@ -83,6 +83,14 @@ impl Group {
         self.run_on_view(found, txn).await
     }
 
+    /// Logs a failure that follows the run of an app's `main`, and returns the ID by which its owner finds that.
+    pub fn log_app_failure(&self, bucket: BucketId, call: &ScriptCall, message: String) -> String {
+        let call = ScriptCall { entropy: Entropy(self.0.host.clock.bytes()), ..call.clone() };
+        let entry = Logged::new(&call, self.now_ms(), LogKind::Failure(None), message);
+        self.0.script_stats.logs.push(bucket, entry);
+        call.entropy.request_id()
+    }
+
     async fn run_on_view(
         &self,
         found: Result<(PreparedCall, Caller<'_>)>,
@@ -138,7 +146,7 @@ impl Group {
             self.0.executor.check_quotas(&mut txn)?;
             Ok(answer)
         });
-        let (reads, writes) = (txn.traced_reads().to_vec(), key_writes(&txn)?);
+        let (reads, writes) = (txn.traced_reads(), key_writes(&txn)?);
         let jobs = job_writes(&txn, &secrets)?;
         Ok(DryRun { revision, result, reads, writes, jobs, log, refused_writes, cost, took }
             .masked(&secrets))
@@ -164,8 +172,7 @@ impl DryRun {
 
 /// Returns true if the app would run this request as a transaction that may write.
 fn may_write(call: &ScriptCall, txn: &mut Transaction) -> Result<bool> {
-    let is_listed =
-        |app: App| app.get_writes.iter().any(|prefix| call.request.path.starts_with(prefix));
+    let is_listed = |app: App| app.get_may_write(&call.request.path);
     Ok(match call.request.method.as_str() {
         "GET" => App::read(txn)?.is_some_and(is_listed),
         "HEAD" | "OPTIONS" => false,
@@ -199,7 +206,7 @@ fn key_writes(txn: &Transaction) -> Result<Vec<(Bytes, Option<Bytes>)>> {
     keys.map(|(row, bytes)| Ok((row.name.clone(), bytes.map(value).transpose()?))).collect()
 }
 
-/// Describes the jobs that a transaction has changed. One that contains a secret loses its payloads.
+/// Describes the jobs that a transaction has changed.
 fn job_writes(txn: &Transaction, secrets: &Secrets) -> Result<Vec<(String, Option<JobInfo>)>> {
     let describe = |(row, value): (&Row, Option<&Bytes>)| {
         let id = JobId::parse(&String::from_utf8_lossy(&secrets.mask(&row.name)))?;
@@ -207,8 +214,13 @@ fn job_writes(txn: &Transaction, secrets: &Secrets) -> Result<Vec<(String, Optio
             .map(|value| encoding::decode("job", value))
             .transpose()?
             .map(|job| JobInfo::new(&id, job));
-        let has_secret = value.is_some_and(|value| matches!(secrets.mask(value), Cow::Owned(_)));
-        Ok((id.to_string(), if has_secret { info.map(JobInfo::brief) } else { info }))
+        let mask = |mut info: JobInfo| {
+            let JobSpec { queue, idempotency_key, .. } = &mut info.job;
+            queue.iter_mut().chain(idempotency_key).for_each(|text| secrets.mask_text(text));
+            references::map_texts(&mut info.job, &mut |text, _| Ok(secrets.mask(text).into_owned()))
+                .map(|()| info)
+        };
+        Ok((id.to_string(), info.map(mask).transpose()?))
     };
     txn.writes().filter(|(row, _)| row.table == Table::Job).map(describe).collect()
 }

@@ -64,6 +64,11 @@ pub(super) async fn dispatch(
         if let Err(Failure { error: Error::NoLeader(_), .. }) = &paused {
             // It may lead, and find nobody to hand over to.
             check_data(server)?;
+            let group = server.node.group();
+            let behind = || group.is_behind().then(|| "this node is behind the leader".to_owned());
+            if let Some(cause) = group.space_wait().or_else(behind) {
+                return Err(ask_another(server, &cause).into());
+            }
         }
         paused?;
     }

@@ -1,5 +1,7 @@
 //! The app of a bucket, as requests read it. [`push`](super::push) writes it.
 
+use std::borrow::Cow;
+
 use serde::{Deserialize, Serialize};
 
 use super::keyspace::{Row, Table};
@@ -32,6 +34,46 @@ impl App {
     pub fn read(txn: &mut Transaction) -> Result<Option<Self>> {
         txn.row(&App::row())?.map(|row| encoding::decode("app", &row)).transpose()
     }
+
+    /// Returns true if a GET of this normalized path may write.
+    #[must_use]
+    pub fn get_may_write(&self, path: &str) -> bool {
+        is_under(&self.get_writes, path)
+    }
+
+    /// Returns true if the file at this normalized path never changes.
+    #[must_use]
+    pub fn is_immutable(&self, path: &str) -> bool {
+        is_under(&self.immutable, path)
+    }
+}
+
+fn is_under(prefixes: &[String], path: &str) -> bool {
+    prefixes.iter().any(|prefix| path.starts_with(&*normalize_path(prefix)))
+}
+
+/// Gives a path the one spelling that guards, routes and settings compare (RFC 3986, 6.2.2). Letters, digits and `-._~` are
+/// decoded, and other escapes get capitals. Bytes outside of ASCII are escaped, and so is a `%` that begins no escape:
+/// otherwise decoding twice could form a new one.
+#[must_use]
+pub fn normalize_path(path: &str) -> Cow<'_, str> {
+    if path.is_ascii() && !path.contains('%') {
+        return path.into();
+    }
+    let (mut normal, mut rest) = (String::with_capacity(path.len()), path.as_bytes());
+    while let Some((&first, after)) = rest.split_first() {
+        let mut byte = [first];
+        let digits = after.get(..2).filter(|_| first == b'%');
+        let is_escape =
+            digits.is_some_and(|digits| hex::decode_to_slice(digits, &mut byte).is_ok());
+        let ([byte], is_plain) = (byte, first.is_ascii() && first != b'%');
+        match is_plain || byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+            true => normal.push(char::from(byte)),
+            false => normal += percent_encoding::percent_encode_byte(byte),
+        }
+        rest = after.get(if is_escape { 2 } else { 0 }..).unwrap_or_default();
+    }
+    normal.into()
 }
 
 /// Returns true if only the owner may call a script directly.
@@ -53,13 +95,17 @@ pub(super) fn check_not_main(txn: &mut Transaction, name: &ScriptName) -> Result
 
 /// Fails if a member may run a binary that does not know the tables of apps.
 pub(super) fn check_version(txn: &mut Transaction) -> Result<()> {
-    let row = txn.directory_row(&Row::cluster_version())?;
-    let cluster = row.map_or(Ok(version::FIRST), |text| store::parse_version(&text))?;
+    let cluster = cluster_version(txn)?;
     if mutant::is(Mutant::VersionGateOpen) {
         Ok(())
     } else {
         version::require(version::APPS, cluster)
     }
+}
+
+pub(super) fn cluster_version(txn: &mut Transaction) -> Result<u32> {
+    let row = txn.directory_row(&Row::cluster_version())?;
+    row.map_or(Ok(version::FIRST), |text| store::parse_version(&text))
 }
 
 /// Fails unless the bucket has a secret key. Without one, anyone could be its owner.

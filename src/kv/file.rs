@@ -49,6 +49,40 @@ impl fmt::Display for FilePath {
     }
 }
 
+/// The media type of a file whose content is unknown.
+pub const BINARY: &str = "application/octet-stream";
+const UTF_8: &str = "; charset=utf-8";
+/// The types that mime_guess lacks or has in an obsolete form, by the end of the path.
+const TYPES: [(&str, &str); 3] = [
+    (".cjs", "text/javascript"),
+    (".woff", "font/woff"),
+    ("apple-app-site-association", "application/json"),
+];
+
+fn own_type(path: &str) -> Option<&'static str> {
+    TYPES.iter().find(|(end, _)| path.to_ascii_lowercase().ends_with(end)).map(|(_, media)| *media)
+}
+
+/// Guesses a file's media type. Names the charset only for UTF-8: a page in another encoding declares its own.
+#[must_use]
+pub fn guess_type(path: &str, content: &[u8]) -> String {
+    let is_text = std::str::from_utf8(content).is_ok_and(|text| !text.contains('\0'));
+    let known = own_type(path).or_else(|| mime_guess::from_path(path).first_raw());
+    match known.unwrap_or(if is_text { "text/plain" } else { BINARY }) {
+        media if is_text && media.starts_with("text/") => format!("{media}{UTF_8}"),
+        media => media.to_owned(),
+    }
+}
+
+/// Returns true if this version or an earlier one could have guessed a type, for some content.
+#[must_use]
+pub fn is_guessed_type(path: &str, media: &str) -> bool {
+    let media = media.strip_suffix(UTF_8).unwrap_or(media);
+    let by_library = mime_guess::from_path(path).first_raw();
+    own_type(path) == Some(media)
+        || by_library.map_or(["text/plain", BINARY].contains(&media), |own| own == media)
+}
+
 /// A static file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct File {

@@ -111,7 +111,9 @@ pub fn bind(
     };
     match (&old, &new) {
         (None, None) => return Err(Error::not_found(Missing::Host, &host.0)),
-        (Some(old), Some(new)) if old != new => {
+        (Some(old), Some(new))
+            if old != new && directory.has_bucket(encoding::decode("host", old)?)? =>
+        {
             return Err(Error::Conflict(format!(
                 "{host} is bound to another bucket, whose cookies this one would get: run `kvdb host remove` first"
             )));

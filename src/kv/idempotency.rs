@@ -10,7 +10,11 @@
 //! expire as keys do. If a bucket has too many, calls with new keys are refused, and no record is dropped
 //! early. Creations and deletions of buckets are recorded in the directory.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
+use chacha20poly1305::aead::Aead;
+use chacha20poly1305::{ChaCha20Poly1305, KeyInit};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -48,11 +52,42 @@ pub struct IdempotencyKey {
     seconds: Option<u64>,
     /// A slow hash of both digests, if the request has a password. A fast one would let a reader of the disk test guesses.
     hardened: Option<Box<[u8; 32]>>,
+    /// The seed of the key that encrypts the cookies of the response. It derives from the request, and is never stored.
+    cookie_key: [u8; 32],
+    /// The headers that a script sees.
+    headers: Option<Arc<[(String, String)]>>,
+    /// The key as earlier releases compute it, if that differs.
+    earlier: Option<Box<IdempotencyKey>>,
+}
+
+/// The request headers on which the response of a script may depend. A caller with other values may be another user.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HeaderUse {
+    /// These.
+    Only(Vec<String>),
+    /// All whose names begin with none of these.
+    AllExcept(Vec<String>),
+}
+
+impl HeaderUse {
+    const NONE: HeaderUse = HeaderUse::Only(Vec::new());
+
+    fn has(&self, name: &str) -> bool {
+        match self {
+            HeaderUse::Only(names) => names.iter().any(|own| own == name),
+            HeaderUse::AllExcept(starts) => !starts.iter().any(|start| name.starts_with(start)),
+        }
+    }
 }
 
 /// The context is stored as a last header of the response. So the record keeps the format and the digest of 0.2, and retries
 /// are replayed across versions in both directions.
 const CONTEXT: &str = "x-kvdb-context";
+/// Further headers of a stored response, which every release leaves out of a replay: the [`HeaderUse`] with a digest of
+/// those headers, and the encrypted values of `Set-Cookie`.
+const HEADERS: &str = "x-kvdb-context-headers";
+const COOKIES: &str = "x-kvdb-context-cookies";
+const SET_COOKIE: &str = "set-cookie";
 /// The context of a record that has the hardened digest.
 const HARDENED: &str = "argon2id";
 
@@ -82,7 +117,57 @@ impl IdempotencyKey {
             context: None,
             seconds: None,
             hardened: None,
+            cookie_key: Sha256::new_with_prefix(COOKIES).chain_update(request).finalize().into(),
+            headers: None,
+            earlier: None,
         })
+    }
+
+    /// Also accepts the record that an earlier release made under this form of the key.
+    #[must_use]
+    pub fn or_earlier(self, earlier: IdempotencyKey) -> Self {
+        IdempotencyKey { earlier: Some(Box::new(earlier)), ..self }
+    }
+
+    /// Makes retries differ if these headers do, as far as the script reads them.
+    #[must_use]
+    pub fn with_headers(self, headers: &Arc<[(String, String)]>) -> Self {
+        IdempotencyKey { headers: Some(Arc::clone(headers)), ..self }
+    }
+
+    /// A hash of the request's key, its `cookie_key` and some of its headers, in any order.
+    fn hash_headers(&self, used: &HeaderUse) -> Sha256 {
+        let all = self.headers.as_deref().unwrap_or_default().iter();
+        // Clients add this `Accept` if they have none.
+        let counts = |(name, value): &&(String, String)| {
+            used.has(name) && (name != "accept" || value != "*/*")
+        };
+        let mut headers: Vec<_> = all.filter(counts).collect();
+        headers.sort_by_key(|(name, _)| name);
+        let mut hash =
+            Sha256::new_with_prefix(self.cookie_key).chain_update(&self.name).chain_update("\n");
+        headers.iter().for_each(|(name, value)| hash.update(format!("{name}:{value}\n")));
+        hash
+    }
+
+    fn digest_headers(&self, used: &HeaderUse) -> String {
+        hex::encode(self.hash_headers(used).finalize().split_at(16).0)
+    }
+
+    /// Encrypts or decrypts cookies. A key has one record at a time, so its expiry is a nonce.
+    fn cipher(
+        &self,
+        used: &HeaderUse,
+        expires_at: u64,
+    ) -> (ChaCha20Poly1305, chacha20poly1305::Nonce) {
+        let key: [u8; 32] = self.hash_headers(used).chain_update(COOKIES).finalize().into();
+        let mut nonce = chacha20poly1305::Nonce::default();
+        nonce.iter_mut().zip(expires_at.to_le_bytes()).for_each(|(own, byte)| *own = byte);
+        (ChaCha20Poly1305::new(&key.into()), nonce)
+    }
+
+    fn matches(&self, digest: &[u8; 32], context: Option<&str>) -> bool {
+        *digest == self.digest && (context.is_none() || context == self.context.as_deref())
     }
 
     /// Asks for a shorter retention.
@@ -97,7 +182,8 @@ impl IdempotencyKey {
 
     /// Makes retries differ if these inputs of a script do.
     #[must_use]
-    pub fn with_context<'p>(self, parts: impl Iterator<Item = &'p [u8]>) -> Self {
+    pub fn with_context<'p>(mut self, parts: impl Iterator<Item = &'p [u8]> + Clone) -> Self {
+        self.earlier = self.earlier.map(|earlier| Box::new(earlier.with_context(parts.clone())));
         let mut hash = Sha256::new_with_prefix(self.digest);
         for part in parts {
             hash.update((part.len() as u64).to_le_bytes());
@@ -108,14 +194,12 @@ impl IdempotencyKey {
     }
 
     /// Has the record store `slow_hash(digests, salt)` instead of the digests.
-    pub fn harden(
-        &mut self,
-        slow_hash: impl FnOnce(&[u8], &[u8]) -> Result<[u8; 32]>,
-    ) -> Result<()> {
+    pub fn harden(&mut self, slow_hash: impl Fn(&[u8], &[u8]) -> Result<[u8; 32]>) -> Result<()> {
         if self.hardened.is_none() {
             let digests =
                 [&self.digest, self.context.as_deref().unwrap_or_default().as_bytes()].concat();
             self.hardened = Some(Box::new(slow_hash(&digests, &Sha256::digest(&self.name))?));
+            self.cookie_key = slow_hash(&self.cookie_key, &Sha256::digest(&self.name))?;
         }
         Ok(())
     }
@@ -178,16 +262,33 @@ fn decode_answer(
     if !txn.is_alive(Some(expires_at)) || mutant::strikes(Mutant::RecordForgotten, 20) {
         return Ok(None);
     }
-    let context = answer.headers.pop_if(|(name, _)| name == CONTEXT).map(|(_, context)| context);
+    let mut pop =
+        |wanted| answer.headers.pop_if(|(name, _)| name == wanted).map(|(_, value)| value);
+    let (context, headers, cookies) = (pop(CONTEXT), pop(HEADERS), pop(COOKIES));
     let is_same = match context.as_deref() {
         Some(HARDENED) => digest == **idempotency_key.hardened.as_ref().ok_or(Error::NeedsHash)?,
-        _ => {
-            digest == idempotency_key.digest
-                && (context.is_none() || context == idempotency_key.context)
+        context => {
+            let mut forms = [idempotency_key].into_iter().chain(idempotency_key.earlier.as_deref());
+            forms.any(|form| form.matches(&digest, context))
         }
     };
-    if !is_same {
+    let corrupt = |error: &dyn std::fmt::Display| Error::corrupt("recorded answer", error);
+    let headers = headers.map(|text| serde_json::from_str::<(HeaderUse, String)>(&text));
+    let headers = headers.transpose().map_err(|error| corrupt(&error))?;
+    if !is_same
+        || headers
+            .as_ref()
+            .is_some_and(|(used, digest)| *digest != idempotency_key.digest_headers(used))
+    {
         return Err(Error::IdempotencyMismatch);
+    }
+    if let Some(cookies) = cookies {
+        let used = headers.map_or(HeaderUse::NONE, |(used, _)| used);
+        let (cipher, nonce) = idempotency_key.cipher(&used, expires_at);
+        let sealed = hex::decode(cookies).map_err(|error| corrupt(&error))?;
+        let lines = cipher.decrypt(&nonce, &*sealed).map_err(|_| Error::IdempotencyMismatch)?;
+        let header = |line: &str| (SET_COOKIE.to_owned(), line.to_owned());
+        answer.headers.extend(String::from_utf8_lossy(&lines).lines().map(header));
     }
     Ok(Some(Answer { idempotency_replayed: true, ..answer }))
 }
@@ -228,11 +329,36 @@ pub fn record_rows(
     Ok(vec![expiry, Write { row, value: Some(encoding::encode(&record)?.into()) }])
 }
 
-/// Records an answer.
+/// Encrypts the cookies of a response that is about to be recorded, and notes the request headers on which it depends.
+fn bind_to_caller(
+    txn: &mut Transaction,
+    answer: &mut Answer,
+    key: &IdempotencyKey,
+    used: &HeaderUse,
+    expires_at: u64,
+) -> Result<()> {
+    let failed = |error: &dyn std::fmt::Display| Error::Internal(format!("a record: {error}"));
+    let has_cookies = answer.headers.iter().any(|(name, _)| name == SET_COOKIE);
+    if has_cookies && super::app::cluster_version(txn)? >= crate::version::HIDDEN_SECRETS {
+        let cookies = answer.headers.extract_if(.., |(name, _)| name == SET_COOKIE);
+        let cookies: String = cookies.map(|(_, value)| value + "\n").collect();
+        let (cipher, nonce) = key.cipher(used, expires_at);
+        let sealed = cipher.encrypt(&nonce, cookies.as_bytes()).map_err(|error| failed(&error))?;
+        answer.headers.push((COOKIES.to_owned(), hex::encode(sealed)));
+    }
+    if *used != HeaderUse::NONE {
+        let text = serde_json::to_string(&(used, key.digest_headers(used)));
+        answer.headers.push((HEADERS.to_owned(), text.map_err(|error| failed(&error))?));
+    }
+    Ok(())
+}
+
+/// Records an answer. `used` is set for that of a script.
 pub fn record_answer(
     txn: &mut Transaction,
     idempotency_key: &IdempotencyKey,
     answer: &Answer,
+    used: Option<HeaderUse>,
     limits: &Limits,
 ) -> Result<()> {
     let row = idempotency_key.row();
@@ -244,6 +370,13 @@ pub fn record_answer(
     };
     txn.move_expiry(&row, old.map(|old| old.expires_at), Some(expires_at))?;
     let mut answer = answer.clone();
+    bind_to_caller(
+        txn,
+        &mut answer,
+        idempotency_key,
+        &used.unwrap_or(HeaderUse::NONE),
+        expires_at,
+    )?;
     let (digest, context) = match &idempotency_key.hardened {
         Some(hardened) => (**hardened, Some(HARDENED.to_owned())),
         None => (idempotency_key.digest, idempotency_key.context.clone()),

@@ -128,6 +128,7 @@ pub mod policy;
 mod decode_cache;
 mod merge;
 pub mod overlay;
+mod trace;
 pub mod transaction;
 
 // The calls of clients.

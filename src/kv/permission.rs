@@ -174,7 +174,7 @@ impl Grant {
         if self.owner {
             return Ok(());
         }
-        Err(Error::Forbidden("the secret key is missing".to_owned()))
+        Err(Error::Forbidden("the secret key is missing or wrong".to_owned()))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Secrets: values that only scripts with the owner's rights can read.
 
 use bytes::Bytes;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
 use super::answer::Answer;
 use super::app;
@@ -11,6 +12,48 @@ use crate::error::{Error, Missing, Result};
 
 /// Maximum length of a name, in bytes.
 const NAME_BYTES_MAX: usize = 128;
+
+/// The characters that a value in a URL or a form escapes: all but the unreserved ones.
+pub const URL_ESCAPED: AsciiSet =
+    NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
+/// A shorter value is not searched for in texts that were written without it: it would match by chance.
+pub const DISTINCT_BYTES_MIN: usize = 8;
+
+/// The spellings of a secret's value within a text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Form {
+    /// As it is.
+    Raw,
+    /// Percent-encoded.
+    Url,
+    /// Escaped for a JSON string.
+    Json,
+    /// Escaped for a JSON string, and then percent-encoded, as for JSON in a form's field.
+    JsonInUrl,
+    /// Escaped twice, as for JSON in a JSON string.
+    JsonInJson,
+}
+
+impl Form {
+    /// All of them.
+    pub const ALL: [Form; 5] =
+        [Form::Raw, Form::Url, Form::Json, Form::JsonInUrl, Form::JsonInJson];
+
+    /// Spells a value.
+    #[must_use]
+    pub fn encode(self, value: &[u8]) -> Vec<u8> {
+        match (self, std::str::from_utf8(value)) {
+            (Form::Url, _) => percent_encode(value, &URL_ESCAPED).to_string().into(),
+            (Form::JsonInUrl, _) => Form::Url.encode(&Form::Json.encode(value)),
+            (Form::JsonInJson, _) => Form::Json.encode(&Form::Json.encode(value)),
+            (Form::Json, Ok(text)) => {
+                let quoted = serde_json::Value::from(text).to_string();
+                quoted.get(1..quoted.len() - 1).unwrap_or_default().into()
+            }
+            _ => value.to_vec(),
+        }
+    }
+}
 
 /// The name of a secret, spelled like an environment variable.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,6 +79,20 @@ impl SecretName {
 /// Reads a secret.
 pub fn get(txn: &mut Transaction, name: &SecretName) -> Result<Option<Bytes>> {
     txn.row(&name.row())
+}
+
+/// Reads a secret that something needs.
+pub fn require(txn: &mut Transaction, name: &str) -> Result<Bytes> {
+    get(txn, &SecretName::parse(name)?)?
+        .ok_or_else(|| Error::invalid(format!("the secret {name} is not set")))
+}
+
+/// Reads the names and values of the secrets that can be recognized in any text, the longest first.
+pub fn distinct(txn: &mut Transaction) -> Result<Vec<(Bytes, Bytes)>> {
+    let mut all = txn.rows(Table::Secret, b"")?;
+    all.retain(|(_, value)| value.len() >= DISTINCT_BYTES_MIN);
+    all.sort_by_key(|(_, value)| std::cmp::Reverse(value.len()));
+    Ok(all)
 }
 
 /// Lists the names of all secrets.

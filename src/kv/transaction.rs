@@ -31,6 +31,7 @@ use super::overlay::Overlay;
 use super::policy::Policy;
 use super::record::{Record, Script};
 use super::store::{self, SharedView};
+use super::trace::Trace;
 use crate::encoding;
 use crate::error::{Error, Result};
 use crate::mutant::{self, Mutant};
@@ -129,7 +130,7 @@ pub struct Transaction {
     /// The policy, after it was first read.
     policy: Option<Arc<Policy>>,
     /// The keys read so far, if the caller asked for them.
-    trace: Option<Vec<Bytes>>,
+    trace: Option<Trace>,
 }
 
 impl Transaction {
@@ -194,19 +195,24 @@ impl Transaction {
 
     /// Starts to record which keys are read. The limit on reads bounds the record.
     pub fn trace_reads(&mut self) {
-        self.trace = Some(Vec::new());
+        self.trace = Some(Trace::default());
     }
 
     /// The keys read since [`Transaction::trace_reads`], each once, in the order of their first read.
     #[must_use]
-    pub fn traced_reads(&self) -> &[Bytes] {
-        self.trace.as_deref().unwrap_or_default()
+    pub fn traced_reads(&self) -> Vec<Bytes> {
+        self.trace.as_ref().map(Trace::keys).unwrap_or_default()
     }
 
     /// Reads a row of the directory from the view, without an overlay.
     pub(super) fn directory_row(&mut self, row: &Row) -> Result<Option<Bytes>> {
         self.count_read()?;
         store::row(&*self.view, DIRECTORY, row)
+    }
+
+    /// Returns true if the view has a bucket.
+    pub(super) fn has_bucket(&self, bucket: BucketId) -> Result<bool> {
+        Ok(store::meta(&*self.view, bucket)?.is_some())
     }
 
     /// The writes made so far, sorted by row.
@@ -366,11 +372,7 @@ impl Transaction {
 
     /// Reads a key, unless it has expired.
     pub fn get(&mut self, key: &Key) -> Result<Option<Record>> {
-        if let Some(trace) = &mut self.trace
-            && !trace.contains(key.bytes())
-        {
-            trace.push(key.bytes().clone());
-        }
+        self.trace.iter_mut().for_each(|trace| trace.add(key.bytes()));
         let record = self.row(&Row::key(key))?.map(|bytes| Record::decode(&bytes)).transpose()?;
         Ok(record.filter(|record| self.is_alive(record.expires_at)))
     }
@@ -480,6 +482,7 @@ impl Transaction {
         drop(pairs);
         self.saw_pending_expiry |= saw_pending_expiry;
         self.reads += stepped;
+        self.trace.iter_mut().for_each(|trace| found.iter().for_each(|(key, _)| trace.add(key)));
         self.count_read()?;
         if !found.is_empty() && mutant::strikes(Mutant::ListStopsEarly, 20) {
             found.pop();

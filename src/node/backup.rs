@@ -53,6 +53,9 @@ struct Backup {
 /// Starts the tasks on a thread of their own: compression and encryption would hold up Raft.
 pub(super) fn start(node: &Node, config: &Config) -> Result<()> {
     let Some(place) = config.backup_to.clone() else { return Ok(()) };
+    if let Some(warning) = crate::backup::prefix_warning(&place) {
+        tracing::warn!("{warning}");
+    }
     let keys = Arc::new(Keys::load(config.backup_key_file.as_deref())?);
     let saved = std::fs::read(node.0.stored_identity.data.backup_record()).unwrap_or_default();
     let since = node.0.host.clock.now_ms();

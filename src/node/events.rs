@@ -21,6 +21,7 @@ pub(super) async fn poll(node: &Node, events: &mut Events) -> Next {
     ask_all(node).await;
     events.log(node);
     node.warn_of_lost_entries();
+    node.warn_of_space_wait();
     if node.check_writes().is_ok() { Next::Interval } else { Next::Within(SOON) }
 }
 

@@ -68,6 +68,7 @@ struct Inner {
     url: String,
     /// The addresses in `--join`.
     join: Vec<String>,
+    default_host: Option<crate::kv::HostName>,
     check_hours: u64,
     /// Runs the requests that other nodes forward to this one; set once the HTTP interface is there.
     forward_target: OnceLock<ForwardTarget>,

@@ -20,6 +20,7 @@ use crate::clock::ClockAndRandom;
 use crate::config::{Config, Task};
 use crate::error::Result;
 use crate::group::{Group, Host, RunOn};
+use crate::kv::HostName;
 use crate::peer::{Connector, HELLO, MemberInfo, PeerClient, listen};
 use crate::script::HashCost;
 use crate::storage::DataDir;
@@ -36,6 +37,8 @@ pub struct Environment {
     pub hash_cost: HashCost,
     /// True if no other node may join. Then there is no peer port.
     pub is_alone: bool,
+    /// The bound host that serves local requests outside of the API's paths, such as those of a development proxy.
+    pub default_host: Option<HostName>,
 }
 
 impl Node {
@@ -92,6 +95,7 @@ impl Node {
             url: config.advertise(),
             join: config.join().to_vec(),
             check_hours: config.check_hours,
+            default_host: environment.default_host,
             forward_target: OnceLock::new(),
             caught_up: AtomicBool::new(false),
             answers: members::Answers::default(),
@@ -152,6 +156,21 @@ impl Node {
         }
     }
 
+    /// The host of [`Environment::default_host`].
+    #[must_use]
+    pub fn default_host(&self) -> Option<&HostName> {
+        self.0.default_host.as_ref()
+    }
+
+    /// Waits until leadership is handed over after [`Node::begin_shutdown`], as far as that is possible.
+    pub async fn handed_over(&self) {
+        let handover = self.0.handover.lock().take();
+        if let Some(handover) = handover {
+            // An error means that it panicked; the node stops either way.
+            let _ = handover.await;
+        }
+    }
+
     /// Turns readiness off and hands leadership to another voter in the background, so that clients hardly notice.
     /// Requests are still served. A second call does nothing more.
     pub fn begin_shutdown(&self) {
@@ -163,6 +182,7 @@ impl Node {
 
     pub(super) async fn hand_over(self) {
         let own = self.0.host.identity.node_id;
+        let _no_sends = self.group().finish_sends().await;
         let raft = self.group().raft();
         for member in raft.members() {
             if !self.group().leads() {
@@ -187,11 +207,7 @@ impl Node {
     /// Waits until leadership is handed over, then stops the group. To be called once no request is under way.
     pub async fn shutdown(&self) -> Result<()> {
         self.begin_shutdown();
-        let handover = self.0.handover.lock().take();
-        if let Some(handover) = handover {
-            // An error means that it panicked; the node stops either way.
-            let _ = handover.await;
-        }
+        self.handed_over().await;
         self.group().shutdown().await
     }
 }

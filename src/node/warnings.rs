@@ -52,6 +52,10 @@ impl Node {
         self.warn(WarningKind::LostEntries, message);
     }
 
+    pub(super) fn warn_of_space_wait(&self) {
+        self.warn(WarningKind::DiskWait, self.group().space_wait());
+    }
+
     /// Warns if an address in `--join` leads to another cluster.
     pub(super) async fn check_join(&self) -> Next {
         let Some(own) = self.0.host.identity.cluster_id() else { return Next::Interval };

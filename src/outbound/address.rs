@@ -54,10 +54,7 @@ impl Allowed {
     }
 
     pub(super) fn check(&self, address: IpAddr) -> std::result::Result<(), String> {
-        let target = match address {
-            IpAddr::V6(address) => embedded(address).map_or(IpAddr::V6(address), IpAddr::V4),
-            address @ IpAddr::V4(_) => address,
-        };
+        let target = target(address);
         let is_public = || !NOT_PUBLIC.iter().any(|network| network.contains(&target));
         match self.networks.iter().any(|network| network.contains(&target))
             || (self.public && is_public())
@@ -67,6 +64,14 @@ impl Allowed {
                 "the address {address} is not allowed: add it to the nodes' --outbound-allow"
             )),
         }
+    }
+}
+
+/// The address at which a connection ends.
+pub(super) fn target(address: IpAddr) -> IpAddr {
+    match address {
+        IpAddr::V6(own) => embedded(own).map_or(address, IpAddr::V4),
+        IpAddr::V4(_) => address,
     }
 }
 

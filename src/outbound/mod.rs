@@ -7,15 +7,18 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use http::header::{ACCEPT_ENCODING, CONTENT_LENGTH};
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
+use parking_lot::Mutex;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::{Client, Url, redirect};
+use tokio::sync::Semaphore;
 
 pub use self::address::Allowed;
 use crate::error::{Error, Result};
@@ -29,6 +32,12 @@ const IDLE_TIME: Duration = Duration::from_secs(4);
 /// Maximum bytes that are kept of a response's headers.
 const HEADER_BYTES_MAX: usize = 16 << 10;
 
+/// Maximum number of a response's headers. hyper's own is 100.
+const HEADERS_MAX: usize = 1024;
+/// Maximum lookups at a time, and for one name. A lookup cannot be cancelled, and takes a thread that requests share.
+const LOOKUPS_MAX: usize = 128;
+const NAME_LOOKUPS_MAX: usize = 2;
+
 /// Finds the addresses of a host name. Tests inject their own.
 pub type Resolver =
     Arc<dyn Fn(String) -> BoxFuture<'static, io::Result<Vec<IpAddr>>> + std::marker::Send + Sync>;
@@ -36,9 +45,25 @@ pub type Resolver =
 /// The operating system's resolver.
 #[must_use]
 pub fn system_resolver() -> Resolver {
-    Arc::new(|host| {
+    limited_resolver(|host| Ok((host, 0).to_socket_addrs()?.map(|address| address.ip()).collect()))
+}
+
+/// Runs blocking lookups. Each keeps its place until it ends, also if nobody waits for it any more.
+fn limited_resolver(
+    lookup: impl Fn(&str) -> io::Result<Vec<IpAddr>> + std::marker::Send + Sync + 'static,
+) -> Resolver {
+    let (all, lookup) = (Arc::new(Semaphore::new(LOOKUPS_MAX)), Arc::new(lookup));
+    let names = Mutex::new(BTreeMap::<String, Arc<Semaphore>>::new());
+    Arc::new(move |host| {
+        let mut names = names.lock();
+        names.retain(|_, places| Arc::strong_count(places) > 1);
+        let own = Arc::clone(
+            names.entry(host.clone()).or_insert_with(|| Arc::new(Semaphore::new(NAME_LOOKUPS_MAX))),
+        );
+        let (all, lookup) = (Arc::clone(&all), Arc::clone(&lookup));
         async move {
-            Ok(tokio::net::lookup_host((host, 0)).await?.map(|address| address.ip()).collect())
+            let places = (own.acquire_owned().await, all.acquire_owned().await);
+            tokio::task::spawn_blocking(move || (lookup(&host), drop(places)).0).await?
         }
         .boxed()
     })
@@ -77,8 +102,11 @@ struct Guard {
 impl Guard {
     fn check(&self, address: IpAddr) -> std::result::Result<IpAddr, String> {
         let address = address.to_canonical();
-        let is_local = address.is_loopback() || address.is_unspecified();
-        if self.members.contains(&address) || (is_local && !self.members.is_empty()) {
+        let target = address::target(address);
+        // Only an address of this machine can be bound.
+        let is_local = || target.is_loopback() || UdpSocket::bind((target, 0)).is_ok();
+        let is_member = self.members.iter().any(|member| address::target(*member) == target);
+        if is_member || (!self.members.is_empty() && is_local()) {
             return Err(format!("{address} is a node of this cluster at that port"));
         }
         self.allowed.check(address).map(|()| address)
@@ -130,9 +158,12 @@ impl Outbound {
 
     /// Makes an attempt. Without a response, the status is 0.
     pub async fn send(&self, attempt: &Attempt<'_>) -> Response {
-        let mut response = Response::default();
-        let sent =
-            tokio::time::timeout(attempt.timeout, self.request(attempt, &mut response)).await;
+        let (mut response, mut body) = (Response::default(), Vec::new());
+        let sent = self.request(attempt, &mut response, &mut body);
+        let sent = tokio::time::timeout(attempt.timeout, sent).await;
+        response.truncated = body.len() > JOB_PAYLOAD_BYTES_MAX;
+        body.truncate(JOB_PAYLOAD_BYTES_MAX);
+        response.body = body.into();
         match sent.unwrap_or_else(|_| {
             Err(format!("no response within {} s", attempt.timeout.as_secs_f64().round()))
         }) {
@@ -147,10 +178,12 @@ impl Outbound {
         &self,
         attempt: &Attempt<'_>,
         result: &mut Response,
+        body: &mut Vec<u8>,
     ) -> std::result::Result<(), String> {
         self.guard.allowed.check_any()?;
         let Attempt { send, endpoint, .. } = attempt;
-        let url = join(&endpoint.url, &send.request.path)?;
+        let url =
+            join(endpoint.parsed_url().map_err(|error| error.to_string())?, &send.request.path);
         let guard =
             Guard { members: self.members_at(&url, &attempt.members).await, ..self.guard.clone() };
         // reqwest calls no resolver for an IP address.
@@ -169,15 +202,11 @@ impl Outbound {
             request.body(send.request.body.clone()).send().await.map_err(describe)?;
         (result.status, result.headers) =
             (response.status().as_u16(), kept_headers(response.headers()));
-        let mut body = Vec::new();
         while body.len() <= JOB_PAYLOAD_BYTES_MAX
             && let Some(piece) = response.chunk().await.map_err(describe)?
         {
             body.extend_from_slice(&piece);
         }
-        result.truncated = body.len() > JOB_PAYLOAD_BYTES_MAX;
-        body.truncate(JOB_PAYLOAD_BYTES_MAX);
-        result.body = body.into();
         Ok(())
     }
 
@@ -213,15 +242,17 @@ fn client(guard: Guard, tls: &ClientTls) -> Result<Client> {
         .redirect(redirect::Policy::none())
         .retry(reqwest::retry::never())
         .no_proxy()
+        // A request that the receiver has accepted must not be repeated for the form of its response.
+        .http1_max_headers(HEADERS_MAX)
+        .http1_allow_obsolete_multiline_headers_in_responses(true)
+        .http1_allow_spaces_after_header_name_in_responses(true)
         .pool_idle_timeout(IDLE_TIME)
         .user_agent(concat!("kvdb/", env!("CARGO_PKG_VERSION")));
     builder.build().map_err(|error| Error::Internal(format!("the outbound client: {error}")))
 }
 
 /// Appends a request's path and query to those of the endpoint.
-fn join(base: &str, path_and_query: &str) -> std::result::Result<Url, String> {
-    let url = Url::parse(base).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
-    let mut url = url.ok_or("the endpoint's `url` is no HTTP or HTTPS URL")?;
+fn join(mut url: Url, path_and_query: &str) -> Url {
     let (path, query) = path_and_query.split_once('?').unwrap_or((path_and_query, ""));
     if !path.is_empty() {
         url.set_path(&format!("{}{path}", url.path().trim_end_matches('/')));
@@ -229,7 +260,7 @@ fn join(base: &str, path_and_query: &str) -> std::result::Result<Url, String> {
     if !query.is_empty() {
         url.set_query(Some(&url.query().map_or(query.to_owned(), |own| format!("{own}&{query}"))));
     }
-    Ok(url)
+    url
 }
 
 /// The script's headers, then the endpoint's, then the node's.
@@ -237,7 +268,8 @@ fn headers(
     Attempt { send, endpoint, now, .. }: &Attempt<'_>,
 ) -> std::result::Result<HeaderMap, String> {
     let seconds = (now / 1000).to_string();
-    let signature = signature::sign(&endpoint.sign, &send.key, &seconds, &send.request.body)?;
+    let keys = endpoint.signing_keys().map_err(|error| error.to_string())?;
+    let signature = signature::sign(&keys, &send.key, &seconds, &send.request.body);
     let own = [
         ("idempotency-key", &send.key),
         ("webhook-id", &send.key),
@@ -250,7 +282,13 @@ fn headers(
         .iter()
         .chain(&endpoint.headers)
         .map(|(name, value)| (name.as_str(), value));
-    let mut headers = HeaderMap::new();
+    // Without it, a receiver may compress its response.
+    let mut headers =
+        HeaderMap::from_iter([(ACCEPT_ENCODING, HeaderValue::from_static("identity"))]);
+    // hyper leaves it out for an empty body, which some servers reject with 411.
+    if ["POST", "PUT", "PATCH"].contains(&&*send.request.method) {
+        headers.insert(CONTENT_LENGTH, send.request.body.len().into());
+    }
     for (name, value) in chosen.chain(own.into_iter().filter(|(_, value)| !value.is_empty())) {
         let header =
             HeaderName::try_from(name).ok().zip(HeaderValue::from_bytes(value.as_bytes()).ok());
@@ -281,5 +319,14 @@ fn describe(error: reqwest::Error) -> String {
     let error = error.without_url();
     let causes =
         std::iter::successors(Some(&error as &dyn std::error::Error), |cause| cause.source());
-    tls::explain(&error).or(causes.last().map(ToString::to_string)).unwrap_or_default()
+    match tls::explain(&error).or(causes.last().map(ToString::to_string)).unwrap_or_default() {
+        // `--ca` is for the command line's own requests.
+        text if text.contains("--ca") => {
+            let cause = text.rsplit_once(": ").map_or(&*text, |(cause, _)| cause);
+            format!(
+                "{cause}: install the CA on each node, or name it in SSL_CERT_FILE, and restart the nodes"
+            )
+        }
+        text => text,
+    }
 }

@@ -42,9 +42,8 @@ fn a_path_stays_below_the_endpoint() {
         ("https://a.test/hook/", "", "https://a.test/hook/"),
         ("https://a.test", "//b.test/", "https://a.test//b.test/"),
     ] {
-        assert_eq!(join(base, path).unwrap().as_str(), expected);
+        assert_eq!(join(base.parse().unwrap(), path).as_str(), expected);
     }
-    assert!(join("file:///etc/passwd", "").is_err());
 }
 
 /// Responds to each connection with the same bytes. Returns its port and the requests.
@@ -124,9 +123,54 @@ async fn a_long_or_broken_body_keeps_its_status() {
         ));
         let Response { status, body, truncated, .. } =
             attempt("127.0.0.1", &format!("http://name.test:{port}"), &[]).await;
-        assert_eq!(
-            (status, truncated, body.len()),
-            (201, true, if sent == 3 { 0 } else { 64 << 10 })
+        assert_eq!((status, truncated, body.len()), (201, true, sent.min(64 << 10)));
+    }
+}
+
+#[tokio::test]
+async fn an_empty_post_has_a_length_and_an_unusual_response_is_accepted() {
+    let many: String = (0..120).map(|number| format!("x-{number}: 1\r\n")).collect();
+    for headers in [&*many, "x-a: a\r\n b\r\n", "x-a : a\r\n"] {
+        let (port, requests) =
+            receiver(format!("HTTP/1.1 200 OK\r\n{headers}content-length: 0\r\n\r\n"));
+        let response = attempt("127.0.0.1", &format!("http://name.test:{port}"), &[]).await;
+        assert_eq!((response.status, response.error), (200, None), "{headers}");
+        let request = requests.recv().unwrap();
+        assert!(
+            request.contains("content-length: 0\r\n")
+                && request.contains("accept-encoding: identity"),
+            "{request}"
         );
     }
+}
+
+#[test]
+fn a_member_is_recognized_behind_nat64() {
+    let resolver: Resolver = Arc::new(|_| async { Ok(Vec::new()) }.boxed());
+    let guard = Guard {
+        allowed: allowed("192.0.2.0/24").into(),
+        resolver,
+        members: vec![[192, 0, 2, 7].into()],
+    };
+    assert!(guard.check("64:ff9b::c000:207".parse().unwrap()).unwrap_err().contains("a node"));
+    assert!(guard.check("64:ff9b::c000:208".parse().unwrap()).is_ok());
+}
+
+#[tokio::test]
+async fn abandoned_lookups_of_one_name_take_few_threads_and_delay_no_other() {
+    let (begun, lookups) = std::sync::mpsc::channel();
+    let (release, released) = std::sync::mpsc::channel::<()>();
+    let released = Mutex::new(released);
+    let resolver = limited_resolver(move |host| {
+        begun.send(host.to_owned()).unwrap();
+        let _ = (host == "slow").then(|| released.lock().recv());
+        Ok(Vec::new())
+    });
+    for _ in 0..2 * LOOKUPS_MAX {
+        assert!(resolver("slow".to_owned()).now_or_never().is_none());
+        tokio::task::yield_now().await;
+    }
+    resolver("quick".to_owned()).await.unwrap();
+    drop((release, resolver));
+    assert_eq!(lookups.iter().filter(|host| host == "slow").count(), NAME_LOOKUPS_MAX);
 }

@@ -66,7 +66,13 @@ pub(super) fn write_headers(request: &Forwarded, headers: &mut HeaderMap) -> Res
 
 /// Reads a request as it arrives at the leader; the inverse of [`write_headers`].
 fn read(headers: &HeaderMap, body: Bytes) -> Result<Forwarded> {
-    let text = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    // Not `to_str`, which takes only ASCII: a URL may have unescaped UTF-8.
+    let text = |name| {
+        headers
+            .get(name)
+            .and_then(|value| str::from_utf8(value.as_bytes()).ok())
+            .unwrap_or_default()
+    };
     let method = Method::from_bytes(text(METHOD).as_bytes())
         .map_err(|_| Error::invalid("a forwarded request without a method"))?;
     let mut own_headers = HeaderMap::new();

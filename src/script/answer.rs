@@ -24,6 +24,8 @@ enum Ending {
     Exit,
     /// By `kvdb.abort`, with an answer of its own.
     Abort { status: u16, message: Bytes },
+    /// By the router, so that the client repeats the request at this location.
+    Repeat(String),
 }
 
 /// The answer so far.
@@ -58,7 +60,10 @@ impl AnswerBuilder {
     pub(super) fn set_json(&mut self, status: u16, json: Option<Vec<u8>>) -> Result<()> {
         self.body.clear();
         self.set_status(status);
-        self.set_header("content-type", json.is_some().then(|| "application/json".to_owned()))?;
+        // A script's own type of JSON stays, such as `application/problem+json`. A page's type would let JSON run as HTML.
+        let own = self.header("content-type").filter(|media| is_json(media));
+        let media = json.as_ref().map(|_| own.unwrap_or("application/json").to_owned());
+        self.set_header("content-type", media)?;
         self.body = json.unwrap_or_default();
         Ok(())
     }
@@ -75,6 +80,11 @@ impl AnswerBuilder {
     /// Ends the script with another answer. Its writes are discarded.
     pub(super) fn abort(&mut self, status: u16, message: Bytes) {
         self.ending = Some(Ending::Abort { status, message });
+    }
+
+    /// Ends the script with a 308. Its writes are discarded, because the repeated request makes them again.
+    pub(super) fn redirect_without_commit(&mut self, location: String) {
+        self.ending = Some(Ending::Repeat(location));
     }
 
     /// Keeps the writes whatever the status is.
@@ -122,6 +132,10 @@ impl AnswerBuilder {
 
     /// Returns the finished answer, and true if the writes of the script are kept.
     pub(super) fn finish(mut self) -> (Answer, bool) {
+        if let Some(Ending::Repeat(location)) = self.ending {
+            let headers = vec![("location".to_owned(), location)];
+            return (Answer { status: 308, headers, ..Answer::default() }, false);
+        }
         if let Some(Ending::Abort { status, message }) = self.ending {
             let mut headers = vec![content_type()];
             headers.extend(self.headers.into_iter().filter(|(name, _)| name == RETRY_AFTER));
@@ -136,6 +150,10 @@ impl AnswerBuilder {
         let committed = self.commit && status >= 400;
         (Answer { status, headers, body, committed, ..Answer::default() }, keep)
     }
+}
+
+fn is_json(media: &str) -> bool {
+    media.split(';').next().unwrap_or_default().trim_end().to_ascii_lowercase().ends_with("json")
 }
 
 fn content_type() -> (String, String) {

@@ -1,7 +1,6 @@
-//! A cache of compiled scripts. To compile a script takes a hundred times as long as to run it.
+//! The scripts that a VM has loaded. To load a script takes several times as long as to run it.
 
 use std::collections::HashMap;
-use std::rc::Rc;
 
 use mlua::Function;
 
@@ -12,18 +11,18 @@ const ENTRIES_MAX: usize = 256;
 /// Maximum size of all bytecode in the cache, in bytes. Loaded code takes a few times that in a machine.
 pub(super) const CACHE_BYTES_MAX: usize = 8 << 20;
 
-/// SHA-256 of the source, and the name: it is part of the bytecode's error messages.
+/// SHA-256 of the source, and the name: it is part of the function's error messages.
 type Id = ([u8; 32], ScriptName);
 
 struct Entry {
-    bytecode: Rc<[u8]>,
-    /// The function in the current machine, once the bytecode has been loaded.
-    function: Option<Function>,
+    function: Function,
+    /// The size of its bytecode.
+    bytes: usize,
     /// The value of [`Cache::clock`] at the last use.
     used: u64,
 }
 
-/// The cache of one thread. Bytecode stays when the thread's machine is replaced; loaded functions do not.
+/// The functions of one machine.
 #[derive(Default)]
 pub(super) struct Cache {
     entries: HashMap<Id, Entry>,
@@ -34,28 +33,18 @@ pub(super) struct Cache {
 impl Cache {
     /// The loaded function of a script.
     pub(super) fn function(&mut self, id: &Id) -> Option<Function> {
-        self.touch(id)?.function.clone()
-    }
-
-    /// The bytecode of a script.
-    pub(super) fn bytecode(&mut self, id: &Id) -> Option<Rc<[u8]>> {
-        Some(Rc::clone(&self.touch(id)?.bytecode))
-    }
-
-    fn touch(&mut self, id: &Id) -> Option<&mut Entry> {
         self.clock += 1;
         let entry = self.entries.get_mut(id)?;
         entry.used = self.clock;
-        Some(entry)
+        Some(entry.function.clone())
     }
 
     /// Adds a script, and evicts those that were not used for the longest time if there are too many.
-    pub(super) fn insert(&mut self, id: Id, bytecode: Rc<[u8]>, function: Function) {
+    pub(super) fn insert(&mut self, id: Id, bytes: usize, function: Function) {
         self.clock += 1;
-        self.bytes += bytecode.len();
-        let entry = Entry { bytecode, function: Some(function), used: self.clock };
-        if let Some(old) = self.entries.insert(id, entry) {
-            self.bytes -= old.bytecode.len();
+        self.bytes += bytes;
+        if let Some(old) = self.entries.insert(id, Entry { function, bytes, used: self.clock }) {
+            self.bytes -= old.bytes;
         }
         while self.entries.len() > ENTRIES_MAX || self.bytes > CACHE_BYTES_MAX {
             self.evict_oldest();
@@ -66,14 +55,7 @@ impl Cache {
         let oldest = self.entries.iter().min_by_key(|(_, entry)| entry.used);
         let Some(id) = oldest.map(|(id, _)| id.clone()) else { return };
         if let Some(entry) = self.entries.remove(&id) {
-            self.bytes -= entry.bytecode.len();
-        }
-    }
-
-    /// Drops all loaded functions, because their machine is about to be dropped.
-    pub(super) fn unload(&mut self) {
-        for entry in self.entries.values_mut() {
-            entry.function = None;
+            self.bytes -= entry.bytes;
         }
     }
 

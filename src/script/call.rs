@@ -6,11 +6,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
+use super::header_use;
 use super::limits::Cost;
 use super::password::{PasswordInput, PasswordResult};
 use super::refused_writes::RefusedWrites;
 use super::secrets::Secrets;
 use crate::error::Result;
+use crate::kv::idempotency::HeaderUse;
 use crate::kv::jobs::Response;
 use crate::kv::{Answer, BucketId, Grant, Script, ScriptName, Transaction};
 
@@ -38,6 +40,8 @@ pub struct AppRequest {
     pub query: String,
     /// The bucket to which the request's host is bound; `None` under `/~`.
     pub bound_to: Option<BucketId>,
+    /// The reason why the body is not the form that it claims to be. It matters only to a script that reads `kvdb.var`.
+    pub form_error: Option<String>,
 }
 
 impl HttpRequest {
@@ -93,6 +97,8 @@ pub struct JobContext {
     pub attempt: u32,
     /// Set for the reply to a send.
     pub response: Option<Response>,
+    /// The secrets that its arguments or its response may contain. They are masked like those that the script reads.
+    pub secrets: Vec<Bytes>,
 }
 
 /// A call of a script, as the caller made it. The script itself is read in the transaction of the call.
@@ -161,9 +167,23 @@ pub struct Report {
     pub handoff: Option<Handoff>,
     /// The secrets that it read. They are masked in the log and in errors already.
     pub secrets: Secrets,
+    /// The called script and its modules.
+    pub(super) scripts: Vec<Arc<Script>>,
 }
 
 impl Report {
+    /// The request headers on which the response may depend.
+    #[must_use]
+    pub fn header_use(&self) -> HeaderUse {
+        header_use::of(&self.scripts)
+    }
+
+    /// Returns true if the scripts of the call handle passwords.
+    #[must_use]
+    pub fn uses_passwords(&self) -> bool {
+        self.scripts.iter().any(|script| script.source.contains("kvdb.password"))
+    }
+
     /// Writes the lines of `kvdb.log` to the node's log. Dry runs show them to the caller instead.
     pub fn write_log(&self, call: &ScriptCall) {
         for line in &self.log {

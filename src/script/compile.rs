@@ -13,7 +13,8 @@ use mlua::{Function, Lua};
 
 use super::budget::is_out_of_memory;
 use super::host::Host;
-use super::messages;
+use super::secrets::Secrets;
+use super::{compiled, messages};
 use crate::error::{Error, Result};
 use crate::kv::limits::SCRIPT_SOURCE_BYTES_MAX;
 use crate::kv::{Script, ScriptName};
@@ -39,10 +40,10 @@ pub fn check(name: &ScriptName, source: &str) -> Result<()> {
     if source.len() > SCRIPT_SOURCE_BYTES_MAX {
         return Err(Error::TooLarge { limit: "a script", max: SCRIPT_SOURCE_BYTES_MAX as u64 });
     }
-    let bytecode = compile(source).map_err(|error| {
+    let invalid = |error| {
         Error::Invalid(messages::with_line(name.as_str(), &messages::compiler_message(&error)))
-    })?;
-    check_size(bytecode).map(drop)
+    };
+    compiled::bytecode(source, || check_size(compile(source).map_err(invalid)?)).map(drop)
 }
 
 /// Returns the function of a script. It is compiled and loaded only if the cache does not have it.
@@ -57,17 +58,12 @@ pub(super) fn load(host: &Host, lua: &Lua, name: &ScriptName, script: &Script) -
             return host.budget.memory_error();
         }
         let script = (name.as_str(), script.source.as_str());
-        messages::script_error(lua, std::iter::once(script), &error)
+        messages::script_error(lua, std::iter::once(script), &error, &Secrets::default(), None)
     };
-    let bytecode = match cache.bytecode(&id) {
-        Some(bytecode) => bytecode,
-        None => {
-            let bytecode = compile(&script.source).map_err(failed)?;
-            check_size(bytecode)?.into()
-        }
-    };
+    let source = &script.source;
+    let bytecode = compiled::bytecode(source, || check_size(compile(source).map_err(failed)?))?;
     let function = load_bytecode(lua, name.as_str(), &bytecode).map_err(failed)?;
-    cache.insert(id, bytecode, function.clone());
+    cache.insert(id, bytecode.len(), function.clone());
     Ok(function)
 }
 

@@ -136,6 +136,9 @@ fn nil(lua: &Lua, mut candidates: Vec<Candidate>) -> Option<String> {
 
 /// Says what there is instead of a name that is nil.
 fn instead(lua: &Lua, name: &str, whole: &str) -> Option<String> {
+    if name == "kvdb.job" {
+        return Some("because the script was called directly and not as a job".to_owned());
+    }
     let elsewhere = ELSEWHERE.iter().find(|(other, _)| *other == name);
     let wanted = match elsewhere {
         Some((other, here)) => whole.replacen(other, here, 1),

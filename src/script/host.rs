@@ -49,6 +49,14 @@ pub(super) struct Session {
     pub(super) passwords: Option<Vec<PasswordResult>>,
     pub(super) secrets: Secrets,
     pub(super) job: Option<Arc<JobContext>>,
+    /// The time that the script sees. Only a test file advances it.
+    pub(super) now: u64,
+    /// The text of the last table that was raised as an error.
+    pub(super) table_error: Option<String>,
+    /// True once a string that is not UTF-8 could not be encoded as JSON.
+    pub(super) met_invalid_text: bool,
+    /// The lists that the default limit has cut and whose `more` is unread: the last key and the line of each.
+    pub(super) cut_lists: Vec<(Bytes, String)>,
     /// Holds `kvdb.var` and `kvdb.req` once the script has read one of them. Must be empty before the next call.
     pub(super) fields: Option<Table>,
 }
@@ -66,7 +74,10 @@ impl Host {
     /// Begins the session of a call.
     pub(super) fn begin(&self, call: &PreparedCall, txn: Transaction) {
         self.random.begin(call.seed, call.call.entropy);
+        let mut secrets = Secrets::default();
+        call.call.job.iter().flat_map(|job| &job.secrets).for_each(|value| secrets.add(value));
         *self.session.borrow_mut() = Some(Session {
+            now: txn.now(),
             txn,
             scope: Scope::new(call.grant.clone()),
             answer: AnswerBuilder::default(),
@@ -78,7 +89,10 @@ impl Host {
             vars: Arc::clone(&call.call.vars),
             request: Arc::clone(&call.call.request),
             passwords: call.call.passwords.clone(),
-            secrets: Secrets::default(),
+            secrets,
+            table_error: None,
+            met_invalid_text: false,
+            cut_lists: Vec::new(),
             job: call.call.job.clone(),
             fields: None,
         });
@@ -119,7 +133,7 @@ impl Host {
 
     /// The time of the call in milliseconds since 1970. It does not change while the script runs.
     pub(super) fn now(&self) -> mlua::Result<u64> {
-        Ok(self.session()?.txn.now())
+        Ok(self.session()?.now)
     }
 
     /// Reads the first argument of a function as a key, and checks that the script has this permission for

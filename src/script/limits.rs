@@ -7,7 +7,7 @@ use crate::error::{Error, Result};
 pub struct Limits {
     /// Maximum number of steps: function calls, loop iterations, steps of pattern matching.
     pub fuel: u64,
-    /// Maximum duration in milliseconds. A [`Watchdog`] enforces it; here it is for the error message.
+    /// Maximum CPU time in milliseconds. A [`Watchdog`] enforces it; here it is for the error message.
     pub time_ms: u64,
     /// Maximum memory in bytes, beyond what the machine takes when no script runs.
     pub memory_bytes: usize,

@@ -1,4 +1,5 @@
-//! Finds mistakes that compile but fail at run time: names that `kvdb` does not have, and missing modules.
+//! Finds mistakes that compile but fail at run time: names that `kvdb` does not have, missing modules, and routes that
+//! cannot work.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -10,6 +11,7 @@ use super::functions::relative_name;
 use super::host::Host;
 use super::lexer::{Located, Token, tokens};
 use super::limits::Limits;
+use super::routes;
 use super::sandbox::Sandbox;
 use crate::error::{Error, Result};
 
@@ -87,6 +89,7 @@ impl Linter {
             });
             (rest, is_field) = (after, matches!(token, Token::Sign("." | ":")));
         }
+        findings.extend(check_routes(&tokens));
         findings
     }
 
@@ -128,6 +131,58 @@ fn list(path: &str, table: &Table, names: &mut BTreeSet<String>) -> mlua::Result
         value.as_table().map_or(Ok(()), |inner| list(&name, inner, names))?;
         names.insert(name);
         Ok(())
+    })
+}
+
+/// Checks the literal keys of the table in `kvdb.serve({…})`, and keys elsewhere that are given a function and look like
+/// routes.
+fn check_routes(mut rest: &[Located<'_>]) -> Vec<Finding> {
+    use Token::{Sign, Word};
+    // The depth of braces within the table of routes; 0 outside of it.
+    let (mut findings, mut depth) = (Vec::new(), 0_usize);
+    while let Some((_, after)) = rest.split_first() {
+        match rest {
+            [(_, Word("kvdb")), (_, Sign(".")), (_, Word("serve")), (_, Sign("{")), table @ ..]
+            | [
+                (_, Word("kvdb")),
+                (_, Sign(".")),
+                (_, Word("serve")),
+                (_, Sign("(")),
+                (_, Sign("{")),
+                table @ ..,
+            ] => {
+                (rest, depth) = (table, 1);
+                findings.extend(check_route(rest, true));
+                continue;
+            }
+            [(_, Sign("{")), ..] if depth > 0 => depth += 1,
+            [(_, Sign("}")), ..] => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        let is_entry = depth == 1 && matches!(rest, [(_, Sign(",")), ..]);
+        findings.extend(check_route(after, is_entry));
+        rest = after;
+    }
+    findings
+}
+
+/// Checks `["ROUTE"] =` at the beginning of the tokens.
+fn check_route(tokens: &[Located<'_>], is_entry: bool) -> Option<Finding> {
+    use Token::{Sign, Text, Word};
+    let [(_, Sign("[")), (at, Text(text)), (_, Sign("]")), (_, Sign("=")), (_, value), ..] = tokens
+    else {
+        return None;
+    };
+    let methods = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "ALL", "ANY"];
+    let has_method = text.split_once(' ').is_some_and(|(method, path)| {
+        methods.iter().any(|own| own.eq_ignore_ascii_case(method))
+            && path.trim_start().starts_with('/')
+    });
+    let is_route = is_entry || (has_method && *value == Word("function"));
+    let remedy = routes::problem(text).filter(|_| is_route && !text.contains('\\'))?;
+    Some(Finding {
+        span: *at..at + text.len(),
+        message: format!("the route `{text}` cannot work: {remedy}"),
     })
 }
 

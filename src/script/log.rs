@@ -27,6 +27,11 @@ impl Log {
         }
     }
 
+    /// Adds a line of the node's own, which is kept however many the script has written.
+    pub(super) fn push_warning(&mut self, text: &str) {
+        self.lines.push(line(text.as_bytes()));
+    }
+
     /// Returns the lines. If some were dropped, a last line says how many.
     pub(super) fn finish(mut self) -> Vec<String> {
         if self.dropped > 0 {

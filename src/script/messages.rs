@@ -5,6 +5,7 @@ use mlua::Lua;
 
 use super::budget::is_out_of_memory;
 use super::hints::explain;
+use super::secrets::Secrets;
 use super::stack::LIBRARY;
 use crate::error::Error;
 
@@ -22,15 +23,20 @@ pub(super) fn script_error<'s>(
     lua: &Lua,
     scripts: impl Iterator<Item = Source<'s>> + Clone,
     error: &mlua::Error,
+    secrets: &Secrets,
+    table_error: Option<&str>,
 ) -> Error {
-    let (text, traceback) = text_and_traceback(error);
-    let traceback = lines_of_scripts(&traceback);
-    let text = match without_address(&text) {
-        kind if kind != text => {
-            format!("{kind}: pass a string to `error`, or call `kvdb.abort(400, text)`")
-        }
-        _ => text,
+    let (mut text, mut traceback) = split_traceback(error);
+    secrets.mask_if_cut(&mut text);
+    let text = without_library_position(&text);
+    let mut text = match (without_address(text), table_error) {
+        (kind, _) if kind == text => kind,
+        (_, Some(own)) if text.starts_with("table") => own.to_owned(),
+        (kind, _) => format!("{kind}: pass a string to `error`, or call `kvdb.abort(400, text)`"),
     };
+    // Before they are cut.
+    [&mut text, &mut traceback].into_iter().for_each(|text| secrets.mask_text(text));
+    let traceback = lines_of_scripts(&traceback);
     // Without a position in the message, take the innermost line of a script from the stack.
     let innermost = || {
         let (script, line) = innermost_line(scripts.clone(), &traceback)?;
@@ -85,7 +91,7 @@ pub(super) fn compiler_message(error: &mlua::Error) -> String {
 
 /// The message that a script gets if it catches an error of a host function.
 pub(super) fn caught_message(error: &mlua::Error) -> String {
-    without_address(&text_and_traceback(error).0)
+    without_address(without_library_position(&split_traceback(error).0))
 }
 
 /// Adds a hint to a message that a script has caught, and removes a position in our own Lua code.
@@ -111,11 +117,6 @@ fn split_position<'t>(name: &str, text: &'t str) -> Option<(&'t str, &'t str)> {
 
 fn is_number(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit())
-}
-
-fn text_and_traceback(error: &mlua::Error) -> (String, String) {
-    let (text, traceback) = split_traceback(error);
-    (without_library_position(&text).to_owned(), traceback)
 }
 
 /// Removes the position that Luau adds if the caller of a library function is our own Lua code.

@@ -41,7 +41,7 @@
 //! weak tables.
 //!
 //! A [`Vm`] runs one call after the other on its thread. It keeps a machine with all functions registered,
-//! and a cache of compiled scripts, so that a call needs little more than a new table of globals. The state
+//! and the scripts that it has loaded, so that a call needs little more than a new table of globals. The state
 //! of the running call is in one place that all host functions share (`host.rs`).
 
 mod answer;
@@ -51,10 +51,12 @@ mod budget;
 mod cache;
 mod call;
 mod compile;
+mod compiled;
 mod fallible;
 mod flags;
 mod functions;
 mod globals;
+mod header_use;
 mod hints;
 mod host;
 mod lexer;
@@ -82,6 +84,7 @@ pub use call::{
     AppRequest, Entropy, Handoff, HttpRequest, JobContext, PreparedCall, Report, ScriptCall,
 };
 pub use compile::check;
+pub use functions::LIST_WARNING;
 pub use limits::{Cost, Limits, Watchdog};
 pub use lint::{DEFINITIONS, Finding, Linter};
 pub use password::{HashCost, PasswordInput, PasswordResult};

@@ -37,6 +37,11 @@ impl Modules {
         self.known.iter().map(|module| (module.name.as_str(), module.script.source.as_str()))
     }
 
+    /// The scripts that took part in the call.
+    pub(super) fn into_scripts(self) -> Vec<Arc<Script>> {
+        self.known.into_iter().map(|module| module.script).collect()
+    }
+
     fn find(&self, name: &ScriptName) -> Option<usize> {
         self.known.iter().position(|module| module.name == *name)
     }

@@ -1,15 +1,15 @@
 //! Password hashes with Argon2id. One takes tens of milliseconds, so the executor computes it between two runs of a call.
 
-use argon2::{Algorithm, Argon2, Params, PasswordHash, PasswordHasher, PasswordVerifier};
+use argon2::{Algorithm, Argon2, Params, PasswordHash, PasswordHasher, PasswordVerifier, Version};
 use bytes::Bytes;
 
 use crate::error::{Error, Result};
 use crate::mutant::{self, Mutant};
 
 /// Maximum memory that a stored hash may name, in KiB. New hashes take 19 MiB and two passes.
-const MEMORY_KIB_MAX: u32 = 64 << 10;
+const MEMORY_KIB_MAX: u32 = 128 << 10;
 /// Maximum product of that memory and the passes.
-const WORK_MAX: u64 = 4 * MEMORY_KIB_MAX as u64;
+const WORK_MAX: u64 = 256 << 10;
 
 /// The cost of new hashes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -71,7 +71,12 @@ impl PasswordInput {
                 Some(argon2.hash_password_with_salt(password, salt).map_err(failed)?.to_string())
             }
             PasswordInput::Verify(password, Some(hash)) => {
-                argon2.verify_password(password, hash.as_str()).is_ok().then(|| hash.clone())
+                let parsed = PasswordHash::new(hash).map_err(failed)?;
+                // The reference library wrote no version before 1.3. The crate would assume the newest.
+                let version = parsed.version.or(Some(Version::V0x10.into()));
+                let verified =
+                    argon2.verify_password(password, &PasswordHash { version, ..parsed });
+                verified.is_ok().then(|| hash.clone())
             }
             PasswordInput::Verify(password, None) => {
                 cost.slow_hash(password, &[0; 16]).map(|_| None)?
@@ -103,7 +108,7 @@ pub(super) fn check_hash(text: &[u8]) -> std::result::Result<String, String> {
         Some((text.to_owned(), Params::try_from(&hash).ok()?))
     };
     let (text, params) =
-        parse().ok_or("the hash is no result of `kvdb.password.hash`, nor another Argon2 hash")?;
+        parse().ok_or("the hash is no result of `kvdb.password.hash`, nor another Argon2 hash with up to 48 bytes of salt and 64 of output")?;
     if params.m_cost() > MEMORY_KIB_MAX
         || u64::from(params.m_cost()) * u64::from(params.t_cost()) > WORK_MAX
     {

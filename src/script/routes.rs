@@ -7,6 +7,9 @@ use std::cmp::Ordering;
 
 use percent_encoding::percent_decode;
 
+/// The characters that a path may have both plain and escaped, and that keep their spelling in `kvdb.req.path`.
+const DELIMITERS: &[u8] = b"!$&'()*+,;=:@";
+
 /// The segments of a path, decoded after splitting.
 pub(super) struct Path<'p>(Vec<Cow<'p, [u8]>>);
 
@@ -63,6 +66,24 @@ impl<'r> Route<'r> {
         sent.next().is_none()
     }
 
+    /// Returns the path as this route spells it, if the request has escaped a delimiter of a literal segment. The
+    /// script's own checks of the path would not have recognized that spelling.
+    pub(super) fn respelled(self, path: &str) -> Option<String> {
+        if !path.contains('%') {
+            return None;
+        }
+        let (mut own, mut spelled) = (self.segments(), String::new());
+        for sent in path.split('/').skip(1) {
+            let literal = own.next().filter(|own| !matches!(own, [b':' | b'*', ..]));
+            let delimiters = literal.unwrap_or_default().iter().filter(|b| DELIMITERS.contains(b));
+            let plain = |text: String, b: &u8| {
+                text.replace(&format!("%{b:02X}"), &char::from(*b).to_string())
+            };
+            spelled += &format!("/{}", delimiters.fold(sent.to_owned(), plain));
+        }
+        (spelled != path).then_some(spelled)
+    }
+
     /// Orders two routes that match the same path. The lesser one wins: a literal, then `:name`, then `*rest`.
     pub(super) fn precedence(self, other: Route<'_>) -> Ordering {
         let rank = |segment: &[u8]| b":*".iter().position(|mark| segment.first() == Some(mark));
@@ -79,5 +100,45 @@ impl<'r> Route<'r> {
             (b'*', name) => Some((name, Cow::Owned(path.0.get(index..)?.join(&b'/')))),
             _ => None,
         })
+    }
+}
+
+/// Says why a key of the table of routes cannot do what it seems to. Most of these match nothing, or the wrong paths.
+pub(super) fn problem(text: &str) -> Option<&'static str> {
+    let Some(route) = Route::parse(text.as_bytes()) else {
+        return Some(
+            "write the method in capitals, one space, and a path with `:name` for a segment or a final `*name` for the rest",
+        );
+    };
+    let mut names = Vec::new();
+    let of_segment = |segment: &'_ [u8]| match segment {
+        [b':' | b'*', name @ ..] if name.iter().any(|byte| b".?(:*+ ".contains(byte)) => Some(
+            "a parameter is a whole segment, and cannot have a suffix or a pattern, or be optional",
+        ),
+        [b':' | b'*', name @ ..] if names.contains(&name.to_vec()) => {
+            Some("two parameters have the same name")
+        }
+        [b':' | b'*', name @ ..] => {
+            names.push(name.to_vec());
+            None
+        }
+        _ if segment.contains(&b'?') => Some("a route has no query: read it from `kvdb.var`"),
+        [b'[', .., b']'] | [b'<', .., b'>'] => Some("write a parameter as `:name`"),
+        _ if segment.contains(&b'*')
+            || segment
+                .windows(2)
+                .any(|pair| matches!(pair, [before, b':'] if before.is_ascii_punctuation())) =>
+        {
+            Some("a parameter is a whole segment: `:name`, or a final `*name`")
+        }
+        _ if percent_decode(segment).count() != segment.len() => {
+            Some("write characters as they are, without percent-encoding")
+        }
+        _ => None,
+    };
+    match route.method {
+        b"ALL" | b"ANY" => Some("there is no route for all methods: write one for each"),
+        _ if text.ends_with(' ') => Some("it ends with a space"),
+        _ => route.segments().find_map(of_segment),
     }
 }

@@ -1,22 +1,58 @@
 //! Masks the secrets that a call has read.
+//!
+//! Only whole values are searched for. If parts were masked too, a caller who controls some of the text could guess a
+//! secret one character at a time. So a text is masked before it is cut, or else loses its end whatever that is.
 
 use std::borrow::Cow;
 
 use bytes::Bytes;
 use memchr::memmem;
 
+use crate::kv::secrets::Form;
+
 const MASK: &[u8] = b"[secret]";
+/// Luau cuts the messages that it formats, such as that of `assert`, to this many bytes.
+const LUAU_MESSAGE_BYTES: usize = 511;
 
 /// The values that `kvdb.secret` has returned, the longest first: one may contain another.
 #[derive(Default)]
 pub struct Secrets(Vec<Bytes>);
 
 impl Secrets {
-    /// Adds a value to mask.
+    /// Adds a value to mask, also as it looks in a URL, in JSON, and in a text that had to be UTF-8.
     pub fn add(&mut self, value: &Bytes) {
-        if !self.0.contains(value) {
-            self.0.insert(self.0.partition_point(|other| other.len() > value.len()), value.clone());
+        if value.is_empty() || self.0.contains(value) {
+            return;
         }
+        let lossy = String::from_utf8_lossy(value).into_owned().into_bytes();
+        for form in Form::ALL.map(|form| form.encode(value)).into_iter().chain([lossy]) {
+            if !self.0.iter().any(|other| *other == form) {
+                self.0
+                    .insert(self.0.partition_point(|other| other.len() > form.len()), form.into());
+            }
+        }
+    }
+
+    /// Masks the end of an error message if Luau may have cut it within a secret, and then returns true. Its position stays.
+    pub(super) fn mask_if_cut(&self, message: &mut String) -> bool {
+        let ends_position = |at: &usize| {
+            message.get(..*at).is_some_and(|text| text.ends_with(|c: char| c.is_ascii_digit()))
+        };
+        let start = message.find(": ").filter(ends_position).map_or(0, |at| at + 2);
+        // The replacement of invalid UTF-8 makes a text longer.
+        let is_cut = [message.len(), message.len() - start].contains(&LUAU_MESSAGE_BYTES)
+            || (message.len() > LUAU_MESSAGE_BYTES && message.contains('\u{fffd}'));
+        if self.0.is_empty() || !is_cut {
+            return false;
+        }
+        *message = String::from_utf8_lossy(&self.mask_cut(message.as_bytes(), start)).into_owned();
+        true
+    }
+
+    /// Masks a text that was cut: also its last bytes, which may be the beginning of a secret, but none before `start`.
+    #[must_use]
+    pub fn mask_cut<'t>(&self, text: &'t [u8], start: usize) -> Cow<'t, [u8]> {
+        self.mask_from(text, text.len().saturating_sub(self.longest()).max(start))
     }
 
     /// The length of the longest secret. A text must keep this many more bytes until it is masked.
@@ -27,7 +63,15 @@ impl Secrets {
     /// Replaces exact matches.
     #[must_use]
     pub fn mask<'t>(&self, text: &'t [u8]) -> Cow<'t, [u8]> {
+        self.mask_from(text, text.len())
+    }
+
+    /// Replaces exact matches, and everything from `end` on.
+    fn mask_from<'t>(&self, text: &'t [u8], end: usize) -> Cow<'t, [u8]> {
         let mut is_secret = Vec::new();
+        if end < text.len() {
+            is_secret.extend((0..text.len()).map(|at| at >= end));
+        }
         for secret in &self.0 {
             for at in memmem::find_iter(text, secret) {
                 is_secret.resize(text.len(), false);

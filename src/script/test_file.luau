@@ -29,6 +29,10 @@ local function sorted_keys(values: { [any]: any }): { any }
 	return keys
 end
 
+local function is_array(value: any): boolean
+	return getmetatable(value) == json.array_mt
+end
+
 -- Renders a value as Luau, one field a line.
 local function show(value: any, indent: string): string
 	if type(value) == "string" then
@@ -39,7 +43,7 @@ local function show(value: any, indent: string): string
 	elseif type(value) ~= "table" then
 		return tostring(value)
 	elseif next(value) == nil then
-		return "{}"
+		return if is_array(value) then "kvdb.json.empty_array" else "{}"
 	elseif #indent > 2 * DEPTH_MAX then
 		fail("a table contains itself, or is nested too deeply")
 	end
@@ -55,6 +59,9 @@ end
 local function is_equal(a: any, b: any, depth: number): boolean
 	if a == b or type(a) ~= "table" or type(b) ~= "table" or depth > DEPTH_MAX then
 		return a == b
+	elseif next(b) == nil and is_array(b) and not is_array(a) then
+		-- The app has sent `{}` where `[]` is expected.
+		return false
 	end
 	for key, value in a do
 		if not is_equal(value, b[key], depth + 1) then
@@ -218,6 +225,12 @@ function methods.token(_: Options, given: Options?): string
 end
 
 function methods.get(_: Options, key: string): string?
+	if key == "" or key == "." or key == ".." then
+		-- No URL can name these.
+		local found = transact({ get = key })
+		local value = if found.value == json.null then nil else found.value
+		return if found.value_base64 then kvdb.base64.decode(found.value_base64) else value and tostring(value)
+	end
 	local response = api("GET", `/\{bucket}/{url.encode(expect(key, "string", "a key"))}`)
 	return if response.status == 200 then response.body else nil
 end

@@ -177,7 +177,11 @@ fn install(
     let own = Rc::clone(tests);
     node.raw_set(
         "proceed",
-        function(lua, host, move |_, lua, response| proceed(&*own, lua, response))?,
+        function(lua, host, move |host, lua, response| {
+            let next = proceed(&*own, lua, response);
+            host.session()?.now = own.now();
+            next
+        })?,
     )?;
     let harness =
         compile::load_bytecode(lua, LIBRARY, &compile::compile(include_str!("test_file.luau"))?)?;

@@ -1,7 +1,7 @@
 //! Runs calls on a Luau machine that the thread keeps.
 //!
 //! The machine is replaced after an error that the script could not catch, and after a number of calls. The
-//! cache of compiled scripts stays.
+//! bytecode of its scripts stays, in `compiled.rs`.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -10,6 +10,7 @@ use mlua::{Function, Lua};
 
 use super::budget::is_out_of_memory;
 use super::call::{Handoff, PreparedCall, Report};
+use super::functions::LIST_WARNING;
 use super::host::{Host, Session};
 use super::limits::{Cost, Limits, Watchdog};
 use super::refused_writes::RefusedWrites;
@@ -82,7 +83,7 @@ impl Vm {
         let (report, broken) = machine.run(&self.host, call, &function, txn, watchdog);
         drop(function);
         if broken || machine.runs >= RUNS_MAX {
-            self.host.cache.borrow_mut().unload();
+            self.host.cache.take();
             self.machine = None;
         }
         report
@@ -131,6 +132,7 @@ fn not_run(mut txn: Transaction, error: Error) -> Report {
         refused_writes: RefusedWrites::default(),
         handoff: None,
         secrets: Secrets::default(),
+        scripts: Vec::new(),
     }
 }
 
@@ -157,11 +159,17 @@ impl Machine {
         };
         let broken = fatal.is_some() || ended.as_ref().is_err_and(is_out_of_memory);
         let result = outcome(host, lua, &session, fatal, ended);
-        let Session { mut txn, mut answer, log, mut refused_writes, fields, secrets, .. } = session;
+        let Session { mut txn, mut answer, mut log, mut refused_writes, fields, secrets, .. } =
+            session;
+        for (_, place) in session.cut_lists.iter().filter(|_| answer.handoff.is_none()) {
+            log.push_warning(&format!(
+                "{LIST_WARNING} in {place}: pass `limit`, or continue after `more`"
+            ));
+        }
         let broken = broken | fields.is_some_and(|fields| fields.clear().is_err());
         let handoff = answer.handoff.take();
         refused_writes.first.iter_mut().for_each(|write| secrets.mask_text(write));
-        let result = result.map_err(|error| masked(error, &secrets)).and_then(|()| {
+        let result = result.and_then(|()| {
             if matches!(handoff, Some(Handoff::Password(_))) {
                 return Err(Error::NeedsHash);
             }
@@ -176,8 +184,8 @@ impl Machine {
         if result.is_err() && !mutant::is(Mutant::NoRollback) {
             txn.discard();
         }
-        let report =
-            Report { txn, result, cost, log: log.finish(), refused_writes, handoff, secrets };
+        let (log, scripts) = (log.finish(), session.modules.into_scripts());
+        let report = Report { txn, result, cost, log, refused_writes, handoff, secrets, scripts };
         (report, broken | self.collect_garbage(lua).is_err())
     }
 
@@ -213,17 +221,20 @@ fn outcome(
         (None, Err(error)) if !session.answer.has_ended() => {
             if is_out_of_memory(&error) {
                 Err(host.budget.with_place(host.budget.memory_error()))
+            } else if session.met_invalid_text && has_invalid_text(session) {
+                Err(Error::invalid("the request has text that is not UTF-8"))
             } else {
-                Err(messages::script_error(lua, session.modules.sources(), &error))
+                let (sources, table) = (session.modules.sources(), session.table_error.as_deref());
+                Err(messages::script_error(lua, sources, &error, &session.secrets, table))
             }
         }
         _ => Ok(()),
     }
 }
 
-fn masked(mut error: Error, secrets: &Secrets) -> Error {
-    if let Error::Script { message, traceback } = &mut error {
-        traceback.iter_mut().chain([message]).for_each(|text| secrets.mask_text(text));
-    }
-    error
+/// Returns true if the client of an app has sent a path, a parameter or a body that is not UTF-8.
+fn has_invalid_text(Session { request, vars, .. }: &Session) -> bool {
+    let path: Vec<u8> = percent_encoding::percent_decode_str(&request.path).collect();
+    let mut texts = vars.values().map(|value| &value[..]).chain([&path[..], &request.body[..]]);
+    request.app.is_some() && texts.any(|text| std::str::from_utf8(text).is_err())
 }

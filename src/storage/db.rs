@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -12,10 +13,11 @@ use rocksdb::{
 };
 
 use super::empty_ranges::EmptyRanges;
-use super::full_disk::wait_for_space;
+use super::full_disk::SpaceWaits;
 use super::idempotency_filter::IdempotencyFilter;
 use super::read_time::ReadTime;
 use super::row_cache::RowCache;
+use super::space::Space;
 use super::threads::{open_files_max, run_blocking};
 use crate::error::{Error, MAKE_SPACE, Result};
 
@@ -57,6 +59,9 @@ const OPEN_FILES_MAX: usize = 512;
 /// A database opens at most `1 / FILES_SHARE` of the files that the process may have open. There can be several: one
 /// in use, one that replaces it, and checkpoints that are read.
 const FILES_SHARE: usize = 16;
+/// RocksDB tries to resume every five seconds. If it has not after this time with ample free space, it never will.
+const RESUME_TIME_MAX: Duration = Duration::from_secs(60);
+const AMPLE_BYTES: u64 = 256 << 20;
 
 /// Options of the database. They can change from one start to the next.
 #[derive(Clone, Copy, Debug)]
@@ -112,8 +117,7 @@ pub(super) struct Db {
     was_waiting: AtomicBool,
     /// Maximum bytes that a compaction writes, if that is limited.
     compaction_bytes: Mutex<Option<u64>>,
-    /// True once nobody may wait for space on a full disk any more.
-    is_closing: AtomicBool,
+    pub(super) space_waits: SpaceWaits,
     /// True once another database has replaced this one.
     deletes_on_drop: AtomicBool,
     /// Deleted ranges that still take space on disk.
@@ -156,7 +160,7 @@ impl Db {
             path: path.to_owned(),
             was_waiting: AtomicBool::new(false),
             compaction_bytes: Mutex::default(),
-            is_closing: AtomicBool::new(false),
+            space_waits: SpaceWaits::default(),
             deletes_on_drop: AtomicBool::new(false),
             removed: Mutex::default(),
         }
@@ -212,19 +216,50 @@ impl Db {
         written
     }
 
-    /// Does work again for as long as the disk is full.
-    pub(super) fn wait_for_space<T>(&self, work: impl FnMut() -> Result<T>) -> Result<T> {
-        wait_for_space(|| !self.is_closing.load(Ordering::Relaxed), work)
+    /// Retries work for as long as the disk is full. Fails, which ends the node, if free space does not help: a restart
+    /// clears RocksDB's error, and the log has all that it had not written.
+    pub(super) fn wait_for_space<T>(&self, mut work: impl FnMut() -> Result<T>) -> Result<T> {
+        let mut ample_since = None;
+        self.space_waits.retry(|| match work() {
+            Err(full @ Error::DiskFull(_)) => {
+                let is_ample = Space::of(&self.path).is_ok_and(|space| space.free >= AMPLE_BYTES);
+                ample_since = is_ample.then(|| ample_since.unwrap_or_else(Instant::now));
+                Err(match ample_since {
+                    Some(since) if since.elapsed() > RESUME_TIME_MAX => Error::Io(format!(
+                        "state: writes still fail for lack of space, although the disk has had free space for {} s: \
+                         check its inodes and quotas, and restart the node",
+                        RESUME_TIME_MAX.as_secs()
+                    )),
+                    _ => full,
+                })
+            }
+            done => done,
+        })
+    }
+
+    /// Fails while RocksDB is stopped by an error. Everything that flushes must check this first.
+    ///
+    /// A stopped RocksDB still queues a requested flush, which then occupies its background thread for a second. And it
+    /// resumes only once that thread is idle. So a caller that retries a flush would keep it stopped for ever.
+    pub(super) fn check_running(&self) -> Result<()> {
+        let mut options = WriteOptions::default();
+        options.disable_wal(true);
+        options.set_no_slowdown(true);
+        match self.rocks().write_opt(WriteBatch::default(), &options) {
+            Err(error) if error.kind() != ErrorKind::Incomplete => Err(storage_error(error)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Writes all changes to disk.
+    pub(super) fn flush(&self) -> Result<()> {
+        self.check_running()?;
+        self.rocks().flush().map_err(storage_error)
     }
 
     /// Ends compactions, also those that wait for space. There are none from then on.
     pub(super) fn end_compactions(&self) {
         self.rocks().cancel_all_background_work(true);
-    }
-
-    /// Has all who wait for space give up.
-    pub(super) fn stop_waiting(&self) {
-        self.is_closing.store(true, Ordering::Relaxed);
     }
 
     /// Returns true if RocksDB makes writers wait.
@@ -249,7 +284,7 @@ impl Db {
     /// Reclaims the space of one deleted range, which can take long. That of a small one is left to RocksDB, which reclaims it
     /// when it rewrites the files for another reason. Returns false if there is no range.
     pub(super) fn reclaim(&self) -> bool {
-        let range = self.removed.lock().pop();
+        let range = self.removed.lock().pop_if(|_| self.check_running().is_ok());
         let Some((start, end)) = range else { return false };
         if !self.is_worth_rewriting(&start, &end) {
             return true;
@@ -300,7 +335,7 @@ impl Db {
 
     /// Writes out all changes and removes deleted rows from the files.
     pub(super) fn compact(&self) -> Result<()> {
-        self.rocks().flush().map_err(storage_error)?;
+        self.flush()?;
         let mut options = CompactOptions::default();
         options.set_exclusive_manual_compaction(false);
         self.rocks().compact_range_opt(None::<&[u8]>, None::<&[u8]>, &options);

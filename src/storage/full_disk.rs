@@ -7,6 +7,7 @@
 //! This does not hold for a *sync*: after one has failed, nobody knows what is on disk. Most file systems find space
 //! when a file is written; those that look for it only at the sync, as over a network, end the node.
 
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use crate::error::{Error, Result};
@@ -14,28 +15,44 @@ use crate::error::{Error, Result};
 /// Time between two tries.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Does work on the disk again for as long as that is full. This blocks the thread. Once `goes_on` is false, as for a
-/// node that is told to stop, the next failure counts.
-pub fn wait_for_space<T>(
-    goes_on: impl Fn() -> bool,
-    mut work: impl FnMut() -> Result<T>,
-) -> Result<T> {
-    let mut waited = false;
-    loop {
-        let done = work();
-        if !matches!(done, Err(Error::DiskFull(_))) || !goes_on() {
-            if waited && done.is_ok() {
-                tracing::info!("the disk has space again");
-            }
+/// The threads that wait for space in one place, such as the log.
+#[derive(Default)]
+pub struct SpaceWaits {
+    threads: AtomicUsize,
+    is_stopped: AtomicBool,
+}
+
+impl SpaceWaits {
+    /// Retries work for as long as the disk is full. This blocks the thread.
+    pub fn retry<T>(&self, mut work: impl FnMut() -> Result<T>) -> Result<T> {
+        let must_wait = |done: &Result<T>| {
+            matches!(done, Err(Error::DiskFull(_))) && !self.is_stopped.load(Ordering::Relaxed)
+        };
+        let mut done = work();
+        if !must_wait(&done) {
             return done;
         }
-        if !waited {
-            tracing::error!(
-                "the disk is full: this node waits until there is space. Delete other files on it, or enlarge it"
-            );
-            waited = true;
+        tracing::error!(
+            "the disk is full: this node waits until there is space. Delete other files on it, or enlarge it"
+        );
+        self.threads.fetch_add(1, Ordering::Relaxed);
+        while must_wait(&done) {
+            std::thread::sleep(PAUSE);
+            done = work();
         }
-        std::thread::sleep(PAUSE);
+        self.threads.fetch_sub(1, Ordering::Relaxed);
+        done.inspect(|_| tracing::info!("the disk has space again"))
+    }
+
+    /// Returns true if a thread is waiting.
+    #[must_use]
+    pub fn is_waiting(&self) -> bool {
+        self.threads.load(Ordering::Relaxed) > 0
+    }
+
+    /// Makes the next failure of each thread final, because the node is shutting down.
+    pub fn stop(&self) {
+        self.is_stopped.store(true, Ordering::Relaxed);
     }
 }
 
@@ -50,12 +67,16 @@ mod tests {
     fn only_a_full_disk_is_waited_for_and_only_while_the_node_goes_on() {
         let (tries, full) = (Cell::new(0), || Err::<(), _>(Error::DiskFull(MAKE_SPACE)));
         let count = || tries.replace(tries.get() + 1);
-        wait_for_space(|| true, || if count() < 2 { full() } else { Ok(()) }).unwrap();
-        assert_eq!(tries.replace(0), 3);
+        let waits = SpaceWaits::default();
+        let is_seen = waits.retry(|| match count() {
+            0 | 1 => full().map(|()| false),
+            _ => Ok(waits.is_waiting()),
+        });
+        assert_eq!((is_seen, tries.replace(0), waits.is_waiting()), (Ok(true), 3, false));
         let broken = || Err::<(), _>(Error::Io("broken".to_owned()));
-        wait_for_space(|| true, || (count(), broken()).1).unwrap_err();
+        waits.retry(|| (count(), broken()).1).unwrap_err();
         assert_eq!(tries.replace(0), 1);
-        wait_for_space(|| tries.get() < 2, || (count(), full()).1).unwrap_err();
+        waits.retry(|| ((count() == 1).then(|| waits.stop()), full()).1).unwrap_err();
         assert_eq!(tries.get(), 2);
     }
 }

@@ -46,7 +46,7 @@ pub use batch::Batch;
 pub use checkpoint::{Checkpoint, PacedView, StopOnDrop};
 pub use db::{DAMAGED, Tuning};
 pub use directory::{DataDir, Identity, write_durably};
-pub use full_disk::wait_for_space;
+pub use full_disk::SpaceWaits;
 pub use pace::{Pace, Paced, Throttle};
 pub use space::Space;
 pub use state::State;

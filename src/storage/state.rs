@@ -80,6 +80,7 @@ impl State {
         let path = self.snapshots.join(format!("checkpoint-{number}"));
         let db = self.db();
         db.wait_for_space(|| {
+            db.check_running()?;
             rocksdb::checkpoint::Checkpoint::new(db.rocks())
                 .and_then(|checkpoint| checkpoint.create_checkpoint(&path))
                 .map_err(storage_error)
@@ -108,7 +109,7 @@ impl State {
 
     /// Writes all changes to disk, so that the next start has fewer log entries to replay.
     pub fn flush(&self) -> Result<()> {
-        self.db().rocks().flush().map_err(storage_error)
+        self.db().flush()
     }
 
     /// Writes all changes to disk and ends all work on the files: this node stops.
@@ -131,7 +132,13 @@ impl State {
 
     /// Has changes and checkpoints fail if the disk is full, instead of waiting for space: this node stops.
     pub fn stop_waiting(&self) {
-        self.db().stop_waiting();
+        self.db().space_waits.stop();
+    }
+
+    /// Returns true if a change or a checkpoint is waiting for space on a full disk.
+    #[must_use]
+    pub fn waits_for_space(&self) -> bool {
+        self.db().space_waits.is_waiting()
     }
 
     /// Reclaims the disk space of one deleted range. Returns false if there is none. This can take seconds;

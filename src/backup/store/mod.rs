@@ -13,6 +13,7 @@ use crate::error::{Error, Result};
 use directory::Directory;
 pub(super) use object::Object;
 use s3::Bucket;
+pub use s3::prefix_warning;
 
 /// A store of backups; cheap to clone.
 #[derive(Clone)]

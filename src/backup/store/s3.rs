@@ -163,7 +163,25 @@ fn configure(mut env: BTreeMap<String, String>) -> Result<AmazonS3Builder> {
 fn is_transient(error: &object_store::Error) -> bool {
     let text = error.to_string();
     matches!(error, object_store::Error::Generic { .. })
+        && !needs_checksum(&text)
         && !["403 Forbidden", "404 Not Found"].iter().any(|status| text.contains(status))
+}
+
+/// Returns true for the rejection by a bucket with Object Lock, which takes no upload without a checksum.
+fn needs_checksum(error: &str) -> bool {
+    let text = error.to_ascii_lowercase();
+    text.contains("400 bad request")
+        && ["object lock", "content-md5", "x-amz-checksum"].iter().any(|word| text.contains(word))
+}
+
+/// Returns a warning if the objects of a store have another prefix than its address says.
+#[must_use]
+pub fn prefix_warning(place: &str) -> Option<String> {
+    let (_, prefix) = place.strip_prefix("s3://")?.split_once('/')?;
+    let stored = Path::from(prefix).to_string();
+    stored.contains('%').then(|| {
+        format!("the objects are stored under the escaped prefix `{stored}`: use that in policies and lifecycle rules")
+    })
 }
 
 fn no_bucket() -> Error {
@@ -176,6 +194,9 @@ fn failed(error: &object_store::Error) -> Error {
         std::iter::successors(std::error::Error::source(error), |cause| cause.source()).last();
     if let Some(cause) = root.map(ToString::to_string).filter(|cause| !text.contains(cause)) {
         text = format!("{text}: {cause}");
+    }
+    if needs_checksum(&text) {
+        text += ". For a bucket with Object Lock, set AWS_CHECKSUM_ALGORITHM=sha256";
     }
     Error::Io(format!("the backup's store: {}", text.replace(char::is_control, " ")))
 }

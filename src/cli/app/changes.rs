@@ -12,6 +12,7 @@ use crate::api::app::{AppInfo, AppPush, PushedFile, PushedScript};
 use crate::cli::failure::Failure;
 use crate::client::Client;
 use crate::kv::AppConfig;
+use crate::kv::file::{guess_type, is_guessed_type};
 
 /// After this time, the diff of a file is longer than it needs to be.
 pub(super) const DIFF_TIME: Duration = Duration::from_secs(1);
@@ -56,7 +57,11 @@ pub(super) fn compare<'c>(folder: &'c Folder, app: &'c AppInfo) -> Vec<Change<'c
 }
 
 /// Describes a folder as a push. It has the content of `sent`, and the hashes of the rest.
-pub(super) fn describe<'c>(folder: &Folder, sent: impl Iterator<Item = &'c Change<'c>>) -> AppPush {
+pub(super) fn describe<'c>(
+    folder: &Folder,
+    stored: &AppInfo,
+    sent: impl Iterator<Item = &'c Change<'c>>,
+) -> AppPush {
     let mut push = AppPush {
         config: folder.config.clone(),
         scripts: folder
@@ -81,6 +86,14 @@ pub(super) fn describe<'c>(folder: &Folder, sent: impl Iterator<Item = &'c Chang
                 PushedScript { source: Some(local.source().to_owned()), sha256: None },
             );
         }
+    }
+    // A type that was set through the API outlives an edit. Any other is this version's guess.
+    for ((path, file), local) in push.files.iter_mut().zip(folder.files.values()) {
+        file.content_type =
+            stored.files.get(path).map(|own| match is_guessed_type(path, &own.content_type) {
+                true => guess_type(path, &local.content),
+                false => own.content_type.clone(),
+            });
     }
     push
 }

@@ -12,7 +12,8 @@ use super::folder::{CONFIG, Folder, Local, SCRIPTS, TESTS};
 use super::problem::Problem;
 use crate::cli::console::{note, report};
 use crate::cli::failure::Failure;
-use crate::kv::{FilePath, ScriptName};
+use crate::kv::jobs::Endpoint;
+use crate::kv::{AppConfig, FilePath, ScriptName};
 use crate::script::{self, DEFINITIONS, Linter};
 
 type Result<T> = std::result::Result<T, Failure>;
@@ -22,7 +23,7 @@ Examples:
   kvdb check
   kvdb check ./shop --no-types
 
-It compiles scripts and tests, and checks app.toml, the names below `kvdb` and each literal `require`.
+It compiles scripts and tests, and checks app.toml, the names below `kvdb`, routes and each literal `require`.
 If luau-lsp is installed, that checks the types.";
 
 #[derive(Debug, Args)]
@@ -82,26 +83,57 @@ pub(super) fn errors(folder: &Folder) -> Result<Vec<Problem>> {
     let has_file = |path: &str| {
         FilePath::parse(path).is_ok_and(|path| folder.files.contains_key(path.as_str()))
     };
-    let config = folder.config.check(|name| folder.scripts.contains_key(name), has_file).err().map(
-        |error| {
-            let message = error.to_string();
-            let quoted = [message.split('"').nth(1), message.split('`').nth(1)];
-            let is_setting =
-                |line: &str, text| !line.trim_start().starts_with('#') && line.contains(text);
-            let line = quoted.into_iter().flatten().find_map(|text| {
-                folder.config_text.lines().position(|line| is_setting(line, text))
-            });
-            let problem = Problem::new(message.trim_start_matches("app.toml: "));
-            problem.at_line(Path::new(CONFIG), &folder.config_text, line.unwrap_or(0) + 1)
-        },
-    );
-    Ok(config.into_iter().chain(compile(&folder.scripts)?).collect())
+    let config = folder.config.check(|name| folder.scripts.contains_key(name), has_file).err();
+    let config = config.map(|error| in_config(folder, &error.to_string()));
+    Ok(config.into_iter().chain(check_jobs(folder)).chain(compile(&folder.scripts)?).collect())
+}
+
+/// A problem at the line of `app.toml` that its message quotes.
+fn in_config(folder: &Folder, message: &str) -> Problem {
+    let quoted = [message.split('"').nth(1), message.split('`').nth(1)];
+    let is_setting = |line: &str, text| !line.trim_start().starts_with('#') && line.contains(text);
+    let line = quoted
+        .into_iter()
+        .flatten()
+        .find_map(|text| folder.config_text.lines().position(|line| is_setting(line, text)));
+    let problem = Problem::new(message.trim_start_matches("app.toml: "));
+    problem.at_line(Path::new(CONFIG), &folder.config_text, line.unwrap_or(0) + 1)
+}
+
+/// Finds the schedules and endpoints that are well-formed, but that a node rejects.
+fn check_jobs(folder: &Folder) -> Vec<Problem> {
+    let AppConfig { jobs, endpoints, .. } = &folder.config;
+    let jobs = jobs
+        .iter()
+        .filter_map(|(name, job)| Some(format!("`jobs.{name}`: {}", job.check_meaning().err()?)));
+    let endpoints = endpoints.iter().filter_map(|(name, config)| {
+        let endpoint = Endpoint::from(config.clone());
+        endpoint.check(name).ok()?;
+        let expanded = endpoint.expand(|secret| Ok(endpoint.placeholder(secret))).ok()?;
+        Some(format!("`endpoints.{name}`: {}", expanded.parsed_url().err()?))
+    });
+    jobs.chain(endpoints).map(|message| in_config(folder, &message)).collect()
+}
+
+/// Finds settings that a node accepts, but that cannot do what they seem to.
+pub(super) fn lint_config(folder: &Folder) -> Vec<Problem> {
+    let AppConfig { get_writes, immutable, .. } = &folder.config;
+    let patterns = get_writes
+        .iter()
+        .chain(immutable)
+        .filter(|prefix| prefix.contains("/:") || prefix.contains("/{"));
+    let patterns = patterns.map(|prefix| {
+        format!(
+            "{prefix:?} is a pattern, but only prefixes are compared: end it before the parameter"
+        )
+    });
+    patterns.map(|message| in_config(folder, &message)).collect()
 }
 
 /// Those, and the mistakes that would fail at run time.
 pub(super) fn all_problems(folder: &Folder) -> Result<Vec<Problem>> {
     let names = folder.scripts.keys().cloned().collect();
-    Ok([errors(folder)?, lint(&folder.scripts, &names)?].concat())
+    Ok([errors(folder)?, lint_config(folder), lint(&folder.scripts, &names)?].concat())
 }
 
 fn compile(scripts: &BTreeMap<String, Local>) -> Result<Vec<Problem>> {

@@ -26,7 +26,7 @@ use crate::client::{Client, ClientError, LogQuery};
 use crate::clock::random_name;
 use crate::config::Options;
 use crate::console::Console;
-use crate::kv::SecretName;
+use crate::kv::{HostName, SecretName};
 use crate::node::Environment;
 
 type Result<T> = std::result::Result<T, Failure>;
@@ -55,6 +55,9 @@ pub(crate) struct Dev {
     /// The address to serve on; port 0 chooses a free one.
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:7400")]
     listen: String,
+    /// Also serve the app at this host name, such as a tunnel's. May be repeated.
+    #[arg(long, value_name = "NAME")]
+    host: Vec<String>,
     /// Delete the data of earlier runs first.
     #[arg(long)]
     reset: bool,
@@ -110,19 +113,8 @@ impl Dev {
         Ok((lock, key))
     }
 
-    async fn serve(&self, state: &Path, key: &str, raft: &Handle) -> Result<()> {
-        let (mut stop, mut watcher) = (Stop::listen()?, Watcher::start(&self.dir)?);
-        let outbound_allow = self
-            .outbound_allow
-            .as_deref()
-            .map(str::parse)
-            .transpose()
-            .map_err(|error| Failure::Usage(format!("--outbound-allow: {error}")))?;
-        let options =
-            Options { listen: Some(self.listen.clone()), outbound_allow, ..Options::default() };
-        let node =
-            Embedded::start(&state.join("data"), options, Environment::default(), raft).await?;
-        let client = node.client.with_key(key);
+    /// Creates the bucket, unless an earlier run has, and binds exactly this run's hosts to it.
+    async fn prepare_bucket(&self, client: &Client, key: &str) -> Result<()> {
         let bucket = private_bucket(BUCKET, key);
         match client.create_bucket(&bucket).await {
             // The admin key can replace the secret key, if its file was lost.
@@ -134,7 +126,30 @@ impl Dev {
             }
             created => drop(created?),
         }
-        client.bind_host(HOST, Some(BUCKET)).await?;
+        for earlier in client.hosts().await?.iter().filter(|bound| bound.host != HOST) {
+            client.bind_host(&earlier.host, None).await?;
+        }
+        for host in self.host.iter().map(String::as_str).chain([HOST]) {
+            client.bind_host(host, Some(BUCKET)).await?;
+        }
+        Ok(())
+    }
+
+    async fn serve(&self, state: &Path, key: &str, raft: &Handle) -> Result<()> {
+        let (mut stop, mut watcher) = (Stop::listen()?, Watcher::start(&self.dir)?);
+        let outbound_allow = self
+            .outbound_allow
+            .as_deref()
+            .map(str::parse)
+            .transpose()
+            .map_err(|error| Failure::Usage(format!("--outbound-allow: {error}")))?;
+        let options =
+            Options { listen: Some(self.listen.clone()), outbound_allow, ..Options::default() };
+        let environment =
+            Environment { default_host: HostName::of_header(HOST), ..Environment::default() };
+        let node = Embedded::start(&state.join("data"), options, environment, raft).await?;
+        let client = node.client.with_key(key);
+        self.prepare_bucket(&client, key).await?;
         let logs = LogQuery::default();
         let mut session = Session {
             dir: &self.dir,
@@ -284,14 +299,19 @@ fn read_secrets(dir: &Path) -> Result<BTreeMap<String, String>> {
         read => read.map_err(|error| about(path, error))?,
     };
     let mut secrets = BTreeMap::new();
-    let lines = text(path, &content)?.trim_start_matches('\u{feff}').lines().map(str::trim);
-    for (number, line) in
-        (1..).zip(lines).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
-    {
+    let whole = text(path, &content)?.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+    let mut rest = whole.trim_start();
+    while !rest.is_empty() {
+        if rest.starts_with('#') {
+            rest = rest.split_once('\n').unwrap_or_default().1.trim_start();
+            continue;
+        }
+        let number = whole.strip_suffix(rest).unwrap_or_default().matches('\n').count() + 1;
         let wrong = |why: &str| about(path, format!("line {number}: {why}"));
-        let (name, value) = parse_line(line).ok_or_else(|| {
-            wrong("write NAME=VALUE on one line, with quotes around a value that has spaces")
+        let (name, value, after) = parse_entry(rest).ok_or_else(|| {
+            wrong("write NAME=VALUE, with quotes around a value that has spaces or several lines")
         })?;
+        rest = after.trim_start();
         SecretName::parse(name).map_err(|error| wrong(&error.to_string()))?;
         if secrets.insert(name.to_owned(), value.to_owned()).is_some() {
             return Err(wrong(&format!("{name} is set twice")));
@@ -301,15 +321,20 @@ fn read_secrets(dir: &Path) -> Result<BTreeMap<String, String>> {
     Ok(secrets)
 }
 
-/// Nothing is expanded or unescaped, unlike in dotenv libraries: that would change a secret with `$` in it.
-fn parse_line(line: &str) -> Option<(&str, &str)> {
-    let (name, value) = line.strip_prefix("export ").unwrap_or(line).split_once('=')?;
-    let value = value.trim_start();
+/// Returns the first name and value of a text, and the lines after them. Nothing is expanded or unescaped, unlike in dotenv
+/// libraries: that would change a secret with `$` in it.
+fn parse_entry(text: &str) -> Option<(&str, &str, &str)> {
+    let (name, spaced) = text.strip_prefix("export ").unwrap_or(text).split_once('=')?;
+    let value = spaced.trim_start_matches([' ', '\t']);
     let (value, rest) = match value.chars().next() {
         Some(quote @ ('"' | '\'')) => value.get(1..)?.split_once(quote)?,
-        _ => value.split_once(char::is_whitespace).unwrap_or((value, "")),
+        Some('#') if value.len() < spaced.len() => ("", value),
+        _ => value.split_at(value.find(char::is_whitespace).unwrap_or(value.len())),
     };
-    matches!(rest.trim_start().chars().next(), None | Some('#')).then_some((name.trim(), value))
+    let (end, after) = rest.split_once('\n').unwrap_or((rest, ""));
+    let is_valid =
+        matches!(end.trim_start().chars().next(), None | Some('#')) && !name.contains('\n');
+    is_valid.then_some((name.trim(), value, after))
 }
 
 #[cfg(test)]
@@ -324,9 +349,15 @@ mod tests {
             ("export A = \"pa$s #1\" # mine", Some("pa$s #1")),
             ("A=a#b # mine", Some("a#b")),
             ("A='open", None),
+            ("A= #todo", Some("")),
+            ("A= # set me", Some("")),
+            ("A=#fff", Some("#fff")),
+            ("A=\n", Some("")),
+            ("A=\"BEGIN\n # x\nEND\" # a key\n", Some("BEGIN\n # x\nEND")),
+            ("A='open\nB='b'", None),
             ("A=two words", None),
         ] {
-            assert_eq!(parse_line(line), value.map(|value| ("A", value)), "{line}");
+            assert_eq!(parse_entry(line), value.map(|value| ("A", value, "")), "{line}");
         }
     }
 }

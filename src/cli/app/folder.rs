@@ -11,6 +11,7 @@ use walkdir::{DirEntry, WalkDir};
 
 use crate::api::logs::one_line;
 use crate::cli::failure::Failure;
+use crate::kv::jobs::Json;
 use crate::kv::limits::{FILE_BYTES_MAX, FILES_BYTES_MAX, FILES_MAX, SCRIPT_SOURCE_BYTES_MAX};
 use crate::kv::{AppConfig, FilePath, ScriptName};
 
@@ -142,9 +143,27 @@ impl Folder {
             }
             _ => {}
         }
+        let mut hidden = Vec::new();
         let is_visible = |entry: &DirEntry| {
             let name = entry.file_name().as_encoded_bytes();
-            name == b".well-known" || !matches!(name, [b'.', ..] | [.., b'~'] | [b'#', .., b'#'])
+            let is_hidden = name.starts_with(b".") && name != b".well-known";
+            // Bundlers make such names, and pages link to them.
+            let is_asset = entry
+                .path()
+                .extension()
+                .is_some_and(|end| ["js", "mjs", "css"].iter().any(|own| end == *own));
+            if is_hidden
+                && below == PUBLIC
+                && !name.starts_with(b".#")
+                && !name.starts_with(b"._")
+                && (is_asset || (entry.file_type().is_dir() && name != b".git"))
+            {
+                hidden.push(format!(
+                    "skipped {}: its name begins with a dot",
+                    shown(entry.path().strip_prefix(dir).unwrap_or(entry.path()))
+                ));
+            }
+            !is_hidden && !matches!(name, [.., b'~'] | [b'#', .., b'#'])
         };
         let mut paths = Vec::new();
         for entry in
@@ -167,6 +186,7 @@ impl Folder {
                 ));
             }
         }
+        self.skipped.extend(hidden);
         Ok(paths)
     }
 }
@@ -178,11 +198,25 @@ fn read_config(dir: &Path) -> Result<Option<(AppConfig, String)>, Failure> {
         Err(error) => Err(about(path, error)),
         Ok(content) => {
             let text = text(path, &content)?.trim_start_matches('\u{feff}');
-            let config =
+            let mut config: AppConfig =
                 toml::from_str(text).map_err(|error| about(path, error.to_string().trim_end()))?;
+            config.jobs.values_mut().flat_map(|job| &mut job.args).for_each(dates_as_text);
             Ok(Some((config, text.to_owned())))
         }
     }
+}
+
+/// Replaces the objects that the toml crate makes of dates and times, which JSON lacks, with their text.
+fn dates_as_text(value: &mut Json) {
+    if let Some(text) = value.get_mut("$__toml_private_datetime").map(Json::take) {
+        *value = text;
+    }
+    value.as_array_mut().into_iter().flatten().for_each(dates_as_text);
+    value
+        .as_object_mut()
+        .into_iter()
+        .flat_map(|fields| fields.values_mut())
+        .for_each(dates_as_text);
 }
 
 fn name_below<'p>(path: &'p Path, below: &str) -> Result<&'p str, Failure> {

@@ -23,6 +23,8 @@ pub(crate) struct ImportedApp<'a> {
     bucket: &'a str,
     /// Jobs that are not created yet; `None` until the bucket is paused.
     jobs: Option<Vec<JobInfo>>,
+    /// The number of jobs with references to secrets.
+    referring: u64,
 }
 
 impl<'a> ImportedApp<'a> {
@@ -36,6 +38,7 @@ impl<'a> ImportedApp<'a> {
             client,
             bucket,
             jobs: None,
+            referring: 0,
         }
     }
 
@@ -63,6 +66,7 @@ impl<'a> ImportedApp<'a> {
         {
             self.flush_jobs().await?;
         }
+        self.referring += u64::from(job.job.secrets.is_some());
         self.jobs.get_or_insert_default().push(job);
         Ok(())
     }
@@ -88,6 +92,13 @@ impl<'a> ImportedApp<'a> {
             note(
                 "warning: the jobs of a copy are paused: once the original has stopped, run `kvdb job resume`",
             );
+        }
+        if self.referring > 0 {
+            note(&format!(
+                "warning: jobs that refer to secrets: {}. Wherever they had the text of a secret, they will use its value in the \
+                 copy: set the original values to send the same requests",
+                self.referring
+            ));
         }
         self.upload.finish(&AppPush::from(&self.info)).await.map(drop)
     }

@@ -13,6 +13,7 @@ use crate::cli::failure::Failure;
 use crate::cli::key::bucket_name;
 use crate::client::Client;
 use crate::clock::random_name;
+use crate::kv::file::is_guessed_type;
 use crate::kv::{FilePath, ScriptName};
 
 #[derive(Debug, Args)]
@@ -54,6 +55,15 @@ impl Pull {
             writes.push((change.path(), change.download(client, &self.bucket).await?));
         }
         drop(progress);
+        for (path, file) in
+            app.files.iter().filter(|(path, file)| !is_guessed_type(path, &file.content_type))
+        {
+            note(&format!(
+                "warning: {} has the type {}, which a folder cannot hold: a push to another bucket loses it",
+                shown(Path::new(path)),
+                file.content_type.escape_debug()
+            ));
+        }
         self.check_targets(&writes)?;
         for (path, content) in &writes {
             write(&self.dir.join(path), content).map_err(|error| about(path, error))?;

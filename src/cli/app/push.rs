@@ -94,7 +94,8 @@ impl Push {
         }
         let sent = changes.iter().filter(|change| self.goes_ahead(change).is_none());
         let message = self.message.clone().or_else(|| commit(&self.dir)).unwrap_or_default();
-        let version = upload.finish(&AppPush { message, ..describe(&folder, sent) }).await?;
+        let version =
+            upload.finish(&AppPush { message, ..describe(&folder, &stored, sent) }).await?;
         drop(progress);
         note_standstill(client, &self.bucket).await;
         print_lines(format!("version {version} is at {url}\n").as_bytes())
@@ -204,6 +205,7 @@ impl Push {
             .filter(|name| !stored.scripts.contains_key(*name));
         let problems =
             check::lint(&folder.scripts, &single.chain(folder.scripts.keys()).cloned().collect())?;
+        let problems = [check::lint_config(folder), problems].concat();
         problems.iter().for_each(|problem| problem.print(Level::WARNING));
         if !problems.is_empty() {
             risks.push("these lines will fail when they run".to_owned());

@@ -11,6 +11,7 @@ use crate::cli::failure::Failure;
 use crate::client::Client;
 use crate::clock::random_bytes;
 use crate::kv::SecretName;
+use crate::kv::jobs::Endpoint;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Secret {
@@ -70,7 +71,37 @@ impl Secret {
             Some(false) => Some(read_value()?),
             None => None,
         };
-        Ok(client.set_secret(&bucket, &name, value).await?)
+        client.set_secret(&bucket, &name, value.clone()).await?;
+        warn_of_endpoints(client, &bucket, &name, value.as_deref()).await;
+        Ok(())
+    }
+}
+
+/// Names the endpoints that cannot send since a secret was changed or removed.
+async fn warn_of_endpoints(client: &Client, bucket: &str, name: &str, value: Option<&[u8]>) {
+    let Ok(Some(app)) = client.app(bucket).await else { return };
+    for (endpoint, config) in app.config.endpoints {
+        let settings = Endpoint::from(config);
+        if !settings.secrets().is_ok_and(|names| names.iter().any(|own| own == name)) {
+            continue;
+        }
+        let expand = |value| {
+            settings.expand(|own| {
+                Ok(if own == name {
+                    String::from_utf8_lossy(value).into()
+                } else {
+                    settings.placeholder(own)
+                })
+            })
+        };
+        let problem = match value.map(|value| expand(value)?.check_expanded()) {
+            Some(Ok(())) => continue,
+            Some(Err(error)) => error.to_string(),
+            None => format!("it needs the secret {name}"),
+        };
+        note(&format!(
+            "warning: pending and new sends to the endpoint `{endpoint}` will fail: {problem}"
+        ));
     }
 }
 

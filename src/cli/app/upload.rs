@@ -37,7 +37,7 @@ pub(super) async fn synchronize(
     for (path, local) in ahead.iter().filter_map(|change| Some((change.name, change.local?))) {
         upload.add(path, &local.content, None).await?;
     }
-    upload.finish(&describe(folder, rest.into_iter())).await?;
+    upload.finish(&describe(folder, &stored, rest.into_iter())).await?;
     Ok(paths)
 }
 

@@ -2,6 +2,7 @@
 //!
 //! It watches folders and not files, so a save by rename is seen like any other.
 
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -30,19 +31,31 @@ impl Watcher {
     pub(super) fn start(dir: &Path) -> Result<Self, Failure> {
         let dir = dir.canonicalize().map_err(|error| about(dir, error))?;
         let (sender, events) = mpsc::channel(1);
-        let root = dir.clone();
-        let inner = notify::recommended_watcher(move |event: notify::Result<Event>| {
+        let (root, env) = (dir.clone(), linked_env(&dir));
+        let on_event = move |event: notify::Result<Event>| {
             // After an error, anything may have changed. A full channel has the news already.
-            if event.is_err() || event.is_ok_and(|event| is_relevant(&root, &event)) {
+            if event.is_err() || event.is_ok_and(|event| is_relevant(&root, env.as_deref(), &event))
+            {
                 let _ = sender.try_send(());
             }
-        });
+        };
+        // A push skips links, and one to `node_modules` could use up the watches.
+        let inner = RecommendedWatcher::new(
+            on_event,
+            notify::Config::default().with_follow_symlinks(false),
+        );
         let mut watcher =
             Watcher { inner: inner.map_err(|error| failed(&dir, &error))?, dir, events };
         watcher
             .inner
             .watch(&watcher.dir, RecursiveMode::NonRecursive)
             .map_err(|error| failed(&watcher.dir, &error))?;
+        if let Some(folder) = linked_env(&watcher.dir).as_deref().and_then(Path::parent) {
+            watcher
+                .inner
+                .watch(folder, RecursiveMode::NonRecursive)
+                .map_err(|error| failed(folder, &error))?;
+        }
         watcher.watch_folders()?;
         Ok(watcher)
     }
@@ -76,12 +89,18 @@ impl Watcher {
     }
 }
 
-fn is_relevant(root: &Path, event: &Event) -> bool {
+/// The target of `.env`, if that is a symbolic link.
+fn linked_env(dir: &Path) -> Option<PathBuf> {
+    Some(dir.join(ENV)).filter(|path| path.is_symlink())?.canonicalize().ok()
+}
+
+fn is_relevant(root: &Path, linked_env: Option<&Path>, event: &Event) -> bool {
     let is_part = |path: &PathBuf| {
-        let first = path.strip_prefix(root).ok().and_then(|path| path.iter().next());
-        first.is_none_or(|first| {
+        let is_named = |first: &OsStr| {
             FOLDERS.iter().chain(&[CONFIG, ENV]).any(|name| first.eq_ignore_ascii_case(name))
-        })
+        };
+        Some(&**path) == linked_env
+            || path.strip_prefix(root).is_ok_and(|path| path.iter().next().is_none_or(is_named))
     };
     event.need_rescan() || (!event.kind.is_access() && event.paths.iter().any(is_part))
 }

@@ -4,7 +4,9 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
-use crate::backup::{Damage, Keys, Restored, Store, Timeline, Until, clusters, restore, timelines};
+use crate::backup::{
+    Damage, Keys, Restored, Store, Timeline, Until, clusters, prefix_warning, restore, timelines,
+};
 use crate::cli::console::{StatusLine, note, unless_stopped};
 use crate::cli::failure::Failure;
 use crate::cli::table::print_record;
@@ -25,6 +27,9 @@ pub(crate) struct KeyFile {
 impl KeyFile {
     pub(super) fn open(&self, place: &str, create: bool) -> Result<Store> {
         let keys = Keys::load(self.backup_key_file.as_deref())?;
+        prefix_warning(place)
+            .filter(|_| create)
+            .inspect(|warning| note(&format!("warning: {warning}")));
         Ok(Store::open(place, create, keys.into(), |error| {
             note(&format!("retrying: {}", Failure::from(error.clone())))
         })?)
@@ -74,6 +79,11 @@ impl Selection {
 pub(super) async fn read_timelines(store: &Store, cluster: &str) -> Result<Vec<Timeline>> {
     let timelines = timelines(store, cluster).await?;
     timelines.iter().flat_map(|timeline| &timeline.damaged).for_each(note_damage);
+    if timelines.iter().any(|timeline| timeline.lacks_encryption(store)) {
+        note(
+            "warning: a key file is given, but the backup has bases that are not encrypted: check who wrote them",
+        );
+    }
     Ok(timelines)
 }
 

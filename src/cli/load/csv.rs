@@ -1,5 +1,6 @@
 //! Reads tables as spreadsheets save them: with any common separator and line end, title rows and empty rows.
 
+use std::collections::VecDeque;
 use std::io::{self, Read};
 
 use ::csv::{ByteRecord, ReaderBuilder, Trim};
@@ -37,8 +38,11 @@ pub(super) fn parse(
         line: start.lines + 1,
         opened: 0,
         bytes: 0,
+        blanks: Vec::new(),
+        kept: VecDeque::new(),
     };
-    let trim = if trims { Trim::All } else { Trim::None };
+    // The crate would also trim within quotes.
+    let trim = if layout.trim { Trim::All } else { Trim::None };
     let mut reader = ReaderBuilder::new()
         .delimiter(start.delimiter)
         .has_headers(false)
@@ -76,17 +80,59 @@ fn split(line: &[u8], delimiter: u8) -> Vec<String> {
     record.iter().map(|cell| String::from_utf8_lossy(cell).into_owned()).collect()
 }
 
-/// Finds the first line that has the key's column. Lines above it must be titles, with fewer cells.
+/// Splits a text at the line ends outside of quoted cells.
+fn records<'t>(
+    mut text: &'t [u8],
+    end: u8,
+    delimiters: &'t [u8],
+) -> impl Iterator<Item = &'t [u8]> {
+    std::iter::from_fn(move || {
+        let mut state = State::Between;
+        let ends_record = |byte: &u8| {
+            state = match (state, byte) {
+                (State::Quoted, b'"') => State::Closed,
+                (State::Quoted, _) | (State::Between | State::Closed, b'"') => State::Quoted,
+                (State::Between, b' ') => State::Between,
+                _ if delimiters.contains(byte) => State::Between,
+                _ => State::Plain,
+            };
+            *byte == end && state != State::Quoted
+        };
+        // A quote that is never closed is reported later, with its line.
+        let last = text
+            .iter()
+            .position(ends_record)
+            .or_else(|| memchr::memchr(end, text).filter(|_| state == State::Quoted));
+        text.split_off(..last.map_or(text.len(), |last| last + 1))
+            .filter(|record| !record.is_empty())
+    })
+}
+
+/// Returns true if the record after a supposed header could be the header itself, as `name,id` below `Sorted by,ID`.
+fn is_second_header(first: &[String], second: &[String], layout: &Layout) -> bool {
+    let find = |cells: &[String]| {
+        position(&cells.iter().map(|cell| cell.trim()).collect::<Vec<_>>(), layout.key_field())
+    };
+    let is_exact = |cells: &[String]| cells.iter().any(|cell| cell.trim() == layout.key_field());
+    // Below `key,value`, a key may well be named `key`.
+    layout.key_field.is_some()
+        && !layout.no_header
+        && !layout.first_header
+        && first != second
+        && is_exact(second)
+        && (find(second) == find(first) || !is_exact(first))
+}
+
+/// Finds the first record that has the key's column. Those above it must be titles, with fewer cells.
 fn find_start(opening: &[u8], layout: &Layout, sink: &mut dyn Sink) -> Result<Start, String> {
     let delimiters = layout.delimiter.map_or(DELIMITERS.to_vec(), |own| vec![own]);
     let filled = |line: &[u8], delimiter| {
         split(line, delimiter).iter().filter(|cell| !cell.trim().is_empty()).count()
     };
     let end = if opening.contains(&b'\n') { b'\n' } else { b'\r' };
-    let (mut offset, mut above) = (0, Vec::<&[u8]>::new());
-    for (lines, line) in
-        (0..).zip(opening.split_inclusive(|byte| *byte == end).take(TITLE_LINES_MAX + 1))
-    {
+    let (mut offset, mut lines, mut above) = (0, 0, Vec::<&[u8]>::new());
+    let mut rest = records(opening, end, &delimiters).take(TITLE_LINES_MAX + 2);
+    while let Some(line) = rest.next() {
         let is_hint = line.trim_ascii().len() <= 5 && line.starts_with(b"sep=");
         let fits = |delimiter: &u8| {
             let cells = split(line, *delimiter);
@@ -102,6 +148,14 @@ fn find_start(opening: &[u8], layout: &Layout, sink: &mut dyn Sink) -> Result<St
             [delimiter]
                 if above.iter().all(|title| filled(title, delimiter) < filled(line, delimiter)) =>
             {
+                let next = rest.find(|next| filled(next, delimiter) > 0).unwrap_or_default();
+                if is_second_header(&split(line, delimiter), &split(next, delimiter), layout) {
+                    return Err(format!(
+                        "line {} and the next row both have `{}`, so either could be the header: remove the first if it is a title, or else pass --first-header",
+                        lines + 1,
+                        layout.key_field()
+                    ));
+                }
                 above
                     .iter()
                     .filter(|title| filled(title, delimiter) > 0)
@@ -126,16 +180,26 @@ fn find_start(opening: &[u8], layout: &Layout, sink: &mut dyn Sink) -> Result<St
         }
         above.extend((!is_hint).then_some(line));
         offset += line.len();
+        lines += memchr::memchr_iter(end, line).count() as u64;
+    }
+    Err(no_header(&above, layout))
+}
+
+fn no_header(above: &[&[u8]], layout: &Layout) -> String {
+    if !layout.key_field().is_ascii() && above.iter().any(|line| std::str::from_utf8(line).is_err())
+    {
+        return "the header is not UTF-8: name the encoding, as in --encoding windows-1252"
+            .to_owned();
     }
     let first = above
         .iter()
         .find(|line| !line.trim_ascii().is_empty())
         .map(|line| excerpt(line.trim_ascii()))
         .unwrap_or_default();
-    Err(format!(
+    format!(
         "there is no header with the column `{}` and at least one more; the first line is {first}. Pass --key-field NAME, --no-header or --delimiter",
         layout.key_field()
-    ))
+    )
 }
 
 /// The columns of a table.
@@ -246,6 +310,10 @@ struct Quotes<R> {
     opened: u64,
     /// Of the current record.
     bytes: usize,
+    /// The blanks after the text of an unquoted cell so far. They are dropped if the cell ends with them.
+    blanks: Vec<u8>,
+    /// The bytes to pass on.
+    kept: VecDeque<u8>,
 }
 
 impl<R> Quotes<R> {
@@ -268,7 +336,11 @@ impl<R> Quotes<R> {
                 return Ok((!is_line_feed_of_pair).then_some(b'\n'));
             }
             _ if byte == self.delimiter => State::Between,
-            (State::Between | State::Closed, b' ') if self.trims => return Ok(None),
+            (State::Between | State::Closed, b' ' | b'\t') if self.trims => return Ok(None),
+            (State::Plain, b' ' | b'\t') if self.trims => {
+                self.blanks.push(byte);
+                return Ok(None);
+            }
             (State::Between, b'"') => {
                 self.opened = self.line;
                 State::Quoted
@@ -291,17 +363,19 @@ impl<R> Quotes<R> {
 
 impl<R: Read> Read for Quotes<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let mut kept = Vec::with_capacity(buffer.len());
-        while kept.is_empty() {
-            match self.inner.read(buffer)? {
+        while self.kept.is_empty() {
+            let read = match self.inner.read(buffer)? {
                 0 if self.state == State::Quoted => return Err(self.unclosed()),
                 0 => break,
-                read => buffer
-                    .iter()
-                    .take(read)
-                    .try_for_each(|byte| self.step(*byte).map(|byte| kept.extend(byte)))?,
+                read => read,
+            };
+            for byte in buffer.iter().take(read) {
+                let Some(byte) = self.step(*byte)? else { continue };
+                let is_within_cell = self.state == State::Plain;
+                self.kept.extend(self.blanks.drain(..).filter(|_| is_within_cell));
+                self.kept.push_back(byte);
             }
         }
-        kept.as_slice().read(buffer)
+        self.kept.read(buffer)
     }
 }

@@ -7,11 +7,18 @@ use xxhash_rust::xxh3::xxh3_128;
 
 /// With these, sorting takes 190 KiB of memory for each million rows.
 const PARTITIONS: usize = 128;
-/// A hash, and then a line, big-endian: so they sort as bytes.
+/// A hash, and then the number of its row, big-endian: so they sort as bytes.
 const HASH_BYTES: usize = 16;
 const ENTRY_BYTES: usize = HASH_BYTES + 8;
 
 pub(super) struct Duplicates(Vec<BufWriter<File>>);
+
+/// The rows that repeat a key.
+pub(super) struct Repeats {
+    pub(super) count: u64,
+    /// The number of the first, and that of the row which it repeats.
+    pub(super) first: (u64, u64),
+}
 
 impl Duplicates {
     pub(super) fn new() -> io::Result<Self> {
@@ -21,17 +28,16 @@ impl Duplicates {
             .map(Duplicates)
     }
 
-    pub(super) fn add(&mut self, key: &[u8], line: u64) -> io::Result<()> {
+    pub(super) fn add(&mut self, key: &[u8], number: u64) -> io::Result<()> {
         let hash = xxh3_128(key);
         let Some(partition) = self.0.get_mut(hash as usize % PARTITIONS) else { return Ok(()) };
         partition.write_all(&hash.to_be_bytes())?;
-        partition.write_all(&line.to_be_bytes())
+        partition.write_all(&number.to_be_bytes())
     }
 
-    /// Describes the duplicates, if there are any.
-    pub(super) fn find(self) -> io::Result<Option<String>> {
-        let line = |entry: &[u8; ENTRY_BYTES]| {
-            entry.last_chunk().map_or(0, |line| u64::from_be_bytes(*line))
+    pub(super) fn find(self) -> io::Result<Option<Repeats>> {
+        let number = |entry: &[u8; ENTRY_BYTES]| {
+            entry.last_chunk().map_or(0, |number| u64::from_be_bytes(*number))
         };
         let (mut count, mut first, mut bytes) = (0, None, Vec::new());
         for partition in self.0 {
@@ -44,14 +50,10 @@ impl Duplicates {
             for (earlier, later) in entries.iter().zip(entries.iter().skip(1)) {
                 if earlier.first_chunk::<HASH_BYTES>() == later.first_chunk() {
                     count += 1;
-                    first = first.into_iter().chain([(line(later), line(earlier))]).min();
+                    first = first.into_iter().chain([(number(later), number(earlier))]).min();
                 }
             }
         }
-        Ok(first.map(|(later, earlier)| {
-            format!(
-                "line {later} repeats the key of line {earlier} (repeated keys in all: {count})"
-            )
-        }))
+        Ok(first.map(|first| Repeats { count, first }))
     }
 }

@@ -5,12 +5,12 @@ use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek};
 
-use encoding_rs_io::DecodeReaderBytesBuilder;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use super::duplicates::Duplicates;
-use super::rows::{Expiry, Format, Layout, Row, Sink};
+use super::decoded::decode;
+use super::duplicates::{Duplicates, Repeats};
+use super::rows::{Expiry, Format, Layout, Row, Sink, excerpt};
 use super::{csv, json};
 use crate::cli::console::StatusLine;
 use crate::cli::failure::Failure;
@@ -34,7 +34,7 @@ pub(super) struct Input {
 /// The findings of a whole pass.
 pub(super) struct Findings {
     pub(super) remarks: Vec<String>,
-    pub(super) duplicates: Option<String>,
+    pub(super) duplicates: Option<Repeats>,
 }
 
 /// The batches of one pass.
@@ -68,15 +68,33 @@ impl Input {
             Some("jsonl" | "ndjson") => Some(Format::Jsonl),
             _ => None,
         };
-        Ok(Input {
-            name,
-            file,
-            layout: Layout { format: layout.format.or(by_extension), ..layout.clone() },
-        })
+        Ok(Input { name, file, layout: Layout { format_of_name: by_extension, ..layout.clone() } })
     }
 
     pub(super) fn error(&self, problem: impl Display) -> Failure {
         Failure::Other(format!("{}: {problem}", self.name))
+    }
+
+    /// Reads the file up to the first repeated key, to name it: a file of one line has no other place to show.
+    pub(super) async fn describe(
+        &self,
+        Repeats { count, first }: &Repeats,
+    ) -> Result<String, Failure> {
+        let (mut batches, mut number, mut earlier) = (self.read(false)?, 0, 0);
+        while let Some(rows) = batches.next().await {
+            for Row { line, key, .. } in rows {
+                number += 1;
+                if number == first.1 {
+                    earlier = line;
+                } else if number == first.0 {
+                    let key = excerpt(&key);
+                    return Ok(format!(
+                        "line {line} repeats the key of line {earlier}, {key} (repeated keys in all: {count})"
+                    ));
+                }
+            }
+        }
+        Err(self.error("it has changed meanwhile"))
     }
 
     /// Begins a pass.
@@ -97,6 +115,7 @@ impl Input {
                 sender,
                 rows: Vec::new(),
                 bytes: 0,
+                count: 0,
                 remarks: BTreeMap::new(),
                 duplicates,
             };
@@ -134,20 +153,17 @@ fn parse(file: File, layout: &Layout, sink: &mut dyn Sink) -> Result<(), String>
     if let Some(problem) = foreign_format(start).filter(|_| layout.encoding.is_none()) {
         return Err(problem.to_owned());
     }
-    // Invalid UTF-8 passes through, so that the parsers can name its line.
-    let encoding = layout.encoding.filter(|encoding| *encoding != encoding_rs::UTF_8);
-    let mut text = DecodeReaderBytesBuilder::new()
-        .encoding(encoding)
-        .utf8_passthru(true)
-        .bom_override(true)
-        .strip_bom(true)
-        .build(file);
+    let mut text = decode(file, layout.encoding).map_err(|error| error.to_string())?;
     let mut opening = Vec::new();
     text.by_ref()
         .take(OPENING_BYTES)
         .read_to_end(&mut opening)
         .map_err(|error| error.to_string())?;
-    let format = layout.format.unwrap_or_else(|| json::guess(&opening).unwrap_or(Format::Csv));
+    let format = layout
+        .format
+        .or(layout.format_of_name)
+        .or_else(|| json::guess(&opening))
+        .unwrap_or(Format::Csv);
     let is_table = layout.delimiter.is_some() || layout.no_header || layout.trim;
     let has_fields =
         layout.key_field.is_some() || layout.value_field.is_some() || layout.whole_record;
@@ -184,6 +200,8 @@ struct Batcher<'b> {
     sender: mpsc::Sender<Vec<Row>>,
     rows: Vec<Row>,
     bytes: usize,
+    /// The rows so far.
+    count: u64,
     remarks: BTreeMap<&'static str, u64>,
     duplicates: Option<Duplicates>,
 }
@@ -205,7 +223,7 @@ impl Sink for Batcher<'_> {
         }
         row.key = [self.layout.prefix.as_bytes(), &row.key].concat().into();
         Key::parse(row.key.clone())
-            .map_err(|error| format!("{error}, unlike {}", super::rows::excerpt(&row.key)))?;
+            .map_err(|error| format!("{error}, unlike {}", excerpt(&row.key)))?;
         row.expiry = row.expiry.or(self.layout.ttl.map(Expiry::Ttl));
         let seconds = match row.expiry {
             Some(Expiry::At(at)) if at <= wall_ms() => {
@@ -219,9 +237,10 @@ impl Sink for Batcher<'_> {
         if seconds > TTL_SECONDS_MAX {
             return Err("the key expires in more than ten years, which is the limit".to_owned());
         }
+        self.count += 1;
         if let Some(duplicates) = &mut self.duplicates {
             duplicates
-                .add(&row.key, row.line)
+                .add(&row.key, self.count)
                 .map_err(|error| format!("a temporary file: {error}"))?;
         }
         let bytes = row.key.len() + row.value.len();

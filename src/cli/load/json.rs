@@ -13,7 +13,7 @@ use serde::de::{
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
-use super::rows::{Expiry, Format, Layout, RECORD_BYTES_MAX, Row, Sink};
+use super::rows::{Expiry, Format, Layout, RECORD_BYTES_MAX, Row, Sink, excerpt};
 
 type Result<T> = std::result::Result<T, String>;
 
@@ -29,19 +29,28 @@ pub(super) fn guess(opening: &[u8]) -> Option<Format> {
 }
 
 pub(super) fn parse(
-    text: impl BufRead,
+    mut text: impl BufRead,
     format: Format,
     layout: &Layout,
     sink: &mut dyn Sink,
 ) -> Result<()> {
     let place = Place { line: Cell::new(1), bytes: Cell::new(0) };
-    let mut deserializer = serde_json::Deserializer::from_reader(Counted(text, &place));
+    let mut deserializer = serde_json::Deserializer::from_reader(Counted(&mut text, &place));
     let mut parser =
         Parser { format, layout, sink, place: &place, problem: None, has_values: None };
     let parsed = match format {
         Format::Jsonl => deserializer
             .into_iter::<Box<RawValue>>()
             .try_for_each(|record| parser.take(None, &record?)),
+        Format::Cloudflare => deserializer.deserialize_any(&mut parser).and_then(|()| {
+            let mut rest = Vec::new();
+            text.take(256).read_to_end(&mut rest).map_err(serde_json::Error::io)?;
+            // Some versions of wrangler print this after the JSON.
+            let is_end = matches!(rest.trim_ascii(), b"" | b"Success!") && rest.len() < 256;
+            is_end
+                .then_some(())
+                .ok_or_else(|| de::Error::custom("trailing characters after the JSON"))
+        }),
         _ => deserializer.deserialize_any(&mut parser).and_then(|()| deserializer.end()),
     };
     parsed.map_err(|error| {
@@ -133,14 +142,18 @@ struct EtcdRecord {
     key: String,
     #[serde(default)]
     value: String,
-    #[serde(default)]
-    lease: i64,
+    /// A number; a string from the HTTP gateway.
+    lease: Option<Box<RawValue>>,
 }
 
+/// The HTTP API writes these names with capitals.
 #[derive(Deserialize)]
 struct ConsulRecord {
+    #[serde(alias = "Key")]
     key: String,
+    #[serde(alias = "Flags")]
     flags: u64,
+    #[serde(alias = "Value")]
     value: Option<String>,
 }
 
@@ -165,10 +178,10 @@ impl Parser<'_> {
     ) -> std::result::Result<(), E> {
         self.place.bytes.set(0);
         let line = self.place.line.get() - record.get().matches('\n').count() as u64;
-        let row = match (self.format, name) {
+        let row = match (self.format, name.clone()) {
             (Format::Etcd, _) => self.etcd(line, record),
             (Format::Consul, _) => self.consul(line, record),
-            (Format::Cloudflare, Some(_)) if record.get() == "null" => {
+            (Format::Cloudflare, Some(_)) if is_missing(record) => {
                 self.sink.remark("missing keys, which are skipped");
                 return Ok(());
             }
@@ -181,8 +194,23 @@ impl Parser<'_> {
             (_, Some(name)) => stored(record).map(|value| Row::new(line, name, value)),
             (_, None) => self.record(line, record),
         };
-        row.and_then(|row| self.sink.row(row))
-            .map_err(|problem| self.stop(format!("line {line}: {problem}")))
+        row.and_then(|row| self.sink.row(row)).map_err(|problem| {
+            let key = self.key_to_show(name, record).map(|key| format!(" (key {})", excerpt(&key)));
+            self.stop(format!("line {line}: {problem}{}", key.unwrap_or_default()))
+        })
+    }
+
+    /// The key of a record that is rejected. Its line says little if the whole file is one.
+    fn key_to_show(&self, name: Option<String>, record: &RawValue) -> Option<Vec<u8>> {
+        let of_record = || {
+            let Fields(fields, _) = serde_json::from_str(record.get()).ok()?;
+            let (_, key) = fields
+                .iter()
+                .find(|(name, _)| name.eq_ignore_ascii_case(self.layout.key_field()))?;
+            key_of(key).ok()
+        };
+        let key = name.or_else(of_record).filter(|key| !key.is_empty())?;
+        Some(base64(&key).ok().filter(|_| self.format == Format::Etcd).unwrap_or(key.into()))
     }
 
     fn stop<E: de::Error>(&mut self, problem: String) -> E {
@@ -214,8 +242,11 @@ impl Parser<'_> {
         let has = |name: &str| fields.contains_key(name);
         let is_open = self.layout.value_field.is_none() && !self.layout.whole_record;
         let is_pair = is_open && has("key") && has("value");
-        if is_pair && has("flags") {
+        if (is_pair && has("flags")) || (is_open && ["Key", "Value", "Flags"].into_iter().all(has))
+        {
             return Err(other_format("consul"));
+        } else if is_open && ["key", "create_revision", "mod_revision"].into_iter().all(has) {
+            return Err(other_format("etcd"));
         } else if is_pair
             && ["base64", "expiration", "expiration_ttl", "metadata"].into_iter().any(has)
         {
@@ -241,7 +272,7 @@ impl Parser<'_> {
     fn etcd(&mut self, line: u64, record: &RawValue) -> Result<Row> {
         let EtcdRecord { key, value, lease } = decode(record, "etcd")?;
         self.has_values = self.has_values.max(Some(!value.is_empty()));
-        if lease != 0 {
+        if lease.is_some_and(|lease| lease.get().trim_matches('"') != "0") {
             self.sink.remark("warning: keys whose lease is not copied, and which expire only by --ttl or the bucket's default");
         }
         Ok(Row::new(line, base64(&key)?, base64(&value)?))
@@ -290,10 +321,9 @@ impl Parser<'_> {
                 _ => return Err(self.stop("this is no output of `etcdctl get -w json`".to_owned())),
             }
         }
-        if self.has_values == Some(false) {
-            return Err(
-                self.stop("no key has a value: make the export without --keys-only".to_owned())
-            );
+        if self.has_values == Some(false) && !self.layout.empty_values {
+            let text = "no key has a value: make the export without --keys-only, or pass --empty-values if they are all empty";
+            return Err(self.stop(text.to_owned()));
         }
         Ok(())
     }
@@ -338,12 +368,13 @@ impl<'de> Visitor<'de> for &mut Parser<'_> {
             }
             _ => {}
         }
-        let mut is_first = true;
+        // One line of JSON lines is also an object with the keys `key` and `value`, in either order.
+        let mut may_be_record = self.layout.format.is_none();
         while let Some((name, value)) = members.next_entry::<String, Box<RawValue>>()? {
-            // One line of JSON lines is also an object with the keys `key` and `value`.
-            if std::mem::take(&mut is_first) && name == "key" {
+            may_be_record &= name == "key" || name == "value";
+            if may_be_record && name == "key" {
                 return Err(self.stop(
-                    "this looks like a record and not like an object of keys: pass --format jsonl"
+                    "this looks like a record and not like an object of keys: pass --format jsonl, or else --format json"
                         .to_owned(),
                 ));
             }
@@ -351,6 +382,14 @@ impl<'de> Visitor<'de> for &mut Parser<'_> {
         }
         Ok(())
     }
+}
+
+/// Returns true for wrangler's remote and local forms of a key that does not exist.
+fn is_missing(record: &RawValue) -> bool {
+    let has_no_value = |Fields(fields, _)| {
+        fields.get("value").is_some_and(|value: &&RawValue| value.get() == "null")
+    };
+    record.get() == "null" || serde_json::from_str(record.get()).is_ok_and(has_no_value)
 }
 
 fn other_format(name: &str) -> String {

@@ -4,6 +4,7 @@
 //! The second skips the keys that have their value already, so a rerun continues where an interrupted one stopped.
 
 mod csv;
+mod decoded;
 mod duplicates;
 mod input;
 mod json;
@@ -116,7 +117,11 @@ impl Load {
         drop(progress);
         let read = batches.finish().await?;
         read.remarks.iter().for_each(|remark| note(remark));
-        match read.duplicates {
+        let duplicates = match read.duplicates {
+            Some(found) => Some(input.describe(&found).await?),
+            None => None,
+        };
+        match duplicates {
             Some(found) if self.overwrite => note(&format!("warning: {found}; the last wins")),
             Some(found) => {
                 return Err(input

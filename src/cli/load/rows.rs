@@ -35,6 +35,9 @@ pub(super) struct Layout {
     /// Default: by the extension, or by the first character.
     #[arg(long)]
     pub(super) format: Option<Format>,
+    /// The format that the file's extension suggests.
+    #[arg(skip)]
+    pub(super) format_of_name: Option<Format>,
     /// The column or field with the key. Default: `key`.
     #[arg(long, value_name = "NAME", alias = "key-column")]
     pub(super) key_field: Option<String>,
@@ -59,6 +62,12 @@ pub(super) struct Layout {
     /// CSV: remove the spaces around each cell.
     #[arg(long)]
     pub(super) trim: bool,
+    /// CSV: take the first row that has the key's column as the header, even if the next row could be one too.
+    #[arg(long, conflicts_with = "no_header")]
+    pub(super) first_header: bool,
+    /// etcd: load an export in which every value is empty, although --keys-only makes such a one too.
+    #[arg(long)]
+    pub(super) empty_values: bool,
     /// Such as windows-1252. Default: UTF-8, or UTF-16 after a byte order mark.
     #[arg(long, value_name = "NAME", value_parser = encoding)]
     pub(super) encoding: Option<&'static Encoding>,

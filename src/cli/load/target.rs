@@ -5,7 +5,7 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-use super::rows::{Expiry, Row};
+use super::rows::{Expiry, Row, excerpt};
 use crate::api::KeyValue;
 use crate::cli::calls::until_answered;
 use crate::cli::failure::Failure;
@@ -100,9 +100,11 @@ impl Target<'_> {
         let operations =
             [set(row), json!({"set_base64": key, "value": "x"}), json!({"incr_base64": key})];
         match self.transact(operations.into_iter()).await {
-            Err(failure) if status(&failure) == Some(413) => {
-                Err(Failure::Other(format!("line {}: {failure}", row.line)))
-            }
+            Err(failure) if status(&failure) == Some(413) => Err(Failure::Other(format!(
+                "line {}: {failure} (key {})",
+                row.line,
+                excerpt(&row.key)
+            ))),
             Err(failure) if status(&failure) != Some(400) => Err(failure),
             _ => Ok(()),
         }

@@ -186,19 +186,15 @@ impl Bucket {
         let Some(first) = self.lanes.0.get(lane).filter(|_| limit > 0) else { return Ok(0) };
         let (mut batch, mut started, mut next) = (Vec::new(), 0, None);
         for due in first.onwards(&**view, self.id, lane) {
+            let is_first_of_bucket =
+                self.open.iter().all(|(lane, open)| lane.is_empty() || open.is_empty());
             let (due, open) = (due?, self.open.entry(lane.to_owned()).or_default());
             if open.contains(&due.id()) {
                 continue;
             }
             let may_start = due.wake <= txn.clock() && started < limit;
-            let shared = &self.group.0.jobs;
-            let pools = [Some(&shared.sends), open.is_empty().then_some(&shared.first_sends)];
-            let permit = (may_start && !lane.is_empty()).then(|| {
-                pools
-                    .into_iter()
-                    .flatten()
-                    .find_map(|pool| Arc::clone(pool).try_acquire_owned().ok())
-            });
+            let permit = (may_start && !lane.is_empty())
+                .then(|| self.group.0.jobs.admit_send(open.is_empty(), is_first_of_bucket));
             if !may_start || matches!(permit, Some(None)) {
                 next = Some(due);
                 break;
@@ -209,12 +205,11 @@ impl Bucket {
             match permit.flatten() {
                 Some(permit) => {
                     open.insert(due.id());
-                    let (group, bucket, lane) = (self.group.clone(), self.id, lane.to_owned());
+                    let sent = send::start(self.group.clone(), self.id, due.id(), job, permit);
+                    let lane = lane.to_owned();
                     self.running.push(Box::pin(async move {
                         // The job may have moved within the lane, where it was skipped as open.
-                        let again =
-                            (!send::run(&group, bucket, &due.id(), job).await).then(Due::default);
-                        drop(permit);
+                        let again = (!sent.await.unwrap_or(false)).then(Due::default);
                         Finished { lane, started: due, again }
                     }));
                 }
@@ -254,7 +249,7 @@ async fn fire(group: Group, bucket: BucketId, batch: Vec<(Due, Job)>) -> Finishe
         shared.steps.acquire_many(batch.len() as u32).await,
     );
     let step = async |(due, job): (Due, Job)| {
-        let (id, version) = (due.id(), job.version);
+        let (id, version, repeats) = (due.id(), job.version, job.repeats());
         let result = group.step(bucket, id.clone(), version, Action::of(&id, job, &time)).await;
         if mutant::is(Mutant::JobRemovedLater)
             && result.as_ref().is_ok_and(|answer| answer.body == DONE)
@@ -262,6 +257,9 @@ async fn fire(group: Group, bucket: BucketId, batch: Vec<(Due, Job)>) -> Finishe
             let _ = group
                 .run(bucket, BucketRequest::ChangeJobs(Box::new(Change::Cancel(id))), None)
                 .await;
+        }
+        if repeats && result.as_ref().is_ok_and(|answer| answer.body == FAILED) {
+            metrics::count_repeating_job_failure();
         }
         (due, result)
     };

@@ -3,6 +3,7 @@
 //! It reads applied state only, and proposes steps that check the job's version. So it needs no state that survives a term.
 
 mod bucket;
+mod open_sends;
 mod send;
 pub(super) mod shared;
 
@@ -12,6 +13,7 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 
+use self::open_sends::Counted;
 pub use self::send::outcome;
 use self::shared::Inbox;
 use super::Group;
@@ -48,7 +50,12 @@ impl Group {
         self.0.jobs.is_on
     }
 
-    /// Runs until this node stops leading. Dropping it aborts the tasks, and with them their requests.
+    /// Waits for the open sends to be settled, for a limited time. No other begins while the result lives.
+    pub async fn finish_sends(&self) -> Counted {
+        self.0.jobs.open_sends.finish().await
+    }
+
+    /// Runs until this node stops leading, or begins to shut down. Dropping it aborts the tasks, but not their open sends.
     pub(super) async fn schedule_jobs(&self) -> Next {
         let (wakeups, group) = (self.0.executor.wakeups(), self.clone());
         match tokio::task::spawn_blocking(move || group.buckets_with_jobs()).await {

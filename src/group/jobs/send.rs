@@ -2,12 +2,15 @@
 
 use std::time::Duration;
 
+use tokio::task::JoinHandle;
+
+use super::shared::SendPlace;
 use crate::error::{Error, Missing, Result};
 use crate::executor::{Action, DONE};
 use crate::group::Group;
 use crate::kv::jobs::step::CLAIM_MARGIN_MS;
-use crate::kv::jobs::{self, Endpoint, Job, JobId, Response, Send, Work};
-use crate::kv::{BucketId, SecretName, Transaction, secrets};
+use crate::kv::jobs::{self, Endpoint, Job, JobId, Response, Send, Work, references};
+use crate::kv::{BucketId, Transaction, secrets};
 use crate::metrics;
 use crate::mutant::{self, Mutant};
 use crate::outbound::Attempt;
@@ -18,8 +21,28 @@ const PAUSE: Duration = Duration::from_millis(250);
 /// Maximum bytes of a response's body that its error quotes.
 const BODY_QUOTED_MAX: usize = 200;
 
-/// Returns true if the attempt was made and settled.
-pub(super) async fn run(group: &Group, bucket: BucketId, id: &JobId, job: Job) -> bool {
+/// Makes an attempt on a task of its own, which outlives the scheduler in a graceful shutdown. It ends with this leader's
+/// term. Its result is true if the attempt was made and settled.
+pub(super) fn start(
+    group: Group,
+    bucket: BucketId,
+    id: JobId,
+    job: Job,
+    place: SendPlace,
+) -> JoinHandle<bool> {
+    let mut ready_term = group.0.ready_term.clone();
+    let term = *ready_term.borrow();
+    tokio::spawn(async move {
+        let _place = place;
+        tokio::select! {
+            biased;
+            _ = ready_term.wait_for(|now| now.is_none() || *now != term) => false,
+            is_settled = run(&group, bucket, &id, job) => is_settled,
+        }
+    })
+}
+
+async fn run(group: &Group, bucket: BucketId, id: &JobId, job: Job) -> bool {
     let claim = group.step(bucket, id.clone(), job.version, Action::Claim);
     if mutant::is(Mutant::SendBeforeClaim) {
         let _ = request(group, bucket, id, job.version).await;
@@ -54,7 +77,7 @@ async fn request(
     version: u64,
 ) -> Result<Option<Response>> {
     let (mut masked, now) = (Secrets::default(), group.now_ms());
-    let (send, endpoint, wake) = {
+    let (name, prepared, wake) = {
         let (_, mut txn) = group.applied(bucket)?;
         let job = jobs::read(&mut txn, id)?
             .filter(|job| job.version == version && group.is_ready_leader());
@@ -63,48 +86,53 @@ async fn request(
             send.key += &version.to_string();
         }
         (
-            send.clone(),
-            expanded_endpoint(&mut txn, &send, &mut masked),
+            send.endpoint.clone(),
+            with_secrets(&mut txn, send, &mut masked),
             if mutant::is(Mutant::SendBeforeClaim) { u64::MAX } else { wake },
         )
     };
     // After a stall of this process, another leader may be about to send.
     let left = wake.saturating_sub(now).saturating_sub(CLAIM_MARGIN_MS / 2);
-    let response = match endpoint {
+    let response = match prepared {
         Ok(_) if left == 0 => Response::failed("the attempt was not made in time"),
-        Ok(endpoint) => {
-            let members = group
-                .0
-                .raft
-                .members()
-                .into_iter()
-                .flat_map(|member| [member.peer.url, member.peer.peer_addr])
-                .collect();
-            let timeout = Duration::from_millis(endpoint.timeout_ms().min(left));
-            group
-                .0
-                .jobs
-                .outbound
-                .send(&Attempt { send: &send, endpoint: &endpoint, now, timeout, members })
-                .await
+        Ok((send, endpoint)) => {
+            let (timeout, members) =
+                (Duration::from_millis(endpoint.timeout_ms().min(left)), members(group));
+            let attempt = Attempt { send: &send, endpoint: &endpoint, now, timeout, members };
+            group.0.jobs.outbound.send(&attempt).await
         }
         Err(Error::Invalid(why)) => Response::failed(why),
         Err(error) => return Err(error),
     };
-    Ok(Some(outcome(&send.endpoint, response, &masked)))
+    Ok(Some(outcome(&name, response, &masked)))
 }
 
-/// Reads a send's endpoint with the current values of its secrets.
-fn expanded_endpoint(txn: &mut Transaction, send: &Send, masked: &mut Secrets) -> Result<Endpoint> {
+/// The addresses of all members. Each may listen on this node's ports, too.
+fn members(group: &Group) -> Vec<String> {
+    let mut members = group.0.jobs.listen.to_vec();
+    for member in group.0.raft.members() {
+        let host = member.peer.peer_addr.rsplit_once(':').unwrap_or_default().0;
+        let ports = group.0.jobs.listen.iter().filter_map(|address| address.rsplit(':').next());
+        members.extend(ports.map(|port| format!("{host}:{port}")));
+        members.extend([member.peer.url, member.peer.peer_addr]);
+    }
+    members.sort_unstable();
+    members.dedup();
+    members
+}
+
+/// Returns a send and its endpoint with the current values of their secrets, and notes all that the receiver may quote.
+fn with_secrets(
+    txn: &mut Transaction,
+    send: Send,
+    masked: &mut Secrets,
+) -> Result<(Send, Endpoint)> {
     let endpoint = Endpoint::read(txn, &send.endpoint)?
         .ok_or_else(|| Error::invalid("it is no longer in app.toml"))?;
-    endpoint.expand(|name| {
-        let value = secrets::get(txn, &SecretName::parse(name)?)?;
-        let value = value.ok_or_else(|| Error::invalid(format!("the secret {name} is not set")))?;
-        masked.add(&value);
-        String::from_utf8(value.into())
-            .map_err(|_| Error::invalid(format!("the secret {name} is not UTF-8")))
-    })
+    let endpoint = endpoint.expand_from(txn, |value| masked.add(value))?;
+    secrets::distinct(txn)?.iter().for_each(|(_, value)| masked.add(value));
+    endpoint.basic_credentials().iter().for_each(|value| masked.add(value));
+    Ok((references::resolve_send(txn, send)?, endpoint))
 }
 
 /// Describes any response but a success in its `error`.
@@ -114,8 +142,19 @@ pub fn outcome(endpoint: &str, response: Response, masked: &Secrets) -> Response
         _ if response.is_success() => return response,
         (Some(error), _) => error.clone(),
         (None, 0) => "no response".to_owned(),
+        (None, status @ (301..=303 | 307 | 308)) => {
+            let location = masked.mask(response.header("location").unwrap_or_default().as_bytes());
+            format!(
+                "status {status}, and redirects are not followed: correct the endpoint's `url`. Location: {}",
+                String::from_utf8_lossy(location.get(..BODY_QUOTED_MAX).unwrap_or(&location))
+            )
+        }
         (None, status) => {
-            let body = masked.mask(&response.body);
+            // A body that broke off may end within a secret.
+            let body = match response.truncated {
+                true => masked.mask_cut(&response.body, 0),
+                false => masked.mask(&response.body),
+            };
             format!(
                 "status {status} {}",
                 String::from_utf8_lossy(body.get(..BODY_QUOTED_MAX).unwrap_or(&body))

@@ -4,7 +4,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+
+use super::open_sends::{Counted, OpenSends};
 
 use crate::config::{Config, Toggle};
 use crate::error::Result;
@@ -17,8 +19,12 @@ use crate::outbound::{Outbound, system_resolver};
 const STEPS_MAX: usize = 4096;
 /// Maximum places that jobs take in the slow lane.
 const SLOW_MAX: usize = 2;
-/// Maximum open requests. As many more are reserved for endpoints that have none open, so that hanging ones block no other.
+/// Maximum open requests. As many more are reserved for endpoints that have none open, and again for buckets that have none,
+/// so that hanging ones block no other.
 const SENDS_MAX: usize = 256;
+
+/// Held from before the claim of a send until it is settled.
+pub(super) type SendPlace = (OwnedSemaphorePermit, Counted);
 
 /// The limits and the client that all buckets share.
 pub(in crate::group) struct Shared {
@@ -27,8 +33,11 @@ pub(in crate::group) struct Shared {
     pub(super) outbound: Outbound,
     pub(super) steps: Semaphore,
     pub(super) slow: Semaphore,
-    pub(super) sends: Arc<Semaphore>,
-    pub(super) first_sends: Arc<Semaphore>,
+    /// The places for any request, for the first of an endpoint, and for the first of a bucket.
+    sends: [Arc<Semaphore>; 3],
+    pub(super) open_sends: OpenSends,
+    /// The addresses at which this node listens. Behind a port mapping, they are not those that it advertises.
+    pub(super) listen: [String; 2],
     /// The totals of each bucket that has a task, and the time of its first step that has not begun.
     pub(super) figures: Mutex<HashMap<BucketId, (Scheduler, Option<u64>)>>,
 }
@@ -41,10 +50,23 @@ impl Shared {
             outbound: Outbound::new(config.outbound_allow()?, system_resolver())?,
             steps: Semaphore::new(STEPS_MAX),
             slow: Semaphore::new(SLOW_MAX),
-            sends: Arc::new(Semaphore::new(SENDS_MAX)),
-            first_sends: Arc::new(Semaphore::new(SENDS_MAX)),
+            sends: std::array::from_fn(|_| Arc::new(Semaphore::new(SENDS_MAX))),
+            open_sends: OpenSends::default(),
+            listen: [config.listen.clone(), config.peer_listen.clone()],
             figures: Mutex::default(),
         })
+    }
+
+    /// Takes a place for a request, if one is free and no handover is in progress.
+    pub(super) fn admit_send(
+        &self,
+        is_first_of_lane: bool,
+        is_first_of_bucket: bool,
+    ) -> Option<SendPlace> {
+        let mut pools = self.sends.iter().zip([true, is_first_of_lane, is_first_of_bucket]);
+        let permit =
+            pools.find_map(|(pool, may)| may.then(|| Arc::clone(pool).try_acquire_owned().ok())?);
+        permit.zip(self.open_sends.begin())
     }
 }
 

@@ -12,7 +12,7 @@ use crate::http::request::site::Site;
 use crate::http::response::{Outcome, from_result};
 use crate::http::server::state::ServerState;
 use crate::kv::{App, Credential, ScriptName, Transaction};
-use crate::script::{HttpRequest, ScriptCall};
+use crate::script::{AppRequest, HttpRequest, ScriptCall};
 
 /// Stands for `main` until a transaction finds its name.
 const MAIN: &str = "main";
@@ -40,7 +40,8 @@ pub(super) async fn read_app(server: &ServerState, site: &Site) -> Result<(App, 
 
 /// The parts of a request that the app sees.
 pub(crate) fn script_call(head: &RequestHead, body: Bytes) -> Result<ScriptCall> {
-    let (site, form) = (site(head)?, parse_form(head, &body)?);
+    let (site, form) = (site(head)?, parse_form(head, &body));
+    let (form_error, form) = (form.as_ref().err().map(Error::to_string), form.unwrap_or_default());
     let sent = site
         .query
         .pairs()
@@ -51,9 +52,9 @@ pub(crate) fn script_call(head: &RequestHead, body: Bytes) -> Result<ScriptCall>
     let request = HttpRequest {
         method: head.method.as_str().to_owned(),
         path: site.path.clone(),
-        headers: script_headers(head),
+        headers: script_headers(head, Some(&body)),
         body,
-        app: Some(site.request.clone()),
+        app: Some(AppRequest { form_error, ..site.request.clone() }),
     };
     Ok(ScriptCall::new(ScriptName::parse(MAIN)?, vars, request))
 }
@@ -65,7 +66,8 @@ pub(super) async fn write(
     body: &mut RequestBody,
 ) -> Outcome {
     let (bucket, body) = (head.bucket()?, body.read().await?);
-    let idempotency_key = read_idempotency_key(head, &body)?;
-    let request = BucketRequest::Run(script_call(head, body)?, Credential::NONE);
+    let (idempotency_key, call) = (read_idempotency_key(head, &body)?, script_call(head, body)?);
+    let idempotency_key = idempotency_key.map(|key| key.with_headers(&call.request.headers));
+    let request = BucketRequest::Run(call, Credential::NONE);
     from_result(server.node.group_for(bucket).execute(bucket, request, idempotency_key).await)
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use sha2::{Digest, Sha256};
 
 use super::call::read_app;
 use crate::api::ErrorCode;
@@ -14,7 +15,7 @@ use crate::http::request::head::RequestHead;
 use crate::http::request::site::Site;
 use crate::http::response::Outcome;
 use crate::http::server::state::ServerState;
-use crate::kv::{BucketId, ListRange, Transaction};
+use crate::kv::{BucketId, ListRange, Record, Transaction};
 use crate::script::ScriptCall;
 
 /// Maximum keys that a stream starts with, and maximum bytes of them.
@@ -43,10 +44,13 @@ pub(super) async fn watch(
 ) -> Outcome {
     let permit =
         server.admission.admit_bucket_watch(grant.bucket, server.admission.admit_watch()?)?;
+    // An ID is valid for one prefix only: a client that has the keys of another, as of an earlier user, starts over.
+    let digest = Sha256::new_with_prefix(grant.bucket.0.to_le_bytes()).chain_update(&grant.prefix);
+    let id_suffix = format!("-{}", hex::encode(digest.finalize().split_at(8).0));
     // A later revision is of another history, such as the one before a restore.
     let since = head
         .header(&LAST_EVENT_ID)
-        .and_then(|id| id.parse().ok())
+        .and_then(|id| id.strip_suffix(&id_suffix)?.parse().ok())
         .filter(|since| (1..=revision).contains(since));
     let name = &grant.site.bucket;
     let (watch, state) = server
@@ -58,16 +62,24 @@ pub(super) async fn watch(
         Some(mut txn) => {
             let _permit = server.admission.admit_list(grant.bucket).await?;
             server.admission.check_body_bytes()?;
-            server
-                .admission
-                .count_bytes(tokio::task::block_in_place(|| current_keys(&mut txn, &grant.prefix))?)
+            let Some(keys) = tokio::task::block_in_place(|| current_keys(&mut txn, &grant.prefix))?
+            else {
+                return Err(grant.too_large(server).into());
+            };
+            server.admission.count_bytes(format_reset(
+                keys,
+                txn.read_revision(),
+                txn.now(),
+                &id_suffix,
+            ))
         }
         None => Bytes::new(),
     };
-    Ok(stream_events(watch, permit, opening, grant.until_revoked(Arc::clone(server))))
+    Ok(stream_events(watch, permit, (opening, id_suffix), grant.until_revoked(Arc::clone(server))))
 }
 
-fn current_keys(txn: &mut Transaction, prefix: &Bytes) -> Result<Bytes> {
+/// Returns `None` if there are too many.
+fn current_keys(txn: &mut Transaction, prefix: &Bytes) -> Result<Option<Vec<(Bytes, Record)>>> {
     let (mut range, mut keys, mut bytes) =
         (ListRange { prefix: prefix.clone(), ..ListRange::default() }, Vec::new(), 0);
     loop {
@@ -79,18 +91,31 @@ fn current_keys(txn: &mut Transaction, prefix: &Bytes) -> Result<Bytes> {
         bytes += page.iter().map(|(key, record)| key.len() + record.value.len()).sum::<usize>();
         keys.extend(page);
         if keys.len() > KEYS_MAX || bytes > BYTES_MAX {
-            return Err(Error::Oversized(format!(
-                "`kvdb.watch` starts with at most {KEYS_MAX} keys and {} MiB: watch a longer prefix, or let keys expire",
-                BYTES_MAX >> 20
-            )));
+            return Ok(None);
         }
         if range.start.is_none() {
-            return Ok(format_reset(keys, txn.read_revision(), txn.now()));
+            return Ok(Some(keys));
         }
     }
 }
 
 impl Grant {
+    /// Tells the app's author the remedy, and returns the error for its user.
+    fn too_large(&self, server: &ServerState) -> Error {
+        let remedy = format!(
+            "`kvdb.watch` starts with at most {KEYS_MAX} keys and {} MiB: watch a longer prefix, or let keys expire",
+            BYTES_MAX >> 20
+        );
+        let request = server.node.group_for(&self.site.bucket).log_app_failure(
+            self.bucket,
+            &self.call,
+            remedy,
+        );
+        Error::Oversized(format!(
+            "the app has too much data for this stream; request id: {request}"
+        ))
+    }
+
     /// Runs the handler again and again, until it grants another prefix or none.
     async fn until_revoked(self, server: Arc<ServerState>) -> Reason {
         let mut failures = 0;

@@ -72,7 +72,16 @@ pub(super) fn find(server: &ServerState, head: &RequestHead) -> Option<Result<Si
         // This node may have got its address after the host was bound.
         Some(site).filter(|_| host_of_url(&server.url) != Some(host))
     };
-    on_host().or_else(|| Site::of_path(&head.path, origin))
+    on_host().or_else(|| Site::of_path(&head.path, origin)).or_else(|| {
+        let state = server.node.group().state().latest();
+        let site = Site::of_host(&state, server.node.default_host()?, &head.path, origin)?;
+        // Another site's name may resolve to this machine, so only an address or `localhost` will do.
+        let is_local = head.header(&HOST).and_then(HostName::of_header).is_none();
+        let first = head.path.split('/').nth(1).unwrap_or_default();
+        let is_api = ["", "-", "metrics", "livez", "readyz"].contains(&first)
+            || site.as_ref().is_ok_and(|site| site.bucket.as_str() == first);
+        (is_local && !is_api).then_some(site)
+    })
 }
 
 /// Responds to a request for an app.
@@ -85,8 +94,13 @@ pub(super) async fn serve(
     let mut access = Access::Own;
     let is_large = head.has_large_head();
     let entered = site.map(|site| call::enter(head, site));
-    let rate = server.rates.count(head);
-    let outcome = match rate.map_or(Ok(()), |rate| rate.check()).and(entered) {
+    let rate = if origin::is_preflight(head) { None } else { server.rates.count(head) };
+    let admitted = rate.map_or(Ok(()), |rate| rate.check()).and(entered);
+    if is_large || admitted.is_err() {
+        // So that a page may read why it was rejected.
+        access = Access::by_own_state(server, head).unwrap_or(Access::Own);
+    }
+    let outcome = match admitted {
         _ if is_large => Ok(large_head_response(head)),
         Ok(()) if head.origin.hops > 0 => execute(server, head, Ok(&WRITE), body).await,
         Ok(()) => admit(server, head, &mut access, body).await,
@@ -96,13 +110,13 @@ pub(super) async fn serve(
     if !is_safe(&head.method) && !response.headers().contains_key(APPLIED) {
         response = with_applied(response, Applied::No);
     }
+    rate.inspect(|rate| rate.add_headers(response.headers_mut()));
     if head.origin.hops == 0 {
         if head.reads() {
             response = etag::unless_known(head, response);
         }
         access.add_headers(head, response.headers_mut());
     }
-    rate.inspect(|rate| rate.add_headers(response.headers_mut()));
     response
 }
 
@@ -131,14 +145,16 @@ async fn admit(
     if site.path.is_empty() {
         return Ok(read::add_slash(site)?);
     }
-    let body = if is_safe(&head.method) {
-        let response = execute(server, head, Ok(&READ), body).await?;
-        if response.extensions().get::<read::MayWrite>().is_none() {
-            return Ok(response);
+    let (body, substitute) = if is_safe(&head.method) {
+        let mut response = execute(server, head, Ok(&READ), body).await?;
+        match response.extensions_mut().remove() {
+            Some(read::MayWrite { has_substitute }) => {
+                (Body::empty(), has_substitute.then_some(response))
+            }
+            None => return Ok(response),
         }
-        Body::empty()
     } else {
-        body
+        (body, None)
     };
     if !server.node.has_apps() {
         // An older leader would not know the path.
@@ -146,7 +162,7 @@ async fn admit(
     }
     let header = site.to_header()?;
     head.headers.insert(SITE, header);
-    execute(server, head, Ok(&WRITE), body).await
+    Ok(read::or_substitute(execute(server, head, Ok(&WRITE), body).await?, substitute))
 }
 
 async fn execute(

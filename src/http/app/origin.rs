@@ -4,7 +4,7 @@ use axum::response::Response;
 use http::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
     ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE,
-    ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD, CACHE_CONTROL,
+    ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD, AUTHORIZATION, CACHE_CONTROL,
     CONTENT_SECURITY_POLICY, COOKIE, HOST, ORIGIN, SET_COOKIE, VARY, X_CONTENT_TYPE_OPTIONS,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
@@ -12,8 +12,10 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use super::call::{read_app, site};
 use crate::error::{Error, Result};
 use crate::http::request::head::RequestHead;
+use crate::http::request::site::Site;
 use crate::http::response;
 use crate::http::server::state::ServerState;
+use crate::kv::App;
 
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 /// Gives a page an origin of its own, without cookies and storage.
@@ -33,7 +35,32 @@ pub(super) enum Access {
 
 impl Access {
     pub(super) async fn of(server: &ServerState, head: &RequestHead) -> Result<Self> {
-        let (site, origin) = (site(head)?, head.headers.get(ORIGIN));
+        let site = site(head)?;
+        Ok(match Access::by_request(site, head) {
+            Ok(access) => access,
+            Err(origin) => Access::by_list(&read_app(server, site).await?.0, origin),
+        })
+    }
+
+    /// The same for a request that is rejected anyway, and must cost the leader nothing.
+    pub(super) fn by_own_state(server: &ServerState, head: &RequestHead) -> Option<Self> {
+        let site = site(head).ok()?;
+        match Access::by_request(site, head) {
+            Ok(access) => Some(access),
+            Err(origin) => {
+                let (mut txn, _) =
+                    server.node.group_for(&site.bucket).read_stale(&site.bucket).ok()?;
+                Some(Access::by_list(&App::read(&mut txn).ok()??, origin))
+            }
+        }
+    }
+
+    /// Returns the origin instead if the app's settings must decide.
+    fn by_request<'h>(
+        site: &Site,
+        head: &'h RequestHead,
+    ) -> std::result::Result<Self, &'h HeaderValue> {
+        let origin = head.headers.get(ORIGIN);
         if !site.is_on_host() {
             return Ok(Access::Anonymous);
         }
@@ -49,20 +76,24 @@ impl Access {
                         .is_some_and(|(a, b)| a.eq_ignore_ascii_case(b))
             }
         };
-        let Some(origin) = origin.filter(|_| !is_own) else {
-            return Ok(if is_own { Access::Own } else { Access::Foreign });
-        };
-        let (app, _) = read_app(server, site).await?;
-        Ok(if app.origins.iter().any(|listed| listed != "*" && listed == origin) {
+        match origin {
+            _ if is_own => Ok(Access::Own),
+            Some(origin) => Err(origin),
+            None => Ok(Access::Foreign),
+        }
+    }
+
+    fn by_list(app: &App, origin: &HeaderValue) -> Self {
+        if app.origins.iter().any(|listed| listed != "*" && listed == origin) {
             Access::Listed(origin.clone())
         } else if app.origins.iter().any(|listed| listed == "*") {
             Access::Anonymous
         } else {
             Access::Foreign
-        })
+        }
     }
 
-    /// Rejects a forged request, and removes cookies that the app must not see.
+    /// Rejects a forged request, and removes credentials that the app must not see.
     pub(super) fn admit(&self, head: &mut RequestHead, is_safe: bool) -> Result<()> {
         match self {
             Access::Foreign if !is_safe || is_preflight(head) => Err(Error::Forbidden(
@@ -71,6 +102,9 @@ impl Access {
             )),
             Access::Anonymous => {
                 head.headers.remove(COOKIE);
+                if site(head)?.is_on_host() && may_have_cached_password(head) {
+                    head.headers.remove(AUTHORIZATION);
+                }
                 Ok(())
             }
             _ => Ok(()),
@@ -104,6 +138,22 @@ impl Access {
             Access::Own | Access::Foreign => {}
         }
     }
+}
+
+/// Returns true for a write that any page can send without a preflight, with the password that the browser has cached.
+/// With a preflight, `*` makes the browser leave that out.
+fn may_have_cached_password(head: &RequestHead) -> bool {
+    let scheme = head
+        .headers
+        .get(AUTHORIZATION)
+        .and_then(|value| value.as_bytes().split(|b| *b == b' ').next());
+    let is_cached =
+        |own: &&str| scheme.is_some_and(|scheme| scheme.eq_ignore_ascii_case(own.as_bytes()));
+    let is_simple = head.is_form()
+        || ["", "multipart/form-data", "text/plain"].iter().any(|media| head.has_media_type(media));
+    head.method == Method::POST
+        && is_simple
+        && ["basic", "digest", "negotiate", "ntlm"].iter().any(is_cached)
 }
 
 pub(super) fn is_preflight(head: &RequestHead) -> bool {

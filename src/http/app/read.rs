@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::response::Response;
 use futures::FutureExt;
-use http::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, ETAG, LOCATION, VARY};
+use http::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, ETAG, LOCATION, SET_COOKIE, VARY};
 use http::{HeaderValue, Method, StatusCode};
 
 use super::call::{read_app, script_call, site};
@@ -17,7 +17,7 @@ use crate::http::request::head::RequestHead;
 use crate::http::request::path::percent_decode;
 use crate::http::request::site::Site;
 use crate::http::response::failure::error_response;
-use crate::http::response::{Outcome, from_answer, with_applied};
+use crate::http::response::{Outcome, etag, from_answer, with_applied};
 use crate::http::server::state::ServerState;
 use crate::kv::{App, File, FilePath, Transaction};
 
@@ -25,9 +25,12 @@ const INDEX: &str = "index.html";
 const IMMUTABLE: HeaderValue = HeaderValue::from_static("public, max-age=31536000, immutable");
 const REVALIDATE: HeaderValue = HeaderValue::from_static("no-cache");
 
-/// Marks the empty response to a GET under `get_writes`, which must run on the leader instead.
+/// Marks the response to a GET under `get_writes`, which must run on the leader instead.
 #[derive(Clone)]
-pub(super) struct MayWrite;
+pub(super) struct MayWrite {
+    /// True if the marked response replaces a 404 of the leader.
+    pub(super) has_substitute: bool,
+}
 
 pub(super) async fn read(
     server: &Arc<ServerState>,
@@ -36,36 +39,52 @@ pub(super) async fn read(
 ) -> Outcome {
     let (site, body) = (site(head)?, body.read().await?);
     let (app, mut txn) = read_app(server, site).await?;
-    let is_under =
-        |prefixes: &[String]| prefixes.iter().any(|prefix| site.path.starts_with(prefix));
-    if head.reads() {
-        if let Some(file) = find_file(&mut txn, &site.path)? {
-            return Ok(file_response(
-                file,
-                if is_under(&app.immutable) { IMMUTABLE } else { REVALIDATE },
-            )?);
-        }
-        if is_under(&app.get_writes) {
-            return Ok(leave_to_leader(head));
-        }
+    if head.reads()
+        && let Some(file) = find_file(&mut txn, &site.path)?
+    {
+        let caching = if app.is_immutable(&site.path) { IMMUTABLE } else { REVALIDATE };
+        let response = file_response(file, caching)?;
+        etag::check_match(head, &response)?;
+        return Ok(response);
     }
     let substitute = substitute(head, &app, &mut txn)?;
+    if head.reads() && app.get_may_write(&site.path) {
+        return Ok(leave_to_leader(head, substitute));
+    }
     if app.main.is_none() {
         return Ok(substitute.ok_or_else(|| Error::not_found(Missing::Path, &site.path))?);
     }
     let (call, bucket) = (script_call(head, body)?, txn.bucket());
-    match (server.node.group_for(&site.bucket).run_app(&call, txn).await?, substitute) {
-        ((answer, Some(prefix)), _) => {
-            let grant = live::Grant { site: site.clone(), call, bucket, prefix };
-            live::watch(server, head, grant, answer.revision).boxed().await
+    let (answer, prefix) = server.node.group_for(&site.bucket).run_app(&call, txn).await?;
+    let revision = answer.revision;
+    let response = with_applied(from_answer(answer)?, Applied::No);
+    let Some(prefix) = prefix else { return Ok(or_substitute(response, substitute)) };
+    let grant = live::Grant { site: site.clone(), call, bucket, prefix };
+    let stream = live::watch(server, head, grant, revision).boxed().await?;
+    Ok(with_cookies_of(&response, stream))
+}
+
+/// Replaces the response of `main` if that has no page at the path. A route for POST alone leaves the page to the fallback.
+pub(super) fn or_substitute(response: Response, substitute: Option<Response>) -> Response {
+    match (response.status(), substitute) {
+        (StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED, Some(substitute)) => {
+            with_cookies_of(&response, substitute)
         }
-        ((answer, None), Some(substitute)) if answer.status == 404 => Ok(substitute),
-        ((answer, None), _) => Ok(with_applied(from_answer(answer)?, Applied::No)),
+        _ => response,
     }
 }
 
+fn with_cookies_of(replaced: &Response, mut response: Response) -> Response {
+    for cookie in replaced.headers().get_all(SET_COOKIE) {
+        response.headers_mut().append(SET_COOKIE, cookie.clone());
+        // A shared cache must not hand the cookie to others.
+        response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    }
+    response
+}
+
 /// HEAD must not run a handler that writes.
-fn leave_to_leader(head: &RequestHead) -> Response {
+fn leave_to_leader(head: &RequestHead, substitute: Option<Response>) -> Response {
     if head.method == Method::HEAD {
         let mut response = error_response(
             head,
@@ -74,8 +93,9 @@ fn leave_to_leader(head: &RequestHead) -> Response {
         response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));
         return response;
     }
-    let mut response = Response::new(Body::empty());
-    response.extensions_mut().insert(MayWrite);
+    let marker = MayWrite { has_substitute: substitute.is_some() };
+    let mut response = substitute.unwrap_or_default();
+    response.extensions_mut().insert(marker);
     response
 }
 
@@ -95,7 +115,7 @@ fn find_file(txn: &mut Transaction, raw_path: &str) -> Result<Option<File>> {
 /// The response that replaces a 404 for a browser: a redirect to a folder's index, or the fallback.
 fn substitute(head: &RequestHead, app: &App, txn: &mut Transaction) -> Result<Option<Response>> {
     let site = site(head)?;
-    if !head.reads() || !head.accept().contains("text/html") {
+    if !head.reads() || !accepts_html(head.accept()) {
         return Ok(None);
     }
     if find_file(txn, &format!("{}/", site.path))?.is_some() {
@@ -107,6 +127,16 @@ fn substitute(head: &RequestHead, app: &App, txn: &mut Transaction) -> Result<Op
     let mut response = file_response(file, REVALIDATE)?;
     response.headers_mut().insert(VARY, HeaderValue::from_static("Accept"));
     Ok(Some(response))
+}
+
+fn accepts_html(accept: &str) -> bool {
+    accept.split(',').any(|range| {
+        let mut parts = range.split(';').map(str::trim);
+        let is_refusal =
+            |part: &str| part.strip_prefix("q=").is_some_and(|q| q.parse() == Ok(0.0_f32));
+        parts.next().is_some_and(|media| media.eq_ignore_ascii_case("text/html"))
+            && !parts.any(is_refusal)
+    })
 }
 
 fn file_response(

@@ -13,6 +13,7 @@ use crate::http::request::body::RequestBody;
 use crate::http::request::fields::Fields;
 use crate::http::request::head::RequestHead;
 use crate::http::request::idempotency::read_idempotency_key;
+use crate::http::request::names::Others;
 use crate::http::response::format::Format;
 use crate::http::response::{self, JSON, Outcome, from_answer, from_result, to_json, with_ignored};
 use crate::http::server::state::ServerState;
@@ -36,7 +37,7 @@ pub(crate) async fn create(
 ) -> Outcome {
     let body = body.read().await?;
     let fields = Fields::parse(head, &body)?;
-    let ignored = fields.check::<NewBucket>(&[
+    let mut ignored = fields.check::<NewBucket>(&[
         "keep_signing_key",
         "previous_signing_key",
         "keys",
@@ -54,6 +55,10 @@ pub(crate) async fn create(
         None => server.node.random_bucket_name(),
     };
     let mut policy = parse_policy(&fields)?;
+    // Forms send their empty fields, so it is not rejected.
+    if policy.secret_key.as_deref() == Some("") {
+        ignored.add("secret_key", b"", &[], Others::Ignored)?;
+    }
     if fields.number("default_ttl")?.is_none() {
         policy.default_ttl = Some(server.default_ttl);
     }

@@ -53,7 +53,9 @@ pub(crate) async fn promote(server: &ServerState, head: &RequestHead) -> Outcome
 
 /// `DELETE /-/cluster/members/NODE`.
 pub(crate) async fn remove_member(server: &ServerState, head: &RequestHead) -> Outcome {
-    server.node.group().raft().remove(*placeholder(&head.args.node)?).await?;
+    let (group, id) = (server.node.group(), *placeholder(&head.args.node)?);
+    let _no_sends = if id == server.node.id() { Some(group.finish_sends().await) } else { None };
+    group.raft().remove(id).await?;
     applied(server)
 }
 
@@ -61,7 +63,9 @@ pub(crate) async fn remove_member(server: &ServerState, head: &RequestHead) -> O
 pub(crate) async fn transfer_leader(server: &ServerState, body: &mut RequestBody) -> Outcome {
     let transfer: TransferLeader = parse_json(&body.read().await?, r#"{"to":NODE_ID}"#)?;
     server.node.check_sound(transfer.to)?;
-    server.node.group().raft().transfer_leader(transfer.to).await?;
+    let (group, moves) = (server.node.group(), transfer.to != server.node.id());
+    let _no_sends = if moves { Some(group.finish_sends().await) } else { None };
+    group.raft().transfer_leader(transfer.to).await?;
     applied(server)
 }
 

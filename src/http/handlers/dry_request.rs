@@ -72,6 +72,7 @@ fn job_call(
         due: server.node.group().now_ms(),
         attempt: 1,
         response,
+        secrets: Vec::new(),
     };
     let call = ScriptCall::new(name.clone(), Default::default(), HttpRequest::default());
     Ok(ScriptCall { job: Some(job.into()), ..call })

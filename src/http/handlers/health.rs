@@ -73,7 +73,7 @@ pub(crate) fn render_metrics(server: &ServerState) -> Response {
     for kind in WarningKind::ALL.map(WarningKind::name) {
         metrics::observe_warning(kind, status.warnings.contains_key(kind));
     }
-    metrics::observe_jobs(server.node.group().job_figures());
+    metrics::observe_jobs(server.node.group().job_figures(), server.node.group().runs_jobs());
     metrics::observe_process();
     let of_leader = metrics::render_leader(&followers(server));
     respond(StatusCode::OK, PROMETHEUS, (metrics::render() + &of_leader).into())

@@ -18,9 +18,9 @@ use crate::http::request::head::{RequestHead, placeholder};
 use crate::http::response::format::{Format, format_rows};
 use crate::http::response::{self, CURSOR, Outcome, TRUNCATED, from_result, with_applied};
 use crate::http::server::state::ServerState;
-use crate::kv::Operation;
-use crate::kv::jobs::{self, Change, JobId, Scheduler};
+use crate::kv::jobs::{self, Change, JobId, Scheduler, references};
 use crate::kv::limits::LIST_LIMIT_DEFAULT;
+use crate::kv::{Operation, secrets};
 
 const JOB_EXAMPLE: &str = r#"{"script":"NAME","delay":60}"#;
 
@@ -42,9 +42,14 @@ pub(crate) async fn list(server: &ServerState, head: &RequestHead) -> Outcome {
         let is_wanted = |row: &Result<(JobId, jobs::Job)>| {
             row.as_ref().map_or(true, |(_, job)| state.is_none_or(|state| job.state == state))
         };
+        let secrets = secrets::distinct(txn)?;
         let rows = jobs::list(txn, &prefix, &start).filter(is_wanted).take(limit + 1);
         let mut rows: Vec<_> = rows
-            .map(|row| row.map(|(id, job)| JobInfo::new(&id, job).brief()))
+            .map(|row| {
+                row.map(|(id, job)| {
+                    references::mask_error(JobInfo::new(&id, job).brief(), &secrets)
+                })
+            })
             .collect::<Result<_>>()?;
         let next = rows.split_off(limit.min(rows.len())).pop();
         let mut response = format_rows(&rows, format, line)?;
@@ -77,7 +82,8 @@ pub(crate) async fn read(server: &ServerState, head: &RequestHead) -> Outcome {
     let id = JobId::parse(placeholder(&head.args.name)?)?;
     read_as_owner(server, head, |txn| {
         let job = jobs::read(txn, &id)?.ok_or_else(|| id.missing())?;
-        response::json(&JobInfo::new(&id, job))
+        let marker = server.node.random_bucket_name();
+        response::json(&references::describe(&id, job, &secrets::distinct(txn)?, marker.as_str())?)
     })
     .await
 }

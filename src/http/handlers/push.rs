@@ -19,14 +19,13 @@ use crate::http::request::text::without_bom;
 use crate::http::response::etag::parse_version;
 use crate::http::response::{self, Outcome, from_result, respond};
 use crate::http::server::state::ServerState;
+use crate::kv::file::{BINARY, guess_type};
 use crate::kv::limits::FILE_BYTES_MAX;
 use crate::kv::push::{self, Content, Push};
 use crate::kv::record::is_media_type;
 use crate::kv::{File, FilePath, Operation, ScriptName};
 use crate::mutant::{self, Mutant};
 use crate::script;
-
-const BINARY: &str = "application/octet-stream";
 
 /// The content of a file, and its media type.
 type TypedContent = (Content<Bytes>, Option<String>);
@@ -130,19 +129,6 @@ fn parse_file(path: &str, file: PushedFile) -> Result<(FilePath, TypedContent)> 
     }
     let content_type = file.content_type.or_else(|| Some(guess_type(path, data.as_ref()?)));
     Ok((FilePath::parse(path)?, (content(data, file.sha256, "base64")?, content_type)))
-}
-
-/// Names the charset only for UTF-8: a page in another encoding declares its own.
-fn guess_type(path: &str, content: &[u8]) -> String {
-    let is_text = std::str::from_utf8(content).is_ok_and(|text| !text.contains('\0'));
-    match mime_guess::from_path(path).first_raw().unwrap_or(if is_text {
-        "text/plain"
-    } else {
-        BINARY
-    }) {
-        media if is_text && media.starts_with("text/") => format!("{media}; charset=utf-8"),
-        media => media.to_owned(),
-    }
 }
 
 fn content<T: AsRef<[u8]>>(

@@ -5,13 +5,15 @@ use std::sync::Arc;
 
 use axum::response::Response;
 use bytes::Bytes;
-use http::header::{AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, PROXY_AUTHORIZATION};
+use http::header::{
+    ACCEPT, AUTHORIZATION, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, PROXY_AUTHORIZATION,
+};
 
 use crate::api::paths::CREDENTIALS;
 use crate::error::{Error, Failure, Result};
 use crate::executor::BucketRequest;
 use crate::http::request::body::RequestBody;
-use crate::http::request::head::RequestHead;
+use crate::http::request::head::{NO_ACCEPT, OF_CLIENT, RequestHead, is_internal};
 use crate::http::request::idempotency::read_idempotency_key;
 use crate::http::request::query::Query;
 use crate::http::request::site::SITE;
@@ -43,9 +45,12 @@ pub(crate) async fn run(
     let bucket = head.bucket()?;
     let name = head.script()?;
     let body = body.read().await?;
-    let idempotency_key =
-        read_idempotency_key(head, &body)?.map(|key| key.with_context(head.cookies().into_iter()));
-    let request = BucketRequest::Run(script_call(head, name, body)?, head.credential()?);
+    let (idempotency_key, call) =
+        (read_idempotency_key(head, &body)?, script_call(head, name, body)?);
+    let idempotency_key = idempotency_key.map(|key| {
+        key.with_context(head.cookies().into_iter()).with_headers(&call.request.headers)
+    });
+    let request = BucketRequest::Run(call, head.credential()?);
     from_result(server.node.group_for(bucket).execute(bucket, request, idempotency_key).await)
 }
 
@@ -82,7 +87,7 @@ pub(crate) fn script_call(
     let request = HttpRequest {
         method: head.method.as_str().to_owned(),
         path: head.path.clone(),
-        headers: script_headers(head),
+        headers: script_headers(head, Some(&body)),
         body,
         app: None,
     };
@@ -120,15 +125,32 @@ pub(crate) fn script_vars(
     vars
 }
 
-/// The headers that a script sees.
-pub(crate) fn script_headers(head: &RequestHead) -> Arc<[(String, String)]> {
-    let named = head.headers.iter().filter(|(name, _)| {
-        // A script must not see its caller's key; an app has credentials of its own. The body that it sees is decoded.
+/// The headers that a script sees: those that the client sent, whichever node received them. `body` is the decoded one.
+pub(crate) fn script_headers(head: &RequestHead, body: Option<&Bytes>) -> Arc<[(String, String)]> {
+    let is_forwarded = head.origin.hops > 0;
+    let lacks_accept = is_forwarded && head.headers.contains_key(NO_ACCEPT);
+    let header = |(name, value): (&http::HeaderName, &http::HeaderValue)| {
+        // A script must not see its caller's key; an app has credentials of its own.
         let hidden = if head.site.is_some() { SITE } else { AUTHORIZATION };
-        *name != hidden && *name != PROXY_AUTHORIZATION && *name != CONTENT_ENCODING
-    });
-    let text = |value: &http::HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
-    named.map(|(name, value)| (name.as_str().to_owned(), text(value))).collect()
+        if [hidden, PROXY_AUTHORIZATION, CONTENT_ENCODING].contains(name)
+            || (lacks_accept && name == ACCEPT)
+        {
+            return None;
+        }
+        let name = match name.as_str().strip_prefix(OF_CLIENT).filter(|_| is_forwarded) {
+            Some(sent) if name != NO_ACCEPT => sent,
+            _ if is_internal(name) => return None,
+            _ => name.as_str(),
+        };
+        Some(match body.filter(|_| name == CONTENT_LENGTH) {
+            Some(body) => (name.to_owned(), body.len().to_string()),
+            None => (name.to_owned(), String::from_utf8_lossy(value.as_bytes()).into_owned()),
+        })
+    };
+    let mut headers: Vec<_> = head.headers.iter().filter_map(header).collect();
+    // Forwarding changes the order, which `pairs` may reveal.
+    headers.sort_by(|(a, _), (b, _)| a.cmp(b));
+    headers.into()
 }
 
 #[cfg(test)]

@@ -78,21 +78,21 @@ pub(crate) async fn watch(server: &ServerState, head: &RequestHead) -> Outcome {
         .await
         .map_err(with_revision)?;
     let permit = server.admission.admit_bucket_watch(watch.bucket(), permit)?;
-    Ok(stream_events(watch, permit, Bytes::new(), std::future::pending()))
+    Ok(stream_events(watch, permit, Default::default(), std::future::pending()))
 }
 
-/// Responds with `opening`, then with the events of a watch. It also ends when `ended` does.
+/// Responds with `opening`, then with the events of a watch, whose IDs end with `id_suffix`. It also ends when `ended` does.
 pub(crate) fn stream_events(
     watch: Watch,
     permit: BucketPermit,
-    opening: Bytes,
+    (opening, id_suffix): (Bytes, String),
     ended: impl Future<Output = Reason> + Send + 'static,
 ) -> Response {
     let revision = watch.revision();
     let (client, body) = open_stream(TAKE_TIME);
     // The body is dropped when the client is gone, which aborts the task.
     let mut task = JoinSet::new();
-    task.spawn(send_events(watch, client, permit, opening, ended));
+    task.spawn(send_events(watch, Client { id_suffix, ..client }, permit, opening, ended));
     let body = body.inspect(move |_| _ = &task);
     let mut response = event_stream(Body::from_stream(body));
     response::set_revision(response.headers_mut(), revision);
@@ -154,7 +154,7 @@ async fn send_events(
         };
         let sent = match event {
             Ok(Event::Commit(commit)) => client.send_commit(&commit).await,
-            Ok(Event::At(revision)) => client.send(format_at(revision)).await,
+            Ok(Event::At(revision)) => client.send(format_at(revision, &client.id_suffix)).await,
             Ok(Event::End(reason, revision)) => return client.end(Bytes::new(), reason, revision),
             Err(error) => {
                 // The body breaks off, and the client resumes, here or at another node.
@@ -177,6 +177,8 @@ struct Client {
     pieces: mpsc::Sender<Bytes>,
     last: oneshot::Sender<[Bytes; 2]>,
     time: Duration,
+    /// Follows the revision in each ID.
+    id_suffix: String,
 }
 
 /// The reason why an event was not sent.
@@ -201,7 +203,7 @@ fn open_stream(time: Duration) -> (Client, impl Stream<Item = io::Result<Bytes>>
             Err(_) => vec![Err(io::Error::other("the watch broke off"))],
         })
     });
-    (Client { pieces, last, time }, taken.chain(end))
+    (Client { pieces, last, time, id_suffix: String::new() }, taken.chain(end))
 }
 
 impl Client {
@@ -220,28 +222,35 @@ impl Client {
     /// Sends the changes of a command, and its `commit`. Watches that share it encode it once; a single watch holds
     /// little more than one piece as text.
     async fn send_commit(&mut self, commit: &Arc<Commit>) -> std::result::Result<(), Unsent> {
+        let lacking_commit = |unsent| match unsent {
+            Unsent::Stuck { rest, .. } => Unsent::Stuck { rest, lacks_commit: true },
+            Unsent::Gone => Unsent::Gone,
+        };
         if commit.text.get().is_some() || Arc::strong_count(commit) > 1 {
-            let text = commit.text.get_or_init(|| {
+            let shared = commit.text.get_or_init(|| {
                 let mut text = Vec::new();
                 for change in &commit.changes {
                     push_change(&mut text, change, commit.revision);
                 }
-                push_commit(&mut text, commit);
+                push_commit(&mut text, commit, "");
                 text.into()
             });
-            return self.send(text.clone()).await;
+            if self.id_suffix.is_empty() {
+                return self.send(shared.clone()).await;
+            }
+            let (end, mut own) = (memchr::memmem::rfind(shared, b"event: commit\n"), Vec::new());
+            self.send(shared.slice(..end.unwrap_or_default())).await.map_err(lacking_commit)?;
+            push_commit(&mut own, commit, &self.id_suffix);
+            return self.send(own).await;
         }
         let mut text = Vec::new();
         for change in &commit.changes {
             push_change(&mut text, change, commit.revision);
             if text.len() >= PIECE_BYTES {
-                self.send(std::mem::take(&mut text)).await.map_err(|unsent| match unsent {
-                    Unsent::Stuck { rest, .. } => Unsent::Stuck { rest, lacks_commit: true },
-                    Unsent::Gone => Unsent::Gone,
-                })?;
+                self.send(std::mem::take(&mut text)).await.map_err(lacking_commit)?;
             }
         }
-        push_commit(&mut text, commit);
+        push_commit(&mut text, commit, &self.id_suffix);
         self.send(text).await
     }
 
@@ -255,9 +264,9 @@ impl Client {
     }
 }
 
-fn format_at(revision: u64) -> Vec<u8> {
+fn format_at(revision: u64, id_suffix: &str) -> Vec<u8> {
     let mut text = Vec::new();
-    push_event(&mut text, "at", Some(revision), &At { revision });
+    push_event(&mut text, "at", Some((revision, id_suffix)), &At { revision });
     text
 }
 
@@ -280,7 +289,12 @@ struct End {
 }
 
 /// The events that replace a client's state: `reset`, a `set` for each key, and `commit`.
-pub(crate) fn format_reset(keys: Vec<(Bytes, Record)>, revision: u64, time: u64) -> Bytes {
+pub(crate) fn format_reset(
+    keys: Vec<(Bytes, Record)>,
+    revision: u64,
+    time: u64,
+    id_suffix: &str,
+) -> Bytes {
     // An empty ID makes a client that is cut off before the `commit` start over.
     let (mut text, changes) = (b"id:\n".to_vec(), keys.len());
     push_event(&mut text, "reset", None, &At { revision });
@@ -288,13 +302,22 @@ pub(crate) fn format_reset(keys: Vec<(Bytes, Record)>, revision: u64, time: u64)
         let version = record.version;
         push_change(&mut text, &Change { key, kind: Kind::Set(record) }, version);
     }
-    push_event(&mut text, "commit", Some(revision), &CommitData { revision, changes, time });
+    push_event(
+        &mut text,
+        "commit",
+        Some((revision, id_suffix)),
+        &CommitData { revision, changes, time },
+    );
     text.into()
 }
 
-fn push_commit(text: &mut Vec<u8>, Commit { revision, time, changes, .. }: &Commit) {
+fn push_commit(
+    text: &mut Vec<u8>,
+    Commit { revision, time, changes, .. }: &Commit,
+    id_suffix: &str,
+) {
     let data = CommitData { revision: *revision, changes: changes.len(), time: *time };
-    push_event(text, "commit", Some(*revision), &data);
+    push_event(text, "commit", Some((*revision, id_suffix)), &data);
 }
 
 fn push_change(text: &mut Vec<u8>, change: &Change, revision: u64) {
@@ -312,10 +335,10 @@ fn push_change(text: &mut Vec<u8>, change: &Change, revision: u64) {
 }
 
 /// Appends a server-sent event.
-fn push_event(text: &mut Vec<u8>, event: &str, id: Option<u64>, data: &impl Serialize) {
+fn push_event(text: &mut Vec<u8>, event: &str, id: Option<(u64, &str)>, data: &impl Serialize) {
     text.extend_from_slice(format!("event: {event}\n").as_bytes());
-    if let Some(id) = id {
-        text.extend_from_slice(format!("id: {id}\n").as_bytes());
+    if let Some((revision, suffix)) = id {
+        text.extend_from_slice(format!("id: {revision}{suffix}\n").as_bytes());
     }
     text.extend_from_slice(b"data: ");
     let start = text.len();
@@ -452,7 +475,7 @@ mod tests {
     #[tokio::test]
     async fn the_body_of_a_failed_watch_breaks_off() {
         let (mut client, body) = open_stream(TIME);
-        assert!(client.send(format_at(5)).await.is_ok());
+        assert!(client.send(format_at(5, "")).await.is_ok());
         drop(client);
         let (text, whole) = all(body).await;
         assert_eq!((text.as_str(), whole), ("event: at\nid: 5\ndata: {\"revision\":5}\n\n", false));

@@ -4,14 +4,14 @@ use axum::body::Body;
 use axum::response::Response;
 use bytes::Bytes;
 use http::header::{
-    CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH, EXPECT, HOST, PROXY_AUTHORIZATION, TE, TRAILER,
-    TRANSFER_ENCODING, UPGRADE,
+    ACCEPT, CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH, EXPECT, HOST, PROXY_AUTHORIZATION, TE,
+    TRAILER, TRANSFER_ENCODING, UPGRADE,
 };
-use http::{HeaderMap, HeaderName};
+use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::redirect::{issue_ticket, location};
 use crate::api::Applied;
-use crate::http::request::head::{FORWARDED_HOST, RequestHead};
+use crate::http::request::head::{FORWARDED_HOST, NO_ACCEPT, OF_CLIENT, RequestHead, is_internal};
 use crate::http::request::ticket::check_hops;
 use crate::http::response::{APPLIED, Outcome, with_applied};
 use crate::http::server::state::ServerState;
@@ -42,8 +42,7 @@ pub(crate) async fn forward(server: &ServerState, head: &RequestHead, body: Byte
     check_hops(head.origin.hops)?;
     server.admission.check_body_bytes()?;
     metrics::count_forward();
-    let mut headers = end_to_end(head.headers.clone());
-    headers.extend(head.headers.get(HOST).map(|host| (FORWARDED_HOST, host.clone())));
+    let headers = request_headers(head);
     let request = Forwarded {
         method: head.method.clone(),
         path_and_query: location("", &head.path_and_query(), ticket.as_ref()),
@@ -63,6 +62,30 @@ pub(crate) async fn forward(server: &ServerState, head: &RequestHead, body: Byte
     Ok(response)
 }
 
+/// The headers of a forwarded request. Those of the client's connection travel under other names, so that a script sees
+/// what it would see at the leader.
+fn request_headers(head: &RequestHead) -> HeaderMap {
+    let mut headers = HeaderMap::with_capacity(head.headers.len() + 2);
+    for (name, value) in &head.headers {
+        let name = match name {
+            _ if head.origin.hops == 0 && is_internal(name) => None,
+            &HOST => Some(FORWARDED_HOST),
+            &CONTENT_ENCODING | &PROXY_AUTHORIZATION => None,
+            _ if HOP_BY_HOP.contains(name) || name == "keep-alive" => {
+                format!("{OF_CLIENT}{name}").parse().ok()
+            }
+            _ => Some(name.clone()),
+        };
+        if let Some(name) = name {
+            headers.append(name, value.clone());
+        }
+    }
+    if !head.headers.contains_key(ACCEPT) {
+        headers.insert(NO_ACCEPT, HeaderValue::from_static("1"));
+    }
+    headers
+}
+
 /// The headers without those that are about one connection.
 fn end_to_end(mut headers: HeaderMap) -> HeaderMap {
     for name in &HOP_BY_HOP {
@@ -73,7 +96,6 @@ fn end_to_end(mut headers: HeaderMap) -> HeaderMap {
 
 #[cfg(test)]
 mod tests {
-    use http::HeaderValue;
 
     use super::*;
 

@@ -32,7 +32,8 @@ impl Encoding {
             return Encoding::Plain;
         }
         match name.as_bytes().to_ascii_lowercase().as_slice() {
-            b"" | b"identity" => Encoding::Plain,
+            // Some clients mistake this header for the charset.
+            b"" | b"identity" | b"utf-8" | b"utf8" => Encoding::Plain,
             b"gzip" | b"x-gzip" => Encoding::Gzip,
             _ => Encoding::Unknown,
         }

@@ -135,6 +135,13 @@ fn from_json(body: &[u8]) -> Result<Fields> {
             Value::Null => String::new(),
             Value::String(text) => text,
             Value::Number(number) => number.to_string(),
+            // It would become the key "false", which anybody can guess.
+            Value::Bool(_)
+                if ["secret_key", "write_key", "read_key", "signing_key"]
+                    .contains(&name.as_str()) =>
+            {
+                return Err(Error::invalid(format!("`{name}` is a text: leave it out for no key")));
+            }
             Value::Bool(flag) => flag.to_string(),
             // A list of words is the same as their text with commas.
             Value::Array(words) if name == "permissions" && words.iter().all(Value::is_string) => {

@@ -25,6 +25,10 @@ pub(crate) const HEAD_BYTES_MAX: usize = 12 << 10;
 const METHOD_OVERRIDE: HeaderName = HeaderName::from_static("x-http-method-override");
 /// Carries `Host` from a follower to the leader.
 pub(crate) const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-kvdb-host");
+/// Begins the name under which a follower passes on a header of the client's connection, for scripts.
+pub(crate) const OF_CLIENT: &str = "x-kvdb-client-";
+/// Says that the client sent no `Accept`: the follower's HTTP client may add one.
+pub(crate) const NO_ACCEPT: HeaderName = HeaderName::from_static("x-kvdb-client-no-accept");
 /// Bytes that HTTP/2 counts for each header in addition to its name and value.
 const HEADER_OVERHEAD: usize = 32;
 
@@ -229,6 +233,12 @@ impl RequestHead {
     pub(crate) fn expects_continue(&self) -> bool {
         self.header(&EXPECT).is_some_and(|expect| expect.eq_ignore_ascii_case("100-continue"))
     }
+}
+
+/// Returns true for a header that only nodes send to each other.
+pub(crate) fn is_internal(name: &HeaderName) -> bool {
+    let starts = [OF_CLIENT, "x-kvdb-forward-", "x-kvdb-peer"];
+    name == FORWARDED_HOST || starts.iter().any(|start| name.as_str().starts_with(start))
 }
 
 /// The value of a placeholder that the endpoint's path must have.

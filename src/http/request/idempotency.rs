@@ -28,7 +28,14 @@ pub(crate) fn read_idempotency_key(
         (Some(key), None) => {
             let credential =
                 if head.site.is_some() { Credential::NONE } else { head.credential()? };
-            let key = IdempotencyKey::new(key.as_bytes(), digest_request(head, body), &credential)?;
+            let keyed = |parts| {
+                IdempotencyKey::new(key.as_bytes(), digest_request(head, body, parts), &credential)
+            };
+            // A browser draws a new boundary for each attempt.
+            let key = match multipart_parts(head, body) {
+                Some(parts) => keyed(Some(parts))?.or_earlier(keyed(None)?),
+                None => keyed(None)?,
+            };
             Ok(Some(key.with_retention(read_retention(head, u64::MAX)?)))
         }
     }
@@ -49,9 +56,22 @@ pub(crate) fn read_retention(head: &RequestHead, max: u64) -> Result<Option<u64>
     }
 }
 
+/// The parts of a multipart body, without the boundaries between them.
+fn multipart_parts<'b>(head: &RequestHead, body: &'b [u8]) -> Option<Vec<&'b [u8]>> {
+    let media =
+        head.header(&CONTENT_TYPE).filter(|_| head.has_media_type("multipart/form-data"))?;
+    let boundary = format!("--{}", multer::parse_boundary(media).ok()?);
+    let (mut parts, mut start) = (Vec::new(), 0);
+    for end in memchr::memmem::find_iter(body, &boundary).chain([body.len()]) {
+        parts.push(body.get(start..end)?);
+        start = end + boundary.len();
+    }
+    Some(parts)
+}
+
 /// A digest of everything that a request asks for. Each part is preceded by its length, so that no two
 /// requests have the same input.
-fn digest_request(head: &RequestHead, body: &Bytes) -> [u8; 32] {
+fn digest_request(head: &RequestHead, body: &[u8], parts: Option<Vec<&[u8]>>) -> [u8; 32] {
     let mut hash = Sha256::new();
     let mut part = |bytes: &[u8]| {
         hash.update((bytes.len() as u64).to_le_bytes());
@@ -67,9 +87,23 @@ fn digest_request(head: &RequestHead, body: &Bytes) -> [u8; 32] {
     for name in &HEADERS {
         let value = head.headers.get(name).map_or(&[][..], |value| value.as_bytes());
         // `Accept: */*` counts as none: a node that forwards a request without the header adds it.
-        part(if *name == ACCEPT && value == b"*/*" { &[] } else { value });
+        let is_any = *name == ACCEPT && value == b"*/*";
+        let has_boundary = *name == CONTENT_TYPE && parts.is_some();
+        part(if is_any {
+            &[]
+        } else if has_boundary {
+            b"multipart/form-data\n"
+        } else {
+            value
+        });
     }
-    part(body);
+    match parts {
+        Some(parts) => {
+            part(&parts.len().to_le_bytes());
+            parts.into_iter().for_each(&mut part);
+        }
+        None => part(body),
+    }
     // Any of these may identify the user of an app. Its URL is left out: a retry may go to another node.
     if let Some(site) = &head.site {
         let host = head.header(&HOST).filter(|_| site.is_on_host()).and_then(HostName::of_header);

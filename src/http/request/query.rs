@@ -5,6 +5,7 @@ use std::convert::Infallible;
 
 use bytes::Bytes;
 use futures::{FutureExt, stream};
+use http::header::CONTENT_DISPOSITION;
 use multer::Multipart;
 
 use super::text::{is_off, parse_whole, without_bom};
@@ -38,7 +39,7 @@ impl Query {
     pub(crate) fn parse_multipart(content_type: &str, body: &Bytes) -> Result<Self> {
         // The whole body is there, so the parser never waits.
         let fields = read_multipart(content_type, body.clone()).now_or_never();
-        let fields = fields.unwrap_or(Err(multer::Error::IncompleteStream)).map_err(|error| {
+        let fields = fields.unwrap_or(Err(multer::Error::IncompleteStream.into())).map_err(|error| {
             Error::invalid(format!(
                 "the body is not a multipart form: {error}; let your client set the Content-Type"
             ))
@@ -99,17 +100,40 @@ fn too_many_fields() -> Error {
 }
 
 /// Reads the fields of a multipart form; one more than a form may have at most.
-async fn read_multipart(content_type: &str, body: Bytes) -> multer::Result<Vec<(String, Bytes)>> {
+async fn read_multipart(
+    content_type: &str,
+    body: Bytes,
+) -> std::result::Result<Vec<(String, Bytes)>, Box<dyn std::error::Error>> {
     let boundary = multer::parse_boundary(content_type)?;
     let mut form = Multipart::new(stream::iter([Ok::<_, Infallible>(body)]), boundary);
     let mut fields = Vec::new();
     while fields.len() <= FORM_FIELDS_MAX
         && let Some(field) = form.next_field().await?
     {
-        let name = field.name().unwrap_or_default().to_owned();
+        let disposition = field.headers().get(CONTENT_DISPOSITION);
+        let name =
+            disposition.and_then(|value| field_name(&String::from_utf8_lossy(value.as_bytes())));
+        let name = name.ok_or("a part has no name")?;
         fields.push((name, field.bytes().await?));
     }
     Ok(fields)
+}
+
+/// The parameter `name` of a `Content-Disposition`. multer would also find that word within a file's name.
+fn field_name(disposition: &str) -> Option<String> {
+    let (mut is_quoted, mut is_escaped) = (false, false);
+    let mut parameters = disposition.split(|c| {
+        is_quoted ^= c == '"' && !is_escaped;
+        is_escaped = c == '\\' && !is_escaped;
+        c == ';' && !is_quoted
+    });
+    parameters.find_map(|parameter| {
+        let (_, value) = parameter
+            .split_once('=')
+            .filter(|(name, _)| name.trim().eq_ignore_ascii_case("name"))?;
+        let quoted = value.trim().strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+        Some(quoted.map_or(value.trim().to_owned(), |text| text.replace("\\\"", "\"")))
+    })
 }
 
 fn parse_pair(pair: &[u8]) -> (String, Bytes) {

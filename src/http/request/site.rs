@@ -6,6 +6,7 @@ use http::{HeaderName, HeaderValue, Uri};
 use super::path::bucket_name;
 use super::query::Query;
 use crate::error::{Error, Missing, Result};
+use crate::kv::app::normalize_path;
 use crate::kv::{BucketId, BucketName, Get, HostName, hosts};
 use crate::script::AppRequest;
 
@@ -16,7 +17,7 @@ pub(crate) const SITE: HeaderName = HeaderName::from_static("x-kvdb-site");
 #[derive(Clone, Debug)]
 pub(crate) struct Site {
     pub(crate) bucket: BucketName,
-    /// The raw path within the app; empty if the slash after the bucket is missing.
+    /// The normalized path within the app; empty if the slash after the bucket is missing.
     pub(crate) path: String,
     pub(crate) request: AppRequest,
     /// The parameters. They are moved here from the head, so that the node interprets none.
@@ -58,8 +59,8 @@ impl Site {
         path: &str,
         bound_to: Option<BucketId>,
     ) -> Self {
-        let request = AppRequest { base, query: String::new(), bound_to };
-        Site { bucket, path: path.to_owned(), request, query: Query::default() }
+        let request = AppRequest { base, bound_to, ..AppRequest::default() };
+        Site { bucket, path: normalize_path(path).into_owned(), request, query: Query::default() }
     }
 
     pub(crate) fn is_on_host(&self) -> bool {

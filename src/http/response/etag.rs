@@ -5,8 +5,8 @@
 
 use axum::body::Body;
 use axum::response::Response;
-use http::header::{CONTENT_TYPE, ETAG, IF_NONE_MATCH};
-use http::{HeaderValue, StatusCode};
+use http::header::{CONTENT_TYPE, ETAG, IF_MATCH, IF_NONE_MATCH};
+use http::{HeaderName, HeaderValue, StatusCode};
 
 use crate::error::{Error, Result};
 use crate::http::request::head::RequestHead;
@@ -18,7 +18,7 @@ const ENCODINGS: [&str; 4] = ["-gzip", "-br", "-zstd", "-deflate"];
 
 /// Returns the answer to a read, or 304 if the client has it already.
 pub(crate) fn unless_known(head: &RequestHead, response: Response) -> Response {
-    if !head.headers.contains_key(IF_NONE_MATCH) || !is_known(head, &response) {
+    if !head.headers.contains_key(IF_NONE_MATCH) || !is_listed(head, &IF_NONE_MATCH, &response) {
         return response;
     }
     let (mut parts, _) = response.into_parts();
@@ -27,17 +27,47 @@ pub(crate) fn unless_known(head: &RequestHead, response: Response) -> Response {
     Response::from_parts(parts, Body::empty())
 }
 
-fn is_known(head: &RequestHead, response: &Response) -> bool {
+/// Fails if a read has an `If-Match` that does not list the tag of its response.
+pub(crate) fn check_match(head: &RequestHead, response: &Response) -> Result<()> {
+    if head.headers.contains_key(IF_MATCH) && !is_listed(head, &IF_MATCH, response) {
+        return Err(Error::PreconditionFailed("the file has another ETag".to_owned()));
+    }
+    Ok(())
+}
+
+fn is_listed(head: &RequestHead, header: &HeaderName, response: &Response) -> bool {
     let tag = response.headers().get(ETAG).and_then(|tag| tag.to_str().ok());
     let Some(tag) = tag.filter(|_| response.status() == StatusCode::OK) else { return false };
-    let lists = head.headers.get_all(IF_NONE_MATCH).iter().flat_map(HeaderValue::to_str);
-    let mut tags = lists.flat_map(|list| list.split(',')).map(str::trim);
-    tags.any(|own| own == "*" || content(own) == content(tag))
+    let lists = head.headers.get_all(header).iter().flat_map(HeaderValue::to_str);
+    lists.flat_map(split_tags).any(|sent| sent == "*" || stands_for(unquoted(sent), unquoted(tag)))
+}
+
+/// Splits a list at the commas outside of quotes.
+fn split_tags(list: &str) -> impl Iterator<Item = &str> {
+    let mut is_quoted = false;
+    let is_separator = move |c| {
+        is_quoted ^= c == '"';
+        c == ',' && !is_quoted
+    };
+    list.split(is_separator).map(str::trim)
+}
+
+/// Returns true if a client's tag is ours, or a proxy's form of it. A script's own tags may end in `-br`, for Brazil.
+fn stands_for(sent: &str, own: &str) -> bool {
+    let is_ours = || own.bytes().all(|byte| byte.is_ascii_hexdigit());
+    sent.strip_prefix(own).is_some_and(|rest| {
+        rest.is_empty() || (ENCODINGS.contains(&rest) && (rest != "-br" || is_ours()))
+    })
 }
 
 /// The text in a tag. Scripts may forget the quotes.
+fn unquoted(tag: &str) -> &str {
+    tag.strip_prefix("W/").unwrap_or(tag).trim_matches('"')
+}
+
+/// The same without a proxy's ending.
 fn content(tag: &str) -> &str {
-    let text = tag.strip_prefix("W/").unwrap_or(tag).trim_matches('"');
+    let text = unquoted(tag);
     ENCODINGS.iter().find_map(|encoding| text.strip_suffix(encoding)).unwrap_or(text)
 }
 
@@ -79,6 +109,19 @@ mod tests {
         }
         for other in ["\"8\"", "\"77\"", "", "\"7-8\"", "\"-gzip\""] {
             assert_eq!(status(other, ours, 200), 200, "{other}");
+        }
+        for (sent, own, expected) in [
+            ("7-pt", "7-pt-br", 200),
+            ("7-pt-br", "7-pt", 200),
+            ("7-pt-br-gzip", "7-pt-br", 304),
+            ("a,b", "a,b", 304),
+            ("x,a,y", "a", 200),
+        ] {
+            assert_eq!(
+                status(&format!("\"{sent}\""), Some(&format!("\"{own}\"")), 200),
+                expected,
+                "{sent}"
+            );
         }
         assert_eq!(status("v1", Some("v1"), 200), 304, "a script's tag without quotes");
         assert_eq!((status("*", None, 200), status("*", ours, 404)), (200, 404));

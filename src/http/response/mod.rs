@@ -194,8 +194,8 @@ pub(crate) fn preflight() -> Response {
 /// The answer to `HEAD`: that to `GET`, with its length and without its body.
 pub(crate) fn without_body(response: Response) -> Response {
     let (mut parts, body) = response.into_parts();
-    // A 304 has no body: the length here would be taken for that of the value (RFC 9110, 8.6).
-    if parts.status != StatusCode::NOT_MODIFIED
+    // The length of a 304 would be taken for that of the value, and a 204 must have none (RFC 9110, 8.6).
+    if ![StatusCode::NOT_MODIFIED, StatusCode::NO_CONTENT].contains(&parts.status)
         && let Some(bytes) = http_body::Body::size_hint(&body).exact()
     {
         parts.headers.entry(CONTENT_LENGTH).or_insert(HeaderValue::from(bytes));

@@ -9,12 +9,15 @@ use sha2::{Digest, Sha256};
 
 use super::endpoint::{Endpoint, EndpointConfig, TIMEOUT_MAX};
 use super::model::{DECLARED_PREFIX, Job, JobId, Paused, Scheduler, State, Work};
+use super::repeat::check_steps;
 use super::spec::{DeclaredJob, JobInfo, JobSpec, shorten};
 use super::step::{CLAIM_MARGIN_MS, check_script};
 use super::table;
 use crate::encoding;
 use crate::error::{Error, Result};
+use crate::kv::limits::TTL_SECONDS_MAX;
 use crate::kv::{Answer, Row, SecretName, Table, Transaction, app, secrets};
+use crate::version;
 
 /// A change by the bucket's owner.
 #[derive(Clone, Debug, PartialEq)]
@@ -99,6 +102,7 @@ pub fn schedule(txn: &mut Transaction, id: &JobId, spec: &JobSpec, key: &str) ->
             "the job `{id}` has sent its request, and cannot be replaced: wait for it, or cancel it with `kvdb job cancel`"
         )));
     }
+    spec.cron.as_deref().map_or(Ok(()), check_steps)?;
     put(txn, id, spec, key)
 }
 
@@ -112,8 +116,15 @@ pub fn cancel(txn: &mut Transaction, id: &JobId) -> Result<Cancelled> {
     }
 }
 
+fn build(txn: &mut Transaction, spec: &JobSpec, key: &str) -> Result<Job> {
+    if spec.secrets.is_some() {
+        version::require(version::HIDDEN_SECRETS, app::cluster_version(txn)?)?;
+    }
+    spec.build((txn.now(), txn.clock()), key)
+}
+
 fn put(txn: &mut Transaction, id: &JobId, spec: &JobSpec, key: &str) -> Result<()> {
-    let job = spec.build((txn.now(), txn.clock()), key)?;
+    let job = build(txn, spec, key)?;
     check_targets(txn, &job.work)?;
     match table::read(txn, id)? {
         // An equal schedule keeps its time. Otherwise frequent pushes would postpone it for ever.
@@ -152,7 +163,6 @@ fn check_targets(txn: &mut Transaction, work: &Work) -> Result<()> {
 
 /// Targets are not checked: the original may have jobs whose script is gone.
 fn restore(txn: &mut Transaction, id: &JobId, info: &JobInfo) -> Result<()> {
-    check_not_declared(id)?;
     let scheduler = Scheduler::read(txn)?;
     if scheduler.paused != Some(Paused::Copy) {
         return Err(Error::Conflict(
@@ -162,9 +172,10 @@ fn restore(txn: &mut Transaction, id: &JobId, info: &JobInfo) -> Result<()> {
     }
     Scheduler { is_importing: true, ..scheduler }.write(txn)?;
     let state = if info.state == State::Failed { State::Failed } else { State::Scheduled };
-    let job = info.job.build((txn.now(), txn.clock()), "")?;
+    let job = build(txn, &info.job, "")?;
     let job = Job {
         state,
+        wake: info.next.min(txn.clock() + TTL_SECONDS_MAX * 1000),
         attempts: info.attempted,
         first_claim: info.first_sent,
         error: info.error.as_deref().map(shorten),
@@ -270,9 +281,20 @@ pub fn declare(
             )?;
         }
     }
-    // An export has no secrets.
+    // An export has no secrets, and must be imported as it is.
     if scheduler.paused != Some(Paused::Copy) {
         check_secrets(txn)?;
+        jobs.values().try_for_each(DeclaredJob::check_meaning)?;
+        for (name, endpoint) in Endpoint::all(txn)? {
+            let checked =
+                endpoint.expand_from(txn, |_| ()).and_then(|expanded| expanded.check_expanded());
+            checked.map_err(|error| match error {
+                Error::Invalid(why) => {
+                    Error::invalid(format!("app.toml: `endpoints.{name}`: {why}"))
+                }
+                other => other,
+            })?;
+        }
     }
     let (old, id) =
         (declared(txn)?, |name: &str| JobId::parse(&format!("{DECLARED_PREFIX}{name}")));

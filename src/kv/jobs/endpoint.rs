@@ -2,13 +2,20 @@
 
 use std::collections::BTreeMap;
 
+use base64::Engine;
+use base64::prelude::{BASE64_STANDARD, BASE64_STANDARD_NO_PAD};
+use bytes::Bytes;
+use percent_encoding::{percent_decode_str, percent_encode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
+use url::Url;
 
 use super::request::checked_headers;
 use crate::encoding;
 use crate::error::{Error, Result};
 use crate::kv::limits::BUCKET_SENDS_MAX;
+use crate::kv::secrets::{self, URL_ESCAPED};
 use crate::kv::{Row, SecretName, Table, Transaction};
 
 /// Begins the name of an endpoint's row.
@@ -98,22 +105,95 @@ impl Endpoint {
     /// Replaces each `${NAME}` in its texts.
     pub fn expand(&self, mut secret: impl FnMut(&str) -> Result<String>) -> Result<Self> {
         let mut expanded = self.clone();
-        for text in [&mut expanded.url]
-            .into_iter()
-            .chain(expanded.headers.values_mut())
-            .chain(&mut expanded.sign)
-        {
+        let others =
+            expanded.headers.values_mut().chain(&mut expanded.sign).map(|text| (text, false));
+        for (text, is_url) in [(&mut expanded.url, true)].into_iter().chain(others) {
             let mut parts = text.split("${");
             let mut result = parts.next().unwrap_or_default().to_owned();
+            let mut template = result.clone();
             for part in parts {
                 let (name, rest) =
                     part.split_once('}').ok_or_else(|| Error::invalid("`${` is not closed"))?;
                 SecretName::parse(name)?;
-                result += &(secret(name)? + rest);
+                let value = secret(name)?;
+                result += &(if is_url { in_url(&value, &template, text) } else { value } + rest);
+                template += &format!("${{{part}");
             }
             *text = result;
         }
         Ok(expanded)
+    }
+
+    /// The same with the bucket's secrets. `used` gets each value.
+    pub fn expand_from(&self, txn: &mut Transaction, mut used: impl FnMut(&Bytes)) -> Result<Self> {
+        self.expand(|name| {
+            let value = secrets::require(txn, name).inspect(&mut used)?;
+            String::from_utf8(value.into())
+                .map_err(|_| Error::invalid(format!("the secret {name} is not UTF-8")))
+        })
+    }
+
+    /// Parses the URL of an expanded endpoint. The error quotes nothing of it.
+    pub fn parsed_url(&self) -> Result<Url> {
+        let invalid = |why: &dyn std::fmt::Display| {
+            Error::invalid(format!("the endpoint's `url` is no HTTP or HTTPS URL: {why}"))
+        };
+        match Url::parse(&self.url).map_err(|error| invalid(&error))? {
+            url if matches!(url.scheme(), "http" | "https") => Ok(url),
+            _ => Err(invalid(&"it has another scheme")),
+        }
+    }
+
+    /// Decodes the signing keys of an expanded endpoint. `base64` wraps long lines, so white space is skipped.
+    pub fn signing_keys(&self) -> Result<Vec<Vec<u8>>> {
+        let decode = |key: &String| {
+            let key: String = key.split_ascii_whitespace().collect();
+            let key = BASE64_STANDARD_NO_PAD
+                .decode(key.strip_prefix("whsec_").unwrap_or(&key).trim_end_matches('='));
+            key.ok().filter(|key| !key.is_empty()).ok_or_else(|| {
+                Error::invalid(
+                    "a key under `sign` is not base64: make one with `openssl rand -base64 32`",
+                )
+            })
+        };
+        self.sign.iter().map(decode).collect()
+    }
+
+    /// The user and password in the URL of an expanded endpoint, as `Authorization` carries them.
+    #[must_use]
+    pub fn basic_credentials(&self) -> Option<Bytes> {
+        let url = self
+            .parsed_url()
+            .ok()
+            .filter(|url| !url.username().is_empty() || url.password().is_some())?;
+        let pair = format!("{}:{}", url.username(), url.password().unwrap_or_default());
+        Some(BASE64_STANDARD.encode(percent_decode_str(&pair).collect::<Vec<_>>()).into())
+    }
+
+    /// Fails if an expanded endpoint cannot send.
+    pub fn check_expanded(&self) -> Result<()> {
+        self.parsed_url()?;
+        self.signing_keys()?;
+        checked_headers(&self.headers).map(drop)
+    }
+
+    /// A value that is valid in the place of a secret, for tools that do not have the real one.
+    #[must_use]
+    pub fn placeholder(&self, name: &str) -> String {
+        let (reference, hash) =
+            (format!("${{{name}}}"), hex::encode(Sha256::digest(format!("{name} test"))));
+        let authority = self.url.split('/').nth(2).unwrap_or_default();
+        if self.url.starts_with(&format!("{reference}:")) {
+            "https".to_owned()
+        } else if self.url.starts_with(&reference) {
+            format!("https://mock.test/{hash}")
+        } else if authority.ends_with(&format!(":{reference}")) {
+            "443".to_owned()
+        } else if authority.ends_with(&reference) {
+            "mock.test".to_owned()
+        } else {
+            hash
+        }
     }
 
     /// The names of the secrets that it uses.
@@ -154,4 +234,47 @@ impl Endpoint {
         checked_headers(&self.headers)?;
         self.secrets().map(drop)
     }
+}
+
+/// Spells a secret that follows `before` in the text of a URL, so that all of it arrives. As a user, a password or the value
+/// of a parameter it is escaped, unless its author has done that. Elsewhere it may stand for several parts of the URL.
+fn in_url(value: &str, before: &str, url: &str) -> String {
+    let authority =
+        url.split_once("://").map(|(_, rest)| rest.split(['/', '?']).next().unwrap_or(rest));
+    let is_user = before
+        .split_once("://")
+        .zip(authority.and_then(|text| text.rfind('@')))
+        .is_some_and(|((_, written), end)| written.len() < end);
+    let is_value = before
+        .split_once('?')
+        .is_some_and(|(_, query)| query.rsplit('&').next().is_some_and(|pair| pair.contains('=')));
+
+    // `${USER_AND_PASSWORD}@host` has its own colon.
+    let has_own_colon = is_user
+        && !authority
+            .is_some_and(|text| text.split('@').next().is_some_and(|user| user.contains(':')));
+    let spell = |text: &str| match is_encoded(text, if is_user { "!*'()" } else { "!*'()/:@,$" }) {
+        true => text.to_owned(),
+        false => percent_encode(text.as_bytes(), &URL_ESCAPED).to_string(),
+    };
+    match value.split_once(':') {
+        Some((user, password)) if has_own_colon => format!("{}:{}", spell(user), spell(password)),
+        _ if is_user || is_value => spell(value),
+        _ => value.replace('#', "%23"),
+    }
+}
+
+/// Returns true if a text could come from a URL encoder that leaves these signs alone. No encoder escapes a letter.
+fn is_encoded(text: &str, signs: &str) -> bool {
+    let is_unreserved = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
+    let begins_with_escape = |part: &str| {
+        part.get(..2)
+            .and_then(|digits| hex::decode(digits).ok()?.pop())
+            .is_some_and(|byte| !byte.is_ascii_alphanumeric())
+    };
+    text.contains('%')
+        && text.split('%').skip(1).all(begins_with_escape)
+        && text
+            .bytes()
+            .all(|byte| byte == b'%' || is_unreserved(byte) || signs.as_bytes().contains(&byte))
 }

@@ -10,6 +10,7 @@
 //! | `spec` | A job as callers describe it, and its validation |
 //! | `repeat` | Intervals and cron |
 //! | `request`, `endpoint` | Outbound requests, and where an app may send them |
+//! | `references` | Keeps the values of secrets out of descriptions |
 //! | `table` | Keeps a job, its indexes and the totals in step |
 //! | `change` | Scheduling, cancelling, retrying, pausing, and the jobs of a push |
 //! | `step` | Fire, claim and settle |
@@ -17,6 +18,7 @@
 mod change;
 mod endpoint;
 mod model;
+pub mod references;
 mod repeat;
 mod request;
 mod spec;

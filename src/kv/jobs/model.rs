@@ -117,6 +117,44 @@ pub enum Work {
     Send(Send),
 }
 
+/// The marker of a job's references to secrets has no field in the stored types. A send has it as this header, which no
+/// script can set. A script has it before its arguments, between two of this character, which JSON cannot contain.
+const MARKER_HEADER: &str = ":secrets";
+const MARKER_SIGN: char = '\u{1}';
+
+impl Work {
+    /// The marker of its references to secrets, if it has any.
+    pub(super) fn marker(&self) -> Option<&str> {
+        match self {
+            Work::Script { args, .. } => {
+                args.as_ref()?.strip_prefix(MARKER_SIGN)?.split(MARKER_SIGN).next()
+            }
+            Work::Send(send) => send.request.headers.get(MARKER_HEADER).map(String::as_str),
+        }
+    }
+
+    /// Sets or removes that marker.
+    pub(super) fn with_marker(mut self, marker: Option<&str>) -> Self {
+        match &mut self {
+            Work::Script { args, .. } => {
+                let json = args
+                    .as_deref()
+                    .and_then(|args| args.rsplit(MARKER_SIGN).next())
+                    .unwrap_or_default();
+                let marked = marker.map(|marker| format!("{MARKER_SIGN}{marker}{MARKER_SIGN}"));
+                *args = Some(marked.unwrap_or_default() + json).filter(|args| !args.is_empty());
+            }
+            Work::Send(Send { request, .. }) => {
+                request.headers.remove(MARKER_HEADER);
+                request
+                    .headers
+                    .extend(marker.map(|marker| (MARKER_HEADER.to_owned(), marker.to_owned())));
+            }
+        }
+        self
+    }
+}
+
 /// A request to send.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Send {
@@ -152,6 +190,12 @@ impl Response {
     #[must_use]
     pub fn failed(error: impl Into<String>) -> Self {
         Response { error: Some(error.into()), ..Response::default() }
+    }
+
+    /// The value of a header.
+    #[must_use]
+    pub fn header(&self, name: &str) -> Option<&str> {
+        self.headers.iter().find(|(own, _)| own == name).map(|(_, value)| value.as_str())
     }
 
     /// Returns true for 2xx.
@@ -196,6 +240,12 @@ impl Job {
             Work::Script { .. } => "",
             Work::Send(send) => &send.endpoint,
         }
+    }
+
+    /// Returns true if it runs again and again.
+    #[must_use]
+    pub fn repeats(&self) -> bool {
+        self.repeat.is_some()
     }
 
     /// Returns true if a receiver may have seen its request.

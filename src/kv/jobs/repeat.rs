@@ -50,13 +50,54 @@ fn next_match(pattern: &str, zone: &str, after: u64) -> Result<u64> {
         .seconds(Seconds::Disallowed)
         .year(Year::Disallowed)
         .fixed_time_rule(FixedTimeRule::NoWildcard);
-    let cron = parser.build().parse(pattern).map_err(|error| invalid(error.to_string()))?;
+    let mut fields: Vec<String> = pattern.split_whitespace().map(str::to_owned).collect();
+    // As in crontab(5), both day fields must match if one begins with `*`.
+    let needs_both =
+        [2, 4].iter().any(|day| fields.get(*day).is_some_and(|field| field.starts_with("*/")));
+    fields.iter_mut().take(2).for_each(|field| *field = list_ranges(field));
+    let cron = parser
+        .dom_and_dow(needs_both)
+        .build()
+        .parse(&fields.join(" "))
+        .map_err(|error| invalid(error.to_string()))?;
     let after = Timestamp::from_second((after / 1000).cast_signed())
         .map_err(|error| Error::invalid(error.to_string()))?;
     let next = cron
         .find_next_occurrence(&after.to_zoned_datetime(zone), false)
         .map_err(|_| Error::invalid("no date matches `cron`"))?;
     Ok(next.timestamp().as_millisecond().cast_unsigned())
+}
+
+/// Lists the values of ranges with a step, such as `2-14/12`. They are fixed times, but croner takes any step for an interval.
+fn list_ranges(field: &str) -> String {
+    let list = |item: &str| {
+        let (range, step) = item.split_once('/')?;
+        let (first, last) = range.split_once('-')?;
+        let [first, last, step] = [first, last, step].map(|text| text.parse::<u8>().ok());
+        let values = (first?..=last?).step_by(step.filter(|step| *step > 0)?.into());
+        Some(values.map(|value| value.to_string()).collect::<Vec<_>>().join(","))
+            .filter(|list| !list.is_empty())
+    };
+    field
+        .split(',')
+        .map(|item| list(item).unwrap_or_else(|| item.to_owned()))
+        .collect::<Vec<_>>()
+        .join(",")
+}
+
+/// Rejects a step beyond its field, such as `*/90` for minutes, which runs every hour.
+pub(super) fn check_steps(pattern: &str) -> Result<()> {
+    for (field, size) in pattern.split_whitespace().zip([60, 24, 31, 12, 7]) {
+        let mut steps =
+            field.split(',').filter_map(|item| item.split_once('/')?.1.parse::<u32>().ok());
+        if let Some(step) = steps.find(|step| *step > size) {
+            return Err(Error::invalid(format!(
+                "the step {step} of `cron` is beyond its field, which starts over after {size}: for an interval, write \
+                 `every` in seconds, such as 5400 for 90 minutes"
+            )));
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -119,6 +160,31 @@ mod tests {
                 "Australia/Lord_Howe",
                 "2027-04-02T00:00:00Z",
                 "27-04-02 14:45, 27-04-03 14:45, 27-04-04 15:15",
+            ),
+            (
+                "30 2-14/12 * * *",
+                "Europe/Berlin",
+                "2027-10-31T00:00:00Z",
+                "27-10-31 00:30, 27-10-31 13:30, 27-11-01 01:30",
+            ),
+            (
+                "30 2-14/12 * * *",
+                "Europe/Berlin",
+                "2027-03-28T00:00:00Z",
+                "27-03-28 01:00, 27-03-28 12:30, 27-03-29 00:30",
+            ),
+            // The first Sunday of each month; without a `*`, either day.
+            (
+                "0 3 1-7 * */7",
+                "UTC",
+                "2027-01-01T00:00:00Z",
+                "27-01-03 03:00, 27-02-07 03:00, 27-03-07 03:00",
+            ),
+            (
+                "0 3 1 * 0",
+                "UTC",
+                "2027-01-01T00:00:00Z",
+                "27-01-01 03:00, 27-01-03 03:00, 27-01-10 03:00",
             ),
             (
                 "0 0 29 2 *",

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use percent_encoding::{percent_decode_str, utf8_percent_encode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
 use crate::kv::limits::JOB_PAYLOAD_BYTES_MAX;
+use crate::kv::secrets::URL_ESCAPED;
 
 /// Headers that frame a request, or that the node sets.
 const RESERVED: [&str; 14] = [
@@ -30,7 +31,6 @@ const RESERVED: [&str; 14] = [
     "webhook-timestamp",
 ];
 const METHODS: [&str; 6] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE"];
-const ENCODED: AsciiSet = NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 const HEADERS_MAX: usize = 64;
 
 /// A request as it is stored.
@@ -156,7 +156,11 @@ pub(super) fn decode_body(text: Option<&str>, base64: Option<&str>) -> Result<By
 
 fn encode_pairs(pairs: &BTreeMap<String, String>) -> String {
     let pair = |(name, value): (&String, &String)| {
-        format!("{}={}", utf8_percent_encode(name, &ENCODED), utf8_percent_encode(value, &ENCODED))
+        format!(
+            "{}={}",
+            utf8_percent_encode(name, &URL_ESCAPED),
+            utf8_percent_encode(value, &URL_ESCAPED)
+        )
     };
     pairs.iter().map(pair).collect::<Vec<_>>().join("&")
 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::model::{
     ATTEMPTS_DEFAULT, DECLARED_PREFIX, Job, JobId, Response, Send, State, Work, check_name,
 };
-use super::repeat::Repeat;
+use super::repeat::{Repeat, check_steps};
 use super::request::{RequestSpec, decode_body, encode_body, too_large};
 use crate::error::{Error, Result};
 use crate::kv::ScriptName;
@@ -69,6 +69,10 @@ pub struct JobSpec {
     /// The response that a reply script gets.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub response: Option<ResponseSpec>,
+    /// The marker of the references that stand for secrets in `args`, `request` and `response`: `${NAME:FORM:MARKER}`,
+    /// with the form `raw`, `url`, `json`, `json-url` or `json-json`. Each attempt replaces them with the current values.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub secrets: Option<String>,
 }
 
 /// The response to a request.
@@ -160,6 +164,11 @@ impl DeclaredJob {
         }
         self.spec().build((AT_MIN, AT_MIN), "").map(drop)
     }
+
+    /// Rejects a schedule that runs, but not as it seems to.
+    pub fn check_meaning(&self) -> Result<()> {
+        self.cron.as_deref().map_or(Ok(()), check_steps)
+    }
 }
 
 impl JobSpec {
@@ -200,7 +209,7 @@ impl JobSpec {
         Ok(Job {
             version: 0,
             number: 0,
-            work: self.work(key)?,
+            work: self.work(key)?.with_marker(self.marker()?),
             repeat,
             queue: self.queue.clone().map(|queue| (queue, 0)),
             due,
@@ -235,7 +244,19 @@ impl JobSpec {
         Ok(Some(repeat))
     }
 
-    fn work(&self, key: &str) -> Result<Work> {
+    fn marker(&self) -> Result<Option<&str>> {
+        let is_valid = |marker: &str| {
+            (16..=64).contains(&marker.len()) && marker.bytes().all(|b| b.is_ascii_alphanumeric())
+        };
+        match self.secrets.as_deref() {
+            Some(marker) if !is_valid(marker) => {
+                Err(Error::invalid("`secrets` is 16 to 64 random letters and digits"))
+            }
+            marker => Ok(marker),
+        }
+    }
+
+    pub(super) fn work(&self, key: &str) -> Result<Work> {
         let args = self.args.as_ref().map(Json::to_string);
         if args.as_ref().is_some_and(|args| args.len() > JOB_PAYLOAD_BYTES_MAX) {
             return Err(too_large("`args`"));
@@ -316,12 +337,12 @@ pub(super) fn shorten(error: &str) -> String {
     error.chars().take(ERROR_CHARS_MAX).collect()
 }
 
-impl JobInfo {
-    /// Describes a job.
-    #[must_use]
-    pub fn new(id: &JobId, job: Job) -> Self {
+impl JobSpec {
+    /// Describes the work of a job.
+    pub(super) fn of_work(work: Work) -> Self {
         let json = |args: Option<String>| serde_json::from_str(&args?).ok();
-        let mut spec = match job.work {
+        let secrets = work.marker().map(str::to_owned);
+        let spec = match work.with_marker(None) {
             Work::Script { script, args, response } => {
                 let response = response.map(
                     |Response { status, headers, body, truncated, idempotency_key, error }| {
@@ -358,6 +379,15 @@ impl JobInfo {
                 }
             }
         };
+        JobSpec { secrets, ..spec }
+    }
+}
+
+impl JobInfo {
+    /// Describes a job as it is stored. Its payloads may contain secrets: `references::describe` hides them.
+    #[must_use]
+    pub fn new(id: &JobId, job: Job) -> Self {
+        let mut spec = JobSpec::of_work(job.work);
         match job.repeat {
             Some(Repeat::Every(every)) => spec.every = Some(every / 1000),
             Some(Repeat::Cron(cron, zone)) => (spec.cron, spec.timezone) = (Some(cron), Some(zone)),
@@ -383,6 +413,9 @@ impl JobInfo {
     /// Leaves out the parts that can be large.
     #[must_use]
     pub fn brief(self) -> Self {
-        JobInfo { job: JobSpec { args: None, request: None, response: None, ..self.job }, ..self }
+        JobInfo {
+            job: JobSpec { args: None, request: None, response: None, secrets: None, ..self.job },
+            ..self
+        }
     }
 }

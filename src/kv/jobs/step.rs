@@ -1,5 +1,7 @@
 //! The steps by which the scheduler advances a job. Each is one transaction.
 
+use jiff::fmt::rfc2822::DateTimeParser;
+
 use super::endpoint::Endpoint;
 use super::model::{ATTEMPTS_DEFAULT, Job, JobId, Response, Scheduler, Send, State, Work};
 use super::spec::shorten;
@@ -150,16 +152,12 @@ pub fn settle(
     let is_rejected =
         (400..500).contains(&response.status) && ![408, 409, 429].contains(&response.status);
     let pause = backoff(SEND_BACKOFF_MS, 3, job.attempts);
-    let wanted = response
-        .headers
-        .iter()
-        .find(|(name, _)| name == "retry-after")
-        .and_then(|(_, seconds)| seconds.parse::<u64>().ok());
-    let wake = txn.clock()
-        + (pause + seed % (pause / 4))
-            .max(wanted.unwrap_or(0).saturating_mul(1000))
-            .min(SEND_BACKOFF_MS.1);
-    let is_last = job.attempts >= job.attempts_max
+    let wanted = response.header("retry-after").and_then(|text| retry_after_ms(text, txn.clock()));
+    let wake =
+        txn.clock() + (pause + seed % (pause / 4)).max(wanted.unwrap_or(0)).min(SEND_BACKOFF_MS.1);
+    // 410 says that the receiver is gone for good.
+    let is_last = response.status == 410
+        || job.attempts >= job.attempts_max
         || wake > job.first_claim.unwrap_or(wake).saturating_add(SEND_WINDOW_MS);
     if response.is_success() || is_last || (has_reply && is_rejected) {
         finish(txn, id, &job, response.clone())?;
@@ -173,6 +171,13 @@ pub fn settle(
         )?;
     }
     Ok(true)
+}
+
+/// Reads seconds, or a date.
+fn retry_after_ms(text: &str, now: u64) -> Option<u64> {
+    let date = || DateTimeParser::new().parse_timestamp(text).ok();
+    let seconds = text.parse::<u64>().ok().map(|seconds| seconds.saturating_mul(1000));
+    seconds.or_else(|| u64::try_from(date()?.as_millisecond()).ok()?.checked_sub(now))
 }
 
 /// Ends the sending. A job with a reply becomes a script job, so a failing reply cannot send again.
@@ -189,7 +194,7 @@ fn finish(txn: &mut Transaction, id: &JobId, job: &Job, response: Response) -> R
         response: Some(Response { idempotency_key: key, ..response }),
     };
     let reply = Job {
-        work,
+        work: work.with_marker(job.work.marker()),
         state: State::Scheduled,
         wake: txn.clock(),
         attempts: 0,

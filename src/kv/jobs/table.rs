@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::model::{DECLARED_PREFIX, Job, JobId, Scheduler, State};
+use super::model::{Job, JobId, Scheduler, State};
 use crate::encoding;
 use crate::error::{Error, Result};
 use crate::kv::keyspace::prefix_end;
@@ -101,16 +101,12 @@ pub fn list<'t>(
     rows.filter_map(move |row| row.and_then(decode).transpose())
 }
 
-/// The jobs that `app.toml` does not declare, in an order that recreates the queues.
+/// All jobs, in an order that recreates the queues.
 pub fn in_order(txn: &Transaction) -> Result<Vec<JobId>> {
     let place = |(id, job): (JobId, Job)| (job.queue.map(|(_, position)| position), id);
     let mut jobs: Vec<_> = list(txn, b"", b"").map(|row| row.map(place)).collect::<Result<_>>()?;
     jobs.sort_unstable();
-    Ok(jobs
-        .into_iter()
-        .map(|(_, id)| id)
-        .filter(|id| !id.as_str().starts_with(DECLARED_PREFIX))
-        .collect())
+    Ok(jobs.into_iter().map(|(_, id)| id).collect())
 }
 
 /// Replaces a job's row and its due row. The job keeps its place in its queue.

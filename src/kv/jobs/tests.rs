@@ -169,6 +169,7 @@ fn a_response_ends_retries_or_becomes_a_reply() {
     for (reply, attempts, statuses, expected) in [
         (None, 2, &[204][..], "gone"),
         (None, 2, &[400], "scheduled"),
+        (None, 2, &[410], "failed"),
         (None, 2, &[302, 400], "failed"),
         (None, 1, &[0, 200], "failed"),
         (Some("s"), 2, &[200], "reply"),
@@ -191,6 +192,22 @@ fn a_response_ends_retries_or_becomes_a_reply() {
 }
 
 #[test]
+fn retry_after_is_seconds_or_a_date() {
+    let in_two_hours = jiff::Timestamp::from_millisecond((START + 2 * HOUR) as i64).unwrap();
+    let date = in_two_hours.strftime("%a, %d %b %Y %T GMT").to_string();
+    for text in ["7200", &date] {
+        let (mut bucket, id) = (Bucket::new(), id("a"));
+        bucket.put("a", json!({"endpoint": "pay"})).unwrap();
+        bucket.step("a", 0);
+        let headers = vec![("retry-after".to_owned(), text.to_owned())];
+        let (version, response) =
+            (bucket.revision, Response { status: 503, headers, ..Response::failed("") });
+        bucket.run(|txn| step::settle(txn, &id, version, &response, 0)).unwrap();
+        assert_eq!((bucket.job("a").unwrap().wake - START).div_ceil(1000), 7200, "{text}");
+    }
+}
+
+#[test]
 fn wrong_jobs_are_rejected_with_the_cause() {
     let send = |request: Json| json!({"endpoint": "pay", "request": request});
     for (spec, why) in [
@@ -202,6 +219,7 @@ fn wrong_jobs_are_rejected_with_the_cause() {
         (json!({"script": "s", "delay": START}), "ten years"),
         (json!({"script": "s", "every": 1, "queue": "q"}), "can repeat"),
         (json!({"script": "s", "timezone": "UTC"}), "`cron`"),
+        (json!({"script": "s", "cron": "*/90 * * * *"}), "`every`"),
         (json!({"script": "s", "args": "x".repeat(64 << 10)}), "64 KiB"),
         (json!({"endpoint": "pay", "idempotency_key": "a.b"}), "without a dot"),
         (send(json!({"path": "/a/../../admin"})), "between slashes"),

@@ -5,7 +5,7 @@
 
 use std::io;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::thread::Thread;
 
 use parking_lot::{RwLock, RwLockWriteGuard};
@@ -14,14 +14,13 @@ use super::RAFT_LOG;
 use super::contents::{Batch, LogContents};
 use crate::error::{Error, Result};
 use crate::raft::types::IOFlushed;
-use crate::storage::wait_for_space;
+use crate::storage::SpaceWaits;
 
 pub(super) struct SharedLog {
     state: RwLock<State>,
     /// The writer thread, to wake it.
     writer: OnceLock<Thread>,
-    /// True once the writer may not wait for space on a full disk any more.
-    gives_up: AtomicBool,
+    pub(super) space_waits: SpaceWaits,
     pub(super) counters: Counters,
 }
 
@@ -58,8 +57,8 @@ pub(super) enum Step {
 impl SharedLog {
     pub(super) fn new(log: LogContents) -> Self {
         let state = State { log, status: LogStatus::Open, is_writer_idle: false };
-        let (writer, gives_up, counters) = Default::default();
-        SharedLog { state: RwLock::new(state), writer, gives_up, counters }
+        let (writer, space_waits, counters) = Default::default();
+        SharedLog { state: RwLock::new(state), writer, space_waits, counters }
     }
 
     /// Sets the thread that is woken when somebody waits for a sync.
@@ -110,16 +109,6 @@ impl SharedLog {
                 Step::Sleep
             }
         }
-    }
-
-    /// Does the writer's work again for as long as the disk is full.
-    pub(super) fn wait_for_space<T>(&self, work: impl FnMut() -> Result<T>) -> Result<T> {
-        wait_for_space(|| !self.gives_up.load(Ordering::Relaxed), work)
-    }
-
-    /// Has the writer fail if the disk is full, instead of waiting for space.
-    pub(super) fn stop_waiting(&self) {
-        self.gives_up.store(true, Ordering::Relaxed);
     }
 
     /// Refuses new calls and makes the writer stop once everything is written.

@@ -83,7 +83,13 @@ impl LogStore {
 
     /// Has the log fail if the disk is full, instead of waiting for space: this node stops.
     pub fn stop_waiting(&self) {
-        self.handle.shared.stop_waiting();
+        self.handle.shared.space_waits.stop();
+    }
+
+    /// Returns true if the log is waiting for space on a full disk.
+    #[must_use]
+    pub fn waits_for_space(&self) -> bool {
+        self.handle.shared.space_waits.is_waiting()
     }
 
     /// Returns true if nothing was ever written: no vote, no entry. Then this node is new.

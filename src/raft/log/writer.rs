@@ -66,7 +66,7 @@ impl Writer {
     /// Writes and syncs a batch, and notes how far the log is on disk.
     fn write(&mut self, batch: &mut Batch, shared: &SharedLog) -> Result<()> {
         if let Some((start, head)) = batch.new_segment {
-            let active = shared.wait_for_space(|| self.dir.begin(start, head))?;
+            let active = shared.space_waits.retry(|| self.dir.begin(start, head))?;
             let segment = active.segment.clone();
             self.active = Some(active);
             shared.change(|log| log.add_segment(segment));
@@ -74,7 +74,7 @@ impl Writer {
         let active =
             self.active.as_mut().ok_or_else(|| Error::Internal("no segment".to_owned()))?;
         if batch.end > batch.position {
-            shared.wait_for_space(|| active.write(&mut batch.frame, batch.position))?;
+            shared.space_waits.retry(|| active.write(&mut batch.frame, batch.position))?;
         }
         if batch.has_callbacks || !mutant::is(Mutant::AckBeforeFsync) {
             let began = Instant::now();

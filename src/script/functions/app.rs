@@ -86,6 +86,9 @@ fn serve(host: &Host, lua: &Lua, array_mt: &Table, routes: &Value) -> mlua::Resu
     let Some((route, handler)) = choose(lua, &request, candidates)? else {
         return reject(host, &parsed);
     };
+    if let Some(path) = route.respelled(&request.path) {
+        return redirect(host, &request, &path);
+    }
     let parameters = without_memory_limit(lua, request.path.len() + route.len(), || {
         let table = lua.create_table()?;
         route
@@ -162,6 +165,17 @@ fn choose<'r>(
         ));
     }
     Ok(Some((best, handler)))
+}
+
+/// Redirects to another spelling of the request's path.
+fn redirect(host: &Host, request: &HttpRequest, path: &str) -> mlua::Result<()> {
+    let Some(app) = &request.app else { return Ok(()) };
+    // Behind a proxy, the node may not know the scheme.
+    let root = app.base.rfind("/~").and_then(|at| app.base.get(at..)).unwrap_or_default();
+    let separator = if app.query.is_empty() { "" } else { "?" };
+    let answer = &mut host.session()?.answer;
+    answer.redirect_without_commit(format!("{root}{path}{separator}{}", app.query));
+    Err(host.budget.stop())
 }
 
 /// Responds with 404, or with 405 if routes of other methods match.

@@ -5,7 +5,7 @@
 //! - JSON's `null` is the value `kvdb.json.null`, because a Lua table cannot hold nil.
 //! - A decoded array has the metatable `kvdb.json.array_mt`, so that an empty array stays an array.
 //!   `kvdb.json.empty_array` is an empty array. Any other table is an array if its keys are 1 to n, else an
-//!   object.
+//!   object. So is a marked table that has other keys: no entry is left out.
 //!
 //! Both directions work directly between text and Lua values. A tree of Rust values in between could grow
 //! without the memory limit of the machine noticing it.
@@ -248,8 +248,10 @@ impl Encoder<'_> {
 
     fn string(&mut self, bytes: &[u8]) -> Result<(), Failed> {
         self.host.budget.charge_bytes(bytes.len())?;
-        let text = std::str::from_utf8(bytes)
-            .map_err(|_| Failed::Data("a string is not UTF-8".to_owned()))?;
+        let Ok(text) = std::str::from_utf8(bytes) else {
+            self.host.session()?.met_invalid_text = true;
+            return Err(Failed::Data("a string is not UTF-8".to_owned()));
+        };
         serde_json::to_writer(&mut self.out, text).map_err(|e| Failed::Data(e.to_string()))
     }
 
@@ -258,25 +260,26 @@ impl Encoder<'_> {
             return Err(Failed::Data(format!("more than {DEPTH_MAX} levels")));
         }
         let marked = has_metatable(self.lua, table, self.array_mt)?;
-        if marked || self.is_sequence(table)? {
+        if self.is_array(table, marked)? {
             self.array(table, depth)
         } else {
             self.object(table, depth)
         }
     }
 
-    /// Returns true if the keys are 1 to n, and n is at least 1.
-    fn is_sequence(&self, table: &Table) -> Result<bool, Failed> {
+    /// Returns true if the keys are 1 to n, and n is at least 1. A marked table may be empty, or have gaps.
+    fn is_array(&self, table: &Table, is_marked: bool) -> Result<bool, Failed> {
         let length = table.raw_len();
-        if length == 0 {
+        if length == 0 && !is_marked {
             return Ok(false);
         }
-        let mut count = 0;
-        table.for_each(|_: Value, _: Value| {
+        let (mut count, mut has_others) = (0, false);
+        table.for_each(|key: Value, _: Value| {
             count += 1;
+            has_others |= !key.as_usize().is_some_and(|index| (1..=length).contains(&index));
             self.host.budget.charge(1)
         })?;
-        Ok(count == length)
+        Ok(!has_others && (is_marked || count == length))
     }
 
     fn array(&mut self, table: &Table, depth: usize) -> Result<(), Failed> {

@@ -34,6 +34,15 @@ local INT_MAX = 2147483647
 local SORT_NUMBERS_MAX = 4096
 local SORT_MAX = 16
 
+-- The `error` of scripts. It is one frame deeper than Luau's own.
+_G.error = function(value, level)
+	if type(value) == "table" then
+		host.note_error(value)
+	end
+	local depth = if level == nil then 1 else raw_tonumber(level)
+	error(value, if depth and depth >= 1 then depth + 1 else level)
+end
+
 -- Returns an error as the script that catches it gets it. Ends the call if there is no memory left.
 local function caught(value)
 	if value == NO_MEMORY then

@@ -10,12 +10,12 @@ use mlua::{Lua, Table, Value};
 use super::numbers::format_int64;
 use crate::script::arguments::{self, lua_string};
 use crate::script::binding::function;
-use crate::script::compile;
 use crate::script::fallible::call_unlimited;
 use crate::script::host::Host;
 use crate::script::messages::{caught_message, caught_text};
 use crate::script::numbers::integer;
 use crate::script::stack::{LIBRARY, raise};
+use crate::script::{compile, compiled};
 
 /// Maximum number of bytes that one step of pattern matching may look at. A step cannot be interrupted.
 const PATTERN_WORK_MAX: usize = 1 << 26;
@@ -29,10 +29,8 @@ pub(in crate::script) fn replace_library(
     host: &Rc<Host>,
     kvdb: &Table,
 ) -> mlua::Result<()> {
-    thread_local! {
-        static BYTECODE: mlua::Result<Vec<u8>> = compile::compile(include_str!("library.luau"));
-    }
-    let bytecode = BYTECODE.with(Clone::clone)?;
+    const SOURCE: &str = include_str!("library.luau");
+    let bytecode = compiled::bytecode(SOURCE, || compile::compile(SOURCE))?;
     let replace = compile::load_bytecode(lua, LIBRARY, &bytecode)?;
     replace.call((helpers(lua, host)?, kvdb))
 }
@@ -49,6 +47,7 @@ fn helpers(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
         "call_unlimited",
         function(lua, host, |_, lua, call| call_unlimited(lua, call))?,
     )?;
+    helpers.raw_set("note_error", function(lua, host, note_error)?)?;
     helpers.raw_set("format_int64", function(lua, host, format_int64)?)?;
     helpers.raw_set(
         "charge",
@@ -79,14 +78,29 @@ fn caught_error(host: &Host, lua: &Lua, error: Value) -> mlua::Result<Value> {
             caught_message(error)
         }
         // Luau's own messages are short.
-        Value::String(text) if text.as_bytes().len() <= MESSAGE_BYTES_MAX => match text.to_str() {
-            Ok(text) => text.to_owned(),
-            Err(_) => return Ok(error),
-        },
+        Value::String(text) if text.as_bytes().len() <= MESSAGE_BYTES_MAX => {
+            let mut message = text.to_string_lossy();
+            if !host.session()?.secrets.mask_if_cut(&mut message) && text.to_str().is_err() {
+                return Ok(error);
+            }
+            message
+        }
         _ => return Ok(error),
     };
     let session = host.session()?;
     lua_string(lua, caught_text(lua, session.modules.sources(), &message))
+}
+
+/// Remembers the text of a table that is raised as an error. If nothing catches it, mlua reports only its address.
+fn note_error(host: &Host, lua: &Lua, error: Table) -> mlua::Result<()> {
+    let mut text = None;
+    for field in ["err", "error", "message", "msg"] {
+        text = text.or(error.raw_get::<Value>(field)?.as_string().cloned());
+    }
+    host.budget.charge_bytes(text.as_ref().map_or(0, |text| text.as_bytes().len()))?;
+    let text = text.map(|text| raise(lua, &text.to_string_lossy()));
+    host.session()?.table_error = text.map(|text| caught_message(&text));
+    Ok(())
 }
 
 fn size(value: &Value) -> usize {

@@ -1,14 +1,22 @@
 //! `kvdb.list`.
 
+use std::rc::Rc;
+
 use bytes::Bytes;
-use mlua::{Lua, MultiValue, Table, Value};
+use mlua::{Function, Lua, MultiValue, Table, Value};
 
 use crate::error::Result;
 use crate::kv::limits::LIST_LIMIT_DEFAULT;
 use crate::kv::{ListRange, Permission, Record};
 use crate::script::arguments::{self, Options, lua_string, value_or_message};
+use crate::script::binding::function;
 use crate::script::host::{Host, Session};
-use crate::script::value;
+use crate::script::{stack, value};
+
+/// Begins the log line about a list that was cut although its script set no limit, and never looked at `more`.
+pub const LIST_WARNING: &str = "warning: `kvdb.list` stopped at its default limit of 10000 keys";
+/// Maximum number of such warnings of a call.
+const WARNINGS_MAX: usize = 4;
 
 /// Number of keys in the first batch. The size of the values decides about the following ones.
 const BATCH_KEYS: usize = 32;
@@ -20,15 +28,33 @@ const BATCH_BYTES: usize = 256 << 10;
 /// The arguments of `kvdb.list`.
 struct Listing {
     range: ListRange,
-    limit: usize,
+    limit: Option<usize>,
     skip: usize,
     values: bool,
 }
 
-/// `kvdb.list(prefix, options)`.
-pub(super) fn list(
+/// Adds the function to `kvdb`.
+pub(super) fn register(lua: &Lua, host: &Rc<Host>, kvdb: &Table) -> mlua::Result<()> {
+    let watched = function(lua, host, |host, _, (fields, name): (Table, Value)| {
+        if name.as_string().is_none_or(|name| name != "more") {
+            return Ok(Value::Nil);
+        }
+        let last: Value = fields.raw_get(true)?;
+        let key = last.as_string().map(value::bytes);
+        host.session()?.cut_lists.retain(|(other, _)| Some(other) != key.as_ref());
+        Ok(last)
+    })?;
+    kvdb.raw_set(
+        "list",
+        function(lua, host, move |host, lua, args| list(host, lua, &watched, args))?,
+    )
+}
+
+/// `kvdb.list(prefix, options)`. `watched` reads `more`, and withdraws the warning about that list.
+fn list(
     host: &Host,
     lua: &Lua,
+    watched: &Function,
     (prefix, options): (Value, Value),
 ) -> mlua::Result<MultiValue> {
     let prefix = match &prefix {
@@ -41,9 +67,13 @@ pub(super) fn list(
         Ok(prefix) => listing.range.prefix = prefix,
         Err(error) => return value_or_message(lua, Err(error)),
     }
-    let found = lua.create_table()?;
+    let (found, has_limit) = (lua.create_table()?, listing.limit.is_some());
     if let Some(last) = collect(host, lua, listing, &found)? {
-        found.set_metatable(Some(more(lua, &last)?))?;
+        found.set_metatable(Some(more(lua, &last, (!has_limit).then_some(watched))?))?;
+        let cut_lists = &mut host.session()?.cut_lists;
+        if !has_limit && cut_lists.len() < WARNINGS_MAX {
+            cut_lists.push((last, stack::script_line(lua).unwrap_or_default()));
+        }
     }
     value_or_message(lua, Ok(Value::Table(found)))
 }
@@ -51,9 +81,17 @@ pub(super) fn list(
 /// Makes the metatable of a list that is not complete: its field `more` is the last key, from which the next
 /// list can go on. It is no field of the list itself, which stays an array, nor a further result, which would
 /// be an argument too many in `unpack(kvdb.list(…))`.
-fn more(lua: &Lua, last: &[u8]) -> mlua::Result<Table> {
+fn more(lua: &Lua, last: &[u8], watched: Option<&Function>) -> mlua::Result<Table> {
     let fields = lua.create_table()?;
-    fields.raw_set("more", lua_string(lua, last)?)?;
+    match watched {
+        Some(read) => {
+            fields.raw_set(true, lua_string(lua, last)?)?;
+            let inner = lua.create_table()?;
+            inner.raw_set("__index", read)?;
+            fields.set_metatable(Some(inner))?;
+        }
+        None => fields.raw_set("more", lua_string(lua, last)?)?,
+    }
     let metatable = lua.create_table()?;
     metatable.raw_set("__index", fields)?;
     Ok(metatable)
@@ -70,7 +108,7 @@ fn list_prefix(session: &Session, prefix: Bytes, values: bool) -> Result<Bytes> 
 
 fn list_options(lua: &Lua, prefix: Bytes, options: &Value) -> mlua::Result<Listing> {
     let mut range = ListRange { prefix, ..ListRange::default() };
-    let (mut limit, mut values, mut after) = (LIST_LIMIT_DEFAULT, false, None);
+    let (mut limit, mut values, mut after) = (None, false, None);
     let mut skip = 0;
     let names = &["limit", "after", "reverse", "values", "start", "stop", "skip"];
     Options { lua, function: "list", names }.for_each(2, options, |name, value| {
@@ -85,7 +123,7 @@ fn list_options(lua: &Lua, prefix: Bytes, options: &Value) -> mlua::Result<Listi
             (_, value) => {
                 let wanted =
                     arguments::whole(value).and_then(|wanted| usize::try_from(wanted).ok());
-                *(if name == "skip" { &mut skip } else { &mut limit }) =
+                *(if name == "skip" { &mut skip } else { limit.insert(0) }) =
                     wanted.ok_or("a whole number of keys")?;
             }
         }
@@ -116,7 +154,7 @@ fn collect(
     found: &Table,
 ) -> mlua::Result<Option<Bytes>> {
     let mut batch_keys = BATCH_KEYS;
-    let mut left = listing.limit;
+    let mut left = listing.limit.unwrap_or(LIST_LIMIT_DEFAULT);
     let mut last = None;
     loop {
         // One more than wanted, to see if there are more.

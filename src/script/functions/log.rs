@@ -44,7 +44,8 @@ fn write_line<'a>(
     separator: &str,
     other: impl Fn(usize, &Value) -> mlua::Result<LuaString>,
 ) -> mlua::Result<()> {
-    let (mut line, longest_secret) = (Vec::new(), host.session()?.secrets.longest());
+    // The line is cut at a smaller size: the rest need not be collected.
+    let (mut line, kept) = (Vec::new(), LINE_BYTES_MAX + 1 + host.session()?.secrets.longest());
     for (index, arg) in args.enumerate() {
         let before = line.len();
         if index > 0 {
@@ -54,10 +55,14 @@ fn write_line<'a>(
             line.extend_from_slice(&other(index + 1, arg)?.as_bytes());
         }
         host.budget.charge_bytes(line.len() - before)?;
-        // The line is cut at this size: the rest need not be collected.
-        line.truncate(LINE_BYTES_MAX + 1 + longest_secret);
+        line.truncate(kept);
     }
     let session = &mut *host.session()?;
-    session.log.push(&session.secrets.mask(&line));
+    let secrets = &session.secrets;
+    session.log.push(&if line.len() < kept {
+        secrets.mask(&line)
+    } else {
+        secrets.mask_cut(&line, 0)
+    });
     Ok(())
 }

@@ -31,19 +31,21 @@ use std::rc::Rc;
 use mlua::{Lua, Table, Value};
 
 pub(super) use self::library::replace_library;
+pub use self::list::LIST_WARNING;
 pub(super) use self::require::{relative_name, require};
 use super::arguments::string_or_none;
 use super::binding::{freeze, function};
 use super::fallible::without_memory_limit;
 use super::host::Host;
 use super::stack::raise;
+use crate::error::Error;
 
 /// Makes `kvdb`.
 pub(super) fn kvdb(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     let kvdb = lua.create_table()?;
     let info_mt = keys::info_metatable(lua)?;
     keys::register(lua, host, &kvdb, &info_mt)?;
-    kvdb.raw_set("list", function(lua, host, list::list)?)?;
+    list::register(lua, host, &kvdb)?;
     kvdb.raw_set("now", function(lua, host, |host, _, ()| host.now())?)?;
     tokens::register(lua, host, &kvdb)?;
     numbers::register(lua, host, &kvdb)?;
@@ -86,7 +88,10 @@ fn field(
     let mut session = host.session()?;
     let table = match &*name.as_bytes() {
         b"status" => return Ok(answer::read_status(&session)),
-        b"var" => request::vars(&session, lua)?,
+        b"var" => match session.request.app.as_ref().and_then(|app| app.form_error.as_ref()) {
+            Some(why) => return Err(host.budget.fail(Error::invalid(why))),
+            None => request::vars(&session, lua)?,
+        },
         b"req" => request::request(&session, lua, req_mt)?,
         b"job" => match &session.job {
             Some(job) => jobs::context(host, lua, array_mt, job)?,

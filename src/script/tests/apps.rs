@@ -9,6 +9,7 @@ fn app(method: &str, path: &str) -> World {
         base: "https://shop.example".to_owned(),
         query: "a=%20".to_owned(),
         bound_to: Some(BUCKET),
+        form_error: None,
     };
     world.request = HttpRequest {
         method: method.to_owned(),
@@ -147,6 +148,71 @@ fn a_password_call_runs_again_with_the_same_random_values() {
     assert_eq!(hashes, 3);
     let (outcome, hashes) = with_hashes(&mut world, "kvdb.print(kvdb.password.verify('', nil))");
     assert_eq!((body(outcome).as_str(), hashes), ("false", 1), "a missing hash takes as long");
+}
+
+#[test]
+fn a_hash_without_a_version_is_of_version_1_0() {
+    // From the tests of the reference library.
+    let hash = "$argon2i$m=256,t=2,p=1$c29tZXNhbHQ$/U3YPXYsSb3q9XxHvc0MLxur+GP960kN9j7emXX8zwY";
+    let source = format!("kvdb.print((kvdb.password.verify('password', '{hash}')))");
+    assert_eq!(body(with_hashes(&mut app("POST", "/"), &source).0), "true");
+}
+
+#[test]
+fn an_escaped_delimiter_is_redirected_before_its_handler_runs() {
+    let source = "kvdb.set('a', 1) kvdb.serve({['POST /@me/:x'] = function(p) return p end})";
+    let outcome = app("POST", "/%40me/%40").run(source);
+    let answer = outcome.result.unwrap();
+    let location = ("location".to_owned(), "/@me/%40?a=%20".to_owned());
+    assert_eq!((answer.status, answer.headers, outcome.writes), (308, vec![location], vec![]));
+    assert_eq!(app("POST", "/@me/%40").prints(source), r#"{"x":"@"}"#);
+}
+
+#[test]
+fn a_script_keeps_its_own_type_of_json() {
+    for (own, sent) in [
+        ("application/problem+json", "application/problem+json"),
+        ("text/html", "application/json"),
+    ] {
+        let source =
+            format!("kvdb.header['content-type'] = '{own}' kvdb.respond(422, {{title = 'x'}})");
+        let headers = app("POST", "/").run(&source).result.unwrap().headers;
+        assert!(headers.contains(&("content-type".to_owned(), sent.to_owned())), "{headers:?}");
+    }
+}
+
+#[test]
+fn a_marked_array_loses_no_entry() {
+    for (change, expected) in
+        [("t.owner = 'kim'", r#"{"owner":"kim"}"#), ("t[7] = 'a'", r#"{"7":"a"}"#), ("", "[]")]
+    {
+        let source =
+            format!("local t = kvdb.json.decode('[]') {change} kvdb.print(kvdb.json.encode(t))");
+        assert_eq!(world().prints(&source), expected);
+    }
+}
+
+#[test]
+fn a_table_that_is_raised_is_reported_with_its_text() {
+    assert!(world().fails("\nerror({err = 'no funds'})").ends_with("line 2: no funds"));
+    assert!(world().fails("error({code = 1})").contains("pass a string"));
+    assert_eq!(world().prints("kvdb.print(select(2, pcall(error, {err = 'e'})).err)"), "e");
+}
+
+#[test]
+fn a_list_that_is_cut_unnoticed_logs_a_warning() {
+    let mut world = (0..=10_000).fold(world(), |world, n| world.with(&format!("k{n}"), ""));
+    let log = world.run("\nkvdb.print(#kvdb.list('k'))").log;
+    assert!(
+        matches!(&log[..], [line] if line.starts_with(crate::script::LIST_WARNING) && line.contains("line 2")),
+        "{log:?}"
+    );
+    for source in
+        ["kvdb.list('k', {limit = 10000})", "assert(kvdb.list('k').more)", "kvdb.list('k1')"]
+    {
+        let outcome = world.run(source);
+        assert!(outcome.result.is_ok() && outcome.log.is_empty(), "{source}: {:?}", outcome.log);
+    }
 }
 
 #[test]

@@ -36,6 +36,24 @@ fn mistakes_are_found_with_their_place_and_a_remedy() {
 }
 
 #[test]
+fn routes_that_cannot_work_are_found() {
+    let unusable = "GET /u/{id}|get /a|/a|GET  /a|GET /f/:id.json|GET /u/:id?|GET /d/:from-:to|GET /u/:id([0-9]+)|GET /@:name|\
+        GET /as*|GET /caf%C3%A9|GET /s?q=:q|GET /u/[id]|GET /a |ALL /a|ANY /a|GET /u/:id/x/:id";
+    let usable = "GET /|GET /café|POST /v1/jobs:cancel|GET /u/:id/*rest|GET /@me|GET /100%|PUT /a/:user-id/|GET /a.json";
+    for (routes, count) in [(unusable, 1), (usable, 0)] {
+        for route in routes.split('|') {
+            let source = format!("kvdb.serve({{['GET /ok'] = print, ['{route}'] = print}})");
+            let found = findings(&source);
+            assert!(
+                found.len() == count && found.iter().all(|(text, _)| *text == route),
+                "{route}: {found:?}"
+            );
+        }
+    }
+    assert_eq!(findings("kvdb.serve({['GET /'] = function() return {a = 1, ['/a'] = 1} end})"), []);
+}
+
+#[test]
 fn correct_code_has_no_findings() {
     for source in [
         "-- kvdb.sett\nprint('kvdb.sett', [[kvdb.sett]], `kvdb.sett \\{kvdb.sett}`)",

@@ -296,7 +296,8 @@ fn jobs() -> Row {
         )
         .query("sum(kvdb_jobs{@})", "all")
         .query("sum(kvdb_jobs_failed{@})", "failed")
-        .query("sum(kvdb_jobs_paused{@})", "paused"),
+        .query("sum(kvdb_jobs_paused{@})", "paused")
+        .query("sum(1 - kvdb_jobs_enabled{@})", "nodes with --jobs off"),
         Panel::lines(
             "Attempts of jobs",
             "ops",
@@ -305,6 +306,10 @@ fn jobs() -> Row {
         .query(
             "sum by (kind, outcome) (rate(kvdb_job_attempts_total{@}[@]))",
             "{{kind}} {{outcome}}",
+        )
+        .query(
+            "sum(rate(kvdb_repeating_job_failures_total{@}[@]))",
+            "failed runs of repeating jobs",
         ),
         Panel::lines("Lag of jobs", "s", "Time since the oldest job that has not started was due.")
             .query("max(kvdb_job_lag_seconds{@})", "lag"),

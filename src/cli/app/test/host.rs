@@ -23,7 +23,7 @@ use crate::kv::jobs::{Endpoint, JobId, Response, Send};
 use crate::kv::limits::TTL_SECONDS_MAX;
 use crate::kv::{BucketName, FilePath};
 use crate::node::{Environment, Node, Stepped, describe_response};
-use crate::script::{HashCost, Secrets, TestHost, TestRequest, TestResponse};
+use crate::script::{HashCost, LIST_WARNING, Secrets, TestHost, TestRequest, TestResponse};
 
 /// Every test starts at 2030-01-01T00:00:00Z.
 pub(super) const START_MS: u64 = 1_893_456_000_000;
@@ -162,10 +162,10 @@ impl TestNode {
             client.bind_host(APP_HOST, Some(&bucket)).await?;
             // A push needs them, although no request is sent.
             for endpoint in folder.config.endpoints.values() {
-                for name in Endpoint::from(endpoint.clone()).secrets()? {
-                    client
-                        .set_secret(&bucket, &name, Some(derived_key(&name, "test").into()))
-                        .await?;
+                let endpoint = Endpoint::from(endpoint.clone());
+                for name in endpoint.secrets()? {
+                    let value = endpoint.placeholder(&name);
+                    client.set_secret(&bucket, &name, Some(value.into())).await?;
                 }
             }
             synchronize(&client, &bucket, &pushed).await
@@ -177,6 +177,15 @@ impl TestNode {
             ..State::default()
         });
         Ok(())
+    }
+
+    /// Fails a test during which the app silently lost part of a list.
+    pub(super) fn cut_list(&self) -> Result<Option<Failed>, Failure> {
+        let (owner, bucket, mut query) = (self.owner(), self.bucket(), LogQuery::default());
+        let (entries, _) = self.app.runtime.block_on(owner.logs(&bucket, &mut query))?;
+        let warning = entries.iter().find(|entry| entry.message.starts_with(LIST_WARNING));
+        Ok(warning
+            .map(|entry| Failed::new(Problem::new(entry.message.trim_start_matches("warning: ")))))
     }
 
     /// Adds what the node knows to the failure of a test.

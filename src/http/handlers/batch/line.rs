@@ -56,7 +56,7 @@ impl Parser {
             credential: head.credential()?,
             retention: read_retention(head, server.idempotency_seconds)?,
             scripts: paths::scripts(bucket.as_str()),
-            headers: script_headers(head),
+            headers: script_headers(head, None),
             vars: script_vars(&head.query, &Query::default(), remote_addr),
             cookies: head.cookies().join(&b';'),
             remote_addr: remote_addr.clone().into(),
@@ -97,7 +97,7 @@ impl Parser {
             let vars = self.vars.iter().filter(|(name, _)| *name != REMOTE_ADDR);
             let context =
                 vars.flat_map(|(name, value)| [name.as_bytes(), value]).chain([&self.cookies[..]]);
-            let once = once.map(|key| key.with_context(context));
+            let once = once.map(|key| key.with_context(context).with_headers(&self.headers));
             return Ok((Kind::Script, (BucketRequest::Run(call, credential), once)));
         }
         if self.wants_dry_run {
