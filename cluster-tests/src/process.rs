@@ -42,6 +42,14 @@ pub fn released_binary() -> Option<PathBuf> {
     path.is_file().then_some(path)
 }
 
+/// The version of the released binary, such as `0.3`.
+#[must_use]
+pub fn released_version() -> Option<String> {
+    let output = Command::new(released_binary()?).arg("--version").output().ok()?;
+    let text = String::from_utf8(output.stdout).ok()?;
+    Some(text.split_whitespace().nth(1)?.rsplit_once('.')?.0.to_owned())
+}
+
 /// A command of the binary that takes nothing from this process's environment that would configure it.
 #[must_use]
 pub fn command() -> Command {

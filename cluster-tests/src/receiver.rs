@@ -1,7 +1,7 @@
 //! An HTTP server that records the requests of jobs.
 
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
@@ -45,7 +45,8 @@ struct State {
     is_released: watch::Sender<bool>,
 }
 
-/// The server. A response's body is the request's `Authorization`, as some services echo it, or else its body.
+/// The server. A response's body is the request's `Authorization`, as some services echo it, or else its body. The header
+/// `x-delay-ms` of a request delays its response.
 pub struct Receiver {
     /// Its URL.
     pub url: String,
@@ -115,6 +116,9 @@ async fn respond(
     let status = (state.rule)(&received);
     if status.is_none() {
         drop(state.is_released.subscribe().wait_for(|is_released| *is_released).await);
+    }
+    if let Ok(delay) = received.header("x-delay-ms").parse() {
+        tokio::time::sleep(Duration::from_millis(delay)).await;
     }
     let echo = Some(received.header("authorization"))
         .filter(|text| !text.is_empty())

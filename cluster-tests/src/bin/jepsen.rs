@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 use cluster_tests::campaign::{self, Knobs, Settings, Trial};
 use cluster_tests::lab::{self, Isolation};
-use cluster_tests::{nemesis, workload};
+use cluster_tests::{nemesis, process, workload};
 
 /// Breaks clusters of kvdb in every way it knows, and judges what their clients saw.
 ///
@@ -264,12 +264,11 @@ impl RunArgs {
             // A history needs operations, and jobs add none.
             workloads.push("counter".to_owned());
         }
-        if matches!(self.knobs, Knobs::Mixed) {
+        let release = process::released_version().unwrap_or_default();
+        if matches!(self.knobs, Knobs::Mixed) && ["0.1", "0.2"].contains(&release.as_str()) {
             let needs_apps = |name: &String| name == "app" || name == campaign::JOBS;
             if self.workloads.iter().any(needs_apps) {
-                return Err(
-                    "`app` and `jobs` need a cluster version that no release has".to_owned()
-                );
+                return Err(format!("`app` and `jobs` need release 0.3 or later, not {release}"));
             }
             workloads.retain(|name| !needs_apps(name));
         }

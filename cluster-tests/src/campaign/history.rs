@@ -94,9 +94,11 @@ fn replay(plan: &Plan) -> String {
     let all = names.len() == nemesis::kinds().len();
     let faults = if all { String::new() } else { format!(" FAULTS={}", names.join(",")) };
     let knobs = match plan.knobs {
-        Knobs::Tiny => "",
-        Knobs::Bench => " KNOBS=bench",
-        Knobs::Mixed => " KNOBS=mixed",
+        Knobs::Tiny => String::new(),
+        Knobs::Bench => " KNOBS=bench".to_owned(),
+        Knobs::Mixed => {
+            format!(" KNOBS=mixed RELEASE={}", process::released_version().unwrap_or_default())
+        }
     };
     format!(
         "make jepsen SEED={} HISTORIES=1 NODES={} SECONDS={} WORKLOADS={}{faults}{knobs}",

@@ -13,10 +13,15 @@ async fn commands_print_what_the_transcript_shows() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unreleased_commands_print_what_the_transcript_shows() {
+async fn commands_of_0_3_print_what_the_transcript_shows() {
     if tools::has("openssl") {
-        run("commands-unreleased", "unreleased", 20).await;
+        run("commands-0.3", "released/0.3", 20).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unreleased_commands_print_what_the_transcript_shows() {
+    run("commands-unreleased", "unreleased", 10).await;
 }
 
 async fn run(name: &'static str, folder: &str, fewest: usize) {

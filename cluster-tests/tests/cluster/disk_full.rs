@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use cluster_tests::cluster::Cluster;
 use cluster_tests::connections::Connections;
+use cluster_tests::counter::Counter;
 use cluster_tests::http::{Call, Outcome};
 use cluster_tests::lab::Disk;
 use cluster_tests::launch::Launch;
@@ -43,6 +44,15 @@ fn setting(name: &str, default: u64) -> u64 {
 
 /// Three nodes, each on a disk of its own; `None` without root.
 async fn cluster(scenario: &Scenario, mib: u64) -> Option<(Cluster, BTreeMap<u64, Disk>)> {
+    let launch = Launch::of(3).flag("--write-buffer-bytes", reserve(mib) / 8);
+    cluster_of(launch, scenario, mib).await
+}
+
+async fn cluster_of(
+    launch: Launch,
+    scenario: &Scenario,
+    mib: u64,
+) -> Option<(Cluster, BTreeMap<u64, Disk>)> {
     if !nix::unistd::Uid::effective().is_root() {
         skip("mounting disk images needs root");
         return None;
@@ -61,9 +71,7 @@ async fn cluster(scenario: &Scenario, mib: u64) -> Option<(Cluster, BTreeMap<u64
         places.push(Place::on_loopback(id, disk.path().join("data")));
         disks.insert(id, disk);
     }
-    let launch = Launch::of(3)
-        .flag("--disk-reserve-bytes", reserve(mib))
-        .flag("--write-buffer-bytes", reserve(mib) / 8);
+    let launch = launch.flag("--disk-reserve-bytes", reserve(mib));
     let mut cluster = Cluster::launch_at(&launch, scenario.dir().join("logs"), places);
     cluster.ready().await;
     Some((cluster, disks))
@@ -364,4 +372,33 @@ async fn a_disk_is_filled_by_others() {
     scenario.figure("writes came back after", format!("{:.1} s", took.as_secs_f64()));
     assert_eq!(cluster.pids(), pids);
     conclude(&scenario, &mut cluster, load).await;
+}
+
+/// Frequent snapshots make it likely that the disk is full during a flush, which stops RocksDB until it resumes.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_recovers_from_a_disk_that_is_briefly_full() {
+    let scenario = Scenario::begin("disk-brief");
+    let launch =
+        Launch::of(3).snapshot_entries(50).keep_entries(200).flag("--write-buffer-bytes", MIB);
+    let Some((mut cluster, disks)) = cluster_of(launch, &scenario, 512).await else { return };
+    let (leader, pids) = (cluster.leader().await, cluster.pids());
+    let follower = cluster.others(leader)[0];
+    let counter = Counter::create(&cluster, leader, "counted").await;
+    let load = counter.load(cluster.urls(&[leader]), 2);
+    for round in 0..6 {
+        load.more_acked(200, PATIENCE).await;
+        let filler = disks[&follower].take(0).unwrap();
+        load.more_acked(100, PATIENCE).await;
+        tokio::time::sleep(Duration::from_millis(400 * round)).await;
+        std::fs::remove_file(filler).unwrap();
+        let last = cluster.status(leader).await.last_log_index;
+        wait::until("the follower to take snapshots again", Duration::from_secs(30), async || {
+            let status = cluster.try_status(follower).await?;
+            holds(status.snapshot_index > last, || format!("{status:?}"))
+        })
+        .await;
+    }
+    load.stop().await;
+    cluster.agree().await;
+    assert_eq!((cluster.pids(), cluster.running().len()), (pids, 3), "no node ends");
 }

@@ -7,7 +7,7 @@ use cluster_tests::http::Http;
 use super::project::{Project, Running};
 use super::*;
 
-struct Console {
+pub(super) struct Console {
     process: Running,
     origin: String,
     token: String,
@@ -22,7 +22,7 @@ impl Console {
         Console { process, origin: origin.to_owned(), token: token.to_owned() }
     }
 
-    async fn of(shop: &Shop, node: u64) -> Self {
+    pub(super) async fn of(shop: &Shop, node: u64) -> Self {
         let mut command = shop.cluster.command(node);
         Self::start(
             command.args(["console", "--key", "s"]),
@@ -35,7 +35,7 @@ impl Console {
         Http::default().call(method, format!("{}{path}", self.origin))
     }
 
-    fn call(&self, method: &str, path: &str) -> Call {
+    pub(super) fn call(&self, method: &str, path: &str) -> Call {
         self.without_token(method, path).header("x-kvdb-console", &self.token)
     }
 }

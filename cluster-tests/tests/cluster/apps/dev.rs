@@ -131,3 +131,24 @@ async fn data_survives_a_kill_until_a_reset_and_secrets_follow_the_file() {
     assert!(dev.process.interrupt().await.success());
     assert_eq!(count(&Dev::start(&project, "--reset").await).await, "1");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_proxy_or_a_tunnel_reaches_the_app_and_a_linked_env_is_watched() {
+    let project = Project::new("dev-hosts");
+    project.write("app.toml", "main = 'api'");
+    project.write("scripts/api.luau", "kvdb.cookie('sid', '1') kvdb.print(kvdb.secret('K'))");
+    project.write("../elsewhere/env", "K=first");
+    std::os::unix::fs::symlink(project.path("../elsewhere/env"), project.path(".env")).unwrap();
+    let dev = Dev::start(&project, "--host tunnel.test").await;
+    let call = |host: &str| {
+        Http::default()
+            .post(format!("http://127.0.0.1:{}/api/x", dev.port), "")
+            .header("host", host)
+    };
+    for host in ["127.0.0.1", "localhost:5173", "tunnel.test"] {
+        assert_eq!(call(host).expect(200).await.text(), "first");
+    }
+    call("rebound.test").expect(404).await;
+    project.write("../elsewhere/env", "K='two\nlines'");
+    dev.serves("/", "two\nlines").await;
+}

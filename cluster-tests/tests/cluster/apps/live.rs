@@ -8,7 +8,7 @@ const LIVE: &str = r#"
 "#;
 
 /// An open stream.
-pub(super) struct Events(reqwest::Response, Vec<u8>);
+pub(super) struct Events(pub(super) reqwest::Response, Vec<u8>);
 
 impl Events {
     pub(super) async fn open(url: String, headers: &[(&str, &str)]) -> Self {
@@ -81,7 +81,8 @@ async fn a_stream_starts_with_the_keys_resumes_and_is_revoked() {
     events.expect(&["set a:3", "commit"]).await;
     let mut resumed = Events::open(url.clone(), &[cookie, ("last-event-id", &id)]).await;
     resumed.expect(&["delete a:1", "commit", "set a:3", "commit"]).await;
-    for unknown in ["999999", "nonsense"] {
+    let (revision, tag) = id.split_once('-').unwrap();
+    for unknown in [&format!("999999-{tag}"), revision, "nonsense"] {
         let mut fresh = Events::open(url.clone(), &[cookie, ("last-event-id", unknown)]).await;
         fresh.expect(&["reset", "set a:2", "set a:3", "commit"]).await;
     }
@@ -100,7 +101,11 @@ async fn a_stream_is_reset_once_its_history_is_gone_and_has_a_limit() {
     let shop = Shop::start("app-live-limits", Launch::of(1).keep_entries(0)).await;
     shop.push_main("kvdb.watch('k')").await;
     shop.bind().await;
-    let since = shop.revision().await.to_string();
+    let since = Events::open(shop.cluster.at(1, "/"), &[])
+        .await
+        .expect(&["reset", "commit"])
+        .await
+        .unwrap();
     for thousand in 0..10 {
         let sets: Vec<_> =
             (0..1000).map(|n| json!({"set": format!("k{thousand}{n:03}"), "value": "v"})).collect();
@@ -126,5 +131,9 @@ async fn a_stream_is_reset_once_its_history_is_gone_and_has_a_limit() {
     }
     events.expect(&["commit"]).await;
     shop.ok("set shop k-more v");
-    assert!(shop.on_host("GET /").expect(413).await.text().contains("10000 keys"));
+    assert!(shop.on_host("GET /").expect(413).await.text().contains("request id"));
+    assert!(
+        shop.ok("logs shop").stdout.contains("10000 keys"),
+        "the remedy is for the app's author"
+    );
 }

@@ -87,6 +87,18 @@ fn forms(expected: &BTreeMap<String, String>) -> Vec<(&'static str, Vec<u8>)> {
         ),
         (
             "a.json --format consul",
+            mapped(&|key, value| json!({"Key": key, "Flags": 0, "Value": base64(value)}))
+                .to_string()
+                .into(),
+        ),
+        ("a.json --format cloudflare", {
+            let mut values: Value =
+                expected.iter().map(|(key, value)| (key, json!({"value": value}))).collect();
+            values["missing"] = json!({"value": null});
+            format!("{values:#}\n\nSuccess!\n").into()
+        }),
+        (
+            "a.json --format consul",
             mapped(&|key, value| json!({"key": key, "flags": 0, "value": base64(value)}))
                 .to_string()
                 .into(),
@@ -145,6 +157,61 @@ async fn records_keep_their_fields_digits_and_expiry() {
     );
     let stored = shop.request("GET /shop/cf:soon").bearer("s").expect(200).await;
     assert_eq!(stored.header("x-kvdb-expires-at"), Some(&*format!("{soon}000")));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unusual_files_are_loaded_as_they_are_or_rejected() {
+    let shop = Shop::start("load-unusual", Launch::of(1)).await;
+    let header = "name,\"Price\n(EUR)\",id,note\nKim,5,1,\n";
+    for (number, (arguments, content, expected)) in [
+        (
+            "a.csv --key-field id",
+            header,
+            &[("1", r#"{"name":"Kim","Price\n(EUR)":"5","id":"1","note":""}"#)][..],
+        ),
+        ("a.csv", "key, value\na, \" x \"\nb, y \n", &[("a", " x "), ("b", "y")]),
+        (
+            "a.csv --key-field id",
+            "id,name\nID,Indonesia\n",
+            &[("ID", r#"{"id":"ID","name":"Indonesia"}"#)],
+        ),
+        ("a.csv --key-field a --first-header", "a,b\na,c\n", &[("a", r#"{"a":"a","b":"c"}"#)]),
+        ("a.csv --encoding utf-8", "key,value\na,\u{fffd}\n", &[("a", "\u{fffd}")]),
+        (
+            "a.json --format json",
+            r#"{"key":"abc","region":"eu"}"#,
+            &[("key", "abc"), ("region", "eu")],
+        ),
+        (
+            "a.json --format etcd",
+            r#"{"kvs":[{"key":"YQ==","value":"eA==","lease":"7"}]}"#,
+            &[("a", "x")],
+        ),
+        ("a.json --format etcd --empty-values", r#"{"kvs":[{"key":"YQ=="}]}"#, &[("a", "")]),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        shop.write(arguments.split(' ').next().unwrap(), content);
+        shop.ok(&format!("load shop {arguments} --prefix {number}:"));
+        assert_eq!(shop.stored(&format!("{number}:")).await, pairs(expected), "{arguments}");
+    }
+    let revision = shop.revision().await;
+    let cut: Vec<u8> = "\u{feff}key,value\na,b".encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for (arguments, content, why) in [
+        ("a.csv --encoding shift_jis", &b"key,value\na,1\nb,\x82\n"[..], "line 3"),
+        ("a.csv", &cut[..cut.len() - 1], "line 2"),
+        ("a.csv --key-field id", b"Sorted by,ID\nname,id\nKim,1\n", "either could be the header"),
+        ("a.csv --key-field Schlüssel", b"Schl\xfcssel,a\n1,2\n", "--encoding"),
+        ("a.txt", br#"{"value":"x","key":"a"}"#, "--format jsonl"),
+        ("a.json", br#"[{"Key":"a","Flags":0,"Value":"eA=="}]"#, "--format consul"),
+        ("a.json", br#"[["a",1],["twice",1],["twice",2]]"#, "`twice`"),
+        ("a.json --format etcd", br#"{"kvs":[{"key":"bmFtZQ==","value":"!"}]}"#, "`name`"),
+    ] {
+        shop.write(arguments.split(' ').next().unwrap(), content);
+        shop.fails(&format!("load shop {arguments}"), why);
+    }
+    assert_eq!(shop.revision().await, revision);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -180,6 +180,23 @@ fn check_reports_every_mistake_with_its_line() {
 }
 
 #[test]
+fn check_reports_settings_that_cannot_work() {
+    let project = Project::new("check-settings");
+    project.write("scripts/api.luau", "kvdb.serve({['GET /u/{id}'] = print})");
+    project.write("scripts/tick.luau", "return");
+    project.write(
+        "app.toml",
+        "main = 'api'\nget_writes = ['/u/:id/confirm']\n[jobs.tick]\nscript = 'tick'\ncron = '*/90 * * * *'\n\
+         [endpoints.pay]\nurl = 'http://127.0.0.1:99999/'\n",
+    );
+    project.expect(
+        "check",
+        false,
+        &["app.toml:2:", "`jobs.tick`", "`endpoints.pay`", "`GET /u/{id}`", "4 errors"],
+    );
+}
+
+#[test]
 fn check_fails_if_luau_lsp_does() {
     let project = Project::new("check-types");
     project.write("scripts/api.luau", "return");

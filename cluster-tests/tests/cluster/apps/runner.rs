@@ -109,7 +109,7 @@ fn randomness_follows_from_the_seed_and_the_name() {
 fn failures_show_the_line_a_diff_and_the_cause() {
     let tests = "test('short', function(t)\n  print('mine')\n  t:eq(t:request('POST', '/fail').status, 200, 'status')\nend)\n\
         test('long <&\"\\27>', function(t)\n  require('./helper')(t)\nend)\n\
-        test('passes', function(t) t:eq({}, kvdb.json.empty_array) end)\n\
+        test('passes', function(t) t:eq(kvdb.json.decode('[]'), {}) end)\n\
         test('option', function(t) t:request('POST', '/', {jsn = 1}) end)\n\
         test('dot', function(t) t.eq(1, 1) end)\n\
         test('bucket', function(t) kvdb.exit() end)\n\
@@ -194,4 +194,31 @@ fn the_example_apps_pass_their_tests() {
             assert!(output.success, "{}{}", output.stdout, output.stderr);
         }
     }
+}
+
+#[test]
+fn tests_see_what_a_client_would() {
+    let tests = r#"
+        test("clock and keys", function(t)
+          t:advance("2d")
+          t:eq(os.time() * 1000, t:now())
+          t:set("a", 1)
+          t:eq({t:get(".")}, {})
+        end)
+        test("an object for an array", function(t) t:eq(t:request("GET", "/").json.items, kvdb.json.empty_array) end)
+        test("a cut list", function(t)
+          for n = 0, 10 do t:request("POST", `/?n={n}`) end
+          t:request("GET", "/")
+        end)"#;
+    let project = project("test-views", tests);
+    project.write(
+        "scripts/api.luau",
+        "if kvdb.var.n then for i = 1, 1000 do kvdb.set(`k{kvdb.var.n}:{i}`, 1) end return end
+        kvdb.respond(200, {items = kvdb.list('k')})",
+    );
+    project.expect(
+        "test",
+        false,
+        &["1 passed, 2 failed", "kvdb.json.empty_array", "default limit of 10000 keys"],
+    );
 }

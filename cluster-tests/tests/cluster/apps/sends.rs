@@ -152,3 +152,99 @@ async fn a_new_leader_repeats_an_open_request_unless_it_is_at_most_once() {
     assert_eq!((again.len(), receiver.requests("/hang/single").len()), (2, 1));
     assert_eq!(again[0].header("idempotency-key"), again[1].header("idempotency-key"));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rolling_restart_and_a_transfer_send_nothing_twice() {
+    let mut shop = Shop::start("sends-rolling", allowing(3)).await;
+    let receiver = Receiver::start("127.0.0.1", status).await;
+    let endpoint =
+        json!({"url": receiver.url, "headers": {"x-delay-ms": "500"}, "concurrency": 32});
+    // Every second send is at most once, and would end with status 0.
+    let send = "for n = 1, 5 do kvdb.send('a', {path = '/200', json = {kvdb.var.id, n}}, {reply = 'reply', args = 'sent', attempts = 1 + n % 2}) end";
+    shop.push_jobs(json!({"endpoints": {"a": endpoint}}), &[REPLY], &[("send", send)]).await;
+    let (stop, stopped) = tokio::sync::watch::channel(false);
+    let (http, urls) = (shop.cluster.http.clone(), shop.cluster.urls(&[1, 2, 3]));
+    let load = tokio::spawn(async move {
+        let (mut calls, mut ticks) = (0, tokio::time::interval(Duration::from_millis(100)));
+        for url in urls.iter().cycle().take_while(|_| !*stopped.borrow()) {
+            let call = http.post(format!("{url}/~shop/send?id={calls}"), "");
+            let reply = call.header("idempotency-key", &calls.to_string()).send().await;
+            if reply.is_ok_and(|reply| reply.status < 300) {
+                calls += 1;
+                ticks.tick().await;
+            }
+        }
+        calls
+    });
+    for restarts in [true, true, true, false] {
+        arrive(&receiver, "/200", receiver.requests("").len() + 50).await;
+        let leader = shop.cluster.leader().await;
+        if restarts {
+            assert!(shop.cluster.stop(leader).await.success());
+            shop.cluster.restart(leader);
+            shop.cluster.ready().await;
+        } else {
+            shop.ok(&format!("cluster transfer {}", shop.cluster.others(leader)[0]));
+        }
+    }
+    arrive(&receiver, "/200", receiver.requests("").len() + 50).await;
+    stop.send_replace(true);
+    let sends = 5 * load.await.unwrap();
+    assert_eq!(shop.keys_at(0).await, format!("sent:200={sends}"));
+    let requests = receiver.requests("");
+    assert_eq!(
+        (requests.len(), requests.iter().filter(|sent| sent.repeats > 0).count()),
+        (sends, 0)
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_single_node_settles_its_sends_before_it_stops() {
+    let (mut shop, receiver) = start("sends-single", allowing(1), REPLY).await;
+    shop.post("send?path=hang&id=x&reply=reply&attempts=1").await;
+    arrive(&receiver, "/hang", 1).await;
+    let release = async {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        receiver.release();
+    };
+    assert!(tokio::join!(shop.cluster.stop(1), release).0.success());
+    shop.cluster.restart(1);
+    assert_eq!(shop.keys_at(0).await, "x:200=1");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_secret_in_a_url_arrives_whole_and_the_node_itself_is_out_of_reach() {
+    let (shop, receiver) = start("sends-url", allowing(1), REPLY).await;
+    shop.request("PUT /-/buckets/shop/secrets/U")
+        .bearer("s")
+        .body("p/ss#w+rd&x=%41")
+        .expect(200)
+        .await;
+    let url = format!("{}/200?k=${{U}}", receiver.url.replace("//", "//u:${U}@"));
+    let endpoints = json!({"endpoints": {"a": {"url": url}, "own": {"url": shop.cluster.url(1)}}});
+    shop.push_jobs(endpoints, &[], &[]).await;
+    shop.ok(r#"job put shop x {"endpoint":"a"}"#);
+    shop.ok(r#"job put shop y {"endpoint":"own","request":{"method":"GET","path":"/metrics"}}"#);
+    shop.shows("/-/buckets/shop/jobs/y", "\"error\"").await;
+    arrive(&receiver, "/200", 1).await;
+    let sent = receiver.requests("").remove(0);
+    assert_eq!(sent.path, "/200?k=p%2Fss%23w%2Brd%26x%3D%2541");
+    assert_eq!(
+        [sent.header("authorization"), sent.header("content-length")],
+        ["Basic dTpwL3NzI3crcmQmeD0lNDE=", "0"]
+    );
+
+    // Its author has encoded it, as with `encodeURIComponent`.
+    shop.request("PUT /-/buckets/shop/secrets/U").bearer("s").body("p%40ss!").expect(200).await;
+    shop.ok(r#"job put shop z {"endpoint":"a"}"#);
+    arrive(&receiver, "/200?k=p%40ss!", 1).await;
+    assert_eq!(receiver.requests("")[1].header("authorization"), "Basic dTpwQHNzIQ==");
+
+    let unusable =
+        [json!({"url": "http://127.0.0.1:99999/"}), json!({"url": receiver.url, "sign": ["${U}"]})];
+    for endpoint in unusable {
+        let app = json!({"config": {"endpoints": {"a": endpoint}}, "scripts": {}, "files": {}});
+        shop.push(&app).expect(400).await;
+    }
+    assert!(shop.ok("secret remove shop U").stderr.contains("endpoint `a` will fail"));
+}

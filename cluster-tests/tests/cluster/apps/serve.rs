@@ -211,7 +211,11 @@ async fn a_host_belongs_to_one_bucket() {
     for line in ["GET /", "POST /"] {
         assert_eq!(shop.on_host(line).expect(404).await.text(), "no such app: http://shop.test\n");
     }
-    shop.fails("host add shop.test shop", "host remove");
+    // The host of a deleted bucket is free, so it never serves the data API in between.
+    shop.bind().await;
+    assert_eq!(shop.on_host("GET /").expect(200).await.text(), "second");
+    shop.cluster.create_bucket(1, "other", "secret_key=s").await;
+    shop.fails("host add shop.test other", "host remove");
     assert!(shop.ok("host remove shop.test").stderr.contains("DNS"));
     shop.on_host("GET /readyz").expect(200).await;
     shop.bind().await;

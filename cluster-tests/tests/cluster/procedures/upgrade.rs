@@ -16,7 +16,7 @@ use cluster_tests::watcher::Watcher;
 use super::{CALLS, CLIENTS, PATIENCE, Trial};
 
 /// The newest cluster version.
-const VERSION: u64 = 3;
+const VERSION: u64 = 4;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rolling_upgrade_from_0_1() {
@@ -29,6 +29,11 @@ async fn rolling_upgrade_from_0_2() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rolling_upgrade_from_0_3() {
+    rolling_upgrade("0.3", "install a newer one").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshots_pass_to_and_from_0_1() {
     snapshots_pass("0.1").await;
 }
@@ -36,6 +41,11 @@ async fn snapshots_pass_to_and_from_0_1() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshots_pass_to_and_from_0_2() {
     snapshots_pass("0.2").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn snapshots_pass_to_and_from_0_3() {
+    snapshots_pass("0.3").await;
 }
 
 /// Upgrades a cluster under load, downgrades it, and upgrades it again. The release then rejects the data with `refusal`.
@@ -121,7 +131,7 @@ async fn call_every_way(cluster: &Cluster, node: u64, serial: u64) -> u64 {
 
 /// While one node has the released binary, the version is not raised; the refusal names the node.
 async fn refuse_to_raise(cluster: &mut Cluster, old: u64) {
-    for id in cluster.others(old) {
+    for id in cluster.ids() {
         let raised = cluster.cli(id, &["cluster", "version", "--raise"]);
         let named = raised.stderr.contains(&format!("node {old} "));
         assert!(!raised.success && named, "{}{}", raised.stdout, raised.stderr);
@@ -272,4 +282,51 @@ async fn apps_wait_for_the_raise() {
             .text(),
         "x"
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_0_3_cannot_read_waits_for_the_raise() {
+    let Some(released) = release("0.3") else { return };
+    let scenario = Scenario::begin("secrets-gate");
+    let mut cluster = Launch::of(1).binary(&released).start(&scenario).await;
+    cluster.create_bucket(1, "shop", "secret_key=s").await;
+    let app = r#"{"config":{"main":"api"},"files":{},"scripts":{"tick":{"source":"return"},
+        "api":{"source":"kvdb.cookie('sid', kvdb.uuid()) kvdb.incr('n')"}}}"#;
+    cluster.http.put(cluster.at(1, "/-/buckets/shop/app"), app).bearer("s").expect(200).await;
+    cluster.admin("PUT", 1, "/-/hosts/shop.test", r#"{"bucket":"shop"}"#).await;
+    let job = r#"{"script":"tick","delay":600,"secrets":"0123456789abcdef"}"#;
+    let job = cluster.http.put(cluster.at(1, "/-/buckets/shop/jobs/j"), job).bearer("s");
+    let login = cluster.http.post(cluster.at(1, "/"), "").header("host", "shop.test");
+    let cookie = async |key| {
+        let reply = login.clone().header("idempotency-key", key).expect(200).await;
+        reply.header("set-cookie").unwrap().to_owned()
+    };
+    let run = async |cluster: &mut Cluster, binary: &Path| {
+        cluster.stop(1).await;
+        cluster.process(1).run_binary(binary);
+        cluster.restart(1);
+        cluster.ready().await;
+    };
+    let of_release = cookie("old").await;
+    run(&mut cluster, &process::binary()).await;
+    let before_raise = cookie("new").await;
+    assert!(job.clone().expect(409).await.text().contains("--raise"));
+    run(&mut cluster, &released).await;
+    assert_eq!(cookie("new").await, before_raise);
+
+    run(&mut cluster, &process::binary()).await;
+    assert!(cluster.cli(1, &["cluster", "version", "--raise"]).success);
+    job.must(PATIENCE).await;
+    let after_raise = cookie("raised").await;
+    assert_eq!([cookie("old").await, cookie("raised").await], [of_release, after_raise.clone()]);
+    let is_on_disk = |cookie: &str| {
+        let mut grep = std::process::Command::new("grep");
+        grep.arg("-rqF")
+            .arg(cookie.split(';').next().unwrap())
+            .arg(cluster.data(1))
+            .status()
+            .unwrap()
+            .success()
+    };
+    assert_eq!((is_on_disk(&before_raise), is_on_disk(&after_raise)), (true, false));
 }

@@ -1,5 +1,5 @@
 //! The scripts and commands of 0.1 against today's binary. `edge.rs` runs the HTTP sessions of all releases, and
-//! `commands.rs` the commands of 0.2.
+//! `commands.rs` the commands of later ones.
 
 use cluster_tests::contract::{examples, hosted, read_texts};
 use cluster_tests::launch::{ADMIN_KEY, Launch};

@@ -17,6 +17,8 @@ use super::{path, read};
 /// Keeps the answers that are recorded for repeated calls until 2036.
 const IDEMPOTENCY_SECONDS: u64 = 300_000_000;
 
+const VERSION_3: &str = "format-4-version-3";
+
 /// A request, and what the released version answered.
 #[derive(Deserialize)]
 struct Exchange {
@@ -38,6 +40,11 @@ async fn data_of_format_3_opens_whole() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_of_format_4_opens_whole() {
     opens_whole("0.2", "format-4").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn data_of_cluster_version_3_opens_whole() {
+    opens_whole("0.3", VERSION_3).await;
 }
 
 async fn opens_whole(release: &str, format: &str) {
@@ -65,8 +72,17 @@ async fn opens_whole(release: &str, format: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_of_format_1_restores_whole() {
+    restores_whole("0.2", "format-4").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_of_format_2_restores_whole() {
+    restores_whole("0.3", VERSION_3).await;
+}
+
+async fn restores_whole(release: &str, format: &str) {
     let scenario = Scenario::begin("released-backup");
-    unpack(&scenario, &path("0.2", "format-4/backup.tar.gz"));
+    unpack(&scenario, &path(release, format).join("backup.tar.gz"));
     for args in ["backup verify backup --all", "restore --from backup --data d"] {
         let output =
             process::command().args(args.split(' ')).current_dir(scenario.dir()).output().unwrap();
@@ -79,7 +95,7 @@ async fn a_backup_of_format_1_restores_whole() {
     let policy: Value = serde_json::from_slice(&policy.body).unwrap();
     let revision = policy["revision"].as_u64().unwrap();
     assert!(revision > 417, "{policy}");
-    let reads = read("0.2", "format-4/reads.jsonl")
+    let reads = read(release, &format!("{format}/reads.jsonl"))
         .replace(r#"revision\":417"#, &format!(r#"revision\":{revision}"#));
     let reads = reads.lines().map(|line| {
         let mut exchange: Value = serde_json::from_str(line).unwrap();
@@ -90,14 +106,40 @@ async fn a_backup_of_format_1_restores_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_export_of_format_1_imports_whole() {
+async fn exports_of_every_format_import_whole() {
     let scenario = Scenario::begin("released-export");
     let cluster = Launch::of(1).start(&scenario).await;
-    let file = path("0.2", "format-4/export.jsonl");
-    let keys = "--secret-key s --write-key w --read-key r --signing-key g".split(' ');
-    let args: Vec<_> =
-        ["bucket", "import", "shopa", file.to_str().unwrap()].into_iter().chain(keys).collect();
-    let imported = cluster.cli(1, &args);
+    for (bucket, release, format) in [("two", "0.2", "format-4"), ("three", "0.3", VERSION_3)] {
+        let file = path(release, format).join("export.jsonl");
+        let (then, now) = import_and_export(&cluster, bucket, &file, &["--signing-key", "g"]);
+        then.iter().zip(&now).for_each(|(then, now)| assert_eq!(then, now));
+        assert_eq!((then.len(), now.len()), (413, 413));
+    }
+
+    let file = path("0.3", VERSION_3).join("export-app.jsonl");
+    let (mut then, mut now) = import_and_export(&cluster, "app", &file, &[]);
+    // An export has the names of secrets, but no values to import. A push has its own time and version.
+    for line in then.iter_mut().chain(&mut now) {
+        for (part, field) in [("policy", "secrets"), ("app", "time"), ("app", "version")] {
+            line.get_mut(part).map(|part| part.as_object_mut().unwrap().remove(field));
+        }
+    }
+    // Unlike today's, this export has no line for the job that `app.toml` declares.
+    let declared = now.iter().position(|line| line["job"]["id"] == "app:leap");
+    now.remove(declared.expect("the import has scheduled the declared job"));
+    assert_eq!((then.len(), &then), (13, &now));
+}
+
+/// Returns the lines of an export, and of the export of the bucket into which it is imported.
+fn import_and_export(
+    cluster: &Cluster,
+    bucket: &str,
+    file: &Path,
+    options: &[&str],
+) -> (Vec<Value>, Vec<Value>) {
+    let import = ["bucket", "import", bucket, file.to_str().unwrap()];
+    let keys = ["--secret-key", "s", "--write-key", "w", "--read-key", "r"];
+    let imported = cluster.cli(1, &[&import, &keys[..], options].concat());
     assert!(imported.success, "{imported:?}");
     // The header, the digest and the version numbers of scripts belong to one bucket.
     let contents = |export: &str| -> Vec<Value> {
@@ -107,10 +149,9 @@ async fn an_export_of_format_1_imports_whole() {
         lines.iter_mut().for_each(|line| drop(line.as_object_mut().unwrap().remove("version")));
         lines
     };
-    let exported = cluster.cli(1, &["bucket", "export", "shopa", "--key", "s"]);
-    let (then, now) = (contents(&read("0.2", "format-4/export.jsonl")), contents(&exported.stdout));
-    then.iter().zip(&now).for_each(|(then, now)| assert_eq!(then, now));
-    assert_eq!((then.len(), now.len()), (413, 413), "{}", exported.stderr);
+    let exported = cluster.cli(1, &["bucket", "export", bucket, "--key", "s"]);
+    assert!(exported.success, "{exported:?}");
+    (contents(&std::fs::read_to_string(file).unwrap()), contents(&exported.stdout))
 }
 
 fn unpack(scenario: &Scenario, archive: &Path) {

@@ -107,13 +107,45 @@ fn commands_and_their_options_are_still_there() {
         commands += 1;
     }
     assert_none(&missing);
-    assert_eq!(commands, 22 + 59);
+    assert_eq!(commands, 22 + 59 + 87);
+}
+
+/// A definition may gain parameters, fields and alternatives, but keeps each of its words in order.
+#[test]
+fn lua_definitions_are_still_there() {
+    let today = run(&["types", "-"]);
+    let (then, today) = (definitions(&read("0.3", "interface/kvdb.d.luau")), definitions(&today));
+    let is_there = |(name, words): &(String, Vec<String>)| {
+        today.iter().filter(|(other, _)| other == name).any(|(_, today)| {
+            let mut today = today.iter();
+            words.iter().all(|word| today.any(|other| other == word))
+        })
+    };
+    let missing = then.iter().filter(|definition| !is_there(definition));
+    assert_none(&missing.map(|(name, words)| format!("{name}: {words:?}")).collect::<Vec<_>>());
+    assert!(then.iter().any(|(name, _)| name == "declare kvdb.req.json"), "{then:?}");
+}
+
+/// Returns the qualified name and the words of each line of a definitions file.
+fn definitions(text: &str) -> Vec<(String, Vec<String>)> {
+    let mut scopes: Vec<&str> = Vec::new();
+    let lines = text.lines().filter(|line| !line.trim().starts_with("--"));
+    let named = lines.filter_map(|line| Some((line, line.trim().split_once([':', '='])?)));
+    named
+        .map(|(line, (name, rest))| {
+            scopes.truncate(line.len() - line.trim_start_matches('\t').len());
+            scopes.push(name.trim());
+            let words = rest.split(|c: char| !c.is_alphanumeric() && c != '_');
+            (scopes.join("."), words.filter(|word| !word.is_empty()).map(str::to_owned).collect())
+        })
+        .collect()
 }
 
 #[test]
 fn configuration_is_still_read_and_means_the_same() {
     check_configuration("0.1", 35);
     check_configuration("0.2", 50);
+    check_configuration("0.3", 60);
 }
 
 fn check_configuration(release: &str, options: usize) {
