@@ -121,6 +121,13 @@ mod tests {
     }
 
     #[test]
+    fn both_day_fields_must_match_if_one_begins_with_a_star() {
+        let next = |pattern| occurrences(pattern, "UTC", "2027-01-01T00:00:00Z").unwrap();
+        assert_eq!(next("0 3 1-7 * */7"), "27-01-03 03:00, 27-02-07 03:00, 27-03-07 03:00");
+        assert_eq!(next("0 3 1 * 0"), "27-01-01 03:00, 27-01-03 03:00, 27-01-10 03:00");
+    }
+
+    #[test]
     fn a_fixed_time_runs_once_across_daylight_saving_changes() {
         for (pattern, zone, after, expected) in [
             // Berlin skips 02:00 to 03:00 on 28 March 2027, and repeats it on 31 October.
@@ -172,19 +179,6 @@ mod tests {
                 "Europe/Berlin",
                 "2027-03-28T00:00:00Z",
                 "27-03-28 01:00, 27-03-28 12:30, 27-03-29 00:30",
-            ),
-            // The first Sunday of each month; without a `*`, either day.
-            (
-                "0 3 1-7 * */7",
-                "UTC",
-                "2027-01-01T00:00:00Z",
-                "27-01-03 03:00, 27-02-07 03:00, 27-03-07 03:00",
-            ),
-            (
-                "0 3 1 * 0",
-                "UTC",
-                "2027-01-01T00:00:00Z",
-                "27-01-01 03:00, 27-01-03 03:00, 27-01-10 03:00",
             ),
             (
                 "0 0 29 2 *",

@@ -30,6 +30,14 @@ fn pairs(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
     pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
 }
 
+/// The output of `wrangler kv bulk get`, with a key that does not exist.
+fn wrangler_output(expected: &BTreeMap<String, String>) -> Vec<u8> {
+    let mut values: Value =
+        expected.iter().map(|(key, value)| (key, json!({"value": value}))).collect();
+    values["missing"] = json!({"value": null});
+    format!("{values:#}\n\nSuccess!\n").into()
+}
+
 /// The arguments and the content of each form of these rows.
 fn forms(expected: &BTreeMap<String, String>) -> Vec<(&'static str, Vec<u8>)> {
     let table = |separator: &str, end: &str| {
@@ -46,13 +54,11 @@ fn forms(expected: &BTreeMap<String, String>) -> Vec<(&'static str, Vec<u8>)> {
     let mapped = |record: &dyn Fn(&String, &String) -> Value| {
         expected.iter().map(|(key, value)| record(key, value)).collect::<Value>()
     };
-    let etcd = mapped(&|key, value| {
-        if value.is_empty() {
-            json!({"key": base64(key)})
-        } else {
-            json!({"key": base64(key), "version": 1, "value": base64(value)})
-        }
+    let etcd = mapped(&|key, value| match value.as_str() {
+        "" => json!({"key": base64(key)}),
+        _ => json!({"key": base64(key), "version": 1, "value": base64(value)}),
     });
+    let consul_api = mapped(&|key, value| json!({"Key": key, "Flags": 0, "Value": base64(value)}));
     vec![
         ("a.csv", TABLE.into()),
         ("a.csv", format!("\u{feff}sep=;\r\n{}", table(";", "\r\n")).into()),
@@ -85,18 +91,8 @@ fn forms(expected: &BTreeMap<String, String>) -> Vec<(&'static str, Vec<u8>)> {
             "a.json --format etcd",
             json!({"header": {"cluster_id": 1}, "kvs": etcd, "count": 4}).to_string().into(),
         ),
-        (
-            "a.json --format consul",
-            mapped(&|key, value| json!({"Key": key, "Flags": 0, "Value": base64(value)}))
-                .to_string()
-                .into(),
-        ),
-        ("a.json --format cloudflare", {
-            let mut values: Value =
-                expected.iter().map(|(key, value)| (key, json!({"value": value}))).collect();
-            values["missing"] = json!({"value": null});
-            format!("{values:#}\n\nSuccess!\n").into()
-        }),
+        ("a.json --format consul", consul_api.to_string().into()),
+        ("a.json --format cloudflare", wrangler_output(expected)),
         (
             "a.json --format consul",
             mapped(&|key, value| json!({"key": key, "flags": 0, "value": base64(value)}))
