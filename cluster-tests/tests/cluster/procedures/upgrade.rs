@@ -133,7 +133,8 @@ async fn call_every_way(cluster: &Cluster, node: u64, serial: u64) -> u64 {
 async fn refuse_to_raise(cluster: &mut Cluster, old: u64) {
     for id in cluster.ids() {
         let raised = cluster.cli(id, &["cluster", "version", "--raise"]);
-        let named = raised.stderr.contains(&format!("node {old} "));
+        let is_0_1_itself = id == old && raised.stderr.contains("this node runs version 0.1");
+        let named = is_0_1_itself || raised.stderr.contains(&format!("node {old} "));
         assert!(!raised.success && named, "{}{}", raised.stdout, raised.stderr);
     }
 }
