@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
+use nix::unistd::syncfs;
+
 use crate::lab::{fill, shell};
 use crate::nemesis::background::{self, Background, Stop};
 use crate::nemesis::{Evidence, Fault, Task, Testbed, node};
@@ -92,6 +94,14 @@ impl Full {
         let _ = fs::remove_file(probe);
         Ok((size, written))
     }
+
+    /// Removes the filler durably. Until its journal is committed, ext4 does not reuse the space, and an error of the file
+    /// system, which the next fault may cause, brings the file back.
+    fn empty(filler: &Path) -> Result<(), String> {
+        let mount = filler.parent().unwrap_or(filler);
+        let removed = fs::remove_file(filler).and_then(|()| Ok(syncfs(File::open(mount)?)?));
+        removed.map_err(|e| format!("{}: {e}", filler.display()))
+    }
 }
 
 impl fmt::Display for Full {
@@ -122,8 +132,7 @@ impl Fault for Full {
         Box::pin(async move {
             let Some(filler) = self.filler.take() else { return Ok(()) };
             testbed.lab.disk(self.id)?.release();
-            let removed = fs::remove_file(&filler);
-            removed.map_err(|e| format!("{}: {e}", filler.display()))?;
+            background::blocking(move || Full::empty(&filler)).await?;
             node::start(testbed, &[self.id]).await
         })
     }

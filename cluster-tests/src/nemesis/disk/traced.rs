@@ -12,8 +12,6 @@ use std::path::Path;
 use std::process::{Child, Stdio};
 use std::time::Duration;
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
 use tempfile::NamedTempFile;
 
 use crate::lab::shell;
@@ -163,8 +161,8 @@ impl Tracer {
         if let Ok(Some(_)) = self.child.try_wait() {
             return Ok(());
         }
-        let number = i32::try_from(self.child.id()).map_err(|e| e.to_string())?;
-        kill(Pid::from_raw(number), Signal::SIGINT).map_err(|e| format!("strace: {e}"))?;
+        // The kernel detaches a tracer that is killed. After SIGINT, strace can wait for ever for a thread that is exiting.
+        self.child.kill().map_err(|e| format!("strace: {e}"))?;
         until!(
             DETACHED,
             match self.child.try_wait() {
