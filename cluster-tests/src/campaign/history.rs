@@ -33,6 +33,8 @@ const HEAL: Duration = Duration::from_secs(60);
 const STEP: Duration = Duration::from_secs(5);
 /// Maximum number of operations of a history: checkers hold them in memory.
 const OPERATIONS_MAX: usize = 500_000;
+/// Timeout of a client's request: a little longer than a node waits for a leader, so that its rejection comes in time.
+const REQUEST: Duration = Duration::from_millis(2500);
 /// Maximum time to read the nodes at the end.
 const READ: Duration = Duration::from_secs(60);
 
@@ -202,6 +204,7 @@ impl LiveHistory {
             rate: plan.rate,
             seed: plan.seed,
             ops_max: OPERATIONS_MAX,
+            timeout: REQUEST,
         };
         let clients = Clients::start(&clients, nodes(&cluster), began);
         let rng = fastrand::Rng::with_seed(plan.seed ^ 0xfa17);

@@ -1,7 +1,7 @@
 //! One client: it calls, pauses, and calls again.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
@@ -15,11 +15,8 @@ use crate::http::{Failure, Reply};
 
 /// Timeout of a connection: behind a cut, nobody answers.
 const CONNECT: Duration = Duration::from_secs(1);
-/// Timeout of one exchange: a little longer than a node waits for a leader, so that its refusal comes in
-/// time. The outcome of a call that was given up is unknown.
-const EXCHANGE: Duration = Duration::from_millis(2500);
-/// Timeout of a call with its redirects.
-const CALL: Duration = Duration::from_secs(8);
+/// The timeout of a call with its redirects is this many times that of one request.
+const CALL_TIMEOUTS: u32 = 3;
 /// Pause of a client that was refused: this, and up to as much again.
 const REFUSED_PAUSE: Duration = Duration::from_millis(30);
 /// Maximum time that a client is behind its schedule: it catches up no more than this.
@@ -43,7 +40,7 @@ pub(super) struct Shared {
     pub(super) nodes: watch::Receiver<Vec<Node>>,
     pub(super) stop: watch::Receiver<bool>,
     pub(super) ops_max: usize,
-    pub(super) begun: AtomicUsize,
+    pub(super) timeout: Duration,
     pub(super) done: AtomicU64,
 }
 
@@ -63,9 +60,10 @@ impl Shared {
         *self.stop.borrow()
     }
 
-    /// Returns true if one more operation may begin.
-    pub(super) fn takes_one(&self) -> bool {
-        !self.is_over() && self.begun.fetch_add(1, Ordering::Relaxed) < self.ops_max
+    /// Returns true if a client may begin one more operation. Each has its own share, so a workload that a busy machine
+    /// slows down does not lose its operations to the others.
+    pub(super) fn takes_one(&self, position: Position, calls: u64) -> bool {
+        !self.is_over() && calls * position.of + position.number < self.ops_max as u64
     }
 
     /// Counts an operation that was answered.
@@ -123,12 +121,12 @@ impl Client {
         timing: Rng,
     ) -> Self {
         Client {
+            connections: Connections::with_timeouts(CONNECT, shared.timeout),
             shared,
             position,
             workload: workload.to_owned(),
             generator,
             timing,
-            connections: Connections::with_timeouts(CONNECT, EXCHANGE),
             node: None,
             calls: 0,
             life: 0,
@@ -156,7 +154,7 @@ impl Client {
                 }
                 continue;
             };
-            if !self.shared.takes_one() {
+            if !self.shared.takes_one(self.position, self.calls) {
                 return self.record;
             }
             self.run_call(node).await;
@@ -252,9 +250,10 @@ impl Client {
 
     async fn send(&mut self, url: &str, request: Request) -> Result<Reply, Failure> {
         let sent = self.connections.send(url, request.clone());
-        match tokio::time::timeout(CALL, sent).await {
+        let limit = self.shared.timeout * CALL_TIMEOUTS;
+        match tokio::time::timeout(limit, sent).await {
             Ok(reply) => lines::last_answer(&request, app::reply(&request, reply?)),
-            Err(_) => Err(Failure { sent: true, reason: format!("no end within {CALL:?}") }),
+            Err(_) => Err(Failure { sent: true, reason: format!("no end within {limit:?}") }),
         }
     }
 }

@@ -1,8 +1,8 @@
 //! All clients of a run.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::time::Instant;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use fastrand::Rng;
 use tokio::sync::watch;
@@ -23,8 +23,10 @@ pub struct Plan {
     pub rate: f64,
     /// The seed of the clients.
     pub seed: u64,
-    /// Maximum number of operations, of all clients together.
+    /// Maximum number of operations, of all clients together. Each has an equal share.
     pub ops_max: usize,
+    /// Timeout of one request. Its outcome is then unknown.
+    pub timeout: Duration,
 }
 
 impl Plan {
@@ -68,7 +70,7 @@ impl Clients {
             nodes: nodes_seen,
             stop: stop_seen,
             ops_max: plan.ops_max,
-            begun: AtomicUsize::new(0),
+            timeout: plan.timeout,
             done: AtomicU64::new(0),
         });
         let mut clients = JoinSet::new();
@@ -125,7 +127,6 @@ impl Clients {
 mod tests {
     use std::collections::{BTreeMap, BTreeSet};
     use std::sync::Mutex;
-    use std::time::Duration;
 
     use super::*;
     use crate::fake_node::{FakeNode, answer};
@@ -133,7 +134,8 @@ mod tests {
     use crate::wait::{self, holds};
 
     fn plan(ops_max: usize) -> Plan {
-        Plan { workloads: vec!["set".into()], clients: 2, rate: 2000.0, seed: 7, ops_max }
+        let timeout = Duration::from_secs(10);
+        Plan { workloads: vec!["set".into()], clients: 2, rate: 2000.0, seed: 7, ops_max, timeout }
     }
 
     fn put_or_get(request: &str) -> String {

@@ -14,18 +14,18 @@ use cluster_tests::workload::{self, Clients, NAMES, Plan, leaves_row};
 const OPERATIONS: usize = 4000;
 const RATE: f64 = 800.0;
 /// Maximum time on a busy machine.
-const LIMIT: Duration = Duration::from_secs(60);
+const LIMIT: Duration = Duration::from_secs(120);
 
 fn plan() -> Plan {
     let workloads = NAMES.iter().map(|name| (*name).to_owned()).collect();
-    Plan { workloads, clients: 3, rate: RATE, seed: 11, ops_max: OPERATIONS }
+    Plan { workloads, clients: 3, rate: RATE, seed: 11, ops_max: OPERATIONS, timeout: LIMIT }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn answers_are_the_models() {
     let scenario = Scenario::begin("workloads");
     scenario.phase("start one node");
-    let cluster = Launch::of(1).flag("--script-time-ms", 200).start(&scenario).await;
+    let cluster = Launch::of(1).flag("--script-time-ms", 50).start(&scenario).await;
     let operations = run(&scenario, cluster, &plan()).await;
     assert_eq!(operations.len(), OPERATIONS, "as many as were asked for");
 }
@@ -34,7 +34,7 @@ async fn answers_are_the_models() {
 async fn answers_are_the_models_on_every_node() {
     let scenario = Scenario::begin("workloads-of-three");
     scenario.phase("start three nodes");
-    let cluster = Launch::of(3).flag("--script-time-ms", 200).start(&scenario).await;
+    let cluster = Launch::of(3).flag("--script-time-ms", 50).start(&scenario).await;
     let operations = run(&scenario, cluster, &plan()).await;
     for node in 1..=3 {
         assert!(operations.iter().any(|operation| operation.node == node), "nobody asked {node}");
