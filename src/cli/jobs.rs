@@ -241,7 +241,16 @@ pub(super) async fn note_standstill(client: &Client, bucket: &str) {
 
 /// Warns if jobs need a script that has just been removed. Like [`note_standstill`], it cannot fail.
 pub(super) async fn note_orphans(client: &Client, bucket: &str, script: &str) {
-    let jobs = list(client, bucket, JobQuery::default()).await.unwrap_or_default();
+    let jobs = match list(client, bucket, JobQuery::default()).await {
+        Ok(jobs) => jobs,
+        // The releases before 0.3 have no jobs.
+        Err(Failure::Client(crate::client::ClientError::Refused { status: 404, .. })) => return,
+        Err(failure) => {
+            return note(&format!(
+                "warning: could not check whether jobs need this script: {failure}"
+            ));
+        }
+    };
     let needs = |info: &&JobInfo| {
         [&info.job.script, &info.job.reply].iter().any(|name| name.as_deref() == Some(script))
     };
