@@ -14,14 +14,13 @@ use super::{Consistency, Group};
 use crate::encoding;
 use crate::error::{Error, Failure, Result};
 use crate::executor::{CallResult, Caller, LogKind, Logged, prepare};
+use crate::kv::Secrets;
 use crate::kv::jobs::{JobId, JobInfo, JobSpec, references};
 use crate::kv::{
     Answer, App, BucketId, BucketName, Credential, Grant, Record, Row, Script, ScriptMode,
     ScriptName, Table, Transaction, grant, store,
 };
-use crate::script::{
-    self, Entropy, Handoff, PreparedCall, RefusedWrites, Report, ScriptCall, Secrets,
-};
+use crate::script::{self, Entropy, Handoff, PreparedCall, RefusedWrites, Report, ScriptCall};
 
 /// The result of a dry run.
 #[derive(Debug)]

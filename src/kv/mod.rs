@@ -144,6 +144,7 @@ pub mod expiry;
 pub mod file;
 pub mod hosts;
 pub mod jobs;
+mod mask;
 pub mod operation;
 pub mod push;
 pub mod script_versions;
@@ -166,6 +167,7 @@ pub use hosts::HostName;
 pub use id::{BucketId, CommandId, DIRECTORY};
 pub use idempotency::IdempotencyKey;
 pub use keyspace::{Row, Table};
+pub use mask::Secrets;
 pub use meta::{BucketMeta, Counts};
 #[cfg(feature = "mutants")]
 pub use mutant_store::apply;

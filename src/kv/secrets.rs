@@ -19,6 +19,12 @@ pub const URL_ESCAPED: AsciiSet =
 /// A shorter value is not searched for in texts that were written without it: it would match by chance.
 pub const DISTINCT_BYTES_MIN: usize = 8;
 
+/// Returns true for a character that a URL never needs to escape: one that [`URL_ESCAPED`] leaves alone.
+#[must_use]
+pub fn is_unreserved(byte: u8) -> bool {
+    percent_encode(&[byte], &URL_ESCAPED).next().is_some_and(|text| text.len() == 1)
+}
+
 /// The spellings of a secret's value within a text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Form {

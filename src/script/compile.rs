@@ -13,9 +13,9 @@ use mlua::{Function, Lua};
 
 use super::budget::is_out_of_memory;
 use super::host::Host;
-use super::secrets::Secrets;
 use super::{compiled, messages};
 use crate::error::{Error, Result};
+use crate::kv::Secrets;
 use crate::kv::limits::SCRIPT_SOURCE_BYTES_MAX;
 use crate::kv::{Script, ScriptName};
 

@@ -19,9 +19,9 @@ use super::password::PasswordResult;
 use super::random::Random;
 use super::refused_writes::RefusedWrites;
 use super::scope::Scope;
-use super::secrets::Secrets;
 use super::stack::raise;
 use crate::error::{Error, Result};
+use crate::kv::Secrets;
 use crate::kv::{Key, Permission, Transaction};
 
 /// The state that host functions share.

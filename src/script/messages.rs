@@ -5,9 +5,9 @@ use mlua::Lua;
 
 use super::budget::is_out_of_memory;
 use super::hints::explain;
-use super::secrets::Secrets;
 use super::stack::LIBRARY;
 use crate::error::Error;
+use crate::kv::Secrets;
 
 /// The text that mlua puts between a message and the stack.
 const TRACEBACK: &str = "\nstack traceback:";
@@ -16,6 +16,24 @@ const TEXT_BYTES_MAX: usize = 4096;
 
 /// Name and source of a script.
 pub(super) type Source<'s> = (&'s str, &'s str);
+
+/// Masks the end of an error message if Luau may have cut it within a secret, and then returns true. Its position stays.
+pub(super) fn mask_if_cut(secrets: &Secrets, message: &mut String) -> bool {
+    /// Luau cuts the messages that it formats, such as that of `assert`, to this many bytes.
+    const LUAU_MESSAGE_BYTES: usize = 511;
+    let ends_position = |at: &usize| {
+        message.get(..*at).is_some_and(|text| text.ends_with(|c: char| c.is_ascii_digit()))
+    };
+    let start = message.find(": ").filter(ends_position).map_or(0, |at| at + 2);
+    // The replacement of invalid UTF-8 makes a text longer.
+    let is_cut = [message.len(), message.len() - start].contains(&LUAU_MESSAGE_BYTES)
+        || (message.len() > LUAU_MESSAGE_BYTES && message.contains('\u{fffd}'));
+    if secrets.longest() == 0 || !is_cut {
+        return false;
+    }
+    *message = String::from_utf8_lossy(&secrets.mask_cut(message.as_bytes(), start)).into_owned();
+    true
+}
 
 /// The error of a call that ended with a Lua error. `scripts` are those of the call, the called one first: the
 /// message begins with the script whose line it names.
@@ -27,7 +45,7 @@ pub(super) fn script_error<'s>(
     table_error: Option<&str>,
 ) -> Error {
     let (mut text, mut traceback) = split_traceback(error);
-    secrets.mask_if_cut(&mut text);
+    mask_if_cut(secrets, &mut text);
     let text = without_library_position(&text);
     let mut text = match (without_address(text), table_error) {
         (kind, _) if kind == text => kind,

@@ -72,7 +72,6 @@ mod refused_writes;
 mod routes;
 mod sandbox;
 mod scope;
-mod secrets;
 mod stack;
 mod test_file;
 #[cfg(test)]
@@ -89,6 +88,5 @@ pub use limits::{Cost, Limits, Watchdog};
 pub use lint::{DEFINITIONS, Finding, Linter};
 pub use password::{HashCost, PasswordInput, PasswordResult};
 pub use refused_writes::RefusedWrites;
-pub use secrets::Secrets;
 pub use test_file::{TestFiles, TestHost, TestRequest, TestResponse, TestRun};
 pub use vm::Vm;

@@ -15,9 +15,9 @@ use super::host::{Host, Session};
 use super::limits::{Cost, Limits, Watchdog};
 use super::refused_writes::RefusedWrites;
 use super::sandbox::{Extension, Sandbox};
-use super::secrets::Secrets;
 use super::{compile, messages};
 use crate::error::{Error, Result};
+use crate::kv::Secrets;
 use crate::kv::Transaction;
 use crate::mutant::{self, Mutant};
 

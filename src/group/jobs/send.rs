@@ -8,13 +8,13 @@ use super::shared::SendPlace;
 use crate::error::{Error, Missing, Result};
 use crate::executor::{Action, DONE};
 use crate::group::Group;
+use crate::kv::Secrets;
 use crate::kv::jobs::step::CLAIM_MARGIN_MS;
 use crate::kv::jobs::{self, Endpoint, Job, JobId, Response, Send, Work, references};
 use crate::kv::{BucketId, Transaction, secrets};
 use crate::metrics;
 use crate::mutant::{self, Mutant};
 use crate::outbound::Attempt;
-use crate::script::Secrets;
 
 /// The pause after a step that was rejected.
 const PAUSE: Duration = Duration::from_millis(250);

@@ -42,7 +42,7 @@ pub(crate) async fn list(server: &ServerState, head: &RequestHead) -> Outcome {
         let is_wanted = |row: &Result<(JobId, jobs::Job)>| {
             row.as_ref().map_or(true, |(_, job)| state.is_none_or(|state| job.state == state))
         };
-        let secrets = secrets::distinct(txn)?;
+        let secrets = secrets::distinct(txn)?.iter().map(|(_, value)| value).collect();
         let rows = jobs::list(txn, &prefix, &start).filter(is_wanted).take(limit + 1);
         let mut rows: Vec<_> = rows
             .map(|row| {

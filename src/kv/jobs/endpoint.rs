@@ -15,7 +15,7 @@ use super::request::checked_headers;
 use crate::encoding;
 use crate::error::{Error, Result};
 use crate::kv::limits::BUCKET_SENDS_MAX;
-use crate::kv::secrets::{self, URL_ESCAPED};
+use crate::kv::secrets::{self, URL_ESCAPED, is_unreserved};
 use crate::kv::{Row, SecretName, Table, Transaction};
 
 /// Begins the name of an endpoint's row.
@@ -266,7 +266,6 @@ fn in_url(value: &str, before: &str, url: &str) -> String {
 
 /// Returns true if a text could come from a URL encoder that leaves these signs alone. No encoder escapes a letter.
 fn is_encoded(text: &str, signs: &str) -> bool {
-    let is_unreserved = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
     let begins_with_escape = |part: &str| {
         part.get(..2)
             .and_then(|digits| hex::decode(digits).ok()?.pop())

@@ -15,15 +15,16 @@ use super::model::{Job, JobId, Response, Send, Work};
 use super::request::{decode_body, encode_body};
 use super::spec::{JobInfo, JobSpec, Json};
 use crate::error::{Error, Result};
-use crate::kv::Transaction;
 use crate::kv::secrets::{self, Form};
+use crate::kv::{Secrets, Transaction};
 
 /// Changes one text of a job. The form is that in which the text would most likely spell a secret.
 pub type MapText<'m> = dyn FnMut(&[u8], Form) -> Result<Vec<u8>> + 'm;
 
 /// Describes a job without the values of secrets. `fresh` is a random marker, for a job that has none.
 pub fn describe(id: &JobId, job: Job, secrets: &[(Bytes, Bytes)], fresh: &str) -> Result<JobInfo> {
-    let mut info = mask_error(JobInfo::new(id, job), secrets);
+    let mut info =
+        mask_error(JobInfo::new(id, job), &secrets.iter().map(|(_, value)| value).collect());
     let (marker, mut has_any) =
         (info.job.secrets.clone().unwrap_or_else(|| fresh.to_owned()), false);
     map_texts(&mut info.job, &mut |text, likely| {
@@ -43,15 +44,9 @@ pub fn describe(id: &JobId, job: Job, secrets: &[(Bytes, Bytes)], fresh: &str) -
 
 /// Masks a job's error, which release 0.3 may have stored with a secret in it.
 #[must_use]
-pub fn mask_error(info: JobInfo, secrets: &[(Bytes, Bytes)]) -> JobInfo {
-    let error = info.error.map(|error| {
-        let mut text = error.into_bytes();
-        for form in secrets.iter().flat_map(|(_, value)| Form::ALL.map(|form| form.encode(value))) {
-            replace(&mut text, &form, b"[secret]");
-        }
-        String::from_utf8_lossy(&text).into_owned()
-    });
-    JobInfo { error, ..info }
+pub fn mask_error(mut info: JobInfo, secrets: &Secrets) -> JobInfo {
+    info.error.iter_mut().for_each(|error| secrets.mask_text(error));
+    info
 }
 
 /// Replaces the references in a job's work with the current values.

@@ -12,7 +12,7 @@ use crate::script::arguments::{self, lua_string};
 use crate::script::binding::function;
 use crate::script::fallible::call_unlimited;
 use crate::script::host::Host;
-use crate::script::messages::{caught_message, caught_text};
+use crate::script::messages::{caught_message, caught_text, mask_if_cut};
 use crate::script::numbers::integer;
 use crate::script::stack::{LIBRARY, raise};
 use crate::script::{compile, compiled};
@@ -80,7 +80,7 @@ fn caught_error(host: &Host, lua: &Lua, error: Value) -> mlua::Result<Value> {
         // Luau's own messages are short.
         Value::String(text) if text.as_bytes().len() <= MESSAGE_BYTES_MAX => {
             let mut message = text.to_string_lossy();
-            if !host.session()?.secrets.mask_if_cut(&mut message) && text.to_str().is_err() {
+            if !mask_if_cut(&host.session()?.secrets, &mut message) && text.to_str().is_err() {
                 return Ok(error);
             }
             message

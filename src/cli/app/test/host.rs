@@ -19,11 +19,12 @@ use crate::cli::failure::Failure;
 use crate::client::{Client, LogQuery};
 use crate::clock::{Clock, ClockAndRandom, ClockSource, random_name};
 use crate::config::{Options, Toggle};
+use crate::kv::Secrets;
 use crate::kv::jobs::{Endpoint, JobId, Response, Send};
 use crate::kv::limits::TTL_SECONDS_MAX;
 use crate::kv::{BucketName, FilePath};
 use crate::node::{Environment, Node, Stepped, describe_response};
-use crate::script::{HashCost, LIST_WARNING, Secrets, TestHost, TestRequest, TestResponse};
+use crate::script::{HashCost, LIST_WARNING, TestHost, TestRequest, TestResponse};
 
 /// Every test starts at 2030-01-01T00:00:00Z.
 pub(super) const START_MS: u64 = 1_893_456_000_000;

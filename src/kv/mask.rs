@@ -1,4 +1,4 @@
-//! Masks the secrets that a call has read.
+//! Masks the values of secrets in a text.
 //!
 //! Only whole values are searched for. If parts were masked too, a caller who controls some of the text could guess a
 //! secret one character at a time. So a text is masked before it is cut, or else loses its end whatever that is.
@@ -8,15 +8,21 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use memchr::memmem;
 
-use crate::kv::secrets::Form;
+use super::secrets::Form;
 
 const MASK: &[u8] = b"[secret]";
-/// Luau cuts the messages that it formats, such as that of `assert`, to this many bytes.
-const LUAU_MESSAGE_BYTES: usize = 511;
 
-/// The values that `kvdb.secret` has returned, the longest first: one may contain another.
+/// The values to mask, the longest first: one may contain another.
 #[derive(Default)]
 pub struct Secrets(Vec<Bytes>);
+
+impl<'v> FromIterator<&'v Bytes> for Secrets {
+    fn from_iter<I: IntoIterator<Item = &'v Bytes>>(values: I) -> Self {
+        let mut secrets = Secrets::default();
+        values.into_iter().for_each(|value| secrets.add(value));
+        secrets
+    }
+}
 
 impl Secrets {
     /// Adds a value to mask, also as it looks in a URL, in JSON, and in a text that had to be UTF-8.
@@ -33,22 +39,6 @@ impl Secrets {
         }
     }
 
-    /// Masks the end of an error message if Luau may have cut it within a secret, and then returns true. Its position stays.
-    pub(super) fn mask_if_cut(&self, message: &mut String) -> bool {
-        let ends_position = |at: &usize| {
-            message.get(..*at).is_some_and(|text| text.ends_with(|c: char| c.is_ascii_digit()))
-        };
-        let start = message.find(": ").filter(ends_position).map_or(0, |at| at + 2);
-        // The replacement of invalid UTF-8 makes a text longer.
-        let is_cut = [message.len(), message.len() - start].contains(&LUAU_MESSAGE_BYTES)
-            || (message.len() > LUAU_MESSAGE_BYTES && message.contains('\u{fffd}'));
-        if self.0.is_empty() || !is_cut {
-            return false;
-        }
-        *message = String::from_utf8_lossy(&self.mask_cut(message.as_bytes(), start)).into_owned();
-        true
-    }
-
     /// Masks a text that was cut: also its last bytes, which may be the beginning of a secret, but none before `start`.
     #[must_use]
     pub fn mask_cut<'t>(&self, text: &'t [u8], start: usize) -> Cow<'t, [u8]> {
@@ -56,7 +46,8 @@ impl Secrets {
     }
 
     /// The length of the longest secret. A text must keep this many more bytes until it is masked.
-    pub(super) fn longest(&self) -> usize {
+    #[must_use]
+    pub fn longest(&self) -> usize {
         self.0.first().map_or(0, Bytes::len)
     }
 
