@@ -309,6 +309,12 @@ impl Cluster {
         self.try_json(id, &format!("/-/digest?access_token={ADMIN_KEY}")).await
     }
 
+    /// The value of a series of a node's metrics, if it has that series.
+    pub async fn metric(&self, id: u64, series: &str) -> Option<u64> {
+        let text = self.http.get(self.at(id, "/metrics")).expect(200).await.text();
+        text.lines().find_map(|line| line.strip_prefix(series)?.trim().parse().ok())
+    }
+
     async fn try_json<T: serde::de::DeserializeOwned>(
         &self,
         id: u64,

@@ -174,3 +174,32 @@ async fn abandoned_lookups_of_one_name_take_few_threads_and_delay_no_other() {
     drop((release, resolver));
     assert_eq!(lookups.iter().filter(|host| host == "slow").count(), NAME_LOOKUPS_MAX);
 }
+
+#[tokio::test]
+async fn a_name_whose_lookups_hang_takes_two_threads_and_blocks_no_other() {
+    let (begun, mut lookups) = tokio::sync::mpsc::unbounded_channel();
+    let (release, released) = std::sync::mpsc::channel::<()>();
+    let released = Mutex::new(released);
+    let resolver = limited_resolver(move |host| {
+        begun.send(host.to_owned()).unwrap();
+        if host == "hangs" {
+            released.lock().recv().unwrap_err();
+        }
+        Ok(Vec::new())
+    });
+    for _ in 0..NAME_LOOKUPS_MAX {
+        // The caller gives up, and the thread stays blocked.
+        let abandoned = tokio::spawn(resolver("hangs".to_owned()));
+        assert_eq!(lookups.recv().await.unwrap(), "hangs");
+        abandoned.abort();
+        abandoned.await.unwrap_err();
+    }
+    let mut waiting = resolver("hangs".to_owned());
+    assert!((&mut waiting).now_or_never().is_none());
+    for _ in 0..20 {
+        resolver("other".to_owned()).await.unwrap();
+        assert_eq!(lookups.recv().await.unwrap(), "other");
+    }
+    drop(release);
+    waiting.await.unwrap();
+}

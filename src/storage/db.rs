@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -13,7 +13,7 @@ use rocksdb::{
 };
 
 use super::empty_ranges::EmptyRanges;
-use super::full_disk::SpaceWaits;
+use super::full_disk::{RESUME_TIME_MAX, SpaceWaits, is_stuck};
 use super::idempotency_filter::IdempotencyFilter;
 use super::read_time::ReadTime;
 use super::row_cache::RowCache;
@@ -59,8 +59,6 @@ const OPEN_FILES_MAX: usize = 512;
 /// A database opens at most `1 / FILES_SHARE` of the files that the process may have open. There can be several: one
 /// in use, one that replaces it, and checkpoints that are read.
 const FILES_SHARE: usize = 16;
-/// RocksDB tries to resume every five seconds. If it has not after this time with ample free space, it never will.
-const RESUME_TIME_MAX: Duration = Duration::from_secs(60);
 const AMPLE_BYTES: u64 = 256 << 20;
 
 /// Options of the database. They can change from one start to the next.
@@ -223,14 +221,14 @@ impl Db {
         self.space_waits.retry(|| match work() {
             Err(full @ Error::DiskFull(_)) => {
                 let is_ample = Space::of(&self.path).is_ok_and(|space| space.free >= AMPLE_BYTES);
-                ample_since = is_ample.then(|| ample_since.unwrap_or_else(Instant::now));
-                Err(match ample_since {
-                    Some(since) if since.elapsed() > RESUME_TIME_MAX => Error::Io(format!(
+                Err(if is_stuck(&mut ample_since, is_ample, Instant::now()) {
+                    Error::Io(format!(
                         "state: writes still fail for lack of space, although the disk has had free space for {} s: \
                          check its inodes and quotas, and restart the node",
                         RESUME_TIME_MAX.as_secs()
-                    )),
-                    _ => full,
+                    ))
+                } else {
+                    full
                 })
             }
             done => done,

@@ -8,12 +8,21 @@
 //! when a file is written; those that look for it only at the sync, as over a network, end the node.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::error::{Error, Result};
 
 /// Time between two tries.
 const PAUSE: Duration = Duration::from_millis(100);
+
+/// RocksDB tries to resume every five seconds. If it has not after this time with ample free space, it never will.
+pub(super) const RESUME_TIME_MAX: Duration = Duration::from_secs(60);
+
+/// Records a write that failed for lack of space. Returns true once the disk has had ample space for too long in a row.
+pub(super) fn is_stuck(ample_since: &mut Option<Instant>, is_ample: bool, now: Instant) -> bool {
+    *ample_since = is_ample.then(|| ample_since.unwrap_or(now));
+    ample_since.is_some_and(|since| now - since > RESUME_TIME_MAX)
+}
 
 /// The threads that wait for space in one place, such as the log.
 #[derive(Default)]
@@ -62,6 +71,25 @@ mod tests {
 
     use super::*;
     use crate::error::MAKE_SPACE;
+
+    #[test]
+    fn a_node_is_stuck_after_a_minute_of_free_space_in_a_row() {
+        let (start, mut ample_since) = (Instant::now(), None);
+        let failures = [
+            (0, false),
+            (500, false),
+            (501, true),
+            (561, true),
+            (562, false),
+            (563, true),
+            (623, true),
+            (624, true),
+        ];
+        let stuck = failures.map(|(second, is_ample)| {
+            is_stuck(&mut ample_since, is_ample, start + Duration::from_secs(second))
+        });
+        assert_eq!(stuck.iter().position(|is_stuck| *is_stuck), Some(7));
+    }
 
     #[test]
     fn only_a_full_disk_is_waited_for_and_only_while_the_node_goes_on() {

@@ -23,11 +23,6 @@ fn memory(cluster: &mut Cluster, id: u64, field: &str) -> u64 {
     line.split_whitespace().next().unwrap().parse::<u64>().unwrap() << 10
 }
 
-async fn metric(cluster: &Cluster, id: u64, series: &str) -> Option<u64> {
-    let text = cluster.http.get(cluster.at(id, "/metrics")).expect(200).await.text();
-    text.lines().find_map(|line| line.strip_prefix(series)?.trim().parse().ok())
-}
-
 /// Increments between the reads show that no call runs twice or out of order when it had to wait for room.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_client_of_a_thousand_large_reads_costs_little_memory() {
@@ -82,8 +77,7 @@ async fn calls_wait_at_a_rate_limit_and_keep_their_order() {
             |line| serde_json::from_str::<Value>(line).unwrap()["results"][0]["value"].as_u64();
         assert!(output.stdout.lines().map(value).eq((1..=300).map(Some)), "{}", output.stdout);
         let limited =
-            metric(&cluster, node, r#"kvdb_http_batch_lines_total{route="key",status="429"}"#)
-                .await;
+            cluster.metric(node, r#"kvdb_http_batch_lines_total{route="key",status="429"}"#).await;
         assert!(limited > Some(0), "the limit applies on node {node}");
     }
 }
@@ -96,8 +90,7 @@ async fn the_first_failures_increase_a_series_that_exists() {
         r#"kvdb_http_requests_total{route="script",method="POST",status="500"}"#,
         r#"kvdb_http_batch_lines_total{route="script",status="500"}"#,
     ];
-    let counts =
-        async || [metric(&cluster, 1, series[0]).await, metric(&cluster, 1, series[1]).await];
+    let counts = async || [cluster.metric(1, series[0]).await, cluster.metric(1, series[1]).await];
     assert_eq!(counts().await, [Some(0); 2]);
     cluster.create_bucket(1, "b", "").await;
     cluster.put_script(1, "b", "s", "error('no')").await;

@@ -390,6 +390,9 @@ async fn a_follower_recovers_from_a_disk_that_is_briefly_full() {
         let filler = disks[&follower].take(0).unwrap();
         load.more_acked(100, PATIENCE).await;
         tokio::time::sleep(Duration::from_millis(400 * round)).await;
+        if round == 5 {
+            until_disk_wait(&cluster, follower, true).await;
+        }
         std::fs::remove_file(filler).unwrap();
         let last = cluster.status(leader).await.last_log_index;
         wait::until("the follower to take snapshots again", Duration::from_secs(30), async || {
@@ -398,7 +401,16 @@ async fn a_follower_recovers_from_a_disk_that_is_briefly_full() {
         })
         .await;
     }
+    until_disk_wait(&cluster, follower, false).await;
     load.stop().await;
     cluster.agree().await;
     assert_eq!((cluster.pids(), cluster.running().len()), (pids, 3), "no node ends");
+}
+
+async fn until_disk_wait(cluster: &Cluster, id: u64, expected: bool) {
+    wait::until("the warning to change", Duration::from_secs(30), async || {
+        let status = cluster.admin("GET", id, "/-/cluster", "").await.text();
+        holds(status.contains("\"disk_wait\"") == expected, || status)
+    })
+    .await;
 }

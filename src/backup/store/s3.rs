@@ -214,6 +214,25 @@ mod tests {
     }
 
     #[test]
+    fn a_bucket_with_object_lock_gets_the_remedy() {
+        let shown = |reply: &str| {
+            failed(&object_store::Error::Generic { store: "S3", source: reply.into() }).to_string()
+        };
+        let locked = "400 Bad Request: Content-MD5 OR x-amz-checksum- HTTP header is required";
+        assert!(shown(locked).ends_with("set AWS_CHECKSUM_ALGORITHM=sha256"));
+        assert!(!shown("400 Bad Request: InvalidBucketName").contains("CHECKSUM"));
+        assert!(!shown("403 Forbidden: denied by object lock").contains("CHECKSUM"));
+    }
+
+    #[test]
+    fn only_a_prefix_that_is_stored_escaped_gets_a_warning() {
+        assert!(prefix_warning("s3://b/é#1").unwrap().contains("`%C3%A9%231`"));
+        for place in ["s3://b", "s3://b/prod/kvdb-1", "/mnt/é#1"] {
+            assert_eq!(prefix_warning(place), None, "{place}");
+        }
+    }
+
+    #[test]
     fn a_role_is_used_only_on_request() {
         for env in [
             "",

@@ -154,6 +154,20 @@ async fn repeating_jobs_do_not_drift_and_stop_while_paused() {
     shop.fails("job cancel shop app:t", "app.toml");
     shop.ok("job resume shop");
     assert_eq!(shop.shows("/shop/due:3", "").await, shop.shows("/shop/due:1", "").await);
+    assert_eq!(shop.cluster.metric(1, "kvdb_jobs_enabled").await, Some(1));
+    let failures = "kvdb_repeating_job_failures_total";
+    assert_eq!(shop.cluster.metric(1, failures).await, Some(0));
+    shop.push_jobs(
+        json!({"jobs": {"t": {"script": "tick", "every": 1}}}),
+        &[("tick", "error('x')")],
+        &[],
+    )
+    .await;
+    until("a failure to be counted", TIMEOUT, async || {
+        holds(shop.cluster.metric(1, failures).await > Some(0), String::new)
+    })
+    .await;
+    shop.push_jobs(json!({"jobs": {"t": {"script": "tick", "every": 1}}}), &[tick], &[]).await;
 
     shop.cluster.kill(1);
     shop.cluster.process(1).set_switch("--jobs=off", true);
@@ -163,6 +177,7 @@ async fn repeating_jobs_do_not_drift_and_stop_while_paused() {
     assert!(
         shop.keys_at(1).await == off && shop.ok("job status shop").stdout.contains("--jobs off")
     );
+    assert_eq!(shop.cluster.metric(1, "kvdb_jobs_enabled").await, Some(0));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -113,11 +113,16 @@ async fn jobs_replies_dry_runs_and_exports_hide_it() {
     shop.push_jobs(endpoints, &scripts, &[("enqueue", ENQUEUE)]).await;
 
     shop.scenario.phase("a dry run");
-    let more = "kvdb.set(K, K) kvdb.print(K) kvdb.log(K) kvdb.send('a', {}, {idempotency_key = K:sub(1, 0) .. 'k'})";
-    shop.write("try.luau", format!("{ENQUEUE} {more}"));
+    let more = "kvdb.set(K, K) kvdb.print(K) kvdb.log(K) kvdb.send('a', {}, {idempotency_key = S, queue = S, id = S})";
+    // Names allow fewer characters than the marker has.
+    let plain = "Zq7xWv3nTk9pLm2c";
+    shop.request("PUT /-/buckets/shop/secrets/S").bearer("s").body(plain).expect(200).await;
+    shop.write("try.luau", format!("{ENQUEUE} local S = kvdb.secret('S') {more}"));
     let tried = format!("{:?}", shop.ok("script try shop try.luau"));
     assert!(tried.contains("[secret]"), "{tried}");
     assert_hidden(MARKER, "a dry run", &tried);
+    assert_hidden(plain, "the names in a dry run", &tried);
+    shop.ok("secret remove shop S");
 
     shop.scenario.phase("jobs fail, and their receiver quotes the secret");
     shop.post("enqueue").await;

@@ -124,6 +124,7 @@ async fn leader_and_followers_respond_alike() {
     assert!(statuses["HTTP/1.1 200 OK"] > 120 && statuses.len() > 3, "{statuses:?}");
 
     // A follower forwards singly while its stream of batches opens, as after its start.
+    let (mut forwarded, mut singly) = (0, 0);
     for (follower, at_once) in shop.cluster.others(leader).into_iter().zip([1, 60]) {
         for (requests, expected) in requests.chunks(60).zip(expected.chunks(60)) {
             shop.cluster.stop(follower).await;
@@ -140,7 +141,12 @@ async fn leader_and_followers_respond_alike() {
                 }
                 calls.join_all().await;
             }
+            let count = async |series| shop.cluster.metric(follower, series).await.unwrap_or(0);
+            forwarded += count("kvdb_http_forwards_total").await;
+            singly += count("kvdb_http_unbatched_forwards_total").await;
         }
     }
+    shop.scenario.figure("forwarded, and singly", format!("{forwarded}, {singly}"));
+    assert!(singly > 0 && forwarded > singly, "{singly} of {forwarded} were forwarded singly");
     assert_eq!(shop.cluster.leader().await, leader);
 }

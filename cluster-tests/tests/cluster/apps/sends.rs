@@ -213,7 +213,36 @@ async fn a_single_node_settles_its_sends_before_it_stops() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_secret_in_a_url_arrives_whole_and_the_node_itself_is_out_of_reach() {
+async fn the_node_itself_is_out_of_reach_behind_a_port_mapping() {
+    let advertised = format!("http://127.0.0.1:{}", cluster_tests::place::free_port());
+    let (shop, _) = start("sends-own", allowing(1).flag("--advertise", advertised), REPLY).await;
+    shop.push_jobs(json!({"endpoints": {"own": {"url": shop.cluster.url(1)}}}), &[], &[]).await;
+    shop.ok(r#"job put shop y {"endpoint":"own","request":{"method":"GET","path":"/metrics"}}"#);
+    shop.shows("/-/buckets/shop/jobs/y", "is a node of this cluster at that port").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_bucket_whose_receivers_hang_leaves_room_for_another() {
+    let (shop, receiver) = start("sends-fair", allowing(1), REPLY).await;
+    // The places for any request, and those for the first of an endpoint: 256 each.
+    let endpoint = json!({"url": receiver.url, "concurrency": 32, "timeout": 300});
+    let endpoints: serde_json::Map<_, _> =
+        (0..30).map(|n| (format!("e{n}"), endpoint.clone())).collect();
+    let send = "for e = 0, 29 do for _ = 1, 12 do kvdb.send(`e{e}`, {path = '/hang'}) end end";
+    let app = json!({"config": {"endpoints": endpoints}, "scripts": {"send": {"source": send}}, "files": {}});
+    for bucket in (0..16).map(|n| format!("hangs-{n}")) {
+        shop.cluster.create_bucket(1, &bucket, "secret_key=s").await;
+        let push = shop.request(&format!("PUT /-/buckets/{bucket}/app")).bearer("s");
+        push.body(app.to_string()).expect(200).await;
+        shop.request(&format!("POST /{bucket}/scripts/send")).bearer("s").expect(200).await;
+    }
+    arrive(&receiver, "/hang", 512).await;
+    shop.ok(r#"job put shop x {"endpoint":"a","request":{"path":"/200"}}"#);
+    arrive(&receiver, "/200", 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_secret_in_a_url_arrives_whole() {
     let (shop, receiver) = start("sends-url", allowing(1), REPLY).await;
     shop.request("PUT /-/buckets/shop/secrets/U")
         .bearer("s")
@@ -221,11 +250,9 @@ async fn a_secret_in_a_url_arrives_whole_and_the_node_itself_is_out_of_reach() {
         .expect(200)
         .await;
     let url = format!("{}/200?k=${{U}}", receiver.url.replace("//", "//u:${U}@"));
-    let endpoints = json!({"endpoints": {"a": {"url": url}, "own": {"url": shop.cluster.url(1)}}});
+    let endpoints = json!({"endpoints": {"a": {"url": url}}});
     shop.push_jobs(endpoints, &[], &[]).await;
     shop.ok(r#"job put shop x {"endpoint":"a"}"#);
-    shop.ok(r#"job put shop y {"endpoint":"own","request":{"method":"GET","path":"/metrics"}}"#);
-    shop.shows("/-/buckets/shop/jobs/y", "\"error\"").await;
     arrive(&receiver, "/200", 1).await;
     let sent = receiver.requests("").remove(0);
     assert_eq!(sent.path, "/200?k=p%2Fss%23w%2Brd%26x%3D%2541");

@@ -114,6 +114,11 @@ async fn an_encrypted_backup_needs_its_key() {
     site.ok("backup create store --backup-key-file both");
     assert_eq!(site.restored("store --backup-key-file new"), "5");
     assert_eq!(site.restored("store --backup-key-file both --timeline 1"), "4");
+    assert!(
+        !site.ok("backup verify store --backup-key-file both").stderr.contains("not encrypted")
+    );
+    site.ok("backup create plain");
+    assert!(site.ok("backup verify plain --backup-key-file old").stderr.contains("not encrypted"));
     let successor = Site::start("backup-successor", 1).await;
     successor.fails(&format!("backup create {}", site.path("store").display()), "no key was given");
 }

@@ -37,7 +37,7 @@ INHERITED: list["Connection"] = []
 class Connection(ABC):
     """Requests bypass `httpx.Client`, which would log tickets and reject a script's redirect to `mailto:`."""
 
-    # What httpx would import during the first request.
+    # The modules that httpx would import during the first request.
     LAZY_IMPORTS: tuple[str, ...] = ("httpcore", "encodings.idna")
 
     def __init__(self, tls: ssl.SSLContext) -> None:
