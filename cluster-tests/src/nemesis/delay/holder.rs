@@ -183,7 +183,11 @@ fn hold(mut queue: Queue, number: u16, mut held: Held, stop: &AtomicBool) -> Res
             }
         }
         if all {
-            return queue.unbind(number).map_err(complain);
+            return match queue.unbind(number) {
+                // The kernel's late response to a verdict for such a packet. Closing the socket unbinds it too.
+                Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+                unbound => unbound.map_err(complain),
+            };
         }
         std::thread::sleep(TICK);
     }

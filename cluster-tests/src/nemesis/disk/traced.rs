@@ -112,9 +112,27 @@ impl Fault for Traced {
         Box::pin(async move {
             let Some(mut tracer) = self.tracer.take() else { return Ok(()) };
             tracer.detach().await?;
+            // A node notices a failed sync at its next write, which may come after this fault is over.
+            if tracer.met(Injection::Fail.mark()).is_ok() && !applies(testbed, self.id).await {
+                node::kill(testbed, &[self.id]).await?;
+            }
             node::start(testbed, &[self.id]).await
         })
     }
+}
+
+/// Returns true if a node shows that its log and its state still work, by applying entries that it did not have yet.
+async fn applies(testbed: &mut Testbed, id: u64) -> bool {
+    let mut last = None;
+    let applied = until!(EXITS, {
+        if !node::runs(testbed, id) {
+            return Ok(false);
+        }
+        let status = testbed.cluster.try_status(id).await?;
+        holds(status.applied_index > *last.get_or_insert(status.last_log_index), String::new)
+            .map(|()| true)
+    });
+    applied.unwrap_or(false)
 }
 
 /// `strace`, attached to all threads of a process.
