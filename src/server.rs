@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::net::TcpListener;
-use tokio::runtime::Handle;
+use tokio::runtime::{Handle, Runtime};
 
 use crate::config::Config;
 use crate::error::{Error, Result};
@@ -12,6 +12,16 @@ use crate::http::Service;
 use crate::metrics;
 use crate::node::{Environment, Node, prepare_data};
 use crate::tls::Keys;
+
+/// Starts a tokio runtime with that many threads, or one per processor.
+pub fn runtime(name: &str, threads: Option<usize>) -> Result<Runtime> {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    if let Some(threads) = threads {
+        builder.worker_threads(threads);
+    }
+    let built = builder.thread_name(name).enable_all().build();
+    built.map_err(|error| Error::Io(format!("the runtime `{name}`: {error}")))
+}
 
 /// A node's client port and data directory, before it has started.
 pub struct Server {

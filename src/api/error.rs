@@ -217,6 +217,7 @@ impl ErrorCode {
             Missing::Script => ErrorCode::ScriptNotFound,
             Missing::ScriptVersion => ErrorCode::ScriptVersionNotFound,
             Missing::Token => ErrorCode::TokenNotFound,
+            // Released that way. A new kind of resource gets a code of its own.
             Missing::Path
             | Missing::App
             | Missing::File

@@ -2,23 +2,23 @@
 
 use clap::{Args, Parser, Subcommand};
 
+use super::app::jobs::Job;
+use super::app::logs::{self, Logs};
 use super::app::{AuthorCommand, Host, Pull, Push, Secret};
 use super::backup::{Backup, Restore};
 use super::bench;
-use super::buckets::Bucket;
-use super::calls::Calls;
-use super::cert::Cert;
+use super::bucket::Bucket;
+use super::bucket::tokens::Token;
 use super::cluster::Cluster;
-use super::jobs::Job;
-use super::keys::{Delete, Get, Incr, Set, Txn};
-use super::list::List;
+use super::cluster::cert::Cert;
+use super::data::batch::Calls;
+use super::data::keys::{Delete, Get, Incr, Set, Txn};
+use super::data::list::List;
+use super::data::watch::Watch;
 use super::load::{self, Load};
-use super::logs::{self, Logs};
 use super::manual::Manual;
-use super::scripts::Script;
-use super::server::{Server, no_server};
-use super::tokens::Token;
-use super::watch::Watch;
+use super::script::Script;
+use super::terminal::connection::{Connection, no_connection};
 use super::web::{self, Web};
 use crate::config::Options;
 
@@ -57,7 +57,7 @@ pub(super) const VERSION: &str = if cfg!(feature = "mutants") {
 #[command(name = "kvdb", version = VERSION, after_help = EXAMPLES, max_term_width = 100)]
 pub(super) struct Cli {
     #[command(flatten)]
-    pub(super) server: Server,
+    pub(super) connection: Connection,
     #[command(subcommand)]
     pub(super) command: Command,
 }
@@ -75,7 +75,7 @@ pub(super) enum Command {
     #[command(after_help = bench::EXAMPLES)]
     Bench(Box<bench::Bench>),
     /// Make certificates for TLS.
-    #[command(subcommand, args(no_server()))]
+    #[command(subcommand, args(no_connection()))]
     Cert(Cert),
     #[command(flatten)]
     Manual(Manual),
@@ -316,9 +316,9 @@ mod tests {
             "kvdb get b k --key K --admin-key A --url http://a:1",
         ] {
             let cli = parse(line).unwrap();
-            assert_eq!(cli.server.url, "http://a:1");
-            assert_eq!(cli.server.bucket_key.as_deref(), Some("K"));
-            assert_eq!(cli.server.admin_key.unwrap().expose(), "A");
+            assert_eq!(cli.connection.url, "http://a:1");
+            assert_eq!(cli.connection.bucket_key.as_deref(), Some("K"));
+            assert_eq!(cli.connection.admin_key.unwrap().expose(), "A");
         }
     }
 
@@ -340,7 +340,7 @@ mod tests {
     #[test]
     fn the_key_to_set_is_not_taken_for_the_key_of_the_bucket() {
         let cli = parse("kvdb set b k v").unwrap();
-        assert_eq!(cli.server.bucket_key, None);
+        assert_eq!(cli.connection.bucket_key, None);
     }
 
     #[test]

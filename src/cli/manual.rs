@@ -6,8 +6,8 @@ use clap::{Command, Subcommand};
 use clap_complete::Shell;
 use clap_mangen::Man;
 
-use super::console::print;
-use super::failure::Failure;
+use super::terminal::error::CliError;
+use super::terminal::io::print;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Manual {
@@ -37,7 +37,7 @@ Examples:
 }
 
 impl Manual {
-    pub(super) fn print(self, mut cli: Command) -> Result<(), Failure> {
+    pub(super) fn print(self, mut cli: Command) -> Result<(), CliError> {
         match self {
             Manual::Completions { shell } => {
                 let mut script = Vec::new();
@@ -47,24 +47,24 @@ impl Manual {
             Manual::Man { dir: Some(dir), .. } => {
                 let written = std::fs::create_dir_all(&dir)
                     .and_then(|()| clap_mangen::generate_to(cli, &dir));
-                written.map_err(|error| Failure::Other(format!("{}: {error}", dir.display())))
+                written.map_err(|error| CliError::Other(format!("{}: {error}", dir.display())))
             }
             Manual::Man { command, dir: None } => print_page(cli, &command),
         }
     }
 }
 
-fn print_page(mut cli: Command, words: &[String]) -> Result<(), Failure> {
+fn print_page(mut cli: Command, words: &[String]) -> Result<(), CliError> {
     // Only a built command knows its full name and the options that it inherits.
     cli.build();
     let mut command = &cli;
     for word in words {
-        let unknown = || Failure::Usage(format!("there is no command `{}`", words.join(" ")));
+        let unknown = || CliError::Usage(format!("there is no command `{}`", words.join(" ")));
         command = command.find_subcommand(word).ok_or_else(unknown)?;
     }
     let mut page = Vec::new();
     let rendered = Man::new(command.clone()).render(&mut page);
-    rendered.map_err(|error| Failure::Other(format!("the page: {error}")))?;
+    rendered.map_err(|error| CliError::Other(format!("the page: {error}")))?;
     print(&page)
 }
 

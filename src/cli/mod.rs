@@ -1,7 +1,7 @@
 //! The command line. `kvdb start`, `dev` and `test` run a node; most other commands send requests to one.
 //!
-//! Answers go to standard output, so that they can be piped. Errors and remarks go to standard error. Each
-//! command has its options and its work in one file; `args.rs` lists the commands.
+//! Results go to standard output, so that they can be piped. Errors and remarks go to standard error. Each command has its
+//! options and its work in one file; `args.rs` lists the commands, and `terminal/` has the parts that they share.
 //!
 //! | exit code | meaning |
 //! |---|---|
@@ -15,35 +15,15 @@ mod app;
 mod args;
 mod backup;
 mod bench;
-mod buckets;
-mod calls;
-mod cert;
+mod bucket;
 mod cluster;
-mod console;
 mod crash;
-mod dry_run;
-mod exchange;
-mod failure;
-mod history;
-mod import;
-mod integrity;
-mod jobs;
-mod journal;
-mod key;
-mod keys;
-mod list;
+mod data;
 mod load;
-mod logs;
 mod manual;
-mod prefix;
-mod scripts;
-mod server;
-mod signals;
+mod script;
 mod start;
-mod table;
-mod time;
-mod tokens;
-mod watch;
+mod terminal;
 mod web;
 
 use std::process::ExitCode;
@@ -51,7 +31,8 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser};
 
 use self::args::{Cli, ClientCommand, Command};
-use self::failure::Failure;
+use self::terminal::error::CliError;
+use self::terminal::io;
 use crate::client::Client;
 use crate::tls::has_private_key;
 
@@ -60,15 +41,15 @@ use crate::tls::has_private_key;
 pub fn main() -> ExitCode {
     let cli = match Cli::try_parse() {
         Err(error) if !has_private_key(&error.to_string()) => error.exit(),
-        parsed => parsed.map_err(|error| Failure::Usage(error.to_string())),
+        parsed => parsed.map_err(|error| CliError::Usage(error.to_string())),
     };
     match cli.and_then(run) {
         Ok(code) => code,
-        Err(Failure::Closed) => ExitCode::SUCCESS,
+        Err(CliError::Closed) => ExitCode::SUCCESS,
         Err(failure) => {
             // Errors quote arguments and lines of the configuration, and end up in logs.
             let message = Some(failure.to_string()).filter(|message| !has_private_key(message));
-            console::note(
+            io::note(
                 message.as_deref().unwrap_or(
                     "an option has the text of a private key: pass the name of its file",
                 ),
@@ -78,25 +59,25 @@ pub fn main() -> ExitCode {
     }
 }
 
-fn run(cli: Cli) -> Result<ExitCode, Failure> {
+fn run(cli: Cli) -> Result<ExitCode, CliError> {
     match cli.command {
         Command::Start(start) => start::run(*start),
-        Command::Bench(bench) => bench::run(&cli.server, &bench),
+        Command::Bench(bench) => bench::run(&cli.connection, &bench),
         Command::Author(command) => command.run(),
         Command::Cert(cert) => cert.run().map(|()| ExitCode::SUCCESS),
         Command::Manual(manual) => manual.print(Cli::command()).map(|()| ExitCode::SUCCESS),
         Command::Client(command) => {
-            let client = cli.server.client()?;
+            let client = cli.connection.client()?;
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             let runtime =
-                runtime.map_err(|error| Failure::Other(format!("the runtime: {error}")))?;
+                runtime.map_err(|error| CliError::Other(format!("the runtime: {error}")))?;
             runtime.block_on(ask(&client, command))
         }
     }
 }
 
 /// Runs a command that sends requests to a node.
-async fn ask(client: &Client, command: ClientCommand) -> Result<ExitCode, Failure> {
+async fn ask(client: &Client, command: ClientCommand) -> Result<ExitCode, CliError> {
     match command {
         ClientCommand::Status { json } => cluster::print_status(client, json).await?,
         ClientCommand::Console(web) => web.run(client).await?,

@@ -8,18 +8,19 @@ use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use tokio::runtime::{Handle, Runtime};
+use tokio::runtime::Handle;
 use tokio::signal::unix::{Signal, SignalKind};
 use tracing_subscriber::EnvFilter;
 
 use super::args::{Start, VERSION};
-use super::failure::Failure;
-use super::signals::{Stop, listen};
-use super::{console, crash};
+use super::crash;
+use super::terminal::error::CliError;
+use super::terminal::io;
+use super::terminal::signals::{Stop, listen};
 use crate::config::{Config, LogFormat, Options};
 use crate::error::Error;
 use crate::node::Environment;
-use crate::server::Server;
+use crate::server::{Server, runtime};
 use crate::{http, mutant};
 
 /// Threads of the runtime that runs Raft. A commit is a dozen short tasks that wake one another: on one
@@ -32,16 +33,16 @@ pub(super) const INTERRUPTED: u8 = 130;
 const LINGER: Duration = Duration::from_secs(5);
 
 /// Runs a node until a signal stops it or it fails.
-pub(super) fn run(start: Start) -> Result<ExitCode, Failure> {
+pub(super) fn run(start: Start) -> Result<ExitCode, CliError> {
     let file = match &start.config {
         Some(path) => read(path)?,
         None => Options::default(),
     };
     let cautions = start.options.clone().over(file.clone()).cautions();
     let config = Config::settle(start.options, file)
-        .map_err(|error| Failure::Usage(format!("the configuration is wrong:\n{error}")))?;
+        .map_err(|error| CliError::Usage(format!("the configuration is wrong:\n{error}")))?;
     if start.print_config {
-        console::print(config.reference()?.as_bytes())?;
+        io::print(config.reference()?.as_bytes())?;
         return Ok(ExitCode::SUCCESS);
     }
     let set_filter = start_logging(&config);
@@ -61,20 +62,10 @@ pub(super) fn run(start: Start) -> Result<ExitCode, Failure> {
     served.map(|()| ExitCode::SUCCESS)
 }
 
-/// Starts a tokio runtime with that many threads, or one per processor.
-pub(super) fn runtime(name: &str, threads: Option<usize>) -> Result<Runtime, Failure> {
-    let mut builder = tokio::runtime::Builder::new_multi_thread();
-    if let Some(threads) = threads {
-        builder.worker_threads(threads);
-    }
-    let built = builder.thread_name(name).enable_all().build();
-    built.map_err(|error| Failure::Other(format!("the runtime `{name}`: {error}")))
-}
-
-fn read(path: &std::path::Path) -> Result<Options, Failure> {
+fn read(path: &std::path::Path) -> Result<Options, CliError> {
     let text = std::fs::read_to_string(path)
-        .map_err(|error| Failure::Usage(format!("cannot read {}: {error}", path.display())))?;
-    Options::parse(&text).map_err(|error| Failure::Usage(format!("{}: {error}", path.display())))
+        .map_err(|error| CliError::Usage(format!("cannot read {}: {error}", path.display())))?;
+    Options::parse(&text).map_err(|error| CliError::Usage(format!("{}: {error}", path.display())))
 }
 
 /// Makes the filter of log lines from `--log`. There is a line for each request only if the filter names
@@ -115,8 +106,8 @@ async fn serve(
     force: bool,
     raft: &Handle,
     set_filter: &SetFilter,
-) -> Result<(), Failure> {
-    let failed = |error: Error| Failure::Other(error.to_string());
+) -> Result<(), CliError> {
+    let failed = |error: Error| CliError::Other(error.to_string());
     let mut stop = Stop::listen()?;
     tokio::spawn(report_hangups(listen(SignalKind::hangup())?));
     let server = Server::open(config.clone(), force).await.map_err(failed)?;
@@ -143,7 +134,7 @@ async fn serve(
             std::process::exit(INTERRUPTED.into());
         });
     };
-    let node = server.serve(stopping).await.map_err(Failure::Other)?;
+    let node = server.serve(stopping).await.map_err(CliError::Other)?;
     // openraft takes it for an error that peers still call it after its end.
     set_filter(filter(&format!("{},openraft=off", config.log)));
     node.shutdown().await.map_err(failed)?;

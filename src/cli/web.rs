@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 
 use clap::Args;
 
-use super::console::{note, report};
-use super::failure::Failure;
-use super::signals::Stop;
+use super::terminal::error::CliError;
+use super::terminal::io::{note, report};
+use super::terminal::signals::Stop;
 use crate::client::{Client, ClientError};
 use crate::console::Console;
 
@@ -29,10 +29,10 @@ pub(super) struct Web {
 }
 
 impl Web {
-    pub(super) async fn run(self, client: &Client) -> Result<(), Failure> {
+    pub(super) async fn run(self, client: &Client) -> Result<(), CliError> {
         let console = Console::bind(self.listen, client.clone(), self.bucket).await;
         let console = console
-            .map_err(|error| Failure::Other(format!("--listen {}: {error}", self.listen)))?;
+            .map_err(|error| CliError::Other(format!("--listen {}: {error}", self.listen)))?;
         match client.status().await {
             // A proxy may block the admin API, and still serve buckets.
             Err(error @ ClientError::Refused { .. }) => {

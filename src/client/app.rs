@@ -135,17 +135,9 @@ impl Client {
     }
 }
 
-/// An older node reports a missing path, where a newer one would name the app, secret or host.
+/// Says that apps need a newer node, if this one does not know their routes.
 pub(super) fn name_older_version(error: ClientError) -> ClientError {
-    match error {
-        ClientError::Refused { status, message, applied, .. }
-            if message.starts_with("no such path") =>
-        {
-            let message =
-                "this node knows no apps: upgrade all nodes to 0.3. Or --url names a bound host"
-                    .to_owned();
-            ClientError::Refused { status, code: String::new(), message, applied }
-        }
-        other => other,
-    }
+    error.if_unknown_route(
+        "this node knows no apps: upgrade all nodes to 0.3. Or --url names a bound host",
+    )
 }

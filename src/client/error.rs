@@ -1,6 +1,6 @@
 //! The reasons why a call of the client fails.
 
-use crate::api::Applied;
+use crate::api::{Applied, ErrorCode};
 use crate::tls;
 
 /// The reasons why a call fails.
@@ -49,5 +49,78 @@ pub enum ClientError {
     },
 }
 
+impl ClientError {
+    /// The server's error code, if this version knows it.
+    #[must_use]
+    pub fn code(&self) -> Option<ErrorCode> {
+        let ClientError::Refused { code, .. } = self else { return None };
+        ErrorCode::ALL.iter().copied().find(|known| known.as_str() == code)
+    }
+
+    /// Returns true if the request did nothing, and may succeed in a moment.
+    #[must_use]
+    pub fn is_retryable(&self) -> bool {
+        matches!(self, ClientError::Unreachable { .. })
+            || self.code().is_some_and(ErrorCode::is_retryable)
+    }
+
+    /// Says if the request took effect; `None` if the response is not that of a KVdb node.
+    #[must_use]
+    pub fn applied(&self) -> Option<Applied> {
+        match self {
+            ClientError::Invalid(_) | ClientError::Unreachable { .. } => Some(Applied::No),
+            ClientError::Broken { .. } => Some(Applied::Unknown),
+            ClientError::Refused { code, applied, .. } if code.is_empty() => Some(*applied),
+            ClientError::Refused { .. } | ClientError::Malformed { .. } => {
+                self.code().map(ErrorCode::applied)
+            }
+        }
+    }
+
+    /// Returns true if the node has no such route, as a node of an older version. A missing app, file, job, secret or host
+    /// has the same code, so only the message tells them apart.
+    #[must_use]
+    pub fn is_unknown_route(&self) -> bool {
+        self.code() == Some(ErrorCode::PathNotFound) && self.to_string().starts_with("no such path")
+    }
+
+    /// Replaces the message of an unknown route with one that says which version has it.
+    #[must_use]
+    pub fn if_unknown_route(self, remedy: &str) -> Self {
+        match self {
+            ClientError::Refused { status, applied, .. } if self.is_unknown_route() => {
+                // Without the code, no caller can take it for a missing resource.
+                ClientError::Refused {
+                    status,
+                    code: String::new(),
+                    message: remedy.to_owned(),
+                    applied,
+                }
+            }
+            other => other,
+        }
+    }
+}
+
 /// The result of a call.
 pub type Result<T> = std::result::Result<T, ClientError>;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::error::{Error, Missing};
+
+    #[test]
+    fn an_unknown_route_is_told_from_a_missing_resource() {
+        let shown = |what| {
+            let (code, message) =
+                ("path_not_found".to_owned(), Error::not_found(what, "x").to_string());
+            let error = ClientError::Refused { status: 404, code, message, applied: Applied::No };
+            error.if_unknown_route("upgrade").to_string()
+        };
+        assert_eq!(shown(Missing::Path), "upgrade");
+        for what in [Missing::App, Missing::File, Missing::Job, Missing::Secret, Missing::Host] {
+            assert_eq!(shown(what), format!("no such {what}: x"));
+        }
+    }
+}

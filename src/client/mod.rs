@@ -1,6 +1,6 @@
 //! A typed client of the HTTP interface, for the command line and for tests.
 //!
-//! [`Client`] has a method for each call. `transport.rs` sends the requests, `watch.rs` reads the events of a
+//! [`Client`] has a method for each call. `transport.rs` sends the requests, `retry.rs` repeats them, `watch.rs` reads the events of a
 //! watch, and `types.rs` has the options of calls and the answers that are more than a text.
 
 mod app;
@@ -8,6 +8,7 @@ mod backup;
 mod error;
 mod jobs;
 mod relay;
+mod retry;
 #[cfg(test)]
 mod tests;
 mod transport;
@@ -29,6 +30,7 @@ pub use self::app::LogQuery;
 pub use self::backup::{Parts, Pieces};
 pub use self::error::{ClientError, Result};
 pub use self::jobs::JobQuery;
+pub use self::retry::{Retry, retry};
 pub use self::transport::{Response, parse_urls};
 pub use self::types::{Condition, Entry, ListFormat, ListOptions, ScriptMode, Value, WriteOptions};
 pub use self::watch::{Event, Watch};
@@ -36,13 +38,8 @@ pub(crate) use transport::FROM_PROXY;
 
 /// Says why a node has no path for the cluster's version.
 fn name_older_version(error: ClientError) -> ClientError {
-    match error {
-        ClientError::Refused { status, code, applied, .. } if code == "path_not_found" => {
-            let message = "this node runs version 0.1, which knows no cluster version: try another";
-            ClientError::Refused { status, code, message: message.to_owned(), applied }
-        }
-        other => other,
-    }
+    error
+        .if_unknown_route("this node runs version 0.1, which knows no cluster version: try another")
 }
 
 /// The media type of scripts.

@@ -146,8 +146,8 @@ table! {
         /// File with the key that encrypts the backup, from `kvdb backup keygen`. Default: none, the backup is not
         /// encrypted.
         backup_key_file: PathBuf, "KVDB_BACKUP_KEY_FILE", "FILE";
-        /// Intervals of periodic tasks, as in `backup=10s,backup-verify=7d`. Tasks other than the backup's should be
-        /// changed only in tests. Default: none, which means backup=3s,backup-verify=24h,backup-prune=1h.
+        /// Intervals of the backup's tasks, as in `backup=10s,backup-verify=7d`. Default: none, which means
+        /// backup=3s,backup-verify=24h,backup-prune=1h.
         task_intervals: String, "KVDB_TASK_INTERVALS", "LIST";
         /// Certificate of this node for clients, followed by those of intermediate CAs, in PEM format. With it,
         /// clients speak HTTPS. This file and the others below are read again when they change. Default: none,

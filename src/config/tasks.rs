@@ -7,7 +7,7 @@ use clap::ValueEnum;
 
 use crate::error::{Error, Result};
 
-/// A periodic task.
+/// A periodic task. Users set the intervals of the three backup tasks; only tests set the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Task {
     /// Copies the log to the backup.
@@ -94,12 +94,10 @@ impl Intervals {
         };
         text.split_terminator(',').map(parse).collect::<Option<_>>().map(Intervals).ok_or_else(
             || {
-                let tasks = Task::value_variants().iter().filter_map(Task::to_possible_value);
-                let names: Vec<_> = tasks.map(|task| task.get_name().to_owned()).collect();
-                Error::Invalid(format!(
-                    "--task-intervals: write TASK=DURATION, as in backup=10s. The tasks are {}",
-                    names.join(", ")
-                ))
+                // The other names are for tests. They are released, so they stay valid.
+                Error::invalid(
+                    "--task-intervals: write TASK=DURATION, as in backup=10s. The tasks are backup, backup-verify, backup-prune",
+                )
             },
         )
     }

@@ -9,7 +9,7 @@ use similar::TextDiff;
 
 use super::folder::{CONFIG, Folder, Local, PUBLIC, SCRIPTS, about, shown};
 use crate::api::app::{AppInfo, AppPush, PushedFile, PushedScript};
-use crate::cli::failure::Failure;
+use crate::cli::terminal::error::CliError;
 use crate::client::Client;
 use crate::kv::AppConfig;
 use crate::kv::file::{guess_type, is_guessed_type};
@@ -109,7 +109,7 @@ impl Change<'_> {
     }
 
     /// Downloads the stored content; empty if there is none.
-    pub(super) async fn download(&self, client: &Client, bucket: &str) -> Result<Bytes, Failure> {
+    pub(super) async fn download(&self, client: &Client, bucket: &str) -> Result<Bytes, CliError> {
         let Some(stored) = self.stored else { return Ok(Bytes::new()) };
         let content = match self.kind {
             Kind::Script => client.script_source(bucket, self.name).await?,
@@ -126,7 +126,7 @@ impl Change<'_> {
 }
 
 /// The settings as `app.toml`.
-pub(super) fn config_text(config: &AppConfig) -> Result<String, Failure> {
+pub(super) fn config_text(config: &AppConfig) -> Result<String, CliError> {
     toml::to_string(config).map_err(|error| about(Path::new(CONFIG), error))
 }
 

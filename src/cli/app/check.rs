@@ -10,13 +10,13 @@ use clap::Args;
 
 use super::folder::{CONFIG, Folder, Local, SCRIPTS, TESTS};
 use super::problem::Problem;
-use crate::cli::console::{note, report};
-use crate::cli::failure::Failure;
+use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::{note, report};
 use crate::kv::jobs::Endpoint;
 use crate::kv::{AppConfig, FilePath, ScriptName};
 use crate::script::{self, DEFINITIONS, Linter};
 
-type Result<T> = std::result::Result<T, Failure>;
+type Result<T> = std::result::Result<T, CliError>;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -167,13 +167,13 @@ pub(super) fn fail_on(problems: &[Problem]) -> Result<()> {
     if problems.is_empty() {
         Ok(())
     } else {
-        Err(Failure::Other(format!("the app has {}", count(problems.len(), "error"))))
+        Err(CliError::Other(format!("the app has {}", count(problems.len(), "error"))))
     }
 }
 
 /// Runs luau-lsp with this version's definitions, since those in the folder may be older.
 fn check_types(dir: &Path, paths: &[&Path]) -> Result<()> {
-    let failed = |error| Failure::Other(format!("cannot run luau-lsp: {error}"));
+    let failed = |error| CliError::Other(format!("cannot run luau-lsp: {error}"));
     let definitions = tempfile::Builder::new().suffix(".d.luau").tempfile().map_err(failed)?;
     std::fs::write(&definitions, DEFINITIONS).map_err(failed)?;
     let mut command = Command::new("luau-lsp");
@@ -195,7 +195,7 @@ fn check_types(dir: &Path, paths: &[&Path]) -> Result<()> {
                 .lines()
                 .filter(|line| !line.starts_with("[INFO]") && seen.insert(*line))
                 .collect();
-            return Err(Failure::Other(format!("luau-lsp found problems:\n{}", lines.join("\n"))));
+            return Err(CliError::Other(format!("luau-lsp found problems:\n{}", lines.join("\n"))));
         }
     }
     Ok(())

@@ -19,9 +19,9 @@ use super::watcher::{ENV, Watcher};
 use super::{check, init, upload};
 use crate::api::logs::LogKind;
 use crate::api::{NewBucket, PolicyChange};
-use crate::cli::console::{note, report};
-use crate::cli::failure::Failure;
-use crate::cli::signals::Stop;
+use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::{note, report};
+use crate::cli::terminal::signals::Stop;
 use crate::client::{Client, ClientError, LogQuery};
 use crate::clock::random_name;
 use crate::config::Options;
@@ -29,7 +29,7 @@ use crate::console::Console;
 use crate::kv::{HostName, SecretName};
 use crate::node::Environment;
 
-type Result<T> = std::result::Result<T, Failure>;
+type Result<T> = std::result::Result<T, CliError>;
 
 const BUCKET: &str = "app";
 const HOST: &str = "app.localhost";
@@ -142,7 +142,7 @@ impl Dev {
             .as_deref()
             .map(str::parse)
             .transpose()
-            .map_err(|error| Failure::Usage(format!("--outbound-allow: {error}")))?;
+            .map_err(|error| CliError::Usage(format!("--outbound-allow: {error}")))?;
         let options =
             Options { listen: Some(self.listen.clone()), outbound_allow, ..Options::default() };
         let environment =
@@ -168,14 +168,14 @@ impl Dev {
             Some(BUCKET.to_owned()),
         )
         .await;
-        let console = console.map_err(|error| Failure::Other(format!("the console: {error}")))?;
+        let console = console.map_err(|error| CliError::Other(format!("the console: {error}")))?;
         print_addresses(&node.address, &console, state)?;
         tokio::spawn(console.serve());
         loop {
             session.print_logs().await?;
             tokio::select! {
                 () = stop.received() => return node.stop().await,
-                reason = node.node.failed() => return Err(Failure::Other(reason)),
+                reason = node.node.failed() => return Err(CliError::Other(reason)),
                 () = watcher.changed() => {
                     watcher.settle().await?;
                     // Their lines refer to the sources before this save.

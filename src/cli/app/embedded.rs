@@ -8,15 +8,15 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use crate::api::NewBucket;
-use crate::cli::failure::Failure;
-use crate::cli::start::runtime;
+use crate::cli::terminal::error::CliError;
 use crate::client::Client;
 use crate::clock::random_name;
 use crate::config::{Config, CreateBuckets, Options};
 use crate::node::{Environment, Node};
 use crate::server::Server;
+use crate::server::runtime;
 
-type Result<T> = std::result::Result<T, Failure>;
+type Result<T> = std::result::Result<T, CliError>;
 
 const READY_POLL: Duration = Duration::from_millis(2);
 /// An author's machine runs other programs too.
@@ -71,7 +71,7 @@ impl Embedded {
             ..Options::default()
         };
         let config =
-            Config::settle(options, own).map_err(|error| Failure::Usage(error.to_string()))?;
+            Config::settle(options, own).map_err(|error| CliError::Usage(error.to_string()))?;
         let started = Server::open(config, false)
             .await?
             .start(raft, Environment { is_alone: true, ..environment })
@@ -82,7 +82,7 @@ impl Embedded {
         let client = Client::new(&address, None, Some(admin_key))?;
         while !node.is_ready() {
             tokio::select! {
-                reason = node.failed() => return Err(Failure::Other(reason)),
+                reason = node.failed() => return Err(CliError::Other(reason)),
                 () = tokio::time::sleep(READY_POLL) => {}
             }
         }
@@ -92,8 +92,8 @@ impl Embedded {
     /// Shuts the node down gracefully.
     pub(super) async fn stop(self) -> Result<()> {
         drop(self.stop);
-        let served = self.served.await.map_err(|error| Failure::Other(error.to_string()))?;
-        Ok(served.map_err(Failure::Other)?.shutdown().await?)
+        let served = self.served.await.map_err(|error| CliError::Other(error.to_string()))?;
+        Ok(served.map_err(CliError::Other)?.shutdown().await?)
     }
 }
 

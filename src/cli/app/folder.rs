@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 use walkdir::{DirEntry, WalkDir};
 
 use crate::api::logs::one_line;
-use crate::cli::failure::Failure;
+use crate::cli::terminal::error::CliError;
 use crate::kv::jobs::Json;
 use crate::kv::limits::{FILE_BYTES_MAX, FILES_BYTES_MAX, FILES_MAX, SCRIPT_SOURCE_BYTES_MAX};
 use crate::kv::{AppConfig, FilePath, ScriptName};
@@ -53,8 +53,8 @@ pub(super) fn sha256(content: &[u8]) -> String {
 }
 
 /// An error that names its file.
-pub(super) fn about(path: &Path, problem: impl Display) -> Failure {
-    Failure::Other(format!("{}: {problem}", shown(path)))
+pub(super) fn about(path: &Path, problem: impl Display) -> CliError {
+    CliError::Other(format!("{}: {problem}", shown(path)))
 }
 
 /// A path that cannot steer a terminal.
@@ -63,7 +63,7 @@ pub(super) fn shown(path: &Path) -> String {
 }
 
 /// Decodes a text file.
-pub(super) fn text<'c>(path: &Path, content: &'c [u8]) -> Result<&'c str, Failure> {
+pub(super) fn text<'c>(path: &Path, content: &'c [u8]) -> Result<&'c str, CliError> {
     match std::str::from_utf8(content) {
         Ok(text) if !text.contains('\0') => Ok(text),
         _ => Err(about(path, "the file is not UTF-8: save it with that encoding")),
@@ -72,7 +72,7 @@ pub(super) fn text<'c>(path: &Path, content: &'c [u8]) -> Result<&'c str, Failur
 
 impl Folder {
     /// Returns `None` for a folder without any part of an app.
-    pub(super) fn read(dir: &Path) -> Result<Option<Self>, Failure> {
+    pub(super) fn read(dir: &Path) -> Result<Option<Self>, CliError> {
         for entry in std::fs::read_dir(dir).map_err(|error| about(dir, error))?.flatten() {
             let is_meant =
                 |own: &&str| entry.file_name().eq_ignore_ascii_case(own) && !dir.join(own).exists();
@@ -105,7 +105,7 @@ impl Folder {
     }
 
     /// Reads a folder that must have an app.
-    pub(super) fn of_app(dir: &Path) -> Result<Self, Failure> {
+    pub(super) fn of_app(dir: &Path) -> Result<Self, CliError> {
         let problem = "this is no app: it has no app.toml, and nothing in scripts/ or public/. `kvdb init` creates one";
         Folder::read(dir)?.ok_or_else(|| about(dir, problem))
     }
@@ -115,7 +115,7 @@ impl Folder {
         &mut self,
         dir: &Path,
         below: &str,
-    ) -> Result<BTreeMap<String, Local>, Failure> {
+    ) -> Result<BTreeMap<String, Local>, CliError> {
         let mut scripts = BTreeMap::new();
         for path in self.walk(dir, below)? {
             let file_name = name_below(&path, below)?;
@@ -135,7 +135,7 @@ impl Folder {
     }
 
     /// Lists the regular files of a subfolder, without hidden ones and editors' backups.
-    fn walk(&mut self, dir: &Path, below: &str) -> Result<Vec<PathBuf>, Failure> {
+    fn walk(&mut self, dir: &Path, below: &str) -> Result<Vec<PathBuf>, CliError> {
         match dir.join(below).symlink_metadata() {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
             Ok(found) if !found.is_dir() => {
@@ -169,7 +169,7 @@ impl Folder {
         for entry in
             WalkDir::new(dir.join(below)).sort_by_file_name().into_iter().filter_entry(is_visible)
         {
-            let entry = entry.map_err(|error| Failure::Other(error.to_string()))?;
+            let entry = entry.map_err(|error| CliError::Other(error.to_string()))?;
             let path = entry.path().strip_prefix(dir).unwrap_or(entry.path());
             if entry.file_type().is_file() {
                 paths.push(path.to_owned());
@@ -191,7 +191,7 @@ impl Folder {
     }
 }
 
-fn read_config(dir: &Path) -> Result<Option<(AppConfig, String)>, Failure> {
+fn read_config(dir: &Path) -> Result<Option<(AppConfig, String)>, CliError> {
     let path = Path::new(CONFIG);
     match std::fs::read(dir.join(path)) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
@@ -219,14 +219,14 @@ fn dates_as_text(value: &mut Json) {
         .for_each(dates_as_text);
 }
 
-fn name_below<'p>(path: &'p Path, below: &str) -> Result<&'p str, Failure> {
+fn name_below<'p>(path: &'p Path, below: &str) -> Result<&'p str, CliError> {
     path.strip_prefix(below)
         .ok()
         .and_then(Path::to_str)
         .ok_or_else(|| about(path, "the name is not UTF-8: rename it"))
 }
 
-fn read_local(dir: &Path, path: PathBuf, bytes_max: usize) -> Result<Local, Failure> {
+fn read_local(dir: &Path, path: PathBuf, bytes_max: usize) -> Result<Local, CliError> {
     let bytes = dir.join(&path).metadata().map_err(|error| about(&path, error))?.len();
     if bytes > bytes_max as u64 {
         return Err(about(
@@ -238,7 +238,7 @@ fn read_local(dir: &Path, path: PathBuf, bytes_max: usize) -> Result<Local, Fail
     Ok(Local { path, sha256: sha256(&content), content: content.into() })
 }
 
-fn insert(all: &mut BTreeMap<String, Local>, name: String, local: Local) -> Result<(), Failure> {
+fn insert(all: &mut BTreeMap<String, Local>, name: String, local: Local) -> Result<(), CliError> {
     if let Some(other) = all.get(&name) {
         return Err(about(
             &local.path,

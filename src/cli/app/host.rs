@@ -2,10 +2,10 @@
 
 use clap::Subcommand;
 
-use crate::cli::console::{note, print_json};
-use crate::cli::failure::Failure;
-use crate::cli::key::bucket_name;
-use crate::cli::table::print_rows;
+use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::{note, print_json};
+use crate::cli::terminal::key_encoding::bucket_name;
+use crate::cli::terminal::table::print_rows;
 use crate::client::Client;
 
 #[derive(Debug, Subcommand)]
@@ -40,7 +40,7 @@ Only there can an app use cookies. DNS and certificates are yours to set up.")]
 }
 
 impl Host {
-    pub(crate) async fn run(self, client: &Client) -> Result<(), Failure> {
+    pub(crate) async fn run(self, client: &Client) -> Result<(), CliError> {
         match self {
             Host::Add { host, bucket } => Ok(client.bind_host(&host, Some(&bucket)).await?),
             Host::List { json: true } => client.hosts().await?.iter().try_for_each(print_json),

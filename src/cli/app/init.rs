@@ -7,11 +7,11 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 use super::folder::{Folder, about, shown};
-use crate::cli::console::{note, report};
-use crate::cli::failure::Failure;
+use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::{note, report};
 use crate::script::DEFINITIONS;
 
-type Result<T> = std::result::Result<T, Failure>;
+type Result<T> = std::result::Result<T, CliError>;
 
 const DEFINITIONS_FILE: &str = "kvdb.d.luau";
 

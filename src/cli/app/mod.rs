@@ -1,4 +1,4 @@
-//! The commands for apps. `push`, `pull`, `secret` and `host` call a cluster; the others work on a folder.
+//! The commands for apps. `push`, `pull`, `job`, `logs`, `secret` and `host` call a cluster; the others work on a folder.
 
 mod changes;
 mod check;
@@ -6,24 +6,24 @@ mod dev;
 mod embedded;
 mod folder;
 mod host;
-mod imported;
 mod init;
+pub(super) mod jobs;
+pub(super) mod logs;
 mod problem;
 mod pull;
 mod push;
 mod secret;
 mod test;
-mod upload;
+pub(super) mod upload;
 mod watcher;
 
 use std::process::ExitCode;
 
 use clap::Subcommand;
 
-use super::failure::Failure;
-use super::server::no_server;
+use super::terminal::connection::no_connection;
+use super::terminal::error::CliError;
 pub(super) use host::Host;
-pub(super) use imported::ImportedApp;
 pub(super) use pull::Pull;
 pub(super) use push::Push;
 pub(super) use secret::Secret;
@@ -32,24 +32,24 @@ pub(super) use secret::Secret;
 #[derive(Debug, Subcommand)]
 pub(super) enum AuthorCommand {
     /// Create an app with a page, logins, tests and editor settings.
-    #[command(after_help = init::INIT_EXAMPLES, args(no_server()))]
+    #[command(after_help = init::INIT_EXAMPLES, args(no_connection()))]
     Init(init::Init),
     /// Run an app on a node of its own, and push it on each save.
-    #[command(after_help = dev::EXAMPLES, args(no_server()))]
+    #[command(after_help = dev::EXAMPLES, args(no_connection()))]
     Dev(dev::Dev),
     /// Run an app's tests on a temporary node.
-    #[command(after_help = test::EXAMPLES, args(no_server()))]
+    #[command(after_help = test::EXAMPLES, args(no_connection()))]
     Test(test::Test),
     /// Find mistakes in an app without running it.
-    #[command(after_help = check::EXAMPLES, args(no_server()))]
+    #[command(after_help = check::EXAMPLES, args(no_connection()))]
     Check(check::Check),
     /// Write the definitions of the script API for editors.
-    #[command(after_help = init::TYPES_EXAMPLES, args(no_server()))]
+    #[command(after_help = init::TYPES_EXAMPLES, args(no_connection()))]
     Types(init::Types),
 }
 
 impl AuthorCommand {
-    pub(super) fn run(self) -> Result<ExitCode, Failure> {
+    pub(super) fn run(self) -> Result<ExitCode, CliError> {
         match self {
             AuthorCommand::Test(test) => return test.run(),
             AuthorCommand::Init(init) => init.run()?,

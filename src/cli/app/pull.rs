@@ -8,9 +8,9 @@ use clap::Args;
 
 use super::changes::{Kind, compare, config_text};
 use super::folder::{CONFIG, Folder, about, shown};
-use crate::cli::console::{StatusLine, confirm, note, print_lines};
-use crate::cli::failure::Failure;
-use crate::cli::key::bucket_name;
+use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::{StatusLine, confirm, note, print_lines};
+use crate::cli::terminal::key_encoding::bucket_name;
 use crate::client::Client;
 use crate::clock::random_name;
 use crate::kv::file::is_guessed_type;
@@ -30,9 +30,10 @@ pub(crate) struct Pull {
 }
 
 impl Pull {
-    pub(crate) async fn run(self, client: &Client) -> Result<(), Failure> {
-        let none =
-            || Failure::Other(format!("`{}` has no app: deploy one with `kvdb push`", self.bucket));
+    pub(crate) async fn run(self, client: &Client) -> Result<(), CliError> {
+        let none = || {
+            CliError::Other(format!("`{}` has no app: deploy one with `kvdb push`", self.bucket))
+        };
         let app = client.app(&self.bucket).await?.ok_or_else(none)?;
         let folder = if self.dir.exists() { Folder::read(&self.dir)? } else { None };
         let folder = folder.unwrap_or_default();
@@ -75,7 +76,7 @@ impl Pull {
         print_lines(format!("{lines}version {}{message}\n", app.version).as_bytes())
     }
 
-    fn check_targets(&self, writes: &[(PathBuf, Bytes)]) -> Result<(), Failure> {
+    fn check_targets(&self, writes: &[(PathBuf, Bytes)]) -> Result<(), CliError> {
         let mut existing = 0;
         for (path, _) in writes {
             let mut parts = path.ancestors().filter(|part| !part.as_os_str().is_empty());

@@ -9,18 +9,18 @@ use clap::Args;
 use super::changes::{Change, Kind, compare, config_text, describe, diff};
 use super::check;
 use super::folder::{CONFIG, Folder, Local, about, shown};
+use super::jobs::note_standstill;
 use super::upload::Upload;
 use crate::api::app::{AppInfo, AppPush, MESSAGE_BYTES_MAX};
-use crate::cli::console::{StatusLine, confirm, note, print_lines};
-use crate::cli::failure::Failure;
-use crate::cli::jobs::note_standstill;
-use crate::cli::key::bucket_name;
+use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::{StatusLine, confirm, note, print_lines};
+use crate::cli::terminal::key_encoding::bucket_name;
 use crate::client::Client;
 use crate::kv::Callable;
 use crate::kv::app_config::RunAs;
 use crate::kv::limits::TRANSACTION_BYTES_MAX;
 
-type Result<T> = std::result::Result<T, Failure>;
+type Result<T> = std::result::Result<T, CliError>;
 
 /// Maximum characters that are kept of a commit's subject.
 const SUBJECT_CHARS_MAX: usize = 200;
@@ -67,13 +67,13 @@ impl Push {
         }
         self.check_size(&changes)?;
         if self.message.as_ref().is_some_and(|message| message.len() > MESSAGE_BYTES_MAX) {
-            return Err(Failure::Usage(format!(
+            return Err(CliError::Usage(format!(
                 "--message is limited to {MESSAGE_BYTES_MAX} bytes"
             )));
         }
         match print_lines(summary(&changes, folder.config != stored.config).as_bytes()) {
             // Behind `| head`, the push is still to be done.
-            Err(Failure::Closed) => {}
+            Err(CliError::Closed) => {}
             printed => printed?,
         }
         self.confirm_risks(client, &folder, &stored).await?;

@@ -5,9 +5,9 @@ use std::io::IsTerminal;
 use bytes::Bytes;
 use clap::Subcommand;
 
-use crate::cli::console::{note, print_lines, read};
-use crate::cli::exchange::without_mark;
-use crate::cli::failure::Failure;
+use crate::cli::bucket::export::without_mark;
+use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::{note, print_lines, read};
 use crate::client::Client;
 use crate::clock::random_bytes;
 use crate::kv::SecretName;
@@ -51,7 +51,7 @@ A value of one line loses its line end. Secrets are plain text on disk and in ba
 }
 
 impl Secret {
-    pub(crate) async fn run(self, client: &Client) -> Result<(), Failure> {
+    pub(crate) async fn run(self, client: &Client) -> Result<(), CliError> {
         let (bucket, name, random) = match self {
             Secret::List { bucket } => {
                 let names = client.secrets(&bucket).await?;
@@ -64,7 +64,7 @@ impl Secret {
         };
         // Before it is sent: `NAME=VALUE` in a path would reach the audit log.
         SecretName::parse(&name).map_err(|error| {
-            Failure::Usage(format!("{error}; the value comes from standard input"))
+            CliError::Usage(format!("{error}; the value comes from standard input"))
         })?;
         let value = match random {
             Some(true) => Some(hex::encode(random_bytes::<32>()).into()),
@@ -105,7 +105,7 @@ async fn warn_of_endpoints(client: &Client, bucket: &str, name: &str, value: Opt
     }
 }
 
-fn read_value() -> Result<Bytes, Failure> {
+fn read_value() -> Result<Bytes, CliError> {
     if std::io::stdin().is_terminal() {
         note("type the value, then Enter and Ctrl-D");
     }

@@ -1,9 +1,9 @@
 //! Sends an app. Files that exceed one log entry go ahead in pushes of their own.
 
 use crate::api::app::{AppPush, PushedFile};
-use crate::cli::calls::until_answered;
-use crate::cli::failure::Failure;
+use crate::cli::terminal::error::CliError;
 use crate::client::Client;
+use crate::client::Retry;
 use crate::clock::random_name;
 use crate::kv::limits::FILE_BYTES_MAX;
 
@@ -18,7 +18,7 @@ pub(super) async fn synchronize(
     client: &Client,
     bucket: &str,
     folder: &Folder,
-) -> Result<Vec<String>, Failure> {
+) -> Result<Vec<String>, CliError> {
     let stored = client.app(bucket).await?;
     let (version, stored) = (stored.as_ref().map(|app| app.version), stored.unwrap_or_default());
     let changes = compare(folder, &stored);
@@ -42,7 +42,7 @@ pub(super) async fn synchronize(
 }
 
 /// A series of pushes, each of which replaces the one before.
-pub(super) struct Upload<'u> {
+pub(crate) struct Upload<'u> {
     client: &'u Client,
     bucket: &'u str,
     version: Option<u64>,
@@ -54,7 +54,7 @@ pub(super) struct Upload<'u> {
 }
 
 impl<'u> Upload<'u> {
-    pub(super) fn new(
+    pub(crate) fn new(
         client: &'u Client,
         bucket: &'u str,
         version: Option<u64>,
@@ -64,12 +64,12 @@ impl<'u> Upload<'u> {
     }
 
     /// Adds a file to the interim app.
-    pub(super) async fn add(
+    pub(crate) async fn add(
         &mut self,
         path: &str,
         content: &[u8],
         content_type: Option<String>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CliError> {
         if self.pending_bytes + content.len() > FILE_BYTES_MAX {
             self.flush().await?;
         }
@@ -81,7 +81,7 @@ impl<'u> Upload<'u> {
         Ok(())
     }
 
-    async fn flush(&mut self) -> Result<(), Failure> {
+    async fn flush(&mut self) -> Result<(), CliError> {
         if !self.pending.is_empty() {
             self.version = Some(self.send(&self.interim).await?);
             self.interim.files.extend(
@@ -93,22 +93,17 @@ impl<'u> Upload<'u> {
     }
 
     /// Pushes the final app, which may name the added files by hash. Returns its version.
-    pub(super) async fn finish(mut self, app: &AppPush) -> Result<u64, Failure> {
+    pub(crate) async fn finish(mut self, app: &AppPush) -> Result<u64, CliError> {
         self.flush().await?;
         self.send(app).await
     }
 
-    async fn send(&self, app: &AppPush) -> Result<u64, Failure> {
+    async fn send(&self, app: &AppPush) -> Result<u64, CliError> {
         let client = self.client.with_idempotency_key(Some(random_name()));
-        let mut may_be_applied = false;
-        let sent = until_answered(async || {
-            let sent = client.push(self.bucket, app, self.version).await;
-            may_be_applied |=
-                sent.as_ref().is_err_and(|error| Failure::from(error.clone()).code() == 4);
-            sent
-        });
-        sent.await.map_err(|failure| match may_be_applied {
-            true => Failure::Unknown(format!(
+        let mut retry = Retry::default();
+        let sent = retry.run(async || client.push(self.bucket, app, self.version).await).await;
+        sent.map_err(CliError::from).map_err(|failure| match retry.was_unknown() {
+            true => CliError::Unknown(format!(
                 "the push may or may not be applied: run it again ({failure})"
             )),
             false => failure,

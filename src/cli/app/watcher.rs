@@ -10,7 +10,7 @@ use notify::{Event, RecommendedWatcher, RecursiveMode, Watcher as _};
 use tokio::sync::mpsc;
 
 use super::folder::{CONFIG, PUBLIC, SCRIPTS, TESTS, about};
-use crate::cli::failure::Failure;
+use crate::cli::terminal::error::CliError;
 
 /// The file with the secrets of `kvdb dev`.
 pub(super) const ENV: &str = ".env";
@@ -28,7 +28,7 @@ pub(super) struct Watcher {
 }
 
 impl Watcher {
-    pub(super) fn start(dir: &Path) -> Result<Self, Failure> {
+    pub(super) fn start(dir: &Path) -> Result<Self, CliError> {
         let dir = dir.canonicalize().map_err(|error| about(dir, error))?;
         let (sender, events) = mpsc::channel(1);
         let (root, env) = (dir.clone(), linked_env(&dir));
@@ -66,7 +66,7 @@ impl Watcher {
     }
 
     /// Waits until that save is complete.
-    pub(super) async fn settle(&mut self) -> Result<(), Failure> {
+    pub(super) async fn settle(&mut self) -> Result<(), CliError> {
         let begun = Instant::now();
         while tokio::time::timeout(QUIET, self.events.recv()).await.is_ok()
             && begun.elapsed() < SETTLE_MAX
@@ -75,7 +75,7 @@ impl Watcher {
         self.watch_folders()
     }
 
-    fn watch_folders(&mut self) -> Result<(), Failure> {
+    fn watch_folders(&mut self) -> Result<(), CliError> {
         for folder in FOLDERS.map(|name| self.dir.join(name)) {
             match self.inner.watch(&folder, RecursiveMode::Recursive) {
                 Err(error) if matches!(error.kind, notify::ErrorKind::MaxFilesWatch) => {
@@ -105,7 +105,7 @@ fn is_relevant(root: &Path, linked_env: Option<&Path>, event: &Event) -> bool {
     event.need_rescan() || (!event.kind.is_access() && event.paths.iter().any(is_part))
 }
 
-fn failed(dir: &Path, error: &notify::Error) -> Failure {
+fn failed(dir: &Path, error: &notify::Error) -> CliError {
     about(
         dir,
         format!(

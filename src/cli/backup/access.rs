@@ -7,15 +7,15 @@ use clap::Args;
 use crate::backup::{
     Damage, Keys, Restored, Store, Timeline, Until, clusters, prefix_warning, restore, timelines,
 };
-use crate::cli::console::{StatusLine, note, unless_stopped};
-use crate::cli::failure::Failure;
-use crate::cli::table::print_record;
+use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::{StatusLine, note, unless_stopped};
+use crate::cli::terminal::table::print_record;
 use crate::client::Client;
 use crate::clock::random_name;
 use crate::error::Error;
 use crate::storage::Workspace;
 
-pub(super) type Result<T> = std::result::Result<T, Failure>;
+pub(super) type Result<T> = std::result::Result<T, CliError>;
 
 #[derive(Debug, Args)]
 pub(crate) struct KeyFile {
@@ -31,7 +31,7 @@ impl KeyFile {
             .filter(|_| create)
             .inspect(|warning| note(&format!("warning: {warning}")));
         Ok(Store::open(place, create, keys.into(), |error| {
-            note(&format!("retrying: {}", Failure::from(error.clone())))
+            note(&format!("retrying: {}", CliError::from(error.clone())))
         })?)
     }
 }
@@ -55,7 +55,7 @@ impl Selection {
         let store = self.key_file.open(place, false)?;
         let known = Vec::from_iter(clusters(&store).await?);
         let chosen = match (&self.cluster, &known[..], running) {
-            (_, [], _) => return Err(Failure::Other(format!("there is no backup in {place}"))),
+            (_, [], _) => return Err(CliError::Other(format!("there is no backup in {place}"))),
             (Some(cluster), ..) | (None, [cluster], _) => Some(cluster.clone()),
             (None, _, Some(client)) => {
                 note(
@@ -72,7 +72,7 @@ impl Selection {
                 "the store has backups of several clusters; choose one with --cluster".to_owned()
             }
         };
-        Err(Failure::Other(format!("{problem}: {}", known.join(", "))))
+        Err(CliError::Other(format!("{problem}: {}", known.join(", "))))
     }
 }
 
@@ -95,9 +95,9 @@ pub(super) fn scratch(parent: &Path) -> Result<Workspace> {
     Workspace::scratch(parent, &random_name()).map_err(wrong_directory)
 }
 
-pub(super) fn wrong_directory(error: Error) -> Failure {
+pub(super) fn wrong_directory(error: Error) -> CliError {
     match error {
-        Error::Invalid(text) => Failure::Usage(text),
+        Error::Invalid(text) => CliError::Usage(text),
         error => error.into(),
     }
 }

@@ -8,8 +8,8 @@ use tokio::sync::mpsc;
 use super::access::{KeyFile, Result, mebibytes};
 use crate::api::time::{show, show_exactly};
 use crate::backup::{PartStream, Source, Writer};
-use crate::cli::console::{StatusLine, note, print_line};
-use crate::cli::failure::Failure;
+use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::{StatusLine, note, print_line};
 use crate::client::{Client, ClientError, Parts};
 use crate::clock::wall_ms;
 use crate::config::{Intervals, Task};
@@ -46,7 +46,7 @@ impl Create {
         }
         loop {
             match self.round(client, &mut writer).await {
-                Ok(()) | Err(Failure::Closed) => self.full = false,
+                Ok(()) | Err(CliError::Closed) => self.full = false,
                 Err(error) => note(&format!("retrying: {error}")),
             }
             tokio::time::sleep(Intervals::default().of(Task::Backup)).await;
@@ -104,7 +104,7 @@ impl Source for Remote<'_> {
 }
 
 fn failed(error: ClientError) -> Error {
-    Error::Io(Failure::from(error).to_string())
+    Error::Io(CliError::from(error).to_string())
 }
 
 /// Passes parts on as they arrive.

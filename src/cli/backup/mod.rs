@@ -12,9 +12,9 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 
-use super::console::{StatusLine, note, print_line};
-use super::failure::Failure;
-use super::table::print_rows;
+use super::terminal::error::CliError;
+use super::terminal::io::{StatusLine, note, print_line};
+use super::terminal::table::print_rows;
 use crate::api::time::show_exactly;
 use crate::backup::{Keys, Retention, Verifier, clusters, prune};
 use crate::client::Client;
@@ -130,7 +130,7 @@ async fn list(place: &str, key_file: &KeyFile) -> Result<()> {
 fn retention(text: &str) -> std::result::Result<u64, String> {
     match text.parse() {
         Ok(1..1000_u64) => Err(format!("add a unit: {text}d for days, {text}s for seconds")),
-        _ => super::time::seconds(text),
+        _ => super::terminal::time::seconds(text),
     }
 }
 
@@ -142,7 +142,7 @@ async fn apply_retention(
 ) -> Result<()> {
     let (store, cluster) = selection.open(place, None).await?;
     if keep.retired && client.status().await.is_ok_and(|status| status.cluster_id == cluster) {
-        return Err(Failure::Usage(format!(
+        return Err(CliError::Usage(format!(
             "the cluster {cluster} is running: --retired is for former ones"
         )));
     }
@@ -161,7 +161,7 @@ async fn apply_retention(
     print_line(format!("{} parts {done}", pruned.parts).as_bytes())?;
     match verifier.problems.is_empty() {
         true => Ok(()),
-        false => Err(Failure::Other(
+        false => Err(CliError::Other(
             "a base is corrupt, so older parts were kept: run `kvdb backup create --full`"
                 .to_owned(),
         )),
@@ -174,7 +174,7 @@ fn keygen(path: &Path) -> Result<()> {
         file.write_all(Keys::generate().as_bytes()).and_then(|()| file.sync_all())
     });
     written.map_err(|error| {
-        Failure::Other(match error.kind() {
+        CliError::Other(match error.kind() {
             ErrorKind::AlreadyExists => {
                 format!("{} exists, and backups may need it: choose another name", path.display())
             }

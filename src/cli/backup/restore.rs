@@ -13,10 +13,10 @@ use super::access::{
 };
 use crate::api::NewBucket;
 use crate::backup::{Restored, Until, export_restored};
-use crate::cli::console::note;
-use crate::cli::exchange::Lines;
-use crate::cli::failure::Failure;
-use crate::cli::import::Import;
+use crate::cli::bucket::export::Lines;
+use crate::cli::bucket::import::Import;
+use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::note;
 use crate::client::Client;
 use crate::clock::wall_ms;
 use crate::kv::BucketName;
@@ -52,7 +52,7 @@ pub(crate) struct Restore {
     #[arg(long, value_name = "TIME", value_parser = moment, conflicts_with_all = ["ago", "revision", "index"])]
     at: Option<u64>,
     /// As it was this long ago: 10m, 2h.
-    #[arg(long, value_name = "TIME", value_parser = crate::cli::time::seconds, conflicts_with_all = ["revision", "index"])]
+    #[arg(long, value_name = "TIME", value_parser = crate::cli::terminal::time::seconds, conflicts_with_all = ["revision", "index"])]
     ago: Option<u64>,
     /// As it was after this revision of the bucket. With --data, name the bucket too: shop@812.
     #[arg(long, value_name = "[BUCKET@]REVISION", value_parser = revision, conflicts_with = "index")]
@@ -100,7 +100,7 @@ fn moment(text: &str) -> std::result::Result<u64, String> {
 impl Restore {
     pub(crate) async fn run(self, client: &Client) -> Result<()> {
         if self.at.is_some_and(|at| at > wall_ms()) {
-            return Err(Failure::Usage("--at is in the future".to_owned()));
+            return Err(CliError::Usage("--at is in the future".to_owned()));
         }
         let until = self.until()?;
         match (&self.data, &self.bucket) {
@@ -108,7 +108,7 @@ impl Restore {
             (None, Some(bucket)) => self.one_bucket(client, until, bucket).await,
             (None, None) => {
                 let text = "say what to restore: --bucket NAME, or --data DIR for everything";
-                Err(Failure::Usage(text.to_owned()))
+                Err(CliError::Usage(text.to_owned()))
             }
         }
     }
@@ -123,7 +123,7 @@ impl Restore {
                     let text = format!(
                         "each bucket counts its own revisions: name one, as in --revision BUCKET@{number}"
                     );
-                    Failure::Usage(text)
+                    CliError::Usage(text)
                 })?;
                 Until::Revision { bucket, number: *number, alone: self.bucket.is_some() }
             }
@@ -142,7 +142,7 @@ impl Restore {
         let has_several = timelines.len() > 1;
         timelines.retain(|timeline| self.timeline.is_none_or(|number| number == timeline.number));
         if timelines.is_empty() {
-            return Err(Failure::Other(
+            return Err(CliError::Other(
                 "there is no such timeline: `kvdb backup list` shows them".to_owned(),
             ));
         }
@@ -190,7 +190,7 @@ impl Restore {
         let import = Import::prepare(client, new_name, NewBucket::default(), false).await?;
         if import.is_taken().await? {
             let text = format!("the bucket `{new_name}` exists: choose a new name with --as");
-            return Err(Failure::Other(text));
+            return Err(CliError::Other(text));
         }
         let data = scratch(&self.scratch)?;
         let restored = self.restore(until, &data, Some(client)).await?;

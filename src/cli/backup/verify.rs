@@ -10,9 +10,9 @@ use super::access::{
 };
 use crate::api::time::show_exactly;
 use crate::backup::{Store, Timeline, Until, Verifier, is_data_of_node, verify_stopped};
-use crate::cli::console::{StatusLine, note, print_line};
-use crate::cli::failure::Failure;
-use crate::cli::table::print_record;
+use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::{StatusLine, note, print_line};
+use crate::cli::terminal::table::print_record;
 
 #[derive(Debug, Args)]
 pub(crate) struct Verify {
@@ -66,7 +66,7 @@ impl Verify {
         }
         let text = "the backup is corrupt or incomplete, but its latest point is restorable. `kvdb backup list` shows the \
             restorable periods, and `kvdb backup create --full` adds a new base";
-        Err(Failure::Other(text.to_owned()))
+        Err(CliError::Other(text.to_owned()))
     }
 
     /// Checks that each base and its log give the same state as the next base. Returns a line for each.
@@ -91,7 +91,7 @@ impl Verify {
             };
             let name = show_exactly(to.manifest.time);
             if digest(from).await? != digest(to).await? {
-                return Err(Failure::Other(format!(
+                return Err(CliError::Other(format!(
                     "DAMAGED: the log does not lead to the base of {name}"
                 )));
             }
@@ -106,7 +106,7 @@ async fn check_stopped(data: PathBuf) -> Result<()> {
     let line = StatusLine::alone();
     line.show("counting rows");
     let checked = tokio::task::spawn_blocking(move || verify_stopped(&data)).await;
-    let checked = checked.map_err(|error| Failure::Other(error.to_string()))??;
+    let checked = checked.map_err(|error| CliError::Other(error.to_string()))??;
     drop(line);
     print_record(&[
         ("buckets", checked.buckets.to_string()),

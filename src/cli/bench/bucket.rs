@@ -11,9 +11,9 @@ use super::options::{Bench, Nodes, Work};
 use crate::api::{NewBucket, paths};
 use crate::bench::http::{Connection, Request};
 use crate::bench::{Random, Report};
-use crate::cli::console;
-use crate::cli::failure::Failure;
-use crate::cli::server::Server;
+use crate::cli::terminal::connection;
+use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io;
 use crate::client::{self, Client, ClientError, ListOptions, ScriptMode};
 use crate::tls::ClientTls;
 
@@ -66,13 +66,16 @@ pub(super) struct InterruptGuard {
 
 impl BenchBucket {
     /// Finds the nodes, and creates a bucket unless one was named.
-    pub(super) async fn prepare(server: &Server, bench: &Bench) -> Result<Self, Failure> {
-        let given = client::parse_urls(&server.url)?;
-        let admin_key = server.admin_key.as_ref().map(|key| key.expose().to_owned());
+    pub(super) async fn prepare(
+        connection: &connection::Connection,
+        bench: &Bench,
+    ) -> Result<Self, CliError> {
+        let given = client::parse_urls(&connection.url)?;
+        let admin_key = connection.admin_key.as_ref().map(|key| key.expose().to_owned());
         // The new bucket has no keys, and refuses calls with a wrong one.
-        let key = server.bucket_key.clone().filter(|_| bench.bucket.is_some());
-        let tls = server.tls()?;
-        let client = Client::with_tls(&server.url, key.clone(), admin_key, &tls)?;
+        let key = connection.bucket_key.clone().filter(|_| bench.bucket.is_some());
+        let tls = connection.tls()?;
+        let client = Client::with_tls(&connection.url, key.clone(), admin_key, &tls)?;
         let urls = nodes(&client, bench.nodes, given).await?;
         let (kind, script, sum) = work(bench)?;
         let name = match &bench.bucket {
@@ -104,7 +107,7 @@ impl BenchBucket {
     }
 
     /// Uploads the script, and writes the keys that the calls need.
-    pub(super) async fn fill(&self, bench: &Bench) -> Result<(), Failure> {
+    pub(super) async fn fill(&self, bench: &Bench) -> Result<(), CliError> {
         if let Some((name, source)) = self.script {
             let mode = ScriptMode::default();
             self.client.put_script(&self.name, name, source.into(), &mode).await?;
@@ -113,7 +116,7 @@ impl BenchBucket {
         let plain = bench.script.is_none() && bench.work != Work::Incr;
         let accounts = matches!(self.sum, ExpectedSum::Exactly(_));
         if accounts || (plain && (reads || self.created)) {
-            self.write_keys(accounts).await.map_err(Failure::Other)?;
+            self.write_keys(accounts).await.map_err(CliError::Other)?;
         }
         Ok(())
     }
@@ -179,7 +182,7 @@ impl BenchBucket {
     }
 
     /// Checks the sum of all keys.
-    pub(super) async fn check(&self, report: &Report) -> Result<(), Failure> {
+    pub(super) async fn check(&self, report: &Report) -> Result<(), CliError> {
         let (least, most) = match self.sum {
             ExpectedSum::Unknown => return Ok(()),
             ExpectedSum::Exactly(sum) => (sum, sum),
@@ -191,10 +194,10 @@ impl BenchBucket {
         }
         let want = if least == most { "must be" } else { "must be at least" };
         let message = format!("WRONG: the sum of all keys is {sum}, and {want} {least}");
-        Err(Failure::Other(message))
+        Err(CliError::Other(message))
     }
 
-    async fn sum_of_keys(&self) -> Result<u64, Failure> {
+    async fn sum_of_keys(&self) -> Result<u64, CliError> {
         let mut options = ListOptions {
             prefix: PREFIX.into(),
             values: true,
@@ -206,8 +209,8 @@ impl BenchBucket {
             let (lines, cursor) = self.client.list(&self.name, &options).await?;
             for line in String::from_utf8_lossy(&lines).lines() {
                 let value = line.rsplit_once('=').and_then(|(_, value)| value.parse::<u64>().ok());
-                let value =
-                    value.ok_or_else(|| Failure::Other(format!("WRONG: not an amount: {line}")))?;
+                let value = value
+                    .ok_or_else(|| CliError::Other(format!("WRONG: not an amount: {line}")))?;
                 sum = sum.saturating_add(value);
             }
             options.cursor = cursor;
@@ -218,7 +221,7 @@ impl BenchBucket {
     }
 
     /// Deletes the bucket if the benchmark created it.
-    pub(super) async fn delete(&self) -> Result<(), Failure> {
+    pub(super) async fn delete(&self) -> Result<(), CliError> {
         if !self.created {
             return Ok(());
         }
@@ -251,7 +254,7 @@ impl BenchBucket {
             });
             if interrupted {
                 if let Err(error) = runtime.block_on(client.delete_bucket(&bucket)) {
-                    console::note(&format!("the bucket {bucket} is still there: {error}"));
+                    io::note(&format!("the bucket {bucket} is still there: {error}"));
                 }
                 std::process::exit(INTERRUPTED);
             }
@@ -261,12 +264,12 @@ impl BenchBucket {
 }
 
 /// Returns the URLs of the nodes that clients connect to.
-async fn nodes(client: &Client, nodes: Nodes, given: Vec<String>) -> Result<Vec<String>, Failure> {
+async fn nodes(client: &Client, nodes: Nodes, given: Vec<String>) -> Result<Vec<String>, CliError> {
     match nodes {
         Nodes::Given => Ok(given),
         Nodes::Leader => {
             let leader = client.status().await?.leader_url;
-            let leader = leader.ok_or_else(|| Failure::Other("nobody leads now".to_owned()))?;
+            let leader = leader.ok_or_else(|| CliError::Other("nobody leads now".to_owned()))?;
             Ok(vec![leader])
         }
         Nodes::All => {
@@ -279,19 +282,19 @@ async fn nodes(client: &Client, nodes: Nodes, given: Vec<String>) -> Result<Vec<
 /// The kind of the calls, the script to upload, and the expected sum.
 type Job = (CallKind, Option<(&'static str, &'static str)>, ExpectedSum);
 
-fn work(bench: &Bench) -> Result<Job, Failure> {
+fn work(bench: &Bench) -> Result<Job, CliError> {
     let Some(name) = bench.script.as_deref() else {
         let own_counters = bench.work == Work::Incr && bench.bucket.is_none();
         let sum = if own_counters { ExpectedSum::OnePerCall } else { ExpectedSum::Unknown };
         return Ok((CallKind::Plain(bench.work, bench.reads), None, sum));
     };
     let mut args =
-        bench.args.iter().map(|arg| console::name_and_value(arg)).collect::<Result<Vec<_>, _>>()?;
+        bench.args.iter().map(|arg| io::name_and_value(arg)).collect::<Result<Vec<_>, _>>()?;
     let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
     let (source, defaults, sum) = match (&bench.bucket, name) {
         (Some(_), _) => (None, vec![], ExpectedSum::Unknown),
         (None, "transfer") if bench.keys < 2 => {
-            return Err(Failure::Usage("a transfer needs two accounts: --keys 2".to_owned()));
+            return Err(CliError::Usage("a transfer needs two accounts: --keys 2".to_owned()));
         }
         (None, "transfer") => (
             Some(("transfer", TRANSFER)),
@@ -305,7 +308,7 @@ fn work(bench: &Bench) -> Result<Job, Failure> {
             let message = format!(
                 "`{other}` is no built-in script (transfer, counter): name the bucket that has it with --bucket"
             );
-            return Err(Failure::Usage(message));
+            return Err(CliError::Usage(message));
         }
     };
     if args.is_empty() {

@@ -15,20 +15,23 @@ use parking_lot::Mutex;
 
 use self::bucket::BenchBucket;
 use self::calls::ClientCalls;
-use super::console;
-use super::failure::Failure;
-use super::server::Server;
+use super::terminal::connection;
+use super::terminal::error::CliError;
+use super::terminal::io;
 use crate::bench::http::{Connection, HttpClient, LineClient};
 use crate::bench::{Plan, Progress, Report};
 
 pub(super) use self::options::{Bench, EXAMPLES};
 
 /// Runs the benchmark.
-pub(super) fn run(server: &Server, bench: &Bench) -> Result<ExitCode, Failure> {
+pub(super) fn run(
+    connection: &connection::Connection,
+    bench: &Bench,
+) -> Result<ExitCode, CliError> {
     let plans = bench.plans()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| Failure::Other(format!("the runtime: {error}")))?;
-    let bucket = runtime.block_on(BenchBucket::prepare(server, bench))?;
+    let runtime = runtime.map_err(|error| CliError::Other(format!("the runtime: {error}")))?;
+    let bucket = runtime.block_on(BenchBucket::prepare(connection, bench))?;
     let _guard = bucket.delete_when_interrupted();
     let result = measure(bench, &bucket, &plans, &runtime);
     let deleted = runtime.block_on(bucket.delete());
@@ -43,15 +46,15 @@ fn measure(
     bucket: &BenchBucket,
     plans: &[Plan],
     runtime: &tokio::runtime::Runtime,
-) -> Result<ExitCode, Failure> {
+) -> Result<ExitCode, CliError> {
     runtime.block_on(bucket.fill(bench))?;
-    let report = drive(bucket, plans, bench.in_flight).map_err(Failure::Other)?;
+    let report = drive(bucket, plans, bench.in_flight).map_err(CliError::Other)?;
     let stages = bucket.calls.stages.as_ref().map(|stages| stages.lock());
     let stages = stages.as_deref();
-    console::print(output::report(bench, &bucket.note(), &report, stages).as_bytes())?;
+    io::print(output::report(bench, &bucket.note(), &report, stages).as_bytes())?;
     runtime.block_on(bucket.check(&report))?;
     if report.done + report.failed == 0 {
-        console::note("no response arrived in time: try a longer --duration");
+        io::note("no response arrived in time: try a longer --duration");
     }
     Ok(ExitCode::from(u8::from(report.failed > 0 || report.done == 0)))
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 
 use crate::bench::{Pace, Plan};
-use crate::cli::failure::Failure;
+use crate::cli::terminal::error::CliError;
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
@@ -122,16 +122,16 @@ pub(super) enum Nodes {
 
 impl Bench {
     /// Returns a plan for each thread; together they are the requested run.
-    pub(super) fn plans(&self) -> Result<Vec<Plan>, Failure> {
+    pub(super) fn plans(&self) -> Result<Vec<Plan>, CliError> {
         let seconds = |name: &str, seconds: f64| {
             Duration::try_from_secs_f64(seconds)
-                .map_err(|_| Failure::Usage(format!("--{name} {seconds}: write seconds")))
+                .map_err(|_| CliError::Usage(format!("--{name} {seconds}: write seconds")))
         };
         let (warmup, duration) =
             (seconds("warmup", self.warmup)?, seconds("duration", self.duration)?);
         let threads = usize::try_from(self.threads).unwrap_or(1);
         if self.clients < threads {
-            return Err(Failure::Usage(format!("{threads} threads for {} clients", self.clients)));
+            return Err(CliError::Usage(format!("{threads} threads for {} clients", self.clients)));
         }
         let mut plans = Vec::new();
         for thread in 0..threads {
@@ -142,7 +142,7 @@ impl Bench {
                 Some(rate) => Pace::Open { per_second: rate * share },
             };
             let plan = Plan { clients, pace, warmup, duration };
-            plan.check().map_err(Failure::Usage)?;
+            plan.check().map_err(CliError::Usage)?;
             plans.push(plan);
         }
         Ok(plans)
@@ -202,7 +202,7 @@ mod tests {
             "kvdb bench --rate 0",
             "kvdb bench --clients 0 --threads 1",
         ] {
-            assert!(matches!(parse(line).unwrap().plans(), Err(Failure::Usage(_))), "{line}");
+            assert!(matches!(parse(line).unwrap().plans(), Err(CliError::Usage(_))), "{line}");
         }
         for line in [
             "kvdb bench --work put --script transfer",

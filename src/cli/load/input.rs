@@ -12,8 +12,8 @@ use super::decoded::decode;
 use super::duplicates::{Duplicates, Repeats};
 use super::rows::{Expiry, Format, Layout, Row, Sink, excerpt};
 use super::{csv, json};
-use crate::cli::console::StatusLine;
-use crate::cli::failure::Failure;
+use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::StatusLine;
 use crate::clock::wall_ms;
 use crate::kv::Key;
 use crate::kv::limits::{BATCH_OPERATIONS_MAX, TTL_SECONDS_MAX};
@@ -46,7 +46,7 @@ pub(super) struct Batches<'i> {
 
 impl Input {
     /// A pipe is copied to a temporary file, because it cannot be read twice.
-    pub(super) fn open(path: &str, layout: &Layout) -> Result<Self, Failure> {
+    pub(super) fn open(path: &str, layout: &Layout) -> Result<Self, CliError> {
         let name = if path == "-" { "standard input" } else { path }.to_owned();
         let open = || {
             let mut pipe: Box<dyn Read> = match path {
@@ -61,7 +61,7 @@ impl Input {
             io::copy(&mut pipe, &mut copy).map(|_| copy)
         };
         let file =
-            open().map_err(|error| Failure::Other(format!("cannot read {name}: {error}")))?;
+            open().map_err(|error| CliError::Other(format!("cannot read {name}: {error}")))?;
         let by_extension = match path.rsplit('.').next().map(str::to_ascii_lowercase).as_deref() {
             Some("csv" | "tsv") => Some(Format::Csv),
             Some("json") => Some(Format::Json),
@@ -71,15 +71,15 @@ impl Input {
         Ok(Input { name, file, layout: Layout { format_of_name: by_extension, ..layout.clone() } })
     }
 
-    pub(super) fn error(&self, problem: impl Display) -> Failure {
-        Failure::Other(format!("{}: {problem}", self.name))
+    pub(super) fn error(&self, problem: impl Display) -> CliError {
+        CliError::Other(format!("{}: {problem}", self.name))
     }
 
     /// Reads the file up to the first repeated key, to name it: a file of one line has no other place to show.
     pub(super) async fn describe(
         &self,
         Repeats { count, first }: &Repeats,
-    ) -> Result<String, Failure> {
+    ) -> Result<String, CliError> {
         let (mut batches, mut number, mut earlier) = (self.read(false)?, 0, 0);
         while let Some(rows) = batches.next().await {
             for Row { line, key, .. } in rows {
@@ -98,7 +98,7 @@ impl Input {
     }
 
     /// Begins a pass.
-    pub(super) fn read(&self, finds_duplicates: bool) -> Result<Batches<'_>, Failure> {
+    pub(super) fn read(&self, finds_duplicates: bool) -> Result<Batches<'_>, CliError> {
         let file = self
             .file
             .try_clone()
@@ -139,7 +139,7 @@ impl Batches<'_> {
         self.batches.recv().await
     }
 
-    pub(super) async fn finish(self) -> Result<Findings, Failure> {
+    pub(super) async fn finish(self) -> Result<Findings, CliError> {
         self.parser
             .await
             .map_err(|error| self.input.error(error))?

@@ -16,12 +16,12 @@ use clap::Args;
 use self::input::Input;
 use self::rows::{Layout, Row};
 use self::target::{Present, Target};
-use super::console::{StatusLine, note, report, unless_stopped};
-use super::failure::Failure;
-use super::key::bucket_name;
+use super::terminal::error::CliError;
+use super::terminal::io::{StatusLine, note, report, unless_stopped};
+use super::terminal::key_encoding::bucket_name;
 use crate::client::Client;
 
-type Result<T> = std::result::Result<T, Failure>;
+type Result<T> = std::result::Result<T, CliError>;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -94,7 +94,7 @@ impl Load {
                     "{failure}. {} of {} rows are loaded: run the same command again to continue",
                     done.rows, checked.rows
                 );
-                if failure.code() == 4 { Failure::Unknown(text) } else { Failure::Other(text) }
+                if failure.is_unknown() { CliError::Unknown(text) } else { CliError::Other(text) }
             },
         )?;
         report(&self.summary(&done))
@@ -181,8 +181,8 @@ impl Load {
     }
 }
 
-fn conflict(tally: &Tally, first: &Row, context: &str) -> Failure {
-    Failure::Other(format!(
+fn conflict(tally: &Tally, first: &Row, context: &str) -> CliError {
+    CliError::Other(format!(
         "{context}{} of the keys exist with another value, first {} in line {}. Choose --overwrite or --keep-existing",
         tally.different,
         rows::excerpt(&first.key),

@@ -5,7 +5,7 @@ use clap::{Args, ValueEnum};
 use encoding_rs::Encoding;
 
 use crate::api::logs::one_line;
-use crate::cli::time::seconds;
+use crate::cli::terminal::time::seconds;
 
 /// Maximum bytes of a record: more than any node accepts. It bounds the memory that a missing quote can take.
 pub(super) const RECORD_BYTES_MAX: usize = 16 << 20;

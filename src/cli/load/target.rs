@@ -7,12 +7,12 @@ use serde_json::{Value, json};
 
 use super::rows::{Expiry, Row, excerpt};
 use crate::api::KeyValue;
-use crate::cli::calls::until_answered;
-use crate::cli::failure::Failure;
+use crate::cli::terminal::error::CliError;
+use crate::client::retry;
 use crate::client::{Client, ClientError, Entry};
 use crate::kv::Results;
 
-type Result<T> = std::result::Result<T, Failure>;
+type Result<T> = std::result::Result<T, CliError>;
 
 /// Attempts to insert a batch while other clients create its keys.
 const ATTEMPTS_MAX: usize = 10;
@@ -55,7 +55,7 @@ impl Target<'_> {
         let stored = serde_json::from_slice::<Results<Vec<KeyValue>>>(&response);
         let present =
             stored.and_then(|stored| rows.iter().zip(stored.results).map(compare).collect());
-        present.map_err(|error| Failure::Other(format!("the response of the node: {error}")))
+        present.map_err(|error| CliError::Other(format!("the response of the node: {error}")))
     }
 
     /// Writes the rows whose keys are missing. A check guards each, so neither a retry nor a race overwrites anything.
@@ -87,7 +87,7 @@ impl Target<'_> {
                 }
             }
         }
-        Err(Failure::Other("other clients keep writing the same keys".to_owned()))
+        Err(CliError::Other("other clients keep writing the same keys".to_owned()))
     }
 
     pub(super) async fn overwrite(&self, rows: &[Row]) -> Result<()> {
@@ -100,7 +100,7 @@ impl Target<'_> {
         let operations =
             [set(row), json!({"set_base64": key, "value": "x"}), json!({"incr_base64": key})];
         match self.transact(operations.into_iter()).await {
-            Err(failure) if status(&failure) == Some(413) => Err(Failure::Other(format!(
+            Err(failure) if status(&failure) == Some(413) => Err(CliError::Other(format!(
                 "line {}: {failure} (key {})",
                 row.line,
                 excerpt(&row.key)
@@ -112,7 +112,7 @@ impl Target<'_> {
 
     async fn transact(&self, operations: impl Iterator<Item = Value>) -> Result<Bytes> {
         let body = Bytes::from(json!({"txn": operations.collect::<Value>()}).to_string());
-        until_answered(async || self.client.transaction(self.bucket, body.clone()).await).await
+        Ok(retry(async || self.client.transaction(self.bucket, body.clone()).await).await?)
     }
 }
 
@@ -125,8 +125,8 @@ fn set(row: &Row) -> Value {
     }
 }
 
-fn status(failure: &Failure) -> Option<u16> {
-    if let Failure::Client(ClientError::Refused { status, .. }) = failure {
+fn status(failure: &CliError) -> Option<u16> {
+    if let CliError::Client(ClientError::Refused { status, .. }) = failure {
         Some(*status)
     } else {
         None

@@ -15,7 +15,7 @@ use crate::cli::app::embedded::{derived_key, private_bucket};
 use crate::cli::app::folder::{Folder, sha256};
 use crate::cli::app::problem::Problem;
 use crate::cli::app::upload::synchronize;
-use crate::cli::failure::Failure;
+use crate::cli::terminal::error::CliError;
 use crate::client::{Client, LogQuery};
 use crate::clock::{Clock, ClockAndRandom, ClockSource, random_name};
 use crate::config::{Options, Toggle};
@@ -139,7 +139,7 @@ impl TestNode {
     }
 
     /// Creates a bucket with the app. Earlier buckets stay, because deleting one would carry its time over to later ones.
-    pub(super) fn begin_test(&self, name: &str, seed: &str) -> Result<(), Failure> {
+    pub(super) fn begin_test(&self, name: &str, seed: &str) -> Result<(), CliError> {
         let App { runtime, clock, folder, .. } = &self.app;
         let (client, bucket) = (self.owner(), sha256(seed.as_bytes()));
         // Other files are pushed when a test requests them: there may be many.
@@ -181,7 +181,7 @@ impl TestNode {
     }
 
     /// Fails a test during which the app silently lost part of a list.
-    pub(super) fn cut_list(&self) -> Result<Option<Failed>, Failure> {
+    pub(super) fn cut_list(&self) -> Result<Option<Failed>, CliError> {
         let (owner, bucket, mut query) = (self.owner(), self.bucket(), LogQuery::default());
         let (entries, _) = self.app.runtime.block_on(owner.logs(&bucket, &mut query))?;
         let warning = entries.iter().find(|entry| entry.message.starts_with(LIST_WARNING));
@@ -190,7 +190,7 @@ impl TestNode {
     }
 
     /// Adds what the node knows to the failure of a test.
-    pub(super) fn explain(&self, mut failed: Failed) -> Result<Failed, Failure> {
+    pub(super) fn explain(&self, mut failed: Failed) -> Result<Failed, CliError> {
         let State { test, mismatch, last_request, .. } = self.state.take();
         // The test may have caught that error.
         failed.mismatch =
@@ -224,7 +224,7 @@ impl TestNode {
     }
 
     /// Pushes the files that a path may name.
-    async fn push_files(&self, bucket: &str, path: &str) -> Result<(), Failure> {
+    async fn push_files(&self, bucket: &str, path: &str) -> Result<(), CliError> {
         let path = percent_decode_str(path.split(['?', '#']).next().unwrap_or_default())
             .decode_utf8_lossy();
         let path = path.trim_matches('/');
@@ -249,8 +249,8 @@ impl TestNode {
         Ok(())
     }
 
-    async fn request(&self, bucket: &str, request: &TestRequest) -> Result<TestResponse, Failure> {
-        let invalid = |what: &str| Failure::Usage(format!("{what:?} is not valid in HTTP"));
+    async fn request(&self, bucket: &str, request: &TestRequest) -> Result<TestResponse, CliError> {
+        let invalid = |what: &str| CliError::Usage(format!("{what:?} is not valid in HTTP"));
         let method: Method = request.method.parse().map_err(|_| invalid(&request.method))?;
         let mut headers = HeaderMap::from_iter([(ACCEPT, HeaderValue::from_static("*/*"))]);
         let (client, path) = match request.caller.as_deref() {
@@ -282,7 +282,7 @@ impl TestNode {
     }
 
     /// Settles the last send, and runs jobs until the next one or until the end of `t:advance`.
-    async fn run_jobs(&self, response: Option<Response>) -> Result<Option<Send>, Failure> {
+    async fn run_jobs(&self, response: Option<Response>) -> Result<Option<Send>, CliError> {
         let bucket = BucketName::parse(&self.bucket())?;
         let (group, claimed) =
             (self.app.node.group_for(&bucket), self.state.borrow_mut().claimed.take());
@@ -312,19 +312,19 @@ impl TestNode {
                 }
             }
         }
-        Err(Failure::Other(format!(
+        Err(CliError::Other(format!(
             "the jobs took more than {STEPS_MAX} steps: advance by less, or end the job that schedules itself"
         )))
     }
 
-    fn client_of(&self, caller: &str) -> Result<Client, Failure> {
+    fn client_of(&self, caller: &str) -> Result<Client, CliError> {
         Ok(match caller {
             "owner" => self.owner(),
             "anonymous" | "stranger" => self.app.client.clone(),
             "read" | "write" => self.app.client.with_key(&derived_key(&self.secret_key, caller)),
             token if token.contains('.') => self.app.client.with_key(token),
             other => {
-                return Err(Failure::Usage(format!(
+                return Err(CliError::Usage(format!(
                     "`as` is \"owner\", \"write\", \"read\", \"anonymous\" or a token, not {other:?}"
                 )));
             }

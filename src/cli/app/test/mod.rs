@@ -20,15 +20,15 @@ use super::embedded::{Embedded, Runtimes};
 use super::folder::{Folder, Local, SCRIPTS, TESTS, about, shown};
 use super::problem::{Problem, has_colors};
 use super::watcher::Watcher;
-use crate::cli::console::{note, report};
-use crate::cli::failure::Failure;
-use crate::cli::signals::Stop;
 use crate::cli::start::INTERRUPTED;
+use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::{note, report};
+use crate::cli::terminal::signals::Stop;
 use crate::error::Error;
 use crate::kv::ScriptName;
 use crate::script::{TestFiles, TestRun};
 
-type Result<T> = std::result::Result<T, Failure>;
+type Result<T> = std::result::Result<T, CliError>;
 type Modules = BTreeMap<String, Local>;
 
 /// Ends the name of a test file, before its extension.
@@ -92,7 +92,7 @@ impl Test {
             .run(async |raft| self.run_on_node(data.path(), raft, folder, modules, files).await)?;
         let Some(outcomes) = outcomes else { return Ok(ExitCode::from(INTERRUPTED)) };
         if outcomes.is_empty() {
-            return Err(Failure::Other(format!(
+            return Err(CliError::Other(format!(
                 "no test matches --filter {:?}",
                 self.filter.unwrap_or_default()
             )));
@@ -128,11 +128,11 @@ impl Test {
         std::thread::Builder::new()
             .stack_size(STACK_BYTES)
             .spawn(run)
-            .map_err(|error| Failure::Other(error.to_string()))?;
+            .map_err(|error| CliError::Other(error.to_string()))?;
         let outcomes = tokio::select! {
             () = stop.received() => return Ok(None),
-            reason = node.node.failed() => return Err(Failure::Other(reason)),
-            outcomes = done => outcomes.map_err(|error| Failure::Other(error.to_string()))??,
+            reason = node.node.failed() => return Err(CliError::Other(reason)),
+            outcomes = done => outcomes.map_err(|error| CliError::Other(error.to_string()))??,
         };
         node.stop().await?;
         Ok(Some(outcomes))
@@ -211,7 +211,7 @@ impl Test {
 
     /// Each run is a process of its own, so none leaves threads or memory behind.
     async fn rerun_on_save(&self) -> Result<ExitCode> {
-        let failed = |error| Failure::Other(format!("cannot run the tests: {error}"));
+        let failed = |error| CliError::Other(format!("cannot run the tests: {error}"));
         let (mut stop, mut watcher) = (Stop::listen()?, Watcher::start(&self.dir)?);
         let mut command = Command::new(std::env::current_exe().map_err(failed)?);
         command
@@ -241,7 +241,7 @@ fn check_none_left_out(dir: &Path, folder: &Folder) -> Result<()> {
         remark.starts_with(&format!("skipped {TESTS}/")) && remark.contains("symbolic link")
     };
     if let Some(remark) = folder.skipped.iter().find(is_link) {
-        return Err(Failure::Other(format!(
+        return Err(CliError::Other(format!(
             "{remark}, and may hold tests: replace it with a copy"
         )));
     }
@@ -287,7 +287,7 @@ fn test_files(modules: &Modules) -> Result<Vec<String>> {
         ));
     }
     if files.is_empty() {
-        return Err(Failure::Other(format!(
+        return Err(CliError::Other(format!(
             "there are no tests: write {TESTS}/NAME{SUFFIX}.luau, as in `kvdb help test`"
         )));
     }

@@ -2,23 +2,23 @@
 
 use clap::{Args, Subcommand};
 
-use super::console::{StatusLine, note, print_json, read, report};
-use super::exchange::without_mark;
-use super::failure::Failure;
-use super::table::{print_record, print_rows};
 use crate::api::BucketSize;
 use crate::api::jobs::{
     JobInfo, Overdue, Paused, PutJob, SchedulerChange, SchedulerInfo, State, target,
 };
 use crate::api::logs::one_line;
 use crate::api::time::show;
+use crate::cli::bucket::export::without_mark;
+use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::{StatusLine, note, print_json, read, report};
+use crate::cli::terminal::table::{print_record, print_rows};
 use crate::client::{Client, JobQuery, ListFormat};
 use crate::kv::jobs::JobId;
 
-type Result<T> = std::result::Result<T, Failure>;
+type Result<T> = std::result::Result<T, CliError>;
 
 #[derive(Debug, Subcommand)]
-pub(super) enum Job {
+pub(crate) enum Job {
     /// List the jobs of a bucket.
     #[command(
         after_help = "Examples:\n  kvdb job list shop --key S\n  kvdb job list shop --state failed --key S"
@@ -95,7 +95,7 @@ pub(super) enum Job {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Named {
+pub(crate) struct Named {
     /// Name of the bucket.
     bucket: String,
     /// ID of the job.
@@ -104,7 +104,7 @@ pub(super) struct Named {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Buckets {
+pub(crate) struct Buckets {
     /// Name of the bucket.
     #[arg(required_unless_present = "all", conflicts_with = "all")]
     bucket: Option<String>,
@@ -118,7 +118,7 @@ fn job_id(text: &str) -> std::result::Result<String, String> {
 }
 
 impl Job {
-    pub(super) async fn run(self, client: &Client) -> Result<()> {
+    pub(crate) async fn run(self, client: &Client) -> Result<()> {
         match self {
             Job::List { bucket, state, prefix, json } => {
                 let jobs = list(client, &bucket, JobQuery { state, prefix, cursor: None }).await?;
@@ -136,7 +136,7 @@ impl Job {
             Job::Put { named: Named { bucket, id }, json } => {
                 let json = if json == "-" { read("-")? } else { json.into() };
                 let job = serde_json::from_slice(without_mark(&json)).map_err(|error| {
-                    Failure::Usage(format!(
+                    CliError::Usage(format!(
                         r#"a job is JSON, such as {{"script":"NAME","delay":SECONDS}}: {error}"#
                     ))
                 })?;
@@ -231,7 +231,7 @@ fn standstill(bucket: &str, info: &SchedulerInfo) -> Option<String> {
 }
 
 /// Warns if a bucket's jobs do not run. It follows a command that has succeeded, and so cannot fail.
-pub(super) async fn note_standstill(client: &Client, bucket: &str) {
+pub(crate) async fn note_standstill(client: &Client, bucket: &str) {
     if let Some(reason) =
         client.scheduler(bucket).await.ok().and_then(|info| standstill(bucket, &info))
     {
@@ -240,11 +240,11 @@ pub(super) async fn note_standstill(client: &Client, bucket: &str) {
 }
 
 /// Warns if jobs need a script that has just been removed. Like [`note_standstill`], it cannot fail.
-pub(super) async fn note_orphans(client: &Client, bucket: &str, script: &str) {
+pub(crate) async fn note_orphans(client: &Client, bucket: &str, script: &str) {
     let jobs = match list(client, bucket, JobQuery::default()).await {
         Ok(jobs) => jobs,
         // The releases before 0.3 have no jobs.
-        Err(Failure::Client(crate::client::ClientError::Refused { status: 404, .. })) => return,
+        Err(CliError::Client(crate::client::ClientError::Refused { status: 404, .. })) => return,
         Err(failure) => {
             return note(&format!(
                 "warning: could not check whether jobs need this script: {failure}"
@@ -278,7 +278,7 @@ impl Buckets {
             return if failures == 0 {
                 Ok(())
             } else {
-                Err(Failure::Other(format!("buckets that were not changed: {failures}")))
+                Err(CliError::Other(format!("buckets that were not changed: {failures}")))
             };
         };
         change_one(client, &bucket, change, false).await
@@ -325,7 +325,9 @@ async fn all_buckets(client: &Client) -> Result<Vec<String>> {
         (page, cursor) = client.buckets("", ListFormat::JsonLines, cursor.as_deref()).await?;
         for bucket in serde_json::Deserializer::from_slice(&page).into_iter::<BucketSize>() {
             names.push(
-                bucket.map_err(|error| Failure::Other(format!("the list of buckets: {error}")))?.id,
+                bucket
+                    .map_err(|error| CliError::Other(format!("the list of buckets: {error}")))?
+                    .id,
             );
         }
         if cursor.is_none() {

@@ -7,18 +7,18 @@ use std::io::ErrorKind;
 
 use serde::{Deserialize, Serialize};
 
-use super::calls::until_answered;
-use super::console::{note, unless_stopped};
-use super::exchange::{Lines, cut, fill, read_head};
-use super::failure::Failure;
+use super::export::{Lines, cut, fill, read_head};
 use super::journal::Journal;
-use super::table::print_record;
 use crate::api::{NewBucket, PolicyChange};
 use crate::backup::PolicyLine;
+use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::{note, unless_stopped};
+use crate::cli::terminal::table::print_record;
+use crate::client::retry;
 use crate::client::{Client, ClientError};
 use crate::clock::random_name;
 
-type Result<T> = std::result::Result<T, Failure>;
+type Result<T> = std::result::Result<T, CliError>;
 
 const DELETED: &str = "the new bucket is deleted again: it was not whole";
 
@@ -34,7 +34,7 @@ struct Attempt {
     keys: Option<u64>,
 }
 
-pub(super) struct Import<'i> {
+pub(crate) struct Import<'i> {
     client: &'i Client,
     bucket: &'i str,
     policy: NewBucket,
@@ -47,7 +47,7 @@ pub(super) struct Import<'i> {
 
 impl<'i> Import<'i> {
     /// Deletes what an interrupted import into this bucket has left.
-    pub(super) async fn prepare(
+    pub(crate) async fn prepare(
         client: &'i Client,
         bucket: &'i str,
         policy: NewBucket,
@@ -59,7 +59,7 @@ impl<'i> Import<'i> {
             xxhash_rust::xxh3::xxh3_128(target.as_bytes())
         )) {
             Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                return Err(Failure::Other(format!("another import into `{bucket}` is running")));
+                return Err(CliError::Other(format!("another import into `{bucket}` is running")));
             }
             opened => opened.ok(),
         };
@@ -78,11 +78,11 @@ impl<'i> Import<'i> {
     }
 
     /// Returns true if another bucket has the name.
-    pub(super) async fn is_taken(&self) -> Result<bool> {
+    pub(crate) async fn is_taken(&self) -> Result<bool> {
         Ok(self.finished.is_none() && self.accepts(&random_name()).await?.is_some())
     }
 
-    pub(super) async fn run(self, mut lines: Lines) -> Result<()> {
+    pub(crate) async fn run(self, mut lines: Lines) -> Result<()> {
         // Before there is a bucket: most mistakes show here.
         let first = lines.recv().await.unwrap_or_else(|| Err(cut()))?;
         let source = read_head(&first).map(|head| (head.bucket, head.revision))?;
@@ -90,7 +90,7 @@ impl<'i> Import<'i> {
             Some(earlier) if earlier.source == source => return self.report(earlier).await,
             Some(earlier) => {
                 self.report(earlier).await?;
-                return Err(Failure::Other(
+                return Err(CliError::Other(
                     "an earlier run created this bucket from another revision: delete it first"
                         .to_owned(),
                 ));
@@ -145,7 +145,7 @@ impl<'i> Import<'i> {
             policy: self.final_policy(attempt, exported),
             ..PolicyChange::default()
         };
-        until_answered(async || own.change_bucket(self.bucket, &change).await).await
+        Ok(retry(async || own.change_bucket(self.bucket, &change).await).await?)
     }
 
     fn final_key<'k>(&'k self, attempt: &'k Attempt) -> &'k str {
@@ -170,10 +170,15 @@ impl<'i> Import<'i> {
 
     /// Returns true if a key has the owner's rights; `None` if there is no bucket.
     async fn accepts(&self, key: &str) -> Result<Option<bool>> {
-        match until_answered(async || self.client.with_key(key).bucket(self.bucket).await).await {
+        match retry(async || self.client.with_key(key).bucket(self.bucket).await)
+            .await
+            .map_err(CliError::from)
+        {
             Ok(_) => Ok(Some(true)),
-            Err(Failure::Client(ClientError::Refused { status: 401 | 403, .. })) => Ok(Some(false)),
-            Err(Failure::Client(ClientError::Refused { status: 400 | 404, .. })) => Ok(None),
+            Err(CliError::Client(ClientError::Refused { status: 401 | 403, .. })) => {
+                Ok(Some(false))
+            }
+            Err(CliError::Client(ClientError::Refused { status: 400 | 404, .. })) => Ok(None),
             Err(failure) => Err(failure),
         }
     }
@@ -191,7 +196,7 @@ impl<'i> Import<'i> {
     async fn clean_up(&self, attempt: &Attempt, message: &str) -> Result<()> {
         if self.has_secret(&attempt.temporary_key).await? {
             let own = self.client.with_key(&attempt.temporary_key);
-            until_answered(async || own.delete_bucket(self.bucket).await).await?;
+            retry(async || own.delete_bucket(self.bucket).await).await?;
             note(message);
             self.journal.iter().for_each(Journal::clear);
         }
@@ -200,7 +205,7 @@ impl<'i> Import<'i> {
 
     async fn report(&self, attempt: &Attempt) -> Result<()> {
         let own = self.client.with_key(self.final_key(attempt));
-        let scripts = until_answered(async || own.scripts(self.bucket).await).await?;
+        let scripts = retry(async || own.scripts(self.bucket).await).await?;
         let public: Vec<_> = scripts
             .into_iter()
             .filter(|script| script.run_as == "owner")
@@ -212,7 +217,7 @@ impl<'i> Import<'i> {
                 public.join(", ")
             ));
         }
-        if until_answered(async || own.app(self.bucket).await).await?.is_some() {
+        if retry(async || own.app(self.bucket).await).await?.is_some() {
             note(&format!(
                 "warning: the copy's app is public at {}, where its `main` runs as the owner on the copied data: push \
                  another app, or delete the copy when you are done",
@@ -228,7 +233,7 @@ impl<'i> Import<'i> {
         }
         print_record(&fields).map_err(|failure| match self.policy.secret_key {
             Some(_) => failure,
-            None => Failure::Other(format!(
+            None => CliError::Other(format!(
                 "`{}` is complete, but its secret key was not printed ({failure}): run the command again",
                 self.bucket
             )),

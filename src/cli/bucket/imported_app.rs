@@ -4,13 +4,13 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use futures::future::try_join_all;
 
-use super::upload::Upload;
 use crate::api::app::{AppInfo, AppPush};
 use crate::api::jobs::{JobInfo, PutJob, SchedulerChange};
-use crate::cli::calls::until_answered;
-use crate::cli::console::note;
-use crate::cli::failure::Failure;
+use crate::cli::app::upload::Upload;
+use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::note;
 use crate::client::Client;
+use crate::client::retry;
 use crate::kv::AppConfig;
 
 /// Jobs that are created at once.
@@ -46,16 +46,16 @@ impl<'a> ImportedApp<'a> {
         self.info.scripts.contains_key(script) && !self.info.config.callable.contains_key(script)
     }
 
-    pub(crate) async fn add_file(&mut self, path: &str, base64: &str) -> Result<(), Failure> {
+    pub(crate) async fn add_file(&mut self, path: &str, base64: &str) -> Result<(), CliError> {
         let content = BASE64_STANDARD.decode(base64);
         let content = content
-            .map_err(|error| Failure::Other(format!("file {path:?} of the export: {error}")))?;
+            .map_err(|error| CliError::Other(format!("file {path:?} of the export: {error}")))?;
         self.upload
             .add(path, &content, self.info.files.get(path).map(|file| file.content_type.clone()))
             .await
     }
 
-    pub(crate) async fn add_job(&mut self, job: JobInfo) -> Result<(), Failure> {
+    pub(crate) async fn add_job(&mut self, job: JobInfo) -> Result<(), CliError> {
         // The jobs of a group arrive in any order.
         let conflicts =
             |other: &JobInfo| job.job.queue.is_some() && other.job.queue == job.job.queue;
@@ -72,20 +72,20 @@ impl<'a> ImportedApp<'a> {
     }
 
     /// The first call pauses the bucket: its jobs may have run in the original.
-    async fn flush_jobs(&mut self) -> Result<(), Failure> {
+    async fn flush_jobs(&mut self) -> Result<(), CliError> {
         let ImportedApp { client, bucket, .. } = *self;
         let Some(jobs) = self.jobs.replace(Vec::new()) else {
             let pause = SchedulerChange { paused: true, copy: true, overdue: None };
-            return until_answered(async || client.change_scheduler(bucket, &pause).await).await;
+            return Ok(retry(async || client.change_scheduler(bucket, &pause).await).await?);
         };
         let put = async |job: JobInfo| {
             let (id, job) = (job.id.clone(), PutJob::Exported(job));
-            until_answered(async || client.put_job(bucket, &id, &job).await).await
+            retry(async || client.put_job(bucket, &id, &job).await).await.map_err(CliError::from)
         };
         try_join_all(jobs.into_iter().map(put)).await.map(drop)
     }
 
-    pub(crate) async fn finish(mut self) -> Result<(), Failure> {
+    pub(crate) async fn finish(mut self) -> Result<(), CliError> {
         let AppConfig { jobs, endpoints, .. } = &self.info.config;
         if self.jobs.is_some() || !jobs.is_empty() || !endpoints.is_empty() {
             self.flush_jobs().await?;

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use crate::api::Applied;
 use crate::client::ClientError;
 use crate::client::FROM_PROXY;
 use crate::error::Error;
@@ -9,7 +10,7 @@ use crate::tls::Fault;
 
 /// The reason why a command failed.
 #[derive(Debug)]
-pub(super) enum Failure {
+pub(crate) enum CliError {
     /// The command line is wrong.
     Usage(String),
     /// Anything else that happened on this machine.
@@ -24,15 +25,15 @@ pub(super) enum Failure {
     Closed,
 }
 
-impl From<ClientError> for Failure {
+impl From<ClientError> for CliError {
     fn from(error: ClientError) -> Self {
-        Failure::Client(error)
+        CliError::Client(error)
     }
 }
 
-impl From<Error> for Failure {
+impl From<Error> for CliError {
     fn from(error: Error) -> Self {
-        Failure::Other(match error {
+        CliError::Other(match error {
             // The text names the place.
             Error::Io(text) => text,
             error => error.to_string(),
@@ -40,42 +41,47 @@ impl From<Error> for Failure {
     }
 }
 
-impl Failure {
+impl CliError {
     /// Returns true if the same request may succeed in a moment, and has done nothing so far.
-    pub(super) fn may_pass(&self) -> bool {
-        self.code() == 3
+    pub(crate) fn is_retryable(&self) -> bool {
+        match self {
+            CliError::Client(error) => error.is_retryable(),
+            other => matches!(other, CliError::NoWrites(_)),
+        }
+    }
+
+    /// Returns true if a write may or may not have happened.
+    pub(crate) fn is_unknown(&self) -> bool {
+        match self {
+            CliError::Client(error) => error.applied() == Some(Applied::Unknown),
+            other => matches!(other, CliError::Unknown(_)),
+        }
     }
 
     /// The exit code of the process.
-    pub(super) fn code(&self) -> u8 {
+    pub(crate) fn code(&self) -> u8 {
         match self {
-            Failure::Closed => 0,
-            Failure::Other(_) => 1,
-            Failure::Usage(_) | Failure::Client(ClientError::Invalid(_)) => 2,
-            Failure::NoWrites(_) | Failure::Client(ClientError::Unreachable { .. }) => 3,
-            Failure::Unknown(_) | Failure::Client(ClientError::Broken { .. }) => 4,
-            Failure::Client(ClientError::Malformed { .. }) => 1,
-            Failure::Client(ClientError::Refused { code, .. }) => match code.as_str() {
-                "no_leader" | "overloaded" | "rate_limited" | "behind" => 3,
-                "outcome_unknown" => 4,
-                _ => 1,
-            },
+            CliError::Closed => 0,
+            CliError::Usage(_) | CliError::Client(ClientError::Invalid(_)) => 2,
+            _ if self.is_retryable() => 3,
+            _ if self.is_unknown() => 4,
+            _ => 1,
         }
     }
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for CliError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Failure::Usage(message) | Failure::Other(message) | Failure::Unknown(message) => {
+            CliError::Usage(message) | CliError::Other(message) | CliError::Unknown(message) => {
                 f.write_str(message)
             }
-            Failure::NoWrites(why) => write!(f, "nothing can be written: {why}"),
-            Failure::Client(error) => match advice(error) {
+            CliError::NoWrites(why) => write!(f, "nothing can be written: {why}"),
+            CliError::Client(error) => match advice(error) {
                 "" => write!(f, "{error}"),
                 advice => write!(f, "{error}. {advice}"),
             },
-            Failure::Closed => f.write_str("nobody reads the output"),
+            CliError::Closed => f.write_str("nobody reads the output"),
         }
     }
 }
@@ -97,7 +103,8 @@ fn advice(error: &ClientError) -> &'static str {
         ClientError::Unreachable { tls: None, .. } => {
             "Start a node with `kvdb start --data DIR`, or name a running one with --url (KVDB_URL)"
         }
-        ClientError::Broken { .. } => UNKNOWN,
+        _ if error.applied() == Some(Applied::Unknown) => UNKNOWN,
+        _ if error.is_retryable() => "Nothing was done: try again in a moment, or at another node",
         ClientError::Refused { code, .. } => match code.as_str() {
             "bucket_not_found" => "Create it with `kvdb bucket create --id NAME`",
             "script_not_found" => "Upload it with `kvdb script put BUCKET NAME FILE`",
@@ -108,14 +115,10 @@ fn advice(error: &ClientError) -> &'static str {
             "unauthorized" | "forbidden" => {
                 "A bucket opens with its own key, --key (KVDB_KEY); the cluster with --admin-key (KVDB_ADMIN_KEY)"
             }
-            "no_leader" | "overloaded" | "rate_limited" | "behind" => {
-                "Nothing was done: try again in a moment, or at another node"
-            }
-            "outcome_unknown" => UNKNOWN,
             _ => "",
         },
         ClientError::Malformed { .. } => "Is the server at this URL a KVdb node?",
-        ClientError::Invalid(_) => "",
+        ClientError::Invalid(_) | ClientError::Broken { .. } => "",
     }
 }
 
@@ -124,12 +127,11 @@ const UNKNOWN: &str = "The write may or may not have happened: read before you r
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::Applied;
 
     #[test]
     fn each_kind_of_failure_has_its_exit_code() {
         let refused = |code: &str| {
-            Failure::Client(ClientError::Refused {
+            CliError::Client(ClientError::Refused {
                 status: 0,
                 code: code.to_owned(),
                 message: String::new(),
@@ -139,13 +141,13 @@ mod tests {
         assert_eq!(refused("key_not_found").code(), 1);
         assert_eq!(refused("no_leader").code(), 3);
         assert_eq!(refused("outcome_unknown").code(), 4);
-        assert_eq!(Failure::Usage(String::new()).code(), 2);
+        assert_eq!(CliError::Usage(String::new()).code(), 2);
         let (url, cause) = ("http://a".to_owned(), "refused".to_owned());
-        let unreachable = Failure::Client(ClientError::Unreachable { url, cause, tls: None });
+        let unreachable = CliError::Client(ClientError::Unreachable { url, cause, tls: None });
         assert_eq!(unreachable.code(), 3);
         assert!(unreachable.to_string().contains("kvdb start --data DIR"));
         let (url, cause, tls) = ("https://a".to_owned(), String::new(), Some(Fault::UnknownCa));
-        let untrusted = Failure::Client(ClientError::Unreachable { url, cause, tls });
+        let untrusted = CliError::Client(ClientError::Unreachable { url, cause, tls });
         assert!(untrusted.to_string().contains("--ca FILE"));
     }
 }

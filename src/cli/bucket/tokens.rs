@@ -2,15 +2,15 @@
 
 use clap::Subcommand;
 
-use super::console::{print_json, print_line};
-use super::failure::Failure;
-use super::table::print_rows;
-use super::time;
 use crate::api::NewToken;
+use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::{print_json, print_line};
+use crate::cli::terminal::table::print_rows;
+use crate::cli::terminal::time;
 use crate::client::Client;
 
 #[derive(Debug, Subcommand)]
-pub(super) enum Token {
+pub(crate) enum Token {
     /// Create a token and print it. The bucket needs a signing key.
     #[command(after_help = "\
 Examples:
@@ -50,7 +50,7 @@ Permissions: read, write, delete, enumerate (list and watch), execute (any scrip
 }
 
 impl Token {
-    pub(super) async fn run(self, client: &Client) -> Result<(), Failure> {
+    pub(crate) async fn run(self, client: &Client) -> Result<(), CliError> {
         match self {
             Token::Create { bucket, permissions, prefix, ttl } => {
                 let new = NewToken { prefix, permissions, ttl };

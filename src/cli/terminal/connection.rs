@@ -13,10 +13,10 @@ const HEADING: &str = "Connection";
 
 /// The node to call, and the keys to send.
 #[derive(Debug, Args)]
-pub(super) struct Server {
+pub(crate) struct Connection {
     /// URL of a node, or of several with commas: the first available one is used.
     #[arg(long, global = true, help_heading = HEADING, env = "KVDB_URL", default_value = "http://127.0.0.1:7400")]
-    pub(super) url: String,
+    pub(crate) url: String,
     /// Secret key, write key or read key of the bucket, or an access token.
     // The field is not called `key`: clap would take it for the argument KEY of `get` and others.
     #[arg(
@@ -26,25 +26,25 @@ pub(super) struct Server {
         hide_env_values = true,
         value_name = "KEY"
     )]
-    pub(super) bucket_key: Option<String>,
+    pub(crate) bucket_key: Option<String>,
     /// CAs of the nodes' certificates, in PEM format, for https URLs. Default: those of this machine.
     #[arg(long, global = true, help_heading = HEADING, env = "KVDB_CA", value_name = "FILE")]
-    pub(super) ca: Option<PathBuf>,
+    pub(crate) ca: Option<PathBuf>,
     /// Certificate of this client, in PEM format, if the nodes require one.
     #[arg(long, global = true, help_heading = HEADING, env = "KVDB_CERT", value_name = "FILE")]
-    pub(super) cert: Option<PathBuf>,
+    pub(crate) cert: Option<PathBuf>,
     /// Key of that certificate.
     #[arg(long, global = true, help_heading = HEADING, env = "KVDB_CERT_KEY", value_name = "FILE")]
-    pub(super) cert_key: Option<PathBuf>,
+    pub(crate) cert_key: Option<PathBuf>,
     /// Admin key of the cluster.
     // `start` has an option of this name and type too; there, clap leaves this one out.
     #[arg(long, global = true, help_heading = HEADING, env = "KVDB_ADMIN_KEY", hide_env_values = true, value_name = "KEY")]
-    pub(super) admin_key: Option<Secret>,
+    pub(crate) admin_key: Option<Secret>,
 }
 
-impl Server {
+impl Connection {
     /// Returns a client that sends both keys.
-    pub(super) fn client(&self) -> Result<Client> {
+    pub(crate) fn client(&self) -> Result<Client> {
         let admin_key = self.admin_key.as_ref().map(|key| key.expose().trim().to_owned());
         Client::with_tls(
             &self.url,
@@ -55,16 +55,16 @@ impl Server {
     }
 
     /// Reads the certificates.
-    pub(super) fn tls(&self) -> Result<ClientTls> {
-        let Server { ca, cert, cert_key, .. } = self;
+    pub(crate) fn tls(&self) -> Result<ClientTls> {
+        let Connection { ca, cert, cert_key, .. } = self;
         let files = ClientFiles { ca: ca.clone(), cert: cert.clone(), key: cert_key.clone() };
         ClientTls::load(&files).map_err(|error| ClientError::Invalid(error.to_string()))
     }
 }
 
-/// The options of [`Server`], for a command that calls no node: its help does not show them, and its subcommands do not
+/// The options of [`Connection`], for a command that calls no node: its help does not show them, and its subcommands do not
 /// inherit them.
-pub(super) fn no_server() -> Vec<Arg> {
-    let server = Server::augment_args(clap::Command::new("server"));
-    server.get_arguments().map(|own| own.clone().global(false).hide(true)).collect()
+pub(crate) fn no_connection() -> Vec<Arg> {
+    let connection = Connection::augment_args(clap::Command::new("server"));
+    connection.get_arguments().map(|own| own.clone().global(false).hide(true)).collect()
 }

@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::console::{note, print_json, print_line};
-use super::failure::Failure;
-use super::key::bucket_name;
+use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::{note, print_json, print_line};
+use crate::cli::terminal::key_encoding::bucket_name;
 use crate::client::{Client, LogQuery};
 
 /// The interval at which `--follow` polls.
 const POLL: Duration = Duration::from_millis(200);
 
-pub(super) const EXAMPLES: &str = "\
+pub(crate) const EXAMPLES: &str = "\
 Examples:
   kvdb logs shop --key S
   kvdb logs shop --follow --script api
@@ -21,7 +21,7 @@ Examples:
 Each node keeps the last mebibyte of a bucket's entries in memory, until it restarts.";
 
 #[derive(Debug, Args)]
-pub(super) struct Logs {
+pub(crate) struct Logs {
     /// Name of the bucket.
     #[arg(value_parser = bucket_name)]
     bucket: String,
@@ -43,7 +43,7 @@ pub(super) struct Logs {
 }
 
 impl Logs {
-    pub(super) async fn run(self, client: &Client) -> Result<(), Failure> {
+    pub(crate) async fn run(self, client: &Client) -> Result<(), CliError> {
         let mut query = LogQuery {
             script: self.script,
             request: self.request,
@@ -54,12 +54,12 @@ impl Logs {
         let mut last_problem = None;
         loop {
             let (entries, problem) =
-                match client.logs(&self.bucket, &mut query).await.map_err(Failure::from) {
+                match client.logs(&self.bucket, &mut query).await.map_err(CliError::from) {
                     Ok((entries, true)) => (entries, None),
                     Ok((entries, false)) => {
                         (entries, Some("a node did not respond: its entries are missing"))
                     }
-                    Err(failure) if failure.may_pass() && query.cursor.is_some() => {
+                    Err(failure) if failure.is_retryable() && query.cursor.is_some() => {
                         (Vec::new(), Some("the cluster is unavailable; retrying"))
                     }
                     Err(failure) => return Err(failure),

@@ -14,28 +14,28 @@ use crate::kv::BucketName;
 
 /// The form of keys.
 #[derive(Clone, Copy, Debug, Args)]
-pub(super) struct KeyForm {
+pub(crate) struct KeyForm {
     /// Write keys percent-encoded, as in URLs: `a%00b`.
     #[arg(long)]
-    pub(super) encoded: bool,
+    pub(crate) encoded: bool,
 }
 
 impl KeyForm {
     /// Returns the bytes of an argument.
-    pub(super) fn read(self, argument: OsString) -> Vec<u8> {
+    pub(crate) fn read(self, argument: OsString) -> Vec<u8> {
         let bytes = argument.into_vec();
         if self.encoded { percent_decode(&bytes).collect() } else { bytes }
     }
 }
 
 /// Checks a bucket's name, so that swapped arguments are named in the error.
-pub(super) fn bucket_name(text: &str) -> Result<String, Error> {
+pub(crate) fn bucket_name(text: &str) -> Result<String, Error> {
     BucketName::parse(text).map(|_| text.to_owned())
 }
 
 /// Writes an entry as `KEY` or `KEY=VALUE` on one line. If encoded, no byte is lost, and neither part has a
 /// `=`; otherwise each newline is `\n`.
-pub(super) fn push_line(text: &mut Vec<u8>, entry: &Entry, encoded: bool) {
+pub(crate) fn push_line(text: &mut Vec<u8>, entry: &Entry, encoded: bool) {
     push_part(text, &entry.key, encoded);
     if let Some(value) = &entry.value {
         text.push(b'=');

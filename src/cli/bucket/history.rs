@@ -2,13 +2,13 @@
 
 use serde::Deserialize;
 
-use super::console::{note, print_lines};
-use super::failure::Failure;
-use super::key::push_line;
 use crate::api::time::moment;
+use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::{note, print_lines};
+use crate::cli::terminal::key_encoding::push_line;
 use crate::client::{Client, ClientError, Entry};
 
-type Result<T> = std::result::Result<T, Failure>;
+type Result<T> = std::result::Result<T, CliError>;
 
 /// The data of the event that ends a write.
 #[derive(Deserialize)]
@@ -18,10 +18,10 @@ struct Commit {
 }
 
 /// Prints the last writes of a bucket that changed keys with this prefix.
-pub(super) async fn print(client: &Client, bucket: &str, prefix: &[u8], last: u64) -> Result<()> {
+pub(crate) async fn print(client: &Client, bucket: &str, prefix: &[u8], last: u64) -> Result<()> {
     let mut now = client.watch(bucket, prefix, None).await?;
     let begin = now.next().await?.and_then(|event| event.id);
-    let until = begin.ok_or_else(|| Failure::Other("the node ended the watch".to_owned()))?;
+    let until = begin.ok_or_else(|| CliError::Other("the node ended the watch".to_owned()))?;
     drop(now);
     let (mut back, mut since) = (last, until.saturating_sub(last));
     let mut watch = loop {
@@ -45,7 +45,7 @@ pub(super) async fn print(client: &Client, bucket: &str, prefix: &[u8], last: u6
     while let Some(event) = watch.next().await? {
         if event.name == "commit" {
             let commit: Commit = serde_json::from_str(&event.data)
-                .map_err(|error| Failure::Other(format!("an event: {error}")))?;
+                .map_err(|error| CliError::Other(format!("an event: {error}")))?;
             // To the millisecond, so that `kvdb restore --at` can tell two writes apart.
             let time = commit.time.map(|time| humantime::format_rfc3339_millis(moment(time)));
             let time = time.map_or_else(String::new, |time| time.to_string());
@@ -53,7 +53,7 @@ pub(super) async fn print(client: &Client, bucket: &str, prefix: &[u8], last: u6
             print_lines(&[head.as_bytes(), &std::mem::take(&mut changes)].concat())?;
         } else if event.id.is_none() && event.name != "end" {
             let entry = Entry::parse(event.data.as_bytes())
-                .map_err(|error| Failure::Other(format!("an event: {error}")))?;
+                .map_err(|error| CliError::Other(format!("an event: {error}")))?;
             changes.extend_from_slice(format!("  {} ", event.name).as_bytes());
             push_line(&mut changes, &entry, false);
         }

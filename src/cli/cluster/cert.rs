@@ -8,9 +8,9 @@ use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
 
-use super::console::{note, print};
-use super::failure::Failure;
 use crate::api::time;
+use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::{note, print};
 use crate::config::OwnId;
 use crate::error::Error;
 use crate::tls::{ANY_NODE, Authority, Details, Issued, PEER_NAME, node_name, read_details};
@@ -21,7 +21,7 @@ const DAYS_MAX: i64 = 36_500;
 const CA_WARNING: Duration = Duration::from_secs(30 * 86_400);
 
 #[derive(Debug, Subcommand)]
-pub(super) enum Cert {
+pub(crate) enum Cert {
     /// Make a CA: the files ca.pem, which all nodes and clients need, and ca.key, which only `kvdb cert` needs.
     #[command(after_help = "\
 Examples:
@@ -78,14 +78,14 @@ Examples:
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Place {
+pub(crate) struct Place {
     /// Directory of the CA and of the new files.
     #[arg(long, default_value = "certs")]
     dir: PathBuf,
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Life {
+pub(crate) struct Life {
     /// Days for which it is valid.
     #[arg(long, default_value_t = 825, value_parser = clap::value_parser!(u32).range(1..=DAYS_MAX))]
     days: u32,
@@ -95,7 +95,7 @@ pub(super) struct Life {
 }
 
 impl Cert {
-    pub(super) fn run(self) -> Result<(), Failure> {
+    pub(crate) fn run(self) -> Result<(), CliError> {
         match self {
             Cert::Ca { place: Place { dir }, days } => {
                 let made = create(&dir, "ca", false, || Authority::create(days))?;
@@ -150,7 +150,7 @@ fn node_id(text: &str) -> Result<u64, String> {
 }
 
 /// The names by which clients call a node, from its old certificate.
-fn own_names(id: u64, cert: &Path) -> Result<Vec<String>, Failure> {
+fn own_names(id: u64, cert: &Path) -> Result<Vec<String>, CliError> {
     let certificates = read_details(cert).map_err(failed)?;
     let mut names = certificates.into_iter().next().map(|cert| cert.names).unwrap_or_default();
     names.retain(|name| *name != node_name(id) && name != PEER_NAME);
@@ -158,20 +158,22 @@ fn own_names(id: u64, cert: &Path) -> Result<Vec<String>, Failure> {
 }
 
 /// The name becomes that of a file, and must not be that of a node or of the CA.
-fn check_client_name(name: &str) -> Result<(), Failure> {
+fn check_client_name(name: &str) -> Result<(), CliError> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.@".contains(c);
     if name.is_empty() || name.len() > 64 || name.starts_with('.') || !name.chars().all(is_plain) {
         let text = "a client's name has 1 to 64 of A-Z a-z 0-9 - _ . @";
-        return Err(Failure::Usage(format!("`{name}`: {text}, and begins with no dot")));
+        return Err(CliError::Usage(format!("`{name}`: {text}, and begins with no dot")));
     }
     if name == "ca" || name.starts_with("node-") {
-        return Err(Failure::Usage(format!("`{name}` is the name of other files: choose another")));
+        return Err(CliError::Usage(format!(
+            "`{name}` is the name of other files: choose another"
+        )));
     }
     Ok(())
 }
 
-fn failed(error: Error) -> Failure {
-    Failure::Other(error.to_string())
+fn failed(error: Error) -> CliError {
+    CliError::Other(error.to_string())
 }
 
 fn open_ca(dir: &Path) -> Result<Authority, Error> {
@@ -206,18 +208,18 @@ fn create(
     name: &str,
     may_replace: bool,
     issue: impl FnOnce() -> Result<Issued, Error>,
-) -> Result<String, Failure> {
+) -> Result<String, CliError> {
     let (cert, key) = (dir.join(format!("{name}.pem")), dir.join(format!("{name}.key")));
     if let Some(there) = [&cert, &key].into_iter().find(|path| path.exists())
         && !may_replace
     {
         let remedy = if name == "ca" { "choose another --dir" } else { "replace it with --renew" };
-        return Err(Failure::Other(format!("{} exists: {remedy}", there.display())));
+        return Err(CliError::Other(format!("{} exists: {remedy}", there.display())));
     }
     let issued = issue().map_err(failed)?;
     let unwritten = |path: &Path| {
         let path = path.display().to_string();
-        move |error: std::io::Error| Failure::Other(format!("{path}: {error}"))
+        move |error: std::io::Error| CliError::Other(format!("{path}: {error}"))
     };
     fs::create_dir_all(dir).map_err(unwritten(dir))?;
     // A node that reads them between the two steps keeps the old ones until they belong together.

@@ -6,30 +6,25 @@
 use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Read};
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use clap::Args;
 use tokio::sync::mpsc;
 
-use super::console::{note, print_lines};
-use super::failure::Failure;
 use crate::api::data::check_one_line;
 use crate::api::{Applied, BatchResponse};
-use crate::client::{Client, ClientError};
+use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::{note, print_lines};
+use crate::client::{Client, ClientError, Retry};
 
 /// Maximum lines, and maximum bytes, that travel together; a longer line travels alone.
 const GROUP_LINES: usize = 1000;
 const GROUP_BYTES: usize = 1 << 20;
 /// Maximum bytes of a line: more than a node takes.
 const LINE_BYTES_MAX: u64 = 16 << 20;
-/// Maximum time without progress, for lack of a leader or by a rate limit.
-const PATIENCE: Duration = Duration::from_secs(15);
-/// Pause before calls are sent again.
-const PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
-pub(super) struct Calls {
+pub(crate) struct Calls {
     /// Name of the bucket.
     bucket: String,
     /// File with a call on each line; `-` reads standard input.
@@ -53,7 +48,7 @@ struct Tally {
 }
 
 impl Calls {
-    pub(super) async fn run(self, client: &Client) -> Result<ExitCode, Failure> {
+    pub(crate) async fn run(self, client: &Client) -> Result<ExitCode, CliError> {
         let (mut lines, mut tally) = (read_all_lines(&self.file, true)?, Tally::default());
         while let Some(first) = lines.recv().await {
             let mut group = Vec::new();
@@ -67,7 +62,7 @@ impl Calls {
         }
         if unknown > 0 {
             let text = format!("{unknown} of them may have been applied: responses say `unknown`");
-            return Err(Failure::Unknown(text));
+            return Err(CliError::Unknown(text));
         }
         Ok(ExitCode::from(u8::from(failed > 0)))
     }
@@ -75,11 +70,11 @@ impl Calls {
 
 /// Adds the lines that are there to a group. After a failure, the group has the lines before it.
 fn gather(
-    first: Result<Bytes, Failure>,
-    lines: &mut mpsc::Receiver<Result<Bytes, Failure>>,
+    first: Result<Bytes, CliError>,
+    lines: &mut mpsc::Receiver<Result<Bytes, CliError>>,
     group: &mut Vec<Bytes>,
     tally: &mut Tally,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     let mut bytes = 0;
     for line in std::iter::once(first).chain(std::iter::from_fn(|| lines.try_recv().ok())) {
         let line = line?;
@@ -104,11 +99,11 @@ async fn send(
     bucket: &str,
     mut calls: &[Bytes],
     tally: &mut Tally,
-) -> Result<(), Failure> {
-    let mut progressed = Instant::now();
+) -> Result<(), CliError> {
+    let mut retry = Retry::default();
     while !calls.is_empty() {
         if tally.is_closed {
-            return Err(tally.stopped(Failure::Other("standard output was closed".to_owned())));
+            return Err(tally.stopped(CliError::Other("standard output was closed".to_owned())));
         }
         let before = tally.answered;
         let refusal = match client.calls(bucket, calls.concat().into()).await {
@@ -117,14 +112,14 @@ async fn send(
                 calls = calls.get(tally.answered - before..).unwrap_or_default();
                 match refusal {
                     _ if calls.is_empty() => break,
-                    Some(why) => Failure::NoWrites(why),
+                    Some(why) => CliError::NoWrites(why),
                     None => return Err(tally.broke_off("responses ended early", calls.len())),
                 }
             }
             Err(ClientError::Refused { code, message, .. })
                 if is_resumable(&code) || code == "overloaded" =>
             {
-                Failure::NoWrites(message)
+                CliError::NoWrites(message)
             }
             // The URL has worked before: a follower may still redirect to a leader that has stopped.
             Err(error @ ClientError::Unreachable { .. }) if before > 0 => error.into(),
@@ -137,18 +132,18 @@ async fn send(
             Err(error) => return Err(tally.stopped(error.into())),
         };
         if tally.answered > before {
-            progressed = Instant::now();
-        } else if progressed.elapsed() >= PATIENCE {
+            retry = Retry::default();
+        }
+        if !retry.pause().await {
             return Err(tally.stopped(refusal));
         }
-        tokio::time::sleep(PAUSE).await;
     }
     Ok(())
 }
 
 impl Tally {
     /// Prints and counts responses. If they end with calls that can be sent again, returns the reason: none from there on ran.
-    fn print(&mut self, answers: &[u8]) -> Result<Option<String>, Failure> {
+    fn print(&mut self, answers: &[u8]) -> Result<Option<String>, CliError> {
         let lines = answers.split_inclusive(|byte| *byte == b'\n');
         let parsed: serde_json::Result<Vec<(BatchResponse, usize)>> =
             lines.map(|line| Ok((serde_json::from_slice(line)?, line.len()))).collect();
@@ -169,7 +164,7 @@ impl Tally {
         match print_lines(
             answers.get(..parsed.iter().map(|(_, bytes)| bytes).sum()).unwrap_or_default(),
         ) {
-            Err(Failure::Closed) => self.is_closed = true,
+            Err(CliError::Closed) => self.is_closed = true,
             printed => printed.map_err(|failure| self.stopped(failure))?,
         }
         Ok(refusal)
@@ -181,39 +176,24 @@ impl Tally {
     }
 
     /// The failure of a run whose next call did not run. Once calls have run, it must not advise to try the whole again.
-    fn stopped(&self, failure: Failure) -> Failure {
+    fn stopped(&self, failure: CliError) -> CliError {
         let why = match &failure {
             _ if self.answered == 0 => return failure,
-            Failure::Client(error) => error.to_string(),
+            CliError::Client(error) => error.to_string(),
             other => other.to_string(),
         };
         let text = format!("{why}. Line {} and all later ones did not run", self.next_line());
-        if self.unknown > 0 { Failure::Unknown(text) } else { Failure::Other(text) }
+        if self.unknown > 0 { CliError::Unknown(text) } else { CliError::Other(text) }
     }
 
     /// The failure of a run whose next calls were sent and have no answer.
-    fn broke_off(&self, why: &str, calls: usize) -> Failure {
+    fn broke_off(&self, why: &str, calls: usize) -> CliError {
         let (next, last) =
             (self.next_line(), self.waiting.get(calls.saturating_sub(1)).unwrap_or(&self.lines));
-        Failure::Unknown(format!(
+        CliError::Unknown(format!(
             "{why}: the calls in lines {next} to {last} may have run or not, like any whose response is `unknown`; later ones were \
              not sent. With an `idempotency_key` each, they can be retried"
         ))
-    }
-}
-
-/// Makes a call again while its outcome is not known, or while there is no leader: for calls that may happen twice.
-pub(super) async fn until_answered<T>(
-    mut call: impl AsyncFnMut() -> Result<T, ClientError>,
-) -> Result<T, Failure> {
-    let begun = Instant::now();
-    loop {
-        match call().await.map_err(Failure::from) {
-            Err(failure) if matches!(failure.code(), 3 | 4) && begun.elapsed() < PATIENCE => {
-                tokio::time::sleep(PAUSE).await;
-            }
-            answer => return answer,
-        }
     }
 }
 
@@ -239,7 +219,7 @@ fn wrong_encoding(start: &[u8]) -> Option<&'static str> {
 }
 
 /// Reads the lines that are not blank.
-pub(super) fn read_lines(file: &str) -> Result<mpsc::Receiver<Result<Bytes, Failure>>, Failure> {
+pub(crate) fn read_lines(file: &str) -> Result<mpsc::Receiver<Result<Bytes, CliError>>, CliError> {
     read_all_lines(file, false)
 }
 
@@ -247,8 +227,8 @@ pub(super) fn read_lines(file: &str) -> Result<mpsc::Receiver<Result<Bytes, Fail
 fn read_all_lines(
     file: &str,
     keeps_blank: bool,
-) -> Result<mpsc::Receiver<Result<Bytes, Failure>>, Failure> {
-    let fail = |error: std::io::Error| Failure::Other(format!("cannot read {file}: {error}"));
+) -> Result<mpsc::Receiver<Result<Bytes, CliError>>, CliError> {
+    let fail = |error: std::io::Error| CliError::Other(format!("cannot read {file}: {error}"));
     let input: Box<dyn Read + Send> = match file {
         "-" => Box::new(std::io::stdin()),
         path => Box::new(std::fs::File::open(path).map_err(fail)?),
@@ -259,7 +239,7 @@ fn read_all_lines(
         let mut input = BufReader::new(input);
         if let Some(why) = input.fill_buf().ok().and_then(wrong_encoding) {
             let name = if name == "-" { "standard input" } else { &name };
-            return drop(sender.blocking_send(Err(Failure::Other(format!("{name} {why}")))));
+            return drop(sender.blocking_send(Err(CliError::Other(format!("{name} {why}")))));
         }
         loop {
             let mut line = Vec::new();
@@ -269,10 +249,10 @@ fn read_all_lines(
                 Ok(_) if !keeps_blank && line.trim_ascii().is_empty() => continue,
                 Ok(_) if line.ends_with(b"\n") => Ok(line.into()),
                 Ok(read) if read as u64 == LINE_BYTES_MAX => {
-                    Err(Failure::Other(format!("{name} has a line that no node takes")))
+                    Err(CliError::Other(format!("{name} has a line that no node takes")))
                 }
                 Ok(_) => Ok([&line[..], b"\n"].concat().into()),
-                Err(error) => Err(Failure::Other(format!("cannot read {name}: {error}"))),
+                Err(error) => Err(CliError::Other(format!("cannot read {name}: {error}"))),
             };
             let is_last = line.is_err();
             // Fails once the command has ended.
@@ -292,7 +272,7 @@ mod tests {
     fn a_run_may_be_repeated_only_if_no_call_has_run() {
         let stopped = |answered, unknown| {
             Tally { answered, failed: unknown, unknown, lines: answered, ..Tally::default() }
-                .stopped(Failure::NoWrites(String::new()))
+                .stopped(CliError::NoWrites(String::new()))
         };
         assert_eq!([stopped(0, 0).code(), stopped(5, 0).code(), stopped(5, 1).code()], [3, 1, 4]);
         assert!(stopped(5, 0).to_string().ends_with("Line 6 and all later ones did not run"));
@@ -301,7 +281,7 @@ mod tests {
     #[test]
     fn lines_before_an_unreadable_one_are_kept() {
         let ((sender, mut lines), mut group) = (mpsc::channel(1), Vec::new());
-        sender.try_send(Err(Failure::Other(String::new()))).unwrap();
+        sender.try_send(Err(CliError::Other(String::new()))).unwrap();
         assert!(gather(Ok("{}".into()), &mut lines, &mut group, &mut Tally::default()).is_err());
         assert_eq!(group, ["{}"]);
     }

@@ -6,18 +6,18 @@ use std::os::unix::ffi::OsStringExt;
 use clap::Args;
 use serde_json::json;
 
-use super::console::{print_json, print_line, print_value, read};
-use super::failure::Failure;
-use super::key::KeyForm;
 use super::prefix::Deletion;
-use super::table::print_record;
-use super::time;
+use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::{print_json, print_line, print_value, read};
+use crate::cli::terminal::key_encoding::KeyForm;
+use crate::cli::terminal::table::print_record;
+use crate::cli::terminal::time;
 use crate::client::{Client, Condition, Value, WriteOptions};
 
-type Result<T> = std::result::Result<T, Failure>;
+type Result<T> = std::result::Result<T, CliError>;
 
 #[derive(Debug, Args)]
-pub(super) struct Get {
+pub(crate) struct Get {
     /// Name of the bucket.
     bucket: String,
     /// The key.
@@ -36,14 +36,14 @@ pub(super) struct Get {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Set {
+pub(crate) struct Set {
     /// Name of the bucket.
     bucket: String,
     /// The key.
     key: OsString,
     /// The value; `-` reads it from standard input.
     #[arg(allow_hyphen_values = true)]
-    pub(super) value: OsString,
+    pub(crate) value: OsString,
     #[command(flatten)]
     form: KeyForm,
     /// Media type that HTTP clients get with the value.
@@ -54,18 +54,18 @@ pub(super) struct Set {
     #[command(flatten)]
     condition: OnlyIf,
     #[command(flatten)]
-    once: Once,
+    once: IdempotencyArgs,
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Incr {
+pub(crate) struct Incr {
     /// Name of the bucket.
     bucket: String,
     /// The key; a key that does not exist counts as 0.
     key: OsString,
     /// Number to add; a negative one subtracts.
     #[arg(default_value = "1", allow_hyphen_values = true)]
-    pub(super) by: String,
+    pub(crate) by: String,
     #[command(flatten)]
     form: KeyForm,
     #[command(flatten)]
@@ -73,11 +73,11 @@ pub(super) struct Incr {
     #[command(flatten)]
     condition: OnlyIf,
     #[command(flatten)]
-    once: Once,
+    once: IdempotencyArgs,
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Delete {
+pub(crate) struct Delete {
     /// Name of the bucket.
     bucket: String,
     /// The keys, deleted one after the other.
@@ -97,18 +97,18 @@ pub(super) struct Delete {
     #[command(flatten)]
     condition: OnlyIf,
     #[command(flatten)]
-    once: Once,
+    once: IdempotencyArgs,
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Txn {
+pub(crate) struct Txn {
     /// Name of the bucket.
     bucket: String,
     /// File with the operations, `{"txn":[…]}`; `-` reads standard input.
     #[arg(default_value = "-")]
     file: String,
     #[command(flatten)]
-    once: Once,
+    once: IdempotencyArgs,
 }
 
 /// The time that a key lives.
@@ -136,14 +136,14 @@ struct OnlyIf {
 
 /// The option of calls that must happen only once.
 #[derive(Debug, Args)]
-pub(super) struct Once {
+pub(crate) struct IdempotencyArgs {
     /// Apply the request once, however often it is retried with this id within a day.
     #[arg(long, value_name = "ID")]
     idempotency_key: Option<String>,
 }
 
-impl Once {
-    pub(super) fn client(self, client: &Client) -> Client {
+impl IdempotencyArgs {
+    pub(crate) fn client(self, client: &Client) -> Client {
         client.with_idempotency_key(self.idempotency_key)
     }
 }
@@ -157,7 +157,7 @@ impl OnlyIf {
 }
 
 impl Get {
-    pub(super) async fn run(self, client: &Client) -> Result<()> {
+    pub(crate) async fn run(self, client: &Client) -> Result<()> {
         let value = client.get(&self.bucket, &self.form.read(self.key), self.stale).await?;
         match (self.info, self.json) {
             (false, _) => print_value(&value.bytes),
@@ -185,7 +185,7 @@ fn print_info(value: &Value) -> Result<()> {
 }
 
 impl Set {
-    pub(super) async fn run(self, client: &Client) -> Result<()> {
+    pub(crate) async fn run(self, client: &Client) -> Result<()> {
         let value = if self.value == "-" { read("-")? } else { self.value.into_vec().into() };
         let options = WriteOptions {
             ttl: self.lifetime.ttl,
@@ -198,7 +198,7 @@ impl Set {
 }
 
 impl Incr {
-    pub(super) async fn run(self, client: &Client) -> Result<()> {
+    pub(crate) async fn run(self, client: &Client) -> Result<()> {
         let options = WriteOptions {
             ttl: self.lifetime.ttl,
             condition: self.condition.condition(),
@@ -211,7 +211,7 @@ impl Incr {
 }
 
 impl Delete {
-    pub(super) async fn run(self, client: &Client) -> Result<()> {
+    pub(crate) async fn run(self, client: &Client) -> Result<()> {
         if let Some(prefix) = self.prefix {
             let prefix = &self.form.read(prefix);
             return Deletion { client, bucket: &self.bucket, prefix }
@@ -222,7 +222,7 @@ impl Delete {
         let options = WriteOptions { condition, ..WriteOptions::default() };
         if self.once.idempotency_key.is_some() && self.keys.len() > 1 {
             let message = "each key is deleted by a call of its own: --idempotency-key takes one";
-            return Err(Failure::Usage(message.to_owned()));
+            return Err(CliError::Usage(message.to_owned()));
         }
         let client = self.once.client(client);
         for key in self.keys {
@@ -233,7 +233,7 @@ impl Delete {
 }
 
 impl Txn {
-    pub(super) async fn run(self, client: &Client) -> Result<()> {
+    pub(crate) async fn run(self, client: &Client) -> Result<()> {
         let client = self.once.client(client);
         print_line(&client.transaction(&self.bucket, read(&self.file)?).await?)
     }

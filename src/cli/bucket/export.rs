@@ -7,29 +7,29 @@ use bytes::Bytes;
 use serde::Serialize;
 use tokio::sync::mpsc;
 
-use super::app::ImportedApp;
-use super::calls;
-use super::console::{StatusLine, note, print};
-use super::failure::Failure;
+use super::imported_app::ImportedApp;
 use crate::api::time::moment;
 use crate::backup::{Digest, EXPORT_FORMAT, Line, PolicyLine};
+use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::{StatusLine, note, print};
+use crate::client::retry;
 use crate::client::{Client, ScriptMode};
 use crate::kv::limits::TTL_SECONDS_MAX;
 
-type Result<T> = std::result::Result<T, Failure>;
+type Result<T> = std::result::Result<T, CliError>;
 
 /// Lines of an export, as they are read.
-pub(super) type Lines = mpsc::Receiver<Result<Bytes>>;
+pub(crate) type Lines = mpsc::Receiver<Result<Bytes>>;
 
 /// Keys that are written together, and their bytes.
 const GROUP_KEYS: usize = 1000;
 const GROUP_BYTES: usize = 1 << 20;
 
 /// Writes a bucket to standard output. Fails unless the response is a complete export.
-pub(super) async fn export(client: &Client, bucket: &str) -> Result<()> {
+pub(crate) async fn export(client: &Client, bucket: &str) -> Result<()> {
     let (mut response, progress, mut bytes) = (client.export(bucket).await?, StatusLine::new(), 0);
     let no_export = || {
-        Failure::Other(
+        CliError::Other(
             "the response is no export: check --url, and upgrade the node if it runs 0.1"
                 .to_owned(),
         )
@@ -55,7 +55,7 @@ pub(super) async fn export(client: &Client, bucket: &str) -> Result<()> {
     match bytes {
         0 => Err(no_export()),
         _ if is_complete && pending.is_empty() => Ok(()),
-        _ => Err(Failure::Other(
+        _ => Err(CliError::Other(
             "the export is incomplete or does not match its digest: run it again".to_owned(),
         )),
     }
@@ -105,28 +105,28 @@ fn note_omissions(expired: u64, policy: &PolicyLine) {
     }
 }
 
-pub(super) fn cut() -> Failure {
-    Failure::Other("the export is cut: its last line is missing".to_owned())
+pub(crate) fn cut() -> CliError {
+    CliError::Other("the export is cut: its last line is missing".to_owned())
 }
 
 /// The first line without the mark that some editors write before it.
-pub(super) fn without_mark(line: &[u8]) -> &[u8] {
+pub(crate) fn without_mark(line: &[u8]) -> &[u8] {
     line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line)
 }
 
-pub(super) fn read_head(line: &[u8]) -> Result<Line> {
+pub(crate) fn read_head(line: &[u8]) -> Result<Line> {
     let head: Line = serde_json::from_slice(without_mark(line)).unwrap_or_default();
     match head.export {
         Some(1..=EXPORT_FORMAT) => Ok(head),
-        Some(format) => Err(Failure::Other(format!(
+        Some(format) => Err(CliError::Other(format!(
             "the export has format {format}, and this binary knows formats up to {EXPORT_FORMAT}: use a newer one"
         ))),
-        None => Err(Failure::Other("this is no export of `kvdb bucket export`".to_owned())),
+        None => Err(CliError::Other("this is no export of `kvdb bucket export`".to_owned())),
     }
 }
 
 /// Writes what the lines say, and returns the policy and the number of keys.
-pub(super) async fn fill(
+pub(crate) async fn fill(
     client: &Client,
     bucket: &str,
     first: &[u8],
@@ -142,7 +142,7 @@ pub(super) async fn fill(
     while let Some(line) = lines.recv().await {
         let text = line?;
         number += 1;
-        let wrong = |why: String| Failure::Other(format!("line {number} of the export: {why}"));
+        let wrong = |why: String| CliError::Other(format!("line {number} of the export: {why}"));
         let mut parsed: Line =
             serde_json::from_slice(&text).map_err(|error| wrong(error.to_string()))?;
         if let Some(end) = parsed.end {
@@ -220,7 +220,7 @@ async fn add_script(
         version
             .trim()
             .parse()
-            .map_err(|_| Failure::Other(format!("the upload of {name} returned no version")))?,
+            .map_err(|_| CliError::Other(format!("the upload of {name} returned no version")))?,
     );
     Ok(())
 }
@@ -231,7 +231,7 @@ async fn send(client: &Client, bucket: &str, group: &mut Vec<Vec<u8>>) -> Result
         return Ok(());
     }
     let operations: Bytes = [b"{\"txn\":[", &group.join(&b","[..])[..], b"]}"].concat().into();
-    calls::until_answered(async || client.transaction(bucket, operations.clone()).await).await?;
+    retry(async || client.transaction(bucket, operations.clone()).await).await?;
     group.clear();
     Ok(())
 }

@@ -8,22 +8,22 @@ use std::io::{ErrorKind, IsTerminal, Read, Write};
 use bytes::Bytes;
 use serde::Serialize;
 
-use super::failure::Failure;
+use super::error::CliError;
 use super::signals::Stop;
 
 /// Maximum size of a file or of standard input: more than any node takes.
 const INPUT_BYTES_MAX: u64 = 64 << 20;
 
 /// Splits an argument `NAME=VALUE` at its first `=`.
-pub(super) fn name_and_value(argument: &str) -> Result<(String, String), Failure> {
+pub(crate) fn name_and_value(argument: &str) -> Result<(String, String), CliError> {
     let (name, value) = argument
         .split_once('=')
-        .ok_or_else(|| Failure::Usage(format!("`{argument}`: write NAME=VALUE")))?;
+        .ok_or_else(|| CliError::Usage(format!("`{argument}`: write NAME=VALUE")))?;
     Ok((name.to_owned(), value.to_owned()))
 }
 
 /// Reads a file, or standard input for `-`.
-pub(super) fn read(file: &str) -> Result<Bytes, Failure> {
+pub(crate) fn read(file: &str) -> Result<Bytes, CliError> {
     let mut bytes = Vec::new();
     let read = match file {
         "-" => std::io::stdin().lock().take(INPUT_BYTES_MAX + 1).read_to_end(&mut bytes),
@@ -31,57 +31,59 @@ pub(super) fn read(file: &str) -> Result<Bytes, Failure> {
             .and_then(|file| file.take(INPUT_BYTES_MAX + 1).read_to_end(&mut bytes)),
     };
     let name = if file == "-" { "standard input" } else { file };
-    read.map_err(|error| Failure::Other(format!("cannot read {name}: {error}")))?;
+    read.map_err(|error| CliError::Other(format!("cannot read {name}: {error}")))?;
     if bytes.len() as u64 > INPUT_BYTES_MAX {
         let most = INPUT_BYTES_MAX >> 20;
-        return Err(Failure::Other(format!("{name} has more than {most} MiB: no node takes that")));
+        return Err(CliError::Other(format!(
+            "{name} has more than {most} MiB: no node takes that"
+        )));
     }
     Ok(bytes.into())
 }
 
 /// Asks a question that has to be answered with yes. Where nobody can be asked, the answer is an error.
-pub(super) fn confirm(question: &str) -> Result<(), Failure> {
+pub(crate) fn confirm(question: &str) -> Result<(), CliError> {
     if !std::io::stdin().is_terminal() {
-        return Err(Failure::Usage(format!("{question} Say so with --yes")));
+        return Err(CliError::Usage(format!("{question} Say so with --yes")));
     }
     let mut answer = String::new();
     let _ = write!(std::io::stderr(), "{question} [y/N] ");
     let read = std::io::stdin().read_line(&mut answer);
-    read.map_err(|error| Failure::Other(format!("cannot read the confirmation: {error}")))?;
+    read.map_err(|error| CliError::Other(format!("cannot read the confirmation: {error}")))?;
     match answer.trim().to_lowercase().as_str() {
         "y" | "yes" => Ok(()),
-        _ => Err(Failure::Other("nothing was done".to_owned())),
+        _ => Err(CliError::Other("nothing was done".to_owned())),
     }
 }
 
 /// Writes bytes to standard output.
-pub(super) fn print(bytes: &[u8]) -> Result<(), Failure> {
+pub(crate) fn print(bytes: &[u8]) -> Result<(), CliError> {
     let mut out = std::io::stdout().lock();
     out.write_all(bytes).and_then(|()| out.flush()).map_err(|error| match error.kind() {
-        ErrorKind::BrokenPipe => Failure::Closed,
-        _ => Failure::Other(format!("cannot write: {error}")),
+        ErrorKind::BrokenPipe => CliError::Closed,
+        _ => CliError::Other(format!("cannot write: {error}")),
     })
 }
 
 /// Writes an answer and the end of its line to standard output.
-pub(super) fn print_line(bytes: &[u8]) -> Result<(), Failure> {
+pub(crate) fn print_line(bytes: &[u8]) -> Result<(), CliError> {
     print(&[bytes, b"\n"].concat())
 }
 
 /// Writes a value in JSON, on one line.
-pub(super) fn print_json(value: &impl Serialize) -> Result<(), Failure> {
+pub(crate) fn print_json(value: &impl Serialize) -> Result<(), CliError> {
     let json = serde_json::to_vec(value);
-    print_line(&json.map_err(|error| Failure::Other(format!("cannot write JSON: {error}")))?)
+    print_line(&json.map_err(|error| CliError::Other(format!("cannot write JSON: {error}")))?)
 }
 
 /// Writes a value that somebody stored, or the answer of a script.
-pub(super) fn print_value(bytes: &[u8]) -> Result<(), Failure> {
+pub(crate) fn print_value(bytes: &[u8]) -> Result<(), CliError> {
     if bytes.is_empty() || !std::io::stdout().is_terminal() {
         return print(bytes);
     }
     if !is_text(bytes) {
         let size = bytes.len();
-        return Err(Failure::Other(format!(
+        return Err(CliError::Other(format!(
             "these {size} bytes are no text: write them to a file with `>FILE`"
         )));
     }
@@ -89,7 +91,7 @@ pub(super) fn print_value(bytes: &[u8]) -> Result<(), Failure> {
 }
 
 /// Writes lines that contain keys or values.
-pub(super) fn print_lines(lines: &[u8]) -> Result<(), Failure> {
+pub(crate) fn print_lines(lines: &[u8]) -> Result<(), CliError> {
     if !std::io::stdout().is_terminal() {
         return print(lines);
     }
@@ -97,9 +99,9 @@ pub(super) fn print_lines(lines: &[u8]) -> Result<(), Failure> {
 }
 
 /// Prints a report whose reader may leave, as behind `| head`, without ending the work or changing the exit code.
-pub(super) fn report(text: &str) -> Result<(), Failure> {
+pub(crate) fn report(text: &str) -> Result<(), CliError> {
     match print_line(text.as_bytes()) {
-        Err(Failure::Closed) => Ok(()),
+        Err(CliError::Closed) => Ok(()),
         printed => printed,
     }
 }
@@ -123,38 +125,38 @@ fn is_steering(c: char) -> bool {
 }
 
 /// Writes a remark or an error to standard error.
-pub(super) fn note(text: &str) {
+pub(crate) fn note(text: &str) {
     // Without a standard error there is nobody to read it; the exit code still tells.
     let _ = writeln!(std::io::stderr(), "kvdb: {}", escape(text.as_bytes()));
 }
 
 /// Runs work that leaves something behind if it ends early. After Ctrl-C it fails, and its caller can tidy up.
-pub(super) async fn unless_stopped<T>(
-    work: impl Future<Output = Result<T, Failure>>,
-) -> Result<T, Failure> {
+pub(crate) async fn unless_stopped<T>(
+    work: impl Future<Output = Result<T, CliError>>,
+) -> Result<T, CliError> {
     let mut stop = Stop::listen()?;
     tokio::select! {
         done = work => done,
-        () = stop.received() => Err(Failure::Other("stopped".to_owned())),
+        () = stop.received() => Err(CliError::Other("stopped".to_owned())),
     }
 }
 
 /// A line on the terminal that shows how far a command is, and is gone when this is dropped. It is there only
 /// if it does not disturb the output.
-pub(super) struct StatusLine(bool);
+pub(crate) struct StatusLine(bool);
 
 impl StatusLine {
     /// Beside output that comes meanwhile.
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         StatusLine(std::io::stderr().is_terminal() && !std::io::stdout().is_terminal())
     }
 
     /// For work that prints nothing until it is done.
-    pub(super) fn alone() -> Self {
+    pub(crate) fn alone() -> Self {
         StatusLine(std::io::stderr().is_terminal())
     }
 
-    pub(super) fn show(&self, text: &str) {
+    pub(crate) fn show(&self, text: &str) {
         if self.0 {
             // A carriage return and "erase to the end of the line".
             let _ = write!(std::io::stderr(), "\r{text}\x1b[K");
@@ -177,7 +179,7 @@ mod tests {
         let pair = |argument| name_and_value(argument);
         assert_eq!(pair("a=b=c").unwrap(), ("a".to_owned(), "b=c".to_owned()));
         assert_eq!(pair("a=").unwrap(), ("a".to_owned(), String::new()));
-        assert!(matches!(pair("a"), Err(Failure::Usage(_))));
+        assert!(matches!(pair("a"), Err(CliError::Usage(_))));
     }
 
     #[test]

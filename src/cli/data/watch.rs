@@ -9,18 +9,18 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::console::{note, print_lines};
-use super::failure::Failure;
-use super::key::{KeyForm, push_line};
+use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::{note, print_lines};
+use crate::cli::terminal::key_encoding::{KeyForm, push_line};
 use crate::client::{Client, ClientError, Entry, Event};
 
 /// Time between two attempts to connect again.
 const PAUSE: Duration = Duration::from_secs(1);
 
-type Result<T> = std::result::Result<T, Failure>;
+type Result<T> = std::result::Result<T, CliError>;
 
 #[derive(Debug, Args)]
-pub(super) struct Watch {
+pub(crate) struct Watch {
     /// Name of the bucket.
     bucket: String,
     /// Watch only keys that begin with this.
@@ -47,7 +47,7 @@ struct Changes {
 }
 
 impl Watch {
-    pub(super) async fn run(self, client: &Client) -> Result<()> {
+    pub(crate) async fn run(self, client: &Client) -> Result<()> {
         let prefix = self.form.read(self.prefix.clone());
         let left = self.limit.unwrap_or(usize::MAX);
         let mut changes = Changes { lines: Vec::new(), left, since: self.since };
@@ -60,7 +60,7 @@ impl Watch {
                 Ok(Some(event)) if event.name != "end" => self.take(&mut changes, &event)?,
                 Ok(Some(event)) if is_final(&event.data) => {
                     let reason = format!("the node ended the watch: {}", event.data);
-                    return Err(Failure::Other(reason));
+                    return Err(CliError::Other(reason));
                 }
                 ended => {
                     let cause = match ended {
@@ -86,8 +86,8 @@ impl Watch {
     ) -> Result<crate::client::Watch> {
         loop {
             tokio::time::sleep(PAUSE).await;
-            match client.watch(&self.bucket, prefix, since).await.map_err(Failure::Client) {
-                Err(failure) if failure.may_pass() => {}
+            match client.watch(&self.bucket, prefix, since).await.map_err(CliError::Client) {
+                Err(failure) if failure.is_retryable() => {}
                 result => return result,
             }
         }
@@ -112,7 +112,7 @@ impl Watch {
             return Ok(format!("{{\"event\":\"{name}\",{fields}\n").into_bytes());
         }
         let entry = Entry::parse(data.as_bytes()).map_err(|error| {
-            Failure::Client(ClientError::Malformed {
+            CliError::Client(ClientError::Malformed {
                 url: self.bucket.clone(),
                 cause: error.to_string(),
             })

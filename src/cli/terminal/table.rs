@@ -2,15 +2,15 @@
 
 use std::io::IsTerminal;
 
-use super::console::print_lines;
-use super::failure::Failure;
+use super::error::CliError;
+use super::io::print_lines;
 
 /// Space between two columns.
 const GAP: usize = 2;
 
 /// Prints rows: on a terminal aligned below a header; in a pipe with NAME=VALUE behind the first column, and
 /// without empty cells.
-pub(super) fn print_rows(columns: &[&str], rows: &[Vec<String>]) -> Result<(), Failure> {
+pub(crate) fn print_rows(columns: &[&str], rows: &[Vec<String>]) -> Result<(), CliError> {
     let text = match std::io::stdout().is_terminal() {
         true => aligned(columns, rows),
         false => named(columns, rows),
@@ -19,14 +19,14 @@ pub(super) fn print_rows(columns: &[&str], rows: &[Vec<String>]) -> Result<(), F
 }
 
 /// Prints a record, a field on each line.
-pub(super) fn print_record(fields: &[(&str, String)]) -> Result<(), Failure> {
+pub(crate) fn print_record(fields: &[(&str, String)]) -> Result<(), CliError> {
     let width = fields.iter().map(|(name, _)| name.len()).max().unwrap_or_default() + GAP;
     let lines = fields.iter().map(|(name, value)| format!("{name:<width$}{value}\n"));
     print_lines(lines.collect::<String>().as_bytes())
 }
 
 /// Aligns rows below a header.
-pub(super) fn aligned(columns: &[&str], rows: &[Vec<String>]) -> String {
+pub(crate) fn aligned(columns: &[&str], rows: &[Vec<String>]) -> String {
     let header = columns.iter().map(|name| (*name).to_owned()).collect();
     let lines: Vec<&Vec<String>> = std::iter::once(&header).chain(rows).collect();
     let width = |column: usize| {

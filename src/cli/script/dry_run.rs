@@ -7,20 +7,20 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use clap::Args;
 
-use super::console::{name_and_value, note, print_line, print_value, read};
-use super::failure::Failure;
 use crate::api::DryRun;
 use crate::api::app::DryRunRequest;
 use crate::api::jobs::target;
 use crate::api::paths::{self, CREDENTIALS};
 use crate::api::time::show;
+use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::{name_and_value, note, print_line, print_value, read};
 use crate::client::{Client, Entry};
 use crate::kv::ScriptName;
 
 /// Maximum number of characters that a remark shows of a value.
 const SHOWN_MAX: usize = 200;
 
-pub(super) const EXAMPLES: &str = "\
+pub(crate) const EXAMPLES: &str = "\
 Examples:
   kvdb script try shop hello.lua name=world
   kvdb script try shop scripts/api.luau --path '/items?page=2'
@@ -30,10 +30,10 @@ Examples:
 
 Modules come from the bucket. Passwords cannot be hashed in a dry run.";
 
-type Result<T> = std::result::Result<T, Failure>;
+type Result<T> = std::result::Result<T, CliError>;
 
 #[derive(Debug, Args)]
-pub(super) struct Try {
+pub(crate) struct Try {
     /// Name of the bucket.
     bucket: String,
     /// File with the source; `-` reads standard input.
@@ -64,30 +64,30 @@ pub(super) struct Try {
     json: bool,
 }
 
-pub(super) fn parse(args: &[String]) -> Result<Vec<(String, String)>> {
+pub(crate) fn parse(args: &[String]) -> Result<Vec<(String, String)>> {
     args.iter().map(|arg| name_and_value(arg)).collect()
 }
 
 /// Refuses names that a query cannot pass to a script.
-pub(super) fn check_names(args: &[(String, String)]) -> Result<()> {
+pub(crate) fn check_names(args: &[(String, String)]) -> Result<()> {
     match args.iter().find(|(name, _)| CREDENTIALS.contains(&name.as_str())) {
         None => Ok(()),
         Some((name, _)) => {
             let message =
                 format!("here, a parameter cannot be named `{name}`: nodes take it for a key");
-            Err(Failure::Usage(message))
+            Err(CliError::Usage(message))
         }
     }
 }
 
 impl Try {
-    pub(super) async fn run(self, client: &Client) -> Result<ExitCode> {
+    pub(crate) async fn run(self, client: &Client) -> Result<ExitCode> {
         let args = parse(&self.args)?;
         if self.path.is_none() {
             check_names(&args)?;
         }
         if self.file == "-" && self.body.as_deref() == Some("-") {
-            return Err(Failure::Usage(
+            return Err(CliError::Usage(
                 "the source and --body cannot both be standard input".to_owned(),
             ));
         }
@@ -99,7 +99,7 @@ impl Try {
             }
             _ => client.try_request(&self.bucket, &self.request(&source, &args)?).await?,
         };
-        let failed = |error: serde_json::Error| Failure::Other(format!("the report: {error}"));
+        let failed = |error: serde_json::Error| CliError::Other(format!("the report: {error}"));
         let mut ran: DryRun = serde_json::from_slice(&report).map_err(failed)?;
         if self.json {
             print_line(&report)?;
@@ -118,13 +118,13 @@ impl Try {
 
     fn request(&self, source: &[u8], args: &[(String, String)]) -> Result<DryRunRequest> {
         let source = String::from_utf8(source.to_vec()).map_err(|_| {
-            Failure::Other(format!("{} is not UTF-8: save it with that encoding", self.file))
+            CliError::Other(format!("{} is not UTF-8: save it with that encoding", self.file))
         })?;
         let mut headers: BTreeMap<String, String> = BTreeMap::new();
         for header in &self.header {
             let (name, value) = header
                 .split_once(':')
-                .ok_or_else(|| Failure::Usage("write --header 'NAME: VALUE'".to_owned()))?;
+                .ok_or_else(|| CliError::Usage("write --header 'NAME: VALUE'".to_owned()))?;
             let (name, value) = (name.trim().to_ascii_lowercase(), value.trim());
             let separator = if name == "cookie" { "; " } else { ", " };
             headers
@@ -142,10 +142,10 @@ impl Try {
         if path.is_some_and(|path| !path.starts_with('/'))
             || self.path.iter().any(|path| path.contains([' ', '#']))
         {
-            return Err(Failure::Usage("--path must begin with a slash, and have no space or `#`: write them as %20 and %23".to_owned()));
+            return Err(CliError::Usage("--path must begin with a slash, and have no space or `#`: write them as %20 and %23".to_owned()));
         }
         if self.body.as_deref().is_some_and(|body| body.starts_with(['{', '['])) {
-            return Err(Failure::Usage(
+            return Err(CliError::Usage(
                 "--body takes a file, or `-` for standard input".to_owned(),
             ));
         }
@@ -175,7 +175,7 @@ impl Try {
                 .as_deref()
                 .map(serde_json::from_str)
                 .transpose()
-                .map_err(|error| Failure::Usage(format!("--job: {error}")))?,
+                .map_err(|error| CliError::Usage(format!("--job: {error}")))?,
         })
     }
 }

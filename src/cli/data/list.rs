@@ -5,9 +5,9 @@ use std::ffi::OsString;
 use bytes::Bytes;
 use clap::Args;
 
-use super::console::{StatusLine, print, print_lines};
-use super::failure::Failure;
-use super::key::{KeyForm, push_line};
+use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::{StatusLine, print, print_lines};
+use crate::cli::terminal::key_encoding::{KeyForm, push_line};
 use crate::client::{Client, Entry, ListFormat, ListOptions};
 
 /// Maximum number of keys in a page.
@@ -18,7 +18,7 @@ const PAGE_VALUES: usize = 1_000;
 const PAGE_BYTES: usize = 8 << 20;
 
 #[derive(Debug, Args)]
-pub(super) struct List {
+pub(crate) struct List {
     /// Name of the bucket.
     bucket: String,
     /// List only keys that begin with this.
@@ -53,7 +53,7 @@ pub(super) struct List {
 }
 
 impl List {
-    pub(super) async fn run(self, client: &Client) -> Result<(), Failure> {
+    pub(crate) async fn run(self, client: &Client) -> Result<(), CliError> {
         let exact = self.null || self.form.encoded;
         let mut options = ListOptions {
             prefix: self.form.read(self.prefix),
@@ -90,11 +90,11 @@ impl List {
 }
 
 /// Writes lines of JSON as encoded lines, or as bytes that end with NUL.
-fn rewrite(lines: &Bytes, encoded: bool) -> Result<Vec<u8>, Failure> {
+fn rewrite(lines: &Bytes, encoded: bool) -> Result<Vec<u8>, CliError> {
     let mut text = Vec::new();
     for line in lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
         let entry = Entry::parse(line)
-            .map_err(|error| Failure::Other(format!("the list cannot be read: {error}")))?;
+            .map_err(|error| CliError::Other(format!("the list cannot be read: {error}")))?;
         if encoded {
             push_line(&mut text, &entry, true);
             continue;
@@ -102,7 +102,7 @@ fn rewrite(lines: &Bytes, encoded: bool) -> Result<Vec<u8>, Failure> {
         let parts = [Some(&entry.key), entry.value.as_ref()];
         if parts.into_iter().flatten().any(|part| part.contains(&0)) {
             let message = "a key or value contains NUL, so -0 cannot separate them: use --encoded";
-            return Err(Failure::Other(message.to_owned()));
+            return Err(CliError::Other(message.to_owned()));
         }
         text.extend_from_slice(&entry.key);
         if let Some(value) = &entry.value {

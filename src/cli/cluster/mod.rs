@@ -1,15 +1,17 @@
 //! `kvdb status` and `kvdb cluster …`: the members, and who leads.
 
+pub(super) mod cert;
+mod scrub;
+
 use std::io::IsTerminal;
 use std::time::Duration;
 
 use clap::Subcommand;
 
-use super::console::{print, print_json};
-use super::failure::Failure;
-use super::integrity;
-use super::table::aligned;
-use super::time::show;
+use super::terminal::error::CliError;
+use super::terminal::io::{print, print_json};
+use super::terminal::table::aligned;
+use super::terminal::time::show;
 use crate::api::{BackupStatus, MemberStatus, MemberVersion, Status, Versions};
 use crate::client::Client;
 
@@ -75,7 +77,7 @@ pub(super) enum Cluster {
 }
 
 impl Cluster {
-    pub(super) async fn run(self, client: &Client) -> Result<(), Failure> {
+    pub(super) async fn run(self, client: &Client) -> Result<(), CliError> {
         let status = match self {
             Cluster::List { json: true } => return print_json(&client.status().await?),
             Cluster::List { json: false } => client.status().await?,
@@ -84,8 +86,8 @@ impl Cluster {
             Cluster::Remove { id } => client.remove(id).await?,
             Cluster::Transfer { id } => client.transfer(id).await?,
             Cluster::Snapshot => client.snapshot().await?,
-            Cluster::Check => return integrity::check(client).await,
-            Cluster::Renew => return integrity::renew(client).await,
+            Cluster::Check => return scrub::check(client).await,
+            Cluster::Renew => return scrub::renew(client).await,
             Cluster::Version { raise, json } => {
                 let versions =
                     if raise { client.raise_version().await? } else { client.versions().await? };
@@ -103,11 +105,11 @@ impl Cluster {
 }
 
 /// Fails if a member's newer binary could not raise the version. An older node reports success at the version that it knows.
-fn check_raised(Versions { version, members, .. }: &Versions) -> Result<(), Failure> {
+fn check_raised(Versions { version, members, .. }: &Versions) -> Result<(), CliError> {
     let is_newer = |member: &MemberVersion| member.version > Some(*version);
     match members.iter().find(|member| !is_newer(member)) {
         Some(MemberVersion { id, .. }) if members.iter().any(is_newer) => {
-            Err(Failure::Other(format!(
+            Err(CliError::Other(format!(
                 "the cluster is still at version {version}, because node {id} does not support a later one: install the new binary there first"
             )))
         }
@@ -116,7 +118,7 @@ fn check_raised(Versions { version, members, .. }: &Versions) -> Result<(), Fail
 }
 
 /// `kvdb status`. Fails if nothing can be written.
-pub(super) async fn print_status(client: &Client, json: bool) -> Result<(), Failure> {
+pub(super) async fn print_status(client: &Client, json: bool) -> Result<(), CliError> {
     let mut status = client.status().await?;
     if let Some(url) =
         status.leader_url.as_deref().filter(|_| status.leader != Some(status.node_id))
@@ -133,7 +135,7 @@ pub(super) async fn print_status(client: &Client, json: bool) -> Result<(), Fail
     if status.has_quorum.unwrap_or(status.leader.is_some()) {
         return Ok(());
     }
-    Err(Failure::NoWrites(status.no_quorum_reason.unwrap_or("no node leads".to_owned())))
+    Err(CliError::NoWrites(status.no_quorum_reason.unwrap_or("no node leads".to_owned())))
 }
 
 fn status_text(status: &Status, for_people: bool) -> String {

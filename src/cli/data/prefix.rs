@@ -1,22 +1,21 @@
 //! `kvdb delete --prefix`: deletes any number of keys, a transaction at a time.
 
-use super::calls::until_answered;
-use super::console::{StatusLine, confirm, note, print_line, unless_stopped};
-use super::failure::Failure;
-use crate::client::{Client, ClientError};
+use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::{StatusLine, confirm, note, print_line, unless_stopped};
+use crate::client::{Client, Retry};
 
 /// A deletion by prefix.
-pub(super) struct Deletion<'d> {
-    pub(super) client: &'d Client,
-    pub(super) bucket: &'d str,
-    pub(super) prefix: &'d [u8],
+pub(crate) struct Deletion<'d> {
+    pub(crate) client: &'d Client,
+    pub(crate) bucket: &'d str,
+    pub(crate) prefix: &'d [u8],
 }
 
 impl Deletion<'_> {
     /// Prints the number of keys that were deleted, or that would be.
-    pub(super) async fn run(&self, dry_run: bool, yes: bool) -> Result<(), Failure> {
+    pub(crate) async fn run(&self, dry_run: bool, yes: bool) -> Result<(), CliError> {
         if self.prefix.is_empty() {
-            return Err(Failure::Usage("--prefix is empty: name the keys to delete".to_owned()));
+            return Err(CliError::Usage("--prefix is empty: name the keys to delete".to_owned()));
         }
         let mut count = 0;
         if dry_run || !yes {
@@ -35,25 +34,25 @@ impl Deletion<'_> {
         match unless_stopped(self.walk(false, &mut count)).await {
             Ok(()) => print_line(count.to_string().as_bytes()),
             Err(failure) if count == 0 => Err(failure),
-            Err(failure) => Err(Failure::Unknown(format!(
+            Err(failure) => Err(CliError::Unknown(format!(
                 "{failure}. At least {count} keys were deleted: run the command again to delete the rest"
             ))),
         }
     }
 
-    async fn walk(&self, dry_run: bool, count: &mut u64) -> Result<(), Failure> {
+    async fn walk(&self, dry_run: bool, count: &mut u64) -> Result<(), CliError> {
         let (progress, mut cursor, mut may_miss) = (StatusLine::alone(), None, false);
         loop {
-            let step = until_answered(async || {
-                let step = self
-                    .client
+            let mut retry = Retry::default();
+            let step = retry.run(async || {
+                self.client
                     .delete_prefix(self.bucket, self.prefix, cursor.as_deref(), dry_run)
-                    .await;
-                may_miss |=
-                    step.as_ref().is_err_and(|error| Failure::from(error.clone()).code() == 4);
-                step
+                    .await
             });
-            let step = step.await.map_err(name_older_version)?;
+            let step = step.await.map_err(|error| {
+                error.if_unknown_route("deleting by prefix needs version 0.3: upgrade all nodes")
+            })?;
+            may_miss |= retry.was_unknown();
             (*count, cursor) = (*count + step.deleted, step.cursor);
             if cursor.is_none() {
                 break;
@@ -65,14 +64,5 @@ impl Deletion<'_> {
             note("a response was lost, so the count may be too low");
         }
         Ok(())
-    }
-}
-
-fn name_older_version(failure: Failure) -> Failure {
-    match &failure {
-        Failure::Client(ClientError::Refused { code, .. }) if code == "path_not_found" => {
-            Failure::Other("deleting by prefix needs version 0.3: upgrade all nodes".to_owned())
-        }
-        _ => failure,
     }
 }

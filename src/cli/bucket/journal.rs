@@ -9,14 +9,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// Lines of JSON, of which the last complete one counts. Locked for this process.
-pub(super) struct Journal {
+pub(crate) struct Journal {
     path: PathBuf,
     file: File,
 }
 
 impl Journal {
     /// Opens a journal in the user's state directory. Fails with `WouldBlock` if another process has it.
-    pub(super) fn open(name: &str) -> io::Result<Self> {
+    pub(crate) fn open(name: &str) -> io::Result<Self> {
         let state =
             std::env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
         let directory = state
@@ -30,7 +30,7 @@ impl Journal {
         Ok(Journal { path, file })
     }
 
-    pub(super) fn last<T: DeserializeOwned>(&self) -> Option<T> {
+    pub(crate) fn last<T: DeserializeOwned>(&self) -> Option<T> {
         fs::read_to_string(&self.path)
             .ok()?
             .lines()
@@ -38,12 +38,12 @@ impl Journal {
             .find_map(|line| serde_json::from_str(line).ok())
     }
 
-    pub(super) fn append(&self, record: &impl Serialize) -> io::Result<()> {
+    pub(crate) fn append(&self, record: &impl Serialize) -> io::Result<()> {
         write!(&self.file, "\n{}", serde_json::to_string(record)?)?;
         self.file.sync_all()
     }
 
-    pub(super) fn clear(&self) {
+    pub(crate) fn clear(&self) {
         // A stale record is harmless: its keys are checked against the cluster.
         let _ = self.file.set_len(0);
     }

@@ -1,19 +1,25 @@
 //! `kvdb bucket …`: creates, shows, changes and deletes buckets.
 
+pub(super) mod export;
+mod history;
+pub(super) mod import;
+mod imported_app;
+pub(super) mod journal;
+pub(super) mod tokens;
+
 use clap::{Args, Subcommand};
 
-use super::calls::read_lines;
-use super::console::{confirm, note, print, print_json, print_line};
-use super::failure::Failure;
-use super::import::Import;
-use super::table::print_record;
-use super::time;
-use super::{exchange, history};
+use self::import::Import;
+use super::data::batch::read_lines;
+use super::terminal::error::CliError;
+use super::terminal::io::{confirm, note, print, print_json, print_line};
+use super::terminal::table::print_record;
+use super::terminal::time;
 use crate::api::{BucketInfo, NewBucket, PolicyChange};
 use crate::client::{Client, ListFormat};
 use crate::clock::random_name;
 
-type Result<T> = std::result::Result<T, Failure>;
+type Result<T> = std::result::Result<T, CliError>;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Bucket {
@@ -166,7 +172,7 @@ impl Policy {
         match keys.into_iter().find(|(_, key)| key.as_deref() == Some("")) {
             None => Ok(()),
             Some((flag, _)) => {
-                Err(Failure::Usage(format!("{flag} is empty: leave it out, or give it a value")))
+                Err(CliError::Usage(format!("{flag} is empty: leave it out, or give it a value")))
             }
         }
     }
@@ -216,7 +222,7 @@ impl Bucket {
                 warnings.iter().for_each(|warning| note(warning));
                 Ok(())
             }
-            Bucket::Export { bucket } => exchange::export(client, &bucket).await,
+            Bucket::Export { bucket } => export::export(client, &bucket).await,
             Bucket::Import { bucket, file, policy, open } => {
                 policy.check_keys()?;
                 let lines = read_lines(&file)?;
@@ -250,8 +256,8 @@ async fn create(client: &Client, mut new: NewBucket, private: bool) -> Result<()
             generated.push((name, key.insert(random_name()).clone()));
         }
     }
-    let created = client.create_bucket(&new).await.map_err(Failure::from);
-    if private && created.as_ref().is_err_and(|failure| failure.code() == 4) {
+    let created = client.create_bucket(&new).await.map_err(CliError::from);
+    if private && created.as_ref().is_err_and(CliError::is_unknown) {
         // If the bucket exists, nobody could open it otherwise.
         print_record(&generated)?;
     }
@@ -261,7 +267,7 @@ async fn create(client: &Client, mut new: NewBucket, private: bool) -> Result<()
             if let Err(failure) = print_record(&[vec![("bucket", id.clone())], generated].concat())
             {
                 if has_secret_key {
-                    return Err(Failure::Other(format!(
+                    return Err(CliError::Other(format!(
                         "{failure}; the bucket exists, but its generated keys were not saved"
                     )));
                 }
@@ -270,7 +276,7 @@ async fn create(client: &Client, mut new: NewBucket, private: bool) -> Result<()
                     .with_key(new.secret_key.as_deref().unwrap_or_default())
                     .delete_bucket(&id)
                     .await?;
-                return Err(Failure::Other(format!(
+                return Err(CliError::Other(format!(
                     "{failure}; the keys were not saved, so the bucket was deleted again"
                 )));
             }

@@ -3,10 +3,10 @@
 use std::time::SystemTime;
 
 use crate::api::time::moment;
-pub(super) use crate::api::time::show;
+pub(crate) use crate::api::time::show;
 
 /// Reads seconds, or a duration with units such as `1h 30m`.
-pub(super) fn seconds(text: &str) -> Result<u64, String> {
+pub(crate) fn seconds(text: &str) -> Result<u64, String> {
     if let Ok(seconds) = text.parse() {
         return Ok(seconds);
     }
@@ -17,7 +17,7 @@ pub(super) fn seconds(text: &str) -> Result<u64, String> {
 }
 
 /// Returns the seconds from now until a time in milliseconds since 1970.
-pub(super) fn seconds_until(milliseconds: u64) -> u64 {
+pub(crate) fn seconds_until(milliseconds: u64) -> u64 {
     moment(milliseconds).duration_since(SystemTime::now()).unwrap_or_default().as_secs()
 }
 

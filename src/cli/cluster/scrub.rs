@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use super::console::{StatusLine, print};
-use super::failure::Failure;
 use crate::api::{DataState, MemberStatus, Status};
+use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::{StatusLine, print};
 use crate::client::Client;
 
 /// Time between two looks at the members.
@@ -14,7 +14,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 const BEGIN_TIME: Duration = Duration::from_secs(8);
 
 /// Has all members check their data, and shows the results.
-pub(super) async fn check(client: &Client) -> Result<(), Failure> {
+pub(crate) async fn check(client: &Client) -> Result<(), CliError> {
     let before = client.status().await?;
     let before: BTreeMap<u64, Option<u64>> =
         before.members.iter().map(|member| (member.id, member.checked_index)).collect();
@@ -41,16 +41,16 @@ pub(super) async fn check(client: &Client) -> Result<(), Failure> {
     match status.members.iter().find(differs) {
         None => match status.members.iter().find(|member| is_silent(member)) {
             None => Ok(()),
-            Some(MemberStatus { id, .. }) => Err(Failure::Other(format!(
+            Some(MemberStatus { id, .. }) => Err(CliError::Other(format!(
                 "node {id} did not respond: start or upgrade it, and check again"
             ))),
         },
         Some(MemberStatus { id, url, data: Some(DataState::Damaged), .. }) => {
-            Err(Failure::Other(format!(
+            Err(CliError::Other(format!(
                 "the data of node {id} is corrupt: resync it with `kvdb cluster renew --url {url}`"
             )))
         }
-        Some(_) => Err(Failure::Other(
+        Some(_) => Err(CliError::Other(
             "the members differ, and no sound majority agrees: their logs say where".to_owned(),
         )),
     }
@@ -69,7 +69,7 @@ fn results(status: &Status, is_silent: impl Fn(&MemberStatus) -> bool) -> String
 }
 
 /// Has the server get a new copy of the data, and waits until it has it.
-pub(super) async fn renew(client: &Client) -> Result<(), Failure> {
+pub(crate) async fn renew(client: &Client) -> Result<(), CliError> {
     let mut status = client.renew_data().await?;
     let (began, line) = (Instant::now(), StatusLine::alone());
     let own = |status: &Status| {
@@ -83,7 +83,7 @@ pub(super) async fn renew(client: &Client) -> Result<(), Failure> {
     }
     drop(line);
     if let Some(why) = &status.renewal_failure {
-        return Err(Failure::Other(format!("node {} has no new copy: {why}", status.node_id)));
+        return Err(CliError::Other(format!("node {} has no new copy: {why}", status.node_id)));
     }
     print(format!("node {} has a new copy of the data\n", status.node_id).as_bytes())
 }

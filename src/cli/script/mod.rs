@@ -1,20 +1,22 @@
 //! `kvdb script …`: uploads, tries, runs and describes scripts.
 
+mod dry_run;
+
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::console::{note, print_json, print_line, print_lines, print_value, read};
-use super::dry_run::{self, Try, check_names, parse};
-use super::failure::Failure;
-use super::jobs::note_orphans;
-use super::keys::Once;
-use super::table::{print_record, print_rows};
+use self::dry_run::{Try, check_names, parse};
+use super::app::jobs::note_orphans;
+use super::data::keys::IdempotencyArgs;
+use super::terminal::error::CliError;
+use super::terminal::io::{note, print_json, print_line, print_lines, print_value, read};
+use super::terminal::table::{print_record, print_rows};
 use crate::api::ScriptInfo;
 use crate::api::paths::REFUSED_WRITES;
 use crate::client::{Client, ListFormat, Response, ScriptMode};
 
-type Result<T> = std::result::Result<T, Failure>;
+type Result<T> = std::result::Result<T, CliError>;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Script {
@@ -135,7 +137,7 @@ pub(super) struct Run {
     #[arg(long, value_name = "TYPE", default_value = "application/json")]
     content_type: String,
     #[command(flatten)]
-    once: Once,
+    once: IdempotencyArgs,
 }
 
 impl Script {
@@ -283,7 +285,7 @@ async fn roll_back(client: &Client, script: &Named, version: Option<u64>) -> Res
             let current = current(client, script).await?.map(|info| info.version);
             let versions = client.script_versions(bucket, name).await?;
             let earlier = versions.iter().rfind(|info| Some(info.version) < current);
-            let none = || Failure::Other(format!("{name} has no earlier version"));
+            let none = || CliError::Other(format!("{name} has no earlier version"));
             earlier.ok_or_else(none)?.version
         }
     };

@@ -1,0 +1,7 @@
+//! The commands that read and write keys.
+
+pub(super) mod batch;
+pub(super) mod keys;
+pub(super) mod list;
+mod prefix;
+pub(super) mod watch;
