@@ -14,6 +14,7 @@
 //! - [`error`]: the one error type.
 //! - [`version`]: the version of messages and stored data, and how to change them.
 //! - `mutant`: planted bugs, in builds that test the tests. Read `mutant::is(…)` as `false`.
+//! - `failpoint`: places at which those builds can pause or fail. Read `failpoint::reach(…)` as `Ok(())`.
 //! - `testing`: generated input for unit tests.
 //! - [`metrics`]: all metrics of a node.
 //! - [`tls`]: certificates, and encrypted connections.
@@ -43,6 +44,7 @@ pub mod error;
 pub mod tls;
 pub mod version;
 
+mod failpoint;
 mod mutant;
 #[cfg(test)]
 mod testing;

@@ -62,7 +62,7 @@ mutants! {
     /// One key in twenty is missing after the installation of a snapshot, and the digest does not count it
     /// either. Found by set, follower away for longer than the log is kept, replicas or set.
     SnapshotDropsAKey = "snapshot-drops-a-key",
-    /// A command applies to any head. One job in fifty runs without the overlay, which the check would turn
+    /// A command applies to any head. One request in fifty runs without the overlay, which the check would turn
     /// into a conflict. Found by counter or append, no fault, counter, certificate or serializable.
     NoHeadCheck = "no-head-check",
     /// A write is answered as soon as it is proposed. Found by register, no fault, linearizable; by set,
@@ -75,7 +75,7 @@ mutants! {
     /// A call that read a proposed command's writes is answered before that command is committed. Found by
     /// bank or append, leader cut off, serializable; with luck without a fault, linearizable.
     DirtyRead = "dirty-read",
-    /// A job does not see the writes of proposed commands. Found by counter, append or bank, no fault,
+    /// A request does not see the writes of proposed commands. Found by counter, append or bank, no fault,
     /// counter, serializable or bank.
     OverlayNotRead = "overlay-not-read",
     /// One executed call in fifty is answered 503 with `X-Kvdb-Applied: no`. Found by set or counter, no
@@ -89,10 +89,10 @@ mutants! {
     /// One deletion in twenty has no effect. Found by register or list, no fault, linearizable or certificate; after
     /// a restart also by replicas, because each process has its own counter.
     LostDelete = "lost-delete",
-    /// A removal of a member is answered with success, and the member stays. Found by a removal, members.
+    /// A removal of a member is answered with success, and the member stays. Found by the tests of membership.
     MembershipStale = "membership-stale",
     /// A damaged log is cut at the damage, although a whole entry behind it proves that it was synced. Found
-    /// by set, bits of the newest log file flipped on a majority while down, durability.
+    /// by the tests of durability.
     SkipCorrupt = "skip-corrupt",
     /// One list in twenty is without its last key. Found by list, no fault, certificate.
     ListStopsEarly = "list-stops-early",
@@ -112,13 +112,24 @@ mutants! {
     /// A key expires a second and a half late. Found by expiry, no fault, expiry or linearizable.
     DiesLate = "dies-late",
     /// A read that treats a key as expired does not move the bucket's time on, so a later read may see the
-    /// key again. Found by expiry, leader killed or clocks apart, linearizable or expiry.
+    /// key again. Found by a cluster test that sets the clock back.
     NoTick = "no-tick",
     /// A stale read does not wait for the revision that the caller asked for. Found by stale, follower cut
     /// off or killed, stale.
     MinRevisionIgnored = "min-revision-ignored",
     /// A stale answer claims an age of 0. Found by stale, nodes cut off, stale.
     AgeZero = "age-zero",
+    /// A delayed append response also confirms a read that arrived after it was sent. Found by register, old-responses,
+    /// linearizable.
+    OldResponseConfirms = "old-response-confirms",
+    /// A snapshot that the log covers is acknowledged before the log is synced. Found by any workload, unsynced-snapshot.
+    SnapshotAckUnsynced = "snapshot-ack-unsynced",
+    /// A new leader does not finish a change of voters that another began. Found by any workload, abort-joint.
+    JointLeft = "joint-left",
+    /// A watch omits one command in five hundred. Found by watch, no fault, watch.
+    WatchSkipsEvent = "watch-skips-event",
+    /// One resumed watch in three begins a revision early. Found by watch, no fault, watch.
+    WatchRepeatsEvent = "watch-repeats-event",
     /// A restore accepts a time after the end of the backup. Found by the operations campaign, like the rest.
     RestorePastEnd = "restore-past-end",
     /// The loss of the newest ranges of a backup goes unnoticed.

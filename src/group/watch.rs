@@ -29,6 +29,7 @@ use crate::kv::{
     BucketId, BucketName, Credential, Effect, Permission, Row, SharedView, Table, Transaction,
     View, Write, grant, store, token, transaction,
 };
+use crate::mutant::{self, Mutant};
 use crate::raft::wire::LogId;
 use crate::raft::{
     Commit, LogRange, LoggedCommand, Notice, Progress, Received, Subscription, applied_entry,
@@ -217,6 +218,8 @@ impl Group {
         let place = match since {
             Some(since) if since != end.revision => {
                 let applied = applied_entry(&*view)?;
+                let since =
+                    since - u64::from(since > 0 && mutant::strikes(Mutant::WatchRepeatsEvent, 3));
                 let place = self.rewind(end, applied, since).await?;
                 place.ok_or(Error::RevisionGone { revision: end.revision })?
             }
@@ -348,7 +351,9 @@ impl Watch {
                 }
                 return Ok(Event::At(self.place.revision));
             }
-            if let Some(commit) = self.step().await? {
+            if let Some(commit) = self.step().await?
+                && !mutant::strikes(Mutant::WatchSkipsEvent, 500)
+            {
                 return Ok(Event::Commit(commit));
             }
         }

@@ -14,6 +14,7 @@ use tokio::runtime::Handle;
 use super::state_machine::StateMachine;
 use super::types::{ClientWriteError, Payload, Raft, Response, WriteResult};
 use crate::error::Error;
+use crate::failpoint;
 use crate::kv::Outcome;
 
 /// A command to append.
@@ -78,6 +79,9 @@ impl Proposer {
             .into_iter()
             .map(|Proposal { payload, done }| (Payload(payload), Pending(Some(done))))
             .unzip();
+        if failpoint::reach_blocking("before-proposal").is_err() {
+            return;
+        }
         let mut sent = Box::pin(self.raft.client_write_many(payloads));
         // This is ready at once, unless the queue is full.
         let sent = match sent.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
@@ -85,7 +89,7 @@ impl Proposer {
             Poll::Pending => self.runtime.block_on(sent),
         };
         // After an error the pending proposals are dropped, which reports them as unknown.
-        if let Ok(results) = sent {
+        if let (Ok(results), Ok(())) = (sent, failpoint::reach_blocking("after-proposal")) {
             self.runtime.spawn(report(results, pending, self.clients.clone()));
         }
     }

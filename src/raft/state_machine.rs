@@ -54,6 +54,7 @@ use super::types::{
 };
 use crate::encoding;
 use crate::error::{Error, Result};
+use crate::failpoint;
 use crate::kv::store::{cluster_version, parse_version};
 use crate::kv::{self, Command, Outcome, SharedView};
 use crate::mutant::{self, Mutant};
@@ -165,6 +166,7 @@ impl StateMachine {
     }
 
     pub(super) async fn build_checkpoint(&self) -> Result<Snapshot<Arc<Checkpoint>>> {
+        failpoint::reach("before-checkpoint").await?;
         let installs = self.installs.load(Ordering::Acquire);
         let state = Arc::clone(&self.state);
         // Flushes the database and links its files, which takes seconds for a large state.
@@ -284,6 +286,10 @@ pub(super) fn record_nodes(batch: &mut Batch, membership: &Membership) -> Result
     kv::record_nodes(batch, nodes)
 }
 
+fn is_joint(entry: &Entry) -> bool {
+    matches!(&entry.payload, EntryPayload::Membership(new) if new.get_joint_config().len() > 1)
+}
+
 fn entry_bytes(entry: &Entry) -> usize {
     match &entry.payload {
         EntryPayload::Normal(Payload(bytes)) => bytes.len(),
@@ -326,6 +332,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                     let marked = Marked { index: last.log_id.index, view: self.state.view() };
                     self.marked.send_replace(Some(marked));
                 }
+            }
+            // The leader proposes the second entry of a change of voters once it hears that the first is applied.
+            if cfg!(feature = "mutants") && batch.iter().any(is_joint) {
+                failpoint::reach("joint-membership").await.map_err(io::Error::other)?;
             }
             for (responder, response) in responders.into_iter().zip(responses) {
                 if let Some(responder) = responder {

@@ -19,6 +19,7 @@ use super::segment::{ActiveSegment, SegmentDir};
 use super::shared::{Callbacks, SharedLog, Step};
 use super::synced_position::SyncedPosition;
 use crate::error::{Error, Result};
+use crate::failpoint;
 use crate::metrics;
 use crate::mutant::{self, Mutant};
 
@@ -65,6 +66,7 @@ fn run(mut writer: Writer, shared: &SharedLog) -> Result<()> {
 impl Writer {
     /// Writes and syncs a batch, and notes how far the log is on disk.
     fn write(&mut self, batch: &mut Batch, shared: &SharedLog) -> Result<()> {
+        failpoint::reach_blocking("before-log-write")?;
         if let Some((start, head)) = batch.new_segment {
             let active = shared.space_waits.retry(|| self.dir.begin(start, head))?;
             let segment = active.segment.clone();

@@ -260,7 +260,7 @@ impl RaftGroup {
 
     /// Appends the second entry of a change of voters that another leader began.
     pub async fn finish_change(&self) {
-        if self.is_settled() {
+        if self.is_settled() || mutant::is(Mutant::JointLeft) {
             return;
         }
         let Ok(turn) = Arc::clone(&self.changes).try_lock_owned() else { return };

@@ -8,6 +8,7 @@ use openraft::raft::StreamAppendResult;
 
 use super::pipeline::Answers;
 use super::rpc_error::{RpcError, interrupted, unreachable};
+use crate::failpoint;
 use crate::peer::Frames;
 use crate::raft::types::TypeConfig;
 use crate::raft::wire;
@@ -32,6 +33,9 @@ where
         loop {
             match tokio::time::timeout(APPEND_TIMEOUT / 4, frames.next()).await {
                 Ok(Some(Ok(answer))) => {
+                    if let Err(error) = failpoint::reach("append-response").await {
+                        return Some((Err(interrupted(error)), None));
+                    }
                     let answer = answer.into();
                     if answers.accept(&answer).await {
                         return Some((Ok(answer), Some((frames, answers))));

@@ -28,6 +28,7 @@ use futures::{Stream, StreamExt};
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 use parking_lot::Mutex;
 
+use crate::mutant::{self, Mutant};
 use crate::raft::types::{LogId, TypeConfig};
 
 /// A stream's requests without an answer, as both ends share them.
@@ -121,7 +122,8 @@ impl State {
         }
         self.unanswered.pop_front();
         let next = answer.as_ref().ok().zip(self.unanswered.front());
-        let counts_once = next.is_none_or(|(matching, next)| *matching < next.last);
+        let counts_once = next.is_none_or(|(matching, next)| *matching < next.last)
+            || mutant::is(Mutant::OldResponseConfirms);
         if counts_once {
             self.openraft = Activity::HasAnswer;
         }

@@ -24,6 +24,8 @@ use super::snapshot::{Receiver, parts};
 use super::traffic::Traffic;
 use crate::encoding;
 use crate::error::{Error, Result};
+use crate::failpoint;
+use crate::mutant::{self, Mutant};
 use crate::peer::{Frames, PeerIdentity, PeerResponse, Refusal, authenticate, frame};
 use crate::raft::election::EarlyElection;
 use crate::raft::log::LogStore;
@@ -191,10 +193,14 @@ async fn install(State(server): State<Server>, headers: HeaderMap, body: Body) -
     let (vote, snapshot) = received.inspect_err(|error| {
         tracing::warn!(target: "kvdb::raft::server", from, %error, "a snapshot was not taken");
     })?;
+    failpoint::reach("before-install").await?;
     let response = server.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
+    failpoint::reach("after-install").await?;
     // The leader takes the response to mean that this node has everything up to the snapshot on disk. But openraft
     // before 0.10.2 responds at once if the log has those entries as committed, even unsynced.
-    server.log.sync().await?;
+    if !mutant::is(Mutant::SnapshotAckUnsynced) {
+        server.log.sync().await?;
+    }
     server.encode(&wire::SnapshotResponse::from(response))
 }
 
