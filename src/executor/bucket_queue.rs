@@ -1,19 +1,19 @@
-//! The jobs of one bucket: those that wait, those in flight, and what an outcome means for them.
+//! The requests of one bucket: those that wait, those in flight, and what an outcome means for them.
 //!
-//! A job *waits* until its bucket has a turn. If it wrote, its command is proposed and the job is *in flight*, with the
-//! answer that it will get. The next job runs on the writes of all commands in flight, the *overlay*.
+//! A request *waits* until its bucket has a turn. If it wrote, its command is proposed and the request is *in flight*, with the
+//! answer that it will get. The next request runs on the writes of all commands in flight, the *overlay*.
 //!
 //! When a command is lost, every later one in flight was built on it and will fail as well. So the queue is *blocked*:
-//! no job runs until every command in flight has its outcome. Then the overlay is dropped, and the failed jobs run again.
+//! no request runs until every command in flight has its outcome. Then the overlay is dropped, and the failed requests run again.
 //! They keep their order, which the calls of one request rely on.
 
 use std::collections::VecDeque;
 
 use parking_lot::Mutex;
 
-use super::QUEUE_JOBS_MAX;
-use super::answer_queue::CallResult;
-use super::job::{BucketRequest, Job, Unconfirmed};
+use super::QUEUE_REQUESTS_MAX;
+use super::request::{BucketRequest, QueuedRequest, Unconfirmed};
+use super::response_queue::CallResult;
 use crate::error::{Error, Failure, Result};
 use crate::kv::{Answer, BucketId, CommandId, Overlay};
 use crate::mutant::{self, Mutant};
@@ -23,14 +23,14 @@ use crate::raft::ProposalOutcome;
 const IN_FLIGHT_MAX: usize = 2048;
 /// Bytes of the commands in flight.
 const IN_FLIGHT_BYTES_MAX: usize = 32 << 20;
-/// With fewer commands in flight than this, a job runs at once. With more, jobs wait for each other.
+/// With fewer commands in flight than this, a request runs at once. With more, requests wait for each other.
 const UNBATCHED_MAX: usize = 8;
-/// Jobs that must wait for each command in flight before they run together.
+/// Requests that must wait for each command in flight before they run together.
 const QUEUED_PER_IN_FLIGHT: usize = 3;
-/// Runs of a job before it is answered with the reason for its failures.
+/// Runs of a request before it is answered with the reason for its failures.
 const ATTEMPTS_MAX: u32 = 32;
 
-/// The jobs of one bucket. The lock is held to look and to move jobs, never while one runs.
+/// The requests of one bucket. The lock is held to look and to move requests, never while one runs.
 pub(super) struct BucketQueue {
     pub(super) bucket: BucketId,
     inner: Mutex<Inner>,
@@ -38,21 +38,21 @@ pub(super) struct BucketQueue {
 
 #[derive(Default)]
 struct Inner {
-    waiting: VecDeque<Job>,
+    waiting: VecDeque<QueuedRequest>,
     in_flight: VecDeque<InFlight>,
     in_flight_bytes: usize,
-    /// Jobs that run again once nothing is in flight.
-    failed: Vec<Job>,
-    /// Number of jobs that were taken to run.
+    /// Requests that run again once nothing is in flight.
+    failed: Vec<QueuedRequest>,
+    /// Number of requests that were taken to run.
     runs: u64,
     overlay: Overlay,
     /// The term of the commands in flight.
     term: u64,
     /// True from when a command failed until nothing is in flight.
     blocked: bool,
-    /// True if a failed job would fail again at once: the next turn comes after a pause.
+    /// True if a failed request would fail again at once: the next turn comes after a pause.
     pause: bool,
-    /// True once the executor has removed the queue: it takes no job any more.
+    /// True once the executor has removed the queue: it takes no request any more.
     removed: bool,
     /// True while the queue waits in the pool, or a thread has it.
     scheduled: bool,
@@ -62,10 +62,10 @@ struct Inner {
 struct InFlight {
     id: CommandId,
     bytes: usize,
-    job: Job,
+    queued: QueuedRequest,
     answer: CallResult,
-    /// Jobs that read this command's writes and wrote nothing. They are answered after it.
-    readers: Vec<(Job, CallResult)>,
+    /// Requests that read this command's writes and wrote nothing. They are answered after it.
+    readers: Vec<(QueuedRequest, CallResult)>,
 }
 
 /// The next step for a queue, after an outcome or a turn.
@@ -79,33 +79,33 @@ pub(super) struct NextStep {
     pub(super) remove: bool,
 }
 
-/// The result of queuing a job.
+/// The result of queuing a request.
 // Moved once and matched at once: a box would cost an allocation for each call.
 #[expect(clippy::large_enum_variant)]
 pub(super) enum Enqueued {
-    /// The job waits. With `schedule`, the caller must give the queue to the pool.
+    /// The request waits. With `schedule`, the caller must give the queue to the pool.
     Waits { schedule: bool },
-    /// The queue was removed meanwhile. The job comes back, for the bucket's new queue.
-    Removed(Job),
+    /// The queue was removed meanwhile. The request comes back, for the bucket's new queue.
+    Removed(QueuedRequest),
 }
 
-/// The result of queuing many jobs.
+/// The result of queuing many requests.
 pub(super) enum EnqueuedMany {
-    /// Jobs were added, as far as there was room. With `schedule`, the caller must give the queue to the pool.
+    /// Requests were added, as far as there was room. With `schedule`, the caller must give the queue to the pool.
     Waits { schedule: bool },
-    /// The queue was removed meanwhile, and no job was added.
+    /// The queue was removed meanwhile, and no request was added.
     Removed,
 }
 
-/// The next job of a turn.
+/// The next request of a turn.
 // Moved once and matched at once: a box would cost an allocation for each call.
 #[expect(clippy::large_enum_variant)]
 pub(super) enum Taken {
-    /// A job, with the overlay on which it runs.
-    Job(Job, Overlay),
-    /// The next job is not for this thread; it stays first.
+    /// A request, with the overlay on which it runs.
+    Request(QueuedRequest, Overlay),
+    /// The next request is not for this thread; it stays first.
     NotAccepted,
-    /// No job can run now.
+    /// No request can run now.
     Nothing,
 }
 
@@ -114,51 +114,53 @@ impl BucketQueue {
         BucketQueue { bucket, inner: Mutex::default() }
     }
 
-    /// Adds a job.
-    pub(super) fn enqueue(&self, job: Job) -> Result<Enqueued> {
+    /// Adds a request.
+    pub(super) fn enqueue(&self, queued: QueuedRequest) -> Result<Enqueued> {
         let mut inner = self.inner.lock();
         if inner.removed {
-            return Ok(Enqueued::Removed(job));
+            return Ok(Enqueued::Removed(queued));
         }
-        if matches!(job.request, BucketRequest::Upkeep(_)) {
-            // Upkeep is short, and reads wait for it: it runs next.
-            inner.waiting.push_front(job);
+        if matches!(queued.request, BucketRequest::Maintenance(_)) {
+            // Maintenance is short, and reads wait for it: it runs next.
+            inner.waiting.push_front(queued);
             return Ok(Enqueued::Waits { schedule: inner.wants_turn() });
         }
-        if inner.waiting.len() >= QUEUE_JOBS_MAX {
+        if inner.waiting.len() >= QUEUE_REQUESTS_MAX {
             let (closed, open): (VecDeque<_>, _) =
-                inner.waiting.drain(..).partition(|job| job.reply.is_closed());
+                inner.waiting.drain(..).partition(|queued| queued.reply.is_closed());
             inner.waiting = open;
-            closed.into_iter().for_each(Job::refuse_not_leader);
+            closed.into_iter().for_each(QueuedRequest::refuse_not_leader);
         }
-        if inner.waiting.len() >= QUEUE_JOBS_MAX && !job.is_resumed() {
-            return Err(Error::Overloaded(format!("{QUEUE_JOBS_MAX} calls wait for this bucket")));
+        if inner.waiting.len() >= QUEUE_REQUESTS_MAX && !queued.is_resumed() {
+            return Err(Error::Overloaded(format!(
+                "{QUEUE_REQUESTS_MAX} calls wait for this bucket"
+            )));
         }
-        inner.waiting.push_back(job);
+        inner.waiting.push_back(queued);
         Ok(Enqueued::Waits { schedule: inner.wants_turn() })
     }
 
-    /// Adds the jobs of one caller, in their order. Those for which there is no room stay in the list.
-    pub(super) fn enqueue_many(&self, jobs: &mut VecDeque<Job>) -> EnqueuedMany {
+    /// Adds the requests of one caller, in their order. Those for which there is no room stay in the list.
+    pub(super) fn enqueue_many(&self, requests: &mut VecDeque<QueuedRequest>) -> EnqueuedMany {
         let mut inner = self.inner.lock();
         if inner.removed {
             return EnqueuedMany::Removed;
         }
-        let room = QUEUE_JOBS_MAX.saturating_sub(inner.waiting.len()).min(jobs.len());
-        inner.waiting.extend(jobs.drain(..room));
+        let room = QUEUE_REQUESTS_MAX.saturating_sub(inner.waiting.len()).min(requests.len());
+        inner.waiting.extend(requests.drain(..room));
         EnqueuedMany::Waits { schedule: inner.wants_turn() }
     }
 
     /// Marks a queue that holds nothing as removed, and returns true if it is marked. A task that still holds the queue
-    /// does no harm: the queue is not scheduled, and takes no job.
+    /// does no harm: the queue is not scheduled, and takes no request.
     pub(super) fn mark_removed(&self) -> bool {
         let mut inner = self.inner.lock();
         inner.removed |= inner.is_idle();
         inner.removed
     }
 
-    /// Takes the next job of this term, if the thread accepts it.
-    pub(super) fn take(&self, term: u64, accepts: impl Fn(&Job) -> bool) -> Taken {
+    /// Takes the next request of this term, if the thread accepts it.
+    pub(super) fn take(&self, term: u64, accepts: impl Fn(&QueuedRequest) -> bool) -> Taken {
         let mut inner = self.inner.lock();
         if inner.term != term {
             // Commands of another term must have their outcome first.
@@ -173,94 +175,94 @@ impl BucketQueue {
         if inner.blocked || full {
             return Taken::Nothing;
         }
-        let mut job = loop {
-            let Some(job) = inner.waiting.pop_front() else { return Taken::Nothing };
-            if job.reply.may_begin() {
-                break job;
+        let mut queued = loop {
+            let Some(queued) = inner.waiting.pop_front() else { return Taken::Nothing };
+            if queued.reply.may_begin() {
+                break queued;
             }
             // It has done nothing yet. Its client has gone, has no room, or was refused an earlier call.
-            job.refuse_not_leader();
+            queued.refuse_not_leader();
         };
-        if !accepts(&job) {
-            inner.waiting.push_front(job);
+        if !accepts(&queued) {
+            inner.waiting.push_front(queued);
             return Taken::NotAccepted;
         }
         if mutant::strikes(Mutant::NoHeadCheck, 50) {
             inner.overlay = Overlay::default();
         }
         inner.runs += 1;
-        job.run = inner.runs;
-        Taken::Job(job, std::mem::take(&mut inner.overlay))
+        queued.run = inner.runs;
+        Taken::Request(queued, std::mem::take(&mut inner.overlay))
     }
 
-    /// Answers all jobs that came before a time and have no outcome yet.
+    /// Answers all requests that came before a time and have no outcome yet.
     pub(super) fn give_up(&self, before: u32, why: &str) {
         let mut inner = self.inner.lock();
         let Inner { waiting, failed, in_flight, .. } = &mut *inner;
         let proposed = in_flight.iter_mut().flat_map(|command| {
-            let readers = command.readers.iter_mut().map(|(job, _)| job);
-            std::iter::once(&mut command.job).chain(readers)
+            let readers = command.readers.iter_mut().map(|(queued, _)| queued);
+            std::iter::once(&mut command.queued).chain(readers)
         });
-        proposed.chain(failed).chain(waiting).for_each(|job| job.give_up(before, why));
+        proposed.chain(failed).chain(waiting).for_each(|queued| queued.give_up(before, why));
     }
 
-    /// Refuses every job of which nothing is proposed: this node does not lead.
+    /// Refuses every request of which nothing is proposed: this node does not lead.
     pub(super) fn refuse_waiting(&self) {
         let mut inner = self.inner.lock();
         let failed = std::mem::take(&mut inner.failed);
         let refused: Vec<_> = failed.into_iter().chain(inner.waiting.drain(..)).collect();
         drop(inner);
-        refused.into_iter().for_each(Job::refuse_not_leader);
+        refused.into_iter().for_each(QueuedRequest::refuse_not_leader);
     }
 
-    /// Puts a job's command in flight. Returns `None` if the queue was blocked meanwhile: the job runs again later, and
+    /// Puts a request's command in flight. Returns `None` if the queue was blocked meanwhile: the request runs again later, and
     /// its command must not be proposed.
     pub(super) fn put_in_flight(
         &self,
-        (job, answer): (Job, CallResult),
+        (queued, answer): (QueuedRequest, CallResult),
         overlay: Overlay,
         id: CommandId,
         bytes: usize,
     ) -> Option<()> {
         let mut inner = self.inner.lock();
         if inner.blocked {
-            inner.failed.push(job);
+            inner.failed.push(queued);
             return None;
         }
         inner.overlay = overlay;
         inner.in_flight_bytes += bytes;
-        inner.in_flight.push_back(InFlight { id, bytes, job, answer, readers: Vec::new() });
+        inner.in_flight.push_back(InFlight { id, bytes, queued, answer, readers: Vec::new() });
         Some(())
     }
 
-    /// Keeps the answer of a job that wrote nothing until the newest command in flight is applied. Gives it back if
+    /// Keeps the answer of a request that wrote nothing until the newest command in flight is applied. Gives it back if
     /// nothing is in flight.
     pub(super) fn keep_answer(
         &self,
-        job: Job,
+        queued: QueuedRequest,
         answer: CallResult,
         overlay: Overlay,
-    ) -> Option<(Job, CallResult)> {
+    ) -> Option<(QueuedRequest, CallResult)> {
         let mut inner = self.inner.lock();
         if inner.blocked {
-            inner.failed.push(job);
+            inner.failed.push(queued);
             return None;
         }
         inner.overlay = overlay;
         match inner.in_flight.back_mut() {
             Some(_) if mutant::is(Mutant::DirtyRead) => {
-                job.answer(answer);
+                queued.answer(answer);
                 None
             }
             Some(last) => {
-                last.readers.push((job, answer));
+                last.readers.push((queued, answer));
                 None
             }
-            None => Some((job, answer)),
+            None => Some((queued, answer)),
         }
     }
 
-    /// Gives the overlay back after a job that did not run.
+    /// Gives the overlay back after a request that did not run.
     pub(super) fn return_overlay(&self, overlay: Overlay) {
         let mut inner = self.inner.lock();
         if !inner.blocked {
@@ -275,7 +277,7 @@ impl BucketQueue {
         inner.next_step()
     }
 
-    /// Takes the outcome of a command: answers its job, or keeps it to run again.
+    /// Takes the outcome of a command: answers its request, or keeps it to run again.
     pub(super) fn settle(
         &self,
         id: CommandId,
@@ -291,17 +293,17 @@ impl BucketQueue {
         match outcome {
             ProposalOutcome::Applied { revision } => {
                 let term = id.term;
-                command.job.answer(at_revision(command.answer, revision));
-                for (job, answer) in command.readers {
-                    confirm(Unconfirmed { term, job, answer });
+                command.queued.answer(at_revision(command.answer, revision));
+                for (queued, answer) in command.readers {
+                    confirm(Unconfirmed { term, queued, answer });
                 }
             }
-            ProposalOutcome::Conflict => inner.fail(Some(command.job), command.readers, None),
+            ProposalOutcome::Conflict => inner.fail(Some(command.queued), command.readers, None),
             ProposalOutcome::Refused(reason) => {
-                inner.fail(Some(command.job), command.readers, Some(&reason));
+                inner.fail(Some(command.queued), command.readers, Some(&reason));
             }
             ProposalOutcome::Unknown(reason) => {
-                command.job.answer(Err(Error::Unknown(reason).into()));
+                command.queued.answer(Err(Error::Unknown(reason).into()));
                 inner.fail(None, command.readers, None);
             }
         }
@@ -334,37 +336,42 @@ impl Inner {
         wants
     }
 
-    /// Blocks the queue and keeps the jobs to run again. None of them wrote anything.
-    fn fail(&mut self, job: Option<Job>, readers: Vec<(Job, CallResult)>, reason: Option<&Error>) {
+    /// Blocks the queue and keeps the requests to run again. None of them wrote anything.
+    fn fail(
+        &mut self,
+        queued: Option<QueuedRequest>,
+        readers: Vec<(QueuedRequest, CallResult)>,
+        reason: Option<&Error>,
+    ) {
         self.blocked = true;
-        for mut job in job.into_iter().chain(readers.into_iter().map(|(job, _)| job)) {
-            job.attempts += 1;
-            // A job that fails twice would mostly fail again at once: until this node knows that its term is over,
+        for mut queued in queued.into_iter().chain(readers.into_iter().map(|(queued, _)| queued)) {
+            queued.attempts += 1;
+            // A request that fails twice would mostly fail again at once: until this node knows that its term is over,
             // everything it proposes is refused, or conflicts in the log of the next leader.
-            self.pause |= reason.is_some() || job.attempts > 1;
-            if job.attempts < ATTEMPTS_MAX {
-                self.failed.push(job);
+            self.pause |= reason.is_some() || queued.attempts > 1;
+            if queued.attempts < ATTEMPTS_MAX {
+                self.failed.push(queued);
                 continue;
             }
             let reason = reason.cloned().unwrap_or_else(|| {
                 Error::Overloaded(format!("the call met {ATTEMPTS_MAX} conflicts in a row"))
             });
-            job.answer(Err(reason.into()));
+            queued.answer(Err(reason.into()));
         }
     }
 
     /// Unblocks the queue once every proposal has an outcome, and drops the overlay, which was built on a lost command.
     fn unblock(&mut self) {
-        // While the queue is scheduled, a thread may hold a job of it. That job joins the failed ones before the turn ends.
+        // While the queue is scheduled, a thread may hold a request of it. That request joins the failed ones before the turn ends.
         if !self.blocked || !self.in_flight.is_empty() || self.scheduled {
             return;
         }
         self.blocked = false;
         self.overlay = Overlay::default();
-        // Outcomes are reported by several tasks, and a running job may fail before the commands that it is built on.
-        self.failed.sort_unstable_by_key(|job| job.run);
-        for job in std::mem::take(&mut self.failed).into_iter().rev() {
-            self.waiting.push_front(job);
+        // Outcomes are reported by several tasks, and a running request may fail before the commands that it is built on.
+        self.failed.sort_unstable_by_key(|queued| queued.run);
+        for queued in std::mem::take(&mut self.failed).into_iter().rev() {
+            self.waiting.push_front(queued);
         }
     }
 }
@@ -379,10 +386,10 @@ fn at_revision(result: CallResult, revision: u64) -> CallResult {
     }
 }
 
-/// Returns true if this many waiting jobs should run now. A few jobs beside many commands in flight wait for more,
+/// Returns true if this many waiting requests should run now. A few requests beside many commands in flight wait for more,
 /// until those commands have their outcome at the latest: every turn costs a round of messages and syncs, which is most
-/// of a loaded node's work. A job that finds hardly anything in flight never waits. And turns grow with the time that a
-/// commit takes, until no job waits.
+/// of a loaded node's work. A request that finds hardly anything in flight never waits. And turns grow with the time that a
+/// commit takes, until no request waits.
 fn is_worth_a_turn(waiting: usize, in_flight: usize) -> bool {
     waiting > 0 && (in_flight < UNBATCHED_MAX || waiting >= QUEUED_PER_IN_FLIGHT * in_flight)
 }
@@ -392,17 +399,17 @@ mod tests {
     use tokio::sync::oneshot::Receiver;
 
     use super::*;
-    use crate::executor::job::Upkeep;
+    use crate::executor::request::Maintenance;
 
     const TERM: u64 = 7;
 
-    fn job() -> (Job, Receiver<CallResult>) {
-        Job::of(BucketRequest::Upkeep(Upkeep::Sweep { rows: 1 }))
+    fn queued() -> (QueuedRequest, Receiver<CallResult>) {
+        QueuedRequest::of(BucketRequest::Maintenance(Maintenance::Sweep { rows: 1 }))
     }
 
-    /// Queues a job; returns true if the queue must be scheduled.
-    fn enqueue(queue: &BucketQueue, job: Job) -> bool {
-        match queue.enqueue(job).unwrap() {
+    /// Queues a request; returns true if the queue must be scheduled.
+    fn enqueue(queue: &BucketQueue, queued: QueuedRequest) -> bool {
+        match queue.enqueue(queued).unwrap() {
             Enqueued::Waits { schedule } => schedule,
             Enqueued::Removed(_) => panic!("removed"),
         }
@@ -412,14 +419,16 @@ mod tests {
         CommandId { term: TERM, seq }
     }
 
-    /// Takes the next job and puts its command in flight.
+    /// Takes the next request and puts its command in flight.
     fn run(queue: &BucketQueue, seq: u64) {
-        let Taken::Job(job, overlay) = queue.take(TERM, |_| true) else { panic!("no job") };
-        queue.put_in_flight((job, Ok(Answer::text(""))), overlay, id(seq), 1).unwrap();
+        let Taken::Request(queued, overlay) = queue.take(TERM, |_| true) else {
+            panic!("no request")
+        };
+        queue.put_in_flight((queued, Ok(Answer::text(""))), overlay, id(seq), 1).unwrap();
     }
 
     fn settle(queue: &BucketQueue, seq: u64, outcome: ProposalOutcome) -> NextStep {
-        queue.settle(id(seq), outcome, |_| panic!("no job only read"))
+        queue.settle(id(seq), outcome, |_| panic!("no queued only read"))
     }
 
     fn refused() -> ProposalOutcome {
@@ -429,8 +438,9 @@ mod tests {
     /// A queue in the middle of a turn, with this many commands in flight, numbered from 0.
     fn in_flight(commands: u64) -> (BucketQueue, Vec<Receiver<CallResult>>) {
         let queue = BucketQueue::new(BucketId(1));
-        let (jobs, answers): (Vec<_>, Vec<_>) = (0..commands).map(|_| job()).unzip();
-        let scheduled: Vec<_> = jobs.into_iter().map(|job| enqueue(&queue, job)).collect();
+        let (requests, answers): (Vec<_>, Vec<_>) = (0..commands).map(|_| queued()).unzip();
+        let scheduled: Vec<_> =
+            requests.into_iter().map(|queued| enqueue(&queue, queued)).collect();
         assert_eq!(scheduled.iter().filter(|scheduled| **scheduled).count(), 1);
         (0..commands).for_each(|seq| run(&queue, seq));
         (queue, answers)
@@ -450,10 +460,10 @@ mod tests {
     }
 
     #[test]
-    fn a_job_without_an_outcome_is_answered_after_some_time_and_does_not_run_later() {
+    fn a_request_without_an_outcome_is_answered_after_some_time_and_does_not_run_later() {
         let (queue, mut answers) = in_flight(1);
-        let ((old, mut old_answer), (new, mut new_answer)) = (job(), job());
-        assert!(!enqueue(&queue, old) && !enqueue(&queue, Job { since: 5, ..new }));
+        let ((old, mut old_answer), (new, mut new_answer)) = (queued(), queued());
+        assert!(!enqueue(&queue, old) && !enqueue(&queue, QueuedRequest { since: 5, ..new }));
         queue.give_up(5, "too long");
         for answer in [&mut answers[0], &mut old_answer] {
             let failure = answer.try_recv().unwrap().unwrap_err();
@@ -462,7 +472,7 @@ mod tests {
         assert!(new_answer.try_recv().is_err());
         settle(&queue, 0, ProposalOutcome::Conflict);
         queue.end_turn();
-        assert!(matches!(queue.take(TERM, |job| job.since == 5), Taken::Job(..)));
+        assert!(matches!(queue.take(TERM, |queued| queued.since == 5), Taken::Request(..)));
     }
 
     #[test]
@@ -488,17 +498,17 @@ mod tests {
     }
 
     #[test]
-    fn a_job_that_a_thread_does_not_accept_stays_first() {
+    fn a_request_that_a_thread_does_not_accept_stays_first() {
         let queue = BucketQueue::new(BucketId(1));
-        let ((job, _answer), (next, _other)) = (job(), job());
-        let first = Job { seed: 1, ..job };
+        let ((queued, _answer), (next, _other)) = (queued(), queued());
+        let first = QueuedRequest { seed: 1, ..queued };
         assert!(enqueue(&queue, next) && !enqueue(&queue, first));
-        assert!(matches!(queue.take(TERM, |job| job.seed != 1), Taken::NotAccepted));
-        assert!(matches!(queue.take(TERM, |job| job.seed == 1), Taken::Job(..)));
+        assert!(matches!(queue.take(TERM, |queued| queued.seed != 1), Taken::NotAccepted));
+        assert!(matches!(queue.take(TERM, |queued| queued.seed == 1), Taken::Request(..)));
     }
 
     #[test]
-    fn a_job_with_little_in_flight_never_waits_and_turns_grow_until_none_waits() {
+    fn a_request_with_little_in_flight_never_waits_and_turns_grow_until_none_waits() {
         assert!(is_worth_a_turn(1, 0));
         assert!(!is_worth_a_turn(0, 0));
         // Clients that each call once, during a commit that never ends.
@@ -515,22 +525,27 @@ mod tests {
     }
 
     #[test]
-    fn failed_jobs_run_again_in_their_order() {
+    fn failed_requests_run_again_in_their_order() {
         let queue = BucketQueue::new(BucketId(1));
         let numbered = |seed| {
-            let (job, answer) = job();
-            (Job { seed, ..job }, answer)
+            let (queued, answer) = queued();
+            (QueuedRequest { seed, ..queued }, answer)
         };
-        let (mut jobs, _answers): (VecDeque<_>, Vec<_>) = (0..3).map(numbered).unzip();
-        queue.enqueue_many(&mut jobs);
+        let (mut requests, _answers): (VecDeque<_>, Vec<_>) = (0..3).map(numbered).unzip();
+        queue.enqueue_many(&mut requests);
         (0..2).for_each(|seq| run(&queue, seq));
-        let Taken::Job(last, overlay) = queue.take(TERM, |_| true) else { panic!("no job") };
+        let Taken::Request(last, overlay) = queue.take(TERM, |_| true) else {
+            panic!("no request")
+        };
         settle(&queue, 0, refused());
         assert_eq!(queue.put_in_flight((last, Ok(Answer::text(""))), overlay, id(2), 1), None);
         settle(&queue, 1, refused());
         queue.end_turn();
         for seed in 0..3 {
-            assert!(matches!(queue.take(TERM, |job| job.seed == seed), Taken::Job(..)), "{seed}");
+            assert!(
+                matches!(queue.take(TERM, |queued| queued.seed == seed), Taken::Request(..)),
+                "{seed}"
+            );
         }
     }
 }

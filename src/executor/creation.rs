@@ -1,7 +1,7 @@
-//! The job that creates a bucket. It runs in the directory's queue, so two creations of one name are ordered.
+//! The request that creates a bucket. It runs in the directory's queue, so two creations of one name are ordered.
 
-use super::job::{Job, JobOutput};
-use super::job_runner::{JobRunner, recorded_answer};
+use super::request::{QueuedRequest, RequestOutput};
+use super::request_runner::{RequestRunner, recorded_answer};
 use crate::encoding;
 use crate::error::{Error, Failure, Result};
 use crate::kv::{
@@ -17,44 +17,44 @@ enum Created {
     Now(Vec<Write>, Answer),
 }
 
-impl JobRunner<'_> {
+impl RequestRunner<'_> {
     pub(super) fn create_bucket(
         &self,
-        job: &Job,
+        queued: &QueuedRequest,
         name: &BucketName,
         patch: &PolicyPatch,
         mut txn: Transaction,
-    ) -> (Overlay, JobOutput) {
-        let rows = self.creation(job, name, patch, &mut txn);
+    ) -> (Overlay, RequestOutput) {
+        let rows = self.creation(queued, name, patch, &mut txn);
         let (now, revision, lapsed) = (txn.now(), txn.read_revision(), txn.saw_pending_expiry());
         let Finished { overlay, writes: directory, delta, .. } = txn.finish();
         let refused = |error| Err(Failure { error, revision: None });
         match rows {
-            Ok(Created::Earlier(answer)) => (overlay, JobOutput::Read(Ok(answer))),
+            Ok(Created::Earlier(answer)) => (overlay, RequestOutput::Read(Ok(answer))),
             Ok(Created::Now(rows, answer)) => {
                 let effect = Effect::CreateBucket { name: name.clone(), rows, directory };
-                let command = self.command(job, &overlay, now, None, effect);
-                (overlay, JobOutput::Wrote(Box::new(command), delta, Ok(answer)))
+                let command = self.command(queued, &overlay, now, None, effect);
+                (overlay, RequestOutput::Wrote(Box::new(command), delta, Ok(answer)))
             }
             Err(error) if lapsed => {
-                let command = self.command(job, &overlay, now, None, Effect::Write(Vec::new()));
-                (overlay, JobOutput::Wrote(Box::new(command), delta, refused(error)))
+                let command = self.command(queued, &overlay, now, None, Effect::Write(Vec::new()));
+                (overlay, RequestOutput::Wrote(Box::new(command), delta, refused(error)))
             }
             Err(error) => {
                 debug_assert!(revision > 0 || overlay.is_empty(), "the directory has a revision");
-                (overlay, JobOutput::Read(refused(error)))
+                (overlay, RequestOutput::Read(refused(error)))
             }
         }
     }
 
     fn creation(
         &self,
-        job: &Job,
+        queued: &QueuedRequest,
         name: &BucketName,
         patch: &PolicyPatch,
         txn: &mut Transaction,
     ) -> Result<Created> {
-        if let Some(idempotency_key) = &job.idempotency_key
+        if let Some(idempotency_key) = &queued.idempotency_key
             && let Some(answer) =
                 recorded_answer(txn, idempotency_key, &self.executor.settings.idempotency)?
         {
@@ -66,7 +66,7 @@ impl JobRunner<'_> {
         let policy = encoding::encode(&patch.create()?)?;
         let rows = vec![Write { row: Row::policy(), value: Some(policy.into()) }];
         let answer = Answer { status: 201, ..Answer::text(name.to_string()) };
-        if let Some(idempotency_key) = &job.idempotency_key {
+        if let Some(idempotency_key) = &queued.idempotency_key {
             idempotency::record_answer(
                 txn,
                 idempotency_key,

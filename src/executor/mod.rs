@@ -14,7 +14,7 @@
 //! no harm: every command that was built on a lost one is refused by itself, on every node, and runs again.
 //!
 //! ```text
-//!  calls ──► BucketQueue ──► a turn: job, job, job ──► one batch of proposals ──► raft
+//!  calls ──► BucketQueue ──► a turn: many requests ──► one batch of proposals ──► raft
 //!               ▲                 each on top of the one before                    │
 //!               └──────────────────────── outcome of each ◄────────────────────────┘
 //!                 applied: answer the caller     conflict, refused: run again
@@ -25,45 +25,41 @@
 //!
 //! # Where to look
 //!
-//! | module | job |
+//! | module | purpose |
 //! |---|---|
-//! | [`answer_queue`] | the answers of a caller who makes many calls at once |
-//! | [`bucket_queue`] | one bucket's jobs: waiting, in flight, failed; what an outcome means for them |
-//! | [`turn`] | one turn of a bucket on a thread: run its jobs, propose what they wrote |
-//! | [`job_runner`] | one job in its transaction: permissions, idempotency, limits, the script |
+//! | [`request`] | a queued request, and the way of its result to the caller |
+//! | [`response_queue`] | the responses of a caller who makes many calls at once |
+//! | [`bucket_queue`] | one bucket's requests: waiting, in flight, failed; what an outcome means for them |
+//! | [`turn`] | one turn of a bucket on a thread: run its requests, propose what they wrote |
+//! | [`request_runner`] | one request in its transaction: permissions, idempotency, limits, the script |
 //! | [`mod@prepare`] | the script of a call, and its permissions |
-//! | [`passwords`] | the threads that hash passwords between two runs of a job |
-//! | [`creation`], [`maintenance`] | the jobs that create a bucket, advance its time and remove expired rows |
-//! | [`steps`], [`step_runner`], [`wakeups`] | the steps of an app's scheduled jobs, and news of them for the scheduler |
+//! | [`passwords`] | the threads that hash passwords between two runs of a request |
+//! | [`creation`], [`maintenance`] | the requests that create a bucket, advance its time and remove expired rows |
+//! | [`jobs`] | the steps of an app's scheduled jobs, and news of them for the scheduler |
 //! | [`expiries`] | the time of each bucket's next sweep |
-//! | [`stopwatch`] | a script's time, and when its thread must make room for others |
-//! | [`pool`], [`threads`] | buckets take turns on a few threads; long scripts move to slow ones |
+//! | [`pool`] | buckets take turns on a few threads; long scripts move to slow ones |
 //! | [`space`] | the commands that may be proposed while the disks are nearly full |
 //! | [`readers`] | scripts that do not write, on every node; they need no order |
 //! | [`read_ahead`] | the reads from disk that a call would wait for |
-//! | [`trace`] | the stages of a call, for a caller who asks |
-//! | [`stats`], [`failures`], [`logs`] | the calls of each script, their cost, and what went wrong, for its author |
+//! | [`diagnostics`] | the calls of each script, their cost, and what went wrong, for its author |
 //!
 //! # What must hold, and what would go wrong
 //!
-//! - **A command is proposed once.** A job runs again only if its command was refused before it was appended, or was
+//! - **A command is proposed once.** A request runs again only if its command was refused before it was appended, or was
 //!   applied as a conflict. In every other case the answer is *unknown*. Else a counter could count twice.
-//! - **No answer leaves before the command that it depends on was applied.** If the job wrote nothing, a majority must
+//! - **No answer leaves before the command that it depends on was applied.** If the request wrote nothing, a majority must
 //!   have confirmed after it ran that this node still leads in the same term; this includes errors and "not found". Else a caller could
 //!   hear of writes that are lost later, or get old data from a leader that was replaced.
 //! - **Ids never repeat**: an id is the leader's term and one counter per process, which is never set back.
-//! - **No bucket holds up another.** A bucket runs one job at a time, its queue is bounded, and buckets take turns. A job
+//! - **No bucket holds up another.** A bucket runs one request at a time, its queue is bounded, and buckets take turns. A request
 //!   that runs long gives its thread's place away.
 
-mod answer_queue;
 mod bucket_queue;
 mod bucket_queues;
 mod creation;
+mod diagnostics;
 mod expiries;
-mod failures;
-mod job;
-mod job_runner;
-mod logs;
+mod jobs;
 mod maintenance;
 mod passwords;
 mod pool;
@@ -71,18 +67,12 @@ mod prepare;
 mod proposals;
 mod read_ahead;
 mod readers;
-mod slow_scripts;
+mod request;
+mod request_runner;
+mod response_queue;
 mod space;
-mod stats;
-mod step_runner;
-mod steps;
-mod stopwatch;
-mod threads;
-mod time_limit;
-mod trace;
 mod turn;
 mod turn_snapshot;
-mod wakeups;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -97,32 +87,32 @@ use crate::kv::{BucketId, IdempotencyKey, ScriptName, Transaction, idempotency};
 use crate::raft::{ConfirmLeadership, Proposer};
 use crate::script;
 use crate::storage::State;
-pub use answer_queue::{AnswerQueue, CallResult, is_refusal};
 use bucket_queue::{Enqueued, EnqueuedMany};
 use bucket_queues::BucketQueues;
+pub use diagnostics::failures::{Caller, FailedRun, Failures, Problem};
+pub use diagnostics::logs::{LogKind, LogPage, LogPosition, Logged};
+pub use diagnostics::stats::{ScriptStats, Stats};
+use diagnostics::trace::Stage;
+pub use diagnostics::trace::Trace;
 pub use expiries::Expiries;
-pub use failures::{Caller, FailedRun, Failures, Problem};
-pub use job::{BucketRequest, MORE, Upkeep};
-use job::{Job, Reply, Unconfirmed};
-pub use logs::{LogKind, LogPage, LogPosition, Logged};
+pub use jobs::step::{Action, BatchTime, Step};
+pub use jobs::wakeups::{NextDue, Wakeups};
 use passwords::Passwords;
-use pool::Pool;
+use pool::slow_scripts::SlowScripts;
+use pool::{Pool, threads};
 pub use prepare::prepare;
 use read_ahead::read_replaced_rows;
 pub use readers::Readers;
-use slow_scripts::SlowScripts;
+pub use request::{BucketRequest, Maintenance, StepResult};
+use request::{QueuedRequest, Reply, Unconfirmed};
+pub use response_queue::{CallResult, ResponseQueue, is_refusal};
 pub use space::Allowed;
 use space::Gate;
-pub use stats::{ScriptStats, Stats};
-pub use steps::{Action, BatchTime, DONE, FAILED, Step};
-use trace::Stage;
-pub use trace::Trace;
-pub use wakeups::{Lanes, Wakeups};
 
-/// Jobs that may wait for one bucket; more are refused.
-const QUEUE_JOBS_MAX: usize = 8192;
-/// Jobs that may wait or be in flight on the whole node.
-const NODE_JOBS_MAX: usize = 32_768;
+/// Requests that may wait for one bucket; more are refused.
+const QUEUE_REQUESTS_MAX: usize = 8192;
+/// Requests that may wait or be in flight on the whole node.
+const NODE_REQUESTS_MAX: usize = 32_768;
 /// Pause of a caller with many calls before it asks again whether there is room for the next one.
 const ROOM_PAUSE: Duration = Duration::from_millis(5);
 /// Maximum time for a call's outcome. An election takes less.
@@ -135,9 +125,9 @@ const CONFIRM_BATCH_MAX: usize = 1024;
 pub struct Settings {
     /// Threads of the fast lane.
     pub threads: usize,
-    /// Jobs that may run long at the same time.
+    /// Requests that may run long at the same time.
     pub slow_max: usize,
-    /// Running time from which on a job counts as long.
+    /// Running time from which on a request counts as long.
     pub slow_after: Duration,
     /// Limits of one script call.
     pub limits: script::Limits,
@@ -157,7 +147,7 @@ pub type Call = (BucketRequest, Option<IdempotencyKey>);
 /// The term in which this node leads and may serve; `None` while it may not.
 pub type ReadyTerm = watch::Receiver<Option<u64>>;
 
-/// Runs the jobs of all buckets.
+/// Runs the requests of all buckets.
 pub struct Executor {
     queues: BucketQueues,
     pool: Pool,
@@ -175,8 +165,8 @@ pub struct Executor {
     sequence: AtomicU64,
     /// Seconds since the start. Each call notes it: a timer for each would cost far more.
     seconds: AtomicU32,
-    /// Jobs that wait or are in flight.
-    jobs: Arc<AtomicUsize>,
+    /// Requests that wait or are in flight.
+    requests: Arc<AtomicUsize>,
     /// Answers that still need a read index.
     unconfirmed: mpsc::UnboundedSender<Unconfirmed>,
     stats: Arc<Stats>,
@@ -184,7 +174,7 @@ pub struct Executor {
 }
 
 impl Executor {
-    /// Starts the threads, and the task that confirms the answers of jobs which wrote nothing.
+    /// Starts the threads, and the task that confirms the answers of requests which wrote nothing.
     pub fn start(
         settings: Settings,
         state: Arc<State>,
@@ -194,7 +184,7 @@ impl Executor {
         clock: Arc<ClockAndRandom>,
         stats: Arc<Stats>,
     ) -> Result<Arc<Self>> {
-        // Bounded all the same: it holds at most the jobs that were admitted.
+        // Bounded all the same: it holds at most the requests that were admitted.
         let (unconfirmed, pending) = mpsc::unbounded_channel();
         tokio::spawn(confirm_answers(pending, confirm));
         let executor = Arc::new(Executor {
@@ -212,13 +202,13 @@ impl Executor {
             settings,
             sequence: AtomicU64::new(1),
             seconds: AtomicU32::new(0),
-            jobs: Arc::default(),
+            requests: Arc::default(),
             unconfirmed,
             stats,
             runtime: tokio::runtime::Handle::current(),
         });
-        tokio::spawn(refuse_jobs_after_leadership(Arc::clone(&executor)));
-        tokio::spawn(answer_late_jobs(Arc::clone(&executor)));
+        tokio::spawn(refuse_requests_after_leadership(Arc::clone(&executor)));
+        tokio::spawn(answer_late_requests(Arc::clone(&executor)));
         passwords::start(&executor)?;
         let kept = Arc::clone(&executor);
         std::thread::Builder::new().name("keeper".to_owned()).spawn(move || {
@@ -279,7 +269,7 @@ impl Executor {
         Ok(())
     }
 
-    /// Queues a job and waits for its answer. If the future is dropped, a job that has not begun never runs.
+    /// Queues a request and waits for its answer. If the future is dropped, a request that has not begun never runs.
     pub async fn execute(
         self: &Arc<Self>,
         bucket: BucketId,
@@ -292,12 +282,28 @@ impl Executor {
         let trace = Trace::current();
         trace.iter().for_each(|trace| trace.reach(Stage::Queued));
         let call = (request, idempotency_key);
-        self.enqueue(bucket, Job { trace, ..self.job(call, Reply::Single(reply), admitted) })?;
+        self.enqueue(
+            bucket,
+            QueuedRequest { trace, ..self.queued(call, Reply::Single(reply), admitted) },
+        )?;
         let stopped = |_| Err(Error::Unknown("the executor stopped".to_owned()).into());
         answer.await.unwrap_or_else(stopped)
     }
 
-    fn job(&self, (mut request, idempotency_key): Call, reply: Reply, _admitted: Admitted) -> Job {
+    /// Queues a step of the leader's own work, and waits until it is committed.
+    pub async fn step(&self, bucket: BucketId, request: BucketRequest) -> Result<StepResult> {
+        let (caller, result) = oneshot::channel();
+        let reply = Reply::Step(caller, StepResult::Skipped);
+        self.enqueue(bucket, self.queued((request, None), reply, self.admit()?))?;
+        result.await.unwrap_or_else(|_| Err(Error::Unknown("the executor stopped".to_owned())))
+    }
+
+    fn queued(
+        &self,
+        (mut request, idempotency_key): Call,
+        reply: Reply,
+        _admitted: Admitted,
+    ) -> QueuedRequest {
         if let BucketRequest::Run(call, _) = &mut request {
             call.entropy = script::Entropy(self.clock.bytes());
             // A call of a batch that ran again would lose its place.
@@ -308,26 +314,36 @@ impl Executor {
             call.entropy = script::Entropy(self.clock.bytes());
         }
         let (seed, since, trace) = (self.clock.seed(), self.second(), None);
-        Job { request, idempotency_key, seed, attempts: 0, run: 0, since, trace, reply, _admitted }
+        QueuedRequest {
+            request,
+            idempotency_key,
+            seed,
+            attempts: 0,
+            run: 0,
+            since,
+            trace,
+            reply,
+            _admitted,
+        }
     }
 
-    /// Puts a job into its bucket's queue. Not part of `execute`, whose future would keep the queue's memory for as
+    /// Puts a request into its bucket's queue. Not part of `execute`, whose future would keep the queue's memory for as
     /// long as it waits.
-    fn enqueue(&self, bucket: BucketId, mut job: Job) -> Result<()> {
+    fn enqueue(&self, bucket: BucketId, mut queued: QueuedRequest) -> Result<()> {
         // Repeats only if another task removes the queue at this moment.
         let queue = loop {
             let queue = self.queues.of(bucket);
-            match queue.enqueue(job)? {
+            match queue.enqueue(queued)? {
                 Enqueued::Waits { schedule } => {
                     if schedule {
                         self.pool.schedule(Arc::clone(&queue));
                     }
                     break queue;
                 }
-                Enqueued::Removed(back) => job = back,
+                Enqueued::Removed(back) => queued = back,
             }
         };
-        // If leadership was lost since the call was let in, the other jobs were refused before this one came.
+        // If leadership was lost since the call was let in, the other requests were refused before this one came.
         if self.ready.borrow().is_none() {
             queue.refuse_waiting();
         }
@@ -340,34 +356,34 @@ impl Executor {
         &self,
         bucket: BucketId,
         calls: Vec<Call>,
-        answers: &AnswerQueue,
+        answers: &ResponseQueue,
     ) {
         let mut calls = calls.into_iter().map(|call| (call, answers.add())).peekable();
-        let mut jobs = VecDeque::new();
-        while calls.peek().is_some() || !jobs.is_empty() {
+        let mut requests = VecDeque::new();
+        while calls.peek().is_some() || !requests.is_empty() {
             while let Some(admitted) = calls.peek().and_then(|_| self.admit().ok()) {
-                let Some((call, place)) = calls.next() else { break };
-                jobs.push_back(self.job(call, Reply::InOrder(place), admitted));
+                let Some((call, slot)) = calls.next() else { break };
+                requests.push_back(self.queued(call, Reply::InOrder(slot), admitted));
             }
             // An empty queue would stay for ever.
-            if !jobs.is_empty() {
-                self.enqueue_many(bucket, &mut jobs);
+            if !requests.is_empty() {
+                self.enqueue_many(bucket, &mut requests);
             }
             if answers.is_closed() {
-                jobs.into_iter().for_each(Job::refuse_not_leader);
+                requests.into_iter().for_each(QueuedRequest::refuse_not_leader);
                 let refusal = || Err(Error::NotLeader { leader: None }.into());
-                return calls.for_each(|(_, place)| place.answer(refusal()));
+                return calls.for_each(|(_, slot)| slot.answer(refusal()));
             }
-            if calls.peek().is_some() || !jobs.is_empty() {
+            if calls.peek().is_some() || !requests.is_empty() {
                 tokio::time::sleep(ROOM_PAUSE).await;
             }
         }
     }
 
-    fn enqueue_many(&self, bucket: BucketId, jobs: &mut VecDeque<Job>) {
+    fn enqueue_many(&self, bucket: BucketId, requests: &mut VecDeque<QueuedRequest>) {
         let queue = loop {
             let queue = self.queues.of(bucket);
-            match queue.enqueue_many(jobs) {
+            match queue.enqueue_many(requests) {
                 EnqueuedMany::Waits { schedule: true } => {
                     self.pool.schedule(Arc::clone(&queue));
                     break queue;
@@ -376,7 +392,7 @@ impl Executor {
                 EnqueuedMany::Removed => {}
             }
         };
-        // As for a single job.
+        // As for a single request.
         if self.ready.borrow().is_none() {
             queue.refuse_waiting();
         }
@@ -389,9 +405,9 @@ impl Executor {
     }
 
     fn admit(&self) -> Result<Admitted> {
-        let admitted = Admitted(Arc::clone(&self.jobs));
-        if self.jobs.fetch_add(1, Ordering::Relaxed) >= NODE_JOBS_MAX {
-            return Err(Error::Overloaded(format!("{NODE_JOBS_MAX} calls wait on this node")));
+        let admitted = Admitted(Arc::clone(&self.requests));
+        if self.requests.fetch_add(1, Ordering::Relaxed) >= NODE_REQUESTS_MAX {
+            return Err(Error::Overloaded(format!("{NODE_REQUESTS_MAX} calls wait on this node")));
         }
         Ok(admitted)
     }
@@ -405,7 +421,7 @@ impl Executor {
     }
 }
 
-/// A place among the node's jobs, free again when the job is gone.
+/// A place among the node's requests, free again when the request is gone.
 struct Admitted(Arc<AtomicUsize>);
 
 impl Drop for Admitted {
@@ -414,8 +430,8 @@ impl Drop for Admitted {
     }
 }
 
-/// Refuses all waiting jobs whenever this node stops leading: their callers then turn to the new leader.
-async fn refuse_jobs_after_leadership(executor: Arc<Executor>) {
+/// Refuses all waiting requests whenever this node stops leading: their callers then turn to the new leader.
+async fn refuse_requests_after_leadership(executor: Arc<Executor>) {
     let mut ready = executor.ready.clone();
     while ready.changed().await.is_ok() {
         if ready.borrow_and_update().is_none() {
@@ -425,7 +441,7 @@ async fn refuse_jobs_after_leadership(executor: Arc<Executor>) {
 }
 
 /// Answers the callers that have waited for [`OUTCOME_TIME`], for as long as the node runs.
-async fn answer_late_jobs(executor: Arc<Executor>) {
+async fn answer_late_requests(executor: Arc<Executor>) {
     let late = u32::try_from(OUTCOME_TIME.as_secs()).unwrap_or(u32::MAX);
     while executor.ready.has_changed().is_ok() {
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -441,7 +457,7 @@ pub fn no_outcome() -> String {
     format!("no outcome within {} s", OUTCOME_TIME.as_secs())
 }
 
-/// Releases the answers of jobs that wrote nothing. Many share one read index, which begins after they ran.
+/// Releases the answers of requests that wrote nothing. Many share one read index, which begins after they ran.
 async fn confirm_answers(
     mut pending: mpsc::UnboundedReceiver<Unconfirmed>,
     confirm: impl ConfirmLeadership,

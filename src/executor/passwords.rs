@@ -1,4 +1,4 @@
-//! The threads that hash passwords. A job waits here between two runs, while its bucket goes on.
+//! The threads that hash passwords. A request waits here between two runs, while its bucket goes on.
 //!
 //! Memory is bounded by the number of threads. Buckets take turns, so a flood of logins delays only its own app.
 
@@ -9,17 +9,17 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 
 use super::Executor;
-use super::job::{BucketRequest, Job};
+use super::request::{BucketRequest, QueuedRequest};
 use crate::error::{Error, Result};
 use crate::kv::BucketId;
 use crate::script::{HashCost, PasswordInput};
 use crate::storage;
 
-/// Jobs of one bucket that may wait for each thread: about two seconds of work.
-const BUCKET_JOBS_MAX: usize = 64;
+/// Requests of one bucket that may wait for each thread: about two seconds of work.
+const BUCKET_REQUESTS_MAX: usize = 64;
 /// The same for all buckets.
-const JOBS_MAX: usize = 4 * BUCKET_JOBS_MAX;
-/// Maximum wait for the first hash of a job. Later, its outcome would be reported as unknown although it did nothing.
+const REQUESTS_MAX: usize = 4 * BUCKET_REQUESTS_MAX;
+/// Maximum wait for the first hash of a request. Later, its outcome would be reported as unknown although it did nothing.
 const WAIT_MAX: Duration = Duration::from_secs(4);
 /// The nice value of the threads: hashes get about a tenth of a busy core.
 const NICE: i32 = 10;
@@ -32,14 +32,14 @@ pub(super) struct Passwords {
 
 #[derive(Default)]
 struct Inner {
-    /// The buckets that have jobs, in the order of their turns.
+    /// The buckets that have requests, in the order of their turns.
     queues: VecDeque<(BucketId, VecDeque<Waiting>)>,
     is_stopped: bool,
 }
 
 struct Waiting {
-    job: Job,
-    /// `None` if only the digest of the job's idempotency key is needed.
+    queued: QueuedRequest,
+    /// `None` if only the digest of the request's idempotency key is needed.
     input: Option<PasswordInput>,
     since: Instant,
 }
@@ -49,24 +49,29 @@ impl Passwords {
         Passwords { threads, inner: Mutex::default(), work: Condvar::new() }
     }
 
-    /// Queues a job, or rejects it. One that has had a hash goes first, so that no work is wasted.
-    pub(super) fn submit(&self, bucket: BucketId, job: Job, input: Option<PasswordInput>) {
+    /// Queues a request, or rejects it. One that has had a hash goes first, so that no work is wasted.
+    pub(super) fn submit(
+        &self,
+        bucket: BucketId,
+        queued: QueuedRequest,
+        input: Option<PasswordInput>,
+    ) {
         let mut inner = self.inner.lock();
         let (mut own, mut all) = (0, 0);
         for (other, queue) in &inner.queues {
             all += queue.len();
             own += if *other == bucket { queue.len() } else { 0 };
         }
-        // A bucket's first job is always accepted while others flood, up to twice the limit.
-        let all_max = JOBS_MAX * self.threads * if own == 0 { 2 } else { 1 };
-        let is_resumed = job.is_resumed();
+        // A bucket's first request is always accepted while others flood, up to twice the limit.
+        let all_max = REQUESTS_MAX * self.threads * if own == 0 { 2 } else { 1 };
+        let is_resumed = queued.is_resumed();
         if inner.is_stopped
-            || (!is_resumed && (own >= BUCKET_JOBS_MAX * self.threads || all >= all_max))
+            || (!is_resumed && (own >= BUCKET_REQUESTS_MAX * self.threads || all >= all_max))
         {
             drop(inner);
-            return job.answer(Err(overloaded().into()));
+            return queued.answer(Err(overloaded().into()));
         }
-        let waiting = Waiting { job, input, since: Instant::now() };
+        let waiting = Waiting { queued, input, since: Instant::now() };
         match inner.queues.iter_mut().find(|(other, _)| *other == bucket) {
             Some((_, queue)) if is_resumed => queue.push_front(waiting),
             Some((_, queue)) => queue.push_back(waiting),
@@ -75,7 +80,7 @@ impl Passwords {
         self.work.notify_one();
     }
 
-    /// Ends the threads, and rejects the jobs that wait.
+    /// Ends the threads, and rejects the requests that wait.
     pub(super) fn stop(&self) {
         let stopped = std::mem::replace(
             &mut *self.inner.lock(),
@@ -86,7 +91,7 @@ impl Passwords {
             .queues
             .into_iter()
             .flat_map(|(_, queue)| queue)
-            .for_each(|waiting| waiting.job.refuse_not_leader());
+            .for_each(|waiting| waiting.queued.refuse_not_leader());
     }
 
     fn next(&self) -> Option<(BucketId, Waiting)> {
@@ -114,25 +119,27 @@ pub(super) fn start(executor: &Arc<Executor>) -> Result<()> {
 
 fn work(executor: &Executor) {
     storage::lower_priority(NICE);
-    while let Some((bucket, Waiting { mut job, input, since })) = executor.passwords.next() {
-        let is_late = job.reply.is_closed() || (!job.is_resumed() && since.elapsed() > WAIT_MAX);
+    while let Some((bucket, Waiting { mut queued, input, since })) = executor.passwords.next() {
+        let is_late =
+            queued.reply.is_closed() || (!queued.is_resumed() && since.elapsed() > WAIT_MAX);
         match if is_late {
             Err(overloaded())
         } else {
-            compute(&mut job, input, executor.settings.hash_cost)
+            compute(&mut queued, input, executor.settings.hash_cost)
         } {
-            // A bucket's queue has room for every resumed job.
-            Ok(()) => drop(executor.enqueue(bucket, job)),
-            Err(error) => job.answer(Err(error.into())),
+            // A bucket's queue has room for every resumed request.
+            Ok(()) => drop(executor.enqueue(bucket, queued)),
+            Err(error) => queued.answer(Err(error.into())),
         }
     }
 }
 
-fn compute(job: &mut Job, input: Option<PasswordInput>, cost: HashCost) -> Result<()> {
-    job.idempotency_key
+fn compute(queued: &mut QueuedRequest, input: Option<PasswordInput>, cost: HashCost) -> Result<()> {
+    queued
+        .idempotency_key
         .iter_mut()
         .try_for_each(|key| key.harden(|bytes, salt| cost.slow_hash(bytes, salt)))?;
-    if let (BucketRequest::Run(call, _), Some(input)) = (&mut job.request, input) {
+    if let (BucketRequest::Run(call, _), Some(input)) = (&mut queued.request, input) {
         call.passwords.get_or_insert_default().push(input.compute(cost)?);
     }
     Ok(())

@@ -1,6 +1,6 @@
 //! Finds the script of a call and its permissions, in the state that the call runs on.
 
-use super::failures::Caller;
+use super::diagnostics::failures::Caller;
 use crate::error::{Error, Missing, Result};
 use crate::kv::{App, Credential, Grant, Transaction, app, grant};
 use crate::mutant::{self, Mutant};

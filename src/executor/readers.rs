@@ -11,8 +11,8 @@ use std::time::Instant;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 
-use super::stats::{Run, Stats};
-use super::time_limit::TimeLimit;
+use super::diagnostics::stats::{Run, Stats};
+use super::pool::time_limit::TimeLimit;
 use crate::error::{Error, Result};
 use crate::kv::{BucketId, Transaction};
 use crate::script::{self, PreparedCall, Report, Vm};
@@ -34,14 +34,14 @@ pub struct Readers {
 
 #[derive(Default)]
 struct Inner {
-    queue: VecDeque<Job>,
+    queue: VecDeque<QueuedRead>,
     /// Number of waiting calls of each bucket.
     waiting: BTreeMap<BucketId, usize>,
     running: BTreeMap<BucketId, usize>,
     stopped: bool,
 }
 
-struct Job {
+struct QueuedRead {
     call: PreparedCall,
     txn: Transaction,
     /// True if the call is counted, and its log lines go to the node's log.
@@ -72,13 +72,13 @@ impl Readers {
     /// Runs a script on a transaction whose writes are never committed.
     pub async fn run(&self, call: PreparedCall, txn: Transaction, logs: bool) -> Result<Report> {
         let (reply, report) = oneshot::channel();
-        self.enqueue(Job { call, txn, logs, reply })?;
+        self.enqueue(QueuedRead { call, txn, logs, reply })?;
         report.await.map_err(|_| Error::Overloaded("the node is shutting down".to_owned()))
     }
 
-    fn enqueue(&self, job: Job) -> Result<()> {
+    fn enqueue(&self, queued: QueuedRead) -> Result<()> {
         let mut inner = self.inner.lock();
-        let bucket = job.txn.bucket();
+        let bucket = queued.txn.bucket();
         if inner.is_full(bucket) {
             inner.forget_gone();
         }
@@ -86,7 +86,7 @@ impl Readers {
             return Err(Error::Overloaded("too many read-only scripts wait".to_owned()));
         }
         *inner.waiting.entry(bucket).or_default() += 1;
-        inner.queue.push_back(job);
+        inner.queue.push_back(queued);
         drop(inner);
         self.work.notify_one();
         Ok(())
@@ -104,17 +104,17 @@ impl Readers {
 
     fn work(&self) {
         let mut vm = None;
-        while let Some(job) = self.next() {
-            let bucket = job.txn.bucket();
+        while let Some(queued) = self.next() {
+            let bucket = queued.txn.bucket();
             // The client may have gone meanwhile.
-            if !job.reply.is_closed() {
-                self.answer(&mut vm, job);
+            if !queued.reply.is_closed() {
+                self.answer(&mut vm, queued);
             }
             self.done(bucket);
         }
     }
 
-    fn answer(&self, vm: &mut Option<Vm>, Job { call, txn, logs, reply }: Job) {
+    fn answer(&self, vm: &mut Option<Vm>, QueuedRead { call, txn, logs, reply }: QueuedRead) {
         let vm = match vm {
             Some(vm) => vm,
             empty => match Vm::new(self.limits.clone()) {
@@ -143,19 +143,20 @@ impl Readers {
         let _ = reply.send(report);
     }
 
-    /// Waits for a job whose bucket has a thread left.
-    fn next(&self) -> Option<Job> {
+    /// Waits for a request whose bucket has a thread left.
+    fn next(&self) -> Option<QueuedRead> {
         let mut inner = self.inner.lock();
         loop {
             if inner.stopped {
                 return None;
             }
-            let running = |job: &Job| inner.running.get(&job.txn.bucket()).copied().unwrap_or(0);
-            let position = inner.queue.iter().position(|job| running(job) < self.bucket_max);
-            if let Some(job) = position.and_then(|position| inner.queue.remove(position)) {
-                count_down(&mut inner.waiting, job.txn.bucket());
-                *inner.running.entry(job.txn.bucket()).or_default() += 1;
-                return Some(job);
+            let running =
+                |queued: &QueuedRead| inner.running.get(&queued.txn.bucket()).copied().unwrap_or(0);
+            let position = inner.queue.iter().position(|queued| running(queued) < self.bucket_max);
+            if let Some(queued) = position.and_then(|position| inner.queue.remove(position)) {
+                count_down(&mut inner.waiting, queued.txn.bucket());
+                *inner.running.entry(queued.txn.bucket()).or_default() += 1;
+                return Some(queued);
             }
             self.work.wait(&mut inner);
         }
@@ -165,7 +166,7 @@ impl Readers {
         let mut inner = self.inner.lock();
         count_down(&mut inner.running, bucket);
         drop(inner);
-        // Another job of the same bucket may have waited for this thread.
+        // Another request of the same bucket may have waited for this thread.
         self.work.notify_one();
     }
 }
@@ -179,10 +180,10 @@ impl Inner {
     /// Drops the calls whose clients have gone.
     fn forget_gone(&mut self) {
         let waiting = &mut self.waiting;
-        self.queue.retain(|job| {
-            let gone = job.reply.is_closed();
+        self.queue.retain(|queued| {
+            let gone = queued.reply.is_closed();
             if gone {
-                count_down(waiting, job.txn.bucket());
+                count_down(waiting, queued.txn.bucket());
             }
             !gone
         });

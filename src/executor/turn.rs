@@ -1,7 +1,7 @@
-//! One turn of a bucket on an executor thread: run its jobs, and propose what they wrote.
+//! One turn of a bucket on an executor thread: run its requests, and propose what they wrote.
 //!
-//! A thread runs only jobs of its own lane. On a fast thread, the turn ends before a script that is known to compute for
-//! long, and the whole bucket goes to the slow lane; there the turn ends before any other job. [`pool`](super::pool)
+//! A thread runs only requests of its own lane. On a fast thread, the turn ends before a script that is known to compute for
+//! long, and the whole bucket goes to the slow lane; there the turn ends before any other request. [`pool`](super::pool)
 //! explains the lanes.
 
 use std::cell::Cell;
@@ -10,18 +10,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::Executor;
-use super::answer_queue::CallResult;
 use super::bucket_queue::{BucketQueue, NextStep, Taken};
-use super::job::{BucketRequest, Job, JobOutput, Unconfirmed};
-use super::job_runner::JobRunner;
+use super::diagnostics::trace::Stage;
+use super::jobs::step::Action;
+use super::jobs::wakeups::NextDue;
 use super::pool::Lane;
+use super::pool::stopwatch::Stopwatch;
+use super::pool::threads;
 use super::proposals::{TURN_TIME_MAX, TurnProposals};
-use super::steps::Action;
-use super::stopwatch::Stopwatch;
-use super::threads;
-use super::trace::Stage;
+use super::request::{BucketRequest, QueuedRequest, RequestOutput, StepResult, Unconfirmed};
+use super::request_runner::RequestRunner;
+use super::response_queue::CallResult;
 use super::turn_snapshot::TurnSnapshot;
-use super::wakeups::Lanes;
 use crate::encoding;
 use crate::error::{Error, Missing, Result};
 use crate::kv::{
@@ -31,10 +31,10 @@ use crate::mutant::{self, Mutant};
 use crate::raft::{Proposal, ProposalOutcome};
 use crate::script::{ScriptCall, Vm, Watchdog};
 
-/// Jobs that a bucket may run before the next bucket has its turn, and if no other bucket waits. Jobs of one turn are
+/// Requests that a bucket may run before the next bucket has its turn, and if no other bucket waits. Requests of one turn are
 /// committed together, so a longer turn costs less for each of them.
-const TURN_JOBS_MAX: usize = 64;
-const TURN_JOBS_ALONE: usize = 512;
+const TURN_REQUESTS_MAX: usize = 64;
+const TURN_REQUESTS_ALONE: usize = 512;
 /// Maximum time of a turn if no other bucket waits.
 const TURN_TIME_ALONE: Duration = Duration::from_millis(8);
 /// Pause before a refused bucket tries again. An election takes longer; a short loss of contact does not.
@@ -81,24 +81,25 @@ impl Turn<'_> {
             return Ended::Here;
         };
         let mut snapshot = None;
-        for number in 1..=TURN_JOBS_ALONE {
-            let (job, overlay) = match self.queue.take(term, |job| self.is_for_this_lane(job)) {
-                Taken::Job(job, overlay) => (job, overlay),
-                Taken::NotAccepted if self.lane.get() == Lane::Fast => {
-                    if self.hand_over(term) {
-                        return Ended::HandedOver;
+        for number in 1..=TURN_REQUESTS_ALONE {
+            let (queued, overlay) =
+                match self.queue.take(term, |queued| self.is_for_this_lane(queued)) {
+                    Taken::Request(queued, overlay) => (queued, overlay),
+                    Taken::NotAccepted if self.lane.get() == Lane::Fast => {
+                        if self.hand_over(term) {
+                            return Ended::HandedOver;
+                        }
+                        continue;
                     }
-                    continue;
-                }
-                Taken::NotAccepted | Taken::Nothing => return Ended::Here,
-            };
+                    Taken::NotAccepted | Taken::Nothing => return Ended::Here,
+                };
             if self.queue.bucket == DIRECTORY {
                 // Deletions of buckets change the directory too, and do not go through its queue.
                 snapshot = None;
             }
-            self.run_job(term, job, overlay, &mut snapshot);
+            self.run_request(term, queued, overlay, &mut snapshot);
             let elapsed = begun.elapsed();
-            let is_long = number >= TURN_JOBS_MAX || elapsed > TURN_TIME_MAX;
+            let is_long = number >= TURN_REQUESTS_MAX || elapsed > TURN_TIME_MAX;
             let others_wait =
                 || self.lane.get() != Lane::Fast || self.executor.pool.has_ready_bucket();
             if elapsed > TURN_TIME_ALONE || (is_long && others_wait()) {
@@ -108,30 +109,32 @@ impl Turn<'_> {
         Ended::Here
     }
 
-    /// Returns true if this thread's lane runs such a job.
-    fn is_for_this_lane(&self, job: &Job) -> bool {
+    /// Returns true if this thread's lane runs such a request.
+    fn is_for_this_lane(&self, queued: &QueuedRequest) -> bool {
         let in_the_slow_lane = self.lane.get() == Lane::Slow;
-        script_of(job)
+        script_of(queued)
             .is_some_and(|call| self.executor.slow_scripts.contains(self.queue.bucket, &call.name))
             == in_the_slow_lane
     }
 
-    /// Gives the bucket to the slow lane for its next job, and returns true. If that lane is full, refuses the job.
+    /// Gives the bucket to the slow lane for its next request, and returns true. If that lane is full, refuses the request.
     fn hand_over(&self, term: u64) -> bool {
         // Sent first: another thread will propose what follows.
         self.proposals.send();
         let Err(full) = self.executor.pool.hand_over(Arc::clone(self.queue)) else { return true };
-        if let Taken::Job(job, overlay) = self.queue.take(term, |job| !self.is_for_this_lane(job)) {
+        if let Taken::Request(queued, overlay) =
+            self.queue.take(term, |queued| !self.is_for_this_lane(queued))
+        {
             self.queue.return_overlay(overlay);
-            job.answer(Err(full.into()));
+            queued.answer(Err(full.into()));
         }
         false
     }
 
-    fn run_job(
+    fn run_request(
         &mut self,
         term: u64,
-        job: Job,
+        mut queued: QueuedRequest,
         mut overlay: Overlay,
         snapshot: &mut Option<TurnSnapshot>,
     ) {
@@ -144,11 +147,11 @@ impl Turn<'_> {
                 Ok(None) => {
                     let name = format!("bucket number {}", self.queue.bucket.0);
                     let missing = Err(Error::not_found(Missing::Bucket, name).into());
-                    return self.answer_read(term, job, missing, Overlay::default());
+                    return self.answer_read(term, queued, missing, Overlay::default());
                 }
                 Err(error) => {
                     self.queue.return_overlay(overlay);
-                    return job.answer(Err(error.into()));
+                    return queued.answer(Err(error.into()));
                 }
             }
         }
@@ -156,7 +159,7 @@ impl Turn<'_> {
         let now = self.executor.clock.now_ms();
         let txn = Transaction::new(Arc::clone(view), self.queue.bucket, overlay, now);
         let stopwatch = Rc::new(Stopwatch::start(&self.proposals, &self.lane));
-        let mut runner = JobRunner {
+        let mut runner = RequestRunner {
             executor: self.executor,
             vm: self.vm,
             watchdog: Rc::clone(&stopwatch) as Rc<dyn Watchdog>,
@@ -164,42 +167,45 @@ impl Turn<'_> {
             bucket_name: &meta.name,
             term,
             password: None,
+            step: StepResult::Skipped,
         };
-        job.reach(Stage::Begun);
-        let output = runner.run(&job, txn);
-        job.reach(Stage::Ran);
-        job.reply.count(&output.1);
-        self.note_time(&job, &stopwatch);
+        queued.reach(Stage::Begun);
+        let output = runner.run(&queued, txn);
+        queued.reach(Stage::Ran);
+        queued.reply.note_run(&output.1, runner.step);
+        self.note_time(&queued, &stopwatch);
         match output {
-            (overlay, JobOutput::Wrote(command, delta, answer)) => {
-                self.propose(job, *command, (delta, answer), overlay);
+            (overlay, RequestOutput::Wrote(command, delta, answer)) => {
+                self.propose(queued, *command, (delta, answer), overlay);
             }
-            (overlay, JobOutput::Read(answer)) => self.answer_read(term, job, answer, overlay),
-            (overlay, JobOutput::Hash(input)) => {
-                self.queue.return_overlay(overlay);
-                self.executor.passwords.submit(self.queue.bucket, job, input);
+            (overlay, RequestOutput::Read(answer)) => {
+                self.answer_read(term, queued, answer, overlay)
             }
-            (overlay, JobOutput::Refused(error)) => {
+            (overlay, RequestOutput::Hash(input)) => {
                 self.queue.return_overlay(overlay);
-                job.answer(Err(error.into()));
+                self.executor.passwords.submit(self.queue.bucket, queued, input);
+            }
+            (overlay, RequestOutput::Refused(error)) => {
+                self.queue.return_overlay(overlay);
+                queued.answer(Err(error.into()));
             }
         }
     }
 
     /// Notes how long a script has computed, if it took long or was known to.
-    fn note_time(&self, job: &Job, stopwatch: &Stopwatch) {
+    fn note_time(&self, queued: &QueuedRequest, stopwatch: &Stopwatch) {
         if self.lane.get() != Lane::Fast
-            && let Some(call) = script_of(job)
+            && let Some(call) = script_of(queued)
         {
             let computed = stopwatch.computed();
             self.executor.slow_scripts.note(self.queue.bucket, &call.name, computed);
         }
     }
 
-    /// Proposes the command of a job, and lets the next job run on its writes.
+    /// Proposes the command of a request, and lets the next request run on its writes.
     fn propose(
         &self,
-        job: Job,
+        queued: QueuedRequest,
         command: Command,
         (delta, answer): (Counts, CallResult),
         mut overlay: Overlay,
@@ -208,23 +214,23 @@ impl Turn<'_> {
             Ok(bytes) => bytes,
             Err(error) => {
                 self.queue.return_overlay(overlay);
-                return job.answer(Err(error.into()));
+                return queued.answer(Err(error.into()));
             }
         };
         self.executor.expiries.note_command(&command);
         let Command { id, now, effect, .. } = command;
-        let lanes = Lanes::of(&effect);
+        let next_due = NextDue::of(&effect);
         let answer_now =
             matches!(effect, Effect::Write(_)) && mutant::is(Mutant::AnswerBeforeApply);
         overlay.push(id, now, &overlay_writes(effect), delta);
         let revision = overlay.revision();
-        if self.queue.put_in_flight((job, answer), overlay, id, payload.len()).is_none() {
+        if self.queue.put_in_flight((queued, answer), overlay, id, payload.len()).is_none() {
             return;
         }
         let (executor, queue) = (Arc::clone(self.executor), Arc::clone(self.queue));
         let done = move |outcome| {
             // The scheduler reads applied state only, so it must not look earlier.
-            lanes.into_iter().for_each(|lanes| executor.wakeups.note(queue.bucket, lanes));
+            next_due.into_iter().for_each(|next_due| executor.wakeups.note(queue.bucket, next_due));
             settle(&executor, queue, id, outcome);
         };
         let payload = payload.into();
@@ -241,19 +247,19 @@ impl Turn<'_> {
         encoding::encode(command)
     }
 
-    /// Answers a job that wrote nothing: after the commands in flight, and after a read index.
-    fn answer_read(&self, term: u64, job: Job, answer: CallResult, overlay: Overlay) {
+    /// Answers a request that wrote nothing: after the commands in flight, and after a read index.
+    fn answer_read(&self, term: u64, queued: QueuedRequest, answer: CallResult, overlay: Overlay) {
         if answer.is_err() && mutant::is(Mutant::ErrorNotConfirmed) {
             self.queue.return_overlay(overlay);
-            return job.answer(answer);
+            return queued.answer(answer);
         }
-        if let Some((job, answer)) = self.queue.keep_answer(job, answer, overlay) {
-            confirm(self.executor, Unconfirmed { term, job, answer });
+        if let Some((queued, answer)) = self.queue.keep_answer(queued, answer, overlay) {
+            confirm(self.executor, Unconfirmed { term, queued, answer });
         }
     }
 }
 
-/// The writes of a command that later jobs of the same bucket see before it is applied.
+/// The writes of a command that later requests of the same bucket see before it is applied.
 fn overlay_writes(effect: Effect) -> Vec<Write> {
     match effect {
         Effect::Write(writes) | Effect::Sweep(writes) => writes,
@@ -267,8 +273,8 @@ fn overlay_writes(effect: Effect) -> Vec<Write> {
     }
 }
 
-fn script_of(job: &Job) -> Option<&ScriptCall> {
-    match &job.request {
+fn script_of(queued: &QueuedRequest) -> Option<&ScriptCall> {
+    match &queued.request {
         BucketRequest::Run(call, _) => Some(call),
         BucketRequest::Step(step) => {
             if let Action::Fire(call, _) = &step.action {
@@ -282,11 +288,11 @@ fn script_of(job: &Job) -> Option<&ScriptCall> {
         | BucketRequest::CreateBucket(..)
         | BucketRequest::BindHost(..)
         | BucketRequest::ChangeJobs(_)
-        | BucketRequest::Upkeep(_) => None,
+        | BucketRequest::Maintenance(_) => None,
     }
 }
 
-/// Gives a command's outcome to its queue, which answers the job or keeps it to run again.
+/// Gives a command's outcome to its queue, which answers the request or keeps it to run again.
 fn settle(
     executor: &Arc<Executor>,
     queue: Arc<BucketQueue>,
@@ -319,6 +325,6 @@ fn take_next_step(executor: &Arc<Executor>, queue: Arc<BucketQueue>, next: &Next
 fn confirm(executor: &Executor, unconfirmed: Unconfirmed) {
     if let Err(refused) = executor.unconfirmed.send(unconfirmed) {
         let gone = Error::Unknown("the node is shutting down".to_owned());
-        refused.0.job.answer(Err(gone.into()));
+        refused.0.queued.answer(Err(gone.into()));
     }
 }

@@ -1,4 +1,4 @@
-//! The state on which the jobs of a turn run, beneath their overlay.
+//! The state on which the requests of a turn run, beneath their overlay.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use crate::error::Result;
 use crate::kv::store::Pair;
 use crate::kv::{BucketId, BucketMeta, Get, SharedView, Table, View, keyspace, store};
 
-/// Rows that a turn caches: the policy, a few scripts, everything that all of its jobs read.
+/// Rows that a turn caches: the policy, a few scripts, everything that all of its requests read.
 const CACHED_MAX: usize = 16;
 
 /// A bucket's state, as it is when a turn begins.
@@ -27,7 +27,7 @@ impl TurnSnapshot {
     }
 }
 
-/// A view that reads the rows of policy and scripts only once. They cannot change meanwhile, and every job of a turn reads the policy, most
+/// A view that reads the rows of policy and scripts only once. They cannot change meanwhile, and every request of a turn reads the policy, most
 /// of them also the same script.
 struct CachingView {
     view: SharedView,
@@ -37,7 +37,7 @@ struct CachingView {
 
 impl Get for CachingView {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
-        // Jobs mostly read different keys, which would only make the search longer.
+        // Requests mostly read different keys, which would only make the search longer.
         if keyspace::is_in_table(key, Table::Key) || keyspace::is_read_once(key) {
             return self.view.get(key);
         }

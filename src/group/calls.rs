@@ -8,9 +8,10 @@ use super::Group;
 use crate::api::{ErrorCode, ScriptFailure};
 use crate::error::{Error, Failure, Missing, Result};
 use crate::executor::{
-    AnswerQueue, BucketRequest, Call, CallResult, FailedRun, LogPage, LogPosition, Problem,
-    ScriptStats, Upkeep,
+    BucketRequest, Call, CallResult, FailedRun, LogPage, LogPosition, Maintenance, Problem,
+    ResponseQueue, ScriptStats,
 };
+use crate::failpoint;
 use crate::kv::{
     BucketId, BucketName, DIRECTORY, HostName, IdempotencyKey, Operation, PolicyPatch, ScriptName,
     idempotency, store, transaction,
@@ -79,7 +80,7 @@ impl Group {
         &self,
         name: &BucketName,
         calls: Vec<Call>,
-        answers: &AnswerQueue,
+        answers: &ResponseQueue,
     ) {
         let found = async {
             self.ready().await?;
@@ -118,7 +119,7 @@ impl Group {
     /// Sets the cluster's version; only on the leader. The caller has asked all members whether they know it.
     pub async fn set_cluster_version(&self, to: u32) -> Result<()> {
         self.ready().await?;
-        let request = BucketRequest::Upkeep(Upkeep::RaiseVersion(to));
+        let request = BucketRequest::Maintenance(Maintenance::RaiseVersion(to));
         self.run(DIRECTORY, request, None).await.map(drop).map_err(|failure| failure.error)
     }
 
@@ -129,7 +130,9 @@ impl Group {
         request: BucketRequest,
         idempotency_key: Option<IdempotencyKey>,
     ) -> CallResult {
-        self.0.executor.execute(bucket, request, idempotency_key).await
+        let result = self.0.executor.execute(bucket, request, idempotency_key).await;
+        failpoint::reach("before-response").await?;
+        result
     }
 
     /// Waits until this node may serve as the leader; fails if it does not lead.

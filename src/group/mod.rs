@@ -23,7 +23,7 @@
 //!
 //! Beside Raft's own tasks, [`readiness`] decides when a new leader may serve, and [`sweep`] removes what has
 //! expired; [`disk`] refuses writes before a disk is full; [`integrity`] counts the
-//! rows again. [`runner`] runs all periodic tasks.
+//! rows again. [`runner`] runs all periodic tasks, and [`driver`] the leader's work in steps.
 //!
 //! # A new leader
 //!
@@ -44,6 +44,7 @@ mod backup;
 mod bucket_shares;
 mod calls;
 mod disk;
+mod driver;
 mod export;
 mod history;
 mod history_batches;

@@ -127,7 +127,7 @@ impl Group {
             group.0.raft.finish_change().map(|()| Next::Interval).boxed()
         });
         tasks.spawn(Task::StateAge, AnyNode, |group, ()| group.check_age().boxed());
-        tasks.spawn(Task::Expiry, Leader, |group, sweeper| group.sweep(sweeper).boxed());
+        tasks.spawn(Task::Expiry, Leader, |group, ()| group.sweep().boxed());
         tasks.spawn(Task::IdempotencyFilter, Leader, |group, ()| group.filter_records().boxed());
         if self.runs_jobs() {
             tasks.spawn(Task::Jobs, Leader, |group, ()| group.schedule_jobs().boxed());

@@ -1,4 +1,4 @@
-//! Upkeep of buckets: advances their time, indexes their idempotency records, and frees the space of deleted ones.
+//! Maintenance of buckets: advances their time, indexes their idempotency records, and frees the space of deleted ones.
 //!
 //! A *tick* is a command that says that it is later. A read asks for one if something has expired and the log does not say so
 //! yet.
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::Group;
 use super::runner::Next;
 use crate::error::Result;
-use crate::executor::{BucketRequest, Upkeep};
+use crate::executor::{BucketRequest, Maintenance};
 use crate::kv::BucketId;
 use crate::storage::{StopOnDrop, spawn_low_priority};
 
@@ -35,7 +35,7 @@ impl Group {
     /// The same, on the leader.
     pub async fn own_tick(&self, TickRequest { bucket, until }: TickRequest) -> Result<()> {
         self.ready().await?;
-        let tick = BucketRequest::Upkeep(Upkeep::Tick { until });
+        let tick = BucketRequest::Maintenance(Maintenance::Tick { until });
         self.run(bucket, tick, None).await.map(drop).map_err(|failure| failure.error)
     }
 

@@ -1,4 +1,4 @@
-//! The task that starts one bucket's due jobs.
+//! The work that starts one bucket's due jobs.
 //!
 //! Scripts and each endpoint have a *lane*, so none waits behind another. The task keeps only the place of each lane's next
 //! job, and sleeps until the earliest: pending jobs cost neither memory nor CPU.
@@ -13,11 +13,11 @@ use futures::{FutureExt, StreamExt};
 use tokio::time::Instant;
 
 use super::send;
-use super::shared::Inbox;
 use crate::config::Task;
-use crate::error::{Error, Missing, Result};
-use crate::executor::{Action, BatchTime, BucketRequest, DONE, FAILED, Lanes};
+use crate::error::{Error, Result};
+use crate::executor::{Action, BatchTime, BucketRequest, NextDue, StepResult};
 use crate::group::Group;
+use crate::group::driver::{self, Progress};
 use crate::kv::jobs::{self, Change, Due, Endpoint, Job, Scheduler, Work};
 use crate::kv::limits::BUCKET_SENDS_MAX;
 use crate::kv::{BucketId, SharedView, Transaction};
@@ -37,10 +37,10 @@ struct Finished {
     again: Option<Due>,
 }
 
-struct Bucket {
+pub(super) struct Bucket {
     group: Group,
     id: BucketId,
-    lanes: Lanes,
+    next_due: NextDue,
     /// The first job of each running batch or send, by lane.
     open: BTreeMap<String, BTreeSet<jobs::JobId>>,
     running: FuturesUnordered<BoxFuture<'static, Finished>>,
@@ -48,6 +48,8 @@ struct Bucket {
     tokens: (f64, Instant),
     /// Lanes take turns at going first.
     round: usize,
+    /// The next time at which the schedule is read from the state again. That also notices a step of the clock.
+    rescan: Instant,
 }
 
 impl Drop for Bucket {
@@ -56,47 +58,48 @@ impl Drop for Bucket {
     }
 }
 
-/// Runs until the bucket is gone, or is found without jobs at a rescan.
-pub(super) async fn run(group: Group, id: BucketId, inbox: Arc<Inbox>) -> BucketId {
-    let (interval, tokens) = (
-        group.0.host.intervals.of(Task::Jobs),
-        (f64::from(group.0.jobs.per_second), Instant::now()),
-    );
-    let mut bucket = Bucket {
-        group,
-        id,
-        lanes: Lanes::default(),
-        open: BTreeMap::new(),
-        running: FuturesUnordered::new(),
-        tokens,
-        round: 0,
-    };
-    let mut rescan = Instant::now();
-    loop {
-        // Taken before the view, which so has all that it names.
-        bucket.lanes.merge(inbox.lanes.lock().take().unwrap_or_default());
-        let is_rescan = rescan <= Instant::now();
-        let wait = match bucket.start_due(is_rescan) {
-            Ok(None) | Err(Error::NotFound { what: Missing::Bucket, .. }) => return id,
-            Ok(Some(wait)) => wait,
-            Err(error) => {
-                bucket.group.0.host.stop_if_damaged(&error);
-                interval
-            }
-        };
+/// It is done once a rescan finds no jobs.
+impl driver::Work for Bucket {
+    type News = NextDue;
+
+    fn merge(news: &mut NextDue, later: NextDue) {
+        news.merge(later);
+    }
+
+    async fn step(&mut self, news: NextDue) -> Result<Progress> {
+        self.next_due.merge(news);
+        let now = Instant::now();
+        let is_rescan = self.rescan <= now;
+        let Some(wait) = self.start_due(is_rescan)? else { return Ok(Progress::Done) };
         if is_rescan {
-            // It also notices a step of the clock.
-            rescan = Instant::now() + interval;
+            self.rescan = now + self.group.0.host.intervals.of(Task::Jobs);
         }
-        tokio::select! {
-            () = inbox.changed.notified() => {}
-            () = tokio::time::sleep(wait.min(rescan.saturating_duration_since(Instant::now()))) => {}
-            Some(finished) = bucket.running.next() => bucket.finish(finished),
+        Ok(Progress::Wait(wait.min(self.rescan - now)))
+    }
+
+    async fn advanced(&mut self) {
+        match self.running.next().await {
+            Some(finished) => self.finish(finished),
+            None => std::future::pending().await,
         }
     }
 }
 
 impl Bucket {
+    pub(super) fn new(group: Group, id: BucketId) -> Self {
+        let now = Instant::now();
+        Bucket {
+            tokens: (f64::from(group.0.jobs.per_second), now),
+            group,
+            id,
+            next_due: NextDue::default(),
+            open: BTreeMap::new(),
+            running: FuturesUnordered::new(),
+            round: 0,
+            rescan: now,
+        }
+    }
+
     /// Starts what it may. Returns the time until there is more to start; `None` if the task should end.
     fn start_due(&mut self, is_rescan: bool) -> Result<Option<Duration>> {
         let (view, mut txn) = self.group.applied(self.id)?;
@@ -105,7 +108,7 @@ impl Bucket {
             if scheduler.jobs == 0 && self.running.is_empty() {
                 return Ok(None);
             }
-            self.lanes = Lanes(Due::firsts(&*view, self.id)?.into_iter().collect());
+            self.next_due = NextDue(Due::firsts(&*view, self.id)?.into_iter().collect());
         }
         let wait = if scheduler.paused(self.group.cluster_id()).is_some() {
             Duration::MAX
@@ -114,7 +117,7 @@ impl Bucket {
         } else {
             10 * PAUSE
         };
-        let oldest = self.lanes.0.values().map(|due| due.wake).filter(|wake| *wake > 0).min();
+        let oldest = self.next_due.0.values().map(|due| due.wake).filter(|wake| *wake > 0).min();
         self.group.0.jobs.figures.lock().insert(self.id, (scheduler, oldest));
         Ok(Some(wait))
     }
@@ -126,7 +129,7 @@ impl Bucket {
             Instant::now(),
         );
         let mut due: Vec<_> = self
-            .lanes
+            .next_due
             .0
             .iter()
             .filter(|(_, first)| first.wake <= now)
@@ -145,12 +148,12 @@ impl Bucket {
             let started = self.start_lane(view, txn, lane, room.min(share))?;
             self.tokens.0 -= started as f64;
             // A full lane goes on when one of its steps ends.
-            if started < room && self.lanes.0.get(lane).is_some_and(|first| first.wake <= now) {
+            if started < room && self.next_due.0.get(lane).is_some_and(|first| first.wake <= now) {
                 wait = PAUSE;
             }
         }
         let later = self
-            .lanes
+            .next_due
             .0
             .values()
             .filter(|first| first.wake > now)
@@ -183,7 +186,7 @@ impl Bucket {
         lane: &str,
         limit: usize,
     ) -> Result<usize> {
-        let Some(first) = self.lanes.0.get(lane).filter(|_| limit > 0) else { return Ok(0) };
+        let Some(first) = self.next_due.0.get(lane).filter(|_| limit > 0) else { return Ok(0) };
         let (mut batch, mut started, mut next) = (Vec::new(), 0, None);
         for due in first.onwards(&**view, self.id, lane) {
             let is_first_of_bucket =
@@ -217,8 +220,8 @@ impl Bucket {
             }
         }
         match next {
-            Some(next) => self.lanes.0.insert(lane.to_owned(), next),
-            None => self.lanes.0.remove(lane),
+            Some(next) => self.next_due.0.insert(lane.to_owned(), next),
+            None => self.next_due.0.remove(lane),
         };
         if let Some((first, _)) = batch.first() {
             self.open.entry(String::new()).or_default().insert(first.id());
@@ -235,7 +238,7 @@ impl Bucket {
         {
             self.open.remove(&lane);
         }
-        again.into_iter().for_each(|again| self.lanes.lower(lane.clone(), again));
+        again.into_iter().for_each(|again| self.next_due.lower(lane.clone(), again));
     }
 }
 
@@ -251,14 +254,12 @@ async fn fire(group: Group, bucket: BucketId, batch: Vec<(Due, Job)>) -> Finishe
     let step = async |(due, job): (Due, Job)| {
         let (id, version, repeats) = (due.id(), job.version, job.repeats());
         let result = group.step(bucket, id.clone(), version, Action::of(&id, job, &time)).await;
-        if mutant::is(Mutant::JobRemovedLater)
-            && result.as_ref().is_ok_and(|answer| answer.body == DONE)
-        {
+        if mutant::is(Mutant::JobRemovedLater) && result == Ok(StepResult::Done) {
             let _ = group
                 .run(bucket, BucketRequest::ChangeJobs(Box::new(Change::Cancel(id))), None)
                 .await;
         }
-        if repeats && result.as_ref().is_ok_and(|answer| answer.body == FAILED) {
+        if repeats && result == Ok(StepResult::Failed) {
             metrics::count_repeating_job_failure();
         }
         (due, result)
@@ -266,8 +267,8 @@ async fn fire(group: Group, bucket: BucketId, batch: Vec<(Due, Job)>) -> Finishe
     let (mut again, mut has_error) = (None, false);
     for (due, result) in join_all(batch.into_iter().map(step)).await {
         match result {
-            Ok(answer) if answer.body == DONE || answer.body == FAILED => {
-                metrics::count_job_attempt("script", answer.body == DONE)
+            Ok(result @ (StepResult::Done | StepResult::Failed)) => {
+                metrics::count_job_attempt("script", result == StepResult::Done);
             }
             result => {
                 has_error |= result.is_err();

@@ -7,25 +7,21 @@ mod open_sends;
 mod send;
 pub(super) mod shared;
 
-use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-use tokio::task::JoinSet;
+use futures::stream::{self, StreamExt};
 
+use self::bucket::Bucket;
 use self::open_sends::Counted;
 pub use self::send::outcome;
-use self::shared::Inbox;
 use super::Group;
 use super::runner::Next;
 use crate::error::{Error, Missing, Result};
-use crate::executor::{Action, BatchTime, BucketRequest, DONE, Lanes, Step};
+use crate::executor::{Action, BatchTime, BucketRequest, Step, StepResult};
 use crate::kv::jobs::{self, Due, JobId, Response, Scheduler, Send, Work};
-use crate::kv::{Answer, BucketId, BucketName, SharedView, Transaction, store, transaction};
+use crate::kv::{BucketId, BucketName, SharedView, Transaction, store, transaction};
 use crate::metrics::JobFigures;
 use crate::mutant::{self, Mutant};
-
-const SCAN_RETRY: Duration = Duration::from_secs(5);
 
 /// The result of [`Group::step_next_job`].
 pub enum Stepped {
@@ -57,47 +53,17 @@ impl Group {
 
     /// Runs until this node stops leading, or begins to shut down. Dropping it aborts the tasks, but not their open sends.
     pub(super) async fn schedule_jobs(&self) -> Next {
-        let (wakeups, group) = (self.0.executor.wakeups(), self.clone());
-        match tokio::task::spawn_blocking(move || group.buckets_with_jobs()).await {
-            Ok(Ok(buckets)) => {
-                buckets.into_iter().for_each(|bucket| wakeups.note(bucket, Lanes::default()))
-            }
-            // Without the scan, buckets whose jobs do not change would never be served.
-            Ok(Err(error)) => {
-                self.0.host.stop_if_damaged(&error);
-                return Next::Within(SCAN_RETRY);
-            }
-            Err(_) => return Next::Interval,
-        }
-        let (mut inboxes, mut tasks) = (HashMap::<BucketId, Arc<Inbox>>::new(), JoinSet::new());
-        loop {
-            tokio::select! {
-                changes = wakeups.take() => for (bucket, lanes) in changes {
-                    let inbox = inboxes.entry(bucket).or_insert_with(|| {
-                        let inbox = Arc::<Inbox>::default();
-                        tasks.spawn_on(bucket::run(self.clone(), bucket, Arc::clone(&inbox)), &self.0.host.clients);
-                        inbox
-                    });
-                    inbox.lanes.lock().get_or_insert_default().merge(lanes);
-                    inbox.changed.notify_one();
-                },
-                Some(Ok(bucket)) = tasks.join_next() => {
-                    // A job may have come while the task ended.
-                    if let Some(lanes) = inboxes.remove(&bucket).and_then(|inbox| inbox.lanes.lock().take()) {
-                        wakeups.note(bucket, lanes);
-                    }
-                }
-            }
-        }
-    }
-
-    fn buckets_with_jobs(&self) -> Result<Vec<BucketId>> {
-        let (view, mut buckets) = (self.0.state.view(), Vec::new());
-        for bucket in store::each_bucket(&*view).filter(|_| !mutant::is(Mutant::NoJobScan)) {
-            let (id, _) = bucket?;
-            buckets.extend(store::row(&*view, id, &Scheduler::row())?.map(|_| id));
-        }
-        Ok(buckets)
+        let wakeups = stream::repeat(()).then(|()| self.0.executor.wakeups().take());
+        self.drive(
+            |_, view, bucket, _| {
+                let scheduler = store::row(&**view, bucket, &Scheduler::row())?;
+                Ok(scheduler.is_some() && !mutant::is(Mutant::NoJobScan))
+            },
+            wakeups.flat_map(stream::iter).boxed(),
+            |bucket| Bucket::new(self.clone(), bucket),
+        )
+        .await;
+        Next::Interval
     }
 
     /// The totals over all buckets; zero unless this node leads.
@@ -135,11 +101,9 @@ impl Group {
         id: JobId,
         version: u64,
         action: Action,
-    ) -> Result<Answer> {
+    ) -> Result<StepResult> {
         let step = Step { id, version, cluster: self.cluster_id().into(), action };
-        self.run(bucket, BucketRequest::Step(Box::new(step)), None)
-            .await
-            .map_err(|failure| failure.error)
+        self.0.executor.step(bucket, BucketRequest::Step(Box::new(step))).await
     }
 
     /// Takes the step that is due first. For `kvdb test`, which runs without a scheduler.
@@ -154,10 +118,10 @@ impl Group {
         let job = jobs::read(&mut txn, &id)?
             .ok_or_else(|| Error::corrupt("due row", "it names no job"))?;
         let action = Action::of(&id, job.clone(), &Arc::<BatchTime>::default());
-        let answer = self.step(bucket, id.clone(), job.version, action).await?;
-        Ok(match job.work {
-            Work::Send(send) if answer.body == DONE => {
-                Stepped::Claimed(id, answer.revision, Box::new(send))
+        let result = self.step(bucket, id.clone(), job.version, action).await?;
+        Ok(match (result, job.work) {
+            (StepResult::Claimed { version }, Work::Send(send)) => {
+                Stepped::Claimed(id, version, Box::new(send))
             }
             _ => Stepped::Ran,
         })

@@ -6,7 +6,8 @@ use tokio::task::JoinHandle;
 
 use super::shared::SendPlace;
 use crate::error::{Error, Missing, Result};
-use crate::executor::{Action, DONE};
+use crate::executor::{Action, StepResult};
+use crate::failpoint;
 use crate::group::Group;
 use crate::kv::Secrets;
 use crate::kv::jobs::step::CLAIM_MARGIN_MS;
@@ -48,9 +49,9 @@ async fn run(group: &Group, bucket: BucketId, id: &JobId, job: Job) -> bool {
         let _ = request(group, bucket, id, job.version).await;
     }
     let attempted = match claim.await {
-        Ok(claimed) if claimed.body == DONE => request(group, bucket, id, claimed.revision)
-            .await
-            .map(|response| (claimed.revision, response)),
+        Ok(StepResult::Claimed { version }) => {
+            request(group, bucket, id, version).await.map(|response| (version, response))
+        }
         Ok(_) => return false,
         Err(error) => Err(error),
     };
@@ -58,11 +59,14 @@ async fn run(group: &Group, bucket: BucketId, id: &JobId, job: Job) -> bool {
         tokio::time::sleep(PAUSE).await;
         return false;
     };
+    if failpoint::reach("before-settle").await.is_err() {
+        return false;
+    }
     metrics::count_job_attempt("send", response.is_success());
     // While the disk is full, the response waits here: sending again would be worse.
     loop {
         match group.step(bucket, id.clone(), version, Action::Settle(response.clone())).await {
-            Ok(settled) => return settled.body == DONE,
+            Ok(settled) => return settled == StepResult::Done,
             Err(Error::NotFound { what: Missing::Bucket, .. }) => return false,
             Err(_) => tokio::time::sleep(PAUSE).await,
         }

@@ -4,13 +4,12 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::open_sends::{Counted, OpenSends};
 
 use crate::config::{Config, Toggle};
 use crate::error::Result;
-use crate::executor::Lanes;
 use crate::kv::BucketId;
 use crate::kv::jobs::Scheduler;
 use crate::outbound::{Outbound, system_resolver};
@@ -68,11 +67,4 @@ impl Shared {
             pools.find_map(|(pool, may)| may.then(|| Arc::clone(pool).try_acquire_owned().ok())?);
         permit.zip(self.open_sends.begin())
     }
-}
-
-/// The changes that a bucket's task has not seen yet.
-#[derive(Default)]
-pub(super) struct Inbox {
-    pub(super) lanes: Mutex<Option<Lanes>>,
-    pub(super) changed: Notify,
 }

@@ -30,7 +30,7 @@ use self::reader::{IDLE_TIMEOUT, Line, Reader, TICK, idle, stopping};
 use self::response::{Kind, Output, streamed};
 use crate::api::paths::IDEMPOTENCY_KEY;
 use crate::error::{Error, Result};
-use crate::executor::{self, AnswerQueue, CallResult};
+use crate::executor::{self, CallResult, ResponseQueue};
 use crate::http::request::body::RequestBody;
 use crate::http::request::head::RequestHead;
 use crate::http::response::Outcome;
@@ -71,7 +71,7 @@ pub(crate) async fn run(
         is_relayed: reader.is_resumable && head.origin.hops > 0,
         reader,
         parser,
-        results: AnswerQueue::default(),
+        results: ResponseQueue::default(),
         pending: VecDeque::new(),
         pending_bytes: 0,
         output: Output::default(),
@@ -97,7 +97,7 @@ struct Batch {
     is_relayed: bool,
     reader: Reader,
     parser: Parser,
-    results: AnswerQueue,
+    results: ResponseQueue,
     pending: VecDeque<Pending>,
     pending_bytes: usize,
     output: Output,
@@ -185,7 +185,7 @@ impl Batch {
 
     /// Submits the calls that the executor refused for the size of earlier responses. None of them has run.
     async fn submit_again(&mut self) {
-        (self.results, self.pending_bytes) = (AnswerQueue::default(), 0);
+        (self.results, self.pending_bytes) = (ResponseQueue::default(), 0);
         let lines = self.pending.drain(..).map(|pending| match pending {
             Pending::Call(_, text) => Ok(text),
             Pending::Rejected(error) => Err(error),
@@ -221,7 +221,7 @@ impl Batch {
         self.write(result);
         self.reader.is_at_end = true;
         self.pending.clear();
-        self.results = AnswerQueue::default();
+        self.results = ResponseQueue::default();
     }
 
     async fn check_time(&mut self) {

@@ -14,7 +14,7 @@ tokio::task_local! {
 
 /// The end of a stage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Stage {
+pub(crate) enum Stage {
     /// The request was read, and the call waits for its bucket.
     Queued,
     /// A thread begins to run it.
@@ -42,12 +42,12 @@ impl Trace {
     }
 
     /// The trace of the running task, if it has one.
-    pub(super) fn current() -> Option<Self> {
+    pub(crate) fn current() -> Option<Self> {
         TRACE.try_with(Clone::clone).ok()
     }
 
     /// Notes that the call is at the end of a stage. A call that runs again goes through its stages again.
-    pub(super) fn reach(&self, stage: Stage) {
+    pub(crate) fn reach(&self, stage: Stage) {
         let mut reached = self.0.lock();
         reached.retain(|(other, _)| *other < stage);
         reached.push((stage, Instant::now()));

@@ -18,7 +18,7 @@ const SCRIPTS_MAX: usize = 1024;
 /// Number of runs over which a script's time is averaged, roughly.
 const RUNS: u32 = 4;
 
-pub(super) struct SlowScripts {
+pub(crate) struct SlowScripts {
     /// A script that computes for longer is slow, until its average is less than half of this.
     slow_after: Duration,
     /// Makes a key of bucket and name. Keys differ by process, so nobody can make two scripts collide.
@@ -42,19 +42,19 @@ struct Slow {
 }
 
 impl SlowScripts {
-    pub(super) fn new(slow_after: Duration) -> Self {
+    pub(crate) fn new(slow_after: Duration) -> Self {
         let (hasher, scripts) = (RandomState::new(), Mutex::default());
         SlowScripts { slow_after, hasher, scripts, count: AtomicUsize::new(0) }
     }
 
-    pub(super) fn contains(&self, bucket: BucketId, name: &ScriptName) -> bool {
+    pub(crate) fn contains(&self, bucket: BucketId, name: &ScriptName) -> bool {
         // A script that is being noted at this moment may be missed; its next run finds it again.
         self.count.load(Ordering::Relaxed) > 0
             && self.scripts.lock().slow.contains_key(&self.key(bucket, name))
     }
 
     /// Notes the time that a script has computed.
-    pub(super) fn note(&self, bucket: BucketId, name: &ScriptName, computed: Duration) {
+    pub(crate) fn note(&self, bucket: BucketId, name: &ScriptName, computed: Duration) {
         let key = self.key(bucket, name);
         let scripts = &mut *self.scripts.lock();
         scripts.runs += 1;

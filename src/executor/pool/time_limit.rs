@@ -17,7 +17,7 @@ const WALL_FACTOR: u32 = 4;
 const WALL_MIN: Duration = Duration::from_secs(8);
 
 /// The clocks of one call, on the thread that runs it.
-pub(super) struct TimeLimit {
+pub(crate) struct TimeLimit {
     limits: Limits,
     begun: Instant,
     /// The thread's time on a core when the script was first checked. It has hardly run by then, and a script that ends
@@ -26,7 +26,7 @@ pub(super) struct TimeLimit {
 }
 
 impl TimeLimit {
-    pub(super) fn start(limits: &Limits) -> Self {
+    pub(crate) fn start(limits: &Limits) -> Self {
         TimeLimit {
             limits: limits.clone(),
             begun: Instant::now(),
@@ -35,18 +35,18 @@ impl TimeLimit {
     }
 
     /// The time since the call began.
-    pub(super) fn elapsed(&self) -> Duration {
+    pub(crate) fn elapsed(&self) -> Duration {
         self.begun.elapsed()
     }
 
     /// The script's time on a core.
-    pub(super) fn computed(&self) -> Duration {
+    pub(crate) fn computed(&self) -> Duration {
         let before = self.computed_before.get();
         before.map_or(Duration::ZERO, |before| threads::time_on_core().saturating_sub(before))
     }
 
     /// Fails if the script must end, given [`TimeLimit::elapsed`].
-    pub(super) fn check_at(&self, elapsed: Duration) -> Result<()> {
+    pub(crate) fn check_at(&self, elapsed: Duration) -> Result<()> {
         if self.computed_before.get().is_none() {
             self.computed_before.set(Some(threads::time_on_core()));
         }

@@ -7,10 +7,6 @@ use std::time::Duration;
 use crate::kv::jobs::{Job, JobId, Response, Work};
 use crate::script::{HttpRequest, JobContext, ScriptCall};
 
-/// The body of the response to a step that took effect as proposed: a script committed, a claim, or a settlement.
-pub const DONE: &str = "done";
-/// The same for a script that failed.
-pub const FAILED: &str = "failed";
 /// Script time after which the rest of a batch is dropped, so that clients do not wait behind it.
 const BATCH_TIME_MAX: Duration = Duration::from_millis(20);
 
@@ -34,7 +30,7 @@ pub enum Action {
     Fire(ScriptCall, Arc<BatchTime>),
     /// Begins an attempt to send.
     Claim,
-    /// Ends one.
+    /// Records the outcome of that attempt.
     Settle(Response),
 }
 
@@ -64,13 +60,13 @@ pub struct BatchTime {
 }
 
 impl BatchTime {
-    pub(super) fn add(&self, took: Duration) {
+    pub(crate) fn add(&self, took: Duration) {
         let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         self.total.fetch_add(micros, Ordering::Relaxed);
         self.longest.fetch_max(micros, Ordering::Relaxed);
     }
 
-    pub(super) fn is_used_up(&self) -> bool {
+    pub(crate) fn is_used_up(&self) -> bool {
         Duration::from_micros(self.total.load(Ordering::Relaxed)) > BATCH_TIME_MAX
     }
 

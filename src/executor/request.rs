@@ -1,11 +1,11 @@
-//! A job: one request on its way through the executor.
+//! A request on its way through the executor.
 
 use tokio::sync::oneshot;
 
 use super::Admitted;
-use super::answer_queue::{CallResult, Place};
-use super::steps::Step;
-use super::trace::{Stage, Trace};
+use super::diagnostics::trace::{Stage, Trace};
+use super::jobs::step::Step;
+use super::response_queue::{CallResult, Slot};
 use crate::error::{Error, Result};
 use crate::kv::{
     BucketName, Command, Counts, Credential, HostName, IdempotencyKey, Operation, PolicyPatch, jobs,
@@ -31,19 +31,19 @@ pub enum BucketRequest {
     /// A step of a scheduled job.
     Step(Box<Step>),
     /// A change that the database makes by itself.
-    Upkeep(Upkeep),
+    Maintenance(Maintenance),
 }
 
 /// A change that the database makes to a bucket by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Upkeep {
+pub enum Maintenance {
     /// Moves the bucket's time to the clock, unless it has reached this time already. What expired before is dead
     /// from then on.
     Tick {
         /// In milliseconds since 1970.
         until: u64,
     },
-    /// Removes expired rows; the answer is [`MORE`] if there are others.
+    /// Removes expired rows; the result is [`StepResult::More`] if there are others.
     Sweep {
         /// Maximum number of rows.
         rows: usize,
@@ -52,15 +52,32 @@ pub enum Upkeep {
     RaiseVersion(u32),
 }
 
-/// The answer of a sweep that has not removed all expired rows.
-pub const MORE: &str = "more";
+/// The effect of a step that the leader took by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StepResult {
+    /// Nothing was done, as for a job that has changed since the step was planned.
+    Skipped,
+    /// The step took effect, and finished its work.
+    Done,
+    /// The step took effect, and there is more to do.
+    More,
+    /// A job's script failed, and the failure is recorded.
+    Failed,
+    /// A send is claimed.
+    Claimed {
+        /// The job's new version.
+        version: u64,
+    },
+}
 
 /// The way of an answer to its caller.
 pub(super) enum Reply {
     /// The caller made one call.
     Single(oneshot::Sender<CallResult>),
     /// The caller made many, and hears of them in their order.
-    InOrder(Place),
+    InOrder(Slot),
+    /// The caller is the leader itself. It gets the result of the last run.
+    Step(oneshot::Sender<Result<StepResult>>, StepResult),
     /// The caller has its answer already.
     Given,
 }
@@ -70,7 +87,8 @@ impl Reply {
     pub(super) fn is_closed(&self) -> bool {
         match self {
             Reply::Single(caller) => caller.is_closed(),
-            Reply::InOrder(place) => place.is_closed(),
+            Reply::InOrder(slot) => slot.is_closed(),
+            Reply::Step(caller, _) => caller.is_closed(),
             Reply::Given => true,
         }
     }
@@ -78,27 +96,44 @@ impl Reply {
     /// Returns true if somebody waits for the response, and has room for it.
     pub(super) fn may_begin(&self) -> bool {
         match self {
-            Reply::InOrder(place) => place.may_begin(),
+            Reply::InOrder(slot) => slot.may_begin(),
             _ => !self.is_closed(),
         }
     }
 
-    /// Counts the response of a run against the budget of its batch.
-    pub(super) fn count(&self, output: &JobOutput) {
-        if let (Reply::InOrder(place), JobOutput::Wrote(_, _, result) | JobOutput::Read(result)) =
-            (self, output)
-        {
-            place.count(result);
+    /// Takes note of a run: keeps the result of a step, or counts a response against the budget of its batch.
+    pub(super) fn note_run(&mut self, output: &RequestOutput, step: StepResult) {
+        match (self, output) {
+            (Reply::Step(_, last), _) => *last = step,
+            (
+                Reply::InOrder(slot),
+                RequestOutput::Wrote(_, _, result) | RequestOutput::Read(result),
+            ) => {
+                slot.count(result);
+            }
+            _ => {}
+        }
+    }
+
+    fn send(self, result: CallResult) {
+        // An error means that the caller has gone.
+        match self {
+            Reply::Single(caller) => drop(caller.send(result)),
+            Reply::InOrder(slot) => slot.answer(result),
+            Reply::Step(caller, step) => {
+                drop(caller.send(result.map(|_| step).map_err(|failure| failure.error)));
+            }
+            Reply::Given => {}
         }
     }
 }
 
 /// A request with everything that it needs to run, and to run again.
-pub(super) struct Job {
+pub(super) struct QueuedRequest {
     pub(super) request: BucketRequest,
-    /// With a key, the job takes effect once, however often it is sent.
+    /// With a key, the request takes effect once, however often it is sent.
     pub(super) idempotency_key: Option<IdempotencyKey>,
-    /// Stays the same when the job runs again: only a changed state may change the result.
+    /// Stays the same when the request runs again: only a changed state may change the result.
     pub(super) seed: u64,
     /// Number of runs that had to be repeated.
     pub(super) attempts: u32,
@@ -106,20 +141,20 @@ pub(super) struct Job {
     pub(super) run: u64,
     /// The second of the executor's time in which it came.
     pub(super) since: u32,
-    /// Notes when the job reaches each stage, if its caller asked for that.
+    /// Notes when the request reaches each stage, if its caller asked for that.
     pub(super) trace: Option<Trace>,
     pub(super) reply: Reply,
     pub(super) _admitted: Admitted,
 }
 
-impl Job {
-    /// Makes a job, and the channel on which its answer comes.
+impl QueuedRequest {
+    /// Makes a request, and the channel on which its answer comes.
     #[cfg(test)]
     pub(super) fn of(request: BucketRequest) -> (Self, oneshot::Receiver<CallResult>) {
         let (reply, answer) = oneshot::channel();
         let (reply, _admitted) = (Reply::Single(reply), Admitted(std::sync::Arc::default()));
         (
-            Job {
+            QueuedRequest {
                 request,
                 idempotency_key: None,
                 seed: 0,
@@ -134,7 +169,7 @@ impl Job {
         )
     }
 
-    /// Returns true if a password hash was computed for this job.
+    /// Returns true if a password hash was computed for this request.
     pub(super) fn is_resumed(&self) -> bool {
         matches!(&self.request, BucketRequest::Run(call, _) if call.passwords.iter().flatten().next().is_some())
             || self.idempotency_key.as_ref().is_some_and(IdempotencyKey::is_hardened)
@@ -146,22 +181,15 @@ impl Job {
 
     pub(super) fn answer(self, answer: CallResult) {
         self.reach(Stage::Committed);
-        match self.reply {
-            // An error means that the client has gone.
-            Reply::Single(caller) => drop(caller.send(answer)),
-            Reply::InOrder(place) => place.answer(answer),
-            Reply::Given => {}
-        }
+        self.reply.send(answer);
     }
 
-    /// Answers a job that came before a time, although its outcome is not known. If it has not begun, it never runs. A
+    /// Answers a request that came before a time, although its outcome is not known. If it has not begun, it never runs. A
     /// caller of many calls looks at the time itself.
     pub(super) fn give_up(&mut self, before: u32, why: &str) {
-        if self.since < before
-            && matches!(self.reply, Reply::Single(_))
-            && let Reply::Single(caller) = std::mem::replace(&mut self.reply, Reply::Given)
-        {
-            let _ = caller.send(Err(Error::Unknown(why.to_owned()).into()));
+        if self.since < before && !matches!(self.reply, Reply::InOrder(_)) {
+            let reply = std::mem::replace(&mut self.reply, Reply::Given);
+            reply.send(Err(Error::Unknown(why.to_owned()).into()));
         }
     }
 
@@ -172,12 +200,12 @@ impl Job {
 }
 
 /// The output of a run.
-pub(super) enum JobOutput {
-    /// The job wrote, or saw that time has passed. The command is proposed, and the answer leaves once it is applied.
+pub(super) enum RequestOutput {
+    /// The request wrote, or saw that time has passed. The command is proposed, and the answer leaves once it is applied.
     Wrote(Box<Command>, Counts, CallResult),
-    /// The job wrote nothing. The answer leaves once it is certain that the job read the newest state.
+    /// The request wrote nothing. The answer leaves once it is certain that the request read the newest state.
     Read(CallResult),
-    /// The job did not run. The answer leaves at once.
+    /// The request did not run. The answer leaves at once.
     Refused(Error),
     /// The run is discarded, and repeated once a password is hashed.
     Hash(Option<PasswordInput>),
@@ -186,18 +214,18 @@ pub(super) enum JobOutput {
 /// An answer that depends on applied state only, and still lacks its read index.
 pub(super) struct Unconfirmed {
     pub(super) term: u64,
-    pub(super) job: Job,
+    pub(super) queued: QueuedRequest,
     pub(super) answer: CallResult,
 }
 
 impl Unconfirmed {
-    /// Sends the answer if the read index succeeded in the term in which the job ran. Only then was this node the
+    /// Sends the answer if the read index succeeded in the term in which the request ran. Only then was this node the
     /// one leader all the time.
     pub(super) fn release(self, confirmed: &Result<u64>) {
         match confirmed {
-            Ok(term) if *term == self.term => self.job.answer(self.answer),
-            Ok(_) => self.job.refuse_not_leader(),
-            Err(error) => self.job.answer(Err(error.clone().into())),
+            Ok(term) if *term == self.term => self.queued.answer(self.answer),
+            Ok(_) => self.queued.refuse_not_leader(),
+            Err(error) => self.queued.answer(Err(error.clone().into())),
         }
     }
 }

@@ -1,22 +1,27 @@
-//! Buckets take turns on a few threads, and long jobs move out of the way.
+//! Buckets take turns on a few threads, and long requests move out of the way.
 //!
-//! There are two lanes. A thread needs a place in the **fast lane** to take a bucket. If its job takes long, the thread steps
-//! *aside*: another thread gets its place. If the job also spends that time computing, rather than waiting for the disk or
+//! There are two lanes. A thread needs a place in the **fast lane** to take a bucket. If its request takes long, the thread steps
+//! *aside*: another thread gets its place. If the request also spends that time computing, rather than waiting for the disk or
 //! for a core, the thread moves to the **slow lane** for ever: from then on it has a lower priority, which only root could
 //! raise again.
 //!
-//! A bucket whose next script is known to compute for long ([`super::slow_scripts`]) goes to the slow lane before the
+//! A bucket whose next script is known to compute for long ([`self::slow_scripts`]) goes to the slow lane before the
 //! script begins. So only the first runs of a script compute at full priority, and cost a thread with its compiled scripts.
 //!
-//! The number of long jobs is bounded, and so is the number of buckets that wait for the slow lane. Beyond that, a long job
-//! is refused; else such jobs could stop the node. A bucket stays in order in either lane: it waits in one line, or one
+//! The number of long requests is bounded, and so is the number of buckets that wait for the slow lane. Beyond that, a long request
+//! is refused; else such requests could stop the node. A bucket stays in order in either lane: it waits in one line, or one
 //! thread has it.
 //!
-//! The keeper ([`super::threads`]) starts a thread when a lane lacks one. The number of threads is at most the places of the
-//! fast lane plus twice the number of long jobs that may run: threads aside or spare, and threads of the slow lane.
+//! The keeper ([`self::threads`]) starts a thread when a lane lacks one. The number of threads is at most the places of the
+//! fast lane plus twice the number of long requests that may run: threads aside or spare, and threads of the slow lane.
 //!
 //! Waking a thread is a system call, even if no thread waits. So the waiting ones are counted. And no more threads take turns
 //! than the fast lane has places: work stays where the caches are warm.
+
+pub(super) mod slow_scripts;
+pub(super) mod stopwatch;
+pub(super) mod threads;
+pub(super) mod time_limit;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -51,13 +56,13 @@ struct Lanes {
     fast: usize,
     /// Threads among them that wait for a bucket.
     fast_waiting: usize,
-    /// Threads that gave their place away and still run the job.
+    /// Threads that gave their place away and still run the request.
     aside: usize,
     /// Threads that gave their place away and wait for one.
     spare: usize,
     /// Threads of the slow lane.
     slow: usize,
-    /// Threads among them that run a job.
+    /// Threads among them that run a request.
     slow_running: usize,
     stopped: bool,
 }
@@ -67,7 +72,7 @@ struct Lanes {
 pub(super) enum Lane {
     /// It has a place in the fast lane.
     Fast,
-    /// It gave its place away because its job takes long. It gets a place again after the job.
+    /// It gave its place away because its request takes long. It gets a place again after the request.
     Aside,
     /// It has a lower priority, for ever.
     Slow,
@@ -161,7 +166,7 @@ impl Pool {
         }
     }
 
-    /// Gives the calling thread's place in the fast lane to another. Fails if too many long jobs run.
+    /// Gives the calling thread's place in the fast lane to another. Fails if too many long requests run.
     pub(super) fn step_aside(&self) -> Result<()> {
         let mut lanes = self.lanes.lock();
         if lanes.long() >= self.slow_max {
@@ -211,7 +216,7 @@ impl Pool {
     fn return_to_fast_lane(&self) -> Lane {
         let mut lanes = self.lanes.lock();
         lanes.aside -= 1;
-        // This long job is over, so another may run.
+        // This long request is over, so another may run.
         if !lanes.slow_ready.is_empty() {
             self.slow_work.notify_one();
         }
@@ -277,7 +282,7 @@ impl Pool {
 }
 
 impl Lanes {
-    /// Number of long jobs that run now.
+    /// Number of long requests that run now.
     fn long(&self) -> usize {
         self.aside + self.slow_running
     }
@@ -304,7 +309,7 @@ mod tests {
     // A test fails by hanging if a call waits that should not.
 
     #[test]
-    fn a_long_job_gives_its_place_to_another_bucket() {
+    fn a_long_request_gives_its_place_to_another_bucket() {
         let pool = Pool::new(1, 1);
         assert_eq!(pool.wait_for_missing_thread(), Some(Lane::Fast));
         pool.schedule(queue(1));
@@ -357,7 +362,7 @@ mod tests {
         pool.schedule(queue(9));
         assert_eq!(bucket(pool.next(Lane::Fast)), 9);
         pool.step_aside().unwrap();
-        // Two long jobs run, so the second thread of the slow lane may not take a third.
+        // Two long requests run, so the second thread of the slow lane may not take a third.
         assert!(pool.lanes.lock().long() == 2 && !pool.lanes.lock().slow_ready.is_empty());
         assert!(matches!(pool.step_aside(), Err(Error::Overloaded(_))));
         assert_eq!(pool.end_turn(Lane::Slow), Lane::Slow);

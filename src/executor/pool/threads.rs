@@ -4,7 +4,7 @@
 //! core than the threads that answer clients, send and apply entries, and keep the node in touch with its peers. On Linux
 //! a nice value belongs to a thread, although POSIX says process. A thread inherits it from the thread that starts it, and
 //! without privileges can only raise it. Therefore one thread, the *keeper*, starts all others: it is never niced and runs
-//! no job. And a thread that was niced never goes back. A script there also yields its core many times in one time slice
+//! no request. And a thread that was niced never goes back. A script there also yields its core many times in one time slice
 //! ([`YIELD_EVERY`]), as long as it has had more than its share.
 //!
 //! **A niced thread holds no shared lock for long** (priority inversion). It takes locks for moments only: of the queues,
@@ -12,7 +12,7 @@
 //! into the block cache. A script computes without any of them. If the thread loses its core while it holds a lock, the
 //! waiting threads sleep and do not compete, and the thread still has a third of an equal's weight: it continues within a
 //! few time slices of about 3 ms each. To allocate memory, a thread needs a lock only when its own cache is empty or full.
-//! Jobs of the runtime and of RocksDB run on threads of their own. Only the script's own bucket waits for it, and that would
+//! Tasks of the runtime and of RocksDB run on threads of their own. Only the script's own bucket waits for it, and that would
 //! wait anyway.
 
 use std::cell::Cell;
@@ -20,8 +20,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::bucket_queue::BucketQueue;
-use super::pool::{Lane, Pool};
+use super::{Lane, Pool};
+use crate::executor::bucket_queue::BucketQueue;
 use crate::storage;
 
 /// The nice value of the slow lane, relative to the rest of the node. The scheduler gives nice 0 a weight of 1024, nice 5
@@ -31,17 +31,17 @@ use crate::storage;
 const NICE: i32 = 5;
 /// Time after which a script in the slow lane lets others have its core. The kernel lets a computing thread finish its time
 /// slice of about 3 ms before a thread that wakes, whatever the priorities. A thread that yields gives up its slice.
-pub(super) const YIELD_EVERY: Duration = Duration::from_micros(100);
+pub(crate) const YIELD_EVERY: Duration = Duration::from_micros(100);
 /// A script yields only if it has had more than this part of a core (one in `SHARE`). Beside threads that never sleep,
 /// each yield costs it one of their time slices. Without yields, its nice value gives it a fourth beside one such thread.
-pub(super) const SHARE: u32 = 4;
+pub(crate) const SHARE: u32 = 4;
 /// Period over which the share is counted: other threads may come and go while a script runs.
-pub(super) const SHARE_TIME: Duration = Duration::from_millis(20);
+pub(crate) const SHARE_TIME: Duration = Duration::from_millis(20);
 /// Pause before the system is asked again for a thread that it refused.
 const RESTART_PAUSE: Duration = Duration::from_millis(100);
 
 /// The loop of the keeper: starts a thread whenever a lane lacks one.
-pub(super) fn keep_started(
+pub(crate) fn keep_started(
     pool: &Pool,
     mut start: impl FnMut(String, Lane) -> std::io::Result<()>,
 ) {
@@ -49,7 +49,7 @@ pub(super) fn keep_started(
     while let Some(lane) = pool.wait_for_missing_thread() {
         let name = if lane == Lane::Slow { "slow" } else { "executor" };
         if let Err(error) = start(format!("{name}-{number}"), lane) {
-            tracing::error!(%error, "no thread for the executor");
+            tracing::error!(target: "kvdb::executor::threads", %error, "no thread for the executor");
             pool.not_started(lane);
             std::thread::sleep(RESTART_PAUSE);
         }
@@ -58,7 +58,7 @@ pub(super) fn keep_started(
 }
 
 /// The loop of a thread: takes a bucket and runs its turn. The turn may change the thread's lane in the cell.
-pub(super) fn serve(
+pub(crate) fn serve(
     pool: &Pool,
     lane: Lane,
     mut turn: impl FnMut(Arc<BucketQueue>, &Rc<Cell<Lane>>),
@@ -74,12 +74,12 @@ pub(super) fn serve(
 }
 
 /// Lowers the priority of the calling thread to the slow lane's, for ever.
-pub(super) fn lower_priority() {
+pub(crate) fn lower_priority() {
     storage::lower_priority(NICE);
 }
 
 /// The time that the calling thread has spent on a core.
-pub(super) fn time_on_core() -> Duration {
+pub(crate) fn time_on_core() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
     Duration::try_from(time).unwrap_or_default()
 }
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
     use crate::kv::BucketId;
 
-    /// Buckets from this number on have a job that computes for long, although nobody knows it yet.
+    /// Buckets from this number on have a request that computes for long, although nobody knows it yet.
     const FIRST: u64 = 100;
 
     /// A turn's bucket, and the nice value of its thread at the end.
@@ -113,9 +113,9 @@ mod tests {
             let keeper = std::thread::spawn(move || {
                 keep_started(&kept, |name, lane| {
                     let (pool, seen) = (Arc::clone(&kept), seen.clone());
-                    let job =
+                    let body =
                         move || serve(&pool, lane, |queue, lane| turn(&pool, &queue, lane, &seen));
-                    handles.lock().push(std::thread::Builder::new().name(name).spawn(job)?);
+                    handles.lock().push(std::thread::Builder::new().name(name).spawn(body)?);
                     Ok(())
                 });
             });

@@ -1,14 +1,14 @@
-//! Runs a step in its transaction.
+//! Runs one step of a job in a transaction: its script, or the claim or the settlement of a send.
 
 use std::sync::Arc;
 use std::time::Instant;
 
-use super::failures::Caller;
-use super::job::Job;
-use super::job_runner::JobRunner;
-use super::logs::{LogKind, Logged};
-use super::steps::{Action, DONE, FAILED, Step};
+use super::step::{Action, Step};
 use crate::error::{Error, Missing, Result};
+use crate::executor::diagnostics::failures::Caller;
+use crate::executor::diagnostics::logs::{LogKind, Logged};
+use crate::executor::request::{QueuedRequest, StepResult};
+use crate::executor::request_runner::RequestRunner;
 use crate::kv::jobs::{self, Response, State, Work, references, step};
 use crate::kv::{Answer, Credential, Grant, Transaction};
 use crate::mutant::{self, Mutant};
@@ -17,31 +17,33 @@ use crate::script::{JobContext, PreparedCall, ScriptCall};
 /// Maximum bytes of a script's output that its failure quotes.
 const OUTPUT_QUOTED_MAX: usize = 200;
 
-impl JobRunner<'_> {
-    /// The response is empty if the step found nothing to do.
-    pub(super) fn run_step(
+impl RequestRunner<'_> {
+    /// Leaves the result in `self.step`. The response is empty.
+    pub(crate) fn run_step(
         &mut self,
         step: &Step,
-        job: &Job,
+        queued: &QueuedRequest,
         mut txn: Transaction,
     ) -> (Transaction, Result<Answer>) {
         let Step { id, version, cluster, action } = step;
-        let is_done = match action {
-            Action::Settle(response) => self.settle(step, response, job.seed, &mut txn),
-            Action::Claim => step::begin(&mut txn, id, *version, cluster)
-                .and_then(|due| due.map_or(Ok(false), |due| step::claim(&mut txn, id, &due))),
-            Action::Fire(_, batch) if batch.is_used_up() => Ok(false),
+        let result = match action {
+            Action::Settle(response) => self
+                .settle(step, response, queued.seed, &mut txn)
+                .map(|is_done| if is_done { StepResult::Done } else { StepResult::Skipped }),
+            Action::Claim => claim(step, &mut txn),
+            Action::Fire(_, batch) if batch.is_used_up() => Ok(StepResult::Skipped),
             Action::Fire(call, batch) => match step::begin(&mut txn, id, *version, cluster) {
                 Ok(Some(due)) => {
-                    let begun = Instant::now();
-                    let fired = self.fire(step, &due, call, job, txn);
+                    let (begun, result) =
+                        (Instant::now(), self.fire(step, &due, call, queued, txn));
                     batch.add(begun.elapsed());
-                    return fired;
+                    txn = result.0;
+                    result.1
                 }
-                other => other.map(|_| false),
+                other => other.map(|_| StepResult::Skipped),
             },
         };
-        (txn, is_done.map(|is_done| Answer::text(if is_done { DONE } else { "" })))
+        (txn, result.map(|result| self.step = result).map(|()| Answer::text("")))
     }
 
     /// Also logs a failure, unless it is a rejection that a reply script handles.
@@ -80,19 +82,19 @@ impl JobRunner<'_> {
         step: &Step,
         due: &jobs::Job,
         call: &ScriptCall,
-        job: &Job,
+        queued: &QueuedRequest,
         mut txn: Transaction,
-    ) -> (Transaction, Result<Answer>) {
+    ) -> (Transaction, Result<StepResult>) {
         let log = |runner: &Self, time, error: &Error| {
             runner.executor.stats.logs.push(
                 runner.bucket,
                 Logged::new(call, time, LogKind::Failure(None), error.to_string()),
             );
         };
-        let result = match prepare(step, due, call, job.seed, &mut txn) {
+        let result = match prepare(step, due, call, queued.seed, &mut txn) {
             Ok((prepared, caller)) => {
                 let result;
-                (txn, result) = self.run_prepared(&prepared, &caller, job, txn);
+                (txn, result) = self.run_prepared(&prepared, &caller, queued, txn);
                 result.and_then(|answer| {
                     check_status(&answer).inspect_err(|error| log(self, txn.now(), error))
                 })
@@ -100,19 +102,26 @@ impl JobRunner<'_> {
             Err(error) => Err(error).inspect_err(|error| log(self, txn.now(), error)),
         };
         let result = match result {
-            Ok(()) => Ok(DONE),
+            Ok(()) => Ok(StepResult::Done),
             // The node's trouble is no attempt.
             Err(error @ (Error::Overloaded(_) | Error::Io(_) | Error::Corrupt { .. })) => {
                 Err(error)
             }
-            Err(_) if mutant::is(Mutant::NoRollback) => Ok(FAILED),
+            Err(_) if mutant::is(Mutant::NoRollback) => Ok(StepResult::Failed),
             Err(error) => {
                 txn.discard();
-                step::fail(&mut txn, &step.id, due, &error.to_string()).map(|()| FAILED)
+                step::fail(&mut txn, &step.id, due, &error.to_string()).map(|()| StepResult::Failed)
             }
         };
-        (txn, result.map(Answer::text))
+        (txn, result)
     }
+}
+
+fn claim(Step { id, version, cluster, .. }: &Step, txn: &mut Transaction) -> Result<StepResult> {
+    Ok(match step::begin(txn, id, *version, cluster)? {
+        Some(due) if step::claim(txn, id, &due)? => StepResult::Claimed { version: txn.revision() },
+        _ => StepResult::Skipped,
+    })
 }
 
 fn prepare(

@@ -1,12 +1,12 @@
 //! The answers to many calls of one caller, in the order of the calls.
 //!
-//! Each call has a place in the queue before it runs. Its answer waits there until all answers before it have been taken.
+//! Each call has a slot in the queue before it runs. Its answer waits there until all answers before it have been taken.
 //!
 //! A *refusal* says that this node does not lead. The caller then sends that call and all behind it to another node. So no
 //! call behind a refusal begins, and the refusal is taken only when it is certain that none of them has run. One may have:
 //! a call that only read is confirmed while later ones are committed.
 //!
-//! A queue that holds too many bytes refuses its next call in the same way ([`AnswerQueue::was_full`]). Its caller submits
+//! A queue that holds too many bytes refuses its next call in the same way ([`ResponseQueue::was_full`]). Its caller submits
 //! that call and the later ones again once it has room, so the size of responses is bounded without knowing it in advance.
 
 use std::collections::VecDeque;
@@ -27,14 +27,14 @@ pub type CallResult = std::result::Result<Answer, Failure>;
 
 /// The answers that one caller waits for. Once it is dropped, its calls that have not begun never run.
 #[derive(Debug, Default)]
-pub struct AnswerQueue(Arc<Shared>);
+pub struct ResponseQueue(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    places: Mutex<Places>,
+    slots: Mutex<Slots>,
     /// Notified when the first answer may be ready.
     is_ready: Notify,
-    /// The number of the first place whose call may not begin any more.
+    /// The number of the first slot whose call may not begin any more.
     closed_from: AtomicU64,
     /// Bytes of the responses of calls that have run, until the caller releases them.
     bytes: AtomicUsize,
@@ -45,7 +45,7 @@ impl Default for Shared {
     fn default() -> Self {
         let closed_from = AtomicU64::new(u64::MAX);
         Shared {
-            places: Mutex::default(),
+            slots: Mutex::default(),
             is_ready: Notify::new(),
             closed_from,
             bytes: AtomicUsize::new(0),
@@ -63,14 +63,14 @@ pub fn is_refusal(answer: &CallResult) -> bool {
 }
 
 #[derive(Debug, Default)]
-struct Places {
-    /// The number of the first place.
+struct Slots {
+    /// The number of the first slot.
     first: u64,
     /// The answers from there on; `None` while a call has none.
     answers: VecDeque<Option<CallResult>>,
 }
 
-impl Places {
+impl Slots {
     /// Prepares a refusal at the front to be taken. Returns false while a call behind it has no answer.
     fn settle_refusal(&mut self) -> bool {
         if self.answers.iter().any(Option::is_none) {
@@ -89,13 +89,13 @@ impl Places {
     }
 }
 
-impl AnswerQueue {
-    /// Adds a place for the next call.
-    pub(super) fn add(&self) -> Place {
-        let mut places = self.0.places.lock();
-        places.answers.push_back(None);
-        let number = places.first + places.answers.len() as u64 - 1;
-        Place { queue: Arc::clone(&self.0), number, is_answered: false }
+impl ResponseQueue {
+    /// Adds a slot for the next call.
+    pub(super) fn add(&self) -> Slot {
+        let mut slots = self.0.slots.lock();
+        slots.answers.push_back(None);
+        let number = slots.first + slots.answers.len() as u64 - 1;
+        Slot { queue: Arc::clone(&self.0), number, is_answered: false }
     }
 
     /// Answers the next call at once: it does not run.
@@ -105,13 +105,13 @@ impl AnswerQueue {
 
     /// Takes the answers at the front that are ready. A refusal is the last one.
     pub fn take_ready(&self, taken: &mut Vec<CallResult>) {
-        let mut places = self.0.places.lock();
-        while let Some(Some(answer)) = places.answers.front() {
-            if is_refusal(answer) && !places.settle_refusal() {
+        let mut slots = self.0.slots.lock();
+        while let Some(Some(answer)) = slots.answers.front() {
+            if is_refusal(answer) && !slots.settle_refusal() {
                 return;
             }
-            taken.extend(places.answers.pop_front().flatten());
-            places.first += 1;
+            taken.extend(slots.answers.pop_front().flatten());
+            slots.first += 1;
             if taken.last().is_some_and(is_refusal) {
                 return;
             }
@@ -146,21 +146,21 @@ fn size(result: &CallResult) -> usize {
     result.as_ref().map_or(0, |answer| answer.body.len())
 }
 
-impl Drop for AnswerQueue {
+impl Drop for ResponseQueue {
     fn drop(&mut self) {
         self.0.closed_from.store(0, Ordering::Relaxed);
     }
 }
 
-/// The place of one call's answer.
+/// The slot of one call's answer.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct Slot {
     queue: Arc<Shared>,
     number: u64,
     is_answered: bool,
 }
 
-impl Place {
+impl Slot {
     /// Returns true if the call may not begin: its caller has gone, or an earlier call was refused.
     pub(super) fn is_closed(&self) -> bool {
         self.number >= self.queue.closed_from.load(Ordering::Relaxed)
@@ -192,19 +192,19 @@ impl Place {
         if is_refusal(&answer) {
             self.queue.closed_from.fetch_min(self.number, Ordering::Relaxed);
         }
-        let mut places = self.queue.places.lock();
-        let index = usize::try_from(self.number - places.first).unwrap_or(usize::MAX);
-        if let Some(place) = places.answers.get_mut(index) {
-            *place = Some(answer);
+        let mut slots = self.queue.slots.lock();
+        let index = usize::try_from(self.number - slots.first).unwrap_or(usize::MAX);
+        if let Some(slot) = slots.answers.get_mut(index) {
+            *slot = Some(answer);
         }
-        drop(places);
+        drop(slots);
         if index == 0 || self.is_closed() {
             self.queue.is_ready.notify_one();
         }
     }
 }
 
-impl Drop for Place {
+impl Drop for Slot {
     fn drop(&mut self) {
         if !self.is_answered {
             self.put(Err(Error::Unknown("the call was dropped".to_owned()).into()));
@@ -217,7 +217,7 @@ mod tests {
     use super::*;
     use crate::kv::Answer;
 
-    fn taken(queue: &AnswerQueue) -> Vec<String> {
+    fn taken(queue: &ResponseQueue) -> Vec<String> {
         let mut taken = Vec::new();
         queue.take_ready(&mut taken);
         let shown = |answer: CallResult| match answer {
@@ -229,7 +229,7 @@ mod tests {
 
     #[tokio::test]
     async fn answers_are_taken_in_the_order_of_the_calls() {
-        let queue = AnswerQueue::default();
+        let queue = ResponseQueue::default();
         let [first, second, third] = [queue.add(), queue.add(), queue.add()];
         second.answer(Ok(Answer::text("2")));
         assert!(taken(&queue).is_empty());
@@ -246,16 +246,16 @@ mod tests {
 
     #[test]
     fn no_call_begins_after_a_refusal_or_without_its_caller() {
-        let queue = AnswerQueue::default();
+        let queue = ResponseQueue::default();
         let [first, second] = [queue.add(), queue.add()];
         assert!(!second.is_closed());
         first.answer(Err(Error::NotLeader { leader: None }.into()));
         assert!(second.is_closed() && queue.is_closed());
 
-        let gone = AnswerQueue::default();
-        let place = gone.add();
+        let gone = ResponseQueue::default();
+        let slot = gone.add();
         drop(gone);
-        assert!(place.is_closed());
+        assert!(slot.is_closed());
     }
 
     fn refusal() -> CallResult {
@@ -266,7 +266,7 @@ mod tests {
     #[test]
     fn a_call_is_not_refused_if_one_behind_it_has_run() {
         for outcome in [Ok(Answer::text("")), Err(Error::Unknown(String::new()).into())] {
-            let (queue, mut taken) = (AnswerQueue::default(), Vec::new());
+            let (queue, mut taken) = (ResponseQueue::default(), Vec::new());
             let (read, write) = (queue.add(), queue.add());
             read.answer(refusal());
             queue.push(refusal());
@@ -282,7 +282,7 @@ mod tests {
 
     #[test]
     fn calls_before_a_refusal_still_run() {
-        let queue = AnswerQueue::default();
+        let queue = ResponseQueue::default();
         let before = queue.add();
         queue.push(Err(Error::NoLeader("this node stops".to_owned()).into()));
         assert!(!before.is_closed() && queue.add().is_closed());

@@ -4,15 +4,15 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use super::pool::Lane;
-use super::proposals::{TURN_TIME_MAX, TurnProposals};
+use super::Lane;
 use super::threads;
 use super::time_limit::TimeLimit;
 use crate::error::Result;
+use crate::executor::proposals::{TURN_TIME_MAX, TurnProposals};
 use crate::script::Watchdog;
 
-/// The time of one job.
-pub(super) struct Stopwatch {
+/// The time of one request.
+pub(crate) struct Stopwatch {
     proposals: Rc<TurnProposals>,
     lane: Rc<Cell<Lane>>,
     time: TimeLimit,
@@ -23,7 +23,7 @@ pub(super) struct Stopwatch {
 }
 
 impl Stopwatch {
-    pub(super) fn start(proposals: &Rc<TurnProposals>, lane: &Rc<Cell<Lane>>) -> Self {
+    pub(crate) fn start(proposals: &Rc<TurnProposals>, lane: &Rc<Cell<Lane>>) -> Self {
         let (proposals, lane) = (Rc::clone(proposals), Rc::clone(lane));
         let now = Instant::now();
         Stopwatch {
@@ -36,7 +36,7 @@ impl Stopwatch {
     }
 
     /// The script's time on a core.
-    pub(super) fn computed(&self) -> Duration {
+    pub(crate) fn computed(&self) -> Duration {
         self.time.computed()
     }
 

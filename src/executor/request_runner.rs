@@ -1,4 +1,4 @@
-//! Runs one job in its transaction. The transaction is all that it changes.
+//! Runs one request in its transaction. The transaction is all that it changes.
 //!
 //! Permissions are judged here, in the state on which the request runs, and so are the bucket's limits. A call whose
 //! `Idempotency-Key` was used before is answered from the record; a call that completes now is recorded by the same command
@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::Executor;
-use super::failures::Caller;
-use super::job::{BucketRequest, Job, JobOutput};
+use super::diagnostics::failures::Caller;
+use super::diagnostics::stats::Run;
 use super::prepare::prepare;
-use super::stats::Run;
+use super::request::{BucketRequest, QueuedRequest, RequestOutput, StepResult};
 use crate::error::{Error, Failure, Result};
 use crate::kv::idempotency::HeaderUse;
 use crate::kv::{
@@ -22,8 +22,8 @@ use crate::kv::{
 use crate::mutant::{self, Mutant};
 use crate::script::{Handoff, PasswordInput, PreparedCall, Report, ScriptCall, Vm, Watchdog};
 
-/// Everything that a job needs to run.
-pub(super) struct JobRunner<'t> {
+/// Everything that a request needs to run.
+pub(super) struct RequestRunner<'t> {
     pub(super) executor: &'t Arc<Executor>,
     /// Made when the thread runs its first script.
     pub(super) vm: &'t mut Option<Vm>,
@@ -33,16 +33,24 @@ pub(super) struct JobRunner<'t> {
     pub(super) term: u64,
     /// The hash that the script has asked for.
     pub(super) password: Option<PasswordInput>,
+    /// The result of the request, if it is a step.
+    pub(super) step: StepResult,
 }
 
-impl JobRunner<'_> {
-    /// Runs a job. The overlay comes back unchanged.
-    pub(super) fn run(&mut self, job: &Job, mut txn: Transaction) -> (Overlay, JobOutput) {
-        match &job.request {
+impl RequestRunner<'_> {
+    /// Runs a request. The overlay comes back unchanged.
+    pub(super) fn run(
+        &mut self,
+        queued: &QueuedRequest,
+        mut txn: Transaction,
+    ) -> (Overlay, RequestOutput) {
+        match &queued.request {
             BucketRequest::CreateBucket(name, policy) => {
-                return self.create_bucket(job, name, policy, txn);
+                return self.create_bucket(queued, name, policy, txn);
             }
-            BucketRequest::Upkeep(upkeep) => return self.run_upkeep(job, *upkeep, txn),
+            BucketRequest::Maintenance(maintenance) => {
+                return self.run_maintenance(queued, *maintenance, txn);
+            }
             BucketRequest::Operation(..)
             | BucketRequest::Run(..)
             | BucketRequest::BindHost(..)
@@ -50,11 +58,11 @@ impl JobRunner<'_> {
             | BucketRequest::Step(_)
             | BucketRequest::ReplaceSecretKey(_) => {}
         }
-        let earlier = match &job.idempotency_key {
+        let earlier = match &queued.idempotency_key {
             Some(idempotency_key) => {
                 let limits = &self.executor.settings.idempotency;
                 answer_of_earlier_call(
-                    &job.request,
+                    &queued.request,
                     idempotency_key,
                     limits,
                     self.bucket_name,
@@ -68,62 +76,66 @@ impl JobRunner<'_> {
             Err(error) => Err(error),
             Ok(None) => {
                 let result;
-                (txn, result) = self.run_request(job, txn);
+                (txn, result) = self.run_request(queued, txn);
                 result
             }
         };
         if matches!(result, Err(Error::NeedsHash)) {
-            return (txn.finish().overlay, self.suspend(job));
+            return (txn.finish().overlay, self.suspend(queued));
         }
         if result.is_err() && !mutant::is(Mutant::NoRollback) {
             txn.discard();
         }
-        self.conclude(job, result, txn)
+        self.conclude(queued, result, txn)
     }
 
-    fn suspend(&mut self, job: &Job) -> JobOutput {
-        match &job.request {
+    fn suspend(&mut self, queued: &QueuedRequest) -> RequestOutput {
+        match &queued.request {
             BucketRequest::Run(ScriptCall { passwords: Some(_), .. }, _) => {
-                JobOutput::Hash(self.password.take())
+                RequestOutput::Hash(self.password.take())
             }
             // The key's record is that of a single call with a password.
-            _ => JobOutput::Read(Err(Error::IdempotencyMismatch.into())),
+            _ => RequestOutput::Read(Err(Error::IdempotencyMismatch.into())),
         }
     }
 
-    fn run_request(&mut self, job: &Job, mut txn: Transaction) -> (Transaction, Result<Answer>) {
-        let result = match &job.request {
+    fn run_request(
+        &mut self,
+        queued: &QueuedRequest,
+        mut txn: Transaction,
+    ) -> (Transaction, Result<Answer>) {
+        let result = match &queued.request {
             BucketRequest::Run(call, credential) => {
-                return self.run_script(call, credential, job, txn);
+                return self.run_script(call, credential, queued, txn);
             }
             BucketRequest::Operation(operation, credential) => {
-                operation.run(&mut txn, credential, job.seed)
+                operation.run(&mut txn, credential, queued.seed)
             }
-            BucketRequest::Step(step) => return self.run_step(step, job, txn),
-            BucketRequest::ChangeJobs(change) => change.run(&mut txn, job.seed),
+            BucketRequest::Step(step) => return self.run_step(step, queued, txn),
+            BucketRequest::ChangeJobs(change) => change.run(&mut txn, queued.seed),
             BucketRequest::BindHost(host, bucket) => hosts::bind(&mut txn, host, bucket.as_ref()),
             BucketRequest::ReplaceSecretKey(patch) => replace_secret_key(patch, &mut txn),
-            BucketRequest::CreateBucket(..) | BucketRequest::Upkeep(_) => {
+            BucketRequest::CreateBucket(..) | BucketRequest::Maintenance(_) => {
                 Err(Error::Internal("no request of a client".to_owned()))
             }
         };
-        let result = result.and_then(|answer| self.complete(job, answer, None, &mut txn));
+        let result = result.and_then(|answer| self.complete(queued, answer, None, &mut txn));
         (txn, result)
     }
 
     /// Records the answer of a call with an idempotency key, and checks the bucket's limits.
     fn complete(
         &self,
-        job: &Job,
+        queued: &QueuedRequest,
         answer: Answer,
         used: Option<HeaderUse>,
         txn: &mut Transaction,
     ) -> Result<Answer> {
         let answer = Answer { revision: txn.revision(), ..answer };
-        if let Some(idempotency_key) = &job.idempotency_key
+        if let Some(idempotency_key) = &queued.idempotency_key
             && answer.is_completed()
             && !txn.is_readonly()
-            && !is_deletion(&job.request)
+            && !is_deletion(&queued.request)
         {
             idempotency::record_answer(
                 txn,
@@ -137,22 +149,22 @@ impl JobRunner<'_> {
         Ok(answer)
     }
 
-    /// Makes the output of a job: with a command, if anything was written or something has expired.
+    /// Makes the output of a request: with a command, if anything was written or something has expired.
     fn conclude(
         &self,
-        job: &Job,
+        queued: &QueuedRequest,
         result: Result<Answer>,
         txn: Transaction,
-    ) -> (Overlay, JobOutput) {
+    ) -> (Overlay, RequestOutput) {
         let (now, lapsed) = (txn.now(), txn.saw_pending_expiry());
         let (revision, read_revision) = (txn.revision(), txn.read_revision());
         let Finished { overlay, writes, delta, replaced } = txn.finish();
-        let effect = match (&result, &job.request) {
+        let effect = match (&result, &queued.request) {
             (Err(Error::Overloaded(_)), _) => None,
             (Ok(answer), request) if is_deletion(request) && !answer.idempotency_replayed => {
-                match self.deletion(job, answer, now) {
+                match self.deletion(queued, answer, now) {
                     Ok(effect) => Some(effect),
-                    Err(error) => return (overlay, JobOutput::Refused(error)),
+                    Err(error) => return (overlay, RequestOutput::Refused(error)),
                 }
             }
             _ if !writes.is_empty() || lapsed => Some(Effect::Write(writes)),
@@ -166,31 +178,31 @@ impl JobRunner<'_> {
             Err(error) => Err(error),
         };
         match (result, effect) {
-            (Err(error @ Error::Overloaded(_)), _) => (overlay, JobOutput::Refused(error)),
+            (Err(error @ Error::Overloaded(_)), _) => (overlay, RequestOutput::Refused(error)),
             (result, Some(effect)) => {
                 let result = result.map(|answer| Answer {
                     revision,
                     committed: answer.committed || (answer.status >= 400 && !effect.is_empty()),
                     ..answer
                 });
-                let command = self.command(job, &overlay, now, Some(replaced), effect);
+                let command = self.command(queued, &overlay, now, Some(replaced), effect);
                 let result = result.map_err(|error| Failure::at(read_revision, error));
-                (overlay, JobOutput::Wrote(Box::new(command), delta, result))
+                (overlay, RequestOutput::Wrote(Box::new(command), delta, result))
             }
             (Ok(answer), None) if answer.idempotency_replayed => {
-                (overlay, JobOutput::Read(Ok(answer)))
+                (overlay, RequestOutput::Read(Ok(answer)))
             }
             (Ok(answer), None) => {
-                (overlay, JobOutput::Read(Ok(Answer { revision: read_revision, ..answer })))
+                (overlay, RequestOutput::Read(Ok(Answer { revision: read_revision, ..answer })))
             }
             (Err(error), None) => {
-                (overlay, JobOutput::Read(Err(Failure::at(read_revision, error))))
+                (overlay, RequestOutput::Read(Err(Failure::at(read_revision, error))))
             }
         }
     }
 
-    fn deletion(&self, job: &Job, answer: &Answer, now: u64) -> Result<Effect> {
-        let directory = match &job.idempotency_key {
+    fn deletion(&self, queued: &QueuedRequest, answer: &Answer, now: u64) -> Result<Effect> {
+        let directory = match &queued.idempotency_key {
             Some(idempotency_key) => idempotency::record_rows(
                 &idempotency_key.in_directory(self.bucket_name),
                 answer,
@@ -204,14 +216,14 @@ impl JobRunner<'_> {
 
     pub(super) fn command(
         &self,
-        job: &Job,
+        queued: &QueuedRequest,
         overlay: &Overlay,
         now: u64,
         replaced: Option<Replaced>,
         effect: Effect,
     ) -> Command {
         let id = CommandId { term: self.term, seq: self.executor.next_sequence() };
-        let (bucket, prev, seed) = (self.bucket, overlay.head(), job.seed);
+        let (bucket, prev, seed) = (self.bucket, overlay.head(), queued.seed);
         Command { bucket, prev, id, now, seed, replaced, effect }
     }
 
@@ -219,24 +231,24 @@ impl JobRunner<'_> {
         &mut self,
         call: &ScriptCall,
         credential: &Credential,
-        job: &Job,
+        queued: &QueuedRequest,
         mut txn: Transaction,
     ) -> (Transaction, Result<Answer>) {
-        let (prepared, caller) = match prepare(call, credential, job.seed, &mut txn) {
+        let (prepared, caller) = match prepare(call, credential, queued.seed, &mut txn) {
             Ok(found) => found,
             Err(error) => return (txn, Err(error)),
         };
         if prepared.script.mode.readonly {
             txn.forbid_writes();
         }
-        self.run_prepared(&prepared, &caller, job, txn)
+        self.run_prepared(&prepared, &caller, queued, txn)
     }
 
     pub(super) fn run_prepared(
         &mut self,
         prepared: &PreparedCall,
         caller: &Caller<'_>,
-        job: &Job,
+        queued: &QueuedRequest,
         txn: Transaction,
     ) -> (Transaction, Result<Answer>) {
         let call = &prepared.call;
@@ -255,13 +267,13 @@ impl JobRunner<'_> {
             self.password = Some(input);
             return (report.txn, report.result);
         }
-        if needs_slow_digest(job, call, &report) {
+        if needs_slow_digest(queued, call, &report) {
             return (report.txn, Err(Error::NeedsHash));
         }
         report.write_log(call);
-        let used = job.idempotency_key.as_ref().map(|_| report.header_use());
+        let used = queued.idempotency_key.as_ref().map(|_| report.header_use());
         let (mut txn, cost) = (report.txn, report.cost);
-        let result = report.result.and_then(|answer| self.complete(job, answer, used, &mut txn));
+        let result = report.result.and_then(|answer| self.complete(queued, answer, used, &mut txn));
         // A job's failure quotes the output.
         let result = result.map(|answer| match call.job {
             Some(_) => {
@@ -271,7 +283,8 @@ impl JobRunner<'_> {
         });
         let stats = &self.executor.stats;
         let (time, log) = (txn.now(), &report.log);
-        let run = Run { time, log, failed: result.is_err(), again: job.attempts > 0, cost, took };
+        let run =
+            Run { time, log, failed: result.is_err(), again: queued.attempts > 0, cost, took };
         stats.count(self.bucket, call, &run);
         let result =
             stats.failures.note(&stats.logs, call, caller, &txn, result, report.refused_writes);
@@ -281,14 +294,14 @@ impl JobRunner<'_> {
 
 /// Returns true if a call that hashed no password is about to be recorded, although its request seems to have one. The
 /// record's fast digest would let a reader of the disk test guesses.
-fn needs_slow_digest(job: &Job, call: &ScriptCall, report: &Report) -> bool {
+fn needs_slow_digest(queued: &QueuedRequest, call: &ScriptCall, report: &Report) -> bool {
     let mentions_password = |text: &[u8]| {
         let text = text.to_ascii_lowercase();
         [&b"pass"[..], b"pwd"].iter().any(|word| memchr::memmem::find(&text, word).is_some())
     };
     let is_basic =
         |(name, value): &(String, String)| name == "authorization" && value.starts_with("Basic");
-    job.idempotency_key.as_ref().is_some_and(|key| !key.is_hardened())
+    queued.idempotency_key.as_ref().is_some_and(|key| !key.is_hardened())
         && call.passwords.is_some()
         && report.result.as_ref().is_ok_and(Answer::is_completed)
         && report.uses_passwords()
@@ -330,7 +343,9 @@ fn answer_of_earlier_call(
         | BucketRequest::ReplaceSecretKey(_)
         | BucketRequest::ChangeJobs(_)
         | BucketRequest::BindHost(..) => {}
-        BucketRequest::CreateBucket(..) | BucketRequest::Step(_) | BucketRequest::Upkeep(_) => {
+        BucketRequest::CreateBucket(..)
+        | BucketRequest::Step(_)
+        | BucketRequest::Maintenance(_) => {
             return Ok(None);
         }
     }

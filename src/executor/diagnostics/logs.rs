@@ -60,7 +60,7 @@ impl Logged {
     }
 
     /// A failed attempt to send.
-    pub(super) fn of_send(job: &JobId, time: u64, message: String) -> Self {
+    pub(crate) fn of_send(job: &JobId, time: u64, message: String) -> Self {
         Logged {
             time,
             script: String::new(),

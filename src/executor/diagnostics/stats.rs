@@ -32,14 +32,14 @@ pub struct ScriptStats {
 }
 
 /// One run of a script.
-pub(super) struct Run<'r> {
+pub(crate) struct Run<'r> {
     /// The time of the call.
-    pub(super) time: u64,
-    pub(super) log: &'r [String],
-    pub(super) failed: bool,
-    pub(super) again: bool,
-    pub(super) cost: Cost,
-    pub(super) took: Duration,
+    pub(crate) time: u64,
+    pub(crate) log: &'r [String],
+    pub(crate) failed: bool,
+    pub(crate) again: bool,
+    pub(crate) cost: Cost,
+    pub(crate) took: Duration,
 }
 
 /// The counts of all scripts, and their last failures.
@@ -78,7 +78,7 @@ impl Stats {
         counted.scripts.get(&bucket).and_then(|own| own.get(name)).copied().unwrap_or_default()
     }
 
-    pub(super) fn count(&self, bucket: BucketId, call: &ScriptCall, run: &Run<'_>) {
+    pub(crate) fn count(&self, bucket: BucketId, call: &ScriptCall, run: &Run<'_>) {
         let name = &call.name;
         for line in run.log {
             self.logs.push(bucket, Logged::new(call, run.time, LogKind::Line, line.clone()));
@@ -86,7 +86,7 @@ impl Stats {
         if run.took >= self.slow {
             let (path, ms, fuel) =
                 (call.request.logged_path(), run.took.as_millis(), run.cost.fuel);
-            tracing::warn!(script = name.as_str(), path, ms, fuel, "a slow script");
+            tracing::warn!(target: "kvdb::executor::stats", script = name.as_str(), path, ms, fuel, "a slow script");
             let message = format!("took {ms} ms and {fuel} steps");
             self.logs.push(bucket, Logged::new(call, run.time, LogKind::Slow, message));
         }
