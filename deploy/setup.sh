@@ -14,7 +14,7 @@
 #        deploy/setup.sh --lab      install the tools of fault campaigns; without root, only list them
 #        deploy/setup.sh --clients  install the clients, proxies and tools of others that tests use
 #        deploy/setup.sh --tests    install the programs that `make test` runs
-#        deploy/setup.sh --python   install Python, which runs the S3 server of the tests
+#        deploy/setup.sh --python   install Python, which runs the outside suites
 #        deploy/setup.sh --lint     install what the linters need
 #        deploy/setup.sh --bench    install the databases, and the web server, that `make bench` compares with KVdb
 #        deploy/setup.sh --package  install the tools that make packages and images
@@ -149,11 +149,10 @@ install_lint() {
 
 has_venv() { python3 -c 'import ensurepip' 2>/dev/null; }
 
-# etcd, Tarantool and nginx. The benchmark starts them itself, with its own ports and data.
+# etcd and nginx. The benchmark starts them itself, with its own ports and data.
 install_bench() {
     local missing=()
     command -v etcd         >/dev/null || missing+=(etcd-server)
-    command -v tarantool    >/dev/null || missing+=(tarantool)
     has_server nginx                   || missing+=(nginx-light)
     [ ${#missing[@]} -eq 0 ] && return
     if [ "$(id -u)" != 0 ]; then
@@ -195,7 +194,7 @@ install_each() {
 # Prints the systemd services that exist, of those that come with the packages above.
 services() {
     command -v systemctl >/dev/null || return 0
-    systemctl list-unit-files --no-legend {caddy,etcd,haproxy,nginx,prometheus,tarantool}.service \
+    systemctl list-unit-files --no-legend {caddy,etcd,haproxy,nginx,prometheus}.service \
         2>/dev/null | cut -d ' ' -f 1 || true
 }
 

@@ -6,7 +6,6 @@ use std::process::{Command, ExitCode};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bench::costs;
-use bench::estimate::{PLOTS, TimeEstimate};
 use bench::machine::{self, Machine};
 use bench::processes::find_program;
 use bench::progress::print_progress;
@@ -179,27 +178,19 @@ fn measure_all(
     }
     print_progress("row                     ours      peer    ratio  target");
     let settings = testbed.settings;
-    let costs = selection.costs.then_some(COSTS);
-    let plots = args.writes_documents().then_some(PLOTS);
-    let names = selection.rows.iter().map(|row| row.name).chain(costs).chain(plots);
-    let mut estimate = TimeEstimate::new(names, &settings);
-    let rows = selection.rows.iter().map(|row| {
-        print_progress(&format!("== {} ({})", row.name, estimate.begin_next_step()));
+    let rows = selection.rows.iter().zip(1..).map(|(row, number)| {
+        print_progress(&format!("== {} ({number} of {})", row.name, selection.rows.len()));
         measure(row, &mut testbed)
     });
     let rows = rows.collect::<Vec<_>>();
-    let costs = match costs {
-        None => Ok(Vec::new()),
-        Some(_) => {
-            print_progress(&format!(
-                "== what a command costs ours ({})",
-                estimate.begin_next_step()
-            ));
-            costs::costs(&mut testbed)
-        }
+    let costs = if selection.costs {
+        print_progress("== the cost of a command");
+        costs::costs(&mut testbed)
+    } else {
+        Ok(Vec::new())
     };
-    if plots.is_some() {
-        print_progress(&format!("== what plots need besides ({})", estimate.begin_next_step()));
+    if args.writes_documents() {
+        print_progress("== the remaining figures of the plots");
         rows::measure_by_clients(&mut testbed)?;
     }
     let results = Results {
@@ -246,7 +237,7 @@ fn measure(row: &Row, testbed: &mut Testbed) -> RowResult {
 fn versions() -> Vec<(String, String)> {
     let ours = machine::version(&binary()).unwrap_or_default();
     let mut all = vec![("ours".to_owned(), ours)];
-    for name in ["etcd", "valkey-server", "tarantool"] {
+    for name in ["etcd", "valkey-server"] {
         let version = find_program(name).and_then(|path| machine::version(&path));
         all.push((name.to_owned(), version.unwrap_or_else(|| "not installed".to_owned())));
     }

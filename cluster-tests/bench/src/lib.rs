@@ -39,7 +39,6 @@ pub mod testbed;
 
 // Measurements and their report.
 pub mod costs;
-pub mod estimate;
 pub mod report;
 pub mod rows;
 pub mod soak;

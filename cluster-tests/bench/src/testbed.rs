@@ -9,18 +9,14 @@ use std::time::{Duration, Instant};
 
 use cluster_tests::launch::Launch;
 use cluster_tests::process::released_binary;
-use kvdb::bench::http::HttpClient;
 use kvdb::bench::{Plan, Report};
 use tokio::runtime::Runtime;
 
-use crate::clients::etcd_gateway::GatewayPuts;
 use crate::clients::kvdb_http::{self, BANK, KvdbRequests, VALUES};
-use crate::clients::tarantool::TarantoolClient;
 use crate::clients::valkey::{PipelinedValkeyClient, ValkeyClient, ValkeyCommands};
 use crate::clients::{Operation, RandomData};
 use crate::databases::etcd::EtcdCluster;
 use crate::databases::kvdb::KvdbCluster;
-use crate::databases::tarantool::TarantoolServer;
 use crate::databases::valkey::ValkeyServers;
 use crate::databases::{DatabaseCluster, Dataset};
 use crate::load::{run_etcd_load, run_kvdb_load, run_load, run_stream_load};
@@ -55,7 +51,6 @@ pub struct Testbed {
     released: Option<KvdbCluster>,
     etcd: Option<EtcdCluster>,
     valkey: Option<ValkeyServers>,
-    tarantool: Option<TarantoolServer>,
     /// KVdb and etcd with a million keys each, while rows need them.
     pub million_keys: Option<(KvdbCluster, EtcdCluster)>,
     /// True while KVdb and etcd have the records of YCSB.
@@ -83,7 +78,6 @@ impl Testbed {
             released: None,
             etcd: None,
             valkey: None,
-            tarantool: None,
             million_keys: None,
             has_records: false,
             runs: 0,
@@ -162,7 +156,6 @@ impl Testbed {
         self.released = None;
         self.etcd = None;
         self.valkey = None;
-        self.tarantool = None;
         self.million_keys = None;
         self.has_records = false;
     }
@@ -193,16 +186,6 @@ impl Testbed {
     ) -> Result<Report, String> {
         let urls = urls_of(self.etcd()?, nodes)?;
         run_etcd_load(plan, urls, self.seed(), operation)
-    }
-
-    /// Runs PUTs on etcd over its HTTP gateway.
-    pub fn load_etcd_gateway(&mut self, plan: &Plan) -> Result<Report, String> {
-        let urls = urls_of(self.etcd()?, Nodes::Leader)?;
-        let seed = self.seed();
-        run_load(plan, async |index| {
-            let connection = kvdb::bench::http::Connection::new(&urls, index, &[]).await?;
-            Ok(HttpClient::new(connection, GatewayPuts::new(KEYS, RandomData::new(seed, index))))
-        })
     }
 
     /// Runs load on Valkey.
@@ -243,20 +226,6 @@ impl Testbed {
         run_stream_load(plan, async |index| {
             let requests = KvdbRequests::new(operation, RandomData::new(seed, index));
             kvdb_http::connect_stream(&urls, index, requests).await
-        })
-    }
-
-    /// Runs transfers on Tarantool.
-    pub fn load_tarantool(&mut self, plan: &Plan) -> Result<Report, String> {
-        if self.tarantool.is_none() {
-            print_progress("   starting tarantool");
-            self.tarantool =
-                Some(TarantoolServer::start(&self.run_dir.create("tarantool")?, KEYS)?);
-        }
-        let address = self.tarantool.as_ref().map(|server| server.address().to_owned());
-        let (address, seed) = (address.unwrap_or_default(), self.seed());
-        run_load(plan, async |index| {
-            TarantoolClient::connect(&address, KEYS, RandomData::new(seed, index)).await
         })
     }
 

@@ -80,7 +80,10 @@ fn named(name: &str) -> io::Result<&'static Piece> {
 fn read_baseline() -> io::Result<Table> {
     let path = instructions::baseline_path();
     let text = std::fs::read_to_string(&path).map_err(|error| {
-        io::Error::other(format!("{}: {error}; `make bench-baseline` makes it", path.display()))
+        io::Error::other(format!(
+            "{}: {error}; `make bench-check UPDATE=1` makes it",
+            path.display()
+        ))
     })?;
     Table::parse(&text).map_err(io::Error::other)
 }
@@ -105,14 +108,14 @@ fn check(words: &[String]) -> io::Result<ExitCode> {
     }
     let is = |verdict| differences.iter().any(|difference| difference.verdict() == verdict);
     if is(Verdict::Fell) {
-        println!("a piece fell: `make bench-baseline`, so that the next rise is seen");
+        println!("a piece fell: `make bench-check UPDATE=1`, so that the next rise is seen");
     }
     if differences.is_empty() {
         return Err(io::Error::other(format!("no piece has {} in its name", words.join(" or "))));
     }
     if !instructions::passes(&differences) {
         println!(
-            "bench-check: FAILED. Is it worth it? Then `make bench-baseline`, and say why in the commit"
+            "bench-check: FAILED. Is it worth it? Then `make bench-check UPDATE=1`, and say why in the commit"
         );
         return Ok(ExitCode::from(1));
     }

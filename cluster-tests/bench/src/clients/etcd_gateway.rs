@@ -1,4 +1,5 @@
-//! Client of etcd's HTTP gateway, which takes JSON with keys and values in base64.
+//! Client of etcd's HTTP gateway, which takes JSON with keys and values in base64. The row `outage` uses it, so that one
+//! writer with the same timeouts and failover serves both databases.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

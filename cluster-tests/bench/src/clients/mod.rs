@@ -12,7 +12,6 @@ pub mod failover_writer;
 mod input;
 pub mod kvdb_http;
 pub mod resp;
-pub mod tarantool;
 pub mod valkey;
 pub mod watchers;
 pub mod ycsb;

@@ -8,7 +8,6 @@ mod dataset;
 pub mod etcd;
 pub mod kvdb;
 pub mod nginx;
-pub mod tarantool;
 pub mod valkey;
 mod wait;
 

@@ -47,7 +47,10 @@ fn row(line: &str) -> Option<(String, u64)> {
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "# Instructions of one call in each piece of its road; README.md says more.")?;
-        writeln!(f, "# `make bench-baseline` writes this, `make bench-check` compares to it.")?;
+        writeln!(
+            f,
+            "# `make bench-check UPDATE=1` writes this, `make bench-check` compares to it."
+        )?;
         writeln!(f, "{MADE_BY}{}", self.made_by)?;
         self.rows.iter().try_for_each(|(name, figure)| writeln!(f, "{name:<24}{figure:>12}"))
     }

@@ -1,8 +1,7 @@
 //! The pieces of a call: the steps from a request to applied writes, each measured alone with constant input.
 //!
-//! Each piece calls public functions of the library, so it runs the code of a real call and not a copy. They
-//! are used in two ways: `benches/road.rs` measures times, for people who change a piece, and
-//! `instructions/` counts instructions, which are the same on a busy machine, and compares them with the
+//! Each piece calls public functions of the library, so it runs the code of a real call and not a copy.
+//! `instructions/` counts their instructions, which are the same on a busy machine, and compares them with the
 //! table in the repository.
 //!
 //! A piece that handles a batch counts as many calls, so all figures are per call. `start` creates what a
@@ -12,7 +11,7 @@
 //! counted, and its time is not measured.
 //!
 //! To add a piece: write a function that returns a [`ReadyPiece`], add a row to [`PIECES`], and run `make
-//! bench-baseline`.
+//! bench-check UPDATE=1`.
 
 mod apply;
 mod codec;

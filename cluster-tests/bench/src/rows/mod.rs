@@ -63,28 +63,12 @@ pub const ROWS: &[Row] = &[
         rates::transfer_valkey,
     ),
     row(
-        "transfer-tarantool",
-        "the same transfer",
-        "Tarantool's stored procedure: one node, wal_mode fsync, nothing replicated",
-        "1/s",
-        (Reported, 0.0),
-        rates::transfer_tarantool,
-    ),
-    row(
         "put-grpc",
         "PUT of 256 bytes, 64 clients",
         "etcd gRPC",
         "1/s",
         (AtLeast, 3.5),
         rates::put_grpc,
-    ),
-    row(
-        "put-gateway",
-        "PUT of 256 bytes, 64 clients",
-        "etcd's HTTP gateway",
-        "1/s",
-        (AtLeast, 5.0),
-        rates::put_gateway,
     ),
     row(
         "get-leader",

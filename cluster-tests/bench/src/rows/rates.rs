@@ -56,15 +56,6 @@ pub(super) fn transfer_valkey(testbed: &mut Testbed) -> Result<Measured, String>
     Ok(measured)
 }
 
-pub(super) fn transfer_tarantool(testbed: &mut Testbed) -> Result<Measured, String> {
-    let plan = testbed.settings.closed(CLIENTS);
-    rounds(
-        testbed,
-        |testbed| ours(testbed, TRANSFER, Nodes::Leader),
-        |testbed| Ok(testbed.load_tarantool(&plan)?.per_second()),
-    )
-}
-
 /// Checks that transfers neither created nor lost money.
 fn check_sum(testbed: &mut Testbed) -> Result<(), String> {
     check_sum_of(testbed, KEYS)
@@ -92,17 +83,6 @@ pub(super) fn put_grpc(testbed: &mut Testbed) -> Result<Measured, String> {
         testbed,
         |testbed| ours(testbed, PUT, Nodes::Leader),
         |testbed| etcd(testbed, PUT, Nodes::Leader),
-    )
-}
-
-pub(super) fn put_gateway(testbed: &mut Testbed) -> Result<Measured, String> {
-    rounds(
-        testbed,
-        |testbed| ours(testbed, PUT, Nodes::Leader),
-        |testbed| {
-            let plan = testbed.settings.closed(CLIENTS);
-            Ok(testbed.load_etcd_gateway(&plan)?.per_second())
-        },
     )
 }
 

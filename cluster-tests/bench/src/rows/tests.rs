@@ -11,9 +11,7 @@ fn every_target_has_its_row() {
     let expected = [
         ("transfer-etcd", '≥', 12.0),
         ("transfer-valkey", '≥', 1.4),
-        ("transfer-tarantool", '-', 0.0),
         ("put-grpc", '≥', 3.5),
-        ("put-gateway", '≥', 5.0),
         ("get-leader", '≥', 5.0),
         ("get-spread", '≥', 5.0),
         ("hot-counter", '≥', 0.9),
@@ -91,7 +89,7 @@ fn rows_are_selected_by_name_in_table_order() {
     let costs = select(&[COSTS.to_owned()]).unwrap();
     assert_eq!((costs.rows.len(), costs.costs), (0, true));
     let refused = select(&["put".to_owned()]).err().unwrap();
-    assert!(refused.contains("put-gateway"), "{refused}");
+    assert!(refused.contains("put-grpc"), "{refused}");
 }
 
 #[test]
