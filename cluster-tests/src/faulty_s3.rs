@@ -80,6 +80,12 @@ impl FaultyS3 {
         server
     }
 
+    /// Its address, as `HOST:PORT`.
+    #[must_use]
+    pub fn address(&self) -> &str {
+        self.url.trim_start_matches("http://")
+    }
+
     /// The environment with which KVdb finds it.
     #[must_use]
     pub fn env(&self) -> Vec<(String, String)> {

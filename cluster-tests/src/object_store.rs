@@ -1,6 +1,6 @@
-//! A service that speaks S3, behind a gate that refuses connections, cuts them and slows them down.
+//! The tests' S3 server, behind a gate that rejects connections, cuts them and slows them down.
 
-use std::process::{Child, Command, Stdio};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -9,15 +9,9 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-use crate::http::Http;
-use crate::place::free_port;
-use crate::tools::tool;
+use crate::faulty_s3::FaultyS3;
 use crate::wait::{self, holds};
 
-/// The bucket that it has.
-pub const BUCKET: &str = "backups";
-/// Maximum time until it serves. Its imports take several seconds of a core.
-const READY: Duration = Duration::from_secs(60);
 /// Bytes of a request that pass before its connection is cut: its head, and a part of its body.
 const CUT_AFTER: u64 = 2000;
 /// Bytes that pass at a time, and the pause after them, where everything is slow.
@@ -37,9 +31,8 @@ pub enum Gate {
     Closed,
 }
 
-/// The service. Dropping it ends it.
+/// The server and its gate. They end with their runtime.
 pub struct ObjectStore {
-    service: Child,
     port: u16,
     gate: watch::Sender<Gate>,
     /// Connections since the gate was last set.
@@ -47,33 +40,20 @@ pub struct ObjectStore {
 }
 
 impl ObjectStore {
-    /// Starts moto with a bucket; `None` if it is not installed.
+    /// Serves an empty bucket, whose objects are kept below a directory.
     ///
     /// # Panics
-    /// When it does not serve.
-    pub async fn start() -> Option<Self> {
-        let moto = tool("s3/bin/moto_server")?;
-        let behind = free_port();
-        let service = Command::new(moto)
-            .args(["-H", "127.0.0.1", "-p", &behind.to_string()])
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("moto can be started");
+    /// When no port is free.
+    pub async fn start(dir: &Path) -> Self {
+        let root = dir.join("s3");
+        std::fs::create_dir(&root).expect("the directory can be written");
+        let behind = FaultyS3::start(root).await.address().to_owned();
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port is free");
         let port = listener.local_addr().expect("it has an address").port();
         let gate = watch::Sender::new(Gate::Open);
         let connections = Arc::default();
         tokio::spawn(serve(listener, behind, gate.subscribe(), Arc::clone(&connections)));
-        let store = ObjectStore { service, port, gate, connections };
-        let url = format!("{}/{BUCKET}", store.url());
-        wait::until("the service", READY, async || {
-            let made = Http::default().put(&url, "").send().await.map_err(|e| e.reason)?;
-            holds(made.status == 200, || made.to_string())
-        })
-        .await;
-        Some(store)
+        ObjectStore { port, gate, connections }
     }
 
     fn url(&self) -> String {
@@ -101,26 +81,19 @@ impl ObjectStore {
     }
 }
 
-impl Drop for ObjectStore {
-    fn drop(&mut self) {
-        let _ = self.service.kill();
-        let _ = self.service.wait();
-    }
-}
-
 async fn serve(
     listener: TcpListener,
-    behind: u16,
+    behind: String,
     gate: watch::Receiver<Gate>,
     connections: Arc<AtomicU64>,
 ) {
     while let Ok((client, _)) = listener.accept().await {
         connections.fetch_add(1, Ordering::Relaxed);
-        let mut gate = gate.clone();
+        let (mut gate, behind) = (gate.clone(), behind.clone());
         let now = *gate.borrow_and_update();
         tokio::spawn(async move {
             tokio::select! {
-                _ = pass(client, behind, now) => {}
+                _ = pass(client, &behind, now) => {}
                 // The client connects again, and meets the new gate.
                 _ = gate.changed() => {}
             }
@@ -128,11 +101,11 @@ async fn serve(
     }
 }
 
-async fn pass(mut client: TcpStream, behind: u16, gate: Gate) -> std::io::Result<()> {
+async fn pass(mut client: TcpStream, behind: &str, gate: Gate) -> std::io::Result<()> {
     if gate == Gate::Closed {
         return Ok(());
     }
-    let mut server = TcpStream::connect(("127.0.0.1", behind)).await?;
+    let mut server = TcpStream::connect(behind).await?;
     let ((mut asked, mut told), (mut answered, mut sent)) = (client.split(), server.split());
     let requests = async {
         match gate {

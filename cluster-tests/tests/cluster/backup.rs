@@ -454,7 +454,7 @@ async fn a_backup_of_the_first_format_is_restored() {
 async fn a_backup_outlives_a_bad_store_and_the_loss_of_all_nodes() {
     const STORE: &str = "s3://backups/bad";
     let scenario = Scenario::begin("bad-store");
-    let Some(service) = ObjectStore::start().await else { return };
+    let service = ObjectStore::start(scenario.dir()).await;
     let launch = Launch::of(3).flag("--backup-to", STORE).env(service.env());
     let mut cluster = launch.start(&scenario).await;
     create_buckets(&cluster).await;
@@ -500,7 +500,7 @@ async fn a_backup_outlives_a_bad_store_and_the_loss_of_all_nodes() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bucket_comes_back_from_a_service_that_speaks_s3() {
     let scenario = Scenario::begin("s3");
-    let Some(service) = ObjectStore::start().await else { return };
+    let service = ObjectStore::start(scenario.dir()).await;
     let cluster = Launch::of(1).env(service.env()).start(&scenario).await;
     let kvdb = |args: &[&str]| {
         let output = cluster.cli(1, args);

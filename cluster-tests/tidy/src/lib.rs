@@ -10,7 +10,7 @@ mod paths;
 mod text;
 
 pub use self::paths::ItemPath;
-use self::text::{blank, body_end, is_word, without_tests, words};
+use self::text::{blank, is_word, without_tests, words};
 
 /// A source file.
 #[derive(Clone, Debug)]
@@ -23,17 +23,6 @@ pub struct Source {
     pub code: String,
     /// The code without what is compiled only for tests.
     pub shipped: String,
-}
-
-/// A function: its name, its first line and how many lines of code it has.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Function {
-    /// Its name.
-    pub name: String,
-    /// The line of `fn`, from 1.
-    pub line: usize,
-    /// Lines that are neither blank nor comment.
-    pub lines: usize,
 }
 
 impl Source {
@@ -100,24 +89,6 @@ impl Source {
     pub fn lines_with(&self, word: &str) -> Vec<usize> {
         let all = words(&self.shipped).into_iter();
         all.filter(|(found, _)| *found == word).map(|(_, at)| self.line_of(at)).collect()
-    }
-
-    /// All functions with a body, tests too.
-    #[must_use]
-    pub fn functions(&self) -> Vec<Function> {
-        let words = words(&self.code);
-        let named = words.windows(2).filter_map(|pair| match pair {
-            [("fn", at), (name, _)] => Some((*at, *name)),
-            _ => None,
-        });
-        named
-            .filter_map(|(at, name)| {
-                let end = body_end(&self.code, at)?;
-                let text = self.code.get(at..end)?;
-                let lines = text.lines().filter(|line| !line.trim().is_empty()).count();
-                Some(Function { name: name.to_owned(), line: self.line_of(at), lines })
-            })
-            .collect()
     }
 
     /// The lines of comments that open with one of `words`: the first line of a paragraph counts.
@@ -234,9 +205,5 @@ mod tests {
              #[cfg(test)]\nmod tests {\n\n    fn t() {}\n}\n",
         );
         assert_eq!(source.shipped_lines(), 6);
-        let functions = source.functions();
-        let g = Function { name: "g".into(), line: 2, lines: 3 };
-        assert_eq!(functions[0], g);
-        assert_eq!(functions[1].name, "t");
     }
 }
