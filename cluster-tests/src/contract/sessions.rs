@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use futures::stream::{self, StreamExt};
+
 use super::read_texts;
 use crate::cluster::Cluster;
 use crate::http::Reply;
@@ -11,6 +13,8 @@ use crate::session::{Place, Report, Session};
 
 /// Random values in answers are at least as long as an id; shorter words and numbers are compared.
 const DRAWN_LENGTH: usize = 22;
+/// Sessions that run at the same time. Each runs twice, and a node runs only a few slow scripts at once.
+const AT_A_TIME: usize = 3;
 
 /// The results of a folder's sessions.
 #[derive(Debug, Default)]
@@ -21,7 +25,7 @@ pub struct Findings {
     pub error_codes: BTreeSet<String>,
 }
 
-/// Runs every `.session` file of the folder.
+/// Runs every `.session` file of the folder. Each run has a bucket of its own, so several run at a time.
 ///
 /// # Panics
 /// When a session cannot be read, or there is no follower.
@@ -29,11 +33,20 @@ pub async fn run_folder(scenario: &Scenario, cluster: &mut Cluster, dir: &Path) 
     let leader = cluster.leader().await;
     let follower = cluster.followers().await.into_iter().next().expect("a follower runs");
     let mut findings = Findings::default();
-    for (name, text) in read_texts(dir, "session") {
+    let cluster = &*cluster;
+    let runs = stream::iter(read_texts(dir, "session")).map(async |(name, text)| {
         scenario.phase(&name);
         let session = Session::parse(&text).unwrap_or_else(|e| panic!("{name}.session: {e}"));
-        let on_leader = run(cluster, leader, &format!("{name}-l"), leader, &session).await;
-        let on_follower = run(cluster, leader, &format!("{name}-f"), follower, &session).await;
+        let buckets = [format!("{name}-l"), format!("{name}-f")];
+        let reports = tokio::join!(
+            run(cluster, leader, &buckets[0], leader, &session),
+            run(cluster, leader, &buckets[1], follower, &session)
+        );
+        (name, reports)
+    });
+    for (name, (on_leader, on_follower)) in
+        runs.buffer_unordered(AT_A_TIME).collect::<Vec<_>>().await
+    {
         let labelled = |place: &str, report: &Report| -> Vec<String> {
             let failures = report.failures.iter();
             failures.map(|failure| format!("{name}.session on {place}, {failure}")).collect()

@@ -10,58 +10,51 @@ use cluster_tests::process;
 use cluster_tests::scenario::Scenario;
 use cluster_tests::transcript::{Step, Transcript};
 
-/// Each document, and the minimum number of its commands: so a block that is no longer found is noticed.
-const DOCUMENTS: &[(&str, usize)] = &[
-    ("README.md", 8),
-    ("docs/getting-started.md", 12),
-    ("docs/guides/access-control.md", 9),
-    ("docs/guides/apps.md", 28),
-    ("docs/guides/connect.md", 3),
-    ("docs/guides/export.md", 5),
-    ("docs/guides/install.md", 1),
-    ("docs/guides/jobs.md", 18),
-    ("docs/guides/load.md", 5),
-    ("docs/guides/load-testing.md", 1),
-    ("docs/guides/monitoring.md", 2),
-    ("docs/guides/restore.md", 10),
-    ("docs/guides/retries.md", 7),
-    ("docs/guides/script-recipes.md", 14),
-    ("docs/guides/scripts.md", 20),
-    ("docs/guides/tls.md", 3),
-    ("docs/guides/tutorial.md", 20),
-    ("docs/guides/upgrade.md", 2),
-    ("docs/reference/admin-api.md", 4),
-    ("docs/reference/apps.md", 4),
-    ("docs/reference/cli.md", 32),
-    ("docs/reference/consistency.md", 7),
-    ("docs/reference/data-api.md", 47),
-    ("docs/reference/http.md", 5),
-    ("docs/reference/lua-api.md", 24),
-    ("docs/reference/script-api.md", 23),
-    ("docs/reference/tools.md", 7),
-];
+/// The pages are divided among this many tests, which run at the same time.
+const PARTS: usize = 3;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn documents_show_what_is_answered() {
+async fn transcripts_are_true_part_1() {
+    run_pages(0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn transcripts_are_true_part_2() {
+    run_pages(1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn transcripts_are_true_part_3() {
+    run_pages(PARTS - 1).await;
+}
+
+async fn run_pages(part: usize) {
     let scenario = Scenario::begin("docs");
     scenario.phase("start three nodes");
     let mut cluster = Launch::of(3).start(&scenario).await;
     cluster.leader().await;
     let here = replacements(&cluster);
+    let pages =
+        ["README.md", "docs"].map(|under| tidy::read(&Scenario::checkout(), under, &[".md"]));
+    let pages: Vec<_> =
+        pages.into_iter().flatten().filter(|page| page.text.contains("\n$ ")).collect();
+    assert!(pages.len() > 25, "only {} pages have commands", pages.len());
     let mut failures = Vec::new();
-    for (document, fewest) in DOCUMENTS {
-        let text = fs::read_to_string(Scenario::checkout().join(document));
-        let text = text.expect("the document is there");
-        let mut transcript = Transcript::of_document(&text);
+    for tidy::Source { path, text, .. } in pages.iter().skip(part).step_by(PARTS) {
+        let mut transcript = Transcript::of_document(text);
         let commands = transcript.steps.len();
-        transcript.steps.extend(libraries(&text));
-        scenario.phase(&format!("{document}: {commands} commands"));
-        assert!(commands >= *fewest, "{document} has {commands} commands, expected {fewest}");
-        let dir = scenario.dir().join(document.replace('/', "-"));
+        assert_eq!(
+            commands,
+            text.matches("\n$ ").count(),
+            "{path} has commands outside a transcript"
+        );
+        transcript.steps.extend(libraries(text));
+        scenario.phase(&format!("{path}: {commands} commands"));
+        let dir = scenario.dir().join(path.replace('/', "-"));
         fs::create_dir(&dir).expect("a directory can be made");
         symlink(process::binary(), dir.join("kvdb")).expect("a link can be made");
         let found = transcript.run(&dir, &here);
-        failures.extend(found.into_iter().map(|failure| format!("{document} {failure}")));
+        failures.extend(found.into_iter().map(|failure| format!("{path} {failure}")));
     }
     assert!(failures.is_empty(), "\n{}", failures.join("\n\n"));
     cluster.agree().await;
@@ -126,4 +119,29 @@ fn the_manual_lists_every_metric() {
     let missing: Vec<_> =
         metrics.iter().filter(|name| !page.contains(&format!("`{name}`"))).collect();
     assert!(missing.is_empty(), "not in docs/reference/metrics.md: {missing:?}");
+}
+
+#[test]
+fn the_index_of_the_script_api_lists_every_name() {
+    let page =
+        fs::read_to_string(Scenario::checkout().join("docs/reference/lua-index.md")).unwrap();
+    let sources =
+        ["src", "deploy"].map(|under| tidy::read(&Scenario::checkout(), under, &["kvdb.d.luau"]));
+    let (_, table) = sources
+        .iter()
+        .flatten()
+        .find_map(|file| file.text.split_once("declare kvdb: {\n"))
+        .unwrap();
+    let fields = table
+        .lines()
+        .take_while(|line| *line != "}")
+        .filter_map(|line| line.strip_prefix('\t')?.split_once(": "));
+    let names: Vec<_> =
+        fields.map(|(name, _)| name).filter(|name| !name.starts_with(['\t', '-'])).collect();
+    assert!(names.len() > 25, "{names:?}");
+    let is_listed = |name: &&str| {
+        ["`", "(", "."].iter().any(|end| page.contains(&format!("`kvdb.{name}{end}")))
+    };
+    let missing: Vec<_> = names.into_iter().filter(|name| !is_listed(name)).collect();
+    assert!(missing.is_empty(), "not in docs/reference/lua-index.md: {missing:?}");
 }

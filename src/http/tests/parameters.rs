@@ -59,6 +59,8 @@ struct Observed {
 struct Fixture {
     edge: Edge,
     export: String,
+    /// The state after the last request.
+    last: Option<String>,
     version: String,
     token: String,
 }
@@ -66,7 +68,7 @@ struct Fixture {
 impl Fixture {
     /// Creates the bucket anew if a request has changed it.
     async fn reset(&mut self) {
-        if self.export == self.state().await {
+        if self.last.as_ref() == Some(&self.export) {
             return;
         }
         let edge = &self.edge;
@@ -150,10 +152,9 @@ impl Fixture {
         let body = if is_stable { masked(&String::from_utf8_lossy(&first)) } else { String::new() };
         let ignored =
             parts.headers.get("x-kvdb-ignored").map_or("", |names| names.to_str().unwrap());
-        (
-            Observed { status: parts.status.as_u16(), body, bucket: masked(&self.state().await) },
-            ignored.to_owned(),
-        )
+        let state = self.state().await;
+        let bucket = masked(self.last.insert(state));
+        (Observed { status: parts.status.as_u16(), body, bucket }, ignored.to_owned())
     }
 }
 
@@ -172,8 +173,13 @@ fn masked(text: &str) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_parameter_is_honoured_rejected_or_harmless_on_every_endpoint() {
     let edge = Edge::start(Options { admin_key: "s".parse().ok(), ..Options::default() }).await;
-    let mut fixture =
-        Fixture { edge, export: String::new(), version: String::new(), token: String::new() };
+    let mut fixture = Fixture {
+        edge,
+        export: String::new(),
+        last: None,
+        version: String::new(),
+        token: String::new(),
+    };
     let known = ALL.iter().filter(|own| own.place == "query").map(|own| own.name).chain(INTENTS);
     let (mut wrong, mut cases) = (Vec::new(), 0);
     for endpoint in crate::http::endpoints::all() {
