@@ -50,6 +50,16 @@ pub fn released_version() -> Option<String> {
     Some(text.split_whitespace().nth(1)?.rsplit_once('.')?.0.to_owned())
 }
 
+/// Returns true if the binary under test was built with the feature `mutants`.
+#[must_use]
+pub fn has_failpoints() -> bool {
+    static HAS: std::sync::OnceLock<bool> = std::sync::OnceLock::new();
+    *HAS.get_or_init(|| {
+        let version = command().arg("--version").output();
+        version.is_ok_and(|version| version.stdout.trim_ascii().ends_with(b"+mutants"))
+    })
+}
+
 /// A command of the binary that takes nothing from this process's environment that would configure it.
 #[must_use]
 pub fn command() -> Command {
@@ -149,6 +159,8 @@ impl Process {
         let child = command_under(&words, binary)
             .args(&self.args)
             .env("RUST_BACKTRACE", "1")
+            // `make mutants` plants a bug in the nodes of a test this way.
+            .envs(std::env::vars().filter(|(name, _)| name == "KVDB_MUTANT"))
             .envs(self.env.clone())
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("a file handle can be cloned"))

@@ -66,6 +66,8 @@ pub struct Member {
     pub role: String,
     /// The URL at which clients reach it.
     pub url: String,
+    /// The entries of the leader's log that it has not acknowledged.
+    pub lag_entries: Option<u64>,
 }
 
 /// The answer of `GET /-/digest`: one view of a node's own state.

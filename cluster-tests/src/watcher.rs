@@ -16,6 +16,8 @@ use crate::tls;
 
 /// Maximum time without a message of the node: it sends its position more often.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
+/// Maximum time to connect: behind a partition, nobody responds.
+const CONNECT: Duration = Duration::from_secs(2);
 /// Pause before it tries another node.
 const PAUSE: Duration = Duration::from_millis(20);
 /// Maximum number of commands until it disconnects.
@@ -37,6 +39,10 @@ pub struct Watched {
     pub commits: Vec<Commit>,
     /// Number of connections that it needed.
     pub connections: u64,
+    /// The revision up to which the nodes claim to have sent everything.
+    pub reached: u64,
+    /// True if it ended early, because a node's history did not reach back to that revision.
+    pub is_gone: bool,
 }
 
 impl Watched {
@@ -80,8 +86,8 @@ impl Watcher {
     #[must_use]
     pub fn start(urls: Vec<String>, bucket: &str, since: u64) -> Self {
         let (until, reached) = watch::channel(u64::MAX);
-        let (path, at) = (format!("/{bucket}/?watch"), Stream::new(since));
-        let told = tokio::spawn(watcher(urls, path, at, reached));
+        let (bucket, urls) = (bucket.to_owned(), watch::channel(urls).1);
+        let told = tokio::spawn(async move { follow(&urls, &bucket, since, reached).await });
         Watcher { until, told }
     }
 
@@ -94,27 +100,34 @@ impl Watcher {
         let told = tokio::time::timeout(limit, self.told).await;
         let told = told.unwrap_or_else(|_| panic!("not at revision {revision} after {limit:?}"));
         match told.expect("a follower does not panic") {
+            Ok(told) if told.is_gone => {
+                panic!("the history after revision {} is gone", told.reached)
+            }
             Ok(told) => told,
             Err(reason) => panic!("a watch told what cannot be: {reason}"),
         }
     }
 }
 
-async fn watcher(
-    urls: Vec<String>,
-    path: String,
-    mut stream: Stream,
+/// Watches a bucket at any of the current nodes, up to a revision or until its history is gone.
+pub(crate) async fn follow(
+    urls: &watch::Receiver<Vec<String>>,
+    bucket: &str,
+    since: u64,
     mut until: watch::Receiver<u64>,
 ) -> Result<Watched, String> {
+    let mut stream = Stream::new(since);
     let client = reqwest::Client::builder().no_proxy().tls_backend_preconfigured(tls::config(None));
-    let client = client.read_timeout(SILENCE_MAX).build();
+    let client = client.connect_timeout(CONNECT).read_timeout(SILENCE_MAX).build();
     let client = client.map_err(|error| error.to_string())?;
-    while stream.revision < *until.borrow() {
-        let url = fastrand::choice(&urls).ok_or("no nodes")?;
-        let request = client.get(format!("{url}{path}"));
+    while stream.revision < *until.borrow() && !stream.told.is_gone {
+        let url = fastrand::choice(urls.borrow().iter()).ok_or("no nodes")?.clone();
+        let request = client.get(format!("{url}/{bucket}/?watch"));
         let request = request.header("last-event-id", stream.revision.to_string()).send();
         stream.begin();
-        if let Ok(mut response) = request.await
+        let response = request.await;
+        stream.told.is_gone = response.as_ref().is_ok_and(|response| response.status() == 410);
+        if let Ok(mut response) = response
             && response.status() == 200
         {
             let enough = stream.told.commits.len() + fastrand::usize(1..STRETCH_MAX);
@@ -130,7 +143,7 @@ async fn watcher(
         }
         tokio::time::sleep(PAUSE).await;
     }
-    Ok(stream.told)
+    Ok(Watched { reached: stream.revision, ..stream.told })
 }
 
 /// The messages so far.
@@ -251,7 +264,7 @@ mod tests {
         }
         let told = |revisions: &[u64]| {
             let commit = |revision: &u64| Commit { revision: *revision, changes: Vec::new() };
-            Watched { commits: revisions.iter().map(commit).collect(), connections: 1 }
+            Watched { commits: revisions.iter().map(commit).collect(), ..Watched::default() }
         };
         assert!(told(&[6, 7, 8]).check_whole(5, 8).is_ok());
         for revisions in [&[6, 8][..], &[6, 6, 7], &[7, 8], &[6, 7], &[6, 7, 8, 9]] {

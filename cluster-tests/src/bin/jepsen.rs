@@ -167,7 +167,7 @@ fn list() -> ExitCode {
     campaign::print_line("workloads:");
     workload::NAMES
         .iter()
-        .chain([&campaign::JOBS])
+        .chain(&campaign::OWN_RECORD)
         .for_each(|name| campaign::print_line(&format!("  {name}")));
     campaign::print_line("faults:");
     for kind in nemesis::kinds() {
@@ -243,7 +243,7 @@ async fn mutants(
     limit: Duration,
 ) -> ExitCode {
     let hunts = campaign::hunt(settings, isolation, only, limit).await;
-    let caught = hunts.iter().filter(|hunt| hunt.found_by.is_some()).count();
+    let caught = hunts.iter().filter(|hunt| hunt.is_caught()).count();
     campaign::print_line(&format!("mutants {}, caught {caught}", hunts.len()));
     passed(caught == hunts.len() && caught > 0)
 }
@@ -252,7 +252,7 @@ impl RunArgs {
     fn settings(&self) -> Result<Settings, String> {
         let all: Vec<String> = workload::NAMES
             .iter()
-            .chain([&campaign::JOBS])
+            .chain(&campaign::OWN_RECORD)
             .map(|name| (*name).to_owned())
             .collect();
         let unknown = self.workloads.iter().find(|name| !all.contains(name));
@@ -260,8 +260,8 @@ impl RunArgs {
             return Err(format!("no workload `{name}`; there are {}", all.join(", ")));
         }
         let mut workloads = if self.workloads.is_empty() { all } else { self.workloads.clone() };
-        if workloads == [campaign::JOBS] {
-            // A history needs operations, and jobs add none.
+        if workloads.iter().all(|name| campaign::OWN_RECORD.contains(&name.as_str())) {
+            // A history needs operations, and these add none.
             workloads.push("counter".to_owned());
         }
         let release = process::released_version().unwrap_or_default();

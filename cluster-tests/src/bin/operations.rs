@@ -103,20 +103,29 @@ fn run(plan: &Plan) -> Option<u64> {
     outcome.ok()
 }
 
-/// Runs one step for each bug, in a process with that mutant. Each must break its invariant.
+/// Runs one step for each bug, with that mutant or else with `KVDB_RELEASED`. Each must break its invariant, and pass without
+/// the bug.
 fn find(bugs: &[(Option<&str>, Setup, Step, Invariant)]) -> bool {
     let scratch = tempfile::tempdir().expect("a temporary directory can be made");
+    let released = std::env::var("KVDB_RELEASED").unwrap_or_default();
     let finds = |(mutant, setup, step, invariant): &(Option<&str>, Setup, Step, Invariant)| {
-        let mut command =
-            Command::new(std::env::current_exe().expect("a process knows its executable"));
-        command
-            .args(["--setup", &name(setup), "--steps", &name(step)])
-            .env("TMPDIR", scratch.path());
+        let run = |variable: Option<(&str, &str)>| {
+            let mut command =
+                Command::new(std::env::current_exe().expect("a process knows its executable"));
+            command
+                .args(["--setup", &name(setup), "--steps", &name(step)])
+                .env("TMPDIR", scratch.path());
+            command.envs(variable).output().expect("it can be run")
+        };
         let output =
-            command.envs(mutant.map(|name| ("KVDB_MUTANT", name))).output().expect("it can be run");
+            run(Some(mutant.map_or(("KVDB_BIN", &released), |name| ("KVDB_MUTANT", name))));
         let text = String::from_utf8_lossy(&output.stdout);
-        let is_found = text.contains(&format!("VIOLATION {invariant:?}: {step:?}: "));
-        let verdict = if is_found { "found" } else { "NOT FOUND" };
+        let (is_found, verdict) =
+            match text.contains(&format!("VIOLATION {invariant:?}: {step:?}: ")) {
+                false => (false, "NOT FOUND"),
+                true if run(None).status.success() => (true, "found"),
+                true => (false, "ALSO FAILS WITHOUT THE BUG"),
+            };
         print_line(&format!(
             "{verdict} {}: {}",
             mutant.unwrap_or("in 0.2"),

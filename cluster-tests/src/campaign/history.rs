@@ -7,7 +7,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use super::jobs::{self, JOBS, Jobs};
 use super::plan::{Plan, plant_mutant};
 use super::schedule::{Round, Schedule};
-use super::{Knobs, members};
+use super::watch::{WATCH, Watches};
+use super::{Knobs, OWN_RECORD, members};
 use crate::check;
 use crate::cluster::Cluster;
 use crate::history::{Dump, FaultRecord, Finding, Run, Verdict};
@@ -43,6 +44,7 @@ struct LiveHistory {
     testbed: Testbed,
     clients: Clients,
     jobs: Option<Jobs>,
+    watches: Option<Watches>,
     began: Instant,
     faults: Vec<FaultRecord>,
 }
@@ -93,8 +95,9 @@ fn new_run(plan: &Plan, isolation: &Isolation) -> Run {
 /// The command that repeats the history, as far as a seed can.
 fn replay(plan: &Plan) -> String {
     let names: Vec<&str> = plan.kinds.iter().map(|kind| kind.name).collect();
-    let all = names.len() == nemesis::kinds().len();
-    let faults = if all { String::new() } else { format!(" FAULTS={}", names.join(",")) };
+    let all = nemesis::named(&[]).is_ok_and(|all| all.len() == names.len());
+    let mut faults = if all { String::new() } else { format!(" FAULTS={}", names.join(",")) };
+    faults += if process::has_failpoints() { " FAILPOINTS=1" } else { "" };
     let knobs = match plan.knobs {
         Knobs::Tiny => String::new(),
         Knobs::Bench => " KNOBS=bench".to_owned(),
@@ -150,7 +153,7 @@ fn lost_buckets(plan: &Plan, run: &Run) -> Vec<Verdict> {
         let has = |name: &String| dump.buckets.iter().any(|(bucket, _)| bucket == name);
         plan.workloads
             .iter()
-            .filter(move |name| *name != JOBS && !has(name))
+            .filter(move |name| !OWN_RECORD.contains(&name.as_str()) && !has(name))
             .map(|name| (dump.node, name))
     });
     lost.map(|(node, name)| Verdict {
@@ -165,7 +168,7 @@ fn lost_buckets(plan: &Plan, run: &Run) -> Vec<Verdict> {
     .collect()
 }
 
-fn is_clean(run: &Run) -> bool {
+pub(super) fn is_clean(run: &Run) -> bool {
     let holds = |verdict: &Verdict| verdict.finding == Finding::Holds;
     run.troubles.is_empty() && run.verdicts.iter().all(holds)
 }
@@ -181,9 +184,10 @@ impl LiveHistory {
             })
             .collect();
         let binaries = plan.knobs.binaries()?;
-        let workloads: Vec<_> =
-            plan.workloads.iter().filter(|name| *name != JOBS).cloned().collect();
-        let (has_jobs, mut flags) = (workloads.len() < plan.workloads.len(), plan.flags.clone());
+        let mut workloads = plan.workloads.clone();
+        workloads.retain(|name| !OWN_RECORD.contains(&name.as_str()));
+        let has = |workload| plan.workloads.iter().any(|name| name == workload);
+        let (has_jobs, mut flags) = (has(JOBS), plan.flags.clone());
         flags.extend(jobs::flags(isolation).into_iter().filter(|_| has_jobs));
         let launch = Launch { flags, binaries, ..Launch::of(plan.nodes) };
         let mut cluster = Cluster::launch_at(&launch, PathBuf::from(dir), places?);
@@ -197,6 +201,7 @@ impl LiveHistory {
         } else {
             None
         };
+        let watches = if has(WATCH) { Some(Watches::start(&cluster, first).await?) } else { None };
         let began = Instant::now();
         let clients = workload::Plan {
             workloads,
@@ -209,7 +214,7 @@ impl LiveHistory {
         let clients = Clients::start(&clients, nodes(&cluster), began);
         let rng = fastrand::Rng::with_seed(plan.seed ^ 0xfa17);
         let testbed = Testbed { cluster, lab, rng, last_id: plan.nodes, troubles: Vec::new() };
-        Ok(LiveHistory { testbed, clients, jobs, began, faults: Vec::new() })
+        Ok(LiveHistory { testbed, clients, jobs, watches, began, faults: Vec::new() })
     }
 
     /// Runs the rounds of the schedule until the time is over.
@@ -258,6 +263,7 @@ impl LiveHistory {
     fn set_nodes(&self) {
         self.clients.set_nodes(nodes(&self.testbed.cluster));
         self.jobs.iter().for_each(|jobs| jobs.set_nodes(&self.testbed.cluster));
+        self.watches.iter().for_each(|watches| watches.set_nodes(&self.testbed.cluster));
     }
 
     async fn install(&mut self, kind: &Kind, mut fault: Box<dyn Fault>) -> (usize, Box<dyn Fault>) {
@@ -299,7 +305,7 @@ fn restart_ended_nodes(Testbed { cluster, troubles, .. }: &mut Testbed) {
 
 /// Heals, stops the clients, reads every node, and fills the record.
 async fn finish(live: LiveHistory, run: &mut Run) {
-    let LiveHistory { mut testbed, clients, jobs, faults, .. } = live;
+    let LiveHistory { mut testbed, clients, jobs, watches, faults, .. } = live;
     restart_ended_nodes(&mut testbed);
     members::reconcile(&mut testbed).await;
     if let Err(why) = try_heal(&mut testbed.cluster).await {
@@ -307,6 +313,9 @@ async fn finish(live: LiveHistory, run: &mut Run) {
         drop_dead_nodes(&mut testbed);
     }
     run.operations = clients.stop().await;
+    if let Some(watches) = watches {
+        run.verdicts.push(watches.finish(&testbed.cluster).await);
+    }
     if let Some(jobs) = jobs {
         run.verdicts.push(jobs.finish(&testbed.cluster).await);
     }

@@ -14,9 +14,6 @@ const LEADER: Duration = Duration::from_secs(30);
 /// Maximum time of one change.
 const CHANGE: Duration = Duration::from_secs(25);
 
-/// The trouble of a member that the leader reports as removed and still lists.
-pub(super) const STALE: &str = "was removed, and is still a member";
-
 /// Ends nodes that are no members, and removes members that have no node.
 pub(super) async fn reconcile(testbed: &mut Testbed) {
     let told = wait::try_until(LEADER, async || leader(testbed).await).await;
@@ -35,7 +32,7 @@ pub(super) async fn reconcile(testbed: &mut Testbed) {
                 .troubles
                 .push(format!("member {id}, which has no node, was not removed: {why}"));
         } else if leader(testbed).await.is_ok_and(|now| now.members.iter().any(|m| m.id == *id)) {
-            testbed.troubles.push(format!("member {id} {STALE}"));
+            testbed.troubles.push(format!("member {id} was removed, and is still a member"));
         }
     }
 }

@@ -12,6 +12,7 @@ mod mutants;
 mod plan;
 mod schedule;
 mod trial;
+mod watch;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -29,6 +30,9 @@ use crate::report::{self, Summary, Totals};
 
 /// Maximum number of histories of a campaign without another limit.
 const HISTORIES_MAX: u64 = 100_000;
+
+/// The workloads that keep and judge a record of their own, outside the history of operations.
+pub const OWN_RECORD: [&str; 2] = [JOBS, watch::WATCH];
 
 /// The options that the nodes of a campaign are started with.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]

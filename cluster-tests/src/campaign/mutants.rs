@@ -4,13 +4,12 @@
 //! The cargo feature `mutants` builds the bugs into the product, and `KVDB_MUTANT` chooses one. One is
 //! planted from outside: a library that makes every fsync do nothing. Each mutant runs with the workloads and
 //! faults that should show it, one short history after the other, until a checker finds it or its time is
-//! over.
+//! over. The same history must then be clean without the bug.
 
 use std::fmt;
 use std::time::{Duration, Instant};
 
 use super::history;
-use super::members::STALE;
 use super::plan::{self, Plan};
 use super::{Knobs, Settings, print_progress};
 use crate::history::{Finding, Run};
@@ -44,21 +43,32 @@ const MUTANTS: &[MutantRow] = &[
     ("nondeterministic-apply", "set register", "", "replicas"),
     ("lying-digest", "set register", "", "replicas"),
     ("lost-delete", "register list", "", "linearizable certificate replicas"),
-    ("membership-stale", "counter", "shrink replace", "members"),
-    ("skip-corrupt", "set append", "flip-log kill-all", "set durability replicas append certificate"),
     ("list-stops-early", "list", "", "certificate"),
     ("error-not-confirmed", "register lock", "partition-leader pause-leader", "linearizable certificate lock"),
     ("record-forgotten", "idempotent", "kill-leader", "idempotent counter certificate linearizable"),
     ("check-ignored", "transactions", "", "versions bank certificate"),
     ("absent-ignored", "conditional", "", "linearizable certificate"),
     ("dies-late", "expiry", "", "expiry linearizable"),
-    ("no-tick", "expiry", "kill-leader", "expiry linearizable certificate"),
     ("min-revision-ignored", "stale", "partition-minority kill-one", "stale"),
     ("age-zero", "stale", "partition-minority partition-leader", "stale"),
     ("push-in-two-entries", "app", "", "certificate answers"),
     ("new-key-per-attempt", "jobs counter", "kill-leader", "jobs"),
     ("queue-skips-head", "jobs counter", "kill-leader", "jobs"),
+    ("old-response-confirms", "register counter", "old-responses", "linearizable certificate counter"),
+    ("snapshot-ack-unsynced", "set counter", "unsynced-snapshot", "acknowledgements"),
+    ("joint-left", "counter", "abort-joint", "members"),
+    ("watch-skips-event", "watch counter", "", "watch"),
+    ("watch-repeats-event", "watch counter", "", "watch"),
     ("lying-fsync", "set append list", "power-all", "set durability append serializable certificate start"),
+];
+
+/// The checks that report a trouble instead of a verdict, each with the words of that trouble.
+const TROUBLES: [(&str, &str); 5] = [
+    ("panic", " panicked: "),
+    ("start", " had ended by itself"),
+    ("answers", "unexpected: 418"),
+    ("acknowledgements", nemesis::UNSYNCED_ACK),
+    ("members", nemesis::LEFT_JOINT),
 ];
 
 /// The result of the hunt for one mutant.
@@ -71,12 +81,28 @@ pub struct MutantResult {
     pub took: Duration,
     /// Histories that were run.
     pub histories: u64,
+    /// True if the history that found it is clean without the bug.
+    pub is_control_clean: bool,
+}
+
+impl MutantResult {
+    /// Returns true if a named checker found the bug, and nothing else.
+    #[must_use]
+    pub fn is_caught(&self) -> bool {
+        self.found_by.is_some() && self.is_control_clean
+    }
 }
 
 impl fmt::Display for MutantResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let MutantResult { mutant, took, histories, .. } = self;
         match &self.found_by {
+            Some(checker) if !self.is_control_clean => {
+                write!(
+                    f,
+                    "{mutant:24} NOT CAUGHT: the history in which {checker} failed also fails without the bug"
+                )
+            }
             Some(checker) => write!(f, "{mutant:24} caught by {checker} after {took:.0?}"),
             None => write!(f, "{mutant:24} NOT CAUGHT in {histories} histories, {took:.0?}"),
         }
@@ -113,19 +139,22 @@ async fn hunt_mutant(
     limit: Duration,
 ) -> MutantResult {
     let began = Instant::now();
-    let mut hunt =
-        MutantResult { mutant: row.0, found_by: None, took: Duration::ZERO, histories: 0 };
-    while hunt.found_by.is_none() && began.elapsed() < limit {
-        let run =
-            history::run(&plan(settings, row, hunt.histories), isolation, &settings.scratch).await;
-        hunt.found_by = finder(row, &run);
-        hunt.histories += 1;
+    let run = async |plan: &Plan| {
+        let run = history::run(plan, isolation, &settings.scratch).await;
         if let Err(why) = crate::report::write_run(&settings.reports, &run) {
             print_progress(&format!("the report of {} was not written: {why}", run.name));
         }
+        run
+    };
+    let (mut found_by, mut histories) = (None, 0);
+    while found_by.is_none() && began.elapsed() < limit {
+        found_by = finder(row, &run(&plan(settings, row, histories)).await);
+        histories += 1;
     }
-    hunt.took = began.elapsed();
-    hunt
+    let (took, last) = (began.elapsed(), plan(settings, row, histories.saturating_sub(1)));
+    let control = Plan { name: format!("{}-control", row.0), mutant: None, ..last };
+    let is_control_clean = found_by.is_some() && history::is_clean(&run(&control).await);
+    MutantResult { mutant: row.0, found_by, took, histories, is_control_clean }
 }
 
 fn plan(settings: &Settings, &(mutant, workloads, faults, _): &MutantRow, number: u64) -> Plan {
@@ -136,7 +165,8 @@ fn plan(settings: &Settings, &(mutant, workloads, faults, _): &MutantRow, number
         name: format!("{mutant}-{:02}", number + 1),
         seed,
         nodes: 3,
-        time: settings.history,
+        // Without faults, nothing rare has to happen.
+        time: if faults.is_empty() { settings.history / 4 } else { settings.history },
         workloads: workloads.split(' ').map(str::to_owned).collect(),
         clients: CLIENTS,
         rate: settings.rate,
@@ -152,24 +182,17 @@ fn among(words: &str, word: &str) -> bool {
     words.split(' ').any(|other| other == word)
 }
 
-/// The checker that found the mutant, if it is one of those named. A panic of the node counts too, and so
-/// does its refusal to start on damaged data where `start` is named.
+/// The checker that found the mutant, if it is one of those named.
 fn finder((_, _, _, checkers): &MutantRow, run: &Run) -> Option<String> {
     let found = run.verdicts.iter().find(|verdict| {
         matches!(verdict.finding, Finding::Violated { .. }) && among(checkers, &verdict.checker)
     });
-    let trouble = |words: &str| run.troubles.iter().any(|trouble| trouble.contains(words));
-    let panicked = trouble(" panicked: ");
-    let refused = among(checkers, "start") && trouble(" had ended by itself");
+    let trouble = TROUBLES.iter().find(|(checker, words)| {
+        among(checkers, checker) && run.troubles.iter().any(|trouble| trouble.contains(words))
+    });
     found
         .map(|verdict| format!("{} ({})", verdict.checker, verdict.workload))
-        .or_else(|| panicked.then(|| "a panic of the node".to_owned()))
-        .or_else(|| trouble(STALE).then(|| "members".to_owned()))
-        .or_else(|| {
-            (among(checkers, "answers") && trouble("unexpected: 418"))
-                .then(|| "a mixture".to_owned())
-        })
-        .or_else(|| refused.then(|| "nodes that refuse to start".to_owned()))
+        .or_else(|| trouble.map(|(checker, _)| (*checker).to_owned()))
 }
 
 #[cfg(test)]
@@ -187,9 +210,8 @@ mod tests {
             |line: &str| Some(line.trim().split_once(" = \"")?.1.strip_suffix("\",")?.to_owned());
         let mut planted: Vec<String> = source.lines().filter_map(arm).collect();
         planted.retain(|name| crate::operations::MUTANTS.iter().all(|row| row.0 != name));
-        let makefile = std::fs::read_to_string(checkout.join("Makefile")).unwrap();
-        // `make app-bugs` has these, with the test that finds each.
-        planted.retain(|name| is_known(name) || !makefile.contains(&format!("{name}=")));
+        let by_tests = std::fs::read_to_string(checkout.join("cluster-tests/mutants.txt")).unwrap();
+        planted.retain(|name| is_known(name) || !by_tests.contains(&format!("\n{name} ")));
         assert!(planted.len() > 20, "{planted:?}");
         for mutant in planted.iter().map(String::as_str).chain([LYING_FSYNC]) {
             assert!(MUTANTS.iter().any(|row| row.0 == mutant), "`{mutant}` is not hunted");
@@ -202,7 +224,7 @@ mod tests {
         for (mutant, workloads, faults, checkers) in MUTANTS {
             for name in workloads.split(' ') {
                 assert!(
-                    workload::NAMES.contains(&name) || name == crate::campaign::JOBS,
+                    workload::NAMES.contains(&name) || crate::campaign::OWN_RECORD.contains(&name),
                     "{mutant}: {name}"
                 );
             }

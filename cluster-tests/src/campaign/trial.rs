@@ -191,6 +191,7 @@ async fn round(
     testbed.cluster.try_ready(HEALS).await.map_err(|why| format!("does not heal: {why}"))?;
     figure("healthy after", format!("{:.1} s", healing.elapsed().as_secs_f64()));
     problems.extend(judge(load, &key, testbed).await.err());
+    problems.append(&mut testbed.troubles);
     if problems.is_empty() { Ok(()) } else { Err(problems.join("; ")) }
 }
 

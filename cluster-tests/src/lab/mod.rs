@@ -37,6 +37,8 @@ pub enum Needs {
     Tracing,
     /// A compiler for the clock's shim.
     Clock,
+    /// A binary with the feature `mutants`.
+    Failpoints,
 }
 
 /// The environment of one cluster.
@@ -91,7 +93,17 @@ impl Lab {
         if let Some(clock) = &self.clock {
             place.env = clock.environment(id)?;
         }
+        let failpoints = self.failpoints(id);
+        std::fs::create_dir_all(&failpoints)
+            .map_err(|e| format!("{}: {e}", failpoints.display()))?;
+        place.env.push(("KVDB_TEST_FAILPOINTS".to_owned(), failpoints.display().to_string()));
         Ok(place)
+    }
+
+    /// The directory in which a node's failpoints are armed. It is not on the node's disk, which other faults break.
+    #[must_use]
+    pub fn failpoints(&self, id: u64) -> PathBuf {
+        self.dir.join(format!("node-{id}/failpoints"))
     }
 
     /// A node's disk.

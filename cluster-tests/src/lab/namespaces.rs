@@ -44,6 +44,10 @@ impl Isolation {
             }
             (Needs::Tracing, _) => program("strace"),
             (Needs::Clock, _) => program("cc"),
+            (Needs::Failpoints, _) if crate::process::has_failpoints() => Ok(()),
+            (Needs::Failpoints, _) => {
+                Err("the binary has no failpoints: add FAILPOINTS=1".to_owned())
+            }
         }
     }
 }

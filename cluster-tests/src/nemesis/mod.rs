@@ -20,6 +20,7 @@ mod crash;
 mod damage;
 mod delay;
 mod disk;
+mod failpoints;
 mod membership;
 mod network;
 mod node;
@@ -38,6 +39,7 @@ use crate::lab::{Lab, Needs};
 
 pub(crate) use ask::leader as leader_status;
 pub use damage::outcome as damage_outcome;
+pub(crate) use failpoints::{LEFT_JOINT, UNSYNCED_ACK};
 
 /// The future of an async trait method.
 pub type Task<'a, T> = Pin<Box<dyn Future<Output = Result<T, String>> + Send + 'a>>;
@@ -98,16 +100,19 @@ pub fn kinds() -> Vec<&'static Kind> {
         membership::KINDS,
         crash::KINDS,
         restart::KINDS,
+        failpoints::KINDS,
+        failpoints::ORDERINGS,
     ]
     .into_iter()
     .flatten()
     .collect()
 }
 
-/// The kinds with these names, or all if none is named.
+/// The kinds with these names. If none is named: all that the binary under test supports.
 pub fn named(names: &[String]) -> Result<Vec<&'static Kind>, String> {
-    let all = kinds();
+    let mut all = kinds();
     if names.is_empty() {
+        all.retain(|kind| kind.needs != Needs::Failpoints || crate::process::has_failpoints());
         return Ok(all);
     }
     let find = |name: &String| {
@@ -123,5 +128,5 @@ pub fn named(names: &[String]) -> Result<Vec<&'static Kind>, String> {
 /// Returns true if undoing a kind needs a quorum, so that it is undone after all others.
 #[must_use]
 pub fn needs_quorum(kind: &Kind) -> bool {
-    membership::KINDS.iter().any(|other| other.name == kind.name)
+    kind.name == "abort-joint" || membership::KINDS.iter().any(|other| other.name == kind.name)
 }

@@ -15,6 +15,11 @@ use super::pick::{self, Target};
 use super::{Fault, Kind, Testbed};
 use crate::lab::Needs;
 
+/// Cuts one node off from all others.
+pub(super) fn isolate(id: u64, others: Vec<u64>) -> Box<dyn Fault> {
+    Box::new(Cut::new(Shape::Sides(vec![id], others)))
+}
+
 /// The kinds.
 pub(super) const KINDS: &[Kind] = &[
     kind("partition-leader", "the leader in the minority", |testbed| {

@@ -244,7 +244,7 @@ impl Client {
     /// Starts a new client in this position.
     fn replace_client(&mut self) {
         self.life += 1;
-        self.connections = Connections::with_timeouts(CONNECT, EXCHANGE);
+        self.connections = Connections::with_timeouts(CONNECT, self.shared.timeout);
         self.node = None;
     }
 

@@ -20,6 +20,7 @@ mod docs;
 mod durability;
 mod edge;
 mod exactly_once;
+mod expiry;
 mod failover;
 mod forwarding;
 mod guards;

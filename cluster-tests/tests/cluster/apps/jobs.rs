@@ -238,8 +238,7 @@ async fn copies_keep_their_jobs_and_are_paused() {
     shop.ok("backup create store");
     assert!(shop.ok("restore --from store --data restored").stderr.contains("kvdb job resume"));
     let place = Place::on_loopback(1, shop.path("restored"));
-    shop.cluster =
-        Cluster::launch_at(&with_mutant(Launch::of(1)), shop.path("second"), vec![place]);
+    shop.cluster = Cluster::launch_at(&Launch::of(1), shop.path("second"), vec![place]);
     shop.cluster.ready().await;
     assert!(shop.ok("job run shop z6").stderr.contains("restored or imported copy"));
     shop.shows("/metrics", "\nkvdb_jobs_paused 2\n").await;

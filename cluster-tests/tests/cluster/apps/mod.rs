@@ -35,16 +35,6 @@ use serde_json::{Value, json};
 const HOST: &str = "shop.test";
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Passes on the bug that `make app-bugs` plants.
-pub(crate) fn with_mutant(launch: Launch) -> Launch {
-    launch.env(
-        std::env::var("KVDB_MUTANT")
-            .map(|name| ("KVDB_MUTANT".to_owned(), name))
-            .into_iter()
-            .collect(),
-    )
-}
-
 /// A cluster with the private bucket `shop`, whose secret key is `s`.
 struct Shop {
     cluster: Cluster,
@@ -56,7 +46,7 @@ struct Shop {
 impl Shop {
     async fn start(name: &'static str, launch: Launch) -> Self {
         let scenario = Scenario::begin(name);
-        let mut cluster = with_mutant(launch).start(&scenario).await;
+        let mut cluster = launch.start(&scenario).await;
         let node = cluster.followers().await.first().copied().unwrap_or(1);
         cluster.create_bucket(node, "shop", "secret_key=s&write_key=w&read_key=r").await;
         Shop { cluster, node, scenario }

@@ -238,8 +238,7 @@ async fn the_version_waits_for_every_member() {
 async fn apps_wait_for_the_raise() {
     let Some(released) = release("0.2") else { return };
     let scenario = Scenario::begin("apps-gate");
-    let mut cluster =
-        crate::apps::with_mutant(Launch::of(3).binary(&released)).start(&scenario).await;
+    let mut cluster = Launch::of(3).binary(&released).start(&scenario).await;
     cluster.create_bucket(1, "shop", "secret_key=s").await;
     let leader = cluster.leader().await;
     let order = [cluster.others(leader), vec![leader]].concat();

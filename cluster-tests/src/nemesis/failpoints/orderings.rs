@@ -1,0 +1,194 @@
+//! Schedules of several failpoints. Each forces the ordering that a bug of this project once needed.
+
+use std::fmt;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::armed::Armed;
+use super::{LOAD, follower};
+use crate::lab::Needs;
+use crate::nemesis::until::until;
+use crate::nemesis::{Evidence, Fault, Kind, Task, Testbed, ask, membership, network, node, pick};
+use crate::wait::holds;
+
+/// The trouble of a follower that acknowledges more than it has written.
+pub(crate) const UNSYNCED_ACK: &str = "acknowledged entries that it had not written";
+/// The trouble of a change of voters that no leader finishes.
+pub(crate) const LEFT_JOINT: &str = "the interrupted change of voters was not finished";
+
+/// Time for messages that are on their way.
+const SETTLE: Duration = Duration::from_millis(300);
+/// More entries than any campaign or trial keeps behind a snapshot.
+const BEYOND_KEPT: u64 = 550;
+
+pub(in crate::nemesis) const ORDERINGS: &[Kind] = &[
+    kind(
+        "old-responses",
+        "a deposed leader handles its followers' last responses late",
+        |testbed| {
+            testbed.lab.has(Needs::Namespaces).ok()?;
+            Ordering::draw(testbed, Schedule::OldResponses)
+        },
+    ),
+    kind(
+        "unsynced-snapshot",
+        "a follower gets a snapshot of entries that it has not written yet",
+        |testbed| Ordering::draw(testbed, Schedule::UnsyncedSnapshot),
+    ),
+    kind(
+        "abort-joint",
+        "the leader dies between the two entries of a change of voters",
+        |testbed| Ordering::draw(testbed, Schedule::AbortJoint),
+    ),
+];
+
+type Draw = fn(&mut Testbed) -> Option<Box<dyn Fault>>;
+
+const fn kind(name: &'static str, about: &'static str, draw: Draw) -> Kind {
+    Kind { name, about, needs: Needs::Failpoints, alone: true, draw }
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Schedule {
+    OldResponses,
+    UnsyncedSnapshot,
+    AbortJoint,
+}
+
+struct Ordering {
+    schedule: Schedule,
+    armed: Armed,
+    cut: Option<Box<dyn Fault>>,
+    /// A node that must be removed again.
+    added: Option<u64>,
+}
+
+impl Ordering {
+    fn draw(testbed: &mut Testbed, schedule: Schedule) -> Option<Box<dyn Fault>> {
+        let ordering = Ordering { schedule, armed: Armed::default(), cut: None, added: None };
+        (testbed.cluster.ids().len() >= 3).then(|| Box::new(ordering) as _)
+    }
+
+    /// The first response lets the old leader commit, and announce that in a new request. The next response must not count
+    /// for that request, which would confirm the reads that have arrived meanwhile.
+    async fn old_responses(&mut self, testbed: &mut Testbed) -> Result<Evidence, String> {
+        let old = pick::leader(testbed).await?;
+        self.armed.arm(testbed, old, "append-response", "pause")?;
+        self.armed.reached(old, "append-response").await?;
+        // An entry without a response would stand between the old responses and the announcement.
+        self.armed.arm(testbed, old, "before-proposal", "pause")?;
+        sleep(SETTLE).await;
+        self.cut
+            .insert(network::isolate(old, testbed.cluster.others(old)))
+            .install(testbed)
+            .await?;
+        let new = until!(membership::LEADER, {
+            let new = ask::leader(testbed).await?.node_id;
+            holds(new != old, || format!("node {old} still leads")).map(|()| new)
+        })?;
+        // Clients write at the new leader, and then read at the old one.
+        sleep(Duration::from_millis(testbed.rng.u64(1000..3000))).await;
+        self.armed.disarm(old, "append-response");
+        sleep(2 * SETTLE).await;
+        Ok(format!("node {old} handled them while node {new} led"))
+    }
+
+    /// The follower holds committed entries in memory only, and the leader purges them and sends a snapshot instead.
+    async fn unsynced_snapshot(&mut self, testbed: &mut Testbed) -> Result<Evidence, String> {
+        let leader = pick::leader(testbed).await?;
+        let slow = follower(testbed, leader)?;
+        for (id, point) in
+            [(leader, "before-checkpoint"), (slow, "before-checkpoint"), (slow, "before-log-write")]
+        {
+            self.armed.arm(testbed, id, point, "pause")?;
+        }
+        self.armed.reached(slow, "before-log-write").await?;
+        let written = testbed.cluster.try_status(leader).await?.last_log_index.unwrap_or(0);
+        until!(LOAD, {
+            let last = testbed.cluster.try_status(leader).await?.last_log_index;
+            holds(last > Some(written + BEYOND_KEPT), || format!("the log ends at {last:?}"))
+        })?;
+        self.armed.arm(testbed, leader, "before-proposal", "pause")?;
+        sleep(SETTLE).await;
+        let last = testbed.cluster.try_status(leader).await?.last_log_index;
+        until!(LOAD, {
+            let committed = testbed.cluster.try_status(slow).await?.committed_index;
+            holds(committed >= last, || {
+                format!("node {slow} has committed {committed:?} of {last:?}")
+            })
+        })?;
+        self.armed.arm(testbed, slow, "after-install", "delay 0")?;
+        self.armed.disarm(leader, "before-checkpoint");
+        ask::change(testbed, "POST", "/-/cluster/snapshot", "").await?;
+        self.armed.reached(slow, "after-install").await?;
+        sleep(2 * SETTLE).await;
+        let status = testbed.cluster.try_status(leader).await?;
+        let lag = status
+            .members
+            .iter()
+            .find(|member| member.id == slow)
+            .and_then(|member| member.lag_entries);
+        let (last, lag) = status.last_log_index.zip(lag).ok_or("the leader reports no lag")?;
+        let seen =
+            format!("node {slow} has written at most {written}, and acknowledged {}", last - lag);
+        if last - lag > written {
+            testbed.troubles.push(format!("a follower {UNSYNCED_ACK}: {seen}"));
+        }
+        Ok(seen)
+    }
+
+    /// The removal is committed in its first entry, so the next leader must finish it without another request.
+    async fn abort_joint(&mut self, testbed: &mut Testbed) -> Result<Evidence, String> {
+        let added = *self.added.insert(membership::add(testbed).await?);
+        let old = pick::leader(testbed).await?;
+        self.armed.arm(testbed, old, "joint-membership", "abort")?;
+        let removal =
+            ask::change(testbed, "DELETE", &format!("/-/cluster/members/{added}"), "").await;
+        self.armed
+            .reached(old, "joint-membership")
+            .await
+            .map_err(|why| format!("{why}: {removal:?}"))?;
+        self.armed.disarm_all();
+        node::kill(testbed, &[old]).await?;
+        node::start(testbed, &[old]).await?;
+        let finished = until!(membership::LEADER, {
+            let voters = ask::leader(testbed).await?.ids("voter");
+            holds(!voters.contains(&added), || format!("the voters are {voters:?}"))
+        });
+        if let Err(why) = finished {
+            testbed.troubles.push(format!("{LEFT_JOINT}: {why}"));
+        }
+        Ok(format!("node {old} died while it removed node {added}"))
+    }
+}
+
+impl fmt::Display for Ordering {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the ordering {:?}", self.schedule)
+    }
+}
+
+impl Fault for Ordering {
+    fn install<'a>(&'a mut self, testbed: &'a mut Testbed) -> Task<'a, Evidence> {
+        match self.schedule {
+            Schedule::OldResponses => Box::pin(self.old_responses(testbed)),
+            Schedule::UnsyncedSnapshot => Box::pin(self.unsynced_snapshot(testbed)),
+            Schedule::AbortJoint => Box::pin(self.abort_joint(testbed)),
+        }
+    }
+
+    fn undo<'a>(&'a mut self, testbed: &'a mut Testbed) -> Task<'a, ()> {
+        Box::pin(async move {
+            self.armed.disarm_all();
+            if let Some(cut) = &mut self.cut {
+                cut.undo(testbed).await?;
+            }
+            node::start(testbed, &testbed.cluster.ids()).await?;
+            match self.added.take() {
+                Some(added) => membership::take_away(testbed, added).await,
+                None => Ok(()),
+            }
+        })
+    }
+}
