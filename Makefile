@@ -28,16 +28,16 @@ NEXTEST := .ci/nextest.sh --workspace --cargo-profile $(PROFILE) $(UNOPTIMISED)
 ISOLATED := .ci/isolated.sh
 CLUSTER := $(ISOLATED) deploy/cluster.sh
 
+DAILY := cluster status kill-leader stop run quick unit cluster-test test fix check jepsen
+help_rows = sed -n -e 's/^\# --- \(.*\)/|\1/p' -e 's/^\([a-z-]*\):[^\#]*\#\# \(.*\)/\1|\2/p' $(firstword $(MAKEFILE_LIST))
+
 .PHONY: help
-help: ## List all targets
-	@sed -n -e 's/^# --- \(.*\)/|\1/p' -e 's/^\([a-z-]*\):[^#]*## \(.*\)/\1|\2/p' $(firstword $(MAKEFILE_LIST)) \
+help:
+	@{ echo '|Every day'; for name in $(DAILY); do $(help_rows) | grep "^$$name|"; done; \
+		$(help_rows) | grep -v $(foreach name,$(DAILY),-e '^$(name)|') -e '^|Run$$'; } \
 		| while IFS='|' read -r name what; do \
 			if [ -n "$$name" ]; then printf '  make %-16s %s\n' "$$name" "$$what"; else printf '\n%s\n' "$$what"; fi; \
 		done
-
-.PHONY: setup
-setup: ## Install missing tools and build RocksDB, once per machine; other targets run this
-	@deploy/setup.sh
 
 # --- Run
 
@@ -63,13 +63,17 @@ run: binary ## Start one node on 127.0.0.1:7400, with its data in .kvdb/single
 
 # --- Build
 
+.PHONY: setup
+setup: ## Install missing tools and build RocksDB, once per machine; other targets run this
+	@deploy/setup.sh
+
 .PHONY: binary
 binary: setup
 	@[ -e $(KVDB_BIN) ] || echo 'building KVdb once (about 11 minutes on 2 cores)' >&2
 	@cargo build $(WORKSPACE) --bin kvdb
 
 .PHONY: build
-build: setup ## Build the binary and the tools of the tests
+build: setup
 	@cargo build $(WORKSPACE) --bin kvdb --bin jepsen --bin operations --example corrupt-row
 
 # Releases, and all that is measured, take RocksDB with every optimisation, and need no library of the system's but glibc's.
@@ -103,23 +107,37 @@ package: setup setup-release setup-package ## Make a Debian package, a tarball a
 # --- Check
 
 .PHONY: quick
-quick: fmt clippy lint build setup-nextest setup-tests ## Run before a commit: formatting, linters, unit tests, the HTTP contract and the manual's examples
-	@$(NEXTEST) --tests -E 'not binary(cluster) | test(/^(edge|commands|docs|scripts|released::interface)::/)'
+quick: ## Run before a commit: formatting, clippy, the product's unit tests, the HTTP contract and the manual's examples
+	@.ci/steps.sh quick fmt quick-clippy binary quick-test
+
+# One pass over the product. `make clippy` also covers tests, tools, the benchmark and the planted bugs.
+.PHONY: quick-clippy quick-test
+quick-clippy: setup
+	@cargo clippy $(WORKSPACE) --bin kvdb -- -D warnings
+
+quick-test: setup-nextest setup-tests
+	@$(NEXTEST) --tests -E 'package(kvdb) | package(tidy) | (binary(cluster) & test(/^(edge|commands|docs|scripts|released::interface)::/))'
 
 .PHONY: test
-test: build setup-nextest setup-s3 setup-tests ## Run the unit tests and the cluster tests
+test: build setup-nextest setup-tests ## Run the unit tests and the cluster tests
 	@$(NEXTEST) --tests
 
 .PHONY: check
 check: ## Run everything that CI runs; needs root and the git history
 	@.ci/run
 
+.PHONY: release-check
+release-check: ## Run every check that CI omits, with fresh seeds or SEED=n; about an hour, as root
+	@seed=$(or $(SEED),$$((SRANDOM % 1000000))); KVDB_NO_SKIPS=1 .ci/steps.sh release-check advisories package-test bench-check \
+		"fuzz SEED=$$seed" "operations SEED=$$seed SEEDS=40" "faults FAILPOINTS=1 SEED=$$seed" \
+		"jepsen FAILPOINTS=1 MINUTES=5 SEED=$$seed" "mutants SEED=$$seed"
+
 .PHONY: unit
 unit: setup setup-nextest ## Run the unit tests; T=executor selects by name
 	@$(NEXTEST) --tests -E 'kind(lib)' $(T)
 
 .PHONY: cluster-test
-cluster-test: build setup-nextest setup-s3 setup-tests ## Run the cluster tests; T=failover selects by name, V=1 shows their output
+cluster-test: build setup-nextest setup-tests ## Run the cluster tests; T=failover selects by name, V=1 shows their output
 	@$(NEXTEST) --test cluster $(if $(T),--ignore-default-filter $(T)) $(if $(V),--no-capture)
 
 .PHONY: test-extra
@@ -138,53 +156,52 @@ lint-test: lint
 	@.ci/lint/test.sh
 
 .PHONY: fmt
-fmt: ## Check the formatting
+fmt:
 	@cargo fmt --all --check
 
 .PHONY: clippy
-clippy: setup ## Run clippy; a warning is an error
-	@cargo clippy $(WORKSPACE) --all-targets -- -D warnings
+clippy: setup ## Run clippy on all Rust code; a warning is an error
+	@# With the planted bugs: only their stubs are left out, which `make quick` and every build compile.
+	@cargo clippy $(WORKSPACE) --all-targets --features kvdb/mutants -- -D warnings
 
 .PHONY: docs
-docs: setup ## Build the API documentation; a warning is an error
+docs: setup
 	@RUSTDOCFLAGS='-D warnings' cargo doc $(WORKSPACE) --no-deps --document-private-items
 
 .PHONY: deny
-deny: setup-deny ## Check licences, banned crates and sources with cargo-deny
+deny: setup-deny
 	@cargo deny --locked check --hide-inclusion-graph bans licenses sources
 
 .PHONY: advisories
-advisories: setup-deny ## Check for known vulnerabilities with cargo-deny; downloads their list
+advisories: setup-deny
 	@cargo deny --locked check advisories
 
 .PHONY: tidy
-tidy: ## Check the architecture: imports between modules, lengths of files and functions
+tidy: ## Check the architecture: imports between modules, lengths of files, links
 	@cargo test --locked --quiet --profile $(PROFILE) --package tidy --test tidy
 
-.PHONY: setup-deny setup-nextest setup-tests setup-s3 setup-released setup-clients
+.PHONY: setup-deny setup-nextest setup-tests setup-released setup-clients
 setup-deny:
 	@deploy/tools.sh crate cargo-deny 0.18.9
 
 setup-nextest:
 	@deploy/tools.sh crate cargo-nextest 0.9.128
 
-# Tests report what these four could not install as skipped.
+# Tests report what these three could not install as skipped.
 setup-tests:
 	@deploy/setup.sh --tests
-
-setup-s3:
-	@deploy/setup.sh --python && deploy/tools.sh packages cluster-tests/tests/s3 || echo 'setup: the S3 tests will be skipped' >&2
 
 setup-released: binary
 	@deploy/setup.sh --released
 
-setup-clients: setup-s3
+setup-clients:
+	@deploy/setup.sh --python || echo 'setup: install Python, or the outside suites will be skipped' >&2
 	@deploy/setup.sh --clients
 	@deploy/tools.sh conda rclone 1.65 || echo 'setup: install rclone 1.65 or later, or its test will be skipped' >&2
 	@deploy/tools.sh packages cluster-tests/tests/outside || echo 'setup: the outside suites will be skipped' >&2
 
 .PHONY: smoke
-smoke: binary ## Test a cluster end to end, and kill its leader; half a minute
+smoke: binary
 	@$(CLUSTER) smoke
 
 .PHONY: package-test
@@ -194,36 +211,6 @@ package-test: binary setup-package ## Test the packages, the image and the manif
 	@deploy/setup.sh --released
 	@deploy/test/run.sh $(KVDB_BIN) $(if $(K),-k $(K))
 
-# --- Count instructions
-
-.PHONY: setup-valgrind
-setup-valgrind: setup
-	@deploy/setup.sh --valgrind
-
-INSTRUCTIONS := $(CARGO_TARGET_DIR)/counted/instructions
-
-.PHONY: instructions
-instructions: setup setup-release setup-valgrind
-	@$(RELEASE_CARGO) build --locked --package bench --bin instructions --profile counted
-
-.PHONY: bench-micro
-bench-micro: setup setup-release ## Measure the time of each stage of a call, with criterion; P=script selects by name
-	@$(RELEASE_CARGO) bench --locked --package bench --bench road -- $(P)
-
-.PHONY: bench-check
-bench-check: instructions ## Check that no stage of a call executes more instructions than before; P=script selects
-	@$(INSTRUCTIONS) check $(P)
-
-.PHONY: bench-baseline
-bench-baseline: instructions ## Count the instructions again, and store them for bench-check
-	@$(INSTRUCTIONS) baseline
-
-.PHONY: bench-profile
-bench-profile: instructions ## Show where a stage spends its instructions; P=script_transfer
-	@mkdir -p .kvdb
-	@$(INSTRUCTIONS) profile $(or $(P),script_transfer) .kvdb/profile
-	@callgrind_annotate --auto=no --inclusive=$(if $(INCLUSIVE),yes,no) .kvdb/profile
-
 # --- Inject faults
 
 # Installs the tools of the fault campaigns: network filters, tracing, disk images.
@@ -231,12 +218,15 @@ bench-profile: instructions ## Show where a stage spends its instructions; P=scr
 setup-lab: setup
 	@deploy/setup.sh --lab
 
-JEPSEN := $(ISOLATED) $(CARGO_TARGET_DIR)/$(PROFILE)/jepsen
+# The binary with planted bugs and failpoints.
+MUTANTS_BIN := $(KVDB_BIN)-mutants
+JEPSEN = $(if $(FAILPOINTS),KVDB_BIN=$(MUTANTS_BIN)) $(ISOLATED) $(CARGO_TARGET_DIR)/$(PROFILE)/jepsen
+JEPSEN_BUILD := $(if $(FAILPOINTS),build-mutants,build) setup-lab
 REPORTS ?= .kvdb/jepsen
 comma_flag = $(if $($(1)),--$(2) $($(1)))
 
 .PHONY: jepsen
-jepsen: build setup-lab $(if $(filter mixed,$(KNOBS)),setup-released) ## Run a fault campaign, 10 minutes; MINUTES=n SEED=n FAULTS=a,b WORKLOADS=a,b NODES=n KNOBS=bench|mixed RELEASE=0.2, LONG=1: hours
+jepsen: $(JEPSEN_BUILD) $(if $(filter mixed,$(KNOBS)),setup-released) ## Run a fault campaign, 10 minutes; MINUTES=n SEED=n FAULTS=a,b WORKLOADS=a,b NODES=n FAILPOINTS=1 KNOBS=bench|mixed
 	@$(JEPSEN) run --reports $(REPORTS) --minutes $(or $(MINUTES),$(if $(LONG),240,10)) \
 		$(call comma_flag,SEED,seed) $(call comma_flag,FAULTS,faults) $(call comma_flag,NODES,nodes) \
 		$(call comma_flag,WORKLOADS,workloads) $(call comma_flag,HISTORIES,histories) $(call comma_flag,SECONDS,seconds) \
@@ -244,21 +234,28 @@ jepsen: build setup-lab $(if $(filter mixed,$(KNOBS)),setup-released) ## Run a f
 
 SHORT = $(JEPSEN) run --seed 20261124 --seconds 20
 
-# Two at a time: a campaign has its own namespaces, and limits its request rate.
-.PHONY: jepsen-short
-jepsen-short: build setup-lab setup-released ## Run the fault campaigns of CI, under three minutes; always the same faults
-	@$(MAKE) --no-print-directory --jobs 2 --keep-going --output-sync short-campaign short-mixed-0.3 short-mixed-0.2 short-mixed-0.1
+# The campaigns of CI, always with the same faults. Several at a time: each has its own namespaces, and limits its request rate.
+.PHONY: short-campaigns
+short-campaigns: build setup-lab setup-released
+	@$(MAKE) --no-print-directory --jobs 3 --keep-going --output-sync \
+		short-drawn short-operations short-mixed-0.3 short-jobs-and-watches short-mixed-0.2 short-mixed-0.1
 
-short-campaign:
-	@$(SHORT) --reports $(REPORTS) --minutes 2
+short-drawn:
+	@$(SHORT) --reports $(REPORTS) --histories 4
 
-# Four histories in all take as long as the campaign beside them. Most upgrades start from the latest release.
+short-jobs-and-watches:
+	@$(SHORT) --reports $(REPORTS)-jobs --histories 1 --nodes 3 --workloads jobs,watch,app,half
+
+short-operations:
+	@$(OPERATIONS) --seeds 12
+
+# Most upgrades start from the latest release.
 short-mixed-%:
 	@KVDB_RELEASED=$(KVDB_RELEASES)/kvdb-$* $(SHORT) --reports $(REPORTS)-mixed-$* --knobs mixed --nodes 3 \
 		--histories $(if $(filter $(LATEST_RELEASE),$*),2,1)
 
 .PHONY: faults
-faults: build setup-lab ## Check that each kind of fault can be injected and removed; FAULTS=a,b NODES=n
+faults: $(JEPSEN_BUILD) ## Check that each kind of fault can be injected and removed; FAULTS=a,b NODES=n FAILPOINTS=1
 	@$(JEPSEN) faults $(call comma_flag,FAULTS,only) $(call comma_flag,NODES,nodes) $(call comma_flag,SEED,seed)
 
 OPERATIONS := $(ISOLATED) $(CARGO_TARGET_DIR)/$(PROFILE)/operations
@@ -268,41 +265,28 @@ operations: build ## Test backups, restores and recovery under faults; SEEDS=200
 	@$(OPERATIONS) --seeds $(or $(SEEDS),$(if $(SEED),1,200)) \
 		$(call comma_flag,SEED,seed) $(call comma_flag,SETUP,setup) $(call comma_flag,STEPS,steps)
 
-.PHONY: operations-short
-operations-short: build ## Run the first seeds of that campaign, as CI does
-	@$(OPERATIONS) --seeds 12
-
-.PHONY: operations-bugs
-operations-bugs: build-mutants setup-released ## Check that it finds the known faults of 0.2, and a planted bug for each invariant
-	@KVDB_BIN=$(KVDB_RELEASES)/kvdb-0.2 $(OPERATIONS) --find released
-	@KVDB_BIN=$(KVDB_BIN)-mutants $(OPERATIONS) --find mutants
-
 .PHONY: build-mutants
 build-mutants: build
 	@cargo build $(WORKSPACE) --bin kvdb --features kvdb/mutants
-	@cp $(CARGO_TARGET_DIR)/$(PROFILE)/kvdb $(CARGO_TARGET_DIR)/$(PROFILE)/kvdb-mutants
+	@cp --remove-destination $(KVDB_BIN) $(MUTANTS_BIN)
 	@cargo build $(WORKSPACE) --bin kvdb # restores the binary without bugs
 
-.PHONY: mutants
-mutants: build-mutants setup-lab ## Check that the tests find planted bugs; MUTANTS=a,b, MINUTES=n for each
-	@KVDB_BIN=$(CARGO_TARGET_DIR)/$(PROFILE)/kvdb-mutants $(JEPSEN) mutants --reports $(REPORTS)/mutants \
+.PHONY: mutants mutants-campaign mutants-tests mutants-operations
+mutants: build-mutants setup-lab setup-nextest setup-released ## Check that campaigns and tests catch planted bugs; BY=campaign|tests|operations, and with it MUTANTS=a,b
+	@.ci/steps.sh mutants $(addprefix mutants-,$(or $(BY),campaign tests operations))
+
+mutants-campaign: FAILPOINTS := 1
+mutants-campaign:
+	@$(JEPSEN) mutants --reports $(REPORTS)/mutants --seconds $(or $(SECONDS),16) \
 		$(call comma_flag,MUTANTS,only) $(call comma_flag,MINUTES,minutes) $(call comma_flag,SEED,seed)
 
-APP_BUGS := push-in-two-entries=apps::push::callers_never private-callable=apps::push::pushed_scripts \
-	version-gate-open=upgrade::apps_wait password-result-reused=apps::logins::a_password_call \
-	job-removed-later=apps::jobs::a_job_commits no-rollback=apps::jobs::a_failing_job main-as-target=apps::jobs::only_the_owner \
-	no-job-scan=apps::jobs::a_new_leader next-run-from-now=apps::jobs::repeating_jobs cluster-id-ignored=apps::jobs::copies \
-	job-version-unchecked=apps::sends::a_late_response send-before-claim=apps::sends::a_request_is_sent \
-	failed-reply-resends=apps::sends::a_failing_reply ip-literal-unchecked=apps::sends::nothing_is_sent
+mutants-tests:
+	@KVDB_BIN=$(MUTANTS_BIN) .ci/mutants.sh '$(MUTANTS)' $(NEXTEST)
 
-.PHONY: app-bugs
-app-bugs: build-mutants setup-nextest setup-released ## Check that the tests of apps find planted bugs
-	@for bug in $(APP_BUGS); do \
-		output=$$(KVDB_BIN=$(CARGO_TARGET_DIR)/$(PROFILE)/kvdb-mutants KVDB_MUTANT=$${bug%=*} \
-			$(NEXTEST) --test cluster --ignore-default-filter $${bug#*=} || true); \
-		grep -A1 -m1 'panicked at' <<<"$$output" || { echo "$${bug%=*} NOT CAUGHT"; exit 1; }; \
-		echo "$${bug%=*} caught by $${bug#*=}"; \
-	done
+# The known faults of 0.2, and a planted bug for each invariant.
+mutants-operations:
+	@KVDB_RELEASED=$(KVDB_RELEASES)/kvdb-0.2 $(OPERATIONS) --find released
+	@KVDB_BIN=$(MUTANTS_BIN) $(OPERATIONS) --find mutants
 
 .PHONY: fuzz
 fuzz: setup setup-nextest ## Test generated requests, scripts and bytes under AddressSanitizer, 5 minutes; MINUTES=n CASES=n SEED=n T=memory
@@ -324,20 +308,34 @@ build-bench: setup setup-release
 	@$(call profile_flags,$(BENCH_PROFILE)) $(RELEASE_CARGO) build --locked --workspace --bin kvdb --bin bench --profile $(BENCH_PROFILE)
 
 .PHONY: bench
-bench: setup-bench build-bench ## Compare KVdb with etcd and Valkey, about an hour; QUICK=1: minutes, ROWS=a,b ROUNDS=n SECONDS=n PGO=0
+bench: $(if $(LIST),setup,setup-bench build-bench) ## Compare KVdb with etcd and Valkey, about an hour; QUICK=1: minutes, ROWS=a,b LIST=1 ROUNDS=n SECONDS=n PGO=0
+ifdef LIST
+	@cargo build $(WORKSPACE) --bin bench
+	@$(CARGO_TARGET_DIR)/$(PROFILE)/bench rows
+else
 	@$(if $(or $(findstring released,$(ROWS)),$(if $(ROWS),,all)),deploy/setup.sh --released-fast)
 	@# make forwards signals to the process that it started: `exec` makes that the benchmark, not a shell.
 	@exec env KVDB_BIN=$(CARGO_TARGET_DIR)/$(BENCH_PROFILE)/kvdb KVDB_RELEASED=$(KVDB_RELEASED_FAST) $(BENCH) run $(if $(QUICK),--quick) \
 		$(call comma_flag,ROWS,rows) $(call comma_flag,ROUNDS,rounds) $(call comma_flag,SECONDS,seconds)
+endif
 
 .PHONY: soak
 soak: build-bench ## Check that throughput, latency, memory and disk do not drift under load, 30 minutes; MINUTES=n PGO=0
 	@exec env KVDB_BIN=$(CARGO_TARGET_DIR)/$(BENCH_PROFILE)/kvdb $(BENCH) soak $(call comma_flag,MINUTES,minutes)
 
-.PHONY: bench-rows
-bench-rows: setup ## List the rows of `make bench`
-	@cargo build $(WORKSPACE) --bin bench
-	@$(CARGO_TARGET_DIR)/$(PROFILE)/bench rows
+INSTRUCTIONS := $(CARGO_TARGET_DIR)/counted/instructions
+
+.PHONY: bench-check
+bench-check: setup setup-release ## Check that no stage of a call executes more instructions than before; P=script UPDATE=1 SHOW=script_transfer
+	@deploy/setup.sh --valgrind
+	@$(RELEASE_CARGO) build --locked --package bench --bin instructions --profile counted
+ifdef SHOW
+	@mkdir -p .kvdb
+	@$(INSTRUCTIONS) profile $(SHOW) .kvdb/profile
+	@callgrind_annotate --auto=no --inclusive=$(if $(INCLUSIVE),yes,no) .kvdb/profile
+else
+	@$(INSTRUCTIONS) $(if $(UPDATE),baseline,check $(P))
+endif
 
 # --- Change the code
 
