@@ -69,7 +69,7 @@ setup: ## Install missing tools and build RocksDB, once per machine; other targe
 
 .PHONY: binary
 binary: setup
-	@[ -e $(KVDB_BIN) ] || echo 'building KVdb once (about 11 minutes on 2 cores)' >&2
+	@[ -e $(KVDB_BIN) ] || echo 'building KVdb once; with RocksDB, the first build takes about 15 minutes on 2 cores' >&2
 	@cargo build $(WORKSPACE) --bin kvdb
 
 .PHONY: build
@@ -358,9 +358,10 @@ screenshots: binary setup-clients ## Capture the README's picture of the console
 	@PYTHONDONTWRITEBYTECODE=1 $(ISOLATED) $(KVDB_TOOLS)/outside/bin/python cluster-tests/tests/outside/console/screenshots.py
 
 .PHONY: reference
-reference: binary ## Generate deploy/kvdb.toml from the table of options
+reference: binary ## Generate deploy/kvdb.toml and docs/reference/options.md from the table of options
 	@deploy/reference.sh >deploy/kvdb.toml.new
 	@mv deploy/kvdb.toml.new deploy/kvdb.toml
+	@deploy/options.sh >docs/reference/options.md
 
 .PHONY: clean
 clean: stop ## Stop the cluster and delete its data; keeps builds, which other clones use

@@ -145,3 +145,14 @@ fn the_index_of_the_script_api_lists_every_name() {
     let missing: Vec<_> = names.into_iter().filter(|name| !is_listed(name)).collect();
     assert!(missing.is_empty(), "not in docs/reference/lua-index.md: {missing:?}");
 }
+
+#[test]
+fn the_page_of_options_is_up_to_date() {
+    let generated = std::process::Command::new(Scenario::checkout().join("deploy/options.sh"))
+        .output()
+        .unwrap();
+    let page = fs::read_to_string(Scenario::checkout().join("docs/reference/options.md")).unwrap();
+    assert!(page.as_bytes() == generated.stdout, "run `make reference`");
+    let template = fs::read_to_string(Scenario::checkout().join("deploy/kvdb.toml")).unwrap();
+    assert_eq!(page.matches("\n| `").count(), template.matches("\n# Environment: ").count());
+}
