@@ -86,10 +86,11 @@ Examples:
   kvdb start --data ./data
 
   The first of three nodes on one machine; the others have other node ids, directories and ports:
-  kvdb start --node-id 1 --data ./n1 --listen 127.0.0.1:7400 --peer-listen 127.0.0.1:7401 \\
-      --join 127.0.0.1:7401,127.0.0.1:7411,127.0.0.1:7421 --cluster-secret S
+  kvdb start --node-id 1 --data ./n1 --cluster-secret S \\
+      --listen 127.0.0.1:7400 --peer-listen 127.0.0.1:7401 \\
+      --join 127.0.0.1:7401,127.0.0.1:7403,127.0.0.1:7405
 
-An option may also be set in the environment or in the file that --config names. The flag wins over the
+An option may also be set in the environment or in the file that --config names. The flag wins over the \
 environment, and the environment over the file. To get such a file with all options and their meanings:
   kvdb start --data ./data --print-config >kvdb.toml";
 
@@ -249,10 +250,10 @@ Examples:
   kvdb restore --from /backups --data ./restored --revision shop@812
   kvdb start --data ./restored
 
-With --bucket, that bucket is restored into the running cluster. With --data,
+With --bucket, that bucket is restored into the running cluster. With --data, \
 all data is restored as a new cluster: other nodes join it with empty directories.
 
-`kvdb bucket history` lists times and revisions. A revision is exact; times are those of the
+`kvdb bucket history` lists times and revisions. A revision is exact; times are those of the \
 leaders' clocks.";
 
 const CALLS_EXAMPLES: &str = "\

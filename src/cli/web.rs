@@ -16,7 +16,7 @@ Examples:
   kvdb console shop --key S
   kvdb console --url https://db.example.com:7400 --ca ca.pem --admin-key A
 
-Open the address that it prints, and keep it private: its token gives access to the keys that you passed.
+Open the address that it prints, and keep it private: its token gives access to the keys that you passed. \
 The admin key lists buckets but opens none. The page asks for any key that it lacks.";
 
 #[derive(Debug, Args)]

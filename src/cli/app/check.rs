@@ -23,7 +23,7 @@ Examples:
   kvdb check
   kvdb check ./shop --no-types
 
-It compiles scripts and tests, and checks app.toml, the names below `kvdb`, routes and each literal `require`.
+It compiles scripts and tests, and checks app.toml, the names below `kvdb`, routes and each literal `require`. \
 If luau-lsp is installed, that checks the types.";
 
 #[derive(Debug, Args)]

@@ -44,7 +44,7 @@ Examples:
   kvdb dev
   kvdb dev ./shop --listen 127.0.0.1:8000 --reset
 
-The data stays in .kvdb/dev between runs. The lines NAME=VALUE of .env are the app's secrets.
+The data stays in .kvdb/dev between runs. The lines NAME=VALUE of .env are the app's secrets. \
 After a save with an error, the last good version keeps running.";
 
 #[derive(Debug, Args)]

@@ -8,9 +8,8 @@ use crate::api::jobs::{
 };
 use crate::api::logs::one_line;
 use crate::api::time::show;
-use crate::cli::bucket::export::without_mark;
 use crate::cli::terminal::error::CliError;
-use crate::cli::terminal::io::{StatusLine, note, print_json, read, report};
+use crate::cli::terminal::io::{StatusLine, note, print_json, read, report, without_bom};
 use crate::cli::terminal::table::{print_record, print_rows};
 use crate::client::{Client, JobQuery, ListFormat};
 use crate::kv::jobs::JobId;
@@ -135,7 +134,7 @@ impl Job {
             Job::Show(Named { bucket, id }) => print_json(&client.job(&bucket, &id).await?),
             Job::Put { named: Named { bucket, id }, json } => {
                 let json = if json == "-" { read("-")? } else { json.into() };
-                let job = serde_json::from_slice(without_mark(&json)).map_err(|error| {
+                let job = serde_json::from_slice(without_bom(&json)).map_err(|error| {
                     CliError::Usage(format!(
                         r#"a job is JSON, such as {{"script":"NAME","delay":SECONDS}}: {error}"#
                     ))

@@ -5,9 +5,8 @@ use std::io::IsTerminal;
 use bytes::Bytes;
 use clap::Subcommand;
 
-use crate::cli::bucket::export::without_mark;
 use crate::cli::terminal::error::CliError;
-use crate::cli::terminal::io::{note, print_lines, read};
+use crate::cli::terminal::io::{note, print_lines, read, without_bom};
 use crate::client::Client;
 use crate::clock::random_bytes;
 use crate::kv::SecretName;
@@ -110,7 +109,7 @@ fn read_value() -> Result<Bytes, CliError> {
         note("type the value, then Enter and Ctrl-D");
     }
     let input = read("-")?;
-    let text = without_mark(&input);
+    let text = without_bom(&input);
     let line = text.strip_suffix(b"\r\n").or(text.strip_suffix(b"\n"));
     let line = line.filter(|line| !line.contains(&b'\n') && std::str::from_utf8(line).is_ok());
     Ok(input.slice_ref(line.unwrap_or(text)))

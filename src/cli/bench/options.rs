@@ -18,8 +18,8 @@ Examples:
   kvdb bench --bucket shop --script sell --arg item={key} --arg n={number}
                                                a script of your own
 
-Without --rate a client calls again after each response (closed loop): that finds the peak, and
-hides how long a stall was. With --rate calls are due at a steady pace and latency counts from when
+Without --rate a client calls again after each response (closed loop): that finds the peak, and \
+hides how long a stall was. With --rate calls are due at a steady pace and latency counts from when \
 a call was due (open loop): measure latency so, at a rate below the peak.
 
 Exit codes are as ever; 1 also where a call failed or a sum is wrong.";

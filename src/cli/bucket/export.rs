@@ -11,7 +11,7 @@ use super::imported_app::ImportedApp;
 use crate::api::time::moment;
 use crate::backup::{Digest, EXPORT_FORMAT, Line, PolicyLine};
 use crate::cli::terminal::error::CliError;
-use crate::cli::terminal::io::{StatusLine, note, print};
+use crate::cli::terminal::io::{StatusLine, note, print, without_bom};
 use crate::client::retry;
 use crate::client::{Client, ScriptMode};
 use crate::kv::limits::TTL_SECONDS_MAX;
@@ -109,13 +109,8 @@ pub(crate) fn cut() -> CliError {
     CliError::Other("the export is cut: its last line is missing".to_owned())
 }
 
-/// The first line without the mark that some editors write before it.
-pub(crate) fn without_mark(line: &[u8]) -> &[u8] {
-    line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line)
-}
-
 pub(crate) fn read_head(line: &[u8]) -> Result<Line> {
-    let head: Line = serde_json::from_slice(without_mark(line)).unwrap_or_default();
+    let head: Line = serde_json::from_slice(without_bom(line)).unwrap_or_default();
     match head.export {
         Some(1..=EXPORT_FORMAT) => Ok(head),
         Some(format) => Err(CliError::Other(format!(
@@ -138,7 +133,7 @@ pub(crate) async fn fill(
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
     let latest = (now + TTL_SECONDS_MAX) * 1000;
     let mut app: Option<ImportedApp<'_>> = None;
-    digest.add(without_mark(first));
+    digest.add(without_bom(first));
     while let Some(line) = lines.recv().await {
         let text = line?;
         number += 1;

@@ -170,6 +170,11 @@ impl Drop for StatusLine {
     }
 }
 
+/// Removes the byte order mark that some editors write at the start of a file.
+pub(crate) fn without_bom(text: &[u8]) -> &[u8] {
+    text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(text)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
