@@ -1,11 +1,11 @@
 //! The requests of one bucket: those that wait, those in flight, and what an outcome means for them.
 //!
-//! A request *waits* until its bucket has a turn. If it wrote, its command is proposed and the request is *in flight*, with the
-//! answer that it will get. The next request runs on the writes of all commands in flight, the *overlay*.
+//! A request *waits* until its bucket has a turn. If it wrote, its command is proposed and the request is *in flight*,
+//! with the answer that it will get. The next request runs on the writes of all commands in flight, the *overlay*.
 //!
 //! When a command is lost, every later one in flight was built on it and will fail as well. So the queue is *blocked*:
-//! no request runs until every command in flight has its outcome. Then the overlay is dropped, and the failed requests run again.
-//! They keep their order, which the calls of one request rely on.
+//! no request runs until every command in flight has its outcome. Then the overlay is dropped, and the failed requests
+//! run again. They keep their order, which the calls of one request rely on.
 
 use std::collections::VecDeque;
 
@@ -215,8 +215,8 @@ impl BucketQueue {
         refused.into_iter().for_each(QueuedRequest::refuse_not_leader);
     }
 
-    /// Puts a request's command in flight. Returns `None` if the queue was blocked meanwhile: the request runs again later, and
-    /// its command must not be proposed.
+    /// Puts a request's command in flight. Returns `None` if the queue was blocked meanwhile: the request runs again
+    /// later, and its command must not be proposed.
     pub(super) fn put_in_flight(
         &self,
         (queued, answer): (QueuedRequest, CallResult),
@@ -362,7 +362,8 @@ impl Inner {
 
     /// Unblocks the queue once every proposal has an outcome, and drops the overlay, which was built on a lost command.
     fn unblock(&mut self) {
-        // While the queue is scheduled, a thread may hold a request of it. That request joins the failed ones before the turn ends.
+        // While the queue is scheduled, a thread may hold a request of it. That request joins the failed ones before the
+        // turn ends.
         if !self.blocked || !self.in_flight.is_empty() || self.scheduled {
             return;
         }

@@ -8,10 +8,10 @@
 //!
 //! # The idea
 //!
-//! The next script does not wait. It runs on top of writes that are proposed but not committed yet. These writes are the bucket's
-//! *overlay*. Its command names the last command in the overlay as its predecessor, and `kv::apply` applies a command
-//! only if its predecessor was applied last. The leader bets that earlier commands will be committed, and a lost bet does
-//! no harm: every command that was built on a lost one is refused by itself, on every node, and runs again.
+//! The next script does not wait. It runs on top of writes that are proposed but not committed yet. These writes are the
+//! bucket's *overlay*. Its command names the last command in the overlay as its predecessor, and `kv::apply` applies a
+//! command only if its predecessor was applied last. The leader bets that earlier commands will be committed, and a lost
+//! bet does no harm: every command that was built on a lost one is refused by itself, on every node, and runs again.
 //!
 //! ```text
 //!  calls ──► BucketQueue ──► a turn: many requests ──► one batch of proposals ──► raft
@@ -48,11 +48,11 @@
 //! - **A command is proposed once.** A request runs again only if its command was refused before it was appended, or was
 //!   applied as a conflict. In every other case the answer is *unknown*. Else a counter could count twice.
 //! - **No answer leaves before the command that it depends on was applied.** If the request wrote nothing, a majority must
-//!   have confirmed after it ran that this node still leads in the same term; this includes errors and "not found". Else a caller could
-//!   hear of writes that are lost later, or get old data from a leader that was replaced.
+//!   have confirmed after it ran that this node still leads in the same term; this includes errors and "not found". Else
+//!   a caller could hear of writes that are lost later, or get old data from a leader that was replaced.
 //! - **Ids never repeat**: an id is the leader's term and one counter per process, which is never set back.
-//! - **No bucket holds up another.** A bucket runs one request at a time, its queue is bounded, and buckets take turns. A request
-//!   that runs long gives its thread's place away.
+//! - **No bucket holds up another.** A bucket runs one request at a time, its queue is bounded, and buckets take turns. A
+//!   request that runs long gives its thread's place away.
 
 mod bucket_queue;
 mod bucket_queues;

@@ -6,8 +6,9 @@
 //! call behind a refusal begins, and the refusal is taken only when it is certain that none of them has run. One may have:
 //! a call that only read is confirmed while later ones are committed.
 //!
-//! A queue that holds too many bytes refuses its next call in the same way ([`ResponseQueue::was_full`]). Its caller submits
-//! that call and the later ones again once it has room, so the size of responses is bounded without knowing it in advance.
+//! A queue that holds too many bytes refuses its next call in the same way ([`ResponseQueue::was_full`]). Its caller
+//! submits that call and the later ones again once it has room, so the size of responses is bounded without knowing it in
+//! advance.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! One turn of a bucket on an executor thread: run its requests, and propose what they wrote.
 //!
-//! A thread runs only requests of its own lane. On a fast thread, the turn ends before a script that is known to compute for
-//! long, and the whole bucket goes to the slow lane; there the turn ends before any other request. [`pool`](super::pool)
-//! explains the lanes.
+//! A thread runs only requests of its own lane. On a fast thread, the turn ends before a script that is known to compute
+//! for long, and the whole bucket goes to the slow lane; there the turn ends before any other request.
+//! [`pool`](super::pool) explains the lanes.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -31,8 +31,8 @@ use crate::mutant::{self, Mutant};
 use crate::raft::{Proposal, ProposalOutcome};
 use crate::script::{ScriptCall, Vm, Watchdog};
 
-/// Requests that a bucket may run before the next bucket has its turn, and if no other bucket waits. Requests of one turn are
-/// committed together, so a longer turn costs less for each of them.
+/// Requests that a bucket may run before the next bucket has its turn, and if no other bucket waits. Requests of one turn
+/// are committed together, so a longer turn costs less for each of them.
 const TURN_REQUESTS_MAX: usize = 64;
 const TURN_REQUESTS_ALONE: usize = 512;
 /// Maximum time of a turn if no other bucket waits.

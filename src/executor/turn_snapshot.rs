@@ -27,8 +27,8 @@ impl TurnSnapshot {
     }
 }
 
-/// A view that reads the rows of policy and scripts only once. They cannot change meanwhile, and every request of a turn reads the policy, most
-/// of them also the same script.
+/// A view that reads the rows of policy and scripts only once. They cannot change meanwhile, and every request of a turn
+/// reads the policy, most of them also the same script.
 struct CachingView {
     view: SharedView,
     /// Few, so that a search costs less than reading the row again.

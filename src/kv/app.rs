@@ -67,7 +67,7 @@ pub fn normalize_path(path: &str) -> Cow<'_, str> {
         let is_escape =
             digits.is_some_and(|digits| hex::decode_to_slice(digits, &mut byte).is_ok());
         let ([byte], is_plain) = (byte, first.is_ascii() && first != b'%');
-        match is_plain || super::secrets::is_unreserved(byte) {
+        match is_plain || super::percent::is_unreserved(byte) {
             true => normal.push(char::from(byte)),
             false => normal += percent_encoding::percent_encode_byte(byte),
         }

@@ -104,6 +104,7 @@ pub mod number;
 
 pub mod json;
 pub mod name;
+mod percent;
 
 // The replicated state: rows, commands, and how a command changes rows.
 pub mod keyspace;

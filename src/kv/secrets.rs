@@ -1,29 +1,21 @@
 //! Secrets: values that only scripts with the owner's rights can read.
 
 use bytes::Bytes;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+use percent_encoding::percent_encode;
 
 use super::answer::Answer;
 use super::app;
 use super::keyspace::{Row, Table};
 use super::limits::SECRETS_MAX;
+use super::percent::URL_ESCAPED;
 use super::transaction::Transaction;
 use crate::error::{Error, Missing, Result};
 
 /// Maximum length of a name, in bytes.
 const NAME_BYTES_MAX: usize = 128;
 
-/// The characters that a value in a URL or a form escapes: all but the unreserved ones.
-pub const URL_ESCAPED: AsciiSet =
-    NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 /// A shorter value is not searched for in texts that were written without it: it would match by chance.
 pub const DISTINCT_BYTES_MIN: usize = 8;
-
-/// Returns true for a character that a URL never needs to escape: one that [`URL_ESCAPED`] leaves alone.
-#[must_use]
-pub fn is_unreserved(byte: u8) -> bool {
-    percent_encode(&[byte], &URL_ESCAPED).next().is_some_and(|text| text.len() == 1)
-}
 
 /// The spellings of a secret's value within a text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,22 +1,22 @@
 //! Buckets take turns on a few threads, and long requests move out of the way.
 //!
-//! There are two lanes. A thread needs a place in the **fast lane** to take a bucket. If its request takes long, the thread steps
-//! *aside*: another thread gets its place. If the request also spends that time computing, rather than waiting for the disk or
-//! for a core, the thread moves to the **slow lane** for ever: from then on it has a lower priority, which only root could
-//! raise again.
+//! There are two lanes. A thread needs a place in the **fast lane** to take a bucket. If its request takes long, the
+//! thread steps *aside*: another thread gets its place. If the request also spends that time computing, rather than
+//! waiting for the disk or for a core, the thread moves to the **slow lane** for ever: from then on it has a lower
+//! priority, which only root could raise again.
 //!
 //! A bucket whose next script is known to compute for long ([`self::slow_scripts`]) goes to the slow lane before the
 //! script begins. So only the first runs of a script compute at full priority, and cost a thread with its compiled scripts.
 //!
-//! The number of long requests is bounded, and so is the number of buckets that wait for the slow lane. Beyond that, a long request
-//! is refused; else such requests could stop the node. A bucket stays in order in either lane: it waits in one line, or one
-//! thread has it.
+//! The number of long requests is bounded, and so is the number of buckets that wait for the slow lane. Beyond that, a
+//! long request is refused; else such requests could stop the node. A bucket stays in order in either lane: it waits in
+//! one line, or one thread has it.
 //!
 //! The keeper ([`self::threads`]) starts a thread when a lane lacks one. The number of threads is at most the places of the
 //! fast lane plus twice the number of long requests that may run: threads aside or spare, and threads of the slow lane.
 //!
-//! Waking a thread is a system call, even if no thread waits. So the waiting ones are counted. And no more threads take turns
-//! than the fast lane has places: work stays where the caches are warm.
+//! Waking a thread is a system call, even if no thread waits. So the waiting ones are counted. And no more threads take
+//! turns than the fast lane has places: work stays where the caches are warm.
 
 pub(super) mod slow_scripts;
 pub(super) mod stopwatch;
@@ -200,7 +200,8 @@ impl Pool {
         }
     }
 
-    /// Ends a turn, and returns the thread's lane for the next one. A thread that is aside waits for a place in the fast lane.
+    /// Ends a turn, and returns the thread's lane for the next one. A thread that is aside waits for a place in the fast
+    /// lane.
     pub(super) fn end_turn(&self, lane: Lane) -> Lane {
         match lane {
             Lane::Fast => Lane::Fast,

@@ -4,16 +4,16 @@
 //! core than the threads that answer clients, send and apply entries, and keep the node in touch with its peers. On Linux
 //! a nice value belongs to a thread, although POSIX says process. A thread inherits it from the thread that starts it, and
 //! without privileges can only raise it. Therefore one thread, the *keeper*, starts all others: it is never niced and runs
-//! no request. And a thread that was niced never goes back. A script there also yields its core many times in one time slice
-//! ([`YIELD_EVERY`]), as long as it has had more than its share.
+//! no request. And a thread that was niced never goes back. A script there also yields its core many times in one time
+//! slice ([`YIELD_EVERY`]), as long as it has had more than its share.
 //!
 //! **A niced thread holds no shared lock for long** (priority inversion). It takes locks for moments only: of the queues,
 //! the pool, the counts, the channel to Raft and the recent rows, and RocksDB's when it takes or drops a snapshot or looks
 //! into the block cache. A script computes without any of them. If the thread loses its core while it holds a lock, the
 //! waiting threads sleep and do not compete, and the thread still has a third of an equal's weight: it continues within a
 //! few time slices of about 3 ms each. To allocate memory, a thread needs a lock only when its own cache is empty or full.
-//! Tasks of the runtime and of RocksDB run on threads of their own. Only the script's own bucket waits for it, and that would
-//! wait anyway.
+//! Tasks of the runtime and of RocksDB run on threads of their own. Only the script's own bucket waits for it, and that
+//! would wait anyway.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -27,7 +27,8 @@ use crate::storage;
 /// The nice value of the slow lane, relative to the rest of the node. The scheduler gives nice 0 a weight of 1024, nice 5
 /// one of 335 and nice 10 one of 110. The lower priority must not bring harmless scripts to the wall-clock bound
 /// ([`super::time_limit`]). With nice 5 a script takes at most three times as long, on the busiest machine: beside three
-/// threads that never sleep on each core, 50 ms of computing take half a second. With nice 10 they would take one and a half.
+/// threads that never sleep on each core, 50 ms of computing take half a second. With nice 10 they would take one and a
+/// half.
 const NICE: i32 = 5;
 /// Time after which a script in the slow lane lets others have its core. The kernel lets a computing thread finish its time
 /// slice of about 3 ms before a thread that wakes, whatever the priorities. A thread that yields gives up its slice.

@@ -15,7 +15,8 @@ use super::request::checked_headers;
 use crate::encoding;
 use crate::error::{Error, Result};
 use crate::kv::limits::BUCKET_SENDS_MAX;
-use crate::kv::secrets::{self, URL_ESCAPED, is_unreserved};
+use crate::kv::percent::{URL_ESCAPED, is_unreserved};
+use crate::kv::secrets;
 use crate::kv::{Row, SecretName, Table, Transaction};
 
 /// Begins the name of an endpoint's row.

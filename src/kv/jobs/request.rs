@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
 use crate::kv::limits::JOB_PAYLOAD_BYTES_MAX;
-use crate::kv::secrets::URL_ESCAPED;
+use crate::kv::percent::URL_ESCAPED;
 
 /// Headers that frame a request, or that the node sets.
 const RESERVED: [&str; 14] = [
