@@ -28,8 +28,5 @@ awk 'BEGIN { RS = ""; FS = "\n" }
             else text = text substr($line, 2)
         }
         gsub(/\|/, "\\|", text)
-        printf "| `%s` |%s |\n", option[1], text)
-        has_default = option[2] != "…" && text !~ /Default|Required/
-        gsub(/"/, "", option[2])
-        printf "| `%s` |%s |%s |\n", option[1], has_default ? " `" option[2] "`" : "", text
+        printf "| `%s` |%s |\n", option[1], text
     }' "$(dirname "$0")/kvdb.toml"
