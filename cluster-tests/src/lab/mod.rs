@@ -106,6 +106,13 @@ impl Lab {
         self.dir.join(format!("node-{id}/failpoints"))
     }
 
+    /// Returns true if a failpoint of a node has an action.
+    #[must_use]
+    pub fn has_armed_failpoint(&self, id: u64) -> bool {
+        let mut files = std::fs::read_dir(self.failpoints(id)).into_iter().flatten().flatten();
+        files.any(|file| file.path().extension().is_none())
+    }
+
     /// A node's disk.
     pub fn disk(&mut self, id: u64) -> Result<&mut Disk, String> {
         self.disks.get_mut(&id).ok_or_else(|| format!("node {id} has no disk of its own"))

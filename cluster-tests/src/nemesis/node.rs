@@ -109,7 +109,7 @@ pub(super) fn launch(testbed: &mut Testbed, id: u64) {
     }
 }
 
-/// Starts those of the nodes that do not run, and waits until each listens for clients.
+/// Starts those of the nodes that do not run, and waits until each has opened its data and listens for peers.
 pub(super) async fn start(testbed: &mut Testbed, ids: &[u64]) -> Result<(), String> {
     for id in ids {
         launch(testbed, *id);
@@ -123,10 +123,16 @@ pub(super) async fn start(testbed: &mut Testbed, ids: &[u64]) -> Result<(), Stri
 }
 
 /// Waits until a node has a listening socket. Reads this from the kernel, since the network may be cut.
+///
+/// The client port would not do: it opens before the data, so the node could still fail on a fault that is being undone.
 async fn listens(testbed: &mut Testbed, id: u64) -> Result<(), String> {
-    let port = testbed.cluster.url(id).rsplit(':').next().and_then(|port| port.parse().ok());
+    let port = testbed.cluster.peer(id).rsplit(':').next().and_then(|port| port.parse().ok());
     let port: u16 = port.ok_or_else(|| format!("node {id} has no port"))?;
-    // A fault that has claimed its disk keeps it from starting, and starts it when it is undone.
+    if testbed.lab.has_armed_failpoint(id) {
+        // It may keep the node from starting. Its fault starts the node when it is undone.
+        return Ok(());
+    }
+    // The same holds for a fault that has claimed the disk.
     let broken = testbed.lab.disk(id).is_ok_and(|disk| disk.is_claimed());
     until!(
         LISTENS,
