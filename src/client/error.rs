@@ -32,7 +32,7 @@ pub enum ClientError {
     Refused {
         /// The HTTP status.
         status: u16,
-        /// Name of an [`ErrorCode`](crate::api::ErrorCode); empty if the server named none.
+        /// Name of an [`ErrorCode`]; empty if the server named none.
         code: String,
         /// The server's message.
         message: String,
