@@ -91,8 +91,8 @@ impl Rounds {
         let (own, _) = node.clock().read();
         let by_ms = own.wall.saturating_sub(own.time);
         if follow {
-            tracing::warn!(by_ms, "the wall clock has stepped, and is followed");
             node.clock().follow();
+            tracing::warn!(by_ms, "the wall clock has stepped, and is followed");
         } else if own.stepped() && !self.stepped {
             tracing::warn!(
                 by_ms,

@@ -6,6 +6,7 @@ use cluster_tests::cluster::Cluster;
 use cluster_tests::lab::{Isolation, Lab};
 use cluster_tests::launch::Launch;
 use cluster_tests::scenario::Scenario;
+use cluster_tests::wait::{self, holds};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_key_that_was_seen_expired_stays_so_when_the_clock_goes_back() {
@@ -18,10 +19,19 @@ async fn a_key_that_was_seen_expired_stays_so_when_the_clock_goes_back() {
     cluster.ready().await;
     cluster.create_bucket(1, "b", "").await;
     cluster.http.put(cluster.at(1, "/b/k?ttl=100"), "v").expect(200).await;
-    let status_at = async |seconds| {
+    let status = async || cluster.http.get(cluster.at(1, "/b/k")).send().await.unwrap().status;
+    // A node follows a step of its clock at its next comparison with the voters.
+    let step_to = async |seconds, steps| {
         lab.clock().unwrap().shift(1, Duration::from_secs(seconds), true).unwrap();
-        cluster.http.get(cluster.at(1, "/b/k")).send().await.unwrap().status
+        wait::until("the node to follow its clock", Duration::from_secs(10), async || {
+            let log = cluster.log_tail(1);
+            holds(log.matches("has stepped, and is followed").count() == steps, || log)
+        })
+        .await;
     };
-    assert_eq!([status_at(0).await, status_at(101).await], [200, 404]);
-    assert_eq!(status_at(0).await, 404, "the key has come back");
+    assert_eq!(status().await, 200);
+    step_to(101, 1).await;
+    assert_eq!(status().await, 404);
+    step_to(0, 2).await;
+    assert_eq!(status().await, 404, "the key has come back");
 }
