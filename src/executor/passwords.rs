@@ -1,6 +1,9 @@
 //! The threads that hash passwords. A request waits here between two runs, while its bucket goes on.
 //!
 //! Memory is bounded by the number of threads. Buckets take turns, so a flood of logins delays only its own app.
+//!
+//! The threads run at low priority, so that a flood does not slow down writes. On a busy machine they get so little time that
+//! even a dozen logins would time out. One more thread therefore has normal priority, and serves only short queues that are stuck.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,11 +26,17 @@ const REQUESTS_MAX: usize = 4 * BUCKET_REQUESTS_MAX;
 const WAIT_MAX: Duration = Duration::from_secs(4);
 /// The nice value of the threads: hashes get about a tenth of a busy core.
 const NICE: i32 = 10;
+/// A queue of up to this many requests is no flood: one core would empty it in under a second.
+const SHORT_QUEUE: usize = 16;
+/// The wait after which a request in a short queue is hashed at normal priority.
+const STARVED: Duration = Duration::from_millis(750);
 
 pub(super) struct Passwords {
     threads: usize,
     inner: Mutex<Inner>,
     work: Condvar,
+    /// Wakes the thread with normal priority when the first request is queued.
+    first_queued: Condvar,
 }
 
 #[derive(Default)]
@@ -35,6 +44,18 @@ struct Inner {
     /// The buckets that have requests, in the order of their turns.
     queues: VecDeque<(BucketId, VecDeque<Waiting>)>,
     is_stopped: bool,
+}
+
+impl Inner {
+    /// Takes the first request of the bucket at `position`, whose next turn then comes last.
+    fn take(&mut self, position: usize) -> Option<(BucketId, Waiting)> {
+        let (bucket, mut queue) = self.queues.remove(position)?;
+        let waiting = queue.pop_front()?;
+        if !queue.is_empty() {
+            self.queues.push_back((bucket, queue));
+        }
+        Some((bucket, waiting))
+    }
 }
 
 struct Waiting {
@@ -46,7 +67,8 @@ struct Waiting {
 
 impl Passwords {
     pub(super) fn new(threads: usize) -> Self {
-        Passwords { threads, inner: Mutex::default(), work: Condvar::new() }
+        let (work, first_queued) = (Condvar::new(), Condvar::new());
+        Passwords { threads, inner: Mutex::default(), work, first_queued }
     }
 
     /// Queues a request, or rejects it. One that has had a hash goes first, so that no work is wasted.
@@ -71,6 +93,9 @@ impl Passwords {
             drop(inner);
             return queued.answer(Err(overloaded().into()));
         }
+        if all == 0 {
+            self.first_queued.notify_one();
+        }
         let waiting = Waiting { queued, input, since: Instant::now() };
         match inner.queues.iter_mut().find(|(other, _)| *other == bucket) {
             Some((_, queue)) if is_resumed => queue.push_front(waiting),
@@ -87,6 +112,7 @@ impl Passwords {
             Inner { is_stopped: true, ..Inner::default() },
         );
         self.work.notify_all();
+        self.first_queued.notify_all();
         stopped
             .queues
             .into_iter()
@@ -97,29 +123,45 @@ impl Passwords {
     fn next(&self) -> Option<(BucketId, Waiting)> {
         let mut inner = self.inner.lock();
         self.work.wait_while(&mut inner, |inner| inner.queues.is_empty() && !inner.is_stopped);
-        let (bucket, mut queue) = inner.queues.pop_front()?;
-        let waiting = queue.pop_front()?;
-        if !queue.is_empty() {
-            inner.queues.push_back((bucket, queue));
+        inner.take(0)
+    }
+
+    /// Waits for a request that the threads with low priority have not reached in time.
+    fn next_starved(&self) -> Option<(BucketId, Waiting)> {
+        let is_starved = |(_, queue): &(BucketId, VecDeque<Waiting>)| {
+            queue.len() <= SHORT_QUEUE
+                && queue.iter().any(|waiting| waiting.since.elapsed() > STARVED)
+        };
+        let mut inner = self.inner.lock();
+        while !inner.is_stopped {
+            match inner.queues.iter().position(is_starved) {
+                Some(position) => return inner.take(position),
+                None if inner.queues.is_empty() => self.first_queued.wait(&mut inner),
+                None => drop(self.first_queued.wait_for(&mut inner, STARVED / 4)),
+            }
         }
-        Some((bucket, waiting))
+        None
     }
 }
 
 /// Starts the threads.
 pub(super) fn start(executor: &Arc<Executor>) -> Result<()> {
-    for number in 0..executor.passwords.threads {
+    let threads = executor.passwords.threads;
+    for number in 0..=threads {
         let executor = Arc::clone(executor);
-        std::thread::Builder::new()
-            .name(format!("password-{number}"))
-            .spawn(move || work(&executor))?;
+        std::thread::Builder::new().name(format!("password-{number}")).spawn(move || {
+            if number == threads {
+                return work(&executor, Passwords::next_starved);
+            }
+            storage::lower_priority(NICE);
+            work(&executor, Passwords::next);
+        })?;
     }
     Ok(())
 }
 
-fn work(executor: &Executor) {
-    storage::lower_priority(NICE);
-    while let Some((bucket, Waiting { mut queued, input, since })) = executor.passwords.next() {
+fn work(executor: &Executor, next: fn(&Passwords) -> Option<(BucketId, Waiting)>) {
+    while let Some((bucket, Waiting { mut queued, input, since })) = next(&executor.passwords) {
         let is_late =
             queued.reply.is_closed() || (!queued.is_resumed() && since.elapsed() > WAIT_MAX);
         match if is_late {

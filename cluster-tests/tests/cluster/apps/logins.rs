@@ -1,6 +1,7 @@
 //! Passwords and secrets.
 
 use std::collections::BTreeMap;
+use std::process::Command;
 
 use tokio::task::JoinSet;
 
@@ -98,6 +99,28 @@ async fn a_flood_of_logins_is_rejected_and_stalls_no_write() {
     assert!(!flood.is_empty(), "the write has overtaken the queued logins");
     assert!(statuses(flood).await.keys().all(|status| [401, 503].contains(status)));
     shop.request("POST /~shop/flood").expect(401).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dozen_logins_succeed_beside_a_busy_process() {
+    let mut shop =
+        Shop::start("app-busy-logins", Launch::of(1).flag("--executor-threads", 2)).await;
+    shop.push_main(LOGIN).await;
+    // The node shares one core with two busy loops, which end by themselves if the test fails.
+    let pid = shop.cluster.process(1).pid().to_string();
+    let status = fs::read_to_string("/proc/self/status").unwrap();
+    let cores = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:")).unwrap();
+    let core = cores.trim().split([',', '-']).next().unwrap();
+    assert!(CliOutput::of(Command::new("taskset").args(["-apc", core, &pid])).success);
+    let busy = ["-c", core, "timeout", "10", "sh", "-c", "while :; do :; done"];
+    let loops = [(); 2].map(|()| Command::new("taskset").args(busy).spawn().unwrap());
+
+    let logins = statuses(send_all(&shop.request("POST /~shop/flood"), 12)).await;
+    for mut child in loops {
+        Command::new("kill").arg(child.id().to_string()).status().unwrap();
+        child.wait().unwrap();
+    }
+    assert_eq!(logins, BTreeMap::from([(401, 12)]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
