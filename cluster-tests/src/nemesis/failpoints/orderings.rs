@@ -79,6 +79,8 @@ impl Ordering {
         // An entry without a response would stand between the old responses and the announcement.
         self.armed.arm(testbed, old, "before-proposal", "pause")?;
         sleep(SETTLE).await;
+        // A running node would close its silent connections before the election ends.
+        node::pause(testbed, &[old]).await?;
         self.cut
             .insert(network::isolate(old, testbed.cluster.others(old)))
             .install(testbed)
@@ -89,6 +91,8 @@ impl Ordering {
         })?;
         // Clients write at the new leader, and then read at the old one.
         sleep(Duration::from_millis(testbed.rng.u64(1000..3000))).await;
+        node::resume(testbed, &[old]);
+        sleep(SETTLE).await;
         self.armed.disarm(old, "append-response");
         sleep(2 * SETTLE).await;
         Ok(format!("node {old} handled them while node {new} led"))
@@ -181,6 +185,7 @@ impl Fault for Ordering {
     fn undo<'a>(&'a mut self, testbed: &'a mut Testbed) -> Task<'a, ()> {
         Box::pin(async move {
             self.armed.disarm_all();
+            node::resume(testbed, &testbed.cluster.ids());
             if let Some(cut) = &mut self.cut {
                 cut.undo(testbed).await?;
             }
