@@ -100,9 +100,16 @@ setup-package:
 PACKAGE_PROFILE := $(if $(filter command,$(origin PROFILE)),$(PROFILE),release)
 
 .PHONY: package
-package: setup setup-release setup-package ## Make a Debian package, a tarball and a container image of the release binary
+package: setup setup-release setup-package package-clients ## Make a Debian package, a tarball, a container image and the clients' packages
 	@$(call profile_flags,$(PACKAGE_PROFILE)) $(RELEASE_CARGO) build --locked --workspace --bin kvdb --profile $(PACKAGE_PROFILE)
 	@deploy/package/build.sh $(CARGO_TARGET_DIR)/$(PACKAGE_PROFILE)/kvdb
+
+# Needs no Rust build.
+.PHONY: package-clients
+package-clients: setup-package
+	@deploy/tools.sh packages deploy/package
+	@PATH=$(KVDB_TOOLS)/package/bin:$(KVDB_TOOLS)/package/node_modules/.bin:$$PATH \
+		deploy/package/clients.sh $(or $(PACKAGES),$(CARGO_TARGET_DIR)/$(PACKAGE_PROFILE)/packages)
 
 # --- Check
 

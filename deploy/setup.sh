@@ -169,6 +169,8 @@ install_package() {
     command -v dpkg-buildpackage >/dev/null || missing+=(dpkg-dev)
     command -v buildah           >/dev/null || missing+=(buildah)
     command -v newuidmap         >/dev/null || missing+=(uidmap)
+    command -v npm               >/dev/null || missing+=(npm)
+    has_venv || missing+=(python3-venv)
     [ ${#missing[@]} -eq 0 ] || install "${missing[@]}"
 }
 

@@ -33,16 +33,13 @@ class Installation:
             "npm_config_update_notifier": "false",
         }
         shutil.copytree(Path(__file__).parent / "drivers", self.directory)
-        # Packing writes next to the sources.
-        ignore = shutil.ignore_patterns("node_modules", "types", "*.tgz")
-        sources = shutil.copytree(CHECKOUT / "deploy/clients", directory / "sources", ignore=ignore)
         (self.directory / "package.json").write_text('{"private": true, "type": "module"}')
-        self.run("npm", "pack", sources / "js")
-        self.run("npm", "install", "--no-audit", *self.directory.glob("*.tgz"))
+        tools = {"PATH": f"{Path(sys.executable).parent}:{self.env['PATH']}"}
+        packed = self.run(CHECKOUT / "deploy/package/clients.sh", directory / "packages", env=tools)
+        javascript, python = packed.splitlines()
+        self.run("npm", "install", "--no-audit", javascript)
         pip, offline = (sys.executable, "-m", "pip", "--disable-pip-version-check"), ("--no-index", "--no-deps")
-        self.run(*pip, "wheel", *offline, "--no-build-isolation", sources / "python")
-        self.run(*pip, "install", *offline, "--target", "site", *self.directory.glob("*.whl"))
-        shutil.rmtree(sources)
+        self.run(*pip, "install", *offline, "--target", "site", python)
 
     def start(self, *command, env=None, **options):
         env = self.env | (env or {})
