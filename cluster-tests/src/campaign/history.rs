@@ -170,7 +170,8 @@ fn lost_buckets(plan: &Plan, run: &Run) -> Vec<Verdict> {
 
 pub(super) fn is_clean(run: &Run) -> bool {
     let holds = |verdict: &Verdict| verdict.finding == Finding::Holds;
-    run.troubles.is_empty() && run.verdicts.iter().all(holds)
+    let is_undone = |fault: &FaultRecord| fault.undo_failed.is_none();
+    run.troubles.is_empty() && run.verdicts.iter().all(holds) && run.faults.iter().all(is_undone)
 }
 
 impl LiveHistory {

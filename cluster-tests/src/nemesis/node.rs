@@ -111,12 +111,21 @@ pub(super) fn launch(testbed: &mut Testbed, id: u64) {
 
 /// Starts those of the nodes that do not run, and waits until each has opened its data and listens for peers.
 pub(super) async fn start(testbed: &mut Testbed, ids: &[u64]) -> Result<(), String> {
+    let running = testbed.cluster.running();
     for id in ids {
         launch(testbed, *id);
     }
     for id in ids {
-        if testbed.cluster.ids().contains(id) {
+        if !testbed.cluster.ids().contains(id) {
+            continue;
+        }
+        let listening = listens(testbed, *id).await;
+        if listening.is_err() && running.contains(id) && !runs(testbed, *id) {
+            // The old process was already shutting down, for example after a failed sync. It was not started yet.
+            launch(testbed, *id);
             listens(testbed, *id).await?;
+        } else {
+            listening?;
         }
     }
     Ok(())
