@@ -28,7 +28,6 @@ const MUTANTS: &[MutantRow] = &[
     ("local-read", "register counter", "pause-leader partition-leader", "linearizable certificate counter"),
     ("follower-read", "register counter", "partition-minority pause-one delay", "linearizable certificate counter"),
     ("ack-before-fsync", "set append list", "power-all", "set durability append serializable certificate"),
-    ("unsynced-vote", "append counter", "kill-all kill-one partition-leader", "append serializable certificate counter replicas"),
     ("no-rollback", "half", "", "half certificate"),
     ("applied-index-apart", "set append", "kill-one kill-all", "replicas set durability append certificate"),
     ("blind-retry", "counter append", "kill-leader pause-leader", "counter certificate linearizable append serializable"),

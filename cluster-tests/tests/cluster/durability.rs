@@ -8,6 +8,7 @@ use cluster_tests::cluster::Cluster;
 use cluster_tests::launch::Launch;
 use cluster_tests::load::{Load, Request};
 use cluster_tests::scenario::Scenario;
+use cluster_tests::wait;
 
 const CLIENTS: usize = 32;
 const ROUNDS: usize = 3;
@@ -102,6 +103,25 @@ async fn a_voter_whose_log_lost_its_end_is_refused() {
     for id in [leader, lagging] {
         check_keys(&cluster, id, &acked, &BTreeMap::new()).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_vote_survives_a_kill() {
+    let scenario = Scenario::begin("vote");
+    let mut cluster = Launch::of(3).start(&scenario).await;
+    let first = cluster.leader().await;
+    cluster.kill(first);
+    let second = cluster.leader().await;
+    let voter = cluster.others(second).into_iter().find(|id| *id != first).unwrap();
+    let term = cluster.status(second).await.term;
+
+    scenario.phase("the voter restarts alone, so nobody can tell it the term");
+    cluster.kill(voter);
+    cluster.kill(second);
+    cluster.restart(voter);
+    let status = async || cluster.try_status(voter).await;
+    let status = wait::until("the voter's status", Duration::from_secs(20), status).await;
+    assert_eq!(status.term, term, "the node has forgotten its vote");
 }
 
 /// Checks a linearizable list on a node: it has every acknowledged key, and none that nobody wrote.
