@@ -10,7 +10,7 @@ use cluster_tests::process;
 use cluster_tests::scenario::Scenario;
 use cluster_tests::transcript::{Step, Transcript};
 
-/// The pages are divided among this many tests, which run at the same time.
+/// The pages are divided among this many tests.
 const PARTS: usize = 3;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -31,7 +31,8 @@ async fn transcripts_are_true_part_3() {
 async fn run_pages(part: usize) {
     let scenario = Scenario::begin("docs");
     scenario.phase("start three nodes");
-    let mut cluster = Launch::of(3).start(&scenario).await;
+    // On a busy machine, an endless loop must reach this limit before the node reports an overload.
+    let mut cluster = Launch::of(3).flag("--script-time-ms", 500).start(&scenario).await;
     cluster.leader().await;
     let here = replacements(&cluster);
     let pages =

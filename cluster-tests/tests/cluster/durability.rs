@@ -119,9 +119,12 @@ async fn a_vote_survives_a_kill() {
     cluster.kill(voter);
     cluster.kill(second);
     cluster.restart(voter);
-    let status = async || cluster.try_status(voter).await;
-    let status = wait::until("the voter's status", Duration::from_secs(20), status).await;
-    assert_eq!(status.term, term, "the node has forgotten its vote");
+    // The status shows term 0 until Raft has reported for the first time.
+    wait::until("the voter's term", Duration::from_secs(20), async || {
+        let found = cluster.try_status(voter).await?.term;
+        wait::holds(found == term, || format!("the node has forgotten its vote: term {found}"))
+    })
+    .await;
 }
 
 /// Checks a linearizable list on a node: it has every acknowledged key, and none that nobody wrote.

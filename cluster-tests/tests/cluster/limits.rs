@@ -58,7 +58,8 @@ const OTHERS_MAX: Duration = Duration::from_millis(500);
 async fn hostile_scripts_are_stopped_and_disturb_nobody() {
     let scenario = Scenario::begin("limits");
     scenario.phase("start three nodes");
-    let mut cluster = Launch::of(3).start(&scenario).await;
+    // The calls of a script run one after the other. On a busy machine, all must still end before their deadline.
+    let mut cluster = Launch::of(3).flag("--script-time-ms", 200).start(&scenario).await;
     let leader = cluster.leader().await;
     let follower = cluster.followers().await.into_iter().next().unwrap();
     cluster.create_bucket(leader, "hostile", "").await;
