@@ -114,7 +114,7 @@ package-clients: setup-package
 # --- Check
 
 .PHONY: quick
-quick: ## Run before a commit: formatting, clippy, the product's unit tests, the HTTP contract and the manual's examples
+quick: ## Run before a commit: formatting, clippy, most unit tests, the HTTP contract and the manual's examples
 	@.ci/steps.sh quick fmt quick-clippy binary quick-test
 
 # One pass over the product. `make clippy` also covers tests, tools, the benchmark and the planted bugs.
@@ -123,7 +123,7 @@ quick-clippy: setup
 	@cargo clippy $(WORKSPACE) --bin kvdb -- -D warnings
 
 quick-test: setup-nextest setup-tests
-	@$(NEXTEST) --tests -E 'package(kvdb) | package(tidy) | (binary(cluster) & test(/^(edge|commands|docs|scripts|released::interface)::/))'
+	@$(NEXTEST) --tests --profile quick
 
 .PHONY: test
 test: build setup-nextest setup-tests ## Run the unit tests and the cluster tests
