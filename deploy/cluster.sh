@@ -332,7 +332,9 @@ end_up() {
 }
 
 up() {
-    local n followers=()
+    local n
+    # Not local: the EXIT trap runs after this function has returned.
+    followers=()
     choose_standing
     take_turn cluster
     need_free_ports
