@@ -51,6 +51,10 @@ const HOSTILE: &[Hostile] = &[
 
 /// Simultaneous calls of each hostile script: more than there are cores.
 const CALLS: usize = 4;
+/// A bucket's calls run one after the other. In two buckets, all end before their deadline on a busy machine too.
+const BUCKETS: [&str; 2] = ["hostile", "hostile-too"];
+/// Longer than [`OTHERS_MAX`], so that a write that waits for a single script fails the test.
+const SCRIPT_TIME_MS: u64 = 600;
 /// Maximum time of a write to another bucket meanwhile.
 const OTHERS_MAX: Duration = Duration::from_millis(500);
 
@@ -58,17 +62,18 @@ const OTHERS_MAX: Duration = Duration::from_millis(500);
 async fn hostile_scripts_are_stopped_and_disturb_nobody() {
     let scenario = Scenario::begin("limits");
     scenario.phase("start three nodes");
-    // The calls of a script run one after the other. On a busy machine, all must still end before their deadline.
-    let mut cluster = Launch::of(3).flag("--script-time-ms", 200).start(&scenario).await;
+    let mut cluster = Launch::of(3).flag("--script-time-ms", SCRIPT_TIME_MS).start(&scenario).await;
     let leader = cluster.leader().await;
     let follower = cluster.followers().await.into_iter().next().unwrap();
-    cluster.create_bucket(leader, "hostile", "").await;
     cluster.create_bucket(leader, "quiet", "").await;
-    for hostile in HOSTILE {
-        cluster.put_script(leader, "hostile", hostile.name, hostile.source).await;
+    for bucket in BUCKETS {
+        cluster.create_bucket(leader, bucket, "").await;
+        for hostile in HOSTILE {
+            cluster.put_script(leader, bucket, hostile.name, hostile.source).await;
+        }
     }
     let before = cluster.status(leader).await;
-    let digest = cluster.try_digest(leader).await.unwrap().bucket("hostile").clone();
+    let digest = cluster.try_digest(leader).await.unwrap();
 
     scenario.phase("a quiet bucket is written to all the while");
     let stop = Arc::new(AtomicBool::new(false));
@@ -81,9 +86,11 @@ async fn hostile_scripts_are_stopped_and_disturb_nobody() {
     let latencies = quiet.await.unwrap();
 
     scenario.phase("nothing was written, nobody was disturbed");
-    cluster.http.get(cluster.at(leader, "/hostile/mark")).expect(404).await;
     let now = cluster.try_digest(leader).await.unwrap();
-    assert_eq!(now.bucket("hostile"), &digest, "a stopped script left something behind");
+    for bucket in BUCKETS {
+        cluster.http.get(cluster.at(leader, &format!("/{bucket}/mark"))).expect(404).await;
+        assert_eq!(now.bucket(bucket), digest.bucket(bucket), "a stopped script left something");
+    }
     let slowest = latencies.iter().max().unwrap();
     scenario.figure("writes to the quiet bucket", latencies.len());
     scenario.figure("the slowest of them", format!("{slowest:.1?}"));
@@ -94,9 +101,10 @@ async fn hostile_scripts_are_stopped_and_disturb_nobody() {
 }
 
 async fn call_hostile(cluster: &Cluster, nodes: &[u64], hostile: &Hostile) {
-    let path = format!("/hostile/scripts/{}", hostile.name);
-    let calls: Vec<_> = (nodes.iter().cycle().take(CALLS))
-        .map(|id| {
+    let targets = BUCKETS.iter().flat_map(|bucket| nodes.iter().map(move |id| (bucket, id)));
+    let calls: Vec<_> = (targets.cycle().take(CALLS))
+        .map(|(bucket, id)| {
+            let path = format!("/{bucket}/scripts/{}", hostile.name);
             let call = cluster.http.post(cluster.at(*id, &path), "").follow();
             let call = call.header("accept", "application/json").timeout(Duration::from_secs(30));
             tokio::spawn(call.send())
