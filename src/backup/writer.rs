@@ -299,7 +299,9 @@ impl<S: Source> Round<'_, S> {
             base.manifest.parts.push(Part::of(&stored));
             self.upload(&Base::part_name(&base.name, base.manifest.parts.len()), stored).await?;
         }
-        Ok(())
+        // Socket buffers can hold the last 40 MiB, so the node may have found its data damaged since it sent them. If so, it
+        // rejects this request, and the base gets no manifest.
+        LogReader::open(self.source, timeline.last).await.map(drop)
     }
 
     /// Deletes an unfinished base, so that retries do not fill the store. Pruning deletes what this cannot.

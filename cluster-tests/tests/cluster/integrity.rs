@@ -20,9 +20,20 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const BUCKET: &str = "shop";
 /// Time for which clients go on after the damage was found: longer than a change of the leader.
 const AFTERWARDS: Duration = Duration::from_secs(2);
-/// Values of 1 MiB: a copy of them at this pace takes longer than a check.
-const BALLAST: usize = 64;
-const BYTES_PER_SECOND: &str = "4000000";
+
+/// A backup that is still running when the damage is found.
+struct SlowBackup {
+    /// Values of 1 MiB in the bucket.
+    values: usize,
+    bytes_per_second: &'static str,
+    error: &'static str,
+}
+
+/// The node has sent all of it by then.
+const SMALL: SlowBackup = SlowBackup { values: 6, bytes_per_second: "400000", error: "is damaged" };
+/// The node is still sending, although queues and socket buffers hold up to 60 MiB.
+const LARGE: SlowBackup =
+    SlowBackup { values: 128, bytes_per_second: "4000000", error: "broke off" };
 
 /// Gives a key the value of another one in the data of a stopped node. With `totals`, the bucket's totals say so, too.
 fn change_a_row(data: &Path, totals: bool) {
@@ -105,9 +116,9 @@ impl Clients {
 }
 
 /// Begins a backup of a node.
-fn begin_backup(cluster: &Cluster, node: u64, store: &Path) -> Child {
+fn begin_backup(cluster: &Cluster, node: u64, store: &Path, bytes_per_second: &str) -> Child {
     process::command()
-        .args(["backup", "create", "--bytes-per-second", BYTES_PER_SECOND])
+        .args(["backup", "create", "--bytes-per-second", bytes_per_second])
         .arg(store)
         .env("KVDB_URL", cluster.url(node))
         .env("KVDB_ADMIN_KEY", ADMIN_KEY)
@@ -118,10 +129,10 @@ fn begin_backup(cluster: &Cluster, node: u64, store: &Path) -> Child {
 }
 
 /// Checks that nobody takes the copy of a damaged node for a backup.
-fn check_no_base(cluster: &Cluster, backup: Child, store: &Path) {
+fn check_no_base(cluster: &Cluster, backup: Child, store: &Path, error: &str) {
     let output = backup.wait_with_output().unwrap();
     let why = String::from_utf8(output.stderr).unwrap();
-    assert!(!output.status.success() && why.contains("broke off"), "{why}");
+    assert!(!output.status.success() && why.contains(error), "{why}");
     let parts = std::fs::read_dir(store).unwrap().count();
     assert_eq!(parts, 0, "the unfinished base is deleted");
     let listed = cluster.cli(1, &["backup", "list", store.to_str().unwrap()]);
@@ -131,6 +142,12 @@ fn check_no_base(cluster: &Cluster, backup: Child, store: &Path) {
 /// Changes a row on a node, has it found, and gives the node a new copy.
 /// With `leads`, it leads until then, and the totals of its bucket match the row.
 async fn damage_and_renew(scenario: &Scenario, cluster: &mut Cluster, node: u64, leads: bool) {
+    let slow = if leads { LARGE } else { SMALL };
+    for number in 0..slow.values {
+        let value: Vec<u8> = std::iter::repeat_with(|| fastrand::u8(..)).take(1 << 20).collect();
+        let ballast = cluster.at(node, &format!("/{BUCKET}/ballast-{number}"));
+        cluster.http.put(ballast, value).expect(200).await;
+    }
     scenario.phase("a row changes on a disk, and nothing shows it");
     cluster.agree().await;
     cluster.stop(node).await;
@@ -147,7 +164,7 @@ async fn damage_and_renew(scenario: &Scenario, cluster: &mut Cluster, node: u64,
         assert!(moved.success, "{moved:?}");
     }
     let store = scenario.dir().join(format!("backup-{node}"));
-    let backup = begin_backup(cluster, node, &store);
+    let backup = begin_backup(cluster, node, &store, slow.bytes_per_second);
     wait::until("the first part", Duration::from_secs(30), async || {
         wait::holds(!files(&store).is_empty(), || "none".to_owned())
     })
@@ -159,7 +176,7 @@ async fn damage_and_renew(scenario: &Scenario, cluster: &mut Cluster, node: u64,
     assert_eq!(checked.stdout.matches("sound").count(), 2, "{checked:?}");
     assert!(checked.stderr.contains("kvdb cluster renew --url"), "{checked:?}");
     clients.finish(cluster, other).await;
-    check_no_base(cluster, backup, &store);
+    check_no_base(cluster, backup, &store, slow.error);
     let leader = cluster.leader().await;
     assert_ne!(leader, node);
     let refused = cluster.http.get(&apples).expect(503).await.text();
@@ -210,14 +227,7 @@ async fn a_changed_row_is_found_and_mended() {
         cluster.http.put(cluster.at(leader, &format!("/{BUCKET}/{key}")), value).expect(200).await;
     }
     cluster.put_script(leader, BUCKET, "count", "kvdb.set('count', kvdb.var.number)").await;
-    for number in 0..BALLAST {
-        let value: Vec<u8> = std::iter::repeat_with(|| fastrand::u8(..)).take(1 << 20).collect();
-        cluster
-            .http
-            .put(cluster.at(leader, &format!("/{BUCKET}/ballast-{number}")), value)
-            .expect(200)
-            .await;
-    }
+
     let follower = cluster.others(leader).pop().unwrap();
     damage_and_renew(&scenario, &mut cluster, follower, false).await;
     // Its totals match its rows: only the comparison with others shows it.
