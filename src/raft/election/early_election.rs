@@ -10,7 +10,7 @@
 //!   stopped, there is none.
 //! - **The leader's process has ended.** Then the leader's machine closes its connections at once: the stream
 //!   of entries ends, and new connections to the leader's address are refused. That is no silence but an
-//!   answer.
+//!   answer. A leader can also die between two streams, so two missed heartbeats lead to the same check.
 //!
 //! ```text
 //!  stream ends ─► connection refused twice in a row? ─► silent for a heartbeat, and still refused?
@@ -82,18 +82,19 @@ impl EarlyElection {
         contact: Arc<LeaderContact>,
         heartbeat_timeout: Duration,
     ) -> Self {
-        let (ended, mut ends) = watch::channel(None);
+        let (ended, ends) = watch::channel(None);
         let election = EarlyElection { ended, contact: Arc::clone(&contact) };
         tokio::spawn(async move {
             let silence = Silence::since(&contact, contact.count());
             ask_for_votes(&raft, silence, current_vote(&raft), None).await;
-            while ends.changed().await.is_ok() {
-                let Some((leader, count)) = *ends.borrow_and_update() else { continue };
+            let mut suspicions = Suspicions { ends, heartbeat_timeout, checked: None };
+            while let Some((leader, count)) = suspicions.next(&raft, &contact).await {
                 let (silence, vote) = (Silence::since(&contact, count), current_vote(&raft));
                 let address = addresses.peer_addr(leader).unwrap_or_default();
                 if forget_if_ended(&raft, &silence, heartbeat_timeout, vote, (leader, &address))
                     .await
                 {
+                    suspicions.checked = Some(count);
                     ask_for_votes(&raft, silence, vote, Some(leader)).await;
                 }
             }
@@ -115,6 +116,42 @@ impl Drop for LeaderStream {
     fn drop(&mut self) {
         let count = self.election.contact.count();
         self.election.ended.send_replace(Some((self.leader, count)));
+    }
+}
+
+/// The occasions to check if a leader's process has ended.
+struct Suspicions {
+    ends: watch::Receiver<Option<(NodeId, u64)>>,
+    heartbeat_timeout: Duration,
+    /// The number of messages before the last silence that was checked. Each silence is checked once.
+    checked: Option<u64>,
+}
+
+impl Suspicions {
+    /// Waits until a leader's stream ends or its heartbeats stop. Returns the leader and the number of messages by then, or
+    /// `None` once the node has stopped.
+    async fn next(
+        &mut self,
+        raft: &Raft<StateMachine>,
+        contact: &LeaderContact,
+    ) -> Option<(NodeId, u64)> {
+        loop {
+            let count = contact.count();
+            let patience = self.heartbeat_timeout.saturating_mul(2);
+            let suspect = match tokio::time::timeout(patience, self.ends.changed()).await {
+                Ok(Err(_)) => return None,
+                Ok(Ok(())) => *self.ends.borrow_and_update(),
+                Err(_) if contact.count() == count && self.checked != Some(count) => {
+                    let leader = raft.server_metrics().borrow_watched().current_leader;
+                    self.checked = leader.and(Some(count));
+                    leader.map(|leader| (leader, count))
+                }
+                Err(_) => None,
+            };
+            if suspect.is_some() {
+                return suspect;
+            }
+        }
     }
 }
 

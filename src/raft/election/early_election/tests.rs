@@ -45,6 +45,7 @@ struct Member {
     runtime: Runtime,
     group: RaftGroup,
     log: LogStore,
+    listener: tokio::task::JoinHandle<std::io::Result<()>>,
     _data: DataDir,
 }
 
@@ -66,16 +67,16 @@ impl Member {
             keep_entries: 1_000,
             snapshot_pace: Pace::default(),
         };
-        let group = runtime.block_on(async {
+        let (group, listener) = runtime.block_on(async {
             let state_machine = StateMachine::new(state, Arc::new(|_| Ok(()))).unwrap();
             let started =
                 RaftGroup::start(&timing, connector, log.clone(), state_machine, data.incoming());
             let group = started.await.unwrap();
             let listener = TcpListener::bind(listen).await.unwrap();
-            tokio::spawn(axum::serve(listener, group.routes()).into_future());
-            group
+            let listener = tokio::spawn(axum::serve(listener, group.routes()).into_future());
+            (group, listener)
         });
-        Member { runtime, group, log, _data: data }
+        Member { runtime, group, log, listener, _data: data }
     }
 
     fn stop(self) {
@@ -175,6 +176,27 @@ fn leader_whose_process_has_ended_is_replaced_soon() {
     });
     assert!(begun.elapsed() < SOON, "{:?}", begun.elapsed());
     assert!(leader != old && new > term);
+    members.into_values().for_each(Member::stop);
+}
+
+#[test]
+fn leader_that_dies_while_no_stream_ends_is_replaced_soon() {
+    let (dir, addresses) = (tempfile::tempdir().unwrap(), free_addresses(3));
+    let mut members = start(&dir, &addresses, 100);
+    found(&members, &addresses);
+    let (old, _) = agree(&members);
+    // Streams end and reopen while a new leader looks for the end of each follower's log.
+    std::thread::sleep(ROUNDS_OVER);
+    let dead = members.remove(&old).unwrap();
+    dead.listener.abort();
+    until("the port is closed", || dead.listener.is_finished().then_some(()));
+    let (resume, begun) = (dead.stall(), Instant::now());
+    until("another leads", || {
+        members.values().find_map(Member::leader).filter(|(leader, _)| *leader != old)
+    });
+    assert!(begun.elapsed() < SOON, "{:?}", begun.elapsed());
+    drop(resume);
+    dead.kill();
     members.into_values().for_each(Member::stop);
 }
 
