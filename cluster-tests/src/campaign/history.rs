@@ -377,7 +377,7 @@ async fn dumps(cluster: &Cluster) -> Result<Vec<Dump>, String> {
     .await
 }
 
-/// The panics in the logs of the nodes.
+/// The panics and fatal signals in the logs of the nodes. The end of a fault restarts a node whatever made it exit.
 fn panics(cluster: &Cluster) -> Vec<String> {
     cluster.ids().into_iter().flat_map(|id| panics_of(cluster, id)).collect()
 }
@@ -385,7 +385,8 @@ fn panics(cluster: &Cluster) -> Vec<String> {
 fn panics_of(cluster: &Cluster, id: u64) -> Vec<String> {
     let log = std::fs::read(cluster.log(id)).unwrap_or_default();
     let log = String::from_utf8_lossy(&log);
-    let lines = log.lines().filter(|line| line.contains("panicked at"));
+    let lines =
+        log.lines().filter(|line| line.contains("panicked at") || line.contains("fatal signal"));
     lines.take(3).map(|line| format!("node {id} panicked: {line}")).collect()
 }
 
