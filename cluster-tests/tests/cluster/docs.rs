@@ -10,25 +10,8 @@ use cluster_tests::process;
 use cluster_tests::scenario::Scenario;
 use cluster_tests::transcript::{Step, Transcript};
 
-/// The pages are divided among this many tests.
-const PARTS: usize = 3;
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn transcripts_are_true_part_1() {
-    run_pages(0).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn transcripts_are_true_part_2() {
-    run_pages(1).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn transcripts_are_true_part_3() {
-    run_pages(PARTS - 1).await;
-}
-
-async fn run_pages(part: usize) {
+async fn transcripts_are_true() {
     let scenario = Scenario::begin("docs");
     scenario.phase("start three nodes");
     // On a busy machine, an endless loop must reach this limit before the node reports an overload.
@@ -41,7 +24,7 @@ async fn run_pages(part: usize) {
         pages.into_iter().flatten().filter(|page| page.text.contains("\n$ ")).collect();
     assert!(pages.len() > 25, "only {} pages have commands", pages.len());
     let mut failures = Vec::new();
-    for tidy::Source { path, text, .. } in pages.iter().skip(part).step_by(PARTS) {
+    for tidy::Source { path, text, .. } in &pages {
         let mut transcript = Transcript::of_document(text);
         let commands = transcript.steps.len();
         assert_eq!(
