@@ -106,7 +106,8 @@ package: setup setup-release setup-package package-clients ## Make a Debian pack
 
 # Needs no Rust build.
 .PHONY: package-clients
-package-clients: setup-package
+package-clients:
+	@deploy/setup.sh --client-package
 	@deploy/tools.sh packages deploy/package
 	@PATH=$(KVDB_TOOLS)/package/bin:$(KVDB_TOOLS)/package/node_modules/.bin:$$PATH \
 		deploy/package/clients.sh $(or $(PACKAGES),$(CARGO_TARGET_DIR)/$(PACKAGE_PROFILE)/packages)
@@ -124,6 +125,10 @@ quick-clippy: setup
 
 quick-test: setup-nextest setup-tests
 	@$(NEXTEST) --tests --profile quick
+
+.PHONY: build-tests
+build-tests: build setup-nextest
+	@cargo nextest run --locked --workspace --cargo-profile $(PROFILE) $(UNOPTIMISED) --tests --no-run
 
 .PHONY: test
 test: build setup-nextest setup-tests ## Run the unit tests and the cluster tests
@@ -153,9 +158,7 @@ test-extra: build setup-nextest setup-released setup-clients ## Test upgrades fr
 		--lib --test cluster --test end --ignore-default-filter -E 'not default()' $(T)
 
 .PHONY: lint
-lint: ## Lint and type-check shell, Python and JavaScript files
-	@deploy/setup.sh --lint
-	@deploy/tools.sh packages .ci/lint
+lint: setup-lint ## Lint and type-check shell, Python and JavaScript files
 	@.ci/lint.sh
 
 .PHONY: lint-test
@@ -187,7 +190,11 @@ advisories: setup-deny
 tidy: ## Check the architecture: imports between modules, lengths of files, links
 	@cargo test --locked --quiet --profile $(PROFILE) --package tidy --test tidy
 
-.PHONY: setup-deny setup-nextest setup-tests setup-released setup-clients
+.PHONY: setup-lint setup-deny setup-nextest setup-tests setup-released setup-clients
+setup-lint:
+	@deploy/setup.sh --lint
+	@deploy/tools.sh packages .ci/lint
+
 setup-deny:
 	@deploy/tools.sh crate cargo-deny 0.18.9
 
@@ -282,9 +289,13 @@ build-mutants: build
 mutants: build-mutants setup-lab setup-nextest setup-released ## Check that campaigns and tests catch planted bugs; BY=campaign|tests|operations, and with it MUTANTS=a,b
 	@.ci/steps.sh mutants $(addprefix mutants-,$(or $(BY),campaign tests operations))
 
-mutants-campaign: FAILPOINTS := 1
+# In three parts at once, because a campaign mostly waits. Named mutants run one after the other.
 mutants-campaign:
-	@$(JEPSEN) mutants --reports $(REPORTS)/mutants --seconds $(or $(SECONDS),16) \
+	@$(MAKE) --no-print-directory --jobs 3 --keep-going $(addprefix mutants-part-,$(if $(MUTANTS),0,0 1 2))
+
+mutants-part-%: FAILPOINTS := 1
+mutants-part-%:
+	@$(JEPSEN) mutants --part $* --parts $(if $(MUTANTS),1,3) --reports $(REPORTS)/mutants --seconds $(or $(SECONDS),16) \
 		$(call comma_flag,MUTANTS,only) $(call comma_flag,MINUTES,minutes) $(call comma_flag,SEED,seed)
 
 mutants-tests:

@@ -1,27 +1,70 @@
 #!/usr/bin/env bash
 # Runs make targets one after the other, also after a failure, and lists the result, the time and the CPU time of each.
 #
-# usage: .ci/steps.sh TITLE STEP...    a step is a target with its variables, such as 'operations SEEDS=12'
+# usage: .ci/steps.sh TITLE STEP... [--then STEP... --idle STEP...]
+#
+# A step is a target with its variables, such as 'operations SEEDS=12'. The steps after --idle run beside those after --then,
+# on the processor time that these leave unused. Their output is printed last.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 title=$1
 shift
 
-# Prints the CPU seconds of all finished children of this shell.
-cpu_seconds() { awk -v ticks="$(getconf CLK_TCK)" '{ print int(($16 + $17) / ticks) }' /proc/$$/stat; }
-
-results=() failed=()
-for step in "$@"; do
-    printf '\n== make %s\n' "$step"
-    began=$SECONDS cpu=$(cpu_seconds) result=ok
-    read -ra words <<<"$step"
-    make --no-print-directory "${words[@]}" || { result=FAILED; failed+=("${words[0]}"); }
-    results+=("$(printf '%-6s %5d s %5d s CPU  %s' "$result" $((SECONDS - began)) $(($(cpu_seconds) - cpu)) "$step")")
+first=() later=() idle=()
+declare -n steps=first
+for word in "$@"; do
+    case $word in
+        --then) declare -n steps=later ;;
+        --idle) declare -n steps=idle ;;
+        *) steps+=("$word") ;;
+    esac
 done
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
 
-printf '%s\n' '' "${results[@]}"
-if [ ${#failed[@]} -gt 0 ]; then
-    echo "$title FAILED after $SECONDS s: ${failed[*]}"
+# Prints the CPU seconds of all finished children of a process.
+cpu_seconds() { awk -v ticks="$(getconf CLK_TCK)" '{ print int(($16 + $17) / ticks) }' "/proc/$1/stat"; }
+
+# Runs steps, and appends a line for each to the results.
+run() {
+    local shell=$BASHPID step began cpu result words
+    for step in "$@"; do
+        printf '\n== make %s\n' "$step"
+        began=$SECONDS cpu=$(cpu_seconds "$shell") result=ok
+        read -ra words <<<"$step"
+        make --no-print-directory "${words[@]}" || result=FAILED
+        printf '%-6s %5d s %5d s CPU  %s\n' "$result" $((SECONDS - began)) $(($(cpu_seconds "$shell") - cpu)) "$step" \
+            >>"$work/results"
+    done
+}
+
+run_idle() {
+    local shell=$BASHPID
+    # Where this is not permitted, the steps only compete with the others.
+    chrt --idle --pid 0 "$shell" || true
+    run "${idle[@]}"
+}
+
+run "${first[@]}"
+if [ ${#idle[@]} -gt 0 ]; then
+    # A pipeline instead of `&`, whose processes would ignore Ctrl-C.
+    run_idle &>"$work/output" | run "${later[@]}" </dev/null
+    cat "$work/output"
+fi
+
+echo
+cat "$work/results"
+failed=$(awk '$1 != "ok" { printf " %s", $7 }' "$work/results")
+if [ -n "$failed" ] || [ "$(wc -l <"$work/results")" != $((${#first[@]} + ${#later[@]} + ${#idle[@]})) ]; then
+    echo "$title FAILED after $SECONDS s:$failed"
     exit 1
 fi
 echo "$title passed in $SECONDS s"
+@@ cluster-tests/tidy/tests/tidy.rs
+<<<<
+    ".ci",
+    ".config",
+====
+    ".cargo",
+    ".ci",
+    ".config",

@@ -19,6 +19,7 @@
 #        deploy/setup.sh --bench    install the databases, and the web server, that `make bench` compares with KVdb
 #        deploy/setup.sh --package  install the tools that make packages and images
 #        deploy/setup.sh --deploy   install the tools that test them
+#        deploy/setup.sh --client-package install the tools that pack the client libraries
 #        deploy/setup.sh --released build the released binaries that tests run beside the present one
 #        deploy/setup.sh --released-fast  0.2 with every optimisation, for `make bench`
 #
@@ -169,7 +170,13 @@ install_package() {
     command -v dpkg-buildpackage >/dev/null || missing+=(dpkg-dev)
     command -v buildah           >/dev/null || missing+=(buildah)
     command -v newuidmap         >/dev/null || missing+=(uidmap)
-    command -v npm               >/dev/null || missing+=(npm)
+    [ ${#missing[@]} -eq 0 ] || install "${missing[@]}"
+}
+
+# Tools of `make package-clients`.
+install_client_package() {
+    local missing=()
+    command -v npm >/dev/null || missing+=(npm)
     has_venv || missing+=(python3-venv)
     [ ${#missing[@]} -eq 0 ] || install "${missing[@]}"
 }
@@ -381,6 +388,7 @@ case "${1:-}" in
     --clients) install_clients; exit 0 ;;
     --bench) install_bench; exit 0 ;;
     --package) install_package; exit 0 ;;
+    --client-package) install_client_package; exit 0 ;;
     --deploy) install_deploy; exit 0 ;;
     --released) build_released_for_tests; exit 0 ;;
     --released-fast) build_released "$released_fast" release 76e9548; exit 0 ;;

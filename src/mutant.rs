@@ -46,9 +46,7 @@ mutants! {
     /// then. Found by set or append, power cut of all, durability.
     AckBeforeFsync = "ack-before-fsync",
     /// A node forgets its vote when it restarts, as if it had not synced it: it follows a leader that it had
-    /// helped to depose, and drops entries that it acknowledged to the next one. Found by a kill of all
-    /// nodes, after which nothing is committed for long; or by append, a leader cut off, and the node that
-    /// elected the next leader killed and joined to the old one, serializable.
+    /// helped to depose, and drops entries that it acknowledged to the next one. Found by a test of durability.
     UnsyncedVote = "unsynced-vote",
     /// The writes of a script that failed are kept. Found by half, no fault, half or certificate.
     NoRollback = "no-rollback",

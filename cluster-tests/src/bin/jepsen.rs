@@ -1,5 +1,6 @@
 //! `jepsen`: fault campaigns against clusters of the built binary.
 
+use std::num::NonZero;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -40,8 +41,14 @@ enum Command {
         #[arg(long, value_delimiter = ',')]
         only: Vec<String>,
         /// Maximum minutes for one mutant.
-        #[arg(long, default_value_t = 3)]
+        #[arg(long, default_value_t = 10)]
         minutes: u64,
+        /// Hunt only this part of the mutants, counted from 0, so that several processes can share them.
+        #[arg(long, default_value_t = 0)]
+        part: usize,
+        /// Number of such parts.
+        #[arg(long, default_value_t = NonZero::<usize>::MIN)]
+        parts: NonZero<usize>,
         #[command(flatten)]
         common: Common,
     },
@@ -148,7 +155,12 @@ fn main() -> ExitCode {
         Command::Mutants { only, .. } if !only.iter().all(|name| campaign::is_known(name)) => {
             wrong("no such mutant: cluster-tests/src/campaign/mutants.rs lists them")
         }
-        Command::Mutants { only, minutes, common } => {
+        Command::Mutants { part, parts, .. } if part >= parts.get() => {
+            wrong("--part must be less than --parts")
+        }
+        Command::Mutants { only, minutes, part, parts, common } => {
+            let only = if only.is_empty() { campaign::mutant_names() } else { only };
+            let only: Vec<_> = only.into_iter().skip(part).step_by(parts.get()).collect();
             let settings = common.settings(Duration::ZERO);
             let limit = Duration::from_secs(minutes * 60);
             in_the_lab(async |isolation: &Isolation| {

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 pub use history::run;
 pub use jobs::JOBS;
-pub use mutants::{MutantResult, hunt, is_known};
+pub use mutants::{MutantResult, hunt, is_known, mutant_names};
 pub use plan::Plan;
 pub use trial::{Trial, TrialResult, try_faults};
 

@@ -114,7 +114,13 @@ pub fn is_known(name: &str) -> bool {
     MUTANTS.iter().any(|row| row.0 == name)
 }
 
-/// Runs each named mutant, or all, for at most `limit` each.
+/// Returns the names of all mutants.
+#[must_use]
+pub fn mutant_names() -> Vec<String> {
+    MUTANTS.iter().map(|row| row.0.to_owned()).collect()
+}
+
+/// Runs each named mutant for at most `limit`.
 pub async fn hunt(
     settings: &Settings,
     isolation: &Isolation,
@@ -122,8 +128,7 @@ pub async fn hunt(
     limit: Duration,
 ) -> Vec<MutantResult> {
     let mut hunts = Vec::new();
-    let wanted = |mutant| names.is_empty() || names.iter().any(|name| name == mutant);
-    for row in MUTANTS.iter().filter(|row| wanted(row.0)) {
+    for row in MUTANTS.iter().filter(|row| names.iter().any(|name| name == row.0)) {
         let hunt = hunt_mutant(settings, isolation, row, limit).await;
         print_progress(&hunt.to_string());
         hunts.push(hunt);
