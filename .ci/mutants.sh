@@ -35,4 +35,4 @@ while read -r mutant test expected; do
     printf '%-24s %s\n' "$mutant" "$result"
 done < <(grep '^[a-z]' cluster-tests/mutants.txt)
 echo "mutants $all, caught $caught"
-[ "$caught" = "$all" ]
+[ "$all" != 0 ] && [ "$caught" = "$all" ]

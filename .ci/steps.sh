@@ -60,11 +60,3 @@ if [ -n "$failed" ] || [ "$(wc -l <"$work/results")" != $((${#first[@]} + ${#lat
     exit 1
 fi
 echo "$title passed in $SECONDS s"
-@@ cluster-tests/tidy/tests/tidy.rs
-<<<<
-    ".ci",
-    ".config",
-====
-    ".cargo",
-    ".ci",
-    ".config",

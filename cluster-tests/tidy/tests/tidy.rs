@@ -162,6 +162,7 @@ const TEXTS: &[&str] = &[
     "cluster-tests",
     "deploy",
     "docs",
+    ".cargo",
     ".ci",
     ".config",
     "Makefile",
