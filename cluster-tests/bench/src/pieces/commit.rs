@@ -24,6 +24,9 @@ const READY_TIME: Duration = Duration::from_secs(120);
 /// Time between two looks at the nodes.
 const READY_LOOK: Duration = Duration::from_millis(10);
 const NODES: u64 = 3;
+/// Periodic tasks run on the counted thread, so a slower machine would add more of their instructions to each commit.
+const RARE_TASKS: &str = "members=1h,clocks=1h,integrity=1h,raft=1h,removal=1h,joint-membership=1h,state-age=1h,\
+    expiry=1h,idempotency-filter=1h,reclaim=1h,disk=1h,voter-disks=1h,compaction=1h";
 
 struct Cluster {
     proposer: Proposer,
@@ -37,7 +40,8 @@ struct Cluster {
 
 impl Cluster {
     fn start() -> Result<Self> {
-        let directory = tempfile::tempdir()?;
+        // In memory: the time of a sync decides which events Raft handles together.
+        let directory = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())?;
         let raft = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let clients =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
@@ -56,6 +60,7 @@ impl Cluster {
                 // Callgrind makes a node so slow that others would take it for dead.
                 election_ms: Some(5000),
                 heartbeat_ms: Some(1000),
+                task_intervals: Some(RARE_TASKS.to_owned()),
                 ..Options::default()
             };
             let config = Config::settle(options, Options::default())?;
@@ -76,7 +81,7 @@ impl Cluster {
         Ok(Cluster { proposer, payload, nodes, raft, _clients: clients, _directory: directory })
     }
 
-    /// Commits commands together, and waits for the outcome of each.
+    /// Commits commands together, and waits until all nodes have applied them.
     fn commit(&self, commands: usize) {
         let (sender, mut outcomes) = mpsc::unbounded_channel();
         self.raft.block_on(async {
@@ -90,6 +95,12 @@ impl Cluster {
                 let outcome = outcomes.recv().await;
                 // There is no such bucket.
                 assert_eq!(outcome, Some(ProposalOutcome::Conflict));
+            }
+            // Otherwise timing decides if the followers learn of this commit in a message of its own, or with the next entry.
+            let applied = || self.nodes.iter().map(|node| node.group().raft().applied_index());
+            let last = applied().map(|index| *index.borrow()).max().unwrap_or_default();
+            for mut index in applied() {
+                index.wait_for(|index| *index >= last).await.expect("the node runs");
             }
         });
     }
