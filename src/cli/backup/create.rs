@@ -42,7 +42,13 @@ impl Create {
         if !self.follow {
             // An unreachable node has its own exit code and advice.
             client.status().await?;
-            return self.round(client, &mut writer).await;
+            let result = self.round(client, &mut writer).await;
+            if matches!(result, Err(CliError::Other(_)))
+                && let Err(error @ ClientError::Unreachable { .. }) = client.status().await
+            {
+                return Err(error.into());
+            }
+            return result;
         }
         loop {
             match self.round(client, &mut writer).await {

@@ -19,7 +19,7 @@ impl Deletion<'_> {
         }
         let mut count = 0;
         if dry_run || !yes {
-            self.walk(true, &mut count).await?;
+            self.walk(true, &mut count).await.map_err(CliError::before_any_write)?;
             if dry_run || count == 0 {
                 return print_line(count.to_string().as_bytes());
             }
@@ -50,7 +50,13 @@ impl Deletion<'_> {
                     .await
             });
             let step = step.await.map_err(|error| {
-                error.if_unknown_route("deleting by prefix needs version 0.3: upgrade all nodes")
+                let remedy = "deleting by prefix needs version 0.3: upgrade all nodes";
+                match CliError::from(error.if_unknown_route(remedy)) {
+                    failure if dry_run || failure.is_unknown() || !retry.was_unknown() => failure,
+                    failure => CliError::Unknown(format!(
+                        "{failure}. The response to an earlier attempt was lost, so it may have deleted keys"
+                    )),
+                }
             })?;
             may_miss |= retry.was_unknown();
             (*count, cursor) = (*count + step.deleted, step.cursor);

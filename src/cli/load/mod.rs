@@ -83,7 +83,7 @@ impl Load {
     pub(super) async fn run(self, client: &Client) -> Result<()> {
         let (input, target) =
             (Input::open(&self.file, &self.layout)?, Target { client, bucket: &self.bucket });
-        let checked = self.check(&input, &target).await?;
+        let checked = self.check(&input, &target).await.map_err(CliError::before_any_write)?;
         if self.dry_run {
             return report(&format!("{}; nothing was written", self.summary(&checked)));
         }
@@ -91,7 +91,7 @@ impl Load {
         unless_stopped(self.write(&input, &target, checked.rows, &mut done)).await.map_err(
             |failure| {
                 let text = format!(
-                    "{failure}. {} of {} rows are loaded: run the same command again to continue",
+                    "{failure}. At least {} of {} rows are loaded: run the same command again to continue",
                     done.rows, checked.rows
                 );
                 if failure.is_unknown() { CliError::Unknown(text) } else { CliError::Other(text) }

@@ -58,6 +58,16 @@ impl CliError {
         }
     }
 
+    /// For requests that write nothing although they are no GET: a lost response leaves no outcome unknown.
+    pub(crate) fn before_any_write(self) -> Self {
+        match self {
+            CliError::Client(ref error) if self.is_unknown() => {
+                CliError::NoWrites(error.to_string())
+            }
+            other => other,
+        }
+    }
+
     /// The exit code of the process.
     pub(crate) fn code(&self) -> u8 {
         match self {

@@ -3,6 +3,7 @@
 import json
 import select
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 from http.server import BaseHTTPRequestHandler
 
 import pytest
@@ -130,3 +131,59 @@ def test_response_of_a_proxy_is_no_success(command, status, read_exit, write_exi
     assert b"<html>" not in result.stdout
     assert result.stderr
     assert len(writes) <= 1
+
+
+def run_behind_proxy(node, fate, *command):
+    """`fate` gives each request's status from its method and number. 200 forwards it, and 502 loses its response."""
+    requests = []
+
+    class Proxy(BaseHTTPRequestHandler):
+        def respond(self):
+            requests.append(self.command)
+            status, headers, content = fate(self.command, requests.count(self.command)), {}, b""
+            body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            if status != 403:
+                with node.client() as http:
+                    response = http.request(self.command, self.path, headers=self.headers.items(), content=body)
+                if status == 200:
+                    status, headers, content = response.status_code, response.headers, response.content
+            self.send_response_only(status)
+            for name, value in headers.items():
+                if name not in ("content-length", "transfer-encoding"):
+                    self.send_header(name, value)
+            self.send_header("Content-Length", str(len(content)))
+            self.end_headers()
+            self.wfile.write(content)
+
+        do_GET = do_POST = do_DELETE = respond
+
+    with mock(Proxy) as address:
+        return run(kvdb(), *command, "--url", address)
+
+
+def test_a_lost_response_to_a_check_is_no_unknown_write(cluster, bucket, tmp_path):
+    (file := tmp_path / "rows.csv").write_text("key,value\nk,v\n")
+    commands = [("load", bucket, file), ("delete", bucket, "--prefix", "k", "--dry-run")]
+
+    def attempt(command):
+        return run_behind_proxy(cluster.leader, lambda method, _: 200 if method == "GET" else 502, *command)
+
+    # Each retries for 15 seconds.
+    with ThreadPoolExecutor() as pool:
+        for result in pool.map(attempt, commands):
+            assert result.returncode == 3, result.stderr
+            assert b"nothing can be written" in result.stderr
+
+
+def test_a_rejected_retry_does_not_hide_a_deletion(cluster, bucket):
+    output(kvdb(), "set", bucket, "k", "v", *target(cluster.leader))
+    command = ("delete", bucket, "--prefix", "k", "--yes")
+    result = run_behind_proxy(cluster.leader, lambda _, number: 502 if number == 1 else 403, *command)
+    assert stored(cluster.leader, bucket) == {}
+    assert result.returncode == 4, result.stderr
+
+
+def test_a_backup_that_loses_its_node_can_be_retried(cluster, tmp_path):
+    command = ("backup", "create", tmp_path / "backup", "--admin-key", "admin")
+    result = run_behind_proxy(cluster.leader, lambda _, number: 200 if number <= 2 else 502, *command)
+    assert result.returncode == 3, result.stderr
