@@ -42,13 +42,13 @@ run_idle() {
     local shell=$BASHPID
     # Where this is not permitted, the steps only compete with the others.
     chrt --idle --pid 0 "$shell" || true
-    run "${idle[@]}"
+    run "${idle[@]}" &>"$work/output"
 }
 
 run "${first[@]}"
 if [ ${#idle[@]} -gt 0 ]; then
     # A pipeline instead of `&`, whose processes would ignore Ctrl-C.
-    run_idle &>"$work/output" | run "${later[@]}" </dev/null
+    run_idle | { run "${later[@]}" </dev/null; }
     cat "$work/output"
 fi
 

@@ -10,9 +10,12 @@ use std::time::{Duration, Instant};
 
 use super::{Evidence, Fault, Kind, Task, Testbed, node, pick};
 use crate::lab::Needs;
+use crate::launch::ADMIN_KEY;
 
 /// Maximum time until a node makes the call.
 const MEET: Duration = Duration::from_secs(15);
+/// Time between two snapshots that are requested meanwhile.
+const SNAPSHOT_EVERY: Duration = Duration::from_secs(1);
 /// Kills of a loop.
 const KILLS: u32 = 20;
 /// Milliseconds between a start and the kill, in a loop.
@@ -112,7 +115,13 @@ impl Crash {
         testbed.cluster.process(id).wrap(words);
         node::launch(testbed, id);
         let began = Instant::now();
-        let ended = node::ended(testbed, id, MEET).await;
+        let mut ended = node::ended(testbed, id, SNAPSHOT_EVERY).await;
+        while ended.is_err() && began.elapsed() < MEET {
+            if self.calls == NAMES {
+                request_snapshot(testbed, id).await;
+            }
+            ended = node::ended(testbed, id, SNAPSHOT_EVERY).await;
+        }
         let after = began.elapsed();
         node::kill(testbed, &[id]).await?;
         testbed.cluster.process(id).wrap(Vec::new());
@@ -146,6 +155,13 @@ impl Fault for Crash {
             node::start(testbed, &[id]).await
         })
     }
+}
+
+/// After its start, a node changes names mostly for snapshots. A slow load alone would cause too few of them.
+async fn request_snapshot(testbed: &mut Testbed, id: u64) {
+    let call = testbed.cluster.http.call("POST", testbed.cluster.at(id, "/-/cluster/snapshot"));
+    // The node may die before it responds, or not be ready yet.
+    let _ = call.bearer(ADMIN_KEY).timeout(SNAPSHOT_EVERY).send().await;
 }
 
 /// The output file of `strace`.

@@ -115,6 +115,14 @@ impl Clients {
     }
 }
 
+async fn add_ballast(cluster: &Cluster, node: u64, values: usize) {
+    for number in 0..values {
+        let value: Vec<u8> = std::iter::repeat_with(|| fastrand::u8(..)).take(1 << 20).collect();
+        let ballast = cluster.at(node, &format!("/{BUCKET}/ballast-{number}"));
+        cluster.http.put(ballast, value).expect(200).await;
+    }
+}
+
 /// Begins a backup of a node.
 fn begin_backup(cluster: &Cluster, node: u64, store: &Path, bytes_per_second: &str) -> Child {
     process::command()
@@ -143,11 +151,7 @@ fn check_no_base(cluster: &Cluster, backup: Child, store: &Path, error: &str) {
 /// With `leads`, it leads until then, and the totals of its bucket match the row.
 async fn damage_and_renew(scenario: &Scenario, cluster: &mut Cluster, node: u64, leads: bool) {
     let slow = if leads { LARGE } else { SMALL };
-    for number in 0..slow.values {
-        let value: Vec<u8> = std::iter::repeat_with(|| fastrand::u8(..)).take(1 << 20).collect();
-        let ballast = cluster.at(node, &format!("/{BUCKET}/ballast-{number}"));
-        cluster.http.put(ballast, value).expect(200).await;
-    }
+    add_ballast(cluster, node, slow.values).await;
     scenario.phase("a row changes on a disk, and nothing shows it");
     cluster.agree().await;
     cluster.stop(node).await;

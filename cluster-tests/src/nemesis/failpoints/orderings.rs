@@ -102,6 +102,12 @@ impl Ordering {
     async fn unsynced_snapshot(&mut self, testbed: &mut Testbed) -> Result<Evidence, String> {
         let leader = pick::leader(testbed).await?;
         let slow = follower(testbed, leader)?;
+        // A snapshot that is still on its way would wait for the paused log, and the leader would send no second one.
+        let last = testbed.cluster.try_status(leader).await?.last_log_index.unwrap_or(0);
+        until!(LOAD, {
+            let index = acknowledged(testbed, leader, slow).await?;
+            holds(index >= last, || format!("node {slow} has acknowledged {index} of {last}"))
+        })?;
         for (id, point) in
             [(leader, "before-checkpoint"), (slow, "before-checkpoint"), (slow, "before-log-write")]
         {
@@ -127,16 +133,9 @@ impl Ordering {
         ask::change(testbed, "POST", "/-/cluster/snapshot", "").await?;
         self.armed.reached(slow, "after-install").await?;
         sleep(2 * SETTLE).await;
-        let status = testbed.cluster.try_status(leader).await?;
-        let lag = status
-            .members
-            .iter()
-            .find(|member| member.id == slow)
-            .and_then(|member| member.lag_entries);
-        let (last, lag) = status.last_log_index.zip(lag).ok_or("the leader reports no lag")?;
-        let seen =
-            format!("node {slow} has written at most {written}, and acknowledged {}", last - lag);
-        if last - lag > written {
+        let index = acknowledged(testbed, leader, slow).await?;
+        let seen = format!("node {slow} has written at most {written}, and acknowledged {index}");
+        if index > written {
             testbed.troubles.push(format!("a follower {UNSYNCED_ACK}: {seen}"));
         }
         Ok(seen)
@@ -165,6 +164,15 @@ impl Ordering {
         }
         Ok(format!("node {old} died while it removed node {added}"))
     }
+}
+
+/// The last index that a follower has acknowledged to the leader.
+async fn acknowledged(testbed: &mut Testbed, leader: u64, follower: u64) -> Result<u64, String> {
+    let status = testbed.cluster.try_status(leader).await?;
+    let member = status.members.iter().find(|member| member.id == follower);
+    let lag = member.and_then(|member| member.lag_entries);
+    let (last, lag) = status.last_log_index.zip(lag).ok_or("the leader reports no lag")?;
+    Ok(last - lag)
 }
 
 impl fmt::Display for Ordering {
