@@ -15,8 +15,8 @@ use cluster_tests::scenario::Scenario;
 use cluster_tests::tools::{has, tool};
 use cluster_tests::wait;
 
-/// Maximum seconds that a tool may run, for `timeout`. The four long suites share two cores, and take five minutes.
-const TOOL_SECONDS: &str = "570";
+/// Maximum seconds that a tool may run, for `timeout`.
+const TOOL_SECONDS: &str = "300";
 /// Maximum time until a client has connected.
 const PATIENCE: Duration = Duration::from_secs(20);
 
