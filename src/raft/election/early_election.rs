@@ -219,7 +219,8 @@ async fn ask_for_votes(
     mut last_vote: Vote,
     ended: Option<NodeId>,
 ) {
-    for _ in 0..ROUNDS {
+    // A split vote takes some rounds to show.
+    for _ in 0..if ended.is_some() { 2 * ROUNDS } else { ROUNDS } {
         let (before, after) = turns(raft, ended);
         tokio::time::sleep(TURN.saturating_mul(before)).await;
         let (state, vote) = {
@@ -230,7 +231,10 @@ async fn ask_for_votes(
         if state == ServerState::Leader || !silence.lasts() {
             return;
         }
-        let is_under_way = vote != last_vote || state == ServerState::Candidate;
+        // If saving a vote takes longer than a turn, two voters become candidates and split the votes. Only the first tries
+        // again, a round after its own vote has replaced the leader's.
+        let retries = ended.is_some() && before == 1 && !vote.committed;
+        let is_under_way = vote != last_vote || (state == ServerState::Candidate && !retries);
         last_vote = vote;
         // openraft ignores this on a learner. An error means that Raft has stopped.
         if !is_under_way && raft.trigger().elect(true).await.is_err() {
