@@ -10,7 +10,7 @@
 //!   stopped, there is none.
 //! - **The leader's process has ended.** Then the leader's machine closes its connections at once: the stream
 //!   of entries ends, and new connections to the leader's address are refused. That is no silence but an
-//!   answer. A leader can also die between two streams, so two missed heartbeats lead to the same check.
+//!   answer. A leader can also die between two streams, so missed heartbeats lead to the same check.
 //!
 //! ```text
 //!  stream ends ─► connection refused twice in a row? ─► silent for a heartbeat, and still refused?
@@ -24,8 +24,8 @@
 //! - **One refusal proves nothing.** It may come from the network, or from a process that is just restarting.
 //!   A process that ends closes its connections one after another, perhaps the stream before the listener. So
 //!   the address is tried several times, and must refuse again when a heartbeat is missing.
-//! - **The voters take turns**, in the order of their ids, so that they do not split the votes. After a few
-//!   rounds the election timeout decides.
+//! - **The voters take turns**, in the order of their ids, so that they do not split the votes. They still do
+//!   if saving a vote takes longer than a turn, so the turns grow. After a few rounds the election timeout decides.
 //! - **A leader that returns gets its lease back.** A firewall may have refused the connections of a leader
 //!   that is well. openraft would restore the forgotten lease only with the next vote, and until then grant
 //!   pre-votes against that leader. [`LeaderContact::has_returned`] refuses them meanwhile.
@@ -52,11 +52,9 @@ const ATTEMPTS_MAX: u32 = 6;
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(15);
 /// Number of refusals in a row after which a process counts as ended.
 const REFUSALS: u32 = 2;
-/// Length of a turn. Each voter has one in a round. The first turn belongs to nobody, so that all voters
-/// notice the silence before one asks for votes.
-const TURN: Duration = Duration::from_millis(60);
-/// Number of rounds. After that, the election timeout decides.
-const ROUNDS: u32 = 4;
+/// Length of a turn in each round, in milliseconds. Each voter has one turn in a round. The first turn belongs to nobody, so
+/// that all voters notice the silence before one asks for votes.
+const TURNS_MS: [u64; 7] = [60, 60, 60, 120, 120, 240, 480];
 
 /// Watches the streams of leaders, and asks for votes when one ends because its leader's process has ended.
 /// Ends with its last clone.
@@ -87,14 +85,14 @@ impl EarlyElection {
         tokio::spawn(async move {
             let silence = Silence::since(&contact, contact.count());
             ask_for_votes(&raft, silence, current_vote(&raft), None).await;
-            let mut suspicions = Suspicions { ends, heartbeat_timeout, checked: None };
+            let mut suspicions = Suspicions { ends, heartbeat_timeout, confirmed: None };
             while let Some((leader, count)) = suspicions.next(&raft, &contact).await {
                 let (silence, vote) = (Silence::since(&contact, count), current_vote(&raft));
                 let address = addresses.peer_addr(leader).unwrap_or_default();
                 if forget_if_ended(&raft, &silence, heartbeat_timeout, vote, (leader, &address))
                     .await
                 {
-                    suspicions.checked = Some(count);
+                    suspicions.confirmed = Some(count);
                     ask_for_votes(&raft, silence, vote, Some(leader)).await;
                 }
             }
@@ -123,8 +121,8 @@ impl Drop for LeaderStream {
 struct Suspicions {
     ends: watch::Receiver<Option<(NodeId, u64)>>,
     heartbeat_timeout: Duration,
-    /// The number of messages before the last silence that was checked. Each silence is checked once.
-    checked: Option<u64>,
+    /// The number of messages before the last silence in which the leader was found to have ended.
+    confirmed: Option<u64>,
 }
 
 impl Suspicions {
@@ -141,9 +139,10 @@ impl Suspicions {
             let suspect = match tokio::time::timeout(patience, self.ends.changed()).await {
                 Ok(Err(_)) => return None,
                 Ok(Ok(())) => *self.ends.borrow_and_update(),
-                Err(_) if contact.count() == count && self.checked != Some(count) => {
+                Err(_) if contact.count() != count || self.confirmed == Some(count) => None,
+                // A process that waits for its disk can be silent for long before its port closes, so one check is not enough.
+                Err(_) if contact.is_within_lease() => {
                     let leader = raft.server_metrics().borrow_watched().current_leader;
-                    self.checked = leader.and(Some(count));
                     leader.map(|leader| (leader, count))
                 }
                 Err(_) => None,
@@ -219,10 +218,9 @@ async fn ask_for_votes(
     mut last_vote: Vote,
     ended: Option<NodeId>,
 ) {
-    // A split vote takes some rounds to show.
-    for _ in 0..if ended.is_some() { 2 * ROUNDS } else { ROUNDS } {
+    for turn in TURNS_MS.map(Duration::from_millis) {
         let (before, after) = turns(raft, ended);
-        tokio::time::sleep(TURN.saturating_mul(before)).await;
+        tokio::time::sleep(turn.saturating_mul(before)).await;
         let (state, vote) = {
             let metrics = raft.server_metrics();
             let metrics = metrics.borrow_watched();
@@ -231,16 +229,13 @@ async fn ask_for_votes(
         if state == ServerState::Leader || !silence.lasts() {
             return;
         }
-        // If saving a vote takes longer than a turn, two voters become candidates and split the votes. Only the first tries
-        // again, a round after its own vote has replaced the leader's.
-        let retries = ended.is_some() && before == 1 && !vote.committed;
-        let is_under_way = vote != last_vote || (state == ServerState::Candidate && !retries);
+        let is_under_way = vote != last_vote;
         last_vote = vote;
         // openraft ignores this on a learner. An error means that Raft has stopped.
         if !is_under_way && raft.trigger().elect(true).await.is_err() {
             return;
         }
-        tokio::time::sleep(TURN.saturating_mul(after)).await;
+        tokio::time::sleep(turn.saturating_mul(after)).await;
     }
 }
 

@@ -53,7 +53,12 @@ impl LeaderContact {
     pub(in crate::raft) fn has_returned(&self, vote: Vote) -> bool {
         let forgotten = *self.forgotten.lock();
         forgotten.is_some_and(|(then, count)| then == vote && self.count() > count)
-            && self.age() < self.lease
+            && self.is_within_lease()
+    }
+
+    /// Returns true if the last message, or the start, is more recent than a lease.
+    pub(super) fn is_within_lease(&self) -> bool {
+        self.age() < self.lease
     }
 
     /// Returns the time since the last message, or since the start if there was none.

@@ -188,6 +188,9 @@ fn leader_that_dies_while_no_stream_ends_is_replaced_soon() {
     // Streams end and reopen while a new leader looks for the end of each follower's log.
     std::thread::sleep(ROUNDS_OVER);
     let dead = members.remove(&old).unwrap();
+    // Silent first, while its port is still open.
+    dead.group.raft().runtime_config().heartbeat(false);
+    std::thread::sleep(Duration::from_secs(1));
     dead.listener.abort();
     until("the port is closed", || dead.listener.is_finished().then_some(()));
     let (resume, begun) = (dead.stall(), Instant::now());
@@ -197,6 +200,32 @@ fn leader_that_dies_while_no_stream_ends_is_replaced_soon() {
     assert!(begun.elapsed() < SOON, "{:?}", begun.elapsed());
     drop(resume);
     dead.kill();
+    members.into_values().for_each(Member::stop);
+}
+
+#[test]
+fn split_vote_is_resolved_soon() {
+    let (dir, addresses) = (tempfile::tempdir().unwrap(), free_addresses(3));
+    let members = start(&dir, &addresses, 100);
+    found(&members, &addresses);
+    let log_end = |id: NodeId| members[&id].group.status().last_log_index;
+    until("either can win", || (log_end(2) == log_end(3)).then_some(()));
+    members.into_values().for_each(Member::stop);
+    // Each of two voters becomes a candidate while the other is unreachable, so both have voted for themselves.
+    let alone = |id: NodeId| {
+        let member = Member::start(&dir, id, "127.0.0.1:0", 100);
+        member.runtime.block_on(member.group.raft().trigger().elect(false)).unwrap();
+        until("it is a candidate", || (member.group.status().state == "candidate").then_some(()));
+        member
+    };
+    let members: BTreeMap<_, _> = [2, 3].into_iter().map(|id| (id, alone(id))).collect();
+    let begun = Instant::now();
+    for (member, address) in members.values().zip(&addresses[1..]) {
+        let listener = member.runtime.block_on(TcpListener::bind(address)).unwrap();
+        member.runtime.spawn(axum::serve(listener, member.group.routes()).into_future());
+    }
+    agree(&members);
+    assert!(begun.elapsed() < SOON, "{:?}", begun.elapsed());
     members.into_values().for_each(Member::stop);
 }
 
