@@ -1,5 +1,7 @@
 //! `kvdb backup create`.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::Args;
@@ -39,11 +41,13 @@ pub(crate) struct Create {
 impl Create {
     pub(super) async fn run(mut self, client: &Client) -> Result<()> {
         let mut writer = Writer::new(self.key_file.open(&self.store, true)?, self.bytes_per_second);
+        let node = Remote { client, has_failed: Arc::default() };
         if !self.follow {
             // An unreachable node has its own exit code and advice.
             client.status().await?;
-            let result = self.round(client, &mut writer).await;
-            if matches!(result, Err(CliError::Other(_)))
+            let result = self.round(&node, &mut writer).await;
+            if result.is_err()
+                && node.has_failed.load(Ordering::Relaxed)
                 && let Err(error @ ClientError::Unreachable { .. }) = client.status().await
             {
                 return Err(error.into());
@@ -51,7 +55,7 @@ impl Create {
             return result;
         }
         loop {
-            match self.round(client, &mut writer).await {
+            match self.round(&node, &mut writer).await {
                 Ok(()) | Err(CliError::Closed) => self.full = false,
                 Err(error) => note(&format!("retrying: {error}")),
             }
@@ -59,10 +63,10 @@ impl Create {
         }
     }
 
-    async fn round(&self, client: &Client, writer: &mut Writer) -> Result<()> {
+    async fn round(&self, node: &Remote<'_>, writer: &mut Writer) -> Result<()> {
         let line = StatusLine::alone();
         let progress = |bytes| line.show(&format!("{} copied", mebibytes(bytes)));
-        let added = writer.add(&Remote(client), self.full, &progress).await?;
+        let added = writer.add(node, self.full, &progress).await?;
         drop(line);
         added.warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
         let time = if self.follow { format!("{} ", show(wall_ms())) } else { String::new() };
@@ -82,51 +86,62 @@ impl Create {
 }
 
 /// A node, as the command line reaches it.
-struct Remote<'c>(&'c Client);
+struct Remote<'c> {
+    client: &'c Client,
+    /// Tells an error of the node from one of the store: the writer reports both as text.
+    has_failed: Arc<AtomicBool>,
+}
 
 impl Source for Remote<'_> {
     async fn cluster(&self) -> error::Result<String> {
-        Ok(self.0.status().await.map_err(failed)?.cluster_id)
+        Ok(self.client.status().await.map_err(|error| self.failed(error))?.cluster_id)
     }
 
     async fn copy_state(&self) -> error::Result<PartStream> {
-        self.0.copy_state().await.map(forward).map_err(failed)
+        Ok(self.forward(self.client.copy_state().await.map_err(|error| self.failed(error))?))
     }
 
     async fn copy_log(&self, from: u64) -> error::Result<Option<PartStream>> {
         let mut retries = 0..BUSY_RETRIES;
         loop {
-            match self.0.copy_log(from).await {
+            match self.client.copy_log(from).await {
                 Err(ClientError::Refused { status: 409, .. }) => return Ok(None),
                 Err(ClientError::Refused { code, .. })
                     if code == "overloaded" && retries.next().is_some() =>
                 {
                     tokio::time::sleep(BUSY_PAUSE).await;
                 }
-                parts => return parts.map(|parts| Some(forward(parts))).map_err(failed),
+                Err(error) => return Err(self.failed(error)),
+                Ok(parts) => return Ok(Some(self.forward(parts))),
             }
         }
     }
 }
 
-fn failed(error: ClientError) -> Error {
-    Error::Io(CliError::from(error).to_string())
-}
+impl Remote<'_> {
+    fn failed(&self, error: ClientError) -> Error {
+        self.has_failed.store(true, Ordering::Relaxed);
+        Error::Io(CliError::from(error).to_string())
+    }
 
-/// Passes parts on as they arrive.
-fn forward(mut parts: Parts) -> PartStream {
-    let (passed, taken) = mpsc::channel(1);
-    tokio::spawn(async move {
-        loop {
-            let part = match parts.next().await {
-                Ok(part) => part.unwrap_or_default(),
-                Err(error) => return note(&error.to_string()),
-            };
-            let is_last = part.is_empty();
-            if passed.send(part).await.is_err() || is_last {
-                return;
+    /// Passes parts on as they arrive.
+    fn forward(&self, mut parts: Parts) -> PartStream {
+        let ((passed, taken), has_failed) = (mpsc::channel(1), Arc::clone(&self.has_failed));
+        tokio::spawn(async move {
+            loop {
+                let part = match parts.next().await {
+                    Ok(part) => part.unwrap_or_default(),
+                    Err(error) => {
+                        has_failed.store(true, Ordering::Relaxed);
+                        return note(&error.to_string());
+                    }
+                };
+                let is_last = part.is_empty();
+                if passed.send(part).await.is_err() || is_last {
+                    return;
+                }
             }
-        }
-    });
-    taken
+        });
+        taken
+    }
 }

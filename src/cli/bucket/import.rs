@@ -32,6 +32,8 @@ struct Attempt {
     generated_key: String,
     /// The number of keys, once all are written.
     keys: Option<u64>,
+    #[serde(skip)]
+    is_created: bool,
 }
 
 pub(crate) struct Import<'i> {
@@ -70,7 +72,7 @@ impl<'i> Import<'i> {
             Some(earlier) => {
                 import
                     .clean_up(&earlier, "deleted the partial bucket of an interrupted import")
-                    .await?
+                    .await?;
             }
             None => {}
         }
@@ -102,6 +104,7 @@ impl<'i> Import<'i> {
             temporary_key: random_name(),
             generated_key: random_name(),
             keys: None,
+            is_created: false,
         };
         if !self.record(&attempt) {
             note(&format!(
@@ -112,14 +115,33 @@ impl<'i> Import<'i> {
         if let Err(failure) = unless_stopped(self.create(&mut attempt, &first, &mut lines)).await
             && !self.is_finished(&attempt).await.unwrap_or(false)
         {
-            if let Err(error) = unless_stopped(self.clean_up(&attempt, DELETED)).await {
-                note(&format!(
-                    "a partial bucket may remain, which the same command replaces: {error}"
-                ));
-            }
-            return Err(failure);
+            return Err(self.abandon(&attempt, failure).await);
         }
         self.report(&attempt).await
+    }
+
+    /// Deletes the partial bucket, and returns the error to report.
+    async fn abandon(&self, attempt: &Attempt, failure: CliError) -> CliError {
+        match unless_stopped(self.clean_up(attempt, DELETED)).await {
+            Ok(true) => return failure,
+            Ok(false) if attempt.is_created => {}
+            Ok(false) => {
+                // A request with an unknown outcome may still create the bucket, and only the journal has its key.
+                if !failure.is_unknown() {
+                    self.journal.iter().for_each(Journal::clear);
+                }
+                return failure;
+            }
+            Err(error) => note(&format!(
+                "a partial bucket may remain, which the same command replaces: {error}"
+            )),
+        }
+        match attempt.keys {
+            Some(_) => CliError::Unknown(format!(
+                "{failure}. The import may be complete: run the same command again to find out"
+            )),
+            None => failure,
+        }
     }
 
     fn record(&self, attempt: &Attempt) -> bool {
@@ -137,6 +159,7 @@ impl<'i> Import<'i> {
             ..NewBucket::default()
         };
         self.client.create_bucket(&closed).await?;
+        attempt.is_created = true;
         let own = self.client.with_key(&attempt.temporary_key);
         let (exported, keys) = fill(&own, self.bucket, first, lines).await?;
         attempt.keys = Some(keys);
@@ -145,7 +168,13 @@ impl<'i> Import<'i> {
             policy: self.final_policy(attempt, exported),
             ..PolicyChange::default()
         };
-        Ok(retry(async || own.change_bucket(self.bucket, &change).await).await?)
+        retry(async || own.change_bucket(self.bucket, &change).await).await?;
+        if let Some(quota) = change.policy.max_keys.filter(|quota| (1..keys).contains(quota)) {
+            note(&format!(
+                "warning: the bucket has {keys} keys, more than its quota of {quota}, so it accepts no new keys"
+            ));
+        }
+        Ok(())
     }
 
     fn final_key<'k>(&'k self, attempt: &'k Attempt) -> &'k str {
@@ -193,14 +222,16 @@ impl<'i> Import<'i> {
         Ok(attempt.keys.is_some() && self.has_secret(self.final_key(attempt)).await?)
     }
 
-    async fn clean_up(&self, attempt: &Attempt, message: &str) -> Result<()> {
-        if self.has_secret(&attempt.temporary_key).await? {
+    /// Returns true if there was a partial bucket to delete.
+    async fn clean_up(&self, attempt: &Attempt, message: &str) -> Result<bool> {
+        let is_partial = self.has_secret(&attempt.temporary_key).await?;
+        if is_partial {
             let own = self.client.with_key(&attempt.temporary_key);
             retry(async || own.delete_bucket(self.bucket).await).await?;
             note(message);
             self.journal.iter().for_each(Journal::clear);
         }
-        Ok(())
+        Ok(is_partial)
     }
 
     async fn report(&self, attempt: &Attempt) -> Result<()> {

@@ -155,7 +155,7 @@ def run_behind_proxy(node, fate, *command):
             self.end_headers()
             self.wfile.write(content)
 
-        do_GET = do_POST = do_DELETE = respond
+        do_GET = do_POST = do_PATCH = do_DELETE = respond
 
     with mock(Proxy) as address:
         return run(kvdb(), *command, "--url", address)
@@ -187,3 +187,30 @@ def test_a_backup_that_loses_its_node_can_be_retried(cluster, tmp_path):
     command = ("backup", "create", tmp_path / "backup", "--admin-key", "admin")
     result = run_behind_proxy(cluster.leader, lambda _, number: 200 if number <= 2 else 502, *command)
     assert result.returncode == 3, result.stderr
+
+
+def test_an_import_whose_last_response_is_lost_may_be_complete(cluster, bucket, tmp_path):
+    output(kvdb(), "set", bucket, "k", "v", *target(cluster.leader))
+    (file := tmp_path / "export").write_bytes(output(kvdb(), "bucket", "export", bucket, *target(cluster.leader)))
+    lost = []
+
+    def fate(method, _):
+        if lost:
+            return 403
+        lost.extend([method] * (method == "PATCH"))
+        return 502 if lost else 200
+
+    command = ("bucket", "import", f"{bucket}-copy", file, "--secret-key", "s", "--admin-key", "admin")
+    result = run_behind_proxy(cluster.leader, fate, *command)
+    assert output(kvdb(), "get", f"{bucket}-copy", "k", "--key", "s", *target(cluster.leader)) == b"v"
+    assert result.returncode == 4, result.stderr
+
+
+def test_an_import_beyond_its_quota_warns(cluster, bucket, tmp_path):
+    for key in "ab":
+        output(kvdb(), "set", bucket, key, "v", *target(cluster.leader))
+    (file := tmp_path / "export").write_bytes(output(kvdb(), "bucket", "export", bucket, *target(cluster.leader)))
+    for quota in (1, 2):
+        options = ("--max-keys", quota, "--admin-key", "admin", *target(cluster.leader))
+        result = run(kvdb(), "bucket", "import", f"{bucket}-{quota}", file, *options)
+        assert (result.returncode, b"more than its quota" in result.stderr) == (0, quota == 1), result.stderr
