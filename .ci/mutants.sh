@@ -18,6 +18,10 @@ assertion() {
     [ ! -f "${place%:*}" ] || sed -n "${place#*:}p" "${place%:*}"
 }
 
+for name in ${names//,/ }; do
+    grep -q "^$name " cluster-tests/mutants.txt || { echo "no mutant $name in cluster-tests/mutants.txt" >&2; exit 2; }
+done
+
 all=0 caught=0
 while read -r mutant test expected; do
     [[ -z $names || ,$names, == *,$mutant,* ]] || continue

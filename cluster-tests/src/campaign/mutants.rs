@@ -61,6 +61,10 @@ const MUTANTS: &[MutantRow] = &[
     ("lying-fsync", "set append list", "power-all", "set durability append serializable certificate start"),
 ];
 
+/// Reverted fixes of rare orderings. A failpoint forces each ordering, so finding them must not take luck.
+const FORCED: [&str; 3] = ["old-response-confirms", "snapshot-ack-unsynced", "joint-left"];
+const FORCED_LIMIT: Duration = Duration::from_secs(180);
+
 /// The checks that report a trouble instead of a verdict, each with the words of that trouble.
 const TROUBLES: [(&str, &str); 5] = [
     ("panic", " panicked: "),
@@ -129,6 +133,7 @@ pub async fn hunt(
 ) -> Vec<MutantResult> {
     let mut hunts = Vec::new();
     for row in MUTANTS.iter().filter(|row| names.iter().any(|name| name == row.0)) {
+        let limit = if FORCED.contains(&row.0) { limit.min(FORCED_LIMIT) } else { limit };
         let hunt = hunt_mutant(settings, isolation, row, limit).await;
         print_progress(&hunt.to_string());
         hunts.push(hunt);
@@ -220,6 +225,7 @@ mod tests {
         for mutant in planted.iter().map(String::as_str).chain([LYING_FSYNC]) {
             assert!(MUTANTS.iter().any(|row| row.0 == mutant), "`{mutant}` is not hunted");
         }
+        assert!(FORCED.into_iter().all(is_known));
         assert_eq!(MUTANTS.len(), planted.len() + 1, "one is hunted that is not planted");
     }
 
