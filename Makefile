@@ -140,7 +140,7 @@ check: ## Run everything that CI runs; needs root and the git history
 
 .PHONY: release-check
 release-check: ## Run every check that CI omits, with fresh seeds or SEED=n; about an hour, as root
-	@seed=$(or $(SEED),$$((SRANDOM % 1000000))); KVDB_NO_SKIPS=1 .ci/steps.sh release-check advisories package-test bench-check \
+	@seed=$(or $(SEED),$$((SRANDOM % 1000000))); KVDB_NO_SKIPS=1 .ci/steps.sh release-check advisories test-full package-test bench-check \
 		"fuzz SEED=$$seed" "operations SEED=$$seed SEEDS=40" "faults FAILPOINTS=1 SEED=$$seed" \
 		"jepsen FAILPOINTS=1 MINUTES=5 SEED=$$seed" "mutants SEED=$$seed"
 
@@ -156,6 +156,10 @@ cluster-test: build setup-nextest setup-tests ## Run the cluster tests; T=failov
 test-extra: build setup-nextest setup-released setup-clients ## Test upgrades from the releases, real clients, outside suites and the benchmark's code
 	@.ci/nextest.sh --workspace --exclude kvdb --cargo-profile $(PROFILE) \
 		--lib --test cluster --test end --ignore-default-filter -E 'not default()' $(T)
+
+.PHONY: test-full
+test-full: build setup-nextest setup-released setup-clients ## Run the long tests at their full size; other targets run them smaller
+	@KVDB_TEST_FULL=1 .ci/nextest.sh --workspace --exclude kvdb --cargo-profile $(PROFILE) --test cluster --profile full $(T)
 
 .PHONY: lint
 lint: setup-lint ## Lint and type-check shell, Python and JavaScript files
@@ -251,17 +255,19 @@ SHORT = $(JEPSEN) run --seed 20261124 --seconds 20
 # The campaigns of CI, always with the same faults. Several at a time: each has its own namespaces, and limits its request rate.
 .PHONY: short-campaigns
 short-campaigns: build setup-lab setup-released
-	@$(MAKE) --no-print-directory --jobs 3 --keep-going --output-sync \
-		short-drawn short-operations short-mixed-0.3 short-jobs-and-watches short-mixed-0.2 short-mixed-0.1
+	@$(MAKE) --no-print-directory --jobs 4 --keep-going --output-sync \
+		short-drawn-20261126 short-operations short-drawn-20261124 short-mixed-0.3 short-jobs-and-watches short-mixed-0.2 short-mixed-0.1
 
-short-drawn:
-	@$(SHORT) --reports $(REPORTS) --histories 4
+short-drawn-%:
+	@$(JEPSEN) run --seed $* --seconds 20 --reports $(REPORTS)-$* --histories 2
 
 short-jobs-and-watches:
 	@$(SHORT) --reports $(REPORTS)-jobs --histories 1 --nodes 3 --workloads jobs,watch,app,half
 
+# The first seven seeds draw every kind of step except a full store.
 short-operations:
-	@$(OPERATIONS) --seeds 12
+	@$(OPERATIONS) --seeds 7
+	@$(OPERATIONS) --seeds 1 --setup continuous,s3 --steps full
 
 # Most upgrades start from the latest release.
 short-mixed-%:

@@ -107,6 +107,8 @@ struct Shared {
     acked: AtomicU64,
     gaps: Mutex<Gaps>,
     stopped: AtomicBool,
+    /// Pause of a client after each acknowledged call.
+    think_ms: AtomicU64,
 }
 
 /// A load that runs until it is stopped, or until as many calls as were asked for are acknowledged.
@@ -134,12 +136,20 @@ impl Load {
             acked: AtomicU64::new(0),
             gaps: Mutex::new(Gaps { last: Instant::now(), longest: Duration::ZERO }),
             stopped: AtomicBool::new(false),
+            think_ms: AtomicU64::new(0),
         });
         let mut tasks = JoinSet::new();
         for client in 0..clients {
             tasks.spawn(Arc::clone(&shared).client(client));
         }
         Load { shared, clients: tasks, started: Instant::now() }
+    }
+
+    /// Makes each client pause after an acknowledged call. Otherwise the load takes all processor time.
+    #[must_use]
+    pub fn with_think_time(self, milliseconds: u64) -> Self {
+        self.shared.think_ms.store(milliseconds, Ordering::Relaxed);
+        self
     }
 
     /// Calls acknowledged so far.
@@ -208,6 +218,9 @@ impl Shared {
                     self.acked.fetch_add(1, Ordering::Relaxed);
                     self.gaps.lock().expect("no client panics").note();
                     account.acked.push((serial, reply.text()));
+                    if let pause @ 1.. = self.think_ms.load(Ordering::Relaxed) {
+                        tokio::time::sleep(Duration::from_millis(pause)).await;
+                    }
                     continue;
                 }
                 Outcome::Refused(reason) => {

@@ -1,10 +1,16 @@
-//! Programs that tests need besides the binary, and skipping a test without them.
+//! The setting of a test run: its size, the programs that it needs besides the binary, and skipping a test without them.
 
 use std::env;
 use std::fs::File;
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::Command;
+
+/// Returns the size of a long test: `full` in `make test-full`, otherwise `small`.
+#[must_use]
+pub fn sized<T>(small: T, full: T) -> T {
+    if env::var_os("KVDB_TEST_FULL").is_some() { full } else { small }
+}
 
 /// Records in the file `KVDB_SKIPS` that the running test is skipped, so that `.ci/nextest.sh` does not count it as passed.
 ///

@@ -7,6 +7,7 @@ use std::time::Duration;
 use cluster_tests::cluster::Cluster;
 use cluster_tests::launch::Launch;
 use cluster_tests::scenario::Scenario;
+use cluster_tests::tools::sized;
 use cluster_tests::wait::{self, holds};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -25,13 +26,13 @@ fn memory(cluster: &mut Cluster, id: u64, field: &str) -> u64 {
 
 /// Increments between the reads show that no call runs twice or out of order when it had to wait for room.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_slow_client_of_a_thousand_large_reads_costs_little_memory() {
+async fn a_slow_client_of_many_large_reads_costs_little_memory() {
     let scenario = Scenario::begin("bulk-memory");
     let mut cluster = Launch::of(3).flag("--script-routing", "forward").start(&scenario).await;
     let (leader, follower) = (cluster.leader().await, cluster.followers().await[0]);
     cluster.create_bucket(leader, "b", "").await;
     cluster.http.put(cluster.at(leader, "/b/large"), vec![b'v'; 1 << 20]).expect(200).await;
-    for (node, reads) in [(leader, 1000), (follower, 200)] {
+    for (node, reads) in [(leader, sized(200, 1000)), (follower, sized(100, 200))] {
         let before = [leader, node].map(|id| memory(&mut cluster, id, "VmRSS:"));
         let body = format!("{{\"get\":\"large\"}}\n{{\"incr\":\"n{node}\"}}\n").repeat(reads);
         let mut stream =

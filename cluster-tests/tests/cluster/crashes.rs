@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use cluster_tests::launch::Launch;
 use cluster_tests::scenario::Scenario;
+use cluster_tests::tools::sized;
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
@@ -28,7 +29,7 @@ async fn the_leader_survives_scripts_that_exhaust_memory_and_stack() {
     let term = cluster.status(leader).await.term;
     cluster.create_bucket(leader, "b", "").await;
     cluster.put_script(leader, "b", "rows", SHRINKS_TABLES).await;
-    for id in cluster.ids().into_iter().cycle().take(100) {
+    for id in cluster.ids().into_iter().cycle().take(sized(12, 100)) {
         let reply = cluster.http.get(cluster.at(id, "/b/scripts/rows")).follow().expect(500).await;
         assert!(reply.text().starts_with("script_limit: memory"), "{reply}");
     }

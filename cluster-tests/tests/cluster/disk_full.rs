@@ -16,7 +16,7 @@ use cluster_tests::lab::Disk;
 use cluster_tests::launch::Launch;
 use cluster_tests::place::Place;
 use cluster_tests::scenario::Scenario;
-use cluster_tests::tools::skip;
+use cluster_tests::tools::{sized, skip};
 use cluster_tests::wait::{self, holds};
 use tokio::sync::{Mutex, RwLock};
 use tokio::task::JoinSet;
@@ -255,7 +255,7 @@ async fn lost(cluster: &Cluster, id: u64, stored: &BTreeSet<(u64, u64)>) -> usiz
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disk_is_filled_and_emptied_over_and_over() {
     let scenario = Scenario::begin("disk-full");
-    let (mib, rounds) = (setting("KVDB_DISK_MIB", 384), setting("KVDB_DISK_ROUNDS", 3));
+    let (mib, rounds) = (setting("KVDB_DISK_MIB", sized(256, 384)), setting("KVDB_DISK_ROUNDS", 3));
     scenario.phase(&format!("three nodes with disks of {mib} MiB"));
     let Some((mut cluster, _disks)) = cluster(&scenario, mib).await else { return };
     let pids = cluster.pids();

@@ -12,11 +12,11 @@ use std::time::Duration;
 use cluster_tests::contract::hosted;
 use cluster_tests::launch::{ADMIN_KEY, Launch};
 use cluster_tests::scenario::Scenario;
-use cluster_tests::tools::{has, tool};
+use cluster_tests::tools::{has, sized, tool};
 use cluster_tests::wait;
 
 /// Maximum seconds that a tool may run, for `timeout`.
-const TOOL_SECONDS: &str = "300";
+const TOOL_SECONDS: &str = "540";
 /// Maximum time until a client has connected.
 const PATIENCE: Duration = Duration::from_secs(20);
 
@@ -53,6 +53,7 @@ async fn generated_requests_get_the_answers_that_the_openapi_document_promises()
         .arg("--config-file")
         .arg(files().join("schemathesis.toml"))
         .args(["run", "--no-color", &cluster.at(1, "/-/openapi.json")])
+        .args(["--max-examples", sized("5", "20")])
         .env("SCHEMATHESIS_HOOKS", files().join("schemathesis_hooks.py"))
         .env("PYTHONDONTWRITEBYTECODE", "1")
         .current_dir(scenario.dir()));

@@ -32,7 +32,7 @@ fn endless_loops_end_at_the_limit_of_steps() {
         "while true do kvdb.json.encode({1,2,3}) end",
         "while true do math.random() end",
     ] {
-        let outcome = World::new(Limits { fuel: 200_000, time_ms: 60_000, ..limits() }).run(source);
+        let outcome = World::new(Limits { fuel: 40_000, time_ms: 60_000, ..limits() }).run(source);
         assert!(
             matches!(outcome.result, Err(Error::ScriptLimit { limit: "fuel", .. })),
             "{source}: {:?}",

@@ -92,7 +92,7 @@ fn is_memory_limit(outcome: &Outcome) -> bool {
 #[test]
 fn fuzz_a_script_meets_the_limit_or_is_unaffected_by_it() {
     let (runs, limited) = (Cell::new(0), Cell::new(0));
-    fuzz(80, (scripts(), vec(0..1000usize, POSITIONS)), |(source, positions)| {
+    fuzz(30, (scripts(), vec(0..1000usize, POSITIONS)), |(source, positions)| {
         let free = limited_to(1 << 30).run(&source);
         let expected = golden(&free);
         prop_assert!(

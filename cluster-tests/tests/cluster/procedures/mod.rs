@@ -1,4 +1,4 @@
-//! The operators' procedures, on a cluster that 64 clients write to all the while: nothing acknowledged is lost, no answer is
+//! The operators' procedures, on a cluster that many clients write to all the while: nothing acknowledged is lost, no answer is
 //! wrong, and clients hardly notice.
 
 mod addresses;
@@ -15,17 +15,21 @@ use cluster_tests::counter::Counter;
 use cluster_tests::launch::Launch;
 use cluster_tests::load::Load;
 use cluster_tests::scenario::Scenario;
+use cluster_tests::tools::sized;
 
-const CLIENTS: usize = 64;
 /// Longest time without an acknowledged call while a procedure runs.
 const GAP_MAX: Duration = Duration::from_millis(500);
 /// Maximum wait for calls to be acknowledged, and for a change to be known everywhere.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Calls with an unknown outcome where nodes drain. These clients go on calling a node that says that it stops, and some
-/// connect in the instant in which it closes its port.
-const UNKNOWN_MAX: usize = CLIENTS / 4;
+
+fn clients() -> usize {
+    sized(16, 64)
+}
+
 /// Calls that are acknowledged between two steps.
-const CALLS: u64 = 500;
+fn calls() -> u64 {
+    sized(100, 500)
+}
 
 /// A cluster under load.
 struct Trial {
@@ -46,11 +50,13 @@ impl Trial {
     /// Starts three nodes, and clients on all of them.
     async fn begin(name: &'static str, launch: Launch) -> Self {
         let scenario = Scenario::begin(name);
-        scenario.phase("three nodes, and 64 clients on all of them");
+        scenario.phase("three nodes, and clients on all of them");
         let cluster = launch.start(&scenario).await;
         let counter = Counter::create(&cluster, 1, "counted").await;
-        let load = counter.load(cluster.urls(&cluster.ids()), CLIENTS);
-        load.more_acked(CALLS, PATIENCE).await;
+        // At full size, the clients saturate the machine.
+        let load =
+            counter.load(cluster.urls(&cluster.ids()), clients()).with_think_time(sized(40, 0));
+        load.more_acked(calls(), PATIENCE).await;
         Trial { scenario, cluster, counter, load, drains: false }
     }
 
@@ -61,7 +67,7 @@ impl Trial {
         change(&mut self.cluster);
         self.cluster.restart(id);
         self.cluster.ready().await;
-        self.load.more_acked(CALLS, PATIENCE).await;
+        self.load.more_acked(calls(), PATIENCE).await;
     }
 
     /// The nodes, the leader first.
@@ -82,7 +88,8 @@ impl Trial {
             scenario.say(reason);
         }
         scenario.figure("longest time without an answer", format!("{:.2?}", result.longest_gap));
-        assert!(!drains || result.unknown.len() < UNKNOWN_MAX, "{} calls", result.unknown.len());
+        // These clients keep calling a node that drains, and some connect in the instant in which it closes its port.
+        assert!(!drains || result.unknown.len() < clients() / 4, "{} calls", result.unknown.len());
         counter.check(&cluster, &result).await;
         cluster.agree().await;
         assert!(result.longest_gap < GAP_MAX, "{:?}: {:?}", result.longest_gap, result.reasons);

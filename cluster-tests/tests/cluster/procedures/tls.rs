@@ -13,7 +13,7 @@ use cluster_tests::tls::Certificates;
 use cluster_tests::wait::{self, holds};
 use tokio::net::TcpStream;
 
-use super::{CALLS, PATIENCE, Trial};
+use super::{PATIENCE, Trial, calls};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_go_from_plain_to_tls_and_to_a_new_ca() {
@@ -77,7 +77,7 @@ async fn next_files(trial: &mut Trial, read: &mut usize) {
         Ok(())
     })
     .await;
-    trial.load.more_acked(CALLS, PATIENCE).await;
+    trial.load.more_acked(calls(), PATIENCE).await;
 }
 
 /// The others still trust the old CA, and close nothing by themselves.
@@ -235,7 +235,7 @@ async fn silent_connections_to_peer_ports_cause_no_election() {
     }
     let held = Instant::now();
     while held.elapsed() < Duration::from_secs(3) {
-        trial.load.more_acked(CALLS, PATIENCE).await;
+        trial.load.more_acked(calls(), PATIENCE).await;
     }
     assert_eq!(trial.cluster.try_status(leader).await.unwrap().term, term, "there was an election");
     drop(silent);

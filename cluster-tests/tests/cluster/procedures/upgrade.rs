@@ -13,7 +13,7 @@ use cluster_tests::tools::release;
 use cluster_tests::wait::{self, holds};
 use cluster_tests::watcher::Watcher;
 
-use super::{CALLS, CLIENTS, PATIENCE, Trial};
+use super::{PATIENCE, Trial, calls};
 
 /// The newest cluster version.
 const VERSION: u64 = 4;
@@ -77,7 +77,7 @@ async fn rolling_upgrade(name: &str, refusal: &str) {
         "{}",
         raised.stderr
     );
-    trial.load.more_acked(CALLS, PATIENCE).await;
+    trial.load.more_acked(calls(), PATIENCE).await;
     let (scenario, mut cluster) = trial.end().await;
 
     scenario.phase("the released binary refuses the data, and says why");
@@ -156,7 +156,7 @@ async fn snapshots_pass(name: &str) {
         let last = cluster.try_status(to).await.unwrap().last_log_index;
         cluster.stop(to).await;
         let running = cluster.running();
-        let load = counter.load(cluster.urls(&running), CLIENTS);
+        let load = counter.load(cluster.urls(&running), 64);
         load.more_acked(3_000, PATIENCE).await;
         load.stop().await;
         // The leader keeps entries for as long as it tries to send them.

@@ -1,12 +1,13 @@
-"""Each client makes exactly 10,000 increments while leaders are killed, and its watches see every one."""
+"""Each client makes an exact number of increments while leaders are killed, and its watches see every one."""
 
+import os
 from collections import defaultdict
 
 from servers import Cluster, wait_for
 from table import KEY, create_bucket
 
-TOTAL = 10_000
-ROUNDS = 4
+ROUNDS = 4 if "KVDB_TEST_FULL" in os.environ else 1
+TOTAL = 2500 * ROUNDS
 COUNTERS = ["javascript", "python"]
 # The counter of each runner, its increments per round, and its concurrency. The slower runners do less.
 SHARES = {
