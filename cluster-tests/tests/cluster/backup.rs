@@ -11,13 +11,12 @@ use cluster_tests::object_store::{Gate, ObjectStore};
 use cluster_tests::place::Place;
 use cluster_tests::process;
 use cluster_tests::scenario::Scenario;
+use cluster_tests::tools::sized;
 use cluster_tests::wait;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 const CLIENTS: usize = 4;
-/// Random moments of the whole cluster that are restored.
-const MOMENTS: usize = 12;
 /// The steps of a command's time.
 const TICK: Duration = Duration::from_millis(1);
 /// The age of the newest writes that may be missing when all nodes are lost: the interval, and the time of an upload.
@@ -66,6 +65,7 @@ async fn write_until(
             }
         }
         calls.push((begun, SystemTime::now()));
+        tokio::time::sleep(Duration::from_millis(sized(20, 0))).await;
     }
     calls
 }
@@ -130,7 +130,7 @@ async fn check_whole_moments(scenario: &Scenario, cluster: &Cluster, store: &str
     // Each client has been acknowledged once by then.
     let begin = calls.iter().map(|(_, calls)| calls.first().unwrap().1).max().unwrap();
     let end = calls.iter().map(|(_, calls)| calls.last().unwrap().1).max().unwrap();
-    for number in 0..MOMENTS {
+    for number in 0..sized(4, 12) {
         let moment = begin + end.duration_since(begin).unwrap().mul_f64(random.f64());
         scenario.figure("moment", humantime::format_rfc3339_nanos(moment));
         let data = scenario.dir().join(format!("moment-{number}"));
@@ -192,7 +192,7 @@ impl Clients {
 
     /// Stops them after some more calls.
     async fn stop(self, cluster: &Cluster) -> Vec<(usize, Vec<Acknowledged>)> {
-        more_calls(cluster, 1000).await;
+        more_calls(cluster, sized(400, 1000)).await;
         self.stop.send_replace(true);
         let mut calls = self.tasks.join_all().await;
         calls.sort();
@@ -236,7 +236,7 @@ async fn any_moment_comes_back_although_leaders_were_killed() {
     let clients = Clients::start(&cluster);
     let mut moments = Vec::new();
     for _ in 0..2 {
-        more_calls(&cluster, 1000).await;
+        more_calls(&cluster, sized(400, 1000)).await;
         moments.push(SystemTime::now());
         // A second writer, and a second base.
         cli(&cluster, &["backup", "create", store, "--full"]);

@@ -384,7 +384,7 @@ async fn a_follower_recovers_from_a_disk_that_is_briefly_full() {
     let (leader, pids) = (cluster.leader().await, cluster.pids());
     let follower = cluster.others(leader)[0];
     let counter = Counter::create(&cluster, leader, "counted").await;
-    let load = counter.load(cluster.urls(&[leader]), 2);
+    let load = counter.load(cluster.urls(&[leader]), 2).with_think_time(sized(5, 0));
     for round in 0..6 {
         load.more_acked(200, PATIENCE).await;
         let filler = disks[&follower].take(0).unwrap();

@@ -1,19 +1,21 @@
 //! Many calls in one request, while the leader is killed: in order, and each once.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use cluster_tests::cluster::Cluster;
 use cluster_tests::http::Http;
 use cluster_tests::launch::Launch;
 use cluster_tests::scenario::Scenario;
+use cluster_tests::tools::sized;
 use cluster_tests::wait::{self, holds};
 use serde_json::Value;
 use tokio::task::JoinSet;
 
 /// Clients, and the calls that each makes.
 const CLIENTS: usize = 6;
-const CALLS: usize = 4000;
+static CALLS: LazyLock<usize> = LazyLock::new(|| sized(2000, 4000));
 /// Calls that a client sends in one request.
 const GROUP: usize = 500;
 /// Adds a client's number to its list, and one to the sum of all.
@@ -27,7 +29,7 @@ kvdb.print(kvdb.var.call)
 /// Makes all calls of a client. Those without an answer, or with an unknown outcome, are sent again.
 async fn call_all(urls: Vec<String>, http: Http, client: usize) -> usize {
     let (mut next, mut requests) = (0, 0);
-    while next < CALLS {
+    while next < *CALLS {
         let group = next..CALLS.min(next + GROUP);
         let lines = group.map(|call| {
             format!(
@@ -62,8 +64,8 @@ async fn check(cluster: &Cluster) {
         cluster.http.get(cluster.at(1, "/bucket/?values&format=json")).send().await.unwrap();
     let rows: Vec<(String, Value)> = serde_json::from_str(&reply.text()).unwrap();
     let rows: BTreeMap<_, _> = rows.into_iter().collect();
-    assert_eq!(rows["sum"], CLIENTS * CALLS, "each call happened once");
-    let expected: String = (0..CALLS).map(|call| format!("{call},")).collect();
+    assert_eq!(rows["sum"], CLIENTS * *CALLS, "each call happened once");
+    let expected: String = (0..*CALLS).map(|call| format!("{call},")).collect();
     for client in 0..CLIENTS {
         assert!(rows[&format!("list-{client}")] == expected, "the calls of {client} ran in order");
     }
@@ -86,7 +88,7 @@ async fn run(name: &'static str, routing: &str) {
         wait::until("a part of the calls", Duration::from_secs(60), async || {
             let sum = cluster.http.get(cluster.at(1, "/bucket/sum")).send().await;
             let sum = sum.map_err(|failure| failure.reason)?.text();
-            holds(sum.parse().is_ok_and(|sum: usize| sum >= quarter * CLIENTS * CALLS / 4), || sum)
+            holds(sum.parse().is_ok_and(|sum: usize| sum >= quarter * CLIENTS * *CALLS / 4), || sum)
         })
         .await;
         let leader = cluster.leader().await;
@@ -95,7 +97,7 @@ async fn run(name: &'static str, routing: &str) {
     }
     let requests: usize = clients.join_all().await.into_iter().sum();
     scenario.figure("requests", requests);
-    scenario.figure("calls", CLIENTS * CALLS);
+    scenario.figure("calls", CLIENTS * *CALLS);
     cluster.agree().await;
     check(&cluster).await;
 }

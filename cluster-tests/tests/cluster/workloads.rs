@@ -1,5 +1,6 @@
 //! Without faults, every answer of every workload equals the model's: so the scripts do what the model says.
 
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use cluster_tests::check;
@@ -8,17 +9,18 @@ use cluster_tests::history::{Answer, Dump, Finding, Operation, Outcome, Resoluti
 use cluster_tests::launch::Launch;
 use cluster_tests::model::Bucket;
 use cluster_tests::scenario::Scenario;
+use cluster_tests::tools::sized;
 use cluster_tests::workload::{self, Clients, NAMES, Plan, leaves_row};
 
 /// Operations of a run: some seconds at the rate.
-const OPERATIONS: usize = 4000;
+static OPERATIONS: LazyLock<usize> = LazyLock::new(|| sized(2000, 4000));
 const RATE: f64 = 800.0;
 /// Maximum time on a busy machine.
 const LIMIT: Duration = Duration::from_secs(120);
 
 fn plan() -> Plan {
     let workloads = NAMES.iter().map(|name| (*name).to_owned()).collect();
-    Plan { workloads, clients: 3, rate: RATE, seed: 11, ops_max: OPERATIONS, timeout: LIMIT }
+    Plan { workloads, clients: 3, rate: RATE, seed: 11, ops_max: *OPERATIONS, timeout: LIMIT }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -27,7 +29,7 @@ async fn answers_are_the_models() {
     scenario.phase("start one node");
     let cluster = Launch::of(1).flag("--script-time-ms", 50).start(&scenario).await;
     let operations = run(&scenario, cluster, &plan()).await;
-    assert_eq!(operations.len(), OPERATIONS, "as many as were asked for");
+    assert_eq!(operations.len(), *OPERATIONS, "as many as were asked for");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -71,7 +73,7 @@ async fn run(scenario: &Scenario, cluster: Cluster, plan: &Plan) -> Vec<Operatio
     for name in NAMES.iter().filter(|name| **name != "expiry") {
         let checked = replay(name, &operations, &dumps);
         scenario.figure(&format!("answers of `{name}`"), checked);
-        assert!(checked > OPERATIONS / NAMES.len() / 2, "`{name}`: only {checked}");
+        assert!(checked > *OPERATIONS / NAMES.len() / 2, "`{name}`: only {checked}");
     }
 
     scenario.phase("rows tell what became of a call");

@@ -1,6 +1,7 @@
 //! A marker secret passes through every output of a node, and none shows a part of it. Add each new output here.
 
 use cluster_tests::receiver::Receiver;
+use cluster_tests::tools::sized;
 
 use super::console::Console;
 use super::*;
@@ -71,7 +72,8 @@ async fn errors_of_every_length_hide_it() {
         // A step is shorter than the marker by two parts, so each cut up to twice the longest message falls within one.
         let step = if secret == MARKER { MARKER.len() - 2 * PART } else { 2000 };
         let leader = shop.cluster.status(shop.node).await.leader.unwrap();
-        for way in ["assert", "error", "table", "index", "require", "json", "log"] {
+        let ways = ["error", "json", "log", "assert", "table", "index", "require"];
+        for way in ways.into_iter().take(sized(3, ways.len())) {
             for pad in (0..8300).step_by(step) {
                 let path = format!("/shop/scripts/api?way={way}&pad={pad}");
                 let call = shop.cluster.http.post(shop.cluster.at(leader, &path), "").bearer("w");
