@@ -68,14 +68,15 @@ pub fn install() -> Result<()> {
         .map_err(fail)?
         .install_recorder()
         .map_err(fail)?;
-    describe();
+    describe_requests();
+    describe_node();
     gauge!("kvdb_build_info", "version" => env!("CARGO_PKG_VERSION")).set(1.0);
     // Of two concurrent calls, only one gets here: `install_recorder` fails for the other.
     let _ = HANDLE.set(handle);
     Ok(())
 }
 
-fn describe() {
+fn describe_requests() {
     describe_histogram!("kvdb_http_request_seconds", "Time to answer, by route and status class.");
     describe_counter!("kvdb_http_requests", "Requests answered, by route, method and status.");
     describe_counter!("kvdb_http_streamed_calls", "Calls that came as lines of a request.");
@@ -99,6 +100,9 @@ fn describe() {
         "kvdb_job_lag_seconds",
         "Time since the oldest job that has not started was due."
     );
+}
+
+fn describe_node() {
     describe_gauge!("kvdb_raft_is_leader", "1 on the leader, else 0.");
     describe_gauge!("kvdb_raft_term", "Raft term of the node.");
     describe_gauge!("kvdb_raft_last_log_index", "Index of the last log entry.");
@@ -121,6 +125,7 @@ fn describe() {
         "kvdb_raft_peer_messages",
         "Messages sent to other nodes, without snapshots."
     );
+    describe_counter!("kvdb_raft_snapshot_sent_bytes", "Bytes of snapshots sent to other nodes.");
     describe_counter!("kvdb_raft_peer_bytes", "Bytes sent to other nodes, without snapshots.");
     describe_gauge!(
         "kvdb_clock_offset_seconds",
@@ -241,6 +246,7 @@ pub fn start_at_zero(routes: impl Iterator<Item = (&'static str, &'static str)>)
         "kvdb_http_redirects",
         "kvdb_http_forwards",
         "kvdb_http_unbatched_forwards",
+        "kvdb_raft_snapshot_sent_bytes",
     ] {
         counter!(name).increment(0);
     }
@@ -455,6 +461,11 @@ pub fn render_leader(followers: &[FollowerFigures]) -> String {
         }
     });
     recorder.handle().render()
+}
+
+/// Counts the bytes of a snapshot's files that this node has sent.
+pub fn count_snapshot_bytes(bytes: usize) {
+    counter!("kvdb_raft_snapshot_sent_bytes").increment(bytes as u64);
 }
 
 /// Records the time of a sync of the log.

@@ -148,12 +148,14 @@ pub enum WarningKind {
     TimeAhead,
     /// The log or the state is waiting for space on a full disk.
     DiskWait,
+    /// The leader had to purge entries that a follower needed to catch up.
+    CatchUp,
 }
 
 impl WarningKind {
     /// All kinds.
-    pub const ALL: [Self; 4] =
-        [Self::LostEntries, Self::OtherCluster, Self::TimeAhead, Self::DiskWait];
+    pub const ALL: [Self; 5] =
+        [Self::LostEntries, Self::OtherCluster, Self::TimeAhead, Self::DiskWait, Self::CatchUp];
 
     /// Its name in the status and in metrics.
     #[must_use]
@@ -163,6 +165,7 @@ impl WarningKind {
             Self::OtherCluster => "other_cluster",
             Self::TimeAhead => "time_ahead",
             Self::DiskWait => "disk_wait",
+            Self::CatchUp => "catch_up",
         }
     }
 }

@@ -249,16 +249,15 @@ table! {
         /// away and for watches that resume. Default: 200000.
         keep_entries: u64 = 200_000, "KVDB_KEEP_ENTRIES", "N";
         /// Maximum size of the log, in bytes; 0: no limit. Beyond it, the node takes a snapshot and purges
-        /// the log to half of this size, even if that keeps fewer entries than `keep-entries`.
-        /// Default: 1073741824 (1 GiB).
+        /// the log to half of this size, even if that keeps fewer entries than `keep-entries`. A leader
+        /// exceeds it while a follower catches up from a snapshot. Default: 1073741824 (1 GiB).
         log_bytes_max: u64 = 1 << 30, "KVDB_LOG_BYTES_MAX", "N", size;
         /// Size of the changes that the state collects in memory before it writes them to a file, in bytes.
         /// For a while there may be twice as many, and more if transactions are megabytes large.
         /// Default: 33554432 (32 MiB).
         write_buffer_bytes: usize = 32 << 20, "KVDB_WRITE_BUFFER_BYTES", "N", size;
         /// Maximum speed at which a snapshot is sent, and at which its receiver checks it, in bytes per
-        /// second. With 0 there is no limit, but a leader pauses while clients write much. The receiver must
-        /// finish before the log reaches `log-bytes-max`. Default: 0.
+        /// second. With 0 there is no limit, but a leader pauses while clients write much. Default: 0.
         snapshot_bytes_per_second: u64 = 0, "KVDB_SNAPSHOT_BYTES_PER_SECOND", "N", size;
         /// Space that writes leave free on the disk of `data`, in bytes. With less, a node rejects writes until
         /// space is freed. Reads and deletions continue. Default: 134217728 (128 MiB).

@@ -181,6 +181,7 @@ impl Group {
     fn note_space(&self, space: Space) {
         *self.0.disk.space.lock() = Some(space);
         let free = space.free;
+        self.0.raft.note_free_space(free);
         let (before, now) = self.0.disk.note(free);
         let reserve = self.0.disk.reserve;
         match (before < ENOUGH, now < ENOUGH) {

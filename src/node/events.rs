@@ -22,6 +22,7 @@ pub(super) async fn poll(node: &Node, events: &mut Events) -> Next {
     events.log(node);
     node.warn_of_lost_entries();
     node.warn_of_space_wait();
+    node.warn_of_catch_up();
     if node.check_writes().is_ok() { Next::Interval } else { Next::Within(SOON) }
 }
 

@@ -12,6 +12,7 @@ use crate::error::Result;
 use crate::group::Next;
 use crate::kv::{BucketMeta, DIRECTORY, View, store};
 use crate::peer::{HELLO, NodeId};
+use crate::raft::HoldLimit;
 
 /// Milliseconds by which a bucket's time may be ahead of the clock.
 const AHEAD_MS_MAX: u64 = 60_000;
@@ -54,6 +55,21 @@ impl Node {
 
     pub(super) fn warn_of_space_wait(&self) {
         self.warn(WarningKind::DiskWait, self.group().space_wait());
+    }
+
+    pub(super) fn warn_of_catch_up(&self) {
+        let message = self.group().raft().lost_hold().map(|(id, limit)| {
+            let (cause, remedy) = match limit {
+                HoldLimit::Disk => ("its disk has no space for a longer log", "free space on the leader's disk, or reduce the writes"),
+                HoldLimit::Entries => ("the log has too many entries", "raise --snapshot-bytes-per-second, or reduce the writes"),
+                HoldLimit::Operator => ("`kvdb cluster snapshot` was run", "wait, and do not run it again meanwhile"),
+            };
+            format!(
+                "node {id} may need another snapshot: the leader purged log entries that it needs to catch up, because \
+                 {cause}. To let it catch up, {remedy}"
+            )
+        });
+        self.warn(WarningKind::CatchUp, message);
     }
 
     /// Warns if an address in `--join` leads to another cluster.

@@ -81,6 +81,7 @@ pub mod types;
 pub mod wire;
 
 pub use applied::{applied_entry, applied_index};
+pub use compaction::HoldLimit;
 pub use feed::{Change, Commit, Feed, Kind, Notice, Progress, Received, Subscription, revocations};
 pub use log::{LogRange, LogStore, LoggedCommand, Options as LogOptions};
 pub use membership::Follower;

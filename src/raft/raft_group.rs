@@ -100,6 +100,8 @@ impl RaftGroup {
         let addresses = Arc::clone(&connector.addresses);
         let early_election =
             EarlyElection::start(raft.clone(), addresses, contact, timing.heartbeat_timeout());
+        let snapshots = Arc::new(Receiver::new(incoming, state_machine.directory(), snapshot_pace));
+        tokio::spawn(Arc::clone(&snapshots).clear_when_replicating(log.appended()));
         Ok(RaftGroup {
             raft,
             log,
@@ -111,7 +113,7 @@ impl RaftGroup {
             leadership,
             early_election,
             snapshot_pace,
-            snapshots: Arc::new(Receiver::new(incoming, snapshot_pace)),
+            snapshots,
             keeps_state_back,
             pauses: watch::Sender::new(false),
             traffic,
@@ -247,10 +249,22 @@ impl RaftGroup {
         self.state_machine.save_space(log_bytes);
     }
 
+    /// Notes the free space on the disk, which limits how much log is kept for followers that catch up.
+    pub fn note_free_space(&self, bytes: u64) {
+        self.state_machine.compaction().note_free_space(bytes);
+    }
+
+    /// A follower that is still behind, and whose entries this leader had to purge while it was catching up.
+    #[must_use]
+    pub fn lost_hold(&self) -> Option<(NodeId, compaction::HoldLimit)> {
+        self.state_machine.compaction().lost_hold()
+    }
+
     /// Takes a snapshot now and purges the whole log behind it, regardless of the entries that usually stay.
     pub async fn snapshot(&self) -> Result<()> {
         let index = *self.state_machine.applied().borrow();
         let upto = compaction::take_snapshot(&self.raft, index).await?;
+        self.state_machine.compaction().force_purge(upto);
         self.raft.trigger().purge_log(upto).await.map_err(raft_failed)
     }
 
@@ -276,7 +290,8 @@ async fn begin_compaction(
 ) -> Result<()> {
     let state = log.get_log_state().await.map_err(|e| Error::Io(format!("raft log: {e}")))?;
     let index = |log_id: Option<LogId>| log_id.map_or(0, |id| id.index());
-    let rules = Rules::new(node, timing.snapshot_entries, timing.log_bytes);
+    let rules =
+        Rules::new(node, timing.snapshot_entries, timing.log_bytes).keeping(timing.keep_entries);
     let (purged, last) = (index(state.last_purged_log_id), index(state.last_log_id));
     compaction.begin(rules, purged, last, log.disk_bytes()?);
     Ok(())

@@ -129,6 +129,11 @@ impl StateMachine {
         })
     }
 
+    /// The directory of the state's databases.
+    pub(super) fn directory(&self) -> &std::path::Path {
+        self.state.directory()
+    }
+
     /// Returns the log id of the last entry that the state holds.
     pub fn applied_log_id(&self) -> Result<Option<LogId>> {
         Ok(applied_entry(&*self.state.view())?.map(Into::into))
@@ -378,6 +383,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot<Arc<Checkpoint>>>> {
         let current = self.snapshot.lock().clone();
+        let current = current.filter(|own| self.compaction.has_log_after(last_index(&own.meta)));
         let is_empty = applied_entry(&*self.state.view()).map_err(io::Error::other)?.is_none();
         if current.is_some() || is_empty {
             return Ok(current);

@@ -52,11 +52,10 @@ impl Timing {
             election_timeout_min: (self.election_ms / 2).max(self.heartbeat_ms + 1),
             election_timeout_max: self.election_ms,
             install_snapshot_timeout: SNAPSHOT_TIMEOUT_MS,
-            // `compaction` decides when to take one.
+            // `compaction` decides when to take one, and what to purge.
             snapshot_policy: SnapshotPolicy::Never,
-            max_in_snapshot_log_to_keep: self.keep_entries,
+            max_in_snapshot_log_to_keep: u64::MAX,
             replication_lag_threshold: CAUGHT_UP_ENTRIES,
-            purge_batch_size: 1024.min(self.keep_entries.max(1)),
             max_payload_entries: 1024,
             // Counts messages, each of which may hold all commands of a turn of the executor.
             api_batch_capacity: 64,

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use super::kept_tables::KEPT;
 use crate::encoding;
 use crate::error::{Error, Result};
 use crate::version::{self, FIRST};
@@ -66,10 +67,14 @@ impl DataDir {
         }
         let dir = DataDir { root: root.to_owned(), _lock: lock };
         for scratch in [dir.snapshots(), dir.incoming()] {
-            if scratch.exists() {
-                fs::remove_dir_all(&scratch)?;
-            }
             fs::create_dir_all(&scratch)?;
+            for entry in fs::read_dir(&scratch)? {
+                match entry?.path() {
+                    path if path == dir.incoming().join(KEPT) => {}
+                    path if path.is_dir() => fs::remove_dir_all(path)?,
+                    path => fs::remove_file(path)?,
+                }
+            }
         }
         fs::create_dir_all(dir.log())?;
         fs::create_dir_all(dir.state())?;

@@ -11,6 +11,7 @@
 //! data/state/db-N/     a RocksDB database
 //! data/snapshots/      checkpoints: hard links to files of the database; deleted at the next start
 //! data/incoming/       snapshots from other nodes, while they arrive; deleted at the next start
+//! data/incoming/kept/  their complete table files, until a transfer has succeeded
 //! ```
 //!
 //! A crash loses nothing, for these reasons:
@@ -30,6 +31,7 @@ mod directory;
 mod empty_ranges;
 mod full_disk;
 mod idempotency_filter;
+mod kept_tables;
 #[cfg(test)]
 mod mirror;
 mod pace;
@@ -47,6 +49,7 @@ pub use checkpoint::{Checkpoint, PacedView, StopOnDrop};
 pub use db::{DAMAGED, Tuning};
 pub use directory::{DataDir, Identity, write_durably};
 pub use full_disk::SpaceWaits;
+pub use kept_tables::{KeptTables, TableId, is_table};
 pub use pace::{Pace, Paced, Throttle};
 pub use space::Space;
 pub use state::State;

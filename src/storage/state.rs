@@ -48,6 +48,12 @@ impl State {
         })
     }
 
+    /// The directory of the databases.
+    #[must_use]
+    pub fn directory(&self) -> &Path {
+        &self.dir
+    }
+
     /// A view of the state at this moment.
     #[must_use]
     pub fn view(&self) -> SharedView {

@@ -10,6 +10,7 @@ mod apps;
 mod audit;
 mod backup;
 mod bulk;
+mod catch_up;
 mod commands;
 mod counter;
 mod crashes;

@@ -3,9 +3,10 @@
 //! The log grows with every write, so its oldest entries must go at some time. A *snapshot* of the state
 //! replaces them. The state machine reports what it applied to [`Compaction`], whose [`plan`] says when a
 //! snapshot is due, by the number of entries or by their bytes. A task, the [`compactor`], then takes the
-//! snapshot and purges the log.
+//! snapshot and purges the log, except for the entries that [`holds`] keep for followers.
 
 mod compactor;
+mod holds;
 mod plan;
 mod transfer;
 
@@ -13,9 +14,12 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 pub(super) use compactor::{run, take_snapshot};
-use plan::Plan;
+pub use holds::HoldLimit;
 pub(super) use plan::Rules;
+use plan::{Plan, Purge};
 pub(super) use transfer::Transfer;
+
+use super::types::NodeId;
 
 /// Approximate bytes of an entry in the log in addition to its payload.
 const ENTRY_OVERHEAD: u64 = 64;
@@ -45,12 +49,11 @@ impl Compaction {
         *self.plan() = Plan::new(rules, purged, last, bytes);
     }
 
-    /// Notes that entries were applied, the last of them at index `last`.
-    pub(super) fn applied(&self, last: u64, entries: usize, payload_bytes: usize) {
-        let bytes = (payload_bytes as u64).saturating_add(ENTRY_OVERHEAD * entries as u64);
+    /// Changes the plan, and requests a snapshot if one is due then.
+    fn update(&self, change: impl FnOnce(&mut Plan)) {
         let is_due = {
             let mut plan = self.plan();
-            plan.applied(last, bytes);
+            change(&mut plan);
             plan.is_due()
         };
         if is_due {
@@ -58,16 +61,35 @@ impl Compaction {
         }
     }
 
-    /// Sets a lower limit for the bytes of the log, or removes it. Requests a snapshot if one is due by that.
+    /// Notes that entries were applied, the last of them at index `last`.
+    pub(super) fn applied(&self, last: u64, entries: usize, payload_bytes: usize) {
+        let bytes = (payload_bytes as u64).saturating_add(ENTRY_OVERHEAD * entries as u64);
+        self.update(|plan| plan.applied(last, bytes));
+    }
+
+    /// Sets a lower limit for the bytes of the log, or removes it.
     pub(super) fn save_space(&self, bytes: Option<u64>) {
-        let is_due = {
-            let mut plan = self.plan();
-            plan.save_space(bytes);
-            plan.is_due()
-        };
-        if is_due {
-            self.due.notify_one();
-        }
+        self.update(|plan| plan.save_space(bytes));
+    }
+
+    /// Notes the free space on the disk, which limits the holds.
+    pub(super) fn note_free_space(&self, bytes: u64) {
+        self.plan().free_bytes = bytes;
+    }
+
+    /// Returns true if a follower could continue from a snapshot at this index.
+    pub(super) fn has_log_after(&self, index: u64) -> bool {
+        self.plan().holds.has_log_after(index)
+    }
+
+    /// Notes that an operator purges the log up to an index.
+    pub(super) fn force_purge(&self, upto: u64) {
+        self.plan().holds.purge(upto, HoldLimit::Operator);
+    }
+
+    /// A follower that is still behind, and whose entries had to be purged while it was catching up.
+    pub(super) fn lost_hold(&self) -> Option<(NodeId, HoldLimit)> {
+        self.plan().holds.lost()
     }
 
     /// Returns true while the disk is nearly full.
@@ -92,10 +114,10 @@ impl Compaction {
         plan.due_index()
     }
 
-    /// Returns the index up to which the log must be purged because of its size, if it is too large.
-    fn purge_to(&self, purged: u64) -> Option<u64> {
+    /// Decides how far to purge a log that is purged up to one index, and has a snapshot at another.
+    fn begin_purge(&self, purged: u64, snapshot: u64) -> Option<Purge> {
         let mut plan = self.plan();
         plan.purged(purged);
-        plan.purge_to()
+        plan.begin_purge(purged, snapshot)
     }
 }

@@ -3,22 +3,27 @@
 //! **By entries.** A snapshot is due every so many entries, but at other indexes on each node. All replicas
 //! apply the same entries at about the same time, and a snapshot makes the database write out what it has in
 //! memory. If all nodes did that at once, every majority would be slow. So the indexes follow from the node's
-//! id, and from nothing that a restart forgets. openraft then purges entries that are more than
-//! `keep_entries` behind the snapshot.
+//! id, and from nothing that a restart forgets. The entries that are more than
+//! `keep_entries` behind the snapshot are then purged.
 //!
 //! **By bytes.** Entries differ in size, and disks are measured in bytes. If the log exceeds its limit, a
 //! snapshot is due as well, and the log is purged to half the limit, however few entries that keeps. To know
 //! where the newer half begins, the plan counts the bytes of applied entries in some *parts*. Of the entries
 //! that the log held at the start only the sum is known, so they count as equally large.
 //!
-//! **While a snapshot is sent,** none is due by entries. Its receiver needs the entries behind it, and openraft would purge
-//! them: under load, a follower could get one snapshot after the other and never catch up.
+//! **While a follower catches up,** no purge passes its [hold](super::holds), and the log can exceed its limit. Otherwise a
+//! follower could get one snapshot after the other under load, and never catch up. The excess may take half of the disk's
+//! free space. No snapshot is due by entries during a transfer: it would pin more files and allow no purge.
 //!
 //! **To save space.** While the disk is nearly full, a much lower limit holds for the bytes.
 
 use std::collections::VecDeque;
 
-/// Number of parts in which the log's bytes are counted. There are a few more while a snapshot is taken.
+use super::holds::{HoldLimit, Holds};
+
+/// Maximum number of held entries. The log's index takes 24 bytes of memory for each.
+const HELD_ENTRIES_MAX: u64 = 16_000_000;
+/// Number of parts in which the log's bytes are counted. There are more while the log exceeds its limit.
 const PARTS: u64 = 16;
 /// 2⁶⁴ divided by the golden ratio. Its multiples, modulo 2⁶⁴, lie far apart, however many there are.
 const GOLDEN: u64 = 0x9E37_79B9_7F4A_7C15;
@@ -40,6 +45,8 @@ pub(in crate::raft) struct Rules {
     bytes_max: u64,
     /// Bytes that remain after a purge.
     bytes_kept: u64,
+    /// Entries that remain before a snapshot.
+    entries_kept: u64,
 }
 
 impl Rules {
@@ -52,7 +59,13 @@ impl Rules {
             offset: share(id, entries),
             bytes_max: bytes - share(id, bytes / 4),
             bytes_kept: bytes / 2,
+            entries_kept: u64::MAX,
         }
+    }
+
+    /// Purges the entries that are more than this far behind a snapshot.
+    pub(in crate::raft) fn keeping(self, entries_kept: u64) -> Self {
+        Rules { entries_kept, ..self }
     }
 
     /// Returns the first index after a snapshot at which the next is due.
@@ -75,6 +88,13 @@ struct Part {
     bytes: u64,
 }
 
+/// A purge that the plan has decided on.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Purge {
+    pub(super) upto: u64,
+    pub(super) is_for_size: bool,
+}
+
 /// The size of the log, and what has to happen next.
 #[derive(Debug)]
 pub(super) struct Plan {
@@ -90,8 +110,9 @@ pub(super) struct Plan {
     counted: u64,
     /// A lower limit for the bytes of the log, while the disk is nearly full.
     saving: Option<u64>,
-    /// Number of snapshots that are being sent.
-    pub(super) transfers: usize,
+    /// Free space on the log's disk.
+    pub(super) free_bytes: u64,
+    pub(super) holds: Holds,
 }
 
 impl Plan {
@@ -105,7 +126,8 @@ impl Plan {
             bytes: 0,
             counted: purged,
             saving: None,
-            transfers: 0,
+            free_bytes: u64::MAX,
+            holds: Holds::default(),
         };
         if last > purged {
             plan.count(last, bytes);
@@ -162,7 +184,35 @@ impl Plan {
     }
 
     pub(super) fn is_due(&self) -> bool {
-        (self.applied >= self.next_index && self.transfers == 0) || self.room() == 0
+        let held = self.held();
+        let by_entries =
+            self.applied >= self.next_index && !(held.is_some() && self.holds.is_transferring());
+        by_entries || (self.room() == 0 && held.is_none_or(|held| self.purge_to() <= Some(held)))
+    }
+
+    /// The index beyond which the log must not be purged, unless the holds have reached a limit.
+    fn held(&self) -> Option<u64> {
+        self.holds.oldest().filter(|_| self.hold_limit().is_none())
+    }
+
+    fn hold_limit(&self) -> Option<HoldLimit> {
+        let excess = self.bytes.checked_sub(self.bytes_max().0);
+        if excess.is_some_and(|excess| self.saves_space() || excess > self.free_bytes) {
+            return Some(HoldLimit::Disk);
+        }
+        (self.applied.saturating_sub(self.holds.oldest()?) > HELD_ENTRIES_MAX)
+            .then_some(HoldLimit::Entries)
+    }
+
+    /// Decides how far to purge a log that is purged up to one index, and has a snapshot at another.
+    pub(super) fn begin_purge(&mut self, purged: u64, snapshot: u64) -> Option<Purge> {
+        let by_entries = snapshot.saturating_sub(self.rules.entries_kept);
+        let by_size = self.purge_to().map_or(0, |upto| upto.min(snapshot));
+        let upto = by_entries.max(by_size).min(self.held().unwrap_or(u64::MAX));
+        // Without a limit, the purge passes no hold.
+        let limit = self.hold_limit().unwrap_or(HoldLimit::Disk);
+        self.holds.purge(upto, limit);
+        (upto > purged).then_some(Purge { upto, is_for_size: by_size > purged && upto >= by_size })
     }
 
     /// The bytes by which the log may grow before it is purged for its size.

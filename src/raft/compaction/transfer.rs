@@ -1,13 +1,14 @@
 //! Keeps the log for a follower while it gets a snapshot, and shares the leader between that snapshot and the clients.
 //!
 //! A snapshot at full speed takes the processors, the disk and the network from a busy leader's clients. A slow one needs
-//! a long log. So the sender rests while clients write much, but only until the log has used a part of its room. The other
-//! part is for the remaining files and for the receiver's check.
+//! a long log. So the sender rests while clients write much, but only until the log has used a part of its usual room.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::Compaction;
+use super::holds::HoldId;
+use crate::raft::types::NodeId;
 use crate::storage::Throttle;
 
 /// A busy leader rests this many times as long as it has sent.
@@ -15,19 +16,30 @@ const REST_FACTOR: u32 = 7;
 /// Rests end when the log has used `1 / ROOM_SHARE` of its room.
 const ROOM_SHARE: u64 = 3;
 
-/// The transfer of one snapshot. Until it is dropped, the log is purged only for its size.
+/// The transfer of one snapshot. It holds the log after the snapshot. Dropping it unfinished ends the hold.
 pub(in crate::raft) struct Transfer {
     compaction: Arc<Compaction>,
     /// With less room in the log, the sender does not rest.
     room_min: u64,
+    hold: HoldId,
 }
 
 impl Transfer {
-    pub(in crate::raft) fn begin(compaction: &Arc<Compaction>) -> Self {
+    /// Returns `None` if the log after the snapshot at `index` is purged already.
+    pub(in crate::raft) fn begin(
+        compaction: &Arc<Compaction>,
+        node: NodeId,
+        index: u64,
+    ) -> Option<Self> {
         let mut plan = compaction.plan();
-        plan.transfers += 1;
+        let hold = plan.holds.begin(node, index)?;
         let room_min = plan.room() - plan.room() / ROOM_SHARE;
-        Transfer { compaction: Arc::clone(compaction), room_min }
+        Some(Transfer { compaction: Arc::clone(compaction), room_min, hold })
+    }
+
+    /// Keeps the hold while the follower replays the log.
+    pub(in crate::raft) fn finish(self) {
+        self.compaction.plan().holds.transferred(self.hold, Instant::now());
     }
 
     /// Returns a function that says how long to rest, after the sender has worked for some time since its last rest.
@@ -45,7 +57,7 @@ impl Transfer {
 
 impl Drop for Transfer {
     fn drop(&mut self) {
-        self.compaction.plan().transfers -= 1;
+        self.compaction.update(|plan| plan.holds.end_transfer(self.hold));
     }
 }
 
@@ -63,22 +75,26 @@ mod tests {
     }
 
     #[test]
-    fn during_a_transfer_a_snapshot_is_due_only_for_the_size_of_the_log() {
-        let compaction = compaction();
-        let transfer = Transfer::begin(&compaction);
-        compaction.applied(500, 500, 0);
-        assert_eq!(compaction.due_index(0), None);
-        drop(transfer);
-        assert_eq!(compaction.due_index(0), Some(500));
-        let _transfer = Transfer::begin(&compaction);
-        compaction.applied(501, 1, LOG_BYTES);
-        assert_eq!(compaction.due_index(0), Some(501));
+    fn the_log_is_held_after_a_transfer_only_if_it_has_finished() {
+        for finishes in [false, true] {
+            let compaction = compaction();
+            let transfer = Transfer::begin(&compaction, 2, 0).unwrap();
+            compaction.applied(500, 500, LOG_BYTES);
+            assert_eq!(compaction.due_index(0), None);
+            if finishes {
+                transfer.finish()
+            } else {
+                drop(transfer)
+            }
+            assert_eq!(compaction.due_index(0), Some(500));
+            assert_eq!(compaction.begin_purge(0, 500).is_none(), finishes);
+        }
     }
 
     #[test]
     fn a_sender_rests_only_while_clients_write_much_and_the_log_has_room() {
         let (compaction, worked) = (compaction(), Duration::from_millis(10));
-        let mut rest = Transfer::begin(&compaction).rests();
+        let mut rest = Transfer::begin(&compaction, 2, 0).unwrap().rests();
         compaction.applied(5, 5, 0);
         assert_eq!(rest(worked), Duration::ZERO);
         compaction.applied(105, 100, 0);

@@ -7,6 +7,7 @@
 //! openraft allows a heartbeat interval for an append, which a busy disk easily exceeds. If that limit held,
 //! nothing would be committed while followers are slow. So the time limits here are our own.
 
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -33,6 +34,7 @@ use super::heartbeat::{Heartbeats, heartbeats};
 use super::pipeline::pipeline;
 use super::purged::PurgedEntries;
 use super::rpc_error::{RpcError, check_accepted, interrupted, unreachable};
+use super::server::INVENTORY;
 use super::snapshot;
 use super::traffic::Traffic;
 use crate::encoding;
@@ -40,7 +42,7 @@ use crate::peer::{Connector, Frames, HELLO, ask_version, check_recent, frame};
 use crate::raft::compaction::{Compaction, Transfer};
 use crate::raft::types::{NodeId, Snapshot, TypeConfig, Vote};
 use crate::raft::wire;
-use crate::storage::{Checkpoint, Pace};
+use crate::storage::{Checkpoint, Pace, TableId};
 use crate::version::FIRST;
 
 /// Maximum time for a vote or another small call.
@@ -136,6 +138,23 @@ impl PeerClient {
             })?;
         }
         Ok(cluster)
+    }
+
+    /// Requests the table files of a checkpoint that the member has already. It reads them first, so this has no time limit.
+    async fn inventory(
+        &self,
+        checkpoint: &Checkpoint,
+    ) -> std::result::Result<BTreeSet<TableId>, RpcError> {
+        let sizes = snapshot::table_sizes(checkpoint).and_then(|sizes| encoding::encode(&sizes));
+        let body = sizes.map_err(unreachable)?;
+        match self.post(INVENTORY).await?.body(body).send().await {
+            // A release before 0.4.
+            Ok(response) if response.status() == http::StatusCode::NOT_FOUND => Ok(BTreeSet::new()),
+            response => {
+                let bytes = check_accepted(response)?.bytes().await.map_err(interrupted)?;
+                encoding::decode("inventory", &bytes).map_err(unreachable)
+            }
+        }
     }
 
     /// Opens a stream, and returns the body of its answers. When a CA is taken away, it takes no more requests, and the next
@@ -295,15 +314,20 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             if self.context.keeps_state_back.load(Ordering::Relaxed) {
                 return Err(unreachable("the state of this node is corrupt, and not sent"));
             }
-            let transfer = Transfer::begin(&self.context.compaction);
-            let parts =
-                snapshot::parts(vote, snapshot, pace, transfer.rests()).map_err(unreachable)?;
+            let index = snapshot.meta.last_log_id.map_or(0, |log_id| log_id.index);
+            let transfer = Transfer::begin(&self.context.compaction, self.target, index);
+            let transfer =
+                transfer.ok_or_else(|| interrupted("the log after the snapshot is purged"))?;
+            let inventory = self.inventory(&snapshot.snapshot).await?;
+            let parts = snapshot::parts(vote, snapshot, inventory, pace, transfer.rests())
+                .map_err(unreachable)?;
             let body = reqwest::Body::wrap_stream(parts);
             let request = self.post("/raft/snapshot").await?.body(body);
             let response = check_accepted(request.send().await)?;
             let bytes = response.bytes().await.map_err(interrupted)?;
             let answer: wire::SnapshotResponse =
                 encoding::decode("snapshot answer", &bytes).map_err(unreachable)?;
+            transfer.finish();
             Ok(answer.into())
         };
         tokio::select! {

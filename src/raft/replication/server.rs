@@ -56,6 +56,9 @@ pub(in crate::raft) struct Server {
 /// Asks the leader for a checkpoint of its state.
 pub const CHECKPOINT: &str = "/raft/checkpoint";
 
+/// Requests the table files that the receiver of a snapshot has already.
+pub(super) const INVENTORY: &str = "/raft/inventory";
+
 /// The routes under `/raft/`.
 pub(in crate::raft) fn routes(server: Server) -> Router {
     let layer = from_fn_with_state(Arc::clone(&server.identity), authenticate);
@@ -66,6 +69,7 @@ pub(in crate::raft) fn routes(server: Server) -> Router {
         .route("/raft/pre-vote", post(pre_vote))
         .route("/raft/transfer", post(transfer))
         .route("/raft/snapshot", post(install))
+        .route(INVENTORY, post(inventory))
         .route(CHECKPOINT, post(checkpoint))
         .layer(DefaultBodyLimit::max(encoding::MAX_BYTES))
         .layer(layer)
@@ -183,6 +187,14 @@ fn requests(
     )
 }
 
+async fn inventory(State(server): State<Server>, headers: HeaderMap, body: Bytes) -> PeerResponse {
+    let sizes = server.decode(&headers, &body)?;
+    tokio::select! {
+        tables = server.snapshots.inventory(sizes) => server.encode(&tables?),
+        () = wait_stopped(&server.raft) => Err(stopped("this node stops")),
+    }
+}
+
 async fn install(State(server): State<Server>, headers: HeaderMap, body: Body) -> PeerResponse {
     let from = server.identity.check_member(&headers)?;
     tracing::info!(target: "kvdb::raft::server", from, "receiving a snapshot");
@@ -210,7 +222,8 @@ async fn checkpoint(State(server): State<Server>, headers: HeaderMap) -> PeerRes
     let (vote, snapshot) = (server.take_checkpoint)().await?;
     tracing::info!(target: "kvdb::raft::server", to, "sending a checkpoint to a member that asked for it");
     // No rests: nobody keeps the log for that member.
-    let parts = parts(vote, snapshot, server.snapshot_pace, |_| std::time::Duration::ZERO)?;
+    let parts =
+        parts(vote, snapshot, [].into(), server.snapshot_pace, |_| std::time::Duration::ZERO)?;
     Ok(Body::from_stream(parts).into_response())
 }
 
@@ -261,7 +274,9 @@ mod tests {
         group.wait_applied(3).await.unwrap();
 
         let snapshot = machine.build_checkpoint().await.unwrap();
-        let parts = parts(vote, snapshot, Pace::default(), |_| std::time::Duration::ZERO).unwrap();
+        let parts =
+            parts(vote, snapshot, [].into(), Pace::default(), |_| std::time::Duration::ZERO)
+                .unwrap();
         let mut request =
             http::Request::post("/raft/snapshot").body(Body::from_stream(parts)).unwrap();
         *request.headers_mut() = identity(1).headers(2, "2").unwrap();

@@ -141,3 +141,42 @@ fn the_log_is_short_while_the_disk_is_nearly_full() {
     plan.purged(84);
     assert_eq!((plan.is_due(), plan.purge_to()), (false, None));
 }
+
+/// A plan whose log has ten times its limit, all of it held for a transfer from entry 10 on.
+fn held_plan() -> Plan {
+    let mut plan = Plan::new(Rules::new(0, 20, MAX).keeping(5), 0, 0, 0);
+    plan.holds.begin(2, 10).unwrap();
+    (1..=100).for_each(|index| plan.applied(index, MAX / 10));
+    plan
+}
+
+#[test]
+fn no_purge_passes_a_hold() {
+    let mut plan = held_plan();
+    assert!(!plan.is_due());
+    // A snapshot may be in progress when the transfer begins.
+    assert_eq!(plan.begin_purge(0, 100), Some(Purge { upto: 10, is_for_size: false }));
+    assert_eq!((plan.begin_purge(10, 100), plan.holds.lost()), (None, None));
+    plan.holds.end_transfer(1);
+    assert!(plan.is_due());
+    assert_eq!(plan.begin_purge(10, 100), Some(Purge { upto: 95, is_for_size: true }));
+}
+
+#[test]
+fn a_hold_ends_at_the_limits_of_disk_and_memory() {
+    type Change = fn(&mut Plan);
+    let limits: [(Change, _); 3] = [
+        (|plan| plan.free_bytes = 8 * MAX, HoldLimit::Disk),
+        (|plan| plan.save_space(Some(MAX)), HoldLimit::Disk),
+        (|plan| plan.applied(HELD_ENTRIES_MAX + 11, 0), HoldLimit::Entries),
+    ];
+    for (reach, limit) in limits {
+        let mut plan = held_plan();
+        plan.free_bytes = 9 * MAX;
+        assert!(!plan.is_due());
+        reach(&mut plan);
+        assert!(plan.is_due());
+        assert!(plan.begin_purge(0, 100).unwrap().upto >= 95);
+        assert_eq!(plan.holds.lost(), Some((2, limit)));
+    }
+}

@@ -1,12 +1,15 @@
 //! Sends a snapshot to a follower that is too far behind for the log, and receives it there.
 //!
 //! ```text
-//! Header ‖ (File ‖ Chunk…)… ‖ End          each a frame with a checksum of its own
+//! Header ‖ (File ‖ Chunk… or Kept)… ‖ End          each a frame with a checksum of its own
 //! ```
 //!
 //! A snapshot is a checkpoint, a directory of files. The receiver writes them into a new directory, checks
 //! names and sizes, syncs, opens the result as a database and compares every row with the digests. Only then
 //! does openraft learn of it.
+//!
+//! First the sender requests the receiver's *inventory* of [table files](crate::storage::KeptTables), and then skips those. So
+//! an interrupted transfer resumes. Releases before 0.4 have no inventory, and get every file.
 //!
 //! Clients should notice little of all this. Reading on the leader and checking on the receiver need
 //! processor time that clients need too, so they run on threads with a lower priority, and keep a
@@ -14,6 +17,7 @@
 //! ([`Transfer`](crate::raft::compaction::Transfer)). The receiver syncs every few megabytes: otherwise the
 //! next sync of the log would have to wait until the disk has written gigabytes.
 
+mod files;
 mod receiver;
 mod sender;
 
@@ -21,9 +25,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 pub(in crate::raft) use receiver::Receiver;
-pub(super) use sender::parts;
+pub(super) use sender::{parts, table_sizes};
 
 use crate::raft::wire;
+use crate::storage::TableId;
 
 /// One frame of a snapshot. The order of the variants is part of the protocol.
 #[derive(Serialize, Deserialize)]
@@ -32,8 +37,10 @@ pub(super) enum Part {
     Header { vote: wire::Vote, meta: wire::SnapshotMeta },
     /// Begins a file, whose chunks follow.
     File { name: String, bytes: u64 },
-    /// Bytes of the file.
+    /// Bytes of the file. An empty chunk only shows that the sender is alive.
     Chunk(Bytes),
     /// The last part, with the number of files.
     End { files: u64 },
+    /// A file that is in the receiver's inventory.
+    Kept { name: String, table: TableId },
 }

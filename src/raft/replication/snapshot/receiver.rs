@@ -1,30 +1,30 @@
 //! Receives the files of a snapshot and checks them.
 
-use std::fs::File;
-use std::io::Write as _;
-use std::path::PathBuf;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
-use tokio::sync::OwnedMutexGuard;
+use parking_lot::Mutex;
+use tokio::sync::{OwnedMutexGuard, watch};
+use tokio::task::block_in_place;
 
 use super::Part;
+use super::files::Files;
 use crate::error::{Error, Result};
 use crate::peer::Frames;
 use crate::raft::applied::verify_checkpoint;
 use crate::raft::types::{Snapshot, SnapshotMeta, Vote};
-use crate::storage::{Checkpoint, Pace, StopOnDrop, spawn_low_priority};
+use crate::storage::{Checkpoint, KeptTables, Pace, StopOnDrop, TableId, spawn_low_priority};
 
-/// Bytes received between two syncs.
-const SYNC_BYTES: u64 = 8 << 20;
 /// Maximum silence of a sender, longer than it rests at its slowest pace. After that it counts as dead, even
 /// if its connection does not show it.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
-/// Maximum number of files of a snapshot.
-const FILES_MAX: usize = 100_000;
+/// Minimum time between two checks for kept files that are no longer needed.
+const CLEAR_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Receives snapshots, each into a new directory in `incoming`.
 pub(in crate::raft) struct Receiver {
@@ -32,14 +32,53 @@ pub(in crate::raft) struct Receiver {
     count: AtomicU64,
     /// Locked while a snapshot is received or checked: a second one would need the disk space twice.
     busy: Arc<tokio::sync::Mutex<()>>,
+    kept: KeptTables,
+    /// The files of the last inventory, until a transfer takes them.
+    inventory: Mutex<Option<BTreeMap<TableId, PathBuf>>>,
     silence_max: Duration,
     pace: Pace,
 }
 
 impl Receiver {
-    pub(in crate::raft) fn new(incoming: PathBuf, pace: Pace) -> Self {
+    pub(in crate::raft) fn new(incoming: PathBuf, state: &Path, pace: Pace) -> Self {
         let (count, busy, silence_max) = (AtomicU64::new(0), Default::default(), SILENCE_MAX);
-        Receiver { incoming, count, busy, silence_max, pace }
+        let (kept, inventory) = (KeptTables::new(&incoming, state), Mutex::default());
+        Receiver { incoming, count, busy, kept, inventory, silence_max, pace }
+    }
+
+    fn lock(&self) -> Result<OwnedMutexGuard<()>> {
+        let busy = |_| Error::Overloaded("another snapshot is being received".to_owned());
+        Arc::clone(&self.busy).try_lock_owned().map_err(busy)
+    }
+
+    /// Returns the table files of these sizes that the next transfer can skip.
+    pub(in crate::raft) async fn inventory(
+        &self,
+        sizes: BTreeSet<u64>,
+    ) -> Result<BTreeSet<TableId>> {
+        let (busy, kept, stop_on_drop) = (self.lock()?, self.kept.clone(), StopOnDrop::default());
+        let stop = Arc::clone(&stop_on_drop.0);
+        let read = move || kept.inventory(&sizes, &stop).map(|tables| (tables, busy));
+        let (tables, _busy) = spawn_low_priority("snapshot-in", read)?.await??;
+        Ok(self.inventory.lock().insert(tables).keys().copied().collect())
+    }
+
+    /// Deletes the kept files whenever the log grows: this node needs no snapshot then. Ends with the log.
+    pub(in crate::raft) async fn clear_when_replicating(
+        self: Arc<Self>,
+        mut appended: watch::Receiver<u64>,
+    ) {
+        while appended.changed().await.is_ok() {
+            if self.kept.exists()
+                && let Ok(busy) = self.lock()
+            {
+                self.inventory.lock().take();
+                let kept = self.kept.clone();
+                // After an error, the next entry leads to another attempt.
+                let _ = tokio::task::spawn_blocking(move || (kept.clear(), busy)).await;
+            }
+            tokio::time::sleep(CLEAR_INTERVAL).await;
+        }
     }
 
     /// Waits for the next part. Fails if the sender is silent for too long.
@@ -63,36 +102,56 @@ impl Receiver {
         &self,
         mut parts: impl Stream<Item = Result<Part>> + Unpin,
     ) -> Result<(Vote, Snapshot<Arc<Checkpoint>>)> {
-        let busy = |_| Error::Overloaded("another snapshot is being received".to_owned());
-        let busy = Arc::clone(&self.busy).try_lock_owned().map_err(busy)?;
+        let busy = self.lock()?;
         let Some(Part::Header { vote, meta }) = self.next(&mut parts).await? else {
             return Err(Error::corrupt("snapshot", "no header"));
         };
         let meta = SnapshotMeta::try_from(meta)?;
         let number = self.count.fetch_add(1, Ordering::Relaxed);
-        let directory = self.incoming.join(number.to_string());
+        let checkpoint = self.write_files(self.incoming.join(number.to_string()), &mut parts).await;
+        if let Err(Error::DiskFull(_)) = checkpoint {
+            // The node itself needs the space more than the next transfer does.
+            block_in_place(|| self.kept.clear())?;
+        }
+        let checkpoint = checkpoint?;
+        let is_urgent = number > 0;
+        let checkpoint = verify(checkpoint, meta.clone(), self.pace, is_urgent, busy).await?;
+        Ok((vote.into(), Snapshot { meta, snapshot: Arc::new(checkpoint) }))
+    }
+
+    async fn write_files(
+        &self,
+        directory: PathBuf,
+        parts: &mut (impl Stream<Item = Result<Part>> + Unpin),
+    ) -> Result<Checkpoint> {
+        let inventory = self.inventory.lock().take();
+        if inventory.is_none() {
+            // This sender skips nothing, so the files of its attempts would pile up.
+            block_in_place(|| self.kept.clear())?;
+        }
         std::fs::create_dir(&directory)?;
         // Deletes the directory if anything below fails.
         let checkpoint = Checkpoint::adopt(directory);
-        let mut files =
-            Files { directory: checkpoint.path().to_owned(), current: None, unsynced: 0, count: 0 };
+        let mut files = Files::new(checkpoint.path().to_owned(), self.kept.clone());
+        // The sync of a large file takes seconds, and other tasks must go on meanwhile.
         loop {
-            match self.next(&mut parts).await? {
-                // The sync of a large file takes seconds, and other tasks must go on meanwhile.
-                Some(Part::File { name, bytes }) => {
-                    tokio::task::block_in_place(|| files.begin(&name, bytes))?;
+            match self.next(parts).await? {
+                Some(Part::File { name, bytes }) => block_in_place(|| files.begin(&name, bytes))?,
+                Some(Part::Chunk(bytes)) if bytes.is_empty() => {}
+                Some(Part::Chunk(bytes)) => block_in_place(|| files.write(&bytes))?,
+                Some(Part::Kept { name, table }) => {
+                    let kept = inventory.as_ref().and_then(|tables| tables.get(&table));
+                    let kept =
+                        kept.ok_or_else(|| Error::corrupt("snapshot", "a file that is not kept"))?;
+                    block_in_place(|| files.link(&name, kept))?;
                 }
-                Some(Part::Chunk(bytes)) => tokio::task::block_in_place(|| files.write(&bytes))?,
                 Some(Part::End { files: count }) => {
-                    break tokio::task::block_in_place(|| files.finish(count))?;
+                    return block_in_place(|| files.finish(count)).map(|()| checkpoint);
                 }
                 Some(Part::Header { .. }) => return Err(Error::corrupt("snapshot", "two headers")),
                 None => return Err(Error::corrupt("snapshot", "broke off")),
             }
         }
-        let is_urgent = number > 0;
-        let checkpoint = verify(checkpoint, meta.clone(), self.pace, is_urgent, busy).await?;
-        Ok((vote.into(), Snapshot { meta, snapshot: Arc::new(checkpoint) }))
     }
 }
 
@@ -122,69 +181,6 @@ async fn verify(
     spawn_low_priority("snapshot-in", check)?.await?
 }
 
-/// Writes the files of a snapshot.
-struct Files {
-    directory: PathBuf,
-    /// The file that is being written, and the number of bytes that it still lacks.
-    current: Option<(File, u64)>,
-    /// Bytes of the file that may not be on disk yet.
-    unsynced: u64,
-    count: usize,
-}
-
-impl Files {
-    fn begin(&mut self, name: &str, bytes: u64) -> Result<()> {
-        self.end_current()?;
-        let is_plain = !name.is_empty()
-            && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b))
-            && !name.starts_with('.');
-        if !is_plain {
-            return Err(Error::corrupt("snapshot", format!("a file named {name:?}")));
-        }
-        self.count += 1;
-        if self.count > FILES_MAX {
-            return Err(Error::corrupt("snapshot", format!("more than {FILES_MAX} files")));
-        }
-        self.current = Some((File::create_new(self.directory.join(name))?, bytes));
-        Ok(())
-    }
-
-    fn write(&mut self, bytes: &[u8]) -> Result<()> {
-        let Some((file, missing)) = &mut self.current else {
-            return Err(Error::corrupt("snapshot", "bytes of no file"));
-        };
-        *missing = missing
-            .checked_sub(bytes.len() as u64)
-            .ok_or_else(|| Error::corrupt("snapshot", "a file longer than announced"))?;
-        file.write_all(bytes)?;
-        self.unsynced += bytes.len() as u64;
-        if self.unsynced >= SYNC_BYTES {
-            self.unsynced = 0;
-            file.sync_data()?;
-        }
-        Ok(())
-    }
-
-    fn end_current(&mut self) -> Result<()> {
-        match self.current.take() {
-            Some((file, 0)) => Ok(file.sync_all()?),
-            Some((_, missing)) => {
-                Err(Error::corrupt("snapshot", format!("a file lacks {missing} bytes")))
-            }
-            None => Ok(()),
-        }
-    }
-
-    fn finish(mut self, count: u64) -> Result<()> {
-        self.end_current()?;
-        if self.count as u64 != count {
-            let detail = format!("{} files of {count}", self.count);
-            return Err(Error::corrupt("snapshot", detail));
-        }
-        Ok(File::open(&self.directory)?.sync_all()?)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use futures::{FutureExt, stream};
@@ -199,8 +195,10 @@ mod tests {
     async fn silent_sender_does_not_block_other_snapshots() {
         let dir = tempfile::tempdir().unwrap();
         let silence_max = Duration::from_millis(50);
-        let receiver =
-            Receiver { silence_max, ..Receiver::new(dir.path().to_owned(), Pace::default()) };
+        let receiver = Receiver {
+            silence_max,
+            ..Receiver::new(dir.path().to_owned(), dir.path(), Pace::default())
+        };
         let vote = Vote::new_committed(1, 1);
         let header = || Part::Header { vote: vote.into(), meta: (&SnapshotMeta::default()).into() };
         for _ in 0..2 {

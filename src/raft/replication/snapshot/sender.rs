@@ -1,5 +1,6 @@
 //! Reads the files of a checkpoint and sends them as parts.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Read as _;
 use std::path::Path;
@@ -12,9 +13,10 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::Part;
 use crate::error::{Error, Result};
+use crate::metrics;
 use crate::peer::frame;
 use crate::raft::types::{Snapshot, Vote};
-use crate::storage::{Checkpoint, Pace, spawn_low_priority};
+use crate::storage::{Checkpoint, Pace, TableId, is_table, spawn_low_priority};
 
 const CHUNK_BYTES: usize = 256 << 10;
 /// Number of parts that are read ahead of the network.
@@ -23,11 +25,18 @@ const READ_AHEAD: usize = 8;
 /// the receiver.
 const BURST_BYTES: usize = 16 << 20;
 
-/// Reads a checkpoint as the parts of a body, in constant memory. Unless a pace is set, `rest` says how long to pause after
+/// The sizes of a checkpoint's table files, with which the receiver narrows its inventory.
+pub(in crate::raft::replication) fn table_sizes(checkpoint: &Checkpoint) -> Result<BTreeSet<u64>> {
+    let files = checkpoint.files()?.into_iter();
+    Ok(files.filter(|(name, _)| is_table(Path::new(name))).map(|(_, bytes)| bytes).collect())
+}
+
+/// Reads a checkpoint as the parts of a body, in constant memory, without the tables in the receiver's `inventory`. Unless a pace is set, `rest` says how long to pause after
 /// some time of work.
 pub(in crate::raft::replication) fn parts(
     vote: Vote,
     snapshot: Snapshot<Arc<Checkpoint>>,
+    inventory: BTreeSet<TableId>,
     pace: Pace,
     rest: impl FnMut(Duration) -> Duration + Send + 'static,
 ) -> Result<ReceiverStream<Result<Bytes>>> {
@@ -36,7 +45,8 @@ pub(in crate::raft::replication) fn parts(
     let header = Part::Header { vote: vote.into(), meta: (&snapshot.meta).into() };
     // The thread reports an error through the parts, so nobody waits for its result.
     let _result = spawn_low_priority("snapshot-out", move || {
-        let sent = send_parts(&parts, header, snapshot.snapshot.path(), &files, pace, rest);
+        let sent =
+            send_parts(&parts, header, snapshot.snapshot.path(), &files, &inventory, pace, rest);
         if let Err(error) = sent {
             // This aborts the body, so the receiver gets no `End`.
             let _ = parts.blocking_send(Err(error));
@@ -50,6 +60,7 @@ fn send_parts(
     header: Part,
     directory: &Path,
     files: &[(String, u64)],
+    inventory: &BTreeSet<TableId>,
     pace: Pace,
     mut rest: impl FnMut(Duration) -> Duration,
 ) -> Result<()> {
@@ -60,9 +71,18 @@ fn send_parts(
     send(header)?;
     let mut paced = pace.begin();
     let (mut burst, mut begun) = (0, Instant::now());
+    let sizes: BTreeSet<u64> = inventory.iter().map(|table| table.bytes).collect();
     for (name, bytes) in files {
+        let path = directory.join(name);
+        if is_table(&path) && sizes.contains(bytes) {
+            let table = TableId::of(&path, || send(Part::Chunk(Bytes::new())))?;
+            if inventory.contains(&table) {
+                send(Part::Kept { name: name.clone(), table })?;
+                continue;
+            }
+        }
         send(Part::File { name: name.clone(), bytes: *bytes })?;
-        let mut file = File::open(directory.join(name))?;
+        let mut file = File::open(path)?;
         loop {
             let mut chunk = vec![0; CHUNK_BYTES];
             let read = file.read(&mut chunk)?;
@@ -71,6 +91,7 @@ fn send_parts(
             }
             chunk.truncate(read);
             send(Part::Chunk(chunk.into()))?;
+            metrics::count_snapshot_bytes(read);
             std::thread::sleep(paced.rest(read));
             burst += read;
             if pace.0 == 0 && burst >= BURST_BYTES {
