@@ -138,6 +138,8 @@ pub struct Watch {
     place: Place,
     /// The index up to which the log must be read; later commands come from the feed.
     until: u64,
+    /// The revision at the start, until the watch has reported it. That tells the client that it has caught up.
+    catches_up_at: Option<u64>,
     /// Commands that were read from the log, and the index up to which it was read.
     read: VecDeque<LoggedCommand>,
     read_to: u64,
@@ -230,6 +232,7 @@ impl Group {
             follower,
             place,
             until: end.next,
+            catches_up_at: Some(end.revision),
             read: VecDeque::new(),
             read_to: place.next,
             read_permit: None,
@@ -325,8 +328,8 @@ impl Watch {
         self.place.revision
     }
 
-    /// Waits for the next event. The first one is the revision at which the watch begins; the revision is sent again after
-    /// each longer silence. Nothing comes after [`Event::End`] or an error.
+    /// Waits for the next event. The first one is the revision at which the watch begins; the revision is sent again when
+    /// the watch has caught up, unless an event has it, and after each longer silence. Nothing comes after [`Event::End`] or an error.
     pub async fn next(&mut self) -> Result<Event> {
         let event = match self.advance().await {
             Ok(event) => event,
@@ -334,6 +337,7 @@ impl Watch {
             Err(Cut::Failed(error)) => return Err(error),
         };
         self.told = Some(Instant::now());
+        self.catches_up_at.take_if(|revision| *revision <= self.place.revision);
         Ok(event)
     }
 
@@ -345,7 +349,8 @@ impl Watch {
             if self.judged.elapsed() >= JUDGE_EVERY || self.token_left().is_zero() {
                 self.judge()?;
             }
-            if self.until_at().is_zero() {
+            let has_caught_up = self.catches_up_at.is_some_and(|at| at <= self.place.revision);
+            if has_caught_up || self.until_at().is_zero() {
                 if self.place.next >= self.until {
                     self.skip_to(self.feed.progress());
                 }

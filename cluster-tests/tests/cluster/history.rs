@@ -43,3 +43,19 @@ async fn a_watch_from_too_long_ago_is_told_where_to_begin() {
     let failure = call.send().await.unwrap_err();
     assert!(failure.sent, "it began, and goes on: {failure:?}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_history_of_a_prefix_does_not_wait_for_the_idle_marker() {
+    const IDLE_MARKER: Duration = Duration::from_secs(10);
+    let scenario = Scenario::begin("history-of-a-prefix");
+    let mut cluster = Launch::of(1).start(&scenario).await;
+    let node = cluster.leader().await;
+    cluster.create_bucket(node, "history", "").await;
+    for key in ["apples", "pears"] {
+        cluster.http.put(cluster.at(node, &format!("/history/{key}")), "3").expect(200).await;
+    }
+    let started = Instant::now();
+    let output = cluster.cli(node, &["bucket", "history", "history", "apples"]);
+    assert!(output.success && output.stdout.ends_with("  set apples=3\n"), "{output:?}");
+    assert!(started.elapsed() < IDLE_MARKER);
+}
