@@ -16,6 +16,7 @@
 //! - `mutant`: planted bugs, in builds that test the tests. Read `mutant::is(…)` as `false`.
 //! - `failpoint`: places at which those builds can pause or fail. Read `failpoint::reach(…)` as `Ok(())`.
 //! - `testing`: generated input for unit tests.
+//! - [`progress`]: bytes done, rate and time left of long work.
 //! - [`metrics`]: all metrics of a node.
 //! - [`tls`]: certificates, and encrypted connections.
 //! - [`mod@bench`]: a load generator, for `kvdb bench`.
@@ -41,6 +42,7 @@
 //! - `main`: the program `kvdb`.
 
 pub mod error;
+pub mod progress;
 pub mod tls;
 pub mod version;
 

@@ -18,6 +18,7 @@ use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use parking_lot::RwLock;
 
 use crate::error::{Error, Result};
+use crate::progress::{NODE_TASKS, Progress};
 
 /// Interval at which samples are merged into histograms. Without it, samples would fill the memory of a node
 /// whose metrics nobody reads.
@@ -417,8 +418,8 @@ pub fn observe_process() {
 pub struct FollowerFigures {
     /// Its node id.
     pub node: u64,
-    /// Entries of the leader's log that it lacks.
-    pub lag: u64,
+    /// Entries of the leader's log that it lacks, if that is known.
+    pub lag: Option<u64>,
     /// Time since the leader last heard from it.
     pub silence: Duration,
 }
@@ -439,6 +440,37 @@ pub fn observe_warning(kind: &'static str, applies: bool) {
     gauge!("kvdb_warning", "kind" => kind).set(u8::from(applies));
 }
 
+/// Records the verdict on health, and whether each kind of reason applies.
+pub fn observe_health(level: u64, failure_tolerance: u64, kinds: &[(&'static str, bool)]) {
+    describe_gauge!("kvdb_health_level", "0: healthy, 1: attention, 2: degraded, 3: unavailable.");
+    describe_gauge!("kvdb_health_reason", "1 while the health has a reason of this kind.");
+    describe_gauge!("kvdb_failure_tolerance", "Voters that may fail while writes continue.");
+    gauge!("kvdb_health_level").set(index(level));
+    gauge!("kvdb_failure_tolerance").set(index(failure_tolerance));
+    for (kind, applies) in kinds {
+        gauge!("kvdb_health_reason", "kind" => *kind).set(u8::from(*applies));
+    }
+}
+
+/// Records the progress of the running tasks, and zeros for the others.
+pub fn observe_progress(running: &[Progress]) {
+    describe_gauge!("kvdb_task_done_bytes", "Bytes that a running task has done.");
+    describe_gauge!("kvdb_task_total_bytes", "Estimated bytes of a running task in all.");
+    describe_gauge!("kvdb_task_bytes_per_second", "Rate of a running task.");
+    describe_gauge!("kvdb_task_left_seconds", "Time left of a running task; NaN if unknown.");
+    for task in NODE_TASKS {
+        let progress = running.iter().find(|progress| progress.task == task);
+        let of = |read: fn(&Progress) -> Option<u64>| {
+            progress.map_or(0.0, |progress| read(progress).map_or(f64::NAN, index))
+        };
+        gauge!("kvdb_task_done_bytes", "task" => task).set(of(|task| Some(task.done_bytes)));
+        gauge!("kvdb_task_total_bytes", "task" => task).set(of(|task| task.total_bytes));
+        gauge!("kvdb_task_bytes_per_second", "task" => task)
+            .set(of(|task| Some(task.bytes_per_second)));
+        gauge!("kvdb_task_left_seconds", "task" => task).set(of(|task| task.seconds_left));
+    }
+}
+
 /// The metrics that only a leader has, as text: those of the other members. They are recorded nowhere:
 /// a node that no longer leads, or a member that was removed, must leave no old figures behind.
 #[must_use]
@@ -455,7 +487,9 @@ pub fn render_leader(followers: &[FollowerFigures]) -> String {
         );
         for FollowerFigures { node, lag, silence } in followers {
             let node = node.to_string();
-            gauge!("kvdb_raft_follower_lag_entries", "node" => node.clone()).set(index(*lag));
+            if let Some(lag) = lag {
+                gauge!("kvdb_raft_follower_lag_entries", "node" => node.clone()).set(index(*lag));
+            }
             gauge!("kvdb_raft_follower_last_heard_seconds", "node" => node)
                 .set(silence.as_secs_f64());
         }
@@ -553,7 +587,7 @@ mod tests {
     #[test]
     fn members_are_in_the_text_only_as_long_as_there_are_any() {
         let silence = Duration::from_millis(1500);
-        let text = render_leader(&[FollowerFigures { node: 2, lag: 7, silence }]);
+        let text = render_leader(&[FollowerFigures { node: 2, lag: Some(7), silence }]);
         for line in [
             "# TYPE kvdb_raft_follower_lag_entries gauge\nkvdb_raft_follower_lag_entries{node=\"2\"} 7\n",
             "kvdb_raft_follower_last_heard_seconds{node=\"2\"} 1.5\n",

@@ -10,7 +10,7 @@ use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::http::Service;
 use crate::metrics;
-use crate::node::{Environment, Node, prepare_data};
+use crate::node::{Environment, Force, Node, prepare_data};
 use crate::tls::Keys;
 
 /// Starts a tokio runtime with that many threads, or one per processor.
@@ -39,7 +39,7 @@ pub struct Started {
 
 impl Server {
     /// Opens the client port first, so that a port in use is reported at once and not after an election.
-    pub async fn open(mut config: Config, force_new_cluster: bool) -> Result<Self> {
+    pub async fn open(mut config: Config, force: Option<Force>) -> Result<Self> {
         metrics::install()?;
         let tls = config.load_tls()?;
         if let Some(keys) = &tls {
@@ -55,7 +55,7 @@ impl Server {
         if listen.ends_with(":0") {
             config.listen = listener.local_addr().map_err(failed)?.to_string();
         }
-        prepare_data(&config, force_new_cluster).await?;
+        prepare_data(&config, force).await?;
         Ok(Server { config, listener, tls })
     }
 

@@ -331,6 +331,23 @@ tests:
           - { labels: '{alertname="KvdbBackupVerifyFailed", job="kvdb-corrupt"}', value: 1 }
           - { labels: '{alertname="KvdbBackupUnverified", job="kvdb-stuck"}', value: 1 }
 
+  - name: a degraded cluster, one that recovers, and one with a node that is down
+    interval: 1m
+    input_series:
+      - { series: 'up{job="kvdb", instance="a"}', values: "1x40" }
+      - { series: 'kvdb_health_level{job="kvdb", instance="a"}', values: "2x40" }
+      - { series: 'kvdb_health_level{job="kvdb", instance="b"}', values: "3x40" }
+      - { series: 'kvdb_health_level{job="kvdb-brief", instance="a"}', values: "2x20 0x19" }
+      - { series: 'kvdb_health_level{job="kvdb-down", instance="a"}', values: "2x40" }
+      - { series: 'up{job="kvdb-down", instance="a"}', values: "1x40" }
+      - { series: 'up{job="kvdb-down", instance="b"}', values: "0x40" }
+    promql_expr_test:
+      - expr: 'group by (alertname, job) (count_over_time(ALERTS{alertstate="firing"}[40m]))'
+        eval_time: 40m
+        exp_samples:
+          - { labels: '{alertname="KvdbDegraded", job="kvdb"}', value: 1 }
+          - { labels: '{alertname="KvdbNodeDown", job="kvdb-down"}', value: 1 }
+
   - name: a warning that lasts, one that moves to another node, and a brief one
     interval: 1m
     input_series:

@@ -32,6 +32,18 @@ groups:
             a majority of the voters runs. If its disk or machine is lost, replace the node.
           docs: guides/membership.md#replace-a-node
 
+      # A partitioned node sees too much trouble, so the lowest level is true. KvdbNodeDown reports a node that is down.
+      - alert: KvdbDegraded
+        expr: min by (job) (kvdb_health_level) == 2 unless min by (job) (up{job=~"kvdb.*"}) == 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} is degraded: a voter cannot do its work"
+          description: >-
+            `kvdb status` shows the reasons, and how many voters may still fail. Run `kvdb cluster can-stop ID` before
+            you stop a node.
+          docs: guides/monitoring.md#health
+
       - alert: KvdbNodeNotReady
         expr: kvdb_node_ready == 0
         for: 15m

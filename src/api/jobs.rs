@@ -29,6 +29,9 @@ pub struct SchedulerInfo {
     pub paused: Option<Paused>,
     /// False if the leader runs with `--jobs off`.
     pub enabled: bool,
+    /// True while no job starts because the disks are full.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub disk_full: bool,
 }
 
 /// The body of `PUT /-/buckets/BUCKET/scheduler`.

@@ -2,7 +2,7 @@
 //!
 //! - [`paths`]: paths and header names
 //! - [`parameters`]: the parameters of requests
-//! - [`types`], [`data`], [`app`], [`logs`], [`tree`]: the JSON bodies of requests and responses
+//! - [`types`], [`data`], [`app`], [`health`], [`logs`], [`tree`]: the JSON bodies of requests and responses
 //! - [`time`]: times as texts
 //! - [`ErrorCode`]: what an error means to a client
 //! - [`schema`]: derives JSON Schemas from these types
@@ -17,6 +17,7 @@
 pub mod app;
 pub mod data;
 pub mod error;
+pub mod health;
 pub mod jobs;
 pub mod logs;
 pub mod parameters;
@@ -29,6 +30,7 @@ pub mod types;
 pub use crate::kv::Deleted;
 pub use data::{BatchResponse, DryRun, DryRunCost, Headers, KeyValue, text_fields};
 pub use error::{Applied, ErrorCode};
+pub use health::{Health, HealthReason};
 pub use types::{
     AddMember, BackupStatus, BucketCreated, BucketDigest, BucketInfo, BucketSize, DataState,
     Digest, ErrorBody, ErrorDetail, Member, MemberStatus, MemberVersion, NewBucket, NewToken,

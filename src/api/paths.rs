@@ -107,6 +107,12 @@ pub fn promote(id: u64) -> String {
     format!("{MEMBERS}/{id}/promote")
 }
 
+/// The path that tells if writes would continue without a member.
+#[must_use]
+pub fn can_stop(id: u64) -> String {
+    format!("{MEMBERS}/{id}/can-stop")
+}
+
 /// The path of a bucket's keys. A slash in the name is encoded: it would make a key of the rest.
 #[must_use]
 pub fn keys(bucket: &str) -> String {

@@ -6,6 +6,8 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
 use super::error::{Applied, ErrorCode};
+use super::health::Health;
+use crate::progress::Progress;
 
 /// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -59,6 +61,9 @@ pub struct MemberStatus {
     #[serde(default)]
     #[schemars(with = "Option<String>", extend("enum" = ["checking", "sound", "damaged", "unclear", "renewing", null]))]
     pub data: Option<DataState>,
+    /// The long tasks that it is running.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub progress: Vec<Progress>,
 }
 
 /// The state of a member's copy of the data.
@@ -124,6 +129,9 @@ pub struct Status {
     /// The reason why it cannot.
     #[serde(default)]
     pub no_quorum_reason: Option<String>,
+    /// The verdict on the cluster's health; missing in the response of a node before 0.4.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health: Option<Health>,
     /// The state of the backup, on nodes with `--backup-to`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupStatus>,

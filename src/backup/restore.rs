@@ -1,6 +1,8 @@
 //! Restores a point into an empty data directory.
 
+use std::cell::Cell;
 use std::path::Path;
+use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
@@ -8,7 +10,7 @@ use futures::TryStreamExt;
 use super::catalog::{ADD_FIRST, Base, Damage, Range, Read, ReadError, blame};
 use super::cut::Cut;
 use super::export::export;
-use super::parts::{AHEAD_MS, Entries};
+use super::parts::{AHEAD_MS, Entries, ROWS_BYTES};
 use super::revision::Sought;
 use super::store::Store;
 use super::timeline::Timeline;
@@ -18,9 +20,10 @@ use crate::clock::wall_ms;
 use crate::error::{Error, Result};
 use crate::kv::{BucketId, BucketMeta, BucketName, Command, Row, Store as _, Table, View, store};
 use crate::mutant::{self, Mutant};
+use crate::progress::{Progress, Run};
 use crate::raft::wire::Body;
 use crate::raft::{Replay, applied_index};
-use crate::storage::{DataDir, State, Tuning};
+use crate::storage::{DataDir, Pace, PacedView, State, Tuning};
 
 /// A restored state.
 #[derive(Clone, Debug)]
@@ -48,14 +51,14 @@ pub struct Restored {
 }
 
 /// Restores a point as the state of a new data directory, and checks every row. No node can start on it yet: it has no log.
-/// Corrupt parts are added to `found`, and others take their place. `progress` gets the bytes read and their total.
+/// Corrupt parts are added to `found`, and others take their place.
 pub async fn restore(
     from: &Store,
     timelines: &[Timeline],
     until: Until<'_>,
     data: &Path,
     found: &mut Vec<Damage>,
-    progress: &dyn Fn(u64, u64),
+    progress: &dyn Fn(&Progress),
 ) -> Result<Restored> {
     let mut candidates = candidates(timelines, until).into_iter();
     let mut timeline =
@@ -102,7 +105,7 @@ async fn attempt(
     timeline: &Timeline,
     until: Until<'_>,
     data: &DataDir,
-    progress: &dyn Fn(u64, u64),
+    progress: &dyn Fn(&Progress),
 ) -> Read<Restored> {
     let (base, mut cut) = find_base(from, timeline, until).await?;
     // Only the log itself tells where a revision is.
@@ -114,9 +117,14 @@ async fn attempt(
     let state = State::open(data, Tuning::default())?;
     // Unlike a node, a restore loses nothing by failing on a full disk.
     state.stop_waiting();
-    load(from, base, &state, |read| progress(read, all)).await?;
+    let run = Run::new("restore", Some(all));
+    let count = |bytes| {
+        run.add(bytes);
+        progress(&run.progress());
+    };
+    load(from, base, &state, count).await?;
     let (mut replay, mut log) = (Replay::new(&state)?, base.read_log(from, ranges));
-    let (mut read, mut is_ahead) = (base.bytes(), false);
+    let mut is_ahead = false;
     while cut.left_out.is_none()
         && let Some((range, Entries { mut entries, copied_at, .. })) = log.try_next().await?
     {
@@ -130,15 +138,14 @@ async fn attempt(
             is_ahead = command.now > copied_at + AHEAD_MS;
             cut.takes(Moment { index, time: command.now.min(copied_at) }, command, meta)
         })?;
-        read += range.bytes;
-        progress(read, all);
+        count(range.bytes);
     }
     if cut.left_out.is_none() {
         check_reach(timeline, base, until, &cut)?;
     }
     cut.check_revision()?;
     let view = state.view();
-    store::verify(&*view)?;
+    verify(&*view, progress)?;
     let buckets = store::buckets(&*view)?;
     let last = Moment { index: applied_index(&*view)?, time: cut.time.max(base.manifest.time) };
     let ended = count_ended(&*view, &buckets)?;
@@ -156,6 +163,18 @@ async fn attempt(
         ended,
         digest: store::digest(&buckets)?,
     })
+}
+
+fn verify(view: &dyn View, progress: &dyn Fn(&Progress)) -> Result<()> {
+    let (run, pending) = (Run::new("check", Some(store::estimate_bytes(view)?)), Cell::new(0));
+    let count = |bytes| {
+        pending.set(pending.get() + bytes);
+        if pending.get() >= ROWS_BYTES as u64 {
+            run.add(pending.take());
+            progress(&run.progress());
+        }
+    };
+    store::verify(&PacedView::new(view, Pace::default(), &AtomicBool::new(false), &count))
 }
 
 /// Fails if writes before the requested point may be missing.
@@ -224,16 +243,15 @@ fn count_ended(view: &(impl View + ?Sized), buckets: &[(BucketId, BucketMeta)]) 
 }
 
 /// Loads all rows of a base, and checks them.
-async fn load(from: &Store, base: &Base, state: &State, mut progress: impl FnMut(u64)) -> Read<()> {
-    let (mut read, mut totals) = (0, Totals::default());
+async fn load(from: &Store, base: &Base, state: &State, count: impl Fn(u64)) -> Read<()> {
+    let mut totals = Totals::default();
     for (number, part) in (1..).zip(&base.manifest.parts) {
         let rows = base.read(from, number).await?;
         totals.add(&rows).map_err(|error| blame(&base.name, error))?;
         let mut batch = state.batch();
         rows.0.into_iter().for_each(|(key, value)| batch.put(key.into(), value));
         batch.commit()?;
-        read += part.bytes;
-        progress(read);
+        count(part.bytes);
     }
     totals.check(base)
 }

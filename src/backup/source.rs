@@ -4,6 +4,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use super::parts::{Entries, Position, unpack};
+use super::unfinished::Unfinished;
 use crate::error::{Error, Result};
 
 /// Parts in order. An empty one is the last: without it, the copy was interrupted.
@@ -17,6 +18,26 @@ pub trait Source: Sync {
     fn copy_state(&self) -> impl Future<Output = Result<PartStream>> + Send;
     /// Copies the applied entries of the log from an index on; `None` if the log begins later or ends earlier.
     fn copy_log(&self, from: u64) -> impl Future<Output = Result<Option<PartStream>>> + Send;
+    /// Its help through interruptions; `None` for a remote node.
+    fn keeper(&self) -> Option<&dyn Keeper> {
+        None
+    }
+}
+
+/// A node that keeps what its backup still needs.
+pub trait Keeper: Sync {
+    /// Keeps the log after an index.
+    fn hold_log(&self, after: u64);
+    /// The base that was saved last.
+    fn unfinished(&self) -> Option<Unfinished>;
+    /// Saves the progress of the last copy of the state.
+    fn save(&self, base: &Unfinished) -> Result<()>;
+    /// Copies the remaining rows of that base.
+    fn continue_rows(&self, base: &Unfinished) -> PartStream;
+    /// Deletes the last copy of the state, and its progress.
+    fn forget(&self);
+    /// Returns true if another node is working on a base.
+    fn is_base_claimed(&self) -> bool;
 }
 
 /// The next part; `None` at the end.

@@ -314,6 +314,12 @@ impl Timeline {
         times.chain(self.checked.map(|checked| checked.time)).max().unwrap_or(0)
     }
 
+    /// The last entry that a restore reaches; `None` without a usable base.
+    #[must_use]
+    pub fn end(&self) -> Option<Moment> {
+        self.bases.last().map(|base| self.reach(base))
+    }
+
     /// The same with one base only.
     #[must_use]
     pub fn with_base(&self, base: &Base) -> Self {

@@ -1,15 +1,16 @@
 //! Brings a backup up to date, one round at a time. Nodes and `kvdb backup create` run the same rounds.
 
+mod base;
+
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
 use super::catalog::{Base, Range};
-use super::parts::{FORMAT_ENCRYPTED, Manifest, Origin, Part, Position, pack, seal};
-use super::source::{LogReader, PartStream, Source, next};
+use super::parts::{Manifest, Origin, Position, pack};
+use super::source::{Keeper, LogReader, Source};
 use super::store::Store;
 use super::timeline::{Checked, Timeline, clusters};
-use crate::clock::{random_name, wall_ms};
 use crate::error::{Error, Result};
 
 /// A new base is due once the log after the last one has half of its size, and at least this many bytes.
@@ -18,10 +19,6 @@ const LOG_BYTES_MIN: u64 = 256 << 20;
 const RANGES_MAX: usize = 20_000;
 /// Rounds between two listings of the newest base and its log. The others check only both ends.
 const ROUNDS_PER_LISTING: u32 = 20;
-/// Time between two copies of the log while a base is uploaded, so that the node does not purge it first.
-const LOG_EVERY: Duration = Duration::from_secs(3);
-/// Minimum time between two forks. Two live copies of a cluster would otherwise upload bases in turn for ever.
-const FORK_EVERY: Duration = Duration::from_secs(600);
 /// Attempts of a round during which the store changes.
 const ATTEMPTS_MAX: usize = 3;
 
@@ -32,6 +29,8 @@ pub struct Added {
     pub base: Option<Manifest>,
     /// True if the store had no backup of this cluster.
     pub is_first: bool,
+    /// True if nothing new is restorable, because that needs the base that another node is working on.
+    pub is_waiting: bool,
     /// Entries of the log.
     pub entries: usize,
     /// Bytes in all.
@@ -75,6 +74,7 @@ impl Writer {
             begun: Instant::now(),
             added: Added::default(),
         };
+        round.continue_base().await?;
         for _ in 0..ATTEMPTS_MAX {
             if round.attempt(full && round.added.base.is_none()).await? {
                 return Ok(round.added);
@@ -103,8 +103,15 @@ impl<S: Source> Round<'_, S> {
     /// Returns false if the store changed meanwhile.
     async fn attempt(&mut self, full: bool) -> Result<bool> {
         let mut timeline = self.current().await?;
-        let checked = match self.catch_up(&mut timeline).await? {
-            Ok(checked) if !full && !needs_base(&timeline) => checked,
+        let copied = self.catch_up(&mut timeline).await?;
+        let is_claimed = self.source.keeper().is_some_and(Keeper::is_base_claimed);
+        let is_due = full || (has_long_log(&timeline) && !is_claimed);
+        let checked = match copied {
+            Ok(checked) if !is_due && !has_gap(&timeline) => checked,
+            _ if is_claimed => {
+                self.added.is_waiting = true;
+                return Ok(true);
+            }
             copied => self.add_base(&mut timeline, copied.err()).await?,
         };
         if !self.is_intact(&timeline).await? {
@@ -189,128 +196,14 @@ impl<S: Source> Round<'_, S> {
             self.added.entries += entries.entries.len();
             end = range.end;
             timeline.add_range(range);
+            self.hold_log(timeline);
         }
+        self.hold_log(timeline);
         Ok(Ok(Checked { end, time: log.pending.copied_at }))
     }
 
-    /// Adds a base, and the log after it. Starts a new timeline unless the log of this one leads to the base.
-    async fn add_base(
-        &mut self,
-        timeline: &mut Timeline,
-        origin: Option<Origin>,
-    ) -> Result<Checked> {
-        if origin == Some(Origin::Fork)
-            && self.writer.forked_at.is_some_and(|at| at.elapsed() < FORK_EVERY)
-        {
-            return Err(Error::Conflict(
-                "another copy of this cluster writes to the same store: stop it".to_owned(),
-            ));
-        }
-        let requested_at = wall_ms();
-        let mut parts = self.source.copy_state().await?;
-        let mut manifest = Manifest::parse(&next(&mut parts).await?.unwrap_or_default())?;
-        if manifest.cluster != self.cluster {
-            return Err(Error::Conflict("the node belongs to another cluster by now".to_owned()));
-        }
-        let linked = match origin {
-            None => self.copy_log(timeline, timeline.last, manifest.index).await?,
-            Some(origin) => Err(origin),
-        };
-        match linked {
-            Ok(Checked { end, .. }) => {
-                manifest.tip = end.tip;
-                manifest.time = timeline
-                    .bases
-                    .iter()
-                    .fold(manifest.time, |time, base| time.max(base.manifest.time));
-            }
-            Err(origin) => {
-                let origin =
-                    if manifest.index < timeline.last.index { Origin::Fork } else { origin };
-                self.added.is_first = !timeline.is_established();
-                manifest.origin = timeline.is_established().then_some(origin);
-                *timeline = self.begin_timeline(&mut manifest, requested_at).await?;
-            }
-        }
-        if timeline.recipient.is_some() {
-            (manifest.format, manifest.recipient) = (FORMAT_ENCRYPTED, timeline.recipient.clone());
-        }
-        let name =
-            format!("{}/base/{:020}-{}-{}", timeline.name, manifest.index, manifest.term, nonce());
-        let mut base = Base { name, manifest, written_at: requested_at };
-        timeline.ranges.clear();
-        if let Err(error) = self.upload_parts(timeline, &mut base, parts).await {
-            self.discard(&base).await;
-            return Err(error);
-        }
-        self.writer.store.write(&Base::manifest_name(&base.name), seal(&base.manifest)?).await?;
-        if base.manifest.origin == Some(Origin::Fork) {
-            self.writer.forked_at = Some(Instant::now());
-        }
-        self.added.base = Some(base.manifest.clone());
-        timeline.bases = vec![base];
-        let copied = self.copy_log(timeline, timeline.last, u64::MAX).await?;
-        // The base has all that was acknowledged before the round, even if the log after it is gone.
-        Ok(copied.unwrap_or(Checked { end: timeline.last, time: 0 }))
-    }
-
-    async fn begin_timeline(
-        &mut self,
-        first: &mut Manifest,
-        requested_at: u64,
-    ) -> Result<Timeline> {
-        let log = LogReader::open(self.source, first.position()).await?.ok_or_else(purged)?;
-        first.tip = log.at.tip;
-        // Before a rollback, the cluster had other data than this.
-        if first.time == 0 || first.origin == Some(Origin::Fork) {
-            first.time = first.time.max(requested_at.min(log.pending.copied_at));
-        }
-        let store = &self.writer.store;
-        let number =
-            Timeline::list(store, &self.cluster).await?.last().map_or(1, |last| last.number + 1);
-        self.added
-            .warnings
-            .extend(first.origin.map(|why| format!("started timeline {number}: {why}")));
-        let name = format!("{}.{number}-{}", self.cluster, nonce());
-        Ok(Timeline {
-            name,
-            number,
-            last: first.position(),
-            recipient: store.keys.recipient(),
-            ..Timeline::default()
-        })
-    }
-
-    async fn upload_parts(
-        &mut self,
-        timeline: &mut Timeline,
-        base: &mut Base,
-        mut parts: PartStream,
-    ) -> Result<()> {
-        let mut log_copied = Instant::now();
-        while let Some(part) = next(&mut parts).await? {
-            // Under a rate limit, the log could take all of it.
-            if log_copied.elapsed() > LOG_EVERY && self.writer.bytes_per_second.is_none() {
-                // The base is worth keeping without it. The next round reports the gap.
-                let _ = self.copy_log(timeline, timeline.last, u64::MAX).await?;
-                log_copied = Instant::now();
-            }
-            let stored = self.writer.store.keys.encrypt(part)?;
-            base.manifest.parts.push(Part::of(&stored));
-            self.upload(&Base::part_name(&base.name, base.manifest.parts.len()), stored).await?;
-        }
-        // Socket buffers can hold the last 40 MiB, so the node may have found its data damaged since it sent them. If so, it
-        // rejects this request, and the base gets no manifest.
-        LogReader::open(self.source, timeline.last).await.map(drop)
-    }
-
-    /// Deletes an unfinished base, so that retries do not fill the store. Pruning deletes what this cannot.
-    async fn discard(&self, base: &Base) {
-        for number in 1..=base.manifest.parts.len() {
-            if self.writer.store.remove(&Base::part_name(&base.name, number)).await.is_err() {
-                return;
-            }
-        }
+    fn hold_log(&self, timeline: &Timeline) {
+        self.source.keeper().inspect(|keeper| keeper.hold_log(timeline.last.index));
     }
 
     async fn upload(&mut self, name: &str, bytes: Bytes) -> Result<()> {
@@ -369,20 +262,14 @@ async fn reject_plain_beside_encrypted(store: &Store) -> Result<()> {
     Ok(())
 }
 
-fn needs_base(timeline: &Timeline) -> bool {
-    let Some(base) = timeline.bases.last() else { return true };
-    let log = timeline.log_of(base);
-    let bytes: u64 = log.iter().map(|range| range.bytes).sum();
-    bytes > LOG_BYTES_MIN.max(base.bytes() / 2)
-        || log.len() > RANGES_MAX
-        || timeline.end_of(base).index < timeline.last.index
+fn has_long_log(timeline: &Timeline) -> bool {
+    timeline.bases.last().is_some_and(|base| {
+        let log = timeline.log_of(base);
+        let bytes: u64 = log.iter().map(|range| range.bytes).sum();
+        bytes > LOG_BYTES_MIN.max(base.bytes() / 2) || log.len() > RANGES_MAX
+    })
 }
 
-/// Keeps the names of concurrent writers apart. Later ones sort last.
-fn nonce() -> String {
-    format!("{:011x}{:.4}", wall_ms(), random_name())
-}
-
-fn purged() -> Error {
-    Error::Conflict("the node purged its log while the base was copied: retry, or raise --keep-entries and --log-bytes-max".to_owned())
+fn has_gap(timeline: &Timeline) -> bool {
+    timeline.bases.last().is_none_or(|base| timeline.end_of(base).index < timeline.last.index)
 }

@@ -107,6 +107,9 @@ pub(super) struct Start {
     /// that only the others had are lost.
     #[arg(long)]
     pub(super) force_new_cluster: bool,
+    /// Force a new cluster even if the backup in --backup-to has later writes than this node.
+    #[arg(long, requires = "force_new_cluster")]
+    pub(super) ignore_backup: bool,
     #[command(flatten)]
     pub(super) options: Options,
 }

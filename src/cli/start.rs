@@ -19,7 +19,7 @@ use super::terminal::io;
 use super::terminal::signals::{Stop, listen};
 use crate::config::{Config, LogFormat, Options};
 use crate::error::Error;
-use crate::node::Environment;
+use crate::node::{Environment, Force};
 use crate::server::{Server, runtime};
 use crate::{http, mutant};
 
@@ -53,7 +53,7 @@ pub(super) fn run(start: Start) -> Result<ExitCode, CliError> {
     }
     let edge = runtime("edge", None)?;
     let raft = runtime("raft", Some(RAFT_THREADS))?;
-    let force = start.force_new_cluster;
+    let force = start.force_new_cluster.then_some(Force { ignores_backup: start.ignore_backup });
     let served = edge.block_on(serve(&config, force, raft.handle(), &set_filter));
     // Nobody waits for the work on blocking threads any more. It ends with the process, as in a crash.
     let ended = Instant::now();
@@ -103,7 +103,7 @@ fn start_logging(config: &Config) -> SetFilter {
 
 async fn serve(
     config: &Config,
-    force: bool,
+    force: Option<Force>,
     raft: &Handle,
     set_filter: &SetFilter,
 ) -> Result<(), CliError> {

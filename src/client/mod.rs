@@ -474,6 +474,16 @@ impl Client {
         self.transport.read_json(self.admin(Method::POST, &paths::promote(id))).await
     }
 
+    /// Fails unless writes would continue without a member.
+    pub async fn can_stop(&self, id: u64) -> Result<Status> {
+        let status = self.transport.read_json(self.admin(Method::POST, &paths::can_stop(id))).await;
+        status.map_err(|error| {
+            error.if_unknown_route(
+                "this node or the leader runs a release before 0.4: check `kvdb status` instead",
+            )
+        })
+    }
+
     /// Removes a member.
     pub async fn remove(&self, id: u64) -> Result<Status> {
         self.transport.read_json(self.admin(Method::DELETE, &paths::member(id))).await

@@ -145,6 +145,10 @@ async fn refused_connection_is_unreachable_and_not_broken() {
     drop(closed);
     let error = Client::new(&url, None, None).unwrap().status().await.unwrap_err();
     assert!(matches!(error, ClientError::Unreachable { .. }), "{error}");
+    let other = url.replace("127.0.0.1", "127.0.0.2");
+    let both = Client::new(&format!("{url},{other}"), None, None).unwrap();
+    let error = both.status().await.unwrap_err().to_string();
+    assert!(error.contains(&url) && error.contains(&other), "{error}");
 }
 
 #[tokio::test]

@@ -243,6 +243,12 @@ impl Transport {
                 answered => return answered,
             }
         }
+        if let Err(ClientError::Unreachable { cause, .. }) = &mut last
+            && let [earlier @ .., _] = self.urls.as_slice()
+            && !earlier.is_empty()
+        {
+            *cause += &format!(" (also tried {})", earlier.join(", "));
+        }
         last
     }
 

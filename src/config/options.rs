@@ -249,8 +249,9 @@ table! {
         /// away and for watches that resume. Default: 200000.
         keep_entries: u64 = 200_000, "KVDB_KEEP_ENTRIES", "N";
         /// Maximum size of the log, in bytes; 0: no limit. Beyond it, the node takes a snapshot and purges
-        /// the log to half of this size, even if that keeps fewer entries than `keep-entries`. A leader
-        /// exceeds it while a follower catches up from a snapshot. Default: 1073741824 (1 GiB).
+        /// the log to half of this size, even if that keeps fewer entries than `keep-entries`. A node
+        /// exceeds it while a follower catches up from a snapshot, or the backup is behind.
+        /// Default: 1073741824 (1 GiB).
         log_bytes_max: u64 = 1 << 30, "KVDB_LOG_BYTES_MAX", "N", size;
         /// Size of the changes that the state collects in memory before it writes them to a file, in bytes.
         /// For a while there may be twice as many, and more if transactions are megabytes large.

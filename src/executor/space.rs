@@ -64,11 +64,12 @@ impl Gate {
 fn is_deletion(effect: &Effect) -> bool {
     match effect {
         Effect::Write(writes) => {
-            // Cancelling a job schedules the next of its queue, and pausing only changes a flag.
+            // Cancelling a job schedules the next of its queue, and pausing only changes a flag. A new policy can lock out
+            // the client that is filling the disk.
             let cancels =
                 writes.iter().any(|write| write.row.table == Table::Job && write.value.is_none());
             let is_bookkeeping = |table| {
-                table == Table::Scheduler
+                matches!(table, Table::Scheduler | Table::Policy)
                     || (cancels && matches!(table, Table::Job | Table::Due | Table::Queue))
             };
             let stored = writes
@@ -112,6 +113,7 @@ mod tests {
             (Effect::Write(vec![key(None), record(100)]), true, false),
             (Effect::Write(vec![key(None), record(1 << 20)]), false, false),
             (Effect::Write(vec![key(None), key(Some(1))]), false, false),
+            (Effect::Write(vec![write(Row::policy(), Some(200))]), true, false),
             (Effect::Sweep(vec![key(None)]), true, false),
             (Effect::DeleteBucket { directory: Vec::new() }, true, false),
             (create, false, false),

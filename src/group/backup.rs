@@ -1,14 +1,17 @@
 //! Copies this node's state and log for a backup.
 
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use super::Group;
 use crate::backup::{Entries, FORMAT, Manifest, PartStream, ROWS_BYTES, Rows, Source, pack};
 use crate::error::{Error, Result};
-use crate::kv::{SharedView, store};
+use crate::kv::{View, store};
+use crate::progress::{BASE, Run};
 use crate::raft::applied_entry;
 use crate::storage::{Checkpoint, Throttle};
 
@@ -25,34 +28,98 @@ const THROTTLED_MAX: Duration = Duration::from_secs(600);
 const CAUGHT_UP: Duration = Duration::from_millis(500);
 const CATCH_UP_ATTEMPTS: usize = 20;
 
-/// The state as of one entry. Its files stay on the disk until this is dropped.
-struct StateCopy {
-    /// Describes it; the parts are not listed yet.
-    manifest: Manifest,
-    view: SharedView,
-    _checkpoint: Checkpoint,
-}
+/// Takes a part, and returns false if no more are wanted.
+type Sink<'s> = &'s mut dyn FnMut(Bytes) -> bool;
 
 impl Group {
-    /// Makes a copy of the state at this moment. Blocks for as long as the disk needs to take what is in memory only.
-    fn hold_state(&self) -> Result<StateCopy> {
-        let checkpoint = self.0.state.checkpoint()?;
-        let view = checkpoint.view()?;
+    /// Copies the state as of this moment: its description, then its rows. With `keep_at`, the checkpoint moves to that
+    /// directory and stays, so that the copy can be [continued](Group::continue_copy).
+    pub async fn begin_copy(&self, keep_at: Option<PathBuf>) -> Result<PartStream> {
+        self.apply_acknowledged().await?;
+        let group = self.clone();
+        Ok(self.send_parts(move |send| {
+            let checkpoint = group.0.state.checkpoint()?;
+            let description = serde_json::to_vec(&group.describe(&*checkpoint.view()?)?)
+                .map_err(|error| Error::Internal(format!("a manifest: {error}")))?;
+            if let Some(path) = keep_at {
+                checkpoint.move_to(&path)?;
+                return send(description.into())
+                    .then(|| group.send_kept(&path, &[], 0, send))
+                    .transpose();
+            }
+            send(description.into())
+                .then(|| group.send_rows(&*checkpoint.view()?, &[], 0, send))
+                .transpose()
+        }))
+    }
+
+    /// Copies the rows after a key from a kept checkpoint, of which so many parts are copied already.
+    #[must_use]
+    pub fn continue_copy(&self, path: PathBuf, after: &[u8], parts: usize) -> PartStream {
+        let (group, start) = (self.clone(), [after, &[0]].concat());
+        self.send_parts(move |send| group.send_kept(&path, &start, parts, send))
+    }
+
+    fn send_kept(&self, path: &Path, start: &[u8], parts: usize, send: Sink<'_>) -> Result<Run> {
+        let sent =
+            Checkpoint::view_at(path).and_then(|view| self.send_rows(&*view, start, parts, send));
+        // The state may no longer use the damaged file, so the node does not stop. If it does use it, a scrub will tell.
+        sent.map_err(|error| Error::Io(format!("the checkpoint of the base: {error}")))
+    }
+
+    /// Describes a checkpoint; the parts are not listed yet.
+    fn describe(&self, view: &dyn View) -> Result<Manifest> {
         let cluster = self.0.host.identity.cluster_id().unwrap_or_default().to_owned();
-        let last = applied_entry(&*view)?;
+        let last = applied_entry(view)?;
         let last = last.ok_or_else(|| Error::NoLeader("this node has no state yet".to_owned()))?;
-        let newest = store::buckets(&*view)?.iter().map(|(_, meta)| meta.now).max();
-        let manifest = Manifest {
+        let newest = store::buckets(view)?.iter().map(|(_, meta)| meta.now).max();
+        Ok(Manifest {
             format: FORMAT,
             cluster,
-            cluster_version: store::cluster_version(&*view)?,
+            cluster_version: store::cluster_version(view)?,
             term: last.term,
             index: last.index,
             // A bucket's time can be ahead of every clock.
             time: newest.unwrap_or_default().min(self.0.host.clock.now_ms()),
             ..Manifest::default()
-        };
-        Ok(StateCopy { manifest, view, _checkpoint: checkpoint })
+        })
+    }
+
+    /// Returns the progress, which must show until the last parts have left the queue.
+    fn send_rows(
+        &self,
+        view: &dyn View,
+        start: &[u8],
+        parts: usize,
+        send: Sink<'_>,
+    ) -> Result<Run> {
+        let run = self.0.base_meter.begin(BASE, Some(store::estimate_bytes(view)?));
+        run.skip((parts * ROWS_BYTES) as u64);
+        let (applied, begun) = (self.0.raft.applied_index(), Instant::now());
+        let mut throttle = Throttle::new(PAUSE_FACTOR, *applied.borrow());
+        let (mut rows, mut bytes, mut part_begun) = (Vec::new(), 0, Instant::now());
+        for row in view.scan(start, END, false) {
+            let (key, value) = row?;
+            bytes += key.len() + value.len();
+            rows.push((key, value));
+            if bytes < ROWS_BYTES {
+                continue;
+            }
+            let (part, worked) = (pack(&Rows(std::mem::take(&mut rows)))?, part_begun.elapsed());
+            if !send(part.into()) {
+                return Ok(run);
+            }
+            run.add(bytes as u64);
+            if begun.elapsed() < THROTTLED_MAX {
+                let applied = *applied.borrow();
+                std::thread::sleep(throttle.pause(worked, applied));
+            }
+            (bytes, part_begun) = (0, Instant::now());
+        }
+        if !rows.is_empty() {
+            send(pack(&Rows(rows))?.into());
+        }
+        Ok(run)
     }
 
     /// Waits until this node has everything that is acknowledged. After a start it may lack much, and what it copies then would
@@ -76,26 +143,7 @@ impl Source for Group {
     }
 
     async fn copy_state(&self) -> Result<PartStream> {
-        self.apply_acknowledged().await?;
-        let group = self.clone();
-        Ok(self.send_parts(move |send| {
-            let copy = group.hold_state()?;
-            let description = serde_json::to_vec(&copy.manifest)
-                .map_err(|error| Error::Internal(format!("a manifest: {error}")))?;
-            if !send(description.into()) {
-                return Ok(());
-            }
-            let (applied, begun) = (group.0.raft.applied_index(), Instant::now());
-            let mut throttle = Throttle::new(PAUSE_FACTOR, *applied.borrow());
-            copy.send(&mut |part, worked| {
-                let is_taken = send(part);
-                if is_taken && begun.elapsed() < THROTTLED_MAX {
-                    let applied = *applied.borrow();
-                    std::thread::sleep(throttle.pause(worked, applied));
-                }
-                is_taken
-            })
-        }))
+        self.begin_copy(None).await
     }
 
     async fn copy_log(&self, from: u64) -> Result<Option<PartStream>> {
@@ -126,10 +174,11 @@ impl Source for Group {
 
 impl Group {
     /// Runs a function on a thread of its own, which hands over parts. It may end early if they are no longer taken. They break
-    /// off once this node's data counts as damaged: what was copied from it would pass for sound.
-    pub(super) fn send_parts(
+    /// off once this node's data counts as damaged: what was copied from it would pass for sound. The function's
+    /// result is kept until all parts are taken.
+    pub(super) fn send_parts<T>(
         &self,
-        work: impl FnOnce(&mut dyn FnMut(Bytes) -> bool) -> Result<()> + Send + 'static,
+        work: impl FnOnce(&mut dyn FnMut(Bytes) -> bool) -> Result<T> + Send + 'static,
     ) -> PartStream {
         let (parts, taken) = mpsc::channel(PARTS_MAX);
         let (host, damage) = (self.0.host.clone(), self.0.damage.subscribe());
@@ -137,13 +186,16 @@ impl Group {
         let is_sound = move || damage.borrow().is_none() && !damage.has_changed().unwrap_or(false);
         tokio::task::spawn_blocking(move || {
             match work(&mut |part| is_sound() && parts.blocking_send(part).is_ok()) {
-                Ok(()) if !is_sound() => {
+                Ok(_) if !is_sound() => {
                     tracing::warn!(
                         "a copy for a backup broke off: the data of this node is damaged"
                     );
                 }
-                // The part that ends the stream.
-                Ok(()) => drop(parts.blocking_send(Bytes::new())),
+                Ok(_kept) => {
+                    // The part that ends the stream.
+                    let _ = parts.blocking_send(Bytes::new());
+                    let _ = Handle::current().block_on(parts.reserve_many(PARTS_MAX));
+                }
                 Err(error) => {
                     host.stop_if_damaged(&error);
                     tracing::warn!(%error, "a copy for a backup broke off");
@@ -151,27 +203,5 @@ impl Group {
             }
         });
         taken
-    }
-}
-
-impl StateCopy {
-    /// Packs all rows, and hands over each part with the time that it took. Ends early if `send` returns false.
-    fn send(&self, send: &mut dyn FnMut(Bytes, Duration) -> bool) -> Result<()> {
-        let (mut rows, mut bytes, mut begun) = (Vec::new(), 0, Instant::now());
-        for row in self.view.scan(&[], END, false) {
-            let (key, value) = row?;
-            bytes += key.len() + value.len();
-            rows.push((key, value));
-            if bytes >= ROWS_BYTES {
-                if !send(pack(&Rows(std::mem::take(&mut rows)))?.into(), begun.elapsed()) {
-                    return Ok(());
-                }
-                (bytes, begun) = (0, Instant::now());
-            }
-        }
-        if !rows.is_empty() {
-            send(pack(&Rows(rows))?.into(), Duration::ZERO);
-        }
-        Ok(())
     }
 }

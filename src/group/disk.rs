@@ -129,6 +129,24 @@ impl Group {
         self.disk_share() < ENOUGH
     }
 
+    /// Returns true if this node is so close to its reserve that it saves space.
+    #[must_use]
+    pub fn saves_space(&self) -> bool {
+        self.disk_share() < LOW
+    }
+
+    /// Returns true if this node has less than ten times its reserve.
+    #[must_use]
+    pub fn disk_is_low(&self) -> bool {
+        self.disk_share() < NEAR
+    }
+
+    /// Returns true if this leader rejects writes for lack of space.
+    #[must_use]
+    pub fn rejects_writes(&self) -> bool {
+        !self.0.executor.takes_writes()
+    }
+
     /// Describes why this node makes no progress, if its log or its state is waiting for space.
     #[must_use]
     pub fn space_wait(&self) -> Option<String> {

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use super::Group;
 use crate::error::{Error, Result};
 use crate::kv::{jobs, store};
+use crate::progress::{Meter, SCRUB};
 use crate::raft::{CHECKPOINT, Marked};
 use crate::storage::{Pace, PacedView, State, StopOnDrop, spawn_low_priority};
 
@@ -71,7 +72,7 @@ impl Group {
         let leader = self.other_leader()?;
         let fetch = async {
             let answer = self.0.host.peers.download(&leader, CHECKPOINT).await?;
-            Ok(Box::pin(answer.bytes_stream()))
+            Ok((answer.headers().clone(), Box::pin(answer.bytes_stream())))
         };
         let last = self.0.raft.replace_state(fetch).await?;
         // Neither the last check nor one that is under way says anything of the new data.
@@ -109,18 +110,24 @@ impl Group {
         let check = Check { index, digest, mismatch: None };
         publish(&check);
         let (state, has_space) = (Arc::clone(&self.0.state), !self.disk_is_full());
+        let meter = self.0.scrub_meter.clone();
         let mismatch =
-            spawn_low_priority("recount", move || recount(&state, has_space, &stop))?.await??;
+            spawn_low_priority("recount", move || recount(&state, has_space, &meter, &stop))?
+                .await??;
         publish(&Check { mismatch: Some(mismatch), ..check });
         Ok(())
     }
 }
 
 /// Counts the rows in a checkpoint, which has the same files and none of the caches. A full disk has no room for one.
-fn recount(state: &State, has_space: bool, stop: &AtomicBool) -> Result<String> {
+fn recount(state: &State, has_space: bool, meter: &Meter, stop: &AtomicBool) -> Result<String> {
     let checkpoint = has_space.then(|| state.checkpoint()).transpose()?;
     let view = checkpoint.as_ref().map_or_else(|| Ok(state.view()), |checkpoint| checkpoint.view());
-    match view.and_then(|view| find_mismatch(&PacedView::new(view, PACE, stop))) {
+    let found = view.and_then(|view| {
+        let run = meter.begin(SCRUB, Some(store::estimate_bytes(&*view)?));
+        find_mismatch(&PacedView::new(&*view, PACE, stop, &|bytes| run.add(bytes)))
+    });
+    match found {
         // Not the end of this node: it can get a new copy while it runs.
         Err(Error::Corrupt { what, detail }) => {
             Ok(format!("the data cannot be read: {what}: {detail}"))

@@ -72,6 +72,7 @@ use tokio::sync::watch::{Receiver, Sender};
 
 use crate::executor::{Executor, Readers, Stats};
 use crate::kv::SharedView;
+use crate::progress::Meter;
 use crate::raft::{LogStore, RaftGroup, SharedQuery};
 use crate::storage::State;
 use disk::Disk;
@@ -84,6 +85,7 @@ pub use integrity::Check;
 pub use jobs::{Stepped, outcome as describe_response};
 pub use leader::Leader;
 pub use read::{Consistency, READ_INDEX, ReadIndex};
+pub use readiness::DISKS_FULL;
 pub use readonly::DryRun;
 pub use runner::{Next, Round, RunOn, Runner};
 pub use start::{refuse_lost_log, refuse_old_identity};
@@ -116,6 +118,8 @@ struct Inner {
     disk: Disk,
     /// The last check of the data.
     check: Sender<Option<Check>>,
+    scrub_meter: Meter,
+    base_meter: Meter,
     /// Number of times that this node got a new copy of the data.
     renewals: AtomicU64,
     /// The reason why the data counts as damaged, if it does.

@@ -21,6 +21,9 @@ const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// Time without a commit, while entries wait, after which a leader reports that it takes no writes.
 const STALLED_AFTER: Duration = Duration::from_secs(3);
 
+/// The reason why a leader with a quorum accepts no writes. Other nodes recognize it, also from older leaders.
+pub const DISKS_FULL: &str = "the disks of a majority are nearly full: free space on them";
+
 impl Group {
     /// Notes for how long this leader's entries have been waiting for a commit.
     pub(super) fn note_commits(&self) {
@@ -44,9 +47,7 @@ impl Group {
         if self.0.ready_term.borrow().is_some() {
             return match self.0.executor.takes_writes() {
                 true => Ok(()),
-                false => {
-                    Err("the disks of a majority are nearly full: free space on them".to_owned())
-                }
+                false => Err(DISKS_FULL.to_owned()),
             };
         }
         let id = self.0.host.identity.node_id;

@@ -18,6 +18,7 @@ use crate::error::{Error, Result};
 use crate::executor::{self, Executor, Readers, Settings, Stats};
 use crate::kv::idempotency;
 use crate::peer::Connector;
+use crate::progress::Meter;
 use crate::raft::{
     LogStore, Proposer, RaftGroup, SharedQuery, StateMachine, Timing, applied_index,
 };
@@ -97,6 +98,8 @@ impl Group {
             history_batches: Arc::new(HistoryBatches::new()),
             disk: Disk::new(config),
             check: watch::Sender::new(None),
+            scrub_meter: Meter::default(),
+            base_meter: Meter::default(),
             renewals: AtomicU64::new(0),
             damage,
             never_damaged,
@@ -224,6 +227,7 @@ fn timing(config: &Config) -> Timing {
         log_bytes: config.log_bytes_max,
         keep_entries: config.keep_entries,
         snapshot_pace: Pace(config.snapshot_bytes_per_second),
+        has_backup: config.backup_to.is_some(),
     }
 }
 

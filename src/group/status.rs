@@ -7,6 +7,7 @@ use crate::api::{BucketDigest, Digest};
 use crate::error::Result;
 use crate::kv::store;
 use crate::mutant::{self, Mutant};
+use crate::progress::{Meter, Progress};
 use crate::raft::applied_index;
 
 impl Group {
@@ -14,6 +15,13 @@ impl Group {
     #[must_use]
     pub fn is_removed(&self) -> bool {
         self.0.removed.load(Ordering::Relaxed)
+    }
+
+    /// The long tasks that are running on this node.
+    #[must_use]
+    pub fn progress(&self) -> Vec<Progress> {
+        let own = [&self.0.base_meter, &self.0.scrub_meter].into_iter().filter_map(Meter::read);
+        self.0.raft.snapshot_progress().chain(own).collect()
     }
 
     /// Entries appended to the log since the start, and the syncs that it took.

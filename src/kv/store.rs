@@ -187,6 +187,24 @@ pub fn recount(view: &(impl View + ?Sized), bucket: BucketId) -> Result<(Counts,
     Ok((counts, digest))
 }
 
+/// Estimates the bytes of all keys and values from the buckets' counts, to show the progress of a scan.
+pub fn estimate_bytes(view: &(impl View + ?Sized)) -> Result<u64> {
+    /// Bytes that the counts omit for each row, and the usual size of a row that they only count.
+    const PREFIX_BYTES: u64 = 10;
+    const SMALL_ROW_BYTES: u64 = 40;
+    each_bucket(view).try_fold(0u64, |sum, bucket| {
+        let counts = bucket?.1.counts;
+        let parts = [
+            counts.bytes,
+            counts.scripts_bytes,
+            counts.idempotency_bytes,
+            counts.keys.saturating_add(counts.idempotency_records).saturating_mul(PREFIX_BYTES),
+            counts.expiring.saturating_add(counts.tokens).saturating_mul(SMALL_ROW_BYTES),
+        ];
+        Ok(parts.into_iter().fold(sum, u64::saturating_add))
+    })
+}
+
 /// Fails if the rows of any bucket do not match the counts and digest in its meta row.
 pub fn verify(view: &(impl View + ?Sized)) -> Result<()> {
     for (bucket, meta) in buckets(view)? {

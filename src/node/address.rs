@@ -68,13 +68,14 @@ pub(super) async fn announce(node: &Node, Announced { rounds, warned }: &mut Ann
     Next::Interval
 }
 
-/// Another member with this node's URL.
+/// Another member with this node's URL. One with its peer address too is the lost node that it replaces.
 fn same_url(node: &Node) -> Option<NodeId> {
     let own = node.0.host.identity.node_id;
-    let members = node.group().raft().members();
+    let (members, own_addr) = (node.group().raft().members(), hello(node).peer_addr);
     members
         .into_iter()
-        .find(|other| other.id != own && other.peer.url == node.0.url)
+        .filter(|other| other.id != own && other.peer.peer_addr != own_addr)
+        .find(|other| other.peer.url == node.0.url)
         .map(|other| other.id)
 }
 

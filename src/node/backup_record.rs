@@ -23,6 +23,17 @@ pub(super) struct BackupRecord {
     pub(super) failure: Option<String>,
     pub(super) verified_at: Option<u64>,
     pub(super) verify_failure: Option<String>,
+    /// The backup needs the log after this entry.
+    pub(super) log_index: Noted,
+    /// The node that is working on a base.
+    pub(super) base_node: Noted,
+}
+
+/// A number, and the time at which it was last set or cleared.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Noted {
+    pub(super) value: Option<u64>,
+    pub(super) at: u64,
 }
 
 impl BackupRecord {
@@ -35,6 +46,13 @@ impl BackupRecord {
             other <= Some(now + SKEW_MS) && other > own.filter(|own| *own <= now + SKEW_MS)
         };
         self.since = self.since.min(other.since);
+        for (own, other) in
+            [(&mut self.log_index, other.log_index), (&mut self.base_node, other.base_node)]
+        {
+            if is_newer(Some(other.at), Some(own.at)) {
+                *own = other;
+            }
+        }
         if is_newer(other.complete_at, self.complete_at) {
             (self.complete_at, self.restorable_until) = (other.complete_at, other.restorable_until);
         }

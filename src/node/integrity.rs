@@ -191,6 +191,7 @@ impl Node {
             why,
             "the data of this node is damaged: it answers no reads until `kvdb cluster renew` has given it a new copy"
         );
+        self.delete_unfinished_base();
         // If the disk refuses even this, the next check finds it again.
         if let Err(error) = self.0.stored_identity.data.set_damage(Some(why)) {
             tracing::error!(%error, "a restart will forget that the data is damaged");

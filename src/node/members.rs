@@ -60,7 +60,10 @@ impl Node {
         let leads = self.group().leads();
         let space = self.group().disk_space();
         let check = self.group().last_check();
+        let (progress, condition) = (self.group().progress(), self.condition());
         About {
+            progress,
+            condition,
             version: Some(env!("CARGO_PKG_VERSION").to_owned()),
             last_log_index: Some(self.group().raft().status().last_log_index),
             leads: Some(leads),
@@ -79,6 +82,15 @@ impl Node {
     /// The last answer of a member.
     pub(super) fn answer_of(&self, id: NodeId) -> Option<Answer> {
         self.0.answers.last.read().get(&id).cloned()
+    }
+
+    /// The last report of a member, or the current one of this node.
+    pub(super) fn report_of(&self, id: NodeId) -> Option<About> {
+        if id == self.id() {
+            Some(self.about())
+        } else {
+            self.answer_of(id).map(|answer| answer.about)
+        }
     }
 
     /// Time since this node last heard from a member, be it an answer here or to Raft; `None` if it never did.

@@ -1,12 +1,15 @@
 //! The questions and answers between nodes that [`peer_api`](super::peer_api) serves, and their paths.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::backup_record::BackupRecord;
 use crate::api::DataState;
 use crate::error::Failure;
 use crate::kv::{BucketName, Credential};
-use crate::peer::WireError;
+use crate::peer::{NodeId, WireError};
+use crate::progress::Progress;
 
 /// Tells a member the sender's new addresses.
 pub(super) const MOVED: &str = "/peer/moved";
@@ -68,6 +71,29 @@ pub(super) struct About {
     pub(super) data: Option<DataState>,
     /// The state of the backup, if it has `--backup-to`.
     pub(super) backup: Option<BackupRecord>,
+    /// Its long tasks.
+    pub(super) progress: Vec<Progress>,
+    pub(super) condition: Condition,
+}
+
+/// The part of [`About`] that only the verdict on health needs. The defaults mean that no problem is known.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Condition {
+    pub(super) is_stopping: bool,
+    /// True if it has not caught up since its start, or has fallen behind since.
+    pub(super) is_behind: bool,
+    pub(super) disk_is_full: bool,
+    pub(super) disk_is_low: bool,
+    pub(super) clock_is_off: bool,
+    /// The members that are silent to it.
+    pub(super) unreachable: Vec<NodeId>,
+    pub(super) warnings: BTreeMap<String, String>,
+    pub(super) renewal_failure: Option<String>,
+    /// From a leader: the entries that each follower has not acknowledged, if it has acknowledged any.
+    pub(super) lags: Option<BTreeMap<NodeId, u64>>,
+    /// From a leader: the members that have lost entries.
+    pub(super) lost_entries: Vec<NodeId>,
 }
 
 impl About {

@@ -11,6 +11,7 @@ use std::path::Path;
 
 use super::own_id;
 use super::peer_messages::Hello;
+use crate::backup::{Keys, Store, Timeline, timelines};
 use crate::clock::{ClockAndRandom, random_name, wall_ms};
 use crate::config::Config;
 use crate::error::{Error, Result};
@@ -41,13 +42,20 @@ fn beginning(end: u64) -> (u64, u64) {
     (index, now)
 }
 
+/// The options of `--force-new-cluster`.
+#[derive(Clone, Copy, Debug)]
+pub struct Force {
+    /// True to continue even if the backup has entries that this node lacks.
+    pub ignores_backup: bool,
+}
+
 /// Prepares the data directory of a node that is not running: with `force`, it becomes a new cluster.
-pub async fn prepare_data(config: &Config, force: bool) -> Result<()> {
+pub async fn prepare_data(config: &Config, force: Option<Force>) -> Result<()> {
     Workspace::reject_unfinished(config.data())?;
     let data = DataDir::open(config.data())?;
     match force {
-        true => force_new_cluster(config, &data).await,
-        false => data.set_forced(false),
+        Some(force) => force_new_cluster(config, &data, force).await,
+        None => data.set_forced(false),
     }
 }
 
@@ -67,6 +75,28 @@ async fn refuse_majority(config: &Config, identity: &Identity) -> Result<()> {
             "node {node_id} at {peer_addr} is of the same cluster and knows its leader: the majority is there. Start this \
              node without --force-new-cluster, or retry in a few seconds if the others have just stopped"
         ))),
+    }
+}
+
+/// Fails if the backup has entries after this node's last. An unreadable store does not prevent the recovery.
+async fn refuse_newer_backup(config: &Config, cluster: &str, last: u64) -> Result<()> {
+    let Some(place) = &config.backup_to else { return Ok(()) };
+    let end = async {
+        let keys = Keys::load(config.backup_key_file.as_deref())?;
+        let store = Store::open(place, false, keys.into(), |_| ())?;
+        Ok::<_, Error>(timelines(&store, cluster).await?.last().and_then(Timeline::end))
+    };
+    match end.await {
+        Ok(Some(end)) if end.index > last => Err(Error::Conflict(format!(
+            "the backup is newer than this node: it ends at {end}, and this node's log at entry {last}. To keep the writes in \
+             between, run `kvdb restore --from {place} --cluster {cluster} --data NEW_DIRECTORY` instead. To discard them, add \
+             --ignore-backup"
+        ))),
+        Ok(_) => Ok(()),
+        Err(error) => {
+            tracing::warn!(%error, "the backup could not be compared with this node, and may have later writes");
+            Ok(())
+        }
     }
 }
 
@@ -101,7 +131,7 @@ pub async fn found_restored(data: &Path, node_id: NodeId, end: u64) -> Result<()
     })
 }
 
-async fn force_new_cluster(config: &Config, data: &DataDir) -> Result<()> {
+async fn force_new_cluster(config: &Config, data: &DataDir, force: Force) -> Result<()> {
     if data.is_forced() {
         tracing::warn!(
             "this node has made a new cluster already: start it without --force-new-cluster"
@@ -130,6 +160,10 @@ async fn force_new_cluster(config: &Config, data: &DataDir) -> Result<()> {
     let (old, new) = (identity.cluster_id.clone().unwrap_or_default(), random_name());
     let (state, log) = (State::open(data, Tuning::default())?, LogStore::open(&data.log())?);
     refuse_lost_log(&state, &log)?;
+    if !force.ignores_backup {
+        let last = raft::applied_index(&*state.view())?.max(*log.appended().borrow());
+        refuse_newer_backup(config, &old, last).await?;
+    }
     let identity = Identity { cluster_id: Some(new.clone()), founding: false, ..identity };
     data.set_identity(&identity)?;
     // The new cluster has no backup yet.

@@ -3,8 +3,6 @@
 //! One batch writes the effects of entries together with their position, so the two can never disagree: a
 //! view of the state, a checkpoint or a state after a crash says by itself which entry it stands at.
 
-use std::sync::atomic::AtomicBool;
-
 use serde::{Deserialize, Serialize};
 
 use super::types::{LogId, SnapshotMeta, StoredMembership};
@@ -13,7 +11,7 @@ use crate::encoding;
 use crate::error::{Error, Result};
 use crate::kv::keyspace::APPLIED;
 use crate::kv::{Get, Store};
-use crate::storage::{Batch, Checkpoint, Pace};
+use crate::storage::Batch;
 
 /// Names the row in errors.
 const ROW: &str = "applied index";
@@ -79,18 +77,12 @@ impl Position {
     }
 }
 
-/// Checks a received checkpoint before it is installed: it stands at the announced entry, and every row
-/// matches the digests.
-pub(super) fn verify_checkpoint(
-    checkpoint: &Checkpoint,
-    meta: &SnapshotMeta,
-    pace: Pace,
-    stop: &AtomicBool,
-) -> Result<()> {
-    let (last_log_id, _) = read_applied(&*checkpoint.view()?)?;
+/// Fails unless a received snapshot is at the announced entry.
+pub(super) fn check_position(view: &(impl Get + ?Sized), meta: &SnapshotMeta) -> Result<()> {
+    let (last_log_id, _) = read_applied(view)?;
     if last_log_id != meta.last_log_id {
         let detail = format!("holds {last_log_id:?}, announced as {:?}", meta.last_log_id);
         return Err(Error::corrupt("snapshot", detail));
     }
-    checkpoint.verify(pace, stop)
+    Ok(())
 }

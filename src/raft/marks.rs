@@ -10,7 +10,9 @@ use super::errors::not_leader;
 use super::raft_group::RaftGroup;
 use super::state_machine::{Marked, mark};
 use super::types::Payload;
+use crate::encoding;
 use crate::error::{Error, Result};
+use crate::kv::Command;
 
 /// Maximum time until a mark is committed.
 const MARK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -21,7 +23,12 @@ impl RaftGroup {
         self.append(mark()).await
     }
 
-    pub(super) async fn append(&self, payload: Payload) -> Result<u64> {
+    /// Appends an entry that has no effect, and returns its index; only on the leader.
+    pub(super) async fn append_nothing(&self) -> Result<u64> {
+        self.append(Payload(encoding::encode(&Command::nothing())?.into())).await
+    }
+
+    async fn append(&self, payload: Payload) -> Result<u64> {
         let written = tokio::time::timeout(MARK_TIMEOUT, self.raft.client_write(payload)).await;
         let late = |_| Error::Unknown("no quorum confirms the newest entry of the log".to_owned());
         match written.map_err(late)? {

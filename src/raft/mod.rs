@@ -84,7 +84,7 @@ pub use applied::{applied_entry, applied_index};
 pub use compaction::HoldLimit;
 pub use feed::{Change, Commit, Feed, Kind, Notice, Progress, Received, Subscription, revocations};
 pub use log::{LogRange, LogStore, LoggedCommand, Options as LogOptions};
-pub use membership::Follower;
+pub use membership::{Follower, LAG_MAX};
 pub use proposer::{Proposal, ProposalOutcome, Proposer};
 pub use raft_group::RaftGroup;
 pub use read_index::{ConfirmLeadership, READ_TIMEOUT};

@@ -32,6 +32,7 @@ use super::types::{LogId, NodeId, Peer, Raft};
 use crate::error::{Error, Result};
 use crate::mutant::{self, Mutant};
 use crate::peer::{Addresses, Connector, PeerIdentity};
+use crate::progress::Progress;
 use crate::storage::Pace;
 
 /// A handle on a Raft group. Cheap to clone.
@@ -137,6 +138,7 @@ impl RaftGroup {
             identity: Arc::clone(&self.identity),
             snapshots: Arc::clone(&self.snapshots),
             snapshot_pace: self.snapshot_pace,
+            compaction: Arc::clone(self.state_machine.compaction()),
             take_checkpoint: Arc::new(move || group.clone().take_checkpoint().boxed()),
             pauses: self.pauses.subscribe(),
             election: self.early_election.clone(),
@@ -260,6 +262,16 @@ impl RaftGroup {
         self.state_machine.compaction().lost_hold()
     }
 
+    /// Keeps the log after an index for the backup, within the limits of all holds; `None` ends that.
+    pub fn hold_for_backup(&self, after: Option<u64>) {
+        self.state_machine.compaction().hold_for_backup(after);
+    }
+
+    /// The progress of a snapshot that this node is receiving or verifying.
+    pub fn snapshot_progress(&self) -> impl Iterator<Item = Progress> {
+        self.snapshots.progress()
+    }
+
     /// Takes a snapshot now and purges the whole log behind it, regardless of the entries that usually stay.
     pub async fn snapshot(&self) -> Result<()> {
         let index = *self.state_machine.applied().borrow();
@@ -294,5 +306,7 @@ async fn begin_compaction(
         Rules::new(node, timing.snapshot_entries, timing.log_bytes).keeping(timing.keep_entries);
     let (purged, last) = (index(state.last_purged_log_id), index(state.last_log_id));
     compaction.begin(rules, purged, last, log.disk_bytes()?);
+    // The entries that are replayed at the start could cause a purge before the backup has said what it needs.
+    compaction.hold_for_backup(timing.has_backup.then_some(purged));
     Ok(())
 }

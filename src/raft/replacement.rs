@@ -12,17 +12,14 @@ use openraft::async_runtime::WatchReceiver;
 
 use super::errors::raft_failed;
 use super::raft_group::RaftGroup;
-use super::types::{Payload, Snapshot, Vote};
-use crate::encoding;
+use super::types::{Snapshot, Vote};
 use crate::error::{Error, Result};
-use crate::kv::Command;
 use crate::storage::Checkpoint;
 
 impl RaftGroup {
     /// Takes a checkpoint that is newer than everything that was committed before; only on the leader.
     pub(super) async fn take_checkpoint(self) -> Result<(Vote, Snapshot<Arc<Checkpoint>>)> {
-        // Nothing but an entry that is newer than all others.
-        let index = self.append(Payload(encoding::encode(&Command::nothing())?.into())).await?;
+        let index = self.append_nothing().await?;
         self.wait_applied(index).await?;
         let checkpoint = self.state_machine.build_checkpoint().await?;
         // Read last: the checkpoint may hold entries of every term up to this one.
@@ -43,13 +40,17 @@ impl RaftGroup {
 
     /// Replaces the state of this node by a checkpoint of the leader, the answer at [`CHECKPOINT`](super::CHECKPOINT). Returns the last entry
     /// that it has. Meanwhile this node takes no entries, so it counts for no majority.
-    pub async fn replace_state<S, E>(&self, fetch: impl Future<Output = Result<S>>) -> Result<u64>
+    pub async fn replace_state<S, E>(
+        &self,
+        fetch: impl Future<Output = Result<(http::HeaderMap, S)>>,
+    ) -> Result<u64>
     where
         S: Stream<Item = std::result::Result<Bytes, E>> + Unpin,
         E: std::fmt::Display,
     {
         let _pause = Pause::begin(self);
-        let (vote, snapshot) = self.snapshots.receive_body(fetch.await?).await?;
+        let (headers, body) = fetch.await?;
+        let (vote, snapshot) = self.snapshots.receive_body(&headers, body).await?;
         let last = snapshot.meta.last_log_id.map_or(0, |log_id| log_id.index);
         let answer = self.raft.install_full_snapshot(vote, snapshot).await.map_err(raft_failed)?;
         if answer.vote != vote {

@@ -11,9 +11,6 @@ use crate::storage::Pace;
 const CAUGHT_UP_ENTRIES: u64 = 1000;
 /// A heartbeat counts as missing when it is this late.
 const HEARTBEAT_DELAY_MS: u64 = 30;
-/// Maximum time for sending a whole snapshot, which may be gigabytes: an hour. Keep-alives notice a dead peer
-/// earlier.
-const SNAPSHOT_TIMEOUT_MS: u64 = 3_600_000;
 
 /// Timings and sizes of a group.
 #[derive(Clone, Debug)]
@@ -31,6 +28,8 @@ pub struct Timing {
     pub keep_entries: u64,
     /// Maximum speed at which snapshots are sent and checked.
     pub snapshot_pace: Pace,
+    /// True if the log is also kept for a backup.
+    pub has_backup: bool,
 }
 
 impl Timing {
@@ -51,7 +50,6 @@ impl Timing {
             // a random timeout between the two.
             election_timeout_min: (self.election_ms / 2).max(self.heartbeat_ms + 1),
             election_timeout_max: self.election_ms,
-            install_snapshot_timeout: SNAPSHOT_TIMEOUT_MS,
             // `compaction` decides when to take one, and what to purge.
             snapshot_policy: SnapshotPolicy::Never,
             max_in_snapshot_log_to_keep: u64::MAX,

@@ -9,13 +9,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+use super::arriving::needed_at;
 use super::db::Db;
 use super::directory::sync_parent;
 use super::pace::{Pace, Paced};
 use super::threads::run_blocking;
 use super::view::SnapshotView;
 use crate::error::{Error, Result};
-use crate::kv::store::{self, Pair};
+use crate::kv::store::Pair;
 use crate::kv::{Get, SharedView, View};
 
 /// A directory with a whole database that never changes. It is deleted when this value is dropped.
@@ -51,20 +52,25 @@ impl Checkpoint {
         Ok(files)
     }
 
+    /// The same in an order that lets a receiver [read the rows](super::ArrivingView) early: the tables last, as a scan needs them.
+    pub fn files_in_reading_order(&self) -> Result<Vec<(String, u64)>> {
+        let (mut files, needed_at) = (self.files()?, needed_at(&self.path)?);
+        files.sort_by_key(|(name, _)| needed_at.get(name));
+        Ok(files)
+    }
+
     /// A view of the state in it.
     pub fn view(&self) -> Result<SharedView> {
-        Ok(Arc::new(SnapshotView::new(Arc::new(Db::open_read_only(&self.path)?))))
+        Checkpoint::view_at(&self.path)
     }
 
-    /// Reads every row and compares the checksums of the buckets with those that `apply` computed when it
-    /// wrote the rows. This blocks the thread, reads no faster than `pace`, and fails at the next row once
-    /// `stop` is set.
-    pub fn verify(&self, pace: Pace, stop: &AtomicBool) -> Result<()> {
-        store::verify(&PacedView::new(self.view()?, pace, stop))
+    /// A view of a checkpoint that was [moved](Checkpoint::move_to).
+    pub fn view_at(path: &Path) -> Result<SharedView> {
+        Ok(Arc::new(SnapshotView::new(Arc::new(Db::open_read_only(path)?))))
     }
 
-    /// Moves the directory to where the database in use belongs.
-    pub(super) fn move_to(self, path: &Path) -> Result<()> {
+    /// Moves the directory. It is no longer deleted then.
+    pub fn move_to(self, path: &Path) -> Result<()> {
         fs::rename(&self.path, path)?;
         sync_parent(path)
     }
@@ -72,16 +78,22 @@ impl Checkpoint {
 
 /// A view that limits the speed of its reader, and can stop it: scans fail once `stop` is set.
 pub struct PacedView<'a> {
-    view: SharedView,
+    view: &'a dyn View,
     paced: Mutex<Paced>,
     stop: &'a AtomicBool,
+    count: &'a dyn Fn(u64),
 }
 
 impl<'a> PacedView<'a> {
-    /// Limits the readers of a view.
+    /// Limits the readers of a view. `count` gets the size of each row that they scan.
     #[must_use]
-    pub fn new(view: SharedView, pace: Pace, stop: &'a AtomicBool) -> Self {
-        PacedView { view, paced: Mutex::new(pace.begin()), stop }
+    pub fn new(
+        view: &'a dyn View,
+        pace: Pace,
+        stop: &'a AtomicBool,
+        count: &'a dyn Fn(u64),
+    ) -> Self {
+        PacedView { view, paced: Mutex::new(pace.begin()), stop, count }
     }
 }
 
@@ -95,6 +107,7 @@ impl View for PacedView<'_> {
     fn scan(&self, start: &[u8], end: &[u8], reverse: bool) -> Box<dyn Iterator<Item = Pair> + '_> {
         Box::new(self.view.scan(start, end, reverse).map(|pair| {
             let bytes = pair.as_ref().map_or(0, |(key, value)| key.len() + value.len());
+            (self.count)(bytes as u64);
             let rest = self.paced.lock().rest(bytes);
             std::thread::sleep(rest);
             if self.stop.load(Ordering::Relaxed) {

@@ -166,7 +166,17 @@ impl Db {
 
     /// Opens a database for reading.
     pub(super) fn open_read_only(path: &Path) -> Result<Self> {
-        let options = options(Tuning::default(), &Memory::new(LOOK_BYTES));
+        Db::open_for_reading(path, true)
+    }
+
+    /// The same, even if table files are missing. Reads that need them fail.
+    pub(super) fn open_incomplete(path: &Path) -> Result<Self> {
+        Db::open_for_reading(path, false)
+    }
+
+    fn open_for_reading(path: &Path, is_complete: bool) -> Result<Self> {
+        let mut options = options(Tuning::default(), &Memory::new(LOOK_BYTES));
+        options.set_paranoid_checks(is_complete);
         let rocks =
             rocksdb::DB::open_for_read_only(&options, path, false).map_err(storage_error)?;
         Ok(Db::new(rocks, path))

@@ -105,6 +105,12 @@ impl DataDir {
         self.root.join("incoming")
     }
 
+    /// The directory for the checkpoint of an unfinished base.
+    #[must_use]
+    pub fn unfinished_base(&self) -> PathBuf {
+        self.root.join("base")
+    }
+
     /// The file in which a node remembers the state of its backup.
     #[must_use]
     pub fn backup_record(&self) -> PathBuf {

@@ -10,6 +10,7 @@
 //! data/state/CURRENT   the name of the database in use
 //! data/state/db-N/     a RocksDB database
 //! data/snapshots/      checkpoints: hard links to files of the database; deleted at the next start
+//! data/base/           the checkpoint of an unfinished base of the backup, and its progress
 //! data/incoming/       snapshots from other nodes, while they arrive; deleted at the next start
 //! data/incoming/kept/  their complete table files, until a transfer has succeeded
 //! ```
@@ -24,6 +25,7 @@
 //! - `CURRENT` and `IDENTITY` are replaced as a whole: write a new file, sync it, rename it, sync the
 //!   directory.
 
+mod arriving;
 mod batch;
 mod checkpoint;
 mod db;
@@ -44,6 +46,7 @@ mod threads;
 mod view;
 mod workspace;
 
+pub use arriving::ArrivingView;
 pub use batch::Batch;
 pub use checkpoint::{Checkpoint, PacedView, StopOnDrop};
 pub use db::{DAMAGED, Tuning};

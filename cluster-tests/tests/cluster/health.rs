@@ -138,6 +138,79 @@ async fn the_log_tells_of_each_change_of_the_members_and_an_orderly_stop_is_no_e
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_node_reports_the_same_verdict_and_can_stop_agrees() {
+    let scenario = Scenario::begin("verdict");
+    let mut cluster =
+        Launch::of(3).flag("--task-intervals", "members=200ms").start(&scenario).await;
+    let first = cluster.leader().await;
+    for id in 1..=3 {
+        wait::until("a healthy cluster", KNOWN, async || {
+            let level = cluster.metric(id, "kvdb_health_level").await;
+            let spare = cluster.metric(id, "kvdb_failure_tolerance").await;
+            holds((level, spare) == (Some(0), Some(1)), || format!("{level:?}, {spare:?}"))
+        })
+        .await;
+    }
+    for id in ["1", "2", "3"] {
+        assert!(cluster.cli(1, &["cluster", "can-stop", id]).success);
+    }
+    assert!(cluster.cli(1, &["cluster", "can-stop", "7"]).stderr.contains("no such member"));
+
+    scenario.phase("the leader dies");
+    cluster.create_bucket(first, "b", "").await;
+    cluster.kill(first);
+    let others = cluster.others(first);
+    let degraded =
+        format!("health    degraded, no voter may fail\nreason    node {first} does not respond");
+    until_status(&cluster, &others, &degraded).await;
+    for id in &others {
+        let members = cluster.status(*id).await.members;
+        let dead = members.iter().find(|member| member.id == first).unwrap();
+        assert!(
+            dead.lag_entries < cluster.status(*id).await.last_log_index,
+            "its lag is the whole log: {dead:?}"
+        );
+        assert_eq!(cluster.metric(*id, "kvdb_health_level").await, Some(2));
+        assert_eq!(cluster.metric(*id, r#"kvdb_health_reason{kind="silent"}"#).await, Some(1));
+        let output = cluster.cli(others[0], &["cluster", "can-stop", &id.to_string()]);
+        assert!(
+            !output.success && output.stderr.contains(&format!("node {first} does not respond")),
+            "{output:?}"
+        );
+    }
+    assert!(cluster.cli(others[0], &["cluster", "can-stop", &first.to_string()]).success);
+
+    scenario.phase("it returns with a full disk");
+    cluster.process(first).set_flag("--disk-reserve-bytes", "1000000GiB");
+    cluster.restart(first);
+    let full =
+        format!("health    degraded, no voter may fail\nreason    node {first} has a full disk");
+    until_status(&cluster, &[1, 2, 3], &full).await;
+    let output = cluster.cli(first, &["cluster", "can-stop", &others[0].to_string()]);
+    assert!(!output.success && output.stderr.contains("full disk"), "{output:?}");
+
+    scenario.phase("writes do fail without that node");
+    cluster.kill(others[0]);
+    until_status(
+        &cluster,
+        &[first, others[1]],
+        "health    unavailable, no voter may fail\nreason    the disks",
+    )
+    .await;
+    cluster.http.put(cluster.at(others[1], "/b/k"), "v").expect(507).await;
+}
+
+async fn until_status(cluster: &Cluster, ids: &[u64], text: &str) {
+    for id in ids {
+        wait::until(text, KNOWN, async || {
+            let status = cluster.cli(*id, &["status"]).stdout;
+            holds(status.contains(text), || status)
+        })
+        .await;
+    }
+}
+
 async fn until_writable(cluster: &Cluster, id: u64) {
     wait::until("200 of /readyz?writes", KNOWN, async || {
         let reply = cluster.http.get(cluster.at(id, "/readyz?writes")).send().await;

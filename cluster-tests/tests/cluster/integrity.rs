@@ -181,6 +181,11 @@ async fn damage_and_renew(scenario: &Scenario, cluster: &mut Cluster, node: u64,
     assert!(checked.stderr.contains("kvdb cluster renew --url"), "{checked:?}");
     clients.finish(cluster, other).await;
     check_no_base(cluster, backup, &store, slow.error);
+    if leads {
+        cluster
+            .until_logged(node, "a copy for a backup broke off: the data of this node is damaged")
+            .await;
+    }
     let leader = cluster.leader().await;
     assert_ne!(leader, node);
     let refused = cluster.http.get(&apples).expect(503).await.text();
@@ -190,7 +195,11 @@ async fn damage_and_renew(scenario: &Scenario, cluster: &mut Cluster, node: u64,
     assert!(why.contains("is damaged"), "{why}");
     let metrics = cluster.http.get(cluster.at(node, "/metrics")).expect(200).await.text();
     assert!(metrics.contains("\nkvdb_data_damaged 1\n"), "{metrics}");
+    restart_and_renew(scenario, cluster, node, other).await;
+}
 
+async fn restart_and_renew(scenario: &Scenario, cluster: &mut Cluster, node: u64, other: u64) {
+    let apples = cluster.at(node, &format!("/{BUCKET}/apples"));
     scenario.phase("a restart does not forget it, and the node passes writes on");
     cluster.kill(node);
     cluster.restart(node);

@@ -55,11 +55,11 @@ impl Check {
         if !self.no_types && !paths.is_empty() {
             check_types(&self.dir, &paths)?;
         }
-        report(&format!("no problems in {CONFIG} and {}", count(paths.len(), "Luau file")))
+        report(&format!("no problems in {CONFIG} and {}", count(paths.len() as u64, "Luau file")))
     }
 }
 
-pub(super) fn count(number: usize, noun: &str) -> String {
+pub(super) fn count(number: u64, noun: &str) -> String {
     format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
@@ -167,7 +167,7 @@ pub(super) fn fail_on(problems: &[Problem]) -> Result<()> {
     if problems.is_empty() {
         Ok(())
     } else {
-        Err(CliError::Other(format!("the app has {}", count(problems.len(), "error"))))
+        Err(CliError::Other(format!("the app has {}", count(problems.len() as u64, "error"))))
     }
 }
 

@@ -72,7 +72,7 @@ impl Embedded {
         };
         let config =
             Config::settle(options, own).map_err(|error| CliError::Usage(error.to_string()))?;
-        let started = Server::open(config, false)
+        let started = Server::open(config, None)
             .await?
             .start(raft, Environment { is_alone: true, ..environment })
             .await?;

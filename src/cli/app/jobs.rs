@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 
+use super::check::count;
 use crate::api::BucketSize;
 use crate::api::jobs::{
     JobInfo, Overdue, Paused, PutJob, SchedulerChange, SchedulerInfo, State, target,
@@ -225,6 +226,9 @@ fn standstill(bucket: &str, info: &SchedulerInfo) -> Option<String> {
             "paused, because this is a restored or imported copy: once the original has stopped, run `kvdb job resume {bucket}`"
         )),
         None if !info.enabled => Some("off: the leader runs with --jobs off".to_owned()),
+        None if info.disk_full => {
+            Some("stopped: the disks are full, so free space on them".to_owned())
+        }
         None => None,
     }
 }
@@ -300,7 +304,7 @@ async fn change_one(
         return if is_quiet { Ok(()) } else { report(&format!("{bucket}: {unchanged}")) };
     }
     client.change_scheduler(bucket, &change).await?;
-    report(&format!("{bucket}: {state}, with {} jobs", before.jobs))?;
+    report(&format!("{bucket}: {state}, with {}", count(before.jobs, "job")))?;
     let fails = change
         .overdue
         .map_or(before.paused == Some(Paused::Copy), |overdue| overdue == Overdue::Fail);
@@ -310,8 +314,8 @@ async fn change_one(
         ));
     } else if !change.paused && before.failed > 0 {
         note(&format!(
-            "{} jobs stay failed, and block their queues: `kvdb job run {bucket} --failed` retries them",
-            before.failed
+            "{} will stay failed, which blocks a job's queue: retry with `kvdb job run {bucket} --failed`",
+            count(before.failed, "job")
         ));
     }
     Ok(())

@@ -8,11 +8,13 @@ use crate::backup::{
     Damage, Keys, Restored, Store, Timeline, Until, clusters, prefix_warning, restore, timelines,
 };
 use crate::cli::terminal::error::CliError;
-use crate::cli::terminal::io::{StatusLine, note, unless_stopped};
+use crate::cli::terminal::io::{note, unless_stopped};
+use crate::cli::terminal::progress::ProgressLine;
 use crate::cli::terminal::table::print_record;
 use crate::client::Client;
 use crate::clock::random_name;
 use crate::error::Error;
+use crate::progress::Progress;
 use crate::storage::Workspace;
 
 pub(super) type Result<T> = std::result::Result<T, CliError>;
@@ -109,8 +111,8 @@ pub(super) async fn restore_into(
     until: Until<'_>,
     data: &Workspace,
 ) -> (Result<Restored>, Vec<Damage>) {
-    let (line, mut found) = (StatusLine::alone(), Vec::new());
-    let progress = |read, all| line.show(&format!("{} of {}", mebibytes(read), mebibytes(all)));
+    let (line, mut found) = (ProgressLine::new(), Vec::new());
+    let progress = |progress: &Progress| line.show(progress);
     let restored = unless_stopped(async {
         Ok(restore(store, timelines, until, data.path(), &mut found, &progress).await?)
     })

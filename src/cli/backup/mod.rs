@@ -116,6 +116,7 @@ async fn list(place: &str, key_file: &KeyFile) -> Result<()> {
                     mebibytes(timeline.log_of(base).iter().map(|range| range.bytes).sum()),
                     timeline.number.to_string(),
                     if base.manifest.recipient.is_some() { "yes" } else { "no" }.to_owned(),
+                    timeline.reach(base).index.to_string(),
                 ]
             }));
         }
@@ -123,7 +124,10 @@ async fn list(place: &str, key_file: &KeyFile) -> Result<()> {
     if rows.is_empty() {
         note(&format!("{place} holds no restorable backup"));
     }
-    print_rows(&["cluster", "from", "until", "rows", "log", "timeline", "encrypted"], &rows)
+    print_rows(
+        &["cluster", "from", "until", "rows", "log", "timeline", "encrypted", "index"],
+        &rows,
+    )
 }
 
 /// Parses `--keep`. A small number without a unit is probably meant as days, and as seconds would delete the history.

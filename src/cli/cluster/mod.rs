@@ -12,7 +12,7 @@ use super::terminal::error::CliError;
 use super::terminal::io::{print, print_json};
 use super::terminal::table::aligned;
 use super::terminal::time::show;
-use crate::api::{BackupStatus, MemberStatus, MemberVersion, Status, Versions};
+use crate::api::{BackupStatus, Health, MemberStatus, MemberVersion, Status, Versions};
 use crate::client::Client;
 
 /// Time for the leader to add what only it knows to a status.
@@ -42,6 +42,14 @@ pub(super) enum Cluster {
     /// Remove a node. Its node id cannot be used again.
     #[command(after_help = "Examples:\n  kvdb cluster remove 2")]
     Remove {
+        /// Node id of the member.
+        id: u64,
+    },
+    /// Test whether writes would continue without a node.
+    ///
+    /// Exits with 0 if so, and otherwise says why not. The result is valid only for now, so stop one node at a time.
+    #[command(after_help = "Examples:\n  kvdb cluster can-stop 2 && systemctl restart kvdb")]
+    CanStop {
         /// Node id of the member.
         id: u64,
     },
@@ -84,6 +92,10 @@ impl Cluster {
             Cluster::Add { peer_addr } => client.add_member(&peer_addr).await?,
             Cluster::Promote { id } => client.promote(id).await?,
             Cluster::Remove { id } => client.remove(id).await?,
+            Cluster::CanStop { id } => {
+                client.can_stop(id).await?;
+                return print(format!("node {id} can stop: writes would continue\n").as_bytes());
+            }
             Cluster::Transfer { id } => client.transfer(id).await?,
             Cluster::Snapshot => client.snapshot().await?,
             Cluster::Check => return scrub::check(client).await,
@@ -158,8 +170,26 @@ fn status_text(status: &Status, for_people: bool) -> String {
     );
     text.extend(status.backup.as_ref().map(backup_text));
     text.extend(status.warnings.values().map(|warning| format!("warning   {warning}\n")));
+    // Programs may count lines, so the piped output of a healthy cluster stays as it was released.
+    let health = status.health.as_ref().filter(|health| for_people || !health.reasons.is_empty());
+    text.extend(health.map(|health| verdict_text(health, status)));
+    for MemberStatus { id, progress, .. } in &status.members {
+        text.extend(progress.iter().map(|task| format!("progress  node {id}, {task}\n")));
+    }
     text += &if for_people { members_table(status) } else { members_lines(status) };
     text
+}
+
+fn verdict_text(health: &Health, status: &Status) -> String {
+    let tolerance = match health.failure_tolerance {
+        0 => "no voter".to_owned(),
+        1 => "1 voter".to_owned(),
+        voters => format!("{voters} voters"),
+    };
+    let messages = health.reasons.iter().map(|reason| &reason.message);
+    let new = messages.filter(|message| !status.warnings.values().any(|shown| shown == *message));
+    let reasons: String = new.map(|message| format!("reason    {message}\n")).collect();
+    format!("health    {}, {tolerance} may fail\n{reasons}", health.state)
 }
 
 fn backup_text(backup: &BackupStatus) -> String {
@@ -288,6 +318,7 @@ mod tests {
             ..member(1)
         };
         Status {
+            health: None,
             backup: None,
             warnings: [].into(),
             cluster_id: "c".to_owned(),
@@ -322,6 +353,14 @@ id  role   leads  state   heard  lag  disk    version  certificate  data   peers
 2   voter  yes    -       -      -    -       -        -            -      127.0.0.1:7421  http://127.0.0.1:7420
 ";
         assert_eq!(status_text(&status(), true), expected);
+    }
+
+    #[test]
+    fn only_people_are_told_that_all_is_well() {
+        let health = Health { state: "healthy".to_owned(), failure_tolerance: 1, reasons: vec![] };
+        let healthy = Status { health: Some(health), ..status() };
+        assert!(status_text(&healthy, true).contains("\nhealth    healthy, 1 voter may fail\nid "));
+        assert_eq!(status_text(&healthy, false), status_text(&status(), false));
     }
 
     #[test]

@@ -7,6 +7,7 @@ use crate::api::{DataState, MemberStatus, Status};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{StatusLine, print};
 use crate::client::Client;
+use crate::progress::SCRUB;
 
 /// Time between two looks at the members.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -31,7 +32,10 @@ pub(crate) async fn check(client: &Client) -> Result<(), CliError> {
         if done == begun.count() && (all_have_begun || began.elapsed() > BEGIN_TIME) {
             break status;
         }
-        line.show(&format!("{done} of {} members have counted their rows", status.members.len()));
+        let tasks = status.members.iter().flat_map(|member| &member.progress);
+        let slowest = tasks.filter(|task| task.task == SCRUB).max_by_key(|task| task.seconds_left);
+        let slowest = slowest.map(|task| format!("; slowest {task}")).unwrap_or_default();
+        line.show(&format!("{done} of {} members are done{slowest}", status.members.len()));
     };
     drop(line);
     print(results(&status, is_silent).as_bytes())?;
@@ -77,7 +81,10 @@ pub(crate) async fn renew(client: &Client) -> Result<(), CliError> {
     };
     while own(&status) == Some(DataState::Renewing) {
         let seconds = began.elapsed().as_secs();
-        line.show(&format!("node {} gets its copy: {seconds} s", status.node_id));
+        let node = status.members.iter().find(|member| member.id == status.node_id);
+        let task = node.and_then(|node| node.progress.first());
+        let progress = task.map_or(format!("{seconds} s"), ToString::to_string);
+        line.show(&format!("resyncing node {}, {progress}", status.node_id));
         tokio::time::sleep(LOOK_EVERY).await;
         status = client.status().await?;
     }

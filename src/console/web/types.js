@@ -25,7 +25,8 @@
  * @typedef {{script?: string, endpoint?: string, cron?: string, timezone?: string, every?: number, queue?: string,
  *   attempts?: number}} JobSpec
  * @typedef {{id: string, state: string, next: number, attempted: number, error?: string, job: JobSpec}} Job
- * @typedef {{jobs: number, failed: number, paused?: "request" | "copy", enabled: boolean}} Scheduler
+ * @typedef {{jobs: number, failed: number, paused?: "request" | "copy", enabled: boolean,
+ *   disk_full?: boolean}} Scheduler
  *
  * @typedef {{main?: string, fallback?: string, immutable?: string[], get_writes?: string[], origins?: string[],
  *   callable?: Record<string, Mode>, jobs?: Record<string, JobSpec>,
@@ -35,13 +36,16 @@
  *
  * @typedef {{id: number, role: string, url: string, alive: boolean | null, silent_ms: number | null,
  *   lag_entries: number | null, version: string | null, disk_free_bytes: number | null,
- *   disk_size_bytes: number | null, certificate_ends_at: number | null, data: string | null}} Member
+ *   disk_size_bytes: number | null, certificate_ends_at: number | null, data: string | null,
+ *   progress?: Progress[]}} Member
+ * @typedef {{task: string, done_bytes: number, total_bytes: number | null, bytes_per_second: number,
+ *   seconds_left: number | null}} Progress
+ * @typedef {{state: string, failure_tolerance: number, reasons: {kind: string, message: string}[]}} Verdict
  * @typedef {{age_seconds: number, failure?: string, restorable_until?: number, verified_at?: number,
  *   verify_failure?: string}} Backup
  * @typedef {{cluster_id: string, node_id: number, leader: number | null, term: number, committed_index: number,
  *   has_quorum: boolean | null, no_quorum_reason: string | null, backup?: Backup, warnings?: Record<string, string>,
- *   renewal_failure?: string | null,
- *   members: Member[]}} ClusterStatus
+ *   health?: Verdict, members: Member[]}} ClusterStatus
  */
 
 export {};

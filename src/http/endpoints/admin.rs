@@ -168,6 +168,14 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         ..CHANGE
     },
     Endpoint {
+        id: "canStop",
+        summary: "Test whether writes would continue without a member; 409 if not",
+        path: "/-/cluster/members/{node}/can-stop",
+        audit: Some("test if a member can stop"),
+        handler: |server, head, _| cluster::can_stop(server, head).boxed(),
+        ..CHANGE
+    },
+    Endpoint {
         id: "transferLeader",
         summary: "Transfer leadership to a voter",
         path: paths::LEADER,

@@ -51,6 +51,12 @@ pub(crate) async fn promote(server: &ServerState, head: &RequestHead) -> Outcome
     applied(server)
 }
 
+/// `POST /-/cluster/members/NODE/can-stop`. It is a POST because it appends an empty entry to the log.
+pub(crate) async fn can_stop(server: &ServerState, head: &RequestHead) -> Outcome {
+    server.node.check_stop(*placeholder(&head.args.node)?).await?;
+    applied(server)
+}
+
 /// `DELETE /-/cluster/members/NODE`.
 pub(crate) async fn remove_member(server: &ServerState, head: &RequestHead) -> Outcome {
     let (group, id) = (server.node.group(), *placeholder(&head.args.node)?);

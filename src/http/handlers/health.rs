@@ -3,10 +3,11 @@
 use axum::response::Response;
 use http::{HeaderValue, StatusCode};
 
-use crate::api::{DataState, WarningKind};
+use crate::api::{DataState, Health, WarningKind};
 use crate::http::response::{JSON, TEXT, respond, text};
 use crate::http::server::state::ServerState;
 use crate::metrics::{self, FollowerFigures, NodeFigures};
+use crate::node::HEALTH_KINDS;
 
 /// The media type of Prometheus' text format.
 const PROMETHEUS: HeaderValue = HeaderValue::from_static("text/plain; version=0.0.4");
@@ -73,6 +74,13 @@ pub(crate) fn render_metrics(server: &ServerState) -> Response {
     for kind in WarningKind::ALL.map(WarningKind::name) {
         metrics::observe_warning(kind, status.warnings.contains_key(kind));
     }
+    if let Some(Health { state, failure_tolerance, reasons }) = &status.health {
+        let level = Health::STATES.iter().position(|known| known == state).unwrap_or_default();
+        let kinds =
+            HEALTH_KINDS.map(|kind| (kind, reasons.iter().any(|reason| reason.kind == kind)));
+        metrics::observe_health(level as u64, *failure_tolerance, &kinds);
+    }
+    metrics::observe_progress(&server.node.group().progress());
     metrics::observe_jobs(server.node.group().job_figures(), server.node.group().runs_jobs());
     metrics::observe_process();
     let of_leader = metrics::render_leader(&followers(server));
@@ -81,10 +89,10 @@ pub(crate) fn render_metrics(server: &ServerState) -> Response {
 
 /// The other members, if this node leads.
 fn followers(server: &ServerState) -> Vec<FollowerFigures> {
-    let followers = server.node.group().raft().followers().into_iter();
-    let figures = followers.map(|(node, follower)| {
+    let followers = server.node.group().raft().followers().into_keys();
+    let figures = followers.map(|node| {
         let silence = server.node.silence_at_least(node);
-        FollowerFigures { node, lag: follower.lag, silence }
+        FollowerFigures { node, lag: server.node.lag_of(node), silence }
     });
     figures.collect()
 }

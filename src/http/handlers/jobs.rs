@@ -125,6 +125,7 @@ pub(crate) async fn status(server: &ServerState, head: &RequestHead) -> Outcome 
         bytes,
         paused: scheduler.paused(group.cluster_id()),
         enabled: group.runs_jobs(),
+        disk_full: group.rejects_writes(),
     };
     Ok(with_applied(response::json(&info)?, Applied::No))
 }

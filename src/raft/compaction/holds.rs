@@ -1,8 +1,10 @@
-//! The log entries that are kept for followers which catch up from a snapshot.
+//! The log entries that are kept for followers which catch up from a snapshot, and for the backup.
 //!
 //! Such a follower needs every entry after its snapshot, however long the transfer takes. So a *hold* protects these entries
 //! from the start of the transfer until the follower has replayed them. It ends early if the transfer fails or the replay
 //! stalls, so a dead follower holds nothing.
+//!
+//! The backup needs the entries that are not in its store yet. Its hold lasts through an outage of the store.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -39,6 +41,8 @@ pub(super) type HoldId = u64;
 pub(super) struct Holds {
     holds: BTreeMap<HoldId, Hold>,
     last_id: HoldId,
+    /// The backup needs the entries after this one. Once some of them are purged, the rest is useless to it.
+    pub(super) backup: Option<u64>,
     /// The last entry that was ever given up. openraft may purge it much later.
     purged: u64,
     /// Followers that have lost their hold, and have not caught up since.
@@ -102,7 +106,23 @@ impl Holds {
 
     /// The last entry that no hold needs; `None` without holds.
     pub(super) fn oldest(&self) -> Option<u64> {
-        self.holds.values().map(|hold| hold.index).min()
+        self.indexes().min()
+    }
+
+    /// The same without the oldest hold.
+    pub(super) fn second_oldest(&self) -> Option<u64> {
+        let oldest = self.oldest()?;
+        self.indexes().filter(|index| *index > oldest).min()
+    }
+
+    fn indexes(&self) -> impl Iterator<Item = u64> {
+        let backup = self.backup.filter(|index| self.has_log_after(*index));
+        self.holds.values().map(|hold| hold.index).chain(backup)
+    }
+
+    /// Notes that the log has no entries up to an index, as at the start or after a snapshot was installed.
+    pub(super) fn begin_log(&mut self, purged: u64) {
+        self.purged = self.purged.max(purged);
     }
 
     /// Returns true if no follower is catching up from a snapshot.

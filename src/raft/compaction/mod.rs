@@ -3,7 +3,7 @@
 //! The log grows with every write, so its oldest entries must go at some time. A *snapshot* of the state
 //! replaces them. The state machine reports what it applied to [`Compaction`], whose [`plan`] says when a
 //! snapshot is due, by the number of entries or by their bytes. A task, the [`compactor`], then takes the
-//! snapshot and purges the log, except for the entries that [`holds`] keep for followers.
+//! snapshot and purges the log, except for the entries that [`holds`] keep for followers and the backup.
 
 mod compactor;
 mod holds;
@@ -80,6 +80,11 @@ impl Compaction {
     /// Returns true if a follower could continue from a snapshot at this index.
     pub(super) fn has_log_after(&self, index: u64) -> bool {
         self.plan().holds.has_log_after(index)
+    }
+
+    /// Keeps the entries after an index for the backup; `None` ends that.
+    pub(super) fn hold_for_backup(&self, after: Option<u64>) {
+        self.update(|plan| plan.holds.backup = after);
     }
 
     /// Notes that an operator purges the log up to an index.

@@ -11,7 +11,7 @@
 //! where the newer half begins, the plan counts the bytes of applied entries in some *parts*. Of the entries
 //! that the log held at the start only the sum is known, so they count as equally large.
 //!
-//! **While a follower catches up,** no purge passes its [hold](super::holds), and the log can exceed its limit. Otherwise a
+//! **While a follower catches up or the backup is behind,** no purge passes its [hold](super::holds), and the log can exceed its limit. Otherwise a
 //! follower could get one snapshot after the other under load, and never catch up. The excess may take half of the disk's
 //! free space. No snapshot is due by entries during a transfer: it would pin more files and allow no purge.
 //!
@@ -129,6 +129,7 @@ impl Plan {
             free_bytes: u64::MAX,
             holds: Holds::default(),
         };
+        plan.holds.begin_log(purged);
         if last > purged {
             plan.count(last, bytes);
         }
@@ -163,6 +164,7 @@ impl Plan {
     pub(super) fn snapshot_installed(&mut self, index: u64) {
         self.snapshot_taken(index);
         self.applied = self.applied.max(index);
+        self.holds.begin_log(index);
         self.parts.clear();
         (self.bytes, self.counted) = (0, index);
     }
@@ -187,12 +189,16 @@ impl Plan {
         let held = self.held();
         let by_entries =
             self.applied >= self.next_index && !(held.is_some() && self.holds.is_transferring());
-        by_entries || (self.room() == 0 && held.is_none_or(|held| self.purge_to() <= Some(held)))
+        let may_purge = |held| self.purge_to() <= Some(held) || self.hold_limit().is_some();
+        by_entries || (self.room() == 0 && held.is_none_or(may_purge))
     }
 
-    /// The index beyond which the log must not be purged, unless the holds have reached a limit.
+    /// The index beyond which the log must not be purged. At a limit, the holds end one by one, the oldest first.
     fn held(&self) -> Option<u64> {
-        self.holds.oldest().filter(|_| self.hold_limit().is_none())
+        match self.hold_limit() {
+            None => self.holds.oldest(),
+            Some(_) => self.holds.second_oldest(),
+        }
     }
 
     fn hold_limit(&self) -> Option<HoldLimit> {
@@ -210,9 +216,10 @@ impl Plan {
         let by_size = self.purge_to().map_or(0, |upto| upto.min(snapshot));
         let upto = by_entries.max(by_size).min(self.held().unwrap_or(u64::MAX));
         // Without a limit, the purge passes no hold.
-        let limit = self.hold_limit().unwrap_or(HoldLimit::Disk);
-        self.holds.purge(upto, limit);
-        (upto > purged).then_some(Purge { upto, is_for_size: by_size > purged && upto >= by_size })
+        let limit = self.hold_limit();
+        self.holds.purge(upto, limit.unwrap_or(HoldLimit::Disk));
+        let is_for_size = by_size > purged && (upto >= by_size || limit.is_some());
+        (upto > purged).then_some(Purge { upto, is_for_size })
     }
 
     /// The bytes by which the log may grow before it is purged for its size.

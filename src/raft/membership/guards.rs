@@ -11,7 +11,7 @@ use crate::error::{Error, Result};
 use crate::raft::types::NodeId;
 
 /// Entries that a member may lack and still count as having the log: under load, the newest are always on their way.
-const LAG_MAX: u64 = 20_000;
+pub const LAG_MAX: u64 = 20_000;
 
 /// The leader's knowledge of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,7 +110,8 @@ mod tests {
 
     /// Three voters: this node, one with this silence and lag, and one that answers.
     fn members(silence: Duration, lag: u64) -> Members {
-        let follower = |silence, lag| Follower { silence: Some(silence), lag };
+        let follower =
+            |silence, lag| Follower { silence: Some(silence), lag, has_acknowledged: true };
         let followers = [(2, follower(silence, lag)), (3, follower(Duration::ZERO, 5))].into();
         Members::judge(1, &followers, [1, 2, 3].into(), Duration::from_millis(200))
     }

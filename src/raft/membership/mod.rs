@@ -23,6 +23,7 @@ use openraft::type_config::TypeConfigExt;
 use tokio::sync::OwnedMutexGuard;
 
 pub use self::followers::Follower;
+pub use self::guards::LAG_MAX;
 use self::guards::{Fitness, Members};
 use super::errors::{not_leader, raft_failed};
 use super::log::LogStore;

@@ -319,10 +319,11 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             let transfer =
                 transfer.ok_or_else(|| interrupted("the log after the snapshot is purged"))?;
             let inventory = self.inventory(&snapshot.snapshot).await?;
+            let size = snapshot::size_header(&snapshot.snapshot).map_err(unreachable)?;
             let parts = snapshot::parts(vote, snapshot, inventory, pace, transfer.rests())
                 .map_err(unreachable)?;
             let body = reqwest::Body::wrap_stream(parts);
-            let request = self.post("/raft/snapshot").await?.body(body);
+            let request = self.post("/raft/snapshot").await?.headers(size).body(body);
             let response = check_accepted(request.send().await)?;
             let bytes = response.bytes().await.map_err(interrupted)?;
             let answer: wire::SnapshotResponse =

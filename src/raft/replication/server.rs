@@ -20,13 +20,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
-use super::snapshot::{Receiver, parts};
+use super::snapshot::{Receiver, parts, size_header};
 use super::traffic::Traffic;
 use crate::encoding;
 use crate::error::{Error, Result};
 use crate::failpoint;
 use crate::mutant::{self, Mutant};
 use crate::peer::{Frames, PeerIdentity, PeerResponse, Refusal, authenticate, frame};
+use crate::raft::compaction::{Compaction, Transfer};
 use crate::raft::election::EarlyElection;
 use crate::raft::log::LogStore;
 use crate::raft::state_machine::StateMachine;
@@ -46,6 +47,7 @@ pub(in crate::raft) struct Server {
     pub(in crate::raft) identity: Arc<PeerIdentity>,
     pub(in crate::raft) snapshots: Arc<Receiver>,
     pub(in crate::raft) snapshot_pace: Pace,
+    pub(in crate::raft) compaction: Arc<Compaction>,
     pub(in crate::raft) take_checkpoint: TakeCheckpoint,
     /// True while this node takes no entries.
     pub(in crate::raft) pauses: watch::Receiver<bool>,
@@ -199,7 +201,7 @@ async fn install(State(server): State<Server>, headers: HeaderMap, body: Body) -
     let from = server.identity.check_member(&headers)?;
     tracing::info!(target: "kvdb::raft::server", from, "receiving a snapshot");
     let received = tokio::select! {
-        received = server.snapshots.receive_body(body.into_data_stream()) => received,
+        received = server.snapshots.receive_body(&headers, body.into_data_stream()) => received,
         () = wait_stopped(&server.raft) => Err(Error::Io("this node stops".to_owned())),
     };
     let (vote, snapshot) = received.inspect_err(|error| {
@@ -221,10 +223,17 @@ async fn checkpoint(State(server): State<Server>, headers: HeaderMap) -> PeerRes
     let to = server.identity.check_member(&headers)?;
     let (vote, snapshot) = (server.take_checkpoint)().await?;
     tracing::info!(target: "kvdb::raft::server", to, "sending a checkpoint to a member that asked for it");
-    // No rests: nobody keeps the log for that member.
+    let size = size_header(&snapshot.snapshot)?;
+    let index = snapshot.meta.last_log_id.map_or(0, |log_id| log_id.index);
+    let transfer = Transfer::begin(&server.compaction, to, index);
+    // No rests: that member counts for no majority meanwhile.
     let parts =
         parts(vote, snapshot, [].into(), server.snapshot_pace, |_| std::time::Duration::ZERO)?;
-    Ok(Body::from_stream(parts).into_response())
+    let parts = parts.chain(futures::stream::once(async move {
+        transfer.into_iter().for_each(Transfer::finish);
+        Ok(Bytes::new())
+    }));
+    Ok((size, Body::from_stream(parts)).into_response())
 }
 
 /// Waits until Raft has stopped.
@@ -253,6 +262,7 @@ mod tests {
         let identity = |id: u64| PeerIdentity::new(id, id.to_string(), Some("c".into()), "secret");
         let connector = Arc::new(Connector::new(Arc::new(identity(2)), None));
         let timing = Timing {
+            has_backup: false,
             heartbeat_ms: 1_000,
             election_ms: 60_000,
             snapshot_entries: 1_000,

@@ -169,6 +169,12 @@ fn replication() -> Row {
             "Log entries that each node adds to its state, a second.",
         )
         .query("rate(kvdb_raft_applied_index{@}[@])", "{{instance}}"),
+        Panel::lines("Voters that may fail", "short", "At 0, the next failure stops all writes.")
+            .query("kvdb_failure_tolerance{@}", "{{instance}}"),
+        Panel::lines("Rate of long tasks", "Bps", "Snapshots, bases of the backup, and scrubs.")
+            .query("kvdb_task_bytes_per_second{@}", "{{instance}} {{task}}"),
+        Panel::lines("Time left of long tasks", "s", "At the rate of the last 30 seconds.")
+            .query("kvdb_task_left_seconds{@}", "{{instance}} {{task}}"),
     ];
     let panels = panels.into_iter().map(|panel| panel.size(8, 8)).collect();
     Row { title: "Raft and replication", panels }

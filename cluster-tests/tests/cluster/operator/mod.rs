@@ -1,6 +1,7 @@
 //! Operators' procedures and mistakes that the operations campaign does not draw.
 
 mod imports;
+mod long_backups;
 mod nodes;
 mod restores;
 mod stores;

@@ -87,15 +87,36 @@ def test_problems_are_named(page, console, http):
     expect(field(page, "All buckets")).to_contain_text("A proxy denies the list of buckets")
 
 
-def test_healthy_needs_a_confirmed_quorum_and_no_failure(page, console, http):
+def test_the_state_is_the_verdict_of_the_server(page, console, http):
     status, changes = http.get("/-/cluster").json(), {}
     page.route("**/relay/-/cluster", lambda route: route.fulfill(json=status | changes))
     console.open(page, "/cluster")
     expect(figure(page, "State")).to_have_text("Healthy")
-    for change, state in [
-        ({"renewal_failure": "the disk is full"}, "Needs attention"),
-        ({"has_quorum": None}, "Quorum unknown"),
+    for state, kind, label in [
+        ("attention", "disk_low", "Needs attention"),
+        ("degraded", "disk_full", "Degraded"),
+        ("unavailable", "disks_full", "Disk full"),
+        ("unavailable", "no_quorum", "No quorum"),
     ]:
-        changes.update(change)
+        reason = {"kind": kind, "node": 1, "message": f"<b>{kind}</b>"}
+        changes["health"] = {"state": state, "failure_tolerance": 0, "reasons": [reason]}
         poll_now(page)
-        expect(figure(page, "State")).to_have_text(state)
+        expect(figure(page, "State")).to_have_text(label)
+        expect(page.get_by_text(reason["message"])).to_be_visible()
+    changes["health"] = None
+    poll_now(page)
+    expect(figure(page, "State")).to_have_text("Health unknown")
+
+
+def test_long_tasks_show_their_progress(page, console, http):
+    status = http.get("/-/cluster").json()
+    member = status["members"][0]
+    member["progress"] = [
+        {"task": "scrub", "done_bytes": 1 << 20, "total_bytes": 4 << 20, "bytes_per_second": 1 << 20, "seconds_left": 3}
+    ]
+    page.route("**/relay/-/cluster", lambda route: route.fulfill(json=status))
+    console.open(page, "/cluster")
+    expect(page.get_by_text("Scrubbing: 1 MiB of 4 MiB, 1 MiB/s, 3 s left")).to_be_visible()
+    del member["progress"]
+    poll_now(page)
+    expect(page.get_by_text("In progress")).to_have_count(0)

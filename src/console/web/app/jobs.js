@@ -114,7 +114,7 @@ async function cancel(bucket, id) {
 }
 
 /** @param {Bucket} bucket @param {Scheduler} scheduler @param {() => void} reload */
-function schedulerBar(bucket, { jobs, failed, paused, enabled }, reload) {
+function schedulerBar(bucket, { jobs, failed, paused, enabled, disk_full: isFull }, reload) {
   const verb = paused ? "Resume" : "Pause";
   const overdue = select({ fail: "Mark them as failed", run: "Run them" }, "fail", { "aria-label": "Overdue jobs" });
   const body = {
@@ -131,8 +131,8 @@ function schedulerBar(bucket, { jobs, failed, paused, enabled }, reload) {
   const toggle = button(verb, () => ask({ title: `${verb} all jobs?`, body, verb, run }).then(reload));
   const status = h(
     "span",
-    `status ${paused || !enabled ? "warning" : "good"}`,
-    !enabled ? "Off" : paused ? "Paused" : "Running",
+    `status ${paused || !enabled || isFull ? "warning" : "good"}`,
+    !enabled ? "Off" : paused ? "Paused" : isFull ? "Disk full" : "Running",
   );
   return [
     h(

@@ -26,6 +26,10 @@ export function clusterPage(signal) {
   const showWarnings = liveView(warnings, (/** @type {string[]} */ all) =>
     all.map((text) => notice("warning", showMessage(text))),
   );
+  const tasks = h("div", "slot stack");
+  const showTasks = liveView(tasks, (/** @type {string[]} */ all) =>
+    all.length > 0 ? card("In progress", null, h("div", "pad stack", ...all.map((text) => h("p", {}, text)))) : null,
+  );
   const showBackup = liveView(backup, backupFacts);
   const showCommands = liveView(commands, operations);
   const members = memberTable();
@@ -37,6 +41,7 @@ export function clusterPage(signal) {
     warnings,
     overview,
     card("Members", null, members.element),
+    tasks,
     charts(() => alive, signal),
     h(
       "div",
@@ -60,6 +65,7 @@ export function clusterPage(signal) {
       State: health.text,
       Leader: leader === null ? "None" : `Node ${leader}`,
       "Members alive": `${alive.length} of ${status.members.length}`,
+      "Voters that may fail": status.health ? number(status.health.failure_tolerance) : "Unknown",
       Term: number(term),
       "Committed entries": number(committed),
     });
@@ -67,6 +73,7 @@ export function clusterPage(signal) {
     members.update(
       status.members.map((member) => ({ ...member, role: member.id === leader ? "leader" : member.role })),
     );
+    showTasks(tasksOf(status.members));
     showBackup(status.backup);
     const successor = status.members.find(({ id, role, alive }) => id !== leader && role === "voter" && alive)?.id;
     showCommands({ successor, urls: liveUrls(status) });
@@ -89,10 +96,28 @@ const STATES = {
 };
 
 /** @param {ClusterStatus} status */
-const warningsOf = ({ no_quorum_reason: reason, warnings = {} }) => [
+const warningsOf = ({ no_quorum_reason: reason, warnings = {}, health }) => [
   ...(reason ? [`The cluster accepts no writes: ${reason}`] : []),
-  ...Object.values(warnings),
+  ...(health?.reasons.map(({ message }) => message).filter((message) => message !== reason) ?? Object.values(warnings)),
 ];
+
+/** @type {Record<string, string>} */
+const TASKS = {
+  snapshot: "Receiving a snapshot",
+  snapshot_check: "Verifying the snapshot",
+  base: "Copying a base of the backup",
+  scrub: "Scrubbing",
+};
+
+/** @param {Member[]} members @returns {string[]} */
+const tasksOf = (members) =>
+  members.flatMap(({ id, progress = [] }) =>
+    progress.map(({ task, done_bytes: done, total_bytes: total, bytes_per_second: rate, seconds_left: left }) => {
+      const amount = total === null ? size(done) : `${size(done)} of ${size(total)}`;
+      const time = left === null ? "" : `, ${duration(left)} left`;
+      return `Node ${id} · ${TASKS[task] ?? task}: ${amount}, ${size(rate)}/s${time}`;
+    }),
+  );
 
 function memberTable() {
   const unknown = () => muted("–");

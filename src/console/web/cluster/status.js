@@ -58,14 +58,18 @@ function onError(error) {
   else publish({ error, health: { tone: "danger", text: "Not connected" } });
 }
 
+/** @type {Record<string, Health>} */
+const STATES = {
+  healthy: { tone: "good", text: "Healthy" },
+  attention: { tone: "warning", text: "Needs attention" },
+  degraded: { tone: "warning", text: "Degraded" },
+  unavailable: { tone: "danger", text: "No quorum" },
+};
+
 /** @param {ClusterStatus} status @returns {Health} */
-function healthOf({ has_quorum, members, warnings, backup, renewal_failure }) {
-  if (has_quorum === false) return { tone: "danger", text: "No quorum" };
-  if (members.some(({ alive, data }) => alive === false || data === "damaged"))
-    return { tone: "warning", text: "Degraded" };
-  // Version 0.1 does not report it.
-  if (!has_quorum) return { tone: "warning", text: "Quorum unknown" };
-  if (warnings || renewal_failure || backup?.failure || backup?.verify_failure)
-    return { tone: "warning", text: "Needs attention" };
-  return { tone: "good", text: "Healthy" };
+function healthOf({ health, has_quorum }) {
+  if (health?.reasons[0]?.kind === "disks_full") return { tone: "danger", text: "Disk full" };
+  // Nodes before 0.4 report no verdict.
+  const state = health?.state ?? (has_quorum === false ? "unavailable" : "");
+  return STATES[state] ?? { tone: "warning", text: "Health unknown" };
 }

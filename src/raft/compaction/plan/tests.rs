@@ -180,3 +180,17 @@ fn a_hold_ends_at_the_limits_of_disk_and_memory() {
         assert_eq!(plan.holds.lost(), Some((2, limit)));
     }
 }
+
+#[test]
+fn at_a_limit_the_backup_loses_its_hold_before_a_newer_transfer() {
+    let mut plan = Plan::new(Rules::new(0, 20, MAX).keeping(5), 0, 0, 0);
+    plan.holds.backup = Some(3);
+    plan.holds.begin(2, 80).unwrap();
+    (1..=100).for_each(|index| plan.applied(index, MAX / 10));
+    assert_eq!(plan.begin_purge(0, 100), Some(Purge { upto: 3, is_for_size: false }));
+    plan.free_bytes = 5 * MAX;
+    assert!(plan.is_due());
+    assert_eq!(plan.begin_purge(3, 100), Some(Purge { upto: 80, is_for_size: true }));
+    plan.purged(80);
+    assert_eq!((plan.is_due(), plan.holds.oldest(), plan.holds.lost()), (false, Some(80), None));
+}

@@ -60,6 +60,7 @@ impl Member {
         let connector = Arc::new(Connector::new(Arc::new(identity), None));
         let election_ms = ELECTION.as_millis() as u64;
         let timing = Timing {
+            has_backup: false,
             heartbeat_ms,
             election_ms,
             snapshot_entries: 1_000,

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! A snapshot is a checkpoint, a directory of files. The receiver writes them into a new directory, checks
-//! names and sizes, syncs, opens the result as a database and compares every row with the digests. Only then
+//! names and sizes, and syncs. Meanwhile it [compares](check) every row with the digests. Only when both are done
 //! does openraft learn of it.
 //!
 //! First the sender requests the receiver's *inventory* of [table files](crate::storage::KeptTables), and then skips those. So
@@ -17,6 +17,7 @@
 //! ([`Transfer`](crate::raft::compaction::Transfer)). The receiver syncs every few megabytes: otherwise the
 //! next sync of the log would have to wait until the disk has written gigabytes.
 
+mod check;
 mod files;
 mod receiver;
 mod sender;
@@ -25,10 +26,13 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 pub(in crate::raft) use receiver::Receiver;
-pub(super) use sender::{parts, table_sizes};
+pub(super) use sender::{parts, size_header, table_sizes};
 
 use crate::raft::wire;
 use crate::storage::TableId;
+
+/// The header with the size of all files, for the receiver's progress. Releases before 0.4 do not send it.
+const SIZE_HEADER: &str = "x-kvdb-snapshot-bytes";
 
 /// One frame of a snapshot. The order of the variants is part of the protocol.
 #[derive(Serialize, Deserialize)]

@@ -8,10 +8,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use http::{HeaderMap, HeaderName};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::Part;
+use super::{Part, SIZE_HEADER};
 use crate::error::{Error, Result};
 use crate::metrics;
 use crate::peer::frame;
@@ -31,8 +32,14 @@ pub(in crate::raft::replication) fn table_sizes(checkpoint: &Checkpoint) -> Resu
     Ok(files.filter(|(name, _)| is_table(Path::new(name))).map(|(_, bytes)| bytes).collect())
 }
 
-/// Reads a checkpoint as the parts of a body, in constant memory, without the tables in the receiver's `inventory`. Unless a pace is set, `rest` says how long to pause after
-/// some time of work.
+/// Announces the size of a checkpoint.
+pub(in crate::raft::replication) fn size_header(checkpoint: &Checkpoint) -> Result<HeaderMap> {
+    let bytes: u64 = checkpoint.files()?.iter().map(|(_, bytes)| bytes).sum();
+    Ok(HeaderMap::from_iter([(HeaderName::from_static(SIZE_HEADER), bytes.into())]))
+}
+
+/// Reads a checkpoint as the parts of a body, in constant memory, without the tables in the receiver's `inventory`. Unless a
+/// pace is set, `rest` says how long to pause after some time of work.
 pub(in crate::raft::replication) fn parts(
     vote: Vote,
     snapshot: Snapshot<Arc<Checkpoint>>,
@@ -40,13 +47,11 @@ pub(in crate::raft::replication) fn parts(
     pace: Pace,
     rest: impl FnMut(Duration) -> Duration + Send + 'static,
 ) -> Result<ReceiverStream<Result<Bytes>>> {
-    let files = snapshot.snapshot.files()?;
     let (parts, queue) = mpsc::channel(READ_AHEAD);
     let header = Part::Header { vote: vote.into(), meta: (&snapshot.meta).into() };
     // The thread reports an error through the parts, so nobody waits for its result.
     let _result = spawn_low_priority("snapshot-out", move || {
-        let sent =
-            send_parts(&parts, header, snapshot.snapshot.path(), &files, &inventory, pace, rest);
+        let sent = send_parts(&parts, header, &snapshot.snapshot, &inventory, pace, rest);
         if let Err(error) = sent {
             // This aborts the body, so the receiver gets no `End`.
             let _ = parts.blocking_send(Err(error));
@@ -58,8 +63,7 @@ pub(in crate::raft::replication) fn parts(
 fn send_parts(
     parts: &mpsc::Sender<Result<Bytes>>,
     header: Part,
-    directory: &Path,
-    files: &[(String, u64)],
+    checkpoint: &Checkpoint,
     inventory: &BTreeSet<TableId>,
     pace: Pace,
     mut rest: impl FnMut(Duration) -> Duration,
@@ -69,11 +73,12 @@ fn send_parts(
         parts.blocking_send(frame(&part)).map_err(closed)
     };
     send(header)?;
+    let files = checkpoint.files_in_reading_order()?;
     let mut paced = pace.begin();
     let (mut burst, mut begun) = (0, Instant::now());
     let sizes: BTreeSet<u64> = inventory.iter().map(|table| table.bytes).collect();
-    for (name, bytes) in files {
-        let path = directory.join(name);
+    for (name, bytes) in &files {
+        let path = checkpoint.path().join(name);
         if is_table(&path) && sizes.contains(bytes) {
             let table = TableId::of(&path, || send(Part::Chunk(Bytes::new())))?;
             if inventory.contains(&table) {

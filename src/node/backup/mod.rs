@@ -2,6 +2,8 @@
 //!
 //! They run on the leader, or on the first node that has the option if the leader lacks it. Two writers at once do no harm.
 
+mod keeper;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,7 +15,7 @@ use super::backup_record::BackupRecord;
 use super::members::Answer;
 use crate::api::BackupStatus;
 use crate::backup::{
-    Added, Keys, Origin, Retention, Source, Store, Verifier, Writer, prune, verify_sample,
+    Added, Keeper, Keys, Origin, Retention, Source, Store, Verifier, Writer, prune, verify_sample,
 };
 use crate::config::{Config, Task};
 use crate::error::{Error, Result};
@@ -52,7 +54,10 @@ struct Backup {
 
 /// Starts the tasks on a thread of their own: compression and encryption would hold up Raft.
 pub(super) fn start(node: &Node, config: &Config) -> Result<()> {
-    let Some(place) = config.backup_to.clone() else { return Ok(()) };
+    let Some(place) = config.backup_to.clone() else {
+        node.delete_unfinished_base();
+        return Ok(());
+    };
     if let Some(warning) = crate::backup::prefix_warning(&place) {
         tracing::warn!("{warning}");
     }
@@ -111,12 +116,20 @@ impl Backup {
     }
 
     async fn write(&self, writer: &mut Option<Writer>) -> Next {
-        if !self.is_responsible() {
+        let is_responsible = self.is_responsible();
+        let continues =
+            self.has_unfinished_base() && self.node.is_ready() && self.node.check_writes().is_ok();
+        if !is_responsible && !continues {
             *writer = None;
+            self.drop_idle_base(false);
             return Next::Interval;
         }
         let begun = self.now();
-        let added = match self.add(writer).await {
+        let added = self.add(writer).await;
+        // The responsible node has begun a base of its own once the claim has expired.
+        self.drop_idle_base(!is_responsible && self.claimant() != Some(self.node.id()));
+        let added = match added {
+            Ok(added) if added.is_waiting => return Next::Interval,
             Ok(added) => added,
             Err(error) => {
                 self.note_failure(&error);
@@ -142,13 +155,26 @@ impl Backup {
             );
         }
         self.record(|record| {
-            (record.complete_at, record.restorable_until, record.tried_at) =
-                (Some(begun), Some(added.until), self.now());
+            (record.complete_at, record.restorable_until) = (Some(begun), Some(added.until))
+        });
+        self.note_working();
+        Next::Interval
+    }
+
+    fn note_working(&self) {
+        self.record(|record| {
+            record.tried_at = self.now();
             if record.failure.take().is_some() {
                 tracing::info!("the backup goes on");
             }
         });
-        Next::Interval
+    }
+
+    /// Deletes the checkpoint of a base that will not continue, or whose space the node needs.
+    fn drop_idle_base(&self, is_abandoned: bool) {
+        if is_abandoned || !self.has_unfinished_base() || self.node.group().saves_space() {
+            self.forget();
+        }
     }
 
     async fn add(&self, writer: &mut Option<Writer>) -> Result<Added> {
@@ -164,7 +190,7 @@ impl Backup {
                 writer.insert(Writer::new(store, None))
             }
         };
-        writer.add(self.node.group(), false, &|_| ()).await
+        writer.add(self, false, &|_| ()).await
     }
 
     /// Logs a failure once.
@@ -177,8 +203,9 @@ impl Backup {
         });
     }
 
-    /// Saves the record from time to time, and at once after the first success.
+    /// Updates the hold on the log. Saves the record from time to time, and at once after the first success.
     async fn save(&self, saved: &mut Option<(Instant, bool)>) -> Next {
+        self.update_hold();
         let (text, has_worked) =
             self.record(|record| (serde_json::to_vec(record), record.complete_at.is_some()));
         if saved

@@ -1,0 +1,88 @@
+//! The one verdict on the cluster's health, which the status, the console, the metrics and `can-stop` all use.
+//!
+//! Each member reports its own [`Condition`], and the leader adds what only it knows. So every node can compute the
+//! [`verdict`] from the reports that it has, without another request.
+
+#[cfg(test)]
+mod tests;
+mod verdict;
+
+use std::sync::atomic::Ordering;
+
+pub use verdict::KINDS as HEALTH_KINDS;
+use verdict::{Facts, Member};
+
+use super::Node;
+use super::members::{SILENCE_MAX, ask_all};
+use super::peer_messages::Condition;
+use crate::api::Health;
+use crate::error::{Error, Result};
+use crate::peer::{MemberInfo, NodeId};
+
+impl Node {
+    /// The health of the cluster, as this node sees it.
+    #[must_use]
+    pub fn health(&self) -> Health {
+        self.facts().verdict()
+    }
+
+    /// Fails with the reasons unless writes would continue without a member; only on the leader.
+    pub async fn check_stop(&self, id: NodeId) -> Result<()> {
+        let rejected = |why| Error::Conflict(format!("do not stop node {id}: {why}"));
+        self.group().raft().member(id)?;
+        self.check_writes().map_err(rejected)?;
+        let stored = self.group().raft().probe_voters(id).await.map_err(|error| match error {
+            Error::Unknown(why) => rejected(why),
+            error => error,
+        })?;
+        ask_all(self).await;
+        let mut facts = self.facts();
+        facts
+            .members
+            .iter_mut()
+            .for_each(|member| member.failed_probe = !stored.contains(&member.id));
+        facts.check_stop(id).map_err(rejected)
+    }
+
+    /// The part of this node's report that the verdict needs.
+    pub(super) fn condition(&self) -> Condition {
+        let (group, raft) = (self.group(), self.group().raft());
+        let others =
+            raft.members().into_iter().map(|member| member.id).filter(|id| *id != self.id());
+        let lags = raft.followers().into_iter().filter(|(_, follower)| follower.has_acknowledged);
+        let warnings = self.0.warnings.lock().clone();
+        Condition {
+            is_stopping: self.is_stopping(),
+            is_behind: !self.0.caught_up.load(Ordering::Relaxed) || group.is_behind(),
+            disk_is_full: group.disk_is_full() || group.space_wait().is_some(),
+            disk_is_low: group.disk_is_low(),
+            clock_is_off: self.clock_skew().is_skewed,
+            unreachable: others.filter(|id| self.silence_at_least(*id) > SILENCE_MAX).collect(),
+            warnings,
+            renewal_failure: self.renewal_failure(),
+            lags: group.leads().then(|| lags.map(|(id, follower)| (id, follower.lag)).collect()),
+            lost_entries: self.reverted_members(),
+        }
+    }
+
+    fn facts(&self) -> Facts {
+        let leader = self.group().raft().status().leader;
+        let of_leader = leader.and_then(|id| self.report_of(id)).unwrap_or_default().condition;
+        let member = |MemberInfo { id, voter, .. }| Member {
+            id,
+            is_voter: voter,
+            is_silent: id != self.id()
+                && self.silence_of(id).is_none_or(|silence| silence > SILENCE_MAX),
+            about: self.report_of(id).unwrap_or_default(),
+            lag: self.lag_of(id),
+            has_lost_entries: of_leader.lost_entries.contains(&id),
+            failed_probe: false,
+        };
+        Facts {
+            members: self.group().raft().members().into_iter().map(member).collect(),
+            writes: self.check_writes(),
+            backup: self.backup(),
+            now_seconds: self.0.host.clock.now_ms() / 1000,
+        }
+    }
+}

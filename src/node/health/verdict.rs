@@ -1,0 +1,292 @@
+//! Computes the verdict from facts about the members, without I/O.
+
+use std::cmp::Reverse;
+
+use crate::api::{BackupStatus, DataState, Health, HealthReason};
+use crate::group::DISKS_FULL;
+use crate::node::peer_messages::About;
+use crate::peer::NodeId;
+use crate::raft::LAG_MAX;
+
+/// The same thresholds as in the alerts on certificates and backups.
+const CERTIFICATE_SECONDS: u64 = 14 * 86_400;
+const BACKUP_AGE_SECONDS: u64 = 1800;
+
+/// The consequence of a problem, from mild to severe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Effect {
+    NeedsAttention,
+    /// The members do not all reach each other.
+    Splits,
+    /// The member stores entries, but must not lead.
+    CannotLead,
+    /// The member does not count for a quorum.
+    CannotStore,
+    StopsWrites,
+}
+
+/// The kinds of reasons, for the metrics.
+pub const KINDS: [&str; 16] = [
+    "no_quorum",
+    "disks_full",
+    "silent",
+    "stopping",
+    "lost_entries",
+    "disk_full",
+    "resyncing",
+    "behind",
+    "damaged",
+    "clock",
+    "partition",
+    "disk_low",
+    "certificate",
+    "data_unclear",
+    "backup",
+    "warning",
+];
+
+struct Problem {
+    effect: Effect,
+    kind: &'static str,
+    node: Option<NodeId>,
+    message: String,
+}
+
+/// The facts about a member.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Member {
+    pub(super) id: NodeId,
+    pub(super) is_voter: bool,
+    pub(super) is_silent: bool,
+    /// Its last report. An older release omits much of it.
+    pub(super) about: About,
+    pub(super) lag: Option<u64>,
+    pub(super) has_lost_entries: bool,
+    /// True if it did not store an entry that was appended as a test.
+    pub(super) failed_probe: bool,
+}
+
+impl Member {
+    fn problems(&self, now_seconds: u64) -> Vec<Problem> {
+        use Effect::{CannotLead, CannotStore, NeedsAttention};
+        let (id, About { condition, data, certificate_ends, progress, .. }) =
+            (self.id, &self.about);
+        let problem = |effect, kind, text: &str| {
+            // No quorum depends on a learner.
+            let effect = if self.is_voter { effect } else { NeedsAttention };
+            Problem { effect, kind, node: Some(id), message: format!("node {id} {text}") }
+        };
+        if self.is_silent {
+            return vec![problem(
+                CannotStore,
+                "silent",
+                "does not respond: start it, or check the network",
+            )];
+        }
+        let receives = progress.iter().any(|work| work.task.starts_with(crate::progress::SNAPSHOT));
+        let is_behind =
+            condition.is_behind || receives || self.failed_probe || self.lag > Some(LAG_MAX);
+        let expires = certificate_ends.is_some_and(|end| end < now_seconds + CERTIFICATE_SECONDS);
+        let is = |state| *data == Some(state);
+        let checks = [
+            (condition.is_stopping, CannotStore, "stopping", "is shutting down"),
+            (
+                self.has_lost_entries,
+                CannotStore,
+                "lost_entries",
+                "has lost log entries: replace it",
+            ),
+            (condition.disk_is_full, CannotStore, "disk_full", "has a full disk: free space on it"),
+            (is(DataState::Renewing), CannotStore, "resyncing", "is being resynced: wait"),
+            (
+                is_behind,
+                CannotStore,
+                "behind",
+                "is behind the leader: wait, or check its disk and its log",
+            ),
+            (
+                is(DataState::Damaged),
+                CannotLead,
+                "damaged",
+                "has corrupt data: run `kvdb cluster renew` on it",
+            ),
+            (condition.clock_is_off, CannotLead, "clock", "has a wrong clock: correct it"),
+            (
+                condition.disk_is_low && !condition.disk_is_full,
+                NeedsAttention,
+                "disk_low",
+                "is low on disk space: free some, or enlarge the disk",
+            ),
+            (
+                expires,
+                NeedsAttention,
+                "certificate",
+                "has a certificate that expires within 14 days, or has expired: renew it",
+            ),
+            (
+                is(DataState::Unclear),
+                NeedsAttention,
+                "data_unclear",
+                "failed a scrub, and no majority agrees on the data: read the nodes' logs",
+            ),
+        ];
+        let found = checks.into_iter().filter(|(applies, ..)| *applies);
+        let found = found.map(|(_, effect, kind, text)| problem(effect, kind, text));
+        found.chain(self.warnings()).collect()
+    }
+
+    fn warnings(&self) -> impl Iterator<Item = Problem> {
+        let (id, condition) = (self.id, &self.about.condition);
+        let renewal = condition.renewal_failure.iter();
+        let renewal = renewal.map(move |why| format!("node {id} was not resynced: {why}"));
+        condition.warnings.values().cloned().chain(renewal).map(move |message| Problem {
+            effect: Effect::NeedsAttention,
+            kind: "warning",
+            node: Some(id),
+            message,
+        })
+    }
+
+    fn reaches(&self, other: &Member) -> bool {
+        !self.about.condition.unreachable.contains(&other.id)
+            && !other.about.condition.unreachable.contains(&self.id)
+    }
+}
+
+/// The facts about the cluster.
+#[derive(Clone, Debug)]
+pub(super) struct Facts {
+    pub(super) members: Vec<Member>,
+    /// The reason why writes fail, if they do.
+    pub(super) writes: Result<(), String>,
+    pub(super) backup: Option<BackupStatus>,
+    pub(super) now_seconds: u64,
+}
+
+impl Facts {
+    pub(super) fn verdict(&self) -> Health {
+        let problems = self.problems();
+        let [healthy, attention, degraded, unavailable] = Health::STATES;
+        let state = problems.first().map_or(healthy, |worst| match worst.effect {
+            Effect::NeedsAttention => attention,
+            Effect::Splits | Effect::CannotLead | Effect::CannotStore => degraded,
+            Effect::StopsWrites => unavailable,
+        });
+        let failure_tolerance = self.failure_tolerance(&problems);
+        let reason = |Problem { kind, node, message, .. }| HealthReason {
+            kind: kind.to_owned(),
+            node,
+            message,
+        };
+        Health {
+            state: state.to_owned(),
+            failure_tolerance,
+            reasons: problems.into_iter().map(reason).collect(),
+        }
+    }
+
+    /// Fails with the reasons unless writes would continue without a member.
+    pub(super) fn check_stop(&self, id: NodeId) -> Result<(), String> {
+        self.writes.clone()?;
+        let problems = self.problems();
+        if self.leaders(&problems, Some(id)).next().is_some() {
+            return Ok(());
+        }
+        let obstacles = problems
+            .iter()
+            .filter(|problem| problem.effect > Effect::NeedsAttention && problem.node != Some(id));
+        let obstacles: String =
+            obstacles.map(|problem| format!(". Also, {}", problem.message)).collect();
+        Err(match self.voters().count() {
+            1 => "it is the only voter".to_owned(),
+            voters => format!(
+                "writes need {} of the {voters} voters{}",
+                self.quorum(),
+                obstacles.replacen(". Also, ", ", and ", 1)
+            ),
+        })
+    }
+
+    fn voters(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|member| member.is_voter)
+    }
+
+    fn quorum(&self) -> usize {
+        self.voters().count() / 2 + 1
+    }
+
+    /// For each voter that could lead without a stopped one, the number of voters that would store its entries.
+    fn leaders(
+        &self,
+        problems: &[Problem],
+        stopped: Option<NodeId>,
+    ) -> impl Iterator<Item = usize> {
+        let without = move |effect| {
+            self.voters().filter(move |voter| {
+                let has =
+                    |problem: &Problem| problem.node == Some(voter.id) && problem.effect >= effect;
+                Some(voter.id) != stopped && !problems.iter().any(has)
+            })
+        };
+        let supporters = move |leader: &Member| {
+            without(Effect::CannotStore).filter(|voter| voter.reaches(leader)).count()
+        };
+        without(Effect::CannotLead)
+            .map(supporters)
+            .filter(|supporters| *supporters >= self.quorum())
+    }
+
+    /// Any `k` voters may fail if more than `k` could lead with `k` supporters to spare.
+    fn failure_tolerance(&self, problems: &[Problem]) -> u64 {
+        let mut spare: Vec<_> =
+            self.leaders(problems, None).map(|supporters| supporters - self.quorum()).collect();
+        spare.sort_by_key(|spare| Reverse(*spare));
+        let tolerated =
+            spare.iter().enumerate().skip(1).take_while(|(failures, spare)| *spare >= failures);
+        if self.writes.is_ok() { tolerated.count() as u64 } else { 0 }
+    }
+
+    /// All problems, the worst first.
+    fn problems(&self) -> Vec<Problem> {
+        let of_cluster = |effect, kind, message| Problem { effect, kind, node: None, message };
+        let writes = self.writes.clone().err().map(|why| {
+            of_cluster(
+                Effect::StopsWrites,
+                if why == DISKS_FULL { "disks_full" } else { "no_quorum" },
+                why,
+            )
+        });
+        let backup = self.backup.as_ref().and_then(backup_problem);
+        let mut problems: Vec<_> = writes
+            .into_iter()
+            .chain(self.members.iter().flat_map(|member| member.problems(self.now_seconds)))
+            .chain(
+                self.partitions().map(|message| of_cluster(Effect::Splits, "partition", message)),
+            )
+            .chain(backup.map(|message| of_cluster(Effect::NeedsAttention, "backup", message)))
+            .collect();
+        problems.sort_by_key(|problem| Reverse(problem.effect));
+        problems
+    }
+
+    fn partitions(&self) -> impl Iterator<Item = String> {
+        let alive = || self.voters().filter(|voter| !voter.is_silent);
+        alive().flat_map(move |one| {
+            alive().filter(|other| one.id < other.id && !one.reaches(other)).map(|other| {
+                format!(
+                    "nodes {} and {} do not reach each other: check the network",
+                    one.id, other.id
+                )
+            })
+        })
+    }
+}
+
+fn backup_problem(backup: &BackupStatus) -> Option<String> {
+    let failure = backup.failure.as_ref().map(|why| format!("the backup is failing: {why}"));
+    let damage =
+        backup.verify_failure.as_ref().map(|why| format!("the backup failed verification: {why}"));
+    let late = (backup.age_seconds > BACKUP_AGE_SECONDS)
+        .then(|| "the backup is over 30 minutes old".to_owned());
+    failure.or(damage).or(late)
+}
