@@ -2,7 +2,7 @@
 //!
 //! A seed draws a set-up and a sequence of [`Step`]s. One client records each write that the cluster acknowledges
 //! (`record.rs`). After each step, everything that KVdb claims about its backup is compared with that record
-//! (`oracle.rs`). Apart from pushes and jobs, the campaign uses only what 0.2 has too, so it can be pointed at that release.
+//! (`oracle.rs`). Apart from pushes, jobs, `can-stop` and `--ignore-backup`, the campaign uses only what 0.2 has too, so it can be pointed at that release.
 
 mod jobs;
 mod oracle;
@@ -59,6 +59,7 @@ async fn take(world: &mut World, step: Step) -> Result<(), Violation> {
         Step::OldFollower => world.old_follower().await,
         Step::Force => world.force_new_cluster().await,
         Step::Restore => world.restore_twice().await,
+        Step::CanStop => world.can_stop().await,
         Step::CutMembership => world.cut_membership().await,
     }
 }

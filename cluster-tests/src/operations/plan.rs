@@ -6,6 +6,8 @@ use super::record::Invariant;
 
 /// Number of steps that a seed draws.
 const STEPS: usize = 5;
+/// Of these, the number that go through all kinds in turn, so that a few consecutive seeds miss none.
+const STEPS_IN_TURN: usize = 3;
 
 /// A thing that an operator does, or that happens to one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -50,6 +52,8 @@ pub enum Step {
     Restore,
     /// The leader dies while it promotes a node.
     CutMembership,
+    /// `cluster can-stop` while a follower is in trouble. A node that may stop is stopped.
+    CanStop,
 }
 
 /// A way to keep the backup.
@@ -81,12 +85,20 @@ impl Plan {
     #[must_use]
     pub fn draw(seed: u64, setup: &[Setup], steps: &[Step]) -> Self {
         let mut random = fastrand::Rng::with_seed(seed);
-        let mut drawn = vec![Setup::Continuous, Setup::S3, Setup::Encrypted];
-        drawn.retain(|_| random.bool());
-        let setup = if setup.is_empty() { drawn } else { setup.to_vec() };
         let mut kinds = Step::value_variants().to_vec();
-        kinds.retain(|step| setup.contains(&Setup::S3) || !matches!(step, Step::Full | Step::Slow));
-        let drawn = (0..STEPS).filter_map(|_| random.choice(&kinds).copied()).collect();
+        let needs_s3 = |step: &Step| matches!(step, Step::Full | Step::Slow);
+        let turn = usize::try_from(seed % kinds.len() as u64).unwrap_or_default() * STEPS_IN_TURN;
+        let mut drawn: Vec<_> =
+            kinds.iter().copied().cycle().skip(turn).take(STEPS_IN_TURN).collect();
+        let mut options = vec![Setup::Continuous, Setup::S3, Setup::Encrypted];
+        options
+            .retain(|option| random.bool() || (*option == Setup::S3 && drawn.iter().any(needs_s3)));
+        let setup = if setup.is_empty() { options } else { setup.to_vec() };
+        for steps in [&mut kinds, &mut drawn] {
+            steps.retain(|step| setup.contains(&Setup::S3) || !needs_s3(step));
+        }
+        drawn.extend((drawn.len()..STEPS).filter_map(|_| random.choice(&kinds).copied()));
+        random.shuffle(&mut drawn);
         Plan { seed, setup, steps: if steps.is_empty() { drawn } else { steps.to_vec() } }
     }
 }
@@ -112,3 +124,21 @@ pub const MUTANTS: [(&str, Step, Invariant); 6] = [
     ("probe-ignores-commits", Step::OldFollower, Invariant::TrueReadiness),
     ("restore-leftovers-kept", Step::KillRestore, Invariant::Repeatable),
 ];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `make short-operations` runs seven seeds.
+    #[test]
+    fn seven_consecutive_seeds_take_every_kind_of_step() {
+        for first in [1, 2, 1000] {
+            let plans = (first..first + 7).map(|seed| Plan::draw(seed, &[], &[]));
+            let taken: Vec<_> = plans.flat_map(|plan| plan.steps).collect();
+            assert_eq!(taken.len(), 7 * STEPS);
+            for kind in Step::value_variants() {
+                assert!(taken.contains(kind), "{kind:?} from seed {first}");
+            }
+        }
+    }
+}

@@ -20,7 +20,7 @@ pub enum Invariant {
     SafePrune,
     /// A revision never names two values.
     UniqueRevisions,
-    /// `/readyz?writes` is 200 only while writes commit.
+    /// `/readyz?writes` is 200 only while writes commit, and `can-stop` succeeds only if they continue.
     TrueReadiness,
     /// An interrupted command can be run again.
     Repeatable,

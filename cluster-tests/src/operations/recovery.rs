@@ -14,6 +14,15 @@ use crate::wait::{self, holds};
 /// Time within which the readiness probe must notice that nothing commits.
 const NOTICED: Duration = Duration::from_secs(10);
 
+/// The reason why a follower counts for no quorum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Trouble {
+    Paused,
+    /// It responds, but has lost entries.
+    OldCopy,
+    Killed,
+}
+
 impl World {
     async fn ready(&mut self) -> Checked {
         self.cluster.try_ready(TIMEOUT).await.map_err(|why| Invariant::Recovers.broken(why))
@@ -105,12 +114,90 @@ impl World {
             holds(commits || !is_ready, || "writes time out, and /readyz?writes is 200".to_owned())
         });
         agree.await.map_err(|why| Invariant::TrueReadiness.broken(why))?;
-        // The manual's remedy: replace the node.
         self.cluster.restart(other);
+        self.replace(old).await
+    }
+
+    /// The manual's remedy for a node that has lost entries.
+    async fn replace(&mut self, old: u64) -> Checked {
         self.cluster.destroy(old);
         self.ready().await?;
         self.change_member("remove", old).await?;
         self.grow().await
+    }
+
+    pub(super) async fn can_stop(&mut self) -> Checked {
+        let weak = self.cluster.followers().await.pop().expect("there are followers");
+        let trouble = self
+            .random
+            .choice([Trouble::Paused, Trouble::OldCopy, Trouble::Killed])
+            .expect("there is one");
+        self.note(&format!("node {weak}: {trouble:?}"));
+        let copies =
+            if trouble == Trouble::OldCopy { self.copy_data(&[weak]).await? } else { Vec::new() };
+        self.write(2).await?;
+        self.cluster.agree().await;
+        match trouble {
+            Trouble::Paused => self.cluster.pause(weak),
+            Trouble::OldCopy => self.put_back(&copies),
+            Trouble::Killed => self.cluster.kill(weak),
+        }
+        // At once, before the trouble shows in any status.
+        let (asked, victim) = match self.cluster.others(weak)[..] {
+            [one, other] => (one, if self.random.bool() { one } else { other }),
+            _ => return Err(Invariant::Recovers.broken("not three nodes")),
+        };
+        self.stop_if_allowed(asked, victim, Some(weak)).await?;
+        match trouble {
+            Trouble::Paused => self.cluster.resume(weak),
+            Trouble::OldCopy => self.replace(weak).await?,
+            Trouble::Killed => self.cluster.restart(weak),
+        }
+        self.ready().await?;
+        let (asked, victim, begun) = (self.any_node(), self.any_node(), Instant::now());
+        while !self.stop_if_allowed(asked, victim, None).await? {
+            Invariant::Recovers
+                .check(begun.elapsed() < TIMEOUT, || "no node may ever stop".to_owned())?;
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        self.ready().await
+    }
+
+    /// If `can-stop` succeeds, kills the node, checks that writes continue, and restarts it.
+    async fn stop_if_allowed(
+        &mut self,
+        asked: u64,
+        victim: u64,
+        weak: Option<u64>,
+    ) -> Checked<bool> {
+        if !self
+            .run(self.cluster.command(asked).args(["cluster", "can-stop", &victim.to_string()]))
+            .success
+        {
+            return Ok(false);
+        }
+        self.cluster.kill(victim);
+        let rest = self
+            .cluster
+            .others(victim)
+            .into_iter()
+            .find(|id| Some(*id) != weak)
+            .expect("a node remains");
+        let write = self
+            .cluster
+            .http
+            .put(self.cluster.at(rest, "/probe/k"), "v")
+            .timeout(Duration::from_secs(1));
+        let written = wait::try_until(NOTICED, async || {
+            let reply = write.clone().send().await.map_err(|failure| failure.reason)?;
+            holds(reply.status == 200, || reply.to_string())
+        });
+        let stopped = |why| {
+            Invariant::TrueReadiness.broken(format!("node {victim} could stop, and then: {why}"))
+        };
+        written.await.map_err(stopped)?;
+        self.cluster.restart(victim);
+        Ok(true)
     }
 
     /// Repeats `kvdb cluster promote` or `remove` until it is done.
@@ -171,14 +258,33 @@ impl World {
         self.cluster.stop(survivor).await;
         let received = self.record.tip;
         self.write(3).await?;
+        if self.is_continuous {
+            let output = self.run_backup("create", &[]);
+            Invariant::Recovers.check(output.success, || output.stderr)?;
+        }
         self.cluster.others(survivor).into_iter().for_each(|id| self.cluster.destroy(id));
         self.cluster.process(survivor).set_switch("--force-new-cluster", true);
+        if self.is_continuous {
+            self.cluster.restart(survivor);
+            let process = self.cluster.process(survivor);
+            let refused = wait::try_until(NOTICED, async || {
+                holds(
+                    !process.is_running() && process.log_tail().contains("the backup is newer"),
+                    || process.log_tail(),
+                )
+            });
+            refused.await.map_err(|log| {
+                Invariant::TrueClaims.broken(format!("the backup was ignored: {log}"))
+            })?;
+            self.cluster.process(survivor).set_switch("--ignore-backup", true);
+        }
         // The first attempt is killed at any point.
         self.cluster.restart(survivor);
         tokio::time::sleep(Duration::from_millis(self.random.u64(..150))).await;
         self.cluster.kill(survivor);
         self.cluster.restart(survivor);
         self.cluster.process(survivor).set_switch("--force-new-cluster", false);
+        self.cluster.process(survivor).set_switch("--ignore-backup", false);
         self.continue_from(received).await?;
         self.carry_on().await
     }
