@@ -264,7 +264,7 @@ short-drawn-%:
 short-jobs-and-watches:
 	@$(SHORT) --reports $(REPORTS)-jobs --histories 1 --nodes 3 --workloads jobs,watch,app,half
 
-# The first seven seeds draw every kind of step except a full store.
+# Seven seeds take every kind of step.
 short-operations:
 	@$(OPERATIONS) --seeds 7
 	@$(OPERATIONS) --seeds 1 --setup continuous,s3 --steps full
@@ -346,6 +346,12 @@ endif
 .PHONY: soak
 soak: build-bench ## Check that throughput, latency, memory and disk do not drift under load, 30 minutes; MINUTES=n PGO=0
 	@exec env KVDB_BIN=$(CARGO_TARGET_DIR)/$(BENCH_PROFILE)/kvdb $(BENCH) soak $(call comma_flag,MINUTES,minutes)
+
+.PHONY: scale
+scale: setup setup-release ## Replace a node, back up, scrub and restore with much data; as root. GIB=6 MEMORY=1024 (MiB per node, 0: no limit)
+	@$(RELEASE_CARGO) build --locked --workspace --bin kvdb --bin scale --profile $(BENCH_PROFILE)
+	@exec env KVDB_BIN=$(CARGO_TARGET_DIR)/$(BENCH_PROFILE)/kvdb $(ISOLATED) $(CARGO_TARGET_DIR)/$(BENCH_PROFILE)/scale \
+		$(call comma_flag,GIB,gib) $(call comma_flag,MEMORY,memory-mib)
 
 INSTRUCTIONS := $(CARGO_TARGET_DIR)/counted/instructions
 

@@ -56,3 +56,4 @@ pub mod workload;
 pub mod campaign;
 pub mod operations;
 pub mod report;
+pub mod scale;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use cluster_tests::cluster::Cluster;
 use cluster_tests::launch::Launch;
 use cluster_tests::load::{Load, Request};
+use cluster_tests::scale::{self, Plan};
 use cluster_tests::scenario::Scenario;
 use cluster_tests::wait::{self, holds};
 
@@ -180,4 +181,21 @@ async fn a_transfer_sends_only_the_files_that_the_receiver_lacks() {
     absence.cluster.agree().await;
     let sent = absence.sent_mib().await - before;
     assert!((1..=2).contains(&sent), "{sent} MiB");
+}
+
+/// `make scale`, with a log that is purged about twice during each transfer.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_scale_test_passes_in_miniature() {
+    let launch = Launch::of(3)
+        .flag("--log-bytes-max", MIB)
+        .flag("--snapshot-bytes-per-second", 8 * MIB)
+        .flag("--task-intervals", "backup=200ms,members=200ms");
+    let plan = Plan {
+        bytes: 20 * MIB,
+        memory_bytes: None,
+        writes_per_second: Some(150.0),
+        launch,
+        only_load: false,
+    };
+    scale::run(&Scenario::begin("scale"), &plan).await;
 }

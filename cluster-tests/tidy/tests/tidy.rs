@@ -19,7 +19,8 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("mutant", &[]),
     ("failpoint", &["error"]),
     ("testing", &[]),
-    ("metrics", &["error"]),
+    ("progress", &[]),
+    ("metrics", &["error", "progress"]),
     ("tls", &["error", "metrics"]),
     ("bench", &["tls"]),
     ("encoding", &["error"]),
@@ -33,6 +34,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
     (
         "raft",
         &[
+            "progress",
             "peer",
             "storage",
             "kv",
@@ -45,11 +47,18 @@ const IMPORTS: &[(&str, &[&str])] = &[
         ],
     ),
     ("executor", &["kv", "clock", "script", "raft", "storage", "encoding", "error", "mutant"]),
-    ("api", &["kv", "error"]),
-    ("backup", &["api", "clock", "raft", "storage", "kv", "encoding", "error", "mutant", "tls"]),
+    ("api", &["progress", "kv", "error"]),
+    (
+        "backup",
+        &[
+            "progress", "api", "clock", "raft", "storage", "kv", "encoding", "error", "mutant",
+            "tls",
+        ],
+    ),
     (
         "group",
         &[
+            "progress",
             "executor",
             "raft",
             "peer",
@@ -71,8 +80,8 @@ const IMPORTS: &[(&str, &[&str])] = &[
     (
         "node",
         &[
-            "group", "raft", "peer", "storage", "clock", "api", "kv", "config", "encoding",
-            "error", "metrics", "tls", "version", "backup", "mutant", "script",
+            "progress", "group", "raft", "peer", "storage", "clock", "api", "kv", "config",
+            "encoding", "error", "metrics", "tls", "version", "backup", "mutant", "script",
         ],
     ),
     (
@@ -88,8 +97,9 @@ const IMPORTS: &[(&str, &[&str])] = &[
     (
         "cli",
         &[
-            "http", "node", "client", "bench", "api", "config", "error", "kv", "metrics", "mutant",
-            "tls", "backup", "clock", "storage", "server", "script", "console",
+            "progress", "http", "node", "client", "bench", "api", "config", "error", "kv",
+            "metrics", "mutant", "tls", "backup", "clock", "storage", "server", "script",
+            "console",
         ],
     ),
     ("main", &["cli"]),
