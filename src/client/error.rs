@@ -77,6 +77,25 @@ impl ClientError {
         }
     }
 
+    /// For a request that changes nothing: replaces an unknown outcome with an error that invites a retry.
+    #[must_use]
+    pub(super) fn without_effect(self) -> Self {
+        match self {
+            ClientError::Broken { url, cause } => {
+                ClientError::Unreachable { url, cause, tls: None }
+            }
+            ClientError::Refused { .. } if self.applied() == Some(Applied::Unknown) => {
+                ClientError::Refused {
+                    status: 503,
+                    code: ErrorCode::NoLeader.as_str().to_owned(),
+                    message: "the leader did not respond".to_owned(),
+                    applied: Applied::No,
+                }
+            }
+            other => other,
+        }
+    }
+
     /// Returns true if the node has no such route, as a node of an older version. A missing app, file, job, secret or host
     /// has the same code, so only the message tells them apart.
     #[must_use]
@@ -109,6 +128,17 @@ pub type Result<T> = std::result::Result<T, ClientError>;
 mod tests {
     use super::*;
     use crate::error::{Error, Missing};
+
+    #[test]
+    fn a_request_without_an_effect_has_no_unknown_outcome() {
+        let (code, applied) = (String::new(), Applied::Unknown);
+        let refused = ClientError::Refused { status: 504, code, message: String::new(), applied };
+        for error in [refused, ClientError::Broken { url: String::new(), cause: String::new() }] {
+            assert!(!error.is_retryable());
+            let error = error.without_effect();
+            assert!(error.is_retryable() && error.applied() == Some(Applied::No), "{error:?}");
+        }
+    }
 
     #[test]
     fn an_unknown_route_is_told_from_a_missing_resource() {

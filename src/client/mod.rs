@@ -478,7 +478,7 @@ impl Client {
     pub async fn can_stop(&self, id: u64) -> Result<Status> {
         let status = self.transport.read_json(self.admin(Method::POST, &paths::can_stop(id))).await;
         status.map_err(|error| {
-            error.if_unknown_route(
+            error.without_effect().if_unknown_route(
                 "this node or the leader runs a release before 0.4: check `kvdb status` instead",
             )
         })

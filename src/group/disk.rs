@@ -268,6 +268,11 @@ impl Group {
         others.extend(said.into_iter().flatten().map(|(id, share)| (id, (share, now))));
     }
 
+    /// Returns true if a member responds that it has less space than its reserve.
+    pub async fn has_full_disk(&self, member: &MemberInfo) -> bool {
+        self.space_of(member).await.is_some_and(|(_, share)| share < ENOUGH)
+    }
+
     async fn space_of(&self, voter: &MemberInfo) -> Option<(NodeId, u64)> {
         let peers = &self.0.host.peers;
         let ask = async {

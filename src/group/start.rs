@@ -43,12 +43,7 @@ impl Group {
         connector: Arc<Connector>,
         host: Arc<Host>,
     ) -> Result<Self> {
-        tracing::info!(
-            state_memory_bytes = config.state_memory_bytes(),
-            available_memory_bytes = available_memory(),
-            "opening the state"
-        );
-        let state = Arc::new(State::open(data, tuning(config))?);
+        let state = Arc::new(open_state(config, data)?);
         let log = LogStore::open(&data.log())?;
         refuse_lost_log(&state, &log)?;
         refuse_old_identity(identity, &log)?;
@@ -212,11 +207,14 @@ pub fn refuse_lost_log(state: &State, log: &LogStore) -> Result<()> {
     Ok(())
 }
 
-fn tuning(config: &Config) -> Tuning {
-    Tuning {
-        write_buffer_bytes: config.write_buffer_bytes,
-        memory_bytes: config.state_memory_bytes(),
-    }
+fn open_state(config: &Config, data: &DataDir) -> Result<State> {
+    let memory_bytes = config.state_memory_bytes();
+    tracing::info!(
+        state_memory_bytes = memory_bytes,
+        available_memory_bytes = available_memory(),
+        "opening the state"
+    );
+    State::open(data, Tuning { write_buffer_bytes: config.write_buffer_bytes, memory_bytes })
 }
 
 fn timing(config: &Config) -> Timing {

@@ -24,6 +24,15 @@ impl Node {
     pub(super) fn clock(&self) -> &Clock {
         self.0.host.clock.clock()
     }
+
+    /// Returns true if this node's clock is good, and that of a member is too far from the voters' median.
+    pub(super) async fn has_wrong_clock(&self, member: &MemberInfo) -> bool {
+        let Some((_, other)) = ask(self, member).await else { return false };
+        let (own, monotonic) = self.clock().read();
+        let skew = self.clock_skew();
+        let median = own.from(monotonic).time.saturating_sub(skew.offset_ms);
+        !skew.is_skewed && apart(other.time, median) > self.0.clock_skew_max_ms
+    }
 }
 
 /// The last answer of each voter, as distances from the monotonic clock, with its time.

@@ -22,8 +22,9 @@ const REVERTED_FOR: Duration = Duration::from_millis(1500);
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// The last answers of the members, this node's own among them.
+#[derive(Default)]
 pub(super) struct Answers {
-    began: Instant,
+    first_asked: RwLock<BTreeMap<NodeId, Instant>>,
     last: RwLock<BTreeMap<NodeId, Answer>>,
 }
 
@@ -45,12 +46,6 @@ impl Answer {
     /// Returns true if the member was not silent since.
     pub(super) fn is_recent(&self) -> bool {
         self.at.elapsed() <= SILENCE_MAX
-    }
-}
-
-impl Default for Answers {
-    fn default() -> Self {
-        Answers { began: Instant::now(), last: RwLock::default() }
     }
 }
 
@@ -100,16 +95,20 @@ impl Node {
         as_leader.into_iter().chain(here).min()
     }
 
-    /// The same; of a member that this node never heard from, the time since this node's start.
+    /// The same; of a member that this node never heard from, the time since the first request to it.
     #[must_use]
     pub fn silence_at_least(&self, id: NodeId) -> Duration {
-        self.silence_of(id).unwrap_or_else(|| self.0.answers.began.elapsed())
+        let since_asked = || self.0.answers.first_asked.read().get(&id).map(Instant::elapsed);
+        self.silence_of(id).or_else(since_asked).unwrap_or_default()
     }
 }
 
 /// Asks all members once.
 pub(super) async fn ask_all(node: &Node) {
     let members = node.group().raft().members();
+    for member in &members {
+        node.0.answers.first_asked.write().entry(member.id).or_insert_with(Instant::now);
+    }
     let answers = join_all(members.iter().map(|member| ask(node, member))).await;
     let mut last = node.0.answers.last.write();
     last.retain(|id, _| members.iter().any(|member| member.id == *id));
@@ -135,8 +134,11 @@ async fn ask(node: &Node, member: &MemberInfo) -> Option<(NodeId, Answer)> {
             }
         }
     };
-    let about = tokio::time::timeout(ASK_TIMEOUT, asked).await.ok()??;
+    let mut about = tokio::time::timeout(ASK_TIMEOUT, asked).await.ok()??;
     let (at, last) = (Instant::now(), about.last_log_index);
+    if !about.condition.is_reported {
+        about.condition = node.measure_condition(member).await;
+    }
     let before = node.answer_of(member.id).filter(|before| before.about.last_log_index == last);
     let reverted_since = (last.is_some() && last < acknowledged)
         .then(|| before.and_then(|before| before.reverted_since).unwrap_or(at));

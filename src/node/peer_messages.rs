@@ -80,6 +80,8 @@ pub(super) struct About {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Condition {
+    /// False for a member before 0.4, which reports no condition.
+    pub(super) is_reported: bool,
     pub(super) is_stopping: bool,
     /// True if it has not caught up since its start, or has fallen behind since.
     pub(super) is_behind: bool,

@@ -20,6 +20,13 @@ impl Node {
         match self.group().leader() {
             Leader::ThisNode => self.check_commits(),
             Leader::Other(leader) => self.check_other_leader(leader.id),
+            Leader::Unknown if self.group().raft().members().is_empty() => {
+                let tasks = self.group().progress().into_iter();
+                let tasks: String = tasks.map(|task| format!(" ({task})")).collect();
+                Err(format!(
+                    "this node has not received the cluster's data yet{tasks}: wait, or use another node"
+                ))
+            }
             Leader::Unknown => {
                 let why = "no quorum: no node leads, because fewer than a majority of the voters \
                     reach each other, or an election is in progress";

@@ -1,5 +1,6 @@
 //! The cluster as a node sees it.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Node;
@@ -13,8 +14,9 @@ impl Node {
     pub fn status(&self) -> Status {
         let raft = self.group().raft();
         let status = raft.status();
+        let lags = self.lags();
         let members: Vec<_> =
-            raft.members().into_iter().map(|member| self.member_status(member)).collect();
+            raft.members().into_iter().map(|member| self.member_status(member, &lags)).collect();
         let leader = members.iter().find(|member| Some(member.id) == status.leader);
         let identity = &self.0.host.identity;
         let writes = self.check_writes();
@@ -40,7 +42,7 @@ impl Node {
         }
     }
 
-    fn member_status(&self, member: MemberInfo) -> MemberStatus {
+    fn member_status(&self, member: MemberInfo, lags: &BTreeMap<NodeId, u64>) -> MemberStatus {
         let Member { id, role, peer_addr, url } = member.into();
         let (is_own, about) = (id == self.id(), self.report_of(id).unwrap_or_default());
         let silence = if is_own { Some(Duration::ZERO) } else { self.silence_of(id) };
@@ -53,7 +55,7 @@ impl Node {
             alive: Some(is_alive),
             silent_ms: silence
                 .map(|silence| u64::try_from(silence.as_millis()).unwrap_or(u64::MAX)),
-            lag_entries: self.lag_of(id),
+            lag_entries: lags.get(&id).copied(),
             version: about.version,
             disk_free_bytes: about.disk_free,
             disk_size_bytes: about.disk_size,
@@ -64,18 +66,24 @@ impl Node {
         }
     }
 
-    /// The number of entries that a member has not stored, as the leader knows it; `None` if that is unknown.
+    /// The number of entries that each member has not stored, as the leader knows it. Omits those for which it is unknown.
     #[must_use]
-    pub fn lag_of(&self, id: NodeId) -> Option<u64> {
-        let leader = self.group().raft().status().leader?;
-        if id == leader {
-            return Some(0);
+    pub fn lags(&self) -> BTreeMap<NodeId, u64> {
+        let raft = self.group().raft();
+        let Some(leader) = raft.status().leader else { return BTreeMap::new() };
+        let of_leader = self.report_of(leader).unwrap_or_default();
+        let mut lags = of_leader.condition.lags.unwrap_or_default();
+        lags.insert(leader, 0);
+        for MemberInfo { id, .. } in raft.members() {
+            // The member's last report, which includes unsynced entries. An empty log says nothing about a distance.
+            if !lags.contains_key(&id)
+                && let Some(end) = of_leader.last_log_index
+                && let Some(last) = self.report_of(id).and_then(|about| about.last_log_index)
+                && last > 0
+            {
+                lags.insert(id, end.saturating_sub(last));
+            }
         }
-        let of_leader = self.report_of(leader)?;
-        of_leader.condition.lags.and_then(|lags| lags.get(&id).copied()).or_else(|| {
-            // The member's own last word, which includes unsynced entries. An empty log says nothing about a distance.
-            let last = self.report_of(id)?.last_log_index.filter(|last| *last > 0)?;
-            Some(of_leader.last_log_index?.saturating_sub(last))
-        })
+        lags
     }
 }

@@ -18,7 +18,7 @@ use super::idempotency_filter::IdempotencyFilter;
 use super::read_time::ReadTime;
 use super::row_cache::RowCache;
 use super::space::Space;
-use super::threads::{open_files_max, run_blocking};
+use super::threads::{open_files_max, run_blocking, start_compaction_thread};
 use crate::error::{Error, MAKE_SPACE, Result};
 
 /// Size of the cache of a database that is opened only for reading, in bytes.
@@ -368,6 +368,7 @@ impl Drop for Db {
 }
 
 fn options(tuning: Tuning, memory: &Memory) -> Options {
+    start_compaction_thread();
     let mut table = BlockBasedOptions::default();
     // The default of a newer RocksDB may be a format that the binary before cannot read. Raise it with the cluster's
     // version only.
@@ -430,6 +431,30 @@ pub(super) fn storage_error(error: rocksdb::Error) -> Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn compactions_have_a_lower_priority_than_flushes() {
+        use rustix::process::{Pid, getpriority_process};
+        let dir = tempfile::tempdir().unwrap();
+        let _db =
+            Db::create(&dir.path().join("db"), Tuning::default(), &Memory::new(8 << 20)).unwrap();
+        let nice_of = |name: &str| -> Vec<i32> {
+            let threads = std::fs::read_dir("/proc/self/task").unwrap().flatten();
+            threads
+                .filter(|thread| {
+                    std::fs::read_to_string(thread.path().join("comm"))
+                        .is_ok_and(|comm| comm.trim() == name)
+                })
+                .map(|thread| Pid::from_raw(thread.file_name().to_str().unwrap().parse().unwrap()))
+                .map(|thread| getpriority_process(thread).unwrap())
+                .collect()
+        };
+        let own = getpriority_process(None).unwrap();
+        assert_eq!(
+            (nice_of("rocksdb:low"), nice_of("rocksdb:high")),
+            (vec![(own + 5).min(19)], vec![own])
+        );
+    }
 
     /// With so many tables waiting to be written to files, RocksDB stops writers, and fails writes that ask
     /// not to wait.

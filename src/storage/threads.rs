@@ -2,7 +2,8 @@
 //! have open.
 
 use std::future::Future;
-use std::sync::LazyLock;
+use std::sync::{LazyLock, Once};
+use std::thread::JoinHandle;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -46,6 +47,20 @@ where
             _ => Err(Error::Internal("a thread ended without a result".to_owned())),
         }
     })
+}
+
+/// Starts RocksDB's compaction thread, which all databases share, with a low priority. Call it before opening a database.
+///
+/// A thread inherits the priority of its creator. RocksDB's own option sets the lowest priority, at which a busy machine
+/// would starve compactions until writes stall.
+pub(super) fn start_compaction_thread() {
+    static STARTED: Once = Once::new();
+    let start = || {
+        lower_priority(LOW_PRIORITY);
+        rocksdb::Env::new().map(|mut env| env.set_low_priority_background_threads(1))
+    };
+    // After a failure, RocksDB starts the thread itself, with normal priority.
+    STARTED.call_once(|| drop(std::thread::Builder::new().spawn(start).map(JoinHandle::join)));
 }
 
 /// Lowers the priority of this thread, relative to that of the process. It cannot be raised again.

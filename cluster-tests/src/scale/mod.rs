@@ -106,7 +106,7 @@ impl<'s> Site<'s> {
         (self.begun, self.peak_bytes, self.shown) = (Instant::now(), 0, BTreeSet::new());
     }
 
-    /// Prints the figures of a phase. Unless the data is too small for that, the status must have shown these tasks.
+    /// Prints the figures of a phase. The status must have shown these tasks, unless they are too brief.
     fn end(&mut self, tasks: &[&str]) {
         let Observed { mut latencies, failures } = self.writers.take_observed();
         assert!(
@@ -115,9 +115,10 @@ impl<'s> Site<'s> {
             failures.len(),
             failures.first()
         );
-        let is_shown = |task: &&str| self.shown.contains(*task);
+        // Only a snapshot can be slowed down enough to be seen with little data.
+        let is_brief = |task| task != "snapshot" && (self.plan.bytes as f64) < GIB;
         assert!(
-            tasks.iter().all(is_shown) || (self.plan.bytes as f64) < GIB,
+            tasks.iter().all(|task| self.shown.contains(*task) || is_brief(*task)),
             "the status showed only {:?}",
             self.shown
         );

@@ -77,13 +77,19 @@ impl Site<'_> {
     /// The bytes of snapshots that the leader's process has sent, as a multiple of the data.
     async fn sent(&self) -> f64 {
         let sent = self.cluster.metric(self.leader, "kvdb_raft_snapshot_sent_bytes_total").await;
-        sent.unwrap_or_default() as f64 / self.plan.bytes as f64
+        sent.expect("the leader has the metric") as f64 / self.plan.bytes as f64
     }
 
     pub(super) async fn replace_a_node(&mut self) {
         const NEW: u64 = 4;
         self.begin("replace a node, and kill the receiver and the leader meanwhile");
         self.lose_a_follower(NEW).await;
+        self.until("the new node to say what it waits for", async |site| {
+            let status = site.cluster.http.get(site.cluster.at(NEW, "/-/cluster")).send().await;
+            let status = status.map_err(|failure| failure.reason)?.text();
+            holds(status.contains("data yet (snapshot: "), || status)
+        })
+        .await;
         self.until_received(NEW, 30).await;
         self.cluster.kill(NEW);
         self.cluster.restart(NEW);
@@ -112,7 +118,7 @@ impl Site<'_> {
             "sent by the two leaders",
             format!("{first:.2} and {second:.2} times the data"),
         );
-        assert!(first > 0.0 && first.max(second) < 1.5);
+        assert!(first.min(second) > 0.0 && first.max(second) < 1.5);
         self.end(&["snapshot", "snapshot_check"]);
     }
 

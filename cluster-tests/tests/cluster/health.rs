@@ -168,8 +168,8 @@ async fn every_node_reports_the_same_verdict_and_can_stop_agrees() {
         let members = cluster.status(*id).await.members;
         let dead = members.iter().find(|member| member.id == first).unwrap();
         assert!(
-            dead.lag_entries < cluster.status(*id).await.last_log_index,
-            "its lag is the whole log: {dead:?}"
+            dead.lag_entries.is_some_and(|lag| lag <= 2),
+            "it lacks only the entries of the election: {dead:?}"
         );
         assert_eq!(cluster.metric(*id, "kvdb_health_level").await, Some(2));
         assert_eq!(cluster.metric(*id, r#"kvdb_health_reason{kind="silent"}"#).await, Some(1));
@@ -192,12 +192,7 @@ async fn every_node_reports_the_same_verdict_and_can_stop_agrees() {
 
     scenario.phase("writes do fail without that node");
     cluster.kill(others[0]);
-    until_status(
-        &cluster,
-        &[first, others[1]],
-        "health    unavailable, no voter may fail\nreason    the disks",
-    )
-    .await;
+    until_status(&cluster, &[first, others[1]], "health    unavailable\nreason    the disks").await;
     cluster.http.put(cluster.at(others[1], "/b/k"), "v").expect(507).await;
 }
 

@@ -104,15 +104,17 @@ pub(super) fn wrong_directory(error: Error) -> CliError {
     }
 }
 
-/// Restores with a progress line. Also returns the corrupt parts that it met.
+/// Restores with a progress line that names a task. Also returns the corrupt parts that it met.
 pub(super) async fn restore_into(
     store: &Store,
     timelines: &[Timeline],
     until: Until<'_>,
     data: &Workspace,
+    task: &str,
 ) -> (Result<Restored>, Vec<Damage>) {
     let (line, mut found) = (ProgressLine::new(), Vec::new());
-    let progress = |progress: &Progress| line.show(progress);
+    let progress =
+        |progress: &Progress| line.show(&Progress { task: task.to_owned(), ..progress.clone() });
     let restored = unless_stopped(async {
         Ok(restore(store, timelines, until, data.path(), &mut found, &progress).await?)
     })

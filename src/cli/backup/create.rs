@@ -31,7 +31,7 @@ pub(crate) struct Create {
     /// Run until Ctrl-C, and copy new entries every three seconds.
     #[arg(long)]
     follow: bool,
-    /// Upload at most this many bytes per second.
+    /// Upload at most this many bytes per second; 0 for no limit.
     #[arg(long, value_name = "BYTES")]
     bytes_per_second: Option<u64>,
     #[command(flatten)]
@@ -40,7 +40,8 @@ pub(crate) struct Create {
 
 impl Create {
     pub(super) async fn run(mut self, client: &Client) -> Result<()> {
-        let mut writer = Writer::new(self.key_file.open(&self.store, true)?, self.bytes_per_second);
+        let rate = self.bytes_per_second.filter(|rate| *rate > 0);
+        let mut writer = Writer::new(self.key_file.open(&self.store, true)?, rate);
         let node = Remote { client, has_failed: Arc::default() };
         if !self.follow {
             // An unreachable node has its own exit code and advice.

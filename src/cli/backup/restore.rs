@@ -146,7 +146,7 @@ impl Restore {
                 "there is no such timeline: `kvdb backup list` shows them".to_owned(),
             ));
         }
-        let (restored, found) = restore_into(&store, &timelines, until, data).await;
+        let (restored, found) = restore_into(&store, &timelines, until, data, "restore").await;
         found.iter().for_each(note_damage);
         let restored = restored?;
         if has_several {

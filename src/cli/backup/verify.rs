@@ -46,7 +46,7 @@ impl Verify {
             }
         }
         let (latest, found) =
-            restore_into(&store, &timelines, Until::End, &scratch(&self.scratch)?).await;
+            restore_into(&store, &timelines, Until::End, &scratch(&self.scratch)?, "verify").await;
         for damage in &found {
             verifier.report(damage).await;
         }
@@ -85,6 +85,7 @@ impl Verify {
                     &[timeline.with_base(base)],
                     until,
                     &scratch(&self.scratch)?,
+                    "verify",
                 )
                 .await;
                 restored.map(|restored| restored.digest)

@@ -170,7 +170,7 @@ fn status_text(status: &Status, for_people: bool) -> String {
     );
     text.extend(status.backup.as_ref().map(backup_text));
     text.extend(status.warnings.values().map(|warning| format!("warning   {warning}\n")));
-    // Programs may count lines, so the piped output of a healthy cluster stays as it was released.
+    // Programs may count lines, so piped output has this line only if something is wrong.
     let health = status.health.as_ref().filter(|health| for_people || !health.reasons.is_empty());
     text.extend(health.map(|health| verdict_text(health, status)));
     for MemberStatus { id, progress, .. } in &status.members {
@@ -182,14 +182,15 @@ fn status_text(status: &Status, for_people: bool) -> String {
 
 fn verdict_text(health: &Health, status: &Status) -> String {
     let tolerance = match health.failure_tolerance {
-        0 => "no voter".to_owned(),
-        1 => "1 voter".to_owned(),
-        voters => format!("{voters} voters"),
+        _ if status.has_quorum == Some(false) => String::new(),
+        0 => ", no voter may fail".to_owned(),
+        1 => ", 1 voter may fail".to_owned(),
+        voters => format!(", {voters} voters may fail"),
     };
     let messages = health.reasons.iter().map(|reason| &reason.message);
     let new = messages.filter(|message| !status.warnings.values().any(|shown| shown == *message));
     let reasons: String = new.map(|message| format!("reason    {message}\n")).collect();
-    format!("health    {}, {tolerance} may fail\n{reasons}", health.state)
+    format!("health    {}{tolerance}\n{reasons}", health.state)
 }
 
 fn backup_text(backup: &BackupStatus) -> String {

@@ -90,9 +90,10 @@ pub(crate) fn render_metrics(server: &ServerState) -> Response {
 /// The other members, if this node leads.
 fn followers(server: &ServerState) -> Vec<FollowerFigures> {
     let followers = server.node.group().raft().followers().into_keys();
+    let lags = server.node.lags();
     let figures = followers.map(|node| {
         let silence = server.node.silence_at_least(node);
-        FollowerFigures { node, lag: server.node.lag_of(node), silence }
+        FollowerFigures { node, lag: lags.get(&node).copied(), silence }
     });
     figures.collect()
 }

@@ -17,6 +17,8 @@ use crate::storage::write_durably;
 const PROGRESS: &str = "UNFINISHED";
 /// Time for which a claim is valid: enough for a restart.
 const CLAIM_MS: u64 = 30_000;
+/// A new backup holds the whole log for at most this time, until its writer reports what it needs.
+const FIRST_REPORT_MS: u64 = 30_000;
 
 impl Node {
     fn base_directory(&self) -> PathBuf {
@@ -55,7 +57,8 @@ impl Backup {
 
     /// Passes on what the writer, which may be another node, needs of the log.
     pub(super) fn update_hold(&self) {
-        let after = self.record(|record| record.log_index.value);
+        let (after, since) = self.record(|record| (record.log_index.value, record.since));
+        let after = after.or((self.now().abs_diff(since) < FIRST_REPORT_MS).then_some(0));
         self.node.group().raft().hold_for_backup(after);
     }
 }

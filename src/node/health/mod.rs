@@ -52,6 +52,7 @@ impl Node {
         let lags = raft.followers().into_iter().filter(|(_, follower)| follower.has_acknowledged);
         let warnings = self.0.warnings.lock().clone();
         Condition {
+            is_reported: true,
             is_stopping: self.is_stopping(),
             is_behind: !self.0.caught_up.load(Ordering::Relaxed) || group.is_behind(),
             disk_is_full: group.disk_is_full() || group.space_wait().is_some(),
@@ -65,7 +66,15 @@ impl Node {
         }
     }
 
+    /// Measures the disk and the clock of a member that is too old to report its condition.
+    pub(super) async fn measure_condition(&self, member: &MemberInfo) -> Condition {
+        let (disk_is_full, clock_is_off) =
+            tokio::join!(self.group().has_full_disk(member), self.has_wrong_clock(member));
+        Condition { disk_is_full, clock_is_off, ..Condition::default() }
+    }
+
     fn facts(&self) -> Facts {
+        let lags = self.lags();
         let leader = self.group().raft().status().leader;
         let of_leader = leader.and_then(|id| self.report_of(id)).unwrap_or_default().condition;
         let member = |MemberInfo { id, voter, .. }| Member {
@@ -74,7 +83,7 @@ impl Node {
             is_silent: id != self.id()
                 && self.silence_of(id).is_none_or(|silence| silence > SILENCE_MAX),
             about: self.report_of(id).unwrap_or_default(),
-            lag: self.lag_of(id),
+            lag: lags.get(&id).copied(),
             has_lost_entries: of_leader.lost_entries.contains(&id),
             failed_probe: false,
         };

@@ -84,8 +84,12 @@ impl Member {
             )];
         }
         let receives = progress.iter().any(|work| work.task.starts_with(crate::progress::SNAPSHOT));
-        let is_behind =
-            condition.is_behind || receives || self.failed_probe || self.lag > Some(LAG_MAX);
+        let is_behind = condition.is_behind || self.lag > Some(LAG_MAX);
+        let why_behind = match (receives, is_behind) {
+            (true, _) => "is catching up from a snapshot: wait",
+            (_, true) => "is behind the leader: wait, or check its disk and its log",
+            _ => "did not store a test entry: check that it runs, and read its log",
+        };
         let expires = certificate_ends.is_some_and(|end| end < now_seconds + CERTIFICATE_SECONDS);
         let is = |state| *data == Some(state);
         let checks = [
@@ -98,12 +102,7 @@ impl Member {
             ),
             (condition.disk_is_full, CannotStore, "disk_full", "has a full disk: free space on it"),
             (is(DataState::Renewing), CannotStore, "resyncing", "is being resynced: wait"),
-            (
-                is_behind,
-                CannotStore,
-                "behind",
-                "is behind the leader: wait, or check its disk and its log",
-            ),
+            (receives || is_behind || self.failed_probe, CannotStore, "behind", why_behind),
             (
                 is(DataState::Damaged),
                 CannotLead,

@@ -42,7 +42,9 @@ pub(super) struct Holds {
     holds: BTreeMap<HoldId, Hold>,
     last_id: HoldId,
     /// The backup needs the entries after this one. Once some of them are purged, the rest is useless to it.
-    pub(super) backup: Option<u64>,
+    backup: Option<u64>,
+    /// The last entry that was purged before the process started.
+    purged_at_start: u64,
     /// The last entry that was ever given up. openraft may purge it much later.
     purged: u64,
     /// Followers that have lost their hold, and have not caught up since.
@@ -50,6 +52,17 @@ pub(super) struct Holds {
 }
 
 impl Holds {
+    /// No holds, in a log that has the entries after an index.
+    pub(super) fn new(purged: u64) -> Self {
+        Holds { purged, purged_at_start: purged, ..Holds::default() }
+    }
+
+    /// Holds the entries after an index for the backup; `None` ends that. An index that was saved before a restart may be
+    /// outdated, and the backup may then need all that the log has.
+    pub(super) fn hold_for_backup(&mut self, after: Option<u64>) {
+        self.backup = after.map(|after| after.max(self.purged_at_start));
+    }
+
     /// Returns true if the log still has all entries after an index.
     pub(super) fn has_log_after(&self, index: u64) -> bool {
         index >= self.purged
@@ -120,7 +133,7 @@ impl Holds {
         self.holds.values().map(|hold| hold.index).chain(backup)
     }
 
-    /// Notes that the log has no entries up to an index, as at the start or after a snapshot was installed.
+    /// Notes that the log has no entries up to an index, because a snapshot was installed.
     pub(super) fn begin_log(&mut self, purged: u64) {
         self.purged = self.purged.max(purged);
     }
@@ -173,6 +186,16 @@ mod tests {
         let mut holds = replaying(now);
         holds.advance(&[(3, 101)].into(), 900, now);
         assert_eq!((holds.oldest(), holds.lost()), (None, None));
+    }
+
+    #[test]
+    fn an_outdated_index_of_the_backup_holds_the_whole_log_until_a_limit_is_reached() {
+        let mut holds = Holds::new(100);
+        holds.hold_for_backup(Some(40));
+        assert_eq!(holds.oldest(), Some(100));
+        holds.purge(101, HoldLimit::Disk);
+        holds.hold_for_backup(Some(40));
+        assert_eq!(holds.oldest(), None);
     }
 
     #[test]

@@ -84,7 +84,7 @@ impl Compaction {
 
     /// Keeps the entries after an index for the backup; `None` ends that.
     pub(super) fn hold_for_backup(&self, after: Option<u64>) {
-        self.update(|plan| plan.holds.backup = after);
+        self.update(|plan| plan.holds.hold_for_backup(after));
     }
 
     /// Notes that an operator purges the log up to an index.

@@ -127,9 +127,8 @@ impl Plan {
             counted: purged,
             saving: None,
             free_bytes: u64::MAX,
-            holds: Holds::default(),
+            holds: Holds::new(purged),
         };
-        plan.holds.begin_log(purged);
         if last > purged {
             plan.count(last, bytes);
         }

@@ -45,6 +45,12 @@ async fn all_nodes_hold_their_log_through_an_outage_of_the_store() {
     for id in 1..=3 {
         site.until_backed_up(id).await;
     }
+    // Nodes save the backup's position only from time to time, so after the restart below it is older than their log.
+    let early = site.cluster.status(1).await.applied_index.map(|index| index + 2);
+    site.write_large(1, "early", 5).await;
+    for id in 1..=3 {
+        site.until_purged(id, early).await;
+    }
     site.shell("mv store unmounted");
     site.until_backup(1, |backup| backup.failure.is_some()).await;
     site.ok("set shop apples 4");

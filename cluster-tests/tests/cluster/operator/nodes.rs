@@ -9,7 +9,7 @@ use super::{Site, TIMEOUT};
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_that_were_each_restored_warn_of_each_other() {
     let mut site = Site::start("restored-thrice", 1).await;
-    site.ok("backup create store");
+    site.ok("backup create store --bytes-per-second 0");
     site.until_served(1, "/metrics", r#"kvdb_warning{kind="other_cluster"} 0"#).await;
     let restore = |id| {
         site.ok(&format!("restore --from store --data d{id} --node-id {id}"));

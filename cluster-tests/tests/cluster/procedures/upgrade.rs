@@ -6,6 +6,7 @@ use std::time::Duration;
 use cluster_tests::cluster::Cluster;
 use cluster_tests::counter::Counter;
 use cluster_tests::http::Outcome;
+use cluster_tests::lab::{Isolation, Lab};
 use cluster_tests::launch::{ADMIN_KEY, CLUSTER_SECRET, Launch};
 use cluster_tests::process;
 use cluster_tests::scenario::Scenario;
@@ -329,4 +330,40 @@ async fn what_0_3_cannot_read_waits_for_the_raise() {
             .success()
     };
     assert_eq!((is_on_disk(&before_raise), is_on_disk(&after_raise)), (true, false));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_verdict_covers_the_disk_and_the_clock_of_a_released_node() {
+    let Some(released) = release("0.3") else { return };
+    let scenario = Scenario::begin("mixed-verdict");
+    let mut lab = Lab::new(Isolation::Plain("only clocks".to_owned()), scenario.dir()).unwrap();
+    let places = (1..=3).map(|id| lab.place(id).unwrap()).collect();
+    let launch = Launch::of(3).binary(&released);
+    let mut cluster = Cluster::launch_at(&launch, scenario.dir().join("logs"), places);
+    cluster.ready().await;
+    for id in [1, 2] {
+        cluster.stop(id).await;
+        cluster.process(id).run_binary(&process::binary());
+        cluster.restart(id);
+        cluster.ready().await;
+    }
+    let until_status = async |cluster: &Cluster, text: &str| {
+        wait::until(text, PATIENCE, async || {
+            let status = cluster.cli(1, &["status"]).stdout;
+            holds(status.contains(text), || status)
+        })
+        .await;
+    };
+
+    cluster.stop(3).await;
+    lab.clock().unwrap().shift(3, Duration::from_secs(3600), true).unwrap();
+    cluster.restart(3);
+    until_status(&cluster, "node 3 has a wrong clock").await;
+
+    cluster.stop(3).await;
+    cluster.process(3).set_flag("--disk-reserve-bytes", "1000000GiB");
+    cluster.restart(3);
+    until_status(&cluster, "node 3 has a full disk").await;
+    let output = cluster.cli(1, &["cluster", "can-stop", "2"]);
+    assert!(!output.success && output.stderr.contains("node 3 has a full disk"), "{output:?}");
 }

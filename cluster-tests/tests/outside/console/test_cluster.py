@@ -105,7 +105,7 @@ def test_the_state_is_the_verdict_of_the_server(page, console, http):
         expect(page.get_by_text(reason["message"])).to_be_visible()
     changes["health"] = None
     poll_now(page)
-    expect(figure(page, "State")).to_have_text("Health unknown")
+    expect(figure(page, "State")).to_have_text("Accepts writes")
 
 
 def test_long_tasks_show_their_progress(page, console, http):

@@ -71,5 +71,6 @@ function healthOf({ health, has_quorum }) {
   if (health?.reasons[0]?.kind === "disks_full") return { tone: "danger", text: "Disk full" };
   // Nodes before 0.4 report no verdict.
   const state = health?.state ?? (has_quorum === false ? "unavailable" : "");
+  if (!health && has_quorum) return { tone: "", text: "Accepts writes" };
   return STATES[state] ?? { tone: "warning", text: "Health unknown" };
 }

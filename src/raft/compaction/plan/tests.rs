@@ -184,7 +184,7 @@ fn a_hold_ends_at_the_limits_of_disk_and_memory() {
 #[test]
 fn at_a_limit_the_backup_loses_its_hold_before_a_newer_transfer() {
     let mut plan = Plan::new(Rules::new(0, 20, MAX).keeping(5), 0, 0, 0);
-    plan.holds.backup = Some(3);
+    plan.holds.hold_for_backup(Some(3));
     plan.holds.begin(2, 80).unwrap();
     (1..=100).for_each(|index| plan.applied(index, MAX / 10));
     assert_eq!(plan.begin_purge(0, 100), Some(Purge { upto: 3, is_for_size: false }));
