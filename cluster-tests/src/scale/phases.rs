@@ -84,13 +84,8 @@ impl Site<'_> {
         const NEW: u64 = 4;
         self.begin("replace a node, and kill the receiver and the leader meanwhile");
         self.lose_a_follower(NEW).await;
-        self.until("the new node to say what it waits for", async |site| {
-            let status = site.cluster.http.get(site.cluster.at(NEW, "/-/cluster")).send().await;
-            let status = status.map_err(|failure| failure.reason)?.text();
-            holds(status.contains("data yet (snapshot: "), || status)
-        })
-        .await;
         self.until_received(NEW, 30).await;
+        let waiting = self.cluster.http.get(self.cluster.at(NEW, "/-/cluster")).expect(200).await;
         self.cluster.kill(NEW);
         self.cluster.restart(NEW);
         self.until("the old attempt to be deleted", async |site| {
@@ -113,6 +108,7 @@ impl Site<'_> {
             1,
             "snapshots that node {NEW} needed"
         );
+        assert!(waiting.text().contains("data yet (snapshot: "), "{waiting}");
         let second = self.sent().await;
         self.scenario.figure(
             "sent by the two leaders",
