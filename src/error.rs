@@ -38,6 +38,10 @@ pub enum Missing {
     Host,
     /// The bucket has no job with this ID.
     Job,
+    /// The bucket has no index with this name.
+    Index,
+    /// No migration has run this script.
+    Migration,
 }
 
 impl fmt::Display for Missing {
@@ -55,6 +59,8 @@ impl fmt::Display for Missing {
             Missing::Secret => "secret",
             Missing::Host => "host",
             Missing::Job => "job",
+            Missing::Index => "index",
+            Missing::Migration => "migration",
         })
     }
 }
@@ -111,6 +117,19 @@ pub enum Error {
     /// The thing to create exists already, or a check failed.
     #[error("{0}")]
     Conflict(String),
+    /// Another record has the same values in a unique index.
+    #[error("{DUPLICATE}{index}`: {} has the same values", other_key(other, *names_other))]
+    Duplicate {
+        /// The name of the index.
+        index: String,
+        /// The key of the other record.
+        other: bytes::Bytes,
+        /// True if the caller may know that key.
+        names_other: bool,
+    },
+    /// An index is being built, or its build has failed.
+    #[error("{0}")]
+    IndexNotReady(String),
     /// An `If-Match` or `If-None-Match` did not hold.
     #[error("{0}")]
     PreconditionFailed(String),
@@ -235,6 +254,16 @@ pub enum Error {
     /// A bug in KVdb, or this node is shutting down.
     #[error("internal: {0}")]
     Internal(String),
+}
+
+/// The beginning of the message of [`Error::Duplicate`]. The name of the index follows.
+pub const DUPLICATE: &str = "duplicate in unique index `";
+
+fn other_key(key: &[u8], is_named: bool) -> String {
+    match is_named {
+        true => format!("key `{}`", String::from_utf8_lossy(key).escape_debug()),
+        false => "another key".to_owned(),
+    }
 }
 
 impl Error {

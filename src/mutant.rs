@@ -170,6 +170,20 @@ mutants! {
     MainAsTarget = "main-as-target",
     /// An endpoint whose host is an IP address is not checked.
     IpLiteralUnchecked = "ip-literal-unchecked",
+    /// The sweep deletes a record, but not its index entries.
+    SweepLeavesEntries = "sweep-leaves-entries",
+    /// A deletion by prefix does not update the indexes.
+    PrefixBypassesIndex = "prefix-bypasses-index",
+    /// A write behind the cursor of a build does not update that index.
+    BuildSkipsWritten = "build-skips-written",
+    /// A unique index does not see the entries of commands that are not applied yet.
+    UniqueIgnoresOverlay = "unique-ignores-overlay",
+    /// When a leaf of a counted index is split, its count is not divided.
+    CounterNotSplit = "counter-not-split",
+    /// A write that one index rejects keeps its entries in the others.
+    RejectedLeavesEntries = "rejected-leaves-entries",
+    /// A token for a part of an index's prefix can query all of it.
+    IndexIgnoresScope = "index-ignores-scope",
 }
 
 /// Number of calls of [`strikes`] and [`first`]. One counter is enough: a process has at most one mutant.

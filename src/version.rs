@@ -10,7 +10,7 @@
 //! | 1 | 0.1 | |
 //! | 2 | 0.2 | nodes say their version, and refuse those whose version is older than the cluster's |
 //! | 3 | 0.3 | the tables of apps, secrets, hosts and jobs |
-//! | 4 | 0.4 | jobs that refer to secrets; encrypted cookies in idempotency records |
+//! | 4 | 0.4 | indexes and migrations; jobs that refer to secrets; encrypted cookies in idempotency records |
 //!
 //! # How to change a message or a row
 //!
@@ -31,6 +31,8 @@ pub const VERSION: u32 = 4;
 
 /// The version that keeps secrets out of imported jobs and recorded responses.
 pub const HIDDEN_SECRETS: u32 = 4;
+/// The version that adds indexes and migrations.
+pub const INDEXES: u32 = 4;
 /// The version that adds apps.
 pub const APPS: u32 = 3;
 /// The first version. Its nodes do not say so.

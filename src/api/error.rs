@@ -91,6 +91,8 @@ codes! {
     Corrupt = "corrupt", INTERNAL_SERVER_ERROR, Never, No;
     /// The cluster's disks are nearly full. Reads and deletions go on.
     DiskFull = "disk_full", INSUFFICIENT_STORAGE, Never, No;
+    /// Another record has the same values in a unique index.
+    Duplicate = "duplicate", CONFLICT, Never, No;
     /// The caller lacks a permission.
     Forbidden = "forbidden", FORBIDDEN, Never, No;
     /// The requested format does not exist.
@@ -99,6 +101,10 @@ codes! {
     IdempotencyFull = "idempotency_full", TOO_MANY_REQUESTS, Never, No;
     /// The `Idempotency-Key` was used before, for another request or by another client.
     IdempotencyMismatch = "idempotency_mismatch", UNPROCESSABLE_ENTITY, Never, No;
+    /// There is no index of that name.
+    IndexNotFound = "index_not_found", NOT_FOUND, Never, No;
+    /// The index is being built, or its build has failed.
+    IndexNotReady = "index_not_ready", CONFLICT, Never, No;
     /// A bug in KVdb, or a failure of the node.
     Internal = "internal", INTERNAL_SERVER_ERROR, Never, No;
     /// The request is malformed.
@@ -109,6 +115,8 @@ codes! {
     MemberNotFound = "member_not_found", NOT_FOUND, Never, No;
     /// The path does not support this method.
     MethodNotAllowed = "method_not_allowed", METHOD_NOT_ALLOWED, Never, No;
+    /// No migration has run that script.
+    MigrationNotFound = "migration_not_found", NOT_FOUND, Never, No;
     /// The cluster has no leader at the moment, or this node's data is damaged: another node may answer.
     NoLeader = "no_leader", SERVICE_UNAVAILABLE, Retry, No;
     /// The write may or may not have happened.
@@ -186,6 +194,8 @@ impl ErrorCode {
             Error::MethodNotAllowed(_) => ErrorCode::MethodNotAllowed,
             Error::NotAcceptable(_) => ErrorCode::Format,
             Error::Conflict(_) => ErrorCode::Conflict,
+            Error::Duplicate { .. } => ErrorCode::Duplicate,
+            Error::IndexNotReady(_) => ErrorCode::IndexNotReady,
             Error::PreconditionFailed(_) => ErrorCode::PreconditionFailed,
             Error::TooLarge { .. } | Error::Oversized(_) | Error::Quota { .. } => {
                 ErrorCode::TooLarge
@@ -224,6 +234,8 @@ impl ErrorCode {
             | Missing::Secret
             | Missing::Host
             | Missing::Job => ErrorCode::PathNotFound,
+            Missing::Index => ErrorCode::IndexNotFound,
+            Missing::Migration => ErrorCode::MigrationNotFound,
             Missing::Member => ErrorCode::MemberNotFound,
         }
     }

@@ -18,6 +18,7 @@ pub mod app;
 pub mod data;
 pub mod error;
 pub mod health;
+pub mod indexes;
 pub mod jobs;
 pub mod logs;
 pub mod parameters;

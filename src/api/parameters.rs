@@ -81,6 +81,8 @@ parameters! {
     SECRET: path "secret", Pattern("^[A-Za-z0-9_]{1,128}$"), "Name of the secret";
     HOST: path "host", Pattern(r"^[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*\.?$"), "A DNS name without scheme and port; not `localhost` or an IP address";
     JOB: path "job", Pattern(r"^[^\x00-\x1f\x7f]{1,255}$"), "ID of the job, percent-encoded";
+    INDEX: path "index", Pattern("^[A-Za-z0-9_-]{1,64}$"), "Name of the index";
+    MIGRATION: path "migration", Pattern(r"^[A-Za-z0-9_.-]+(/[A-Za-z0-9_.-]+)*$"), "Name of the migration's script, percent-encoded";
     NODE: path "node", Integer(u64::MAX), "ID of the node";
 
     TTL: query "ttl", Integer(TTL_SECONDS_MAX), "Time to live in seconds, 0 for none; default: the bucket's `default_ttl`";
@@ -119,6 +121,12 @@ parameters! {
     JOB_STATE: query "jobState" as "state", OneOf(&["scheduled", "queued", "sending", "failed"]), "Only jobs in this state";
     JOB_PREFIX: query "jobPrefix" as "prefix", Text, "Only jobs whose ID begins with this";
     JOB_LIMIT: query "jobLimit" as "limit", Integer(u64::MAX), "Maximum number of jobs; default and maximum: 10000";
+    MATCH: query "match", Text, "The values of the leading fields, as a JSON array; default: `[]`";
+    INDEX_START: query "indexStart" as "start", Text, "The lowest value of the next field, as JSON";
+    INDEX_END: query "indexEnd" as "end", Text, "Only lower values of the next field than this, as JSON";
+    INDEX_LIMIT: query "indexLimit" as "limit", Integer(u64::MAX), "Maximum number of records; default: 100, and at most 10000";
+    RANKED: query "ranked" as "of", RequiredText, "The key whose position is wanted";
+    STAGED: query "staged", Flag, "Do not use the index until an app that declares it is pushed";
     LOG_SCRIPT: query "logScript" as "script", Text, "Only entries of this script";
     LOG_REQUEST: query "logRequest" as "request", Text, "Only entries of the request or job with this ID";
     LOG_LIMIT: query "logLimit" as "limit", Integer(u64::MAX), "Without `cursor`: only the last entries; default: 100";
@@ -153,6 +161,7 @@ pub const RESPONSE_HEADERS: &[(&str, &str, &str)] = &[
     ("X-Kvdb-Cursor", "string", "The `cursor` of the next page, if there is one"),
     ("X-Kvdb-Expires-At", "integer", "Expiry of the key, in Unix milliseconds"),
     ("X-Kvdb-Ignored", "string", "The parameters and fields that had no effect"),
+    ("X-Kvdb-Key", "string", "The key of the record that an index has found, percent-encoded"),
     ("X-Kvdb-Refused-Writes", "integer", "Number of the script's writes that were rejected"),
     ("X-Kvdb-Revision", "integer", "The bucket revision that the response reflects"),
     ("X-Kvdb-Truncated", "string", "`true` if the default limit applied, or a node is missing"),

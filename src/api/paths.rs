@@ -67,6 +67,8 @@ pub const AGE: &str = "x-kvdb-age-ms";
 pub const TRUNCATED: &str = "x-kvdb-truncated";
 /// On a list that a limit cut off: the value of the query parameter `cursor` for the next page.
 pub const CURSOR: &str = "x-kvdb-cursor";
+/// The key of the record that an index has found, percent-encoded.
+pub const KEY: &str = "x-kvdb-key";
 /// The parameters and fields of a request that had no effect.
 pub const IGNORED: &str = "x-kvdb-ignored";
 /// On a batch: stop at the first line that a limit rejects, so that the client can resume there and keep the order.
@@ -159,6 +161,22 @@ pub fn secret(bucket: &str, name: &str) -> String {
 #[must_use]
 pub fn job(bucket: &str, id: &str) -> String {
     format!("{BUCKETS}{}jobs/{}", keys(bucket), percent_encode(id.as_bytes(), &ENCODED_NAME))
+}
+
+/// The path of an index, or with an empty name, of the list.
+#[must_use]
+pub fn index(bucket: &str, name: &str) -> String {
+    format!("{BUCKETS}{}indexes/{}", keys(bucket), percent_encode(name.as_bytes(), &ENCODED_NAME))
+}
+
+/// The path of a script's migration, or with an empty name, of the list.
+#[must_use]
+pub fn migration(bucket: &str, script: &str) -> String {
+    format!(
+        "{BUCKETS}{}migrations/{}",
+        keys(bucket),
+        percent_encode(script.as_bytes(), &ENCODED_NAME)
+    )
 }
 
 /// The path of a bucket's scheduler.

@@ -10,7 +10,7 @@
 //! ```
 //!
 //! Format 2 adds an app: `{"app":{…}}` before the scripts, `{"file":PATH,"value_base64":…}` after them, and
-//! `{"job":{…}}` after the keys.
+//! `{"job":{…}}` after the keys. Format 3 adds `{"indexes":{…}}` and `{"migration":{…}}` after those.
 //!
 //! A value is a text or base64, never a number: tools would write `1.10` as `1.1`. The versions of a script come oldest
 //! first. The last line has the number of those before it and their digest, so a file that was cut shows.
@@ -27,15 +27,17 @@ use super::parts::ROWS_BYTES;
 use crate::clock::random_name;
 use crate::encoding;
 use crate::error::{Error, Missing, Result};
+use crate::kv::index::{self, Definition};
 use crate::kv::jobs::{self, JobInfo, references};
+use crate::kv::migration::Migration;
 use crate::kv::push::{self, AppInfo};
 use crate::kv::{
     BucketId, File, Policy, Record, Row, Script, SharedView, Table, Transaction, secrets, store,
     transaction,
 };
 
-/// The newest format. A bucket without an app is exported in format 1, which 0.2 can import.
-pub const EXPORT_FORMAT: u32 = 2;
+/// The newest format. A bucket is exported in the oldest format that holds it, so that older releases can import it.
+pub const EXPORT_FORMAT: u32 = 3;
 
 /// One line. Each has only the fields of its kind.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -95,6 +97,12 @@ pub struct Line {
     /// A job. Those of a queue come in its order.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub job: Option<Box<JobInfo>>,
+    /// The indexes that the app does not declare, by name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub indexes: Option<BTreeMap<String, Definition>>,
+    /// The progress of a migration.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub migration: Option<Box<Migration>>,
     /// The last line.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub end: Option<End>,
@@ -190,8 +198,9 @@ pub fn export(
     let meta = store::meta(&**view, bucket)?.ok_or_else(missing)?;
     let mut txn = transaction::read_only(view.clone(), bucket, now)?.ok_or_else(missing)?;
     let app = push::describe(&mut txn)?.map(Box::new);
+    let last = index_lines(&mut txn)?;
     let head = Line {
-        export: Some(if app.is_some() { EXPORT_FORMAT } else { 1 }),
+        export: Some(format_of(app.as_deref(), &last)),
         bucket: Some(meta.name),
         revision: Some(meta.revision),
         time: Some(now),
@@ -221,16 +230,40 @@ pub fn export(
             return Ok(());
         }
     }
-    let (secrets, marker) = (secrets::distinct(&mut txn)?, random_name());
-    for id in jobs::in_order(&txn)? {
-        let job =
-            jobs::read(&mut txn, &id)?.map(|job| references::describe(&id, job, &secrets, &marker));
-        let job = job.transpose()?.map(Box::new);
-        if !write(Some(Line { job, ..Line::default() }))? {
+    for line in job_lines(&mut txn)?.chain(last.into_iter().map(Ok)) {
+        if !write(Some(line?))? {
             return Ok(());
         }
     }
     write(None).map(drop)
+}
+
+fn format_of(app: Option<&AppInfo>, index_lines: &[Line]) -> u32 {
+    match app {
+        _ if !index_lines.is_empty() => 3,
+        Some(app) if !app.config.indexes.is_empty() => 3,
+        Some(_) => 2,
+        None => 1,
+    }
+}
+
+fn job_lines(txn: &mut Transaction) -> Result<impl Iterator<Item = Result<Line>>> {
+    let (secrets, marker) = (secrets::distinct(txn)?, random_name());
+    Ok(jobs::in_order(txn)?.into_iter().map(move |id| {
+        let job =
+            jobs::read(txn, &id)?.map(|job| references::describe(&id, job, &secrets, &marker));
+        Ok(Line { job: job.transpose()?.map(Box::new), ..Line::default() })
+    }))
+}
+
+/// The lines of the indexes and the migrations.
+fn index_lines(txn: &mut Transaction) -> Result<Vec<Line>> {
+    let indexes = Some(index::declared(txn, false)?).filter(|indexes| !indexes.is_empty());
+    let indexes = indexes.map(|indexes| Line { indexes: Some(indexes), ..Line::default() });
+    let migrations = Migration::list(txn)?
+        .into_iter()
+        .map(|own| Line { migration: Some(Box::new(own)), ..Line::default() });
+    Ok(indexes.into_iter().chain(migrations).collect())
 }
 
 /// The lines of all scripts. Notes rollbacks in the policy.

@@ -15,8 +15,10 @@ use super::data::batch::Calls;
 use super::data::keys::{Delete, Get, Incr, Set, Txn};
 use super::data::list::List;
 use super::data::watch::Watch;
+use super::index::Index;
 use super::load::{self, Load};
 use super::manual::Manual;
+use super::migrate::{self, Migrate};
 use super::script::Script;
 use super::terminal::connection::{Connection, no_connection};
 use super::web::{self, Web};
@@ -157,6 +159,12 @@ pub(super) enum ClientCommand {
     /// Load keys from CSV, JSON, or an export of etcd, Consul or Cloudflare KV.
     #[command(after_help = load::EXAMPLES)]
     Load(Box<Load>),
+    /// Create, query and verify indexes over JSON records.
+    #[command(subcommand)]
+    Index(Index),
+    /// Run a script once for each key under a prefix.
+    #[command(after_help = migrate::EXAMPLES)]
+    Migrate(Migrate),
     /// Upload, try, run and list scripts.
     #[command(subcommand)]
     Script(Script),

@@ -19,8 +19,10 @@ mod bucket;
 mod cluster;
 mod crash;
 mod data;
+mod index;
 mod load;
 mod manual;
+mod migrate;
 mod script;
 mod start;
 mod terminal;
@@ -94,6 +96,8 @@ async fn ask(client: &Client, command: ClientCommand) -> Result<ExitCode, CliErr
         ClientCommand::Calls(calls) => return calls.run(client).await,
         ClientCommand::Script(script) => return script.run(client).await,
         ClientCommand::Push(push) => push.run(client).await?,
+        ClientCommand::Index(index) => index.run(client).await?,
+        ClientCommand::Migrate(migrate) => migrate.run(client).await?,
         ClientCommand::Job(job) => job.run(client).await?,
         ClientCommand::Logs(logs) => logs.run(client).await?,
         ClientCommand::Load(load) => load.run(client).await?,

@@ -6,6 +6,7 @@
 mod app;
 mod backup;
 mod error;
+mod indexes;
 mod jobs;
 mod relay;
 mod retry;
@@ -29,6 +30,7 @@ use crate::tls::ClientTls;
 pub use self::app::LogQuery;
 pub use self::backup::{Parts, Pieces};
 pub use self::error::{ClientError, Result};
+pub use self::indexes::IndexQuery;
 pub use self::jobs::JobQuery;
 pub use self::retry::{Retry, retry};
 pub use self::transport::{Response, parse_urls};

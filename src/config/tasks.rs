@@ -38,6 +38,8 @@ pub enum Task {
     StateAge,
     /// Deletes expired rows.
     Expiry,
+    /// Builds indexes and runs migrations.
+    Backfill,
     /// Builds the filter of idempotency records.
     IdempotencyFilter,
     /// Frees the space of deleted buckets.
@@ -64,6 +66,7 @@ impl Task {
             | Task::Integrity
             | Task::JointMembership
             | Task::Expiry
+            | Task::Backfill
             | Task::IdempotencyFilter
             | Task::Disk
             | Task::VoterDisks => Duration::from_secs(1),

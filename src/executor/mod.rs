@@ -54,6 +54,7 @@
 //! - **No bucket holds up another.** A bucket runs one request at a time, its queue is bounded, and buckets take turns. A
 //!   request that runs long gives its thread's place away.
 
+mod backfill;
 mod bucket_queue;
 mod bucket_queues;
 mod creation;
@@ -73,6 +74,7 @@ mod response_queue;
 mod space;
 mod turn;
 mod turn_snapshot;
+mod wakeups;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -96,7 +98,7 @@ use diagnostics::trace::Stage;
 pub use diagnostics::trace::Trace;
 pub use expiries::Expiries;
 pub use jobs::step::{Action, BatchTime, Step};
-pub use jobs::wakeups::{NextDue, Wakeups};
+pub use jobs::wakeups::NextDue;
 use passwords::Passwords;
 use pool::slow_scripts::SlowScripts;
 use pool::{Pool, threads};
@@ -108,6 +110,7 @@ use request::{QueuedRequest, Reply, Unconfirmed};
 pub use response_queue::{CallResult, ResponseQueue, is_refusal};
 pub use space::Allowed;
 use space::Gate;
+pub use wakeups::Wakeups;
 
 /// Requests that may wait for one bucket; more are refused.
 const QUEUE_REQUESTS_MAX: usize = 8192;
@@ -155,7 +158,8 @@ pub struct Executor {
     slow_scripts: SlowScripts,
     gate: Gate,
     expiries: Expiries,
-    wakeups: Wakeups,
+    wakeups: Wakeups<NextDue>,
+    backfills: Wakeups<()>,
     state: Arc<State>,
     proposer: Proposer,
     ready: ReadyTerm,
@@ -195,6 +199,7 @@ impl Executor {
             gate: Gate::default(),
             expiries: Expiries::default(),
             wakeups: Wakeups::default(),
+            backfills: Wakeups::default(),
             state,
             proposer,
             ready,
@@ -229,8 +234,14 @@ impl Executor {
 
     /// The changes of scheduled jobs.
     #[must_use]
-    pub fn wakeups(&self) -> &Wakeups {
+    pub fn wakeups(&self) -> &Wakeups<NextDue> {
         &self.wakeups
+    }
+
+    /// The buckets whose indexes or migrations have changed.
+    #[must_use]
+    pub fn backfills(&self) -> &Wakeups<()> {
+        &self.backfills
     }
 
     /// Returns true if a script is known to need the slow lane.
@@ -308,6 +319,8 @@ impl Executor {
             call.entropy = script::Entropy(self.clock.bytes());
             // A call of a batch that ran again would lose its place.
             call.passwords = matches!(reply, Reply::Single(_)).then(Vec::new);
+        } else if let BucketRequest::MigrateKey(call) = &mut request {
+            call.entropy = script::Entropy(self.clock.bytes());
         } else if let BucketRequest::Step(step) = &mut request
             && let Action::Fire(call, _) = &mut step.action
         {

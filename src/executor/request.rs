@@ -30,6 +30,10 @@ pub enum BucketRequest {
     ChangeJobs(Box<jobs::Change>),
     /// A step of a scheduled job.
     Step(Box<Step>),
+    /// A step of building or deleting an index.
+    BuildIndex,
+    /// Runs the script of a migration for its next key.
+    MigrateKey(ScriptCall),
     /// A change that the database makes by itself.
     Maintenance(Maintenance),
 }

@@ -56,6 +56,8 @@ impl RequestRunner<'_> {
             | BucketRequest::BindHost(..)
             | BucketRequest::ChangeJobs(_)
             | BucketRequest::Step(_)
+            | BucketRequest::BuildIndex
+            | BucketRequest::MigrateKey(_)
             | BucketRequest::ReplaceSecretKey(_) => {}
         }
         let earlier = match &queued.idempotency_key {
@@ -112,6 +114,8 @@ impl RequestRunner<'_> {
                 operation.run(&mut txn, credential, queued.seed)
             }
             BucketRequest::Step(step) => return self.run_step(step, queued, txn),
+            BucketRequest::BuildIndex => self.build_index(&mut txn),
+            BucketRequest::MigrateKey(call) => return self.migrate_key(call, queued, txn),
             BucketRequest::ChangeJobs(change) => change.run(&mut txn, queued.seed),
             BucketRequest::BindHost(host, bucket) => hosts::bind(&mut txn, host, bucket.as_ref()),
             BucketRequest::ReplaceSecretKey(patch) => replace_secret_key(patch, &mut txn),
@@ -345,6 +349,8 @@ fn answer_of_earlier_call(
         | BucketRequest::BindHost(..) => {}
         BucketRequest::CreateBucket(..)
         | BucketRequest::Step(_)
+        | BucketRequest::BuildIndex
+        | BucketRequest::MigrateKey(_)
         | BucketRequest::Maintenance(_) => {
             return Ok(None);
         }

@@ -65,11 +65,11 @@ fn is_deletion(effect: &Effect) -> bool {
     match effect {
         Effect::Write(writes) => {
             // Cancelling a job schedules the next of its queue, and pausing only changes a flag. A new policy can lock out
-            // the client that is filling the disk.
+            // the client that is filling the disk. Deleting a record changes the counts of its indexes.
             let cancels =
                 writes.iter().any(|write| write.row.table == Table::Job && write.value.is_none());
             let is_bookkeeping = |table| {
-                matches!(table, Table::Scheduler | Table::Policy)
+                matches!(table, Table::Scheduler | Table::Policy | Table::Index)
                     || (cancels && matches!(table, Table::Job | Table::Due | Table::Queue))
             };
             let stored = writes

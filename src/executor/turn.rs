@@ -9,7 +9,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::Executor;
 use super::bucket_queue::{BucketQueue, NextStep, Taken};
 use super::diagnostics::trace::Stage;
 use super::jobs::step::Action;
@@ -22,6 +21,7 @@ use super::request::{BucketRequest, QueuedRequest, RequestOutput, StepResult, Un
 use super::request_runner::RequestRunner;
 use super::response_queue::CallResult;
 use super::turn_snapshot::TurnSnapshot;
+use super::{Executor, backfill};
 use crate::encoding;
 use crate::error::{Error, Missing, Result};
 use crate::kv::{
@@ -219,7 +219,7 @@ impl Turn<'_> {
         };
         self.executor.expiries.note_command(&command);
         let Command { id, now, effect, .. } = command;
-        let next_due = NextDue::of(&effect);
+        let (next_due, wakes_backfill) = (NextDue::of(&effect), backfill::is_affected_by(&effect));
         let answer_now =
             matches!(effect, Effect::Write(_)) && mutant::is(Mutant::AnswerBeforeApply);
         overlay.push(id, now, &overlay_writes(effect), delta);
@@ -230,7 +230,12 @@ impl Turn<'_> {
         let (executor, queue) = (Arc::clone(self.executor), Arc::clone(self.queue));
         let done = move |outcome| {
             // The scheduler reads applied state only, so it must not look earlier.
-            next_due.into_iter().for_each(|next_due| executor.wakeups.note(queue.bucket, next_due));
+            next_due.into_iter().for_each(|next_due| {
+                executor.wakeups.note(queue.bucket, |all| all.merge(next_due))
+            });
+            if wakes_backfill {
+                executor.backfills.note(queue.bucket, |()| {});
+            }
             settle(&executor, queue, id, outcome);
         };
         let payload = payload.into();
@@ -275,7 +280,7 @@ fn overlay_writes(effect: Effect) -> Vec<Write> {
 
 fn script_of(queued: &QueuedRequest) -> Option<&ScriptCall> {
     match &queued.request {
-        BucketRequest::Run(call, _) => Some(call),
+        BucketRequest::Run(call, _) | BucketRequest::MigrateKey(call) => Some(call),
         BucketRequest::Step(step) => {
             if let Action::Fire(call, _) = &step.action {
                 Some(call)
@@ -288,6 +293,7 @@ fn script_of(queued: &QueuedRequest) -> Option<&ScriptCall> {
         | BucketRequest::CreateBucket(..)
         | BucketRequest::BindHost(..)
         | BucketRequest::ChangeJobs(_)
+        | BucketRequest::BuildIndex
         | BucketRequest::Maintenance(_) => None,
     }
 }

@@ -40,6 +40,7 @@
 //! (`storage/directory.rs`), the paths between nodes (`raft/replication/server.rs`), and the directory of buckets, which
 //! changes in one command with the bucket that is created or deleted (`kv::apply`).
 
+mod backfill;
 mod backup;
 mod bucket_shares;
 mod calls;

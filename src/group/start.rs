@@ -126,6 +126,7 @@ impl Group {
         });
         tasks.spawn(Task::StateAge, AnyNode, |group, ()| group.check_age().boxed());
         tasks.spawn(Task::Expiry, Leader, |group, ()| group.sweep().boxed());
+        tasks.spawn(Task::Backfill, Leader, |group, ()| group.backfill().boxed());
         tasks.spawn(Task::IdempotencyFilter, Leader, |group, ()| group.filter_records().boxed());
         if self.runs_jobs() {
             tasks.spawn(Task::Jobs, Leader, |group, ()| group.schedule_jobs().boxed());

@@ -5,6 +5,8 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::error::{Error, Result};
+
 /// The header with the number of writes that a script was refused, although it answered as if all went well.
 pub const REFUSED_WRITES: &str = "x-kvdb-refused-writes";
 
@@ -35,6 +37,13 @@ impl Answer {
     #[must_use]
     pub fn is_completed(&self) -> bool {
         self.status < 400 || self.committed
+    }
+
+    /// A response with status 200 and a JSON body.
+    pub fn json(value: &impl Serialize) -> Result<Self> {
+        let body = serde_json::to_vec(value).map_err(|e| Error::Internal(format!("JSON: {e}")))?;
+        let headers = vec![("content-type".to_owned(), "application/json".to_owned())];
+        Ok(Answer { headers, ..Answer::text(body) })
     }
 
     /// An answer with status 200 and a text body.

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::index::{Definition, IndexName};
 use super::jobs::{DeclaredJob, Endpoint, EndpointConfig};
-use super::limits::DECLARED_MAX;
+use super::limits::{DECLARED_MAX, INDEXES_MAX};
 use super::record::ScriptMode;
 use crate::error::{Error, Result};
 
@@ -42,6 +43,9 @@ pub struct AppConfig {
     /// The places to which scripts may send, by name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub endpoints: BTreeMap<String, EndpointConfig>,
+    /// The indexes, by name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub indexes: BTreeMap<String, Definition>,
 }
 
 /// The mode of a public script.
@@ -128,7 +132,22 @@ impl AppConfig {
                 return invalid(format!("{entry:?} in `{field}` is not {wanted}"));
             }
         }
+        self.check_indexes()?;
         self.check_jobs()
+    }
+
+    fn check_indexes(&self) -> Result<()> {
+        if self.indexes.len() > INDEXES_MAX {
+            return Err(Error::invalid(format!(
+                "app.toml: an app is limited to {INDEXES_MAX} indexes"
+            )));
+        }
+        self.indexes.iter().try_for_each(|(name, definition)| {
+            let checked = IndexName::parse(name).and_then(|_| definition.check());
+            checked.map_err(|error| {
+                Error::invalid(format!("app.toml: `indexes.{}`: {error}", name.escape_debug()))
+            })
+        })
     }
 
     fn check_jobs(&self) -> Result<()> {

@@ -7,6 +7,7 @@ use super::record::Record;
 use super::token;
 use super::transaction::Transaction;
 use crate::error::{Error, Result};
+use crate::mutant::{self, Mutant};
 
 /// Deletes up to `limit` expired rows. Returns the expiry time of the first row that remains.
 pub fn sweep(txn: &mut Transaction, limit: usize) -> Result<Option<u64>> {
@@ -22,10 +23,16 @@ pub fn sweep(txn: &mut Transaction, limit: usize) -> Result<Option<u64>> {
         due.push((name, listed, expires_at, row));
     }
     for (name, listed, expires_at, row) in due {
+        if txn.is_half_full() {
+            return Ok(Some(expires_at));
+        }
         // The row may have been written again with another expiry time. Then only the expiry row goes.
         let current = txn.current(&row)?;
         if own_expiry(&row, current.as_deref())? == Some(expires_at) {
-            txn.replace_row(row, current.as_ref(), None)?;
+            match mutant::is(Mutant::SweepLeavesEntries) {
+                true => txn.write_row(row, current.as_ref(), None)?,
+                false => txn.replace_row(row, current.as_ref(), None)?,
+            }
         }
         txn.replace_row(Row { table: Table::Expiry, name }, Some(&listed), None)?;
     }

@@ -70,6 +70,12 @@ pub enum Table {
     Queue = 18,
     /// One row with an empty name: the `Scheduler`.
     Scheduler = 19,
+    /// The `Catalog` of indexes, and under an index's number its statistics and counts. Since cluster version 4, like the rest.
+    Index = 20,
+    /// An index's number, a record's fields and its key, to a flag.
+    Entry = 21,
+    /// Script name to `Migration`.
+    Migration = 22,
 }
 
 impl Table {
@@ -94,6 +100,9 @@ impl Table {
             17 => Table::Due,
             18 => Table::Queue,
             19 => Table::Scheduler,
+            20 => Table::Index,
+            21 => Table::Entry,
+            22 => Table::Migration,
             other => return Err(Error::corrupt("row key", format!("table {other}"))),
         })
     }
@@ -273,6 +282,7 @@ pub fn is_in_table(key: &[u8], table: Table) -> bool {
 pub fn is_read_once(key: &[u8]) -> bool {
     is_in_table(key, Table::Expiry)
         || is_in_table(key, Table::Due)
+        || is_in_table(key, Table::Entry)
         || is_in_table(key, Table::Idempotency)
 }
 

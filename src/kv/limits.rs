@@ -79,3 +79,23 @@ pub const JOB_NAME_BYTES_MAX: usize = 255;
 pub const DECLARED_MAX: usize = 100;
 /// Maximum open requests of a bucket, and so of an endpoint.
 pub const BUCKET_SENDS_MAX: u32 = 32;
+/// Maximum depth of arrays and objects in JSON that a script decodes or an index reads.
+pub const JSON_DEPTH_MAX: usize = 100;
+/// Maximum indexes of a bucket.
+pub const INDEXES_MAX: usize = 32;
+/// Maximum fields of an index.
+pub const INDEX_FIELDS_MAX: usize = 8;
+/// Maximum size of the encoded fields of an index entry, in bytes.
+pub const ENTRY_BYTES_MAX: usize = 1024;
+/// Maximum length of an indexed word, in bytes. Longer ones are usually encoded data.
+pub const WORD_BYTES_MAX: usize = 64;
+/// Maximum distinct words of a search. Each needs an iterator.
+pub const QUERY_WORDS_MAX: usize = 64;
+/// Maximum entries of one record in all indexes, and their bytes: half a transaction must be enough to replace them.
+pub const RECORD_ENTRIES_MAX: usize = 5000;
+/// See [`RECORD_ENTRIES_MAX`].
+pub const RECORD_ENTRIES_BYTES_MAX: usize = 1 << 20;
+/// Records in a page of an index if the caller gives no limit.
+pub const INDEX_LIMIT_DEFAULT: usize = 100;
+/// Maximum migrations that a bucket remembers.
+pub const MIGRATIONS_MAX: usize = 1000;

@@ -36,7 +36,7 @@ pub struct BucketMeta {
 pub struct Counts {
     /// Keys, including expired ones that are not deleted yet.
     pub keys: u64,
-    /// Bytes of the keys and their rows, and of the app, the secrets and the jobs.
+    /// Bytes of the keys and their rows, and of the app, the secrets, the jobs and the index entries.
     pub bytes: u64,
     /// Rows that have an expiry time.
     pub expiring: u64,
@@ -77,7 +77,7 @@ impl Counts {
             Table::Idempotency => {
                 (&mut self.idempotency_records, Some(&mut self.idempotency_bytes))
             }
-            Table::App | Table::File | Table::Secret | Table::Job => {
+            Table::App | Table::File | Table::Secret | Table::Job | Table::Entry => {
                 self.bytes = op(self.bytes, bytes);
                 return;
             }
@@ -89,6 +89,8 @@ impl Counts {
             | Table::Host
             | Table::Due
             | Table::Queue
+            | Table::Index
+            | Table::Migration
             | Table::Scheduler => return,
         };
         *count = op(*count, 1);

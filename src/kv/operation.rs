@@ -10,7 +10,6 @@ use super::answer::Answer;
 use super::app;
 use super::authority::grant;
 use super::batch::{self, BatchOperation};
-use super::jobs;
 use super::name::{Key, ScriptName};
 use super::number::Number;
 use super::permission::{Grant, Permission};
@@ -22,6 +21,7 @@ use super::script_versions;
 use super::secrets::{self, SecretName};
 use super::token::{self, TokenRequest};
 use super::transaction::{Lifetime, Transaction};
+use super::{index, jobs, migration};
 use crate::error::{Error, Result};
 use crate::mutant::{self, Mutant};
 
@@ -92,6 +92,10 @@ pub enum Operation {
     SetSecret(SecretName, Option<Bytes>),
     /// Changes a job, or pauses or resumes all.
     ChangeJobs(Box<jobs::Change>),
+    /// Creates, rebuilds or drops an index.
+    ChangeIndex(Box<index::Change>),
+    /// Starts or resumes the migration of a script, or stops it.
+    Migrate(ScriptName, Option<Box<migration::Start>>),
     /// Creates a token.
     MintToken(TokenRequest),
     /// Revokes a token.
@@ -167,7 +171,17 @@ impl Condition {
 impl Operation {
     /// Runs the operation for a caller. `seed` is the source of random ids.
     pub fn run(&self, txn: &mut Transaction, credential: &Credential, seed: u64) -> Result<Answer> {
-        self.check_authority(&grant(txn, credential)?)?;
+        let grant = grant(txn, credential)?;
+        self.check_authority(&grant)?;
+        self.execute(txn, seed).map_err(|mut error| {
+            if let Error::Duplicate { other, names_other, .. } = &mut error {
+                *names_other = grant.check(Permission::Enumerate, other).is_ok();
+            }
+            error
+        })
+    }
+
+    fn execute(&self, txn: &mut Transaction, seed: u64) -> Result<Answer> {
         match self {
             Operation::Set { key, value, content_type, lifetime, condition } => {
                 condition.check(txn, key)?;
@@ -203,6 +217,8 @@ impl Operation {
             Operation::Push(push) => push.run(txn),
             Operation::SetSecret(name, value) => secrets::set(txn, name, value.clone()),
             Operation::ChangeJobs(change) => change.run(txn, seed),
+            Operation::ChangeIndex(change) => change.run(txn),
+            Operation::Migrate(script, start) => migration::change(txn, script, start.as_deref()),
             Operation::MintToken(request) => Ok(Answer::text(token::mint(txn, request, seed, 0)?)),
             Operation::RevokeToken { id } => {
                 token::revoke(txn, id)?;
@@ -237,6 +253,8 @@ impl Operation {
             | Operation::Push(_)
             | Operation::SetSecret(..)
             | Operation::ChangeJobs(_)
+            | Operation::ChangeIndex(_)
+            | Operation::Migrate(..)
             | Operation::MintToken(_)
             | Operation::RevokeToken { .. }
             | Operation::ChangePolicy(_)

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use super::command::Write;
 use super::decode_cache::DecodeCache;
 use super::id::CommandId;
+use super::index::Catalog;
 use super::keyspace::Row;
 use super::meta::{BucketMeta, Counts};
 use super::policy::Policy;
@@ -38,6 +39,8 @@ pub struct Overlay {
     counts: Counts,
     /// The policy that transactions on this overlay have decoded.
     pub(super) policies: DecodeCache<Policy, 1>,
+    /// The same for the catalog of indexes.
+    pub(super) catalogs: DecodeCache<Catalog, 1>,
     /// The scripts that transactions on this overlay have decoded.
     pub(super) scripts: DecodeCache<Script, SCRIPTS_DECODED_MAX>,
 }
@@ -79,7 +82,8 @@ impl Overlay {
 
     fn clear(&mut self) {
         let (policies, scripts) = (mem::take(&mut self.policies), mem::take(&mut self.scripts));
-        *self = Overlay { policies, scripts, ..Overlay::default() };
+        let catalogs = mem::take(&mut self.catalogs);
+        *self = Overlay { policies, catalogs, scripts, ..Overlay::default() };
     }
 
     fn pop_oldest(&mut self) {

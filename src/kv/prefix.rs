@@ -11,6 +11,7 @@ use super::limits::BATCH_OPERATIONS_MAX;
 use super::name::Key;
 use super::transaction::{ListRange, Transaction};
 use crate::error::{Error, Result};
+use crate::mutant::{self, Mutant};
 
 /// Maximum rows that one transaction steps over, and their bytes. Other writes of the bucket wait meanwhile.
 const ROWS_MAX: usize = 2 * BATCH_OPERATIONS_MAX;
@@ -63,7 +64,17 @@ impl DeletePrefix {
         }
         if !self.dry_run {
             // Expired keys too, so that a leader with a slower clock cannot revive them.
-            keys.iter().try_for_each(|key| txn.delete(key).map(drop))?;
+            live = 0;
+            for key in &keys {
+                if txn.is_half_full() {
+                    cursor = Some(BASE64_URL_SAFE_NO_PAD.encode(key.bytes()));
+                    break;
+                }
+                if mutant::is(Mutant::PrefixBypassesIndex) {
+                    txn.cache_catalog(Default::default());
+                }
+                live += usize::from(txn.delete(key)?);
+            }
         }
         let deleted = Deleted { deleted: live as u64, dry_run: self.dry_run, cursor };
         Ok(Answer::text(

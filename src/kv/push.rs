@@ -12,6 +12,7 @@ use super::answer::Answer;
 use super::app::{self, App};
 use super::app_config::AppConfig;
 use super::file::{File, FilePath};
+use super::index;
 use super::jobs::{self, Endpoint};
 use super::keyspace::{Row, Table};
 use super::limits::{FILES_BYTES_MAX, FILES_MAX, TRANSACTION_BYTES_MAX};
@@ -122,8 +123,18 @@ pub fn describe(txn: &mut Transaction) -> Result<Option<AppInfo>> {
     let main = main.map(|name| name.to_string());
     let (jobs, endpoints) = (jobs::declared(txn)?, Endpoint::all(txn)?);
     let endpoints = endpoints.into_iter().map(|(name, endpoint)| (name, endpoint.into())).collect();
-    let config =
-        AppConfig { main, fallback, immutable, get_writes, origins, callable, jobs, endpoints };
+    let indexes = index::declared(txn, true)?;
+    let config = AppConfig {
+        main,
+        fallback,
+        immutable,
+        get_writes,
+        origins,
+        callable,
+        jobs,
+        endpoints,
+        indexes,
+    };
     Ok(Some(AppInfo { version, time, message, config, scripts, files }))
 }
 
@@ -147,6 +158,7 @@ impl Push {
             txn.put_row(App::row(), None)?;
         }
         jobs::declare(txn, &self.config.jobs, &self.config.endpoints, &self.cluster)?;
+        index::switch(txn, &self.config.indexes)?;
         if txn.writes().next().is_some()
             || old_app.as_ref() != Some(&app)
             || old.scripts != new.scripts

@@ -19,10 +19,11 @@ use bytes::Bytes;
 
 use super::command::{Replaced, Write};
 use super::id::{BucketId, DIRECTORY};
+use super::index::{self, Catalog};
 use super::keyspace::{self, Row, Table};
-use super::limits::{
-    TRANSACTION_BYTES_MAX, TRANSACTION_READS_MAX, TRANSACTION_WRITES_MAX, TTL_SECONDS_MAX,
-};
+pub use super::lifetime::Lifetime;
+use super::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_READS_MAX, TRANSACTION_WRITES_MAX};
+pub use super::list_range::ListRange;
 use super::merge::{Merge, RowBounds};
 use super::meta::Counts;
 use super::name::{Key, ScriptName};
@@ -38,63 +39,6 @@ use crate::mutant::{self, Mutant};
 
 /// Keys whose rows a transaction keeps after it has read them.
 const RECENT_READS: usize = 4;
-
-/// A range of keys to list.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct ListRange {
-    /// Only keys with this prefix.
-    pub prefix: Bytes,
-    /// Only keys from this one on, in byte order.
-    pub start: Option<Bytes>,
-    /// Only keys before this one.
-    pub end: Option<Bytes>,
-    /// List from the last key to the first.
-    pub reverse: bool,
-}
-
-impl ListRange {
-    /// The range as `start <= key < end`. An end of `None` is the end of the table.
-    #[must_use]
-    pub fn bounds(&self) -> (Bytes, Option<Bytes>) {
-        let start = match &self.start {
-            Some(start) if *start > self.prefix => start.clone(),
-            _ => self.prefix.clone(),
-        };
-        let prefix_end = keyspace::prefix_end(&self.prefix).map(Bytes::from);
-        let end = match (prefix_end, self.end.clone()) {
-            (Some(a), Some(b)) => Some(a.min(b)),
-            (a, b) => a.or(b),
-        };
-        (start, end)
-    }
-}
-
-/// The time to live of a key that is written.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Lifetime {
-    /// The default of the bucket's policy. An increment of an existing key leaves its expiry time as it is.
-    #[default]
-    Default,
-    /// The key does not expire.
-    Unlimited,
-    /// The key expires after this many seconds.
-    Seconds(u64),
-    /// The key expires at this time, in milliseconds since 1970.
-    Until(u64),
-}
-
-impl Lifetime {
-    /// Converts a time to live as callers give it: in seconds, where 0 means for ever.
-    pub fn of_seconds(seconds: u64) -> Result<Self> {
-        match seconds {
-            0 => Ok(Lifetime::Unlimited),
-            seconds if seconds > TTL_SECONDS_MAX => {
-                Err(Error::invalid(format!("a ttl is at most {TTL_SECONDS_MAX} seconds")))
-            }
-            seconds => Ok(Lifetime::Seconds(seconds)),
-        }
-    }
-}
 
 /// The result of a transaction: the parts of a command.
 pub struct Finished {
@@ -129,6 +73,8 @@ pub struct Transaction {
     readonly: bool,
     /// The policy, after it was first read.
     policy: Option<Arc<Policy>>,
+    /// The catalog of indexes, after it was first read. Most buckets have none.
+    catalog: Option<Option<Arc<Catalog>>>,
     /// The keys read so far, if the caller asked for them.
     trace: Option<Trace>,
 }
@@ -153,6 +99,7 @@ impl Transaction {
             saw_pending_expiry: false,
             readonly: false,
             policy: None,
+            catalog: None,
             trace: None,
         }
     }
@@ -171,7 +118,7 @@ impl Transaction {
         self.write_bytes = 0;
         self.delta = Counts::default();
         self.replaced = Replaced::default();
-        self.policy = None;
+        (self.policy, self.catalog) = (None, None);
     }
 
     /// Refuses all writes from now on.
@@ -314,7 +261,7 @@ impl Transaction {
     }
 
     /// Reads a row as it was before this transaction.
-    fn before(&self, row: &Row) -> Result<Option<Bytes>> {
+    pub(super) fn before(&self, row: &Row) -> Result<Option<Bytes>> {
         if let Some((_, value)) = self.recent.iter().find(|(read, _)| read == row) {
             return Ok(value.clone());
         }
@@ -340,6 +287,19 @@ impl Transaction {
         value: Option<Bytes>,
     ) -> Result<()> {
         self.check_writable()?;
+        if row.table == Table::Key {
+            index::maintain(self, &row.name, old, value.as_ref())?;
+        }
+        self.write_row(row, old, value)
+    }
+
+    /// Does the same without updating the indexes.
+    pub(super) fn write_row(
+        &mut self,
+        row: Row,
+        old: Option<&Bytes>,
+        value: Option<Bytes>,
+    ) -> Result<()> {
         old.into_iter().for_each(|old| self.delta.remove(&row, old.len()));
         value.iter().for_each(|value| self.delta.add(&row, value.len()));
         let bytes = row.name.len() + value.as_ref().map_or(0, Bytes::len);
@@ -355,6 +315,11 @@ impl Transaction {
             && !is_written
         {
             self.replaced.add(&row, old);
+        }
+        // Each entry of a counted index rewrites the same few rows.
+        if row.table == Table::Index && is_written {
+            self.write_bytes =
+                self.write_bytes.saturating_sub(row.name.len() + old.map_or(0, Bytes::len));
         }
         let old = self.writes.insert(row, value);
         // Writing a row again counts again: the limit bounds the work that a script causes.
@@ -394,8 +359,9 @@ impl Transaction {
             Some(old) => Record::expires_at(old)?,
             None => None,
         };
-        self.move_expiry(&row, old_expires_at, expires_at)?;
-        self.replace_row(row, old.as_ref(), Some(bytes.into()))
+        // The key first: an index may reject it.
+        self.replace_row(row.clone(), old.as_ref(), Some(bytes.into()))?;
+        self.move_expiry(&row, old_expires_at, expires_at)
     }
 
     /// The expiry time of a key that is written now with this time to live.
@@ -577,8 +543,44 @@ impl Transaction {
         self.put_row(Row::policy(), Some(encoding::encode(policy)?.into()))
     }
 
+    /// Reads the catalog of indexes.
+    pub fn catalog(&mut self) -> Result<Option<Arc<Catalog>>> {
+        if self.catalog.is_none() {
+            let row = self.current(&Catalog::row())?;
+            self.catalog =
+                Some(row.map(|row| self.overlay.catalogs.decode("catalog", row)).transpose()?);
+        }
+        Ok(self.catalog.clone().flatten())
+    }
+
+    pub(super) fn cache_catalog(&mut self, written: Arc<Catalog>) {
+        self.catalog = Some(Some(written));
+    }
+
+    pub(super) fn is_proposed(&self, row: &Row) -> bool {
+        self.overlay.rows.contains_key(row)
+    }
+
+    pub(super) fn write_count(&self) -> usize {
+        self.writes.len()
+    }
+
+    /// Returns true once the index entries of one more record might exceed the limits.
+    pub(super) fn is_half_full(&self) -> bool {
+        self.writes.len() >= TRANSACTION_WRITES_MAX / 2
+            || self.write_bytes >= TRANSACTION_BYTES_MAX / 2
+    }
+
+    pub(super) fn reads_left(&self) -> usize {
+        TRANSACTION_READS_MAX.saturating_sub(self.reads)
+    }
+
     fn count_read(&mut self) -> Result<()> {
-        self.reads += 1;
+        self.count_reads(1)
+    }
+
+    pub(super) fn count_reads(&mut self, reads: usize) -> Result<()> {
+        self.reads += reads;
         if self.reads > TRANSACTION_READS_MAX {
             let max = format!("{TRANSACTION_READS_MAX} keys");
             return Err(Error::ScriptLimit { limit: "the reads of a transaction", max });

@@ -280,6 +280,7 @@ impl Budget {
                 | Error::Forbidden(_)
                 | Error::PreconditionFailed(_)
                 | Error::Conflict(_)
+                | Error::Duplicate { .. }
                 | Error::Quota { .. }),
             ) => Ok(Err(error.to_string())),
             Err(error) => Err(self.fail(error)),

@@ -22,7 +22,7 @@ use super::scope::Scope;
 use super::stack::raise;
 use crate::error::{Error, Result};
 use crate::kv::Secrets;
-use crate::kv::{Key, Permission, Transaction};
+use crate::kv::{Key, Permission, Transaction, index};
 
 /// The state that host functions share.
 pub(super) struct Host {
@@ -53,6 +53,8 @@ pub(super) struct Session {
     pub(super) now: u64,
     /// The text of the last table that was raised as an error.
     pub(super) table_error: Option<String>,
+    /// The error of the last write that an index rejected.
+    pub(super) index_rejection: Option<Error>,
     /// True once a string that is not UTF-8 could not be encoded as JSON.
     pub(super) met_invalid_text: bool,
     /// The lists that the default limit has cut and whose `more` is unread: the last key and the line of each.
@@ -91,6 +93,7 @@ impl Host {
             passwords: call.call.passwords.clone(),
             secrets,
             table_error: None,
+            index_rejection: None,
             met_invalid_text: false,
             cut_lists: Vec::new(),
             job: call.call.job.clone(),
@@ -114,6 +117,11 @@ impl Host {
     /// Turns an error of the database into a message for the script, or ends the call: see
     /// [`Budget::or_message`].
     pub(super) fn or_message<T>(&self, result: Result<T>) -> mlua::Result<OrMessage<T>> {
+        if let Err(error) = &result
+            && index::is_rejection(error)
+        {
+            self.session()?.index_rejection = Some(error.clone());
+        }
         self.budget.or_message(result)
     }
 

@@ -125,6 +125,35 @@ impl Linter {
     }
 }
 
+/// Finds each literal `kvdb.index("NAME")` whose name is not among `known`.
+#[must_use]
+pub fn unknown_indexes(source: &str, known: &BTreeSet<String>) -> Vec<Finding> {
+    use Token::{Sign, Text, Word};
+    let tokens = tokens(source);
+    let check = |start: usize| {
+        let [(_, Word("kvdb")), (_, Sign(".")), (_, Word("index")), rest @ ..] =
+            tokens.get(start..)?
+        else {
+            return None;
+        };
+        let ([(_, Sign("(")), (at, Text(name)), (_, Sign(")")), ..] | [(at, Text(name)), ..]) =
+            rest
+        else {
+            return None;
+        };
+        let remedy = match nearest(name, known.iter().map(String::as_str)) {
+            _ if known.contains(*name) => return None,
+            Some(meant) => format!("did you mean `{meant}`?"),
+            None => format!("declare it in app.toml, under [indexes.{name}]"),
+        };
+        Some(Finding {
+            span: *at..at + name.len(),
+            message: format!("there is no index `{name}`: {remedy}"),
+        })
+    };
+    (0..tokens.len()).filter_map(check).collect()
+}
+
 fn list(path: &str, table: &Table, names: &mut BTreeSet<String>) -> mlua::Result<()> {
     table.for_each(|name: String, value: Value| {
         let name = format!("{path}.{name}");

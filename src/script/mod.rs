@@ -85,7 +85,7 @@ pub use call::{
 pub use compile::check;
 pub use functions::LIST_WARNING;
 pub use limits::{Cost, Limits, Watchdog};
-pub use lint::{DEFINITIONS, Finding, Linter};
+pub use lint::{DEFINITIONS, Finding, Linter, unknown_indexes};
 pub use password::{HashCost, PasswordInput, PasswordResult};
 pub use refused_writes::RefusedWrites;
 pub use test_file::{TestFiles, TestHost, TestRequest, TestResponse, TestRun};

@@ -8,7 +8,7 @@ use std::fmt;
 use mlua::Lua;
 
 use super::stack;
-use crate::error::Error;
+use crate::error::{DUPLICATE, Error};
 use crate::kv::{Answer, REFUSED_WRITES};
 
 /// Maximum number of writes that are described. Others are only counted.
@@ -21,6 +21,8 @@ pub struct RefusedWrites {
     pub count: u64,
     /// The first of them: function, place in the script, and reason.
     pub first: Vec<String>,
+    /// The number of them that a unique index has rejected.
+    pub duplicates: u64,
 }
 
 impl RefusedWrites {
@@ -31,9 +33,21 @@ impl RefusedWrites {
             return;
         }
         self.count += 1;
+        self.duplicates += u64::from(matches!(error, Error::Duplicate { .. }));
         if self.first.len() < DESCRIBED_MAX {
             let place = stack::script_line(lua).map(|place| format!("{place}: "));
             self.first.push(format!("{}`kvdb.{function}`: {error}", place.unwrap_or_default()));
+        }
+    }
+
+    /// Forgets the last duplicate, because the script has recognized it.
+    pub(super) fn withdraw_duplicate(&mut self) {
+        if self.duplicates == 0 {
+            return;
+        }
+        (self.count, self.duplicates) = (self.count - 1, self.duplicates - 1);
+        if let Some(last) = self.first.iter().rposition(|write| write.contains(DUPLICATE)) {
+            self.first.remove(last);
         }
     }
 

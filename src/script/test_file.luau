@@ -3,7 +3,7 @@ local node = ...
 local json, url = kvdb.json, kvdb.url
 
 -- The parts of `kvdb` that need no bucket and no request.
-local PURE = { "base64", "compare", "equal", "hex", "hmac", "html", "json", "key", "log", "sha256", "url", "uuid" }
+local PURE = { "base64", "compare", "equal", "fold", "hex", "hmac", "html", "json", "key", "log", "sha256", "url", "uuid" }
 local DEPTH_MAX = 100
 -- Values up to this length are shown in the message, longer ones as a diff.
 local SHORT = 40
@@ -307,6 +307,15 @@ end
 
 function methods.jobs(): { Options }
 	return api("GET", "/-/buckets/{bucket}/jobs/?format=json").json
+end
+
+function methods.migrate(_: Options, script: string, prefix: string): number
+	local path = `/-/buckets/\{bucket}/migrations/{url.encode(expect(script, "string", "the script of t:migrate"))}`
+	local migration = api("PUT", path, encode({ prefix = expect(prefix, "string", "the prefix of t:migrate") }), "application/json").json
+	while migration.state == "running" do
+		migration = api("GET", path).json
+	end
+	return if migration.state == "done" then migration.migrated else fail(`the migration failed at {migration.error}`)
 end
 
 function methods.eq(_: Options, ...: any)

@@ -225,7 +225,11 @@ fn outcome(
                 Err(Error::invalid("the request has text that is not UTF-8"))
             } else {
                 let (sources, table) = (session.modules.sources(), session.table_error.as_deref());
-                Err(messages::script_error(lua, sources, &error, &session.secrets, table))
+                let error = messages::script_error(lua, sources, &error, &session.secrets, table);
+                // A taken or overlong name is the client's mistake, not a failure of the script.
+                let is_cause =
+                    |rejection: &&Error| error.to_string().contains(&rejection.to_string());
+                Err(session.index_rejection.as_ref().filter(is_cause).cloned().unwrap_or(error))
             }
         }
         _ => Ok(()),

@@ -23,7 +23,7 @@ Examples:
   kvdb check
   kvdb check ./shop --no-types
 
-It compiles scripts and tests, and checks app.toml, the names below `kvdb`, routes and each literal `require`. \
+It compiles scripts and tests, and checks app.toml, the names below `kvdb`, routes, and each literal index and `require`. \
 If luau-lsp is installed, that checks the types.";
 
 #[derive(Debug, Args)]
@@ -133,7 +133,20 @@ pub(super) fn lint_config(folder: &Folder) -> Vec<Problem> {
 /// Those, and the mistakes that would fail at run time.
 pub(super) fn all_problems(folder: &Folder) -> Result<Vec<Problem>> {
     let names = folder.scripts.keys().cloned().collect();
-    Ok([errors(folder)?, lint_config(folder), lint(&folder.scripts, &names)?].concat())
+    let indexes = lint_indexes(folder, Vec::new());
+    Ok([errors(folder)?, lint_config(folder), lint(&folder.scripts, &names)?, indexes].concat())
+}
+
+/// Finds the indexes that scripts name, and that are neither declared nor among `others`.
+pub(super) fn lint_indexes(folder: &Folder, others: Vec<String>) -> Vec<Problem> {
+    let known = folder.config.indexes.keys().cloned().chain(others).collect();
+    let of_script = |local: &Local| {
+        let findings = script::unknown_indexes(local.source(), &known).into_iter();
+        findings
+            .map(|found| Problem::new(&found.message).at(&local.path, local.source(), found.span))
+            .collect::<Vec<_>>()
+    };
+    folder.scripts.values().flat_map(of_script).collect()
 }
 
 fn compile(scripts: &BTreeMap<String, Local>) -> Result<Vec<Problem>> {

@@ -10,6 +10,7 @@ use super::changes::{Change, Kind, compare, config_text, describe, diff};
 use super::check;
 use super::folder::{CONFIG, Folder, Local, about, shown};
 use super::jobs::note_standstill;
+use super::problem::Problem;
 use super::upload::Upload;
 use crate::api::app::{AppInfo, AppPush, MESSAGE_BYTES_MAX};
 use crate::cli::terminal::error::CliError;
@@ -18,6 +19,7 @@ use crate::cli::terminal::key_encoding::bucket_name;
 use crate::client::Client;
 use crate::kv::Callable;
 use crate::kv::app_config::RunAs;
+use crate::kv::index::IndexState;
 use crate::kv::limits::TRANSACTION_BYTES_MAX;
 
 type Result<T> = std::result::Result<T, CliError>;
@@ -36,7 +38,7 @@ pub(crate) struct Push {
     /// Print the changes as a diff, and push nothing.
     #[arg(long)]
     diff: bool,
-    /// Confirm a risky push: one that fails `kvdb check`, removes a script, an endpoint, `main` or all files, changes a mode, or goes to
+    /// Confirm a risky push: one that fails `kvdb check`, removes a script, an endpoint, an index, `main` or all files, changes a mode, or goes to
     /// an open bucket.
     #[arg(long)]
     yes: bool,
@@ -162,6 +164,20 @@ impl Push {
         Ok(())
     }
 
+    /// Scripts may also use the indexes that were created outside of the app.
+    async fn lint_indexes(&self, client: &Client, folder: &Folder) -> Result<Vec<Problem>> {
+        // Most apps need no request, which an older node would reject.
+        if check::lint_indexes(folder, Vec::new()).is_empty() {
+            return Ok(Vec::new());
+        }
+        let others = client
+            .indexes(&self.bucket)
+            .await?
+            .into_iter()
+            .filter(|index| !index.in_app && index.state == IndexState::Ready);
+        Ok(check::lint_indexes(folder, others.map(|index| index.name).collect()))
+    }
+
     /// Asks before a push that may break callers, or expose the app's data.
     async fn confirm_risks(
         &self,
@@ -205,7 +221,12 @@ impl Push {
             .filter(|name| !stored.scripts.contains_key(*name));
         let problems =
             check::lint(&folder.scripts, &single.chain(folder.scripts.keys()).cloned().collect())?;
-        let problems = [check::lint_config(folder), problems].concat();
+        let problems =
+            [check::lint_config(folder), problems, self.lint_indexes(client, folder).await?]
+                .concat();
+        let removed =
+            stored.config.indexes.keys().filter(|name| !folder.config.indexes.contains_key(*name));
+        risks.extend(removed.map(|name| format!("index `{name}` is dropped")));
         problems.iter().for_each(|problem| problem.print(Level::WARNING));
         if !problems.is_empty() {
             risks.push("these lines will fail when they run".to_owned());

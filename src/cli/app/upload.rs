@@ -1,6 +1,7 @@
 //! Sends an app. Files that exceed one log entry go ahead in pushes of their own.
 
 use crate::api::app::{AppPush, PushedFile};
+use crate::cli::index::builds;
 use crate::cli::terminal::error::CliError;
 use crate::client::Client;
 use crate::client::Retry;
@@ -92,9 +93,11 @@ impl<'u> Upload<'u> {
         Ok(())
     }
 
-    /// Pushes the final app, which may name the added files by hash. Returns its version.
+    /// Pushes the final app, which may name the added files by hash, once its indexes are built. Returns its version.
     pub(crate) async fn finish(mut self, app: &AppPush) -> Result<u64, CliError> {
         self.flush().await?;
+        // After the interim pushes, which would drop them again.
+        builds::create(self.client, self.bucket, &app.config.indexes, true).await?;
         self.send(app).await
     }
 

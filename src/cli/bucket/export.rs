@@ -10,11 +10,13 @@ use tokio::sync::mpsc;
 use super::imported_app::ImportedApp;
 use crate::api::time::moment;
 use crate::backup::{Digest, EXPORT_FORMAT, Line, PolicyLine};
+use crate::cli::index::builds;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{StatusLine, note, print, without_bom};
 use crate::client::retry;
 use crate::client::{Client, ScriptMode};
 use crate::kv::limits::TTL_SECONDS_MAX;
+use crate::kv::migration::{MigrationState, Start};
 
 type Result<T> = std::result::Result<T, CliError>;
 
@@ -167,6 +169,9 @@ pub(crate) async fn fill(
         } else if let (Some(app), Some(job)) = (&mut app, parsed.job.take()) {
             progress.show("creating jobs");
             app.add_job(*job).await?;
+        } else if parsed.indexes.is_some() || parsed.migration.is_some() {
+            send(client, bucket, &mut group).await?;
+            add_indexes(client, bucket, parsed).await?;
         } else if let (Some(name), Some(_)) = (&parsed.script, &parsed.source) {
             // It is callable until the app is pushed, so it must not run as the owner.
             parsed.run_as.take_if(|_| app.as_ref().is_some_and(|app| app.is_private(name)));
@@ -188,6 +193,22 @@ pub(crate) async fn fill(
         }
     }
     Err(cut())
+}
+
+/// Builds the indexes of a line, or stores the progress of its migration.
+async fn add_indexes(client: &Client, bucket: &str, line: Line) -> Result<()> {
+    builds::create(client, bucket, &line.indexes.unwrap_or_default(), false).await?;
+    let Some(migration) = line.migration else { return Ok(()) };
+    let (script, start) =
+        (migration.script.clone(), Start { restore: Some(*migration), ..Start::default() });
+    if retry(async || client.migrate(bucket, &script, Some(&start)).await).await?.state
+        != MigrationState::Done
+    {
+        note(&format!(
+            "warning: migration `{script}` is unfinished: resume it with `kvdb migrate`"
+        ));
+    }
+    Ok(())
 }
 
 /// Uploads the next version of a script, or repeats its rollback. `versions` are its uploads so far.

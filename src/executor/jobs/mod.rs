@@ -1,5 +1,5 @@
 //! The steps of an app's scheduled jobs, and news of them for the scheduler.
 
-mod runner;
+pub(super) mod runner;
 pub(super) mod step;
 pub(super) mod wakeups;

@@ -148,7 +148,8 @@ fn prepare(
     Ok((PreparedCall { call, script, grant: Grant::owner(), seed, is_private: true }, caller))
 }
 
-fn check_status(answer: &Answer) -> Result<()> {
+/// Fails unless a script that has no caller has completed.
+pub(in crate::executor) fn check_status(answer: &Answer) -> Result<()> {
     if answer.is_completed() {
         return Ok(());
     }

@@ -1,12 +1,9 @@
 //! Tells the scheduler about the jobs that commands have changed.
 
-use std::collections::{BTreeMap, HashMap};
-
-use parking_lot::Mutex;
-use tokio::sync::Notify;
+use std::collections::BTreeMap;
 
 use crate::kv::jobs::Due;
-use crate::kv::{BucketId, Effect, Table};
+use crate::kv::{Effect, Table};
 
 /// For each lane of a bucket, a position that is not after its first due job. A lane is an endpoint, or `""` for scripts.
 #[derive(Debug, Default)]
@@ -37,26 +34,5 @@ impl NextDue {
         rows.filter_map(|write| Due::parse(&write.row.name).ok())
             .for_each(|(lane, due)| next_due.lower(lane, due));
         Some(next_due)
-    }
-}
-
-/// The changes that the scheduler has not taken yet.
-#[derive(Default)]
-pub struct Wakeups {
-    buckets: Mutex<HashMap<BucketId, NextDue>>,
-    changed: Notify,
-}
-
-impl Wakeups {
-    /// Notes a change, once its command has an outcome.
-    pub fn note(&self, bucket: BucketId, next_due: NextDue) {
-        self.buckets.lock().entry(bucket).or_default().merge(next_due);
-        self.changed.notify_one();
-    }
-
-    /// Waits for changes. Cancelling it loses none.
-    pub async fn take(&self) -> HashMap<BucketId, NextDue> {
-        self.changed.notified().await;
-        std::mem::take(&mut *self.buckets.lock())
     }
 }

@@ -24,7 +24,7 @@ mod query;
 mod stream;
 pub(crate) mod tree;
 mod walk;
-mod writer;
+pub(super) mod writer;
 
 use axum::body::Body;
 use bytes::Bytes;

@@ -18,7 +18,7 @@ pub(crate) struct PathArgs {
     pub(crate) script: Option<ScriptName>,
     pub(crate) token: Option<String>,
     pub(crate) node: Option<u64>,
-    /// A file, secret, host or job, decoded.
+    /// A file, secret, host, job, index or migration, decoded.
     pub(crate) name: Option<String>,
 }
 
@@ -54,7 +54,7 @@ pub(crate) fn parse<'t>(
     for (placeholder, sent) in segments(template) {
         match placeholder {
             "{bucket}" => args.bucket = Some(bucket_name(sent)?),
-            "{file}" | "{secret}" | "{host}" | "{job}" => {
+            "{file}" | "{secret}" | "{host}" | "{job}" | "{index}" | "{migration}" => {
                 args.name = Some(String::from_utf8_lossy(&percent_decode(sent)?).into_owned());
             }
             "{node}" => {

@@ -35,6 +35,9 @@ pub(super) fn show_name(row: &Row) -> String {
         | Table::Job
         | Table::Due
         | Table::Queue
+        | Table::Index
+        | Table::Entry
+        | Table::Migration
         | Table::Scheduler => format!("{:?}:{name}", row.table).to_lowercase(),
         Table::Idempotency => format!("recorded:{name}"),
         Table::ScriptVersion => match row.name.rsplit_once_zero() {
@@ -93,6 +96,9 @@ pub(super) fn show_row(row: &Row, value: &Bytes) -> Result<String> {
         | Table::Job
         | Table::Due
         | Table::Queue
+        | Table::Index
+        | Table::Entry
+        | Table::Migration
         | Table::Scheduler => {
             format!("{name}\n")
         }

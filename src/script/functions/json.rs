@@ -17,20 +17,22 @@ use std::rc::Rc;
 use mlua::{Lua, MultiValue, Table, Value};
 use serde::de::{DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
 
+use crate::kv::limits::JSON_DEPTH_MAX as DEPTH_MAX;
 use crate::kv::number::float_text;
 use crate::script::arguments::{lua_string, value_or_message, wrong_type};
 use crate::script::binding::function;
 use crate::script::budget::OrMessage;
 use crate::script::compile::BYTE_ORDER_MARK;
-use crate::script::fallible::has_metatable;
+use crate::script::fallible::{has_metafield, has_metatable};
 use crate::script::host::Host;
 use crate::script::numbers::{integer, whole};
 use crate::script::value::type_name;
 
-/// Maximum depth of arrays and objects within each other.
-const DEPTH_MAX: usize = 100;
 /// Maximum size of a text to encode to, in bytes.
 const TEXT_BYTES_MAX: usize = 8 << 20;
+
+/// A field in the metatable of an index's page. It makes an empty page encode as an array.
+pub(super) const PAGE_MARK: &str = "__page";
 
 /// Builds `kvdb.json`.
 pub(super) fn table(lua: &Lua, host: &Rc<Host>, array_mt: Table) -> mlua::Result<Table> {
@@ -259,7 +261,8 @@ impl Encoder<'_> {
         if depth >= DEPTH_MAX {
             return Err(Failed::Data(format!("more than {DEPTH_MAX} levels")));
         }
-        let marked = has_metatable(self.lua, table, self.array_mt)?;
+        let marked = has_metatable(self.lua, table, self.array_mt)?
+            || (table.raw_len() == 0 && has_metafield(self.lua, table, PAGE_MARK)?);
         if self.is_array(table, marked)? {
             self.array(table, depth)
         } else {

@@ -12,6 +12,7 @@ mod answer;
 mod app;
 mod cookies;
 mod encoding;
+mod index;
 mod jobs;
 mod json;
 mod key_parts;
@@ -57,6 +58,7 @@ pub(super) fn kvdb(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     app::register(lua, host, &kvdb, &array_mt)?;
     kvdb.raw_set("cookie", function(lua, host, cookies::set)?)?;
     password::register(lua, host, &kvdb)?;
+    index::register(lua, host, &kvdb, &array_mt)?;
     jobs::register(lua, host, &kvdb, &array_mt)?;
     let req_mt = request::metatable(lua, host, &json)?;
     kvdb.raw_set("json", json)?;

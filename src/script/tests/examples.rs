@@ -105,7 +105,7 @@ fn counter() {
     );
 }
 
-/// Their answers are tested on a cluster, in `cluster-tests/tests/examples`.
+/// Their answers are tested on a cluster, by `examples_answer_alike_on_every_node`.
 #[test]
 fn every_example_compiles() {
     let examples = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("deploy/examples");

@@ -367,3 +367,29 @@ async fn the_verdict_covers_the_disk_and_the_clock_of_a_released_node() {
     let output = cluster.cli(1, &["cluster", "can-stop", "2"]);
     assert!(!output.success && output.stderr.contains("node 3 has a full disk"), "{output:?}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn indexes_wait_for_the_raise_and_then_cover_the_records_of_a_release() {
+    let Some(released) = release("0.3") else { return };
+    let scenario = Scenario::begin("index-gate");
+    let mut cluster = Launch::of(1).binary(&released).start(&scenario).await;
+    cluster.create_bucket(1, "shop", "").await;
+    cluster.put_script(1, "shop", "nothing", "").await;
+    cluster.http.put(cluster.at(1, "/shop/user:1"), r#"{"name":"kim"}"#).expect(200).await;
+    let lines =
+        ["index create shop names name --prefix user:", "migrate shop nothing --prefix user:"];
+    let run = |cluster: &Cluster, line: &str| cluster.cli(1, &line.split(' ').collect::<Vec<_>>());
+    assert!(
+        lines.iter().all(|line| run(&cluster, line).stderr.contains("upgrade all nodes to 0.4"))
+    );
+    cluster.stop(1).await;
+    cluster.process(1).run_binary(&process::binary());
+    cluster.restart(1);
+    cluster.ready().await;
+    assert!(
+        lines.iter().all(|line| run(&cluster, line).stderr.contains("needs cluster version 4"))
+    );
+    assert!(run(&cluster, "cluster version --raise").success);
+    assert!(lines.iter().all(|line| run(&cluster, line).success));
+    assert_eq!(run(&cluster, "index query shop names kim").stdout, "user:1\n");
+}

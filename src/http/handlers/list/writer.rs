@@ -10,7 +10,7 @@ use crate::kv::json;
 use crate::mutant::{self, Mutant};
 
 /// Writes entries in a format.
-pub(super) struct Writer {
+pub(crate) struct Writer {
     format: Format,
     text: Vec<u8>,
     first: bool,
@@ -19,24 +19,24 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    pub(super) fn new(format: Format) -> Self {
+    pub(crate) fn new(format: Format) -> Self {
         let text = if format == Format::Json { b"[".to_vec() } else { Vec::new() };
         Writer { format, text, first: true, last: 0 }
     }
 
     /// Number of bytes that are written and not taken yet.
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.text.len()
     }
 
     /// Returns the text that was written since the last call.
-    pub(super) fn take(&mut self) -> Bytes {
+    pub(crate) fn take(&mut self) -> Bytes {
         self.last = 0;
         std::mem::take(&mut self.text).into()
     }
 
     /// Writes a key, and its value if the list has values.
-    pub(super) fn push(&mut self, key: &[u8], value: Option<&[u8]>) {
+    pub(crate) fn push(&mut self, key: &[u8], value: Option<&[u8]>) {
         self.last = self.text.len();
         if !self.first && self.format == Format::Json {
             self.text.push(b',');
@@ -71,7 +71,7 @@ impl Writer {
     }
 
     /// Ends the list. JSON is not complete without this.
-    pub(super) fn end(&mut self) {
+    pub(crate) fn end(&mut self) {
         if !self.first && mutant::strikes(Mutant::ListStopsEarly, 20) {
             self.text.truncate(self.last);
         }

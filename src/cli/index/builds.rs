@@ -1,0 +1,68 @@
+//! Starts the builds of indexes, and waits for them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::Result;
+use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::note;
+use crate::cli::terminal::progress::ProgressLine;
+use crate::client::{Client, retry};
+use crate::kv::index::{Definition, IndexInfo, IndexState};
+
+pub(crate) const POLL: Duration = Duration::from_millis(100);
+
+/// Builds the indexes that do not have these definitions yet. Staged ones wait for a push.
+pub(crate) async fn create(
+    client: &Client,
+    bucket: &str,
+    indexes: &BTreeMap<String, Definition>,
+    is_staged: bool,
+) -> Result<()> {
+    let mut started = Vec::new();
+    for (name, definition) in indexes {
+        started.push(
+            retry(async || client.create_index(bucket, name, definition, is_staged).await).await?,
+        );
+    }
+    for index in started {
+        let IndexInfo { name, skipped, state, .. } = wait(client, bucket, index).await?;
+        // An index that a push keeps is not news.
+        if skipped > 0 && !(is_staged && state == IndexState::Ready) {
+            note(&format!(
+                "warning: index `{name}` leaves out {skipped} records: their value is not a JSON object, or a field is an \
+                 object, or a list without `each`"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Waits until a version of an index is complete. Fails if its build does.
+pub(super) async fn wait(client: &Client, bucket: &str, mut index: IndexInfo) -> Result<IndexInfo> {
+    let (progress, name) = (ProgressLine::new(), index.name.clone());
+    while index.state == IndexState::Building {
+        progress.show_count(
+            &format!("building index `{name}`"),
+            index.scanned.unwrap_or(0),
+            "records",
+        );
+        tokio::time::sleep(POLL).await;
+        let all = retry(async || client.indexes(bucket).await).await.map_err(|error| {
+            note(&format!(
+                "the build of index `{name}` continues: run this command again to wait for it"
+            ));
+            CliError::from(error)
+        })?;
+        let same = all.into_iter().find(|own| own.version == index.version);
+        index = same.ok_or_else(|| {
+            CliError::Other(format!("index `{name}` was dropped or replaced during its build"))
+        })?;
+    }
+    match index.error {
+        Some(why) => Err(CliError::Other(format!(
+            "index `{name}` cannot be built: {why}. Correct that, and run this command again"
+        ))),
+        None => Ok(index),
+    }
+}

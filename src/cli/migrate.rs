@@ -1,0 +1,222 @@
+//! `kvdb migrate`: starts a migration on the leader and waits for it, or tries its script on each key.
+
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use clap::Args;
+use futures::stream::{self, StreamExt};
+
+use super::index::builds::POLL;
+use super::terminal::error::CliError;
+use super::terminal::io::{note, print_lines, report, unless_stopped};
+use super::terminal::key_encoding::bucket_name;
+use super::terminal::progress::ProgressLine;
+use super::terminal::table::print_rows;
+use crate::api::app::DryRunRequest;
+use crate::api::{DryRun, paths};
+use crate::client::{Client, Entry, ListFormat, ListOptions, retry};
+use crate::clock::random_name;
+use crate::kv::migration::{Migration, MigrationState, Start};
+
+type Result<T> = std::result::Result<T, CliError>;
+
+/// Dry runs that are in flight at once.
+const DRY_RUNS_AT_A_TIME: usize = 4;
+/// The number of keys whose writes a dry run prints, and of those whose failures it prints.
+const SHOWN_MAX: u64 = 5;
+
+pub(crate) const EXAMPLES: &str = "\
+Examples:
+  kvdb migrate shop migrations/add_priority --prefix issue: --dry-run --key S
+  kvdb migrate shop migrations/add_priority --prefix issue: --key S
+  kvdb migrate shop --key S        list the migrations and their progress
+
+The script must be in the bucket. It runs as the owner, and finds each key in kvdb.var.key. \
+The leader runs it, even if this command is interrupted. After a failure, the same command resumes at the failing key. \
+Once the migration is done, the command changes nothing.";
+
+#[derive(Debug, Args)]
+pub(crate) struct Migrate {
+    /// Name of the bucket.
+    #[arg(value_parser = bucket_name)]
+    bucket: String,
+    /// Name of the script. Without it, the migrations are listed.
+    script: Option<String>,
+    /// Migrate the keys that begin with this.
+    #[arg(long, requires = "script")]
+    prefix: Option<String>,
+    /// Try the script on each remaining key, and keep nothing.
+    #[arg(long, requires = "prefix")]
+    dry_run: bool,
+    /// Start from the first key, even if this script has migrated keys before.
+    #[arg(long, requires = "prefix")]
+    again: bool,
+    /// Stop the migration. It can be resumed.
+    #[arg(long, requires = "script", conflicts_with = "prefix")]
+    stop: bool,
+}
+
+impl Migrate {
+    pub(crate) async fn run(self, client: &Client) -> Result<()> {
+        let bucket = &self.bucket;
+        let (script, prefix) = match (&self.script, &self.prefix) {
+            (None, _) => {
+                let rows: Vec<_> = client.migrations(bucket).await?.into_iter().map(row).collect();
+                return print_rows(&["script", "state", "migrated", "prefix", "error"], &rows);
+            }
+            (Some(script), None) if self.stop => {
+                let Migration { state, migrated, .. } =
+                    retry(async || client.migrate(bucket, script, None).await).await?;
+                return report(&format!(
+                    "migration `{script}` is {state}; keys migrated: {migrated}"
+                ));
+            }
+            (Some(_), None) => {
+                return Err(CliError::Usage(
+                    "name the keys with --prefix; --prefix '' means all".to_owned(),
+                ));
+            }
+            (Some(script), Some(prefix)) => (script, prefix.clone()),
+        };
+        let earlier = retry(async || client.migrations(bucket).await).await?;
+        let earlier = earlier
+            .into_iter()
+            .find(|own| !self.again && own.script == *script && own.prefix == prefix);
+        if let Some(Migration { migrated, .. }) =
+            earlier.as_ref().filter(|own| own.state == MigrationState::Done)
+        {
+            return report(&format!(
+                "migration `{script}` was done before, for {migrated} keys: --again repeats it"
+            ));
+        }
+        if self.dry_run {
+            let start = earlier.and_then(|own| BASE64_URL_SAFE_NO_PAD.decode(own.cursor).ok());
+            return dry_run(
+                client,
+                bucket,
+                script,
+                ListOptions { prefix: prefix.into(), start, ..ListOptions::default() },
+            )
+            .await;
+        }
+        let (once, start) = (
+            client.with_idempotency_key(Some(random_name())),
+            Start { prefix, again: self.again, restore: None },
+        );
+        let started = retry(async || once.migrate(bucket, script, Some(&start)).await).await?;
+        let ended = unless_stopped(wait(client, bucket, started)).await.inspect_err(|_| {
+            note(&format!("the migration continues: `kvdb migrate {bucket}` shows it, and `kvdb migrate {bucket} {script} --stop` stops it"));
+        })?;
+        let Migration { state, migrated, error, .. } = ended;
+        match state {
+            MigrationState::Done => {
+                report(&format!("migration `{script}` is done; keys migrated: {migrated}"))
+            }
+            _ => Err(CliError::Other(format!(
+                "migration `{script}` has {state} after {migrated} keys{}\nRun this command without --again to resume there",
+                error.map(|error| format!(", at {error}")).unwrap_or_default()
+            ))),
+        }
+    }
+}
+
+fn row(Migration { script, state, migrated, prefix, error, .. }: Migration) -> Vec<String> {
+    vec![
+        script,
+        state.to_string(),
+        migrated.to_string(),
+        prefix,
+        crate::api::logs::one_line(&error.unwrap_or_default()),
+    ]
+}
+
+async fn wait(client: &Client, bucket: &str, mut migration: Migration) -> Result<Migration> {
+    let progress = ProgressLine::new();
+    while migration.state == MigrationState::Running {
+        progress.show_count("migrating", migration.migrated, "keys");
+        tokio::time::sleep(POLL).await;
+        migration = retry(async || client.migration(bucket, &migration.script).await).await?;
+    }
+    Ok(migration)
+}
+
+/// The result of the script for one key: its writes, or its error.
+type Trial = std::result::Result<Vec<Entry>, String>;
+
+async fn dry_run(client: &Client, bucket: &str, script: &str, keys: ListOptions) -> Result<()> {
+    let source = String::from_utf8_lossy(&client.script_source(bucket, script).await?).into_owned();
+    let request =
+        DryRunRequest { source, name: Some(script.to_owned()), ..DryRunRequest::default() };
+    let mut options = ListOptions { limit: Some(1000), format: ListFormat::JsonLines, ..keys };
+    let (progress, mut tried, mut changing, mut failing) = (ProgressLine::new(), 0, 0, 0);
+    loop {
+        let (lines, cursor) = retry(async || client.list(bucket, &options).await).await?;
+        let lines = lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
+        let mut trials = stream::iter(lines)
+            .map(|line| try_key(client, bucket, &request, line))
+            .buffered(DRY_RUNS_AT_A_TIME);
+        while let Some((key, trial)) = trials.next().await.transpose()? {
+            match &trial {
+                Err(error) if failing < SHOWN_MAX => {
+                    note(&format!("key `{key}` would fail: {error}"))
+                }
+                Ok(writes) if changing < SHOWN_MAX => writes.iter().try_for_each(print_write)?,
+                _ => {}
+            }
+            failing += u64::from(trial.is_err());
+            changing += u64::from(trial.is_ok_and(|writes| !writes.is_empty()));
+            tried += 1;
+            progress.show_count("trying", tried, "keys");
+        }
+        if cursor.is_none() {
+            break;
+        }
+        options.cursor = cursor;
+    }
+    drop(progress);
+    let summary = format!(
+        "of {tried} keys, {changing} would write and {failing} would fail; nothing was kept"
+    );
+    if failing == 0 { report(&summary) } else { Err(CliError::Other(summary)) }
+}
+
+fn print_write(Entry { key, value }: &Entry) -> Result<()> {
+    let line = match value {
+        Some(value) => [b"would set ", &key[..], b" to ", value].concat(),
+        None => [b"would delete ", &key[..]].concat(),
+    };
+    print_lines(&[&line[..], b"\n"].concat())
+}
+
+async fn try_key(
+    client: &Client,
+    bucket: &str,
+    request: &DryRunRequest,
+    line: &[u8],
+) -> Result<(String, Trial)> {
+    let malformed =
+        |error: serde_json::Error| CliError::Other(format!("the response cannot be read: {error}"));
+    let key = Entry::parse(line).map_err(malformed)?.key;
+    // In the query, a node would take `key` for a credential.
+    let request = DryRunRequest {
+        headers: [("content-type".to_owned(), "application/x-www-form-urlencoded".to_owned())]
+            .into(),
+        body_base64: base64::prelude::BASE64_STANDARD
+            .encode(format!("key={}", paths::parameter(&key))),
+        ..request.clone()
+    };
+    let report = retry(async || client.try_request(bucket, &request).await).await?;
+    let ran: DryRun<'_> = serde_json::from_slice(&report).map_err(malformed)?;
+    let status = (ran.status >= 400).then(|| {
+        format!("the script ended with status {} {}", ran.status, ran.output.unwrap_or_default())
+    });
+    let trial = match ran.error.or(status).or(ran.refused_writes.into_iter().next()) {
+        Some(error) => Err(error),
+        None => Ok(ran
+            .writes
+            .into_iter()
+            .map(Entry::decode)
+            .collect::<serde_json::Result<_>>()
+            .map_err(malformed)?),
+    };
+    Ok((String::from_utf8_lossy(&key).escape_debug().to_string(), trial))
+}

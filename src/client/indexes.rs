@@ -1,0 +1,120 @@
+//! The calls for indexes and migrations.
+
+use bytes::Bytes;
+use http::Method;
+use serde::de::DeserializeOwned;
+
+use super::Client;
+use super::error::{ClientError, Result};
+use super::transport::{Request, Response, text};
+use crate::api::indexes::{Definition, IndexInfo, Migration, Start, Verified};
+use crate::api::paths;
+
+/// The parameters of a query of an index.
+#[derive(Clone, Debug, Default)]
+pub struct IndexQuery(Vec<(&'static str, Vec<u8>)>);
+
+impl IndexQuery {
+    /// Sets a parameter, or with `None` removes it.
+    pub fn set(&mut self, name: &'static str, value: Option<impl Into<Vec<u8>>>) {
+        self.0.retain(|(own, _)| *own != name);
+        self.0.extend(value.map(|value| (name, value.into())));
+    }
+}
+
+impl Client {
+    /// Lists a bucket's indexes.
+    pub async fn indexes(&self, bucket: &str) -> Result<Vec<IndexInfo>> {
+        self.index_json(self.request(Method::GET, &paths::index(bucket, ""))).await
+    }
+
+    /// Starts to build an index, unless it has this definition. A staged one waits for a push.
+    pub async fn create_index(
+        &self,
+        bucket: &str,
+        name: &str,
+        definition: &Definition,
+        is_staged: bool,
+    ) -> Result<IndexInfo> {
+        let path = paths::index(bucket, name) + if is_staged { "?staged" } else { "" };
+        self.index_json(self.request(Method::PUT, &path).json(definition)?).await
+    }
+
+    /// Starts to build an index again.
+    pub async fn rebuild_index(&self, bucket: &str, name: &str) -> Result<IndexInfo> {
+        self.index_json(self.request(Method::POST, &paths::index(bucket, name))).await
+    }
+
+    /// Drops an index.
+    pub async fn drop_index(&self, bucket: &str, name: &str) -> Result<()> {
+        self.index_call(self.request(Method::DELETE, &paths::index(bucket, name))).await.map(drop)
+    }
+
+    /// Verifies the part of an index that begins at a cursor.
+    pub async fn verify_index(
+        &self,
+        bucket: &str,
+        name: &str,
+        cursor: Option<&str>,
+    ) -> Result<Verified> {
+        let query = cursor.map(|cursor| paths::pair("cursor", cursor)).unwrap_or_default();
+        self.index_json(
+            self.request(Method::GET, &format!("{}/verify?{query}", paths::index(bucket, name))),
+        )
+        .await
+    }
+
+    /// Queries an index for `keys`, `record`, `count` or `rank`. Returns the body, and the cursor of the next page.
+    pub async fn query_index(
+        &self,
+        bucket: &str,
+        name: &str,
+        part: &str,
+        query: &IndexQuery,
+    ) -> Result<(Bytes, Option<String>)> {
+        let pairs: Vec<_> = query
+            .0
+            .iter()
+            .map(|(name, value)| format!("{name}={}", paths::parameter(value)))
+            .collect();
+        let path = format!("{}/{part}?{}", paths::index(bucket, name), pairs.join("&"));
+        let response = self.index_call(self.request(Method::GET, &path)).await?;
+        Ok((response.body, text(&response.headers, paths::CURSOR).map(str::to_owned)))
+    }
+
+    /// Lists a bucket's migrations.
+    pub async fn migrations(&self, bucket: &str) -> Result<Vec<Migration>> {
+        self.index_json(self.request(Method::GET, &paths::migration(bucket, ""))).await
+    }
+
+    /// Returns the progress of a migration.
+    pub async fn migration(&self, bucket: &str, script: &str) -> Result<Migration> {
+        self.index_json(self.request(Method::GET, &paths::migration(bucket, script))).await
+    }
+
+    /// Starts or resumes a migration, or with `None` stops it.
+    pub async fn migrate(
+        &self,
+        bucket: &str,
+        script: &str,
+        start: Option<&Start>,
+    ) -> Result<Migration> {
+        let path = paths::migration(bucket, script);
+        let request = start.map_or(Ok(self.request(Method::DELETE, &path)), |start| {
+            self.request(Method::PUT, &path).json(start)
+        })?;
+        self.index_json(request).await
+    }
+
+    async fn index_json<T: DeserializeOwned>(&self, request: Request) -> Result<T> {
+        self.transport.read_json(request).await.map_err(name_older_version)
+    }
+
+    async fn index_call(&self, request: Request) -> Result<Response> {
+        self.transport.call(request).await.map_err(name_older_version)
+    }
+}
+
+fn name_older_version(error: ClientError) -> ClientError {
+    error.if_unknown_route("this node has no indexes or migrations: upgrade all nodes to 0.4")
+}

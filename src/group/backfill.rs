@@ -1,0 +1,118 @@
+//! Drives the work that visits every record under a prefix: builds and deletions of indexes, and migrations.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use futures::future::join_all;
+use futures::stream::{self, StreamExt};
+use tokio::sync::Semaphore;
+
+use super::Group;
+use super::driver::{Progress, Work};
+use super::runner::Next;
+use crate::error::{Error, Missing, Result};
+use crate::executor::BucketRequest;
+use crate::kv::migration::{Migration, MigrationState};
+use crate::kv::{BucketId, ScriptName, SharedView, store, transaction};
+use crate::script::{HttpRequest, ScriptCall};
+
+/// Buckets that take a step at the same time.
+const BUCKETS_AT_A_TIME: usize = 8;
+/// Maximum keys of a migration that are committed together.
+const BATCH_KEYS_MAX: usize = 256;
+/// The intended time of such a batch, in milliseconds. Clients of the bucket wait behind it.
+const BATCH_MS: u128 = 20;
+/// While clients write, each batch is followed by a pause of this many times its duration.
+const PAUSE_FACTOR: u32 = 3;
+
+struct Backfill {
+    group: Group,
+    bucket: BucketId,
+    turns: Arc<Semaphore>,
+    batch_keys: usize,
+}
+
+/// The work that a bucket has left.
+struct Pending {
+    has_builds: bool,
+    /// The script of the first running migration. Migrations run one at a time, since each may depend on the one before.
+    migration: Option<String>,
+}
+
+impl Pending {
+    fn of(view: &SharedView, bucket: BucketId) -> Result<Self> {
+        let txn = transaction::read_only(Arc::clone(view), bucket, 0)?;
+        let mut txn = txn.ok_or_else(|| Error::not_found(Missing::Bucket, bucket.0.to_string()))?;
+        let running =
+            Migration::list(&mut txn)?.into_iter().find(|own| own.state == MigrationState::Running);
+        Ok(Pending {
+            has_builds: txn.catalog()?.is_some_and(|catalog| catalog.has_work()),
+            migration: running.map(|own| own.script),
+        })
+    }
+
+    fn is_empty(&self) -> bool {
+        !self.has_builds && self.migration.is_none()
+    }
+}
+
+impl Work for Backfill {
+    type News = ();
+
+    async fn step(&mut self, (): ()) -> Result<Progress> {
+        let Backfill { group, bucket, .. } = &*self;
+        let turn = self.turns.acquire().await;
+        let pending = Pending::of(&group.0.state.view(), *bucket)?;
+        if pending.is_empty() {
+            return Ok(Progress::Done);
+        }
+        let mut steps = Vec::from_iter(pending.has_builds.then_some(BucketRequest::BuildIndex));
+        if let Some(script) = pending.migration {
+            let call = ScriptCall::new(
+                ScriptName::parse(&script)?,
+                Default::default(),
+                HttpRequest::default(),
+            );
+            steps.extend(std::iter::repeat_n(BucketRequest::MigrateKey(call), self.batch_keys));
+        }
+        let revision = || {
+            Ok::<_, Error>(
+                store::meta(&group.0.state.latest(), *bucket)?.map_or(0, |meta| meta.revision),
+            )
+        };
+        let (expected, begun) = (revision()? + steps.len() as u64, Instant::now());
+        let results =
+            join_all(steps.into_iter().map(|step| group.0.executor.step(*bucket, step))).await;
+        let (took, has_clients) = (begun.elapsed(), revision()? > expected);
+        drop(turn);
+        results.into_iter().try_for_each(|result| result.map(drop))?;
+        let batch_keys =
+            if took.as_millis() < BATCH_MS { self.batch_keys * 2 } else { self.batch_keys * 3 / 4 };
+        self.batch_keys = batch_keys.clamp(1, BATCH_KEYS_MAX);
+        // Not `Progress::Wait`: the wakeups of these very steps would end it.
+        if has_clients {
+            tokio::time::sleep(took * PAUSE_FACTOR).await;
+        }
+        Ok(Progress::More)
+    }
+}
+
+impl Group {
+    /// Runs until this node stops leading.
+    pub(super) async fn backfill(&self) -> Next {
+        let wakeups = stream::repeat(()).then(|()| self.0.executor.backfills().take());
+        let turns = Arc::new(Semaphore::new(BUCKETS_AT_A_TIME));
+        self.drive(
+            |_, view, bucket, _| Ok(!Pending::of(view, bucket)?.is_empty()),
+            wakeups.flat_map(stream::iter).boxed(),
+            |bucket| Backfill {
+                group: self.clone(),
+                bucket,
+                turns: Arc::clone(&turns),
+                batch_keys: 8,
+            },
+        )
+        .await;
+        Next::Interval
+    }
+}

@@ -1,0 +1,193 @@
+//! The catalog: one row that lists a bucket's indexes and their states.
+//!
+//! Rows carry an index's number, which is never reused. So a name can have two versions: the active one, and its
+//! replacement, which is built beside it.
+
+use std::fmt;
+
+use bytes::Bytes;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::definition::Definition;
+use super::text::UNICODE;
+use crate::error::{Error, Result};
+use crate::kv::keyspace::{Row, Table};
+
+const NAME_BYTES_MAX: usize = 64;
+
+/// A valid name of an index.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IndexName(pub(super) String);
+
+impl IndexName {
+    /// Checks a name.
+    pub fn parse(name: &str) -> Result<Self> {
+        let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
+        match (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(is_legal) {
+            true => Ok(IndexName(name.to_owned())),
+            false => Err(Error::invalid(format!(
+                "the name of an index has 1 to {NAME_BYTES_MAX} letters, digits, `_` and `-`"
+            ))),
+        }
+    }
+
+    /// The name.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+/// The indexes of a bucket.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Catalog {
+    /// The last number that an index was given.
+    pub(super) last_number: u32,
+    pub(super) indexes: Vec<Index>,
+    /// The indexes whose rows are being deleted: the number of each, and its next row.
+    pub(super) garbage: Vec<(u32, Row)>,
+}
+
+/// One version of an index.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Index {
+    pub(super) number: u32,
+    pub(super) name: String,
+    pub(super) definition: Definition,
+    pub(super) unicode: String,
+    /// True if `app.toml` declares it.
+    pub(super) in_app: bool,
+    /// True if a push activates it, rather than the end of its build.
+    pub(super) is_staged: bool,
+    pub(super) state: State,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) enum State {
+    /// Only the keys before `next` have entries.
+    Building { next: Bytes, scanned: u64 },
+    /// Complete, and waiting for a push.
+    Built,
+    /// Queries use it, and it rejects the writes that it cannot index.
+    Active,
+    /// It has no rows, and stays only to report the reason.
+    Failed(String),
+}
+
+/// The state of an index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum IndexState {
+    /// The leader is indexing the existing records.
+    Building,
+    /// It is complete, and waits for the push of its app.
+    Staged,
+    /// Queries use it.
+    Ready,
+    /// The build has failed.
+    Failed,
+}
+
+impl fmt::Display for IndexState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&format!("{self:?}").to_lowercase())
+    }
+}
+
+/// An index with its state. While an index is being replaced, its name appears twice.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct IndexInfo {
+    /// The name.
+    pub name: String,
+    /// Identifies this build of the index.
+    pub version: u32,
+    /// The definition.
+    pub definition: Definition,
+    /// The state.
+    pub state: IndexState,
+    /// True if `app.toml` declares it.
+    pub in_app: bool,
+    /// During a build: the number of records that it has read.
+    pub scanned: Option<u64>,
+    /// Of a counted index: the number of entries.
+    pub entries: Option<u64>,
+    /// The number of records that have no entry, because they or a field have the wrong type.
+    pub skipped: u64,
+    /// The reason why the build has failed.
+    pub error: Option<String>,
+    /// The version of Unicode with which it was built.
+    pub unicode: String,
+}
+
+impl Catalog {
+    /// The row of the catalog. The other rows of its table begin with an index's number.
+    #[must_use]
+    pub fn row() -> Row {
+        Row { table: Table::Index, name: Bytes::new() }
+    }
+
+    /// Returns true if an index is being built or deleted.
+    #[must_use]
+    pub fn has_work(&self) -> bool {
+        !self.garbage.is_empty()
+            || self.indexes.iter().any(|index| matches!(index.state, State::Building { .. }))
+    }
+
+    pub(super) fn active(&self, name: &str) -> Option<&Index> {
+        self.indexes.iter().find(|index| index.name == name && index.is_active())
+    }
+
+    /// Removes the matching indexes, and schedules the deletion of their rows.
+    pub(super) fn remove(&mut self, matches: impl Fn(&Index) -> bool) {
+        let removed = self.indexes.extract_if(.., |index| matches(index));
+        self.garbage.extend(
+            removed
+                .filter(|index| !matches!(index.state, State::Failed(_)))
+                .map(|index| index.first_row()),
+        );
+    }
+
+    pub(super) fn set_state(&mut self, number: u32, state: State) {
+        let Some(index) = self.indexes.iter_mut().find(|index| index.number == number) else {
+            return;
+        };
+        let name = index.name.clone();
+        index.state = state;
+        match index.state {
+            State::Failed(_) => self.garbage.push(index.first_row()),
+            State::Active => self.remove(|other| other.name == name && other.number != number),
+            State::Building { .. } | State::Built => {}
+        }
+    }
+}
+
+impl Index {
+    pub(super) fn is_active(&self) -> bool {
+        self.state == State::Active
+    }
+
+    /// Returns true if its entries may differ from those that this binary would compute.
+    pub(super) fn is_outdated(&self) -> bool {
+        self.unicode != UNICODE && self.definition.fields.iter().any(|field| field.folds())
+    }
+
+    /// Returns true if the entries of a key must be kept current.
+    pub(super) fn covers(&self, key: &[u8]) -> bool {
+        key.starts_with(self.definition.prefix.as_bytes())
+            && match &self.state {
+                State::Building { next, .. } => *key < **next,
+                State::Built | State::Active => true,
+                State::Failed(_) => false,
+            }
+    }
+
+    /// The beginning of the names of all its rows.
+    pub(super) fn prefix(&self) -> Vec<u8> {
+        self.number.to_be_bytes().into()
+    }
+
+    fn first_row(&self) -> (u32, Row) {
+        (self.number, Row { table: Table::Index, name: self.prefix().into() })
+    }
+}

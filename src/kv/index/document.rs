@@ -1,0 +1,134 @@
+//! Parses a record for indexing. It accepts exactly the JSON that scripts can decode, so a query never returns a record
+//! that they cannot read.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
+
+use super::tuple::Scalar;
+use crate::kv::limits::JSON_DEPTH_MAX;
+
+/// A JSON value that borrows its strings where it can.
+#[derive(Debug)]
+pub(super) enum Json<'v> {
+    Scalar(Scalar<'v>),
+    List(Vec<Json<'v>>),
+    Object(Vec<(Json<'v>, Json<'v>)>),
+}
+
+impl<'v> Json<'v> {
+    /// Returns `None` unless the value is a JSON object.
+    pub(super) fn of_record(value: &'v [u8]) -> Option<Self> {
+        let value = value.strip_prefix("\u{feff}".as_bytes()).unwrap_or(value);
+        let json: Json<'v> = serde_json::from_slice(value).ok()?;
+        (matches!(json, Json::Object(_)) && json.depth() <= JSON_DEPTH_MAX).then_some(json)
+    }
+
+    fn depth(&self) -> usize {
+        match self {
+            Json::Scalar(_) => 0,
+            Json::List(items) => 1 + items.iter().map(Json::depth).max().unwrap_or(0),
+            Json::Object(members) => {
+                1 + members.iter().map(|(_, value)| value.depth()).max().unwrap_or(0)
+            }
+        }
+    }
+
+    /// The value at a dotted path; `null` if it is missing. Of two members with one name, the last counts.
+    pub(super) fn at(&self, path: &str) -> &Self {
+        path.split('.').fold(self, |json, name| match json {
+            Json::Object(members) => {
+                let is_named = |own: &Json<'_>| matches!(own, Json::Scalar(Scalar::Text(own)) if **own == *name.as_bytes());
+                members.iter().rfind(|(own, _)| is_named(own)).map_or(&Json::Scalar(Scalar::Null), |(_, value)| value)
+            }
+            Json::List(_) | Json::Scalar(_) => &Json::Scalar(Scalar::Null),
+        })
+    }
+
+    pub(super) fn scalar(&self) -> Option<&Scalar<'v>> {
+        if let Json::Scalar(scalar) = self { Some(scalar) } else { None }
+    }
+
+    /// The elements of a list. A single value counts as a list of one.
+    pub(super) fn elements(&self) -> &[Self] {
+        match self {
+            Json::List(items) => items,
+            Json::Scalar(Scalar::Null) => &[],
+            // Lua encodes an empty list as `{}`, unless it is marked.
+            Json::Object(members) if members.is_empty() => &[],
+            Json::Scalar(_) | Json::Object(_) => std::slice::from_ref(self),
+        }
+    }
+}
+
+impl<'v> Scalar<'v> {
+    /// Parses a JSON scalar; `None` for any other text.
+    #[must_use]
+    pub fn parse(text: &'v [u8]) -> Option<Self> {
+        serde_json::from_slice::<Json<'v>>(text).ok()?.scalar().cloned()
+    }
+
+    /// Parses a JSON array of scalars; `None` for any other text.
+    #[must_use]
+    pub fn parse_list(text: &'v [u8]) -> Option<Vec<Self>> {
+        let Json::List(items) = serde_json::from_slice(text).ok()? else { return None };
+        items.iter().map(|item| item.scalar().cloned()).collect()
+    }
+}
+
+impl<'v> Deserialize<'v> for Json<'v> {
+    fn deserialize<D: Deserializer<'v>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(JsonVisitor)
+    }
+}
+
+struct JsonVisitor;
+
+impl<'v> Visitor<'v> for JsonVisitor {
+    type Value = Json<'v>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("JSON")
+    }
+
+    fn visit_unit<E>(self) -> Result<Json<'v>, E> {
+        Ok(Json::Scalar(Scalar::Null))
+    }
+
+    fn visit_bool<E>(self, value: bool) -> Result<Json<'v>, E> {
+        Ok(Json::Scalar(Scalar::Bool(value)))
+    }
+
+    fn visit_i64<E>(self, value: i64) -> Result<Json<'v>, E> {
+        Ok(Json::Scalar(Scalar::Int(value.into())))
+    }
+
+    fn visit_u64<E>(self, value: u64) -> Result<Json<'v>, E> {
+        Ok(Json::Scalar(Scalar::Int(value.into())))
+    }
+
+    fn visit_f64<E>(self, value: f64) -> Result<Json<'v>, E> {
+        Ok(Json::Scalar(Scalar::Float(value)))
+    }
+
+    fn visit_borrowed_str<E>(self, value: &'v str) -> Result<Json<'v>, E> {
+        Ok(Json::Scalar(Scalar::Text(Cow::Borrowed(value.as_bytes()))))
+    }
+
+    fn visit_str<E>(self, value: &str) -> Result<Json<'v>, E> {
+        Ok(Json::Scalar(Scalar::Text(Cow::Owned(value.into()))))
+    }
+
+    fn visit_seq<A: SeqAccess<'v>>(self, mut items: A) -> Result<Json<'v>, A::Error> {
+        std::iter::from_fn(|| items.next_element().transpose())
+            .collect::<Result<_, _>>()
+            .map(Json::List)
+    }
+
+    fn visit_map<A: MapAccess<'v>>(self, mut members: A) -> Result<Json<'v>, A::Error> {
+        std::iter::from_fn(|| members.next_entry().transpose())
+            .collect::<Result<_, _>>()
+            .map(Json::Object)
+    }
+}

@@ -1,0 +1,197 @@
+//! Updates the indexes when a key is written or deleted.
+//!
+//! All checks come before the first write, so a rejected record leaves nothing behind. Only an active index rejects a
+//! record. One that is not in use yet must not break the running app, so the record fails its build instead.
+
+use bytes::Bytes;
+
+use super::catalog::{Catalog, Index, State};
+use super::entries::{Entries, Parsed, Parts, check_size};
+use super::rows::Rows;
+use super::tree::Tree;
+use crate::encoding;
+use crate::error::{Error, Result};
+use crate::kv::keyspace::{Row, Table, prefix_end};
+use crate::kv::record::Record;
+use crate::mutant::{self, Mutant};
+
+const REJECTED: &str = "rejected by index `";
+
+/// Returns true for the error of a write that an index has rejected.
+#[must_use]
+pub fn is_rejection(error: &Error) -> bool {
+    matches!(error, Error::Duplicate { .. })
+        || matches!(error, Error::Invalid(why) if why.starts_with(REJECTED))
+}
+
+/// The reason why an index cannot take a record.
+pub(super) enum Rejection {
+    /// This key has the same values.
+    Duplicate(Bytes),
+    Other(String),
+}
+
+impl Rejection {
+    fn error(self, index: &Index) -> Error {
+        match self {
+            Rejection::Duplicate(other) => {
+                Error::Duplicate { index: index.name.clone(), other, names_other: false }
+            }
+            Rejection::Other(why) => Error::invalid(format!("{REJECTED}{}`: {why}", index.name)),
+        }
+    }
+
+    /// The state of a build that has met such a record.
+    pub(super) fn failure(self, key: &[u8]) -> State {
+        let show = |key: &[u8]| format!("`{}`", String::from_utf8_lossy(key).escape_debug());
+        State::Failed(match self {
+            Rejection::Duplicate(other) => {
+                format!("the keys {} and {} have the same values", show(&other), show(key))
+            }
+            Rejection::Other(why) => format!("key {}: {why}", show(key)),
+        })
+    }
+}
+
+/// Updates the entries of a key, whose row is about to change from `old` to `new`.
+pub(in crate::kv) fn maintain(
+    txn: &mut impl Rows,
+    key: &[u8],
+    old: Option<&Bytes>,
+    new: Option<&Bytes>,
+) -> Result<()> {
+    let Some(catalog) = txn.catalog()? else { return Ok(()) };
+    let mut indexes: Vec<_> = catalog.indexes.iter().filter(|index| index.covers(key)).collect();
+    if mutant::is(Mutant::BuildSkipsWritten) {
+        indexes.retain(|index| !matches!(index.state, State::Building { .. }));
+    }
+    if indexes.is_empty() {
+        return Ok(());
+    }
+    // Active indexes have the first claim on the record's limits.
+    indexes.sort_by_key(|index| !index.is_active());
+    let (old, new) = (old.map(Record::decode).transpose()?, new.map(Record::decode).transpose()?);
+    let (old, new) = (
+        old.as_ref().map(|old| Parsed::new(key, old)),
+        new.as_ref().map(|new| Parsed::new(key, new)),
+    );
+    let (mut changes, mut failures, mut size) = (Vec::new(), Vec::new(), (0, 0));
+    for index in indexes {
+        let before = old.as_ref().and_then(|old| old.entries(index).ok()).unwrap_or_default();
+        let after = new
+            .as_ref()
+            .map_or(Ok(Ok(Entries::default())), |new| admit(txn, index, new, &before, &mut size))?;
+        match after {
+            Ok(after) if mutant::is(Mutant::RejectedLeavesEntries) => {
+                write(txn, index, &before, &after)?
+            }
+            Ok(after) => changes.push((index, before, after)),
+            Err(rejection) if index.is_active() => return Err(rejection.error(index)),
+            Err(rejection) => failures.push((index.number, rejection.failure(key))),
+        }
+    }
+    for (index, before, after) in changes {
+        write(txn, index, &before, &after)?;
+    }
+    failures.into_iter().try_for_each(|(number, state)| {
+        Catalog::update(txn, |catalog, _| {
+            catalog.set_state(number, state);
+            Ok(())
+        })
+    })
+}
+
+/// Computes and checks the entries of a record, and adds their number and bytes to `size`.
+pub(super) fn admit(
+    txn: &mut impl Rows,
+    index: &Index,
+    record: &Parsed<'_>,
+    before: &Entries,
+    size: &mut (usize, usize),
+) -> Result<std::result::Result<Entries, Rejection>> {
+    let entries = record.entries(index).and_then(|entries| {
+        let (count, bytes) = entries.size();
+        check_size(size.0 + count, size.1 + bytes)?;
+        *size = (size.0 + count, size.1 + bytes);
+        Ok(entries)
+    });
+    let entries = match entries {
+        Ok(entries) => entries,
+        Err(why) => return Ok(Err(Rejection::Other(why))),
+    };
+    // A record with a TTL may have expired, and another may have taken its values since.
+    let is_held = |name: &Bytes| before.value.is_empty() && before.names.contains(name);
+    for name in entries.names.iter().filter(|name| index.definition.unique && !is_held(name)) {
+        if let Some(other) = holder(txn, index, name)? {
+            return Ok(Err(Rejection::Duplicate(other)));
+        }
+    }
+    Ok(Ok(entries))
+}
+
+/// Finds another live record with the same values as an entry.
+pub(super) fn holder(txn: &mut impl Rows, index: &Index, name: &Bytes) -> Result<Option<Bytes>> {
+    let own = Parts::of(index, name)?;
+    if own.has_null {
+        return Ok(None);
+    }
+    let end = prefix_end(&own.values).unwrap_or_default();
+    let rows: Vec<_> = txn.entries(&own.values, &end).collect::<Result<_>>()?;
+    for (name, value) in rows {
+        let key = name.slice(own.values.len()..);
+        let is_ignored = mutant::is(Mutant::UniqueIgnoresOverlay)
+            && txn.is_proposed(&Row { table: Table::Entry, name: name.clone() });
+        if let Some(value) = value.filter(|_| key != own.key && !is_ignored)
+            && txn.is_alive(expiry(txn, index, &name, &value)?)
+        {
+            return Ok(Some(key));
+        }
+    }
+    Ok(None)
+}
+
+/// The expiry time of an entry's record; `None` if it does not expire. An outdated entry counts as long expired.
+pub(super) fn expiry(
+    txn: &impl Rows,
+    index: &Index,
+    name: &Bytes,
+    value: &[u8],
+) -> Result<Option<u64>> {
+    if value.is_empty() && !index.is_outdated() {
+        return Ok(None);
+    }
+    let key = Parts::of(index, name)?.key;
+    let Some(row) = txn.current(&Row { table: Table::Key, name: key.clone() })? else {
+        return Ok(Some(0));
+    };
+    let record = Record::decode(&row)?;
+    let is_current = !index.is_outdated()
+        || Parsed::new(&key, &record).entries(index).is_ok_and(|own| own.names.contains(name));
+    Ok(if is_current { record.expires_at } else { Some(0) })
+}
+
+/// Writes the difference between a record's old and new entries.
+pub(super) fn write(
+    txn: &mut impl Rows,
+    index: &Index,
+    before: &Entries,
+    after: &Entries,
+) -> Result<()> {
+    let removed = before.names.difference(&after.names).map(|name| (name, None));
+    let is_changed = |name: &&Bytes| before.value != after.value || !before.names.contains(*name);
+    let added = after.names.iter().filter(is_changed).map(|name| (name, Some(after.value.clone())));
+    for (name, value) in removed.chain(added) {
+        let row = Row { table: Table::Entry, name: name.clone() };
+        let (old, is_added) = (txn.current(&row)?, value.is_some());
+        txn.write_row(row, old.as_ref(), value)?;
+        if index.definition.counted && old.is_some() != is_added {
+            Tree(index).count(txn, name, is_added)?;
+        }
+    }
+    if before.is_skipped != after.is_skipped {
+        let skipped =
+            index.skipped(txn)?.saturating_add_signed(if after.is_skipped { 1 } else { -1 });
+        txn.put_row(index.skipped_row(), Some(encoding::encode(&skipped)?.into()))?;
+    }
+    Ok(())
+}

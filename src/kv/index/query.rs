@@ -1,0 +1,307 @@
+//! Queries of an index: `list`, `get`, `count` and `rank`.
+
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::catalog::{Catalog, Index, State};
+use super::definition::Kind;
+use super::entries::{self, NUMBER_BYTES, Parsed, Parts};
+use super::scan::{Range, scan};
+use super::text;
+use super::tree::Tree;
+use super::tuple::Scalar;
+use crate::encoding;
+use crate::error::{Error, Missing, Result};
+use crate::kv::limits::QUERY_WORDS_MAX;
+use crate::kv::name::Key;
+use crate::kv::permission::{Grant, Permission};
+use crate::kv::record::Record;
+use crate::kv::transaction::Transaction;
+use crate::mutant::{self, Mutant};
+
+/// A walk through the tree of counts costs about as much as reading this many entries.
+const TREE_READS: usize = 32;
+
+/// Selects entries.
+#[derive(Clone, Debug, Default)]
+pub struct Query<'v> {
+    /// The values of the leading fields.
+    pub values: Vec<Scalar<'v>>,
+    /// The lowest value of the next field.
+    pub start: Option<Scalar<'v>>,
+    /// The value of the next field before which the entries end.
+    pub end: Option<Scalar<'v>>,
+    /// True for descending order.
+    pub reverse: bool,
+}
+
+/// Selects a page of the matches.
+#[derive(Clone, Debug, Default)]
+pub struct Paging {
+    /// The cursor of the previous page; empty for the first.
+    pub cursor: Bytes,
+    /// The number of matches to leave out, after the cursor.
+    pub skip: u64,
+    /// The maximum number of matches.
+    pub limit: usize,
+}
+
+/// A page of matches.
+#[derive(Debug, Default)]
+pub struct Page {
+    /// The keys of the records, in order.
+    pub keys: Vec<Bytes>,
+    suffixes: Vec<Bytes>,
+    has_more: bool,
+    /// Identifies the query in its cursors.
+    signature: [u8; 8],
+}
+
+impl Page {
+    /// The cursor of the next page; `None` after the last.
+    #[must_use]
+    pub fn cursor(&self) -> Option<String> {
+        let last = self.suffixes.last().filter(|_| self.has_more)?;
+        Some(BASE64_URL_SAFE_NO_PAD.encode([&self.signature[..], last].concat()))
+    }
+
+    /// Ends the page early. Its cursor then continues there.
+    pub fn truncate(&mut self, length: usize) {
+        self.has_more |= length < self.keys.len();
+        self.keys.truncate(length);
+        self.suffixes.truncate(length);
+    }
+}
+
+/// An active index that the caller may query.
+pub struct Reader {
+    catalog: Arc<Catalog>,
+    name: String,
+}
+
+impl Reader {
+    /// Finds an index. Even a count reveals values, so every query needs `enumerate` and `read` on the whole prefix.
+    pub fn open(txn: &mut Transaction, grant: &Grant, name: &str) -> Result<Self> {
+        let check = |prefix: &[u8]| {
+            [Permission::Enumerate, Permission::Read]
+                .into_iter()
+                .try_for_each(|permission| grant.check(permission, prefix))
+        };
+        check(&grant.prefix)?;
+        let catalog = txn.catalog()?.unwrap_or_default();
+        let index = catalog
+            .active(name)
+            .or_else(|| catalog.indexes.iter().find(|index| index.name == name));
+        let index = index
+            .ok_or_else(|| Error::not_found(Missing::Index, name.escape_debug().to_string()))?;
+        if !mutant::is(Mutant::IndexIgnoresScope) {
+            check(index.definition.prefix.as_bytes())?;
+        }
+        let why = match index.state {
+            State::Active => return Ok(Reader { catalog, name: name.to_owned() }),
+            State::Building { .. } => "it is being built",
+            State::Built => "it waits for the push of its app",
+            State::Failed(_) => "its build has failed",
+        };
+        Err(Error::IndexNotReady(format!(
+            "index `{name}` is not ready: {why}; see `kvdb index list`"
+        )))
+    }
+
+    fn index(&self) -> Result<&Index> {
+        self.catalog.active(&self.name).ok_or_else(|| Error::not_found(Missing::Index, &self.name))
+    }
+
+    /// The number of fields.
+    pub fn fields(&self) -> Result<usize> {
+        Ok(self.index()?.definition.fields.len())
+    }
+
+    /// Lists a page of matches.
+    pub fn list(&self, txn: &mut Transaction, query: &Query<'_>, paging: &Paging) -> Result<Page> {
+        let (index, mut range) = (self.index()?, self.range(query)?);
+        let mut page = Page { signature: signature(index, &range)?, ..Page::default() };
+        if !paging.cursor.is_empty() {
+            let cursor = BASE64_URL_SAFE_NO_PAD.decode(&paging.cursor).unwrap_or_default();
+            // A suffix can only narrow the range, whatever its bytes are.
+            range.begin_after(cursor.strip_prefix(&page.signature).ok_or_else(|| {
+                Error::invalid("`cursor` is not from this query: keep the values and the direction, or start again without it")
+            })?);
+        }
+        let mut skip = paging.skip;
+        if let Some(prefix) = counted(index, &range).filter(|_| skip > 0) {
+            let (first, end) = positions(txn, index, &range, prefix)?;
+            if skip >= end - first {
+                return Ok(page);
+            }
+            let name = Tree(index)
+                .name_at(txn, if range.reverse { end - 1 - skip } else { first + skip })?;
+            let suffix = name.slice(prefix.len().min(name.len())..);
+            range.begin_at(&suffix);
+            skip = 0;
+        }
+        let mut names = Vec::new();
+        scan(txn, index, &range, |name, suffix| {
+            page.has_more = skip == 0 && names.len() >= paging.limit;
+            if skip == 0 && !page.has_more {
+                names.push(name.clone());
+                page.suffixes.push(suffix);
+            }
+            skip = skip.saturating_sub(1);
+            !page.has_more
+        })?;
+        page.keys =
+            names.iter().map(|name| Ok(Parts::of(index, name)?.key)).collect::<Result<_>>()?;
+        Ok(page)
+    }
+
+    /// The key of the first record with these values. A forgotten value must not find just any record, so each field needs one.
+    pub fn get(&self, txn: &mut Transaction, values: Vec<Scalar<'_>>) -> Result<Option<Bytes>> {
+        let fields = self.fields()?;
+        if values.len() != fields {
+            return Err(Error::invalid(format!(
+                "index `{}` needs a value for each of its {fields} fields to get a record: for fewer, list with a limit of 1",
+                self.name
+            )));
+        }
+        let (index, mut found) = (self.index()?, None);
+        scan(txn, index, &self.range(&Query { values, ..Query::default() })?, |name, _| {
+            found.replace(name.clone()).is_some()
+        })?;
+        found.map(|name| Ok(Parts::of(index, &name)?.key)).transpose()
+    }
+
+    /// Reads the record of a key that a query has returned.
+    pub fn record(&self, txn: &mut Transaction, key: &Bytes) -> Result<Record> {
+        txn.get(&Key::parse(key.clone())?)?.ok_or_else(|| {
+            Error::Internal(format!(
+                "index `{}` names a key that does not exist: run `kvdb index rebuild`",
+                self.name
+            ))
+        })
+    }
+
+    /// Counts the matches.
+    pub fn count(&self, txn: &mut Transaction, query: &Query<'_>) -> Result<u64> {
+        count(txn, self.index()?, &self.range(query)?)
+    }
+
+    /// The position of a record among the matches, from 1; `None` if it is no match.
+    pub fn rank(&self, txn: &mut Transaction, key: &Key, query: &Query<'_>) -> Result<Option<u64>> {
+        let (index, mut range) = (self.index()?, self.range(query)?);
+        let record = if index.covers(key.bytes()) { txn.get(key)? } else { None };
+        let entries =
+            record.and_then(|record| Parsed::new(key.bytes(), &record).entries(index).ok());
+        let names = entries.unwrap_or_default().names;
+        let own = |prefix: &Vec<u8>| {
+            let (start, end) = range.bounds(prefix);
+            let mut own = names.range(Bytes::from(start)..Bytes::from(end));
+            if range.reverse { own.next_back() } else { own.next() }
+                .map(|name| name.slice(prefix.len()..))
+        };
+        let suffixes: Option<Vec<_>> = range.prefixes.iter().map(own).collect();
+        let Some(suffix) = suffixes.and_then(|mut suffixes| suffixes.pop()) else {
+            return Ok(None);
+        };
+        range.end_before(&suffix);
+        Ok(Some(count(txn, index, &range)? + 1))
+    }
+
+    fn range(&self, query: &Query<'_>) -> Result<Range> {
+        let index = self.index()?;
+        let fields = &index.definition.fields;
+        let next = fields.get(query.values.len());
+        if query.values.len() > fields.len()
+            || (next.is_none() && (query.start.is_some() || query.end.is_some()))
+        {
+            return Err(Error::invalid(format!(
+                "the query has more values than index `{}` has fields ({}); a range needs a field after those with values",
+                self.name, index.definition
+            )));
+        }
+        let mut prefixes = vec![index.prefix()];
+        for (field, value) in fields.iter().zip(&query.values) {
+            let values = if field.kind == Kind::Words {
+                search(value)?
+            } else {
+                vec![entries::encode(field, value)]
+            };
+            prefixes = prefixes
+                .iter()
+                .flat_map(|prefix| values.iter().map(move |value| [&prefix[..], value].concat()))
+                .collect();
+        }
+        let bound = |value: &Option<Scalar<'_>>| Some(entries::encode(next?, value.as_ref()?));
+        Ok(Range {
+            prefixes,
+            start: bound(&query.start).unwrap_or_default(),
+            end: bound(&query.end),
+            reverse: query.reverse,
+        })
+    }
+}
+
+/// The distinct encoded words of a search.
+fn search(value: &Scalar<'_>) -> Result<Vec<Vec<u8>>> {
+    let Scalar::Text(text) = value else {
+        return Err(Error::invalid("the value for `words` must be a string"));
+    };
+    let mut words = text::words(&String::from_utf8_lossy(text));
+    words.sort_unstable();
+    words.dedup();
+    if words.len() > QUERY_WORDS_MAX {
+        return Err(Error::invalid(format!("a search is limited to {QUERY_WORDS_MAX} words")));
+    }
+    Ok(words.iter().map(|word| entries::encode_word(word)).collect())
+}
+
+/// Omits the index's number, so that cursors survive a rebuild.
+fn signature(index: &Index, range: &Range) -> Result<[u8; 8]> {
+    let values: Vec<_> = range.prefixes.iter().map(|prefix| prefix.get(NUMBER_BYTES..)).collect();
+    let Index { definition, .. } = index;
+    Ok(xxh3_64(&encoding::encode(&(
+        &definition.prefix,
+        &definition.fields,
+        values,
+        range.reverse,
+    ))?)
+    .to_be_bytes())
+}
+
+/// The one prefix of a range, if the tree of counts is exact for it.
+fn counted<'r>(index: &Index, range: &'r Range) -> Option<&'r [u8]> {
+    match &range.prefixes[..] {
+        [prefix] if index.definition.counted && !index.is_outdated() => Some(prefix),
+        _ => None,
+    }
+}
+
+/// The positions in the whole index at which a range starts and ends.
+fn positions(
+    txn: &mut Transaction,
+    index: &Index,
+    range: &Range,
+    prefix: &[u8],
+) -> Result<(u64, u64)> {
+    txn.count_reads(TREE_READS)?;
+    let (start, end) = range.bounds(prefix);
+    let first = Tree(index).position(txn, &start)?;
+    Ok((first, Tree(index).position(txn, &end)?.max(first)))
+}
+
+fn count(txn: &mut Transaction, index: &Index, range: &Range) -> Result<u64> {
+    if let Some(prefix) = counted(index, range) {
+        return positions(txn, index, range, prefix).map(|(first, end)| end - first);
+    }
+    let mut count = 0;
+    // Ascending scans are faster.
+    scan(txn, index, &Range { reverse: false, ..range.clone() }, |_, _| {
+        count += 1;
+        true
+    })?;
+    Ok(count)
+}
