@@ -262,7 +262,7 @@ short-drawn-%:
 	@$(JEPSEN) run --seed $* --seconds 20 --reports $(REPORTS)-$* --histories 2
 
 short-jobs-and-watches:
-	@$(SHORT) --reports $(REPORTS)-jobs --histories 1 --nodes 3 --workloads jobs,watch,app,half
+	@$(SHORT) --reports $(REPORTS)-jobs --histories 1 --nodes 3 --workloads jobs,watch,indexes,app,half
 
 # Seven seeds take every kind of step.
 short-operations:

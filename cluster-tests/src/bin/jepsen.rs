@@ -284,6 +284,12 @@ impl RunArgs {
             }
             workloads.retain(|name| !needs_apps(name));
         }
+        if matches!(self.knobs, Knobs::Mixed) {
+            if self.workloads.iter().any(|name| name == campaign::INDEXES) {
+                return Err(format!("`indexes` needs release 0.4 or later, not {release}"));
+            }
+            workloads.retain(|name| name != campaign::INDEXES);
+        }
         let kinds = nemesis::named(&self.faults)?;
         let time = Duration::from_secs(self.minutes * 60);
         let (nodes, histories, knobs) = (self.nodes, self.histories, self.knobs);

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use super::indexes::{INDEXES, Indexes};
 use super::jobs::{self, JOBS, Jobs};
 use super::plan::{Plan, plant_mutant};
 use super::schedule::{Round, Schedule};
@@ -43,6 +44,7 @@ const READ: Duration = Duration::from_secs(60);
 struct LiveHistory {
     testbed: Testbed,
     clients: Clients,
+    indexes: Option<Indexes>,
     jobs: Option<Jobs>,
     watches: Option<Watches>,
     began: Instant,
@@ -203,6 +205,11 @@ impl LiveHistory {
             None
         };
         let watches = if has(WATCH) { Some(Watches::start(&cluster, first).await?) } else { None };
+        let indexes = if has(INDEXES) {
+            Some(Indexes::start(&cluster, first, plan.seed).await?)
+        } else {
+            None
+        };
         let began = Instant::now();
         let clients = workload::Plan {
             workloads,
@@ -215,7 +222,7 @@ impl LiveHistory {
         let clients = Clients::start(&clients, nodes(&cluster), began);
         let rng = fastrand::Rng::with_seed(plan.seed ^ 0xfa17);
         let testbed = Testbed { cluster, lab, rng, last_id: plan.nodes, troubles: Vec::new() };
-        Ok(LiveHistory { testbed, clients, jobs, watches, began, faults: Vec::new() })
+        Ok(LiveHistory { testbed, clients, indexes, jobs, watches, began, faults: Vec::new() })
     }
 
     /// Runs the rounds of the schedule until the time is over.
@@ -263,6 +270,7 @@ impl LiveHistory {
 
     fn set_nodes(&self) {
         self.clients.set_nodes(nodes(&self.testbed.cluster));
+        self.indexes.iter().for_each(|indexes| indexes.set_nodes(&self.testbed.cluster));
         self.jobs.iter().for_each(|jobs| jobs.set_nodes(&self.testbed.cluster));
         self.watches.iter().for_each(|watches| watches.set_nodes(&self.testbed.cluster));
     }
@@ -306,7 +314,7 @@ fn restart_ended_nodes(Testbed { cluster, troubles, .. }: &mut Testbed) {
 
 /// Heals, stops the clients, reads every node, and fills the record.
 async fn finish(live: LiveHistory, run: &mut Run) {
-    let LiveHistory { mut testbed, clients, jobs, watches, faults, .. } = live;
+    let LiveHistory { mut testbed, clients, indexes, jobs, watches, faults, .. } = live;
     restart_ended_nodes(&mut testbed);
     members::reconcile(&mut testbed).await;
     if let Err(why) = try_heal(&mut testbed.cluster).await {
@@ -314,6 +322,9 @@ async fn finish(live: LiveHistory, run: &mut Run) {
         drop_dead_nodes(&mut testbed);
     }
     run.operations = clients.stop().await;
+    if let Some(indexes) = indexes {
+        run.verdicts.push(indexes.finish(&testbed.cluster).await);
+    }
     if let Some(watches) = watches {
         run.verdicts.push(watches.finish(&testbed.cluster).await);
     }

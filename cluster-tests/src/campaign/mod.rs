@@ -6,6 +6,7 @@
 //! report of its history, which is judged all the same.
 
 mod history;
+mod indexes;
 mod jobs;
 mod members;
 mod mutants;
@@ -18,6 +19,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 pub use history::run;
+pub use indexes::INDEXES;
 pub use jobs::JOBS;
 pub use mutants::{MutantResult, hunt, is_known, mutant_names};
 pub use plan::Plan;
@@ -32,7 +34,7 @@ use crate::report::{self, Summary, Totals};
 const HISTORIES_MAX: u64 = 100_000;
 
 /// The workloads that keep and judge a record of their own, outside the history of operations.
-pub const OWN_RECORD: [&str; 2] = [JOBS, watch::WATCH];
+pub const OWN_RECORD: [&str; 3] = [INDEXES, JOBS, watch::WATCH];
 
 /// The options that the nodes of a campaign are started with.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]

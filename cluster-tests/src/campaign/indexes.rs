@@ -1,0 +1,256 @@
+//! The workload `indexes`: records are written in every way while their indexes are rebuilt again and again.
+//!
+//! The oracle is recomputation. An audit is a script that compares the indexes with the records in one transaction, so it
+//! needs no history. At the end, every node verifies every index.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::task::JoinSet;
+
+use crate::cluster::Cluster;
+use crate::history::{Finding, Verdict};
+use crate::http::{Call, Http, Reply};
+use crate::wait::{self, holds};
+
+/// The name of the workload and of its bucket.
+pub const INDEXES: &str = "indexes";
+const PATH: &str = "/-/buckets/indexes/indexes/";
+const NAMES: [&str; 4] = ["by_score", "by_tag", "by_owner", "search"];
+const CLIENTS: u64 = 4;
+/// The records that clients write. A counted index splits its leaves from 65 entries on.
+const RECORDS: u32 = 150;
+/// Records that sort after those and never change. They make a build take several steps.
+const FILLERS: u32 = 700;
+const ATTEMPT: Duration = Duration::from_secs(3);
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// Ignores rejected writes, which must leave nothing behind.
+const WRITE: &str = "
+for key, record in kvdb.req.json do
+  local err = kvdb.set(key, kvdb.json.encode(record))
+  assert(not err or kvdb.duplicate(err) == 'by_owner', err)
+end";
+const AUDIT: &str = "
+local records, owners = {}, {}
+for _, pair in kvdb.list('r:a', {values = true}) do
+  local record = kvdb.json.decode(pair[2])
+  record.key = pair[1]
+  table.insert(records, record)
+  if record.owner then
+    assert(not owners[record.owner], `two records have the owner {record.owner}`)
+    owners[record.owner] = record.key
+  end
+end
+table.sort(records, function(a, b) return if a.score == b.score then a.key < b.key else a.score < b.score end)
+local function compare(name, values, matches)
+  local index, keys = kvdb.index(name), {}
+  for _, record in records do
+    if matches(record) then table.insert(keys, record.key) end
+  end
+  local listed = table.concat(index:list(values, {limit = 1000, values = false}), ' ')
+  assert(listed == table.concat(keys, ' '), `{name} lists {listed} instead of {table.concat(keys, ' ')}`)
+  assert(index:count(values) == #keys, `{name} counts {index:count(values)} instead of {#keys}`)
+  for at = 1, #keys, 17 do
+    assert(index:rank(keys[at], values) == at, `{name} has a wrong rank for {keys[at]}`)
+    assert(index:list(values, {skip = at - 1, limit = 1}).keys[1] == keys[at], `{name} skips to a wrong record`)
+  end
+end
+local tag = math.random(0, 3)
+compare('by_score', 'live', function(record) return record.key < 'r:at' end)
+compare('by_tag', tag, function(record) return record.key < 'r:at' and table.find(record.tags, tag) end)
+compare('search', `w{tag} w0`, function(record) return string.find(record.text, `W{tag}`) and string.find(record.text, 'W0') end)
+for owner = 0, 39 do
+  assert(select(2, kvdb.index('by_owner'):get(owner)) == owners[owner], `by_owner has a wrong record for {owner}`)
+end
+kvdb.scope.prefix = 'r:ap1'
+assert(not pcall(function() return kvdb.index('by_score'):count() end), 'a narrower scope can query the index')";
+
+/// The workload while it runs.
+pub(super) struct Indexes {
+    shared: Arc<Shared>,
+    clients: JoinSet<()>,
+}
+
+#[derive(Default)]
+struct Shared {
+    urls: Mutex<Vec<String>>,
+    is_over: AtomicBool,
+    audits: AtomicUsize,
+    violation: Mutex<Option<String>>,
+}
+
+/// Keys under `r:at` have a TTL, so the counted indexes cover only `r:ap`.
+fn definitions() -> [Value; 4] {
+    [
+        json!({"prefix": "r:ap", "fields": ["kind", "score"], "counted": true}),
+        json!({"prefix": "r:ap", "fields": ["each(tags)", "score"], "counted": true}),
+        json!({"prefix": "r:", "fields": ["owner"], "unique": true}),
+        json!({"prefix": "r:", "fields": ["words(text)", "score"]}),
+    ]
+}
+
+impl Indexes {
+    pub(super) async fn start(cluster: &Cluster, node: u64, seed: u64) -> Result<Self, String> {
+        cluster.create_bucket(node, INDEXES, "").await;
+        cluster.put_script(node, INDEXES, "write", WRITE).await;
+        cluster.put_script(node, INDEXES, "audit", AUDIT).await;
+        cluster.put_script(node, INDEXES, "audit_here?readonly", AUDIT).await;
+        for (name, definition) in NAMES.iter().zip(definitions()) {
+            succeed(
+                cluster
+                    .http
+                    .put(cluster.at(node, &format!("{PATH}{name}")), definition.to_string()),
+            )
+            .await?;
+        }
+        let fillers: Vec<_> = (0..FILLERS)
+            .map(|number| json!({"set": format!("r:z{number}"), "value": "{}"}))
+            .collect();
+        succeed(
+            cluster
+                .http
+                .post(cluster.at(node, "/indexes"), json!({"txn": fillers}).to_string())
+                .header("content-type", "application/json"),
+        )
+        .await?;
+        let mut indexes = Indexes { shared: Arc::default(), clients: JoinSet::new() };
+        indexes.set_nodes(cluster);
+        for client in 0..CLIENTS {
+            let rng = fastrand::Rng::with_seed(seed ^ client);
+            indexes.clients.spawn(run_client(
+                cluster.http.clone(),
+                Arc::clone(&indexes.shared),
+                rng,
+            ));
+        }
+        Ok(indexes)
+    }
+
+    pub(super) fn set_nodes(&self, cluster: &Cluster) {
+        *self.shared.urls.lock().expect("no holder panics") = cluster.urls(&cluster.ids());
+    }
+
+    /// Stops the clients on a healed cluster, and judges the result.
+    pub(super) async fn finish(self, cluster: &Cluster) -> Verdict {
+        self.shared.is_over.store(true, Ordering::Relaxed);
+        self.clients.join_all().await;
+        let violation = self.shared.violation.lock().expect("no holder panics").take();
+        let checked = self.shared.audits.load(Ordering::Relaxed);
+        let finding = match violation.map_or(verify(cluster).await, Err) {
+            Err(what) => Finding::Violated { what, operations: Vec::new() },
+            Ok(()) if checked == 0 => Finding::Unknown { why: "no audit has run".to_owned() },
+            Ok(()) => Finding::Holds,
+        };
+        Verdict { checker: INDEXES.to_owned(), workload: INDEXES.to_owned(), checked, finding }
+    }
+}
+
+async fn run_client(http: Http, shared: Arc<Shared>, mut rng: fastrand::Rng) {
+    while !shared.is_over.load(Ordering::Relaxed) {
+        let url = rng
+            .choice(shared.urls.lock().expect("no holder panics").iter())
+            .cloned()
+            .unwrap_or_default();
+        // Two at once, so that one runs on the other's overlay.
+        let owner = rng.u32(..40);
+        let calls = [(); 2].map(|()| draw(&http, &url, &mut rng, owner));
+        let [first, second] = calls
+            .map(|(is_audit, call)| async move { (is_audit, call.timeout(ATTEMPT).send().await) });
+        let (first, second) = tokio::join!(first, second);
+        for (is_audit, reply) in [first, second] {
+            let Ok(reply) = reply else { continue };
+            shared
+                .audits
+                .fetch_add(usize::from(is_audit && reply.status == 200), Ordering::Relaxed);
+            if is_violation(&reply) {
+                shared.violation.lock().expect("no holder panics").get_or_insert(reply.to_string());
+            }
+        }
+        tokio::time::sleep(Duration::from_millis(rng.u64(..40))).await;
+    }
+}
+
+/// Faults may cause rejections, time limits and corrupt reads, but no error of a script and no internal error of an index.
+fn is_violation(reply: &Reply) -> bool {
+    let text = reply.text();
+    reply.status == 400
+        || text.contains("script_error")
+        || text.contains("kvdb index rebuild")
+        || text.contains("index_not_")
+}
+
+/// Draws a request, and returns true with an audit.
+fn draw(http: &Http, url: &str, rng: &mut fastrand::Rng, owner: u32) -> (bool, Call) {
+    let at = |path: &str| format!("{url}{path}");
+    let (number, other, kind) = (rng.u32(..RECORDS), rng.u32(..RECORDS), rng.u32(..100));
+    let mut record = || {
+        let (tags, words) = ([rng.u8(..4), rng.u8(..4)], [rng.u8(..4), rng.u8(..4)]);
+        let mut record = json!({"kind": "live", "score": rng.i32(-20..20), "tags": tags, "text": format!("W{} W{}", words[0], words[1])});
+        record.as_object_mut().into_iter().for_each(|fields| {
+            fields.extend((rng.u8(..3) == 0).then(|| ("owner".to_owned(), owner.into())))
+        });
+        record
+    };
+    let call = match kind {
+        0..35 => http.put(at(&format!("/indexes/r:ap{number}")), record().to_string()),
+        35..65 => {
+            let records =
+                json!({format!("r:ap{number}"): record(), format!("r:ap{other}"): record()});
+            http.post(at("/indexes/scripts/write"), records.to_string())
+                .header("content-type", "application/json")
+        }
+        65..73 => http.put(at(&format!("/indexes/r:at{number}?ttl=1")), record().to_string()),
+        73..85 => http.call("DELETE", at(&format!("/indexes/r:ap{number}"))),
+        85 => http
+            .call("DELETE", at(&format!("/-/buckets/indexes/keys?prefix=r:ap{}", 2 + number % 8))),
+        86..88 => http.post(at(&format!("{PATH}{}", rng.choice(NAMES).unwrap_or_default())), ""),
+        88..94 => http.post(at("/indexes/scripts/audit"), ""),
+        _ => http.get(at("/indexes/scripts/audit_here")),
+    };
+    (kind >= 88, call.header("accept", "application/json").follow())
+}
+
+/// Repeats a request until it succeeds.
+async fn succeed(call: Call) -> Result<Reply, String> {
+    wait::try_until(LIMIT, async || {
+        let reply = call
+            .clone()
+            .follow()
+            .timeout(ATTEMPT)
+            .send()
+            .await
+            .map_err(|failure| failure.reason)?;
+        holds(reply.status == 200, || reply.to_string()).map(|()| reply)
+    })
+    .await
+}
+
+/// Waits for the builds, and has every node verify every index.
+async fn verify(cluster: &Cluster) -> Result<(), String> {
+    for node in cluster.ids() {
+        let get = async |path: &str| {
+            succeed(cluster.http.get(cluster.at(node, &format!("{PATH}{path}")))).await
+        };
+        wait::try_until(LIMIT, async || {
+            let list = get("").await?.text();
+            holds(list.lines().map(|line| line.contains(" ready ")).eq([true; NAMES.len()]), || {
+                format!("unfinished builds: {list}")
+            })
+        })
+        .await?;
+        for name in NAMES {
+            let mut cursor = Some(String::new());
+            while let Some(next) = cursor {
+                let part = get(&format!("{name}/verify?cursor={next}")).await?.json();
+                holds(part.get("problems") == Some(&json!(0)), || {
+                    format!("node {node}, index {name}: {part}")
+                })?;
+                cursor = part.get("cursor").and_then(Value::as_str).map(str::to_owned);
+            }
+        }
+    }
+    Ok(())
+}
