@@ -13,6 +13,7 @@ An expected object matches one with more fields. An unknown `$name` matches anyt
 `{"$hex": …}` is bytes, `{"$int": …}` a 64-bit integer, `{"$repeat": [TEXT_OR_LIST, N]}` a repetition, and
 `{"$match": …}` a regular expression. `{"$unset": 1}` is the version of a listed entry: undefined or None. A batch's
 `last` is one more line, or "throw" for an input that fails there. A string also matches its UTF-8 bytes.
+A step with `index` calls that index. In its values, `{"$null": 1}` is `NULL`, and `{"$float": …}` is a float.
 """
 
 import json

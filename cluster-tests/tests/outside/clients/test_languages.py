@@ -59,7 +59,7 @@ def test_only_a_batch_that_is_never_iterated_warns(run):
 
 @pytest.mark.parametrize("prefix", ["", "Async"])
 def test_help_shows_public_signatures(prefix, run):
-    text = "\n".join(run("python", f"help(kvdb.{prefix}Bucket); help(kvdb.{prefix}Client)"))
+    text = "\n".join(run("python", f"help(kvdb.{prefix}Bucket); help(kvdb.{prefix}Client); help(kvdb.{prefix}Index)"))
     for expected in (" set(self, /, key: ", ") -> int\n", ") -> kvdb.Entry | None", f"{prefix}Generator[kvdb.Entry"):
         assert expected in text
     for internal in ("scope", "put(", "entries(", "_effects"):
@@ -108,6 +108,16 @@ def test_a_large_javascript_number_is_exact(run):
         for await (const entry of bucket.list()) console.log(entry.text());
     """
     assert run("js", source) == [str(2**60)] * 5
+
+
+def test_a_javascript_query_rejects_holes_and_rounded_integers(run):
+    source = """
+        const index = bucket.index("absent");
+        for (const values of [Array(1), [2 ** 53], [-(2 ** 60)], [2 ** 53 - 1], [2n ** 53n], [1e300]]) {
+          console.log(await index.count(values).catch((error) => error.status));
+        }
+    """
+    assert run("js", source) == ["0", "0", "0", "404", "404", "404"]
 
 
 def test_an_unset_access_key_does_not_silently_open_a_bucket(run):

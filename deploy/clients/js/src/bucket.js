@@ -1,10 +1,12 @@
 import { batch } from "./batch.js";
 import { Call } from "./call.js";
 import { encodeQuery, exact, parseNumber, parseWire, percentEncode, toBytes, toLatin1 } from "./encoding.js";
-import { KvdbError } from "./errors.js";
+import { KvdbError, nullIfMissing } from "./errors.js";
+import { Index } from "./indexes.js";
 import { decodeTransaction, encodeOperation, onlyReads } from "./operations.js";
 import { checkOperations, checkOptions, checkParams } from "./options.js";
-import { Entry, decodeItem, decodePair } from "./values.js";
+import { pages } from "./pages.js";
+import { Entry, decodeItem, decodePair, versionOf } from "./values.js";
 import { watch } from "./watch.js";
 
 /** @typedef {import("./encoding.js").Json} Json */
@@ -60,16 +62,12 @@ export class Bucket {
     checkOptions("get", options);
     const { consistency, minRevision, signal } = options;
     const query = { consistency, min_revision: minRevision };
-    try {
-      return await this.#call(keyPath(key), { query, signal }).complete(({ body, headers }) => {
-        const expiresAt = Number(headers.get("x-kvdb-expires-at")) || undefined;
-        const type = headers.get("content-type") ?? undefined;
-        return /** @type {VersionedEntry} */ (new Entry(key, body, { version: versionOf(headers), type, expiresAt }));
-      });
-    } catch (error) {
-      if (error instanceof KvdbError && error.code === "key_not_found") return null;
-      throw error;
-    }
+    const entry = this.#call(keyPath(key), { query, signal }).complete(({ body, headers }) => {
+      const expiresAt = Number(headers.get("x-kvdb-expires-at")) || undefined;
+      const type = headers.get("content-type") ?? undefined;
+      return /** @type {VersionedEntry} */ (new Entry(key, body, { version: versionOf(headers), type, expiresAt }));
+    });
+    return entry.catch(nullIfMissing);
   }
 
   /**
@@ -110,7 +108,7 @@ export class Bucket {
    */
   list(options = {}) {
     checkOptions("list", options);
-    return this.#pages(true, decodePair, options);
+    return pages((request) => this.#call("/", request), true, decodePair, options);
   }
 
   /**
@@ -119,7 +117,15 @@ export class Bucket {
    */
   keys(options = {}) {
     checkOptions("keys", options);
-    return this.#pages(false, decodeItem, options);
+    return pages((request) => this.#call("/", request), false, decodeItem, options);
+  }
+
+  /**
+   * Returns a handle for queries of an index. It sends no request.
+   * @param {string} name
+   */
+  index(name) {
+    return new Index(this.#nodes, this.name, name, this.#key);
   }
 
   /**
@@ -179,38 +185,6 @@ export class Bucket {
   }
 
   /**
-   * @template T
-   * @param {boolean} values
-   * @param {(item: Json) => T} decode
-   * @param {Range & ReadOptions} options
-   * @returns {AsyncGenerator<T, void>}
-   */
-  async *#pages(values, decode, { limit = Infinity, pageSize = values ? 100 : 1000, minRevision, signal, ...range }) {
-    if (!(pageSize >= 1 && limit >= 0)) throw new KvdbError("invalid", "`pageSize` starts at 1, and `limit` at 0");
-    /** @type {string | undefined} */
-    let cursor;
-    while (limit > 0) {
-      pageSize = Math.min(limit, pageSize);
-      const query = { ...range, values, cursor, limit: pageSize, min_revision: minRevision };
-      /** @type {T[]} */
-      let items;
-      try {
-        items = await this.#call("/", { query, signal }).complete((response) => {
-          cursor = response.headers.get("x-kvdb-cursor") ?? undefined;
-          return parseWire(response.text()).map(decode);
-        });
-      } catch (error) {
-        // Without a status, it is the page that exceeded this client's buffer.
-        if (!(error instanceof KvdbError && error.code === "too_large" && !error.status && pageSize > 1)) throw error;
-        pageSize = Math.ceil(pageSize / 4);
-        continue;
-      }
-      yield* items;
-      limit = cursor ? limit - items.length : 0;
-    }
-  }
-
-  /**
    * @param {string} method
    * @param {Key} key
    * @param {Value | undefined} body
@@ -259,12 +233,4 @@ function keyPath(key) {
   }
   if (text === "." || text === "..") throw new KvdbError("invalid", "a URL cannot name the key `.` or `..`: use `txn`");
   return `/${percentEncode(key)}`;
-}
-
-/**
- * Proxies may turn `"5"` into `W/"5"` or `"5-gzip"`.
- * @param {Headers} headers
- */
-function versionOf(headers) {
-  return Number(/\d+/.exec(headers.get("etag") ?? "")?.[0] ?? headers.get("x-kvdb-revision"));
 }

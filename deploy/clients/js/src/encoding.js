@@ -59,6 +59,20 @@ export function percentEncode(value) {
   return toLatin1(toBytes(value)).replace(/[^\w.~-]/g, (c) => `%${c.charCodeAt(0).toString(16).padStart(2, "0")}`);
 }
 
+/**
+ * Returns a string, or bytes if they are not UTF-8.
+ * @param {string} text
+ * @returns {Key}
+ */
+export function percentDecode(text) {
+  try {
+    return decodeURIComponent(text);
+  } catch {
+    const latin1 = text.replace(/%([\da-f]{2})/gi, (_, hex) => String.fromCharCode(Number.parseInt(hex, 16)));
+    return Uint8Array.from(latin1, (c) => c.charCodeAt(0));
+  }
+}
+
 /** @param {Query} query */
 export function encodeQuery(query) {
   return Object.entries(query)

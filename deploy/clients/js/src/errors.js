@@ -24,6 +24,15 @@ export class KvdbError extends Error {
   }
 }
 
+/**
+ * Returns null for `key_not_found`, and throws any other error.
+ * @param {unknown} error
+ */
+export function nullIfMissing(error) {
+  if (error instanceof KvdbError && error.code === "key_not_found") return null;
+  throw error;
+}
+
 /** The failure of one attempt. Callers never see it. */
 export class Failure extends Error {
   /**

@@ -2,6 +2,7 @@ export { Bucket } from "./bucket.js";
 export { Client } from "./client.js";
 export { keyText } from "./encoding.js";
 export { KvdbError } from "./errors.js";
+export { Index, NULL } from "./indexes.js";
 export { Entry, KvdbResponse } from "./values.js";
 
 /** @typedef {import("./errors.js").Applied} Applied */
@@ -9,6 +10,8 @@ export { Entry, KvdbResponse } from "./values.js";
 /** @typedef {import("./batch.js").BatchResult} BatchResult */
 /** @typedef {import("./watch.js").Change} Change */
 /** @typedef {import("./nodes.js").ClientOptions} ClientOptions */
+/** @typedef {import("./indexes.js").IndexPage} IndexPage */
+/** @typedef {import("./indexes.js").IndexValue} IndexValue */
 /** @typedef {import("./encoding.js").Key} Key */
 /** @typedef {import("./operations.js").Operation} Operation */
 /** @typedef {import("./call.js").RequestOptions} RequestOptions */

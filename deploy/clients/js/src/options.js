@@ -4,6 +4,7 @@ import { KvdbError } from "./errors.js";
 const READ = ["consistency", "minRevision", "signal"];
 const WRITE = ["idempotencyKey", "signal"];
 const RANGE = ["prefix", "start", "end", "reverse", "limit", "pageSize", ...READ];
+const ORDER = ["start", "end", "reverse", ...READ];
 
 const OPTIONS = {
   Client: ["urls", "key", "headers", "fetch", "timeout", "deadline"],
@@ -21,6 +22,12 @@ const OPTIONS = {
   run: ["body", "headers", ...WRITE],
   batch: ["signal"],
   watch: ["prefix", "since", "snapshot", "idle", "signal"],
+  "index.list": ["limit", "pageSize", ...ORDER],
+  "index.keys": ["limit", "pageSize", ...ORDER],
+  "index.page": ["limit", "skip", "cursor", ...ORDER],
+  "index.get": READ,
+  "index.count": ["start", "end", ...READ],
+  "index.rank": ORDER,
 };
 
 /** @type {Record<string, string[]>} */

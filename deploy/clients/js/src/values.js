@@ -15,9 +15,9 @@ export class Entry {
     this.bytes = bytes;
     /** The revision of the last write. Lists omit it. */
     this.version = version;
-    /** The media type. Only `get` returns it. */
+    /** The media type. Only `Bucket.get` returns it. */
     this.type = type;
-    /** The expiry in Unix milliseconds, if any. Lists omit it. */
+    /** The expiry in Unix milliseconds, if any. Lists and indexes omit it. */
     this.expiresAt = expiresAt;
   }
 
@@ -78,6 +78,14 @@ export function decodeEntry(key, fields) {
  */
 export function decodeItem(item) {
   return decodeField(item, "key") ?? decodeField(item, "value") ?? item;
+}
+
+/**
+ * Proxies may turn `"5"` into `W/"5"` or `"5-gzip"`.
+ * @param {Headers} headers
+ */
+export function versionOf(headers) {
+  return Number(/\d+/.exec(headers.get("etag") ?? "")?.[0] ?? headers.get("x-kvdb-revision"));
 }
 
 /** @param {Json} pair */

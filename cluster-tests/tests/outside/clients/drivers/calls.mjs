@@ -1,5 +1,5 @@
 // Performs a step of cases.json with the JavaScript client, in Node or a browser. It has no retry code.
-import { Client, Entry, KvdbError, KvdbResponse } from "kvdb";
+import { Client, Entry, KvdbError, KvdbResponse, NULL } from "kvdb";
 
 const clients = new Map();
 const HEX = Array.from({ length: 256 }, (_, n) => n.toString(16).padStart(2, "0"));
@@ -7,6 +7,8 @@ let stream;
 
 function decode(_, value) {
   if (value?.$int) return BigInt(value.$int);
+  if (value?.$float) return Number(value.$float);
+  if (value?.$null) return NULL;
   // A reviver that returns undefined would remove the property.
   for (const name in Object(value) === value ? value : {}) if (value[name]?.$unset) value[name] = undefined;
   if (value?.$hex === undefined) return value;
@@ -72,20 +74,21 @@ async function call(step, reply, fetchWith) {
   if (!clients.has(name)) clients.set(name, connect(step.client, fetchWith));
   const client = clients.get(name);
   const bucket = client.bucket(step.bucket, { key: step.key });
+  const target = "index" in step ? bucket.index(step.index) : bucket;
   const options = { ...step.options };
   if (options.idle) options.idle *= 1000;
   if (options.idempotencyKey === false) options.idempotencyKey = null;
   if (step.cancelAfter) options.signal = AbortSignal.timeout(step.cancelAfter * 1000);
   if (["list", "keys", "batch", "watch"].includes(call)) {
     await stream?.return();
-    stream = bucket[call](...(call === "batch" ? [input(step)] : args), options);
+    stream = target[call](...(call === "batch" ? [input(step)] : args), options);
   }
   if (["list", "keys", "batch", "watch", "next"].includes(call)) await take((reply.value = []), step.take);
   else if (call === "close") await stream?.return();
-  else if (call === "count") reply.value = await count(bucket, ...args);
+  else if (call === "count" && target === bucket) reply.value = await count(bucket, ...args);
   else if (call === "request") reply.value = await client.request({ method: args[0], path: args[1], ...options });
   else if (call === "createBucket") reply.value = (await client.createBucket(options)).name;
-  else reply.value = await bucket[call](...args, options);
+  else reply.value = await target[call](...args, options);
 }
 
 export async function perform(text, fetchWith) {

@@ -1,5 +1,5 @@
 // Type-checked against the installed package, and never run.
-import { Client, KvdbError, keyText, type Applied, type Entry, type WatchEvent } from "kvdb";
+import { Client, KvdbError, NULL, keyText, type Applied, type Entry, type IndexPage, type WatchEvent } from "kvdb";
 
 const bucket = new Client({ urls: ["http://127.0.0.1"], fetch }).bucket("b", { key: "k" });
 
@@ -15,6 +15,19 @@ const [inTxn] = (await bucket.txn([{ get: "k" }])).results;
 if (read && inTxn) await bucket.txn([{ check: "k", version: read.version }, { check: "k", version: inTxn.version }]);
 for await (const key of bucket.keys()) keyText(key).startsWith("a");
 
+const index = bucket.index("i");
+export const page: IndexPage = await index.page(["a", 1n, true, NULL], { start: NULL, end: 1.5, skip: 1 });
+export const records: AsyncIterable<Entry> = index.list([], { reverse: true, consistency: "stale" });
+export const version: number | undefined = (await index.get(["a"]))?.version;
+export const numbers: [number, number | null] = [await index.count([]), await index.rank("k", [])];
+await index.page([], { cursor: page.cursor });
+
+// @ts-expect-error A missing value is no query.
+await index.get([new URLSearchParams().get("email")]);
+// @ts-expect-error The values are required.
+await index.count();
+// @ts-expect-error The record may not be among the matches.
+(await index.rank("k", [])).toFixed();
 // @ts-expect-error A listed entry has no version.
 for await (const { key, version } of bucket.list()) await bucket.txn([{ check: key, version }]);
 // @ts-expect-error The key may be missing.

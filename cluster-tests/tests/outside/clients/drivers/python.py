@@ -22,6 +22,10 @@ KINDS |= {"txn": lambda items, **rest: kvdb.Txn([operation(item) for item in ite
 def decode(fields):
     if "$int" in fields:
         return int(fields["$int"])
+    if "$float" in fields:
+        return float(fields["$float"])
+    if "$null" in fields:
+        return kvdb.NULL
     return bytes.fromhex(fields["$hex"]) if "$hex" in fields else fields
 
 
@@ -125,22 +129,23 @@ class Driver:
             self.clients[name] = connect(**step["client"])
         client = self.clients[name]
         bucket = client.bucket(step["bucket"], key=step.get("key"))
+        target = bucket.index(step["index"]) if "index" in step else bucket
         if call in ("txn", "batch"):
             args = [lines_of(step)]
         if call in ("list", "keys", "batch", "watch", "close") and self.stream:
             await resolve(self.stream.aclose() if IS_ASYNC else self.stream.close())
         if call in ("list", "keys", "batch", "watch"):
-            self.stream = getattr(bucket, call)(*args, **options)
+            self.stream = getattr(target, call)(*args, **options)
         if call in ("list", "keys", "batch", "watch", "next"):
             items = reply["value"] = []
             while len(items) != step.get("take") and (item := await self.next()) is not None:
                 items.append(item)
-        elif call == "count":
+        elif call == "count" and target is bucket:
             reply["value"] = await resolve((count_async if IS_ASYNC else count)(bucket, *args))
         elif call == "createBucket":
             reply["value"] = (await resolve(client.create_bucket(**options))).name
         elif call != "close":
-            reply["value"] = await resolve(getattr(client if call == "request" else bucket, call)(*args, **options))
+            reply["value"] = await resolve(getattr(client if call == "request" else target, call)(*args, **options))
 
     async def next(self):
         return await anext(self.stream, None) if IS_ASYNC else next(self.stream, None)

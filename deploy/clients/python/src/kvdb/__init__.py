@@ -1,17 +1,19 @@
 """A client for KVdb that retries writes safely across nodes."""
 
-from ._async import AsyncBucket, AsyncClient
+from ._async import AsyncBucket, AsyncClient, AsyncIndex
 from ._errors import KvdbError
 from ._operations import BatchResult, Check, Delete, Get, Incr, Operation, Run, Set, Txn, TxnResult
-from ._sync import Bucket, Client
-from ._values import ABSENT, Applied, Entry, Key, Response, Value, key_text
+from ._sync import Bucket, Client, Index
+from ._values import ABSENT, NULL, Applied, Entry, IndexPage, IndexValue, Key, Response, Value, key_text
 from ._watch import Change, WatchEvent
 
 __all__ = [
     "ABSENT",
+    "NULL",
     "Applied",
     "AsyncBucket",
     "AsyncClient",
+    "AsyncIndex",
     "BatchResult",
     "Bucket",
     "Change",
@@ -21,6 +23,9 @@ __all__ = [
     "Entry",
     "Get",
     "Incr",
+    "Index",
+    "IndexPage",
+    "IndexValue",
     "Key",
     "KvdbError",
     "Operation",

@@ -93,12 +93,8 @@ def get(
 ) -> Flow[Entry | None]:
     """Returns None if the key is missing."""
     call = scope.call("GET", key_path(key), query={"consistency": consistency, "min_revision": min_revision})
-    try:
-        response = yield from call.complete(lambda response: response)
-    except KvdbError as error:
-        if error.code == "key_not_found":
-            return None
-        raise
+    if (response := (yield from unless_missing(call.complete(lambda response: response)))) is None:
+        return None
     expires_at = int(response.headers.get("x-kvdb-expires-at", 0)) or None
     return Entry(key, response.body, version_of(response), response.headers.get("content-type"), expires_at)
 
@@ -163,7 +159,7 @@ def entries(
     """Iterates over keys with their values, in byte order and without versions. Each page has its own revision."""
     query: Query = {"prefix": prefix, "start": start, "end": end, "reverse": reverse, "values": True}
     query = {**query, "consistency": consistency, "min_revision": min_revision}
-    return pages(scope, decode_pair, query, limit, page_size)
+    return pages(scope, "/", decode_pair, query, limit, page_size)
 
 
 def keys(
@@ -182,7 +178,7 @@ def keys(
     """Like `list`, without values."""
     query: Query = {"prefix": prefix, "start": start, "end": end, "reverse": reverse}
     query = {**query, "consistency": consistency, "min_revision": min_revision}
-    return pages(scope, decode_item, query, limit, page_size)
+    return pages(scope, "/", decode_item, query, limit, page_size)
 
 
 def txn(scope: Scope, /, operations: Iterable[Operation], *, idempotency_key: str | None = None) -> Flow[TxnResult]:
@@ -233,13 +229,15 @@ def watch(
     return run_watch(scope.nodes, scope.request("GET", "/", query={"prefix": prefix}), since, snapshot, idle)
 
 
-def pages(scope: Scope, decode: Callable[[Any], T], query: Query, limit: int | None, page_size: int) -> Stream[T]:
+def pages(
+    scope: Scope, path: str, decode: Callable[[Any], T], query: Query, limit: int | None, page_size: int
+) -> Stream[T]:
     left, cursor = sys.maxsize if limit is None else limit, None
     if page_size < 1 or left < 0:
         raise KvdbError("invalid", "`page_size` starts at 1, and `limit` at 0")
     while left > 0:
         page_size = min(left, page_size)
-        call = scope.call("GET", "/", query={**query, "cursor": cursor, "limit": page_size})
+        call = scope.call("GET", path, query={**query, "cursor": cursor, "limit": page_size})
         try:
             items, headers = yield from call.complete(lambda page: (parse_wire(page.body), page.headers))
         except KvdbError as error:
@@ -252,6 +250,15 @@ def pages(scope: Scope, decode: Callable[[Any], T], query: Query, limit: int | N
         for item in items:
             yield Emit(decode(item))
         left = left - len(items) if cursor else 0
+
+
+def unless_missing(flow: Flow[T]) -> Flow[T | None]:
+    try:
+        return (yield from flow)
+    except KvdbError as error:
+        if error.code == "key_not_found":
+            return None
+        raise
 
 
 def conditions(if_version: Version, if_absent: bool) -> dict[str, str | None]:

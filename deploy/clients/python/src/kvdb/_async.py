@@ -10,7 +10,7 @@ from typing import Any, Concatenate, ParamSpec
 
 import httpx
 
-from . import _api
+from . import _api, _indexes
 from ._effects import Effect, Emit, Flow, Read, Send, Sleep, Stream, T, as_stream
 from ._errors import network_failure
 from ._exchange import Exchange, Kind
@@ -244,6 +244,21 @@ def iterator(
     return call
 
 
+class AsyncIndex(Handle):
+    """Get one from `AsyncBucket.index`. In each query, `values` fixes the leading fields, and `[]` fixes none."""
+
+    def __init__(self, bucket: "AsyncBucket", name: str) -> None:
+        self.name = name
+        self._pool, self._scope = bucket._pool, _indexes.IndexScope(bucket._scope, name)
+
+    list = iterator(_indexes.entries)
+    keys = iterator(_indexes.keys)
+    page = method(_indexes.page)
+    get = method(_indexes.get)
+    count = method(_indexes.count)
+    rank = method(_indexes.rank)
+
+
 class AsyncBucket(Handle):
     """Get one from `AsyncClient.bucket`."""
 
@@ -261,6 +276,10 @@ class AsyncBucket(Handle):
     run = method(_api.run)
     batch = iterator(_api.batch)
     watch = iterator(_api.watch, "watch")
+
+    def index(self, name: str) -> AsyncIndex:
+        """Returns a handle for queries of an index. It sends no request."""
+        return AsyncIndex(self, name)
 
 
 class AsyncClient(Handle):

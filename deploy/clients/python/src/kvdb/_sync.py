@@ -9,7 +9,7 @@ from typing import Concatenate, ParamSpec
 
 import httpx
 
-from . import _api
+from . import _api, _indexes
 from ._effects import Emit, Flow, Read, Send, Sleep, Stream, T, as_stream
 from ._errors import network_failure
 from ._exchange import Exchange, Kind
@@ -109,6 +109,21 @@ def iterator(
     return call
 
 
+class Index(Handle):
+    """Get one from `Bucket.index`. In each query, `values` fixes the leading fields, and `[]` fixes none."""
+
+    def __init__(self, bucket: "Bucket", name: str) -> None:
+        self.name = name
+        self._pool, self._scope = bucket._pool, _indexes.IndexScope(bucket._scope, name)
+
+    list = iterator(_indexes.entries)
+    keys = iterator(_indexes.keys)
+    page = method(_indexes.page)
+    get = method(_indexes.get)
+    count = method(_indexes.count)
+    rank = method(_indexes.rank)
+
+
 class Bucket(Handle):
     """Get one from `Client.bucket`."""
 
@@ -126,6 +141,10 @@ class Bucket(Handle):
     run = method(_api.run)
     batch = iterator(_api.batch)
     watch = iterator(_api.watch, "watch")
+
+    def index(self, name: str) -> Index:
+        """Returns a handle for queries of an index. It sends no request."""
+        return Index(self, name)
 
 
 class Client(Handle):

@@ -21,6 +21,7 @@ class Sentinel(Enum):
     """Distinct from None, which is the version of a listed entry."""
 
     ABSENT = "absent"
+    NULL = "null"
     OMITTED = "omitted"
 
     def __repr__(self) -> str:
@@ -28,7 +29,11 @@ class Sentinel(Enum):
 
 
 ABSENT: Final = Sentinel.ABSENT
+# JSON's null in a query, which also matches a missing field. None is rejected: it is often a missing input.
+NULL: Final = Sentinel.NULL
 OMITTED: Final = Sentinel.OMITTED
+
+IndexValue = str | int | float | bool | Literal[Sentinel.NULL]
 
 
 def key_text(key: Key) -> str:
@@ -38,7 +43,7 @@ def key_text(key: Key) -> str:
 
 @dataclass(frozen=True)
 class Entry:
-    """A key and its value. Lists return nothing else, and only `get` returns the media type."""
+    """A key and its value. Lists return nothing else, and only `Bucket.get` returns the media type."""
 
     key: Key
     value: bytes
@@ -53,6 +58,13 @@ class Entry:
 
     def json(self) -> Any:
         return json.loads(self.value)
+
+
+@dataclass(frozen=True)
+class IndexPage:
+    entries: list[Entry]
+    cursor: str | None
+    """Set if there are more."""
 
 
 @dataclass(frozen=True)
