@@ -1,11 +1,13 @@
-// Routes are in the fragment: `#/`, `#/cluster` and `#/buckets/NAME/SECTION/ITEM`. Also guards unsaved edits.
+// Routes are in the fragment: `#/`, `#/cluster`, `#/buckets/NAME/SECTION/ITEM` and `#/buckets/NAME/SECTION?QUERY`.
+// Also guards unsaved edits.
 
 import { percentDecode, percentEncode } from "./lib/bytes.js";
 import { h } from "./lib/dom.js";
 import { ask } from "./ui/dialog.js";
 
 /** @import { Bytes } from "./lib/bytes.js" */
-/** @typedef {{page: string, bucket: string, section: string, item: Bytes}} Route */
+/** @typedef {Record<string, Bytes | undefined>} Params */
+/** @typedef {{page: string, bucket: string, section: string, item: Bytes, query: Params}} Route */
 
 /** @type {Set<() => boolean>} */
 const guards = new Set();
@@ -19,10 +21,20 @@ let shownHash = "";
 export const bucketLink = (bucket, section = "data", item = "") =>
   `#/buckets/${bucket}/${section}${item && `/${percentEncode(item)}`}`;
 
+/** Empty parameters are left out. @param {string} bucket @param {Params} query */
+export function tableLink(bucket, query) {
+  const pairs = Object.entries(query).flatMap(([name, value]) => (value ? `${name}=${percentEncode(value)}` : []));
+  return bucketLink(bucket, "table") + (pairs.length > 0 ? `?${pairs.join("&")}` : "");
+}
+
 /** @param {string} hash @returns {Route} */
 function parse(hash) {
-  const [, page = "", bucket = "", section = "", ...item] = hash.split("/");
-  return { page, bucket, section: section || "data", item: percentDecode(item.join("/")) };
+  // A question mark in an item belongs to its name.
+  const [, path = hash, search = ""] = /^(#(?:\/[^/?]*){3})\?(.*)/.exec(hash) ?? [];
+  const [, page = "", bucket = "", section = "", ...item] = path.split("/");
+  const pairs = [...search.matchAll(/(\w+)=([^&]*)/g)].map(([, name, value]) => [name, percentDecode(value)]);
+  const query = Object.fromEntries(pairs);
+  return { page, bucket, section: section || "data", item: percentDecode(item.join("/")), query };
 }
 
 /** Protects edits until the signal aborts. @param {AbortSignal} signal @param {() => boolean} isDirty */

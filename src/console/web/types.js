@@ -10,6 +10,9 @@
  *
  * @typedef {{key?: string, key_base64?: string, prefix?: string, prefix_base64?: string, size?: number,
  *   version?: number, type?: string, expires_at?: number}} TreeEntry
+ * @typedef {{name: string, version: number, state: "building" | "staged" | "ready" | "failed", scanned: number | null,
+ *   definition: {prefix: string, fields: string[], unique: boolean, counted: boolean}, entries: number | null,
+ *   skipped: number, error: string | null}} IndexInfo
  *
  * @typedef {{readonly: boolean, run_as: string}} Mode
  * @typedef {Mode & {name: string, version: number, bytes: number, sha256: string}} ScriptInfo

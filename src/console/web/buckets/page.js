@@ -11,6 +11,7 @@ import { repeat, successive } from "../lib/tasks.js";
 import { bucketLink, hasUnsavedEdits, rebuild } from "../router.js";
 import { logsSection } from "../scripts/logs.js";
 import { scriptsSection } from "../scripts/section.js";
+import { tableSection } from "../table/section.js";
 import { action, button, field, form, input, submit } from "../ui/controls.js";
 import { ask } from "../ui/dialog.js";
 import { clearErrors, empty, load, toast } from "../ui/feedback.js";
@@ -19,13 +20,14 @@ import { card } from "../ui/layout.js";
 import { accessSection } from "./policy.js";
 
 /** @import { Bytes } from "../lib/bytes.js" */
-/** @import { Route } from "../router.js" */
+/** @import { Params, Route } from "../router.js" */
 /** @import { IconName } from "../ui/icons.js" */
-/** @typedef {{element: HTMLElement, select?: (item: Bytes) => void}} Section */
+/** @typedef {{element: HTMLElement, select?: (item: Bytes, query: Params) => void}} Section */
 
 /** @type {Map<string, [string, IconName, (bucket: Bucket, signal: AbortSignal) => Section]>} */
 const SECTIONS = new Map([
   ["data", ["Data", "bucket", dataSection]],
+  ["table", ["Table", "table", tableSection]],
   ["scripts", ["Scripts", "code", scriptsSection]],
   ["logs", ["Logs", "lines", logsSection]],
   ["jobs", ["Jobs", "clock", jobsSection]],
@@ -76,7 +78,7 @@ function sectionSwitch(bucket, signal) {
   /** @type {{id: string, section: Section} | undefined} */
   let shown;
   /** @param {Route} route */
-  function update({ section: id, item }) {
+  function update({ section: id, item, query }) {
     for (const link of links) link.ariaCurrent = link.dataset.section === id ? "page" : null;
     if (shown?.id !== id) {
       const create =
@@ -84,7 +86,7 @@ function sectionSwitch(bucket, signal) {
       shown = { id, section: create(bucket, nextSignal()) };
       fill(element, shown.section.element);
     }
-    shown.section.select?.(item);
+    shown.section.select?.(item, query);
   }
   return { navigation: h("nav", { "aria-label": "Bucket" }, links), element, update };
 }

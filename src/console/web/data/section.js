@@ -3,9 +3,11 @@
 import { fromText, toText } from "../lib/bytes.js";
 import { fill, h, liveView, takeFocus } from "../lib/dom.js";
 import { successive } from "../lib/tasks.js";
-import { bucketLink, mayDiscard, navigate, show } from "../router.js";
+import { bucketLink, mayDiscard, navigate, show, tableLink } from "../router.js";
 import { button, input, select } from "../ui/controls.js";
 import { empty, errorNotice, poll } from "../ui/feedback.js";
+import { icon } from "../ui/icons.js";
+import { showBytes } from "../ui/text.js";
 import { KeyPanel } from "./key-panel.js";
 import { listKeys } from "./store.js";
 import { PAGE, Tree } from "./tree.js";
@@ -36,6 +38,7 @@ class DataSection {
   #state = h("div");
   #problem = h("div", "slot");
   #live = h("span", "status", "Connecting");
+  #tableLink = h("a", "to-table");
   #detail = h("div", "column");
   /** @type {KeyPanel | undefined} */
   #panel;
@@ -75,7 +78,7 @@ class DataSection {
         h("div", "toolbar", this.#filter, this.#delimiter, create),
         this.#problem,
         h("div", "scroll", this.#state, this.#view.element, absence),
-        h("div", "toolbar foot", this.#live),
+        h("div", "toolbar foot", this.#live, this.#tableLink),
       ),
       this.#detail,
     );
@@ -124,6 +127,7 @@ class DataSection {
   /** @param {Bytes} root */
   #reroot(root) {
     this.#tree = new Tree(this.#bucket, root, this.#delimiter.value);
+    this.#offerTable(root);
     fill(
       this.#state,
       poll(REFRESH_MS, this.#nextTreeSignal(), (...round) => this.#follow(...round)),
@@ -163,6 +167,13 @@ class DataSection {
     this.#tree.reveal(this.#selected);
   }
 
+  /** @param {Bytes} prefix */
+  #offerTable(prefix) {
+    this.#tableLink.href = tableLink(this.#bucket.name, { prefix });
+    const what = prefix ? h("span", "mono", showBytes(prefix)) : "all keys";
+    fill(this.#tableLink, icon("table"), h("span", "ellipsis", "Table of ", what));
+  }
+
   /** @param {string} tone @param {string} text */
   #setLive(tone, text) {
     this.#live.className = `status ${tone}`;
@@ -177,8 +188,9 @@ class DataSection {
   }
 
   /** @param {Row} row */
-  async #activate({ kind, name }) {
+  async #activate({ kind, name, parent }) {
     const tree = this.#tree;
+    this.#offerTable(kind === "folder" && !tree.isOpen(name) ? name : parent);
     if (kind === "key") return name === this.#selected || navigate(bucketLink(this.#bucket.name, "data", name));
     if (kind !== "folder") {
       tree.turn(name, kind);

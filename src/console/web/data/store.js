@@ -63,11 +63,17 @@ export async function readKey(bucket, key, signal, known) {
   const query = { prefix: toArray(key), limit: 1, values: true, format: "jsonl" };
   const line = (await bucket.call({ path: `/${bucket.name}/`, query, signal })).text().trim();
   if (!line) return null;
+  const found = parseLine(line);
+  return found.key === key ? { ...entry, value: found.value } : null;
+}
+
+/** Parses a line of a list with values. @param {string} line @returns {{key: Bytes, value: Bytes}} */
+export function parseLine(line) {
   const [name, value] = JSON.parse(line);
-  if ((typeof name === "string" ? fromText(name) : atob(name.key_base64)) !== key) return null;
+  const key = typeof name === "string" ? fromText(name) : atob(name.key_base64);
   // A number keeps its spelling, such as 1.50.
-  if (typeof value === "number") return { ...entry, value: line.slice(line.lastIndexOf(",") + 1, -1) };
-  return { ...entry, value: typeof value === "string" ? fromText(value) : atob(value.value_base64) };
+  if (typeof value === "number") return { key, value: line.slice(line.lastIndexOf(",") + 1, -1) };
+  return { key, value: typeof value === "string" ? fromText(value) : atob(value.value_base64) };
 }
 
 /**

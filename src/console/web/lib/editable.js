@@ -4,7 +4,7 @@ import { diff } from "./diff.js";
 
 /** @typedef {{shown: string, restore: (edited: string) => string}} Editable */
 
-const JSON_TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s{}[\],:"]+/g;
+export const JSON_TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s{}[\],:"]+/g;
 /** Indentation makes deeply nested JSON grow quadratically. */
 const DEPTH_MAX = 32;
 /** A textarea takes about a second to lay out 50,000 lines. */

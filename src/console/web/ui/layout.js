@@ -65,8 +65,9 @@ export function table(columns, items = []) {
 export function pageButtons(onBack, onForward) {
   const [back, forward] = [button("Previous", onBack), button("Next", onForward)];
   const element = h("div", { class: "row end pager", hidden: true }, back, forward);
-  /** @param {boolean} hasPrevious @param {boolean} hasNext */
-  function update(hasPrevious, hasNext) {
+  /** @param {boolean} hasPrevious @param {boolean} hasNext @param {string} [backLabel] */
+  function update(hasPrevious, hasNext, backLabel = "Previous") {
+    if (back.textContent !== backLabel) back.textContent = backLabel;
     [back.disabled, forward.disabled, element.hidden] = [!hasPrevious, !hasNext, !hasPrevious && !hasNext];
   }
   return { element, update };
