@@ -245,6 +245,9 @@ prepare_bucket() {
             "$(url 2)/$bucket/scripts/$name$(note "$name" upload)"
         [ "$status" = 200 ] || [ "$status" = 201 ] || die "$name.lua was refused: $status $body"
     done
+    call -L -X PUT -d '{"prefix":"player:","fields":["score"],"counted":true}' \
+        "$(url 1)/-/buckets/$bucket/indexes/scores"
+    [ "$status" = 200 ] || say "the leaderboard has no index: $status $body"
     call -X PUT -d 'first' "$(url 1)/$bucket/msg:1"
     call -X PUT -d 'second' "$(url 3)/$bucket/msg:2"
     call -X PUT -d 'on' "$(url 1)/$bucket/flag:dark_mode"
@@ -441,7 +444,7 @@ check_example() {
         rate_limiter)  expect "n$n $name" 200 "$((5 - turn)) calls left" ;;
         job_queue)     expect "n$n $name" 200 "{\"id\":$turn}" ;;
         session_store) expect "n$n $name" 200 "????????-*" ;;
-        leaderboard)   expect "n$n $name" 200 '*"best":42*' ;;
+        leaderboard)   expect "n$n $name" 200 '*"rank":1*' ;;
         shopping_cart) expect "n$n $name" 200 "{\"apple\":$turn}" ;;
         feature_flags) expect "n$n $name" 200 '{"dark_mode":true}' ;;
         url_shortener) expect "n$n $name" 200 "??????" ;;

@@ -1,20 +1,18 @@
--- Keeps the best score of each player, and lists the best players.
+-- Keeps the best score of each player, and ranks the players.
 --
---   ?action=submit&player=kim&score=42   {"player":"kim","best":42}
+--   ?action=submit&player=kim&score=42   {"player":"kim","best":42,"rank":1}
+--   ?action=rank&player=kim              the same, or 404
 --   ?action=top&n=10                     [{"player":"kim","score":42}]
 --
--- Each player has two keys: `best:PLAYER` and `rank:SCORE:PLAYER`. The score in a key has leading zeros, so
--- that the order of keys is the order of scores. A call writes both keys or none, so they always agree.
+-- It needs a counted index, which finds a rank without reading the better players. Ties are ordered by name, from z.
+--
+--   kvdb index create BUCKET scores score --prefix player: --counted
 --
 -- try: ?action=submit&player=kim&score=42
 
 local SCORE_MAX, TOP_MAX = 999999999999, 100
 
-local function check(err)
-  if err then
-    kvdb.abort(403, err)
-  end
-end
+local scores = kvdb.index("scores")
 
 local function whole(name, min, max)
   local number = tonumber(kvdb.var[name] or "")
@@ -24,46 +22,32 @@ local function whole(name, min, max)
   return number
 end
 
-local function rank(score, player)
-  return string.format("rank:%012d:%s", score, player)
+local function player()
+  local name = string.match(kvdb.var.player or "", "^[%w_-]+$")
+  if not name or #name > 32 then
+    kvdb.abort(400, "player: 1 to 32 letters, digits, _ and -")
+  end
+  return "player:" .. name
 end
 
 local actions = {}
 
+function actions.rank()
+  local best = kvdb.json.get(player()) or kvdb.abort(404, "no such player")
+  return {player = best.player, best = best.score, rank = scores:rank(player(), {}, {reverse = true})}
+end
+
 function actions.submit()
-  local player = string.match(kvdb.var.player or "", "^[%w_-]+$")
-  if not player or #player > 32 then
-    kvdb.abort(400, "player: 1 to 32 letters, digits, _ and -")
+  local best, score = kvdb.json.get(player()), whole("score", 0, SCORE_MAX)
+  if not best or score > best.score then
+    kvdb.json.set(player(), {player = kvdb.var.player, score = score})
   end
-  local score = whole("score", 0, SCORE_MAX)
-  local best, _, err = kvdb.get("best:" .. player)
-  check(err)
-  best = tonumber(best)
-  if not best or score > best then
-    if best then
-      check(kvdb.delete(rank(best, player)))
-    end
-    check(kvdb.set("best:" .. player, score))
-    check(kvdb.set(rank(score, player), ""))
-    best = score
-  end
-  kvdb.say(kvdb.json.encode({player = player, best = best}))
+  return actions.rank()
 end
 
 function actions.top()
-  local keys, err = kvdb.list("rank:", {limit = whole("n", 1, TOP_MAX), reverse = true})
-  check(err)
-  local top = {}
-  for i, key in ipairs(keys) do
-    local score, player = string.match(key, "^rank:(%d+):(.*)$")
-    top[i] = {player = player, score = tonumber(score)}
-  end
-  -- In JSON, an empty table would be an object.
-  kvdb.say(kvdb.json.encode(if #top > 0 then top else kvdb.json.empty_array))
+  return scores:list({}, {reverse = true, limit = whole("n", 1, TOP_MAX)})
 end
 
-local action = actions[kvdb.var.action]
-if not action then
-  kvdb.abort(400, "action: submit or top")
-end
-action()
+local action = actions[kvdb.var.action] or kvdb.abort(400, "action: submit, rank or top")
+kvdb.respond(200, action())

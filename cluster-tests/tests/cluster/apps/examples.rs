@@ -59,7 +59,7 @@ struct User<'s>(&'s Shop, String);
 
 impl<'s> User<'s> {
     async fn register(shop: &'s Shop, name: &str) -> Self {
-        let user = json!({"user": {"username": name, "email": format!("{name}@example.com"), "password": "p"}});
+        let user = json!({"user": {"username": name, "email": format!("{name}@example.com"), "password": "password"}});
         let made = User(shop, String::new()).send("POST /users", user, 201).await;
         User(shop, format!("Token {}", made["user"]["token"].as_str().unwrap()))
     }
@@ -95,9 +95,9 @@ async fn conduit() {
     anonymous.request("GET /user", 401).await;
     User(&shop, ann.1.clone() + "x").request("GET /user", 401).await;
     anonymous.request("POST /users", 422).await;
-    ann.send("PUT /user", json!({"user": {"email": "BOB@example.com"}}), 422).await;
-    ann.send("PUT /user", json!({"user": {"password": "new", "bio": "Hi"}}), 200).await;
-    for (password, status) in [("p", 401), ("new", 200)] {
+    ann.send("PUT /user", json!({"user": {"email": "BOB@example.com"}}), 409).await;
+    ann.send("PUT /user", json!({"user": {"password": "a new one", "bio": "Hi"}}), 200).await;
+    for (password, status) in [("password", 401), ("a new one", 200)] {
         anonymous
             .send(
                 "POST /users/login",
@@ -137,7 +137,7 @@ async fn conduit() {
         assert_eq!(bob.titles(path).await, expected, "{path}");
     }
 
-    bob.send("POST /articles/a-1/comments", json!({"comment": {"body": "Nice"}}), 200).await;
+    bob.send("POST /articles/a-1/comments", json!({"comment": {"body": "Nice"}}), 201).await;
     assert_eq!(
         anonymous.request("GET /articles/a-1/comments", 200).await["comments"][0]["author"]["username"],
         "bob"

@@ -7,26 +7,26 @@ type Path = { slug: string }
 
 local PAGE_MAX = 100
 local TAGS_MAX = 20
+local ALL = 200000 -- as many keys as a call can read
 
 local articles = {}
 
 -- A slug ends with the ID, so links survive a new title.
 function articles.find(slug: string): Article
 	local id = request.number(string.match(slug, "%d+$"))
-	return id and kvdb.json.get(kvdb.key("article", id)) or request.fail(404, "no such article")
+	return id and kvdb.json.get(kvdb.key("article", id)) or request.fail(404, "article", "not found")
 end
 
 local function own(p: Path): Article
 	local caller, article = users.authenticate(), articles.find(p.slug)
-	return if article.author == caller.id then article else request.fail(403, "this is not your article")
+	return if article.author == caller.id then article else request.fail(403, "article", "forbidden")
 end
 
 local function render(article: Article, caller: users.User?): Article
 	local shown = table.clone(article)
-	shown.id, shown.tagList = nil, kvdb.json.array(article.tagList)
-	shown.slug = string.gsub(string.lower(article.title), "%W+", "-") .. "-" .. article.id
+	shown.id, shown.slug = nil, string.gsub(string.lower(article.title), "%W+", "-") .. "-" .. article.id
 	shown.author = users.profile(article.author, caller)
-	shown.favorited = caller ~= nil and store.has("favorites", caller.id, article.id)
+	shown.favorited = caller ~= nil and kvdb.get(kvdb.key("favorite", article.id, caller.id)) ~= nil
 	return shown
 end
 
@@ -35,86 +35,93 @@ local function save(article: Article): { article: Article }
 	return { article = render(article, users.caller()) }
 end
 
-local function page(ids: { number }): { articles: { Article }, articlesCount: number }
-	local offset, limit = request.number(kvdb.var.offset) or 0, request.number(kvdb.var.limit) or 20
+local function paging(): (number, number)
+	return request.number(kvdb.var.offset) or 0, math.min(request.number(kvdb.var.limit) or 20, PAGE_MAX)
+end
+
+-- Renders `limit` of the keys, after the first `offset`.
+local function page(keys: { string }, count: number, offset: number, limit: number)
 	local shown, caller = kvdb.json.array({}), users.caller()
-	for index = offset + 1, math.min(#ids, offset + math.min(limit, PAGE_MAX)) do
-		table.insert(shown, render(kvdb.json.get(kvdb.key("article", ids[index])), caller))
+	for position = offset + 1, math.min(#keys, offset + limit) do
+		local article = render(kvdb.json.get(keys[position]), caller)
+		article.body = nil
+		table.insert(shown, article)
 	end
-	return { articles = shown, articlesCount = #ids }
+	return { articles = shown, articlesCount = count }
+end
+
+local function id_of(username: string?): number?
+	return username and (kvdb.index("username"):get(username) or { id = 0 }).id
+end
+
+-- No index spans two records, so a second filter has to read each of the user's favorites.
+local function favorites_of(fan: number, tag: string?, author: number?)
+	local favorites, keys, offset, limit = kvdb.index("favorites"), {}, paging()
+	local is_filtered = tag ~= nil or author ~= nil
+	local range = { reverse = true, skip = if is_filtered then 0 else offset, limit = if is_filtered then ALL else limit }
+	for _, favorite in ipairs(favorites:list(fan, range)) do
+		local key = kvdb.key("article", favorite.article)
+		local article: any = is_filtered and kvdb.json.get(key)
+		if (not tag or table.find(article.tagList, tag)) and (not author or article.author == author) then
+			table.insert(keys, key)
+		end
+	end
+	return if is_filtered then page(keys, #keys, offset, limit) else page(keys, favorites:count(fan), 0, limit)
 end
 
 function articles.list()
-	local function id_of(username: string?): number?
-		local user = username and users.find("username", username)
-		return username and (if user then user.id else 0)
+	local tag, author, fan = kvdb.var.tag :: string?, id_of(kvdb.var.author), id_of(kvdb.var.favorited)
+	if fan then
+		return favorites_of(fan, tag, author)
 	end
-	local tag = kvdb.var.tag and string.sub(kvdb.var.tag, 1, 65)
-	local filters = { tagged = tag, written = id_of(kvdb.var.author), favorites = id_of(kvdb.var.favorited) }
-	local first, owner = next(filters)
-	local ids = {}
-	for _, id in store.members(first or "articles", owner or "all") do
-		local matches = true
-		for set, other in filters do
-			matches = matches and (set == first or store.has(set, other, id))
-		end
-		if matches then
-			table.insert(ids, id)
-		end
+	local index, values, offset, limit = kvdb.index("articles"), {} :: { any }, paging()
+	if tag then
+		index, values = kvdb.index(if author then "by_tag_and_author" else "by_tag"), { tag, author }
+	elseif author then
+		index, values = kvdb.index("by_author"), { author }
 	end
-	return page(ids)
+	local keys = index:list(values, { reverse = true, skip = offset, limit = limit, values = false })
+	return page(keys, index:count(values), 0, limit)
 end
 
+-- Merges the newest `offset + limit` articles of each followed author.
 function articles.feed()
-	local ids = {}
-	for _, author in store.members("follows", users.authenticate().id) do
-		local written = store.members("written", author)
-		table.move(written, 1, #written, #ids + 1, ids)
+	local by_author, keys, count, offset, limit = kvdb.index("by_author"), {}, 0, paging()
+	for _, follow in kvdb.list(kvdb.key("follow", users.authenticate().id, ""), { limit = ALL }) do
+		local author = kvdb.json.get(follow)
+		local newest = by_author:list(author, { reverse = true, limit = offset + limit, values = false })
+		table.move(newest, 1, #newest, #keys + 1, keys)
+		count += by_author:count(author)
 	end
-	table.sort(ids, function(a: number, b: number)
+	table.sort(keys, function(a: string, b: string)
 		return a > b
 	end)
-	return page(ids)
+	return page(keys, count, offset, limit)
 end
 
-local function set_tags(article: Article, sent: any)
-	if type(sent) ~= "table" or #sent > TAGS_MAX then
-		request.fail(422, `tagList must be a list of up to {TAGS_MAX} tags`)
+-- Applies the request to a new or existing article.
+local function edit(article: Article): { article: Article }
+	local sent = request.object("article")
+	article.title = request.changed(sent, "title", 200, article.title)
+	article.description = request.changed(sent, "description", 1000, article.description)
+	article.body = request.changed(sent, "body", 65536, article.body)
+	local tags = if sent.tagList == nil then article.tagList or {} else sent.tagList
+	if type(tags) ~= "table" or #tags > TAGS_MAX then
+		request.fail(422, "tagList", `must be a list of up to {TAGS_MAX} tags`)
 	end
-	for _, tag in article.tagList or {} do
-		store.remove("tagged", tag, article.id)
-		if #kvdb.list(kvdb.key("tagged", tag, ""), { limit = 1 }) == 0 then
-			kvdb.delete(kvdb.key("tag", tag))
-		end
-	end
-	article.tagList = {}
-	for index = 1, #sent do
-		local tag = request.required(sent, index, 64)
-		if not table.find(article.tagList, tag) then
+	article.tagList, article.updatedAt = kvdb.json.array({}), store.timestamp()
+	for _, tag in ipairs(tags) do
+		if not table.find(article.tagList, request.required({ tagList = tag }, "tagList", 64)) then
 			table.insert(article.tagList, tag)
-			store.add("tagged", tag, article.id)
-			kvdb.set(kvdb.key("tag", tag), tag)
 		end
 	end
 	table.sort(article.tagList)
+	return save(article)
 end
 
 function articles.create()
-	local author, sent, now = users.authenticate(), request.object("article"), store.timestamp()
-	local article = {
-		id = store.next_id("article"),
-		author = author.id,
-		title = request.required(sent, "title", 200),
-		description = request.required(sent, "description", 1000),
-		body = request.required(sent, "body", 65536),
-		favoritesCount = 0,
-		createdAt = now,
-		updatedAt = now,
-	}
-	set_tags(article, sent.tagList or {})
-	store.add("articles", "all", article.id)
-	store.add("written", author.id, article.id)
-	kvdb.respond(201, save(article))
+	local author, id = users.authenticate().id, store.next_id("article")
+	kvdb.respond(201, edit({ id = id, author = author, favoritesCount = 0, createdAt = store.timestamp() }))
 end
 
 function articles.show(p: Path): { article: Article }
@@ -122,40 +129,28 @@ function articles.show(p: Path): { article: Article }
 end
 
 function articles.update(p: Path): { article: Article }
-	local article, sent = own(p), request.object("article")
-	for field, bytes_max in { title = 200, description = 1000, body = 65536 } do
-		article[field] = request.optional(sent, field, bytes_max) or article[field]
-	end
-	if sent.tagList then
-		set_tags(article, sent.tagList)
-	end
-	article.updatedAt = store.timestamp()
-	return save(article)
+	return edit(own(p))
 end
 
 function articles.delete(p: Path)
-	local article = own(p)
-	set_tags(article, {})
-	for _, fan in store.members("fans", article.id) do
-		store.remove("favorites", fan, article.id)
-		store.remove("fans", article.id, fan)
+	local id = own(p).id
+	for _, kind in { "favorite", "comment" } do
+		for _, key in kvdb.list(kvdb.key(kind, id, ""), { limit = ALL }) do
+			kvdb.delete(key)
+		end
 	end
-	for _, comment in store.members("comment", article.id) do
-		store.remove("comment", article.id, comment)
-	end
-	store.remove("articles", "all", article.id)
-	store.remove("written", article.author, article.id)
-	kvdb.delete(kvdb.key("article", article.id))
+	kvdb.delete(kvdb.key("article", id))
 	kvdb.respond(204)
 end
 
 local function set_favorite(p: Path, wanted: boolean): { article: Article }
 	local fan, article = users.authenticate().id, articles.find(p.slug)
-	if store.has("favorites", fan, article.id) ~= wanted then
-		local change = if wanted then store.add else store.remove
-		change("favorites", fan, article.id)
-		change("fans", article.id, fan)
-		article.favoritesCount += if wanted then 1 else -1
+	local key = kvdb.key("favorite", article.id, fan)
+	article.favoritesCount += (if wanted then 1 else 0) - (if kvdb.get(key) then 1 else 0)
+	if wanted then
+		kvdb.json.set(key, { user = fan, article = article.id })
+	else
+		kvdb.delete(key)
 	end
 	return save(article)
 end
@@ -168,10 +163,16 @@ function articles.unfavorite(p: Path): { article: Article }
 	return set_favorite(p, false)
 end
 
+-- Returns the tags of the newest articles.
 function articles.tags(): { tags: { string } }
-	local tags = kvdb.json.array({})
-	for _, pair in kvdb.list(kvdb.key("tag", ""), { values = true }) do
-		table.insert(tags, pair[2])
+	local tags, seen = kvdb.json.array({}), {}
+	for _, article in ipairs(kvdb.index("articles"):list({}, { reverse = true, limit = PAGE_MAX })) do
+		for _, tag in article.tagList do
+			if not seen[tag] then
+				seen[tag] = true
+				table.insert(tags, tag)
+			end
+		end
 	end
 	return { tags = tags }
 end

@@ -14,19 +14,14 @@ local function get(id: number?): User?
 	return id and kvdb.json.get(kvdb.key("user", id))
 end
 
--- Finds a user by "email" or "username".
-function users.find(field: string, value: string): User?
-	return get(#value <= 254 and kvdb.json.get(kvdb.key(field, string.lower(value))) or nil)
-end
-
 -- Returns the caller, if it has sent a token.
 function users.caller(): User?
 	local token = string.match(kvdb.req.headers.authorization or "", "^Token (.+)$")
-	return token and (get(jwt.verify(token)) or request.fail(401, "the token is invalid"))
+	return token and (get(jwt.verify(token)) or request.fail(401, "token", "is invalid"))
 end
 
 function users.authenticate(): User
-	return users.caller() or request.fail(401, "sign in first")
+	return users.caller() or request.fail(401, "token", "is missing")
 end
 
 function users.profile(id: number, caller: User?): { [string]: any }
@@ -35,7 +30,7 @@ function users.profile(id: number, caller: User?): { [string]: any }
 		username = user.username,
 		bio = user.bio or kvdb.json.null,
 		image = user.image or kvdb.json.null,
-		following = caller ~= nil and store.has("follows", caller.id, id),
+		following = caller ~= nil and kvdb.get(kvdb.key("follow", caller.id, id)) ~= nil,
 	}
 end
 
@@ -45,45 +40,51 @@ local function render(user: User): { user: any }
 	return { user = shown }
 end
 
--- Changes a unique field. The call is one transaction, so two users cannot take the same value.
-local function claim(user: any, field: string, value: string?)
-	if not value then
-		return
+-- Accepts only ASCII, so that `string.lower` folds an address as its index does.
+local function read_email(sent: any, old: string?): string
+	local email = request.changed(sent, "email", 254, old)
+	return string.match(email, "^[!-?A-~]+@[%w.-]+$") or request.fail(422, "email", "is invalid")
+end
+
+-- Applies the request to a new or existing user.
+local function save(user: any): { user: any }
+	local sent = request.object("user")
+	user.username, user.email = request.changed(sent, "username", 64, user.username), read_email(sent, user.email)
+	for _, field in { "bio", "image" } do
+		if sent[field] ~= nil then
+			local is_cleared = sent[field] == "" or sent[field] == kvdb.json.null
+			user[field] = if is_cleared then nil else request.required(sent, field, 4096)
+		end
 	end
-	local other = users.find(field, value)
-	if other and other.id ~= user.id then
-		request.fail(422, `{field} is taken`)
+	if sent.password ~= nil or not user.hash then
+		if #request.required(sent, "password", 1024) < 8 then
+			request.fail(422, "password", "must have at least 8 bytes")
+		end
+		user.hash = kvdb.password.hash(sent.password)
 	end
-	if user[field] then
-		kvdb.delete(kvdb.key(field, string.lower(user[field])))
-	end
-	kvdb.json.set(kvdb.key(field, string.lower(value)), user.id)
-	user[field] = value
+	local ok, err = pcall(kvdb.json.set, kvdb.key("user", user.id), user)
+	-- Each unique index has the name of its field.
+	return if ok then render(user) else request.fail(409, kvdb.duplicate(err) or error(err), "has already been taken")
 end
 
 function users.register()
-	local sent, user = request.object("user"), { id = store.next_id("user") } :: any
-	claim(user, "username", request.required(sent, "username", 64))
-	claim(user, "email", request.required(sent, "email", 254))
-	user.hash = kvdb.password.hash(request.required(sent, "password", 1024))
-	kvdb.json.set(kvdb.key("user", user.id), user)
-	kvdb.respond(201, render(user))
+	kvdb.respond(201, save({ id = store.next_id("user") }))
 end
 
 function users.login(): { user: any }
 	local sent = request.object("user")
-	local email, password = request.required(sent, "email", 254), request.required(sent, "password", 1024)
-	local user, counter = users.find("email", email), kvdb.key("tries", string.lower(email))
+	local email, password = read_email(sent), request.required(sent, "password", 1024)
+	local user, counter = kvdb.index("email"):get(email), kvdb.key("tries", string.lower(email))
 	local tries = kvdb.json.get(counter) or 0
 	if tries >= TRIES_MAX then
-		request.fail(429, "too many attempts")
+		request.fail(429, "credentials", "were tried too often")
 	end
 	if not kvdb.password.verify(password, user and user.hash) then
 		kvdb.json.set(counter, tries + 1, { ttl = TRIES_SECONDS })
 		kvdb.commit()
-		request.fail(401, "email or password is wrong")
+		request.fail(401, "credentials", "invalid")
 	end
-	return render(user :: User)
+	return render(user)
 end
 
 function users.show(): { user: any }
@@ -91,23 +92,11 @@ function users.show(): { user: any }
 end
 
 function users.update(): { user: any }
-	local user, sent = users.authenticate(), request.object("user")
-	claim(user, "username", request.optional(sent, "username", 64))
-	claim(user, "email", request.optional(sent, "email", 254))
-	for _, field in { "bio", "image" } do
-		local is_cleared = sent[field] == "" or sent[field] == kvdb.json.null
-		user[field] = if is_cleared then nil else request.optional(sent, field, 4096) or user[field]
-	end
-	-- Front ends send an empty password to keep it.
-	if sent.password and sent.password ~= "" then
-		user.hash = kvdb.password.hash(request.required(sent, "password", 1024))
-	end
-	kvdb.json.set(kvdb.key("user", user.id), user)
-	return render(user)
+	return save(users.authenticate())
 end
 
 local function named(p: Path): User
-	return users.find("username", p.username) or request.fail(404, "no such user")
+	return kvdb.index("username"):get(p.username) or request.fail(404, "profile", "not found")
 end
 
 function users.show_profile(p: Path): { profile: any }
@@ -115,12 +104,12 @@ function users.show_profile(p: Path): { profile: any }
 end
 
 function users.follow(p: Path): { profile: any }
-	store.add("follows", users.authenticate().id, named(p).id)
+	kvdb.json.set(kvdb.key("follow", users.authenticate().id, named(p).id), named(p).id)
 	return users.show_profile(p)
 end
 
 function users.unfollow(p: Path): { profile: any }
-	store.remove("follows", users.authenticate().id, named(p).id)
+	kvdb.delete(kvdb.key("follow", users.authenticate().id, named(p).id))
 	return users.show_profile(p)
 end
 

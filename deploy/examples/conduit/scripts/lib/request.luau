@@ -1,27 +1,30 @@
 -- Validation of requests, and errors in RealWorld's format.
 local request = {}
 
-function request.fail(status: number, message: string): never
-	return kvdb.respond(status, { errors = { body = { message } } })
+function request.fail(status: number, field: string, message: string): never
+	return kvdb.respond(status, { errors = { [field] = { message } } })
 end
 
 -- Returns the object under `name` in the JSON body.
 function request.object(name: string): { [string]: any }
 	local body = kvdb.req.json
 	local object = type(body) == "table" and body[name]
-	return if type(object) == "table" then object else request.fail(422, `{name} is missing`)
+	return if type(object) == "table" then object else request.fail(422, name, "can't be blank")
 end
 
-function request.required(object: { [any]: any }, field: string | number, bytes_max: number): string
+function request.required(object: { [string]: any }, field: string, bytes_max: number): string
 	local text = object[field]
-	if type(text) ~= "string" or text == "" or #text > bytes_max then
-		request.fail(422, `{field} must be a text of 1 to {bytes_max} bytes`)
+	if text == nil or text == "" or text == kvdb.json.null then
+		request.fail(422, field, "can't be blank")
+	elseif type(text) ~= "string" or #text > bytes_max then
+		request.fail(422, field, `must be a text of up to {bytes_max} bytes`)
 	end
 	return text
 end
 
-function request.optional(object: { [string]: any }, field: string, bytes_max: number): string?
-	return if object[field] == nil then nil else request.required(object, field, bytes_max)
+-- A request may leave out a field that already has a value.
+function request.changed(object: { [string]: any }, field: string, bytes_max: number, old: string?): string
+	return object[field] == nil and old or request.required(object, field, bytes_max)
 end
 
 -- Parses a whole number of a path or query.
