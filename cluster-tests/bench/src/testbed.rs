@@ -53,6 +53,8 @@ pub struct Testbed {
     valkey: Option<ValkeyServers>,
     /// KVdb and etcd with a million keys each, while rows need them.
     pub million_keys: Option<(KvdbCluster, EtcdCluster)>,
+    /// The RealWorld example with few and with many articles.
+    pub articles: Option<KvdbCluster>,
     /// True while KVdb and etcd have the records of YCSB.
     pub has_records: bool,
     runs: u64,
@@ -79,6 +81,7 @@ impl Testbed {
             etcd: None,
             valkey: None,
             million_keys: None,
+            articles: None,
             has_records: false,
             runs: 0,
             runtime,
@@ -154,6 +157,7 @@ impl Testbed {
     pub fn clear(&mut self) {
         self.ours = None;
         self.released = None;
+        self.articles = None;
         self.etcd = None;
         self.valkey = None;
         self.million_keys = None;

@@ -63,27 +63,29 @@ impl ValkeyCommands {
         Ok(Reply::Integer(1))
     }
 
-    /// Sends the commands with a `WAITAOF` for the primary and one replica, in one write. Returns their outcomes once they
-    /// are durable.
+    /// Sends the commands, and returns their outcomes once they are durable.
     async fn exchange(&mut self, expected: Vec<Reply>) -> Result<Vec<Result<(), String>>, String> {
+        let check = |(reply, expected): (Reply, Reply)| {
+            if reply == expected { Ok(()) } else { Err(format!("valkey: {reply:?}")) }
+        };
+        Ok(self.replies(expected.len()).await?.into_iter().zip(expected).map(check).collect())
+    }
+
+    /// Sends the commands with a `WAITAOF` for the primary and one replica, in one write. Returns this many replies.
+    async fn replies(&mut self, count: usize) -> Result<Vec<Reply>, String> {
         resp::command(&mut self.output, &["WAITAOF", "1", "1", "0"]);
         self.stream.get_mut().write_all(&self.output).await.map_err(broken)?;
         self.output.clear();
-        let mut outcomes = Vec::new();
-        for expected in expected {
-            let reply = resp::read(&mut self.stream).await.map_err(broken)?;
-            outcomes.push(if reply == expected {
-                Ok(())
-            } else {
-                Err(format!("valkey: {reply:?}"))
-            });
+        let mut replies = Vec::new();
+        for _ in 0..count {
+            replies.push(resp::read(&mut self.stream).await.map_err(broken)?);
         }
         let mut copies = Vec::new();
         for _ in 0..3 {
             copies.push(resp::read(&mut self.stream).await.map_err(broken)?);
         }
         match copies[..] {
-            [Reply::Array(2), Reply::Integer(1), Reply::Integer(1..)] => Ok(outcomes),
+            [Reply::Array(2), Reply::Integer(1), Reply::Integer(1..)] => Ok(replies),
             _ => Err(format!("valkey: not synced on a majority: {copies:?}")),
         }
     }
@@ -138,5 +140,40 @@ impl StreamClient for PipelinedValkeyClient {
             self.commands.stream = connected(&self.commands.address).await?;
         }
         result.map(|all| outcomes.extend(all))
+    }
+}
+
+/// A client that sets a player's score in a sorted set, and reads the new rank.
+pub struct ValkeyScores {
+    commands: ValkeyCommands,
+    players: u64,
+    scores: u64,
+}
+
+impl ValkeyScores {
+    /// Connects to a server. Players and scores are drawn from below these numbers.
+    pub async fn connect(
+        address: &str,
+        players: u64,
+        scores: u64,
+        random: RandomData,
+    ) -> Result<Self, String> {
+        let commands =
+            ValkeyCommands::connect(address, "", Operation::Put(players), random).await?;
+        Ok(ValkeyScores { commands, players, scores })
+    }
+}
+
+impl Client for ValkeyScores {
+    async fn call(&mut self, _serial: u64) -> Result<(), String> {
+        let ValkeyCommands { output, random, .. } = &mut self.commands;
+        let (player, score) =
+            (key(random.below(self.players)), random.below(self.scores).to_string());
+        resp::command(output, &["ZADD", "scores", &score, &player]);
+        resp::command(output, &["ZRANK", "scores", &player]);
+        match &self.commands.replies(2).await?[..] {
+            [Reply::Integer(0 | 1), Reply::Integer(0..)] => Ok(()),
+            replies => Err(format!("valkey: {replies:?}")),
+        }
     }
 }

@@ -9,6 +9,7 @@ mod background;
 mod backup;
 mod disk;
 mod expiry;
+mod indexes;
 mod jobs;
 mod latency;
 mod mixed;
@@ -227,7 +228,7 @@ pub const ROWS: &[Row] = &[
         "PUT of 64 KiB, 64 clients",
         "etcd gRPC",
         "1/s",
-        (Reported, 0.0),
+        (AtLeast, 1.5),
         rates::put_64_kib,
     ),
     row(
@@ -423,6 +424,46 @@ pub const ROWS: &[Row] = &[
         "ms",
         (AtMost, 1.0),
         jobs::beside_hanging,
+    ),
+    row(
+        "first-page",
+        "first page of the RealWorld example with a million articles, 64 clients",
+        "KVdb: with 1,000 articles",
+        "1/s",
+        (AtLeast, 0.5),
+        indexes::first_page,
+    ),
+    row(
+        "deep-page",
+        "its page at offset 500,000",
+        "KVdb: the first page with 1,000 articles",
+        "1/s",
+        (AtLeast, 0.5),
+        indexes::deep_page,
+    ),
+    row(
+        "put-indexed",
+        "PUT of a JSON record that changes its entries in three indexes, 64 clients",
+        "KVdb: without indexes",
+        "1/s",
+        (AtLeast, 0.5),
+        indexes::write,
+    ),
+    row(
+        "rank-valkey",
+        "a script that sets a score and returns its rank among 10,000, 64 clients",
+        "Valkey ZADD and ZRANK, two replicas, appendfsync always, WAITAOF 1 1",
+        "1/s",
+        (AtLeast, 0.5),
+        indexes::rank,
+    ),
+    row(
+        "index-build",
+        "PUT while an index is built in the same bucket, 64 clients",
+        "KVdb: without a build",
+        "1/s",
+        (AtLeast, 0.8),
+        indexes::build,
     ),
     row(
         "outage",
