@@ -88,6 +88,15 @@ impl Migrate {
                 "migration `{script}` was done before, for {migrated} keys: --again repeats it"
             ));
         }
+        if !retry(async || client.scripts(bucket).await)
+            .await?
+            .iter()
+            .any(|own| own.name == *script)
+        {
+            return Err(CliError::Other(format!(
+                "no such script: {script}. Push the app first, and write the path below scripts/ without the extension"
+            )));
+        }
         if self.dry_run {
             let start = earlier.and_then(|own| BASE64_URL_SAFE_NO_PAD.decode(own.cursor).ok());
             return dry_run(
@@ -103,19 +112,28 @@ impl Migrate {
             Start { prefix, again: self.again, restore: None },
         );
         let started = retry(async || once.migrate(bucket, script, Some(&start)).await).await?;
-        let ended = unless_stopped(wait(client, bucket, started)).await.inspect_err(|_| {
+        follow(client, bucket, started).await
+    }
+}
+
+/// Waits for the end of a migration, and reports it.
+async fn follow(client: &Client, bucket: &str, started: Migration) -> Result<()> {
+    let script = started.script.clone();
+    let ended = unless_stopped(wait(client, bucket, started)).await.inspect_err(|_| {
             note(&format!("the migration continues: `kvdb migrate {bucket}` shows it, and `kvdb migrate {bucket} {script} --stop` stops it"));
         })?;
-        let Migration { state, migrated, error, .. } = ended;
-        match state {
-            MigrationState::Done => {
-                report(&format!("migration `{script}` is done; keys migrated: {migrated}"))
-            }
-            _ => Err(CliError::Other(format!(
-                "migration `{script}` has {state} after {migrated} keys{}\nRun this command without --again to resume there",
-                error.map(|error| format!(", at {error}")).unwrap_or_default()
-            ))),
+    let Migration { state, migrated, error, prefix, .. } = ended;
+    if state == MigrationState::Done && migrated == 0 {
+        note(&format!("warning: no key begins with {prefix:?}"));
+    }
+    match state {
+        MigrationState::Done => {
+            report(&format!("migration `{script}` is done; keys migrated: {migrated}"))
         }
+        _ => Err(CliError::Other(format!(
+            "migration `{script}` has {state} after {migrated} keys{}\nRun this command without --again to resume there",
+            error.map(|error| format!(", at {error}")).unwrap_or_default()
+        ))),
     }
 }
 

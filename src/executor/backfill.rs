@@ -55,6 +55,9 @@ impl RequestRunner<'_> {
             other => return (txn, other.map(|_| Answer::text(""))),
         };
         let result = match prepare(call, &key, queued.seed, &mut txn) {
+            Ok((prepared, _)) if hex::encode(prepared.script.sha256) != before.sha256 => {
+                Err(Error::Conflict("the script was changed during the migration".to_owned()))
+            }
             Ok((prepared, caller)) => {
                 let result;
                 (txn, result) = self.run_prepared(&prepared, &caller, queued, txn);

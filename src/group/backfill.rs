@@ -35,7 +35,7 @@ struct Backfill {
 /// The work that a bucket has left.
 struct Pending {
     has_builds: bool,
-    /// The script of the first running migration. Migrations run one at a time, since each may depend on the one before.
+    /// The script of the running migration. There is at most one.
     migration: Option<String>,
 }
 

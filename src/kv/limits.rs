@@ -91,7 +91,8 @@ pub const ENTRY_BYTES_MAX: usize = 1024;
 pub const WORD_BYTES_MAX: usize = 64;
 /// Maximum distinct words of a search. Each needs an iterator.
 pub const QUERY_WORDS_MAX: usize = 64;
-/// Maximum entries of one record in all indexes, and their bytes: half a transaction must be enough to replace them.
+/// Maximum entries of one record in all indexes, and their bytes. A rebuild doubles them, and half a transaction must be
+/// enough to delete those.
 pub const RECORD_ENTRIES_MAX: usize = 5000;
 /// See [`RECORD_ENTRIES_MAX`].
 pub const RECORD_ENTRIES_BYTES_MAX: usize = 1 << 20;

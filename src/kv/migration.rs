@@ -59,6 +59,8 @@ pub struct Migration {
     pub migrated: u64,
     /// The lowest key that is not migrated yet, in URL-safe base64.
     pub cursor: String,
+    /// The SHA-256 of the script when it was last started, in hex. Another source stops it.
+    pub sha256: String,
     /// The failing key and its error.
     pub error: Option<String>,
 }
@@ -172,14 +174,21 @@ pub(super) fn change(
     use MigrationState::{Done, Running, Stopped};
     version::require(version::INDEXES, cluster_version(txn)?)?;
     let old = Migration::read(txn, script.as_str())?;
-    if old.is_none() && start.is_some() && Migration::list(txn)?.len() >= MIGRATIONS_MAX {
+    let all = Migration::list(txn)?;
+    if old.is_none() && start.is_some() && all.len() >= MIGRATIONS_MAX {
         return Err(Error::Quota { what: "migrations", max: MIGRATIONS_MAX as u64 });
     }
     let stopped = |old: Migration| Migration {
         state: if old.state == Running { Stopped } else { old.state },
         ..old
     };
-    let new = match (start, old.clone()) {
+    // A mistyped prefix has migrated nothing, and may be corrected.
+    let is_mistake = |old: &mut Migration| {
+        old.migrated == 0 && start.is_some_and(|start| start.prefix != old.prefix)
+    };
+    let mut earlier = old.clone();
+    earlier.take_if(is_mistake);
+    let mut new = match (start, earlier) {
         (None, old) => {
             stopped(old.ok_or_else(|| Error::not_found(Missing::Migration, script.as_str()))?)
         }
@@ -194,7 +203,7 @@ pub(super) fn change(
         (Some(start), Some(old)) if !start.again && start.prefix != old.prefix => {
             let prefix = old.prefix;
             return Err(Error::Conflict(format!(
-                "migration `{script}` has the prefix {prefix:?}: use `again` to run it on another"
+                "migration `{script}` has the prefix {prefix:?}: use --again (`again` in the API) to run it on another"
             )));
         }
         (Some(start), Some(old)) if !start.again && old.state == Done => old,
@@ -209,6 +218,7 @@ pub(super) fn change(
                 state: Running,
                 migrated: 0,
                 cursor: String::new(),
+                sha256: String::new(),
                 error: None,
             }
         }
@@ -217,16 +227,37 @@ pub(super) fn change(
     if new.prefix.len() > KEY_BYTES_MAX {
         return Err(Error::TooLarge { limit: "a prefix", max: KEY_BYTES_MAX as u64 });
     }
-    if new.state == Running {
-        txn.script(script)?.ok_or_else(|| Error::not_found(Missing::Script, script.as_str()))?;
-        if App::read(txn)?.and_then(|app| app.main).as_ref() == Some(script) {
-            return Err(Error::invalid(format!(
-                "`{script}` is `main` of the app: give the migration a script of its own"
+    if new.state == Running && old.as_ref() != Some(&new) {
+        // It may depend on that one, which may yet fail.
+        if let Some(other) =
+            all.iter().find(|other| other.state == Running && other.script != new.script)
+        {
+            return Err(Error::Conflict(format!(
+                "migration `{}` is running: wait for it, or stop it first",
+                other.script
             )));
         }
+        new.sha256 = hex::encode(check_script(txn, script)?);
     }
     if old.as_ref() != Some(&new) {
         new.write(txn)?;
     }
     Answer::json(&new)
+}
+
+/// Returns the SHA-256 of a script that a migration may run.
+fn check_script(txn: &mut Transaction, name: &ScriptName) -> Result<[u8; 32]> {
+    let script =
+        txn.script(name)?.ok_or_else(|| Error::not_found(Missing::Script, name.as_str()))?;
+    if App::read(txn)?.and_then(|app| app.main).as_ref() == Some(name) {
+        return Err(Error::invalid(format!(
+            "`{name}` is `main` of the app: give the migration a script of its own"
+        )));
+    }
+    if script.mode.readonly {
+        return Err(Error::invalid(format!(
+            "script `{name}` is read-only, so it cannot migrate anything"
+        )));
+    }
+    Ok(script.sha256)
 }

@@ -10,7 +10,6 @@ use super::changes::{Change, Kind, compare, config_text, describe, diff};
 use super::check;
 use super::folder::{CONFIG, Folder, Local, about, shown};
 use super::jobs::note_standstill;
-use super::problem::Problem;
 use super::upload::Upload;
 use crate::api::app::{AppInfo, AppPush, MESSAGE_BYTES_MAX};
 use crate::cli::terminal::error::CliError;
@@ -19,7 +18,7 @@ use crate::cli::terminal::key_encoding::bucket_name;
 use crate::client::Client;
 use crate::kv::Callable;
 use crate::kv::app_config::RunAs;
-use crate::kv::index::IndexState;
+use crate::kv::index::{IndexInfo, IndexState};
 use crate::kv::limits::TRANSACTION_BYTES_MAX;
 
 type Result<T> = std::result::Result<T, CliError>;
@@ -164,18 +163,15 @@ impl Push {
         Ok(())
     }
 
-    /// Scripts may also use the indexes that were created outside of the app.
-    async fn lint_indexes(&self, client: &Client, folder: &Folder) -> Result<Vec<Problem>> {
-        // Most apps need no request, which an older node would reject.
-        if check::lint_indexes(folder, Vec::new()).is_empty() {
+    /// The ready indexes that were created outside of the app. Scripts may use them too.
+    async fn other_indexes(&self, client: &Client, folder: &Folder) -> Result<Vec<IndexInfo>> {
+        // An app without indexes needs no request, which an older node would reject.
+        if folder.config.indexes.is_empty() && check::lint_indexes(folder, Vec::new()).is_empty() {
             return Ok(Vec::new());
         }
-        let others = client
-            .indexes(&self.bucket)
-            .await?
-            .into_iter()
-            .filter(|index| !index.in_app && index.state == IndexState::Ready);
-        Ok(check::lint_indexes(folder, others.map(|index| index.name).collect()))
+        let mut indexes = client.indexes(&self.bucket).await?;
+        indexes.retain(|index| !index.in_app && index.state == IndexState::Ready);
+        Ok(indexes)
     }
 
     /// Asks before a push that may break callers, or expose the app's data.
@@ -221,12 +217,11 @@ impl Push {
             .filter(|name| !stored.scripts.contains_key(*name));
         let problems =
             check::lint(&folder.scripts, &single.chain(folder.scripts.keys()).cloned().collect())?;
-        let problems =
-            [check::lint_config(folder), problems, self.lint_indexes(client, folder).await?]
-                .concat();
-        let removed =
-            stored.config.indexes.keys().filter(|name| !folder.config.indexes.contains_key(*name));
-        risks.extend(removed.map(|name| format!("index `{name}` is dropped")));
+        let others = self.other_indexes(client, folder).await?;
+        risks.extend(index_risks(folder, stored, &others));
+        let unknown =
+            check::lint_indexes(folder, others.into_iter().map(|index| index.name).collect());
+        let problems = [check::lint_config(folder), problems, unknown].concat();
         problems.iter().for_each(|problem| problem.print(Level::WARNING));
         if !problems.is_empty() {
             risks.push("these lines will fail when they run".to_owned());
@@ -254,6 +249,18 @@ impl Push {
         risks.iter().for_each(|risk| note(&format!("warning: {risk}")));
         if risks.is_empty() || self.yes { Ok(()) } else { confirm("Push anyway?") }
     }
+}
+
+fn index_risks(folder: &Folder, stored: &AppInfo, others: &[IndexInfo]) -> Vec<String> {
+    let declared = &folder.config.indexes;
+    let dropped = stored.config.indexes.keys().filter(|name| !declared.contains_key(*name));
+    let replaced = others
+        .iter()
+        .filter(|other| declared.get(&other.name).is_some_and(|own| *own != other.definition));
+    let replaced = replaced.map(|IndexInfo { name, definition, .. }| {
+        format!("index `{name}` ({definition}) was created outside of the app, and is replaced")
+    });
+    dropped.map(|name| format!("index `{name}` is dropped")).chain(replaced).collect()
 }
 
 fn mode(callable: Option<Callable>) -> String {

@@ -31,7 +31,7 @@ pub(crate) async fn create(
         if skipped > 0 && !(is_staged && state == IndexState::Ready) {
             note(&format!(
                 "warning: index `{name}` leaves out {skipped} records: their value is not a JSON object, or a field is an \
-                 object, or a list without `each`"
+                 object, or a list without `each`. `kvdb index verify` names some"
             ));
         }
     }

@@ -175,8 +175,9 @@ fn row(info: &IndexInfo) -> Vec<String> {
 async fn verify(client: &Client, Named { bucket, name }: &Named) -> Result<()> {
     /// Maximum problems that are printed.
     const SHOWN_MAX: u64 = 100;
+    const SKIPPED_MAX: usize = 10;
     let (mut records, mut entries, mut problems, mut cursor) = (0, 0, 0, None);
-    let progress = StatusLine::alone();
+    let (progress, mut skipped) = (StatusLine::alone(), Vec::new());
     loop {
         let part =
             retry(async || client.verify_index(bucket, name, cursor.as_deref()).await).await?;
@@ -184,12 +185,16 @@ async fn verify(client: &Client, Named { bucket, name }: &Named) -> Result<()> {
         (records, entries, problems) =
             (records + part.records, entries + part.entries, problems + part.problems);
         progress.show(&format!("{records} records and {entries} entries"));
+        skipped.extend(part.skipped.into_iter().take(SKIPPED_MAX - skipped.len()));
         cursor = part.cursor;
         if cursor.is_none() {
             break;
         }
     }
     drop(progress);
+    if !skipped.is_empty() {
+        note(&format!("the first keys that it skips for their type: {skipped:?}"));
+    }
     match problems {
         0 => report(&format!(
             "index `{name}` matches its records: {records} records, {entries} entries"

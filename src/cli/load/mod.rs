@@ -151,11 +151,7 @@ impl Load {
     ) -> Result<()> {
         let (mut batches, progress) = (input.read(false)?, StatusLine::alone());
         while let Some(rows) = batches.next().await {
-            let present = if self.overwrite {
-                target.overwrite(&rows).await.map(|()| Vec::new())
-            } else {
-                target.insert(&rows).await
-            }?;
+            let present = target.write(&rows, self.overwrite).await?;
             tally.add(&rows, &present);
             progress.show(&format!("loading: {} of {total} rows", tally.rows));
             if let Some(row) = tally.first_different.as_ref().filter(|_| !self.keep_existing) {

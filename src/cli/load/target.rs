@@ -10,7 +10,7 @@ use crate::api::KeyValue;
 use crate::cli::terminal::error::CliError;
 use crate::client::retry;
 use crate::client::{Client, ClientError, Entry};
-use crate::kv::Results;
+use crate::kv::{Results, index};
 
 type Result<T> = std::result::Result<T, CliError>;
 
@@ -58,8 +58,32 @@ impl Target<'_> {
         present.map_err(|error| CliError::Other(format!("the response of the node: {error}")))
     }
 
+    /// Writes a batch, in parts if its index entries exceed a transaction. Names the row that an index rejects.
+    pub(super) async fn write(&self, rows: &[Row], overwrite: bool) -> Result<Vec<Present>> {
+        let written = match overwrite {
+            true => self.transact(rows.iter().map(set)).await.map(|_| Vec::new()),
+            false => self.insert(rows).await,
+        };
+        match (written, rows) {
+            (Err(failure), [row]) if depends_on_rows(&failure) => Err(CliError::Other(format!(
+                "line {}: {failure} (key {}). Correct that first",
+                row.line,
+                excerpt(&row.key)
+            ))),
+            (Err(failure), _) if depends_on_rows(&failure) => {
+                let (left, right) = rows.split_at(rows.len() / 2);
+                Ok([
+                    Box::pin(self.write(left, overwrite)).await?,
+                    Box::pin(self.write(right, overwrite)).await?,
+                ]
+                .concat())
+            }
+            (written, _) => written,
+        }
+    }
+
     /// Writes the rows whose keys are missing. A check guards each, so neither a retry nor a race overwrites anything.
-    pub(super) async fn insert(&self, rows: &[Row]) -> Result<Vec<Present>> {
+    async fn insert(&self, rows: &[Row]) -> Result<Vec<Present>> {
         let mut first: Option<Vec<Present>> = None;
         for _ in 0..ATTEMPTS_MAX {
             let present = self.compare(rows).await?;
@@ -81,17 +105,13 @@ impl Target<'_> {
                 if *now == Present::Equal && *first == Present::No { *first } else { *now }
             };
             match written {
-                Err(failure) if status(&failure) == Some(409) => {}
+                Err(failure) if status(&failure) == Some(409) && !depends_on_rows(&failure) => {}
                 written => {
                     return written.map(|()| first.iter().zip(&present).map(overall).collect());
                 }
             }
         }
         Err(CliError::Other("other clients keep writing the same keys".to_owned()))
-    }
-
-    pub(super) async fn overwrite(&self, rows: &[Row]) -> Result<()> {
-        self.transact(rows.iter().map(set)).await.map(drop)
     }
 
     /// Tests the permission and the node's size limit, by a transaction that always fails at its last operation.
@@ -131,4 +151,14 @@ fn status(failure: &CliError) -> Option<u16> {
     } else {
         None
     }
+}
+
+/// Returns true if an index has rejected a row, or the rows have too many entries for one transaction.
+fn depends_on_rows(failure: &CliError) -> bool {
+    let CliError::Client(ClientError::Refused { code, message, .. }) = failure else {
+        return false;
+    };
+    ["duplicate", "script_limit"].contains(&code.as_str())
+        || message.starts_with(index::REJECTED)
+        || message.starts_with("the writes of a transaction")
 }

@@ -55,6 +55,9 @@ pub(crate) async fn run(server: &ServerState, head: &RequestHead, read: Read) ->
 }
 
 fn query(head: &RequestHead) -> Result<Query<'_>> {
+    if head.query.get("stop").is_some() {
+        return Err(Error::invalid("`stop` is the name in scripts: write `end`"));
+    }
     let values = head.query.get("match").map_or(Some(Vec::new()), |text| Scalar::parse_list(text));
     let values = values.ok_or_else(|| Error::invalid(r#"`match` is a JSON array of strings, numbers, booleans and nulls, such as ["acme",7]"#))?;
     let bound = |name| {

@@ -16,10 +16,10 @@ const RECORDS_MAX: usize = if cfg!(test) { 3 } else { 256 };
 const BYTES_MAX: usize = 256 << 10;
 const ROWS_MAX: usize = 4 * RECORDS_MAX;
 
-/// Takes the next step of the oldest build, or else of a deletion. Returns true if there is more to do.
+/// Takes the next step of a deletion, which frees space within the quota, or else of the oldest build. Returns true if there is more to do.
 pub fn step(txn: &mut Transaction) -> Result<bool> {
     Catalog::update(txn, |catalog, txn| {
-        match oldest_build(catalog) {
+        match oldest_build(catalog).filter(|_| catalog.garbage.is_empty()) {
             Some(number) => advance(catalog, txn, number)?,
             None => delete_rows(catalog, txn)?,
         }
@@ -27,7 +27,7 @@ pub fn step(txn: &mut Transaction) -> Result<bool> {
     })
 }
 
-/// Fails the build that the next step would advance.
+/// Fails the oldest build.
 pub fn fail(txn: &mut Transaction, why: String) -> Result<()> {
     Catalog::update(txn, |catalog, _| {
         oldest_build(catalog)
@@ -78,7 +78,10 @@ fn add(
     record: &Record,
 ) -> Result<std::result::Result<(), Rejection>> {
     let (parsed, none) = (Parsed::new(key, record), Entries::default());
-    let others = catalog.indexes.iter().filter(|other| other.covers(key));
+    let others = catalog
+        .indexes
+        .iter()
+        .filter(|other| other.covers(key) && !catalog.is_being_replaced(other));
     let sizes = others.filter_map(|other| parsed.entries(other).ok()).map(|entries| entries.size());
     let mut size = sizes.fold((0, 0), |sum, size| (sum.0 + size.0, sum.1 + size.1));
     // An expired record cannot violate anything, but the sweep expects its entries.

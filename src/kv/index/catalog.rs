@@ -138,6 +138,14 @@ impl Catalog {
         self.indexes.iter().find(|index| index.name == name && index.is_active())
     }
 
+    /// Returns true if another version of an active index is being built, or waits for a push.
+    pub(super) fn is_being_replaced(&self, index: &Index) -> bool {
+        let replaces = |other: &Index| {
+            other.name == index.name && matches!(other.state, State::Building { .. } | State::Built)
+        };
+        index.is_active() && self.indexes.iter().any(replaces)
+    }
+
     /// Removes the matching indexes, and schedules the deletion of their rows.
     pub(super) fn remove(&mut self, matches: impl Fn(&Index) -> bool) {
         let removed = self.indexes.extract_if(.., |index| matches(index));

@@ -109,7 +109,10 @@ impl Catalog {
             .map(|active| active.number)
         {
             // Otherwise an earlier request would still replace it.
-            self.remove(|index| index.name == name && index.definition != *definition);
+            self.remove(|index| {
+                index.name == name
+                    && (index.definition != *definition || matches!(index.state, State::Failed(_)))
+            });
             return Ok(number);
         }
         let is_usable = |index: &&Index| {

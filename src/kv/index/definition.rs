@@ -94,6 +94,12 @@ impl Field {
 
     /// Parses a field.
     pub fn parse(text: &str) -> Result<Self> {
+        let lower = text.trim().to_ascii_lowercase();
+        if lower.starts_with('-') || lower.ends_with(" desc") || lower.ends_with(" asc") {
+            return Err(Error::invalid(
+                "a field has no direction: write only its path, and query with `reverse`",
+            ));
+        }
         let is_name = |name: &str| {
             !name.is_empty()
                 && name.trim() == name

@@ -24,6 +24,8 @@ pub(super) const NUMBER_BYTES: usize = 4;
 pub(super) struct Parsed<'r> {
     key: &'r [u8],
     json: Option<Json<'r>>,
+    /// True if the value begins like an object, but cannot be parsed.
+    is_malformed: bool,
     expires: bool,
 }
 
@@ -39,12 +41,22 @@ pub(super) struct Entries {
 
 impl<'r> Parsed<'r> {
     pub(super) fn new(key: &'r [u8], record: &'r Record) -> Self {
-        Parsed { key, json: Json::of_record(&record.value), expires: record.expires_at.is_some() }
+        let json = Json::of_record(&record.value);
+        let text = record.value.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&record.value);
+        let is_malformed = json.is_none() && text.trim_ascii_start().starts_with(b"{");
+        Parsed { key, json, is_malformed, expires: record.expires_at.is_some() }
     }
 
     /// Fails with the reason if the index must not accept this record.
     pub(super) fn entries(&self, index: &Index) -> std::result::Result<Entries, String> {
         let skipped = Entries { is_skipped: true, ..Entries::default() };
+        // Other parsers accept more, and would see a duplicate.
+        if self.is_malformed && index.definition.unique {
+            return Err(
+                "the value is not valid JSON, has a number out of range, or is nested too deeply"
+                    .to_owned(),
+            );
+        }
         let Some(json) = &self.json else { return Ok(skipped) };
         let mut columns = Vec::with_capacity(index.definition.fields.len());
         for field in &index.definition.fields {

@@ -15,7 +15,8 @@ use crate::kv::keyspace::{Row, Table, prefix_end};
 use crate::kv::record::Record;
 use crate::mutant::{self, Mutant};
 
-const REJECTED: &str = "rejected by index `";
+/// The beginning of the message of a write that an index rejects, unless it is a duplicate.
+pub const REJECTED: &str = "rejected by index `";
 
 /// Returns true for the error of a write that an index has rejected.
 #[must_use]
@@ -76,11 +77,24 @@ pub(in crate::kv) fn maintain(
         new.as_ref().map(|new| Parsed::new(key, new)),
     );
     let (mut changes, mut failures, mut size) = (Vec::new(), Vec::new(), (0, 0));
+    let mut replaced = (0, 0);
     for index in indexes {
+        // A replacement takes over the share of the version that it replaces.
+        if !index.is_active() {
+            size = (
+                size.0 - std::mem::take(&mut replaced.0),
+                size.1 - std::mem::take(&mut replaced.1),
+            );
+        }
         let before = old.as_ref().and_then(|old| old.entries(index).ok()).unwrap_or_default();
         let after = new
             .as_ref()
             .map_or(Ok(Ok(Entries::default())), |new| admit(txn, index, new, &before, &mut size))?;
+        if let Some((count, bytes)) =
+            after.as_ref().ok().filter(|_| catalog.is_being_replaced(index)).map(Entries::size)
+        {
+            replaced = (replaced.0 + count, replaced.1 + bytes);
+        }
         match after {
             Ok(after) if mutant::is(Mutant::RejectedLeavesEntries) => {
                 write(txn, index, &before, &after)?

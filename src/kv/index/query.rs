@@ -247,10 +247,13 @@ impl Reader {
 
 /// The distinct encoded words of a search.
 fn search(value: &Scalar<'_>) -> Result<Vec<Vec<u8>>> {
-    let Scalar::Text(text) = value else {
-        return Err(Error::invalid("the value for `words` must be a string"));
+    let mut words = match value {
+        Scalar::Text(text) => text::words(&String::from_utf8_lossy(text)),
+        Scalar::Int(number) => text::words(&number.to_string()),
+        Scalar::Float(number) => text::words(&number.to_string()),
+        Scalar::Bool(word) => vec![word.to_string()],
+        Scalar::Null => return Err(Error::invalid("the value for `words` must be a string")),
     };
-    let mut words = text::words(&String::from_utf8_lossy(text));
     words.sort_unstable();
     words.dedup();
     if words.len() > QUERY_WORDS_MAX {

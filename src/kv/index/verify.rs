@@ -3,6 +3,8 @@
 //! Each check concerns one record or one entry and holds in every state. So the parts may use different views, and
 //! writes need not stop. The first pass finds missing entries; the second finds surplus ones, duplicates and wrong counts.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use bytes::Bytes;
@@ -22,6 +24,8 @@ use crate::kv::transaction::Transaction;
 
 /// Maximum rows of a part.
 const ROWS_MAX: usize = if cfg!(test) { 7 } else { 4096 };
+/// Maximum bytes of the records that a part parses to check entries, and of their entries.
+const PARSED_BYTES_MAX: usize = 16 << 20;
 /// Maximum problems that a part describes.
 const DESCRIBED_MAX: usize = 10;
 
@@ -36,8 +40,32 @@ pub struct Verified {
     pub problems: u64,
     /// The first of them.
     pub examples: Vec<String>,
+    /// The first keys that have no entry, because their value or a field has the wrong type. They are no problem.
+    pub skipped: Vec<String>,
     /// The `cursor` of the next part; `null` after the last.
     pub cursor: Option<String>,
+}
+
+/// The entries that the records of a part should have. One record may have thousands.
+#[derive(Default)]
+struct Expected {
+    names: BTreeMap<Bytes, BTreeSet<Bytes>>,
+    bytes: usize,
+}
+
+impl Expected {
+    fn has(&mut self, txn: &Transaction, index: &Index, key: &Bytes, name: &Bytes) -> Result<bool> {
+        if !self.names.contains_key(key) {
+            let row = txn.current(&Row { table: Table::Key, name: key.clone() })?;
+            let record = row.as_ref().map(Record::decode).transpose()?;
+            let entries = record
+                .and_then(|record| Parsed::new(key, &record).entries(index).ok())
+                .unwrap_or_default();
+            self.bytes += row.map_or(0, |row| row.len()) + entries.size().1;
+            self.names.insert(key.clone(), entries.names);
+        }
+        Ok(self.names.get(key).is_some_and(|names| names.contains(name)))
+    }
 }
 
 /// Verifies the part of an active index that begins at a cursor, which is empty at first.
@@ -113,6 +141,9 @@ impl Verified {
                 }
                 Entries::default()
             });
+            if entries.is_skipped && self.skipped.len() < DESCRIBED_MAX {
+                self.skipped.push(String::from_utf8_lossy(&key).into_owned());
+            }
             for name in entries.names {
                 if txn.current(&Row { table: Table::Entry, name })?.as_ref() != Some(&entries.value)
                 {
@@ -134,15 +165,15 @@ impl Verified {
             read(txn, Table::Entry, start, prefix_end(&index.prefix()).as_deref(), ROWS_MAX)?;
         let tree = index.definition.counted.then_some(Tree(index));
         let mut position = tree.map_or(Ok(0), |tree| tree.position(txn, start))?;
-        let (mut leaf_start, mut bytes) =
-            (tree.map(|tree| tree.leaf_of(txn, start)).transpose()?.map(|leaf| leaf.start), 0);
+        let mut leaf_start =
+            tree.map(|tree| tree.leaf_of(txn, start)).transpose()?.map(|leaf| leaf.start);
+        let mut expected = Expected::default();
         for (name, value) in rows {
-            // Each entry has its record parsed again, so large records make the part shorter.
-            if bytes > ROWS_MAX << 12 {
+            if expected.bytes > PARSED_BYTES_MAX {
                 rest = Some(name);
                 break;
             }
-            bytes += self.check_entry(txn, index, &name, &value)?;
+            self.check_entry(txn, index, (&name, &value), &mut expected)?;
             if let Some(leaf) = tree.map(|tree| tree.leaf_of(txn, &name)).transpose()?
                 && leaf_start.replace(leaf.start.clone()) != Some(leaf.start)
                 && leaf.before != position
@@ -161,24 +192,16 @@ impl Verified {
         Ok(rest)
     }
 
-    /// Returns the size of the entry's record.
     fn check_entry(
         &mut self,
         txn: &mut Transaction,
         index: &Index,
-        name: &Bytes,
-        value: &[u8],
-    ) -> Result<usize> {
+        (name, value): (&Bytes, &Bytes),
+        expected: &mut Expected,
+    ) -> Result<()> {
         self.entries += 1;
         let key = Parts::of(index, name)?.key;
-        let record = txn
-            .current(&Row { table: Table::Key, name: key.clone() })?
-            .as_ref()
-            .map(Record::decode)
-            .transpose()?;
-        let entries =
-            record.as_ref().and_then(|record| Parsed::new(&key, record).entries(index).ok());
-        if !entries.is_some_and(|entries| entries.names.contains(name)) {
+        if !expected.has(txn, index, &key, name)? {
             self.note_key(&key, "has an entry that does not match its value");
         } else if index.definition.unique
             && txn.is_alive(expiry(txn, index, name, value)?)
@@ -186,6 +209,6 @@ impl Verified {
         {
             self.note_key(&key, "has the same values as another");
         }
-        Ok(record.map_or(0, |record| record.value.len()))
+        Ok(())
     }
 }

@@ -260,7 +260,7 @@ impl Call<'_> {
         let whole = |value: &Value| {
             arguments::whole(value)
                 .and_then(|whole| u64::try_from(whole).ok())
-                .ok_or("a whole number")
+                .ok_or("a whole number of 0 or more")
         };
         Options { lua: self.lua, function: self.method, names }.for_each(
             2,

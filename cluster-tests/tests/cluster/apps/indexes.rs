@@ -126,6 +126,7 @@ async fn of_many_writers_one_gets_a_unique_value_and_only_the_right_callers_lear
         "keys?match=[[1]]",
         "keys?match=[1,2]",
         "keys?start=x",
+        "count?stop=1",
         "keys?cursor=AAAA",
         "record",
         "rank",
@@ -225,6 +226,11 @@ async fn a_push_switches_only_once_its_indexes_are_built_and_copies_keep_them() 
     assert!(shop.ok("push shop pulled").stderr.contains("no changes"));
 
     shop.ok("index create shop direct state total --prefix order: --counted");
+    shop.write(
+        "pulled/app.toml",
+        "main = 'api'\n[indexes]\ndirect = {prefix = 'order:', fields = ['n']}\n",
+    );
+    shop.fails("push shop pulled", "was created outside of the app, and is replaced");
     shop.write("export.jsonl", shop.ok("bucket export shop").stdout);
     shop.ok("bucket import imported export.jsonl --secret-key s");
     shop.ok("backup create store");
@@ -255,4 +261,22 @@ async fn a_build_fails_at_the_quota_and_gives_its_space_back() {
     shop.ok(&format!("bucket change shop --max-bytes {}", bytes + 30_000));
     shop.fails("index create shop orders total --prefix order:", "the bucket is limited to");
     shop.shows("/shop?policy", &format!("\"bytes\":{bytes}")).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_load_splits_its_batches_for_an_index_and_names_a_rejected_row() {
+    let shop = Shop::start("index-load", Launch::of(1)).await;
+    shop.ok("index create shop search words(text) --prefix doc:");
+    shop.ok("index create shop slugs slug --prefix doc: --unique");
+    let text: Vec<_> = (0..200).map(|word| format!("w{word}")).collect();
+    let row =
+        |id: u32| format!("{}\n", json!({"id": id, "slug": id % 300, "text": text.join(" ")}));
+    shop.write("docs.jsonl", (0..301).map(row).collect::<String>());
+    shop.fails(
+        "load shop docs.jsonl --key-field id --prefix doc:",
+        "line 301: duplicate in unique index `slugs`: key `doc:0`",
+    );
+    assert_eq!(shop.ok("index count shop search w199").stdout, "300\n");
+    shop.ok("set shop doc:odd 7");
+    assert!(shop.ok("index verify shop slugs").stderr.contains("doc:odd"));
 }

@@ -54,6 +54,11 @@ async fn a_failing_key_stops_a_migration_which_resumes_there_even_in_a_copy() {
     let endless = "kvdb.set(kvdb.var.key .. ':copy', '{}')";
     shop.push_jobs(json!({}), &[("migrations/add", ADD), ("endless", endless)], &[]).await;
     shop.ok("set shop poison:120 1");
+    assert!(
+        shop.ok("migrate shop migrations/add --prefix orders:")
+            .stderr
+            .contains("no key begins with")
+    );
     shop.fails(&format!("{MIGRATE} --dry-run"), "of 300 keys, 299 would write and 1 would fail");
     assert_eq!(shop.runs("shop"), [300, 0, 0]);
     shop.fails(
@@ -102,4 +107,29 @@ async fn an_app_test_runs_a_migration_with_its_indexes() {
     end)";
     shop.write("app/tests/add_test.luau", test);
     assert!(shop.ok("test app").stdout.contains("1 passed"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_running_migration_excludes_others_and_stops_when_its_script_changes() {
+    let shop = Shop::start("migrate-change", Launch::of(1)).await;
+    shop.write_orders(5000).await;
+    // Too slow to end during this test.
+    let slow = format!("for _ = 1, 3000 do kvdb.sha256('x') end{ADD}");
+    shop.push_jobs(json!({}), &[("migrations/add", &slow), ("next", "")], &[]).await;
+    shop.request(&format!("PUT {PATH}"))
+        .bearer("s")
+        .body(r#"{"prefix":"order:"}"#)
+        .expect(200)
+        .await;
+    shop.fails("migrate shop next --prefix order:", "migration `migrations/add` is running");
+    assert!(shop.ok("migrate shop migrations/add --stop").stdout.contains("is stopped"));
+    shop.request(&format!("PUT {PATH}"))
+        .bearer("s")
+        .body(r#"{"prefix":"order:"}"#)
+        .expect(200)
+        .await;
+    shop.push_jobs(json!({}), &[("migrations/add", ADD)], &[]).await;
+    shop.shows(PATH, "the script was changed during the migration").await;
+    shop.ok(MIGRATE);
+    assert_eq!(shop.runs("shop"), [0, 5000, 0]);
 }

@@ -66,6 +66,8 @@ fn a_record_that_cannot_be_indexed_is_skipped_or_rejected() {
     }
     assert_eq!((db.infos()[0].skipped, db.infos()[0].entries), (5, Some(0)));
     assert_fails(db.set("u:1", r#"{"e":["a@b"]}"#), "a list or an object");
+    assert_fails(db.set("u:1", r#" {"e":1,"x":"\ud83d"}"#), "not valid JSON");
+    db.set("u:count", "7").unwrap();
     assert_fails(
         db.set("p:x", &json!({"e": "x".repeat(1023)}).to_string()),
         "the field `e` is too long",
@@ -268,6 +270,10 @@ fn records_with_the_most_entries_can_be_built_deleted_and_swept() {
     db.create("i", "r each(tags)");
     db.finish_builds();
     assert_eq!(db.keys("i", "[4999]").len(), 12);
+    db.change(&Change::Rebuild(named("i"))).unwrap();
+    db.run(|txn| txn.set(&key("r0"), value.clone().into(), None, Lifetime::Seconds(1))).unwrap();
+    assert_eq!(db.infos()[1].state, IndexState::Building, "two versions share the limit");
+    db.change(&Change::Stage(named("i"), defined("r other"))).unwrap();
     db.now += 1000;
     let deletion = DeletePrefix { prefix: "r".into(), cursor: None, limit: 1000, dry_run: false };
     let mut left = Vec::new();
@@ -356,6 +362,7 @@ fn a_definition_is_checked() {
         assert_fails(Field::parse(field), "is not a field");
     }
     assert_eq!(Field::parse(" words(a.b,c) ").unwrap().to_string(), "words(a.b, c)");
+    assert_fails(Field::parse("id DESC"), "no direction");
     assert_fails(defined("p each(a) words(b)").check(), "only one field");
     assert_fails(defined("p words(b) unique").check(), "cannot be unique");
     assert_fails(defined("p a b c d e f g h i").check(), "1 to 8 fields");
