@@ -197,7 +197,13 @@ pub(super) fn rank(testbed: &mut Testbed) -> Result<Measured, String> {
     testbed.clear();
     let mut ours = testbed.start_kvdb("scores", &Launch::of(3))?;
     create(testbed, &ours, "game", &["scores score --prefix p: --counted"])?;
-    testbed.runtime.block_on(ours.cluster.put_script_as(1, "game", "score", SCORE, Some("s")));
+    testbed.runtime.block_on(ours.cluster.put_script_as(
+        1,
+        "game",
+        "score?run_as=owner",
+        SCORE,
+        Some("s"),
+    ));
     let (urls, valkey) = (ours.leader_url()?, testbed.valkey()?.address().to_owned());
     let rounds = testbed.measure_rounds(
         testbed.settings.rounds,
