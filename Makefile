@@ -256,13 +256,17 @@ SHORT = $(JEPSEN) run --seed 20261124 --seconds 20
 .PHONY: short-campaigns
 short-campaigns: build setup-lab setup-released
 	@$(MAKE) --no-print-directory --jobs 4 --keep-going --output-sync \
-		short-drawn-20261126 short-operations short-drawn-20261124 short-mixed-0.3 short-jobs-and-watches short-mixed-0.2 short-mixed-0.1
+		short-drawn-20261126 short-operations short-drawn-20261124 short-mixed-0.3 short-jobs-and-watches short-indexes \
+		short-mixed-0.2 short-mixed-0.1
 
 short-drawn-%:
 	@$(JEPSEN) run --seed $* --seconds 20 --reports $(REPORTS)-$* --histories 2
 
 short-jobs-and-watches:
-	@$(SHORT) --reports $(REPORTS)-jobs --histories 1 --nodes 3 --workloads jobs,watch,indexes,app,half
+	@$(SHORT) --reports $(REPORTS)-jobs --histories 1 --nodes 3 --workloads jobs,watch,app,half
+
+short-indexes:
+	@$(SHORT) --reports $(REPORTS)-indexes --histories 1 --nodes 3 --workloads indexes
 
 # Seven seeds take every kind of step.
 short-operations:

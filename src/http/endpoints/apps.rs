@@ -6,7 +6,7 @@ use http::Method;
 use super::model::{
     BYTES, DEFAULT, Endpoint, JSON, LINES, Media, Needs, OWNER, Runs, TEXT, json, media,
 };
-use crate::api::ErrorCode::{BucketNotFound, PreconditionFailed};
+use crate::api::ErrorCode::{BucketNotFound, IndexNotReady, PreconditionFailed};
 use crate::api::app::{
     AppInfo, AppPush, BindHost, DryRunRequest, HostInfo, PUSH_BYTES_MAX, Pushed,
 };
@@ -66,7 +66,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         limit: BodyLimit::fixed("a push", PUSH_BYTES_MAX),
         returns: &[json::<Pushed>("Pushed")],
         headers: &["ETag"],
-        errors: &[PreconditionFailed],
+        errors: &[PreconditionFailed, IndexNotReady],
         audit: Some("push an app"),
         handler: |server, head, body| push::push(server, head, body).boxed(),
         ..WRITE

@@ -33,7 +33,7 @@ const SET_KEY: Endpoint = Endpoint {
     body: &[BYTES],
     limit: BodyLimit::value("a value").verbatim(),
     headers: &["ETag"],
-    errors: &[ErrorCode::PreconditionFailed],
+    errors: &[ErrorCode::PreconditionFailed, ErrorCode::Duplicate],
     metric: "key",
     handler: |server, head, body| keys::write(server, head, body).boxed(),
     ..WRITE
@@ -179,6 +179,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         body: &[media(JSON, "Transaction", data::transaction)],
         limit: BodyLimit::fixed("a transaction", TRANSACTION_BYTES_MAX),
         returns: &[json::<Results>("Results")],
+        errors: &[ErrorCode::Duplicate],
         metric: "bucket",
         handler: |server, head, body| transaction::run(server, head, body).boxed(),
         ..WRITE

@@ -8,6 +8,7 @@ use crate::api::ErrorCode::{
     Conflict, IndexNotFound, IndexNotReady, KeyNotFound, MigrationNotFound, ScriptNotFound,
 };
 use crate::api::parameters::*;
+use crate::api::schema;
 use crate::http::handlers::{index_queries, indexes, migrations};
 use crate::http::request::body::BodyLimit;
 use crate::kv::index::{Definition, IndexInfo, Verified};
@@ -55,7 +56,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         summary: "Start to build an index, unless it has this definition already",
         method: Method::PUT,
         parameters: &[STAGED, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
-        body: &[json::<Definition>("IndexDefinition")],
+        body: &[media(JSON, "IndexDefinition", schema::nullable::<Definition>)],
         limit: BODY,
         returns: &[json::<IndexInfo>("Index")],
         audit: Some("create an index"),
@@ -162,7 +163,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         id: "startMigration",
         summary: "Start or resume running a script once for each key under a prefix",
         method: Method::PUT,
-        body: &[json::<Start>("StartMigration")],
+        body: &[media(JSON, "StartMigration", schema::nullable::<Start>)],
         limit: BODY,
         audit: Some("start a migration"),
         ..MIGRATE

@@ -8,7 +8,7 @@ use super::model::{
     BYTES, DEFAULT, Endpoint, JSON, JSONL, LINES, Media, Needs, OWNER, Runs, TEXT, json, media,
 };
 use crate::api::ErrorCode::{
-    PreconditionFailed, ScriptError, ScriptLimit, ScriptNotFound, ScriptVersionNotFound,
+    Duplicate, PreconditionFailed, ScriptError, ScriptLimit, ScriptNotFound, ScriptVersionNotFound,
 };
 use crate::api::parameters::*;
 use crate::api::{self, data, schema};
@@ -56,7 +56,7 @@ const RUN: Endpoint = Endpoint {
         FAILURE_LINES,
     ],
     headers: &["X-Kvdb-Refused-Writes"],
-    errors: &[ScriptNotFound, ScriptError, ScriptLimit],
+    errors: &[ScriptNotFound, ScriptError, ScriptLimit, Duplicate],
     handler: |server, head, body| script_call::run(server, head, body).boxed(),
     ..WRITE
 };

@@ -9,6 +9,8 @@ use crate::http::request::names::Others;
 
 const OWNER: (&str, &str) = ("authorization", "Bearer s");
 const JOB: &str = r#"{"script":"p","at":1800000000000}"#;
+const INDEX: &str = r#"{"prefix":"r","fields":["a"]}"#;
+const MIGRATION: &str = r#"{"prefix":"","restore":{"script":"p","prefix":"","state":"done","migrated":0,"cursor":"","sha256":""}}"#;
 const PAUSE: &str = r#"{"paused":true}"#;
 /// Names that are no query parameter of KVdb, but state an intent.
 const INTENTS: [&str; 9] = [
@@ -22,8 +24,20 @@ const INTENTS: [&str; 9] = [
     "dryRun",
     "prefx",
 ];
-const UNRELATED: [&str; 10] =
-    ["_", "t", "v", "utm_source", "batch", "delimiter", "state", "follow", "script", "request"];
+const UNRELATED: [&str; 12] = [
+    "_",
+    "t",
+    "v",
+    "utm_source",
+    "batch",
+    "delimiter",
+    "state",
+    "follow",
+    "script",
+    "request",
+    "of",
+    "staged",
+];
 
 /// Says independently of the table where a known name may be ignored.
 fn is_harmless(endpoint: &str, name: &str) -> bool {
@@ -84,6 +98,10 @@ impl Fixture {
         edge.send("PUT /-/buckets/b/scheduler", &[OWNER], PAUSE).await;
         edge.send("PUT /-/buckets/b/jobs/j", &[OWNER], JOB).await;
         edge.send("PUT /-/buckets/b/secrets/S", &[OWNER], "v").await;
+        edge.send("PUT /b/ra", &[OWNER], r#"{"a":1}"#).await;
+        edge.send("PUT /b/rb", &[OWNER], r#"{"a":2}"#).await;
+        edge.send("PUT /-/buckets/b/indexes/i", &[OWNER], INDEX).await;
+        edge.send("PUT /-/buckets/b/migrations/p", &[OWNER], MIGRATION).await;
         edge.send("DELETE /-/hosts/h.test", &[OWNER], "").await;
         edge.send("PUT /-/hosts/h.test", &[OWNER], r#"{"bucket":"b"}"#).await;
         self.export = self.state().await;
@@ -115,6 +133,8 @@ impl Fixture {
             ("{secret}", "S"),
             ("{job}", "j"),
             ("{host}", "h.test"),
+            ("{index}", "i"),
+            ("{migration}", "p"),
         ];
         let path = names
             .iter()
@@ -126,6 +146,10 @@ impl Fixture {
             "pushApp" => (String::new(), r#"{"scripts":{},"files":{}}"#),
             "tryRequest" => (String::new(), r#"{"source":"return"}"#),
             "setSecret" => (String::new(), "w"),
+            "createIndex" => (String::new(), r#"{"prefix":"r","fields":["b"]}"#),
+            "startMigration" => (String::new(), r#"{"prefix":""}"#),
+            "getIndexRecord" if !extra.starts_with("match=") => ("match=%5B1%5D".to_owned(), ""),
+            "rankInIndex" if !extra.starts_with("of=") => ("of=ra".to_owned(), ""),
             "putJob" => (String::new(), JOB),
             "changeScheduler" => (String::new(), PAUSE),
             "bindHost" => (String::new(), r#"{"bucket":"b"}"#),
@@ -166,7 +190,7 @@ fn masked(text: &str) -> String {
     let is_word = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
     let words = text.split_inclusive(|c| !is_word(c)).filter(|word| word.len() < 22);
     words.flat_map(str::chars).filter(|c| !c.is_ascii_digit()).collect::<String>()
-        + if text.contains("\"value\":\"1\"") || text.contains("\"deleted\":1") {
+        + if text == "1" || text.contains("\"value\":\"1\"") || text.contains("\"deleted\":1") {
             " one"
         } else {
             ""
@@ -218,8 +242,17 @@ async fn every_parameter_is_honoured_rejected_or_harmless_on_every_endpoint() {
                 seen.body.contains(name) || (name == "dry_run" && is_rejected)
             } else if UNRELATED.contains(&name) {
                 let is_strict = endpoint.id.ends_with("Prefix")
-                    && ["batch", "delimiter", "state", "follow", "script", "request"]
-                        .contains(&name);
+                    && [
+                        "batch",
+                        "delimiter",
+                        "state",
+                        "follow",
+                        "script",
+                        "request",
+                        "of",
+                        "staged",
+                    ]
+                    .contains(&name);
                 if is_strict { is_rejected } else { is_ignored }
             } else {
                 is_rejected

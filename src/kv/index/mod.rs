@@ -1,6 +1,6 @@
 //! Secondary indexes over the JSON values under a key prefix.
 //!
-//! An index has an *entry* for each record: a row whose name is the index's number, the record's fields as a [tuple], and
+//! An index has an *entry* for each record: a row whose name is the index's number, the record's fields as a [mod@tuple], and
 //! the record's key. [`Transaction`](super::Transaction) updates the entries whenever it writes a key, so every writer
 //! maintains them in its own command. A counted index also has a [tree] of counts.
 //!

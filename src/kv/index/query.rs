@@ -25,6 +25,8 @@ use crate::mutant::{self, Mutant};
 
 /// A walk through the tree of counts costs about as much as reading this many entries.
 const TREE_READS: usize = 32;
+/// Maximum bytes of the entries of a page, which a script's memory limit does not see.
+const PAGE_BYTES_MAX: usize = 32 << 20;
 
 /// Selects entries.
 #[derive(Clone, Debug, Default)]
@@ -144,16 +146,23 @@ impl Reader {
             range.begin_at(&suffix);
             skip = 0;
         }
-        let mut names = Vec::new();
+        let (mut names, mut bytes) = (Vec::new(), 0);
         scan(txn, index, &range, |name, suffix| {
             page.has_more = skip == 0 && names.len() >= paging.limit;
             if skip == 0 && !page.has_more {
+                bytes += name.len();
                 names.push(name.clone());
                 page.suffixes.push(suffix);
             }
             skip = skip.saturating_sub(1);
-            !page.has_more
+            !page.has_more && bytes <= PAGE_BYTES_MAX
         })?;
+        if bytes > PAGE_BYTES_MAX {
+            return Err(Error::TooLarge {
+                limit: "a page of an index",
+                max: PAGE_BYTES_MAX as u64,
+            });
+        }
         page.keys =
             names.iter().map(|name| Ok(Parts::of(index, name)?.key)).collect::<Result<_>>()?;
         Ok(page)
@@ -167,6 +176,10 @@ impl Reader {
                 "index `{}` needs a value for each of its {fields} fields to get a record: for fewer, list with a limit of 1",
                 self.name
             )));
+        }
+        // A client that sends `null` as its token must not find a user who has none.
+        if values.contains(&Scalar::Null) {
+            return Ok(None);
         }
         let (index, mut found) = (self.index()?, None);
         scan(txn, index, &self.range(&Query { values, ..Query::default() })?, |name, _| {

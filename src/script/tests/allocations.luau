@@ -99,3 +99,8 @@ local text = ("j"):rep(n) .. i
 keep(pcall(function() return kvdb.schedule("s", { text }, { id = "j", queue = text }) end))
 keep(pcall(function() return kvdb.send("e", { json = { text }, query = { q = text } }) end))
 keep(pcall(function() return kvdb.cancel("j") end))
+
+local index = kvdb.index("i") kvdb.json.set("x:" .. i, { e = ("É"):rep(n) .. i, list = table.create(n, i) })
+local page = index:list({}, { limit = 3 }) keep(page, page.keys, page.cursor, kvdb.json.encode(index:list("none")))
+keep(index:count(), index:rank("x:1"), index:get(kvdb.fold(("É"):rep(n) .. i)))
+keep(kvdb.duplicate(kvdb.set("x:other", kvdb.get("x:" .. i))))

@@ -115,9 +115,10 @@ async fn of_many_writers_one_gets_a_unique_value_and_only_the_right_callers_lear
 
     let record = format!("GET {INDEXES}emails/record?match=%5B%22%C3%89MILE@X%22%5D");
     assert_eq!(
-        shop.request(&record).bearer("r").expect(200).await.header("x-kvdb-key"),
+        shop.request(&record).bearer("s").expect(200).await.header("x-kvdb-key"),
         Some(&*winner)
     );
+    shop.request(&record).bearer("r").expect(403).await;
     shop.request(&record).bearer(token.trim()).expect(403).await;
     shop.request(&format!("GET {INDEXES}")).bearer("r").expect(403).await;
     shop.request(&format!("DELETE {INDEXES}emails")).bearer("w").expect(403).await;

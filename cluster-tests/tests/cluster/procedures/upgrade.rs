@@ -361,7 +361,7 @@ async fn the_verdict_covers_the_disk_and_the_clock_of_a_released_node() {
     until_status(&cluster, "node 3 has a wrong clock").await;
 
     cluster.stop(3).await;
-    cluster.process(3).set_flag("--disk-reserve-bytes", "1000000GiB");
+    cluster.process(3).set_flag("--disk-reserve-bytes", "1000000000000000");
     cluster.restart(3);
     until_status(&cluster, "node 3 has a full disk").await;
     let output = cluster.cli(1, &["cluster", "can-stop", "2"]);
@@ -374,7 +374,7 @@ async fn indexes_wait_for_the_raise_and_then_cover_the_records_of_a_release() {
     let scenario = Scenario::begin("index-gate");
     let mut cluster = Launch::of(1).binary(&released).start(&scenario).await;
     cluster.create_bucket(1, "shop", "").await;
-    cluster.put_script(1, "shop", "nothing", "").await;
+    cluster.put_script(1, "shop", "nothing", "return").await;
     cluster.http.put(cluster.at(1, "/shop/user:1"), r#"{"name":"kim"}"#).expect(200).await;
     let lines =
         ["index create shop names name --prefix user:", "migrate shop nothing --prefix user:"];

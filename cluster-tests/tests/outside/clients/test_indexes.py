@@ -140,7 +140,7 @@ def test_values_keep_their_type_and_all_their_digits(call):
     assert call("keys", [NULL]) == call("keys", [], start=NULL, end=False) == ["r:missing", "r:null"]
 
 
-QUERIES = [("list",), ("keys",), ("page",), ("get",), ("count",), ("rank", "r:null")]
+QUERIES = [("list",), ("keys",), ("page",), ("get",), ("count",), ("rank", "r:false")]
 
 
 def test_a_missing_or_nested_value_is_never_sent(call):
@@ -164,7 +164,7 @@ def test_every_query_sends_its_consistency(call, clusters):
     with faulty(["forward"], clusters["default"].follower) as (url, requests):
         call.defaults["client"] = {"urls": [url]}
         for query in QUERIES:
-            assert call(*query, [NULL, 2], consistency="stale", minRevision=1)
+            assert call(*query, [False, 0], consistency="stale", minRevision=1)
     paths = [{"path": {"$match": r"(?=.*[?&]consistency=stale\b).*[?&]min_revision=1\b"}}] * len(QUERIES)
     check(requests, paths, {}, "requests")
 

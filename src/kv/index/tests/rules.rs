@@ -237,6 +237,12 @@ fn a_query_stays_within_its_permissions_and_its_values() {
         db.read("i", |reader, txn| reader.get(txn, vec![Scalar::Int(0)])),
         "each of its 2 fields",
     );
+    db.set("t:partial", r#"{"org":7}"#).unwrap();
+    assert_eq!(db.keys("i", "[7,null]"), ["t:partial"]);
+    assert_eq!(
+        db.read("i", |reader, txn| reader.get(txn, vec![Scalar::Int(7), Scalar::Null])),
+        Ok(None)
+    );
 
     let mut page = |org, cursor: &str| {
         let query = Query { values: vec![Scalar::Int(org)], ..Query::default() };
