@@ -75,9 +75,9 @@ impl Site<'_> {
     }
 
     /// The bytes of snapshots that the leader's process has sent, as a multiple of the data.
-    async fn sent(&self) -> f64 {
+    async fn sent(&self) -> Option<f64> {
         let sent = self.cluster.metric(self.leader, "kvdb_raft_snapshot_sent_bytes_total").await;
-        sent.expect("the leader has the metric") as f64 / self.plan.bytes as f64
+        sent.map(|sent| sent as f64 / self.plan.bytes as f64)
     }
 
     pub(super) async fn replace_a_node(&mut self) {
@@ -109,7 +109,7 @@ impl Site<'_> {
             "snapshots that node {NEW} needed"
         );
         assert!(waiting.text().contains("data yet (snapshot: "), "{waiting}");
-        let second = self.sent().await;
+        let (first, second) = first.zip(self.sent().await).expect("the leaders have the metric");
         self.scenario.figure(
             "sent by the two leaders",
             format!("{first:.2} and {second:.2} times the data"),
