@@ -15,7 +15,7 @@ use crate::api::app::DryRunRequest;
 use crate::api::{DryRun, paths};
 use crate::client::{Client, Entry, ListFormat, ListOptions, retry};
 use crate::clock::random_name;
-use crate::kv::migration::{Migration, MigrationState, Start};
+use crate::kv::migration::{self, Migration, MigrationState, Start};
 
 type Result<T> = std::result::Result<T, CliError>;
 
@@ -88,15 +88,7 @@ impl Migrate {
                 "migration `{script}` was done before, for {migrated} keys: --again repeats it"
             ));
         }
-        if !retry(async || client.scripts(bucket).await)
-            .await?
-            .iter()
-            .any(|own| own.name == *script)
-        {
-            return Err(CliError::Other(format!(
-                "no such script: {script}. Push the app first, and write the path below scripts/ without the extension"
-            )));
-        }
+        check_script(client, bucket, script).await?;
         if self.dry_run {
             let start = earlier.and_then(|own| BASE64_URL_SAFE_NO_PAD.decode(own.cursor).ok());
             return dry_run(
@@ -116,11 +108,25 @@ impl Migrate {
     }
 }
 
+/// Repeats the node's checks of a migration's script, which a dry run would never reach.
+async fn check_script(client: &Client, bucket: &str, script: &str) -> Result<()> {
+    let scripts = retry(async || client.scripts(bucket).await).await?;
+    let found = scripts.iter().find(|own| own.name == script).ok_or_else(|| {
+        CliError::Other(format!(
+            "no such script: {script}. Push the app first, and write the path below scripts/ without the extension"
+        ))
+    })?;
+    let app = retry(async || client.app(bucket).await).await?;
+    let is_main = app.and_then(|app| app.config.main).is_some_and(|main| main == script);
+    migration::check_role(script, is_main, found.readonly)
+        .map_err(|error| CliError::Other(error.to_string()))
+}
+
 /// Waits for the end of a migration, and reports it.
 async fn follow(client: &Client, bucket: &str, started: Migration) -> Result<()> {
     let script = started.script.clone();
     let ended = unless_stopped(wait(client, bucket, started)).await.inspect_err(|_| {
-            note(&format!("the migration continues: `kvdb migrate {bucket}` shows it, and `kvdb migrate {bucket} {script} --stop` stops it"));
+            note(&format!("the migration was not stopped: `kvdb migrate {bucket}` shows its state, and `kvdb migrate {bucket} {script} --stop` stops it"));
         })?;
     let Migration { state, migrated, error, prefix, .. } = ended;
     if state == MigrationState::Done && migrated == 0 {
@@ -191,6 +197,12 @@ async fn dry_run(client: &Client, bucket: &str, script: &str, keys: ListOptions)
         options.cursor = cursor;
     }
     drop(progress);
+    if tried == 0 {
+        note(&format!(
+            "warning: no key that is left to migrate begins with {:?}",
+            String::from_utf8_lossy(&options.prefix)
+        ));
+    }
     let summary = format!(
         "of {tried} keys, {changing} would write and {failing} would fail; nothing was kept"
     );

@@ -171,13 +171,43 @@ pub(super) fn change(
     script: &ScriptName,
     start: Option<&Start>,
 ) -> Result<Answer> {
-    use MigrationState::{Done, Running, Stopped};
+    use MigrationState::Running;
     version::require(version::INDEXES, cluster_version(txn)?)?;
     let old = Migration::read(txn, script.as_str())?;
     let all = Migration::list(txn)?;
     if old.is_none() && start.is_some() && all.len() >= MIGRATIONS_MAX {
         return Err(Error::Quota { what: "migrations", max: MIGRATIONS_MAX as u64 });
     }
+    let mut new = requested(script, start, old.clone())?;
+    new.next()?;
+    if new.prefix.len() > KEY_BYTES_MAX {
+        return Err(Error::TooLarge { limit: "a prefix", max: KEY_BYTES_MAX as u64 });
+    }
+    if new.state == Running && old.as_ref() != Some(&new) {
+        // It may depend on that one, which may yet fail.
+        if let Some(other) =
+            all.iter().find(|other| other.state == Running && other.script != new.script)
+        {
+            return Err(Error::Conflict(format!(
+                "migration `{}` is running: wait for it, or stop it first",
+                other.script
+            )));
+        }
+        new.sha256 = hex::encode(check_script(txn, script)?);
+    }
+    if old.as_ref() != Some(&new) {
+        new.write(txn)?;
+    }
+    Answer::json(&new)
+}
+
+/// The migration as a request wants it.
+fn requested(
+    script: &ScriptName,
+    start: Option<&Start>,
+    mut earlier: Option<Migration>,
+) -> Result<Migration> {
+    use MigrationState::{Done, Running, Stopped};
     let stopped = |old: Migration| Migration {
         state: if old.state == Running { Stopped } else { old.state },
         ..old
@@ -186,9 +216,8 @@ pub(super) fn change(
     let is_mistake = |old: &mut Migration| {
         old.migrated == 0 && start.is_some_and(|start| start.prefix != old.prefix)
     };
-    let mut earlier = old.clone();
     earlier.take_if(is_mistake);
-    let mut new = match (start, earlier) {
+    Ok(match (start, earlier) {
         (None, old) => {
             stopped(old.ok_or_else(|| Error::not_found(Missing::Migration, script.as_str()))?)
         }
@@ -222,42 +251,28 @@ pub(super) fn change(
                 error: None,
             }
         }
-    };
-    new.next()?;
-    if new.prefix.len() > KEY_BYTES_MAX {
-        return Err(Error::TooLarge { limit: "a prefix", max: KEY_BYTES_MAX as u64 });
-    }
-    if new.state == Running && old.as_ref() != Some(&new) {
-        // It may depend on that one, which may yet fail.
-        if let Some(other) =
-            all.iter().find(|other| other.state == Running && other.script != new.script)
-        {
-            return Err(Error::Conflict(format!(
-                "migration `{}` is running: wait for it, or stop it first",
-                other.script
-            )));
-        }
-        new.sha256 = hex::encode(check_script(txn, script)?);
-    }
-    if old.as_ref() != Some(&new) {
-        new.write(txn)?;
-    }
-    Answer::json(&new)
+    })
 }
 
 /// Returns the SHA-256 of a script that a migration may run.
 fn check_script(txn: &mut Transaction, name: &ScriptName) -> Result<[u8; 32]> {
     let script =
         txn.script(name)?.ok_or_else(|| Error::not_found(Missing::Script, name.as_str()))?;
-    if App::read(txn)?.and_then(|app| app.main).as_ref() == Some(name) {
+    let is_main = App::read(txn)?.and_then(|app| app.main).as_ref() == Some(name);
+    check_role(name.as_str(), is_main, script.mode.readonly).map(|()| script.sha256)
+}
+
+/// Fails if a script has a role that does not suit a migration.
+pub fn check_role(name: &str, is_main: bool, is_readonly: bool) -> Result<()> {
+    if is_main {
         return Err(Error::invalid(format!(
             "`{name}` is `main` of the app: give the migration a script of its own"
         )));
     }
-    if script.mode.readonly {
+    if is_readonly {
         return Err(Error::invalid(format!(
             "script `{name}` is read-only, so it cannot migrate anything"
         )));
     }
-    Ok(script.sha256)
+    Ok(())
 }

@@ -50,7 +50,7 @@ pub(super) async fn wait(client: &Client, bucket: &str, mut index: IndexInfo) ->
         tokio::time::sleep(POLL).await;
         let all = retry(async || client.indexes(bucket).await).await.map_err(|error| {
             note(&format!(
-                "the build of index `{name}` continues: run this command again to wait for it"
+                "the build of index `{name}` was not cancelled: `kvdb index list {bucket}` shows its state"
             ));
             CliError::from(error)
         })?;

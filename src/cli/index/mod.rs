@@ -154,7 +154,14 @@ impl Index {
                 report(&format!("index `{name}` is {state}"))
             }
             Index::Drop(Named { bucket, name }) => {
-                Ok(retry(async || once.drop_index(&bucket, &name).await).await?)
+                retry(async || once.drop_index(&bucket, &name).await).await?;
+                let left = retry(async || client.indexes(&bucket).await).await?;
+                if left.iter().any(|index| index.name == name && index.in_app) {
+                    note(&format!(
+                        "warning: only the unfinished replacement of index `{name}` was dropped. app.toml declares the index itself: to drop it, remove it there and push"
+                    ));
+                }
+                Ok(())
             }
         }
     }

@@ -151,8 +151,9 @@ impl Load {
     ) -> Result<()> {
         let (mut batches, progress) = (input.read(false)?, StatusLine::alone());
         while let Some(rows) = batches.next().await {
-            let present = target.write(&rows, self.overwrite).await?;
-            tally.add(&rows, &present);
+            target
+                .write(&rows, self.overwrite, &mut |rows, present| tally.add(rows, present))
+                .await?;
             progress.show(&format!("loading: {} of {total} rows", tally.rows));
             if let Some(row) = tally.first_different.as_ref().filter(|_| !self.keep_existing) {
                 return Err(conflict(tally, row, "the bucket has changed meanwhile: "));

@@ -59,7 +59,13 @@ impl Target<'_> {
     }
 
     /// Writes a batch, in parts if its index entries exceed a transaction. Names the row that an index rejects.
-    pub(super) async fn write(&self, rows: &[Row], overwrite: bool) -> Result<Vec<Present>> {
+    /// `count` gets each part once it is written.
+    pub(super) async fn write(
+        &self,
+        rows: &[Row],
+        overwrite: bool,
+        count: &mut impl FnMut(&[Row], &[Present]),
+    ) -> Result<()> {
         let written = match overwrite {
             true => self.transact(rows.iter().map(set)).await.map(|_| Vec::new()),
             false => self.insert(rows).await,
@@ -72,13 +78,10 @@ impl Target<'_> {
             ))),
             (Err(failure), _) if depends_on_rows(&failure) => {
                 let (left, right) = rows.split_at(rows.len() / 2);
-                Ok([
-                    Box::pin(self.write(left, overwrite)).await?,
-                    Box::pin(self.write(right, overwrite)).await?,
-                ]
-                .concat())
+                Box::pin(self.write(left, overwrite, count)).await?;
+                Box::pin(self.write(right, overwrite, count)).await
             }
-            (written, _) => written,
+            (written, _) => written.map(|present| count(rows, &present)),
         }
     }
 

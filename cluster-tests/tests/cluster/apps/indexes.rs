@@ -218,6 +218,7 @@ async fn a_push_switches_only_once_its_indexes_are_built_and_copies_keep_them() 
 
     app("fields = ['total']\nunique = true", "kvdb.print('new')");
     shop.fails("push shop app", "the keys `order:00000` and `order:01000` have the same values");
+    assert!(shop.ok("index drop shop orders").stderr.contains("only the unfinished replacement"));
     assert_eq!(served().await, "667");
     app("fields = ['total']", "kvdb.print(kvdb.index('orders'):count(1))");
     shop.ok("push shop app");
@@ -277,6 +278,7 @@ async fn a_load_splits_its_batches_for_an_index_and_names_a_rejected_row() {
         "load shop docs.jsonl --key-field id --prefix doc:",
         "line 301: duplicate in unique index `slugs`: key `doc:0`",
     );
+    shop.fails("load shop docs.jsonl --key-field id --prefix doc:", "At least 300 of 301 rows");
     assert_eq!(shop.ok("index count shop search w199").stdout, "300\n");
     shop.ok("set shop doc:odd 7");
     assert!(shop.ok("index verify shop slugs").stderr.contains("doc:odd"));

@@ -85,6 +85,8 @@ async fn a_failing_key_stops_a_migration_which_resumes_there_even_in_a_copy() {
     assert_eq!(shop.runs("shop"), [0, 0, 300]);
     shop.fails("migrate shop endless --prefix order:", "creates the key `order:00000:copy`");
     shop.fails("migrate shop api --prefix order:", "is `main`");
+    shop.fails("migrate shop api --prefix order: --dry-run", "is `main`");
+    assert!(shop.ok("migrate shop endless --prefix none: --dry-run").stderr.contains("no key"));
     shop.fails("migrate shop nothing --prefix order:", "no such script");
 }
 
