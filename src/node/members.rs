@@ -106,6 +106,11 @@ impl Node {
 /// Asks all members once.
 pub(super) async fn ask_all(node: &Node) {
     let members = node.group().raft().members();
+    node.0
+        .answers
+        .first_asked
+        .write()
+        .retain(|id, _| members.iter().any(|member| member.id == *id));
     for member in &members {
         node.0.answers.first_asked.write().entry(member.id).or_insert_with(Instant::now);
     }

@@ -281,6 +281,24 @@ async fn set(cluster: &Cluster, bucket: &str, number: usize) -> u64 {
     reply.header("x-kvdb-revision").unwrap().parse().unwrap()
 }
 
+/// Writes the numbers 0 to 6 to both buckets, between backups. Returns their revisions in `shop`.
+async fn back_up_revisions<T>(cluster: &Cluster, backup: impl Fn(&[&str]) -> T) -> Vec<u64> {
+    create_buckets(cluster).await;
+    let begin = set(cluster, "shop", 0).await;
+    set(cluster, "copy", 0).await;
+    backup(&[]);
+    let mut revisions = vec![begin];
+    for number in 1..7 {
+        revisions.push(set(cluster, "shop", number).await);
+        set(cluster, "copy", number).await;
+        if number % 2 == 0 {
+            // A newer base has the same revision of the one bucket, and a later one of the other.
+            backup(&["--full"]);
+        }
+    }
+    revisions
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_revision_comes_back_exactly() {
     let scenario = Scenario::begin("backup-revision");
@@ -288,19 +306,7 @@ async fn a_revision_comes_back_exactly() {
     let store = store.to_str().unwrap();
     let cluster = Launch::of(1).start(&scenario).await;
     let backup = |more: &[&str]| cli(&cluster, &[&["backup", "create", store], more].concat());
-    create_buckets(&cluster).await;
-    let begin = set(&cluster, "shop", 0).await;
-    set(&cluster, "copy", 0).await;
-    backup(&[]);
-    let mut revisions = vec![begin];
-    for number in 1..7 {
-        revisions.push(set(&cluster, "shop", number).await);
-        set(&cluster, "copy", number).await;
-        if number % 2 == 0 {
-            // A newer base has the same revision of the one bucket, and a later one of the other.
-            backup(&["--full"]);
-        }
-    }
+    let revisions = back_up_revisions(&cluster, backup).await;
     let restore = |more: &[&str]| cluster.cli(1, &[&["restore", "--from", store], more].concat());
 
     scenario.phase("one bucket, as after each of its revisions");
@@ -334,7 +340,7 @@ async fn a_revision_comes_back_exactly() {
     };
     let last = revisions[6];
     refused(last + 1, &format!("up to revision {last}, not {}", last + 1));
-    refused(begin - 2, "the backup begins with revision");
+    refused(revisions[0] - 2, "the backup begins with revision");
     let unnamed = restore(&["--data", "none", "--revision", "7"]);
     assert!(unnamed.stderr.contains("--revision BUCKET@7"), "{}", unnamed.stderr);
 

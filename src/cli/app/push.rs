@@ -11,6 +11,7 @@ use super::check;
 use super::folder::{CONFIG, Folder, Local, about, shown};
 use super::jobs::note_standstill;
 use super::upload::Upload;
+use crate::api::ScriptInfo;
 use crate::api::app::{AppInfo, AppPush, MESSAGE_BYTES_MAX};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{StatusLine, confirm, note, print_lines};
@@ -226,29 +227,33 @@ impl Push {
         if !problems.is_empty() {
             risks.push("these lines will fail when they run".to_owned());
         }
-        for script in scripts {
-            let (name, run_as) =
-                (&script.name, if script.run_as == "owner" { RunAs::Owner } else { RunAs::Caller });
-            let old = match stored.scripts.contains_key(name) {
-                true => stored.config.callable.get(name).copied(),
-                false => Some(Callable { run_as, readonly: script.readonly }),
-            };
-            let new = folder.config.callable.get(name).copied();
-            match folder.scripts.contains_key(name) {
-                true if old != new => risks.push(format!(
-                    "script `{name}` was {}, and becomes {}",
-                    mode(old),
-                    mode(new)
-                )),
-                false if stored.scripts.contains_key(name) => {
-                    risks.push(format!("script `{name}` is removed"))
-                }
-                _ => {}
-            }
-        }
+        risks.extend(script_risks(folder, stored, &scripts));
         risks.iter().for_each(|risk| note(&format!("warning: {risk}")));
         if risks.is_empty() || self.yes { Ok(()) } else { confirm("Push anyway?") }
     }
+}
+
+fn script_risks(folder: &Folder, stored: &AppInfo, scripts: &[ScriptInfo]) -> Vec<String> {
+    let mut risks = Vec::new();
+    for script in scripts {
+        let (name, run_as) =
+            (&script.name, if script.run_as == "owner" { RunAs::Owner } else { RunAs::Caller });
+        let old = match stored.scripts.contains_key(name) {
+            true => stored.config.callable.get(name).copied(),
+            false => Some(Callable { run_as, readonly: script.readonly }),
+        };
+        let new = folder.config.callable.get(name).copied();
+        match folder.scripts.contains_key(name) {
+            true if old != new => {
+                risks.push(format!("script `{name}` was {}, and becomes {}", mode(old), mode(new)))
+            }
+            false if stored.scripts.contains_key(name) => {
+                risks.push(format!("script `{name}` is removed"))
+            }
+            _ => {}
+        }
+    }
+    risks
 }
 
 fn index_risks(folder: &Folder, stored: &AppInfo, others: &[IndexInfo]) -> Vec<String> {

@@ -132,8 +132,7 @@ pub(crate) async fn fill(
     let (mut digest, mut policy, mut count) = (Digest::default(), PolicyLine::default(), 0);
     let (mut group, mut size, progress) = (Vec::new(), 0, StatusLine::alone());
     let (mut number, mut expired, mut uploads) = (1, 0, BTreeMap::new());
-    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-    let latest = (now + TTL_SECONDS_MAX) * 1000;
+    let latest = (UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() + TTL_SECONDS_MAX) * 1000;
     let mut app: Option<ImportedApp<'_>> = None;
     digest.add(without_bom(first));
     while let Some(line) = lines.recv().await {
@@ -148,9 +147,8 @@ pub(crate) async fn fill(
             }
             send(client, bucket, &mut group).await?;
             if lines.recv().await.is_some() {
-                return Err(wrong(
-                    "more follows behind its end: import one export at a time".to_owned(),
-                ));
+                let why = "more follows behind its end: import one export at a time";
+                return Err(wrong(why.to_owned()));
             }
             if let Some(app) = app {
                 app.finish().await?;
