@@ -30,17 +30,25 @@ local function player()
   return "player:" .. name
 end
 
+local function best_score()
+  local text, _, err = kvdb.get(player())
+  if err then kvdb.abort(403, err) end
+  return text and kvdb.json.decode(text)
+end
+
 local actions = {}
 
 function actions.rank()
-  local best = kvdb.json.get(player()) or kvdb.abort(404, "no such player")
+  local best = best_score() or kvdb.abort(404, "no such player")
   return {player = best.player, best = best.score, rank = scores:rank(player(), {}, {reverse = true})}
 end
 
 function actions.submit()
-  local best, score = kvdb.json.get(player()), whole("score", 0, SCORE_MAX)
+  local best, score = best_score(), whole("score", 0, SCORE_MAX)
   if not best or score > best.score then
-    kvdb.json.set(player(), {player = kvdb.var.player, score = score})
+    local record = kvdb.json.encode({player = kvdb.var.player, score = score})
+    local err = kvdb.set(player(), record, {type = "application/json"})
+    if err then kvdb.abort(403, err) end
   end
   return actions.rank()
 end
