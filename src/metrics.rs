@@ -90,7 +90,15 @@ fn describe_requests() {
     );
     describe_counter!("kvdb_http_accept_errors", "Client connections that could not be accepted.");
     describe_gauge!("kvdb_http_connections", "Open client connections.");
-    describe_gauge!("kvdb_http_watches", "Open watches.");
+    describe_gauge!("kvdb_http_watches", "Open watches, and streams of live queries.");
+    describe_gauge!("kvdb_live_streams", "Open streams of live queries.");
+    describe_gauge!("kvdb_live_queries", "Live queries; streams that share their runs have one.");
+    describe_counter!("kvdb_live_reruns", "Reruns of live queries, by outcome.");
+    describe_histogram!("kvdb_live_rerun_seconds", "Time that the script of a rerun took.");
+    describe_histogram!(
+        "kvdb_live_wait_seconds",
+        "Time that a rerun waited for its bucket's turn."
+    );
     describe_counter!("kvdb_job_attempts", "Attempts of jobs, by kind and outcome.");
     describe_gauge!("kvdb_jobs", "Jobs in all buckets; 0 on followers.");
     describe_gauge!("kvdb_jobs_failed", "Jobs that have no attempt left; 0 on followers.");
@@ -234,7 +242,11 @@ pub fn count_batch_lines(route: &'static str, status: u16, lines: u64) {
 
 /// Starts the counters of failures at zero. Prometheus sees no increase in a series that begins with its first failures.
 pub fn start_at_zero(routes: impl Iterator<Item = (&'static str, &'static str)>) {
-    gauge!("kvdb_http_watches").increment(0.0);
+    drop([Open::watch(), Open::live_stream(), Open::live_query()]);
+    for outcome in [RerunOutcome::Changed, RerunOutcome::Unchanged, RerunOutcome::Ended] {
+        rerun_counter(outcome).increment(0);
+    }
+    let _ = (histogram!("kvdb_live_wait_seconds"), histogram!("kvdb_live_rerun_seconds"));
     const STATUSES: [u16; 2] = [500, 503];
     for (route, method) in routes {
         STATUSES.iter().for_each(|status| request_counter((route, method, *status)).increment(0));
@@ -311,40 +323,68 @@ pub fn count_accept_error() {
     counter!("kvdb_http_accept_errors").increment(1);
 }
 
-/// Counts an open connection until it is dropped.
-pub struct OpenConnection(());
+/// Adds one to a gauge until it is dropped.
+#[must_use]
+pub struct Open(&'static str);
 
-impl OpenConnection {
-    /// Adds one to the count.
-    #[must_use]
-    pub fn count() -> Self {
-        gauge!("kvdb_http_connections").increment(1.0);
-        OpenConnection(())
+impl Open {
+    fn count(name: &'static str) -> Self {
+        gauge!(name).increment(1.0);
+        Open(name)
+    }
+
+    /// Counts a client's connection.
+    pub fn connection() -> Self {
+        Open::count("kvdb_http_connections")
+    }
+
+    /// Counts a stream against the limit on watches.
+    pub fn watch() -> Self {
+        Open::count("kvdb_http_watches")
+    }
+
+    /// Counts the stream of a live query.
+    pub fn live_stream() -> Self {
+        Open::count("kvdb_live_streams")
+    }
+
+    /// Counts a live query.
+    pub fn live_query() -> Self {
+        Open::count("kvdb_live_queries")
     }
 }
 
-impl Drop for OpenConnection {
+impl Drop for Open {
     fn drop(&mut self) {
-        gauge!("kvdb_http_connections").decrement(1.0);
+        gauge!(self.0).decrement(1.0);
     }
 }
 
-/// Counts an open watch until it is dropped.
-pub struct OpenWatch(());
-
-impl OpenWatch {
-    /// Adds one to the count.
-    #[must_use]
-    pub fn count() -> Self {
-        gauge!("kvdb_http_watches").increment(1.0);
-        OpenWatch(())
-    }
+/// The result of running a live query again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RerunOutcome {
+    /// The response differs from that of the last run.
+    Changed,
+    /// It is the same, or this was the first run.
+    Unchanged,
+    /// It ends the query's streams.
+    Ended,
 }
 
-impl Drop for OpenWatch {
-    fn drop(&mut self) {
-        gauge!("kvdb_http_watches").decrement(1.0);
-    }
+fn rerun_counter(outcome: RerunOutcome) -> Counter {
+    let outcome = match outcome {
+        RerunOutcome::Changed => "changed",
+        RerunOutcome::Unchanged => "unchanged",
+        RerunOutcome::Ended => "ended",
+    };
+    counter!("kvdb_live_reruns", "outcome" => outcome)
+}
+
+/// Records a rerun of a live query, and how long it waited for its turn.
+pub fn observe_rerun(outcome: RerunOutcome, waited: Duration, took: Duration) {
+    rerun_counter(outcome).increment(1);
+    histogram!("kvdb_live_wait_seconds").record(waited);
+    histogram!("kvdb_live_rerun_seconds").record(took);
 }
 
 /// The node's own figures, collected when metrics are requested.
@@ -555,7 +595,7 @@ mod tests {
         install().unwrap();
         // No real route has this name: other tests of this process record those.
         observe_request("recorded", "GET", 200, Duration::from_micros(300));
-        drop(OpenConnection::count());
+        drop(Open::connection());
         let text = render();
         for line in [
             r#"kvdb_http_requests_total{route="recorded",method="GET",status="200"} 1"#,

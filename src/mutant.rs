@@ -184,6 +184,16 @@ mutants! {
     RejectedLeavesEntries = "rejected-leaves-entries",
     /// A token for a part of an index's prefix can query all of it.
     IndexIgnoresScope = "index-ignores-scope",
+    /// A live query does not depend on a key that was missing when it read it.
+    LiveSkipsMissingKey = "live-skips-missing-key",
+    /// A live query does not depend on the last row of a scan that it stopped.
+    LiveRangeEndsEarly = "live-range-ends-early",
+    /// A live query ignores the commits during its run.
+    LiveLosesCommitDuringRun = "live-loses-commit-during-run",
+    /// Streams share a run that has read a cookie.
+    LiveSharesCookies = "live-shares-cookies",
+    /// A live query does not run again when a row expires.
+    LiveIgnoresExpiry = "live-ignores-expiry",
 }
 
 /// Number of calls of [`strikes`] and [`first`]. One counter is enough: a process has at most one mutant.

@@ -63,6 +63,8 @@ pub const APPLIED: &str = "x-kvdb-applied";
 pub const REVISION: &str = "x-kvdb-revision";
 /// On the answer to a stale read: milliseconds since the node was last known to be up to date.
 pub const AGE: &str = "x-kvdb-age-ms";
+/// `true` on the response to a call that can be followed as a live query.
+pub const LIVE: &str = "x-kvdb-live";
 /// `true` on a list that the default limit cut off.
 pub const TRUNCATED: &str = "x-kvdb-truncated";
 /// On a list that a limit cut off: the value of the query parameter `cursor` for the next page.

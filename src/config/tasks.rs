@@ -50,8 +50,10 @@ pub enum Task {
     VoterDisks,
     /// Compacts the files on a full disk.
     Compaction,
-    /// Runs the handler of an app's watch again.
+    /// Runs the handler of an app's watch again, and each live query that depends on the clock.
     WatchGrant,
+    /// Logs the cost of live queries, and ends them on a node that is cut off.
+    Live,
     /// Reads the schedule of each bucket with jobs again.
     Jobs,
 }
@@ -60,7 +62,7 @@ impl Task {
     fn default_interval(self) -> Duration {
         match self {
             Task::Address => Duration::from_millis(200),
-            Task::Raft | Task::StateAge => Duration::from_millis(500),
+            Task::Raft | Task::StateAge | Task::Live => Duration::from_millis(500),
             Task::Members
             | Task::Clocks
             | Task::Integrity

@@ -2,11 +2,13 @@
 //!
 //! They need no place in their bucket's order, so they have their own threads and take none from the executor. The queue
 //! is bounded, and one bucket gets at most half of the threads: its slow scripts leave room for other buckets.
+//!
+//! Reruns of live queries have a queue of their own. They also get at most half of the threads, and yield to direct calls.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
@@ -22,6 +24,10 @@ const QUEUE_MAX: usize = 8192;
 const BUCKET_QUEUE_MAX: usize = QUEUE_MAX / 8;
 /// Threads for each thread of the executor. The kernel divides the cores among them, so a long script delays no other.
 const THREADS_FACTOR: usize = 2;
+/// With fewer threads, one bucket's rerun could take the only one that reruns may use.
+const THREADS_MIN: usize = 4;
+/// Direct calls that may overtake a waiting rerun. Without a limit, a busy node would never update its streams.
+const OVERTAKING_MAX: usize = 4;
 
 /// The threads that run scripts on views.
 pub struct Readers {
@@ -38,6 +44,11 @@ struct Inner {
     /// Number of waiting calls of each bucket.
     waiting: BTreeMap<BucketId, usize>,
     running: BTreeMap<BucketId, usize>,
+    /// Needs no limit, because each bucket has one rerun at a time.
+    reruns: VecDeque<QueuedRead>,
+    running_reruns: usize,
+    /// Direct calls that have started since the last rerun.
+    overtaking: usize,
     stopped: bool,
 }
 
@@ -46,13 +57,13 @@ struct QueuedRead {
     txn: Transaction,
     /// True if the call is counted, and its log lines go to the node's log.
     logs: bool,
-    reply: oneshot::Sender<Report>,
+    reply: oneshot::Sender<(Report, Duration)>,
 }
 
 impl Readers {
     /// Starts the threads.
     pub fn start(threads: usize, limits: script::Limits, stats: Arc<Stats>) -> Result<Arc<Self>> {
-        let threads = threads.saturating_mul(THREADS_FACTOR).max(2);
+        let threads = threads.saturating_mul(THREADS_FACTOR).max(THREADS_MIN);
         let readers = Arc::new(Readers {
             inner: Mutex::default(),
             work: Condvar::new(),
@@ -69,8 +80,13 @@ impl Readers {
         Ok(readers)
     }
 
-    /// Runs a script on a transaction whose writes are never committed.
-    pub async fn run(&self, call: PreparedCall, txn: Transaction, logs: bool) -> Result<Report> {
+    /// Runs a script on a transaction whose writes are never committed. Also returns the time that it ran.
+    pub async fn run(
+        &self,
+        call: PreparedCall,
+        txn: Transaction,
+        logs: bool,
+    ) -> Result<(Report, Duration)> {
         let (reply, report) = oneshot::channel();
         self.enqueue(QueuedRead { call, txn, logs, reply })?;
         report.await.map_err(|_| Error::Overloaded("the node is shutting down".to_owned()))
@@ -82,11 +98,16 @@ impl Readers {
         if inner.is_full(bucket) {
             inner.forget_gone();
         }
-        if inner.stopped || inner.is_full(bucket) {
+        let is_rerun = queued.is_rerun();
+        if inner.stopped || (!is_rerun && inner.is_full(bucket)) {
             return Err(Error::Overloaded("too many read-only scripts wait".to_owned()));
         }
-        *inner.waiting.entry(bucket).or_default() += 1;
-        inner.queue.push_back(queued);
+        if is_rerun {
+            inner.reruns.push_back(queued);
+        } else {
+            *inner.waiting.entry(bucket).or_default() += 1;
+            inner.queue.push_back(queued);
+        }
         drop(inner);
         self.work.notify_one();
         Ok(())
@@ -97,6 +118,7 @@ impl Readers {
         let mut inner = self.inner.lock();
         inner.stopped = true;
         inner.queue.clear();
+        inner.reruns.clear();
         inner.waiting.clear();
         drop(inner);
         self.work.notify_all();
@@ -105,12 +127,12 @@ impl Readers {
     fn work(&self) {
         let mut vm = None;
         while let Some(queued) = self.next() {
-            let bucket = queued.txn.bucket();
+            let (bucket, is_rerun) = (queued.txn.bucket(), queued.is_rerun());
             // The client may have gone meanwhile.
             if !queued.reply.is_closed() {
                 self.answer(&mut vm, queued);
             }
-            self.done(bucket);
+            self.done(bucket, is_rerun);
         }
     }
 
@@ -126,9 +148,10 @@ impl Readers {
         let watchdog = Rc::new(TimeLimit::start(&self.limits));
         let (bucket, begun) = (txn.bucket(), Instant::now());
         let report = vm.run(&call, txn, watchdog);
-        if logs {
+        let took = begun.elapsed();
+        if logs && !report.is_void(&call.call) {
             report.write_log(&call.call);
-            let (failed, took) = (report.result.is_err(), begun.elapsed());
+            let failed = report.result.is_err();
             let run = Run {
                 time: report.txn.now(),
                 log: &report.log,
@@ -140,7 +163,7 @@ impl Readers {
             self.stats.count(bucket, &call.call, &run);
         }
         // An error means that the client has gone.
-        let _ = reply.send(report);
+        let _ = reply.send((report, took));
     }
 
     /// Waits for a request whose bucket has a thread left.
@@ -150,20 +173,16 @@ impl Readers {
             if inner.stopped {
                 return None;
             }
-            let running =
-                |queued: &QueuedRead| inner.running.get(&queued.txn.bucket()).copied().unwrap_or(0);
-            let position = inner.queue.iter().position(|queued| running(queued) < self.bucket_max);
-            if let Some(queued) = position.and_then(|position| inner.queue.remove(position)) {
-                count_down(&mut inner.waiting, queued.txn.bucket());
-                *inner.running.entry(queued.txn.bucket()).or_default() += 1;
+            if let Some(queued) = inner.take(self.bucket_max) {
                 return Some(queued);
             }
             self.work.wait(&mut inner);
         }
     }
 
-    fn done(&self, bucket: BucketId) {
+    fn done(&self, bucket: BucketId, is_rerun: bool) {
         let mut inner = self.inner.lock();
+        inner.running_reruns -= usize::from(is_rerun);
         count_down(&mut inner.running, bucket);
         drop(inner);
         // Another request of the same bucket may have waited for this thread.
@@ -171,7 +190,38 @@ impl Readers {
     }
 }
 
+impl QueuedRead {
+    fn is_rerun(&self) -> bool {
+        self.call.call.rerun.is_some()
+    }
+}
+
 impl Inner {
+    /// Takes the next call to run. Each bucket may use `threads_max` threads, and so may all reruns together.
+    fn take(&mut self, threads_max: usize) -> Option<QueuedRead> {
+        let may_run = |queued: &QueuedRead| {
+            self.running.get(&queued.txn.bucket()).is_none_or(|running| *running < threads_max)
+        };
+        let direct = self.queue.iter().position(may_run);
+        let yields = direct.is_some() && self.overtaking < OVERTAKING_MAX;
+        let rerun = (!yields && self.running_reruns < threads_max)
+            .then(|| self.reruns.iter().position(may_run));
+        let queued = match rerun.flatten() {
+            Some(rerun) => {
+                (self.running_reruns, self.overtaking) = (self.running_reruns + 1, 0);
+                self.reruns.remove(rerun)?
+            }
+            None => {
+                let queued = self.queue.remove(direct?)?;
+                count_down(&mut self.waiting, queued.txn.bucket());
+                self.overtaking = self.overtaking.saturating_add(1);
+                queued
+            }
+        };
+        *self.running.entry(queued.txn.bucket()).or_default() += 1;
+        Some(queued)
+    }
+
     fn is_full(&self, bucket: BucketId) -> bool {
         let own = self.waiting.get(&bucket).copied().unwrap_or(0);
         self.queue.len() >= QUEUE_MAX || own >= BUCKET_QUEUE_MAX

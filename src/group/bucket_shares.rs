@@ -8,39 +8,56 @@ use tokio::sync::Semaphore;
 
 use crate::kv::BucketId;
 
+/// A value for each bucket that has a user of it.
+#[derive(Debug)]
+pub(super) struct PerBucket<T>(Mutex<HashMap<BucketId, Weak<T>>>);
+
+impl<T> Default for PerBucket<T> {
+    fn default() -> Self {
+        PerBucket(Mutex::default())
+    }
+}
+
+impl<T> PerBucket<T> {
+    /// The value of a bucket, which is made if nobody holds it.
+    pub(super) fn of(&self, bucket: BucketId, make: impl FnOnce() -> T) -> Arc<T> {
+        let mut values = self.0.lock();
+        values.get(&bucket).and_then(Weak::upgrade).unwrap_or_else(|| {
+            // Only before the map grows, which keeps the cost constant on average.
+            if values.len() == values.capacity() {
+                values.retain(|_, value| value.strong_count() > 0);
+            }
+            let value = Arc::new(make());
+            values.insert(bucket, Arc::downgrade(&value));
+            value
+        })
+    }
+}
+
 /// A semaphore for each bucket whose permits are in use or awaited.
 #[derive(Debug)]
 pub struct BucketShares {
     /// Permits of one bucket.
     pub max: usize,
-    shares: Mutex<HashMap<BucketId, Weak<Semaphore>>>,
+    shares: PerBucket<Semaphore>,
 }
 
 impl BucketShares {
     /// Gives each bucket this many permits.
     #[must_use]
     pub fn new(max: usize) -> Self {
-        BucketShares { max, shares: Mutex::default() }
+        BucketShares { max, shares: PerBucket::default() }
     }
 
     /// The semaphore of a bucket. Its owned permits keep it alive.
     #[must_use]
     pub fn of(&self, bucket: BucketId) -> Arc<Semaphore> {
-        let mut shares = self.shares.lock();
-        shares.get(&bucket).and_then(Weak::upgrade).unwrap_or_else(|| {
-            // Only before the map grows, which keeps the cost constant on average.
-            if shares.len() == shares.capacity() {
-                shares.retain(|_, share| share.strong_count() > 0);
-            }
-            let share = Arc::new(Semaphore::new(self.max));
-            shares.insert(bucket, Arc::downgrade(&share));
-            share
-        })
+        self.shares.of(bucket, || Semaphore::new(self.max))
     }
 
     /// Ends all current waits.
     pub(super) fn close(&self) {
-        self.shares.lock().values().filter_map(Weak::upgrade).for_each(|share| share.close());
+        self.shares.0.lock().values().filter_map(Weak::upgrade).for_each(|share| share.close());
     }
 }
 
@@ -53,7 +70,7 @@ mod tests {
         let shares = BucketShares::new(1);
         let _held = shares.of(BucketId(0)).try_acquire_owned().unwrap();
         (1..1000).for_each(|bucket| drop(shares.of(BucketId(bucket))));
-        assert!(shares.shares.lock().len() < 10);
+        assert!(shares.shares.0.lock().len() < 10);
         assert_eq!(shares.of(BucketId(0)).available_permits(), 0);
     }
 }

@@ -20,6 +20,7 @@
 //! | learn who leads, hand a request to the leader | [`leader`] |
 //! | read, on any node | [`read`], [`readonly`] |
 //! | follow the changes of a bucket | [`watch`], which reads the log by [`history`] |
+//! | follow the response of a read-only call | [`live`] |
 //!
 //! Beside Raft's own tasks, [`readiness`] decides when a new leader may serve, and [`sweep`] removes what has
 //! expired; [`disk`] refuses writes before a disk is full; [`integrity`] counts the
@@ -53,6 +54,7 @@ mod host;
 mod integrity;
 mod jobs;
 mod leader;
+mod live;
 mod read;
 mod readiness;
 mod readonly;
@@ -64,7 +66,7 @@ mod upkeep;
 mod watch;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
 use std::time::Instant;
 
 use parking_lot::Mutex;
@@ -85,9 +87,10 @@ pub use host::Host;
 pub use integrity::Check;
 pub use jobs::{Stepped, outcome as describe_response};
 pub use leader::Leader;
+pub use live::{Encoding, Ending, LiveCall, LiveStream, RouteCheck, Update};
 pub use read::{Consistency, READ_INDEX, ReadIndex};
 pub use readiness::DISKS_FULL;
-pub use readonly::DryRun;
+pub use readonly::{DryRun, ViewRun};
 pub use runner::{Next, Round, RunOn, Runner};
 pub use start::{refuse_lost_log, refuse_old_identity};
 pub use upkeep::TickRequest;
@@ -107,6 +110,9 @@ struct Inner {
     readers: Arc<Readers>,
     script_stats: Arc<Stats>,
     jobs: jobs::shared::Shared,
+    live: live::Live,
+    /// The time by which the leader's clock was last seen to be ahead of this node's, in milliseconds.
+    leader_offset_ms: AtomicI64,
     /// The term in which this node leads and may serve; `None` while it may not.
     ready_term: Receiver<Option<u64>>,
     /// Reads that wait for a read index of another leader, and share it.

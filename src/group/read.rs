@@ -130,7 +130,9 @@ impl Group {
     /// Keeps the age of this node's state known.
     pub(super) async fn check_age(&self) -> Next {
         let asked = Instant::now();
-        if let Ok(ReadIndex { index, .. }) = self.clone().read_index().await {
+        if let Ok(ReadIndex { index, now }) = self.clone().read_index().await {
+            let offset = now.wrapping_sub(self.now_ms()).cast_signed();
+            self.0.leader_offset_ms.store(offset, Ordering::Relaxed);
             *self.0.behind_since.lock() = Some(Instant::now());
             // Without a time limit: a node that is behind would never know how far.
             if self.0.raft.applied_index().wait_for(|applied| *applied >= index).await.is_ok() {
@@ -257,6 +259,12 @@ impl Group {
     #[must_use]
     pub fn now_ms(&self) -> u64 {
         self.0.host.clock.now_ms()
+    }
+
+    /// Estimates the leader's time without a request. It errs on the early side, by the delay of a message.
+    pub(super) fn leader_now_ms(&self) -> u64 {
+        let offset = if self.leads() { 0 } else { self.0.leader_offset_ms.load(Ordering::Relaxed) };
+        self.now_ms().saturating_add_signed(offset)
     }
 }
 

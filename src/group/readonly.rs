@@ -20,7 +20,9 @@ use crate::kv::{
     Answer, App, BucketId, BucketName, Credential, Grant, Record, Row, Script, ScriptMode,
     ScriptName, Table, Transaction, grant, store,
 };
-use crate::script::{self, Entropy, Handoff, PreparedCall, RefusedWrites, Report, ScriptCall};
+use crate::script::{
+    self, Entropy, Handoff, Inputs, PreparedCall, RefusedWrites, Report, ScriptCall,
+};
 
 /// The result of a dry run.
 #[derive(Debug)]
@@ -45,6 +47,22 @@ pub struct DryRun {
     pub took: Duration,
 }
 
+/// The result of a read-only call.
+pub struct ViewRun {
+    /// Its bucket.
+    pub bucket: BucketId,
+    /// The response.
+    pub result: CallResult,
+    /// The prefix that an app wants the caller to watch.
+    pub watched: Option<Bytes>,
+    /// The inputs that it used besides rows.
+    pub inputs: Inputs,
+    pub(super) is_void: bool,
+    pub(super) saw_pending_expiry: bool,
+    pub(super) took: Duration,
+    pub(super) fuel: u64,
+}
+
 impl Group {
     /// Returns true if a script is read-only by this node's state, which may be old. To be asked before a call is sent
     /// to the leader.
@@ -64,20 +82,16 @@ impl Group {
         call: &ScriptCall,
         credential: &Credential,
         consistency: Consistency,
-    ) -> Result<Option<(CallResult, Option<Duration>)>> {
+    ) -> Result<Option<(ViewRun, Option<Duration>)>> {
         let (mut txn, age) = self.read_with(bucket, consistency).await?;
         Ok(match prepare(call, credential, self.0.host.clock.seed(), &mut txn) {
             Ok((prepared, _)) if !prepared.script.mode.readonly => None,
-            found => Some((self.run_on_view(found, txn).await.map(|(answer, _)| answer), age)),
+            found => Some((self.run_on_view(found, txn).await, age)),
         })
     }
 
-    /// Runs an app's `main` on a view. Also returns the prefix that it wants the caller to watch.
-    pub async fn run_app(
-        &self,
-        call: &ScriptCall,
-        mut txn: Transaction,
-    ) -> std::result::Result<(Answer, Option<Bytes>), Failure> {
+    /// Runs an app's `main` on a view.
+    pub async fn run_app(&self, call: &ScriptCall, mut txn: Transaction) -> ViewRun {
         let found = prepare(call, &Credential::NONE, self.0.host.clock.seed(), &mut txn);
         self.run_on_view(found, txn).await
     }
@@ -90,26 +104,52 @@ impl Group {
         call.entropy.request_id()
     }
 
-    async fn run_on_view(
+    pub(super) async fn run_on_view(
         &self,
         found: Result<(PreparedCall, Caller<'_>)>,
         mut txn: Transaction,
-    ) -> std::result::Result<(Answer, Option<Bytes>), Failure> {
-        let revision = txn.read_revision();
-        let failed = |error| Failure::at(revision, error);
-        let (mut prepared, caller) = found.map_err(failed)?;
+    ) -> ViewRun {
+        let (bucket, revision) = (txn.bucket(), txn.read_revision());
+        // A token may have expired.
+        let saw_pending_expiry = txn.saw_pending_expiry();
+        let not_run = |error| ViewRun {
+            bucket,
+            result: Err(Failure::at(revision, error)),
+            watched: None,
+            inputs: Inputs::default(),
+            is_void: false,
+            saw_pending_expiry,
+            took: Duration::ZERO,
+            fuel: 0,
+        };
+        let (mut prepared, caller) = match found {
+            Ok(found) => found,
+            Err(error) => return not_run(error),
+        };
         prepared.call.entropy = Entropy(self.0.host.clock.bytes());
         txn.forbid_writes();
         let call = prepared.call.clone();
-        let Report { txn, result, refused_writes, handoff, .. } =
-            self.0.readers.run(prepared, txn, true).await.map_err(failed)?;
-        let stats = &self.0.script_stats;
-        let answer = stats
-            .failures
-            .note(&stats.logs, &call, &caller, &txn, result, refused_writes)
-            .map_err(failed)?;
-        let prefix = if let Some(Handoff::Watch(prefix)) = handoff { Some(prefix) } else { None };
-        Ok((Answer { revision, ..answer }, prefix))
+        let (report, took) = match self.0.readers.run(prepared, txn, true).await {
+            Ok(ran) => ran,
+            Err(error) => return not_run(error),
+        };
+        let (is_void, stats) = (report.is_void(&call), &self.0.script_stats);
+        let Report { txn, mut result, refused_writes, handoff, inputs, cost, .. } = report;
+        if !is_void {
+            result = stats.failures.note(&stats.logs, &call, &caller, &txn, result, refused_writes);
+        }
+        ViewRun {
+            bucket,
+            result: result
+                .map(|answer| Answer { revision, ..answer })
+                .map_err(|error| Failure::at(revision, error)),
+            watched: if let Some(Handoff::Watch(prefix)) = handoff { Some(prefix) } else { None },
+            inputs,
+            is_void,
+            saw_pending_expiry: txn.saw_pending_expiry(),
+            took,
+            fuel: cost.fuel,
+        }
     }
 
     /// Runs a source on a view for the bucket's owner, with the owner's permissions or those of another credential, and
@@ -138,7 +178,7 @@ impl Group {
         let clock = &self.0.host.clock;
         let call = ScriptCall { entropy: Entropy(clock.bytes()), ..call };
         let prepared = PreparedCall { call, script, grant, seed: clock.seed(), is_private };
-        let report = self.0.readers.run(prepared, txn, false).await?;
+        let (report, _) = self.0.readers.run(prepared, txn, false).await?;
         let took = begun.elapsed();
         let Report { mut txn, result, cost, log, refused_writes, secrets, .. } = report;
         let result = result.and_then(|answer| {

@@ -86,6 +86,8 @@ impl Group {
             readers,
             script_stats,
             jobs: super::jobs::shared::Shared::new(config)?,
+            live: super::live::Live::default(),
+            leader_offset_ms: 0.into(),
             ready_term,
             read_indexes: SharedQuery::default(),
             views: SharedQuery::default(),
@@ -125,6 +127,7 @@ impl Group {
             group.0.raft.finish_change().map(|()| Next::Interval).boxed()
         });
         tasks.spawn(Task::StateAge, AnyNode, |group, ()| group.check_age().boxed());
+        tasks.spawn(Task::Live, AnyNode, |group, ()| group.supervise_live().boxed());
         tasks.spawn(Task::Expiry, Leader, |group, ()| group.sweep().boxed());
         tasks.spawn(Task::Backfill, Leader, |group, ()| group.backfill().boxed());
         tasks.spawn(Task::IdempotencyFilter, Leader, |group, ()| group.filter_records().boxed());

@@ -247,7 +247,7 @@ impl Group {
         Ok((watch, view))
     }
 
-    fn serves_watches(&self) -> bool {
+    pub(super) fn serves_watches(&self) -> bool {
         !self.0.host.is_shutting_down() && self.damage().is_none() && !self.is_removed()
     }
 

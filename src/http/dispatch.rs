@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::FutureExt;
 
 use super::endpoints::model::{Endpoint, Needs, Runs};
-use super::handlers::{batch, script_call};
+use super::handlers::{batch, live, script_call};
 use super::leader::forward::forward;
 use super::leader::redirect::{redeem_ticket, redirect};
 use super::leader::route::{LeaderRetry, may_redirect, may_run_anywhere};
@@ -110,7 +110,10 @@ async fn attempt(
             check_data(server)?;
             return Ok(response);
         }
-        Runs::Script if is_healthy() && may_run_anywhere(server, head)? => {
+        // This node may not know yet that the script is read-only, and no other can serve the client's stream.
+        Runs::Script
+            if is_healthy() && (may_run_anywhere(server, head)? || wants_local_stream(head)) =>
+        {
             let response = script_call::run_readonly(server, head, body).boxed().await?;
             if let Some(response) = response.filter(|_| is_healthy()) {
                 return Ok(response);
@@ -137,6 +140,10 @@ async fn attempt(
             forward(server, head, body).boxed().await
         }
     }
+}
+
+fn wants_local_stream(head: &RequestHead) -> bool {
+    live::wants_stream(head) && !head.headers.contains_key(paths::IDEMPOTENCY_KEY)
 }
 
 async fn run_here(

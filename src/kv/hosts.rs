@@ -82,6 +82,12 @@ pub fn find(state: &(impl Get + ?Sized), host: &HostName) -> Result<Option<Bindi
     store::row(state, DIRECTORY, &host.row())?.map(|row| binding(state, &row)).transpose()
 }
 
+/// Returns true if a host is bound to the transaction's bucket.
+pub fn is_bound(txn: &mut Transaction, host: &HostName) -> Result<bool> {
+    let bucket = txn.directory_row(&host.row())?.map(|row| encoding::decode("host", &row));
+    Ok(bucket.transpose()? == Some(txn.bucket()))
+}
+
 /// Lists all hosts.
 pub fn list(view: &(impl View + ?Sized)) -> Result<Vec<(String, Binding)>> {
     let rows = store::rows(view, DIRECTORY, Table::Host, b"", None, false);

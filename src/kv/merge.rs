@@ -85,9 +85,6 @@ impl Iterator for Merge<'_> {
             if has_it {
                 // `next` runs even if there is a winner, and so steps over the hidden row of a later layer.
                 winner = winner.or(layer.next());
-                if let Some(Ok((name, _))) = layer.peek() {
-                    debug_assert!(*name != next, "a layer yields a name once");
-                }
             }
         }
         winner

@@ -127,10 +127,12 @@ pub mod permission;
 pub mod policy;
 
 mod decode_cache;
+mod finished;
 mod lifetime;
 mod list_range;
 mod merge;
 pub mod overlay;
+pub mod read_set;
 mod trace;
 pub mod transaction;
 

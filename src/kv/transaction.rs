@@ -18,6 +18,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::command::{Replaced, Write};
+pub use super::finished::Finished;
 use super::id::{BucketId, DIRECTORY};
 use super::index::{self, Catalog};
 use super::keyspace::{self, Row, Table};
@@ -40,21 +41,9 @@ use crate::mutant::{self, Mutant};
 /// Keys whose rows a transaction keeps after it has read them.
 const RECENT_READS: usize = 4;
 
-/// The result of a transaction: the parts of a command.
-pub struct Finished {
-    /// The overlay that the transaction was given, unchanged.
-    pub overlay: Overlay,
-    /// The writes, sorted by row.
-    pub writes: Vec<Write>,
-    /// The change of the bucket's counts by these writes.
-    pub delta: Counts,
-    /// Totals over the old values of the written rows.
-    pub replaced: Replaced,
-}
-
 /// A transaction on one bucket.
 pub struct Transaction {
-    view: SharedView,
+    pub(super) view: SharedView,
     bucket: BucketId,
     overlay: Overlay,
     writes: BTreeMap<Row, Option<Bytes>>,
@@ -143,6 +132,12 @@ impl Transaction {
     /// Starts to record which keys are read. The limit on reads bounds the record.
     pub fn trace_reads(&mut self) {
         self.trace = Some(Trace::default());
+    }
+
+    /// Returns true after [`Transaction::trace_reads`], which only dry runs call.
+    #[must_use]
+    pub fn is_traced(&self) -> bool {
+        self.trace.is_some()
     }
 
     /// The keys read since [`Transaction::trace_reads`], each once, in the order of their first read.

@@ -36,7 +36,7 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
-pub use crate::clock::{Skew, random_bucket_name};
+pub use crate::clock::{Skew, random_bucket_name, random_bytes};
 use crate::error::{Error, Failure, Result};
 use crate::group::{Group, Host, Leader};
 pub use crate::group::{Stepped, describe_response};

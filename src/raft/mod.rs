@@ -41,7 +41,7 @@
 //! | [`marks`] | log positions at which all members compare their state |
 //! | [`replacement`] | replaces the state of a damaged member |
 //! | [`compaction`] | decides when to take a snapshot, and how much of the log to keep |
-//! | [`feed`] | passes applied commands on to watches |
+//! | [`feed`] | passes applied commands on to watches and live queries |
 //! | [`shared_query`] | lets callers that wait for the same question share an answer |
 //! | [`timing`], [`status`], [`errors`] | openraft's configuration, metrics and errors |
 //! | [`types`], [`wire`] | openraft's types with our parameters, and the types for disk and network |
@@ -82,7 +82,10 @@ pub mod wire;
 
 pub use applied::{applied_entry, applied_index};
 pub use compaction::HoldLimit;
-pub use feed::{Change, Commit, Feed, Kind, Notice, Progress, Received, Subscription, revocations};
+pub use feed::{
+    Change, Commit, Dependent, Feed, Kind, Notice, Progress, Received, Signal, Subscription,
+    revocations,
+};
 pub use log::{LogRange, LogStore, LoggedCommand, Options as LogOptions};
 pub use membership::{Follower, LAG_MAX};
 pub use proposer::{Proposal, ProposalOutcome, Proposer};

@@ -16,6 +16,9 @@ use crate::kv::idempotency::HeaderUse;
 use crate::kv::jobs::Response;
 use crate::kv::{Answer, BucketId, Grant, Script, ScriptName, Transaction};
 
+/// The variable with the client's address, which no parameter can set.
+pub const REMOTE_ADDR: &str = "remote_addr";
+
 /// The HTTP request that called the script: `kvdb.req`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct HttpRequest {
@@ -116,6 +119,30 @@ pub struct ScriptCall {
     pub passwords: Option<Vec<PasswordResult>>,
     /// Set for a job.
     pub job: Option<Arc<JobContext>>,
+    /// Set when a live query runs again.
+    pub rerun: Option<Rerun>,
+}
+
+/// The streams for which a live query runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rerun {
+    /// All with the same URL and credential. The call has no headers and no address, and is void if it reads them.
+    Shared,
+    /// One stream.
+    Own,
+}
+
+/// The inputs that a call has used besides rows, as far as a live query needs to know.
+#[derive(Clone, Debug, Default)]
+pub struct Inputs {
+    /// True if it called `kvdb.live`.
+    pub is_live: bool,
+    /// True if it read a header, a cookie, the client's address or a random value. Only exact for a [`Rerun`].
+    pub is_personal: bool,
+    /// True if it read the clock.
+    pub reads_clock: bool,
+    /// The route that `kvdb.serve` chose for a [`Rerun`].
+    pub route: Option<String>,
 }
 
 impl ScriptCall {
@@ -123,7 +150,8 @@ impl ScriptCall {
     #[must_use]
     pub fn new(name: ScriptName, vars: BTreeMap<String, Bytes>, request: HttpRequest) -> Self {
         let (vars, request) = (Arc::new(vars), Arc::new(request));
-        ScriptCall { name, vars, request, entropy: Entropy::default(), passwords: None, job: None }
+        let entropy = Entropy::default();
+        ScriptCall { name, vars, request, entropy, passwords: None, job: None, rerun: None }
     }
 }
 
@@ -165,6 +193,8 @@ pub struct Report {
     pub refused_writes: RefusedWrites,
     /// The work that remains.
     pub handoff: Option<Handoff>,
+    /// The inputs that it used besides rows.
+    pub inputs: Inputs,
     /// The secrets that it read. They are masked in the log and in errors already.
     pub secrets: Secrets,
     /// The called script and its modules.
@@ -172,6 +202,12 @@ pub struct Report {
 }
 
 impl Report {
+    /// Returns true if this was a shared run that needed the inputs of one client. Its result means nothing.
+    #[must_use]
+    pub fn is_void(&self, call: &ScriptCall) -> bool {
+        self.inputs.is_personal && call.rerun == Some(Rerun::Shared)
+    }
+
     /// The request headers on which the response may depend.
     #[must_use]
     pub fn header_use(&self) -> HeaderUse {

@@ -11,7 +11,7 @@ use super::answer::AnswerBuilder;
 use super::arguments;
 use super::budget::{Budget, OrMessage};
 use super::cache::Cache;
-use super::call::{HttpRequest, JobContext, PreparedCall};
+use super::call::{HttpRequest, Inputs, JobContext, PreparedCall, Rerun};
 use super::limits::Limits;
 use super::log::Log;
 use super::modules::Modules;
@@ -49,6 +49,8 @@ pub(super) struct Session {
     pub(super) passwords: Option<Vec<PasswordResult>>,
     pub(super) secrets: Secrets,
     pub(super) job: Option<Arc<JobContext>>,
+    pub(super) rerun: Option<Rerun>,
+    pub(super) inputs: Inputs,
     /// The time that the script sees. Only a test file advances it.
     pub(super) now: u64,
     /// The text of the last table that was raised as an error.
@@ -97,6 +99,8 @@ impl Host {
             met_invalid_text: false,
             cut_lists: Vec::new(),
             job: call.call.job.clone(),
+            rerun: call.call.rerun,
+            inputs: Inputs::default(),
             fields: None,
         });
     }
@@ -141,7 +145,9 @@ impl Host {
 
     /// The time of the call in milliseconds since 1970. It does not change while the script runs.
     pub(super) fn now(&self) -> mlua::Result<u64> {
-        Ok(self.session()?.now)
+        let mut session = self.session()?;
+        session.inputs.reads_clock = true;
+        Ok(session.now)
     }
 
     /// Reads the first argument of a function as a key, and checks that the script has this permission for

@@ -80,7 +80,8 @@ mod value;
 mod vm;
 
 pub use call::{
-    AppRequest, Entropy, Handoff, HttpRequest, JobContext, PreparedCall, Report, ScriptCall,
+    AppRequest, Entropy, Handoff, HttpRequest, Inputs, JobContext, PreparedCall, REMOTE_ADDR,
+    Report, Rerun, ScriptCall,
 };
 pub use compile::check;
 pub use functions::LIST_WARNING;

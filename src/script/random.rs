@@ -29,6 +29,11 @@ impl Random {
         self.drawn.set(0);
     }
 
+    /// Returns true if the call has used a random value.
+    pub(super) fn is_used(&self) -> bool {
+        self.state.get().is_some() || self.drawn.get() > 0
+    }
+
     /// Sets the state of `math.random`.
     pub(super) fn reseed(&self, seed: u64) {
         self.state.set(Some(seed));

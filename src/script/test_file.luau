@@ -167,6 +167,23 @@ local function transact(operation: Options): Options
 	return api("POST", "/{bucket}", encode({ txn = { operation } }), "application/json").json.results[1]
 end
 
+-- Also drops the expired cookies from the jar.
+local function cookie_header(t: Options): string?
+	local jar = {}
+	for _, name in sorted_keys(t.cookies) do
+		if (t._expiries[name] or math.huge) <= node.now() then
+			t.cookies[name], t._expiries[name] = nil, nil
+		else
+			table.insert(jar, `__Host-{name}={url.encode(t.cookies[name])}`)
+		end
+	end
+	return if #jar > 0 then table.concat(jar, "; ") else nil
+end
+
+local function with_query(path: string, query: Options?): string
+	return if query then `{path}{if string.find(path, "?", 1, true) then "&" else "?"}{form(query)}` else path
+end
+
 local methods = {}
 
 local function session(): Options
@@ -183,18 +200,8 @@ function methods.request(t: Options, method: string, path: string, given: Option
 	end
 	local options = options_of("request", given, { "json", "form", "body", "headers", "query" })
 	local headers, body = content(options)
-	local jar = {}
-	for _, name in sorted_keys(t.cookies) do
-		if (t._expiries[name] or math.huge) <= node.now() then
-			t.cookies[name], t._expiries[name] = nil, nil
-		else
-			table.insert(jar, `__Host-{name}={url.encode(t.cookies[name])}`)
-		end
-	end
-	headers.cookie = headers.cookie or (if #jar > 0 then table.concat(jar, "; ") else nil)
-	if options.query then
-		path ..= (if string.find(path, "?", 1, true) then "&" else "?") .. form(options.query)
-	end
+	headers.cookie = headers.cookie or cookie_header(t)
+	path = with_query(path, options.query)
 	local response, cookies = send(nil, string.upper(expect(method, "string", "the method")), path, headers, body)
 	for _, cookie in cookies do
 		local name, value = string.match(cookie, "^__Host%-([^=]+)=([^;]*)")
@@ -215,6 +222,37 @@ function methods.call(_: Options, script: string, vars: Options?, given: Options
 		path ..= `?{query}`
 	end
 	return (send(expect(options.as or "owner", "string", "`as`"), "POST", path, headers, body))
+end
+
+-- Repeats the request instead of holding a stream, so that a test never depends on timing. The server guarantees that
+-- both give the same responses.
+function methods.live(t: Options, target: string, given: Options?): Options
+	local is_app = string.sub(expect(target, "string", "the path or script of t:live"), 1, 1) == "/"
+	local options = options_of("live", given, if is_app then { "query", "headers" } else { "query", "headers", "as" })
+	local headers = content(options)
+	local caller = if is_app then nil else expect(options.as or "owner", "string", "`as`")
+	local path = with_query(if is_app then target else `/\{bucket}/scripts/{target}`, options.query)
+	headers.cookie = headers.cookie or (if is_app then cookie_header(t) else nil)
+	local function fetch(): Options
+		local response = send(caller, "GET", path, headers, "")
+		if response.status < 300 and not response.headers["x-kvdb-live"] then
+			fail(`{show(target, "")} cannot be followed: call kvdb.live() in it`)
+		elseif response.status < 300 and not utf8.len(response.body) then
+			fail(`{show(target, "")} cannot be followed: its response is not UTF-8`)
+		end
+		return response
+	end
+	local last, is_new = fetch(), true
+	local function next_response(): Options?
+		if not is_new and last.status < 300 then
+			local response = fetch()
+			last, is_new = response, response.status >= 300 or response.body ~= last.body
+		end
+		local response = if is_new then last else nil
+		is_new = false
+		return response
+	end
+	return { next = next_response }
 end
 
 function methods.token(_: Options, given: Options?): string

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use mlua::{Function, Lua};
 
 use super::budget::is_out_of_memory;
-use super::call::{Handoff, PreparedCall, Report};
+use super::call::{Handoff, Inputs, PreparedCall, Report};
 use super::functions::LIST_WARNING;
 use super::host::{Host, Session};
 use super::limits::{Cost, Limits, Watchdog};
@@ -131,6 +131,7 @@ fn not_run(mut txn: Transaction, error: Error) -> Report {
         log: Vec::new(),
         refused_writes: RefusedWrites::default(),
         handoff: None,
+        inputs: Inputs::default(),
         secrets: Secrets::default(),
         scripts: Vec::new(),
     }
@@ -185,7 +186,10 @@ impl Machine {
             txn.discard();
         }
         let (log, scripts) = (log.finish(), session.modules.into_scripts());
-        let report = Report { txn, result, cost, log, refused_writes, handoff, secrets, scripts };
+        let mut inputs = session.inputs;
+        inputs.is_personal |= host.random.is_used();
+        let report =
+            Report { txn, result, cost, log, refused_writes, handoff, inputs, secrets, scripts };
         (report, broken | self.collect_garbage(lua).is_err())
     }
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::error::{Error, Missing, Result};
 use crate::executor::BucketRequest;
-use crate::http::handlers::script_call::{REMOTE_ADDR, parse_form, script_headers};
+use crate::http::handlers::script_call::{parse_form, script_headers};
 use crate::http::request::body::RequestBody;
 use crate::http::request::head::{RequestHead, placeholder};
 use crate::http::request::idempotency::read_idempotency_key;
@@ -12,7 +12,7 @@ use crate::http::request::site::Site;
 use crate::http::response::{Outcome, from_result};
 use crate::http::server::state::ServerState;
 use crate::kv::{App, Credential, ScriptName, Transaction};
-use crate::script::{AppRequest, HttpRequest, ScriptCall};
+use crate::script::{AppRequest, HttpRequest, REMOTE_ADDR, ScriptCall};
 
 /// Stands for `main` until a transaction finds its name.
 const MAIN: &str = "main";

@@ -4,9 +4,9 @@
 //! lose their cookies. The receiving node alone finds the app, checks the origin and adds the headers for browsers.
 
 pub(super) mod call;
-mod live;
 mod origin;
 mod read;
+mod watch;
 
 use std::sync::Arc;
 

@@ -5,7 +5,7 @@ use http::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
     ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE,
     ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD, AUTHORIZATION, CACHE_CONTROL,
-    CONTENT_SECURITY_POLICY, COOKIE, HOST, ORIGIN, SET_COOKIE, VARY, X_CONTENT_TYPE_OPTIONS,
+    CONTENT_SECURITY_POLICY, COOKIE, ORIGIN, SET_COOKIE, VARY, X_CONTENT_TYPE_OPTIONS,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
@@ -13,6 +13,7 @@ use super::call::{read_app, site};
 use crate::error::{Error, Result};
 use crate::http::request::head::RequestHead;
 use crate::http::request::site::Site;
+use crate::http::request::websocket::is_same_origin;
 use crate::http::response;
 use crate::http::server::state::ServerState;
 use crate::kv::App;
@@ -64,17 +65,9 @@ impl Access {
         if !site.is_on_host() {
             return Ok(Access::Anonymous);
         }
-        // The scheme is not compared: behind a proxy, the node may not know it.
-        let origin_host =
-            head.header(&ORIGIN).and_then(|origin| origin.split_once("://")).map(|(_, host)| host);
         let is_own = match head.header(&FETCH_SITE) {
             Some(relation) => matches!(relation, "same-origin" | "none"),
-            None => {
-                origin.is_none()
-                    || origin_host
-                        .zip(head.header(&HOST))
-                        .is_some_and(|(a, b)| a.eq_ignore_ascii_case(b))
-            }
+            None => is_same_origin(&head.headers),
         };
         match origin {
             _ if is_own => Ok(Access::Own),
@@ -95,6 +88,13 @@ impl Access {
 
     /// Rejects a forged request, and removes credentials that the app must not see.
     pub(super) fn admit(&self, head: &mut RequestHead, is_safe: bool) -> Result<()> {
+        if let Some(handshake) = &mut head.websocket {
+            handshake.is_allowed = match self {
+                Access::Own | Access::Listed(_) => true,
+                Access::Anonymous => handshake.is_allowed,
+                Access::Foreign => false,
+            };
+        }
         match self {
             Access::Foreign if !is_safe || is_preflight(head) => Err(Error::Forbidden(
                 "a cross-site request was rejected: list its origin under `origins` in app.toml"

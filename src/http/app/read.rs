@@ -5,21 +5,24 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::response::Response;
 use futures::FutureExt;
-use http::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, ETAG, LOCATION, SET_COOKIE, VARY};
+use http::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, ETAG, LOCATION, VARY};
 use http::{HeaderValue, Method, StatusCode};
 
 use super::call::{read_app, script_call, site};
-use super::live;
+use super::watch;
 use crate::api::Applied;
 use crate::error::{Error, Missing, Result};
+use crate::group::{LiveCall, RouteCheck};
+use crate::http::handlers::live;
 use crate::http::request::body::RequestBody;
 use crate::http::request::head::RequestHead;
 use crate::http::request::path::percent_decode;
 use crate::http::request::site::Site;
 use crate::http::response::failure::error_response;
-use crate::http::response::{Outcome, etag, from_answer, with_applied};
+use crate::http::response::format::accepts;
+use crate::http::response::{Outcome, etag, from_answer, with_applied, with_cookies_of};
 use crate::http::server::state::ServerState;
-use crate::kv::{App, File, FilePath, Transaction};
+use crate::kv::{App, Credential, File, FilePath, Transaction, hosts};
 
 const INDEX: &str = "index.html";
 const IMMUTABLE: HeaderValue = HeaderValue::from_static("public, max-age=31536000, immutable");
@@ -54,14 +57,32 @@ pub(super) async fn read(
     if app.main.is_none() {
         return Ok(substitute.ok_or_else(|| Error::not_found(Missing::Path, &site.path))?);
     }
-    let (call, bucket) = (script_call(head, body)?, txn.bucket());
-    let (answer, prefix) = server.node.group_for(&site.bucket).run_app(&call, txn).await?;
+    let call = script_call(head, body)?;
+    let run = server.node.group_for(&site.bucket).run_app(&call, txn).await;
+    let (answer, bucket) = (run.result?, run.bucket);
+    if run.inputs.is_live && run.watched.is_none() {
+        let (name, route_check) = (site.bucket.clone(), Some(route_check(site, app)));
+        let query = LiveCall { name, bucket, call, credential: Credential::NONE, route_check };
+        let response = live::respond(server, head, query, answer, run.inputs.is_personal)?;
+        return Ok(or_substitute(with_applied(response, Applied::No), substitute));
+    }
     let revision = answer.revision;
     let response = with_applied(from_answer(answer)?, Applied::No);
-    let Some(prefix) = prefix else { return Ok(or_substitute(response, substitute)) };
-    let grant = live::Grant { site: site.clone(), call, bucket, prefix };
-    let stream = live::watch(server, head, grant, revision).boxed().await?;
+    let Some(prefix) = run.watched else { return Ok(or_substitute(response, substitute)) };
+    let grant = watch::Grant { site: site.clone(), call, bucket, prefix };
+    let stream = watch::watch(server, head, grant, revision).boxed().await?;
     Ok(with_cookies_of(&response, stream))
+}
+
+/// Repeats the decisions that have led a live query's request to `main`.
+fn route_check(site: &Site, App { origins, .. }: App) -> RouteCheck {
+    let (host, path) = (site.host.clone(), site.path.clone());
+    Arc::new(move |txn| {
+        Ok(host.as_ref().map_or(Ok(true), |host| hosts::is_bound(txn, host))?
+            && App::read(txn)?
+                .is_some_and(|app| app.origins == origins && !app.get_may_write(&path))
+            && find_file(txn, &path)?.is_none())
+    })
 }
 
 /// Replaces the response of `main` if that has no page at the path. A route for POST alone leaves the page to the fallback.
@@ -72,15 +93,6 @@ pub(super) fn or_substitute(response: Response, substitute: Option<Response>) ->
         }
         _ => response,
     }
-}
-
-fn with_cookies_of(replaced: &Response, mut response: Response) -> Response {
-    for cookie in replaced.headers().get_all(SET_COOKIE) {
-        response.headers_mut().append(SET_COOKIE, cookie.clone());
-        // A shared cache must not hand the cookie to others.
-        response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    }
-    response
 }
 
 /// HEAD must not run a handler that writes.
@@ -115,7 +127,7 @@ fn find_file(txn: &mut Transaction, raw_path: &str) -> Result<Option<File>> {
 /// The response that replaces a 404 for a browser: a redirect to a folder's index, or the fallback.
 fn substitute(head: &RequestHead, app: &App, txn: &mut Transaction) -> Result<Option<Response>> {
     let site = site(head)?;
-    if !head.reads() || !accepts_html(head.accept()) {
+    if !head.reads() || !accepts(head.accept(), "text/html") {
         return Ok(None);
     }
     if find_file(txn, &format!("{}/", site.path))?.is_some() {
@@ -127,16 +139,6 @@ fn substitute(head: &RequestHead, app: &App, txn: &mut Transaction) -> Result<Op
     let mut response = file_response(file, REVALIDATE)?;
     response.headers_mut().insert(VARY, HeaderValue::from_static("Accept"));
     Ok(Some(response))
-}
-
-fn accepts_html(accept: &str) -> bool {
-    accept.split(',').any(|range| {
-        let mut parts = range.split(';').map(str::trim);
-        let is_refusal =
-            |part: &str| part.strip_prefix("q=").is_some_and(|q| q.parse() == Ok(0.0_f32));
-        parts.next().is_some_and(|media| media.eq_ignore_ascii_case("text/html"))
-            && !parts.any(is_refusal)
-    })
 }
 
 fn file_response(

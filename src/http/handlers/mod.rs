@@ -15,6 +15,7 @@ pub(super) mod indexes;
 pub(super) mod jobs;
 pub(super) mod keys;
 pub(super) mod list;
+pub(super) mod live;
 pub(super) mod logs;
 pub(super) mod migrations;
 mod owner;

@@ -9,9 +9,11 @@ use http::header::{
     ACCEPT, AUTHORIZATION, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, PROXY_AUTHORIZATION,
 };
 
+use super::live;
 use crate::api::paths::CREDENTIALS;
 use crate::error::{Error, Failure, Result};
 use crate::executor::BucketRequest;
+use crate::group::{Consistency, LiveCall};
 use crate::http::request::body::RequestBody;
 use crate::http::request::head::{NO_ACCEPT, OF_CLIENT, RequestHead, is_internal};
 use crate::http::request::idempotency::read_idempotency_key;
@@ -21,10 +23,7 @@ use crate::http::response::consistency::{parse_consistency, with_age};
 use crate::http::response::{Outcome, from_result};
 use crate::http::server::state::ServerState;
 use crate::kv::ScriptName;
-use crate::script::{HttpRequest, ScriptCall};
-
-/// The variable with the client's address, which no parameter can set.
-pub(crate) const REMOTE_ADDR: &str = "remote_addr";
+use crate::script::{HttpRequest, REMOTE_ADDR, ScriptCall};
 
 /// Rejects `dry_run`: ignored, it would commit what was only to be tried.
 pub(crate) fn check(head: &RequestHead) -> Result<()> {
@@ -63,18 +62,31 @@ pub(crate) async fn run_readonly(
     let bucket = head.bucket()?;
     let name = head.script()?;
     let body = body.read().await?;
-    let consistency = parse_consistency(&head.query)?;
-    let credential = head.credential()?;
-    let script_call = script_call(head, name, body)?;
-    match server
-        .node
-        .group_for(bucket)
-        .run_readonly(bucket, &script_call, &credential, consistency)
-        .await?
+    let (consistency, credential) = (parse_consistency(&head.query)?, head.credential()?);
+    let (call, group) = (script_call(head, name, body)?, server.node.group_for(bucket));
+    let mut ran = group.run_readonly(bucket, &call, &credential, consistency).await?;
+    if ran.as_ref().is_some_and(|(run, age)| run.inputs.is_live && age.is_some())
+        && live::wants_stream(head)
     {
-        Some((result, age)) => with_age(server, head, from_result(result), age).map(Some),
-        None => Ok(None),
+        // A stream must not start with a response older than the client's last, so it ignores `stale`.
+        let consistency = Consistency { stale: false, ..consistency };
+        ran = group.run_readonly(bucket, &call, &credential, consistency).await?;
     }
+    let Some((run, age)) = ran else { return Ok(None) };
+    let outcome = match run.result {
+        Ok(answer) if run.inputs.is_live => {
+            let query = LiveCall {
+                name: bucket.clone(),
+                bucket: run.bucket,
+                call,
+                credential,
+                route_check: None,
+            };
+            live::respond(server, head, query, answer, run.inputs.is_personal)
+        }
+        result => from_result(result),
+    };
+    with_age(server, head, outcome, age).map(Some)
 }
 
 /// The parts of a request that a script can see.

@@ -44,7 +44,7 @@ use crate::http::server::admission::BucketPermit;
 use crate::http::server::state::ServerState;
 use crate::kv::Record;
 use crate::kv::json::end_line;
-use crate::metrics::OpenWatch;
+use crate::metrics;
 
 /// Maximum time that a client may take no piece.
 const TAKE_TIME: Duration = Duration::from_secs(10);
@@ -136,7 +136,7 @@ async fn send_events(
     opening: Bytes,
     ended: impl Future<Output = Reason>,
 ) {
-    let _open = OpenWatch::count();
+    let _open = metrics::Open::watch();
     let mut ended = pin!(ended);
     if client.send(opening).await.is_err() {
         return;

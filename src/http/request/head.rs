@@ -14,6 +14,7 @@ use super::path::PathArgs;
 use super::query::Query;
 use super::site::Site;
 use super::ticket::{Ticket, split_ticket};
+use super::websocket::Handshake;
 use crate::error::{Error, Result};
 use crate::kv::{BucketName, Credential, Key, ScriptName};
 
@@ -57,6 +58,8 @@ pub(crate) struct RequestHead {
     pub(crate) ticket: Option<Ticket>,
     pub(crate) headers: HeaderMap,
     pub(crate) origin: Origin,
+    /// Set if the client wants to follow a live query over a WebSocket.
+    pub(crate) websocket: Option<Box<Handshake>>,
     /// The caller that a ticket stands for, once the ticket was redeemed.
     pub(crate) principal: OnceLock<Credential>,
 }
@@ -74,6 +77,7 @@ impl RequestHead {
         }
         let (raw_query, ticket) = split_ticket(parts.uri.query());
         RequestHead {
+            websocket: Handshake::take(&mut parts),
             method: parts.method,
             version: parts.version,
             path: parts.uri.path().to_owned(),

@@ -12,3 +12,4 @@ pub(super) mod query;
 pub(super) mod site;
 pub(super) mod text;
 pub(super) mod ticket;
+pub(super) mod websocket;

@@ -20,6 +20,8 @@ pub(crate) struct Site {
     /// The normalized path within the app; empty if the slash after the bucket is missing.
     pub(crate) path: String,
     pub(crate) request: AppRequest,
+    /// The bound host by which this node has found the app.
+    pub(crate) host: Option<HostName>,
     /// The parameters. They are moved here from the head, so that the node interprets none.
     pub(crate) query: Query,
 }
@@ -47,7 +49,10 @@ impl Site {
             let base = origin();
             let bucket = binding.name.ok_or_else(|| Error::not_found(Missing::App, &base))?;
             match path.starts_with('/') {
-                true => Ok(Site::new(base, bucket, path, Some(binding.id))),
+                true => Ok(Site {
+                    host: Some(host.clone()),
+                    ..Site::new(base, bucket, path, Some(binding.id))
+                }),
                 false => Err(Error::not_found(Missing::Path, path)),
             }
         }))
@@ -60,7 +65,13 @@ impl Site {
         bound_to: Option<BucketId>,
     ) -> Self {
         let request = AppRequest { base, bound_to, ..AppRequest::default() };
-        Site { bucket, path: normalize_path(path).into_owned(), request, query: Query::default() }
+        Site {
+            bucket,
+            path: normalize_path(path).into_owned(),
+            request,
+            host: None,
+            query: Query::default(),
+        }
     }
 
     pub(crate) fn is_on_host(&self) -> bool {

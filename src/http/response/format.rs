@@ -87,6 +87,17 @@ pub(crate) fn format_rows<T: Serialize>(
     }
 }
 
+/// Returns true if `Accept` names a media type. Wildcards do not count.
+pub(crate) fn accepts(accept: &str, wanted: &str) -> bool {
+    accept.split(',').any(|range| {
+        let mut parts = range.split(';').map(str::trim);
+        let is_refusal =
+            |part: &str| part.strip_prefix("q=").is_some_and(|q| q.parse() == Ok(0.0_f32));
+        parts.next().is_some_and(|media| media.eq_ignore_ascii_case(wanted))
+            && !parts.any(is_refusal)
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

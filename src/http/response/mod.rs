@@ -13,7 +13,7 @@ use bytes::Bytes;
 use http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
     ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE, CACHE_CONTROL, CONTENT_LENGTH,
-    CONTENT_TYPE, ETAG,
+    CONTENT_TYPE, ETAG, SET_COOKIE,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use serde::Serialize;
@@ -112,6 +112,16 @@ pub(crate) fn to_json(value: &impl Serialize) -> Result<Bytes> {
 /// Adds whether the request was applied.
 pub(crate) fn with_applied(mut response: Response, applied: Applied) -> Response {
     response.headers_mut().insert(APPLIED, HeaderValue::from_static(applied.as_str()));
+    response
+}
+
+/// Gives a response the cookies of the one that it replaces.
+pub(crate) fn with_cookies_of(replaced: &Response, mut response: Response) -> Response {
+    for cookie in replaced.headers().get_all(SET_COOKIE) {
+        response.headers_mut().append(SET_COOKIE, cookie.clone());
+        // A shared cache must not hand the cookie to others.
+        response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    }
     response
 }
 

@@ -46,9 +46,10 @@ use crate::error::Error;
 use crate::http::request::body::RequestBody;
 use crate::http::request::encoding::Encoding;
 use crate::http::request::head::{Origin, RequestHead};
+use crate::http::request::websocket::{Held, Upgrade};
 use crate::http::response::failure::error_response;
 use crate::http::response::{add_common_headers, with_applied};
-use crate::metrics::{self, OpenConnection};
+use crate::metrics;
 use crate::node::open_files_max;
 use crate::tls::{Keys, begins_with_tls};
 
@@ -290,47 +291,57 @@ where
 {
     /// Serves one connection to its end.
     async fn run(self, stream: TcpStream, open: watch::Receiver<()>, permit: OwnedSemaphorePermit) {
-        let _held = (permit, OpenConnection::count());
+        let held: Held = Arc::new((permit, metrics::Open::connection()));
         set_options(&stream);
         let forever = std::future::pending();
         match self.tls.clone() {
-            None => self.serve(WriteTimeout::new(stream), open, forever).await,
+            None => self.serve(WriteTimeout::new(stream), open, forever, Some(&held)).await,
             // Boxed, so that a connection without TLS needs no room for this.
-            Some(keys) => self.serve_tls(&keys, stream, open).boxed().await,
+            Some(keys) => self.serve_tls(&keys, stream, open, &held).boxed().await,
         }
     }
 
     /// The same on a port with a certificate.
-    async fn serve_tls(self, keys: &Arc<Keys>, stream: TcpStream, mut open: watch::Receiver<()>) {
+    async fn serve_tls(
+        self,
+        keys: &Arc<Keys>,
+        stream: TcpStream,
+        mut open: watch::Receiver<()>,
+        held: &Held,
+    ) {
         let begins = timeout(FIRST_REQUEST_TIME, begins_with_tls(&stream));
         let Some(Ok(begins_with_tls)) = before_end(&mut open, begins).await else { return };
         let forever = std::future::pending();
         let stream = WriteTimeout::new(stream);
         if !begins_with_tls {
             if keys.takes_plain() {
-                return self.serve(stream, open, forever).await;
+                return self.serve(stream, open, forever, Some(held)).await;
             }
             let Connection { builder, tls, peer, limits, .. } = self;
             let refusal = Connection { builder, tls, answer: refuse_plain, peer, limits };
-            return refusal.serve(stream, open, forever).await;
+            return refusal.serve(stream, open, forever, None).await;
         }
         let shaken = before_end(&mut open, keys.accept(stream, HANDSHAKE_TIME)).await;
         match shaken.unwrap_or_else(|| Err("the node stops".to_owned())) {
             Ok(accepted) => {
                 let (stream, distrusted) = accepted.split();
-                self.serve(stream, open, distrusted).await;
+                // A page of any origin could use the browser's certificate, and `distrusted` would not end a WebSocket.
+                let has_certificate = stream.get_ref().1.peer_certificates().is_some();
+                self.serve(stream, open, distrusted, Some(held).filter(|_| !has_certificate)).await;
             }
             // The client has the reason too.
             Err(why) => tracing::debug!(why, peer = %self.peer, "a client's TLS handshake failed"),
         }
     }
 
-    /// Serves requests until the connection ends, the node stops, or `distrusted` ends.
+    /// Serves requests until the connection ends, the node stops, or `distrusted` ends. With `upgradable`, a request may take
+    /// the connection over.
     async fn serve<S>(
         self,
         stream: S,
         mut open: watch::Receiver<()>,
         distrusted: impl Future<Output = ()>,
+        upgradable: Option<&Held>,
     ) where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
@@ -338,7 +349,9 @@ where
         let remote_addr = self.peer.ip().to_canonical().to_string();
         let service = {
             let (answer, began, unsent) = (self.answer, began.clone(), unsent.clone());
-            hyper::service::service_fn(move |request: http::Request<Incoming>| {
+            let upgradable = upgradable.cloned();
+            hyper::service::service_fn(move |mut request: http::Request<Incoming>| {
+                Upgrade::offer(&mut request, upgradable.as_ref());
                 began.store(true, Ordering::Relaxed);
                 let origin = Origin { remote_addr: remote_addr.clone(), hops: 0 };
                 let watched = (request.version() == Version::HTTP_2).then(|| unsent.clone());
@@ -348,7 +361,7 @@ where
                 })
             })
         };
-        let connection = self.builder.serve_connection(TokioIo::new(stream), service);
+        let connection = self.builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
         tokio::pin!(connection);
         let end = async {
             tokio::select! {

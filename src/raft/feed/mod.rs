@@ -1,4 +1,4 @@
-//! Passes applied commands on to the watches that they concern.
+//! Passes applied commands on to the watches that they concern, and signals the live queries ([`dependents`]).
 //!
 //! The state machine publishes each command once views of the state hold it. An index of prefixes finds the [`topic`]s
 //! whose keys it changes, so other watches cost nothing. A command that revokes access also goes to the topics of those
@@ -10,6 +10,7 @@
 //!   [`Notice::Gap`] or [`Received::Lagged`], in log order.
 //! - While nobody subscribes, a batch of applied entries costs one memory fence and one load.
 
+mod dependents;
 mod notice;
 #[cfg(test)]
 mod tests;
@@ -24,6 +25,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::kv::{BucketId, Command, Effect, Row, Table, Write};
+use dependents::Dependents;
+pub use dependents::{Dependent, Signal};
 pub use notice::{Change, Commit, Kind, Notice, Progress, revocations};
 pub use topic::Received;
 use topic::{Ticket, Topic};
@@ -39,6 +42,7 @@ struct Shared {
     /// Bytes in all topics.
     bytes: Arc<AtomicUsize>,
     buckets: Mutex<BTreeMap<BucketId, Watched>>,
+    dependents: Mutex<Dependents>,
 }
 
 /// The subscriptions of a bucket.
@@ -111,11 +115,15 @@ impl Feed {
                 watched.publish(applied);
             }
         }
+        drop(buckets);
+        let mut dependents = self.0.dependents.lock();
+        applied.iter().for_each(|applied| dependents.publish(&applied.command));
     }
 
-    /// Makes all watches check their position and their node, as after a snapshot replaced the state.
+    /// Makes all watches check their position and their node, and all live queries run again, as after a snapshot replaced the state.
     pub fn interrupt(&self) {
         self.0.buckets.lock().values_mut().for_each(Watched::interrupt);
+        self.0.dependents.lock().interrupt();
     }
 }
 

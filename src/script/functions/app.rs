@@ -83,11 +83,14 @@ fn serve(host: &Host, lua: &Lua, array_mt: &Table, routes: &Value) -> mlua::Resu
     let texts: Vec<_> = matching.iter().map(|(text, _)| text.as_bytes()).collect();
     let parsed: Vec<_> = texts.iter().filter_map(|text| Route::parse(text)).collect();
     let candidates = parsed.iter().copied().zip(&matching);
-    let Some((route, handler)) = choose(lua, &request, candidates)? else {
+    let Some((route, (text, handler))) = choose(lua, &request, candidates)? else {
         return reject(host, &parsed);
     };
     if let Some(path) = route.respelled(&request.path) {
         return redirect(host, &request, &path);
+    }
+    if host.session()?.rerun.is_some() {
+        host.session()?.inputs.route = Some(text.to_string_lossy());
     }
     let parameters = without_memory_limit(lua, request.path.len() + route.len(), || {
         let table = lua.create_table()?;
@@ -149,11 +152,11 @@ fn choose<'r>(
     lua: &Lua,
     request: &HttpRequest,
     candidates: impl Iterator<Item = (Route<'r>, &'r (LuaString, Function))> + Clone,
-) -> mlua::Result<Option<(Route<'r>, &'r Function)>> {
+) -> mlua::Result<Option<(Route<'r>, &'r (LuaString, Function))>> {
     let has_head = || candidates.clone().any(|(route, _)| route.method == b"HEAD");
     let method = if request.method == "HEAD" && !has_head() { "GET" } else { &request.method };
     let own = candidates.clone().filter(|(route, _)| route.method == method.as_bytes());
-    let Some((best, (text, handler))) = own.clone().min_by(|(a, _), (b, _)| a.precedence(*b))
+    let Some((best, chosen @ (text, _))) = own.clone().min_by(|(a, _), (b, _)| a.precedence(*b))
     else {
         return Ok(None);
     };
@@ -164,7 +167,7 @@ fn choose<'r>(
             &format!("another route differs from {text:?} only in the names of its parameters"),
         ));
     }
-    Ok(Some((best, handler)))
+    Ok(Some((best, chosen)))
 }
 
 /// Redirects to another spelling of the request's path.

@@ -19,6 +19,7 @@ mod key_parts;
 mod keys;
 mod library;
 mod list;
+mod live;
 mod log;
 mod numbers;
 mod password;
@@ -56,17 +57,19 @@ pub(super) fn kvdb(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     json.set_readonly(true);
     key_parts::register(lua, host, &kvdb, &info_mt)?;
     app::register(lua, host, &kvdb, &array_mt)?;
+    kvdb.raw_set("live", function(lua, host, live::live)?)?;
     kvdb.raw_set("cookie", function(lua, host, cookies::set)?)?;
     password::register(lua, host, &kvdb)?;
     index::register(lua, host, &kvdb, &array_mt)?;
     jobs::register(lua, host, &kvdb, &array_mt)?;
     let req_mt = request::metatable(lua, host, &json)?;
+    let var_mt = request::vars_metatable(lua, host)?;
     kvdb.raw_set("json", json)?;
     encoding::register(lua, host, &kvdb)?;
     answer::register(lua, host, &kvdb, &info_mt)?;
     log::register(lua, host, &kvdb, &info_mt)?;
     let read = function(lua, host, move |host, lua, (fields, name): (Table, Value)| {
-        field(host, lua, &fields, &name, (&req_mt, &array_mt))
+        field(host, lua, &fields, &name, [&req_mt, &var_mt, &array_mt])
     })?;
     let fields = lua.create_table()?;
     fields.set_metatable(Some(lua.create_table_from([("__index", read)])?))?;
@@ -84,7 +87,7 @@ fn field(
     lua: &Lua,
     fields: &Table,
     name: &Value,
-    (req_mt, array_mt): (&Table, &Table),
+    [req_mt, var_mt, array_mt]: [&Table; 3],
 ) -> mlua::Result<Value> {
     let Value::String(name) = name else { return Ok(Value::Nil) };
     let mut session = host.session()?;
@@ -92,7 +95,7 @@ fn field(
         b"status" => return Ok(answer::read_status(&session)),
         b"var" => match session.request.app.as_ref().and_then(|app| app.form_error.as_ref()) {
             Some(why) => return Err(host.budget.fail(Error::invalid(why))),
-            None => request::vars(&session, lua)?,
+            None => request::vars(&session, lua, var_mt)?,
         },
         b"req" => request::request(&session, lua, req_mt)?,
         b"job" => match &session.job {

@@ -6,9 +6,10 @@ use bytes::Bytes;
 use mlua::{Function, Lua, Table, Value};
 
 use super::cookies;
+use crate::mutant::{self, Mutant};
 use crate::script::arguments::lua_string;
 use crate::script::binding::function;
-use crate::script::call::HttpRequest;
+use crate::script::call::{HttpRequest, REMOTE_ADDR};
 use crate::script::fallible::without_memory_limit;
 use crate::script::host::{Host, Session};
 use crate::script::value::pushed;
@@ -17,18 +18,43 @@ use crate::script::value::pushed;
 const VAR_OVERHEAD: usize = 96;
 
 /// Makes `kvdb.var`.
-pub(super) fn vars(session: &Session, lua: &Lua) -> mlua::Result<Table> {
+pub(super) fn vars(session: &Session, lua: &Lua, metatable: &Table) -> mlua::Result<Table> {
     let cost = |(name, value): (&String, &Bytes)| name.len() + value.len() + VAR_OVERHEAD;
     let bytes: usize = session.vars.iter().map(cost).sum();
-    let vars = session.vars.iter().map(|(name, value)| (name.as_str(), pushed(value)));
-    without_memory_limit(lua, bytes, || lua.create_table_from(vars))
+    let is_tracked = session.tracks_inputs();
+    let vars = session.vars.iter().filter(|(name, _)| !is_tracked || *name != REMOTE_ADDR);
+    let vars = vars.map(|(name, value)| (name.as_str(), pushed(value)));
+    let table = without_memory_limit(lua, bytes, || lua.create_table_from(vars))?;
+    if is_tracked {
+        table.set_metatable(Some(metatable.clone()))?;
+    }
+    Ok(table)
+}
+
+/// Makes the metatable of a live call's `kvdb.var`, which notices a read of the client's address.
+pub(super) fn vars_metatable(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
+    let read = function(lua, host, |host, lua, (_, name): (Value, Value)| {
+        if name.as_string().is_none_or(|name| name != REMOTE_ADDR) {
+            return Ok(Value::Nil);
+        }
+        let mut session = host.session()?;
+        session.inputs.is_personal = true;
+        session.vars.get(REMOTE_ADDR).map_or(Ok(Value::Nil), |address| lua_string(lua, address))
+    })?;
+    reading_by(lua, read)
+}
+
+fn reading_by(lua: &Lua, read: Function) -> mlua::Result<Table> {
+    let metatable = lua.create_table_from([("__index", read)])?;
+    metatable.set_readonly(true);
+    Ok(metatable)
 }
 
 /// Makes the metatable of `kvdb.req`, which makes `json` and the fields of apps when they are first read.
 pub(super) fn metatable(lua: &Lua, host: &Rc<Host>, json: &Table) -> mlua::Result<Table> {
     let decode: Function = json.raw_get("decode")?;
     let read = function(lua, host, move |host, lua, (request, name): (Table, Value)| {
-        if let Some(value) = app_field(lua, &host.session()?.request, &name)? {
+        if let Some(value) = lazy_field(lua, &mut *host.session()?, &name)? {
             request.raw_set(name, &value)?;
             return Ok(value);
         }
@@ -46,26 +72,31 @@ pub(super) fn metatable(lua: &Lua, host: &Rc<Host>, json: &Table) -> mlua::Resul
         request.raw_set(name, &value)?;
         Ok(value)
     })?;
-    let metatable = lua.create_table()?;
-    metatable.raw_set("__index", read)?;
-    metatable.set_readonly(true);
-    Ok(metatable)
+    reading_by(lua, read)
 }
 
-fn app_field(lua: &Lua, request: &HttpRequest, name: &Value) -> mlua::Result<Option<Value>> {
-    let (Some(app), Some(name)) = (&request.app, name.as_string()) else { return Ok(None) };
-    Ok(Some(match &*name.as_bytes() {
-        b"base" => lua_string(lua, &app.base)?,
-        b"query" => lua_string(lua, &app.query)?,
-        b"cookies" => Value::Table(cookies::of_request(lua, request)?),
+fn lazy_field(lua: &Lua, session: &mut Session, name: &Value) -> mlua::Result<Option<Value>> {
+    let Some(name) = name.as_string() else { return Ok(None) };
+    let is_tracked = session.tracks_inputs();
+    let Session { request, inputs, .. } = session;
+    Ok(Some(match (&*name.as_bytes(), &request.app) {
+        (b"base", Some(app)) => lua_string(lua, &app.base)?,
+        (b"query", Some(app)) => lua_string(lua, &app.query)?,
+        (b"cookies", Some(_)) => {
+            inputs.is_personal |= !mutant::is(Mutant::LiveSharesCookies);
+            Value::Table(cookies::of_request(lua, request)?)
+        }
+        (b"headers", _) if is_tracked => {
+            inputs.is_personal = true;
+            Value::Table(headers(lua, request)?)
+        }
         _ => return Ok(None),
     }))
 }
 
-/// Makes `kvdb.req`.
-pub(super) fn request(session: &Session, lua: &Lua, metatable: &Table) -> mlua::Result<Table> {
+fn headers(lua: &Lua, request: &HttpRequest) -> mlua::Result<Table> {
     let headers = lua.create_table()?;
-    for (name, value) in session.request.headers.iter() {
+    for (name, value) in request.headers.iter() {
         // HTTP allows a header to come several times; its values then are one list.
         let value = match headers.raw_get::<Option<String>>(name.as_str())? {
             Some(first) if name == "cookie" => format!("{first}; {value}"),
@@ -74,10 +105,17 @@ pub(super) fn request(session: &Session, lua: &Lua, metatable: &Table) -> mlua::
         };
         headers.raw_set(name.as_str(), value)?;
     }
+    Ok(headers)
+}
+
+/// Makes `kvdb.req`.
+pub(super) fn request(session: &Session, lua: &Lua, metatable: &Table) -> mlua::Result<Table> {
     let table = lua.create_table()?;
     table.raw_set("method", session.request.method.as_str())?;
     table.raw_set("path", session.request.path.as_str())?;
-    table.raw_set("headers", headers)?;
+    if !session.tracks_inputs() {
+        table.raw_set("headers", headers(lua, &session.request)?)?;
+    }
     table.raw_set("body", lua.create_string(&session.request.body)?)?;
     table.set_metatable(Some(metatable.clone()))?;
     Ok(table)

@@ -93,7 +93,7 @@ kvdb.json.set(key, { kvdb.json.array({}), table.create(n, key) }, { ttl = n }) k
 kvdb.serve({ ["POST /:first/*rest"] = function(p) keep(p, p.rest) end, ["GET /" .. i] = keep })
 
 kvdb.cookie("c", ("c"):rep(n) .. i) keep(kvdb.req.cookies, kvdb.secret("S"), kvdb.password.verify("p", nil))
-keep(pcall(function() kvdb.watch("k") end))
+keep(pcall(function() kvdb.watch("k") end)) keep(pcall(function() kvdb.live() end))
 
 local text = ("j"):rep(n) .. i
 keep(pcall(function() return kvdb.schedule("s", { text }, { id = "j", queue = text }) end))

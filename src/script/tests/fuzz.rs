@@ -175,6 +175,7 @@ const FUNCTIONS: &[&str] = &[
     "kvdb.respond",
     "kvdb.cookie",
     "kvdb.watch",
+    "kvdb.live",
     "kvdb.secret",
     "kvdb.key",
     "kvdb.equal",

@@ -163,6 +163,7 @@ impl World {
                 entropy: Entropy(Sha256::digest(self.seed.to_be_bytes()).into()),
                 passwords: Some(self.passwords.clone()),
                 job: self.job.clone(),
+                rerun: None,
             },
             script: Arc::new(script(source)),
             grant: self.grant.clone(),

@@ -10,6 +10,7 @@ mod folder;
 mod indexes;
 mod jobs;
 mod live;
+mod live_queries;
 mod load;
 mod logins;
 mod logs;

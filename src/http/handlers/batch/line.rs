@@ -14,7 +14,7 @@ use crate::api::data::RUN_FIELDS;
 use crate::api::paths;
 use crate::error::{Error, Result};
 use crate::executor::{self, BucketRequest};
-use crate::http::handlers::script_call::{REMOTE_ADDR, script_headers, script_vars};
+use crate::http::handlers::script_call::{script_headers, script_vars};
 use crate::http::handlers::transaction::{
     OperationFields, parse_list, parse_step, parse_string, parse_value,
 };
@@ -25,7 +25,7 @@ use crate::http::request::query::Query;
 use crate::http::request::text::is_off;
 use crate::http::server::state::ServerState;
 use crate::kv::{BucketName, Credential, IdempotencyKey, Operation, ScriptName, json};
-use crate::script::{HttpRequest, ScriptCall};
+use crate::script::{HttpRequest, REMOTE_ADDR, ScriptCall};
 
 /// The field with a call's `Idempotency-Key`.
 const ONCE: &str = "idempotency_key";

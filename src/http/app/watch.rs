@@ -133,7 +133,7 @@ impl Grant {
 
     async fn renew(&self, server: &ServerState) -> std::result::Result<bool, Failure> {
         let (_, txn) = read_app(server, &self.site).await?;
-        let (_, prefix) = server.node.group_for(&self.site.bucket).run_app(&self.call, txn).await?;
-        Ok(prefix.as_ref() == Some(&self.prefix))
+        let run = server.node.group_for(&self.site.bucket).run_app(&self.call, txn).await;
+        run.result.map(|_| run.watched.as_ref() == Some(&self.prefix))
     }
 }

@@ -1,0 +1,137 @@
+//! Live queries: read-only calls that run again when a row that they have read is written.
+//!
+//! A request first runs like any other. If it calls `kvdb.live`, its response opens a [`LiveStream`], which joins the
+//! [`audience`] of a [`query`]. Each query is a task that waits for the feed's signal, runs on this node's state with a
+//! recorded read set, and hands the response to its audience.
+//!
+//! A stream joins the shared query of its URL and credential. That runs without headers and without an address, so it
+//! cannot reveal one client's data to another. If it tries to read them, each of its streams starts a query of its own.
+//!
+//! Invariants:
+//! - After its first response, a stream gets only those whose view was taken later. So its revisions never decrease.
+//! - While a stream's last response may be outdated, its query's signal is raised or the query is running.
+//! - A stream holds at most one response that its client has not begun to receive.
+
+mod audience;
+mod costs;
+mod query;
+mod stream;
+mod update;
+
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use sha2::{Digest, Sha256};
+use tokio::sync::watch;
+
+use super::Group;
+use super::bucket_shares::PerBucket;
+use super::runner::Next;
+use crate::encoding;
+use crate::error::Result;
+use crate::kv::{BucketId, BucketName, Credential, Transaction};
+use crate::script::{HttpRequest, REMOTE_ADDR, Rerun, ScriptCall};
+pub use audience::Ending;
+use costs::{Budget, Costs};
+use query::Query;
+pub use stream::LiveStream;
+use update::Unsent;
+pub use update::{Encoding, Update};
+
+/// Time without proof of a current state after which a node ends its streams. An election takes less.
+const STATE_AGE_MAX: Duration = Duration::from_secs(5);
+
+/// Returns true while a request would still lead to the same call. Its reads join the read set.
+pub type RouteCheck = Arc<dyn Fn(&mut Transaction) -> Result<bool> + Send + Sync>;
+
+/// A call that a client follows.
+#[derive(Clone)]
+pub struct LiveCall {
+    /// The name of its bucket.
+    pub name: BucketName,
+    /// The bucket's number. A later bucket of the same name is another one.
+    pub bucket: BucketId,
+    /// The call.
+    pub call: ScriptCall,
+    /// The caller's key or token; none for an app.
+    pub credential: Credential,
+    /// Set for an app.
+    pub route_check: Option<RouteCheck>,
+}
+
+/// Identifies the calls that differ only in their headers and their client's address.
+type SharingKey = [u8; 32];
+
+impl LiveCall {
+    fn own(&self) -> Self {
+        LiveCall {
+            call: ScriptCall { rerun: Some(Rerun::Own), ..self.call.clone() },
+            ..self.clone()
+        }
+    }
+
+    /// The call without the inputs that differ between clients.
+    fn shared(&self) -> Result<(SharingKey, Self)> {
+        let mut vars = (*self.call.vars).clone();
+        vars.remove(REMOTE_ADDR);
+        let request = HttpRequest { headers: Arc::default(), ..(*self.call.request).clone() };
+        let app = request.app.as_ref().map(|app| (&app.base, &app.query, app.bound_to));
+        let parts = (self.bucket, &self.credential, &request.path, &vars, app);
+        let key = Sha256::digest(encoding::encode(&parts)?).into();
+        let call = ScriptCall::new(self.call.name.clone(), vars, request);
+        let call = ScriptCall { rerun: Some(Rerun::Shared), ..call };
+        Ok((key, LiveCall { call, ..self.clone() }))
+    }
+
+    /// Copies the parameters, because slices would keep the connection's buffer alive.
+    fn detached(mut self) -> Self {
+        Arc::make_mut(&mut self.call.vars)
+            .values_mut()
+            .for_each(|value| *value = Bytes::copy_from_slice(value));
+        self
+    }
+}
+
+/// The live queries of a group on this node.
+#[derive(Default)]
+pub(super) struct Live {
+    shared: Mutex<HashMap<SharingKey, Weak<Query>>>,
+    /// Locked while one of the bucket's queries runs. The lock is fair, so they take turns.
+    budgets: PerBucket<tokio::sync::Mutex<Budget>>,
+    unsent: Unsent,
+    costs: Costs,
+    /// Notifies the queries, again and again, while the state is too old.
+    outdated: watch::Sender<()>,
+}
+
+impl Group {
+    /// Logs the cost of recent reruns, and ends all streams if this node cannot vouch for its state.
+    pub(super) async fn supervise_live(&self) -> Next {
+        self.0.live.costs.log_if_due(&self.0.script_stats, self.now_ms());
+        if self.state_age() > STATE_AGE_MAX || !self.serves_watches() {
+            self.0.live.outdated.send_replace(());
+        }
+        Next::Interval
+    }
+
+    /// Waits until a query that starts now must end because of its node.
+    async fn until_live_unavailable(&self) {
+        let (mut outdated, mut stopping) =
+            (self.0.live.outdated.subscribe(), self.0.host.shutting_down.subscribe());
+        // The request of the query's first stream has just proved that the state is current.
+        let started = Instant::now();
+        let is_outdated = async {
+            while outdated.changed().await.is_ok()
+                && self.serves_watches()
+                && started.elapsed() < STATE_AGE_MAX
+            {}
+        };
+        tokio::select! {
+            _ = stopping.wait_for(|stopping| *stopping) => {}
+            () = is_outdated => {}
+        }
+    }
+}

@@ -1,0 +1,316 @@
+//! The rows and ranges that a transaction has read. Its result stays the same until one of them is written, or expires.
+//!
+//! Reads are recorded below the transaction, by a wrapper around its view. So no table and no kind of query can be
+//! forgotten, and other transactions pay nothing.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::keyspace::{self, Table};
+use super::record::Record;
+use super::store::{Get, Pair, SharedView, View};
+use super::token;
+use super::transaction::Transaction;
+use crate::error::Result;
+use crate::mutant::{self, Mutant};
+
+/// Maximum ranges of a read set. Beyond it, the closest ones are merged.
+pub const RANGES_MAX: usize = 256;
+/// Maximum length of a range's bounds. Longer ones are cut so that the range grows.
+const BOUND_BYTES_MAX: usize = 192;
+
+/// The keys of the store with `start <= key < end`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct KeyRange {
+    start: Bytes,
+    end: Bytes,
+}
+
+impl KeyRange {
+    /// Copies the bounds, because a slice could keep a much larger buffer alive.
+    fn new(start: &[u8], end: &[u8]) -> Self {
+        let longer = end.get(..BOUND_BYTES_MAX).filter(|cut| cut.len() < end.len());
+        let end = Bytes::from(longer.and_then(keyspace::prefix_end).unwrap_or_else(|| end.into()));
+        let start = start.get(..BOUND_BYTES_MAX).unwrap_or(start);
+        let start = match end.starts_with(start) {
+            true => end.slice(..start.len()),
+            false => Bytes::copy_from_slice(start),
+        };
+        KeyRange { start, end }
+    }
+
+    /// Returns true if a key is in the range.
+    #[must_use]
+    pub fn contains(&self, key: &[u8]) -> bool {
+        *self.start <= *key && *key < *self.end
+    }
+
+    /// A prefix that all keys of the range have.
+    #[must_use]
+    pub fn prefix(&self) -> Bytes {
+        let common = common_length(&self.start, &self.end);
+        // A scan of a prefix ends at the next prefix, which differs in its last byte.
+        let is_next_prefix = matches!(
+            (self.start.get(common), self.end.get(common..)),
+            (Some(own), Some([next])) if own.checked_add(1) == Some(*next)
+        );
+        self.start.slice(..common + usize::from(is_next_prefix))
+    }
+}
+
+fn common_length(a: &[u8], b: &[u8]) -> usize {
+    a.iter().zip(b).take_while(|(a, b)| a == b).count()
+}
+
+fn successor(key: &[u8]) -> Vec<u8> {
+    [key, &[0]].concat()
+}
+
+/// Everything that a transaction has read, and possibly more.
+#[derive(Debug, Default)]
+pub struct ReadSet {
+    /// Sorted and disjoint.
+    ranges: Vec<KeyRange>,
+    /// The earliest time at which a row that was read expires, in milliseconds since 1970.
+    pub expires_at: Option<u64>,
+}
+
+impl ReadSet {
+    /// Its ranges, in order.
+    #[must_use]
+    pub fn ranges(&self) -> &[KeyRange] {
+        &self.ranges
+    }
+
+    /// Returns true if a write of this key of the store may change the transaction's result.
+    #[must_use]
+    pub fn contains(&self, key: &[u8]) -> bool {
+        let at = self.ranges.partition_point(|range| *range.end <= *key);
+        self.ranges.get(at).is_some_and(|range| range.contains(key))
+    }
+
+    /// Sorts the ranges, and merges them until they are disjoint and few enough.
+    fn normalize(&mut self) {
+        self.ranges.sort_unstable();
+        self.ranges.dedup_by(|next, kept| {
+            let overlaps = next.start <= kept.end;
+            if overlaps && next.end > kept.end {
+                kept.end = next.end.clone();
+            }
+            overlaps
+        });
+        let excess = self.ranges.len().saturating_sub(RANGES_MAX);
+        if excess == 0 {
+            return;
+        }
+        // A gap is narrow if its bounds have a long prefix in common.
+        let neighbours = self.ranges.iter().zip(self.ranges.iter().skip(1));
+        let mut gaps: Vec<_> =
+            neighbours.map(|(a, b)| common_length(&a.end, &b.start)).zip(0..).collect();
+        gaps.sort_unstable_by(|a, b| b.cmp(a));
+        let mut closed: Vec<usize> = gaps.into_iter().take(excess).map(|(_, gap)| gap).collect();
+        closed.sort_unstable();
+        let mut gap = 0..;
+        self.ranges.dedup_by(|next, kept| {
+            let merges = gap.next().is_some_and(|gap| closed.binary_search(&gap).is_ok());
+            if merges {
+                kept.end = next.end.clone();
+            }
+            merges
+        });
+    }
+}
+
+/// A view that records what is read from it.
+pub struct Recorder {
+    view: SharedView,
+    /// The time of the transaction. Rows that have expired by then never come back.
+    now: u64,
+    reads: Mutex<ReadSet>,
+}
+
+impl Recorder {
+    /// Starts to record a transaction's reads. Must be called before the first, since some rows are read only once.
+    pub fn attach(txn: &mut Transaction) -> Arc<Self> {
+        let recorder = Recorder::new(Arc::clone(&txn.view), txn.now());
+        txn.view = recorder.clone();
+        recorder
+    }
+
+    fn new(view: SharedView, now: u64) -> Arc<Self> {
+        Arc::new(Recorder { view, now, reads: Mutex::default() })
+    }
+
+    /// Takes the reads so far. A scan counts once its iterator is dropped.
+    #[must_use]
+    pub fn finish(&self) -> ReadSet {
+        let mut reads = std::mem::take(&mut *self.reads.lock());
+        reads.normalize();
+        reads.ranges.shrink_to_fit();
+        reads
+    }
+
+    fn add(&self, start: &[u8], end: &[u8]) {
+        if start < end {
+            self.reads.lock().ranges.push(KeyRange::new(start, end));
+        }
+    }
+
+    fn note_expiry(&self, key: &[u8], value: &[u8]) -> Result<()> {
+        let expires_at = if keyspace::is_in_table(key, Table::Key) {
+            Record::expires_at(value)?
+        } else if keyspace::is_in_table(key, Table::Token) {
+            Some(token::expires_at(value)?)
+        } else {
+            None
+        };
+        if let Some(at) = expires_at.filter(|at| *at > self.now) {
+            let earliest = &mut self.reads.lock().expires_at;
+            *earliest = Some(earliest.map_or(at, |earliest| earliest.min(at)));
+        }
+        Ok(())
+    }
+}
+
+impl Get for Recorder {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        let value = self.view.get(key);
+        if !(matches!(value, Ok(None)) && mutant::is(Mutant::LiveSkipsMissingKey)) {
+            self.add(key, &successor(key));
+        }
+        value?.map(|value| self.note_expiry(key, &value).map(|()| value)).transpose()
+    }
+}
+
+impl View for Recorder {
+    fn scan(&self, start: &[u8], end: &[u8], reverse: bool) -> Box<dyn Iterator<Item = Pair> + '_> {
+        Box::new(Scan {
+            recorder: self,
+            pairs: self.view.scan(start, end, reverse),
+            bounds: (start.into(), end.into()),
+            reverse,
+            reached: Reached::Nothing,
+        })
+    }
+}
+
+/// Records the part of a range that was visited: rows beyond it cannot have mattered.
+struct Scan<'r> {
+    recorder: &'r Recorder,
+    pairs: Box<dyn Iterator<Item = Pair> + 'r>,
+    bounds: (Vec<u8>, Vec<u8>),
+    reverse: bool,
+    reached: Reached,
+}
+
+enum Reached {
+    Nothing,
+    Row(Bytes),
+    End,
+}
+
+impl Iterator for Scan<'_> {
+    type Item = Pair;
+
+    fn next(&mut self) -> Option<Pair> {
+        self.reached = Reached::End;
+        Some(self.pairs.next()?.and_then(|(key, value)| {
+            self.recorder.note_expiry(&key, &value)?;
+            self.reached = Reached::Row(key.clone());
+            Ok((key, value))
+        }))
+    }
+}
+
+impl Drop for Scan<'_> {
+    fn drop(&mut self) {
+        let ((start, end), omits_last) = (&self.bounds, mutant::is(Mutant::LiveRangeEndsEarly));
+        match (&self.reached, self.reverse) {
+            (Reached::Nothing, _) => {}
+            (Reached::End, _) => self.recorder.add(start, end),
+            (Reached::Row(last), false) if omits_last => self.recorder.add(start, last),
+            (Reached::Row(last), true) if omits_last => self.recorder.add(&successor(last), end),
+            (Reached::Row(last), false) => self.recorder.add(start, &successor(last)),
+            (Reached::Row(last), true) => self.recorder.add(last, end),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::kv::memory::MemoryStore;
+    use crate::kv::store::Store;
+
+    /// Keys of a table without expiry, from few bytes so that they collide. Some are longer than a bound.
+    fn any_key() -> impl Strategy<Value = Vec<u8>> {
+        let tail = prop::collection::vec(prop::sample::select(vec![0u8, 1, 2, 255]), 0..4);
+        (prop::sample::select(vec![0, 0, 0, BOUND_BYTES_MAX - 2]), tail)
+            .prop_map(|(padding, tail)| [vec![9], vec![1; padding], tail].concat())
+    }
+
+    fn store_of(keys: &[Vec<u8>]) -> SharedView {
+        let mut store = MemoryStore::default();
+        keys.iter().for_each(|key| store.put(key.clone(), Bytes::new()));
+        Arc::new(store)
+    }
+
+    proptest! {
+        #[test]
+        fn a_write_outside_the_read_set_changes_no_read(
+            mut keys in prop::collection::vec(any_key(), 0..12),
+            gets in prop::collection::vec(any_key(), 0..3),
+            scans in prop::collection::vec((any_key(), any_key(), any::<bool>(), 0..4usize), 0..3),
+            written in any_key(),
+        ) {
+            let read = |view: &dyn View| -> Vec<Vec<_>> {
+                let scans = scans.iter().map(|(a, b, reverse, limit)| {
+                    let pairs = view.scan(a.min(b), a.max(b), *reverse).take(*limit);
+                    pairs.map(|pair| pair.unwrap().0).collect()
+                });
+                gets.iter().map(|key| Vec::from_iter(view.get(key).unwrap())).chain(scans).collect()
+            };
+            let recorder = Recorder::new(store_of(&keys), 0);
+            let (before, reads) = (read(&*recorder), recorder.finish());
+            match keys.contains(&written) {
+                true => keys.retain(|key| *key != written),
+                false => keys.push(written.clone()),
+            }
+            prop_assert!(reads.contains(&written) || read(&*store_of(&keys)) == before);
+            for range in reads.ranges().iter().filter(|range| range.contains(&written)) {
+                prop_assert!(written.starts_with(&range.prefix()) && reads.contains(&written));
+            }
+        }
+    }
+
+    #[test]
+    fn a_scan_covers_only_the_rows_that_it_visited() {
+        let keys = [b"a2", b"a4", b"a6"].map(Vec::from);
+        for (reverse, limit, covered) in
+            [(false, 2, "1234"), (true, 1, "67"), (true, 4, "1234567"), (false, 0, "")]
+        {
+            let recorder = Recorder::new(store_of(&keys), 0);
+            recorder.scan(b"a", b"b", reverse).take(limit).for_each(drop);
+            let reads = recorder.finish();
+            let found = ('1'..='7').filter(|digit| reads.contains(&[b'a', *digit as u8]));
+            assert_eq!(String::from_iter(found), covered);
+            assert!(reads.ranges().iter().all(|range| range.prefix() == "a"));
+        }
+    }
+
+    #[test]
+    fn many_reads_are_merged_where_they_are_closest() {
+        let recorder = Recorder::new(store_of(&[]), 0);
+        let dense = (0..5000).map(|number| format!("item:{number:04}"));
+        let keys: Vec<_> = dense.chain(["a", "z"].map(str::to_owned)).collect();
+        keys.iter().for_each(|key| drop(recorder.get(key.as_bytes())));
+        let reads = recorder.finish();
+        assert_eq!(reads.ranges().len(), RANGES_MAX);
+        assert!(keys.iter().all(|key| reads.contains(key.as_bytes())));
+        assert!(!reads.contains(b"b") && !reads.contains(b"y"));
+    }
+}
