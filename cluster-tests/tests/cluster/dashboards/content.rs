@@ -8,7 +8,16 @@ const DAY: f64 = 86400.0;
 const MIB: f64 = 1024.0 * 1024.0;
 
 pub(super) fn kvdb() -> Value {
-    let rows = vec![overview(), requests(), replication(), disk(), resources(), clients(), jobs()];
+    let rows = vec![
+        overview(),
+        requests(),
+        replication(),
+        disk(),
+        resources(),
+        clients(),
+        jobs(),
+        live_queries(),
+    ];
     dashboard("KVdb", "Nodes and clusters of KVdb; see docs/reference/metrics.md.", rows)
 }
 
@@ -273,7 +282,7 @@ fn clients() -> Row {
         Panel::lines(
             "Watches",
             "short",
-            "Clients that follow a bucket's changes; each node serves 1,024 at most.",
+            "Includes streams of live queries. Each node serves `--watches-max` at most.",
         )
         .query("kvdb_http_watches{@}", "{{instance}}"),
         Panel::lines(
@@ -322,4 +331,20 @@ fn jobs() -> Row {
     ];
     let panels = panels.into_iter().map(|panel| panel.size(8, 8)).collect();
     Row { title: "Jobs", panels }
+}
+
+fn live_queries() -> Row {
+    let seconds = |buckets| quantile("0.99", "le, instance", buckets);
+    let panels = vec![
+        Panel::lines("Streams and queries", "short", "Streams that share runs have one query.")
+            .query("kvdb_live_streams{@}", "{{instance}} streams")
+            .query("kvdb_live_queries{@}", "{{instance}} queries"),
+        Panel::lines("Reruns", "ops", "If most are unchanged, queries read more than they show.")
+            .query("sum by (outcome) (rate(kvdb_live_reruns_total{@}[@]))", "{{outcome}}"),
+        Panel::lines("Time of a rerun", "s", "99 of 100 are faster. `kvdb logs` names the routes.")
+            .query(&seconds("kvdb_live_rerun_seconds_bucket{@}"), "{{instance}}"),
+        Panel::lines("Wait for a rerun", "s", "99 of 100 wait less. Waiting delays the events.")
+            .query(&seconds("kvdb_live_wait_seconds_bucket{@}"), "{{instance}}"),
+    ];
+    Row { title: "Live queries", panels }
 }
