@@ -3,6 +3,7 @@ import { Call } from "./call.js";
 import { encodeQuery, exact, parseNumber, parseWire, percentEncode, toBytes, toLatin1 } from "./encoding.js";
 import { KvdbError, nullIfMissing } from "./errors.js";
 import { Index } from "./indexes.js";
+import { live } from "./live.js";
 import { decodeTransaction, encodeOperation, onlyReads } from "./operations.js";
 import { checkOperations, checkOptions, checkParams } from "./options.js";
 import { pages } from "./pages.js";
@@ -155,13 +156,13 @@ export class Bucket {
     checkOptions("run", options);
     checkParams(params);
     const { body, headers, idempotencyKey, signal } = options;
-    if (/^\.{0,2}$/.test(name)) throw new KvdbError("invalid", "a script name cannot be empty, `.` or `..`");
+    const path = scriptPath(name);
     const reserved = body !== undefined && RESERVED.find((one) => Object.hasOwn(params, one));
     if (reserved) throw new KvdbError("invalid", `with a body, the parameter \`${reserved}\` is reserved: rename it`);
     const form = { body: encodeQuery(params), headers: { ...headers, "content-type": FORM } };
     const content = body === undefined ? form : { body, headers, query: params };
     const request = { ...content, method: "POST", idempotencyKey, signal };
-    return this.#call(`/scripts/${percentEncode(name)}`, request, { script: true }).complete((response) => response);
+    return this.#call(path, request, { script: true }).complete((response) => response);
   }
 
   /**
@@ -182,6 +183,20 @@ export class Bucket {
   watch(options = {}) {
     checkOptions("watch", options);
     return watch(this.#nodes, this.#request("/", { signal: options.signal }), options);
+  }
+
+  /**
+   * Follows a read-only script that calls `kvdb.live()`: yields its response, and again whenever that changes.
+   * @param {string} name
+   * @param {import("./encoding.js").Query} [params] The script's `kvdb.var`.
+   * @param {import("./live.js").LiveOptions} [options]
+   */
+  live(name, params = {}, options = {}) {
+    checkOptions("live", options);
+    checkParams(params);
+    const reserved = RESERVED.find((one) => Object.hasOwn(params, one));
+    if (reserved) throw new KvdbError("invalid", `a live query reserves the parameter \`${reserved}\`: rename it`);
+    return live(this.#nodes, this.#request(scriptPath(name), { query: { ...params } }), options);
   }
 
   /**
@@ -220,6 +235,12 @@ export class Bucket {
 /** Without a `then` that throws, `await bucket.batch(lines)` would send nothing and look like a success. */
 function rejectAwait() {
   throw new KvdbError("invalid", "a batch cannot be awaited: use `for await (const result of bucket.batch(lines))`");
+}
+
+/** @param {string} name */
+function scriptPath(name) {
+  if (/^\.{0,2}$/.test(name)) throw new KvdbError("invalid", "a script name cannot be empty, `.` or `..`");
+  return `/scripts/${percentEncode(name)}`;
 }
 
 /**

@@ -152,6 +152,21 @@ export class Call {
     if (this.#remaining <= 0) throw this.#error(failure);
   }
 
+  /**
+   * Chooses the node of an attempt, and returns the request's URL there.
+   * @param {import("./encoding.js").Query} [moreQuery]
+   */
+  aim(moreQuery) {
+    const { path, query } = this.#request;
+    const search = encodeQuery({ ...query, ...moreQuery });
+    this.#url = this.#nodes.current;
+    return this.#url + path + (search && (path.includes("?") ? "&" : "?") + search);
+  }
+
+  get headers() {
+    return this.#headers;
+  }
+
   /** Notes that a stream has advanced, so that its next failure starts a new deadline. */
   progress() {
     this.#progressed = true;
@@ -167,16 +182,14 @@ export class Call {
    * @param {import("./encoding.js").Query} [moreQuery]
    */
   async #reachLeader(body, moreQuery) {
-    const { method, path, query } = this.#request;
-    const search = encodeQuery({ ...query, ...moreQuery });
+    const { method } = this.#request;
     const headers = new Headers(this.#headers);
     this.#retention = Math.min(this.#retention, this.#nodes.retentionMax);
     if (this.#retention) headers.set("x-kvdb-idempotency-ttl", String(this.#retention));
-    this.#url = this.#nodes.current;
     this.#sinceSent = stopwatch();
     /** @type {RequestInit} */
     const init = { method, headers, body: /** @type {BodyInit | undefined} */ (body), redirect: "manual" };
-    let url = this.#url + path + (search && (path.includes("?") ? "&" : "?") + search);
+    let url = this.aim(moreQuery);
     for (let hops = 0; hops <= REDIRECTS_MAX; hops++) {
       const { exchange, response } = await this.#send(url, init);
       if (response.type === "opaqueredirect") {

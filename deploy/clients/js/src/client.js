@@ -1,6 +1,7 @@
 import { Bucket } from "./bucket.js";
 import { Call } from "./call.js";
 import { parseWire } from "./encoding.js";
+import { live } from "./live.js";
 import { Nodes } from "./nodes.js";
 import { checkOptions } from "./options.js";
 
@@ -57,5 +58,15 @@ export class Client {
   async request(request) {
     checkOptions("request", request);
     return new Call(this.#nodes, request).complete((response) => response);
+  }
+
+  /**
+   * Follows an app's route that calls `kvdb.live()`: yields its response, and again whenever that changes.
+   * @param {string} path Percent-encoded, such as `/api/notes?tag=a` on a bound host or `/~BUCKET/api/notes`.
+   * @param {import("./live.js").LiveOptions & {query?: import("./encoding.js").Query, key?: string}} [options]
+   */
+  live(path, options = {}) {
+    checkOptions("client.live", options);
+    return live(this.#nodes, { path, query: { ...options.query }, key: options.key }, options);
   }
 }

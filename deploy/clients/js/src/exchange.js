@@ -23,6 +23,8 @@ export class Exchange {
   /** @type {ReadableStreamDefaultReader<Uint8Array> | undefined} */
   #reader;
   #finished = false;
+  /** The response's `Content-Type`. */
+  contentType = "";
 
   /**
    * @param {string} url
@@ -43,6 +45,7 @@ export class Exchange {
   async send(custom, init, timeout) {
     const start = () => (custom ?? fetch)(this.url, { ...init, signal: this.#controller.signal });
     const response = await this.#wait(start, timeout);
+    this.contentType = response.headers.get("content-type") ?? "";
     this.#reader = response.body?.getReader();
     return response;
   }

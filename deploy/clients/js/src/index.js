@@ -3,6 +3,7 @@ export { Client } from "./client.js";
 export { keyText } from "./encoding.js";
 export { KvdbError } from "./errors.js";
 export { Index, NULL } from "./indexes.js";
+export { LiveUpdate } from "./live.js";
 export { Entry, KvdbResponse } from "./values.js";
 
 /** @typedef {import("./errors.js").Applied} Applied */
@@ -13,6 +14,7 @@ export { Entry, KvdbResponse } from "./values.js";
 /** @typedef {import("./indexes.js").IndexPage} IndexPage */
 /** @typedef {import("./indexes.js").IndexValue} IndexValue */
 /** @typedef {import("./encoding.js").Key} Key */
+/** @typedef {import("./live.js").LiveOptions} LiveOptions */
 /** @typedef {import("./operations.js").Operation} Operation */
 /** @typedef {import("./call.js").RequestOptions} RequestOptions */
 /** @typedef {import("./encoding.js").Value} Value */

@@ -5,6 +5,7 @@ const READ = ["consistency", "minRevision", "signal"];
 const WRITE = ["idempotencyKey", "signal"];
 const RANGE = ["prefix", "start", "end", "reverse", "limit", "pageSize", ...READ];
 const ORDER = ["start", "end", "reverse", ...READ];
+const LIVE = ["headers", "idle", "transport", "signal"];
 
 const OPTIONS = {
   Client: ["urls", "key", "headers", "fetch", "timeout", "deadline"],
@@ -22,6 +23,8 @@ const OPTIONS = {
   run: ["body", "headers", ...WRITE],
   batch: ["signal"],
   watch: ["prefix", "since", "snapshot", "idle", "signal"],
+  live: LIVE,
+  "client.live": ["query", "key", ...LIVE],
   "index.list": ["limit", "pageSize", ...ORDER],
   "index.keys": ["limit", "pageSize", ...ORDER],
   "index.page": ["limit", "skip", "cursor", ...ORDER],
@@ -56,6 +59,9 @@ export function checkOptions(method, options) {
     throw invalid(`\`ifVersion\` is ${fields.ifVersion}: ${NO_VERSION}, or omit it to write unconditionally`);
   }
   if ("ifAbsent" in fields && typeof fields.ifAbsent !== "boolean") throw invalid("`ifAbsent` must be true or false");
+  if (fields.transport !== undefined && fields.transport !== "websocket" && fields.transport !== "sse") {
+    throw invalid('`transport` is "websocket" or "sse"');
+  }
   const unset = ACCESS_KEYS.find((name) => name in fields && (fields[name] ?? null) === null);
   if (unset) throw invalid(`\`${unset}\` is ${fields[unset]}: omit it to create a bucket without that protection`);
 }

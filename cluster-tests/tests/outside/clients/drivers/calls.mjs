@@ -1,9 +1,20 @@
 // Performs a step of cases.json with the JavaScript client, in Node or a browser. It has no retry code.
-import { Client, Entry, KvdbError, KvdbResponse, NULL } from "kvdb";
+import { Client, Entry, KvdbError, KvdbResponse, LiveUpdate, NULL } from "kvdb";
 
 const clients = new Map();
 const HEX = Array.from({ length: 256 }, (_, n) => n.toString(16).padStart(2, "0"));
-let stream;
+const STREAMS = ["list", "keys", "batch", "watch", "live", "liveRoute"];
+let stream, controller, queries;
+
+// A live query falls back to an event stream silently, so tests look at its sockets.
+const sockets = [];
+let handshakesToFail = 0;
+globalThis.WebSocket = class extends WebSocket {
+  constructor(url, protocols) {
+    super(url, handshakesToFail-- > 0 ? "unknown" : protocols);
+    sockets.push(this);
+  }
+};
 
 function decode(_, value) {
   if (value?.$int) return BigInt(value.$int);
@@ -20,7 +31,7 @@ function encode(_, value) {
   if (value instanceof Uint8Array) return { $hex: Array.from(value, (n) => HEX[n]).join("") };
   if (value instanceof Headers) return Object.fromEntries(value);
   if (value instanceof Entry) return { ...value, bytes: undefined, value: value.bytes, ...parsed(value) };
-  if (value instanceof KvdbResponse) return { ...value, ...parsed(value) };
+  if (value instanceof KvdbResponse || value instanceof LiveUpdate) return { ...value, ...parsed(value) };
   if (value instanceof KvdbError) return { ...value, message: value.message, report: `${value.stack} ${value.cause}` };
   return value ?? null;
 }
@@ -43,6 +54,10 @@ async function take(items, count = Infinity) {
     if (done) break;
     items.push(value);
   }
+}
+
+async function nextValue(items) {
+  return (await items.next()).value;
 }
 
 /** Returns the sums of concurrent increments, and the values that a watch saw up to `last`. */
@@ -79,12 +94,19 @@ async function call(step, reply, fetchWith) {
   if (options.idle) options.idle *= 1000;
   if (options.idempotencyKey === false) options.idempotencyKey = null;
   if (step.cancelAfter) options.signal = AbortSignal.timeout(step.cancelAfter * 1000);
-  if (["list", "keys", "batch", "watch"].includes(call)) {
+  if (step.abortable) options.signal = (controller = new AbortController()).signal;
+  if (step.handshakesToFail) handshakesToFail = step.handshakesToFail;
+  if (STREAMS.includes(call)) {
     await stream?.return();
-    stream = target[call](...(call === "batch" ? [input(step)] : args), options);
+    if (call === "liveRoute") stream = client.live(...args, options);
+    else stream = target[call](...(call === "batch" ? [input(step)] : args), options);
   }
-  if (["list", "keys", "batch", "watch", "next"].includes(call)) await take((reply.value = []), step.take);
+  if (call === "liveMany") queries = args.map((one) => bucket.live(...one));
+  if (STREAMS.includes(call) || call === "next") await take((reply.value = []), step.take);
+  else if (call === "liveMany" || call === "nextOfEach") reply.value = await Promise.all(queries.map(nextValue));
   else if (call === "close") await stream?.return();
+  else if (call === "abort") await Promise.all([stream.next(), setTimeout(() => controller.abort())]);
+  else if (call === "sockets") reply.value = sockets.filter((one) => one.readyState === WebSocket.OPEN).length;
   else if (call === "count" && target === bucket) reply.value = await count(bucket, ...args);
   else if (call === "request") reply.value = await client.request({ method: args[0], path: args[1], ...options });
   else if (call === "createBucket") reply.value = (await client.createBucket(options)).name;

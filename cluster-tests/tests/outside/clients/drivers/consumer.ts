@@ -1,13 +1,18 @@
 // Type-checked against the installed package, and never run.
 import { Client, KvdbError, NULL, keyText, type Applied, type Entry, type IndexPage, type WatchEvent } from "kvdb";
+import type { LiveOptions, LiveUpdate } from "kvdb";
 
-const bucket = new Client({ urls: ["http://127.0.0.1"], fetch }).bucket("b", { key: "k" });
+const client = new Client({ urls: ["http://127.0.0.1"], fetch });
+const bucket = client.bucket("b", { key: "k" });
 
 export const entry: Entry | null = await bucket.get(new Uint8Array([255]));
 export const sum: number | bigint = await bucket.incr("n", 1n, { ttl: 60 });
 export const results: [Entry | null, number] = (await bucket.txn([{ get: "a" }, { set: "b", value: 1 }])).results;
 export const events: AsyncIterable<WatchEvent> = bucket.watch({ prefix: "a", since: 1 });
 export const entries: AsyncIterable<Entry> = bucket.list({ prefix: "a" });
+const options: LiveOptions = { transport: "websocket", idle: 1000 };
+export const updates: AsyncIterable<LiveUpdate> = bucket.live("s", { n: 1 }, options);
+export const routed: AsyncIterable<LiveUpdate> = client.live("/api", { query: { n: 1 }, key: "" });
 export const applied: Applied = new KvdbError("code", "message").applied;
 
 const read = await bucket.get("k");
@@ -36,5 +41,7 @@ for await (const { key, version } of bucket.list()) await bucket.txn([{ check: k
 await bucket.set("k", {});
 // @ts-expect-error The option is misspelt.
 await bucket.set("k", "v", { ifVersoin: 1 });
+// @ts-expect-error There is no such transport.
+bucket.live("s", {}, { transport: "polling" });
 // @ts-expect-error `set` needs a value.
 await bucket.txn([{ set: "k" }]);

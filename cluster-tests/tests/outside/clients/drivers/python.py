@@ -8,6 +8,7 @@ import json
 import re
 import ssl
 import sys
+import threading
 import traceback
 from concurrent.futures import ThreadPoolExecutor
 
@@ -17,6 +18,7 @@ import kvdb
 IS_ASYNC = sys.argv[1] == "async"
 KINDS = {"get": kvdb.Get, "set": kvdb.Set, "incr": kvdb.Incr, "delete": kvdb.Delete, "check": kvdb.Check}
 KINDS |= {"txn": lambda items, **rest: kvdb.Txn([operation(item) for item in items], **rest), "run": kvdb.Run}
+STREAMS = ("list", "keys", "batch", "watch", "live", "liveRoute")
 
 
 def decode(fields):
@@ -45,7 +47,7 @@ def encode(value):
     if not dataclasses.is_dataclass(value):
         return value
     fields = {name.replace("expires_at", "expiresAt"): item for name, item in vars(value).items()}
-    if isinstance(value, kvdb.Entry | kvdb.Response):
+    if isinstance(value, kvdb.Entry | kvdb.Response | kvdb.LiveUpdate):
         fields |= {"text": value.text, "json": value.json() if value.text[:1] + value.text[-1:] == "{}" else None}
     return encode(fields)
 
@@ -132,14 +134,16 @@ class Driver:
         target = bucket.index(step["index"]) if "index" in step else bucket
         if call in ("txn", "batch"):
             args = [lines_of(step)]
-        if call in ("list", "keys", "batch", "watch", "close") and self.stream:
+        if call in (*STREAMS, "close") and self.stream:
             await resolve(self.stream.aclose() if IS_ASYNC else self.stream.close())
-        if call in ("list", "keys", "batch", "watch"):
-            self.stream = getattr(target, call)(*args, **options)
-        if call in ("list", "keys", "batch", "watch", "next"):
+        if call in STREAMS:
+            self.stream = (client.live if call == "liveRoute" else getattr(target, call))(*args, **options)
+        if call in (*STREAMS, "next"):
             items = reply["value"] = []
             while len(items) != step.get("take") and (item := await self.next()) is not None:
                 items.append(item)
+        elif call == "abort":
+            await self.abort(client)
         elif call == "count" and target is bucket:
             reply["value"] = await resolve((count_async if IS_ASYNC else count)(bucket, *args))
         elif call == "createBucket":
@@ -149,6 +153,14 @@ class Driver:
 
     async def next(self):
         return await anext(self.stream, None) if IS_ASYNC else next(self.stream, None)
+
+    async def abort(self, client):
+        """Closes the client from another task or thread than the one that waits for the stream."""
+        if IS_ASYNC:
+            await asyncio.gather(self.next(), client.aclose())
+        else:
+            threading.Thread(target=client.close).start()
+            await self.next()
 
     async def serve(self):
         for line in sys.stdin:

@@ -2,6 +2,7 @@
 
 from ._async import AsyncBucket, AsyncClient, AsyncIndex
 from ._errors import KvdbError
+from ._live import LiveUpdate
 from ._operations import BatchResult, Check, Delete, Get, Incr, Operation, Run, Set, Txn, TxnResult
 from ._sync import Bucket, Client, Index
 from ._values import ABSENT, NULL, Applied, Entry, IndexPage, IndexValue, Key, Response, Value, key_text
@@ -28,6 +29,7 @@ __all__ = [
     "IndexValue",
     "Key",
     "KvdbError",
+    "LiveUpdate",
     "Operation",
     "Response",
     "Run",

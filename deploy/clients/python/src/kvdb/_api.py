@@ -24,6 +24,7 @@ from ._encoding import (
     to_text,
 )
 from ._errors import KvdbError
+from ._live import LiveUpdate, run_live
 from ._nodes import Nodes
 from ._operations import NO_VERSION, BatchResult, Operation, Txn, TxnResult, decode_transaction, encode, only_reads
 from ._values import OMITTED, Entry, Key, Response, Sentinel, Ttl, Value
@@ -200,16 +201,14 @@ def run(
     idempotency_key: str | None = None,
 ) -> Flow[Response]:
     """Calls a script, with `params` as its `kvdb.var`. Whatever status it sets is a result, not an error."""
-    if name in ("", ".", ".."):
-        raise KvdbError("invalid", "a script name cannot be empty, `.` or `..`")
-    params, headers = params or {}, headers or {}
+    path, params, headers = script_path(name), params or {}, headers or {}
     if body is None:
         body, params = encode_query(params), {}
         headers = {**headers, "content-type": "application/x-www-form-urlencoded"}
     elif reserved := [one for one in RESERVED if one in params]:
         raise KvdbError("invalid", f"with a body, the parameter `{reserved[0]}` is reserved: rename it")
     options = {"query": params, "headers": headers, "idempotency_key": idempotency_key, "script": True}
-    call = scope.call("POST", f"/scripts/{percent_encode(name)}", body=to_bytes(body), **options)
+    call = scope.call("POST", path, body=to_bytes(body), **options)
     return call.complete(lambda response: response)
 
 
@@ -227,6 +226,43 @@ def watch(
     silence; nodes write every 10 s.
     """
     return run_watch(scope.nodes, scope.request("GET", "/", query={"prefix": prefix}), since, snapshot, idle)
+
+
+def live(
+    scope: Scope,
+    /,
+    name: str,
+    params: Query | None = None,
+    *,
+    headers: Mapping[str, str] | None = None,
+    idle: float = 25,
+) -> Stream[LiveUpdate]:
+    """Follows a read-only script that calls `kvdb.live()`: yields its response, and again whenever that changes.
+
+    `params` are its `kvdb.var`. Reconnects after `idle` seconds of silence; nodes write every 10 s.
+    """
+    query = dict(params or {})
+    if reserved := [one for one in RESERVED if one in query]:
+        raise KvdbError("invalid", f"a live query reserves the parameter `{reserved[0]}`: rename it")
+    return run_live(scope.nodes, scope.request("GET", script_path(name), query=query, headers=headers or {}), idle)
+
+
+def live_route(
+    scope: Scope,
+    /,
+    path: str,
+    *,
+    query: Query | None = None,
+    headers: Mapping[str, str] | None = None,
+    key: str | None = None,
+    idle: float = 25,
+) -> Stream[LiveUpdate]:
+    """Follows an app's route that calls `kvdb.live()`: yields its response, and again whenever that changes.
+
+    `path` is percent-encoded, such as `/api/notes?tag=a` on a bound host or `/~BUCKET/api/notes`. Reconnects after
+    `idle` seconds of silence; nodes write every 10 s.
+    """
+    return run_live(scope.nodes, Request("GET", path, key, dict(query or {}), headers or {}), idle)
 
 
 def pages(
@@ -268,6 +304,12 @@ def conditions(if_version: Version, if_absent: bool) -> dict[str, str | None]:
         raise KvdbError("invalid", "`if_absent` must be True or False")
     etag = None if if_version is OMITTED else f'"{to_text(if_version)}"'
     return {"if-match": etag, "if-none-match": "*" if if_absent else None}
+
+
+def script_path(name: str) -> str:
+    if name in ("", ".", ".."):
+        raise KvdbError("invalid", "a script name cannot be empty, `.` or `..`")
+    return f"/scripts/{percent_encode(name)}"
 
 
 def key_path(key: Key) -> str:

@@ -276,6 +276,7 @@ class AsyncBucket(Handle):
     run = method(_api.run)
     batch = iterator(_api.batch)
     watch = iterator(_api.watch, "watch")
+    live = iterator(_api.live, "watch")
 
     def index(self, name: str) -> AsyncIndex:
         """Returns a handle for queries of an index. It sends no request."""
@@ -299,6 +300,7 @@ class AsyncClient(Handle):
         self._pool = Pool(AsyncConnection, tls)
 
     request = method(_api.request)
+    live = iterator(_api.live_route, "watch")
 
     def bucket(self, name: str, *, key: str | None = None) -> AsyncBucket:
         """`key` replaces the client's credential."""
@@ -317,7 +319,7 @@ class AsyncClient(Handle):
         return self.bucket(await complete(self._pool, flow), key=None if secret_key is OMITTED else secret_key)
 
     async def aclose(self) -> None:
-        """Closes the connections and ends the watches, in every event loop. A later call connects again."""
+        """Closes the connections and ends watches and live queries, in every loop. A later call connects again."""
         self._pool.close()
         for connection in self._pool.open.copy():
             await connection.wait_closed()

@@ -99,11 +99,12 @@ class Call:
             except Failure as failure:
                 yield from self.recover(failure)
 
-    def open(self, idle: float | None = None) -> Flow[None]:
+    def open(self, idle: float | None = None) -> Flow[httpx.Response]:
         """Makes one attempt at a streamed response, which may be silent for `idle` seconds."""
         head = yield from self._reach_leader(idle)
         if not self._succeeded(head):
             raise failure_of((yield from self._read(head)), self._url)
+        return head
 
     def progress(self) -> None:
         """Notes that a stream has advanced, so that its next failure starts a new deadline."""

@@ -141,6 +141,7 @@ class Bucket(Handle):
     run = method(_api.run)
     batch = iterator(_api.batch)
     watch = iterator(_api.watch, "watch")
+    live = iterator(_api.live, "watch")
 
     def index(self, name: str) -> Index:
         """Returns a handle for queries of an index. It sends no request."""
@@ -168,6 +169,7 @@ class Client(Handle):
         self._pool = Pool(SyncConnection, tls)
 
     request = method(_api.request)
+    live = iterator(_api.live_route, "watch")
 
     def bucket(self, name: str, *, key: str | None = None) -> Bucket:
         """`key` replaces the client's credential."""
@@ -186,7 +188,7 @@ class Client(Handle):
         return self.bucket(complete(self._pool, flow), key=None if secret_key is OMITTED else secret_key)
 
     def close(self) -> None:
-        """Closes the connections and ends the watches, also in other threads. A later call connects again."""
+        """Closes the connections and ends watches and live queries, in all threads. A later call connects again."""
         self._pool.close()
 
     def __enter__(self) -> "Client":
