@@ -266,7 +266,7 @@ short-jobs-and-watches:
 	@$(SHORT) --reports $(REPORTS)-jobs --histories 1 --nodes 3 --workloads jobs,watch,app,half
 
 short-indexes:
-	@$(SHORT) --reports $(REPORTS)-indexes --histories 1 --nodes 3 --workloads indexes
+	@$(SHORT) --reports $(REPORTS)-indexes --histories 1 --nodes 3 --workloads indexes,live
 
 # Seven seeds take every kind of step.
 short-operations:

@@ -285,10 +285,11 @@ impl RunArgs {
             workloads.retain(|name| !needs_apps(name));
         }
         if matches!(self.knobs, Knobs::Mixed) {
-            if self.workloads.iter().any(|name| name == campaign::INDEXES) {
-                return Err(format!("`indexes` needs release 0.4 or later, not {release}"));
+            let is_new = |name: &String| name == campaign::INDEXES || name == campaign::LIVE;
+            if let Some(name) = self.workloads.iter().find(|name| is_new(name)) {
+                return Err(format!("`{name}` needs release 0.4 or later, not {release}"));
             }
-            workloads.retain(|name| name != campaign::INDEXES);
+            workloads.retain(|name| !is_new(name));
         }
         let kinds = nemesis::named(&self.faults)?;
         let time = Duration::from_secs(self.minutes * 60);

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use super::indexes::{INDEXES, Indexes};
 use super::jobs::{self, JOBS, Jobs};
+use super::live::{LIVE, LiveQueries};
 use super::plan::{Plan, plant_mutant};
 use super::schedule::{Round, Schedule};
 use super::watch::{WATCH, Watches};
@@ -45,6 +46,7 @@ struct LiveHistory {
     testbed: Testbed,
     clients: Clients,
     indexes: Option<Indexes>,
+    queries: Option<LiveQueries>,
     jobs: Option<Jobs>,
     watches: Option<Watches>,
     began: Instant,
@@ -210,6 +212,8 @@ impl LiveHistory {
         } else {
             None
         };
+        let queries =
+            if has(LIVE) { Some(LiveQueries::start(&cluster, first, plan).await?) } else { None };
         let began = Instant::now();
         let clients = workload::Plan {
             workloads,
@@ -222,7 +226,16 @@ impl LiveHistory {
         let clients = Clients::start(&clients, nodes(&cluster), began);
         let rng = fastrand::Rng::with_seed(plan.seed ^ 0xfa17);
         let testbed = Testbed { cluster, lab, rng, last_id: plan.nodes, troubles: Vec::new() };
-        Ok(LiveHistory { testbed, clients, indexes, jobs, watches, began, faults: Vec::new() })
+        Ok(LiveHistory {
+            testbed,
+            clients,
+            indexes,
+            queries,
+            jobs,
+            watches,
+            began,
+            faults: Vec::new(),
+        })
     }
 
     /// Runs the rounds of the schedule until the time is over.
@@ -271,6 +284,7 @@ impl LiveHistory {
     fn set_nodes(&self) {
         self.clients.set_nodes(nodes(&self.testbed.cluster));
         self.indexes.iter().for_each(|indexes| indexes.set_nodes(&self.testbed.cluster));
+        self.queries.iter().for_each(|queries| queries.set_nodes(&self.testbed.cluster));
         self.jobs.iter().for_each(|jobs| jobs.set_nodes(&self.testbed.cluster));
         self.watches.iter().for_each(|watches| watches.set_nodes(&self.testbed.cluster));
     }
@@ -314,7 +328,7 @@ fn restart_ended_nodes(Testbed { cluster, troubles, .. }: &mut Testbed) {
 
 /// Heals, stops the clients, reads every node, and fills the record.
 async fn finish(live: LiveHistory, run: &mut Run) {
-    let LiveHistory { mut testbed, clients, indexes, jobs, watches, faults, .. } = live;
+    let LiveHistory { mut testbed, clients, indexes, queries, jobs, watches, faults, .. } = live;
     restart_ended_nodes(&mut testbed);
     members::reconcile(&mut testbed).await;
     if let Err(why) = try_heal(&mut testbed.cluster).await {
@@ -322,6 +336,9 @@ async fn finish(live: LiveHistory, run: &mut Run) {
         drop_dead_nodes(&mut testbed);
     }
     run.operations = clients.stop().await;
+    if let Some(queries) = queries {
+        run.verdicts.push(queries.finish(&testbed.cluster).await);
+    }
     if let Some(indexes) = indexes {
         run.verdicts.push(indexes.finish(&testbed.cluster).await);
     }

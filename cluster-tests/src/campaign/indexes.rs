@@ -214,7 +214,7 @@ fn draw(http: &Http, url: &str, rng: &mut fastrand::Rng, owner: u32) -> (bool, C
 }
 
 /// Repeats a request until it succeeds.
-async fn succeed(call: Call) -> Result<Reply, String> {
+pub(super) async fn succeed(call: Call) -> Result<Reply, String> {
     wait::try_until(LIMIT, async || {
         let reply = call
             .clone()

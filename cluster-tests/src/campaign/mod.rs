@@ -8,6 +8,7 @@
 mod history;
 mod indexes;
 mod jobs;
+mod live;
 mod members;
 mod mutants;
 mod plan;
@@ -21,6 +22,7 @@ use std::time::{Duration, Instant};
 pub use history::run;
 pub use indexes::INDEXES;
 pub use jobs::JOBS;
+pub use live::LIVE;
 pub use mutants::{MutantResult, hunt, is_known, mutant_names};
 pub use plan::Plan;
 pub use trial::{Trial, TrialResult, try_faults};
@@ -34,7 +36,7 @@ use crate::report::{self, Summary, Totals};
 const HISTORIES_MAX: u64 = 100_000;
 
 /// The workloads that keep and judge a record of their own, outside the history of operations.
-pub const OWN_RECORD: [&str; 3] = [INDEXES, JOBS, watch::WATCH];
+pub const OWN_RECORD: [&str; 4] = [INDEXES, JOBS, LIVE, watch::WATCH];
 
 /// The options that the nodes of a campaign are started with.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
