@@ -13,6 +13,7 @@ mod input;
 pub mod kvdb_http;
 pub mod resp;
 pub mod valkey;
+pub mod viewers;
 pub mod watchers;
 pub mod ycsb;
 

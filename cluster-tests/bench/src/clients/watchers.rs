@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 /// Watches that are opened at the same time.
-const OPENING_MAX: usize = 64;
+pub(super) const OPENING_MAX: usize = 64;
 /// Size of a connection's buffer.
 const BUFFER_BYTES: usize = 2048;
 
@@ -37,7 +37,7 @@ impl Watchers {
         let (mut opening, mut paths) = (JoinSet::new(), paths.fuse());
         loop {
             for path in paths.by_ref().take(OPENING_MAX - opening.len()) {
-                opening.spawn(connect(address.to_owned(), path));
+                opening.spawn(connect(address.to_owned(), path, "event: at"));
             }
             let Some(opened) = opening.join_next().await else { return Ok(watchers) };
             let stream = opened.map_err(|error| error.to_string())??;
@@ -61,17 +61,23 @@ impl Watchers {
     }
 }
 
-async fn connect(address: String, path: String) -> Result<BufReader<TcpStream>, String> {
-    let failed = |error: std::io::Error| format!("a watch: {error}");
+/// Opens an event stream, and reads it to the end of the first line that begins with `first`.
+pub(super) async fn connect(
+    address: String,
+    path: String,
+    first: &str,
+) -> Result<BufReader<TcpStream>, String> {
+    let failed = |error: std::io::Error| format!("a stream: {error}");
     let mut stream = TcpStream::connect(&address).await.map_err(failed)?;
-    let request = format!("GET {path} HTTP/1.1\r\nhost: {address}\r\n\r\n");
+    let request =
+        format!("GET {path} HTTP/1.1\r\nhost: {address}\r\naccept: text/event-stream\r\n\r\n");
     stream.write_all(request.as_bytes()).await.map_err(failed)?;
     let (mut stream, mut head) = (BufReader::with_capacity(BUFFER_BYTES, stream), String::new());
-    while !head.ends_with("event: at\n") {
+    while !head.lines().next_back().is_some_and(|line| line.starts_with(first)) {
         if stream.read_line(&mut head).await.map_err(failed)? == 0
             || !head.starts_with("HTTP/1.1 200")
         {
-            return Err(format!("a watch was rejected: {}", head.trim_end()));
+            return Err(format!("a stream was rejected: {}", head.trim_end()));
         }
     }
     Ok(stream)

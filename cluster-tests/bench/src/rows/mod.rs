@@ -12,6 +12,7 @@ mod expiry;
 mod indexes;
 mod jobs;
 mod latency;
+mod live;
 mod mixed;
 mod outage;
 mod rates;
@@ -328,6 +329,46 @@ pub const ROWS: &[Row] = &[
         "KiB",
         (AtMost, 1.0),
         watches::memory,
+    ),
+    row(
+        "live-10000",
+        "PUT, 64 clients, beside 10,000 live queries that it does not touch",
+        "KVdb: without live queries",
+        "1/s",
+        (AtLeast, 0.9),
+        live::untouched,
+    ),
+    row(
+        "live-fanout",
+        "10,000 viewers of one live query, 10 writes a second: delivery, 99th percentile",
+        "a budget of 250 ms",
+        "ms",
+        (AtMost, 1.0),
+        live::fanout,
+    ),
+    row(
+        "live-reruns",
+        "the same: runs of the query for each write",
+        "a budget of one",
+        "runs",
+        (AtMost, 1.0),
+        live::reruns,
+    ),
+    row(
+        "live-distinct",
+        "1,000 different live queries, 500 writes a second: delivery, 99th percentile",
+        "a budget of 100 ms",
+        "ms",
+        (AtMost, 1.0),
+        live::distinct,
+    ),
+    row(
+        "live-memory",
+        "memory per idle live query and its stream, of 10,000",
+        "a budget of 48 KiB",
+        "KiB",
+        (AtMost, 1.0),
+        live::memory,
     ),
     row(
         "put-spread",
