@@ -143,7 +143,7 @@ impl Follower {
             (Ok(_), _) => RerunOutcome::Unchanged,
         };
         metrics::observe_rerun(outcome, waited, took);
-        let cost = Cost { route, took, fuel, is_changed: outcome != RerunOutcome::Unchanged };
+        let cost = Cost { route, took, fuel, is_changed: outcome == RerunOutcome::Changed };
         self.group.0.live.costs.add(self.live.bucket, &self.live.call, cost);
         let update = update?;
         self.last = Some((update.revision, update.digest));
