@@ -2,7 +2,6 @@
 
 use std::os::unix::fs::symlink;
 
-use super::live::Events;
 use super::*;
 
 async fn deploy(name: &'static str) -> Shop {
@@ -22,9 +21,8 @@ async fn board() {
     let ann = post("register?name=Ann&password=long-enough").expect(200).await;
     let bob = post("register?name=bob&password=long-enough").expect(200).await;
     post("register?name=ann&password=long-enough").expect(409).await;
-    shop.on_host("GET /api/live").expect(401).await;
-    let mut events =
-        Events::open(shop.cluster.at(1, "/api/live"), &[("cookie", cookie(&bob))]).await;
+    shop.on_host("GET /api/notes").expect(401).await;
+    let notes = || shop.on_host("GET /api/notes").header("cookie", cookie(&bob));
 
     post("notes?text=hello").expect(401).await;
     post("notes?text=%20").header("cookie", cookie(&ann)).expect(422).await;
@@ -32,6 +30,9 @@ async fn board() {
         post("notes?text=hello").header("cookie", cookie(&ann)).expect(201).await.json()["author"],
         "ann"
     );
+    let listed = notes().expect(200).await;
+    assert_eq!(listed.header("x-kvdb-live"), Some("true"));
+    assert_eq!(listed.json()[0]["text"], "hello");
     for (user, id, status) in
         [(&bob, "1", 403), (&ann, "x", 404), (&ann, "1", 204), (&ann, "1", 404)]
     {
@@ -40,10 +41,7 @@ async fn board() {
             .expect(status)
             .await;
     }
-    let key = "note:0000000000000000001";
-    events
-        .expect(&["reset", "commit", &format!("set {key}"), "commit", &format!("delete {key}")])
-        .await;
+    assert_eq!(notes().expect(200).await.json(), json!([]));
 
     post("logout").header("cookie", cookie(&ann)).expect(204).await;
     shop.on_host("GET /api/me").header("cookie", cookie(&ann)).expect(401).await;

@@ -34,11 +34,18 @@ class Browser:
             if (response := json.loads(text)).get("id") == message["id"]:
                 return response.get("result", {})
 
-    def open(self, url):
-        target = self.call("Target.createTarget", url=url, newWindow=True)["targetId"]
+    def new_profile(self):
+        """Returns a profile for `open`, which has its own cookies and connections."""
+        return {"browserContextId": self.call("Target.createBrowserContext")["browserContextId"]}
+
+    def open(self, url, profile=None):
+        target = self.call("Target.createTarget", url=url, newWindow=True, **(profile or {}))["targetId"]
         page = Page(self, self.call("Target.attachToTarget", targetId=target, flatten=True)["sessionId"])
-        page.until("location.protocol === 'https:' && document.readyState === 'complete'")
+        page.until("location.protocol.startsWith('http') && document.readyState === 'complete'")
         return page
+
+    def close(self, profile):
+        self.call("Target.disposeBrowserContext", **profile)
 
 
 class Page:
@@ -54,6 +61,9 @@ class Page:
 
     def until(self, condition):
         return wait_for(condition, lambda: self.run(condition))
+
+    def close(self):
+        self.browser.call("Page.close", self.session)
 
 
 @contextmanager

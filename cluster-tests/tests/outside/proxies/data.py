@@ -30,14 +30,14 @@ def json_lines(data):
 
 
 def events(lines):
-    """Yields the name and data of each server-sent event."""
+    """Yields the name and data of each server-sent event. Those of a live query have the default name."""
     fields = {}
     for line in lines:
         if line:
             name, _, value = line.partition(": ")
             fields[name] = value
-        elif "event" in fields:
-            yield fields["event"], json.loads(fields["data"])
+        elif "data" in fields:
+            yield fields.get("event", "message"), json.loads(fields["data"])
             fields = {}
 
 

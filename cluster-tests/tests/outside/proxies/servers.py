@@ -86,15 +86,15 @@ def child(*command, env=None, **options):
             process.kill()
 
 
-def run(*command, stdin=b""):
+def run(*command, stdin=b"", timeout=DEADLINE):
     pipe = subprocess.PIPE
     with child(*command, stdin=pipe, stdout=pipe, stderr=pipe) as process:
-        stdout, stderr = process.communicate(stdin, timeout=DEADLINE)
+        stdout, stderr = process.communicate(stdin, timeout=timeout)
     return subprocess.CompletedProcess(command, process.returncode, stdout, stderr)
 
 
-def output(*command, stdin=b""):
-    result = run(*command, stdin=stdin)
+def output(*command, stdin=b"", timeout=DEADLINE):
+    result = run(*command, stdin=stdin, timeout=timeout)
     assert result.returncode == 0, result.stderr.decode()
     return result.stdout
 
@@ -171,8 +171,12 @@ class Cluster:
         node.process.kill()
         node.process.wait()
 
+    def stop(self, node):
+        node.process.terminate()
+        assert node.process.wait(DEADLINE) == 0
+
     def restart(self, node):
-        """Starts a killed node and waits until it is ready. The node dies with the calling thread."""
+        """Starts a stopped node and waits until it is ready. The node dies with the calling thread."""
         node.start(self.stack, *self.commands[node])
         node.wait_until_ready()
 
@@ -269,6 +273,16 @@ def start_proxies(stack, directory, upstreams, certificates):
     for proxy in proxies.values():
         proxy.wait_until_ready()
     return proxies
+
+
+def start_nginx(stack, directory, upstreams, certificates, http2):
+    """Starts the guide's nginx. It avoids a failed node for one second, not ten, so restarts can follow quickly."""
+    proxy = Server(directory, certificates)
+    block = configuration("nginx", proxy, [f"{address} fail_timeout=1s" for address in upstreams], certificates)
+    (proxy.directory / "config").write_text(NGINX % (block if http2 else block.replace(" ssl http2;", " ssl;")))
+    proxy.start(stack, tool("nginx"), "-e", "stderr", "-p", proxy.directory, "-c", "config")
+    proxy.wait_until_ready()
+    return proxy
 
 
 @contextmanager

@@ -6,7 +6,7 @@ from http.server import BaseHTTPRequestHandler
 import pytest
 from browser import chromium
 from data import create_bucket
-from servers import APP_HOST, DEADLINE, HOST, PROXIES, Cluster, mock, wait_for
+from servers import APP_HOST, HOST, PROXIES, Cluster, mock, wait_for
 
 EVENTS = {"Accept": "text/event-stream"}
 
@@ -74,10 +74,6 @@ def test_event_sources_miss_no_write_in_a_rolling_restart(stack, tmp_path, proxi
         with cluster.find_leader().client() as http:
             assert http.put(f"/{bucket}/{written[-1]}", content="v").status_code == 200
 
-    def stop(node):
-        node.process.terminate()
-        assert node.process.wait(DEADLINE) == 0
-
     def holds(name, condition):
         assert not pages[name].run("sources.some((s) => s.readyState === EventSource.CLOSED)"), f"{name}: gave up"
         return pages[name].run(f"sources.every((s) => {condition})")
@@ -92,7 +88,7 @@ def test_event_sources_miss_no_write_in_a_rolling_restart(stack, tmp_path, proxi
             page.run(follow)
         wait_for_all("s.started")
         for node in cluster.nodes:
-            stop(node)
+            cluster.stop(node)
             write()
             cluster.restart(node)
         write()

@@ -3,10 +3,8 @@
 const ATTEMPTS_MAX = 20;
 const RETRY_MS = 500;
 
-/** The list items by key. @type {Map<string, Element>} */
-const items = new Map();
-/** @type {EventSource | undefined} */
-let stream;
+/** Closes the current stream. */
+let unfollow = () => {};
 let user = "";
 
 /** @param {string} selector @param {ParentNode} parent @returns {HTMLElement} */
@@ -36,23 +34,24 @@ async function succeeded(response) {
   return response.ok;
 }
 
-/** @param {string} key @param {Note} note */
-function showNote(key, note) {
+/** @param {Note} note @returns {Element} */
+function createItem(note) {
   const item = document.importNode(find("li", /** @type {HTMLTemplateElement} */ (find("#note")).content), true);
+  item.id = `note-${note.id}`;
   find("p", item).textContent = note.text;
   find("strong", item).textContent = note.author;
   find("time", item).textContent = new Date(note.time).toLocaleTimeString([], { timeStyle: "short" });
   find("button", item).hidden = note.author !== user;
   find("button", item).onclick = async () => succeeded(await request("DELETE", `notes/${note.id}`));
-  removeNote(key);
-  items.set(key, item);
-  find("#notes").prepend(item);
+  return item;
 }
 
-/** @param {string} key */
-function removeNote(key) {
-  items.get(key)?.remove();
-  items.delete(key);
+/** Leaves the items that stay in place, so that they keep their focus and selection. @param {Note[]} notes */
+function showNotes(notes) {
+  const list = find("#notes");
+  const items = notes.map((note) => document.getElementById(`note-${note.id}`) ?? createItem(note));
+  for (const item of [...list.children]) if (!items.includes(item)) item.remove();
+  items.forEach((item, at) => list.children[at] === item || list.insertBefore(item, list.children[at] ?? null));
 }
 
 /** @param {boolean} live */
@@ -61,35 +60,57 @@ function showStatus(live) {
   find("#status").classList.toggle("live", live);
 }
 
-/** @returns {EventSource} */
-function follow() {
-  const events = new EventSource("api/live");
-  showStatus(false);
-  events.onopen = () => showStatus(true);
-  events.onerror = () => {
-    showStatus(false);
-    // The browser reconnects by itself, except after an error status.
-    if (events.readyState === EventSource.CLOSED) setTimeout(refresh, RETRY_MS);
+/**
+ * Follows a live query until it ends for any reason, and returns a function that closes it.
+ * @param {string} path @param {(body: string) => void} onBody @param {() => void} onEnd @returns {() => void}
+ */
+function follow(path, onBody, onEnd) {
+  // Over HTTP/1.1, all tabs share six connections, and each EventSource would hold one. WebSockets do not count.
+  const requests = /** @type {PerformanceResourceTiming[]} */ (performance.getEntriesByType("resource"));
+  const protocol = requests.find(({ name }) => name.endsWith("/api/me"))?.nextHopProtocol;
+  const isSocket = protocol !== "h2" && protocol !== "h3";
+  const url = new URL(path, location.href).href;
+  const stream = isSocket ? new WebSocket(url.replace("http", "ws"), "kvdb.live") : new EventSource(url);
+  const listening = new AbortController();
+  const close = () => {
+    listening.abort();
+    stream.close();
   };
-  events.addEventListener("reset", () => [...items.keys()].forEach(removeNote));
-  events.addEventListener("delete", ({ data }) => removeNote(JSON.parse(data).key));
-  events.addEventListener("set", ({ data }) => {
-    const { key, value } = JSON.parse(data);
-    showNote(key, JSON.parse(value));
-  });
-  return events;
+  const end = () => {
+    close();
+    onEnd();
+  };
+  stream.addEventListener(isSocket ? "close" : "error", end, { signal: listening.signal });
+  stream.onmessage = (/** @type {MessageEvent} */ { data }) => {
+    const message = isSocket ? JSON.parse(data) : { body: data };
+    if ("body" in message && !message.end) onBody(message.body);
+  };
+  return close;
 }
 
 /** Shows the board or the login, as the session allows. */
 async function refresh() {
   const response = await request("GET", "me");
-  if (response.status !== 401 && !(await succeeded(response))) return;
-  user = response.ok ? (await response.json()).name : "";
-  find("#name").textContent = user;
+  if (response.status !== 401 && !(await succeeded(response))) return reconnect();
+  const name = response.ok ? (await response.json()).name : "";
+  if (name !== user) showNotes([]);
+  find("#name").textContent = user = name;
   find("#login").hidden = response.ok;
   find("#board").hidden = find("#account").hidden = !response.ok;
-  stream?.close();
-  stream = response.ok ? follow() : undefined;
+  unfollow();
+  showStatus(false);
+  if (!response.ok) return;
+  const show = (/** @type {string} */ body) => {
+    showNotes(JSON.parse(body));
+    showStatus(true);
+  };
+  unfollow = follow("api/notes", show, reconnect);
+}
+
+/** A stream ends when its node stops, but also after a logout, so this checks the session first. */
+function reconnect() {
+  showStatus(false);
+  setTimeout(refresh, RETRY_MS);
 }
 
 /** Posts a form. @param {SubmitEvent} event @param {string} path @returns {Promise<boolean>} */

@@ -1,7 +1,7 @@
 -- A shared board of notes, which every signed-in page follows live.
 local accounts = require("./accounts")
 
-local NOTES_MAX = 200
+local NOTES_SHOWN = 50
 local TEXT_MAX = 280
 
 kvdb.serve({
@@ -13,9 +13,11 @@ kvdb.serve({
 		return { name = accounts.user() }
 	end,
 
-	["GET /api/live"] = function()
+	["GET /api/notes"] = function()
+		-- The node runs this again when the newest notes change, or the session does. So a logout ends the stream.
+		kvdb.live()
 		accounts.user()
-		kvdb.watch(kvdb.key("note", ""))
+		return kvdb.index("notes_by_time"):list({}, { reverse = true, limit = NOTES_SHOWN })
 	end,
 
 	["POST /api/notes"] = function()
@@ -26,9 +28,6 @@ kvdb.serve({
 		local _, id = kvdb.incr("last-note")
 		local note = { id = id, author = author, text = text, time = kvdb.now() }
 		kvdb.json.set(kvdb.key("note", id), note)
-		if id > NOTES_MAX then
-			kvdb.delete(kvdb.key("note", id - NOTES_MAX))
-		end
 		kvdb.respond(201, note)
 	end,
 
