@@ -122,7 +122,7 @@ install_tests() {
     [ ${#missing[@]} -eq 0 ] || (install "${missing[@]}") || say "tests that need these will be skipped: ${missing[*]}"
 }
 
-# curl, Python's requests, node, a browser, promtool and three proxies. Tests skip what is missing and say so.
+# curl, Python's requests, node, a browser, Git LFS, promtool and three proxies. Tests skip what is missing and say so.
 install_clients() {
     local missing=()
     command -v curl >/dev/null || missing+=(curl)
@@ -131,6 +131,7 @@ install_clients() {
     command -v npm      >/dev/null || missing+=(npm)
     command -v chromium >/dev/null || command -v chromium-browser >/dev/null \
         || command -v google-chrome >/dev/null || missing+=(chromium)
+    command -v git-lfs  >/dev/null || missing+=(git-lfs)
     command -v promtool >/dev/null || missing+=(prometheus)
     has_server nginx   || missing+=(nginx-light)
     has_server caddy   || missing+=(caddy)

@@ -176,3 +176,8 @@ fn the_installed_client_libraries_pass_their_cases_and_survive_leader_kills() {
 fn the_console_works_in_chromium() {
     pytest("console");
 }
+
+#[test]
+fn web_apps_work_with_stock_clients_and_tools() {
+    pytest("web");
+}
