@@ -1,0 +1,56 @@
+-- Attachments. Browsers exchange their bytes with the object store, and the bucket holds only names and sizes.
+local input = require("./input")
+local issues = require("./issues")
+local teams = require("./teams")
+
+local BYTES_MAX = 100 * 1024 * 1024
+local FILES_MAX = 20
+local UPLOAD_SECONDS = 3600
+local DOWNLOAD_SECONDS = 60
+
+type Params = { number: string, file: string }
+
+local files = {}
+
+-- Returns a URL that accepts exactly the announced number of bytes.
+function files.start(member: teams.Member, p: issues.Params): { id: string, url: string }
+	local issue, size = issues.get(member, p), tonumber(kvdb.var.size or "") or -1
+	if size % 1 ~= 0 or size < 0 or size > BYTES_MAX then
+		kvdb.respond(422, { error = "A file has at most 100 MiB." })
+	end
+	local file: issues.File = { id = kvdb.uuid(), name = input.text("name", 200), size = size }
+	local object = `{issue.team}/{file.id}`
+	kvdb.json.set(kvdb.key("upload", issue.team, p.number, file.id), file, { ttl = UPLOAD_SECONDS })
+	-- Deletes an abandoned upload. `attach` cancels this job.
+	kvdb.send("files", { method = "DELETE", path = `/{object}` }, { id = object, delay = 2 * UPLOAD_SECONDS })
+	return { id = file.id, url = kvdb.presign("files", { method = "PUT", key = object, size = size }) }
+end
+
+function files.attach(member: teams.Member, p: Params): issues.Issue
+	local issue = issues.get(member, p)
+	local file: issues.File = input.lookup("upload", issue.team, p.number, p.file)
+		or kvdb.respond(404, { error = "There is no such upload." })
+	local object = `{issue.team}/{file.id}`
+	if #issue.files >= FILES_MAX then
+		kvdb.respond(409, { error = `An issue has at most {FILES_MAX} files.` })
+	elseif kvdb.fetch("files", { method = "HEAD", path = `/{object}` }).status ~= 200 then
+		kvdb.respond(409, { error = "The file has not arrived." })
+	end
+	kvdb.delete(kvdb.key("upload", issue.team, p.number, file.id))
+	kvdb.cancel(object)
+	table.insert(issue.files, file)
+	return issues.save(issue, "issue.attached")
+end
+
+function files.download(member: teams.Member, p: Params)
+	for _, file in issues.get(member, p).files do
+		if file.id == p.file then
+			-- With a `filename`, browsers save the file and do not run it.
+			local options = { key = `{member.team}/{file.id}`, filename = file.name, ttl = DOWNLOAD_SECONDS }
+			kvdb.redirect(kvdb.presign("files", options))
+		end
+	end
+	kvdb.respond(404, { error = "There is no such file." })
+end
+
+return files
