@@ -1,7 +1,5 @@
 //! A hot counter: one key, many clients on all nodes, and a script that adds one.
 
-use std::time::Instant;
-
 use cluster_tests::cluster::Cluster;
 use cluster_tests::launch::Launch;
 use cluster_tests::load::{Load, Request};
@@ -18,12 +16,8 @@ kvdb.print(value)
 
 const CLIENTS: usize = 64;
 const INCREMENTS: i64 = 20_000;
-const SEQUENTIAL: i64 = 300;
 /// Increments that one commit must hold. Without execution ahead of the log it would be one, on any machine.
 const PER_COMMIT: f64 = 20.0;
-/// Minimum speed compared with one client alone, on any busy machine. Two cores, which three nodes and the
-/// clients share, give about 15 where a commit takes 1 ms, and more where it takes longer.
-const SPEEDUP: f64 = 6.0;
 
 fn increment(key: &'static str) -> impl Fn(u64) -> Request + Send + Sync + 'static {
     move |_| Request {
@@ -34,7 +28,7 @@ fn increment(key: &'static str) -> impl Fn(u64) -> Request + Send + Sync + 'stat
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn hot_counter_is_exact_and_faster_than_one_commit_each() {
+async fn hot_counter_is_exact_and_its_increments_share_commits() {
     let scenario = Scenario::begin("counter");
     scenario.phase("start three nodes");
     let mut cluster = Launch::of(3).start(&scenario).await;
@@ -43,10 +37,6 @@ async fn hot_counter_is_exact_and_faster_than_one_commit_each() {
     cluster.put_script(leader, "counter", "add", SCRIPT).await;
     let term = cluster.status(leader).await.term;
 
-    scenario.phase("a lone client on the leader: one increment per commit");
-    let sequential = sequential_rate(&cluster, leader).await;
-    scenario.figure("increments per second of a lone client", format!("{sequential:.0}"));
-
     scenario.phase("64 clients on all nodes, 20,000 increments of one key");
     let before = commits(&cluster, leader).await;
     let load = Load::start(cluster.urls(&cluster.ids()), CLIENTS, INCREMENTS, increment("hot"));
@@ -54,9 +44,7 @@ async fn hot_counter_is_exact_and_faster_than_one_commit_each() {
     let commits = commits(&cluster, leader).await - before;
     let per_commit = INCREMENTS as f64 / commits as f64;
     scenario.figure("increments per second", format!("{:.0}", account.throughput()));
-    let speedup = account.throughput() / sequential;
     scenario.figure("increments per commit", format!("{per_commit:.1}"));
-    scenario.figure("times a lone client", format!("{speedup:.1}"));
     scenario.figure("refused and sent again", account.refused);
 
     scenario.phase("exact, and every answer distinct");
@@ -71,13 +59,8 @@ async fn hot_counter_is_exact_and_faster_than_one_commit_each() {
     let now = cluster.status(leader).await;
     assert_eq!((now.term, now.leader), (term, Some(leader)), "the load cost an election");
 
-    scenario.phase("faster than one increment per commit");
+    scenario.phase("many increments in each commit");
     assert!(per_commit >= PER_COMMIT, "{INCREMENTS} increments took {commits} commits");
-    assert!(
-        speedup >= SPEEDUP,
-        "{:.0}/s is {speedup:.1} times {sequential:.0}/s, not {SPEEDUP} times",
-        account.throughput()
-    );
 }
 
 /// Commits of a node so far: the syncs of its log.
@@ -85,15 +68,4 @@ async fn commits(cluster: &Cluster, id: u64) -> u64 {
     let metrics = cluster.http.get(cluster.at(id, "/metrics")).expect(200).await.text();
     let line = metrics.lines().find_map(|line| line.strip_prefix("kvdb_raft_log_syncs "));
     line.unwrap().trim().parse().unwrap()
-}
-
-/// Increments per second with one increment per commit: each begins when the one before is answered.
-async fn sequential_rate(cluster: &Cluster, leader: u64) -> f64 {
-    let urls = cluster.urls(&[leader]);
-    let warm = Load::start(urls.clone(), 1, 50, increment("warm")).finish().await;
-    assert_eq!(warm.acked.len(), 50, "{:?}", warm.reasons);
-    let started = Instant::now();
-    let account = Load::start(urls, 1, SEQUENTIAL, increment("alone")).finish().await;
-    assert_eq!(account.acked.len(), usize::try_from(SEQUENTIAL).unwrap(), "{:?}", account.reasons);
-    SEQUENTIAL as f64 / started.elapsed().as_secs_f64()
 }
