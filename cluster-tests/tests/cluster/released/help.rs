@@ -78,8 +78,10 @@ impl Help {
         let mut missing: Vec<String> = Vec::new();
         let subcommands = self.subcommands.difference(&today.subcommands);
         missing.extend(subcommands.map(|name| format!("the command `{name}`")));
-        let more = today.arguments.strip_prefix(self.arguments.as_slice());
-        if more.is_none_or(|more| more.contains(&true)) {
+        // An argument may become optional, and a new one must be.
+        let was_required = self.arguments.iter().chain(std::iter::repeat(&false));
+        let needs_more = today.arguments.iter().zip(was_required).any(|(now, then)| *now && !then);
+        if needs_more || today.arguments.len() < self.arguments.len() {
             missing.push(format!("its arguments: {:?} {:?}", self.arguments, today.arguments));
         }
         for (name, flag) in &self.options {
