@@ -50,14 +50,16 @@ impl fmt::Display for LogEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let LogEntry { time, node, kind, script, request, job, message, traceback } = self;
         write!(f, "{} node={node} ", show_exactly(*time))?;
-        let (about, script) = (
-            if job.is_empty() { format!("request={request}") } else { format!("job={job}") },
-            if script.is_empty() { "send" } else { script },
-        );
+        let about = match (request.as_str(), job.as_str()) {
+            ("", "") => String::new(),
+            (request, "") => format!("request={request} "),
+            (_, job) => format!("job={job} "),
+        };
+        let script = if script.is_empty() { "send" } else { script };
         match kind {
-            LogKind::Log => write!(f, "{about} {script}: {message}"),
-            LogKind::Error => write!(f, "{about} ERROR {script}: {message}"),
-            LogKind::Slow => write!(f, "{about} SLOW {script}: {message}"),
+            LogKind::Log => write!(f, "{about}{script}: {message}"),
+            LogKind::Error => write!(f, "{about}ERROR {script}: {message}"),
+            LogKind::Slow => write!(f, "{about}SLOW {script}: {message}"),
             LogKind::Gap => write!(f, "GAP {message}"),
         }?;
         traceback.iter().try_for_each(|line| write!(f, "\n    {line}"))

@@ -38,3 +38,6 @@ pub use types::{
     PolicyChange, ScriptFailure, ScriptInfo, ScriptMetrics, Status, TokenInfo, TokenMinted,
     TransferLeader, Versions, WarningKind,
 };
+
+/// The media type of a script's source that comes from an export. The node does not check it for mistakes of uploading.
+pub const EXPORTED_SOURCE: &str = "application/vnd.kvdb.exported-source";

@@ -332,10 +332,21 @@ impl Client {
         source: Bytes,
         mode: &ScriptMode,
     ) -> Result<String> {
+        self.put_source(bucket, name, (source, SOURCE), mode).await
+    }
+
+    /// The same with a media type, such as [`EXPORTED_SOURCE`](crate::api::EXPORTED_SOURCE).
+    pub async fn put_source(
+        &self,
+        bucket: &str,
+        name: &str,
+        (source, media_type): (Bytes, &'static str),
+        mode: &ScriptMode,
+    ) -> Result<String> {
         let ScriptMode { readonly, run_as } = mode;
         let query = format!("?readonly={readonly}&{}", paths::pair("run_as", run_as));
         let path = format!("{}{query}", paths::script(bucket, name));
-        let mut request = self.request(Method::PUT, &path).header(CONTENT_TYPE, SOURCE)?;
+        let mut request = self.request(Method::PUT, &path).header(CONTENT_TYPE, media_type)?;
         request.body = source;
         let answer = self.transport.call(request).await?;
         Ok(String::from_utf8_lossy(&answer.body).into_owned())

@@ -127,7 +127,7 @@ table! {
         /// X-Forwarded-For gives scripts, rate limits and the audit log the client's address. Default: none, the
         /// header is ignored.
         trusted_proxies: Addresses, "KVDB_TRUSTED_PROXIES", "CIDR,CIDR,…";
-        /// Addresses to which jobs may send requests, separated by commas: `public` for the internet, or addresses and
+        /// Addresses that jobs and `kvdb.fetch` may reach, separated by commas: `public` for the internet, or addresses and
         /// networks, as in `public,10.1.0.0/16`. The same on every node. Default: none, nothing is sent.
         outbound_allow: Addresses, "KVDB_OUTBOUND_ALLOW", "CIDR,CIDR,…";
         /// Memory for the state, in bytes: a cache of what was read, indexes, and changes that are not in a

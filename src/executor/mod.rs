@@ -34,6 +34,8 @@
 //! | [`request_runner`] | one request in its transaction: permissions, idempotency, limits, the script |
 //! | [`mod@prepare`] | the script of a call, and its permissions |
 //! | [`passwords`] | the threads that hash passwords between two runs of a request |
+//! | [`fetches`] | the requests of `kvdb.fetch`, likewise between two runs |
+//! | [`open_sends`] | the outbound requests that a planned handover waits for |
 //! | [`creation`], [`maintenance`] | the requests that create a bucket, advance its time and remove expired rows |
 //! | [`jobs`] | the steps of an app's scheduled jobs, and news of them for the scheduler |
 //! | [`expiries`] | the time of each bucket's next sweep |
@@ -60,8 +62,10 @@ mod bucket_queues;
 mod creation;
 mod diagnostics;
 mod expiries;
+mod fetches;
 mod jobs;
 mod maintenance;
+mod open_sends;
 mod passwords;
 mod pool;
 mod prepare;
@@ -97,8 +101,11 @@ pub use diagnostics::stats::{ScriptStats, Stats};
 use diagnostics::trace::Stage;
 pub use diagnostics::trace::Trace;
 pub use expiries::Expiries;
+pub use fetches::Fetcher;
+use fetches::Fetches;
 pub use jobs::step::{Action, BatchTime, Step};
 pub use jobs::wakeups::NextDue;
+pub use open_sends::{Counted, OpenSends};
 use passwords::Passwords;
 use pool::slow_scripts::SlowScripts;
 use pool::{Pool, threads};
@@ -124,7 +131,7 @@ pub const OUTCOME_TIME: Duration = Duration::from_secs(10);
 const CONFIRM_BATCH_MAX: usize = 1024;
 
 /// The settings of an executor.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Settings {
     /// Threads of the fast lane.
     pub threads: usize,
@@ -142,6 +149,10 @@ pub struct Settings {
     pub idempotency: idempotency::Limits,
     /// The cost of new password hashes.
     pub hash_cost: script::HashCost,
+    /// Sends the requests of `kvdb.fetch`.
+    pub fetcher: Fetcher,
+    /// Counts the calls that have fetched.
+    pub open_sends: Arc<OpenSends>,
 }
 
 /// A request, with the `Idempotency-Key` that its caller gave it.
@@ -155,6 +166,7 @@ pub struct Executor {
     queues: BucketQueues,
     pool: Pool,
     passwords: Passwords,
+    fetches: Fetches,
     slow_scripts: SlowScripts,
     gate: Gate,
     expiries: Expiries,
@@ -195,6 +207,7 @@ impl Executor {
             queues: BucketQueues::default(),
             pool: Pool::new(settings.threads, settings.slow_max),
             passwords: Passwords::new((settings.threads / 2).max(1)),
+            fetches: Fetches::new(Arc::clone(&settings.fetcher)),
             slow_scripts: SlowScripts::new(settings.slow_after),
             gate: Gate::default(),
             expiries: Expiries::default(),
@@ -334,6 +347,7 @@ impl Executor {
             attempts: 0,
             run: 0,
             since,
+            fetching: None,
             trace,
             reply,
             _admitted,

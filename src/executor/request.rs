@@ -1,16 +1,19 @@
 //! A request on its way through the executor.
 
+use std::time::Duration;
+
 use tokio::sync::oneshot;
 
 use super::Admitted;
 use super::diagnostics::trace::{Stage, Trace};
 use super::jobs::step::Step;
+use super::open_sends::Counted;
 use super::response_queue::{CallResult, Slot};
-use crate::error::{Error, Result};
+use crate::error::{Error, Failure, Result};
 use crate::kv::{
     BucketName, Command, Counts, Credential, HostName, IdempotencyKey, Operation, PolicyPatch, jobs,
 };
-use crate::script::{PasswordInput, ScriptCall};
+use crate::script::{Fetch, PasswordInput, ScriptCall};
 
 /// A request for a bucket that may write.
 #[derive(Clone, Debug)]
@@ -97,6 +100,14 @@ impl Reply {
         }
     }
 
+    /// Waits until the caller of a single call has gone.
+    pub(super) async fn closed(&mut self) {
+        match self {
+            Reply::Single(caller) => caller.closed().await,
+            _ => std::future::pending().await,
+        }
+    }
+
     /// Returns true if somebody waits for the response, and has room for it.
     pub(super) fn may_begin(&self) -> bool {
         match self {
@@ -145,6 +156,8 @@ pub(super) struct QueuedRequest {
     pub(super) run: u64,
     /// The second of the executor's time in which it came.
     pub(super) since: u32,
+    /// Set from its first `kvdb.fetch` on, with the time that it has waited for responses.
+    pub(super) fetching: Option<(Counted, Duration)>,
     /// Notes when the request reaches each stage, if its caller asked for that.
     pub(super) trace: Option<Trace>,
     pub(super) reply: Reply,
@@ -165,6 +178,7 @@ impl QueuedRequest {
                 attempts: 0,
                 run: 0,
                 since: 0,
+                fetching: None,
                 trace: None,
                 reply,
                 _admitted,
@@ -173,9 +187,9 @@ impl QueuedRequest {
         )
     }
 
-    /// Returns true if a password hash was computed for this request.
+    /// Returns true if a password hash was computed for this request, or a response fetched.
     pub(super) fn is_resumed(&self) -> bool {
-        matches!(&self.request, BucketRequest::Run(call, _) if call.passwords.iter().flatten().next().is_some())
+        matches!(&self.request, BucketRequest::Run(call, _) if call.has_results())
             || self.idempotency_key.as_ref().is_some_and(IdempotencyKey::is_hardened)
     }
 
@@ -183,8 +197,18 @@ impl QueuedRequest {
         self.trace.iter().for_each(|trace| trace.reach(stage));
     }
 
-    pub(super) fn answer(self, answer: CallResult) {
+    pub(super) fn answer(self, mut answer: CallResult) {
         self.reach(Stage::Committed);
+        // A node passes such a call on to the next leader, which would fetch again without the client's knowledge.
+        if self.fetching.is_some()
+            && let Err(Failure {
+                error: error @ (Error::NotLeader { .. } | Error::NoLeader(_)),
+                ..
+            }) = &mut answer
+        {
+            let why = "the leader changed after `kvdb.fetch`; nothing was written, and a retry fetches again";
+            *error = Error::Overloaded(why.to_owned());
+        }
         self.reply.send(answer);
     }
 
@@ -213,6 +237,8 @@ pub(super) enum RequestOutput {
     Refused(Error),
     /// The run is discarded, and repeated once a password is hashed.
     Hash(Option<PasswordInput>),
+    /// The run is discarded, and repeated with the response to this request.
+    Fetch(Box<Fetch>),
 }
 
 /// An answer that depends on applied state only, and still lacks its read index.

@@ -20,7 +20,7 @@ use crate::kv::{
     Overlay, PolicyPatch, Replaced, Transaction, grant, hosts, idempotency,
 };
 use crate::mutant::{self, Mutant};
-use crate::script::{Handoff, PasswordInput, PreparedCall, Report, ScriptCall, Vm, Watchdog};
+use crate::script::{Handoff, PreparedCall, Report, ScriptCall, Vm, Watchdog};
 
 /// Everything that a request needs to run.
 pub(super) struct RequestRunner<'t> {
@@ -31,8 +31,8 @@ pub(super) struct RequestRunner<'t> {
     pub(super) bucket: BucketId,
     pub(super) bucket_name: &'t str,
     pub(super) term: u64,
-    /// The hash that the script has asked for.
-    pub(super) password: Option<PasswordInput>,
+    /// The hash or the response that the script has asked for.
+    pub(super) handoff: Option<Handoff>,
     /// The result of the request, if it is a step.
     pub(super) step: StepResult,
 }
@@ -94,7 +94,11 @@ impl RequestRunner<'_> {
     fn suspend(&mut self, queued: &QueuedRequest) -> RequestOutput {
         match &queued.request {
             BucketRequest::Run(ScriptCall { passwords: Some(_), .. }, _) => {
-                RequestOutput::Hash(self.password.take())
+                match self.handoff.take() {
+                    Some(Handoff::Fetch(fetch)) => RequestOutput::Fetch(fetch),
+                    Some(Handoff::Password(input)) => RequestOutput::Hash(Some(input)),
+                    _ => RequestOutput::Hash(None),
+                }
             }
             // The key's record is that of a single call with a password.
             _ => RequestOutput::Read(Err(Error::IdempotencyMismatch.into())),
@@ -267,8 +271,8 @@ impl RequestRunner<'_> {
         let begun = Instant::now();
         let report = vm.run(prepared, txn, Rc::clone(&self.watchdog));
         let took = begun.elapsed();
-        if let Some(Handoff::Password(input)) = report.handoff {
-            self.password = Some(input);
+        if report.handoff.as_ref().is_some_and(Handoff::reruns) {
+            self.handoff = report.handoff;
             return (report.txn, report.result);
         }
         if needs_slow_digest(queued, call, &report) {

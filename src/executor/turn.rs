@@ -166,7 +166,7 @@ impl Turn<'_> {
             bucket: self.queue.bucket,
             bucket_name: &meta.name,
             term,
-            password: None,
+            handoff: None,
             step: StepResult::Skipped,
         };
         queued.reach(Stage::Begun);
@@ -184,6 +184,10 @@ impl Turn<'_> {
             (overlay, RequestOutput::Hash(input)) => {
                 self.queue.return_overlay(overlay);
                 self.executor.passwords.submit(self.queue.bucket, queued, input);
+            }
+            (overlay, RequestOutput::Fetch(fetch)) => {
+                self.queue.return_overlay(overlay);
+                super::fetches::submit(self.executor, self.queue.bucket, queued, *fetch);
             }
             (overlay, RequestOutput::Refused(error)) => {
                 self.queue.return_overlay(overlay);

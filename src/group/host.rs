@@ -8,6 +8,7 @@ use tokio::sync::watch;
 use crate::clock::{ClockAndRandom, Skew};
 use crate::config::Intervals;
 use crate::error::Error;
+use crate::executor::Fetcher;
 use crate::peer::{PeerClient, PeerIdentity};
 use crate::raft::BeforeVersion;
 use crate::script::HashCost;
@@ -23,6 +24,8 @@ pub struct Host {
     pub clock: Arc<ClockAndRandom>,
     /// The cost of new password hashes.
     pub hash_cost: HashCost,
+    /// Replaces the network for `kvdb.fetch`.
+    pub fetcher: Option<Fetcher>,
     /// The clock's distance from the voters'; `None` until the clocks of a majority are known.
     pub skew: watch::Sender<Option<Skew>>,
     /// The runtime on which calls of clients are answered.

@@ -80,6 +80,7 @@ use crate::raft::{LogStore, RaftGroup, SharedQuery};
 use crate::storage::State;
 use disk::Disk;
 
+pub use crate::executor::Fetcher;
 pub use crate::raft::{Change, Commit, Kind};
 pub use bucket_shares::BucketShares;
 pub use disk::DISK;

@@ -57,6 +57,8 @@ pub struct ViewRun {
     pub watched: Option<Bytes>,
     /// The inputs that it used besides rows.
     pub inputs: Inputs,
+    /// The script that ran. For an app, that is its `main`.
+    pub(super) script: Option<ScriptName>,
     pub(super) is_void: bool,
     pub(super) saw_pending_expiry: bool,
     pub(super) took: Duration,
@@ -117,6 +119,7 @@ impl Group {
             result: Err(Failure::at(revision, error)),
             watched: None,
             inputs: Inputs::default(),
+            script: None,
             is_void: false,
             saw_pending_expiry,
             took: Duration::ZERO,
@@ -145,6 +148,7 @@ impl Group {
                 .map_err(|error| Failure::at(revision, error)),
             watched: if let Some(Handoff::Watch(prefix)) = handoff { Some(prefix) } else { None },
             inputs,
+            script: Some(call.name),
             is_void,
             saw_pending_expiry: txn.saw_pending_expiry(),
             took,

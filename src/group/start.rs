@@ -15,7 +15,7 @@ use super::runner::{Next, RunOn, Runner};
 use super::{Group, Host, Inner, READ_INDEX};
 use crate::config::{Config, Task, available_memory};
 use crate::error::{Error, Result};
-use crate::executor::{self, Executor, Readers, Settings, Stats};
+use crate::executor::{self, Executor, Fetcher, OpenSends, Readers, Stats};
 use crate::kv::idempotency;
 use crate::peer::Connector;
 use crate::progress::Meter;
@@ -66,8 +66,13 @@ impl Group {
         };
         tokio::spawn(keep_ready_term(raft.clone(), signs, ready));
         let script_stats = Arc::new(Stats::new(Duration::from_millis(config.script_slow_ms)));
+        let jobs = super::jobs::shared::Shared::new(config)?;
+        let own_fetcher = || super::jobs::fetcher(&jobs, raft.clone(), Arc::clone(&host.clock));
+        let fetcher = host.fetcher.clone().unwrap_or_else(own_fetcher);
+        let settings = settings(config, &host, fetcher, Arc::clone(&jobs.open_sends));
+        let (threads, limits) = (settings.threads, settings.limits.clone());
         let executor = Executor::start(
-            settings(config, &host),
+            settings,
             Arc::clone(&state),
             Proposer::new(raft.raft().clone(), host.clients.clone()),
             raft.clone(),
@@ -75,7 +80,6 @@ impl Group {
             Arc::clone(&host.clock),
             Arc::clone(&script_stats),
         )?;
-        let Settings { threads, limits, .. } = settings(config, &host);
         let readers = Readers::start(threads, limits, Arc::clone(&script_stats))?;
         Ok(Group(Arc::new(Inner {
             host,
@@ -85,7 +89,7 @@ impl Group {
             executor,
             readers,
             script_stats,
-            jobs: super::jobs::shared::Shared::new(config)?,
+            jobs,
             live: super::live::Live::default(),
             leader_offset_ms: 0.into(),
             ready_term,
@@ -233,7 +237,12 @@ fn timing(config: &Config) -> Timing {
     }
 }
 
-fn settings(config: &Config, host: &Host) -> executor::Settings {
+fn settings(
+    config: &Config,
+    host: &Host,
+    fetcher: Fetcher,
+    open_sends: Arc<OpenSends>,
+) -> executor::Settings {
     executor::Settings {
         threads: config.executor_threads,
         slow_max: SLOW_SCRIPTS_MAX,
@@ -246,6 +255,8 @@ fn settings(config: &Config, host: &Host) -> executor::Settings {
             value_bytes: config.value_bytes_max,
         },
         hash_cost: host.hash_cost,
+        fetcher,
+        open_sends,
         bucket_keys_max: config.bucket_keys_max,
         bucket_bytes_max: config.bucket_bytes_max,
         idempotency: idempotency::Limits {

@@ -118,6 +118,9 @@ async fn attempt(
             if let Some(response) = response.filter(|_| is_healthy()) {
                 return Ok(response);
             }
+            if is_healthy() {
+                live::check_may_write(head)?;
+            }
         }
         Runs::Script | Runs::Batch | Runs::Leader | Runs::Cluster => {}
     }

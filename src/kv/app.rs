@@ -46,6 +46,17 @@ impl App {
     pub fn is_immutable(&self, path: &str) -> bool {
         is_under(&self.immutable, path)
     }
+
+    /// The same for a path below `public/`.
+    #[must_use]
+    pub fn is_immutable_file(&self, file: &str) -> bool {
+        !self.immutable.is_empty() && self.is_immutable(&path_of_file(file))
+    }
+}
+
+/// The normalized path at which a file is served.
+pub(super) fn path_of_file(file: &str) -> String {
+    normalize_path(&format!("/{}", file.replace('%', "%25").replace(' ', "%20"))).into_owned()
 }
 
 fn is_under(prefixes: &[String], path: &str) -> bool {

@@ -9,6 +9,7 @@ use super::index::{Definition, IndexName};
 use super::jobs::{DeclaredJob, Endpoint, EndpointConfig};
 use super::limits::{DECLARED_MAX, INDEXES_MAX};
 use super::record::ScriptMode;
+use super::web::{self, HeaderRules};
 use crate::error::{Error, Result};
 
 /// Maximum entries of a list, and maximum bytes of each: every request decodes them.
@@ -28,12 +29,21 @@ pub struct AppConfig {
     /// Path prefixes of files that may be cached for a year.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub immutable: Vec<String>,
+    /// Seconds for which an immutable file is still served after a push has removed it. Default: one day.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_immutable: Option<u32>,
     /// Path prefixes under which GET may write.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub get_writes: Vec<String>,
     /// Other origins that may call a bound host; `*` allows all, without cookies.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub origins: Vec<String>,
+    /// Paths to which any site may POST, such as the callback of a sign-in. Each includes the paths below it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub cross_site_posts: Vec<String>,
+    /// Response headers for static files, by a path prefix such as `/assets/` or an ending such as `*.wasm`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub headers: HeaderRules,
     /// The scripts that are public at `/BUCKET/scripts/NAME`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub callable: BTreeMap<String, Callable>,
@@ -119,6 +129,7 @@ impl AppConfig {
         for (field, entries, (is_valid, wanted)) in [
             ("immutable", &self.immutable, prefix),
             ("get_writes", &self.get_writes, prefix),
+            ("cross_site_posts", &self.cross_site_posts, prefix),
             ("origins", &self.origins, origin),
         ] {
             if entries.len() > ENTRIES_MAX
@@ -132,6 +143,7 @@ impl AppConfig {
                 return invalid(format!("{entry:?} in `{field}` is not {wanted}"));
             }
         }
+        web::check_headers(&self.headers)?;
         self.check_indexes()?;
         self.check_jobs()
     }

@@ -13,7 +13,7 @@ use super::secrets::Form;
 const MASK: &[u8] = b"[secret]";
 
 /// The values to mask, the longest first: one may contain another.
-#[derive(Default)]
+#[derive(Clone, Default, PartialEq)]
 pub struct Secrets(Vec<Bytes>);
 
 impl<'v> FromIterator<&'v Bytes> for Secrets {

@@ -147,6 +147,7 @@ pub mod authority;
 pub mod batch;
 pub mod expiry;
 pub mod file;
+pub mod headers;
 pub mod hosts;
 pub mod index;
 pub mod jobs;
@@ -154,8 +155,10 @@ mod mask;
 pub mod migration;
 pub mod operation;
 pub mod push;
+pub mod retired;
 pub mod script_versions;
 pub mod secrets;
+pub mod web;
 
 #[cfg(test)]
 pub(crate) mod tests;

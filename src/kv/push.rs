@@ -18,8 +18,9 @@ use super::keyspace::{Row, Table};
 use super::limits::{FILES_BYTES_MAX, FILES_MAX, TRANSACTION_BYTES_MAX};
 use super::name::ScriptName;
 use super::record::ScriptMode;
-use super::script_versions;
 use super::transaction::Transaction;
+use super::web::Web;
+use super::{retired, script_versions};
 use crate::encoding;
 use crate::error::{Error, Result};
 
@@ -124,7 +125,11 @@ pub fn describe(txn: &mut Transaction) -> Result<Option<AppInfo>> {
     let (jobs, endpoints) = (jobs::declared(txn)?, Endpoint::all(txn)?);
     let endpoints = endpoints.into_iter().map(|(name, endpoint)| (name, endpoint.into())).collect();
     let indexes = index::declared(txn, true)?;
+    let Web { cross_site_posts, keep_immutable, headers } = Web::read(txn)?;
     let config = AppConfig {
+        cross_site_posts,
+        keep_immutable,
+        headers,
         main,
         fallback,
         immutable,
@@ -159,10 +164,17 @@ impl Push {
         }
         jobs::declare(txn, &self.config.jobs, &self.config.endpoints, &self.cluster)?;
         index::switch(txn, &self.config.indexes)?;
+        let AppConfig { cross_site_posts, keep_immutable, headers, .. } = self.config.clone();
+        Web { cross_site_posts, keep_immutable, headers }.write(txn)?;
         if txn.writes().next().is_some()
+            || old.files != new.files
             || old_app.as_ref() != Some(&app)
             || old.scripts != new.scripts
         {
+            let is_current = |path: &str| new.files.contains_key(path);
+            let removed = old.files.iter().filter(|(path, _)| !is_current(path));
+            let removed = removed.map(|(path, file)| (path.clone(), file.bytes));
+            retired::update(txn, (&app, keep_immutable), removed, is_current)?;
             app.version = txn.revision();
             for (row, value) in
                 [(App::row(), encoding::encode(&app)?), (Manifest::row(), encoding::encode(&new)?)]
@@ -241,9 +253,6 @@ impl Push {
     }
 
     fn write_files(&self, txn: &mut Transaction, old: &Manifest, new: &Manifest) -> Result<()> {
-        for path in old.files.keys().filter(|path| !new.files.contains_key(*path)) {
-            txn.put_row(Row::named(Table::File, path), None)?;
-        }
         // Both maps have the same keys.
         for ((path, info), (content, _)) in new.files.iter().zip(self.files.values()) {
             if old.files.get(path) == Some(info) {

@@ -35,6 +35,8 @@ pub struct Environment {
     pub clock: Arc<ClockAndRandom>,
     /// The cost of new password hashes.
     pub hash_cost: HashCost,
+    /// Replaces the network for `kvdb.fetch`.
+    pub fetcher: Option<crate::group::Fetcher>,
     /// True if no other node may join. Then there is no peer port.
     pub is_alone: bool,
     /// The bound host that serves local requests outside of the API's paths, such as those of a development proxy.
@@ -72,6 +74,7 @@ impl Node {
             identity,
             clock: environment.clock,
             hash_cost: environment.hash_cost,
+            fetcher: environment.fetcher,
             skew: watch::Sender::new(None),
             clients,
             intervals: config.intervals()?,

@@ -1,4 +1,4 @@
-//! Sends the requests of jobs: once, to an allowed address, without redirects or proxies.
+//! Sends the requests of jobs and of `kvdb.fetch`: once, to an allowed address, without redirects or proxies.
 
 mod address;
 mod signature;
@@ -31,6 +31,9 @@ use crate::tls::{self, ClientTls};
 const IDLE_TIME: Duration = Duration::from_secs(4);
 /// Maximum bytes that are kept of a response's headers.
 const HEADER_BYTES_MAX: usize = 16 << 10;
+
+/// The lifetime of a signature for an object store: as long as S3 lets clocks differ.
+const S3_SIGNATURE_SECONDS: u32 = 900;
 
 /// Maximum number of a response's headers. hyper's own is 100.
 const HEADERS_MAX: usize = 1024;
@@ -174,6 +177,18 @@ impl Outbound {
         }
     }
 
+    /// The same for a caller that needs the body: a response that breaks off counts as none.
+    pub async fn fetch(&self, attempt: &Attempt<'_>) -> Response {
+        let response = self.send(attempt).await;
+        match response.body.len() {
+            bytes if response.truncated && bytes < JOB_PAYLOAD_BYTES_MAX => {
+                let status = response.status;
+                Response::failed(format!("the response ({status}) broke off after {bytes} bytes"))
+            }
+            _ => response,
+        }
+    }
+
     async fn request(
         &self,
         attempt: &Attempt<'_>,
@@ -181,9 +196,7 @@ impl Outbound {
         body: &mut Vec<u8>,
     ) -> std::result::Result<(), String> {
         self.guard.allowed.check_any()?;
-        let Attempt { send, endpoint, .. } = attempt;
-        let url =
-            join(endpoint.parsed_url().map_err(|error| error.to_string())?, &send.request.path);
+        let (send, url) = (attempt.send, url(attempt).map_err(|error| error.to_string())?);
         let guard =
             Guard { members: self.members_at(&url, &attempt.members).await, ..self.guard.clone() };
         // reqwest calls no resolver for an IP address.
@@ -251,16 +264,17 @@ fn client(guard: Guard, tls: &ClientTls) -> Result<Client> {
     builder.build().map_err(|error| Error::Internal(format!("the outbound client: {error}")))
 }
 
-/// Appends a request's path and query to those of the endpoint.
-fn join(mut url: Url, path_and_query: &str) -> Url {
-    let (path, query) = path_and_query.split_once('?').unwrap_or((path_and_query, ""));
-    if !path.is_empty() {
-        url.set_path(&format!("{}{path}", url.path().trim_end_matches('/')));
-    }
-    if !query.is_empty() {
-        url.set_query(Some(&url.query().map_or(query.to_owned(), |own| format!("{own}&{query}"))));
-    }
-    url
+/// The URL of an attempt, signed if its endpoint is an object store.
+fn url(Attempt { send, endpoint, now, .. }: &Attempt<'_>) -> Result<Url> {
+    let url = endpoint.url_of(&send.request)?;
+    let Some(s3) = &endpoint.s3 else { return Ok(url) };
+    // S3 rejects its own headers unless they are signed.
+    let headers = send.request.headers.iter().chain(&endpoint.headers);
+    let own: BTreeMap<_, _> =
+        headers.map(|(name, value)| (name.to_ascii_lowercase(), value)).collect();
+    let own = own.iter().filter(|(name, _)| name.starts_with("x-amz-"));
+    let own: Vec<_> = own.map(|(name, value)| (name.as_str(), value.as_str())).collect();
+    s3.sign(&send.request.method, url, &own, (*now, S3_SIGNATURE_SECONDS))
 }
 
 /// The script's headers, then the endpoint's, then the node's.

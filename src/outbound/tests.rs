@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use serde_json::json;
 
 use super::*;
-use crate::kv::jobs::{EndpointConfig, RequestSpec};
+use crate::kv::jobs::{EndpointConfig, Request, RequestSpec};
 
 fn allowed(text: &str) -> Allowed {
     Allowed::parse(&text.split_terminator(',').map(str::to_owned).collect::<Vec<_>>()).unwrap()
@@ -42,7 +42,9 @@ fn a_path_stays_below_the_endpoint() {
         ("https://a.test/hook/", "", "https://a.test/hook/"),
         ("https://a.test", "//b.test/", "https://a.test//b.test/"),
     ] {
-        assert_eq!(join(base.parse().unwrap(), path).as_str(), expected);
+        let endpoint: EndpointConfig = serde_json::from_value(json!({"url": base})).unwrap();
+        let request = Request { path: path.to_owned(), ..RequestSpec::default().build().unwrap() };
+        assert_eq!(Endpoint::from(endpoint).url_of(&request).unwrap().as_str(), expected);
     }
 }
 
@@ -63,6 +65,15 @@ fn receiver(response: String) -> (u16, std::sync::mpsc::Receiver<String>) {
 }
 
 async fn attempt(allow: &str, url: &str, members: &[String]) -> Response {
+    attempt_by(async |outbound, attempt| outbound.send(attempt).await, allow, url, members).await
+}
+
+async fn attempt_by(
+    request: impl AsyncFn(&Outbound, &Attempt<'_>) -> Response,
+    allow: &str,
+    url: &str,
+    members: &[String],
+) -> Response {
     let resolver: Resolver = Arc::new(|_| async { Ok(vec![[127, 0, 0, 1].into()]) }.boxed());
     let endpoint: EndpointConfig = serde_json::from_value(json!({"url": url})).unwrap();
     let send: Send = serde_json::from_value(
@@ -76,7 +87,7 @@ async fn attempt(allow: &str, url: &str, members: &[String]) -> Response {
         timeout: Duration::from_secs(20),
         members: members.to_vec(),
     };
-    Outbound::new(allowed(allow), resolver).unwrap().send(&attempt).await
+    request(&Outbound::new(allowed(allow), resolver).unwrap(), &attempt).await
 }
 
 #[tokio::test]
@@ -115,15 +126,17 @@ async fn only_an_allowed_address_gets_a_connection() {
 }
 
 #[tokio::test]
-async fn a_long_or_broken_body_keeps_its_status() {
+async fn a_long_or_broken_body_keeps_its_status_unless_a_fetch_lacks_it() {
     for sent in [3, 200_000] {
         let (port, _requests) = receiver(format!(
             "HTTP/1.1 201 Created\r\ncontent-length: 200000\r\n\r\n{}",
             "x".repeat(sent)
         ));
-        let Response { status, body, truncated, .. } =
-            attempt("127.0.0.1", &format!("http://name.test:{port}"), &[]).await;
+        let url = format!("http://name.test:{port}");
+        let Response { status, body, truncated, .. } = attempt("127.0.0.1", &url, &[]).await;
         assert_eq!((status, truncated, body.len()), (201, true, sent.min(64 << 10)));
+        let fetched = attempt_by(async |own, it| own.fetch(it).await, "127.0.0.1", &url, &[]).await;
+        assert_eq!(fetched.status, if sent == 3 { 0 } else { 201 }, "{:?}", fetched.error);
     }
 }
 

@@ -14,7 +14,7 @@ use crate::kv::Answer;
 const HEADERS_BYTES_MAX: usize = 8 << 10;
 
 /// The header that says when to ask again. It is about the refusal, so `kvdb.abort` keeps it.
-pub(super) const RETRY_AFTER: &str = "retry-after";
+const RETRY_AFTER: &str = "retry-after";
 
 const SET_COOKIE: &str = "set-cookie";
 

@@ -75,7 +75,9 @@ impl Options<'_> {
             let name = string_or_none(&name).unwrap_or_default();
             let problem = if self.names.contains(&name.as_str()) {
                 let Err(wanted) = read(&name, &value) else { return Ok(()) };
-                format!("`{name}` of `kvdb.{}` is {wanted}, not {}", self.function, shown(&value))
+                let has_wrong_entry = value.is_table() && wanted.starts_with("a table");
+                let got = if has_wrong_entry { "this table".to_owned() } else { shown(&value) };
+                format!("`{name}` of `kvdb.{}` is {wanted}, not {got}", self.function)
             } else {
                 let (name, names) = (name.escape_default(), self.names.join("`, `"));
                 format!("`{name}` is no option of `kvdb.{}`: it has `{names}`", self.function)
@@ -90,6 +92,9 @@ fn shown(value: &Value) -> String {
     match value {
         Value::String(text) if text.as_bytes().len() <= 32 => {
             format!("{:?}", text.to_string_lossy())
+        }
+        Value::String(text) if text.as_bytes().len() > NAME_BYTES_MAX => {
+            format!("a string of {} bytes", text.as_bytes().len())
         }
         Value::Number(float) => float.to_string(),
         value => match numbers::whole(value) {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
+use super::fetch::{Fetch, Fetched};
 use super::header_use;
 use super::limits::Cost;
 use super::password::{PasswordInput, PasswordResult};
@@ -30,8 +31,30 @@ pub struct HttpRequest {
     pub headers: Arc<[(String, String)]>,
     /// The body.
     pub body: Bytes,
+    /// The parameters and fields that `kvdb.var` cannot hold whole: those whose name is repeated, and files.
+    pub fields: Vec<Field>,
     /// Set for a request to an app. Then `path` is relative to the app, and `headers` has `authorization`.
     pub app: Option<AppRequest>,
+}
+
+/// A parameter of the query, or a field of a form.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Field {
+    /// Its name.
+    pub name: String,
+    /// Its value, or a file's content.
+    pub value: Bytes,
+    /// Set for a file.
+    pub file: Option<Box<Upload>>,
+}
+
+/// A file as its client describes it.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Upload {
+    /// Its name, without a folder.
+    pub name: String,
+    /// Its media type.
+    pub media_type: String,
 }
 
 /// The parts of a request that only apps have.
@@ -117,6 +140,8 @@ pub struct ScriptCall {
     pub entropy: Entropy,
     /// The password hashes that earlier runs asked for; `None` if the call cannot run again.
     pub passwords: Option<Vec<PasswordResult>>,
+    /// The responses that earlier runs asked for.
+    pub fetched: Vec<Fetched>,
     /// Set for a job.
     pub job: Option<Arc<JobContext>>,
     /// Set when a live query runs again.
@@ -151,7 +176,22 @@ impl ScriptCall {
     pub fn new(name: ScriptName, vars: BTreeMap<String, Bytes>, request: HttpRequest) -> Self {
         let (vars, request) = (Arc::new(vars), Arc::new(request));
         let entropy = Entropy::default();
-        ScriptCall { name, vars, request, entropy, passwords: None, job: None, rerun: None }
+        ScriptCall {
+            name,
+            vars,
+            request,
+            entropy,
+            passwords: None,
+            fetched: Vec::new(),
+            job: None,
+            rerun: None,
+        }
+    }
+
+    /// Returns true if an earlier run has asked for a hash or a response.
+    #[must_use]
+    pub fn has_results(&self) -> bool {
+        !self.fetched.is_empty() || self.passwords.as_ref().is_some_and(|hashes| !hashes.is_empty())
     }
 }
 
@@ -175,8 +215,18 @@ pub struct PreparedCall {
 pub enum Handoff {
     /// Compute this, then run the call again.
     Password(PasswordInput),
+    /// Send this, then run the call again.
+    Fetch(Box<Fetch>),
     /// Respond with a watch of this prefix.
     Watch(Bytes),
+}
+
+impl Handoff {
+    /// Returns true if the run is discarded and repeated.
+    #[must_use]
+    pub fn reruns(&self) -> bool {
+        matches!(self, Handoff::Password(_) | Handoff::Fetch(_))
+    }
 }
 
 /// The result of a call.

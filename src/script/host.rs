@@ -12,6 +12,7 @@ use super::arguments;
 use super::budget::{Budget, OrMessage};
 use super::cache::Cache;
 use super::call::{HttpRequest, Inputs, JobContext, PreparedCall, Rerun};
+use super::fetch::Replay;
 use super::limits::Limits;
 use super::log::Log;
 use super::modules::Modules;
@@ -22,6 +23,7 @@ use super::scope::Scope;
 use super::stack::raise;
 use crate::error::{Error, Result};
 use crate::kv::Secrets;
+use crate::kv::jobs::references::Placeholders;
 use crate::kv::{Key, Permission, Transaction, index};
 
 /// The state that host functions share.
@@ -47,11 +49,14 @@ pub(super) struct Session {
     pub(super) vars: Arc<BTreeMap<String, Bytes>>,
     pub(super) request: Arc<HttpRequest>,
     pub(super) passwords: Option<Vec<PasswordResult>>,
+    /// `None` if the call cannot run again.
+    pub(super) fetches: Option<Replay>,
     pub(super) secrets: Secrets,
+    pub(super) placeholders: Placeholders,
     pub(super) job: Option<Arc<JobContext>>,
     pub(super) rerun: Option<Rerun>,
     pub(super) inputs: Inputs,
-    /// The time that the script sees. Only a test file advances it.
+    /// The time that the script sees. Only `kvdb.fetch` and a test file advance it.
     pub(super) now: u64,
     /// The text of the last table that was raised as an error.
     pub(super) table_error: Option<String>,
@@ -80,8 +85,11 @@ impl Host {
         self.random.begin(call.seed, call.call.entropy);
         let mut secrets = Secrets::default();
         call.call.job.iter().flat_map(|job| &job.secrets).for_each(|value| secrets.add(value));
+        let fetches = call.call.passwords.is_some().then(|| Replay::new(&call.call.fetched));
         *self.session.borrow_mut() = Some(Session {
-            now: txn.now(),
+            now: fetches.as_ref().and_then(Replay::time).unwrap_or(txn.now()),
+            fetches,
+            placeholders: Placeholders::default(),
             txn,
             scope: Scope::new(call.grant.clone()),
             answer: AnswerBuilder::default(),
@@ -193,6 +201,9 @@ impl Session {
     pub(super) fn check_writable(&self, permission: Permission) -> Result<()> {
         if writes(permission) {
             self.txn.check_writable().map_err(|error| match self.request.app {
+                Some(_) if self.inputs.is_live => {
+                    Error::Forbidden("a live route is read-only: write in a POST route".to_owned())
+                }
                 Some(_) => Error::Forbidden(format!(
                     "{} is read-only: use POST, or list the path under `get_writes` in app.toml",
                     self.request.method

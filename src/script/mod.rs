@@ -53,12 +53,14 @@ mod call;
 mod compile;
 mod compiled;
 mod fallible;
+mod fetch;
 mod flags;
 mod functions;
 mod globals;
 mod header_use;
 mod hints;
 mod host;
+mod jwt;
 mod lexer;
 mod limits;
 mod lint;
@@ -80,10 +82,11 @@ mod value;
 mod vm;
 
 pub use call::{
-    AppRequest, Entropy, Handoff, HttpRequest, Inputs, JobContext, PreparedCall, REMOTE_ADDR,
-    Report, Rerun, ScriptCall,
+    AppRequest, Entropy, Field, Handoff, HttpRequest, Inputs, JobContext, PreparedCall,
+    REMOTE_ADDR, Report, Rerun, ScriptCall, Upload,
 };
 pub use compile::check;
+pub use fetch::{Fetch, Fetched};
 pub use functions::LIST_WARNING;
 pub use limits::{Cost, Limits, Watchdog};
 pub use lint::{DEFINITIONS, Finding, Linter, unknown_indexes};

@@ -58,6 +58,11 @@ impl RefusedWrites {
         }
         answer
     }
+
+    /// Its text on one line, as an error's message must be.
+    pub(super) fn summary(&self) -> String {
+        self.to_string().replacen('\n', ": ", 1).replace('\n', "; ")
+    }
 }
 
 impl fmt::Display for RefusedWrites {

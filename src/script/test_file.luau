@@ -7,6 +7,7 @@ local PURE = { "base64", "compare", "equal", "fold", "hex", "hmac", "html", "jso
 local DEPTH_MAX = 100
 -- Values up to this length are shown in the message, longer ones as a diff.
 local SHORT = 40
+local BOUNDARY = "kvdb-test-5f0c9b7e41d2a863"
 local MOCK_OPTIONS = { "status", "headers", "json", "body" }
 
 type Options = { [string]: any }
@@ -96,25 +97,60 @@ local function encode(value: any): string
 	return text or fail(problem)
 end
 
+-- The values of a field, which a list repeats.
+local function values_of(name: any, field: any): { string }
+	local values = {}
+	for index, value in if type(field) == "table" then field else { field } do
+		if type(index) ~= "number" or type(value) == "table" then
+			fail(`the field {show(name, "")} of a form cannot be a table, except a list of values: send it as json`)
+		end
+		table.insert(values, tostring(value))
+	end
+	return values
+end
+
 local function form(fields: Options): string
 	local pairs = {}
 	for _, name in sorted_keys(expect(fields, "table", "a form")) do
-		if type(fields[name]) == "table" then
-			fail(`the field {show(name, "")} of a form cannot be a table: send it as json`)
+		for _, value in values_of(name, fields[name]) do
+			table.insert(pairs, `{url.encode(tostring(name))}={url.encode(value)}`)
 		end
-		table.insert(pairs, `{url.encode(tostring(name))}={url.encode(tostring(fields[name]))}`)
 	end
 	return table.concat(pairs, "&")
 end
 
+local function multipart(fields: Options, files: Options): string
+	local parts = {}
+	local function add(name: any, rest: string, body: string)
+		table.insert(parts, `--{BOUNDARY}\r\ncontent-disposition: form-data; name="{name}"{rest}\r\n\r\n{body}\r\n`)
+	end
+	for _, name in sorted_keys(expect(fields, "table", "a form")) do
+		for _, value in values_of(name, fields[name]) do
+			add(name, "", value)
+		end
+	end
+	for _, name in sorted_keys(expect(files, "table", "`files`")) do
+		local given = expect(files[name], "table", "a file")
+		for _, item in if given[1] then given else { given } do
+			local file = options_of("request", item, { "name", "type", "body" })
+			local quoted = string.gsub(expect(file.name, "string", "a file's name"), '"', "%%22")
+			add(name, `; filename="{quoted}"\r\ncontent-type: {file.type or "application/octet-stream"}`, file.body or "")
+		end
+	end
+	return `{table.concat(parts)}--{BOUNDARY}--\r\n`
+end
+
 -- Returns the headers and the body of a request.
 local function content(options: Options): ({ [string]: string }, string)
-	if (options.json ~= nil and (options.form or options.body)) or (options.form and options.body) then
+	local is_form = options.form or options.files
+	if (options.json ~= nil and (is_form or options.body)) or (is_form and options.body) then
 		fail("a request has only one of json, form and body")
 	end
 	local headers, body = {}, options.body or ""
 	if options.json ~= nil then
 		headers["content-type"], body = "application/json", encode(options.json)
+	elseif options.files then
+		headers["content-type"], body = `multipart/form-data; boundary={BOUNDARY}`, multipart(options.form or {}, options.files)
 	elseif options.form then
 		headers["content-type"], body = "application/x-www-form-urlencoded", form(options.form)
 	end
@@ -131,9 +167,11 @@ local function check_field(_: Options, name: any)
 	end
 end
 
+local respond: (request: Options) -> Options
+
 -- Returns a response, and its cookies.
 local function send(caller: string?, method: string, path: string, headers: Options, body: string): (Options, { string })
-	local status, fields, text = node.send({ caller = caller, method = method, path = path, headers = headers, body = body })
+	local status, fields, text = node.send({ caller = caller, method = method, path = path, headers = headers, body = body }, respond)
 	local response, cookies = { status = status, headers = {}, body = text } :: Options, {}
 	for _, field in fields do
 		local name, value = field[1], field[2]
@@ -198,7 +236,7 @@ function methods.request(t: Options, method: string, path: string, given: Option
 	if string.sub(expect(path, "string", "the path of t:request(method, path)"), 1, 1) ~= "/" then
 		fail(`the path of t:request begins with a slash, unlike {show(path, "")}`)
 	end
-	local options = options_of("request", given, { "json", "form", "body", "headers", "query" })
+	local options = options_of("request", given, { "json", "form", "files", "body", "headers", "query" })
 	local headers, body = content(options)
 	headers.cookie = headers.cookie or cookie_header(t)
 	path = with_query(path, options.query)
@@ -315,15 +353,23 @@ end
 local function decode_form(text: string): Options
 	local fields = {}
 	for name, value in string.gmatch(text, "([^&=]+)=([^&]*)") do
-		fields[url.decode(name)] = url.decode(value)
+		local key, text = url.decode(name), url.decode(value)
+		if type(fields[key]) == "table" then
+			table.insert(fields[key], text)
+		else
+			fields[key] = if fields[key] then { fields[key], text } else text
+		end
 	end
 	return fields
 end
 
 -- Records a request, and returns the response of its mock.
-local function respond(request: Options): Options
-	local mock = mocks[request.endpoint] or fail(`a job sends to "{request.endpoint}": call t:mock("{request.endpoint}") first`)
+function respond(request: Options): Options
+	local mock = mocks[request.endpoint] or fail(`the app sends to "{request.endpoint}": call t:mock("{request.endpoint}") first`)
 	local media, path, query = request.headers["content-type"] or "", string.match(request.path, "^([^?]*)%??(.*)$")
+	if string.match(path, "^%a") then
+		request.url, path = request.path, string.match(path, "^%a+://[^/]*(.*)$")
+	end
 	request.endpoint, request.path, request.query, request.time = nil, path, decode_form(query), node.now()
 	request.json = if string.find(media, "json", 1, true) then json.decode(request.body) else nil
 	request.form = if string.find(media, "urlencoded", 1, true) then decode_form(request.body) else nil

@@ -21,6 +21,7 @@ use super::{compile, value};
 use crate::encoding;
 use crate::error::{Error, Result};
 use crate::kv::jobs::{Response, Send};
+use crate::kv::limits::JOB_PAYLOAD_BYTES_MAX;
 use crate::kv::memory::MemoryStore;
 use crate::kv::{
     BucketId, Grant, Overlay, Row, Script, ScriptMode, ScriptName, Store, Transaction,
@@ -61,8 +62,12 @@ pub struct TestResponse {
 pub trait TestHost {
     /// Receives the names of a file's tests, and returns the index of the one to run.
     fn select(&self, names: Vec<String>) -> Option<usize>;
-    /// Sends a request.
-    fn send(&self, request: TestRequest) -> std::result::Result<TestResponse, String>;
+    /// Sends a request. `mock` responds to its fetches, and returns `None` to fail the test.
+    fn send(
+        &self,
+        request: TestRequest,
+        mock: &mut dyn FnMut(Send) -> Option<Response>,
+    ) -> std::result::Result<TestResponse, String>;
     /// The time, in Unix milliseconds.
     fn now(&self) -> u64;
     /// Begins to advance the time by seconds, or by a duration such as `1h`.
@@ -161,7 +166,10 @@ fn install(
         function(lua, host, move |_, _, names| Ok(own.select(names).map(|index| index + 1)))?,
     )?;
     let own = Rc::clone(tests);
-    node.raw_set("send", function(lua, host, move |_, lua, request| send(&*own, lua, &request))?)?;
+    node.raw_set(
+        "send",
+        function(lua, host, move |_, lua, (request, mock)| send(&*own, lua, &request, &mock))?,
+    )?;
     let own = Rc::clone(tests);
     node.raw_set("now", function(lua, host, move |_, _, ()| Ok(own.now()))?)?;
     let own = Rc::clone(tests);
@@ -193,7 +201,12 @@ fn install(
     globals.shared.raw_set("_run_tests", run)
 }
 
-fn send(tests: &dyn TestHost, lua: &Lua, request: &Table) -> mlua::Result<(u16, Table, LuaString)> {
+fn send(
+    tests: &dyn TestHost,
+    lua: &Lua,
+    request: &Table,
+    mock: &Function,
+) -> mlua::Result<(u16, Table, LuaString)> {
     let request = TestRequest {
         caller: request.raw_get("caller")?,
         method: request.raw_get("method")?,
@@ -201,7 +214,12 @@ fn send(tests: &dyn TestHost, lua: &Lua, request: &Table) -> mlua::Result<(u16, 
         headers: request.raw_get::<Table>("headers")?.pairs().collect::<mlua::Result<_>>()?,
         body: value::bytes(&request.raw_get("body")?),
     };
-    let response = tests.send(request).map_err(|why| raise(lua, &why))?;
+    let mut failure = None;
+    let response = tests.send(request, &mut |send| {
+        let response = sent_table(lua, send).and_then(|sent| read_response(mock.call(sent)?));
+        response.map_err(|error| failure = Some(error)).ok()
+    });
+    let response = response.map_err(|why| failure.unwrap_or_else(|| raise(lua, &why)))?;
     let headers =
         lua.create_sequence_from(response.headers.into_iter().map(|(name, value)| [name, value]))?;
     Ok((response.status, headers, lua.create_string(&response.body)?))
@@ -212,18 +230,29 @@ fn proceed(
     lua: &Lua,
     response: Option<Table>,
 ) -> mlua::Result<Option<Table>> {
-    let read = |response: Table| {
-        let headers = response.raw_get::<Table>("headers")?.pairs().collect::<mlua::Result<_>>()?;
-        let body = value::bytes(&response.raw_get("body")?);
-        mlua::Result::Ok(Response {
-            status: response.raw_get("status")?,
-            headers,
-            body,
-            ..Response::default()
-        })
-    };
-    let next = tests.proceed(response.map(read).transpose()?).map_err(|why| raise(lua, &why))?;
-    let Some(Send { endpoint, request, key, .. }) = next else { return Ok(None) };
+    let response = response.map(read_response).transpose()?;
+    tests
+        .proceed(response)
+        .map_err(|why| raise(lua, &why))?
+        .map(|send| sent_table(lua, send))
+        .transpose()
+}
+
+fn read_response(response: Table) -> mlua::Result<Response> {
+    let headers = response.raw_get::<Table>("headers")?.pairs().collect::<mlua::Result<_>>()?;
+    let mut body = value::bytes(&response.raw_get("body")?);
+    let truncated = body.len() > JOB_PAYLOAD_BYTES_MAX;
+    body.truncate(JOB_PAYLOAD_BYTES_MAX);
+    Ok(Response {
+        status: response.raw_get("status")?,
+        headers,
+        body,
+        truncated,
+        ..Response::default()
+    })
+}
+
+fn sent_table(lua: &Lua, Send { endpoint, request, key, .. }: Send) -> mlua::Result<Table> {
     let sent = lua.create_table_from([
         ("endpoint", endpoint),
         ("method", request.method),
@@ -232,5 +261,5 @@ fn proceed(
     ])?;
     sent.raw_set("headers", request.headers)?;
     sent.raw_set("body", lua.create_string(&request.body)?)?;
-    Ok(Some(sent))
+    Ok(sent)
 }

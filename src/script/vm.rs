@@ -171,14 +171,14 @@ impl Machine {
         let handoff = answer.handoff.take();
         refused_writes.first.iter_mut().for_each(|write| secrets.mask_text(write));
         let result = result.and_then(|()| {
-            if matches!(handoff, Some(Handoff::Password(_))) {
+            if handoff.as_ref().is_some_and(Handoff::reruns) {
                 return Err(Error::NeedsHash);
             }
             let (answer, keep) = answer.finish();
             if !keep {
                 txn.discard();
             } else if call.is_private && refused_writes.count > 0 {
-                return Err(Error::Script { message: refused_writes.to_string(), traceback: None });
+                return Err(Error::Script { message: refused_writes.summary(), traceback: None });
             }
             Ok(refused_writes.add_header(answer))
         });
@@ -243,6 +243,7 @@ fn outcome(
 /// Returns true if the client of an app has sent a path, a parameter or a body that is not UTF-8.
 fn has_invalid_text(Session { request, vars, .. }: &Session) -> bool {
     let path: Vec<u8> = percent_encoding::percent_decode_str(&request.path).collect();
-    let mut texts = vars.values().map(|value| &value[..]).chain([&path[..], &request.body[..]]);
+    let values = vars.values().chain(request.fields.iter().map(|field| &field.value));
+    let mut texts = values.map(|value| &value[..]).chain([&path[..], &request.body[..]]);
     request.app.is_some() && texts.any(|text| std::str::from_utf8(text).is_err())
 }

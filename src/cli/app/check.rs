@@ -13,7 +13,7 @@ use super::problem::Problem;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, report};
 use crate::kv::jobs::Endpoint;
-use crate::kv::{AppConfig, FilePath, ScriptName};
+use crate::kv::{AppConfig, FilePath, ScriptName, web};
 use crate::script::{self, DEFINITIONS, Linter};
 
 type Result<T> = std::result::Result<T, CliError>;
@@ -110,24 +110,29 @@ fn check_jobs(folder: &Folder) -> Vec<Problem> {
         let endpoint = Endpoint::from(config.clone());
         endpoint.check(name).ok()?;
         let expanded = endpoint.expand(|secret| Ok(endpoint.placeholder(secret))).ok()?;
-        Some(format!("`endpoints.{name}`: {}", expanded.parsed_url().err()?))
+        Some(format!("`endpoints.{name}`: {}", expanded.check_expanded().err()?))
     });
     jobs.chain(endpoints).map(|message| in_config(folder, &message)).collect()
 }
 
 /// Finds settings that a node accepts, but that cannot do what they seem to.
 pub(super) fn lint_config(folder: &Folder) -> Vec<Problem> {
-    let AppConfig { get_writes, immutable, .. } = &folder.config;
+    let AppConfig { get_writes, immutable, cross_site_posts, headers, .. } = &folder.config;
     let patterns = get_writes
         .iter()
         .chain(immutable)
+        .chain(cross_site_posts)
         .filter(|prefix| prefix.contains("/:") || prefix.contains("/{"));
     let patterns = patterns.map(|prefix| {
         format!(
             "{prefix:?} is a pattern, but only prefixes are compared: end it before the parameter"
         )
     });
-    patterns.map(|message| in_config(folder, &message)).collect()
+    let unused = headers
+        .keys()
+        .filter(|pattern| !folder.files.keys().any(|file| web::matches(pattern, file)))
+        .map(|pattern| format!("the headers for {pattern:?} match no file under public/"));
+    patterns.chain(unused).map(|message| in_config(folder, &message)).collect()
 }
 
 /// Those, and the mistakes that would fail at run time.

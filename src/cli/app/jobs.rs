@@ -1,6 +1,7 @@
 //! `kvdb job`.
 
 use clap::{Args, Subcommand};
+use futures::future::join_all;
 
 use super::check::count;
 use crate::api::BucketSize;
@@ -10,10 +11,15 @@ use crate::api::jobs::{
 use crate::api::logs::one_line;
 use crate::api::time::show;
 use crate::cli::terminal::error::CliError;
-use crate::cli::terminal::io::{StatusLine, note, print_json, read, report, without_bom};
+use crate::cli::terminal::io::{StatusLine, confirm, note, print_json, read, report, without_bom};
 use crate::cli::terminal::table::{print_record, print_rows};
-use crate::client::{Client, JobQuery, ListFormat};
-use crate::kv::jobs::JobId;
+use crate::client::{Client, ClientError, JobQuery, ListFormat};
+use crate::kv::jobs::{DECLARED_PREFIX, JobId};
+
+/// Requests that `cancel` has in flight, so that they share commits.
+const CANCELS_AT_ONCE: usize = 64;
+/// The options by which `cancel` selects jobs instead of by their IDs.
+const SELECTORS: [&str; 3] = ["state", "prefix", "all"];
 
 type Result<T> = std::result::Result<T, CliError>;
 
@@ -49,9 +55,15 @@ pub(crate) enum Job {
         /// The job as JSON; `-` reads standard input.
         json: String,
     },
-    /// Remove a job, even one whose request may have been sent.
-    #[command(alias = "delete", after_help = "Examples:\n  kvdb job cancel shop remind-7 --key S")]
-    Cancel(Named),
+    /// Remove jobs, even those whose request may have been sent.
+    #[command(
+        alias = "delete",
+        after_help = "Examples:
+  kvdb job cancel shop remind-7 remind-8 --key S
+  kvdb job cancel shop --state failed --key S
+  kvdb job cancel shop --prefix mailing- --yes --key S"
+    )]
+    Cancel(Cancel),
     /// Make a job due now, or retry failed ones. It does not wait for the result.
     #[command(
         alias = "retry",
@@ -104,6 +116,28 @@ pub(crate) struct Named {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct Cancel {
+    /// Name of the bucket.
+    bucket: String,
+    /// IDs of the jobs.
+    #[arg(value_name = "ID", value_parser = job_id)]
+    #[arg(required_unless_present_any = SELECTORS, conflicts_with_all = SELECTORS)]
+    ids: Vec<String>,
+    /// All jobs in this state.
+    #[arg(long, value_parser = ["scheduled", "queued", "sending", "failed"])]
+    state: Option<String>,
+    /// All jobs whose ID begins with this.
+    #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    prefix: Option<String>,
+    /// All jobs, except those of app.toml.
+    #[arg(long, conflicts_with_all = ["state", "prefix"])]
+    all: bool,
+    /// Do not ask for confirmation.
+    #[arg(long)]
+    yes: bool,
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct Buckets {
     /// Name of the bucket.
     #[arg(required_unless_present = "all", conflicts_with = "all")]
@@ -144,7 +178,7 @@ impl Job {
                 note_standstill(client, &bucket).await;
                 Ok(())
             }
-            Job::Cancel(Named { bucket, id }) => Ok(client.cancel_job(&bucket, &id).await?),
+            Job::Cancel(cancel) => cancel.run(client).await,
             Job::Run { bucket, id, .. } => run(client, &bucket, id).await,
             Job::Status { bucket, json: true } => print_json(&client.scheduler(&bucket).await?),
             Job::Status { bucket, json: false } => {
@@ -200,6 +234,65 @@ fn row(info: &JobInfo) -> Vec<String> {
     ]
 }
 
+impl Cancel {
+    async fn run(self, client: &Client) -> Result<()> {
+        let Cancel { bucket, ids, state, prefix, yes, .. } = self;
+        if !ids.is_empty() {
+            return cancel_each(client, &bucket, &ids).await;
+        }
+        let mut jobs = list(client, &bucket, JobQuery { state, prefix, cursor: None }).await?;
+        jobs.retain(|job| !job.id.starts_with(DECLARED_PREFIX));
+        // Cancelling the first job of a queue would start the next one.
+        jobs.sort_by_key(|job| job.state != State::Queued);
+        if !yes && !jobs.is_empty() {
+            confirm(&format!("Cancel {} of `{bucket}`?", count(jobs.len() as u64, "job")))?;
+        }
+        let (progress, mut cancelled) = (StatusLine::alone(), 0);
+        let (queued, others) =
+            jobs.split_at(jobs.partition_point(|job| job.state == State::Queued));
+        for part in queued.chunks(CANCELS_AT_ONCE).chain(others.chunks(CANCELS_AT_ONCE)) {
+            progress.show(&format!("{cancelled} of {} jobs", jobs.len()));
+            for result in join_all(part.iter().map(|job| client.cancel_job(&bucket, &job.id))).await
+            {
+                match result {
+                    Ok(()) => cancelled += 1,
+                    // It has finished meanwhile.
+                    Err(ClientError::Refused { status: 404, .. }) => {}
+                    Err(error) => {
+                        drop(progress);
+                        note(&format!(
+                            "cancelled at least {cancelled} of {}: run the command again",
+                            jobs.len()
+                        ));
+                        return Err(error.into());
+                    }
+                }
+            }
+        }
+        drop(progress);
+        match jobs.len() as u64 - cancelled {
+            0 => report(&format!("cancelled {}", count(cancelled, "job"))),
+            gone => report(&format!(
+                "cancelled {}; {gone} had finished meanwhile",
+                count(cancelled, "job")
+            )),
+        }
+    }
+}
+
+/// Tries every ID, because a job that has just finished must not keep the others alive.
+async fn cancel_each(client: &Client, bucket: &str, ids: &[String]) -> Result<()> {
+    let mut last_error = None;
+    for id in ids {
+        match client.cancel_job(bucket, id).await {
+            Ok(()) if ids.len() > 1 => note(&format!("cancelled {}", one_line(id))),
+            Ok(()) => {}
+            Err(error) => last_error.replace(error).iter().for_each(|e| note(&e.to_string())),
+        }
+    }
+    last_error.map_or(Ok(()), |error| Err(error.into()))
+}
+
 /// Runs one job, or else all failed ones.
 async fn run(client: &Client, bucket: &str, id: Option<String>) -> Result<()> {
     let failed = JobQuery { state: Some(State::Failed.as_str().to_owned()), ..JobQuery::default() };
@@ -247,7 +340,7 @@ pub(crate) async fn note_orphans(client: &Client, bucket: &str, script: &str) {
     let jobs = match list(client, bucket, JobQuery::default()).await {
         Ok(jobs) => jobs,
         // The releases before 0.3 have no jobs.
-        Err(CliError::Client(crate::client::ClientError::Refused { status: 404, .. })) => return,
+        Err(CliError::Client(ClientError::Refused { status: 404, .. })) => return,
         Err(failure) => {
             return note(&format!(
                 "warning: could not check whether jobs need this script: {failure}"

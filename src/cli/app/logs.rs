@@ -53,17 +53,23 @@ impl Logs {
         // Each problem is reported once, when it begins.
         let mut last_problem = None;
         loop {
-            let (entries, problem) =
-                match client.logs(&self.bucket, &mut query).await.map_err(CliError::from) {
-                    Ok((entries, true)) => (entries, None),
-                    Ok((entries, false)) => {
-                        (entries, Some("a node did not respond: its entries are missing"))
-                    }
-                    Err(failure) if failure.is_retryable() && query.cursor.is_some() => {
-                        (Vec::new(), Some("the cluster is unavailable; retrying"))
-                    }
-                    Err(failure) => return Err(failure),
-                };
+            let (entries, problem) = match client
+                .logs(&self.bucket, &mut query)
+                .await
+                .map_err(CliError::from)
+            {
+                Ok((entries, true)) => (entries, None),
+                Ok((entries, false)) => (
+                    entries,
+                    Some(
+                        "a node did not respond, so its entries are missing; `kvdb status` shows which",
+                    ),
+                ),
+                Err(failure) if failure.is_retryable() && query.cursor.is_some() => {
+                    (Vec::new(), Some("the cluster is unavailable; retrying"))
+                }
+                Err(failure) => return Err(failure),
+            };
             for entry in &entries {
                 if self.json {
                     print_json(entry)

@@ -18,7 +18,7 @@ use crate::cli::terminal::io::{StatusLine, confirm, note, print_lines};
 use crate::cli::terminal::key_encoding::bucket_name;
 use crate::client::Client;
 use crate::kv::Callable;
-use crate::kv::app_config::RunAs;
+use crate::kv::app_config::{AppConfig, RunAs};
 use crate::kv::index::{IndexInfo, IndexState};
 use crate::kv::limits::TRANSACTION_BYTES_MAX;
 
@@ -73,7 +73,7 @@ impl Push {
                 "--message is limited to {MESSAGE_BYTES_MAX} bytes"
             )));
         }
-        match print_lines(summary(&changes, folder.config != stored.config).as_bytes()) {
+        match print_lines(summary(&changes, &folder.config, &stored).as_bytes()) {
             // Behind `| head`, the push is still to be done.
             Err(CliError::Closed) => {}
             printed => printed?,
@@ -274,7 +274,7 @@ fn mode(callable: Option<Callable>) -> String {
     format!("callable as the {who}{}", if readonly { ", read-only" } else { "" })
 }
 
-fn summary(changes: &[Change<'_>], has_new_config: bool) -> String {
+fn summary(changes: &[Change<'_>], config: &AppConfig, stored: &AppInfo) -> String {
     let line = |change: &Change<'_>| {
         let verb = match (change.stored, change.local) {
             (None, _) => "add   ",
@@ -283,8 +283,9 @@ fn summary(changes: &[Change<'_>], has_new_config: bool) -> String {
         };
         format!("{verb}  {}\n", shown(&change.path()))
     };
-    has_new_config
-        .then(|| format!("change  {CONFIG}\n"))
+    let verb = if stored.version == 0 { "add   " } else { "change" };
+    (*config != stored.config)
+        .then(|| format!("{verb}  {CONFIG}\n"))
         .into_iter()
         .chain(changes.iter().map(line))
         .collect()

@@ -8,6 +8,7 @@ use serde::Serialize;
 use tokio::sync::mpsc;
 
 use super::imported_app::ImportedApp;
+use crate::api::EXPORTED_SOURCE;
 use crate::api::time::moment;
 use crate::backup::{Digest, EXPORT_FORMAT, Line, PolicyLine};
 use crate::cli::index::builds;
@@ -228,8 +229,8 @@ async fn add_script(
         readonly: line.readonly.unwrap_or_default(),
         run_as: line.run_as.unwrap_or_else(|| "caller".to_owned()),
     };
-    let version =
-        client.put_script(bucket, &name, line.source.unwrap_or_default().into(), &mode).await?;
+    let source = (line.source.unwrap_or_default().into(), EXPORTED_SOURCE);
+    let version = client.put_source(bucket, &name, source, &mode).await?;
     versions.push(
         version
             .trim()

@@ -33,7 +33,7 @@ pub struct Logged {
     pub time: u64,
     /// The script that was called; empty for a send.
     pub script: String,
-    /// The ID of the request, or that of the job.
+    /// The ID of the request, or that of the job; empty for a summary.
     pub request: String,
     /// True for a job.
     pub is_job: bool,
@@ -57,6 +57,11 @@ impl Logged {
             kind,
             message,
         }
+    }
+
+    /// A line about many calls of a script.
+    pub(crate) fn of_script(script: String, time: u64, message: String) -> Self {
+        Logged { time, script, request: String::new(), is_job: false, kind: LogKind::Line, message }
     }
 
     /// A failed attempt to send.

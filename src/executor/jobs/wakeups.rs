@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::kv::jobs::Due;
 use crate::kv::{Effect, Table};
 
-/// For each lane of a bucket, a position that is not after its first due job. A lane is an endpoint, or `""` for scripts.
+/// For each lane of a bucket, a position that is not after its first due job. A lane is an endpoint or a script.
 #[derive(Debug, Default)]
 pub struct NextDue(pub BTreeMap<String, Due>);
 

@@ -1,6 +1,6 @@
 //! The work that starts one bucket's due jobs.
 //!
-//! Scripts and each endpoint have a *lane*, so none waits behind another. The task keeps only the place of each lane's next
+//! Each script and each endpoint has a *lane*, so none waits behind another. The task keeps only the place of each lane's next
 //! job, and sleeps until the earliest: pending jobs cost neither memory nor CPU.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,13 +12,14 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use tokio::time::Instant;
 
+use super::pace::Pace;
 use super::send;
 use crate::config::Task;
 use crate::error::{Error, Result};
 use crate::executor::{Action, BatchTime, BucketRequest, NextDue, StepResult};
 use crate::group::Group;
 use crate::group::driver::{self, Progress};
-use crate::kv::jobs::{self, Change, Due, Endpoint, Job, Scheduler, Work};
+use crate::kv::jobs::{self, Change, Due, Endpoint, Job, Scheduler, Work, is_script_lane};
 use crate::kv::limits::BUCKET_SENDS_MAX;
 use crate::kv::{BucketId, SharedView, Transaction};
 use crate::metrics;
@@ -33,6 +34,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 struct Finished {
     lane: String,
     started: Due,
+    /// The time for which the endpoint should get no further request.
+    pause: Option<Duration>,
     /// The place to look at again, because a step had no effect.
     again: Option<Due>,
 }
@@ -48,6 +51,9 @@ pub(super) struct Bucket {
     tokens: (f64, Instant),
     /// Lanes take turns at going first.
     round: usize,
+    /// The lane of the last batch of scripts. One batch runs at a time, so the lanes of scripts take turns.
+    last_script: String,
+    pace: Pace,
     /// The next time at which the schedule is read from the state again. That also notices a step of the clock.
     rescan: Instant,
 }
@@ -96,6 +102,8 @@ impl Bucket {
             open: BTreeMap::new(),
             running: FuturesUnordered::new(),
             round: 0,
+            last_script: String::new(),
+            pace: Pace::default(),
             rescan: now,
         }
     }
@@ -105,7 +113,7 @@ impl Bucket {
         let (view, mut txn) = self.group.applied(self.id)?;
         let scheduler = Scheduler::read(&mut txn)?;
         if is_rescan {
-            if scheduler.jobs == 0 && self.running.is_empty() {
+            if self.pace.prune(Instant::now()) && scheduler.jobs == 0 && self.running.is_empty() {
                 return Ok(None);
             }
             self.next_due = NextDue(Due::firsts(&*view, self.id)?.into_iter().collect());
@@ -128,13 +136,12 @@ impl Bucket {
             (self.tokens.0 + self.tokens.1.elapsed().as_secs_f64() * rate).min(rate),
             Instant::now(),
         );
-        let mut due: Vec<_> = self
-            .next_due
-            .0
-            .iter()
-            .filter(|(_, first)| first.wake <= now)
-            .map(|(lane, _)| lane.clone())
-            .collect();
+        let due = self.next_due.0.iter().filter(|(_, first)| first.wake <= now);
+        let (scripts, mut due): (Vec<_>, Vec<_>) =
+            due.map(|(lane, _)| lane.clone()).partition(|lane| is_script_lane(lane));
+        due.extend(
+            scripts.iter().find(|lane| **lane > self.last_script).or(scripts.first()).cloned(),
+        );
         self.round += 1;
         let (first, mut wait) = (self.round % due.len().max(1), Duration::MAX);
         due.rotate_left(first);
@@ -144,12 +151,25 @@ impl Bucket {
             } else {
                 (self.tokens.0.floor() / (due.len() - done) as f64).ceil() as usize
             };
-            let room = self.room(txn, lane)?;
-            let started = self.start_lane(view, txn, lane, room.min(share))?;
+            let endpoint = if is_script_lane(lane) { None } else { Endpoint::read(txn, lane)? };
+            let (per_minute, time) =
+                (endpoint.as_ref().and_then(|own| own.per_minute), Instant::now());
+            let room = self.room(lane, endpoint.as_ref());
+            let limit = room.min(share).min(self.pace.allows(lane, per_minute, time));
+            let started = self.start_lane(view, txn, lane, limit)?;
             self.tokens.0 -= started as f64;
+            self.pace.count(lane, per_minute, started, time);
+            let is_due = self.next_due.0.get(lane).is_some_and(|first| first.wake <= now);
+            if is_script_lane(lane) && limit > 0 {
+                self.last_script.clone_from(lane);
+                if started == 0 && scripts.len() > 1 {
+                    wait = Duration::ZERO;
+                }
+            }
             // A full lane goes on when one of its steps ends.
-            if started < room && self.next_due.0.get(lane).is_some_and(|first| first.wake <= now) {
-                wait = PAUSE;
+            if started < room && is_due {
+                let paced = Some(self.pace.wait(lane, time)).filter(|paced| !paced.is_zero());
+                wait = wait.min(paced.unwrap_or(PAUSE));
             }
         }
         let later = self
@@ -162,20 +182,19 @@ impl Bucket {
     }
 
     /// The number of jobs that a lane may start now.
-    fn room(&self, txn: &mut Transaction, lane: &str) -> Result<usize> {
-        let own = self.open.get(lane).map_or(0, BTreeSet::len);
-        if lane.is_empty() {
-            return Ok(if own == 0 { BATCH_MAX } else { 0 });
+    fn room(&self, lane: &str, endpoint: Option<&Endpoint>) -> usize {
+        let open = |of_scripts: bool| -> usize {
+            let lanes = self.open.iter().filter(|(lane, _)| is_script_lane(lane) == of_scripts);
+            lanes.map(|(_, open)| open.len()).sum()
+        };
+        if is_script_lane(lane) {
+            return if open(true) == 0 { BATCH_MAX } else { 0 };
         }
-        let sends: usize =
-            self.open.iter().filter(|(lane, _)| !lane.is_empty()).map(|(_, open)| open.len()).sum();
+        let own = self.open.get(lane).map_or(0, BTreeSet::len);
         // The first request is always allowed, so that hanging endpoints block no other.
         let of_bucket =
-            (BUCKET_SENDS_MAX as usize).saturating_sub(sends).max(usize::from(own == 0));
-        Ok(Endpoint::read(txn, lane)?
-            .map_or(1, |endpoint| endpoint.concurrency())
-            .saturating_sub(own)
-            .min(of_bucket))
+            (BUCKET_SENDS_MAX as usize).saturating_sub(open(false)).max(usize::from(own == 0));
+        endpoint.map_or(1, Endpoint::concurrency).saturating_sub(own).min(of_bucket)
     }
 
     /// Starts up to `limit` jobs, and moves the lane's place past them.
@@ -190,13 +209,13 @@ impl Bucket {
         let (mut batch, mut started, mut next) = (Vec::new(), 0, None);
         for due in first.onwards(&**view, self.id, lane) {
             let is_first_of_bucket =
-                self.open.iter().all(|(lane, open)| lane.is_empty() || open.is_empty());
+                self.open.iter().all(|(lane, open)| is_script_lane(lane) || open.is_empty());
             let (due, open) = (due?, self.open.entry(lane.to_owned()).or_default());
             if open.contains(&due.id()) {
                 continue;
             }
             let may_start = due.wake <= txn.clock() && started < limit;
-            let permit = (may_start && !lane.is_empty())
+            let permit = (may_start && !is_script_lane(lane))
                 .then(|| self.group.0.jobs.admit_send(open.is_empty(), is_first_of_bucket));
             if !may_start || matches!(permit, Some(None)) {
                 next = Some(due);
@@ -209,11 +228,15 @@ impl Bucket {
                 Some(permit) => {
                     open.insert(due.id());
                     let sent = send::start(self.group.clone(), self.id, due.id(), job, permit);
+                    // One tenant's 429 says nothing about the URLs of the others.
+                    let is_shared =
+                        Endpoint::read(txn, lane)?.is_some_and(|own| own.takes_any_url());
                     let lane = lane.to_owned();
                     self.running.push(Box::pin(async move {
+                        let send::Sent { is_settled, pause } = sent.await.unwrap_or_default();
                         // The job may have moved within the lane, where it was skipped as open.
-                        let again = (!sent.await.unwrap_or(false)).then(Due::default);
-                        Finished { lane, started: due, again }
+                        let again = (!is_settled).then(Due::default);
+                        Finished { lane, started: due, pause: pause.filter(|_| !is_shared), again }
                     }));
                 }
                 None => batch.push((due, job)),
@@ -224,13 +247,14 @@ impl Bucket {
             None => self.next_due.0.remove(lane),
         };
         if let Some((first, _)) = batch.first() {
-            self.open.entry(String::new()).or_default().insert(first.id());
-            self.running.push(fire(self.group.clone(), self.id, batch).boxed());
+            self.open.entry(lane.to_owned()).or_default().insert(first.id());
+            self.running.push(fire(self.group.clone(), self.id, lane.to_owned(), batch).boxed());
         }
         Ok(started)
     }
 
-    fn finish(&mut self, Finished { lane, started, again }: Finished) {
+    fn finish(&mut self, Finished { lane, started, pause, again }: Finished) {
+        pause.into_iter().for_each(|pause| self.pace.pause(&lane, Instant::now() + pause));
         if self
             .open
             .get_mut(&lane)
@@ -243,7 +267,7 @@ impl Bucket {
 }
 
 /// Runs a batch of scripts, in their order.
-async fn fire(group: Group, bucket: BucketId, batch: Vec<(Due, Job)>) -> Finished {
+async fn fire(group: Group, bucket: BucketId, lane: String, batch: Vec<(Due, Job)>) -> Finished {
     let (shared, time) = (&group.0.jobs, Arc::<BatchTime>::default());
     let started = batch.first().map(|(due, _)| due.clone()).unwrap_or_default();
     let is_slow = |(_, job): &(Due, Job)| matches!(&job.work, Work::Script { script, .. } if group.0.executor.is_slow(bucket, script));
@@ -280,5 +304,5 @@ async fn fire(group: Group, bucket: BucketId, batch: Vec<(Due, Job)>) -> Finishe
     if has_error || !time.pause().is_zero() {
         tokio::time::sleep(if has_error { time.pause().max(PAUSE) } else { time.pause() }).await;
     }
-    Finished { lane: String::new(), started, again }
+    Finished { lane, started, pause: None, again }
 }

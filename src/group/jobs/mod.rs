@@ -3,7 +3,7 @@
 //! It reads applied state only, and proposes steps that check the job's version. So it needs no state that survives a term.
 
 mod bucket;
-mod open_sends;
+mod pace;
 mod send;
 pub(super) mod shared;
 
@@ -12,12 +12,12 @@ use std::sync::Arc;
 use futures::stream::{self, StreamExt};
 
 use self::bucket::Bucket;
-use self::open_sends::Counted;
+pub(super) use self::send::fetcher;
 pub use self::send::outcome;
 use super::Group;
 use super::runner::Next;
 use crate::error::{Error, Missing, Result};
-use crate::executor::{Action, BatchTime, BucketRequest, Step, StepResult};
+use crate::executor::{Action, BatchTime, BucketRequest, Counted, Step, StepResult};
 use crate::kv::jobs::{self, Due, JobId, Response, Scheduler, Send, Work};
 use crate::kv::{BucketId, BucketName, SharedView, Transaction, store, transaction};
 use crate::metrics::JobFigures;
@@ -120,9 +120,11 @@ impl Group {
         let action = Action::of(&id, job.clone(), &Arc::<BatchTime>::default());
         let result = self.step(bucket, id.clone(), job.version, action).await?;
         Ok(match (result, job.work) {
-            (StepResult::Claimed { version }, Work::Send(send)) => {
-                Stepped::Claimed(id, version, Box::new(send))
-            }
+            (StepResult::Claimed { version }, Work::Send(send)) => Stepped::Claimed(
+                id,
+                version,
+                Box::new(jobs::references::resolve_send(&mut txn, send)?),
+            ),
             _ => Stepped::Ran,
         })
     }

@@ -1,49 +1,62 @@
 //! One attempt to send: claim, request, settle.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::JoinHandle;
 
-use super::shared::SendPlace;
+use super::shared::{SendPlace, Shared};
+use crate::clock::ClockAndRandom;
 use crate::error::{Error, Missing, Result};
-use crate::executor::{Action, StepResult};
+use crate::executor::{Action, Fetcher, StepResult};
 use crate::failpoint;
 use crate::group::Group;
 use crate::kv::Secrets;
-use crate::kv::jobs::step::CLAIM_MARGIN_MS;
+use crate::kv::jobs::step::{CLAIM_MARGIN_MS, endpoint_pause_ms};
 use crate::kv::jobs::{self, Endpoint, Job, JobId, Response, Send, Work, references};
 use crate::kv::{BucketId, Transaction, secrets};
 use crate::metrics;
 use crate::mutant::{self, Mutant};
 use crate::outbound::Attempt;
+use crate::raft::RaftGroup;
+use crate::script::Fetch;
 
 /// The pause after a step that was rejected.
 const PAUSE: Duration = Duration::from_millis(250);
 /// Maximum bytes of a response's body that its error quotes.
 const BODY_QUOTED_MAX: usize = 200;
 
+/// The end of an attempt.
+#[derive(Default)]
+pub(super) struct Sent {
+    /// True if it was made and settled.
+    pub(super) is_settled: bool,
+    /// The time for which the receiver wants no further request.
+    pub(super) pause: Option<Duration>,
+}
+
 /// Makes an attempt on a task of its own, which outlives the scheduler in a graceful shutdown. It ends with this leader's
-/// term. Its result is true if the attempt was made and settled.
+/// term.
 pub(super) fn start(
     group: Group,
     bucket: BucketId,
     id: JobId,
     job: Job,
     place: SendPlace,
-) -> JoinHandle<bool> {
+) -> JoinHandle<Sent> {
     let mut ready_term = group.0.ready_term.clone();
     let term = *ready_term.borrow();
     tokio::spawn(async move {
         let _place = place;
         tokio::select! {
             biased;
-            _ = ready_term.wait_for(|now| now.is_none() || *now != term) => false,
-            is_settled = run(&group, bucket, &id, job) => is_settled,
+            _ = ready_term.wait_for(|now| now.is_none() || *now != term) => Sent::default(),
+            sent = run(&group, bucket, &id, job) => sent,
         }
     })
 }
 
-async fn run(group: &Group, bucket: BucketId, id: &JobId, job: Job) -> bool {
+async fn run(group: &Group, bucket: BucketId, id: &JobId, job: Job) -> Sent {
     let claim = group.step(bucket, id.clone(), job.version, Action::Claim);
     if mutant::is(Mutant::SendBeforeClaim) {
         let _ = request(group, bucket, id, job.version).await;
@@ -52,22 +65,23 @@ async fn run(group: &Group, bucket: BucketId, id: &JobId, job: Job) -> bool {
         Ok(StepResult::Claimed { version }) => {
             request(group, bucket, id, version).await.map(|response| (version, response))
         }
-        Ok(_) => return false,
+        Ok(_) => return Sent::default(),
         Err(error) => Err(error),
     };
     let Ok((version, Some(response))) = attempted else {
         tokio::time::sleep(PAUSE).await;
-        return false;
+        return Sent::default();
     };
     if failpoint::reach("before-settle").await.is_err() {
-        return false;
+        return Sent::default();
     }
     metrics::count_job_attempt("send", response.is_success());
+    let pause = endpoint_pause_ms(&response, group.now_ms()).map(Duration::from_millis);
     // While the disk is full, the response waits here: sending again would be worse.
     loop {
         match group.step(bucket, id.clone(), version, Action::Settle(response.clone())).await {
-            Ok(settled) => return settled == StepResult::Done,
-            Err(Error::NotFound { what: Missing::Bucket, .. }) => return false,
+            Ok(settled) => return Sent { is_settled: settled == StepResult::Done, pause },
+            Err(Error::NotFound { what: Missing::Bucket, .. }) => return Sent::default(),
             Err(_) => tokio::time::sleep(PAUSE).await,
         }
     }
@@ -100,8 +114,10 @@ async fn request(
     let response = match prepared {
         Ok(_) if left == 0 => Response::failed("the attempt was not made in time"),
         Ok((send, endpoint)) => {
-            let (timeout, members) =
-                (Duration::from_millis(endpoint.timeout_ms().min(left)), members(group));
+            let (timeout, members) = (
+                Duration::from_millis(endpoint.timeout_ms().min(left)),
+                members(&group.0.raft, &group.0.jobs.listen),
+            );
             let attempt = Attempt { send: &send, endpoint: &endpoint, now, timeout, members };
             group.0.jobs.outbound.send(&attempt).await
         }
@@ -111,12 +127,29 @@ async fn request(
     Ok(Some(outcome(&name, response, &masked)))
 }
 
+/// Sends the requests of `kvdb.fetch`, by the same rules as those of jobs.
+pub(in crate::group) fn fetcher(
+    shared: &Shared,
+    raft: RaftGroup,
+    clock: Arc<ClockAndRandom>,
+) -> Fetcher {
+    let (outbound, listen) = (Arc::clone(&shared.outbound), shared.listen.clone());
+    Arc::new(move |Fetch { send, endpoint, masked, .. }, timeout| {
+        let (outbound, now, members) =
+            (Arc::clone(&outbound), clock.now_ms(), members(&raft, &listen));
+        Box::pin(async move {
+            let attempt = Attempt { send: &send, endpoint: &endpoint, now, timeout, members };
+            outcome(&send.endpoint, outbound.fetch(&attempt).await, &masked)
+        })
+    })
+}
+
 /// The addresses of all members. Each may listen on this node's ports, too.
-fn members(group: &Group) -> Vec<String> {
-    let mut members = group.0.jobs.listen.to_vec();
-    for member in group.0.raft.members() {
+fn members(raft: &RaftGroup, listen: &[String]) -> Vec<String> {
+    let mut members = listen.to_vec();
+    for member in raft.members() {
         let host = member.peer.peer_addr.rsplit_once(':').unwrap_or_default().0;
-        let ports = group.0.jobs.listen.iter().filter_map(|address| address.rsplit(':').next());
+        let ports = listen.iter().filter_map(|address| address.rsplit(':').next());
         members.extend(ports.map(|port| format!("{host}:{port}")));
         members.extend([member.peer.url, member.peer.peer_addr]);
     }

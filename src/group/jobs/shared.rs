@@ -6,10 +6,9 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::open_sends::{Counted, OpenSends};
-
 use crate::config::{Config, Toggle};
 use crate::error::Result;
+use crate::executor::{Counted, OpenSends};
 use crate::kv::BucketId;
 use crate::kv::jobs::Scheduler;
 use crate::outbound::{Outbound, system_resolver};
@@ -29,12 +28,12 @@ pub(super) type SendPlace = (OwnedSemaphorePermit, Counted);
 pub(in crate::group) struct Shared {
     pub(super) is_on: bool,
     pub(super) per_second: u32,
-    pub(super) outbound: Outbound,
+    pub(super) outbound: Arc<Outbound>,
     pub(super) steps: Semaphore,
     pub(super) slow: Semaphore,
     /// The places for any request, for the first of an endpoint, and for the first of a bucket.
     sends: [Arc<Semaphore>; 3],
-    pub(super) open_sends: OpenSends,
+    pub(in crate::group) open_sends: Arc<OpenSends>,
     /// The addresses at which this node listens. Behind a port mapping, they are not those that it advertises.
     pub(super) listen: [String; 2],
     /// The totals of each bucket that has a task, and the time of its first step that has not begun.
@@ -46,11 +45,11 @@ impl Shared {
         Ok(Shared {
             is_on: config.jobs == Toggle::On,
             per_second: config.bucket_jobs_per_second,
-            outbound: Outbound::new(config.outbound_allow()?, system_resolver())?,
+            outbound: Arc::new(Outbound::new(config.outbound_allow()?, system_resolver())?),
             steps: Semaphore::new(STEPS_MAX),
             slow: Semaphore::new(SLOW_MAX),
             sends: std::array::from_fn(|_| Arc::new(Semaphore::new(SENDS_MAX))),
-            open_sends: OpenSends::default(),
+            open_sends: Arc::default(),
             listen: [config.listen.clone(), config.peer_listen.clone()],
             figures: Mutex::default(),
         })

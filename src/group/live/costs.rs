@@ -5,9 +5,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use crate::executor::{LogKind, Logged, Stats};
-use crate::kv::BucketId;
-use crate::script::ScriptCall;
+use crate::executor::{Logged, Stats};
+use crate::kv::{BucketId, ScriptName};
 
 /// A bucket's reruns may take one part in this many of one core.
 const SHARE: u32 = 2;
@@ -40,6 +39,7 @@ impl Budget {
 
 /// One rerun.
 pub(super) struct Cost {
+    pub(super) script: ScriptName,
     pub(super) route: Option<String>,
     pub(super) took: Duration,
     pub(super) fuel: u64,
@@ -48,7 +48,7 @@ pub(super) struct Cost {
 
 /// The reruns of one route since the last summary.
 struct Total {
-    call: ScriptCall,
+    script: String,
     runs: u64,
     changed: u64,
     took: Duration,
@@ -66,12 +66,12 @@ struct Totals {
 }
 
 impl Costs {
-    pub(super) fn add(&self, bucket: BucketId, call: &ScriptCall, cost: Cost) {
+    pub(super) fn add(&self, bucket: BucketId, cost: Cost) {
         let totals = &mut *self.0.lock();
         totals.since.get_or_insert_with(Instant::now);
-        let route = cost.route.unwrap_or_else(|| call.name.to_string());
-        let new =
-            || Total { call: call.clone(), runs: 0, changed: 0, took: Duration::ZERO, fuel: 0 };
+        let script = cost.script.to_string();
+        let route = cost.route.unwrap_or_else(|| script.clone());
+        let new = || Total { script, runs: 0, changed: 0, took: Duration::ZERO, fuel: 0 };
         let total = totals.routes.entry((bucket, route)).or_insert_with(new);
         total.runs += 1;
         total.changed += u64::from(cost.is_changed);
@@ -85,14 +85,14 @@ impl Costs {
             let is_due = totals.since.is_some_and(|since| since.elapsed() >= LOG_EVERY);
             if is_due { std::mem::take(&mut *totals) } else { return }
         };
-        for ((bucket, route), Total { call, runs, changed, took, fuel }) in totals.routes {
+        for ((bucket, route), Total { script, runs, changed, took, fuel }) in totals.routes {
             let message = format!(
                 "live {route}: {runs} rerun{} in {} s, {changed} changed, {:.1} ms, {fuel} steps",
                 if runs == 1 { "" } else { "s" },
                 LOG_EVERY.as_secs(),
                 took.as_secs_f64() * 1e3
             );
-            stats.logs.push(bucket, Logged::new(&call, now, LogKind::Line, message));
+            stats.logs.push(bucket, Logged::of_script(script, now, message));
         }
     }
 }

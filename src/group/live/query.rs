@@ -136,6 +136,7 @@ impl Follower {
         let timeout = self.timeout(&reads, run.inputs.reads_clock);
         self.dependent.end_run(reads);
         let (took, fuel, route) = (run.took, run.fuel, run.inputs.route.clone());
+        let script = run.script.clone().unwrap_or_else(|| self.live.call.name.clone());
         let update = self.update_of(run);
         let outcome = match (&update, self.last) {
             (Err(_), _) => RerunOutcome::Ended,
@@ -143,8 +144,8 @@ impl Follower {
             (Ok(_), _) => RerunOutcome::Unchanged,
         };
         metrics::observe_rerun(outcome, waited, took);
-        let cost = Cost { route, took, fuel, is_changed: outcome == RerunOutcome::Changed };
-        self.group.0.live.costs.add(self.live.bucket, &self.live.call, cost);
+        let cost = Cost { script, route, took, fuel, is_changed: outcome == RerunOutcome::Changed };
+        self.group.0.live.costs.add(self.live.bucket, cost);
         let update = update?;
         self.last = Some((update.revision, update.digest));
         self.audience.deliver(&update, self.first_late).await;

@@ -54,6 +54,7 @@ pub(crate) fn script_call(head: &RequestHead, body: Bytes) -> Result<ScriptCall>
         path: site.path.clone(),
         headers: script_headers(head, Some(&body)),
         body,
+        fields: site.query.beyond_vars(&form, &[]),
         app: Some(AppRequest { form_error, ..site.request.clone() }),
     };
     Ok(ScriptCall::new(ScriptName::parse(MAIN)?, vars, request))

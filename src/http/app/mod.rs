@@ -4,6 +4,8 @@
 //! lose their cookies. The receiving node alone finds the app, checks the origin and adds the headers for browsers.
 
 pub(super) mod call;
+mod compress;
+mod files;
 mod origin;
 mod read;
 mod watch;
@@ -32,11 +34,12 @@ use crate::api::{Applied, ErrorCode};
 use crate::error::{Error, Failure, Missing, Result};
 use crate::kv::HostName;
 
+const BODY: &str = "a request body";
 /// The row of requests that only read.
 pub(super) const READ: Endpoint = Endpoint {
     others: Others::Passed,
     runs: Runs::Replica,
-    limit: BodyLimit::value("a request body"),
+    limit: BodyLimit::value(BODY),
     metric: "app",
     handler: |server, head, body| read::read(server, head, body).boxed(),
     ..DEFAULT
@@ -148,9 +151,7 @@ async fn admit(
     let (body, substitute) = if is_safe(&head.method) {
         let mut response = execute(server, head, Ok(&READ), body).await?;
         match response.extensions_mut().remove() {
-            Some(read::MayWrite { has_substitute }) => {
-                (Body::empty(), has_substitute.then_some(response))
-            }
+            Some(read::MayWrite(substitute)) => (Body::empty(), substitute),
             None => return Ok(response),
         }
     } else {
@@ -162,7 +163,8 @@ async fn admit(
     }
     let header = site.to_header()?;
     head.headers.insert(SITE, header);
-    Ok(read::or_substitute(execute(server, head, Ok(&WRITE), body).await?, substitute))
+    Ok(read::or_substitute(head, execute(server, head, Ok(&WRITE), body).await?, substitute)
+        .await?)
 }
 
 async fn execute(
@@ -184,6 +186,10 @@ fn fail(server: &ServerState, head: &RequestHead, mut failure: Failure) -> Respo
         (&head.site, &failure.error)
     {
         failure.error = Error::not_found(Missing::App, &site.request.base);
+    }
+    if let Error::TooLarge { limit: BODY, .. } = failure.error {
+        let remedy = "an app can have large files uploaded to an object store, with `kvdb.presign`";
+        failure.error = Error::Oversized(format!("{}: {remedy}", failure.error));
     }
     with_applied(error_response(head, &failure), ErrorCode::of(&failure.error).applied())
 }

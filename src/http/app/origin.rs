@@ -17,6 +17,7 @@ use crate::http::request::websocket::is_same_origin;
 use crate::http::response;
 use crate::http::server::state::ServerState;
 use crate::kv::App;
+use crate::kv::web::Web;
 
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 /// Gives a page an origin of its own, without cookies and storage.
@@ -30,6 +31,8 @@ pub(super) enum Access {
     Listed(HeaderValue),
     /// Any origin, without cookies: under `/~`, or by `origins = ["*"]`.
     Anonymous,
+    /// Any site that posts to a path under `cross_site_posts`. Cookies work, but its page cannot read the response.
+    Exempt,
     /// Another site. It may link to the app, but neither write nor read.
     Foreign,
 }
@@ -37,9 +40,20 @@ pub(super) enum Access {
 impl Access {
     pub(super) async fn of(server: &ServerState, head: &RequestHead) -> Result<Self> {
         let site = site(head)?;
-        Ok(match Access::by_request(site, head) {
-            Ok(access) => access,
-            Err(origin) => Access::by_list(&read_app(server, site).await?.0, origin),
+        let origin = match Access::by_request(site, head) {
+            Ok(Access::Foreign) if head.method == Method::POST => None,
+            Ok(access) => return Ok(access),
+            Err(origin) => Some(origin),
+        };
+        let (app, mut txn) = read_app(server, site).await?;
+        Ok(match origin.map_or(Access::Foreign, |origin| Access::by_list(&app, origin)) {
+            Access::Foreign | Access::Anonymous
+                if head.method == Method::POST
+                    && Web::read(&mut txn)?.allows_cross_site_post(&site.path) =>
+            {
+                Access::Exempt
+            }
+            access => access,
         })
     }
 
@@ -92,12 +106,12 @@ impl Access {
             handshake.is_allowed = match self {
                 Access::Own | Access::Listed(_) => true,
                 Access::Anonymous => handshake.is_allowed,
-                Access::Foreign => false,
+                Access::Exempt | Access::Foreign => false,
             };
         }
         match self {
             Access::Foreign if !is_safe || is_preflight(head) => Err(Error::Forbidden(
-                "a cross-site request was rejected: list its origin under `origins` in app.toml"
+                "a cross-site request was rejected: list its origin under `origins` in app.toml, or the path of a callback under `cross_site_posts`"
                     .to_owned(),
             )),
             Access::Anonymous => {
@@ -135,7 +149,7 @@ impl Access {
                 headers.remove(SET_COOKIE);
                 response::add_common_headers(headers);
             }
-            Access::Own | Access::Foreign => {}
+            Access::Own | Access::Exempt | Access::Foreign => {}
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Responds to a request that only reads: with a file, by `main`, or with the fallback. All come from one view.
+//! Responds to a request that only reads: with a file, by `main`, or with a substitute page. All come from one view.
 
 use std::sync::Arc;
 
@@ -9,6 +9,7 @@ use http::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, ETAG, LOCATION, VARY};
 use http::{HeaderValue, Method, StatusCode};
 
 use super::call::{read_app, script_call, site};
+use super::files::{self, Found};
 use super::watch;
 use crate::api::Applied;
 use crate::error::{Error, Missing, Result};
@@ -16,23 +17,28 @@ use crate::group::{LiveCall, RouteCheck};
 use crate::http::handlers::live;
 use crate::http::request::body::RequestBody;
 use crate::http::request::head::RequestHead;
-use crate::http::request::path::percent_decode;
 use crate::http::request::site::Site;
 use crate::http::response::failure::error_response;
 use crate::http::response::format::accepts;
-use crate::http::response::{Outcome, etag, from_answer, with_applied, with_cookies_of};
+use crate::http::response::{Outcome, from_answer, with_applied, with_cookies_of};
 use crate::http::server::state::ServerState;
-use crate::kv::{App, Credential, File, FilePath, Transaction, hosts};
+use crate::kv::{App, Credential, FilePath, Transaction, hosts};
 
-const INDEX: &str = "index.html";
-const IMMUTABLE: HeaderValue = HeaderValue::from_static("public, max-age=31536000, immutable");
-const REVALIDATE: HeaderValue = HeaderValue::from_static("no-cache");
+const NOT_FOUND_PAGE: &str = "404.html";
 
 /// Marks the response to a GET under `get_writes`, which must run on the leader instead.
 #[derive(Clone)]
-pub(super) struct MayWrite {
-    /// True if the marked response replaces a 404 of the leader.
-    pub(super) has_substitute: bool,
+pub(super) struct MayWrite(pub(super) Option<Substitute>);
+
+/// The response for a browser if `main` has no page at the path.
+#[derive(Clone)]
+pub(super) enum Substitute {
+    /// A redirect to the index of a folder.
+    Folder,
+    /// `PATH.html`, or the fallback.
+    Page(Box<Found>),
+    /// `404.html`.
+    NotFound(Box<Found>),
 }
 
 pub(super) async fn read(
@@ -43,19 +49,18 @@ pub(super) async fn read(
     let (site, body) = (site(head)?, body.read().await?);
     let (app, mut txn) = read_app(server, site).await?;
     if head.reads()
-        && let Some(file) = find_file(&mut txn, &site.path)?
+        && let Some(file) = files::find(&mut txn, &app, &site.path)?
     {
-        let caching = if app.is_immutable(&site.path) { IMMUTABLE } else { REVALIDATE };
-        let response = file_response(file, caching)?;
-        etag::check_match(head, &response)?;
-        return Ok(response);
+        return Ok(file.respond(head).boxed().await?);
     }
     let substitute = substitute(head, &app, &mut txn)?;
     if head.reads() && app.get_may_write(&site.path) {
+        live::check_may_write(head)?;
         return Ok(leave_to_leader(head, substitute));
     }
     if app.main.is_none() {
-        return Ok(substitute.ok_or_else(|| Error::not_found(Missing::Path, &site.path))?);
+        let substitute = substitute.ok_or_else(|| Error::not_found(Missing::Path, &site.path))?;
+        return Ok(substitute.respond(head).boxed().await?);
     }
     let call = script_call(head, body)?;
     let run = server.node.group_for(&site.bucket).run_app(&call, txn).await;
@@ -64,11 +69,13 @@ pub(super) async fn read(
         let (name, route_check) = (site.bucket.clone(), Some(route_check(site, app)));
         let query = LiveCall { name, bucket, call, credential: Credential::NONE, route_check };
         let response = live::respond(server, head, query, answer, run.inputs.is_personal)?;
-        return Ok(or_substitute(with_applied(response, Applied::No), substitute));
+        return Ok(or_substitute(head, with_applied(response, Applied::No), substitute).await?);
     }
     let revision = answer.revision;
     let response = with_applied(from_answer(answer)?, Applied::No);
-    let Some(prefix) = run.watched else { return Ok(or_substitute(response, substitute)) };
+    let Some(prefix) = run.watched else {
+        return Ok(or_substitute(head, response, substitute).await?);
+    };
     let grant = watch::Grant { site: site.clone(), call, bucket, prefix };
     let stream = watch::watch(server, head, grant, revision).boxed().await?;
     Ok(with_cookies_of(&response, stream))
@@ -78,25 +85,39 @@ pub(super) async fn read(
 fn route_check(site: &Site, App { origins, .. }: App) -> RouteCheck {
     let (host, path) = (site.host.clone(), site.path.clone());
     Arc::new(move |txn| {
+        let Some(app) = App::read(txn)? else { return Ok(false) };
         Ok(host.as_ref().map_or(Ok(true), |host| hosts::is_bound(txn, host))?
-            && App::read(txn)?
-                .is_some_and(|app| app.origins == origins && !app.get_may_write(&path))
-            && find_file(txn, &path)?.is_none())
+            && app.origins == origins
+            && !app.get_may_write(&path)
+            && files::find(txn, &app, &path)?.is_none())
     })
 }
 
 /// Replaces the response of `main` if that has no page at the path. A route for POST alone leaves the page to the fallback.
-pub(super) fn or_substitute(response: Response, substitute: Option<Response>) -> Response {
-    match (response.status(), substitute) {
-        (StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED, Some(substitute)) => {
-            with_cookies_of(&response, substitute)
-        }
-        _ => response,
+pub(super) async fn or_substitute(
+    head: &RequestHead,
+    response: Response,
+    substitute: Option<Substitute>,
+) -> Result<Response> {
+    let Some(substitute) = substitute else { return Ok(response) };
+    let is_page = response
+        .headers()
+        .get(CONTENT_TYPE)
+        .is_some_and(|own| own.as_bytes().starts_with(b"text/html"));
+    let is_replaced = match (response.status(), &substitute) {
+        (StatusCode::NOT_FOUND, Substitute::NotFound(_)) => !is_page,
+        (_, Substitute::NotFound(_)) => false,
+        (status, _) => matches!(status, StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED),
+    };
+    if !is_replaced {
+        return Ok(response);
     }
+    let replacement = substitute.respond(head).boxed().await?;
+    Ok(with_cookies_of(&response, replacement))
 }
 
 /// HEAD must not run a handler that writes.
-fn leave_to_leader(head: &RequestHead, substitute: Option<Response>) -> Response {
+fn leave_to_leader(head: &RequestHead, substitute: Option<Substitute>) -> Response {
     if head.method == Method::HEAD {
         let mut response = error_response(
             head,
@@ -105,58 +126,48 @@ fn leave_to_leader(head: &RequestHead, substitute: Option<Response>) -> Response
         response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));
         return response;
     }
-    let marker = MayWrite { has_substitute: substitute.is_some() };
-    let mut response = substitute.unwrap_or_default();
-    response.extensions_mut().insert(marker);
+    let mut response = Response::default();
+    response.extensions_mut().insert(MayWrite(substitute));
     response
 }
 
-fn find_file(txn: &mut Transaction, raw_path: &str) -> Result<Option<File>> {
-    let parse = || {
-        let decoded = percent_decode(raw_path.strip_prefix('/')?).ok()?;
-        let path = std::str::from_utf8(&decoded).ok()?;
-        if raw_path.ends_with('/') {
-            FilePath::parse(&format!("{path}{INDEX}")).ok()
-        } else {
-            FilePath::parse(path).ok()
-        }
-    };
-    parse().map_or(Ok(None), |path| File::read(txn, path.as_str()))
-}
-
-/// The response that replaces a 404 for a browser: a redirect to a folder's index, or the fallback.
-fn substitute(head: &RequestHead, app: &App, txn: &mut Transaction) -> Result<Option<Response>> {
-    let site = site(head)?;
-    if !head.reads() || !accepts(head.accept(), "text/html") {
+fn substitute(head: &RequestHead, app: &App, txn: &mut Transaction) -> Result<Option<Substitute>> {
+    let (path, wants_page) = (&site(head)?.path, accepts(head.accept(), "text/html"));
+    // Without `main`, no API can have the path, so curl and link previews get `PATH.html` too.
+    if !head.reads() || (!wants_page && app.main.is_some()) {
         return Ok(None);
     }
-    if find_file(txn, &format!("{}/", site.path))?.is_some() {
-        return add_slash(site).map(Some);
+    if wants_page && files::find(txn, app, &format!("{path}/"))?.is_some() {
+        return Ok(Some(Substitute::Folder));
     }
-    let Some(file) = app.fallback.as_ref().map_or(Ok(None), |path| File::read(txn, path))? else {
-        return Ok(None);
-    };
-    let mut response = file_response(file, REVALIDATE)?;
-    response.headers_mut().insert(VARY, HeaderValue::from_static("Accept"));
-    Ok(Some(response))
+    let page = files::find(txn, app, &format!("{path}.html"))?;
+    if page.is_some() || !wants_page {
+        return Ok(page.map(|page| Substitute::Page(page.into())));
+    }
+    let mut read = |path: &str| Ok(files::read(txn, app, FilePath::parse(path)?)?.map(Box::new));
+    match &app.fallback {
+        Some(fallback) => read(fallback).map(|page| page.map(Substitute::Page)),
+        None => read(NOT_FOUND_PAGE).map(|page| page.map(Substitute::NotFound)),
+    }
 }
 
-fn file_response(
-    File { sha256, content_type, content }: File,
-    caching: HeaderValue,
-) -> Result<Response> {
-    let invalid = |e| Error::Internal(format!("a file's header: {e}"));
-    let tag = HeaderValue::try_from(format!("\"{}\"", hex::encode(sha256.split_at(16).0)))
-        .map_err(invalid)?;
-    let content_type = HeaderValue::from_maybe_shared(content_type).map_err(invalid)?;
-    let mut response = Response::new(Body::from(content));
-    response.headers_mut().reserve(8);
-    response.headers_mut().extend([
-        (CONTENT_TYPE, content_type),
-        (ETAG, tag),
-        (CACHE_CONTROL, caching),
-    ]);
-    Ok(response)
+impl Substitute {
+    async fn respond(self, head: &RequestHead) -> Result<Response> {
+        let mut response = match self {
+            Substitute::Folder => return add_slash(site(head)?),
+            Substitute::Page(page) => page.respond(head).await?,
+            Substitute::NotFound(page) => {
+                let mut response = page.whole(head)?;
+                *response.status_mut() = StatusCode::NOT_FOUND;
+                response.headers_mut().remove(ETAG);
+                // A later push may add the file.
+                response.headers_mut().insert(CACHE_CONTROL, files::REVALIDATE);
+                response
+            }
+        };
+        response.headers_mut().append(VARY, HeaderValue::from_static("Accept"));
+        Ok(response)
+    }
 }
 
 /// Redirects to the same path with a slash, so that relative links work.

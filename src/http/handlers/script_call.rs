@@ -101,6 +101,7 @@ pub(crate) fn script_call(
         path: head.path.clone(),
         headers: script_headers(head, Some(&body)),
         body,
+        fields: head.query.beyond_vars(&form, &CREDENTIALS),
         app: None,
     };
     Ok(ScriptCall::new(

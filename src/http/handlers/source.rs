@@ -3,6 +3,7 @@
 //! Clients send other things than they mean: `curl -d FILE` sends the name, `-d @FILE` drops line breaks, and a file that
 //! cannot be read is sent as nothing. Some of that is valid Luau, which would take the place of a working script.
 
+use crate::api::EXPORTED_SOURCE;
 use crate::error::{Error, Result};
 use crate::http::request::head::RequestHead;
 
@@ -14,6 +15,10 @@ const CODE: [&str; 3] = ["kvdb.", "local ", " = "];
 
 /// Returns the source in a body. An error says what the body is instead.
 pub(crate) fn parse_source(head: &RequestHead, body: &[u8]) -> Result<String> {
+    // A push accepts what is rejected below, such as an empty file, and an import must restore it.
+    if let (true, Ok(source)) = (head.has_media_type(EXPORTED_SOURCE), std::str::from_utf8(body)) {
+        return Ok(source.to_owned());
+    }
     let source = read_text(body)?;
     let wrong = if source.trim().is_empty() {
         Some("is empty: can the file be read?")

@@ -88,7 +88,8 @@ fn request_headers(head: &RequestHead) -> HeaderMap {
 
 /// The headers without those that are about one connection.
 fn end_to_end(mut headers: HeaderMap) -> HeaderMap {
-    for name in &HOP_BY_HOP {
+    // Unlike the body of a request, that of a response is passed on as it is.
+    for name in HOP_BY_HOP.iter().filter(|name| **name != CONTENT_ENCODING) {
         headers.remove(name);
     }
     headers

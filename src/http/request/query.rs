@@ -1,23 +1,27 @@
 //! Parses query strings and forms into pairs of a name and a value. Any bytes can be parsed as a query.
 
 use std::borrow::Cow;
+use std::collections::HashMap;
 use std::convert::Infallible;
 
 use bytes::Bytes;
 use futures::{FutureExt, stream};
-use http::header::CONTENT_DISPOSITION;
+use http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use multer::Multipart;
 
 use super::text::{is_off, parse_whole, without_bom};
 use crate::api::paths::{CREDENTIALS, TICKET};
 use crate::error::{Error, Result};
+use crate::kv::file::BINARY;
+use crate::kv::record::is_media_type;
+use crate::script::{Field, REMOTE_ADDR, Upload};
 
 /// Maximum fields of a form.
 const FORM_FIELDS_MAX: usize = 1000;
 
 /// The pairs of a query or a form, in the order in which they were sent.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Query(Vec<(String, Bytes)>);
+pub(crate) struct Query(Vec<Field>);
 
 impl Query {
     /// Parses `a=1&b=2`, with `+` for a space and `%XX` for a byte. An invalid escape is kept as it is.
@@ -52,7 +56,7 @@ impl Query {
 
     /// The value of a parameter; the last one if it was sent more than once.
     pub(crate) fn get(&self, name: &str) -> Option<&Bytes> {
-        self.0.iter().rev().find(|(own, _)| own == name).map(|(_, value)| value)
+        self.0.iter().rev().find(|field| field.name == name).map(|field| &field.value)
     }
 
     /// The value of a parameter as text.
@@ -85,8 +89,23 @@ impl Query {
 
     /// All pairs without tickets.
     pub(crate) fn pairs(&self) -> impl Iterator<Item = (&str, &Bytes)> {
-        let pairs = self.0.iter().filter(|(name, _)| name != TICKET);
-        pairs.map(|(name, value)| (name.as_str(), value))
+        let fields = self.0.iter().filter(|field| field.name != TICKET);
+        fields.map(|field| (field.name.as_str(), &field.value))
+    }
+
+    /// The fields of this query and of a form that one value for each name cannot hold: all of a name that is repeated or
+    /// has a file. `hidden` names parameters of the query that scripts must not see.
+    pub(crate) fn beyond_vars(&self, form: &Query, hidden: &[&str]) -> Vec<Field> {
+        let fields = self.0.iter().filter(|field| !hidden.contains(&&*field.name)).chain(&form.0);
+        let fields = fields.filter(|field| field.name != TICKET && field.name != REMOTE_ADDR);
+        let mut is_special = HashMap::new();
+        for field in fields.clone() {
+            is_special
+                .entry(&field.name)
+                .and_modify(|known| *known = true)
+                .or_insert(field.file.is_some());
+        }
+        fields.filter(|field| is_special.get(&field.name) == Some(&true)).cloned().collect()
     }
 
     /// All pairs as texts, without tickets.
@@ -103,24 +122,40 @@ fn too_many_fields() -> Error {
 async fn read_multipart(
     content_type: &str,
     body: Bytes,
-) -> std::result::Result<Vec<(String, Bytes)>, Box<dyn std::error::Error>> {
+) -> std::result::Result<Vec<Field>, Box<dyn std::error::Error>> {
     let boundary = multer::parse_boundary(content_type)?;
     let mut form = Multipart::new(stream::iter([Ok::<_, Infallible>(body)]), boundary);
     let mut fields = Vec::new();
     while fields.len() <= FORM_FIELDS_MAX
         && let Some(field) = form.next_field().await?
     {
-        let disposition = field.headers().get(CONTENT_DISPOSITION);
-        let name =
-            disposition.and_then(|value| field_name(&String::from_utf8_lossy(value.as_bytes())));
-        let name = name.ok_or("a part has no name")?;
-        fields.push((name, field.bytes().await?));
+        let header = |name| {
+            let value = field.headers().get(name);
+            value
+                .map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned())
+                .unwrap_or_default()
+        };
+        let (disposition, media_type) = (header(CONTENT_DISPOSITION), header(CONTENT_TYPE));
+        let name = parameter(&disposition, "name").ok_or("a part has no name")?;
+        // A file input that was left empty is sent with an empty file name.
+        let file =
+            parameter(&disposition, "filename").filter(|name| !name.is_empty()).map(|name| {
+                let media_type =
+                    if is_media_type(&media_type) { media_type } else { BINARY.to_owned() };
+                Box::new(Upload { name: file_name(&name), media_type })
+            });
+        fields.push(Field { name, value: field.bytes().await?, file });
     }
     Ok(fields)
 }
 
-/// The parameter `name` of a `Content-Disposition`. multer would also find that word within a file's name.
-fn field_name(disposition: &str) -> Option<String> {
+/// Undoes the escape that browsers use for quotes, and drops the folder that some clients send.
+fn file_name(sent: &str) -> String {
+    sent.rsplit(['/', '\\']).next().unwrap_or_default().replace("%22", "\"")
+}
+
+/// A parameter of a `Content-Disposition`. multer would also find its name within a file's name.
+fn parameter(disposition: &str, wanted: &str) -> Option<String> {
     let (mut is_quoted, mut is_escaped) = (false, false);
     let mut parameters = disposition.split(|c| {
         is_quoted ^= c == '"' && !is_escaped;
@@ -130,17 +165,17 @@ fn field_name(disposition: &str) -> Option<String> {
     parameters.find_map(|parameter| {
         let (_, value) = parameter
             .split_once('=')
-            .filter(|(name, _)| name.trim().eq_ignore_ascii_case("name"))?;
+            .filter(|(name, _)| name.trim().eq_ignore_ascii_case(wanted))?;
         let quoted = value.trim().strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
         Some(quoted.map_or(value.trim().to_owned(), |text| text.replace("\\\"", "\"")))
     })
 }
 
-fn parse_pair(pair: &[u8]) -> (String, Bytes) {
+fn parse_pair(pair: &[u8]) -> Field {
     let mut halves = pair.splitn(2, |byte| *byte == b'=');
     let name = decode(halves.next().unwrap_or_default());
     let value = decode(halves.next().unwrap_or_default());
-    (String::from_utf8_lossy(&name).into_owned(), value.into())
+    Field { name: String::from_utf8_lossy(&name).into_owned(), value: value.into(), file: None }
 }
 
 fn decode(text: &[u8]) -> Vec<u8> {

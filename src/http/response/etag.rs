@@ -18,13 +18,18 @@ const ENCODINGS: [&str; 4] = ["-gzip", "-br", "-zstd", "-deflate"];
 
 /// Returns the answer to a read, or 304 if the client has it already.
 pub(crate) fn unless_known(head: &RequestHead, response: Response) -> Response {
-    if !head.headers.contains_key(IF_NONE_MATCH) || !is_listed(head, &IF_NONE_MATCH, &response) {
+    if !is_known(head, &response) {
         return response;
     }
     let (mut parts, _) = response.into_parts();
     parts.status = StatusCode::NOT_MODIFIED;
     parts.headers.remove(CONTENT_TYPE);
     Response::from_parts(parts, Body::empty())
+}
+
+/// Returns true if the client has a response already.
+pub(crate) fn is_known(head: &RequestHead, response: &Response) -> bool {
+    head.headers.contains_key(IF_NONE_MATCH) && is_listed(head, &IF_NONE_MATCH, response)
 }
 
 /// Fails if a read has an `If-Match` that does not list the tag of its response.

@@ -13,7 +13,6 @@ use super::repeat::check_steps;
 use super::spec::{DeclaredJob, JobInfo, JobSpec, shorten};
 use super::step::{CLAIM_MARGIN_MS, check_script};
 use super::table;
-use crate::encoding;
 use crate::error::{Error, Result};
 use crate::kv::limits::TTL_SECONDS_MAX;
 use crate::kv::{Answer, Row, SecretName, Table, Transaction, app, secrets};
@@ -120,6 +119,9 @@ fn build(txn: &mut Transaction, spec: &JobSpec, key: &str) -> Result<Job> {
     if spec.secrets.is_some() {
         version::require(version::HIDDEN_SECRETS, app::cluster_version(txn)?)?;
     }
+    if spec.request.as_ref().is_some_and(|request| request.url.is_some()) {
+        version::require(version::WEB, app::cluster_version(txn)?)?;
+    }
     spec.build((txn.now(), txn.clock()), key)
 }
 
@@ -141,17 +143,13 @@ fn put(txn: &mut Transaction, id: &JobId, spec: &JobSpec, key: &str) -> Result<(
     }
 }
 
-fn check_targets(txn: &mut Transaction, work: &Work) -> Result<()> {
+pub(super) fn check_targets(txn: &mut Transaction, work: &Work) -> Result<()> {
     let send = match work {
         Work::Script { script, .. } => return check_script(txn, script),
         Work::Send(send) => send,
     };
-    let endpoint = Endpoint::read(txn, &send.endpoint)?.ok_or_else(|| {
-        Error::invalid(format!(
-            "there is no endpoint {:?}: declare it in app.toml as [endpoints.NAME], and push",
-            send.endpoint
-        ))
-    })?;
+    let endpoint = Endpoint::require(txn, &send.endpoint)?;
+    endpoint.check_url_of(&send.request)?;
     if let Some(name) = endpoint.headers.keys().find(|name| {
         send.request.headers.contains_key(&name.to_ascii_lowercase())
             && !name.eq_ignore_ascii_case("content-type")
@@ -275,10 +273,8 @@ pub fn declare(
     for name in old.keys().chain(endpoints.keys()) {
         let new = endpoints.get(name).cloned().map(Endpoint::from);
         if new.as_ref() != old.get(name) {
-            txn.put_row(
-                Endpoint::row(name),
-                new.as_ref().map(encoding::encode).transpose()?.map(Bytes::from),
-            )?;
+            let row = new.map(|new| new.encode(txn)).transpose()?;
+            txn.put_row(Endpoint::row(name), row.map(Bytes::from))?;
         }
     }
     // An export has no secrets, and must be imported as it is.

@@ -11,16 +11,20 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use url::Url;
 
-use super::request::checked_headers;
-use crate::encoding;
+use super::request::{Request, checked_headers};
+use super::s3::S3;
 use crate::error::{Error, Result};
 use crate::kv::limits::BUCKET_SENDS_MAX;
 use crate::kv::percent::{URL_ESCAPED, is_unreserved};
-use crate::kv::secrets;
-use crate::kv::{Row, SecretName, Table, Transaction};
+use crate::kv::{Row, SecretName, Table, Transaction, app, secrets};
+use crate::{encoding, version};
 
 /// Begins the name of an endpoint's row.
 const ROW_PREFIX: &str = "endpoint/";
+/// The `url` of an endpoint whose requests each name their own.
+const ANY_URL: &str = "*";
+/// The layout of a row that also has `per_minute` and `s3`.
+const EXTENDED: u8 = 4;
 const TIMEOUT_DEFAULT: u32 = 15;
 pub(super) const TIMEOUT_MAX: u32 = 300;
 const CONCURRENCY_DEFAULT: u32 = 8;
@@ -33,7 +37,7 @@ const KEYS_MAX: usize = 4;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct EndpointConfig {
-    /// The URL, to which a request's path is appended.
+    /// The URL, to which a request's path is appended. With `*`, each request has a `url` of its own.
     pub url: String,
     /// Headers of every request.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -47,6 +51,12 @@ pub struct EndpointConfig {
     /// Maximum open requests. Default: 8.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub concurrency: Option<u32>,
+    /// Maximum sends a minute, evenly spaced. Default: no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub per_minute: Option<u32>,
+    /// Credentials, if `url` is a bucket of an object store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub s3: Option<S3>,
 }
 
 /// The same as it is stored: bincode cannot skip fields.
@@ -58,17 +68,25 @@ pub struct Endpoint {
     pub sign: Vec<String>,
     timeout: Option<u32>,
     concurrency: Option<u32>,
+    #[serde(skip)]
+    pub per_minute: Option<u32>,
+    #[serde(skip)]
+    pub s3: Option<S3>,
 }
 
 impl From<EndpointConfig> for Endpoint {
-    fn from(EndpointConfig { url, headers, sign, timeout, concurrency }: EndpointConfig) -> Self {
-        Endpoint { url, headers, sign, timeout, concurrency }
+    fn from(
+        EndpointConfig { url, headers, sign, timeout, concurrency, per_minute, s3 }: EndpointConfig,
+    ) -> Self {
+        Endpoint { url, headers, sign, timeout, concurrency, per_minute, s3 }
     }
 }
 
 impl From<Endpoint> for EndpointConfig {
-    fn from(Endpoint { url, headers, sign, timeout, concurrency }: Endpoint) -> Self {
-        EndpointConfig { url, headers, sign, timeout, concurrency }
+    fn from(
+        Endpoint { url, headers, sign, timeout, concurrency, per_minute, s3 }: Endpoint,
+    ) -> Self {
+        EndpointConfig { url, headers, sign, timeout, concurrency, per_minute, s3 }
     }
 }
 
@@ -79,7 +97,73 @@ impl Endpoint {
 
     /// Reads one.
     pub fn read(txn: &mut Transaction, name: &str) -> Result<Option<Self>> {
-        txn.row(&Endpoint::row(name))?.map(|row| encoding::decode("endpoint", &row)).transpose()
+        txn.row(&Endpoint::row(name))?.map(|row| Endpoint::decode(&row)).transpose()
+    }
+
+    /// Reads one that a script names.
+    pub fn require(txn: &mut Transaction, name: &str) -> Result<Self> {
+        Endpoint::read(txn, name)?.ok_or_else(|| {
+            Error::invalid(format!(
+                "there is no endpoint {name:?}: declare it in app.toml as [endpoints.NAME], and push"
+            ))
+        })
+    }
+
+    fn decode(row: &[u8]) -> Result<Self> {
+        if encoding::layout(row) != Some(EXTENDED) {
+            return encoding::decode("endpoint", row);
+        }
+        let (endpoint, per_minute, s3): (Self, _, _) =
+            encoding::decode_as("endpoint", EXTENDED, row)?;
+        Ok(Endpoint { per_minute, s3, ..endpoint })
+    }
+
+    /// Its row, in the layout of release 0.3 if that knows all its settings.
+    pub(super) fn encode(&self, txn: &mut Transaction) -> Result<Vec<u8>> {
+        if self.per_minute.is_none() && self.s3.is_none() && !self.takes_any_url() {
+            return encoding::encode(self);
+        }
+        version::require(version::WEB, app::cluster_version(txn)?)?;
+        encoding::encode_as(EXTENDED, &(self, self.per_minute, &self.s3))
+    }
+
+    /// Returns true if each request names its own URL.
+    #[must_use]
+    pub fn takes_any_url(&self) -> bool {
+        self.url == ANY_URL
+    }
+
+    /// Fails unless a request has a URL exactly if the endpoint has none.
+    pub(super) fn check_url_of(&self, request: &Request) -> Result<()> {
+        match (self.takes_any_url(), request.has_url()) {
+            (true, false) => {
+                Err(Error::invalid("the endpoint has `url = \"*\"`, so the request needs a `url`"))
+            }
+            (false, true) => Err(Error::invalid(
+                "a request can have a `url` only if its endpoint has `url = \"*\"`",
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// The URL of a request to an expanded endpoint.
+    pub fn url_of(&self, request: &Request) -> Result<Url> {
+        // A push may have changed the endpoint since the request was made.
+        self.check_url_of(request)?;
+        if request.has_url() {
+            return super::request::parse_url(&request.path);
+        }
+        let mut url = self.parsed_url()?;
+        let (path, query) = request.path.split_once('?').unwrap_or((&request.path, ""));
+        if !path.is_empty() {
+            url.set_path(&format!("{}{path}", url.path().trim_end_matches('/')));
+        }
+        if !query.is_empty() {
+            url.set_query(Some(
+                &url.query().map_or(query.to_owned(), |own| format!("{own}&{query}")),
+            ));
+        }
+        Ok(url)
     }
 
     /// Reads all, by name.
@@ -88,7 +172,7 @@ impl Endpoint {
         let name = |row: &[u8]| {
             String::from_utf8_lossy(row.get(ROW_PREFIX.len()..).unwrap_or_default()).into_owned()
         };
-        rows.map(|(row, value)| Ok((name(&row), encoding::decode("endpoint", &value)?))).collect()
+        rows.map(|(row, value)| Ok((name(&row), Endpoint::decode(&value)?))).collect()
     }
 
     /// The time for an attempt, in milliseconds.
@@ -106,8 +190,16 @@ impl Endpoint {
     /// Replaces each `${NAME}` in its texts.
     pub fn expand(&self, mut secret: impl FnMut(&str) -> Result<String>) -> Result<Self> {
         let mut expanded = self.clone();
-        let others =
-            expanded.headers.values_mut().chain(&mut expanded.sign).map(|text| (text, false));
+        let s3 = expanded
+            .s3
+            .iter_mut()
+            .flat_map(|s3| [&mut s3.region, &mut s3.access_key, &mut s3.secret_key]);
+        let others = expanded
+            .headers
+            .values_mut()
+            .chain(&mut expanded.sign)
+            .chain(s3)
+            .map(|text| (text, false));
         for (text, is_url) in [(&mut expanded.url, true)].into_iter().chain(others) {
             let mut parts = text.split("${");
             let mut result = parts.next().unwrap_or_default().to_owned();
@@ -121,6 +213,9 @@ impl Endpoint {
                 template += &format!("${{{part}");
             }
             *text = result;
+        }
+        if expanded.takes_any_url() && !self.takes_any_url() {
+            return Err(Error::invalid("`url = \"*\"` cannot come from a secret"));
         }
         Ok(expanded)
     }
@@ -140,6 +235,9 @@ impl Endpoint {
             Error::invalid(format!("the endpoint's `url` is no HTTP or HTTPS URL: {why}"))
         };
         match Url::parse(&self.url).map_err(|error| invalid(&error))? {
+            url if url.host_str().is_some_and(|host| host.contains('*')) => {
+                Err(invalid(&"a host has no wildcard; `url = \"*\"` allows any URL"))
+            }
             url if matches!(url.scheme(), "http" | "https") => Ok(url),
             _ => Err(invalid(&"it has another scheme")),
         }
@@ -173,7 +271,10 @@ impl Endpoint {
 
     /// Fails if an expanded endpoint cannot send.
     pub fn check_expanded(&self) -> Result<()> {
-        self.parsed_url()?;
+        if !self.takes_any_url() {
+            self.parsed_url()?;
+        }
+        self.s3.iter().try_for_each(|s3| s3.check(&self.headers))?;
         self.signing_keys()?;
         checked_headers(&self.headers).map(drop)
     }
@@ -219,8 +320,18 @@ impl Endpoint {
             || !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
         {
             return problem("its name is 1 to 64 characters of A-Z a-z 0-9 _ -");
-        } else if !is_url && !self.url.starts_with("${") {
-            return problem("`url` is a URL such as \"https://api.example.com/v1\"");
+        } else if !is_url && !self.url.starts_with("${") && !self.takes_any_url() {
+            return problem("`url` is a URL such as \"https://api.example.com/v1\", or \"*\"");
+        } else if self.takes_any_url()
+            && (self.s3.is_some() || self.headers.values().any(|value| value.contains("${")))
+        {
+            return problem(
+                "with `url = \"*\"`, anybody may get its requests, so it can have no `s3` and no secret in `headers`",
+            );
+        } else if self.s3.as_ref().is_some_and(|s3| !s3.secret_key.contains("${")) {
+            return problem("`s3.secret_key` names a secret, as in \"${S3_SECRET}\"");
+        } else if self.per_minute == Some(0) {
+            return problem("`per_minute` is at least 1");
         } else if self.timeout.is_some_and(|seconds| !(1..=TIMEOUT_MAX).contains(&seconds)) {
             return problem(&format!("`timeout` is 1 to {TIMEOUT_MAX} seconds"));
         } else if self.concurrency.is_some_and(|count| !(1..=BUCKET_SENDS_MAX).contains(&count)) {
@@ -229,7 +340,7 @@ impl Endpoint {
             return problem(&format!(
                 "`sign` lists up to {KEYS_MAX} secrets, as in [\"${{HOOK_KEY}}\"]"
             ));
-        } else if encoding::encode(self)?.len() > BYTES_MAX {
+        } else if encoding::encode(&(self, &self.s3))?.len() > BYTES_MAX {
             return problem(&format!("its settings are limited to {} KiB", BYTES_MAX >> 10));
         }
         checked_headers(&self.headers)?;

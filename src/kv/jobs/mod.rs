@@ -10,6 +10,7 @@
 //! | `spec` | A job as callers describe it, and its validation |
 //! | `repeat` | Intervals and cron |
 //! | `request`, `endpoint` | Outbound requests, and where an app may send them |
+//! | `s3` | Signs requests to an object store |
 //! | `references` | Keeps the values of secrets out of descriptions |
 //! | `table` | Keeps a job, its indexes and the totals in step |
 //! | `change` | Scheduling, cancelling, retrying, pausing, and the jobs of a push |
@@ -21,6 +22,7 @@ mod model;
 pub mod references;
 mod repeat;
 mod request;
+pub mod s3;
 mod spec;
 pub mod step;
 mod table;
@@ -32,4 +34,4 @@ pub use endpoint::{Endpoint, EndpointConfig};
 pub use model::{DECLARED_PREFIX, Job, JobId, Paused, Response, Scheduler, Send, State, Work};
 pub use request::{Request, RequestSpec};
 pub use spec::{DeclaredJob, JobInfo, JobSpec, Json, ResponseSpec};
-pub use table::{Due, find_inconsistency, in_order, list, read};
+pub use table::{Due, find_inconsistency, in_order, is_script_lane, list, read};

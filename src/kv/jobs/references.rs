@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use memchr::memmem;
 
+use super::change::check_targets;
 use super::endpoint::Endpoint;
 use super::model::{Job, JobId, Response, Send, Work};
 use super::request::{decode_body, encode_body};
@@ -31,8 +32,7 @@ pub fn describe(id: &JobId, job: Job, secrets: &[(Bytes, Bytes)], fresh: &str) -
         let mut text = text.to_vec();
         for (name, value) in secrets {
             for form in [likely].into_iter().chain(Form::ALL) {
-                let reference =
-                    format!("${{{}:{}:{marker}}}", String::from_utf8_lossy(name), word(form));
+                let reference = reference(&String::from_utf8_lossy(name), form, &marker);
                 has_any |= replace(&mut text, &form.encode(value), reference.as_bytes());
             }
         }
@@ -40,6 +40,66 @@ pub fn describe(id: &JobId, job: Job, secrets: &[(Bytes, Bytes)], fresh: &str) -
     })?;
     info.job.secrets = info.job.secrets.or(has_any.then_some(marker));
     Ok(info)
+}
+
+fn reference(name: &str, form: Form, marker: &str) -> String {
+    format!("${{{name}:{}:{marker}}}", word(form))
+}
+
+/// The texts that `kvdb.secret_reference` has given to a call. No encoding changes them, so they are turned into references
+/// once the request is built.
+#[derive(Default)]
+pub struct Placeholders {
+    marker: String,
+    names: std::collections::BTreeSet<String>,
+}
+
+impl Placeholders {
+    /// Returns the text that stands for a secret. `marker` must be unguessable.
+    pub fn add(&mut self, name: &str, marker: impl FnOnce() -> String) -> String {
+        if self.marker.is_empty() {
+            self.marker = marker();
+        }
+        self.names.insert(name.to_owned());
+        self.text(name)
+    }
+
+    /// Returns true if a text contains one.
+    #[must_use]
+    pub fn occur_in(&self, text: &[u8]) -> bool {
+        !self.marker.is_empty() && memmem::find(text, self.marker.as_bytes()).is_some()
+    }
+
+    fn text(&self, name: &str) -> String {
+        format!("secret-{name}-{}", self.marker)
+    }
+
+    /// Replaces those in a job's request and arguments.
+    pub fn turn_into_references(&self, spec: &mut JobSpec) -> Result<()> {
+        if self.names.is_empty() {
+            return Ok(());
+        }
+        spec.request =
+            spec.request.take().map(|request| request.build().map(Into::into)).transpose()?;
+        let mut has_any = false;
+        map_texts(spec, &mut |text, form| {
+            let mut text = text.to_vec();
+            for name in &self.names {
+                let reference = reference(name, form, &self.marker);
+                has_any |= replace(&mut text, self.text(name).as_bytes(), reference.as_bytes());
+            }
+            Ok(text)
+        })?;
+        spec.secrets = has_any.then(|| self.marker.clone());
+        Ok(())
+    }
+}
+
+/// Builds a request that is sent without a job, with the values of the secrets that it refers to.
+pub fn immediate_send(txn: &mut Transaction, spec: &JobSpec, key: &str) -> Result<Send> {
+    let work = spec.work(key)?.with_marker(spec.marker()?);
+    check_targets(txn, &work)?;
+    into_send(resolve(txn, work)?)
 }
 
 /// Masks a job's error, which release 0.3 may have stored with a secret in it.
@@ -78,7 +138,11 @@ pub fn resolve(txn: &mut Transaction, work: Work) -> Result<Work> {
 
 /// The same for a send.
 pub fn resolve_send(txn: &mut Transaction, send: Send) -> Result<Send> {
-    match resolve(txn, Work::Send(send))? {
+    into_send(resolve(txn, Work::Send(send))?)
+}
+
+fn into_send(work: Work) -> Result<Send> {
+    match work {
         Work::Send(send) => Ok(send),
         Work::Script { .. } => Err(Error::Internal("a send became a script".to_owned())),
     }
@@ -120,6 +184,14 @@ pub fn map_texts(spec: &mut JobSpec, map: &mut MapText<'_>) -> Result<()> {
     spec.args.iter_mut().try_for_each(|args| map_json(args, map))?;
     if let Some(request) = &mut spec.request {
         map_text(&mut request.path, Form::Url, map)?;
+        // Before the query, a URL parser would respell a reference.
+        if let Some(url) = &mut request.url
+            && let Some(at) = url.find('?')
+        {
+            let mut query = url.split_off(at);
+            map_text(&mut query, Form::Url, map)?;
+            *url += &query;
+        }
         map_message(&mut request.headers, (&mut request.body, &mut request.body_base64), map)?;
     }
     if let Some(response) = &mut spec.response {

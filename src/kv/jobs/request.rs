@@ -8,6 +8,8 @@ use bytes::Bytes;
 use percent_encoding::{percent_decode_str, utf8_percent_encode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use url::Url;
 
 use crate::error::{Error, Result};
 use crate::kv::limits::JOB_PAYLOAD_BYTES_MAX;
@@ -38,12 +40,20 @@ const HEADERS_MAX: usize = 64;
 pub struct Request {
     /// The method.
     pub method: String,
-    /// The path and query that follow the endpoint's URL.
+    /// The path and query that follow the endpoint's URL, or a whole URL if the endpoint has none.
     pub path: String,
     /// The headers, with names in lower case.
     pub headers: BTreeMap<String, String>,
     /// The body.
     pub body: Bytes,
+}
+
+impl Request {
+    /// Returns true if `path` is a whole URL.
+    #[must_use]
+    pub fn has_url(&self) -> bool {
+        !self.path.is_empty() && !self.path.starts_with(['/', '?'])
+    }
 }
 
 /// A request to an endpoint. It has at most one of `json`, `form`, `body` and `body_base64`.
@@ -53,19 +63,25 @@ pub struct RequestSpec {
     /// Default: POST.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub method: Option<String>,
+    /// The URL, for an endpoint whose `url` is `*`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub url: Option<String>,
     /// Appended to the endpoint's URL.
     pub path: String,
     /// Appended to the path.
+    // Scripts may nest lists and tables. The HTTP API keeps its released schema, from which clients are generated.
+    #[schemars(with = "BTreeMap<String, String>")]
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub query: BTreeMap<String, String>,
+    pub query: BTreeMap<String, Value>,
     /// The headers.
     pub headers: BTreeMap<String, String>,
     /// A body of JSON.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub json: Option<serde_json::Value>,
-    /// A URL-encoded body.
+    /// A URL-encoded body, made like `query`.
+    #[schemars(with = "Option<BTreeMap<String, String>>")]
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub form: Option<BTreeMap<String, String>>,
+    pub form: Option<BTreeMap<String, Value>>,
     /// A body of text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub body: Option<String>,
@@ -82,19 +98,20 @@ impl RequestSpec {
             return Err(Error::invalid(format!("`method` is one of {}", METHODS.join(", "))));
         }
         check_path(&self.path)?;
-        let separator = if self.query.is_empty() {
-            ""
-        } else if self.path.contains('?') {
-            "&"
-        } else {
-            "?"
+        let path = match &self.url {
+            None => self.path.clone(),
+            Some(url) if self.path.is_empty() => parse_url(url)?.into(),
+            Some(_) => return Err(Error::invalid("a request has only one of `url` and `path`")),
         };
-        let path = format!("{}{separator}{}", self.path, encode_pairs(&self.query));
+        let path = match encode_pairs(&self.query)? {
+            query if query.is_empty() => path,
+            query => format!("{path}{}{query}", if path.contains('?') { '&' } else { '?' }),
+        };
         let mut headers = checked_headers(&self.headers)?;
         let (body, media) = match (&self.json, &self.form, &self.body, &self.body_base64) {
             (Some(json), None, None, None) => (json.to_string().into(), Some("application/json")),
             (None, Some(form), None, None) => {
-                (encode_pairs(form).into(), Some("application/x-www-form-urlencoded"))
+                (encode_pairs(form)?.into(), Some("application/x-www-form-urlencoded"))
             }
             (None, None, text, base64) if text.is_none() || base64.is_none() => {
                 (decode_body(text.as_deref(), base64.as_deref())?, None)
@@ -116,10 +133,13 @@ impl RequestSpec {
 }
 
 impl From<Request> for RequestSpec {
-    fn from(Request { method, path, headers, body }: Request) -> Self {
+    fn from(request: Request) -> Self {
+        let (has_url, Request { method, path, headers, body }) = (request.has_url(), request);
+        let (url, path) = if has_url { (Some(path), String::new()) } else { (None, path) };
         let (body, body_base64) = encode_body(&body);
         RequestSpec {
             method: Some(method),
+            url,
             path,
             headers,
             body,
@@ -154,15 +174,46 @@ pub(super) fn decode_body(text: Option<&str>, base64: Option<&str>) -> Result<By
     }
 }
 
-fn encode_pairs(pairs: &BTreeMap<String, String>) -> String {
-    let pair = |(name, value): (&String, &String)| {
-        format!(
-            "{}={}",
-            utf8_percent_encode(name, &URL_ESCAPED),
-            utf8_percent_encode(value, &URL_ESCAPED)
-        )
+fn encode_pairs(fields: &BTreeMap<String, Value>) -> Result<String> {
+    let mut text = String::new();
+    fields.iter().try_for_each(|(name, value)| encode_field(name, value, &mut text))?;
+    Ok(text)
+}
+
+/// Spells lists and objects as payment and mail APIs expect: `to=a&to=b`, and `items[0][price]=p`.
+fn encode_field(name: &str, value: &Value, text: &mut String) -> Result<()> {
+    let value = match value {
+        Value::Array(items) => {
+            let is_flat = !items.iter().any(|item| item.is_array() || item.is_object());
+            return items.iter().enumerate().try_for_each(|(index, item)| match is_flat {
+                true => encode_field(name, item, text),
+                false => encode_field(&format!("{name}[{index}]"), item, text),
+            });
+        }
+        Value::Object(fields) => {
+            return fields
+                .iter()
+                .try_for_each(|(own, value)| encode_field(&format!("{name}[{own}]"), value, text));
+        }
+        Value::Null => return Err(Error::invalid("a form or query cannot have null")),
+        Value::String(value) => value.clone(),
+        other => other.to_string(),
     };
-    pairs.iter().map(pair).collect::<Vec<_>>().join("&")
+    let [name, value] =
+        [name, &value].map(|part| utf8_percent_encode(part, &URL_ESCAPED).to_string());
+    text.extend([if text.is_empty() { "" } else { "&" }, &name, "=", &value]);
+    // A long name that is repeated for each item could grow far beyond the input.
+    if text.len() > JOB_PAYLOAD_BYTES_MAX { Err(too_large("a request")) } else { Ok(()) }
+}
+
+/// Parses the URL that a request names. The error quotes nothing of it, because a webhook's URL is often a secret.
+pub(super) fn parse_url(text: &str) -> Result<Url> {
+    let url = Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
+    let mut url = url.ok_or_else(|| {
+        Error::invalid("`url` must be a URL that begins with https:// or http://")
+    })?;
+    url.set_fragment(None);
+    Ok(url)
 }
 
 /// Keeps a request below the endpoint's path, even at a receiver that decodes slashes.
@@ -196,9 +247,10 @@ pub(super) fn checked_headers(
         let is_token = !name.is_empty()
             && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
         if !is_token || value.contains(|c: char| c.is_control() && c != '\t') {
-            return Err(Error::invalid(
-                "a header has a name of letters, digits and dashes, and a value of one line",
-            ));
+            let shown: String = name.chars().take(64).collect();
+            return Err(Error::invalid(format!(
+                "a header has a name of letters, digits and dashes, and a value of one line, but {shown:?} has not"
+            )));
         }
         if RESERVED.contains(&name.as_str()) {
             let remedy =

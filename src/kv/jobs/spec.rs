@@ -244,7 +244,7 @@ impl JobSpec {
         Ok(Some(repeat))
     }
 
-    fn marker(&self) -> Result<Option<&str>> {
+    pub(super) fn marker(&self) -> Result<Option<&str>> {
         let is_valid = |marker: &str| {
             (16..=64).contains(&marker.len()) && marker.bytes().all(|b| b.is_ascii_alphanumeric())
         };

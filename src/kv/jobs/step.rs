@@ -18,6 +18,8 @@ const SEND_WINDOW_MS: u64 = 23 * HOUR_MS;
 /// The first and the longest pause after a failure. A script's doubles, and a send's triples.
 const SCRIPT_BACKOFF_MS: (u64, u64) = (2000, HOUR_MS);
 const SEND_BACKOFF_MS: (u64, u64) = (5000, 4 * HOUR_MS);
+/// The default and the longest pause of an endpoint after a 429.
+const ENDPOINT_PAUSE_MS: (u64, u64) = (5000, 300_000);
 
 const OVERDUE: &str = "it was overdue when the bucket's jobs were resumed: in a copy, it may have run in the original";
 const LOST: &str = "the outcome is unknown: the leader was lost during the last attempt";
@@ -152,9 +154,10 @@ pub fn settle(
     let is_rejected =
         (400..500).contains(&response.status) && ![408, 409, 429].contains(&response.status);
     let pause = backoff(SEND_BACKOFF_MS, 3, job.attempts);
-    let wanted = response.header("retry-after").and_then(|text| retry_after_ms(text, txn.clock()));
-    let wake =
-        txn.clock() + (pause + seed % (pause / 4)).max(wanted.unwrap_or(0)).min(SEND_BACKOFF_MS.1);
+    let pause =
+        pause.max(retry_after_ms(response, txn.clock()).unwrap_or(0)).min(SEND_BACKOFF_MS.1);
+    // Also after `Retry-After`, or a backlog would return as one burst.
+    let wake = txn.clock() + (pause + seed % (pause / 4)).min(SEND_BACKOFF_MS.1);
     // 410 says that the receiver is gone for good.
     let is_last = response.status == 410
         || job.attempts >= job.attempts_max
@@ -173,8 +176,16 @@ pub fn settle(
     Ok(true)
 }
 
+/// The time for which a response asks to send nothing more to its endpoint.
+#[must_use]
+pub fn endpoint_pause_ms(response: &Response, now: u64) -> Option<u64> {
+    let (default, longest) = ENDPOINT_PAUSE_MS;
+    (response.status == 429).then(|| retry_after_ms(response, now).unwrap_or(default).min(longest))
+}
+
 /// Reads seconds, or a date.
-fn retry_after_ms(text: &str, now: u64) -> Option<u64> {
+fn retry_after_ms(response: &Response, now: u64) -> Option<u64> {
+    let text = response.header("retry-after")?;
     let date = || DateTimeParser::new().parse_timestamp(text).ok();
     let seconds = text.parse::<u64>().ok().map(|seconds| seconds.saturating_mul(1000));
     seconds.or_else(|| u64::try_from(date()?.as_millisecond()).ok()?.checked_sub(now))

@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 
-use super::model::{Job, JobId, Scheduler, State};
-use crate::encoding;
+use super::model::{Job, JobId, Scheduler, State, Work};
 use crate::error::{Error, Result};
 use crate::kv::keyspace::prefix_end;
 use crate::kv::limits::{JOBS_BYTES_MAX, JOBS_MAX};
-use crate::kv::{BucketId, Row, Table, Transaction, View, store};
+use crate::kv::{BucketId, Row, Table, Transaction, View, app, store};
 use crate::mutant::{self, Mutant};
+use crate::{encoding, version};
 
 /// The place of a job's next step within its lane. The default is before all.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,10 +66,20 @@ impl Due {
     }
 }
 
-fn due_row(id: &JobId, job: &Job) -> Option<Row> {
+/// Returns true unless a lane is that of an endpoint. A script's lane is `/NAME`. Before cluster version 4, all had `""`.
+#[must_use]
+pub fn is_script_lane(lane: &str) -> bool {
+    lane.is_empty() || lane.starts_with('/')
+}
+
+/// A job's due row, and the one that it has if it was written before cluster version 4.
+fn due_rows(id: &JobId, job: &Job) -> Option<(Row, Row)> {
     let due = Due { wake: job.wake, id: Bytes::copy_from_slice(id.as_str().as_bytes()) };
-    matches!(job.state, State::Scheduled | State::Sending)
-        .then(|| Row { table: Table::Due, name: due.name(job.lane()).into() })
+    let row = |lane: &str| Row { table: Table::Due, name: due.name(lane).into() };
+    matches!(job.state, State::Scheduled | State::Sending).then(|| match &job.work {
+        Work::Script { script, .. } => (row(&format!("/{script}")), row("")),
+        Work::Send(send) => (row(&send.endpoint), row(&send.endpoint)),
+    })
 }
 
 /// The row of a position, or without one, of the queue's length.
@@ -127,10 +137,13 @@ pub(super) fn update(
     totals.failed = (totals.failed + failed(new.as_ref())).saturating_sub(failed(old));
     totals.bytes = (totals.bytes + bytes(&encoded)).saturating_sub(bytes(&stored));
     totals.sequence = totals.sequence.max(new.as_ref().map_or(0, |job| job.number));
-    if let Some(row) = old.and_then(|job| due_row(id, job)) {
+    if let Some((row, former)) = old.and_then(|job| due_rows(id, job)) {
+        let row = if row == former || txn.current(&row)?.is_some() { row } else { former };
         txn.replace_row(row, Some(&Bytes::new()), None)?;
     }
-    if let Some(row) = new.and_then(|job| due_row(id, &job)) {
+    if let Some((row, former)) = new.and_then(|job| due_rows(id, &job)) {
+        let row =
+            if row == former || app::cluster_version(txn)? >= version::WEB { row } else { former };
         txn.put_row(row, Some(Bytes::new()))?;
     }
     txn.replace_row(id.row(), stored.as_ref(), encoded)?;
@@ -205,7 +218,10 @@ pub fn find_inconsistency(view: &dyn View, bucket: BucketId) -> Result<Option<&'
         counted.jobs += 1;
         counted.failed += u64::from(job.state == State::Failed);
         counted.bytes += (name.len() + value.len()) as u64;
-        let due_row = due_row(&id, &job).inspect(|_| due += 1);
+        let due_row = match due_rows(&id, &job).inspect(|_| due += 1) {
+            Some((row, _)) if store::row(view, bucket, &row)?.is_some() => None,
+            rows => rows.map(|(_, former)| former),
+        };
         let queue_row = job
             .queue
             .as_ref()

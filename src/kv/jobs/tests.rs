@@ -330,3 +330,67 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn jobs_of_release_0_3_move_to_the_lanes_of_their_scripts() {
+    let mut bucket = Bucket::new();
+    let lanes = |bucket: &Bucket| -> Vec<String> {
+        Due::firsts(&bucket.store, BUCKET).unwrap().into_iter().map(|(lane, _)| lane).collect()
+    };
+    for name in ["runs", "fails"] {
+        bucket.put(name, json!({"script": "s"})).unwrap();
+    }
+    assert_eq!(lanes(&bucket), [""]);
+    bucket.store.put(Row::cluster_version().encode(DIRECTORY), "4".into());
+    bucket.step("fails", 500);
+    assert_eq!(lanes(&bucket), ["", "/s"]);
+    bucket.step("runs", 200);
+    assert_eq!(lanes(&bucket), ["/s"]);
+    bucket.step("fails", 200);
+    assert_eq!(lanes(&bucket), [""; 0]);
+}
+
+#[test]
+fn new_settings_need_cluster_version_4_and_are_stored_whole() {
+    let s3 = json!({"region": "r", "access_key": "a", "secret_key": "${KEY}"});
+    for config in [
+        json!({"endpoints": {"e": {"url": "*"}}}),
+        json!({"endpoints": {"e": {"url": "https://s3.test/b", "timeout": 3, "per_minute": 5, "s3": s3}}}),
+        json!({"cross_site_posts": ["/a"], "keep_immutable": 0, "headers": {"/": {"a": "b"}}}),
+    ] {
+        let mut bucket = Bucket::new();
+        bucket
+            .store
+            .put(Row::named(crate::kv::Table::Secret, "KEY").encode(BUCKET), "secret".into());
+        let push = Push {
+            config: serde_json::from_value(config.clone()).unwrap(),
+            scripts: Default::default(),
+            files: Default::default(),
+            message: String::new(),
+            replaces: None,
+            cluster: bucket.cluster.to_owned(),
+        };
+        let error = bucket.run(|txn| push.run(txn)).unwrap_err().to_string();
+        assert!(error.contains("needs cluster version 4"), "{config}: {error}");
+        bucket.store.put(Row::cluster_version().encode(DIRECTORY), "4".into());
+        bucket.run(|txn| push.run(txn)).unwrap();
+        assert_eq!(bucket.run(crate::kv::push::describe).unwrap().unwrap().config, push.config);
+    }
+}
+
+#[test]
+fn retry_after_delays_a_send_and_keeps_its_jitter() {
+    let wakes = [0, 7777].map(|seed| {
+        let (mut bucket, id) = (Bucket::new(), id("a"));
+        bucket.put("a", json!({"endpoint": "pay"})).unwrap();
+        let job = bucket.job("a").unwrap();
+        bucket.run(|txn| step::claim(txn, &id, &job)).unwrap();
+        let headers = vec![("retry-after".to_owned(), "600".to_owned())];
+        let (version, response) =
+            (bucket.revision, Response { status: 429, headers, ..Response::default() });
+        assert_eq!(step::endpoint_pause_ms(&response, START), Some(300_000));
+        bucket.run(|txn| step::settle(txn, &id, version, &response, seed)).unwrap();
+        bucket.job("a").unwrap().wake - START
+    });
+    assert_eq!(wakes, [600_000, 607_777]);
+}

@@ -7,24 +7,13 @@ use bytes::Bytes;
 use mlua::{Lua, MultiValue, Table, Value};
 
 use crate::error::Error;
-use crate::script::answer::RETRY_AFTER;
+use crate::kv::headers::{Sender, is_value};
 use crate::script::arguments::{self, lua_string, string_or_none, wrong_type};
 use crate::script::binding::{function, proxy};
 use crate::script::host::{Host, Session};
 use crate::script::stack::raise;
 use crate::script::value;
 
-/// The headers that a script may set, apart from those that begin with `x-`.
-const HEADERS: [&str; 5] = ["content-type", "cache-control", "location", "etag", RETRY_AFTER];
-/// Further headers that an app may set.
-const APP_HEADERS: [&str; 6] =
-    ["content-disposition", "content-security-policy", "link", "vary", "allow", "last-modified"];
-/// Only for an app on a bound host: elsewhere a browser would send the password to other buckets.
-const HOST_HEADER: &str = "www-authenticate";
-/// The headers that a script may not set although they begin with `x-`: KVdb sets them itself, or proxies in
-/// front of it would act on them.
-const HEADERS_RESERVED: [&str; 5] =
-    ["x-kvdb-", "x-ratelimit-", "x-content-type-options", "x-accel-", "x-sendfile"];
 /// Maximum number of headers of an answer.
 const HEADERS_MAX: usize = 64;
 /// Maximum size of a header's value, in bytes.
@@ -195,35 +184,19 @@ fn headers(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
 /// Reads the name of a header in lower case, and checks that scripts may set it.
 fn header_name(host: &Host, lua: &Lua, name: &Value) -> mlua::Result<String> {
     let name = string_or_none(name).unwrap_or_default().to_ascii_lowercase();
-    let token = name.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'_');
-    let reserved = HEADERS_RESERVED.iter().any(|prefix| name.starts_with(prefix));
-    let own = name.len() > 2 && name.starts_with("x-") && !reserved;
-    if token && name.len() <= 128 && (own || HEADERS.contains(&name.as_str())) {
-        return Ok(name);
-    }
-    let request = &host.session()?.request;
-    let mut allowed = HEADERS.to_vec();
-    allowed.extend(APP_HEADERS.iter().filter(|_| request.app.is_some()));
-    allowed.extend(request.is_on_host().then_some(HOST_HEADER));
-    if allowed.contains(&name.as_str()) {
-        return Ok(name);
-    }
-    let list = allowed.join(", ");
-    Err(raise(
-        lua,
-        &format!(
-            "a script may set the headers {list} and x-…, but none that begins with {}",
-            HEADERS_RESERVED.join(", ")
-        ),
-    ))
+    let sender = match &host.session()?.request {
+        request if request.is_on_host() => Sender::Host,
+        request if request.app.is_some() => Sender::App,
+        _ => Sender::Script,
+    };
+    sender.check(&name).map(|()| name).map_err(|why| raise(lua, &why))
 }
 
 /// Reads the value of a header. Only visible ASCII is allowed: a line break would end the header and begin
 /// another.
 fn header_value(lua: &Lua, function: &str, position: usize, value: &Value) -> mlua::Result<String> {
     let bytes = arguments::string(lua, function, position, value)?;
-    let visible = bytes.iter().all(|b| matches!(b, b' '..=b'~' | b'\t'));
-    if !visible || bytes.len() > HEADER_BYTES_MAX {
+    if !is_value(&bytes) || bytes.len() > HEADER_BYTES_MAX {
         return Err(raise(
             lua,
             &format!(

@@ -6,16 +6,17 @@ use base64::Engine;
 use base64::alphabet::{self, Alphabet};
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
-use hmac::{Hmac, KeyInit, Mac};
 use mlua::{Function, Lua, LuaString, MultiValue, Table, Value};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode, percent_encode};
+use ring::hmac;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
-use crate::script::arguments::{lua_string, value_or_message, wrong_type};
+use crate::script::arguments::{lua_string, string_or_none, value_or_message, wrong_type};
 use crate::script::binding::function;
 use crate::script::host::Host;
 use crate::script::numbers;
+use crate::script::stack::raise;
 
 /// Bytes that are hashed at a time. Between two pieces, the budget is checked.
 const HASH_BYTES: usize = 64 << 10;
@@ -58,19 +59,41 @@ pub(super) fn register(lua: &Lua, host: &Rc<Host>, kvdb: &Table) -> mlua::Result
 }
 
 /// Reads a string argument without copying it, as it can be large.
-fn text(lua: &Lua, function: &str, position: usize, value: &Value) -> mlua::Result<LuaString> {
+fn text(
+    host: &Host,
+    lua: &Lua,
+    function: &str,
+    position: usize,
+    value: &Value,
+) -> mlua::Result<LuaString> {
     let wrong = || wrong_type(lua, function, position, "string", value);
-    numbers::text(lua, value)?.ok_or_else(wrong)
+    let text = numbers::text(lua, value)?.ok_or_else(wrong)?;
+    reject_references(host, lua, function, &text.as_bytes())?;
+    Ok(text)
+}
+
+/// Fails for a text from `kvdb.secret_reference`: the result would silently be that of the placeholder.
+pub(super) fn reject_references(
+    host: &Host,
+    lua: &Lua,
+    function: &str,
+    text: &[u8],
+) -> mlua::Result<()> {
+    if host.session()?.placeholders.occur_in(text) {
+        let remedy = "use `kvdb.secret` instead of `kvdb.secret_reference`";
+        return Err(raise(lua, &format!("`kvdb.{function}` needs a secret's value: {remedy}")));
+    }
+    Ok(())
 }
 
 fn encode(host: &Host, lua: &Lua, bytes: Value) -> mlua::Result<Value> {
-    let bytes = text(lua, "base64.encode", 1, &bytes)?;
+    let bytes = text(host, lua, "base64.encode", 1, &bytes)?;
     host.budget.charge_bytes(bytes.as_bytes().len())?;
     lua_string(lua, BASE64_STANDARD.encode(bytes.as_bytes()))
 }
 
 fn encode_url(host: &Host, lua: &Lua, bytes: Value) -> mlua::Result<Value> {
-    let bytes = text(lua, "base64.encode_url", 1, &bytes)?;
+    let bytes = text(host, lua, "base64.encode_url", 1, &bytes)?;
     host.budget.charge_bytes(bytes.as_bytes().len())?;
     lua_string(lua, BASE64_URL_SAFE_NO_PAD.encode(bytes.as_bytes()))
 }
@@ -84,7 +107,7 @@ fn escaped(
     escape: fn(&[u8], &mut Vec<u8>),
 ) -> mlua::Result<Value> {
     let mut out = Vec::new();
-    for piece in text(lua, function, 1, value)?.as_bytes().chunks(HASH_BYTES) {
+    for piece in text(host, lua, function, 1, value)?.as_bytes().chunks(HASH_BYTES) {
         host.budget.charge_bytes(piece.len())?;
         escape(piece, &mut out);
         if out.len() > host.budget.limits().memory_bytes {
@@ -108,13 +131,13 @@ fn escape_html(piece: &[u8], out: &mut Vec<u8>) {
 }
 
 fn decode_url(host: &Host, lua: &Lua, encoded: Value) -> mlua::Result<Value> {
-    let encoded = text(lua, "url.decode", 1, &encoded)?;
+    let encoded = text(host, lua, "url.decode", 1, &encoded)?;
     host.budget.charge_bytes(encoded.as_bytes().len())?;
     lua_string(lua, percent_decode(&encoded.as_bytes()).collect::<Vec<u8>>())
 }
 
 fn decode_hex(host: &Host, lua: &Lua, encoded: Value) -> mlua::Result<MultiValue> {
-    let encoded = text(lua, "hex.decode", 1, &encoded)?;
+    let encoded = text(host, lua, "hex.decode", 1, &encoded)?;
     host.budget.charge_bytes(encoded.as_bytes().len())?;
     match hex::decode(encoded.as_bytes()) {
         Ok(bytes) => value_or_message(lua, Ok(lua_string(lua, bytes)?)),
@@ -129,7 +152,7 @@ fn equal(host: &Host, lua: &Lua, (a, b): (Value, Value)) -> mlua::Result<bool> {
     }
     let digest = |position, value| {
         let mut hash = Sha256::new();
-        in_pieces(host, &text(lua, "equal", position, value)?.as_bytes(), |piece| {
+        in_pieces(host, &text(host, lua, "equal", position, value)?.as_bytes(), |piece| {
             hash.update(piece)
         })?;
         mlua::Result::Ok(<[u8; 32]>::from(hash.finalize()))
@@ -139,7 +162,7 @@ fn equal(host: &Host, lua: &Lua, (a, b): (Value, Value)) -> mlua::Result<bool> {
 
 /// Decodes base64 and base64url. A text must not mix their alphabets.
 fn decode(host: &Host, lua: &Lua, encoded: Value) -> mlua::Result<MultiValue> {
-    let encoded = text(lua, "base64.decode", 1, &encoded)?;
+    let encoded = text(host, lua, "base64.decode", 1, &encoded)?;
     let encoded = encoded.as_bytes();
     host.budget.charge_bytes(encoded.len())?;
     let url = encoded.iter().any(|byte| matches!(byte, b'-' | b'_'));
@@ -151,20 +174,32 @@ fn decode(host: &Host, lua: &Lua, encoded: Value) -> mlua::Result<MultiValue> {
 }
 
 fn sha256(host: &Host, lua: &Lua, bytes: Value) -> mlua::Result<String> {
-    let bytes = text(lua, "sha256", 1, &bytes)?;
+    let bytes = text(host, lua, "sha256", 1, &bytes)?;
     let mut hash = Sha256::new();
     in_pieces(host, &bytes.as_bytes(), |piece| hash.update(piece))?;
     Ok(hex::encode(hash.finalize()))
 }
 
-fn hmac(host: &Host, lua: &Lua, (key, bytes): (Value, Value)) -> mlua::Result<String> {
-    let key = text(lua, "hmac", 1, &key)?;
-    let bytes = text(lua, "hmac", 2, &bytes)?;
+fn hmac(host: &Host, lua: &Lua, (key, bytes, hash): (Value, Value, Value)) -> mlua::Result<String> {
+    let algorithm =
+        match &*string_or_none(&hash).unwrap_or_default().to_ascii_lowercase().replace('-', "") {
+            "sha1" => hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY,
+            "sha512" => hmac::HMAC_SHA512,
+            "md5" | "sha224" | "sha384" => {
+                return Err(raise(
+                    lua,
+                    "the hash of `kvdb.hmac` is \"sha1\", \"sha256\" or \"sha512\"",
+                ));
+            }
+            // Released scripts may pass a further result of another function here.
+            _ => hmac::HMAC_SHA256,
+        };
+    let key = text(host, lua, "hmac", 1, &key)?;
+    let bytes = text(host, lua, "hmac", 2, &bytes)?;
     host.budget.charge_bytes(key.as_bytes().len())?;
-    let mut mac = Hmac::<Sha256>::new_from_slice(&key.as_bytes())
-        .map_err(|error| mlua::Error::RuntimeError(error.to_string()))?;
+    let mut mac = hmac::Context::with_key(&hmac::Key::new(algorithm, &key.as_bytes()));
     in_pieces(host, &bytes.as_bytes(), |piece| mac.update(piece))?;
-    Ok(hex::encode(mac.finalize().into_bytes()))
+    Ok(hex::encode(mac.sign()))
 }
 
 /// Works on large data in pieces and pays for each piece first, so that limits hold between two of them.

@@ -2,23 +2,19 @@
 //!
 //! They raise their errors: an ignored one would commit an order without its payment.
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
 use mlua::{Lua, Table, Value};
 
 use super::json;
+use super::outbound::{self, text, whole};
 use crate::kv::Permission;
-use crate::kv::jobs::{self, Cancelled, JobId, JobSpec, Json, RequestSpec};
-use crate::kv::limits::JOB_PAYLOAD_BYTES_MAX;
-use crate::script::arguments::{self, Options, wrong_type};
+use crate::kv::jobs::{self, Cancelled, JobId, JobSpec, Json};
+use crate::script::arguments::{Options, wrong_type};
 use crate::script::binding::function;
 use crate::script::call::JobContext;
 use crate::script::host::Host;
 use crate::script::stack::raise;
-use crate::script::value::{self, pushed};
 
 /// Steps for the rows of a job, and for finding a cron pattern's next date.
 const JOB_STEPS: usize = 64;
@@ -56,38 +52,6 @@ pub(super) fn register(
     kvdb.raw_set("cancel", function(lua, host, cancel)?)
 }
 
-/// A string or a number as text, if it is UTF-8 and not too long to copy.
-fn text(value: &Value) -> Result<String, &'static str> {
-    let is_short =
-        value.as_string().is_none_or(|text| text.as_bytes().len() <= JOB_PAYLOAD_BYTES_MAX);
-    let bytes = is_short.then(|| value::stored(value)).flatten();
-    bytes
-        .and_then(|bytes| String::from_utf8(bytes.into()).ok())
-        .ok_or("a text in UTF-8 of at most 64 KiB")
-}
-
-fn whole<T: TryFrom<i64>>(value: &Value, wanted: &'static str) -> Result<Option<T>, &'static str> {
-    arguments::whole(value).and_then(|number| number.try_into().ok()).map(Some).ok_or(wanted)
-}
-
-/// A table of names and values.
-fn pairs(value: &Value) -> Result<BTreeMap<String, String>, &'static str> {
-    const WANTED: &str = "a table of names with strings, numbers or booleans, of at most 64 KiB";
-    let (mut pairs, mut bytes) = (BTreeMap::new(), 0);
-    for pair in value.as_table().ok_or(WANTED)?.pairs::<Value, Value>() {
-        let (name, value) = pair.map_err(|_| WANTED)?;
-        let value = value.as_boolean().map_or_else(|| text(&value), |flag| Ok(flag.to_string()));
-        let (name, value) =
-            text(&name).ok().filter(|_| name.is_string()).zip(value.ok()).ok_or(WANTED)?;
-        bytes += name.len() + value.len() + 1;
-        if bytes > JOB_PAYLOAD_BYTES_MAX {
-            return Err(WANTED);
-        }
-        pairs.insert(name, value);
-    }
-    Ok(pairs)
-}
-
 impl Call<'_> {
     fn schedule(&self, (script, args, options): (Value, Value, Value)) -> mlua::Result<String> {
         let spec = JobSpec {
@@ -105,7 +69,7 @@ impl Call<'_> {
     fn send(&self, (endpoint, request, options): (Value, Value, Value)) -> mlua::Result<String> {
         let spec = JobSpec {
             endpoint: Some(self.name(&endpoint)?),
-            request: Some(self.request(&request)?),
+            request: Some(outbound::request(self.host, self.lua, self.array_mt, "send", &request)?),
             ..JobSpec::default()
         };
         self.create(
@@ -174,52 +138,17 @@ impl Call<'_> {
             self.function,
             JobId::parse(&id.unwrap_or_else(|| self.host.random.uuid())),
         )?;
+        let marked = self.host.session()?.placeholders.turn_into_references(&mut spec);
+        self.host.or_raise(self.lua, self.function, marked)?;
         let created =
             jobs::schedule(&mut self.host.session()?.txn, &id, &spec, &self.host.random.uuid());
         self.host.or_raise(self.lua, self.function, created).map(|()| id.to_string())
     }
 
-    fn request(&self, table: &Value) -> mlua::Result<RequestSpec> {
-        let (mut request, mut json) = (RequestSpec::default(), Value::Nil);
-        let names = &["method", "path", "query", "headers", "json", "form", "body"];
-        Options { lua: self.lua, function: self.function, names }.for_each(
-            2,
-            table,
-            |name, value| {
-                match name {
-                    "method" => request.method = Some(text(value)?),
-                    "path" => request.path = text(value)?,
-                    "query" => request.query = pairs(value)?,
-                    "headers" => request.headers = pairs(value)?,
-                    "form" => request.form = Some(pairs(value)?),
-                    "json" => json = value.clone(),
-                    _ => {
-                        let body = value
-                            .as_string()
-                            .map(|body| body.as_bytes())
-                            .filter(|body| body.len() <= JOB_PAYLOAD_BYTES_MAX);
-                        request.body_base64 = Some(
-                            BASE64_STANDARD.encode(&*body.ok_or("a string of at most 64 KiB")?),
-                        );
-                    }
-                }
-                Ok(())
-            },
-        )?;
-        // Its size is not known yet.
-        self.host.budget.charge_bytes(JOB_PAYLOAD_BYTES_MAX)?;
-        Ok(RequestSpec { json: self.json("`json`", &json)?, ..request })
-    }
-
     fn check_rights(&self) -> mlua::Result<()> {
         self.host.budget.charge(JOB_STEPS)?;
+        outbound::check_owner(self.host, self.lua, self.function)?;
         let session = self.host.session()?;
-        if !session.scope.effective().owner {
-            return Err(raise(
-                self.lua,
-                &format!("`kvdb.{}` needs the owner's rights", self.function),
-            ));
-        }
         self.host.or_raise(self.lua, self.function, session.check_writable(Permission::Write))
     }
 
@@ -228,17 +157,7 @@ impl Call<'_> {
     }
 
     fn json(&self, what: &str, value: &Value) -> mlua::Result<Option<Json>> {
-        if value.is_nil() {
-            return Ok(None);
-        }
-        let parse =
-            |text: Vec<u8>| match text.len() > JOB_PAYLOAD_BYTES_MAX {
-                true => Err("it is limited to 64 KiB: store the data in a key, and pass its name"
-                    .to_owned()),
-                false => serde_json::from_slice(&text).map(Some).map_err(|error| error.to_string()),
-            };
-        let parsed = json::to_text(self.host, self.lua, self.array_mt, value)?.and_then(parse);
-        parsed.map_err(|why| raise(self.lua, &format!("{what} of `kvdb.{}`: {why}", self.function)))
+        outbound::payload(self.host, self.lua, self.array_mt, (self.function, what), value)
     }
 }
 
@@ -258,20 +177,7 @@ pub(super) fn context(
     table.raw_set("attempt", job.attempt)?;
     table.raw_set("args", job.args.as_ref().map(|args| decode(args.as_bytes())).transpose()?)?;
     if let Some(response) = &job.response {
-        let own = lua.create_table()?;
-        own.raw_set("status", response.status)?;
-        own.raw_set(
-            "headers",
-            lua.create_table_from(
-                response.headers.iter().map(|(name, value)| (name.as_str(), value.as_str())),
-            )?,
-        )?;
-        own.raw_set("body", pushed(&response.body))?;
-        own.raw_set("json", decode(&response.body)?)?;
-        own.raw_set("truncated", response.truncated)?;
-        own.raw_set("idempotency_key", response.idempotency_key.as_str())?;
-        own.raw_set("error", response.error.as_deref())?;
-        table.raw_set("response", own)?;
+        table.raw_set("response", outbound::response(host, lua, array_mt, response)?)?;
     }
     Ok(table)
 }

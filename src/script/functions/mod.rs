@@ -12,6 +12,8 @@ mod answer;
 mod app;
 mod cookies;
 mod encoding;
+mod fetch;
+mod form;
 mod index;
 mod jobs;
 mod json;
@@ -22,10 +24,13 @@ mod list;
 mod live;
 mod log;
 mod numbers;
+mod outbound;
 mod password;
+mod presign;
 mod records;
 mod request;
 mod require;
+mod signatures;
 mod tokens;
 
 use std::rc::Rc;
@@ -62,6 +67,14 @@ pub(super) fn kvdb(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     password::register(lua, host, &kvdb)?;
     index::register(lua, host, &kvdb, &array_mt)?;
     jobs::register(lua, host, &kvdb, &array_mt)?;
+    let mark = array_mt.clone();
+    kvdb.raw_set(
+        "fetch",
+        function(lua, host, move |host, lua, args| fetch::fetch(host, lua, &mark, args))?,
+    )?;
+    kvdb.raw_set("presign", function(lua, host, presign::presign)?)?;
+    signatures::register(lua, host, &kvdb, &array_mt)?;
+    form::register(lua, host, &kvdb, &array_mt)?;
     let req_mt = request::metatable(lua, host, &json)?;
     let var_mt = request::vars_metatable(lua, host)?;
     kvdb.raw_set("json", json)?;

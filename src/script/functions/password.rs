@@ -1,4 +1,4 @@
-//! `kvdb.password.hash`, `kvdb.password.verify` and `kvdb.secret`.
+//! `kvdb.password.hash`, `kvdb.password.verify`, `kvdb.secret` and `kvdb.secret_reference`.
 //!
 //! A hash would stall the bucket's other calls. So a function that lacks its result ends the run, and the call runs again
 //! once the executor has computed it.
@@ -29,6 +29,7 @@ pub(super) fn register(lua: &Lua, host: &Rc<Host>, kvdb: &Table) -> mlua::Result
     password.raw_set("verify", function(lua, host, verify)?)?;
     password.set_readonly(true);
     kvdb.raw_set("password", password)?;
+    kvdb.raw_set("secret_reference", function(lua, host, secret_reference)?)?;
     kvdb.raw_set("secret", function(lua, host, secret)?)
 }
 
@@ -94,4 +95,11 @@ fn secret(host: &Host, lua: &Lua, name: Value) -> mlua::Result<Value> {
     host.budget.charge_bytes(value.len())?;
     session.secrets.add(&value);
     lua_string(lua, value)
+}
+
+fn secret_reference(host: &Host, lua: &Lua, name: Value) -> mlua::Result<String> {
+    // Reading it checks the rights and the name, and masks its value in errors.
+    secret(host, lua, name.clone())?;
+    let marker = || format!("{:032x}", host.random.draw());
+    Ok(host.session()?.placeholders.add(&string_or_none(&name).unwrap_or_default(), marker))
 }

@@ -104,3 +104,11 @@ local index = kvdb.index("i") kvdb.json.set("x:" .. i, { e = ("É"):rep(n) .. i,
 local page = index:list({}, { limit = 3 }) keep(page, page.keys, page.cursor, kvdb.json.encode(index:list("none")))
 keep(index:count(), index:rank("x:1"), index:get(kvdb.fold(("É"):rep(n) .. i)))
 keep(kvdb.duplicate(kvdb.set("x:other", kvdb.get("x:" .. i))))
+
+local token = kvdb.jwt.sign({ sub = ("s"):rep(n) .. i }, { algorithm = "HS256", key = "k", ttl = 9 })
+keep(kvdb.jwt.verify(token, { algorithm = "HS256", key = "k", issuer = false, audience = false }))
+keep(kvdb.ed25519.verify(("k"):rep(32), token, token), kvdb.values("long"), kvdb.files("long"))
+
+local form = { a = { kvdb.secret_reference("S"), ("f"):rep(n) .. i } }
+keep(pcall(function() return kvdb.fetch("e", { form = form }) end))
+keep(pcall(function() return kvdb.presign("e", { key = form.a[2] }) end))

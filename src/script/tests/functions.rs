@@ -448,7 +448,7 @@ fn var_and_req_show_the_request() {
     let headers = [("x-a".to_owned(), "1".to_owned()), ("x-a".to_owned(), "2".to_owned())].into();
     let (method, path) = ("POST".to_owned(), "/b/scripts/test".to_owned());
     let body = Bytes::from_static(b"a\0b");
-    world.request = HttpRequest { method, path, headers, body, app: None };
+    world.request = HttpRequest { method, path, headers, body, ..HttpRequest::default() };
     assert_eq!(
         world.prints("kvdb.print(kvdb.var.name, kvdb.var.remote_addr, kvdb.var.none)"),
         "ä10.0.0.1nil"

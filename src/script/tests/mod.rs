@@ -14,6 +14,7 @@ mod modules;
 mod numbers;
 mod permissions;
 mod sandbox;
+mod signatures;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -55,6 +56,7 @@ struct World {
     readonly: bool,
     is_private: bool,
     passwords: Vec<PasswordResult>,
+    fetched: Vec<super::Fetched>,
     job: Option<Arc<super::JobContext>>,
     millis: u64,
 }
@@ -129,6 +131,7 @@ impl World {
             readonly: false,
             is_private: false,
             passwords: Vec::new(),
+            fetched: Vec::new(),
             job: None,
         }
     }
@@ -162,6 +165,7 @@ impl World {
                 request: Arc::new(self.request.clone()),
                 entropy: Entropy(Sha256::digest(self.seed.to_be_bytes()).into()),
                 passwords: Some(self.passwords.clone()),
+                fetched: self.fetched.clone(),
                 job: self.job.clone(),
                 rerun: None,
             },

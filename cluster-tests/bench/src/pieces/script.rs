@@ -56,7 +56,7 @@ fn running(name: &str, vars: &[(&str, &str)], body: &'static str) -> Result<Read
         path: format!("/{}/scripts/{name}", fixture::NAME),
         headers: [header("host", "localhost:7400"), header("accept", "*/*")].into(),
         body: body.into(),
-        app: None,
+        ..HttpRequest::default()
     };
     let call = ScriptCall::new(ScriptName::parse(name)?, vars, request);
     let memory = fixture::memory()?;

@@ -129,7 +129,11 @@ async fn streams_share_one_run_for_each_change_and_survive_a_failover() {
     }
     shop.until_metric("kvdb_live_reruns_total{outcome=\"changed\"}", 3).await;
     shop.until_metric("kvdb_live_rerun_seconds_count", 4).await;
-    shop.shows("/-/buckets/shop/logs", "live GET /note: ").await;
+    shop.shows(
+        "/-/buckets/shop/logs?script=api",
+        &format!("node={} api: live GET /note: ", shop.node),
+    )
+    .await;
 
     shop.scenario.phase("the same value is no event, and the leader dies");
     shop.set("note", " é").await;
@@ -191,6 +195,14 @@ async fn a_logout_an_expiry_and_a_revocation_end_only_their_streams() {
     assert_eq!(ann.next().await, "ann secret");
     shop.set("session:2?ttl=1", "ann").await;
     assert!(ann.next().await.starts_with("end response 401"));
+
+    shop.scenario.phase("a script that writes is not run for a client that wants to follow it");
+    shop.cluster.put_script_as(shop.node, "shop", "writes", "kvdb.incr('n')", Some("s")).await;
+    let call =
+        |accept| shop.request("GET /shop/scripts/writes").bearer("s").header("accept", accept);
+    call("text/event-stream;kvdb=live").follow().expect(400).await;
+    shop.request("GET /shop/n").bearer("s").expect(404).await;
+    call("text/event-stream").follow().expect(200).await;
 
     shop.scenario.phase("a read-only script, with tokens");
     let source = "kvdb.live() kvdb.print(kvdb.get('note') or 'hidden')";

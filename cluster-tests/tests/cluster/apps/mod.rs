@@ -6,6 +6,7 @@ mod dev;
 mod dry_run;
 mod edges;
 mod examples;
+mod fetches;
 mod folder;
 mod indexes;
 mod jobs;
@@ -23,6 +24,7 @@ mod same_on_all_nodes;
 mod sends;
 mod serve;
 mod two_users;
+mod web;
 
 use std::fs;
 use std::path::PathBuf;

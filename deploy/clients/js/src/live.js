@@ -38,8 +38,8 @@ export class LiveUpdate {
   }
 }
 
-/** JSON is the format of errors. */
-const ACCEPT = "text/event-stream, application/json";
+/** The parameter keeps the node from running a call that may write. JSON is the format of errors. */
+const ACCEPT = "text/event-stream;kvdb=live, application/json";
 
 /**
  * Reconnects until an error is final.

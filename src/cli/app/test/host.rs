@@ -4,10 +4,12 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use futures::future::{Either, select};
 use http::header::{ACCEPT, HOST};
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use percent_encoding::percent_decode_str;
 use tokio::runtime::Handle;
+use tokio::sync::{Mutex, mpsc, oneshot};
 
 use super::outcome::Failed;
 use crate::api::logs::LogKind;
@@ -92,12 +94,36 @@ impl TestClock {
     }
 }
 
+/// The requests of `kvdb.fetch`, each with the way back for its mock's response.
+pub(super) struct Fetches(Mutex<mpsc::UnboundedReceiver<(Send, oneshot::Sender<Response>)>>);
+
+impl Fetches {
+    /// Makes a node hand them over instead of sending them. A test waits for each, so they cannot pile up.
+    pub(super) fn intercept(environment: &mut Environment) -> Self {
+        let (sender, receiver) = mpsc::unbounded_channel();
+        environment.fetcher = Some(Arc::new(move |fetch, _| {
+            let (reply, response) = oneshot::channel();
+            // If the test has ended, `reply` is dropped.
+            let _ = sender.send((fetch.send.clone(), reply));
+            Box::pin(async move {
+                describe_response(
+                    &fetch.send.endpoint,
+                    response.await.unwrap_or_default(),
+                    &fetch.masked,
+                )
+            })
+        }));
+        Fetches(Mutex::new(receiver))
+    }
+}
+
 /// The node, and the app that each bucket gets.
 pub(super) struct App {
     pub(super) client: Client,
     pub(super) node: Node,
     pub(super) runtime: Handle,
     pub(super) clock: TestClock,
+    pub(super) fetches: Fetches,
     pub(super) folder: Folder,
 }
 
@@ -228,10 +254,11 @@ impl TestNode {
         let path = percent_decode_str(path.split(['?', '#']).next().unwrap_or_default())
             .decode_utf8_lossy();
         let path = path.trim_matches('/');
-        for name in [path, &format!("{path}/index.html"), "index.html"]
-            .map(FilePath::parse)
-            .into_iter()
-            .flatten()
+        for name in
+            [path, &format!("{path}/index.html"), &format!("{path}.html"), "index.html", "404.html"]
+                .map(FilePath::parse)
+                .into_iter()
+                .flatten()
         {
             let Some(local) = self.app.folder.files.get(name.as_str()) else { continue };
             if self
@@ -340,7 +367,11 @@ impl TestHost for TestNode {
         state.names.iter().position(|name| name == wanted)
     }
 
-    fn send(&self, request: TestRequest) -> Result<TestResponse, String> {
+    fn send(
+        &self,
+        request: TestRequest,
+        mock: &mut dyn FnMut(Send) -> Option<Response>,
+    ) -> Result<TestResponse, String> {
         let bucket = self.bucket();
         // The 404 for a misspelt name would pass for that of a private script.
         let script =
@@ -348,11 +379,20 @@ impl TestHost for TestNode {
         if let Some(name) = script.filter(|name| !self.app.folder.scripts.contains_key(*name)) {
             return Err(format!("the app has no script {name:?}"));
         }
-        let response = self
-            .app
-            .runtime
-            .block_on(self.request(&bucket, &request))
-            .map_err(|failure| failure.to_string())?;
+        let mut pending = std::pin::pin!(self.request(&bucket, &request));
+        let response = loop {
+            let fetch = async { self.app.fetches.0.lock().await.recv().await };
+            // A mock may use the node, so it runs outside the runtime.
+            match self.app.runtime.block_on(select(pending.as_mut(), Box::pin(fetch))) {
+                Either::Left((response, _)) => {
+                    break response.map_err(|failure| failure.to_string())?;
+                }
+                Either::Right((fetch, _)) => {
+                    let (send, reply) = fetch.ok_or("the node has stopped")?;
+                    drop(reply.send(mock(send).ok_or("a mock has failed")?));
+                }
+            }
+        };
         let path = if request.caller.is_none() {
             Some(&*request.path)
         } else {

@@ -117,12 +117,15 @@ impl Test {
         files: Vec<String>,
     ) -> Result<Option<Vec<Outcome>>> {
         let (mut stop, clock) = (Stop::listen()?, TestClock::new());
-        let node = Embedded::start(data, host::options(), clock.environment(), raft).await?;
+        let mut environment = clock.environment();
+        let fetches = host::Fetches::intercept(&mut environment);
+        let node = Embedded::start(data, host::options(), environment, raft).await?;
         let (test, client, runtime) = (self.clone(), node.client.clone(), Handle::current());
         let own = node.node.clone();
         let (sender, done) = tokio::sync::oneshot::channel();
         let run = move || {
-            let node = Rc::new(TestNode::new(App { client, node: own, runtime, clock, folder }));
+            let node =
+                Rc::new(TestNode::new(App { client, node: own, runtime, clock, fetches, folder }));
             drop(sender.send(test.run_files(&node, &modules, &files)));
         };
         std::thread::Builder::new()

@@ -133,7 +133,11 @@ impl Parser {
         let name = name.ok_or(Error::Internal("a call without a name".to_owned()))?;
         let path = format!("{}{}", self.scripts, name.as_str());
         let (method, headers) = ("POST".to_owned(), Arc::clone(&self.headers));
-        Ok(ScriptCall::new(name, vars, HttpRequest { method, path, headers, body, app: None }))
+        Ok(ScriptCall::new(
+            name,
+            vars,
+            HttpRequest { method, path, headers, body, ..HttpRequest::default() },
+        ))
     }
 
     /// Adds parameters as a form would: a number as it is spelled, a list or an object as JSON.

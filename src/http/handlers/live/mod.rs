@@ -98,3 +98,14 @@ fn frames(
         Some((frame, Some((updates, held))))
     })
 }
+
+/// Fails for a client that only wants to follow a call, before a call that may write runs for it. A plain
+/// `Accept: text/event-stream` does not say that: released scripts that write may be called with it.
+pub(crate) fn check_may_write(head: &RequestHead) -> crate::error::Result<()> {
+    if head.websocket.is_some() || head.accept().contains("text/event-stream;kvdb=live") {
+        return Err(Error::invalid(
+            "a call that may write cannot be followed: upload the script with `?readonly`, or take the route out of `get_writes`",
+        ));
+    }
+    Ok(())
+}

@@ -13,8 +13,8 @@ from ._errors import Failure, failure_of
 from ._nodes import Nodes
 from ._values import Response
 
-# JSON is the format of errors.
-ACCEPT = "text/event-stream, application/json"
+# The parameter keeps the node from running a call that may write. JSON is the format of errors.
+ACCEPT = "text/event-stream;kvdb=live, application/json"
 
 
 @dataclass(frozen=True)

@@ -1,4 +1,5 @@
-//! Counts the leader's open sends, so that a planned handover can wait for them. The next leader would repeat them.
+//! Counts the leader's open sends and the calls that have fetched, so that a planned handover can wait for them. On the next
+//! leader, their requests would be repeated.
 
 use std::time::Duration;
 
@@ -28,21 +29,24 @@ impl Drop for Counted {
     }
 }
 
+/// The counts of open sends and of handovers.
 #[derive(Default)]
-pub(super) struct OpenSends {
+pub struct OpenSends {
     sends: Count,
     handovers: Count,
 }
 
 impl OpenSends {
-    /// Counts a send from before its claim until it is settled. Returns `None` during a handover.
-    pub(super) fn begin(&self) -> Option<Counted> {
+    /// Counts a send from before its claim until it is settled, or a call from its first fetch until its response. Returns
+    /// `None` during a handover.
+    #[must_use]
+    pub fn begin(&self) -> Option<Counted> {
         // Counted first: a handover that begins meanwhile then waits for it.
         Some(self.sends.raise()).filter(|_| *self.handovers.0.borrow() == 0)
     }
 
     /// Waits for the open sends, for a limited time. No other begins while the result lives.
-    pub(super) async fn finish(&self) -> Counted {
+    pub async fn finish(&self) -> Counted {
         let (handover, mut sends) = (self.handovers.raise(), self.sends.0.subscribe());
         let open = *sends.borrow();
         if open > 0 {

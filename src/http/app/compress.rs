@@ -1,0 +1,66 @@
+//! Compresses static files when they are first requested, and keeps the results.
+
+use std::io::Write;
+use std::sync::{Arc, LazyLock};
+
+use bytes::Bytes;
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use http::header::ACCEPT_ENCODING;
+use quick_cache::Weighter;
+use quick_cache::sync::Cache;
+use tokio::sync::Semaphore;
+
+use crate::http::request::head::RequestHead;
+use crate::http::response::format::accepts;
+use crate::kv::File;
+
+/// A smaller file fits into one packet anyway.
+const FILE_BYTES_MIN: usize = 1024;
+/// Maximum size of all compressed files in memory, in bytes.
+const CACHE_BYTES_MAX: u64 = 64 << 20;
+/// Maximum files that are being compressed or wait for that. Further ones are sent as they are.
+const WAITING_MAX: usize = 32;
+/// Parts of the media types that compress well.
+const COMPRESSIBLE: [&str; 7] =
+    ["text/", "json", "javascript", "xml", "wasm", "font/ttf", "font/otf"];
+
+#[derive(Clone)]
+struct BySize;
+
+impl Weighter<[u8; 32], Bytes> for BySize {
+    fn weight(&self, _: &[u8; 32], compressed: &Bytes) -> u64 {
+        compressed.len() as u64 + 128
+    }
+}
+
+/// By the hash of the content, so that a push invalidates nothing.
+static CACHE: LazyLock<Cache<[u8; 32], Bytes, BySize>> =
+    LazyLock::new(|| Cache::with_weighter(256, CACHE_BYTES_MAX, BySize));
+static WAITING: Semaphore = Semaphore::const_new(WAITING_MAX);
+/// One thread, so that compression cannot take all cores.
+static THREAD: LazyLock<Arc<Semaphore>> = LazyLock::new(|| Arc::new(Semaphore::new(1)));
+
+/// Returns true if the response for a file depends on `Accept-Encoding`.
+pub(super) fn is_worthwhile(media_type: &str, file: &File) -> bool {
+    file.content.len() >= FILE_BYTES_MIN
+        && COMPRESSIBLE.iter().any(|part| media_type.contains(part))
+        && !media_type.contains("openxml")
+}
+
+/// The file in gzip, if the client accepts that.
+pub(super) async fn gzip(head: &RequestHead, file: &File) -> Option<Bytes> {
+    head.header(&ACCEPT_ENCODING).filter(|listed| accepts(listed, "gzip"))?;
+    let compress = async {
+        let _place = WAITING.try_acquire().map_err(drop)?;
+        let (thread, content) = (Arc::clone(&THREAD).acquire_owned().await, file.content.clone());
+        let compressed = tokio::task::spawn_blocking(move || {
+            let (_thread, mut encoder) =
+                (thread, GzEncoder::new(Vec::new(), Compression::default()));
+            encoder.write_all(&content).and_then(|()| encoder.finish())
+        });
+        compressed.await.map_err(drop)?.map(|bytes| bytes.into_boxed_slice().into()).map_err(drop)
+    };
+    let compressed: Bytes = CACHE.get_or_insert_async(&file.sha256, compress).await.ok()?;
+    Some(compressed).filter(|compressed| compressed.len() < file.content.len())
+}

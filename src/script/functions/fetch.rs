@@ -1,0 +1,75 @@
+//! `kvdb.fetch`.
+//!
+//! Waiting for a response would stall the bucket's other calls. So a fetch that lacks its response ends the run, and the call
+//! runs again once the executor has it.
+
+use mlua::{Lua, Table, Value};
+
+use super::outbound::{self, check_owner, expand, text};
+use crate::error::{Error, Result};
+use crate::kv::jobs::{JobSpec, RequestSpec, Send, references};
+use crate::script::arguments::wrong_type;
+use crate::script::call::Handoff;
+use crate::script::fetch::Fetch;
+use crate::script::host::{Host, Session};
+use crate::script::stack::raise;
+
+/// Maximum requests of a call, over all its runs.
+const FETCHES_MAX: usize = 8;
+
+pub(super) fn fetch(
+    host: &Host,
+    lua: &Lua,
+    array_mt: &Table,
+    (name, request, options): (Value, Value, Value),
+) -> mlua::Result<Table> {
+    let name = text(&name).map_err(|_| wrong_type(lua, "fetch", 1, "name", &name))?;
+    if !options.is_nil() {
+        return Err(raise(lua, "`kvdb.fetch` takes no options: it makes one attempt, at once"));
+    }
+    check_owner(host, lua, "fetch")?;
+    let request = outbound::request(host, lua, array_mt, "fetch", &request)?;
+    let mut session = host.session()?;
+    let send = prepare(&mut session, name, request, &host.random.uuid());
+    let endpoint = send.and_then(|send| Ok((expand(&mut session, &send.endpoint)?, send)));
+    drop(session);
+    let (endpoint, send) = host.or_raise(lua, "fetch", endpoint)?;
+    let mut session = host.session()?;
+    let Session { fetches, txn, answer, now, secrets, .. } = &mut *session;
+    let Some(fetches) = fetches.as_mut().filter(|_| !txn.is_readonly()) else {
+        return Err(raise(
+            lua,
+            "`kvdb.fetch` needs a single call that may write, such as a POST or a GET under `get_writes`: no other \
+             GET, read-only script, batch or dry run. In a job, use `kvdb.send` with a `reply`",
+        ));
+    };
+    if let Some(result) = fetches.take(&send) {
+        *now = fetches.time().unwrap_or(txn.now());
+        drop(session);
+        return outbound::response(host, lua, array_mt, &result.1);
+    }
+    if fetches.sent() >= FETCHES_MAX {
+        let max = format!("{FETCHES_MAX} requests");
+        return Err(host.budget.fail(Error::ScriptLimit { limit: "`kvdb.fetch`", max }));
+    }
+    let fetch =
+        Fetch { send, endpoint, masked: secrets.clone(), position: fetches.position(), now: *now };
+    answer.hand_off(Handoff::Fetch(Box::new(fetch)));
+    Err(host.budget.stop())
+}
+
+/// Validates a request as that of a send, and fills in the secrets that it refers to.
+fn prepare(
+    session: &mut Session,
+    endpoint: String,
+    mut request: RequestSpec,
+    key: &str,
+) -> Result<Send> {
+    let has_body =
+        request.json.is_some() || request.form.is_some() || request.body_base64.is_some();
+    request.method.get_or_insert_with(|| if has_body { "POST" } else { "GET" }.to_owned());
+    let mut spec =
+        JobSpec { endpoint: Some(endpoint), request: Some(request), ..JobSpec::default() };
+    session.placeholders.turn_into_references(&mut spec)?;
+    references::immediate_send(&mut session.txn, &spec, key)
+}
