@@ -97,8 +97,13 @@ async fn files_have_ranges_compression_headers_and_substitutes() {
         ("nothing here", Some("no-cache"))
     );
     assert_eq!(shop.on_host("GET /about").expect(404).await.json(), json!({"error": "not found"}));
+}
 
-    shop.scenario.phase("replaced files");
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn settings_survive_copies_and_replaced_files_stay_for_a_time() {
+    let shop = start("web-replaced").await;
+    let script = || shop.on_host("GET /assets/app-1.js");
+    let plain = script().expect(200).await;
     shop.write("shop.jsonl", shop.ok("bucket export shop").stdout);
     shop.ok("bucket import other shop.jsonl --secret-key s");
     assert!(shop.ok("push other app --diff").stdout.is_empty(), "all survives an export");
@@ -108,18 +113,18 @@ async fn files_have_ranges_compression_headers_and_substitutes() {
         .unwrap();
     fs::remove_file(shop.path("app/public/about.html")).unwrap();
     shop.ok("push shop app");
-    assert_eq!(script("").expect(200).await.text(), plain.text());
-    page("/about").expect(404).await;
+    assert_eq!(script().expect(200).await.text(), plain.text());
+    shop.on_host("GET /about.html").expect(404).await;
     shop.write("app/app.toml", format!("keep_immutable = 1\n{CONFIG}"));
     shop.ok("push shop app");
     until("the old file to expire", TIMEOUT, async || {
-        let status = script("").send().await.unwrap().status;
+        let status = script().send().await.unwrap().status;
         holds(status == 404, || status.to_string())
     })
     .await;
     shop.write("app/public/assets/app-1.js", "back");
     shop.ok("push shop app");
-    assert_eq!(script("").expect(200).await.text(), "back");
+    assert_eq!(script().expect(200).await.text(), "back");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
