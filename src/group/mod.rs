@@ -55,6 +55,7 @@ mod integrity;
 mod jobs;
 mod leader;
 mod live;
+mod next_expiries;
 mod read;
 mod readiness;
 mod readonly;
@@ -112,6 +113,7 @@ struct Inner {
     script_stats: Arc<Stats>,
     jobs: jobs::shared::Shared,
     live: live::Live,
+    next_expiries: next_expiries::NextExpiries,
     /// The time by which the leader's clock was last seen to be ahead of this node's, in milliseconds.
     leader_offset_ms: AtomicI64,
     /// The term in which this node leads and may serve; `None` while it may not.

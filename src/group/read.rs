@@ -65,7 +65,7 @@ impl Group {
         let (view, now) = self.linearizable_view().await?;
         let id = store::bucket_id(&*view, bucket)?.ok_or_else(missing)?;
         let txn = transaction::read_only(view, id, now)?.ok_or_else(missing)?;
-        if !txn.has_pending_expiry()? || mutant::is(Mutant::NoTick) {
+        if !self.0.next_expiries.is_pending(&txn)? || mutant::is(Mutant::NoTick) {
             return Ok(txn);
         }
         self.tick(id, now).boxed().await?;

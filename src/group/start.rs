@@ -88,6 +88,7 @@ impl Group {
             raft,
             executor,
             readers,
+            next_expiries: super::next_expiries::NextExpiries::default(),
             script_stats,
             jobs,
             live: super::live::Live::default(),

@@ -1,49 +1,58 @@
-//! Keeps decoded rows that nearly every command of a bucket reads: its policy and its scripts.
+//! Keeps decoded rows that nearly every call of a bucket reads: its policy, its catalog of indexes and its scripts.
 //!
-//! Each transaction still reads the bytes of the row, in the state that it runs on. The cache only maps bytes
-//! to the value that they encode, so an entry is never out of date.
+//! Each transaction still reads the bytes of the row, in the state that it runs on. The cache only maps bytes to the value that
+//! they encode, so an entry is never out of date. Bytes are recognized by their address, because the cache of rows gives the
+//! same memory to all readers. An entry keeps that memory alive, so no other row can get its address.
 
-use std::sync::Arc;
+use std::any::Any;
+use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
+use quick_cache::Weighter;
+use quick_cache::sync::Cache;
 use serde::de::DeserializeOwned;
 
 use crate::encoding;
 use crate::error::Result;
 
-/// Maximum length of a row in the cache. Longer ones are decoded each time.
-const ROW_BYTES_MAX: usize = 32 << 10;
+/// Maximum length of a row in the cache of decoded rows. Longer ones are decoded each time.
+pub const DECODED_ROW_BYTES_MAX: usize = 64 << 10;
+/// Maximum size of all rows and their values, for the whole process.
+const BYTES_MAX: u64 = 16 << 20;
+const ENTRIES_EXPECTED: usize = 1024;
+/// Memory of an entry besides its row and its value.
+const ENTRY_BYTES: usize = 1024;
 
-/// Up to `MAX` rows of one type with their decoded values, the oldest first.
-#[derive(Debug)]
-pub(super) struct DecodeCache<T, const MAX: usize>(Vec<(Bytes, Arc<T>)>);
+/// The address and the length of a row.
+type Place = (usize, usize);
+type Entry = (Bytes, Arc<dyn Any + Send + Sync>);
 
-impl<T, const MAX: usize> Default for DecodeCache<T, MAX> {
-    fn default() -> Self {
-        DecodeCache(Vec::new())
+#[derive(Clone)]
+struct BySize;
+
+impl Weighter<Place, Entry> for BySize {
+    fn weight(&self, (_, length): &Place, _: &Entry) -> u64 {
+        (2 * length + ENTRY_BYTES) as u64
     }
 }
 
-impl<T: DeserializeOwned, const MAX: usize> DecodeCache<T, MAX> {
-    /// Decodes a row, or finds its value in the cache. `what` names the row in an error.
-    pub(super) fn decode(&mut self, what: &'static str, row: Bytes) -> Result<Arc<T>> {
-        if let Some((_, value)) = self.0.iter().find(|(known, _)| is_same(known, &row)) {
-            return Ok(Arc::clone(value));
-        }
-        let value = Arc::new(encoding::decode(what, &row)?);
-        if row.len() <= ROW_BYTES_MAX {
-            if self.0.len() >= MAX {
-                self.0.remove(0);
-            }
-            self.0.push((row, Arc::clone(&value)));
-        }
-        Ok(value)
-    }
-}
+static DECODED: LazyLock<Cache<Place, Entry, BySize>> =
+    LazyLock::new(|| Cache::with_weighter(ENTRIES_EXPECTED, BYTES_MAX, BySize));
 
-/// Compares two rows. Mostly they are the same memory, which is quicker to find out.
-fn is_same(a: &Bytes, b: &Bytes) -> bool {
-    (a.as_ptr() == b.as_ptr() && a.len() == b.len()) || a == b
+/// Decodes a row, or finds its value in the cache. `what` names the row in an error.
+pub(super) fn decode<T: DeserializeOwned + Send + Sync + 'static>(
+    what: &'static str,
+    row: Bytes,
+) -> Result<Arc<T>> {
+    let place = (row.as_ptr().addr(), row.len());
+    if let Some(value) = DECODED.get(&place).and_then(|(_, value)| value.downcast().ok()) {
+        return Ok(value);
+    }
+    let value: Arc<T> = Arc::new(encoding::decode(what, &row)?);
+    if row.len() <= DECODED_ROW_BYTES_MAX {
+        DECODED.insert(place, (row, Arc::<T>::clone(&value)));
+    }
+    Ok(value)
 }
 
 #[cfg(test)]
@@ -54,26 +63,23 @@ mod tests {
         encoding::encode(&text).unwrap().into()
     }
 
-    #[test]
-    fn equal_rows_are_decoded_once() {
-        let mut decoded = DecodeCache::<String, 2>::default();
-        let first = decoded.decode("test", row("a")).unwrap();
-        assert!(Arc::ptr_eq(&first, &decoded.decode("test", row("a")).unwrap()));
-        assert_eq!(*decoded.decode("test", row("b")).unwrap(), "b");
-        assert!(Arc::ptr_eq(&first, &decoded.decode("test", row("a")).unwrap()));
-        // The third replaces the oldest.
-        assert_eq!(*decoded.decode("test", row("c")).unwrap(), "c");
-        let again = decoded.decode("test", row("a")).unwrap();
-        assert!(!Arc::ptr_eq(&first, &again) && *again == "a");
-        assert_eq!(decoded.0.len(), 2);
+    fn is_decoded_once(row: &Bytes) -> bool {
+        let [first, second] = [(); 2].map(|()| decode::<String>("test", row.clone()).unwrap());
+        Arc::ptr_eq(&first, &second)
     }
 
     #[test]
-    fn damaged_and_large_rows_are_not_cached() {
-        let mut decoded = DecodeCache::<String, 2>::default();
-        assert!(decoded.decode("test", Bytes::from_static(b"damaged")).is_err());
-        let large = "a".repeat(ROW_BYTES_MAX);
-        assert_eq!(*decoded.decode("test", row(&large)).unwrap(), large);
-        assert!(decoded.0.is_empty());
+    fn a_row_is_decoded_once_unless_it_is_large() {
+        assert!(is_decoded_once(&row("a")));
+        assert!(!is_decoded_once(&row(&"a".repeat(DECODED_ROW_BYTES_MAX))));
+        assert!(decode::<String>("test", Bytes::from_static(b"damaged")).is_err());
+    }
+
+    #[test]
+    fn rows_that_come_and_go_are_never_confused_and_the_cache_is_bounded() {
+        for text in (0..20_000).map(|number| format!("{number:0100}")) {
+            assert_eq!(*decode::<String>("test", row(&text)).unwrap(), text);
+        }
+        assert!(DECODED.weight() <= BYTES_MAX);
     }
 }

@@ -172,6 +172,7 @@ pub use apply::{forget_nodes, record_nodes};
 pub use authority::grant;
 pub use batch::{BatchOperation, OperationResult, Results};
 pub use command::{Command, Effect, Outcome, Replaced, Write};
+pub use decode_cache::DECODED_ROW_BYTES_MAX;
 pub use file::{File, FilePath};
 pub use hosts::HostName;
 pub use id::{BucketId, CommandId, DIRECTORY};

@@ -85,10 +85,11 @@ pub struct ScriptName(String);
 impl ScriptName {
     /// Parses a name; the error says what is allowed.
     pub fn parse(name: &str) -> Result<Self> {
-        let legal = |c: char| c.is_ascii_alphanumeric() || "_-./".contains(c);
+        let legal = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b'.');
         // HTTP clients resolve `.` and `..` before they send a path.
-        let parts_legal = name.split('/').all(|part| !matches!(part, "" | "." | ".."));
-        if name.len() > SCRIPT_NAME_MAX || !parts_legal || !name.chars().all(legal) {
+        let is_part = |part: &[u8]| !matches!(part, b"" | b"." | b"..") && part.iter().all(legal);
+        if name.len() > SCRIPT_NAME_MAX || !name.as_bytes().split(|byte| *byte == b'/').all(is_part)
+        {
             return Err(Error::invalid(format!(
                 "a script name is 1 to {SCRIPT_NAME_MAX} characters of A-Z a-z 0-9 _ - . \
                  with single slashes between parts, none of them `.` or `..`"

@@ -6,21 +6,13 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
-use std::mem;
 
 use bytes::Bytes;
 
 use super::command::Write;
-use super::decode_cache::DecodeCache;
 use super::id::CommandId;
-use super::index::Catalog;
 use super::keyspace::Row;
 use super::meta::{BucketMeta, Counts};
-use super::policy::Policy;
-use super::record::Script;
-
-/// Decoded scripts that an overlay keeps.
-const SCRIPTS_DECODED_MAX: usize = 4;
 
 /// The merged writes of a bucket's proposed commands.
 #[derive(Debug, Default)]
@@ -37,12 +29,6 @@ pub struct Overlay {
     now: u64,
     /// The bucket's counts after the newest command.
     counts: Counts,
-    /// The policy that transactions on this overlay have decoded.
-    pub(super) policies: DecodeCache<Policy, 1>,
-    /// The same for the catalog of indexes.
-    pub(super) catalogs: DecodeCache<Catalog, 1>,
-    /// The scripts that transactions on this overlay have decoded.
-    pub(super) scripts: DecodeCache<Script, SCRIPTS_DECODED_MAX>,
 }
 
 /// A proposed command in an overlay.
@@ -81,9 +67,7 @@ impl Overlay {
     }
 
     fn clear(&mut self) {
-        let (policies, scripts) = (mem::take(&mut self.policies), mem::take(&mut self.scripts));
-        let catalogs = mem::take(&mut self.catalogs);
-        *self = Overlay { policies, catalogs, scripts, ..Overlay::default() };
+        *self = Overlay::default();
     }
 
     fn pop_oldest(&mut self) {

@@ -491,11 +491,11 @@ fn in_transaction(txn: &mut Transaction, verb: &str, args: &mut ArgumentConsumer
         "clock" => {
             let (now, reads, writes) = (txn.now(), txn.read_revision(), txn.revision());
             output = format!("now {now}, reads revision {reads}, writes revision {writes}");
-            if txn.saw_pending_expiry() || txn.has_pending_expiry()? {
+            if txn.saw_pending_expiry() || txn.next_expiry(txn.now())?.is_some() {
                 output += &format!(
                     ", lapsed {}, will lapse {}",
                     txn.saw_pending_expiry(),
-                    txn.has_pending_expiry()?
+                    txn.next_expiry(txn.now())?.is_some()
                 );
             }
         }

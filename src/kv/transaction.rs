@@ -18,6 +18,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::command::{Replaced, Write};
+use super::decode_cache;
 pub use super::finished::Finished;
 use super::id::{BucketId, DIRECTORY};
 use super::index::{self, Catalog};
@@ -52,7 +53,8 @@ pub struct Transaction {
     delta: Counts,
     /// Totals over the old values of the written rows.
     replaced: Replaced,
-    reads: usize,
+    /// The reads that count towards the limit.
+    pub(crate) reads: usize,
     /// The keys that were read last, as they were before this transaction. Most scripts write what they have just read, and
     /// a write needs the row that it replaces.
     recent: VecDeque<(Row, Option<Bytes>)>,
@@ -187,20 +189,22 @@ impl Transaction {
         self.saw_pending_expiry
     }
 
-    /// Returns true if any row expires between the bucket's time and this transaction's.
-    pub fn has_pending_expiry(&self) -> Result<bool> {
-        if self.overlay.counts().expiring == 0 || self.overlay.now() >= self.now {
-            return Ok(false);
+    /// The time up to which rows have expired in the state that this transaction reads.
+    #[must_use]
+    pub fn bucket_time(&self) -> u64 {
+        self.overlay.now()
+    }
+
+    /// The first time after the bucket's, and not after `until`, at which a row expires.
+    pub fn next_expiry(&self, until: u64) -> Result<Option<u64>> {
+        if self.overlay.counts().expiring == 0 || self.overlay.now() >= until {
+            return Ok(None);
         }
         let after = |ms: u64| ms.saturating_add(1).to_be_bytes();
-        let (start, end) = (after(self.overlay.now()), after(self.now));
+        let (start, end) = (after(self.overlay.now()), after(until));
         let mut rows = self.merged(Table::Expiry, &start, Some(&end), false);
-        rows.find_map(|pair| match pair {
-            Ok((_, None)) => None,
-            Ok((_, Some(_))) => Some(Ok(true)),
-            Err(error) => Some(Err(error)),
-        })
-        .unwrap_or(Ok(false))
+        let first = rows.find(|row| !matches!(row, Ok((_, None)))).transpose()?;
+        Ok(first.map(|(name, _)| name.first_chunk().map_or(0, |time| u64::from_be_bytes(*time))))
     }
 
     /// Returns true if a row with this expiry time has not expired.
@@ -498,7 +502,7 @@ impl Transaction {
     /// Reads a script.
     pub fn script(&mut self, name: &ScriptName) -> Result<Option<Arc<Script>>> {
         let row = self.row(&Row::script(name))?;
-        row.map(|bytes| self.overlay.scripts.decode("script", bytes)).transpose()
+        row.map(|bytes| decode_cache::decode("script", bytes)).transpose()
     }
 
     /// Reads all scripts of the bucket.
@@ -526,7 +530,7 @@ impl Transaction {
             return Ok(Arc::clone(policy));
         }
         let policy = match self.row(&Row::policy())? {
-            Some(bytes) => self.overlay.policies.decode("policy", bytes)?,
+            Some(bytes) => decode_cache::decode("policy", bytes)?,
             None => Arc::default(),
         };
         Ok(Arc::clone(self.policy.insert(policy)))
@@ -542,8 +546,7 @@ impl Transaction {
     pub fn catalog(&mut self) -> Result<Option<Arc<Catalog>>> {
         if self.catalog.is_none() {
             let row = self.current(&Catalog::row())?;
-            self.catalog =
-                Some(row.map(|row| self.overlay.catalogs.decode("catalog", row)).transpose()?);
+            self.catalog = Some(row.map(|row| decode_cache::decode("catalog", row)).transpose()?);
         }
         Ok(self.catalog.clone().flatten())
     }

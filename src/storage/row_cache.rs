@@ -29,7 +29,7 @@ use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::kv::{BucketId, keyspace};
+use crate::kv::{BucketId, DECODED_ROW_BYTES_MAX, Table, keyspace};
 
 /// Number of parts with a lock each. With several, threads rarely wait for one another.
 const SHARDS: usize = 64;
@@ -278,7 +278,9 @@ impl Entry {
 }
 
 fn is_kept(key: &[u8], value: Option<&Bytes>) -> bool {
-    cost(key, value) <= ROW_BYTES_MAX
+    // Every call reads its scripts, and a cached row need not be decoded again.
+    let is_script = keyspace::is_in_table(key, Table::Script);
+    cost(key, value) <= if is_script { DECODED_ROW_BYTES_MAX } else { ROW_BYTES_MAX }
 }
 
 fn cost(key: &[u8], value: Option<&Bytes>) -> usize {

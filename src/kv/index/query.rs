@@ -304,6 +304,10 @@ fn positions(
     prefix: &[u8],
 ) -> Result<(u64, u64)> {
     txn.count_reads(TREE_READS)?;
+    // Each position costs a scan of a leaf, but those of the whole index are known.
+    if prefix.len() == NUMBER_BYTES && range.start.is_empty() && range.end.is_none() {
+        return Ok((0, Tree(index).total(txn)?));
+    }
     let (start, end) = range.bounds(prefix);
     let first = Tree(index).position(txn, &start)?;
     Ok((first, Tree(index).position(txn, &end)?.max(first)))
