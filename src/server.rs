@@ -13,13 +13,16 @@ use crate::metrics;
 use crate::node::{Environment, Force, Node, prepare_data};
 use crate::tls::Keys;
 
+/// Twice the default. A short script may run below a request's futures, and needs as much as on a thread of its own.
+const STACK_BYTES: usize = 4 << 20;
+
 /// Starts a tokio runtime with that many threads, or one per processor.
 pub fn runtime(name: &str, threads: Option<usize>) -> Result<Runtime> {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     if let Some(threads) = threads {
         builder.worker_threads(threads);
     }
-    let built = builder.thread_name(name).enable_all().build();
+    let built = builder.thread_name(name).thread_stack_size(STACK_BYTES).enable_all().build();
     built.map_err(|error| Error::Io(format!("the runtime `{name}`: {error}")))
 }
 

@@ -35,6 +35,7 @@
 //! | [`mod@prepare`] | the script of a call, and its permissions |
 //! | [`passwords`] | the threads that hash passwords between two runs of a request |
 //! | [`fetches`] | the requests of `kvdb.fetch`, likewise between two runs |
+//! | [`inline`] | short read-only calls, on the thread that has received them |
 //! | [`open_sends`] | the outbound requests that a planned handover waits for |
 //! | [`creation`], [`maintenance`] | the requests that create a bucket, advance its time and remove expired rows |
 //! | [`jobs`] | the steps of an app's scheduled jobs, and news of them for the scheduler |
@@ -63,6 +64,7 @@ mod creation;
 mod diagnostics;
 mod expiries;
 mod fetches;
+mod inline;
 mod jobs;
 mod maintenance;
 mod open_sends;

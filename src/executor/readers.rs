@@ -1,6 +1,8 @@
 //! Runs scripts that do not write: read-only scripts on any node, and dry runs. Each runs on a view of its own.
 //!
-//! They need no place in their bucket's order, so they have their own threads and take none from the executor. The queue
+//! A short call is first tried on the caller's thread (`inline.rs`).
+//!
+//! The others need no place in their bucket's order, so they have their own threads and take none from the executor. The queue
 //! is bounded, and one bucket gets at most half of the threads: its slow scripts leave room for other buckets.
 //!
 //! Reruns of live queries have a queue of their own. They also get at most half of the threads, and yield to direct calls.
@@ -14,6 +16,7 @@ use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 
 use super::diagnostics::stats::{Run, Stats};
+use super::inline::{self, Attempt};
 use super::pool::time_limit::TimeLimit;
 use crate::error::{Error, Result};
 use crate::kv::{BucketId, Transaction};
@@ -84,9 +87,19 @@ impl Readers {
     pub async fn run(
         &self,
         call: PreparedCall,
-        txn: Transaction,
+        mut txn: Transaction,
         logs: bool,
     ) -> Result<(Report, Duration)> {
+        // Reruns must yield to direct calls, and a dry run has writes.
+        if call.call.rerun.is_none() && txn.is_readonly() && !txn.is_traced() {
+            match inline::attempt(&self.limits, &call, txn) {
+                Attempt::Done(report, took) => {
+                    self.record(&call, &report, took, logs);
+                    return Ok((report, took));
+                }
+                Attempt::Deferred(unchanged) => txn = unchanged,
+            }
+        }
         let (reply, report) = oneshot::channel();
         self.enqueue(QueuedRead { call, txn, logs, reply })?;
         report.await.map_err(|_| Error::Overloaded("the node is shutting down".to_owned()))
@@ -146,24 +159,21 @@ impl Readers {
             },
         };
         let watchdog = Rc::new(TimeLimit::start(&self.limits));
-        let (bucket, begun) = (txn.bucket(), Instant::now());
+        let begun = Instant::now();
         let report = vm.run(&call, txn, watchdog);
         let took = begun.elapsed();
-        if logs && !report.is_void(&call.call) {
-            report.write_log(&call.call);
-            let failed = report.result.is_err();
-            let run = Run {
-                time: report.txn.now(),
-                log: &report.log,
-                failed,
-                again: false,
-                cost: report.cost,
-                took,
-            };
-            self.stats.count(bucket, &call.call, &run);
-        }
+        self.record(&call, &report, took, logs);
         // An error means that the client has gone.
         let _ = reply.send((report, took));
+    }
+
+    fn record(&self, call: &PreparedCall, report: &Report, took: Duration, logs: bool) {
+        if logs && !report.is_void(&call.call) {
+            report.write_log(&call.call);
+            let (time, failed) = (report.txn.now(), report.result.is_err());
+            let run = Run { time, log: &report.log, failed, again: false, cost: report.cost, took };
+            self.stats.count(report.txn.bucket(), &call.call, &run);
+        }
     }
 
     /// Waits for a request whose bucket has a thread left.

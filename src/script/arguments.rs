@@ -4,6 +4,7 @@ use bytes::Bytes;
 use mlua::{Lua, MultiValue, Value};
 
 use super::budget::OrMessage;
+use super::fallible::without_memory_limit;
 use super::numbers;
 use super::stack::raise;
 use super::value::{self, type_name};
@@ -110,12 +111,17 @@ const NAME_BYTES_MAX: usize = 4096;
 /// The text of a string value, such as the name of a field; `None` for any other value. A huge one is truncated.
 pub(super) fn string_or_none(value: &Value) -> Option<String> {
     let bytes = value.as_string()?.as_bytes();
-    Some(String::from_utf8_lossy(bytes.get(..NAME_BYTES_MAX).unwrap_or(&bytes)).into_owned())
+    let bytes = bytes.get(..NAME_BYTES_MAX).unwrap_or(&bytes);
+    // The lossy conversion is several times slower, even for valid text.
+    Some(
+        str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes).into(), str::to_owned),
+    )
 }
 
 /// Makes a Lua string.
 pub(super) fn lua_string(lua: &Lua, text: impl AsRef<[u8]>) -> mlua::Result<Value> {
-    lua.create_string(text).map(Value::String)
+    let text = text.as_ref();
+    without_memory_limit(lua, text.len(), || lua.create_string(text)).map(Value::String)
 }
 
 /// The results of a function that returns a value, or nil and an error message. There is only one result if

@@ -23,6 +23,9 @@ use crate::kv::{Script, ScriptName};
 /// source.
 pub(super) const BYTECODE_BYTES_MAX: usize = 4 << 20;
 
+/// Maximum bytecode that a machine without a compiler loads, because loading cannot be interrupted either.
+const QUICK_LOAD_BYTES_MAX: usize = 128 << 10;
+
 /// Stack of the compiler for any source, in bytes.
 const STACK_BYTES: usize = 4 << 20;
 /// Further stack for each byte of source, several times the need. Only the pages in use take memory.
@@ -61,7 +64,12 @@ pub(super) fn load(host: &Host, lua: &Lua, name: &ScriptName, script: &Script) -
         messages::script_error(lua, std::iter::once(script), &error, &Secrets::default(), None)
     };
     let source = &script.source;
-    let bytecode = compiled::bytecode(source, || check_size(compile(source).map_err(failed)?))?;
+    let bytecode = match host.may_compile.get() {
+        true => compiled::bytecode(source, || check_size(compile(source).map_err(failed)?))?,
+        false => compiled::ready(&script.sha256)
+            .filter(|bytecode| bytecode.len() <= QUICK_LOAD_BYTES_MAX)
+            .ok_or_else(|| Error::Overloaded("the script is not loaded".to_owned()))?,
+    };
     let function = load_bytecode(lua, name.as_str(), &bytecode).map_err(failed)?;
     cache.insert(id, bytecode.len(), function.clone());
     Ok(function)

@@ -48,6 +48,12 @@ pub(super) fn bytecode<E>(
     Ok(Arc::clone(slot.insert(bytecode)))
 }
 
+/// Returns the bytecode of the source with this SHA-256, if that needs no waiting.
+pub(super) fn ready(id: &[u8; 32]) -> Option<Arc<[u8]>> {
+    let slot = COMPILED.lock().slot(*id);
+    slot.try_lock()?.clone()
+}
+
 impl Compiled {
     fn slot(&mut self, id: [u8; 32]) -> Slot {
         self.clock += 1;

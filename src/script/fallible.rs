@@ -29,13 +29,6 @@ pub(super) fn has_metatable(lua: &Lua, table: &Table, metatable: &Table) -> mlua
     Ok(table.metatable().as_ref() == Some(metatable))
 }
 
-/// Returns true if a table's metatable has this field.
-pub(super) fn has_metafield(lua: &Lua, table: &Table, field: &str) -> mlua::Result<bool> {
-    // Leaves a free slot for the next line.
-    drop(without_memory_limit(lua, 0, || lua.create_string(""))?);
-    table.metatable().map_or(Ok(false), |metatable| metatable.raw_get(field))
-}
-
 /// The size up to which [`without_memory_limit`] lifts the limit, in bytes.
 const SMALL_BYTES: usize = 4 << 10;
 

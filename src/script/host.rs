@@ -1,6 +1,6 @@
 //! The state that host functions share: what the thread keeps, and the session of the running call.
 
-use std::cell::{RefCell, RefMut};
+use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -31,6 +31,8 @@ pub(super) struct Host {
     pub(super) budget: Budget,
     pub(super) random: Random,
     pub(super) cache: RefCell<Cache>,
+    /// False if scripts must come from the cache of bytecode.
+    pub(super) may_compile: Cell<bool>,
     /// Empty between two calls.
     session: RefCell<Option<Session>>,
 }
@@ -76,6 +78,7 @@ impl Host {
             budget: Budget::new(limits),
             random: Random::default(),
             cache: RefCell::default(),
+            may_compile: Cell::new(true),
             session: RefCell::new(None),
         }
     }

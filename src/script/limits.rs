@@ -19,7 +19,7 @@ pub struct Limits {
 
 impl Limits {
     /// The limits of the author's tools, such as a test file. The fuel ends an endless loop within seconds.
-    pub(super) const TOOLS: Limits = Limits {
+    pub(crate) const TOOLS: Limits = Limits {
         fuel: 300_000_000,
         time_ms: u64::MAX,
         memory_bytes: 1 << 30,

@@ -70,6 +70,7 @@ mod modules;
 mod numbers;
 mod password;
 mod random;
+mod raw;
 mod refused_writes;
 mod routes;
 mod sandbox;

@@ -2,6 +2,8 @@
 
 use mlua::Lua;
 
+use super::raw;
+
 /// The name under which Luau knows our own Lua code, `functions/library.luau`. Its lines mean nothing to an
 /// author.
 pub(super) const LIBRARY: &str = "[kvdb]";
@@ -20,7 +22,7 @@ pub(super) fn script_line(lua: &Lua) -> Option<String> {
 }
 
 /// The name of that script, and the number of the line.
-pub(super) fn innermost(lua: &Lua) -> Option<(String, usize)> {
+fn innermost(lua: &Lua) -> Option<(String, usize)> {
     (0..FRAMES_MAX).filter_map(|level| position(lua, level)).find(|(source, _)| source != LIBRARY)
 }
 
@@ -30,4 +32,12 @@ fn position(lua: &Lua, level: usize) -> Option<(String, usize)> {
         Some((frame.source().short_src?.into_owned(), frame.current_line()?))
     })
     .flatten()
+}
+
+/// Calls `read` with the name of the innermost script that has called a host function.
+pub(super) fn with_caller<T>(lua: &Lua, read: impl Fn(&str) -> T) -> T {
+    let of_script = |name: &str| (name != LIBRARY).then(|| read(name));
+    (1..FRAMES_MAX)
+        .find_map(|level| raw::with_source(lua, level, of_script)?)
+        .unwrap_or_else(|| read(""))
 }

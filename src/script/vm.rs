@@ -48,6 +48,11 @@ impl Vm {
         Self::extended(limits, None)
     }
 
+    /// The same for a thread that must not wait. A call fails if no other machine has compiled its scripts yet.
+    pub fn without_compiler(limits: Limits) -> Result<Self> {
+        Self::new(limits).inspect(|vm| vm.host.may_compile.set(false))
+    }
+
     pub(super) fn extended(limits: Limits, extension: Option<Extension>) -> Result<Self> {
         let mut vm = Vm {
             extension,
@@ -158,7 +163,9 @@ impl Machine {
         let Some(session) = host.end() else {
             unreachable!("the session of a running call is only taken here");
         };
-        let broken = fatal.is_some() || ended.as_ref().is_err_and(is_out_of_memory);
+        // An overload comes from the watchdog, which stops a script as cleanly as `kvdb.exit` does.
+        let is_fatal = fatal.as_ref().is_some_and(|error| !matches!(error, Error::Overloaded(_)));
+        let broken = is_fatal || ended.as_ref().is_err_and(is_out_of_memory);
         let result = outcome(host, lua, &session, fatal, ended);
         let Session { mut txn, mut answer, mut log, mut refused_writes, fields, secrets, .. } =
             session;

@@ -31,10 +31,8 @@ impl Site {
     pub(crate) fn of_path(path: &str, origin: impl FnOnce() -> String) -> Option<Result<Self>> {
         let rest = ["/~", "/%7E", "/%7e"].iter().find_map(|start| path.strip_prefix(start))?;
         let (name, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-        Some(
-            bucket_name(name)
-                .map(|bucket| Site::new(format!("{}/~{bucket}", origin()), bucket, path, None)),
-        )
+        let base = |bucket: &BucketName| [&origin(), "/~", bucket.as_str()].concat();
+        Some(bucket_name(name).map(|bucket| Site::new(base(&bucket), bucket, path, None)))
     }
 
     /// Looks up the host of a request.
@@ -105,8 +103,9 @@ pub(crate) fn origin_of(scheme: &str, headers: &http::HeaderMap) -> Option<Strin
     let (name, port) = sent.split_at(end);
     let is_legal = |c: char| c.is_ascii_alphanumeric() || "-_.[:]".contains(c);
     let port = port.strip_prefix(':').and_then(|port| port.parse::<u16>().ok());
-    let port = port.map(|port| format!(":{port}")).unwrap_or_default();
-    (!name.is_empty() && name.chars().all(is_legal)).then(|| format!("{scheme}://{name}{port}"))
+    let (colon, port) = port.map(|port| (":", port.to_string())).unwrap_or_default();
+    let origin = || [scheme, "://", name, colon, &port].concat();
+    (!name.is_empty() && name.chars().all(is_legal)).then(origin)
 }
 
 /// The host of a node's URL, if it could be bound.

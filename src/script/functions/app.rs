@@ -16,6 +16,7 @@ use crate::script::binding::function;
 use crate::script::call::{Handoff, HttpRequest};
 use crate::script::fallible::without_memory_limit;
 use crate::script::host::Host;
+use crate::script::raw::{Cursor, FIRST, with_stack};
 use crate::script::routes::{Path, Route};
 use crate::script::stack::raise;
 use crate::script::value::{pushed, type_name};
@@ -122,29 +123,28 @@ fn matching_routes(
     routes: &Table,
     path: &Path<'_>,
 ) -> mlua::Result<Vec<(LuaString, Function)>> {
-    let mut matching = Vec::new();
-    routes.for_each(|key: Value, handler: Value| {
-        host.budget.charge(1)?;
-        let matches = key.as_string().and_then(|text| {
-            let text = text.as_bytes();
-            Route::parse(text.get(..).filter(|text| text.len() <= ROUTE_BYTES_MAX)?)
-                .map(|route| route.matches(path))
-        });
-        match (matches, key, handler) {
-            (Some(true), Value::String(text), Value::Function(handler)) => {
-                matching.push((text, handler))
+    let (found, ()) = with_stack(lua, routes, |stack| {
+        let (mut matching, mut cursor) = (Vec::new(), Cursor::default());
+        while let Some((key, handler)) = stack.push_next(FIRST, &mut cursor) {
+            host.budget.charge(1)?;
+            let text = stack.text(key).filter(|text| text.len() <= ROUTE_BYTES_MAX);
+            match text.and_then(Route::parse).filter(|_| stack.is_function(handler)) {
+                Some(route) if route.matches(path) => {
+                    let (text, handler) = (stack.value(key)?, stack.value(handler)?);
+                    matching.push((lua.unpack(text)?, lua.unpack(handler)?));
+                }
+                Some(_) => {}
+                None => return Ok(Err(stack.value(key)?)),
             }
-            (Some(_), _, Value::Function(_)) => {}
-            (_, key, _) => {
-                let key = string_or_none(&key).unwrap_or_else(|| type_name(&key).to_owned());
-                let wanted =
-                    "[\"GET /users/:name\"] = function(p) … end, with `*rest` only at the end";
-                return Err(raise(lua, &format!("{key:?} is no route: write {wanted}")));
-            }
+            stack.remove_from(key);
         }
-        Ok(())
+        Ok(Ok(matching))
     })?;
-    Ok(matching)
+    found.map_err(|key| {
+        let key = string_or_none(&key).unwrap_or_else(|| type_name(&key).to_owned());
+        let wanted = "[\"GET /users/:name\"] = function(p) … end, with `*rest` only at the end";
+        raise(lua, &format!("{key:?} is no route: write {wanted}"))
+    })
 }
 
 /// Chooses the most specific route of the request's method. HEAD falls back to GET.

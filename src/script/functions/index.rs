@@ -14,6 +14,7 @@ use crate::kv::{Key, Transaction};
 use crate::script::arguments::{self, Options, lua_string, string_or_none, wrong_type};
 use crate::script::binding::function;
 use crate::script::host::Host;
+use crate::script::raw::{FIRST, Stack, with_stack};
 use crate::script::stack::raise;
 use crate::script::{numbers, value};
 
@@ -136,20 +137,37 @@ fn list(call: &mut Call<'_>) -> mlua::Result<MultiValue> {
     let (query, paging, has_values) =
         call.query(&["start", "stop", "reverse", "limit", "cursor", "skip", "values"])?;
     let page = call.read(|reader, txn| reader.list(txn, &query, &paging))?;
-    let lua = call.lua;
-    let (items, keys) = (lua.create_table()?, lua.create_table()?);
-    for key in &page.keys {
-        call.host.budget.charge_bytes(key.len())?;
-        let name = lua_string(lua, key)?;
-        items.raw_push(if has_values { call.record(key)? } else { name.clone() })?;
-        keys.raw_push(name)?;
-    }
-    keys.set_metatable(Some(call.array_mt.clone()))?;
+    let (lua, budget) = (call.lua, &call.host.budget);
+    page.keys.iter().try_for_each(|key| budget.charge_bytes(key.len()))?;
+    let push_keys = |stack: &mut Stack<'_>| {
+        let list = stack.push_table(0);
+        for key in &page.keys {
+            stack.push_text(key);
+            stack.pop_item(list);
+        }
+        Ok(list)
+    };
     // In the metatable, so that the page stays an array.
-    let fields = lua.create_table_from([("keys", keys)])?;
-    fields.raw_set("cursor", page.cursor())?;
-    let metatable = lua.create_table_from([("__index", fields)])?;
-    metatable.raw_set(PAGE_MARK, true)?;
+    let ((), metatable) = with_stack(lua, call.array_mt, |stack| {
+        let metatable = stack.push_table(0);
+        stack.push_text("__index");
+        let fields = stack.push_table(0);
+        stack.push_text("keys");
+        let keys = push_keys(stack)?;
+        stack.set_metatable(keys, FIRST);
+        stack.pop_field(fields);
+        page.cursor().into_iter().for_each(|cursor| stack.set_text(fields, "cursor", cursor));
+        stack.pop_field(metatable);
+        stack.push_text(PAGE_MARK);
+        stack.push(&Value::Boolean(true))?;
+        stack.pop_field(metatable);
+        Ok(())
+    })?;
+    let items: Table =
+        if has_values { lua.create_table()? } else { with_stack(lua, (), push_keys)?.1 };
+    for key in page.keys.iter().filter(|_| has_values) {
+        items.raw_push(call.record(key)?)?;
+    }
     items.set_metatable(Some(metatable))?;
     Ok(MultiValue::from_vec(vec![Value::Table(items)]))
 }

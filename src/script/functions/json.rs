@@ -10,12 +10,12 @@
 //! Both directions work directly between text and Lua values. A tree of Rust values in between could grow
 //! without the memory limit of the machine noticing it.
 
-use std::cell::RefCell;
 use std::fmt;
+use std::io::Write;
 use std::rc::Rc;
 
 use mlua::{Lua, MultiValue, Table, Value};
-use serde::de::{DeserializeSeed, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
+use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 
 use crate::kv::limits::JSON_DEPTH_MAX as DEPTH_MAX;
 use crate::kv::number::float_text;
@@ -23,13 +23,18 @@ use crate::script::arguments::{lua_string, value_or_message, wrong_type};
 use crate::script::binding::function;
 use crate::script::budget::OrMessage;
 use crate::script::compile::BYTE_ORDER_MARK;
-use crate::script::fallible::{has_metafield, has_metatable};
 use crate::script::host::Host;
 use crate::script::numbers::{integer, whole};
+use crate::script::raw::{Cursor, FIRST, SECOND, Slot, Stack, with_stack};
 use crate::script::value::type_name;
 
 /// Maximum size of a text to encode to, in bytes.
 const TEXT_BYTES_MAX: usize = 8 << 20;
+
+/// The slot of `array_mt` while a value is encoded or decoded.
+const ARRAY_MT: Slot = FIRST;
+/// The capacity with which a text begins. Most records fit.
+const TEXT_BYTES: usize = 512;
 
 /// A field in the metatable of an index's page. It makes an empty page encode as an array.
 pub(super) const PAGE_MARK: &str = "__page";
@@ -68,12 +73,15 @@ pub(super) fn to_text(
     array_mt: &Table,
     value: &Value,
 ) -> mlua::Result<OrMessage<Vec<u8>>> {
-    let mut encoder = Encoder { host, lua, array_mt, out: Vec::new() };
-    match encoder.value(value, 0) {
-        Ok(()) => Ok(Ok(encoder.out)),
-        Err(Failed::Data(message)) => Ok(Err(message)),
-        Err(Failed::Stop(error)) => Err(error),
-    }
+    let (text, ()) = with_stack(lua, (array_mt, value), |stack| {
+        let mut encoder = Encoder { host, out: Vec::with_capacity(TEXT_BYTES) };
+        match encoder.value(stack, SECOND, 0) {
+            Ok(()) => Ok(Ok(encoder.out)),
+            Err(Failed::Data(message)) => Ok(Err(message)),
+            Err(Failed::Stop(error)) => Err(error),
+        }
+    })?;
+    Ok(text)
 }
 
 fn decode(host: &Host, lua: &Lua, array_mt: &Table, text: &Value) -> mlua::Result<MultiValue> {
@@ -91,112 +99,114 @@ pub(super) fn from_text(
     text: &[u8],
 ) -> mlua::Result<OrMessage<Value>> {
     let text = text.strip_prefix(BYTE_ORDER_MARK.as_bytes()).unwrap_or(text);
-    let stopped = RefCell::new(None);
-    let decoder = Decoder { host, lua, array_mt, stopped: &stopped, depth: 0 };
-    let mut deserializer = serde_json::Deserializer::from_slice(text);
-    let value = decoder.deserialize(&mut deserializer).and_then(|v| deserializer.end().map(|()| v));
-    stopped.take().map_or(Ok(value.map_err(|error| error.to_string())), Err)
+    let (decoded, value) = with_stack(lua, array_mt, |stack| {
+        let mut decoder = Decoder { host, lua, stack, stopped: None, depth: 0 };
+        let mut deserializer = serde_json::Deserializer::from_slice(text);
+        let decoded = decoder.deserialize(&mut deserializer).and_then(|()| deserializer.end());
+        decoder.stopped.map_or(Ok(decoded), Err)
+    })?;
+    Ok(decoded.map(|()| value).map_err(|error| error.to_string()))
 }
 
-/// Makes a Lua value of the next JSON value.
-#[derive(Clone, Copy)]
-struct Decoder<'a> {
+/// Pushes the next JSON value onto the stack.
+struct Decoder<'a, 'l> {
     host: &'a Host,
     lua: &'a Lua,
-    array_mt: &'a Table,
+    stack: &'a mut Stack<'l>,
     /// The Lua error that stopped the decoder, if the text was not the reason.
-    stopped: &'a RefCell<Option<mlua::Error>>,
+    stopped: Option<mlua::Error>,
     depth: usize,
 }
 
-impl Decoder<'_> {
-    /// The decoder for the values of an array or object.
-    fn inner<E: serde::de::Error>(self) -> Result<Self, E> {
+impl Decoder<'_, '_> {
+    /// Pushes the table for an array or object.
+    fn open<E: serde::de::Error>(&mut self) -> Result<Slot, E> {
         if self.depth >= DEPTH_MAX {
             return Err(E::custom(format!("more than {DEPTH_MAX} levels")));
         }
-        Ok(Decoder { depth: self.depth + 1, ..self })
+        self.depth += 1;
+        Ok(self.stack.push_table(0))
     }
 
     /// Keeps a Lua error while serde reports its own.
-    fn carry<T, E: serde::de::Error>(&self, result: mlua::Result<T>) -> Result<T, E> {
+    fn carry<T, E: serde::de::Error>(&mut self, result: mlua::Result<T>) -> Result<T, E> {
         result.map_err(|error| {
-            *self.stopped.borrow_mut() = Some(error);
+            self.stopped = Some(error);
             E::custom("stopped")
         })
     }
 
-    fn string<E: serde::de::Error>(&self, text: &str) -> Result<Value, E> {
-        self.carry(self.host.budget.charge_bytes(text.len()))?;
-        self.carry(lua_string(self.lua, text))
+    fn push<E: serde::de::Error>(&mut self, value: &Value) -> Result<(), E> {
+        let pushed = self.stack.push(value);
+        self.carry(pushed)
     }
 }
 
-impl<'de> DeserializeSeed<'de> for Decoder<'_> {
-    type Value = Value;
+impl<'de> DeserializeSeed<'de> for &mut Decoder<'_, '_> {
+    type Value = ();
 
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
         self.carry(self.host.budget.charge(1))?;
         deserializer.deserialize_any(self)
     }
 }
 
-impl<'de> Visitor<'de> for Decoder<'_> {
-    type Value = Value;
+impl<'de> Visitor<'de> for &mut Decoder<'_, '_> {
+    type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("JSON")
     }
 
-    fn visit_unit<E: serde::de::Error>(self) -> Result<Value, E> {
-        Ok(Value::NULL)
+    fn visit_unit<E: serde::de::Error>(self) -> Result<(), E> {
+        self.push(&Value::NULL)
     }
 
-    fn visit_bool<E: serde::de::Error>(self, value: bool) -> Result<Value, E> {
-        Ok(Value::Boolean(value))
+    fn visit_bool<E: serde::de::Error>(self, value: bool) -> Result<(), E> {
+        self.push(&Value::Boolean(value))
     }
 
-    fn visit_i64<E: serde::de::Error>(self, value: i64) -> Result<Value, E> {
-        self.carry(integer(self.lua, value))
+    fn visit_i64<E: serde::de::Error>(self, value: i64) -> Result<(), E> {
+        let value = self.carry(integer(self.lua, value))?;
+        self.push(&value)
     }
 
-    fn visit_u64<E: serde::de::Error>(self, value: u64) -> Result<Value, E> {
+    fn visit_u64<E: serde::de::Error>(self, value: u64) -> Result<(), E> {
         match i64::try_from(value) {
             Ok(value) => self.visit_i64(value),
             #[expect(clippy::cast_precision_loss, reason = "beyond int64 a number is a float")]
-            Err(_) => Ok(Value::Number(value as f64)),
+            Err(_) => self.visit_f64(value as f64),
         }
     }
 
-    fn visit_f64<E: serde::de::Error>(self, value: f64) -> Result<Value, E> {
-        Ok(Value::Number(value))
+    fn visit_f64<E: serde::de::Error>(self, value: f64) -> Result<(), E> {
+        self.push(&Value::Number(value))
     }
 
-    fn visit_str<E: serde::de::Error>(self, value: &str) -> Result<Value, E> {
-        self.string(value)
+    fn visit_str<E: serde::de::Error>(self, value: &str) -> Result<(), E> {
+        self.carry(self.host.budget.charge_bytes(value.len()))?;
+        self.stack.push_text(value);
+        Ok(())
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
-        let inner = self.inner()?;
-        let table = self.carry(self.lua.create_table())?;
-        while let Some(value) = items.next_element_seed(inner)? {
-            self.carry(table.raw_push(value))?;
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
+        let table = self.open()?;
+        while items.next_element_seed(&mut *self)?.is_some() {
+            self.stack.pop_item(table);
         }
-        self.carry(table.set_metatable(Some(self.array_mt.clone())))?;
-        Ok(Value::Table(table))
+        self.stack.set_metatable(table, ARRAY_MT);
+        self.depth -= 1;
+        Ok(())
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Value, A::Error> {
-        let inner = self.inner()?;
-        let table = self.carry(self.lua.create_table())?;
-        while let Some(key) = fields.next_key_seed(inner)? {
-            if !key.is_string() {
-                return Err(A::Error::custom("a key is a string"));
-            }
-            let value = fields.next_value_seed(inner)?;
-            self.carry(table.raw_set(key, value))?;
+    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<(), A::Error> {
+        let table = self.open()?;
+        while fields.next_key_seed(&mut *self)?.is_some() {
+            fields.next_value_seed(&mut *self)?;
+            self.stack.pop_field(table);
         }
-        Ok(Value::Table(table))
+        self.depth -= 1;
+        Ok(())
     }
 }
 
@@ -216,28 +226,32 @@ impl From<mlua::Error> for Failed {
 
 struct Encoder<'a> {
     host: &'a Host,
-    lua: &'a Lua,
-    array_mt: &'a Table,
     out: Vec<u8>,
 }
 
 impl Encoder<'_> {
-    fn value(&mut self, value: &Value, depth: usize) -> Result<(), Failed> {
+    fn value(&mut self, stack: &mut Stack<'_>, slot: Slot, depth: usize) -> Result<(), Failed> {
         self.host.budget.charge(1)?;
         if self.out.len() > TEXT_BYTES_MAX {
             return Err(Failed::Data(format!("the text is longer than {TEXT_BYTES_MAX} bytes")));
         }
+        match stack.text(slot) {
+            Some(text) => self.string(text),
+            None if stack.is_table(slot) => self.table(stack, slot, depth),
+            None => self.scalar(&stack.value(slot)?),
+        }
+    }
+
+    fn scalar(&mut self, value: &Value) -> Result<(), Failed> {
         match value {
             Value::Nil => self.raw("null"),
-            value if *value == Value::NULL => self.raw("null"),
+            value if value.is_null() => self.raw("null"),
             Value::Boolean(true) => self.raw("true"),
             Value::Boolean(false) => self.raw("false"),
             Value::Number(float) if float.is_finite() => self.raw(&float_text(*float)),
             Value::Number(_) => return Err(Failed::Data("a number is not finite".to_owned())),
-            Value::String(text) => self.string(&text.as_bytes())?,
-            Value::Table(table) => self.table(table, depth)?,
             value => match whole(value) {
-                Some(int) => self.raw(&int.to_string()),
+                Some(int) => write!(self.out, "{int}").map_err(|e| Failed::Data(e.to_string()))?,
                 None => return Err(Failed::Data(format!("a {} has no JSON", type_name(value)))),
             },
         }
@@ -257,77 +271,83 @@ impl Encoder<'_> {
         serde_json::to_writer(&mut self.out, text).map_err(|e| Failed::Data(e.to_string()))
     }
 
-    fn table(&mut self, table: &Table, depth: usize) -> Result<(), Failed> {
+    fn table(&mut self, stack: &mut Stack<'_>, table: Slot, depth: usize) -> Result<(), Failed> {
         if depth >= DEPTH_MAX {
             return Err(Failed::Data(format!("more than {DEPTH_MAX} levels")));
         }
-        let marked = has_metatable(self.lua, table, self.array_mt)?
-            || (table.raw_len() == 0 && has_metafield(self.lua, table, PAGE_MARK)?);
-        if self.is_array(table, marked)? {
-            self.array(table, depth)
+        if self.is_array(stack, table)? {
+            self.array(stack, table, depth)
         } else {
-            self.object(table, depth)
+            self.object(stack, table, depth)
         }
     }
 
     /// Returns true if the keys are 1 to n, and n is at least 1. A marked table may be empty, or have gaps.
-    fn is_array(&self, table: &Table, is_marked: bool) -> Result<bool, Failed> {
-        let length = table.raw_len();
+    fn is_array(&self, stack: &mut Stack<'_>, table: Slot) -> Result<bool, Failed> {
+        let (length, is_marked) = (i64::from(stack.len(table)), is_marked(stack, table)?);
         if length == 0 && !is_marked {
             return Ok(false);
         }
-        let (mut count, mut has_others) = (0, false);
-        table.for_each(|key: Value, _: Value| {
+        let (mut cursor, mut count, mut has_others) = (Cursor::default(), 0, false);
+        while let Some((key, _)) = stack.push_next(table, &mut cursor) {
+            let index = stack.value(key)?.as_integer();
             count += 1;
-            has_others |= !key.as_usize().is_some_and(|index| (1..=length).contains(&index));
-            self.host.budget.charge(1)
-        })?;
+            has_others |= !index.is_some_and(|index| (1..=length).contains(&index));
+            stack.remove_from(key);
+            self.host.budget.charge(1)?;
+        }
         Ok(!has_others && (is_marked || count == length))
     }
 
-    fn array(&mut self, table: &Table, depth: usize) -> Result<(), Failed> {
+    fn array(&mut self, stack: &mut Stack<'_>, table: Slot, depth: usize) -> Result<(), Failed> {
         self.raw("[");
-        for index in 1..=table.raw_len() {
+        for index in 1..=stack.len(table) {
             if index > 1 {
                 self.raw(",");
             }
-            self.value(&table.raw_get(index)?, depth + 1)?;
+            let item = stack.push_item(table, index);
+            self.value(stack, item, depth + 1)?;
+            stack.remove_from(item);
         }
         self.raw("]");
         Ok(())
     }
 
-    fn object(&mut self, table: &Table, depth: usize) -> Result<(), Failed> {
-        let mut failed = None;
-        let mut first = true;
+    fn object(&mut self, stack: &mut Stack<'_>, table: Slot, depth: usize) -> Result<(), Failed> {
+        let (mut cursor, mut is_first) = (Cursor::default(), true);
         self.raw("{");
-        table
-            .for_each(|key: Value, value: Value| {
-                if !std::mem::take(&mut first) {
-                    self.raw(",");
-                }
-                self.field(&key, &value, depth).map_err(|why| match why {
-                    Failed::Stop(error) => error,
-                    Failed::Data(message) => {
-                        failed = Some(message);
-                        mlua::Error::RuntimeError(String::new())
-                    }
-                })
-            })
-            .map_err(|error| failed.take().map_or(Failed::Stop(error), Failed::Data))?;
+        while let Some((key, value)) = stack.push_next(table, &mut cursor) {
+            if !std::mem::take(&mut is_first) {
+                self.raw(",");
+            }
+            self.key(stack, key)?;
+            self.raw(":");
+            self.value(stack, value, depth + 1)?;
+            stack.remove_from(key);
+        }
         self.raw("}");
         Ok(())
     }
 
-    fn field(&mut self, key: &Value, value: &Value, depth: usize) -> Result<(), Failed> {
-        match key {
-            Value::String(key) => self.string(&key.as_bytes())?,
-            key => match whole(key) {
-                Some(int) => self.raw(&format!("\"{int}\"")),
-                None => return Err(Failed::Data(format!("a {} cannot be a key", type_name(key)))),
-            },
+    fn key(&mut self, stack: &mut Stack<'_>, slot: Slot) -> Result<(), Failed> {
+        if let Some(text) = stack.text(slot) {
+            return self.string(text);
         }
-        self.raw(":");
-        self.value(value, depth + 1)
+        let key = stack.value(slot)?;
+        let wrong = || Failed::Data(format!("a {} cannot be a key", type_name(&key)));
+        self.raw(&format!("\"{}\"", whole(&key).ok_or_else(wrong)?));
+        Ok(())
     }
+}
+
+/// Returns true for a table with `array_mt`, and for an empty page of an index.
+fn is_marked(stack: &mut Stack<'_>, table: Slot) -> mlua::Result<bool> {
+    let Some(metatable) = stack.push_metatable(table) else { return Ok(false) };
+    let mut is_marked = stack.is_same_table(metatable, ARRAY_MT);
+    if !is_marked && stack.len(table) == 0 {
+        let mark = stack.push_field(metatable, PAGE_MARK);
+        is_marked = !matches!(stack.value(mark)?, Value::Nil | Value::Boolean(false));
+    }
+    stack.remove_from(metatable);
+    Ok(is_marked)
 }

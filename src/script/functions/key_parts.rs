@@ -30,14 +30,14 @@ pub(super) fn register(
 }
 
 fn join(lua: &Lua, parts: &MultiValue) -> mlua::Result<Value> {
-    let mut key = Vec::new();
+    let mut key = Vec::with_capacity(64);
     for (index, part) in parts.iter().enumerate() {
         if index > 0 {
             key.push(b':');
         }
         match (part, numbers::whole(part)) {
             (Value::String(text), _) => push_text(&mut key, &text.as_bytes()),
-            (_, Some(int @ 0..)) => key.extend_from_slice(format!("{int:0DIGITS$}").as_bytes()),
+            (_, Some(int @ 0..)) => push_digits(&mut key, int.unsigned_abs()),
             (other, _) => {
                 return Err(wrong_type(
                     lua,
@@ -56,6 +56,16 @@ fn join(lua: &Lua, parts: &MultiValue) -> mlua::Result<Value> {
         }
     }
     lua_string(lua, key)
+}
+
+/// Padding with `format!` would take most of the function's time.
+fn push_digits(key: &mut Vec<u8>, mut int: u64) {
+    let mut digits = [b'0'; DIGITS];
+    for digit in digits.iter_mut().rev() {
+        *digit += (int % 10) as u8;
+        int /= 10;
+    }
+    key.extend_from_slice(&digits);
 }
 
 fn push_text(key: &mut Vec<u8>, text: &[u8]) {

@@ -11,6 +11,7 @@ use crate::kv::{ListRange, Permission, Record};
 use crate::script::arguments::{self, Options, lua_string, value_or_message};
 use crate::script::binding::function;
 use crate::script::host::{Host, Session};
+use crate::script::raw::{FIRST, with_stack};
 use crate::script::{stack, value};
 
 /// Begins the log line about a list that was cut although its script set no limit, and never looked at `more`.
@@ -165,17 +166,13 @@ fn collect(
         host.budget.charge(batch.len() + 1)?;
         host.budget.charge_bytes(bytes)?;
         let count = batch.len();
-        for (key, record) in batch {
-            if listing.skip > 0 {
-                (listing.skip, last) = (listing.skip - 1, Some(key));
-                continue;
-            }
-            if left == 0 {
-                return Ok(last);
-            }
-            found.raw_push(entry(lua, &key, &record, listing.values)?)?;
-            last = Some(key);
-            left -= 1;
+        let skipped = listing.skip.min(count);
+        let taken = left.min(count - skipped);
+        (listing.skip, left) = (listing.skip - skipped, left - taken);
+        append(lua, found, batch.iter().skip(skipped).take(taken), listing.values)?;
+        last = batch.into_iter().take(skipped + taken).next_back().map(|(key, _)| key).or(last);
+        if skipped + taken < count {
+            return Ok(last);
         }
         match &last {
             Some(last) if count == wanted => go_after(&mut listing.range, last.clone()),
@@ -185,14 +182,27 @@ fn collect(
     }
 }
 
-/// An item of the list: a key, or a pair of key and value.
-fn entry(lua: &Lua, key: &[u8], record: &Record, values: bool) -> mlua::Result<Value> {
-    let key = lua_string(lua, key)?;
-    if !values {
-        return Ok(key);
-    }
-    let pair = lua.create_table_with_capacity(2, 0)?;
-    pair.raw_push(key)?;
-    pair.raw_push(lua_string(lua, &record.value)?)?;
-    Ok(Value::Table(pair))
+/// Appends keys to a list, or pairs of key and value.
+fn append<'r>(
+    lua: &Lua,
+    list: &Table,
+    rows: impl Iterator<Item = &'r (Bytes, Record)>,
+    has_values: bool,
+) -> mlua::Result<()> {
+    let ((), ()) = with_stack(lua, list, |stack| {
+        for (key, record) in rows {
+            if has_values {
+                let pair = stack.push_table(2);
+                for text in [key, &record.value] {
+                    stack.push_text(text);
+                    stack.pop_item(pair);
+                }
+            } else {
+                stack.push_text(key);
+            }
+            stack.pop_item(FIRST);
+        }
+        Ok(())
+    })?;
+    Ok(())
 }

@@ -12,6 +12,7 @@ use crate::script::binding::function;
 use crate::script::call::{HttpRequest, REMOTE_ADDR};
 use crate::script::fallible::without_memory_limit;
 use crate::script::host::{Host, Session};
+use crate::script::raw::{FIRST, Slot, Stack, with_stack};
 use crate::script::value::pushed;
 
 /// Memory of a variable in the machine besides its text, in bytes.
@@ -88,35 +89,39 @@ fn lazy_field(lua: &Lua, session: &mut Session, name: &Value) -> mlua::Result<Op
         }
         (b"headers", _) if is_tracked => {
             inputs.is_personal = true;
-            Value::Table(headers(lua, request)?)
+            with_stack(lua, (), |stack| Ok(push_headers(stack, request)))?.1
         }
         _ => return Ok(None),
     }))
 }
 
-fn headers(lua: &Lua, request: &HttpRequest) -> mlua::Result<Table> {
-    let headers = lua.create_table()?;
+fn push_headers(stack: &mut Stack<'_>, request: &HttpRequest) -> Slot {
+    let headers = stack.push_table(0);
     for (name, value) in request.headers.iter() {
         // HTTP allows a header to come several times; its values then are one list.
-        let value = match headers.raw_get::<Option<String>>(name.as_str())? {
-            Some(first) if name == "cookie" => format!("{first}; {value}"),
-            Some(first) => format!("{first}, {value}"),
-            None => value.clone(),
-        };
-        headers.raw_set(name.as_str(), value)?;
+        let (earlier, separator) =
+            (stack.push_field(headers, name), if name == "cookie" { b"; " } else { b", " });
+        let joined = stack.text(earlier).map(|text| [text, separator, value.as_bytes()].concat());
+        stack.remove_from(earlier);
+        stack.set_text(headers, name, joined.as_deref().unwrap_or(value.as_bytes()));
     }
-    Ok(headers)
+    headers
 }
 
 /// Makes `kvdb.req`.
 pub(super) fn request(session: &Session, lua: &Lua, metatable: &Table) -> mlua::Result<Table> {
-    let table = lua.create_table()?;
-    table.raw_set("method", session.request.method.as_str())?;
-    table.raw_set("path", session.request.path.as_str())?;
-    if !session.tracks_inputs() {
-        table.raw_set("headers", headers(lua, &session.request)?)?;
-    }
-    table.raw_set("body", lua.create_string(&session.request.body)?)?;
-    table.set_metatable(Some(metatable.clone()))?;
+    let ((), table) = with_stack(lua, metatable, |stack| {
+        let (table, request) = (stack.push_table(0), &session.request);
+        stack.set_text(table, "method", &request.method);
+        stack.set_text(table, "path", &request.path);
+        if !session.tracks_inputs() {
+            stack.push_text("headers");
+            push_headers(stack, request);
+            stack.pop_field(table);
+        }
+        stack.set_text(table, "body", &request.body);
+        stack.set_metatable(table, FIRST);
+        Ok(())
+    })?;
     Ok(table)
 }

@@ -20,7 +20,7 @@ use crate::script::binding::function;
 use crate::script::compile;
 use crate::script::globals::Globals;
 use crate::script::host::Host;
-use crate::script::stack::{innermost, raise};
+use crate::script::stack::{raise, with_caller};
 use crate::script::value::type_name;
 
 /// Bytes of source that compile in about the time of one step.
@@ -83,23 +83,23 @@ fn module_name(host: &Host, lua: &Lua, name: &Value) -> mlua::Result<ScriptName>
 
 /// Resolves a path against the script that contains the `require`, which need not be the running module.
 fn resolve(lua: &Lua, path: &str) -> mlua::Result<String> {
-    let (script, _) = innermost(lua).unwrap_or_default();
     let outside = || raise(lua, &format!("{path:?} is outside of the bucket's scripts"));
-    relative_name(&script, path).ok_or_else(outside)
+    with_caller(lua, |script| relative_name(script, path)).ok_or_else(outside)
 }
 
 /// Resolves a path against a script's name; `None` if it leaves the bucket's scripts.
 pub(in crate::script) fn relative_name(script: &str, path: &str) -> Option<String> {
-    let mut parts: Vec<&str> = script.split('/').collect();
-    parts.pop();
-    for part in path.split('/') {
+    let mut name = String::with_capacity(script.len() + path.len() + 1);
+    name.push_str(script.trim_end_matches(|c| c != '/'));
+    for part in path.split(['/']) {
         match part {
             "." => {}
-            ".." => _ = parts.pop()?,
-            part => parts.push(part),
+            ".." => name.truncate(name.strip_suffix('/')?.trim_end_matches(|c| c != '/').len()),
+            part => name.extend([part, "/"]),
         }
     }
-    Some(parts.join("/"))
+    name.pop();
+    Some(name)
 }
 
 /// Reads a module from the bucket and makes a function of it.

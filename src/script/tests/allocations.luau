@@ -60,6 +60,7 @@ keep(require("m"))
 
 local t = {} for j = 1, n do t[j] = { id = j, tags = { "a" .. j }, none = kvdb.json.null } end
 keep(kvdb.json.decode(kvdb.json.encode(t))) keep(kvdb.json.decode("[1,"))
+keep(kvdb.json.encode(kvdb.json.decode(`\{"a":[{("9007199254740993,"):rep(n)}1.5],"\\u00e9{i}":\{}}`)))
 
 keep(kvdb.json.encode(kvdb.json.decode(("["):rep(n // 3 + 1) .. ("]"):rep(n // 3 + 1))))
 
