@@ -557,6 +557,7 @@ start_new() {
     need_free_ports
     rm -rf "$dir"
     mkdir -p "$dir"
+    "${2:-true}"
     # shellcheck disable=SC2064 # the function's name is known now
     trap "$1" EXIT
     trap 'exit 130' INT TERM
@@ -597,15 +598,38 @@ end_load() {
     rm -rf "$dir"
 }
 
+# Requests the RealWorld example, which has routes, modules, JSON and indexes. curl repeats a URL for each number in brackets.
+load_app() {
+    local api token path request=(curl --silent --show-error --fail --fail-early --noproxy '*' ${ca:+--cacert "$ca"})
+    api="$(url 1)/~conduit/api"
+    "$bin" bucket create --id conduit --secret-key S
+    "$bin" push conduit deploy/examples/conduit --key S --yes
+    "$bin" secret set conduit JWT_KEY --random --key S
+    request+=(--header 'content-type: application/json' --location-trusted)
+    token=$("${request[@]}" --data '{"user":{"username":"u","email":"u@example.com","password":"password"}}' "$api/users" \
+        | sed 's/.*"token":"\([^"]*\)".*/\1/')
+    request+=(--parallel --no-progress-meter)
+    "${request[@]}" --header "authorization: Token $token" "$api/articles?n=[1-2000]" \
+        --data '{"article":{"title":"A title","description":"About it","body":"Text.","tagList":["a","b"]}}'
+    for path in 'articles/a-[1-2000]?n=[1-10]' 'articles?offset=[0-1999]' 'articles?tag=a&n=[1-2000]'; do
+        "${request[@]}" "$api/$path"
+    done
+}
+
 load() {
     local calls
     choose_load
     take_turn release
-    start_new end_load
+    start_new end_load choose_tls
+    export KVDB_URL KVDB_CA=$ca KVDB_ADMIN_KEY=$admin_key
+    KVDB_URL=$(url 1)
+    [ -n "$ca" ] || unset KVDB_CA
+    say "  an app"
+    load_app >/dev/null
     for calls in "${loads[@]}"; do
         say "  $calls"
         # shellcheck disable=SC2086 # several arguments
-        "$bin" bench --url "$(url 1)" --duration 4 $calls >"$dir/bench.log" 2>&1 || die "$(cat "$dir/bench.log")"
+        "$bin" bench --duration 4 $calls >"$dir/bench.log" 2>&1 || die "$(cat "$dir/bench.log")"
     done
 }
 

@@ -40,7 +40,9 @@ CARGO_TARGET_DIR="$dir" RUSTFLAGS="-Cprofile-generate=$dir/counts" \
 if [ ! "$profile" -nt "$counting" ]; then
     # Build scripts have counted, too.
     rm -rf "$dir/counts"
-    KVDB_BIN="$counting" deploy/cluster.sh load >&2 9>&-
+    for tls in 0 1; do
+        KVDB_BIN="$counting" TLS=$tls deploy/cluster.sh load >&2 9>&-
+    done
     "$profdata" merge -o "$profile.new" "$dir"/counts/*.profraw
     mv "$profile.new" "$profile"
 fi
