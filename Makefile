@@ -330,6 +330,7 @@ BENCH := $(ISOLATED) $(CARGO_TARGET_DIR)/$(BENCH_PROFILE)/bench
 setup-bench: setup
 	@deploy/setup.sh --bench
 	@deploy/tools.sh conda valkey-server 9.0 || echo 'setup: install Valkey 9 or micromamba, or its rows will fail' >&2
+	@deploy/tools.sh conda nodejs 24 node || echo 'setup: install Node 24 as nodejs, or micromamba, or its rows will fail' >&2
 
 .PHONY: build-bench
 build-bench: setup setup-release

@@ -21,11 +21,11 @@
 #        deploy/setup.sh --deploy   install the tools that test them
 #        deploy/setup.sh --client-package install the tools that pack the client libraries
 #        deploy/setup.sh --released build the released binaries that tests run beside the present one
-#        deploy/setup.sh --released-fast  0.2 with every optimisation, for `make bench`
+#        deploy/setup.sh --released-fast  0.3 with every optimisation, for `make bench`
 #
 # environment: KVDB_CACHE           directory for RocksDB and the target directory (~/.cache/kvdb)
 #              CARGO_TARGET_DIR     use this target directory instead
-#              PGO=0                build 0.2 for `make bench` without profile-guided optimization
+#              PGO=0                build 0.3 for `make bench` without profile-guided optimization
 #              KVDB_RELEASES        directory of the released binaries: kvdb-0.1, kvdb-0.2 and so on
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -38,7 +38,7 @@ release_lib_dir="$cache/rocksdb-$version-1"
 # The releases, each with its commit.
 releases=(0.1:e8344d4 0.2:76e9548 0.3:2d5523e)
 released_dir="${KVDB_RELEASES:-$cache/released}"
-released_fast="$cache/released/kvdb-0.2-optimised"
+released_fast="$cache/released/kvdb-0.3-optimised"
 [ "${PGO:-}" != 0 ] || released_fast+=-without-pgo
 
 say() { printf 'setup: %s\n' "$*" >&2; }
@@ -151,11 +151,12 @@ install_lint() {
 
 has_venv() { python3 -c 'import ensurepip' 2>/dev/null; }
 
-# etcd and nginx. The benchmark starts them itself, with its own ports and data.
+# etcd, nginx and PostgreSQL. The benchmark starts them itself, with its own ports and data.
 install_bench() {
     local missing=()
     command -v etcd         >/dev/null || missing+=(etcd-server)
     has_server nginx                   || missing+=(nginx-light)
+    any /usr/lib/postgresql/*/bin/initdb || missing+=(postgresql)
     [ ${#missing[@]} -eq 0 ] && return
     if [ "$(id -u)" != 0 ]; then
         say "not root: rows with these databases will fail: ${missing[*]}"
@@ -392,7 +393,7 @@ case "${1:-}" in
     --client-package) install_client_package; exit 0 ;;
     --deploy) install_deploy; exit 0 ;;
     --released) build_released_for_tests; exit 0 ;;
-    --released-fast) build_released "$released_fast" release 76e9548; exit 0 ;;
+    --released-fast) build_released "$released_fast" release 2d5523e; exit 0 ;;
 esac
 
 install_packages

@@ -2,7 +2,7 @@
 # Installs tools for tests and linters into $KVDB_TOOLS, without root. Does nothing if they are there.
 #
 # usage: deploy/tools.sh crate NAME VERSION   a program written in Rust, unless the PATH has this version or a later one
-#        deploy/tools.sh conda NAME VERSION   the same for any other program; needs micromamba
+#        deploy/tools.sh conda NAME VERSION [PROGRAM]   the same for any other package, with PROGRAM as NAME; needs micromamba
 #        deploy/tools.sh packages DIRECTORY   the requirements.txt and package.json of a directory, under its name
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -11,14 +11,14 @@ tools=${KVDB_TOOLS:?run this by make}
 say() { printf 'setup: %s\n' "$*" >&2; }
 
 install_conda() {
-    local name=$1 version=$2 found
-    found=$("$name" --version 2>/dev/null | sed -n '1s/^[^ ]* \(server v=\|v\)\?\([0-9.]*\).*/\2/p') || true
+    local name=$1 version=$2 program=${3:-$1} found
+    found=$("$name" --version 2>/dev/null | sed -n '1s/^\([^ ]* \)\?\(server v=\|v\)\?\([0-9.]*\).*/\3/p') || true
     printf '%s\n' "$version" "${found:-0}" | sort --version-sort --check=quiet && return
     command -v micromamba >/dev/null || return 1
     mkdir -p "$tools/bin"
     say "installing $name from conda-forge"
     micromamba create --quiet --yes --prefix "$tools/$name" --channel conda-forge "$name>=$version" \
-        && ln -sf "../$name/bin/$name" "$tools/bin/"
+        && ln -sf "../$name/bin/$program" "$tools/bin/$name"
 }
 
 install_crate() {
@@ -48,7 +48,7 @@ install_packages() {
 
 case "${1:-}" in
     crate) install_crate "$2" "$3" ;;
-    conda) install_conda "$2" "$3" ;;
+    conda) install_conda "$2" "$3" "${4:-}" ;;
     packages) install_packages "$2" ;;
     *) sed -n '2,6s/^# \?//p' deploy/tools.sh >&2; exit 2 ;;
 esac

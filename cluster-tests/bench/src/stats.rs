@@ -105,6 +105,26 @@ pub fn median(values: impl IntoIterator<Item = f64>) -> f64 {
     lower.map_or(f64::NAN, |lower| f64::midpoint(lower, upper))
 }
 
+/// Returns a 95% confidence interval of the median, whatever the distribution. With up to eight values, that is their range.
+#[must_use]
+pub fn median_interval(values: impl IntoIterator<Item = f64>) -> Option<(f64, f64)> {
+    let mut sorted: Vec<f64> = values.into_iter().filter(|value| !value.is_nan()).collect();
+    sorted.sort_by(f64::total_cmp);
+    // The number of values below the true median has a binomial distribution. Each tail may have 2.5%.
+    let (count, mut left_out) = (sorted.len(), 0);
+    let mut chance = 0.5_f64.powf(count as f64);
+    let mut tail = chance;
+    while left_out < count / 2 {
+        chance *= (count - left_out) as f64 / (left_out + 1) as f64;
+        tail += chance;
+        if tail > 0.025 {
+            break;
+        }
+        left_out += 1;
+    }
+    Some((*sorted.get(left_out)?, *sorted.iter().rev().nth(left_out)?))
+}
+
 /// Medians over the rounds of a row.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Summary {

@@ -8,6 +8,8 @@ mod dataset;
 pub mod etcd;
 pub mod kvdb;
 pub mod nginx;
+pub mod node_sqlite;
+pub mod postgres;
 pub mod valkey;
 mod wait;
 

@@ -3,15 +3,30 @@
 use super::costs;
 use super::plots::Plot;
 use crate::results::{Results, RowResult};
-use crate::stats::{Round, Summary, format_figure};
+use crate::stats::{Round, Summary, format_figure, median_interval};
 
 /// The hand-written part. Edit it, and `bench docs` generates the document again.
 const TEMPLATE: &str = include_str!("performance.md");
+
+/// The rows with which the page opens. Each is described without reference to another row.
+const HEADLINE: [(&str, &str, &str); 10] = [
+    ("transfer-etcd", "Bank transfer by a script", "etcd"),
+    ("transfer-postgres", "Bank transfer by a script", "PostgreSQL"),
+    ("transfer-valkey", "Bank transfer by a script", "Valkey"),
+    ("put-grpc", "Write of 256 bytes", "etcd"),
+    ("get-leader", "Linearizable read", "etcd"),
+    ("article-node", "One article of the RealWorld example", "Node with SQLite"),
+    ("page-node", "Its page of 20 articles", "Node with SQLite"),
+    ("put-p50", "Median latency of a write, one client", "etcd"),
+    ("outage", "Pause in writes when the leader is killed", "etcd"),
+    ("memory", "Memory of a node with a million keys", "etcd"),
+];
 
 /// Returns the whole document.
 #[must_use]
 pub fn document(results: &Results, plots: &[Plot]) -> String {
     let parts = [
+        ("headline", headline(&results.rows)),
         ("table", table(&results.rows)),
         ("notes", notes(&results.rows)),
         ("costs", costs::table(&results.costs)),
@@ -27,32 +42,50 @@ pub fn document(results: &Results, plots: &[Plot]) -> String {
     text
 }
 
-fn table(rows: &[RowResult]) -> String {
-    let mut text =
-        "| row | KVdb | compared with | ratio | ratios of the rounds |\n|---|---|---|---|---|\n"
-            .to_owned();
-    for row in rows {
-        let ratio = format_figure(Summary::of(&row.rounds).ratio);
-        let cells = [
-            format!("`{}`", row.name),
-            row.what.clone(),
-            row.peer.clone(),
-            format!("**{ratio}**"),
-            spread(&row.rounds),
-        ];
-        text += &format!("| {} |\n", cells.join(" | "));
-    }
-    text
+fn headline(rows: &[RowResult]) -> String {
+    let line = |(name, what, peer): (&str, &str, &str)| {
+        let [ours, theirs, ratio] = figures(rows.iter().find(|row| row.name == name)?);
+        Some(format!("| {what} | {ours} | {peer}: {theirs} | {ratio} |\n"))
+    };
+    let lines: String = HEADLINE.into_iter().filter_map(line).collect();
+    format!("| Workload | KVdb | Compared with | Ratio |\n|---|---|---|---|\n{lines}")
 }
 
-/// Formats the lowest and highest ratio: `3.9–4.4, 5 rounds`.
-fn spread(rounds: &[Round]) -> String {
-    let ratios = || rounds.iter().map(Round::ratio);
-    let (least, most) = (ratios().fold(f64::NAN, f64::min), ratios().fold(f64::NAN, f64::max));
-    match rounds.len() {
-        0 => "-".to_owned(),
-        1 => "1 round".to_owned(),
-        count => format!("{}–{}, {count} rounds", format_figure(least), format_figure(most)),
+fn table(rows: &[RowResult]) -> String {
+    let line = |row: &RowResult| {
+        let (RowResult { name, what, peer, rounds, .. }, [ours, theirs, ratio]) =
+            (row, figures(row));
+        format!(
+            "| `{name}` | {what} | {ours} | {peer} | {theirs} | {ratio} | {} |\n",
+            interval(rounds)
+        )
+    };
+    let lines: String = rows.iter().map(line).collect();
+    format!(
+        "| Row | Workload | KVdb | Compared with | Its result | Ratio | Interval |\n|---|---|---|---|---|---|---|\n{lines}"
+    )
+}
+
+/// Our figure and the other side's, with their unit, and the ratio.
+fn figures(row: &RowResult) -> [String; 3] {
+    let Summary { ours, peer, ratio } = Summary::of(&row.rounds);
+    let unit = match &*row.unit {
+        "1/s" => "/s".to_owned(),
+        "ratio" => String::new(),
+        unit => format!(" {unit}"),
+    };
+    let [ours, peer, ratio] = [ours, peer, ratio].map(format_figure);
+    [ours + &unit, peer + &unit, format!("**{ratio}**")]
+}
+
+/// Formats the interval of the ratio: `3.9–4.4, 5 rounds`.
+fn interval(rounds: &[Round]) -> String {
+    match (rounds.len(), median_interval(rounds.iter().map(Round::ratio))) {
+        (_, None) => "-".to_owned(),
+        (1, _) => "1 round".to_owned(),
+        (count, Some((low, high))) => {
+            format!("{}–{}, {count} rounds", format_figure(low), format_figure(high))
+        }
     }
 }
 
@@ -123,13 +156,32 @@ mod tests {
     }
 
     #[test]
-    fn table_has_ratios_and_no_absolute_figures() {
+    fn the_page_opens_with_units_and_the_table_has_intervals() {
         let text = rendered();
+        let first = text.lines().find(|line| line.contains("**4.00**")).unwrap();
+        assert_eq!(first, "| Write of 256 bytes | 9,000/s | etcd: 2,000/s | **4.00** |");
         let line = text.lines().find(|line| line.starts_with("| `put-grpc`")).unwrap();
-        assert!(line.ends_with("| **4.00** | 3.00–4.50, 3 rounds |"), "{line}");
-        assert!(!line.contains("9,000"), "{line}");
+        assert!(
+            line.ends_with("| 9,000/s | etcd | 2,000/s | **4.00** | 3.00–4.50, 3 rounds |"),
+            "{line}"
+        );
         let line = text.lines().find(|line| line.starts_with("| `get-leader`")).unwrap();
         assert!(line.ends_with("| **3.00** | 1 round |"), "{line}");
+    }
+
+    /// The critical ranks are those of the sign test's tables.
+    #[test]
+    fn the_interval_narrows_with_more_rounds() {
+        let of = |count: u32| median_interval((1..=count).rev().map(f64::from));
+        let expected =
+            [None, Some((1.0, 5.0)), Some((2.0, 8.0)), Some((8.0, 18.0)), Some((40.0, 61.0))];
+        assert_eq!([0, 5, 9, 25, 100].map(of), expected);
+    }
+
+    #[test]
+    fn each_headline_is_a_row() {
+        let is_row = |name: &str| crate::rows::ROWS.iter().any(|row| row.name == name);
+        assert_eq!(HEADLINE.iter().find(|(name, ..)| !is_row(name)), None);
     }
 
     #[test]

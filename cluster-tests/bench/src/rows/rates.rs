@@ -5,6 +5,7 @@ use crate::clients::kvdb_http::BANK;
 use crate::clients::{BALANCE, Operation};
 use crate::databases::DatabaseCluster as _;
 use crate::databases::kvdb::KvdbCluster;
+use crate::databases::postgres::PostgresServers;
 use crate::settings::{CLIENTS, KEYS};
 use crate::testbed::{Nodes, Testbed};
 
@@ -52,6 +53,18 @@ pub(super) fn transfer_valkey(testbed: &mut Testbed) -> Result<Measured, String>
         |testbed| ours(testbed, TRANSFER, Nodes::Leader),
         |testbed| valkey(testbed, TRANSFER),
     )?;
+    check_sum(testbed)?;
+    Ok(measured)
+}
+
+pub(super) fn transfer_postgres(testbed: &mut Testbed) -> Result<Measured, String> {
+    let postgres = PostgresServers::start(&testbed.run_dir.create("postgres")?)?;
+    let measured = rounds(
+        testbed,
+        |testbed| ours(testbed, TRANSFER, Nodes::Leader),
+        |testbed| postgres.transfers(&testbed.settings.closed(CLIENTS)),
+    )?;
+    postgres.check_sum()?;
     check_sum(testbed)?;
     Ok(measured)
 }

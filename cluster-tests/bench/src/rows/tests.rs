@@ -7,6 +7,7 @@ use super::*;
 const TARGETS: &[(&str, char, f64)] = &[
     ("transfer-etcd", '≥', 12.0),
     ("transfer-valkey", '≥', 1.4),
+    ("transfer-postgres", '≥', 3.0),
     ("put-grpc", '≥', 3.5),
     ("get-leader", '≥', 5.0),
     ("get-spread", '≥', 5.0),
@@ -59,6 +60,10 @@ const TARGETS: &[(&str, char, f64)] = &[
     ("job-start", '≤', 1.0),
     ("job-rate", '≥', 0.5),
     ("send-hanging", '≤', 1.0),
+    ("app-empty", '≥', 0.8),
+    ("article-key", '≥', 0.45),
+    ("article-node", '≥', 1.0),
+    ("page-node", '≥', 1.0),
     ("first-page", '≥', 0.5),
     ("deep-page", '≥', 0.5),
     ("put-indexed", '≥', 0.5),

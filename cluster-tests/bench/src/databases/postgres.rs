@@ -1,0 +1,150 @@
+//! PostgreSQL: a primary and two standbys, of which one must have synced each commit. `pgbench` makes the load.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use cluster_tests::place::free_port;
+use cluster_tests::wait::holds;
+use kvdb::bench::Plan;
+use nix::unistd::Uid;
+
+use super::cluster::READY;
+use super::wait::wait_for;
+use crate::clients::BALANCE;
+use crate::processes::{Process, find_program, require_program};
+use crate::settings::KEYS;
+
+/// With `mmap`, a killed server leaves no shared memory behind.
+const SETTINGS: [&str; 5] = [
+    "listen_addresses=127.0.0.1",
+    "unix_socket_directories=",
+    "shared_buffers=256MB",
+    "dynamic_shared_memory_type=mmap",
+    "synchronous_standby_names=ANY 1 (left_standby, right_standby)",
+];
+
+/// Rows are locked in the order of their IDs, so that two transfers cannot deadlock.
+const SCHEMA: &str = "
+create table accounts (id int primary key, balance bigint not null) with (fillfactor = 80);
+create function transfer(payer int, payee int, amount bigint) returns int language plpgsql as $$
+begin
+  perform from accounts where id in (payer, payee) order by id for update;
+  update accounts set balance = balance - amount where id = payer and balance >= amount;
+  if not found then raise exception 'cannot be moved'; end if;
+  update accounts set balance = balance + amount where id = payee;
+  return 1;
+end $$";
+
+/// The three servers.
+pub struct PostgresServers {
+    programs: PathBuf,
+    dir: PathBuf,
+    port: String,
+    processes: Vec<Process>,
+}
+
+impl PostgresServers {
+    /// Starts the servers, waits until the standbys follow, and creates the accounts.
+    pub fn start(dir: &Path) -> Result<Self, String> {
+        let (programs, port) = (programs()?, free_port().to_string());
+        let mut own = PostgresServers { programs, dir: dir.into(), port, processes: Vec::new() };
+        own.run("initdb", &["--auth=trust", "--username=bench", "--no-sync", "primary"])?;
+        own.serve("primary", &own.port.clone())?;
+        wait_for("PostgreSQL", READY, || own.query("select 1").map(drop))?;
+        for name in ["left_standby", "right_standby"] {
+            own.run("pg_basebackup", &["--write-recovery-conf", "--checkpoint=fast", "-D", name])?;
+            own.serve(name, &free_port().to_string())?;
+        }
+        wait_for("its standbys", READY, || {
+            let count =
+                own.query("select count(*) from pg_stat_replication where sync_state = 'quorum'")?;
+            holds(count == "2", || format!("{count} follow"))
+        })?;
+        own.query(SCHEMA)?;
+        own.query(&format!("insert into accounts select generate_series(1, {KEYS}), {BALANCE}"))?;
+        own.query("vacuum analyze accounts")?;
+        let script = format!(
+            "\\set a random(1, {KEYS})\n\\set b 1 + (:a + random(0, {KEYS} - 2)) % {KEYS}\nselect transfer(:a, :b, 1);\n"
+        );
+        fs::write(dir.join("transfer.sql"), script).map_err(|error| error.to_string())?;
+        Ok(own)
+    }
+
+    /// Runs transfers with prepared statements, and returns their number per second. `pgbench` counts whole seconds.
+    pub fn transfers(&self, plan: &Plan) -> Result<f64, String> {
+        let run = |time: Duration| {
+            let (clients, seconds) = (plan.clients.to_string(), time.as_secs().max(1).to_string());
+            self.run(
+                "pgbench",
+                &["-n", "-Mprepared", "-ftransfer.sql", "-c", &clients, "-T", &seconds],
+            )
+        };
+        run(plan.warmup)?;
+        let report = run(plan.duration)?;
+        let rate = report
+            .split_once("\ntps = ")
+            .and_then(|(_, rest)| rest.split(' ').next()?.parse().ok());
+        rate.ok_or(format!("pgbench: {report}"))
+    }
+
+    /// Checks that transfers have moved money, and have neither created nor lost any.
+    pub fn check_sum(&self) -> Result<(), String> {
+        let found = self.query("select sum(balance), min(balance) < max(balance) from accounts")?;
+        holds(found == format!("{}|t", KEYS * BALANCE), || {
+            format!("PostgreSQL's accounts: {found}")
+        })
+    }
+
+    fn query(&self, sql: &str) -> Result<String, String> {
+        self.run("psql", &["--no-psqlrc", "--tuples-only", "--no-align", "--command", sql])
+    }
+
+    /// The server refuses to run as root. In a user namespace it has another ID, and can still reach its directory.
+    fn program(&self, name: &str) -> Result<(PathBuf, Vec<String>), String> {
+        let path = self.programs.join(name);
+        if !Uid::effective().is_root() {
+            return Ok((path, Vec::new()));
+        }
+        let args = ["--map-user=65534", "--map-group=65534", &path.display().to_string()];
+        Ok((require_program("unshare")?, args.map(str::to_owned).into()))
+    }
+
+    fn serve(&mut self, name: &str, port: &str) -> Result<(), String> {
+        let (program, mut args) = self.program("postgres")?;
+        let data = self.dir.join(name).display().to_string();
+        args.extend(
+            ["-D", &data, "-p", port, &format!("--cluster_name={name}")].map(str::to_owned),
+        );
+        args.extend(SETTINGS.map(|setting| format!("--{setting}")));
+        self.processes.push(Process::start(&program, args, self.dir.join(format!("{name}.log")))?);
+        Ok(())
+    }
+
+    fn run(&self, name: &str, args: &[&str]) -> Result<String, String> {
+        let (program, first) = self.program(name)?;
+        let server = [
+            ("PGHOST", "127.0.0.1"),
+            ("PGPORT", &self.port),
+            ("PGUSER", "bench"),
+            ("PGDATABASE", "postgres"),
+        ];
+        let mut command = Command::new(program);
+        command.args(first).args(args).current_dir(&self.dir).env_clear().envs(server);
+        let output = command.output().map_err(|error| format!("{name}: {error}"))?;
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
+        holds(output.status.success(), || format!("{name}: {}", text(&output.stderr)))?;
+        Ok(text(&output.stdout))
+    }
+}
+
+/// The directory of the programs. Debian keeps the server's out of the `PATH`.
+fn programs() -> Result<PathBuf, String> {
+    let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+    let debian =
+        versions.map(|version| version.path().join("bin/initdb")).filter(|path| path.is_file());
+    let initdb =
+        find_program("initdb").or(debian.max()).map_or_else(|| require_program("initdb"), Ok)?;
+    Ok(initdb.with_file_name(""))
+}
