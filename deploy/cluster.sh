@@ -602,7 +602,7 @@ end_load() {
 load_app() {
     local api token path request=(curl --silent --show-error --fail --fail-early --noproxy '*' ${ca:+--cacert "$ca"})
     api="$(url 1)/~conduit/api"
-    "$bin" bucket create --id conduit --secret-key S
+    "$bin" bucket create --id conduit --secret-key S --private
     "$bin" push conduit deploy/examples/conduit --key S --yes
     "$bin" secret set conduit JWT_KEY --random --key S
     request+=(--header 'content-type: application/json' --location-trusted)
