@@ -146,5 +146,7 @@ fn programs() -> Result<PathBuf, String> {
         versions.map(|version| version.path().join("bin/initdb")).filter(|path| path.is_file());
     let initdb =
         find_program("initdb").or(debian.max()).map_or_else(|| require_program("initdb"), Ok)?;
+    // A link in the `PATH` need not have the other programs beside it.
+    let initdb = initdb.canonicalize().map_err(|error| format!("{}: {error}", initdb.display()))?;
     Ok(initdb.with_file_name(""))
 }
