@@ -6,6 +6,7 @@ use std::process::{Command, ExitCode};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bench::costs;
+use bench::databases::postgres;
 use bench::machine::{self, Machine};
 use bench::processes::find_program;
 use bench::progress::print_progress;
@@ -19,7 +20,7 @@ use clap::{Args, Parser, Subcommand};
 use cluster_tests::process::binary;
 use cluster_tests::scenario::Scenario;
 
-/// Measures KVdb beside etcd and Valkey: the same load, on the same machine, one after the other.
+/// Measures KVdb beside etcd, Valkey and others: the same load, on the same machine, one after the other.
 ///
 /// Prints a line for each row when it is done: `name ours peer ratio target ok|short`. Progress goes to
 /// stderr. The exit status is 0 if all rows were measured, 1 if one could not be measured, 2 for wrong
@@ -70,7 +71,7 @@ struct RunArgs {
     /// Rounds of a row. Default: 5; quick: 1.
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=99))]
     rounds: Option<u16>,
-    /// Duration of the counted load in seconds. Default: 5; quick: 0.7.
+    /// Duration of the counted load in seconds. Default: 3; quick: 0.7.
     #[arg(long)]
     seconds: Option<f64>,
     /// Write docs/performance.md and docs/plots even if only some rows were measured.
@@ -235,13 +236,18 @@ fn measure(row: &Row, testbed: &mut Testbed) -> RowResult {
 }
 
 fn versions() -> Vec<(String, String)> {
-    let ours = machine::version(&binary()).unwrap_or_default();
-    let mut all = vec![("ours".to_owned(), ours)];
-    for name in ["etcd", "valkey-server"] {
-        let version = find_program(name).and_then(|path| machine::version(&path));
-        all.push((name.to_owned(), version.unwrap_or_else(|| "not installed".to_owned())));
-    }
-    all
+    let programs = [
+        ("KVdb", Some(binary())),
+        ("etcd", find_program("etcd")),
+        ("Valkey", find_program("valkey-server")),
+        ("PostgreSQL", postgres::programs().ok().map(|dir| dir.join("postgres"))),
+        ("Node", find_program("nodejs")),
+    ];
+    let described = programs.into_iter().map(|(name, path)| {
+        let version = path.and_then(|path| machine::version(&path));
+        (name.to_owned(), version.unwrap_or_else(|| "not installed".to_owned()))
+    });
+    described.collect()
 }
 
 /// Describes the measured binary: its profile, from the directory's name, and the commit of the checkout.
@@ -280,7 +286,7 @@ mod tests {
     #[test]
     fn settings_have_defaults_and_limits() {
         let full = args(&[]).settings().unwrap();
-        assert_eq!((full.rounds, full.duration, full.quick), (5, Duration::from_secs(5), false));
+        assert_eq!((full.rounds, full.duration, full.quick), (5, Duration::from_secs(3), false));
         let quick = args(&["--quick", "--rounds", "3", "--seconds", "0.5"]).settings().unwrap();
         assert_eq!((quick.rounds, quick.duration), (3, Duration::from_millis(500)));
         assert!(args(&["--seconds", "0"]).settings().is_err());

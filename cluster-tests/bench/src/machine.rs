@@ -39,12 +39,17 @@ impl CpuTime {
     }
 }
 
-/// Returns the processor time of this process and of its current and former children, in seconds.
+/// Returns the processor time of this process and of its current and former descendants, in seconds.
 #[must_use]
 pub fn family_cpu_seconds() -> f64 {
-    // user, system, and the same of children that ended
-    let own = cpu_fields(std::process::id(), 4);
-    own + children().into_iter().map(|pid| cpu_fields(pid, 2)).sum::<f64>()
+    let parents = parents();
+    let (mut pending, mut seconds) = (vec![std::process::id()], 0.0);
+    while let Some(pid) = pending.pop() {
+        // user, system, and the same of children that ended
+        seconds += cpu_fields(pid, 4);
+        pending.extend(children_of(pid, &parents));
+    }
+    seconds
 }
 
 /// Returns the processor time of a process, in seconds.
@@ -68,16 +73,21 @@ fn fields_after_name(stat: &str) -> Vec<&str> {
 /// Returns the process ids of all children of this process.
 #[must_use]
 pub fn children() -> Vec<u32> {
-    let own = std::process::id().to_string();
-    let Ok(entries) = fs::read_dir("/proc") else {
-        return Vec::new();
+    children_of(std::process::id(), &parents()).collect()
+}
+
+fn children_of(pid: u32, parents: &[(u32, u32)]) -> impl Iterator<Item = u32> {
+    parents.iter().filter(move |(_, parent)| *parent == pid).map(|(child, _)| *child)
+}
+
+/// Returns the ID of each process, with that of its parent.
+fn parents() -> Vec<(u32, u32)> {
+    let with_parent = |entry: fs::DirEntry| {
+        let pid = entry.file_name().to_str()?.parse().ok()?;
+        let stat = fs::read_to_string(entry.path().join("stat")).ok()?;
+        Some((pid, fields_after_name(&stat).get(1)?.parse().ok()?))
     };
-    let pids = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<u32>().ok());
-    pids.filter(|pid| {
-        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-        fields_after_name(&stat).get(1) == Some(&own.as_str())
-    })
-    .collect()
+    fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(with_parent).collect()
 }
 
 /// Returns the resident memory of a process, in bytes.
@@ -182,11 +192,16 @@ pub fn in_memory(dir: &Path) -> bool {
     ["tmpfs", "ramfs"].iter().any(|kind| disk_of(dir).starts_with(kind))
 }
 
-/// Returns the first line that a program prints for `--version`.
+/// Returns the version number that a program prints for `--version`.
 #[must_use]
 pub fn version(program: &Path) -> Option<String> {
     let output = Command::new(program).arg("--version").output().ok()?;
-    String::from_utf8_lossy(&output.stdout).lines().next().map(|line| line.trim().to_owned())
+    version_number(&String::from_utf8_lossy(&output.stdout)).map(str::to_owned)
+}
+
+fn version_number(text: &str) -> Option<&str> {
+    let mut words = text.split_whitespace().map(|word| word.trim_start_matches(['v', '=']));
+    words.find(|word| word.starts_with(|first: char| first.is_ascii_digit()))
 }
 
 #[cfg(test)]
@@ -197,6 +212,13 @@ mod tests {
     fn busy_time_leaves_idle_and_interrupts_out() {
         let time = CpuTime::parse("cpu  100 20 30 4000 500 6 7 8 0 0\ncpu0 1 2 3\n");
         assert_eq!(time.busy, 1.5);
+    }
+
+    #[test]
+    fn version_numbers_are_found_in_each_programs_format() {
+        let texts =
+            ["Valkey server v=9.1.0 sha=0", "postgres (PostgreSQL) 15.18 (Debian)", "v26.1.0", "?"];
+        assert_eq!(texts.map(version_number), [Some("9.1.0"), Some("15.18"), Some("26.1.0"), None]);
     }
 
     #[test]
@@ -223,6 +245,23 @@ mod tests {
             family_cpu_seconds() - before >= 0.02,
             "a loop of the shell takes a tenth of a second"
         );
+    }
+
+    /// PostgreSQL does its work in children of the process that the benchmark starts.
+    #[test]
+    fn processor_time_of_grandchildren_is_included() {
+        use std::io::Read;
+        use std::process::Stdio;
+
+        let before = family_cpu_seconds();
+        let spin = "(i=0; while [ $i -lt 400000 ]; do i=$((i+1)); done; echo; read -r _); true";
+        let mut shell = Command::new("sh");
+        shell.args(["-c", spin]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut child = shell.spawn().unwrap();
+        child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+        let used = family_cpu_seconds() - before;
+        child.wait().unwrap();
+        assert!(used >= 0.05, "{used} s");
     }
 
     #[test]

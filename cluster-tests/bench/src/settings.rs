@@ -29,7 +29,7 @@ impl Settings {
     /// The settings that `docs/performance.md` is made with.
     pub const FULL: Settings = Settings {
         rounds: 5,
-        duration: Duration::from_secs(5),
+        duration: Duration::from_secs(3),
         warmup: Duration::from_secs(1),
         quick: false,
     };

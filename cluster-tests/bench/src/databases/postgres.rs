@@ -139,8 +139,8 @@ impl PostgresServers {
     }
 }
 
-/// The directory of the programs. Debian keeps the server's out of the `PATH`.
-fn programs() -> Result<PathBuf, String> {
+/// Returns the directory of the programs. Debian keeps the server's out of the `PATH`.
+pub fn programs() -> Result<PathBuf, String> {
     let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let debian =
         versions.map(|version| version.path().join("bin/initdb")).filter(|path| path.is_file());

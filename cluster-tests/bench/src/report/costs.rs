@@ -11,28 +11,28 @@ const NOTHING: &str =
 type Line = (&'static str, fn(&Cost) -> String);
 
 const LINES: [Line; 9] = [
-    ("commands a second", |cost| format_figure(cost.commands / cost.seconds)),
-    ("commits a second: syncs of the leader's log", |cost| {
+    ("Commands per second", |cost| format_figure(cost.commands / cost.seconds)),
+    ("Commits per second (syncs of the leader's log)", |cost| {
         format_figure(cost.leader().syncs / cost.seconds)
     }),
-    ("commands a commit", |cost| format_figure(cost.commands / cost.leader().syncs)),
-    ("messages between peers a command; those of the leader alone", |cost| {
+    ("Commands per commit", |cost| format_figure(cost.commands / cost.leader().syncs)),
+    ("Peer messages per command: all nodes; the leader alone", |cost| {
         let all = cost.over_nodes(|node| node.messages) / cost.commands;
         format!("{}; {}", format_figure(all), format_figure(cost.leader().messages / cost.commands))
     }),
-    ("bytes between peers for each byte of keys and values", |cost| {
+    ("Bytes between peers per byte of keys and values", |cost| {
         format_figure(cost.over_nodes(|node| node.message_bytes) / cost.user_bytes)
     }),
-    ("bytes written to disk for each byte, by each node", |cost| {
+    ("Bytes written to disk per byte, on each node", |cost| {
         let nodes = cost.nodes.len() as f64;
         format_figure(cost.over_nodes(|node| node.disk_bytes) / cost.user_bytes / nodes)
     }),
-    ("processor time a command: the leader", |cost| micros(cost, cost.leader().cpu)),
-    ("each follower", |cost| {
+    ("CPU time per command on the leader", |cost| micros(cost, cost.leader().cpu)),
+    ("The same on each follower", |cost| {
         let followers = cost.nodes.iter().skip(1).map(|node: &Usage| micros(cost, node.cpu));
         followers.collect::<Vec<_>>().join(", ")
     }),
-    ("the generator", |cost| micros(cost, cost.generator_cpu)),
+    ("The same in the load generator", |cost| micros(cost, cost.generator_cpu)),
 ];
 
 fn micros(cost: &Cost, cpu: f64) -> String {
@@ -82,15 +82,15 @@ mod tests {
         let text = table(&[cost]);
         for line in [
             "| | PUT, 64 clients |",
-            "| commands a second | 5,000 |",
-            "log | 125 |",
-            "| commands a commit | 40.0 |",
+            "| Commands per second | 5,000 |",
+            "log) | 125 |",
+            "| Commands per commit | 40.0 |",
             "alone | 0.10; 0.0600 |",
             "values | 0.60 |",
             "node | 2.00 |",
             "leader | 50.0 µs |",
-            "| each follower | 20.0 µs, 30.0 µs |",
-            "| the generator | 10.0 µs |",
+            "| The same on each follower | 20.0 µs, 30.0 µs |",
+            "| The same in the load generator | 10.0 µs |",
         ] {
             assert!(text.contains(line), "{line} in\n{text}");
         }

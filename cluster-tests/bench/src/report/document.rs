@@ -114,10 +114,8 @@ fn machine(results: &Results) -> String {
 }
 
 fn versions(results: &Results) -> String {
-    let named = results.versions.iter().map(|(name, version)| format!("{name}: {version}"));
-    let mut all: Vec<_> = named.collect();
-    all.push(format!("KVdb build: {}", results.build));
-    all.join("; ")
+    let named = results.versions.iter().map(|(name, version)| format!("{name} {version}"));
+    format!("{}. KVdb's build: {}", named.collect::<Vec<_>>().join(", "), results.build)
 }
 
 fn how(results: &Results) -> String {
@@ -190,6 +188,6 @@ mod tests {
         assert!(!text.contains("{{"), "{text}");
         assert!(text.contains("- `get-leader`: 100 keys"));
         assert!(text.contains("a quarter of a processor: `get-leader` 1"));
-        assert!(text.contains("etcd: 3.4.23; KVdb build: release"));
+        assert!(text.contains("etcd 3.4.23. KVdb's build: release"));
     }
 }
