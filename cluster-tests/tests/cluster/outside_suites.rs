@@ -152,10 +152,15 @@ async fn the_javascript_client_of_the_hosted_service_works_on_every_node() {
 
 /// Runs the pytest suite in a folder.
 fn pytest(suite: &'static str) {
+    pytest_part(suite, "");
+}
+
+/// Runs the tests of a suite that a `-k` expression selects. pytest fails if it selects none.
+fn pytest_part(suite: &'static str, selection: &str) {
     let scenario = Scenario::begin(suite);
     let Some(pytest) = tool("outside/bin/pytest") else { return };
     let output = run(limited(pytest)
-        .args(["-q", "-p", "no:cacheprovider"])
+        .args(["-q", "-p", "no:cacheprovider", "-k", selection])
         .arg(files().join(suite))
         .env("KVDB_BIN", cluster_tests::process::binary())
         .env("PYTHONDONTWRITEBYTECODE", "1"));
@@ -172,9 +177,23 @@ fn the_installed_client_libraries_pass_their_cases_and_survive_leader_kills() {
     pytest("clients");
 }
 
+// The console's suite runs in three parts. On a slow machine, the whole takes longer than one tool may run.
+const CONSOLE_SCREENS: &str = "test_accessibility.py";
+const CONSOLE_OPERATIONS: &str = "test_apps.py or test_cluster.py or test_scale.py or test_tabs.py";
+
 #[test]
-fn the_console_works_in_chromium() {
-    pytest("console");
+fn the_console_is_accessible_in_chromium() {
+    pytest_part("console", CONSOLE_SCREENS);
+}
+
+#[test]
+fn the_console_operates_apps_and_clusters_in_chromium() {
+    pytest_part("console", CONSOLE_OPERATIONS);
+}
+
+#[test]
+fn the_console_edits_data_in_chromium() {
+    pytest_part("console", &format!("not ({CONSOLE_SCREENS} or {CONSOLE_OPERATIONS})"));
 }
 
 #[test]
