@@ -216,7 +216,7 @@ fn measure_all(
     if let Err(reason) = &costs {
         print_progress(&format!("{COSTS} failed: {reason}"));
     }
-    Ok(costs.is_ok() && results.rows.iter().all(|row| row.verdict() != "failed"))
+    Ok(costs.is_ok() && !results.rows.iter().any(RowResult::fails))
 }
 
 /// Measures a row. A failure, even a panic, leaves the other rows to be measured.

@@ -20,7 +20,7 @@ const PROBE_BYTES: usize = 4096;
 /// Processor time of the whole machine since its start, in seconds.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CpuTime {
-    /// Time in processes and the kernel, without interrupts.
+    /// Time in processes and the kernel, without interrupts, and time that the hypervisor gave to other machines.
     pub busy: f64,
 }
 
@@ -35,7 +35,8 @@ impl CpuTime {
     fn parse(stat: &str) -> Self {
         let line = stat.lines().next().unwrap_or_default();
         let ticks = line.split_whitespace().skip(1).filter_map(|field| field.parse::<f64>().ok());
-        CpuTime { busy: ticks.take(3).sum::<f64>() / TICKS }
+        let busy = ticks.enumerate().filter(|(field, _)| matches!(field, 0..3 | 7));
+        CpuTime { busy: busy.map(|(_, ticks)| ticks).sum::<f64>() / TICKS }
     }
 }
 
@@ -209,9 +210,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn busy_time_leaves_idle_and_interrupts_out() {
-        let time = CpuTime::parse("cpu  100 20 30 4000 500 6 7 8 0 0\ncpu0 1 2 3\n");
-        assert_eq!(time.busy, 1.5);
+    fn busy_time_includes_steal_but_not_idle_or_interrupts() {
+        let time = CpuTime::parse("cpu  100 20 30 4000 500 6 7 50 0 0\ncpu0 1 2 3\n");
+        assert_eq!(time.busy, 2.0);
     }
 
     #[test]

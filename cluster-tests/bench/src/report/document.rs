@@ -19,7 +19,7 @@ const HEADLINE: [(&str, &str, &str); 10] = [
     ("page-node", "Its page of 20 articles", "Node with SQLite"),
     ("put-p50", "Median latency of a write, one client", "etcd"),
     ("outage", "Pause in writes when the leader is killed", "etcd"),
-    ("memory", "Memory of a node with a million keys", "etcd"),
+    ("memory", "Memory with a million keys and a 64 MiB cache", "etcd"),
 ];
 
 /// Returns the whole document.
@@ -180,6 +180,14 @@ mod tests {
     fn each_headline_is_a_row() {
         let is_row = |name: &str| crate::rows::ROWS.iter().any(|row| row.name == name);
         assert_eq!(HEADLINE.iter().find(|(name, ..)| !is_row(name)), None);
+    }
+
+    #[test]
+    fn the_readme_repeats_the_first_table_of_the_page() {
+        let page = include_str!("../../../../docs/performance.md");
+        let table = page.split("\n\n").find(|block| block.starts_with("| Workload")).unwrap();
+        assert_eq!(table.lines().count(), HEADLINE.len() + 2);
+        assert!(include_str!("../../../../README.md").contains(table), "copy this:\n{table}");
     }
 
     #[test]

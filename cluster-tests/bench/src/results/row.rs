@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::stats::{Direction, Round, Summary, format_figure};
+use crate::stats::{Direction, Round, Summary, format_figure, median_interval};
 
 /// The result of a row.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -25,20 +25,40 @@ pub struct RowResult {
     pub note: String,
 }
 
+/// With fewer rounds, not even their whole range is a 95% interval.
+const SIGNIFICANT_ROUNDS: usize = 6;
+
 impl RowResult {
     /// Returns true if the target is met.
     #[must_use]
     pub fn met(&self) -> bool {
-        self.direction.met(Summary::of(&self.rounds).ratio, self.target)
+        match self.best_case_against_release() {
+            Some(ratio) => self.direction.met(ratio, self.target),
+            None => self.direction.met(Summary::of(&self.rounds).ratio, self.target),
+        }
     }
 
-    /// Returns `ok`, `short` if the target is missed, `-` if there is none, or `failed`.
+    /// The upper end of the interval, for a comparison with the last release: to be level within the noise is enough there.
+    fn best_case_against_release(&self) -> Option<f64> {
+        let is_judged = self.name.ends_with("-released") && self.rounds.len() >= SIGNIFICANT_ROUNDS;
+        let (_, high) = median_interval(self.rounds.iter().map(Round::ratio))?;
+        is_judged.then_some(high)
+    }
+
+    /// Returns true if the row could not be measured, or is significantly slower than the last release.
+    #[must_use]
+    pub fn fails(&self) -> bool {
+        matches!(self.verdict(), "failed" | "slower")
+    }
+
+    /// Returns `ok`, `short` if the target is missed, `slower` for a regression, `-` if there is no target, or `failed`.
     #[must_use]
     pub fn verdict(&self) -> &'static str {
         match self.met() {
             _ if self.rounds.is_empty() => "failed",
             _ if !self.has_target() => "-",
             true => "ok",
+            false if self.best_case_against_release().is_some() => "slower",
             false => "short",
         }
     }
@@ -94,6 +114,20 @@ pub(crate) fn example_row(name: &str, pairs: &[(f64, f64)]) -> RowResult {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_significant_loss_against_the_release_fails() {
+        let verdict = |name, ratios: &[f64]| {
+            let pairs: Vec<_> = ratios.iter().map(|ratio| (*ratio, 1.0)).collect();
+            let row = RowResult { target: 1.0, ..example_row(name, &pairs) };
+            (row.verdict(), row.fails())
+        };
+        let (level, slower) = ([0.9, 0.9, 0.9, 0.9, 0.9, 1.1], [0.9; 6]);
+        assert_eq!(verdict("put-released", &level), ("ok", false));
+        assert_eq!(verdict("put-released", &slower), ("slower", true));
+        assert_eq!(verdict("put-released", &slower[1..]), ("short", false));
+        assert_eq!(verdict("put-grpc", &level), ("short", false));
+    }
 
     #[test]
     fn printed_line_has_six_columns() {
