@@ -155,6 +155,14 @@ impl Stack<'_> {
         self.top()
     }
 
+    /// Pushes a new table with room for fields, so that it need not grow while they are set.
+    pub(super) fn push_record(&mut self, fields: usize) -> Slot {
+        let fields = u16::try_from(fields).unwrap_or(u16::MAX);
+        self.reserve(1);
+        unsafe { ffi::lua_createtable(self.state, 0, fields.into()) };
+        self.top()
+    }
+
     /// Pops a value and, below it, a key, and stores them in a table.
     pub(super) fn pop_field(&mut self, table: Slot) {
         unsafe { ffi::lua_rawset(self.state, self.target(table, 2)) }

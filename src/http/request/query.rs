@@ -1,7 +1,6 @@
 //! Parses query strings and forms into pairs of a name and a value. Any bytes can be parsed as a query.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
 use std::convert::Infallible;
 
 use bytes::Bytes;
@@ -98,14 +97,16 @@ impl Query {
     pub(crate) fn beyond_vars(&self, form: &Query, hidden: &[&str]) -> Vec<Field> {
         let fields = self.0.iter().filter(|field| !hidden.contains(&&*field.name)).chain(&form.0);
         let fields = fields.filter(|field| field.name != TICKET && field.name != REMOTE_ADDR);
-        let mut is_special = HashMap::new();
-        for field in fields.clone() {
-            is_special
-                .entry(&field.name)
-                .and_modify(|known| *known = true)
-                .or_insert(field.file.is_some());
+        // Listing a file twice makes its name a repeated one. Sorting a few names costs less than hashing them.
+        let files = fields.clone().filter(|field| field.file.is_some());
+        let mut names: Vec<_> = fields.clone().chain(files).map(|field| &field.name).collect();
+        names.sort_unstable();
+        let repeated: Vec<_> =
+            names.windows(2).filter(|pair| pair[0] == pair[1]).map(|pair| pair[0]).collect();
+        if repeated.is_empty() {
+            return Vec::new();
         }
-        fields.filter(|field| is_special.get(&field.name) == Some(&true)).cloned().collect()
+        fields.filter(|field| repeated.binary_search(&&field.name).is_ok()).cloned().collect()
     }
 
     /// All pairs as texts, without tickets.
@@ -236,6 +237,22 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn fields_beyond_vars_are_those_of_repeated_names_and_of_files(
+            sent in prop::collection::vec(("[a-f]", prop::bool::weighted(0.2)), 0..8),
+        ) {
+            let upload = || Box::new(Upload { name: "f".into(), media_type: BINARY.into() });
+            let field = |(name, is_file): &(String, bool)| {
+                Field { name: name.clone(), value: Bytes::new(), file: is_file.then(upload) }
+            };
+            let is_special = |(name, is_file): &&(String, bool)| {
+                *is_file || sent.iter().filter(|(other, _)| other == name).count() > 1
+            };
+            let expected: Vec<_> = sent.iter().filter(is_special).map(field).collect();
+            let form = Query(sent.iter().map(field).collect());
+            prop_assert_eq!(Query::default().beyond_vars(&form, &[]), expected);
+        }
+
         #[test]
         fn parsing_never_panics(raw: Vec<u8>) {
             let query = Query::parse(&raw);

@@ -2,7 +2,6 @@
 
 use std::rc::Rc;
 
-use bytes::Bytes;
 use mlua::{Function, Lua, Table, Value};
 
 use super::cookies;
@@ -10,25 +9,23 @@ use crate::mutant::{self, Mutant};
 use crate::script::arguments::lua_string;
 use crate::script::binding::function;
 use crate::script::call::{HttpRequest, REMOTE_ADDR};
-use crate::script::fallible::without_memory_limit;
 use crate::script::host::{Host, Session};
 use crate::script::raw::{FIRST, Slot, Stack, with_stack};
-use crate::script::value::pushed;
-
-/// Memory of a variable in the machine besides its text, in bytes.
-const VAR_OVERHEAD: usize = 96;
 
 /// Makes `kvdb.var`.
 pub(super) fn vars(session: &Session, lua: &Lua, metatable: &Table) -> mlua::Result<Table> {
-    let cost = |(name, value): (&String, &Bytes)| name.len() + value.len() + VAR_OVERHEAD;
-    let bytes: usize = session.vars.iter().map(cost).sum();
-    let is_tracked = session.tracks_inputs();
-    let vars = session.vars.iter().filter(|(name, _)| !is_tracked || *name != REMOTE_ADDR);
-    let vars = vars.map(|(name, value)| (name.as_str(), pushed(value)));
-    let table = without_memory_limit(lua, bytes, || lua.create_table_from(vars))?;
-    if is_tracked {
-        table.set_metatable(Some(metatable.clone()))?;
-    }
+    let ((), table) = with_stack(lua, metatable, |stack| {
+        let (table, is_tracked) = (stack.push_record(session.vars.len()), session.tracks_inputs());
+        for (name, value) in session.vars.iter() {
+            if !is_tracked || name != REMOTE_ADDR {
+                stack.set_text(table, name, value);
+            }
+        }
+        if is_tracked {
+            stack.set_metatable(table, FIRST);
+        }
+        Ok(())
+    })?;
     Ok(table)
 }
 
