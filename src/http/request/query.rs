@@ -101,8 +101,8 @@ impl Query {
         let files = fields.clone().filter(|field| field.file.is_some());
         let mut names: Vec<_> = fields.clone().chain(files).map(|field| &field.name).collect();
         names.sort_unstable();
-        let repeated: Vec<_> =
-            names.windows(2).filter(|pair| pair[0] == pair[1]).map(|pair| pair[0]).collect();
+        let runs = names.chunk_by(|a, b| a == b);
+        let repeated: Vec<_> = runs.filter_map(|run| run.get(1).copied()).collect();
         if repeated.is_empty() {
             return Vec::new();
         }
