@@ -10,7 +10,7 @@
 //! | 1 | 0.1 | |
 //! | 2 | 0.2 | nodes say their version, and refuse those whose version is older than the cluster's |
 //! | 3 | 0.3 | the tables of apps, secrets, hosts and jobs |
-//! | 4 | 0.4 | indexes and migrations; jobs that refer to secrets; encrypted cookies in idempotency records; more settings of apps and endpoints; retired files; a lane of jobs for each script |
+//! | 4 | 0.4 | indexes and migrations; jobs that refer to secrets; encrypted cookies in idempotency records; more settings of apps and endpoints; retired files; a lane of jobs for each script; named tokens and previous keys; the history of pushes; the request that created a job |
 //!
 //! # How to change a message or a row
 //!
@@ -35,6 +35,8 @@ pub const HIDDEN_SECRETS: u32 = 4;
 pub const INDEXES: u32 = 4;
 /// The version that adds the settings for headers, cross-site posts, replaced files and endpoints, and a lane for each script.
 pub const WEB: u32 = 4;
+/// The version that adds named tokens, previous keys, the history of pushes and the request ID of a job.
+pub const TEAMS: u32 = 4;
 /// The version that adds apps.
 pub const APPS: u32 = 3;
 /// The first version. Its nodes do not say so.

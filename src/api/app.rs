@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::kv::AppConfig;
 pub use crate::kv::push::AppInfo;
+pub use crate::kv::push_history::PastPush;
 
 /// Maximum size of a push as JSON, in bytes: a log entry in base64, and the hashes of unchanged files.
 pub const PUSH_BYTES_MAX: usize = 13 << 20;

@@ -33,12 +33,15 @@ pub struct LogEntry {
     /// The script that was called.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub script: String,
-    /// The ID of the request.
+    /// The ID of the request; for a job, of the request that created it.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub request: String,
-    /// The ID of the job, instead.
+    /// The ID of the job.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub job: String,
+    /// The pattern of the app's route.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub route: String,
     /// One line of text.
     pub message: String,
     /// The Lua stack of an error, innermost first.
@@ -48,12 +51,13 @@ pub struct LogEntry {
 
 impl fmt::Display for LogEntry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let LogEntry { time, node, kind, script, request, job, message, traceback } = self;
+        let LogEntry { time, node, kind, script, request, job, message, traceback, .. } = self;
         write!(f, "{} node={node} ", show_exactly(*time))?;
         let about = match (request.as_str(), job.as_str()) {
             ("", "") => String::new(),
             (request, "") => format!("request={request} "),
-            (_, job) => format!("job={job} "),
+            ("", job) => format!("job={job} "),
+            (request, job) => format!("request={request} job={job} "),
         };
         let script = if script.is_empty() { "send" } else { script };
         match kind {

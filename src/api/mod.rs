@@ -14,6 +14,7 @@
 //!   missing.
 //! - A code says "nothing was written" only if that is certain.
 
+pub mod access;
 pub mod app;
 pub mod data;
 pub mod error;

@@ -129,6 +129,9 @@ parameters! {
     STAGED: query "staged", Flag, "Do not use the index until an app that declares it is pushed";
     LOG_SCRIPT: query "logScript" as "script", Text, "Only entries of this script";
     LOG_REQUEST: query "logRequest" as "request", Text, "Only entries of the request or job with this ID";
+    LOG_LEVEL: query "logLevel" as "level", OneOf(&["info", "warn", "error"]),
+        "Only entries of this level or a higher one: log lines are `info`, slow calls `warn`, and failures `error`";
+    LOG_TEXT: query "logText" as "contains", Text, "Only entries whose message or route contains this, in any letter case";
     LOG_LIMIT: query "logLimit" as "limit", Integer(u64::MAX), "Without `cursor`: only the last entries; default: 100";
     LOG_CURSOR: query "logCursor" as "cursor", Pattern("^[0-9]{1,18}-[0-9]{1,18}-[0-9]{1,18}(_[0-9]{1,18}-[0-9]{1,18}-[0-9]{1,18})*$"),
         "`X-Kvdb-Cursor` of the previous response: only newer entries";
@@ -163,6 +166,11 @@ pub const RESPONSE_HEADERS: &[(&str, &str, &str)] = &[
     ("X-Kvdb-Ignored", "string", "The parameters and fields that had no effect"),
     ("X-Kvdb-Key", "string", "The key of the record that an index has found, percent-encoded"),
     ("X-Kvdb-Refused-Writes", "integer", "Number of the script's writes that were rejected"),
+    (
+        "X-Kvdb-Request-Id",
+        "string",
+        "The ID of the request, as in logs, jobs and outbound requests",
+    ),
     ("X-Kvdb-Revision", "integer", "The bucket revision that the response reflects"),
     ("X-Kvdb-Truncated", "string", "`true` if the default limit applied, or a node is missing"),
 ];

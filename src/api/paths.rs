@@ -20,6 +20,8 @@ pub const DIGEST: &str = "/-/digest";
 pub const BUCKETS: &str = "/-/buckets";
 /// Lists the bound hosts.
 pub const HOSTS: &str = "/-/hosts";
+/// The tokens of the cluster.
+pub const CLUSTER_TOKENS: &str = "/-/tokens";
 /// Adds members.
 pub const MEMBERS: &str = "/-/cluster/members";
 /// Hands over leadership.
@@ -129,28 +131,34 @@ pub fn key(bucket: &str, key: &[u8]) -> Result<String> {
     Ok(keys(bucket) + &encode(key))
 }
 
+/// The path of a part of a bucket under `/-/`.
+#[must_use]
+pub fn in_bucket(bucket: &str, part: &str) -> String {
+    format!("{BUCKETS}{}{part}", keys(bucket))
+}
+
 /// The path that deletes a bucket's keys by prefix.
 #[must_use]
 pub fn prefix(bucket: &str) -> String {
-    format!("{BUCKETS}{}keys", keys(bucket))
+    in_bucket(bucket, "keys")
 }
 
 /// The path that pushes a bucket's app.
 #[must_use]
 pub fn app(bucket: &str) -> String {
-    format!("{BUCKETS}{}app", keys(bucket))
+    in_bucket(bucket, "app")
 }
 
 /// The path of a bucket's log.
 #[must_use]
 pub fn logs(bucket: &str) -> String {
-    format!("{BUCKETS}{}logs", keys(bucket))
+    in_bucket(bucket, "logs")
 }
 
 /// The path that tries a script with a request.
 #[must_use]
 pub fn dry_run(bucket: &str) -> String {
-    format!("{BUCKETS}{}dry-run", keys(bucket))
+    in_bucket(bucket, "dry-run")
 }
 
 /// The path of a secret, or with an empty name, of the list.
@@ -184,7 +192,7 @@ pub fn migration(bucket: &str, script: &str) -> String {
 /// The path of a bucket's scheduler.
 #[must_use]
 pub fn scheduler(bucket: &str) -> String {
-    format!("{BUCKETS}{}scheduler", keys(bucket))
+    in_bucket(bucket, "scheduler")
 }
 
 /// The path that binds a host.

@@ -132,6 +132,9 @@ pub struct Status {
     /// The verdict on the cluster's health; missing in the response of a node before 0.4.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<Health>,
+    /// The jobs of all buckets that have no attempt left; missing if the leader does not report them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed_jobs: Option<u64>,
     /// The state of the backup, on nodes with `--backup-to`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupStatus>,
@@ -413,6 +416,9 @@ pub struct BucketSize {
     pub scripts: u64,
     /// Number of tokens.
     pub tokens: u64,
+    /// Number of failed jobs; missing if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed_jobs: Option<u64>,
 }
 
 /// The answer of `POST /BUCKET/tokens/` for clients that accept JSON.
@@ -433,6 +439,12 @@ pub struct TokenInfo {
     pub permissions: Vec<String>,
     /// Time at which it expires, in milliseconds since 1970.
     pub expires_at: u64,
+    /// The name of a named token; or, as in `previous write key`, the key that a rotation has replaced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// With `name`: the time of its last use. A node forgets its uses when it restarts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_used: Option<u64>,
 }
 
 /// A script in a list of scripts.

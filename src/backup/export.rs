@@ -252,7 +252,14 @@ fn job_lines(txn: &mut Transaction) -> Result<impl Iterator<Item = Result<Line>>
     Ok(jobs::in_order(txn)?.into_iter().map(move |id| {
         let job =
             jobs::read(txn, &id)?.map(|job| references::describe(&id, job, &secrets, &marker));
-        Ok(Line { job: job.transpose()?.map(Box::new), ..Line::default() })
+        // The request that created a job belongs to this cluster's logs, not to a copy.
+        let job = job.transpose()?.map(|job| JobInfo {
+            request_id: None,
+            route: None,
+            trace_id: None,
+            ..job
+        });
+        Ok(Line { job: job.map(Box::new), ..Line::default() })
     }))
 }
 

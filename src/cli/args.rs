@@ -4,7 +4,7 @@ use clap::{Args, Parser, Subcommand};
 
 use super::app::jobs::Job;
 use super::app::logs::{self, Logs};
-use super::app::{AuthorCommand, Host, Pull, Push, Secret};
+use super::app::{AuthorCommand, Host, Pull, Push, Pushes, Secret};
 use super::backup::{Backup, Restore};
 use super::bench;
 use super::bucket::Bucket;
@@ -174,6 +174,9 @@ pub(super) enum ClientCommand {
     /// Write a bucket's app into a folder.
     #[command(after_help = "Examples:\n  kvdb pull shop ./shop --key S")]
     Pull(Pull),
+    /// List the last pushes of an app, and who made them.
+    #[command(after_help = "Examples:\n  kvdb pushes shop --key S")]
+    Pushes(Pushes),
     /// Show the log lines, failures and slow calls of a bucket's scripts, from all nodes.
     #[command(after_help = logs::EXAMPLES)]
     Logs(Logs),

@@ -102,6 +102,7 @@ async fn ask(client: &Client, command: ClientCommand) -> Result<ExitCode, CliErr
         ClientCommand::Logs(logs) => logs.run(client).await?,
         ClientCommand::Load(load) => load.run(client).await?,
         ClientCommand::Pull(pull) => pull.run(client).await?,
+        ClientCommand::Pushes(pushes) => pushes.run(client).await?,
         ClientCommand::Secret(secret) => secret.run(client).await?,
         ClientCommand::Host(host) => host.run(client).await?,
         ClientCommand::Token(token) => token.run(client).await?,

@@ -4,10 +4,10 @@ use bytes::Bytes;
 use http::header::{IF_MATCH, IF_NONE_MATCH};
 use http::{HeaderMap, Method};
 
-use super::Client;
 use super::error::{ClientError, Result};
 use super::transport::{Request, Response, text};
-use crate::api::app::{AppInfo, AppPush, BindHost, DryRunRequest, HostInfo, Pushed};
+use super::{Client, access};
+use crate::api::app::{AppInfo, AppPush, BindHost, DryRunRequest, HostInfo, PastPush, Pushed};
 use crate::api::logs::LogEntry;
 use crate::api::paths;
 
@@ -18,6 +18,12 @@ pub struct LogQuery {
     pub script: Option<String>,
     /// Only those of this request.
     pub request: Option<String>,
+    /// Only those of this level or a higher one.
+    pub level: Option<String>,
+    /// Only those with this text.
+    pub contains: Option<String>,
+    /// Reads the attempts of jobs instead of the log.
+    pub job_runs: bool,
     /// Without a cursor: only the last ones.
     pub limit: Option<usize>,
     /// Only those after an earlier page.
@@ -28,20 +34,26 @@ impl Client {
     /// Returns the next log entries, and advances the cursor. Also returns false if a node is missing.
     pub async fn logs(&self, bucket: &str, query: &mut LogQuery) -> Result<(Vec<LogEntry>, bool)> {
         let limit = query.limit.map(|limit| limit.to_string());
-        let mut path = format!("{}?format=json", paths::logs(bucket));
+        let source =
+            if query.job_runs { paths::in_bucket(bucket, "runs") } else { paths::logs(bucket) };
+        let mut path = format!("{source}?format=json");
         for (name, value) in [
             ("script", &query.script),
             ("request", &query.request),
+            ("level", &query.level),
+            ("contains", &query.contains),
             ("limit", &limit),
             ("cursor", &query.cursor),
         ] {
             path.extend(value.iter().map(|value| format!("&{}", paths::pair(name, value))));
         }
-        let response = self
-            .transport
-            .call(self.request(Method::GET, &path))
-            .await
-            .map_err(name_older_version)?;
+        let response = self.transport.call(self.request(Method::GET, &path)).await.map_err(
+            if query.job_runs { access::name_older_version } else { name_older_version },
+        )?;
+        if response.headers.contains_key(paths::IGNORED) {
+            let why = "this node runs a release before 0.4, which cannot filter by level or text";
+            return Err(ClientError::Invalid(why.to_owned()));
+        }
         let entries = serde_json::from_slice(&response.body)
             .map_err(|error| self.transport.malformed(error))?;
         query.cursor = text(&response.headers, paths::CURSOR).map(str::to_owned);
@@ -89,6 +101,12 @@ impl Client {
         };
         let pushed: Pushed = self.transport.read_json(request).await.map_err(name_older_version)?;
         Ok(pushed.version)
+    }
+
+    /// Lists the last pushes of a bucket's app, oldest first.
+    pub async fn pushes(&self, bucket: &str) -> Result<Vec<PastPush>> {
+        let request = self.request(Method::GET, &paths::in_bucket(bucket, "app/history"));
+        self.transport.read_json(request).await.map_err(access::name_older_version)
     }
 
     /// Returns the content of a static file.

@@ -107,13 +107,13 @@ impl ClientError {
     #[must_use]
     pub fn if_unknown_route(self, remedy: &str) -> Self {
         match self {
-            ClientError::Refused { status, applied, .. } if self.is_unknown_route() => {
+            ClientError::Refused { status, .. } if self.is_unknown_route() => {
                 // Without the code, no caller can take it for a missing resource.
                 ClientError::Refused {
                     status,
                     code: String::new(),
                     message: remedy.to_owned(),
-                    applied,
+                    applied: Applied::No,
                 }
             }
             other => other,

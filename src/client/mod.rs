@@ -3,6 +3,7 @@
 //! [`Client`] has a method for each call. `transport.rs` sends the requests, `retry.rs` repeats them, `watch.rs` reads the events of a
 //! watch, and `types.rs` has the options of calls and the answers that are more than a text.
 
+mod access;
 mod app;
 mod backup;
 mod error;
@@ -23,7 +24,7 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use self::transport::{Request, Transport, text};
 use crate::api::{
     AddMember, Applied, BucketCreated, BucketInfo, Deleted, NewBucket, NewToken, PolicyChange,
-    ScriptInfo, ScriptMetrics, Status, TokenInfo, TokenMinted, TransferLeader, Versions, paths,
+    ScriptInfo, ScriptMetrics, Status, TokenMinted, TransferLeader, Versions, paths,
 };
 use crate::tls::ClientTls;
 
@@ -306,22 +307,6 @@ impl Client {
         let request = self.request(Method::POST, &tokens_path(bucket)).json(new)?;
         let minted: TokenMinted = self.transport.read_json(request).await?;
         Ok(minted.access_token)
-    }
-
-    /// Lists the valid tokens of a bucket.
-    pub async fn tokens(&self, bucket: &str) -> Result<Vec<TokenInfo>> {
-        self.transport.read_json(self.request(Method::GET, &tokens_path(bucket))).await
-    }
-
-    /// Revokes a token.
-    pub async fn revoke_token(&self, bucket: &str, id: &str) -> Result<()> {
-        self.transport
-            .call(self.request(
-                Method::DELETE,
-                &format!("{}{}", tokens_path(bucket), paths::parameter(id.as_bytes())),
-            ))
-            .await
-            .map(drop)
     }
 
     /// Uploads a script and returns its version.

@@ -71,7 +71,9 @@ impl Config {
     pub fn settle(flags: Options, file: Options) -> Result<Self> {
         let mut config = Config::from(flags.over(file));
         // A secret from a file ends with a newline, which no header can carry.
-        config.admin_key = config.admin_key.and_then(|key| key.expose().trim().parse().ok());
+        for key in [&mut config.admin_key, &mut config.previous_admin_key] {
+            *key = key.take().and_then(|key| key.expose().trim().parse().ok());
+        }
         config.log = normal_filter(&config.log);
         let mistakes = config.mistakes();
         if mistakes.is_empty() {
@@ -85,6 +87,7 @@ impl Config {
         self.check_texts(&mut mistakes);
         self.check_addresses(&mut mistakes);
         self.check_membership(&mut mistakes);
+        self.check_previous_admin_key(&mut mistakes);
         self.check_tls(&mut mistakes);
         self.check_limits(&mut mistakes);
         if self.data.as_ref().is_none_or(|data| data.as_os_str().is_empty()) {
@@ -120,6 +123,22 @@ impl Config {
         }
     }
 
+    fn check_previous_admin_key(&self, mistakes: &mut Vec<String>) {
+        mistakes.extend(self.previous_admin_key_until().err().map(|error| error.to_string()));
+        let mistake = match (&self.previous_admin_key, &self.previous_admin_key_until) {
+            (None, None) => return,
+            (None, Some(_)) => "--previous-admin-key-until needs --previous-admin-key",
+            (Some(_), None) => {
+                "--previous-admin-key needs --previous-admin-key-until, so that it ends by itself"
+            }
+            _ if self.admin_key.is_none() || self.admin_key == self.previous_admin_key => {
+                "--previous-admin-key needs another key as --admin-key: write the new one there"
+            }
+            _ => return,
+        };
+        mistakes.push(mistake.to_owned());
+    }
+
     fn check_addresses(&self, mistakes: &mut Vec<String>) {
         let mut listens = vec![("--listen", &self.listen), ("--peer-listen", &self.peer_listen)];
         listens.extend(self.peer_advertise.as_ref().map(|a| ("--peer-advertise", a)));
@@ -153,6 +172,7 @@ impl Config {
             ("--cluster-secret", &self.cluster_secret),
             ("--other-cluster-secret", &self.other_cluster_secret),
             ("--admin-key", &self.admin_key),
+            ("--previous-admin-key", &self.previous_admin_key),
         ] {
             if secret.as_ref().is_some_and(|secret| secret.expose().is_empty()) {
                 mistakes.push(format!("{flag} is empty: leave it out, or give it a value"));
@@ -362,10 +382,18 @@ mod tests {
         }
         let admin = |key: &str| Options { admin_key: key.parse().ok(), ..Options::default() };
         assert_eq!(settle(admin("A\n")).unwrap().admin_key.unwrap().expose(), "A");
+        let previous = |old: &str, until: Option<&str>| Options {
+            previous_admin_key: old.parse().ok(),
+            previous_admin_key_until: until.map(str::to_owned),
+            ..admin("hunter2")
+        };
         let key = Some("-----BEGIN PRIVATE KEY-----\nhunter2".into());
         for (options, flag) in [
             (log("verbose"), "--log `verbose`"),
             (admin("hunter2\nB"), "--admin-key has"),
+            (previous("B", None), "so that it ends by itself"),
+            (previous("B", Some("2027-01-31 18:00")), "a time with its zone"),
+            (previous("hunter2", Some("2027-01-31T18:00:00Z")), "needs another key"),
             (
                 Options { data: Some("\"/vol\"".into()), ..Options::default() },
                 "--data \"/vol\": the quotes",

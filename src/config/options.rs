@@ -123,6 +123,10 @@ table! {
         /// Key for administration: membership, hosts, backups and resetting secret keys. It gives access to all data.
         /// Default: none, these operations are disabled.
         admin_key: Secret, "KVDB_ADMIN_KEY", "KEY";
+        /// The admin key before a rotation. It stays valid until `previous-admin-key-until`. Default: none.
+        previous_admin_key: Secret, "KVDB_PREVIOUS_ADMIN_KEY", "KEY";
+        /// Time at which `previous-admin-key` stops working, as in 2027-01-31T18:00:00Z. Required with it.
+        previous_admin_key_until: String, "KVDB_PREVIOUS_ADMIN_KEY_UNTIL", "TIME";
         /// Addresses or networks of reverse proxies, separated by commas, as in `10.0.0.5,10.1.0.0/16`. Their
         /// X-Forwarded-For gives scripts, rate limits and the audit log the client's address. Default: none, the
         /// header is ignored.
@@ -294,6 +298,17 @@ impl Options {
 }
 
 impl Config {
+    /// The end of the previous admin key's validity, in milliseconds since 1970.
+    pub fn previous_admin_key_until(&self) -> Result<Option<u64>> {
+        let Some(text) = &self.previous_admin_key_until else { return Ok(None) };
+        let time = text.parse::<jiff::Timestamp>().ok();
+        time.and_then(|time| u64::try_from(time.as_millisecond()).ok()).map(Some).ok_or_else(|| {
+            Error::invalid(format!(
+                "--previous-admin-key-until `{text}`: write a time with its zone, as in 2027-01-31T18:00:00Z"
+            ))
+        })
+    }
+
     /// The data directory.
     #[must_use]
     pub fn data(&self) -> &Path {

@@ -7,7 +7,8 @@ use super::options::{Config, MEANINGS, Options};
 use crate::error::{Error, Result};
 
 /// The options whose values are never printed.
-const SECRETS: [&str; 3] = ["cluster_secret", "other_cluster_secret", "admin_key"];
+const SECRETS: [&str; 4] =
+    ["cluster_secret", "other_cluster_secret", "admin_key", "previous_admin_key"];
 
 impl Config {
     /// This configuration as a file that `--config` reads, with the meaning of each option, and without

@@ -11,7 +11,8 @@ use super::open_sends::Counted;
 use super::response_queue::{CallResult, Slot};
 use crate::error::{Error, Failure, Result};
 use crate::kv::{
-    BucketName, Command, Counts, Credential, HostName, IdempotencyKey, Operation, PolicyPatch, jobs,
+    BucketName, Command, Counts, Credential, HostName, IdempotencyKey, NamedToken, Operation,
+    PolicyPatch, jobs,
 };
 use crate::script::{Fetch, PasswordInput, ScriptCall};
 
@@ -29,6 +30,10 @@ pub enum BucketRequest {
     CreateBucket(BucketName, PolicyPatch),
     /// Binds a host to a bucket, or removes it; in the directory. The admin key is checked before.
     BindHost(HostName, Option<BucketName>),
+    /// Creates a token of the cluster, in the directory. The admin key is checked before.
+    CreateClusterToken(Box<NamedToken>),
+    /// Revokes one, likewise.
+    RevokeClusterToken(String),
     /// Pauses or resumes a bucket's scheduled jobs for the operator. The admin key is checked before.
     ChangeJobs(Box<jobs::Change>),
     /// A step of a scheduled job.

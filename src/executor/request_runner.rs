@@ -17,7 +17,7 @@ use crate::error::{Error, Failure, Result};
 use crate::kv::idempotency::HeaderUse;
 use crate::kv::{
     Answer, BucketId, Command, CommandId, Credential, Effect, Finished, IdempotencyKey, Operation,
-    Overlay, PolicyPatch, Replaced, Transaction, grant, hosts, idempotency,
+    Overlay, Replaced, Transaction, grant, hosts, idempotency, token,
 };
 use crate::mutant::{self, Mutant};
 use crate::script::{Handoff, PreparedCall, Report, ScriptCall, Vm, Watchdog};
@@ -54,6 +54,8 @@ impl RequestRunner<'_> {
             BucketRequest::Operation(..)
             | BucketRequest::Run(..)
             | BucketRequest::BindHost(..)
+            | BucketRequest::CreateClusterToken(_)
+            | BucketRequest::RevokeClusterToken(_)
             | BucketRequest::ChangeJobs(_)
             | BucketRequest::Step(_)
             | BucketRequest::BuildIndex
@@ -122,7 +124,13 @@ impl RequestRunner<'_> {
             BucketRequest::MigrateKey(call) => return self.migrate_key(call, queued, txn),
             BucketRequest::ChangeJobs(change) => change.run(&mut txn, queued.seed),
             BucketRequest::BindHost(host, bucket) => hosts::bind(&mut txn, host, bucket.as_ref()),
-            BucketRequest::ReplaceSecretKey(patch) => replace_secret_key(patch, &mut txn),
+            BucketRequest::CreateClusterToken(token) => token.create(&mut txn, queued.seed),
+            BucketRequest::RevokeClusterToken(id) => {
+                token::revoke(&mut txn, id).map(|()| Answer::text(""))
+            }
+            BucketRequest::ReplaceSecretKey(patch) => {
+                token::change_policy(&mut txn, patch).map(|()| Answer::text(""))
+            }
             BucketRequest::CreateBucket(..) | BucketRequest::Maintenance(_) => {
                 Err(Error::Internal("no request of a client".to_owned()))
             }
@@ -318,12 +326,6 @@ fn needs_slow_digest(queued: &QueuedRequest, call: &ScriptCall, report: &Report)
             || call.request.headers.iter().any(is_basic))
 }
 
-fn replace_secret_key(patch: &PolicyPatch, txn: &mut Transaction) -> Result<Answer> {
-    let changed = patch.change(&*txn.policy()?)?;
-    txn.set_policy(&changed)?;
-    Ok(Answer::text(""))
-}
-
 /// Finds the answer that was given before under the call's idempotency key. The caller must still be allowed to make the
 /// call.
 fn answer_of_earlier_call(
@@ -350,6 +352,8 @@ fn answer_of_earlier_call(
         BucketRequest::Run(..)
         | BucketRequest::ReplaceSecretKey(_)
         | BucketRequest::ChangeJobs(_)
+        | BucketRequest::CreateClusterToken(_)
+        | BucketRequest::RevokeClusterToken(_)
         | BucketRequest::BindHost(..) => {}
         BucketRequest::CreateBucket(..)
         | BucketRequest::Step(_)

@@ -296,6 +296,8 @@ fn script_of(queued: &QueuedRequest) -> Option<&ScriptCall> {
         | BucketRequest::ReplaceSecretKey(_)
         | BucketRequest::CreateBucket(..)
         | BucketRequest::BindHost(..)
+        | BucketRequest::CreateClusterToken(_)
+        | BucketRequest::RevokeClusterToken(_)
         | BucketRequest::ChangeJobs(_)
         | BucketRequest::BuildIndex
         | BucketRequest::Maintenance(_) => None,

@@ -191,6 +191,12 @@ impl Group {
         self.0.script_stats.logs.read(bucket, after)
     }
 
+    /// The attempts of a bucket's jobs that this node has made.
+    #[must_use]
+    pub fn job_runs(&self, bucket: BucketId, after: Option<LogPosition>) -> LogPage {
+        self.0.script_stats.runs.read(bucket, after)
+    }
+
     /// The counts of a script's calls on this node.
     #[must_use]
     pub fn script_stats(&self, bucket: BucketId, name: &ScriptName) -> ScriptStats {

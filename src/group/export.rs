@@ -3,7 +3,7 @@
 use super::Group;
 use crate::backup::{PartStream, export};
 use crate::error::{Error, Failure, Missing};
-use crate::kv::{BucketName, Credential, grant, store, transaction};
+use crate::kv::{BucketName, Credential, Role, grant, store, transaction};
 
 impl Group {
     /// Exports a bucket for its owner, as lines of JSON.
@@ -17,7 +17,8 @@ impl Group {
         let bucket = store::bucket_id(&*view, name)?.ok_or_else(missing)?;
         let mut txn = transaction::read_only(view.clone(), bucket, now)?.ok_or_else(missing)?;
         let revision = txn.read_revision();
-        let owned = grant(&mut txn, credential).and_then(|grant| grant.check_owner());
+        let owned =
+            grant(&mut txn, credential).and_then(|grant| grant.check_owner_or(&[Role::Export]));
         owned.map_err(|error| Failure::at(revision, error))?;
         Ok(self.send_parts(move |send| export(&view, bucket, now, 0, send)))
     }

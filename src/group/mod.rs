@@ -45,6 +45,7 @@ mod backfill;
 mod backup;
 mod bucket_shares;
 mod calls;
+mod credentials;
 mod disk;
 mod driver;
 mod export;

@@ -15,9 +15,9 @@ use crate::encoding;
 use crate::error::{Error, Failure, Result};
 use crate::executor::{CallResult, Caller, LogKind, Logged, prepare};
 use crate::kv::Secrets;
-use crate::kv::jobs::{JobId, JobInfo, JobSpec, references};
+use crate::kv::jobs::{Job, JobId, JobInfo, JobSpec, references};
 use crate::kv::{
-    Answer, App, BucketId, BucketName, Credential, Grant, Record, Row, Script, ScriptMode,
+    Answer, App, BucketId, BucketName, Credential, Grant, Record, Role, Row, Script, ScriptMode,
     ScriptName, Table, Transaction, grant, store,
 };
 use crate::script::{
@@ -100,10 +100,9 @@ impl Group {
 
     /// Logs a failure that follows the run of an app's `main`, and returns the ID by which its owner finds that.
     pub fn log_app_failure(&self, bucket: BucketId, call: &ScriptCall, message: String) -> String {
-        let call = ScriptCall { entropy: Entropy(self.0.host.clock.bytes()), ..call.clone() };
-        let entry = Logged::new(&call, self.now_ms(), LogKind::Failure(None), message);
+        let entry = Logged::new(call, self.now_ms(), LogKind::Failure(None), message);
         self.0.script_stats.logs.push(bucket, entry);
-        call.entropy.request_id()
+        call.request.id()
     }
 
     pub(super) async fn run_on_view(
@@ -229,9 +228,8 @@ fn dry_run_grant(
     owner: &Credential,
     run_as: Option<&Credential>,
 ) -> Result<Grant> {
-    let own = grant(txn, owner)?;
-    own.check_owner()?;
-    let Some(run_as) = run_as else { return Ok(own) };
+    grant(txn, owner)?.check_owner_or(&[Role::Deploy])?;
+    let Some(run_as) = run_as else { return Ok(Grant::owner()) };
     grant(txn, run_as).map_err(|error| match error {
         Error::Unauthorized(_) => Error::invalid(
             "`dry_run_as` is `stranger`, or a key or token that is valid in this bucket",
@@ -253,10 +251,8 @@ fn key_writes(txn: &Transaction) -> Result<Vec<(Bytes, Option<Bytes>)>> {
 fn job_writes(txn: &Transaction, secrets: &Secrets) -> Result<Vec<(String, Option<JobInfo>)>> {
     let describe = |(row, value): (&Row, Option<&Bytes>)| {
         let id = JobId::parse(&String::from_utf8_lossy(&secrets.mask(&row.name)))?;
-        let info = value
-            .map(|value| encoding::decode("job", value))
-            .transpose()?
-            .map(|job| JobInfo::new(&id, job));
+        let info =
+            value.map(|value| Job::decode(value)).transpose()?.map(|job| JobInfo::new(&id, job));
         let mask = |mut info: JobInfo| {
             let JobSpec { queue, idempotency_key, .. } = &mut info.job;
             queue.iter_mut().chain(idempotency_key).for_each(|text| secrets.mask_text(text));

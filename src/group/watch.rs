@@ -99,7 +99,7 @@ struct Follower {
     prefix: Bytes,
     /// `None` if an app has granted the watch.
     credential: Option<Credential>,
-    /// The ID of the credential, if it is a token.
+    /// The ID of the token that the credential is, or that it becomes if its key is rotated.
     token: Option<Bytes>,
 }
 
@@ -118,7 +118,7 @@ impl Follower {
         let grant = grant(txn, credential)?;
         grant.check(Permission::Enumerate, &self.prefix)?;
         grant.check(Permission::Read, &self.prefix)?;
-        credential.token_id().map_or(Ok(None), |id| token::valid_until(txn, id))
+        credential.row_id(self.bucket).map_or(Ok(None), |id| token::valid_until(txn, &id))
     }
 
     fn follows(&self, write: &Write) -> bool {
@@ -173,7 +173,7 @@ impl Group {
         let missing = || Error::not_found(Missing::Bucket, bucket.as_str());
         let (view, now) = self.linearizable_view().await?;
         let id = store::bucket_id(&*view, bucket)?.ok_or_else(missing)?;
-        let token = credential.token_id().map(|id| Bytes::copy_from_slice(id.as_bytes()));
+        let token = credential.row_id(id).map(Bytes::from);
         // A copy, since a slice would keep the connection's buffer.
         let prefix = Bytes::copy_from_slice(&prefix);
         let follower = Follower { bucket: id, prefix, credential: Some(credential), token };

@@ -158,7 +158,7 @@ async fn run_here(
     let is_restricted =
         endpoint.needs == Needs::Creator && server.create_buckets == CreateBuckets::Admin;
     if endpoint.needs == Needs::Admin || is_restricted {
-        server.check_admin(head)?;
+        server.check_admin(head).boxed().await?;
     }
     (endpoint.handler)(server, head, body).await
 }

@@ -17,7 +17,7 @@
 //! Invariants:
 //!
 //! - A request is proposed or sent at most once (`leader`).
-//! - Permissions are not checked here, except for the admin key. The edge passes on which key the caller
+//! - Permissions are not checked here, except for the admin key and the tokens of the cluster. The edge passes on which key the caller
 //!   sent, and the bucket's policy decides in the state that the request runs on.
 //! - Queries, headers and bodies are never logged: they may contain keys. `audit` logs who changed scripts, policies
 //!   and members.
@@ -50,23 +50,23 @@ use tokio::net::TcpListener;
 
 use self::endpoints::Route;
 use self::endpoints::model::{Endpoint, Runs};
+use self::request::cause;
 use self::request::head::{Origin, RequestHead};
 use self::response::etag;
 use self::response::failure::{error_response, large_head_response};
-use self::response::{APPLIED, preflight, with_applied};
+use self::response::{APPLIED, ROUTE, preflight, with_applied};
 use self::run::{TRACE, run, trace};
+pub use self::server::access_log::REQUESTS;
 use self::server::state::ServerState;
-use self::server::{audit, connections, proxies};
+use self::server::{access_log, audit, connections, proxies};
 use crate::api::{Applied, ErrorCode};
 use crate::config::Config;
 use crate::error::{Error, Result};
+use crate::executor::Trace;
 use crate::metrics;
 use crate::node::Node;
 use crate::peer::{ForwardTarget, Forwarded};
 use crate::tls::Keys;
-
-/// The log target of requests: one line for each, written only if this target is enabled by name.
-pub const REQUESTS: &str = "requests";
 
 /// Answers the requests of a node's clients. Cheap to clone.
 #[derive(Clone)]
@@ -120,16 +120,26 @@ impl Service {
     async fn answer(self, request: http::Request<Body>, origin: Origin) -> Response {
         let (server, began) = (&self.0, Instant::now());
         let (parts, body) = request.into_parts();
+        // A follower that sends the request's ID also removes the route from the response.
+        let wants_route = origin.hops > 0 && parts.headers.contains_key(cause::REQUEST_ID);
         let mut head = RequestHead::new(parts, origin);
+        head.trace = (head.headers.contains_key(TRACE) || access_log::is_on()).then(Trace::begin);
         if let Some(site) = app::find(server, &head) {
             use_client_address(server, &mut head);
-            let response = app::serve(server, &mut head, site, body).boxed().await;
-            return finish(server, &head, app::READ.metric, response, began);
+            let mut response = app::serve(server, &mut head, site, body).boxed().await;
+            if wants_route {
+                add_route(&head, &mut response);
+            }
+            return finish(server, &head, (app::READ.metric, None), response, began);
         }
         use_client_address(server, &mut head);
         let route = head.override_method().and_then(|()| Route::of(&mut head));
         let known_route = route.as_ref().ok().copied();
         let endpoint = known_route.and_then(|route| route.select(&head));
+        head.roles = endpoint.map_or(&[], |own| own.roles);
+        let audited = endpoint.and_then(|own| own.audit).filter(|_| head.origin.hops == 0);
+        // Before the request runs, since it may end its own credential.
+        let audited = audited.map(|action| (action, server.identify(&head)));
         let may_change = endpoint.is_some_and(Endpoint::may_write)
             || matches!(head.method, Method::PUT | Method::POST | Method::PATCH | Method::DELETE);
         let first = known_route.and_then(|route| route.endpoints.first());
@@ -146,9 +156,7 @@ impl Service {
             false if head.method == Method::OPTIONS => {
                 Ok(with_allow(preflight(), known_route, None))
             }
-            false if head.headers.contains_key(TRACE) => {
-                trace(server, &head, resolved, body).boxed().await
-            }
+            false if head.trace.is_some() => trace(server, &head, resolved, body).boxed().await,
             false => run(server, &head, resolved, body).await,
         };
         let mut response = match outcome {
@@ -162,8 +170,7 @@ impl Service {
                         with_allow(response, known_route, is_rejected.then_some(&head.method));
                 }
                 if may_change {
-                    let applied = ErrorCode::of(&failure.error).applied();
-                    response = with_applied(response, applied);
+                    response = with_applied(response, ErrorCode::of(&failure.error).applied());
                 }
                 response
             }
@@ -174,21 +181,20 @@ impl Service {
             response = etag::unless_known(&head, response);
         }
         response::add_common_headers(response.headers_mut());
-        if let Some(rate) = rate {
-            rate.add_headers(response.headers_mut());
+        rate.inspect(|rate| rate.add_headers(response.headers_mut()));
+        if let Some((action, caller)) = audited {
+            audit::record(server, &head, (action, caller), &response).boxed().await;
         }
-        if let Some(action) = endpoint.and_then(|own| own.audit).filter(|_| head.origin.hops == 0) {
-            audit::record(server, &head, action, &response);
-        }
-        finish(server, &head, first.map_or("none", |own| own.metric), response, began)
+        let path = (first.map_or("none", |own| own.metric), first.map(|own| own.path));
+        finish(server, &head, path, response, began)
     }
 }
 
-/// The last steps of every response.
+/// The last steps of every response. `path` is its label in metrics, and the template of its endpoint.
 fn finish(
     server: &ServerState,
     head: &RequestHead,
-    label: &'static str,
+    path @ (label, _): (&'static str, Option<&str>),
     mut response: Response,
     began: Instant,
 ) -> Response {
@@ -196,8 +202,18 @@ fn finish(
     if server.node.is_stopping() && head.origin.hops == 0 && head.version <= Version::HTTP_11 {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
-    record_answer(head, label, &response, began);
+    if head.origin.hops == 0 {
+        cause::set_id(response.headers_mut(), head.cause.request);
+    }
+    let (status, took) = (response.status().as_u16(), began.elapsed());
+    metrics::observe_request(label, method_label(&head.method), status, took);
+    access_log::write(head, path, status, took);
     if head.method == Method::HEAD { response::without_body(response) } else { response }
+}
+
+fn add_route(head: &RequestHead, response: &mut Response) {
+    let route = head.app_route().and_then(|route| HeaderValue::from_bytes(route.as_bytes()).ok());
+    response.headers_mut().extend(route.map(|route| (ROUTE, route)));
 }
 
 /// Replaces a trusted proxy's address by that of its client. The first node does it for a forwarded request.
@@ -221,15 +237,6 @@ fn with_allow(
     let allow = route.map_or("OPTIONS".to_owned(), |route| route.allow(rejected));
     response.headers_mut().extend(HeaderValue::try_from(allow).map(|allow| (ALLOW, allow)));
     response
-}
-
-/// Records an answer in the metrics and the log. The log line has the kind of path only: names of buckets and
-/// keys may be secret.
-fn record_answer(head: &RequestHead, label: &'static str, response: &Response, began: Instant) {
-    let (status, took) = (response.status().as_u16(), began.elapsed());
-    metrics::observe_request(label, method_label(&head.method), status, took);
-    let micros = took.as_micros();
-    tracing::info!(target: REQUESTS, method = %head.method, path = label, status, micros, "answered");
 }
 
 fn method_label(method: &Method) -> &'static str {

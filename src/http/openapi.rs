@@ -12,6 +12,7 @@ use super::endpoints::{self, ROUTES};
 use super::request::names::Others;
 use crate::api::ErrorCode::{self, *};
 use crate::api::{ErrorBody, parameters};
+use crate::kv::Role;
 
 const ABOUT: &str = "A replicated key-value store with Lua scripts. Any node accepts any request. \
     `HEAD` works like `GET`, but does not run scripts.";
@@ -106,10 +107,13 @@ fn operation(endpoint: &Endpoint) -> Value {
         Needs::OwnerOrAdmin => ("the secret key; the admin key can only replace `secret_key`", any),
         Needs::Bucket(permissions) => (permissions, any),
     };
+    let roles = Role::alternatives(endpoint.roles, endpoint.roles)
+        .filter(|_| endpoint.needs != Needs::Nothing);
+    let roles = roles.map(|roles| format!("; or a token with {roles}")).unwrap_or_default();
     let mut operation = json!({
         "operationId": endpoint.id,
         "summary": endpoint.summary,
-        "description": format!("Needs: {needs}."),
+        "description": format!("Needs: {needs}{roles}."),
         "parameters": parameters.map(|id| reference("parameters", id)).collect::<Vec<_>>(),
         "responses": responses(endpoint),
         "security": security,
@@ -131,8 +135,12 @@ fn operation(endpoint: &Endpoint) -> Value {
 fn responses(endpoint: &Endpoint) -> Value {
     let response = |status: u16, about: &str, headers: &[&str], body: &[Media]| {
         let applied = endpoint.may_write().then_some("X-Kvdb-Applied");
-        let headers =
-            headers.iter().copied().chain(applied).map(|name| (name, reference("headers", name)));
+        let headers = headers
+            .iter()
+            .copied()
+            .chain(applied)
+            .chain(["X-Kvdb-Request-Id"])
+            .map(|name| (name, reference("headers", name)));
         let mut response = json!({ "description": about, "headers": object(headers) });
         if !body.is_empty() {
             merge(&mut response, &json!({ "content": content(body) }));

@@ -21,17 +21,17 @@ use crate::executor::Trace;
 pub(super) const TRACE: HeaderName = HeaderName::from_static(paths::TRACE);
 const SERVER_TIMING: HeaderName = HeaderName::from_static("server-timing");
 
-/// Runs a request, and says in the answer how long each stage of it took.
+/// Runs a request, and times its stages. The response has them if the client asked for that.
 pub(super) async fn trace(
     server: &Arc<ServerState>,
     head: &RequestHead,
     endpoint: Result<&Endpoint>,
     body: Body,
 ) -> Outcome {
-    let trace = Trace::begin();
+    let trace = head.trace.clone().unwrap_or_else(Trace::begin);
     let mut response = trace.clone().follow(run(server, head, endpoint, body)).await?;
     // The leader has traced what another node handed on.
-    if !response.headers().contains_key(SERVER_TIMING) {
+    if head.headers.contains_key(TRACE) && !response.headers().contains_key(SERVER_TIMING) {
         let stage =
             |(name, took): (_, Duration)| format!("{name};dur={:.3}", took.as_secs_f64() * 1e3);
         let stages: Vec<_> = trace.stages().into_iter().map(stage).collect();

@@ -1,9 +1,9 @@
 //! Decides what the sender of a credential may do in a bucket.
 
 use super::permission::Grant;
-use super::policy::Credential;
-use super::token;
+use super::policy::{AccessKey, Credential};
 use super::transaction::Transaction;
+use super::{store, token};
 use crate::error::{Error, Result};
 
 /// The rights of a credential, by the bucket's keys, or else by its tokens. They are read in the transaction
@@ -11,9 +11,28 @@ use crate::error::{Error, Result};
 pub fn grant(txn: &mut Transaction, credential: &Credential) -> Result<Grant> {
     let policy = txn.policy()?;
     match policy.grant(credential) {
-        Err(Error::Unauthorized(reason)) => {
-            token::grant(txn, &policy, credential)?.ok_or(Error::Unauthorized(reason))
-        }
+        Err(Error::Unauthorized(reason)) => match token::of(txn, credential)? {
+            Some((_, token)) => Ok(token.grant(&policy)),
+            None => Err(Error::Unauthorized(reason)),
+        },
         decided => decided,
     }
+}
+
+/// Names a credential for logs, without revealing it. Returns `None` if it is not valid in this bucket.
+pub fn identify(txn: &mut Transaction, credential: &Credential) -> Result<Option<String>> {
+    if credential.is_none() {
+        return Ok(Some("nobody".to_owned()));
+    }
+    let policy = txn.policy()?;
+    if let Some(key) = AccessKey::ALL.into_iter().find(|key| policy.holds(*key, credential)) {
+        return Ok(Some(format!("the {} key", key.as_str())));
+    }
+    Ok(token::of(txn, credential)?.map(|(id, token)| token.describe(&id)))
+}
+
+/// The name of a transaction's bucket, for logs.
+#[must_use]
+pub fn bucket_name(txn: &Transaction) -> Option<String> {
+    Some(store::meta(&*txn.view, txn.bucket()).ok()??.name)
 }

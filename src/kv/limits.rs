@@ -45,6 +45,12 @@ pub const SCRIPTS_BYTES_MAX: u64 = 64 << 20;
 pub const SCRIPT_VERSIONS_MAX: usize = 32;
 /// Maximum tokens in a bucket: one command must be able to delete them all when the signing key changes.
 pub const TOKENS_MAX: u64 = 20_000;
+/// Room beyond [`TOKENS_MAX`] for named tokens and previous keys, so that an app's sessions cannot block a rotation.
+pub const TOKENS_RESERVED: u64 = 1000;
+/// Maximum length of a token's name, in bytes.
+pub const TOKEN_NAME_BYTES_MAX: usize = 64;
+/// Pushes in the history of an app.
+pub const PUSHES_KEPT: usize = 50;
 /// Seconds that a token is valid if its creator does not say: a day.
 pub const TOKEN_TTL_DEFAULT: u64 = 86_400;
 /// Maximum words in a token's permissions.

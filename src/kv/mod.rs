@@ -98,6 +98,7 @@
 // Each module uses only modules that stand before it: this is also the order to read them in.
 
 // Names, numbers and limits.
+pub mod cause;
 pub mod id;
 pub mod limits;
 pub mod number;
@@ -123,6 +124,8 @@ pub mod memory;
 mod mutant_store;
 
 // Transactions on the leader, ahead of the applied state.
+pub mod role;
+
 pub mod permission;
 pub mod policy;
 
@@ -139,6 +142,7 @@ pub mod transaction;
 // The calls of clients.
 pub mod answer;
 pub mod idempotency;
+pub mod last_use;
 pub mod token;
 
 pub mod app;
@@ -153,9 +157,12 @@ pub mod index;
 pub mod jobs;
 mod mask;
 pub mod migration;
+pub mod named_token;
 pub mod operation;
 pub mod push;
+pub mod push_history;
 pub mod retired;
+pub mod rotation;
 pub mod script_versions;
 pub mod secrets;
 pub mod web;
@@ -171,6 +178,7 @@ pub use apply::apply;
 pub use apply::{forget_nodes, record_nodes};
 pub use authority::grant;
 pub use batch::{BatchOperation, OperationResult, Results};
+pub use cause::{Cause, RequestId};
 pub use command::{Command, Effect, Outcome, Replaced, Write};
 pub use decode_cache::DECODED_ROW_BYTES_MAX;
 pub use file::{File, FilePath};
@@ -185,6 +193,7 @@ pub use mutant_store::apply;
 #[cfg(feature = "mutants")]
 pub(crate) use mutant_store::drop_keys;
 pub use name::{BucketName, Key, ScriptName};
+pub use named_token::NamedToken;
 pub use number::Number;
 pub use operation::{Condition, Operation};
 pub use overlay::Overlay;
@@ -192,6 +201,7 @@ pub use permission::{Execute, Grant, Permission, parse_permissions};
 pub use policy::{Credential, Policy, PolicyPatch};
 pub use prefix::{DeletePrefix, Deleted};
 pub use record::{Record, Script, ScriptMode};
+pub use role::Role;
 pub use secrets::SecretName;
 pub use store::{Get, SharedView, Store, View};
 pub use token::{Token, TokenRequest};

@@ -8,20 +8,23 @@ use bytes::Bytes;
 
 use super::answer::Answer;
 use super::app;
-use super::authority::grant;
+use super::authority::{grant, identify};
 use super::batch::{self, BatchOperation};
 use super::name::{Key, ScriptName};
+use super::named_token::NamedToken;
 use super::number::Number;
 use super::permission::{Grant, Permission};
 use super::policy::{Credential, PolicyPatch};
 use super::prefix::DeletePrefix;
 use super::push::Push;
 use super::record::{ScriptMode, checked_content_type};
+use super::role::Role;
+use super::rotation::Rotation;
 use super::script_versions;
 use super::secrets::{self, SecretName};
 use super::token::{self, TokenRequest};
 use super::transaction::{Lifetime, Transaction};
-use super::{index, jobs, migration};
+use super::{index, jobs, migration, push_history};
 use crate::error::{Error, Result};
 use crate::mutant::{self, Mutant};
 
@@ -98,6 +101,10 @@ pub enum Operation {
     Migrate(ScriptName, Option<Box<migration::Start>>),
     /// Creates a token.
     MintToken(TokenRequest),
+    /// Creates a named token.
+    NameToken(Box<NamedToken>),
+    /// Replaces an access key, with an overlap.
+    Rotate(Box<Rotation>),
     /// Revokes a token.
     RevokeToken {
         /// The token's id.
@@ -173,7 +180,7 @@ impl Operation {
     pub fn run(&self, txn: &mut Transaction, credential: &Credential, seed: u64) -> Result<Answer> {
         let grant = grant(txn, credential)?;
         self.check_authority(&grant)?;
-        self.execute(txn, seed).map_err(|mut error| {
+        self.execute(txn, credential, seed).map_err(|mut error| {
             if let Error::Duplicate { other, names_other, .. } = &mut error {
                 *names_other = grant.check(Permission::Enumerate, other).is_ok();
             }
@@ -181,7 +188,7 @@ impl Operation {
         })
     }
 
-    fn execute(&self, txn: &mut Transaction, seed: u64) -> Result<Answer> {
+    fn execute(&self, txn: &mut Transaction, credential: &Credential, seed: u64) -> Result<Answer> {
         match self {
             Operation::Set { key, value, content_type, lifetime, condition } => {
                 condition.check(txn, key)?;
@@ -214,20 +221,28 @@ impl Operation {
                 app::check_not_main(txn, name)?;
                 script_versions::delete(txn, name)
             }
-            Operation::Push(push) => push.run(txn),
+            Operation::Push(push) => {
+                let answer = push.run(txn)?;
+                // A push that changes nothing keeps the app's version.
+                if answer.version == Some(txn.revision()) {
+                    let by = identify(txn, credential)?.unwrap_or_default();
+                    push_history::add(txn, by, push.message.clone())?;
+                }
+                Ok(answer)
+            }
             Operation::SetSecret(name, value) => secrets::set(txn, name, value.clone()),
             Operation::ChangeJobs(change) => change.run(txn, seed),
             Operation::ChangeIndex(change) => change.run(txn),
             Operation::Migrate(script, start) => migration::change(txn, script, start.as_deref()),
             Operation::MintToken(request) => Ok(Answer::text(token::mint(txn, request, seed, 0)?)),
+            Operation::NameToken(token) => token.create(txn, seed),
+            Operation::Rotate(rotation) => rotation.run(txn),
             Operation::RevokeToken { id } => {
                 token::revoke(txn, id)?;
                 Ok(Answer::text(""))
             }
             Operation::ChangePolicy(patch) => {
-                let changed = patch.change(&*txn.policy()?)?;
-                token::drop_unsigned(txn, &changed)?;
-                txn.set_policy(&changed)?;
+                token::change_policy(txn, patch)?;
                 Ok(Answer::text(""))
             }
             // No rows are written here: the executor proposes `Effect::DeleteBucket`.
@@ -252,13 +267,24 @@ impl Operation {
             | Operation::DeleteScript { .. }
             | Operation::Push(_)
             | Operation::SetSecret(..)
-            | Operation::ChangeJobs(_)
-            | Operation::ChangeIndex(_)
-            | Operation::Migrate(..)
-            | Operation::MintToken(_)
+            | Operation::Migrate(..) => grant.check_owner_or(&[Role::Deploy]),
+            Operation::ChangeJobs(change) => match **change {
+                // A new job runs any private script, with any arguments.
+                jobs::Change::Put(..) | jobs::Change::Restore(..) => {
+                    grant.check_owner_or(&[Role::Deploy])
+                }
+                jobs::Change::Cancel(_)
+                | jobs::Change::Run(_)
+                | jobs::Change::Pause(..)
+                | jobs::Change::Resume(..) => grant.check_owner_or(&[Role::Jobs]),
+            },
+            Operation::ChangeIndex(_) => grant.check_owner_or(&[Role::Deploy, Role::Indexes]),
+            Operation::MintToken(_)
+            | Operation::NameToken(_)
+            | Operation::Rotate(_)
             | Operation::RevokeToken { .. }
             | Operation::ChangePolicy(_)
-            | Operation::DeleteBucket => grant.check_owner(),
+            | Operation::DeleteBucket => grant.check_owner_or(&[]),
         }
     }
 }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::name::ScriptName;
+use super::role::Role;
 use crate::error::{Error, Result};
 
 /// A kind of access to keys.
@@ -57,6 +58,8 @@ pub struct Grant {
     pub permissions: Vec<Permission>,
     /// The scripts that the caller may run.
     pub execute: Execute,
+    /// The parts of the owner's work that a named token may do.
+    pub roles: Vec<Role>,
 }
 
 /// The scripts that a caller may run.
@@ -134,14 +137,14 @@ impl Grant {
     /// The grant of the bucket's owner.
     #[must_use]
     pub fn owner() -> Self {
-        let permissions = Permission::ALL.to_vec();
-        Grant { owner: true, prefix: Bytes::new(), permissions, execute: Execute::AllByDefault }
+        let (permissions, execute) = (Permission::ALL.to_vec(), Execute::AllByDefault);
+        Grant { owner: true, prefix: Bytes::new(), permissions, execute, roles: Vec::new() }
     }
 
     /// Lists the permissions as words.
     pub fn words(&self) -> impl Iterator<Item = String> {
         let permissions = self.permissions.iter().map(|permission| permission.as_str().to_owned());
-        permissions.chain(self.execute.words())
+        self.roles.iter().map(Role::to_string).chain(permissions).chain(self.execute.words())
     }
 
     /// Fails unless the caller may run a script.
@@ -169,12 +172,16 @@ impl Grant {
         Ok(())
     }
 
-    /// Fails unless the caller owns the bucket.
-    pub fn check_owner(&self) -> Result<()> {
-        if self.owner {
+    /// Fails unless the caller owns the bucket, or has one of these roles.
+    pub fn check_owner_or(&self, roles: &[Role]) -> Result<()> {
+        if self.owner || self.roles.iter().any(|role| roles.contains(role)) {
             return Ok(());
         }
-        Err(Error::Forbidden("the secret key is missing or wrong".to_owned()))
+        Err(Error::Forbidden(match Role::alternatives(roles, Role::OF_BUCKET) {
+            _ if self.roles.is_empty() => "the secret key is missing or wrong".to_owned(),
+            Some(roles) => format!("this needs the secret key, or a token with {roles}"),
+            None => "this needs the secret key: no token may do it".to_owned(),
+        }))
     }
 }
 
@@ -186,6 +193,7 @@ mod tests {
     fn errors_name_the_missing_permission() {
         let grant = Grant {
             owner: false,
+            roles: Vec::new(),
             prefix: Bytes::from_static(b"a:"),
             permissions: vec![Permission::Read],
             execute: Execute::AllByDefault,
@@ -195,6 +203,6 @@ mod tests {
         assert_eq!(outside.to_string(), "the permission covers only keys that begin with `a:`");
         let missing = grant.check(Permission::Write, b"a:1").unwrap_err();
         assert_eq!(missing.to_string(), "the permission `write` is missing");
-        assert!(grant.check_owner().is_err());
+        assert!(grant.check_owner_or(&[]).is_err());
     }
 }

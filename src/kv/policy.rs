@@ -29,7 +29,7 @@ impl KeyHash {
         Ok(KeyHash(Sha256::digest(key.as_bytes()).into()))
     }
 
-    fn matches(&self, key: &str) -> bool {
+    pub(super) fn matches(&self, key: &str) -> bool {
         let hash: [u8; 32] = Sha256::digest(key.as_bytes()).into();
         self.0.ct_eq(&hash).into()
     }
@@ -43,6 +43,32 @@ impl KeyHash {
 impl fmt::Debug for KeyHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("KeyHash(…)")
+    }
+}
+
+/// A key that callers send. bincode stores its position.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AccessKey {
+    /// The owner's key.
+    Secret,
+    /// The key for writing.
+    Write,
+    /// The key for reading.
+    Read,
+}
+
+impl AccessKey {
+    /// All of them, the strongest first.
+    pub const ALL: [AccessKey; 3] = [AccessKey::Secret, AccessKey::Write, AccessKey::Read];
+
+    /// The word for it in requests and logs.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            AccessKey::Secret => "secret",
+            AccessKey::Write => "write",
+            AccessKey::Read => "read",
+        }
     }
 }
 
@@ -225,20 +251,54 @@ impl Policy {
     /// The rights of a caller with one of the bucket's keys, or with none. Fails if the credential is no key
     /// of it.
     pub fn grant(&self, credential: &Credential) -> Result<Grant> {
-        let holds = |key: &Option<KeyHash>| match (key, &credential.0) {
-            (Some(hash), Some(secret)) => hash.matches(secret),
-            _ => false,
-        };
-        let (owner, writer, reader) =
-            (holds(&self.secret_key), holds(&self.write_key), holds(&self.read_key));
-        if owner {
+        if self.holds(AccessKey::Secret, credential) {
             return Ok(Grant::owner());
         }
+        let (writer, reader) =
+            (self.holds(AccessKey::Write, credential), self.holds(AccessKey::Read, credential));
         if !credential.is_none() && !writer && !reader {
             return Err(Error::Unauthorized(
                 "the credential fits no key and no token of this bucket".to_owned(),
             ));
         }
+        Ok(self.grant_below_owner(writer, reader))
+    }
+
+    /// The rights of a caller who has these keys.
+    pub(super) fn grant_of(&self, keys: &[AccessKey]) -> Grant {
+        if keys.contains(&AccessKey::Secret) {
+            return Grant::owner();
+        }
+        self.grant_below_owner(keys.contains(&AccessKey::Write), keys.contains(&AccessKey::Read))
+    }
+
+    pub(super) fn key(&self, key: AccessKey) -> Option<&KeyHash> {
+        match key {
+            AccessKey::Secret => self.secret_key.as_ref(),
+            AccessKey::Write => self.write_key.as_ref(),
+            AccessKey::Read => self.read_key.as_ref(),
+        }
+    }
+
+    pub(super) fn set_key(&mut self, key: AccessKey, hash: KeyHash) {
+        match key {
+            AccessKey::Secret => self.secret_key = Some(hash),
+            AccessKey::Write => self.write_key = Some(hash),
+            AccessKey::Read => self.read_key = Some(hash),
+        }
+    }
+
+    /// The keys that have this value.
+    pub(super) fn keys_with(&self, hash: &KeyHash) -> Vec<AccessKey> {
+        AccessKey::ALL.into_iter().filter(|key| self.key(*key) == Some(hash)).collect()
+    }
+
+    /// Returns true if a credential is this key.
+    pub(super) fn holds(&self, key: AccessKey, credential: &Credential) -> bool {
+        self.key(key).zip(credential.secret()).is_some_and(|(hash, secret)| hash.matches(secret))
+    }
+
+    fn grant_below_owner(&self, writer: bool, reader: bool) -> Grant {
         // A bucket without any key belongs to everybody. Without a secret key, the owner is the caller who
         // may both write and read, and has the write key: the read key is for callers who must not change
         // anything.
@@ -250,12 +310,13 @@ impl Policy {
             Permission::Write | Permission::Delete => write,
             Permission::Enumerate => read && self.secret_key.is_none(),
         };
-        Ok(Grant {
+        Grant {
             owner: self.secret_key.is_none() && (open || (writer && read)),
             prefix: Bytes::new(),
             permissions: Permission::ALL.into_iter().filter(may).collect(),
             execute: Execute::AllByDefault,
-        })
+            roles: Vec::new(),
+        }
     }
 }
 

@@ -4,6 +4,8 @@
 //! MAC is made with the signing key over bucket and id, and proves that this text was issued and not guessed.
 //! A token is valid while it has both: deleting the row revokes one token, changing the signing key revokes
 //! all. During a key rotation two signing keys are valid. The key itself is not stored, so its hash signs.
+//!
+//! A token with a [`Holder`] is not signed. Its row has the hash of its secret instead.
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
@@ -14,9 +16,13 @@ use sha2::{Digest, Sha256};
 
 use super::id::BucketId;
 use super::keyspace::{Row, Table};
-use super::limits::{KEY_BYTES_MAX, TOKEN_PERMISSIONS_MAX, TOKENS_MAX, TTL_SECONDS_MAX};
+use super::last_use;
+use super::limits::{
+    KEY_BYTES_MAX, TOKEN_PERMISSIONS_MAX, TOKENS_MAX, TOKENS_RESERVED, TTL_SECONDS_MAX,
+};
 use super::permission::{Execute, Grant, Permission};
-use super::policy::{Credential, Policy, SigningKey};
+use super::policy::{AccessKey, Credential, KeyHash, Policy, PolicyPatch, SigningKey};
+use super::role::Role;
 use super::transaction::Transaction;
 use crate::encoding;
 use crate::error::{Error, Missing, Result};
@@ -25,8 +31,10 @@ use crate::error::{Error, Missing, Result};
 const ALPHABET: &[u8; 58] = b"123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz";
 /// Length of an id, in characters: 128 bits.
 const ID_CHARACTERS: usize = 22;
-/// Length of a MAC.
-const MAC_BYTES: usize = 32;
+/// Length of a MAC, and of the secret of a named token.
+pub const MAC_BYTES: usize = 32;
+/// The layout of a row that has a [`Holder`] after its token.
+const WITH_HOLDER: u8 = 4;
 
 /// The value of a token's row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,14 +49,88 @@ pub struct Token {
     pub expires_at: u64,
     /// The number of the signing key that signed it.
     pub signing_key: u64,
+    /// Set unless it is signed. Since cluster version 4.
+    #[serde(skip)]
+    pub holder: Option<Holder>,
+}
+
+/// The holder of a token that is not signed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Holder {
+    /// A person or a program.
+    Named {
+        /// The name in logs.
+        name: String,
+        /// The roles, sorted.
+        roles: Vec<Role>,
+        /// The hash of the text after the dot.
+        secret: KeyHash,
+    },
+    /// The callers that still send a key after its rotation.
+    PreviousKey {
+        /// The keys that had this value.
+        keys: Vec<AccessKey>,
+        /// The hash of the value.
+        secret: KeyHash,
+    },
 }
 
 impl Token {
+    /// A token that is not signed.
+    pub(super) fn held_by(holder: Holder, request: TokenRequest, now: u64) -> Result<Self> {
+        Ok(Token { holder: Some(holder), ..Token::new(request, now, 0)? })
+    }
+
+    fn new(request: TokenRequest, now: u64, signing_key: u64) -> Result<Self> {
+        check_limits(&request)?;
+        let TokenRequest { prefix, permissions, execute, ttl } = request;
+        let expires_at = now.saturating_add(ttl.saturating_mul(1000));
+        Ok(Token { prefix, permissions, execute, expires_at, signing_key, holder: None })
+    }
+
     /// The rights of its holder.
     #[must_use]
-    pub fn grant(self) -> Grant {
-        let Token { prefix, permissions, execute, .. } = self;
-        Grant { owner: false, prefix, permissions, execute }
+    pub fn grant(self, policy: &Policy) -> Grant {
+        let Token { prefix, permissions, execute, holder, .. } = self;
+        let roles = match holder {
+            Some(Holder::PreviousKey { keys, .. }) => return policy.grant_of(&keys),
+            Some(Holder::Named { roles, .. }) => roles,
+            None => Vec::new(),
+        };
+        Grant { owner: false, prefix, permissions, execute, roles }
+    }
+
+    /// Its name, if it is not signed. Only the name of a previous key has spaces.
+    #[must_use]
+    pub fn name(&self) -> Option<String> {
+        Some(match self.holder.as_ref()? {
+            Holder::Named { name, .. } => name.clone(),
+            Holder::PreviousKey { keys, .. } => format!("previous {} key", keys.first()?.as_str()),
+        })
+    }
+
+    /// Names it for logs. The ID tells tokens of the same name apart.
+    pub(super) fn describe(&self, id: &str) -> String {
+        match (&self.holder, self.name()) {
+            (Some(Holder::Named { .. }), Some(name)) => format!("token {name} ({id})"),
+            (_, Some(name)) => format!("the {name}"),
+            (_, None) => format!("token {id}"),
+        }
+    }
+
+    fn encode(&self) -> Result<Vec<u8>> {
+        match &self.holder {
+            Some(holder) => encoding::encode_as(WITH_HOLDER, &(self, holder)),
+            None => encoding::encode(self),
+        }
+    }
+
+    fn decode(row: &[u8]) -> Result<Self> {
+        if encoding::layout(row) != Some(WITH_HOLDER) {
+            return encoding::decode("token", row);
+        }
+        let (token, holder): (Token, Holder) = encoding::decode_as("token", WITH_HOLDER, row)?;
+        Ok(Token { holder: Some(holder), ..token })
     }
 }
 
@@ -73,33 +155,37 @@ pub fn mint(
     seed: u64,
     nonce: u64,
 ) -> Result<String> {
-    check(request)?;
+    check_limits(request)?;
+    if request.permissions.is_empty() && request.execute == Execute::AllByDefault {
+        return Err(Error::invalid(
+            "name the token's permissions: read, write, enumerate, delete, execute, execute:NAME",
+        ));
+    }
     let policy = txn.policy()?;
     let Some(key) = &policy.signing_key else {
         return Err(Error::invalid("the bucket has no signing_key: set one, tokens need it"));
     };
-    if txn.counts().tokens >= TOKENS_MAX {
-        return Err(Error::Quota { what: "tokens", max: TOKENS_MAX });
-    }
-    let expires_at = txn.now().saturating_add(request.ttl.saturating_mul(1000));
     let id = id(txn.bucket(), txn.revision(), seed, nonce);
-    let row = Row::token(&id);
-    let token = Token {
-        prefix: request.prefix.clone(),
-        permissions: request.permissions.clone(),
-        execute: request.execute.clone(),
-        expires_at,
-        signing_key: key.number,
-    };
-    txn.move_expiry(&row, None, Some(expires_at))?;
-    txn.put_row(row, Some(encoding::encode(&token)?.into()))?;
+    insert(txn, &id, &Token::new(request.clone(), txn.now(), key.number)?)?;
     Ok(format!(
         "{id}.{}",
         BASE64_URL_SAFE_NO_PAD.encode(sign(key, txn.bucket(), &id).finalize().into_bytes())
     ))
 }
 
-fn check(request: &TokenRequest) -> Result<()> {
+/// Writes a token's row. Only a key that is rotated a second time can have one already.
+pub(super) fn insert(txn: &mut Transaction, id: &str, token: &Token) -> Result<()> {
+    let max = TOKENS_MAX + if token.holder.is_some() { TOKENS_RESERVED } else { 0 };
+    if txn.counts().tokens >= max {
+        return Err(Error::Quota { what: "tokens", max });
+    }
+    let row = Row::token(id);
+    let old = txn.current(&row)?;
+    txn.move_expiry(&row, old.as_deref().map(expires_at).transpose()?, Some(token.expires_at))?;
+    txn.replace_row(row, old.as_ref(), Some(token.encode()?.into()))
+}
+
+fn check_limits(request: &TokenRequest) -> Result<()> {
     if request.ttl == 0 || request.ttl > TTL_SECONDS_MAX {
         return Err(Error::invalid(format!("a token's ttl is 1 to {TTL_SECONDS_MAX} seconds")));
     }
@@ -114,21 +200,25 @@ fn check(request: &TokenRequest) -> Result<()> {
         let text = format!("a token names at most {TOKEN_PERMISSIONS_MAX} scripts");
         return Err(Error::invalid(text));
     }
-    if request.permissions.is_empty() && request.execute == Execute::AllByDefault {
-        return Err(Error::invalid(
-            "name the token's permissions: read, write, enumerate, delete, execute, execute:NAME",
-        ));
-    }
     Ok(())
 }
 
 /// Makes the id of a token. It is as random as the seed, and the same if the call is executed again.
-fn id(bucket: BucketId, revision: u64, seed: u64, nonce: u64) -> String {
+pub(super) fn id(bucket: BucketId, revision: u64, seed: u64, nonce: u64) -> String {
     let mut hash = Sha256::new_with_prefix(b"token");
     for number in [bucket.0, revision, seed, nonce] {
         hash.update(number.to_le_bytes());
     }
-    let digest = hash.finalize();
+    id_of_digest(&hash.finalize())
+}
+
+/// The ID of the token that a key becomes when it is rotated. It differs between buckets, because logs show it.
+pub(super) fn id_of_key(bucket: BucketId, key: &KeyHash) -> String {
+    let hash = Sha256::new_with_prefix(b"previous key").chain_update(bucket.0.to_be_bytes());
+    id_of_digest(&hash.chain_update(key.bytes()).finalize())
+}
+
+fn id_of_digest(digest: &[u8]) -> String {
     let (head, _) = digest.split_at(16);
     let mut number = head.iter().fold(0u128, |number, byte| number << 8 | u128::from(*byte));
     let mut id = String::with_capacity(ID_CHARACTERS);
@@ -159,31 +249,67 @@ impl Credential {
         let has_mac = BASE64_URL_SAFE_NO_PAD.decode(mac).is_ok_and(|mac| mac.len() == MAC_BYTES);
         (is_id && has_mac).then_some(id)
     }
-}
 
-/// The rights of a token's holder; `None` if the credential is not a valid token of this bucket.
-pub(super) fn grant(
-    txn: &mut Transaction,
-    policy: &Policy,
-    credential: &Credential,
-) -> Result<Option<Grant>> {
-    let Some((id, mac)) = credential.secret().and_then(|text| text.split_once('.')) else {
-        return Ok(None);
-    };
-    let Ok(mac) = BASE64_URL_SAFE_NO_PAD.decode(mac) else { return Ok(None) };
-    let keys = [&policy.signing_key, &policy.previous_signing_key];
-    let bucket = txn.bucket();
-    let signs = |key: &SigningKey| sign(key, bucket, id).verify_slice(&mac).is_ok();
-    if id.len() != ID_CHARACTERS || !keys.into_iter().flatten().any(signs) {
-        return Ok(None);
+    /// The ID of the row that can end this credential: that of a token, or the one that a key has after its rotation.
+    #[must_use]
+    pub fn row_id(&self, bucket: BucketId) -> Option<String> {
+        self.token_id().map(str::to_owned).or_else(|| self.id_as_key(bucket))
     }
-    Ok(find(txn, id)?.map(Token::grant))
+
+    fn id_as_key(&self, bucket: BucketId) -> Option<String> {
+        KeyHash::of(self.secret()?).ok().map(|hash| id_of_key(bucket, &hash))
+    }
 }
 
-fn find(txn: &mut Transaction, id: &str) -> Result<Option<Token>> {
-    let Some(bytes) = txn.row(&Row::token(id))? else { return Ok(None) };
-    let token: Token = encoding::decode("token", &bytes)?;
-    Ok(txn.is_alive(Some(token.expires_at)).then_some(token))
+/// Finds the valid token that a credential is, with its ID.
+pub fn of(txn: &mut Transaction, credential: &Credential) -> Result<Option<(String, Token)>> {
+    let Some(text) = credential.secret() else { return Ok(None) };
+    let found = match by_id(txn, text)? {
+        Some(found) => Some(found),
+        None => by_key(txn, credential, text)?,
+    };
+    // Only now, so that a wrong credential cannot make a transaction wait for an expiry.
+    let found = found.filter(|(_, token)| txn.is_alive(Some(token.expires_at)));
+    if let Some((id, Token { holder: Some(_), .. })) = &found {
+        last_use::record(txn.bucket(), id, txn.now());
+    }
+    Ok(found)
+}
+
+fn by_id(txn: &mut Transaction, text: &str) -> Result<Option<(String, Token)>> {
+    let parts = text.split_once('.').filter(|(id, _)| id.len() == ID_CHARACTERS);
+    let Some((id, proof)) = parts else { return Ok(None) };
+    let Some(token) = read(txn, id)? else { return Ok(None) };
+    let is_proven = match &token.holder {
+        Some(Holder::Named { secret, .. }) => secret.matches(proof),
+        Some(Holder::PreviousKey { .. }) => false,
+        None => {
+            let (policy, mac) = (txn.policy()?, BASE64_URL_SAFE_NO_PAD.decode(proof));
+            let mut keys = policy.signing_key.iter().chain(&policy.previous_signing_key);
+            mac.is_ok_and(|mac| {
+                keys.any(|key| sign(key, txn.bucket(), id).verify_slice(&mac).is_ok())
+            })
+        }
+    };
+    Ok(is_proven.then(|| (id.to_owned(), token)))
+}
+
+fn by_key(
+    txn: &mut Transaction,
+    credential: &Credential,
+    text: &str,
+) -> Result<Option<(String, Token)>> {
+    let Some(id) = credential.id_as_key(txn.bucket()) else { return Ok(None) };
+    let is_key = |token: &Token| matches!(&token.holder, Some(Holder::PreviousKey { secret, .. }) if secret.matches(text));
+    Ok(read(txn, &id)?.filter(is_key).map(|token| (id, token)))
+}
+
+fn read(txn: &mut Transaction, id: &str) -> Result<Option<Token>> {
+    txn.row(&Row::token(id))?.as_deref().map(Token::decode).transpose()
+}
+
+pub(super) fn find(txn: &mut Transaction, id: &str) -> Result<Option<Token>> {
+    Ok(read(txn, id)?.filter(|token| txn.is_alive(Some(token.expires_at))))
 }
 
 /// Returns the expiry time of a token, if it is valid.
@@ -193,37 +319,49 @@ pub fn valid_until(txn: &mut Transaction, id: &str) -> Result<Option<u64>> {
 
 /// The expiry time in a token's row.
 pub(super) fn expires_at(row: &[u8]) -> Result<u64> {
-    Ok(encoding::decode::<Token>("token", row)?.expires_at)
+    Ok(Token::decode(row)?.expires_at)
 }
 
 /// Revokes a token.
-pub(super) fn revoke(txn: &mut Transaction, id: &str) -> Result<()> {
+pub fn revoke(txn: &mut Transaction, id: &str) -> Result<()> {
     let token = find(txn, id)?.ok_or_else(|| Error::not_found(Missing::Token, id))?;
     let row = Row::token(id);
     txn.move_expiry(&row, Some(token.expires_at), None)?;
     txn.put_row(row, None)
 }
 
-/// Deletes the tokens that neither signing key of the policy has signed.
-pub(super) fn drop_unsigned(txn: &mut Transaction, policy: &Policy) -> Result<()> {
-    let keys = [&policy.signing_key, &policy.previous_signing_key];
-    let live: Vec<u64> = keys.into_iter().flatten().map(|key| key.number).collect();
+/// Changes the policy. Deletes the tokens that neither of its signing keys has signed, and the previous values of each key
+/// that it replaces: a key is replaced without an overlap when it has leaked.
+pub fn change_policy(txn: &mut Transaction, patch: &PolicyPatch) -> Result<()> {
+    let old = txn.policy()?;
+    let new = patch.change(&old)?;
+    let signing_keys = [&new.signing_key, &new.previous_signing_key];
+    let live: Vec<u64> = signing_keys.into_iter().flatten().map(|key| key.number).collect();
     for (id, bytes) in txn.rows(Table::Token, b"")? {
-        let token: Token = encoding::decode("token", &bytes)?;
-        if !live.contains(&token.signing_key) {
+        let token = Token::decode(&bytes)?;
+        let ends = match &token.holder {
+            None => !live.contains(&token.signing_key),
+            Some(Holder::Named { .. }) => false,
+            // A value that is a key again must not regain its former rights when that key is replaced.
+            Some(Holder::PreviousKey { keys, secret }) => {
+                keys.iter().any(|key| old.key(*key) != new.key(*key))
+                    || !new.keys_with(secret).is_empty()
+            }
+        };
+        if ends {
             let row = Row { table: Table::Token, name: id };
             txn.move_expiry(&row, Some(token.expires_at), None)?;
             txn.put_row(row, None)?;
         }
     }
-    Ok(())
+    txn.set_policy(&new)
 }
 
 /// Lists the valid tokens, sorted by id.
 pub fn list(txn: &mut Transaction) -> Result<Vec<(String, Token)>> {
     let mut tokens = Vec::new();
     for (id, bytes) in txn.rows(Table::Token, b"")? {
-        let token: Token = encoding::decode("token", &bytes)?;
+        let token = Token::decode(&bytes)?;
         if txn.is_alive(Some(token.expires_at)) {
             tokens.push((String::from_utf8_lossy(&id).into_owned(), token));
         }

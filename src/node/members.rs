@@ -59,6 +59,7 @@ impl Node {
         About {
             progress,
             condition,
+            failed_jobs: leads.then(|| self.group().failed_jobs()),
             version: Some(env!("CARGO_PKG_VERSION").to_owned()),
             last_log_index: Some(self.group().raft().status().last_log_index),
             leads: Some(leads),

@@ -5,6 +5,7 @@
 //! group's: [`Node::group`] reads and writes them.
 
 mod address;
+mod admin_key;
 mod backup;
 mod backup_record;
 mod clock;
@@ -43,6 +44,8 @@ pub use crate::group::{Stepped, describe_response};
 use crate::kv::{BucketName, Credential, grant};
 use crate::peer::{ForwardTarget, HELLO, NodeId, check_recent};
 pub use crate::storage::open_files_max;
+use admin_key::AdminKeys;
+pub use admin_key::PREVIOUS_ADMIN_KEY;
 use backup_record::BackupRecord;
 pub use health::HEALTH_KINDS;
 use identity::StoredIdentity;
@@ -65,7 +68,7 @@ struct Inner {
     last_drawn: Mutex<NodeId>,
     tickets: Tickets,
     clock_skew_max_ms: i64,
-    admin_key: Option<String>,
+    admin_keys: AdminKeys,
     peer_addr: String,
     url: String,
     /// The addresses in `--join`.
@@ -165,18 +168,6 @@ impl Node {
     #[must_use]
     pub fn random_bucket_name(&self) -> BucketName {
         random_bucket_name()
-    }
-
-    /// Returns true for the admin key; never if none is configured.
-    #[must_use]
-    pub fn is_admin(&self, credential: &Credential) -> bool {
-        self.0.admin_key.as_ref().is_some_and(|key| credential.is(key))
-    }
-
-    /// Returns true if an admin key is configured.
-    #[must_use]
-    pub fn has_admin_key(&self) -> bool {
-        self.0.admin_key.is_some()
     }
 
     /// Adds the node that listens at a peer address, as a learner; only on the leader.

@@ -74,6 +74,8 @@ pub(super) struct About {
     /// Its long tasks.
     pub(super) progress: Vec<Progress>,
     pub(super) condition: Condition,
+    /// The failed jobs of all buckets, which only the leader knows.
+    pub(super) failed_jobs: Option<u64>,
 }
 
 /// The part of [`About`] that only the verdict on health needs. The defaults mean that no problem is known.

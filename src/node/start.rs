@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
+use super::admin_key::AdminKeys;
 use super::identity::{StoredIdentity, peer_identity};
 use super::peer_messages::Hello;
 use super::tickets::Tickets;
@@ -93,7 +94,7 @@ impl Node {
             last_drawn: Mutex::default(),
             tickets: Tickets::default(),
             clock_skew_max_ms: i64::try_from(config.clock_skew_max_ms).unwrap_or(i64::MAX),
-            admin_key: config.admin_key.as_ref().map(|key| key.expose().to_owned()),
+            admin_keys: AdminKeys::new(config)?,
             peer_addr: config.peer_advertise().to_owned(),
             url: config.advertise(),
             join: config.join().to_vec(),

@@ -35,6 +35,7 @@ impl Node {
             has_quorum: Some(writes.is_ok()),
             no_quorum_reason: writes.err(),
             health: Some(self.health()),
+            failed_jobs: status.leader.and_then(|id| self.report_of(id)?.failed_jobs),
             backup: self.backup(),
             warnings: self.0.warnings.lock().clone(),
             renewal_failure: self.renewal_failure(),

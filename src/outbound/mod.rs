@@ -22,6 +22,7 @@ use tokio::sync::Semaphore;
 
 pub use self::address::Allowed;
 use crate::error::{Error, Result};
+use crate::kv::cause::{Cause, REQUEST_ID, TRACEPARENT};
 use crate::kv::jobs::{Endpoint, Response, Send};
 use crate::kv::limits::JOB_PAYLOAD_BYTES_MAX;
 use crate::mutant::{self, Mutant};
@@ -84,6 +85,8 @@ pub struct Attempt<'a> {
     pub timeout: Duration,
     /// The addresses of the cluster's members, as URLs or as `HOST:PORT`.
     pub members: Vec<String>,
+    /// The client's request that caused this one.
+    pub cause: Option<Cause>,
 }
 
 /// The HTTP client of a node's jobs.
@@ -279,7 +282,7 @@ fn url(Attempt { send, endpoint, now, .. }: &Attempt<'_>) -> Result<Url> {
 
 /// The script's headers, then the endpoint's, then the node's.
 fn headers(
-    Attempt { send, endpoint, now, .. }: &Attempt<'_>,
+    Attempt { send, endpoint, now, cause, .. }: &Attempt<'_>,
 ) -> std::result::Result<HeaderMap, String> {
     let seconds = (now / 1000).to_string();
     let keys = endpoint.signing_keys().map_err(|error| error.to_string())?;
@@ -303,7 +306,13 @@ fn headers(
     if ["POST", "PUT", "PATCH"].contains(&&*send.request.method) {
         headers.insert(CONTENT_LENGTH, send.request.body.len().into());
     }
-    for (name, value) in chosen.chain(own.into_iter().filter(|(_, value)| !value.is_empty())) {
+    let id = cause.map(|cause| (REQUEST_ID, cause.request.to_string()));
+    let trace = cause.and_then(|cause| Some((TRACEPARENT, cause.trace?.to_string())));
+    // First, so that a script's own `traceparent` replaces the caller's.
+    let tracing = id.iter().chain(&trace).map(|(name, value)| (*name, value));
+    for (name, value) in
+        tracing.chain(chosen).chain(own.into_iter().filter(|(_, value)| !value.is_empty()))
+    {
         let header =
             HeaderName::try_from(name).ok().zip(HeaderValue::from_bytes(value.as_bytes()).ok());
         let (name, value) = header.ok_or_else(|| {

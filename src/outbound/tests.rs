@@ -81,6 +81,7 @@ async fn attempt_by(
     )
     .unwrap();
     let attempt = Attempt {
+        cause: None,
         send: &send,
         endpoint: &endpoint.into(),
         now: 0,

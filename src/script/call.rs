@@ -1,7 +1,7 @@
 //! A call of a script, and its result.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
@@ -15,7 +15,7 @@ use crate::error::Result;
 use crate::kv::Secrets;
 use crate::kv::idempotency::HeaderUse;
 use crate::kv::jobs::Response;
-use crate::kv::{Answer, BucketId, Grant, Script, ScriptName, Transaction};
+use crate::kv::{Answer, BucketId, Cause, Grant, Script, ScriptName, Transaction};
 
 /// The variable with the client's address, which no parameter can set.
 pub const REMOTE_ADDR: &str = "remote_addr";
@@ -35,6 +35,8 @@ pub struct HttpRequest {
     pub fields: Vec<Field>,
     /// Set for a request to an app. Then `path` is relative to the app, and `headers` has `authorization`.
     pub app: Option<AppRequest>,
+    /// Its ID and trace. A job has those of the request that created it.
+    pub cause: Option<Cause>,
 }
 
 /// A parameter of the query, or a field of a form.
@@ -68,9 +70,23 @@ pub struct AppRequest {
     pub bound_to: Option<BucketId>,
     /// The reason why the body is not the form that it claims to be. It matters only to a script that reads `kvdb.var`.
     pub form_error: Option<String>,
+    /// The route that `kvdb.serve` has chosen. The node that received the request shares it, for its access log.
+    pub route: Arc<OnceLock<String>>,
 }
 
 impl HttpRequest {
+    /// Its ID as text; empty if it has none.
+    #[must_use]
+    pub fn id(&self) -> String {
+        self.cause.map(|cause| cause.request.to_string()).unwrap_or_default()
+    }
+
+    /// The pattern of the app's route that handles it, once that is known.
+    #[must_use]
+    pub fn route(&self) -> Option<&str> {
+        self.app.as_ref()?.route.get().map(String::as_str)
+    }
+
     /// The path for log lines. The paths of an app may contain tokens.
     #[must_use]
     pub fn logged_path(&self) -> &str {
@@ -96,12 +112,6 @@ impl Entropy {
             .chain_update(purpose);
         hash.finalize().iter().take(16).fold(0, |bits, byte| bits << 8 | u128::from(*byte))
     }
-
-    /// The ID by which an app's owner finds the failure of this call.
-    #[must_use]
-    pub fn request_id(&self) -> String {
-        format!("{:016x}", self.derive(b"request", 0) as u64)
-    }
 }
 
 impl std::fmt::Debug for Entropy {
@@ -117,6 +127,8 @@ pub struct JobContext {
     pub id: String,
     /// Its arguments, as JSON.
     pub args: Option<String>,
+    /// The route of the request that created it, which the jobs that it creates inherit.
+    pub route: Option<String>,
     /// The scheduled time.
     pub due: u64,
     /// The number of this attempt, from 1.
@@ -278,6 +290,7 @@ impl Report {
                 target: "kvdb::script",
                 script = call.name.as_str(),
                 path = call.request.logged_path(),
+                request = call.request.id(),
                 "{line}"
             );
         }

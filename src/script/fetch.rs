@@ -1,7 +1,7 @@
 //! The requests of `kvdb.fetch`. The executor sends one between two runs of a call.
 
-use crate::kv::Secrets;
 use crate::kv::jobs::{Endpoint, Response, Send};
+use crate::kv::{Cause, Secrets};
 
 /// A request that a run has asked for.
 #[derive(Clone, PartialEq)]
@@ -12,6 +12,8 @@ pub struct Fetch {
     pub endpoint: Endpoint,
     /// The secrets that an error must not quote.
     pub masked: Secrets,
+    /// The request whose script sends it.
+    pub cause: Option<Cause>,
     /// The number of fetches that the run had made before.
     pub(super) position: usize,
     /// The time that the run saw.

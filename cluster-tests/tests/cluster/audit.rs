@@ -38,8 +38,9 @@ async fn each_change_has_one_line_without_secrets() {
     scenario.phase("the lines");
     let expected = [
         r#"done action="create a bucket" path="/shop/" caller="nobody""#.to_owned(),
-        r#"done action="issue a token" path="/shop/tokens/" caller="a key""#.to_owned(),
-        r#"done action="upload a script" path="/shop/scripts/buy" caller="a key""#.to_owned(),
+        r#"done action="issue a token" path="/shop/tokens/" caller="the secret key""#.to_owned(),
+        r#"done action="upload a script" path="/shop/scripts/buy" caller="the secret key""#
+            .to_owned(),
         format!(r#"refused action="upload a script" path="/shop/scripts/buy" caller="token {id}""#),
         r#"refused action="change a policy" path="/shop" caller="nobody""#.to_owned(),
         r#"refused action="remove a member" path="/-/cluster/members/9" caller="the admin key""#

@@ -7,8 +7,15 @@ import uuid
 import schemathesis
 from schemathesis.core.failures import AcceptedNegativeData
 
-WITH_FIELDS = {"POST /", "PATCH /{bucket}", "POST /{bucket}/tokens/"}
-NUMBERS = {"default_ttl", "max_keys", "max_bytes", "ttl"}
+WITH_FIELDS = {
+    "POST /",
+    "PATCH /{bucket}",
+    "POST /{bucket}/tokens/",
+    "POST /-/tokens",
+    "POST /-/buckets/{bucket}/tokens",
+    "POST /-/buckets/{bucket}/rotate",
+}
+NUMBERS = {"default_ttl", "max_keys", "max_bytes", "ttl", "overlap"}
 
 
 @schemathesis.hook

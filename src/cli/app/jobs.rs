@@ -4,6 +4,8 @@ use clap::{Args, Subcommand};
 use futures::future::join_all;
 
 use super::check::count;
+use super::job_diagnosis::{note_job, note_queues};
+use super::logs::Logs;
 use crate::api::BucketSize;
 use crate::api::jobs::{
     JobInfo, Overdue, Paused, PutJob, SchedulerChange, SchedulerInfo, State, target,
@@ -45,6 +47,13 @@ pub(crate) enum Job {
     /// Print a job as JSON, with its arguments and its last error.
     #[command(after_help = "Examples:\n  kvdb job show shop app:nightly --key S")]
     Show(Named),
+    /// Print the recent attempts of jobs, with their outcomes.
+    #[command(after_help = "Examples:
+  kvdb job runs shop --key S
+  kvdb job runs shop --job app:nightly --key S
+  kvdb job runs shop --level error --follow --key S
+Each node keeps the last mebibyte of a bucket's attempts in memory, until it restarts.")]
+    Runs(Logs),
     /// Create or replace a job.
     #[command(after_help = r#"Examples:
   kvdb job put shop remind-7 '{"script":"remind","args":{"order":7},"delay":3600}' --key S
@@ -79,7 +88,7 @@ pub(crate) enum Job {
         #[arg(long)]
         failed: bool,
     },
-    /// Count the jobs of a bucket, and show whether they are paused.
+    /// Count the jobs of a bucket, and show whether they are paused or blocked.
     #[command(after_help = "Examples:\n  kvdb job status shop --key S")]
     Status {
         /// Name of the bucket.
@@ -159,14 +168,29 @@ impl Job {
                 match json {
                     true => jobs.iter().try_for_each(print_json),
                     false => print_rows(
-                        &["id", "state", "target", "next", "attempted", "queue", "error"],
+                        &[
+                            "id",
+                            "state",
+                            "target",
+                            "next",
+                            "attempted",
+                            "queue",
+                            "blocked_by",
+                            "error",
+                        ],
                         &jobs.iter().map(row).collect::<Vec<_>>(),
                     ),
                 }?;
                 note_standstill(client, &bucket).await;
                 Ok(())
             }
-            Job::Show(Named { bucket, id }) => print_json(&client.job(&bucket, &id).await?),
+            Job::Show(Named { bucket, id }) => {
+                let job = client.job(&bucket, &id).await?;
+                print_json(&job)?;
+                note_job(client, &bucket, &job).await;
+                Ok(())
+            }
+            Job::Runs(runs) => runs.print_job_runs(client).await,
             Job::Put { named: Named { bucket, id }, json } => {
                 let json = if json == "-" { read("-")? } else { json.into() };
                 let job = serde_json::from_slice(without_bom(&json)).map_err(|error| {
@@ -190,7 +214,9 @@ impl Job {
                     ("jobs", jobs.to_string()),
                     ("failed", failed.to_string()),
                     ("bytes", bytes.to_string()),
-                ])
+                ])?;
+                note_queues(client, &bucket).await;
+                Ok(())
             }
             Job::Pause(buckets) => {
                 buckets.change(client, SchedulerChange { paused: true, ..Default::default() }).await
@@ -230,6 +256,7 @@ fn row(info: &JobInfo) -> Vec<String> {
         next,
         attempted,
         queue,
+        one_line(info.blocked_by.as_deref().unwrap_or_default()),
         error,
     ]
 }

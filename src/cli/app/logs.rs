@@ -16,7 +16,8 @@ pub(crate) const EXAMPLES: &str = "\
 Examples:
   kvdb logs shop --key S
   kvdb logs shop --follow --script api
-  kvdb logs shop --request 5f0c1e9a7b3d2c48     the ID in an app's 500 response
+  kvdb logs shop --request 5f0c1e9a7b3d2c48     the X-Kvdb-Request-Id of a response
+  kvdb logs shop --level error --contains timeout
 
 Each node keeps the last mebibyte of a bucket's entries in memory, until it restarts.";
 
@@ -34,6 +35,12 @@ pub(crate) struct Logs {
     /// Only entries of this request or job.
     #[arg(long, visible_alias = "job", value_name = "ID")]
     request: Option<String>,
+    /// Only entries of this level or a higher one. Failures are error, slow calls warn, and all others info.
+    #[arg(long, value_parser = ["info", "warn", "error"])]
+    level: Option<String>,
+    /// Only entries whose message or route contains this text, in any letter case.
+    #[arg(long, alias = "grep", value_name = "TEXT")]
+    contains: Option<String>,
     /// Begin with this many recent entries.
     #[arg(long, short = 'n', alias = "tail", value_name = "N", default_value_t = 100)]
     limit: usize,
@@ -44,9 +51,25 @@ pub(crate) struct Logs {
 
 impl Logs {
     pub(crate) async fn run(self, client: &Client) -> Result<(), CliError> {
+        self.print(client, false).await
+    }
+
+    /// Prints the attempts of jobs instead of the log.
+    pub(super) async fn print_job_runs(self, client: &Client) -> Result<(), CliError> {
+        self.print(client, true).await
+    }
+
+    async fn print(self, client: &Client, job_runs: bool) -> Result<(), CliError> {
+        let has_filter = [&self.script, &self.request, &self.level, &self.contains]
+            .into_iter()
+            .any(Option::is_some);
         let mut query = LogQuery {
             script: self.script,
-            request: self.request,
+            // A pasted ID often comes with a line ending.
+            request: self.request.map(|id| id.trim_end_matches(['\r', '\n']).to_owned()),
+            level: self.level,
+            contains: self.contains,
+            job_runs,
             limit: Some(self.limit),
             cursor: None,
         };
@@ -82,7 +105,7 @@ impl Logs {
                 last_problem = problem;
             }
             if !self.follow {
-                if entries.is_empty() && (query.script.is_some() || query.request.is_some()) {
+                if entries.is_empty() && has_filter {
                     note("no recent entry matches the filter");
                 } else if entries.is_empty() {
                     note(

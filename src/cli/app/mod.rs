@@ -7,11 +7,13 @@ mod embedded;
 mod folder;
 mod host;
 mod init;
+mod job_diagnosis;
 pub(super) mod jobs;
 pub(super) mod logs;
 mod problem;
 mod pull;
 mod push;
+mod pushes;
 mod secret;
 mod test;
 pub(super) mod upload;
@@ -26,6 +28,7 @@ use super::terminal::error::CliError;
 pub(super) use host::Host;
 pub(super) use pull::Pull;
 pub(super) use push::Push;
+pub(super) use pushes::Pushes;
 pub(super) use secret::Secret;
 
 /// The commands that need no running node.

@@ -25,6 +25,26 @@ struct Place {
     span: Range<usize>,
 }
 
+/// The place that the error of a script names.
+pub(super) struct Location<'m> {
+    pub(super) script: &'m str,
+    pub(super) line: usize,
+    /// The error, without the place if it begins with that.
+    pub(super) text: &'m str,
+}
+
+impl<'m> Location<'m> {
+    pub(super) fn of(message: &'m str) -> Option<Self> {
+        let (before, rest) =
+            message.rsplit_once(", reached in script `").or(message.split_once("script `"))?;
+        let (script, rest) = rest.split_once("` line ")?;
+        let (line, text) =
+            rest.split_at(rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len()));
+        let text = if before.is_empty() { text.trim_start_matches(": ") } else { message };
+        Some(Location { script, line: line.parse().ok()?, text })
+    }
+}
+
 impl Problem {
     pub(super) fn new(message: &str) -> Self {
         Problem { message: one_line(message), place: None, notes: Vec::new() }
@@ -64,14 +84,9 @@ impl Problem {
         find: impl Fn(&str) -> Option<&'l Local>,
     ) -> Self {
         let locate = || {
-            let (before, rest) =
-                message.rsplit_once(", reached in script `").or(message.split_once("script `"))?;
-            let (name, rest) = rest.split_once("` line ")?;
-            let (line, text) =
-                rest.split_at(rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len()));
-            let local = find(name)?;
-            let text = if before.is_empty() { text.trim_start_matches(": ") } else { message };
-            Some(Problem::new(text).at_line(&local.path, local.source(), line.parse().ok()?))
+            let Location { script, line, text } = Location::of(message)?;
+            let local = find(script)?;
+            Some(Problem::new(text).at_line(&local.path, local.source(), line))
         };
         let frame = |line: &String| {
             let (name, rest) = line.split_once(':')?;

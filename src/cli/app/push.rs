@@ -16,7 +16,7 @@ use crate::api::app::{AppInfo, AppPush, MESSAGE_BYTES_MAX};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{StatusLine, confirm, note, print_lines};
 use crate::cli::terminal::key_encoding::bucket_name;
-use crate::client::Client;
+use crate::client::{Client, ClientError};
 use crate::kv::Callable;
 use crate::kv::app_config::{AppConfig, RunAs};
 use crate::kv::index::{IndexInfo, IndexState};
@@ -55,7 +55,13 @@ impl Push {
         let folder = Folder::of_app(&self.dir)?;
         folder.skipped.iter().for_each(|remark| note(remark));
         check::fail_on(&check::errors(&folder)?)?;
-        let stored = client.app(&self.bucket).await?;
+        let stored = client.app(&self.bucket).await.map_err(|error| match error {
+            // More roles may read an app than push one.
+            ClientError::Refused { status: 403, message, .. } if message.contains("token with") => {
+                CliError::Other("a push needs the secret key, or a token with `deploy`".to_owned())
+            }
+            other => other.into(),
+        })?;
         let version = stored.as_ref().map(|app| app.version);
         let stored = stored.unwrap_or_default();
         let changes = compare(&folder, &stored);

@@ -5,6 +5,7 @@ mod history;
 pub(super) mod import;
 mod imported_app;
 pub(super) mod journal;
+mod rotate;
 pub(super) mod tokens;
 
 use clap::{Args, Subcommand};
@@ -77,6 +78,9 @@ Examples:
         #[arg(long, conflicts_with = "keep_signing_key")]
         drop_previous_signing_key: bool,
     },
+    /// Replace an access key, and keep the previous one valid for a while.
+    #[command(after_help = rotate::EXAMPLES)]
+    Rotate(rotate::Rotate),
     /// Print a bucket as lines of JSON, with its scripts. Needs the bucket's secret key.
     #[command(after_help = "\
 Examples:
@@ -222,6 +226,7 @@ impl Bucket {
                 warnings.iter().for_each(|warning| note(warning));
                 Ok(())
             }
+            Bucket::Rotate(rotate) => rotate.run(client).await,
             Bucket::Export { bucket } => export::export(client, &bucket).await,
             Bucket::Import { bucket, file, policy, open } => {
                 policy.check_keys()?;

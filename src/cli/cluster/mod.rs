@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use clap::Subcommand;
 
+use super::bucket::tokens::ClusterToken;
 use super::terminal::error::CliError;
 use super::terminal::io::{print, print_json};
 use super::terminal::table::aligned;
@@ -82,11 +83,15 @@ pub(super) enum Cluster {
     /// Make the node that --url names take a snapshot and purge its log.
     #[command(after_help = "Examples:\n  kvdb cluster snapshot --url 10.0.0.2:7400")]
     Snapshot,
+    /// Create, list and revoke tokens that may do a part of the admin key's work.
+    #[command(subcommand)]
+    Token(ClusterToken),
 }
 
 impl Cluster {
     pub(super) async fn run(self, client: &Client) -> Result<(), CliError> {
         let status = match self {
+            Cluster::Token(token) => return token.run(client).await,
             Cluster::List { json: true } => return print_json(&client.status().await?),
             Cluster::List { json: false } => client.status().await?,
             Cluster::Add { peer_addr } => client.add_member(&peer_addr).await?,
@@ -170,6 +175,9 @@ fn status_text(status: &Status, for_people: bool) -> String {
     );
     text.extend(status.backup.as_ref().map(backup_text));
     text.extend(status.warnings.values().map(|warning| format!("warning   {warning}\n")));
+    text.extend(status.failed_jobs.filter(|failed| *failed > 0).map(|failed| {
+        format!("jobs      {failed} failed; `kvdb bucket list` shows in which buckets\n")
+    }));
     // Programs may count lines, so piped output has this line only if something is wrong.
     let health = status.health.as_ref().filter(|health| for_people || !health.reasons.is_empty());
     text.extend(health.map(|health| verdict_text(health, status)));
@@ -320,6 +328,7 @@ mod tests {
         };
         Status {
             health: None,
+            failed_jobs: None,
             backup: None,
             warnings: [].into(),
             cluster_id: "c".to_owned(),

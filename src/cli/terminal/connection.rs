@@ -36,7 +36,7 @@ pub(crate) struct Connection {
     /// Key of that certificate.
     #[arg(long, global = true, help_heading = HEADING, env = "KVDB_CERT_KEY", value_name = "FILE")]
     pub(crate) cert_key: Option<PathBuf>,
-    /// Admin key of the cluster.
+    /// Admin key of the cluster, or a token of the cluster.
     // `start` has an option of this name and type too; there, clap leaves this one out.
     #[arg(long, global = true, help_heading = HEADING, env = "KVDB_ADMIN_KEY", hide_env_values = true, value_name = "KEY")]
     pub(crate) admin_key: Option<Secret>,

@@ -115,6 +115,8 @@ fn advice(error: &ClientError) -> &'static str {
         }
         _ if error.applied() == Some(Applied::Unknown) => UNKNOWN,
         _ if error.is_retryable() => "Nothing was done: try again in a moment, or at another node",
+        // The message names the role that is missing.
+        ClientError::Refused { status: 403, message, .. } if message.contains("token with `") => "",
         ClientError::Refused { code, .. } => match code.as_str() {
             "bucket_not_found" => "Create it with `kvdb bucket create --id NAME`",
             "script_not_found" => "Upload it with `kvdb script put BUCKET NAME FILE`",

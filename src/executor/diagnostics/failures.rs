@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use super::logs::{LogKind, Logged, Logs};
 use crate::error::{Error, Result};
-use crate::kv::{Answer, BucketId, Credential, Policy, Script, ScriptName, Transaction};
+use crate::kv::{Answer, BucketId, Credential, Policy, Script, ScriptName, Transaction, authority};
 use crate::script::{RefusedWrites, ScriptCall};
 
 /// Maximum number of scripts with failures. Beyond it, the one that failed least recently is forgotten.
@@ -93,7 +93,7 @@ impl Failures {
             Err(error) => Problem::Error(error.clone()),
         };
         let (script, path, kind) = (call.name.as_str(), call.request.logged_path(), caller.kind());
-        let request = call.request.app.as_ref().map(|_| call.entropy.request_id());
+        let request = call.request.app.as_ref().map(|_| call.request.id());
         let run = FailedRun {
             time: txn.now(),
             version: caller.version,
@@ -112,8 +112,12 @@ impl Failures {
         if self.keep(txn.bucket(), &call.name, run) {
             // The logger escapes a string field, so no script can forge a log line.
             let error = problem.to_string();
+            let (request, route) = (call.request.id(), call.request.route());
+            // A job has no path that would name its bucket.
+            let job = call.job.as_ref().map(|job| job.id.as_str());
+            let bucket = job.and_then(|_| authority::bucket_name(txn));
             // The target by which `--log` selects all lines about scripts.
-            tracing::warn!(target: "kvdb::script", script, path, caller = kind, request, error, "a script failed");
+            tracing::warn!(target: "kvdb::script", script, path, caller = kind, request, route, bucket, job, error, "a script failed");
         }
         result.map_err(|error| hide_details(error, caller.owner, request))
     }

@@ -5,8 +5,8 @@ use std::collections::{HashMap, VecDeque};
 use parking_lot::Mutex;
 
 use crate::clock::wall_ms;
-use crate::kv::BucketId;
 use crate::kv::jobs::JobId;
+use crate::kv::{BucketId, Cause};
 use crate::script::ScriptCall;
 
 /// Maximum bytes of a bucket's entries: about 5,000 short lines.
@@ -33,10 +33,12 @@ pub struct Logged {
     pub time: u64,
     /// The script that was called; empty for a send.
     pub script: String,
-    /// The ID of the request, or that of the job; empty for a summary.
+    /// The ID of the request, or of the one that created the job; empty if there is none.
     pub request: String,
-    /// True for a job.
-    pub is_job: bool,
+    /// The ID of the job; empty if there is none.
+    pub job: String,
+    /// The pattern of the app's route; empty if there is none.
+    pub route: String,
     /// The kind.
     pub kind: LogKind,
     /// The text.
@@ -47,13 +49,12 @@ impl Logged {
     /// An entry about a call.
     #[must_use]
     pub fn new(call: &ScriptCall, time: u64, kind: LogKind, message: String) -> Self {
-        let request =
-            call.job.as_ref().map_or_else(|| call.entropy.request_id(), |job| job.id.clone());
         Logged {
             time,
             script: call.name.to_string(),
-            request,
-            is_job: call.job.is_some(),
+            request: call.request.id(),
+            job: call.job.as_ref().map(|job| job.id.clone()).unwrap_or_default(),
+            route: call.request.route().unwrap_or_default().to_owned(),
             kind,
             message,
         }
@@ -61,24 +62,26 @@ impl Logged {
 
     /// A line about many calls of a script.
     pub(crate) fn of_script(script: String, time: u64, message: String) -> Self {
-        Logged { time, script, request: String::new(), is_job: false, kind: LogKind::Line, message }
+        let (request, job, route) = Default::default();
+        Logged { time, script, request, job, route, kind: LogKind::Line, message }
     }
 
-    /// A failed attempt to send.
-    pub(crate) fn of_send(job: &JobId, time: u64, message: String) -> Self {
-        Logged {
-            time,
-            script: String::new(),
-            request: job.to_string(),
-            is_job: true,
-            kind: LogKind::Failure(None),
-            message,
-        }
+    /// An attempt to send.
+    pub(crate) fn of_send(
+        (job, cause): (&JobId, Option<Cause>),
+        time: u64,
+        kind: LogKind,
+        message: String,
+    ) -> Self {
+        let request = cause.map(|cause| cause.request.to_string()).unwrap_or_default();
+        let (script, route) = Default::default();
+        Logged { time, script, request, job: job.to_string(), route, kind, message }
     }
 
     fn bytes(&self) -> usize {
         let traceback = if let LogKind::Failure(Some(text)) = &self.kind { text.len() } else { 0 };
-        size_of::<Self>() + self.script.len() + self.request.len() + self.message.len() + traceback
+        let texts = [&self.script, &self.request, &self.job, &self.route, &self.message];
+        size_of::<Self>() + texts.into_iter().map(String::len).sum::<usize>() + traceback
     }
 }
 

@@ -49,6 +49,8 @@ pub struct Stats {
     pub failures: Failures,
     /// The recent log entries.
     pub logs: Logs,
+    /// The recent runs of jobs. They have buffers of their own, so that busy jobs do not evict log entries.
+    pub runs: Logs,
     slow: Duration,
 }
 
@@ -67,6 +69,7 @@ impl Stats {
             counted: Mutex::default(),
             failures: Failures::default(),
             logs: Logs::default(),
+            runs: Logs::default(),
             slow,
         }
     }
@@ -86,8 +89,10 @@ impl Stats {
         if run.took >= self.slow {
             let (path, ms, fuel) =
                 (call.request.logged_path(), run.took.as_millis(), run.cost.fuel);
-            tracing::warn!(target: "kvdb::executor::stats", script = name.as_str(), path, ms, fuel, "a slow script");
-            let message = format!("took {ms} ms and {fuel} steps");
+            let (request, route) = (call.request.id(), call.request.route());
+            tracing::warn!(target: "kvdb::executor::stats", script = name.as_str(), path, ms, fuel, request, route, "a slow script");
+            let route = route.map(|route| format!(" in {route}")).unwrap_or_default();
+            let message = format!("took {ms} ms and {fuel} steps{route}");
             self.logs.push(bucket, Logged::new(call, run.time, LogKind::Slow, message));
         }
         let counted = &mut *self.counted.lock();

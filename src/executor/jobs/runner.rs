@@ -54,6 +54,8 @@ impl RequestRunner<'_> {
         seed: u64,
         txn: &mut Transaction,
     ) -> Result<bool> {
+        let failed = response.error.as_ref().map(|_| jobs::read(txn, &step.id)).transpose()?;
+        let cause = failed.flatten().and_then(|job| job.cause);
         let is_done = step::settle(txn, &step.id, step.version, response, seed)?;
         let Some(error) = response.error.as_ref().filter(|_| is_done) else { return Ok(is_done) };
         let next = match jobs::read(txn, &step.id)? {
@@ -69,10 +71,9 @@ impl RequestRunner<'_> {
             }
             _ => "last attempt".to_owned(),
         };
-        self.executor
-            .stats
-            .logs
-            .push(self.bucket, Logged::of_send(&step.id, txn.clock(), format!("{error} ({next})")));
+        let (kind, message) = (LogKind::Failure(None), format!("{error} ({next})"));
+        let entry = Logged::of_send((&step.id, cause), txn.clock(), kind, message);
+        self.executor.stats.logs.push(self.bucket, entry);
         Ok(true)
     }
 
@@ -141,7 +142,14 @@ fn prepare(
         (references::resolve(txn, due.work.clone())?, &mut call.job)
     {
         let secrets = references::quoted(txn, args.as_deref(), response.as_ref())?;
-        *job = Arc::new(JobContext { id: job.id.clone(), args, response, secrets, ..**job });
+        *job = Arc::new(JobContext {
+            id: job.id.clone(),
+            route: job.route.clone(),
+            args,
+            response,
+            secrets,
+            ..**job
+        });
     }
     static NOBODY: Credential = Credential::NONE;
     let caller = Caller::new(&NOBODY, true, &script, txn);

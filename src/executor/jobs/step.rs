@@ -42,12 +42,14 @@ impl Action {
         let context = JobContext {
             id: id.to_string(),
             args,
+            route: job.route,
             due: job.due,
             attempt: job.attempts.saturating_add(1),
             response,
             secrets: Vec::new(),
         };
-        let call = ScriptCall::new(script, Default::default(), HttpRequest::default());
+        let request = HttpRequest { cause: job.cause, ..HttpRequest::default() };
+        let call = ScriptCall::new(script, Default::default(), request);
         Action::Fire(ScriptCall { job: Some(Arc::new(context)), ..call }, Arc::clone(batch))
     }
 }

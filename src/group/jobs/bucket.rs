@@ -13,6 +13,7 @@ use futures::{FutureExt, StreamExt};
 use tokio::time::Instant;
 
 use super::pace::Pace;
+use super::runs::Run;
 use super::send;
 use crate::config::Task;
 use crate::error::{Error, Result};
@@ -277,7 +278,13 @@ async fn fire(group: Group, bucket: BucketId, lane: String, batch: Vec<(Due, Job
     );
     let step = async |(due, job): (Due, Job)| {
         let (id, version, repeats) = (due.id(), job.version, job.repeats());
+        let run = Run::of(&job);
         let result = group.step(bucket, id.clone(), version, Action::of(&id, job, &time)).await;
+        match result {
+            Ok(StepResult::Done) => run.record(&group, bucket, &id, None),
+            Ok(StepResult::Failed) => run.record_failure(&group, bucket, &id),
+            _ => {}
+        }
         if mutant::is(Mutant::JobRemovedLater) && result == Ok(StepResult::Done) {
             let _ = group
                 .run(bucket, BucketRequest::ChangeJobs(Box::new(Change::Cancel(id))), None)

@@ -4,6 +4,7 @@
 
 mod bucket;
 mod pace;
+mod runs;
 mod send;
 pub(super) mod shared;
 
@@ -86,6 +87,17 @@ impl Group {
             }
         }
         all
+    }
+
+    /// The failed jobs of all buckets; 0 on a follower.
+    #[must_use]
+    pub fn failed_jobs(&self) -> u64 {
+        let failed: Vec<_> = (self.0.jobs.figures.lock().iter())
+            .map(|(bucket, (scheduler, _))| (*bucket, scheduler.failed))
+            .filter(|(_, failed)| *failed > 0)
+            .collect();
+        let of_existing = failed.into_iter().filter(|(bucket, _)| self.applied(*bucket).is_ok());
+        of_existing.map(|(_, failed)| failed).sum()
     }
 
     /// A view of a bucket's applied state.

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::task::JoinHandle;
 
+use super::runs::Run;
 use super::shared::{SendPlace, Shared};
 use crate::clock::ClockAndRandom;
 use crate::error::{Error, Missing, Result};
@@ -80,7 +81,11 @@ async fn run(group: &Group, bucket: BucketId, id: &JobId, job: Job) -> Sent {
     // While the disk is full, the response waits here: sending again would be worse.
     loop {
         match group.step(bucket, id.clone(), version, Action::Settle(response.clone())).await {
-            Ok(settled) => return Sent { is_settled: settled == StepResult::Done, pause },
+            Ok(settled) => {
+                // Also if the job was cancelled meanwhile: the request has been made.
+                Run::of(&job).record(group, bucket, id, response.error.as_deref());
+                return Sent { is_settled: settled == StepResult::Done, pause };
+            }
             Err(Error::NotFound { what: Missing::Bucket, .. }) => return Sent::default(),
             Err(_) => tokio::time::sleep(PAUSE).await,
         }
@@ -95,16 +100,19 @@ async fn request(
     version: u64,
 ) -> Result<Option<Response>> {
     let (mut masked, now) = (Secrets::default(), group.now_ms());
-    let (name, prepared, wake) = {
+    let (name, cause, prepared, wake) = {
         let (_, mut txn) = group.applied(bucket)?;
         let job = jobs::read(&mut txn, id)?
             .filter(|job| job.version == version && group.is_ready_leader());
-        let Some(Job { work: Work::Send(mut send), wake, .. }) = job else { return Ok(None) };
+        let Some(Job { work: Work::Send(mut send), wake, cause, .. }) = job else {
+            return Ok(None);
+        };
         if mutant::is(Mutant::NewKeyPerAttempt) {
             send.key += &version.to_string();
         }
         (
             send.endpoint.clone(),
+            cause,
             with_secrets(&mut txn, send, &mut masked),
             if mutant::is(Mutant::SendBeforeClaim) { u64::MAX } else { wake },
         )
@@ -118,7 +126,8 @@ async fn request(
                 Duration::from_millis(endpoint.timeout_ms().min(left)),
                 members(&group.0.raft, &group.0.jobs.listen),
             );
-            let attempt = Attempt { send: &send, endpoint: &endpoint, now, timeout, members };
+            let attempt =
+                Attempt { send: &send, endpoint: &endpoint, now, timeout, members, cause };
             group.0.jobs.outbound.send(&attempt).await
         }
         Err(Error::Invalid(why)) => Response::failed(why),
@@ -134,11 +143,12 @@ pub(in crate::group) fn fetcher(
     clock: Arc<ClockAndRandom>,
 ) -> Fetcher {
     let (outbound, listen) = (Arc::clone(&shared.outbound), shared.listen.clone());
-    Arc::new(move |Fetch { send, endpoint, masked, .. }, timeout| {
+    Arc::new(move |Fetch { send, endpoint, masked, cause, .. }, timeout| {
         let (outbound, now, members) =
             (Arc::clone(&outbound), clock.now_ms(), members(&raft, &listen));
         Box::pin(async move {
-            let attempt = Attempt { send: &send, endpoint: &endpoint, now, timeout, members };
+            let attempt =
+                Attempt { send: &send, endpoint: &endpoint, now, timeout, members, cause };
             outcome(&send.endpoint, outbound.fetch(&attempt).await, &masked)
         })
     })

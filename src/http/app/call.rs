@@ -56,6 +56,7 @@ pub(crate) fn script_call(head: &RequestHead, body: Bytes) -> Result<ScriptCall>
         body,
         fields: site.query.beyond_vars(&form, &[]),
         app: Some(AppRequest { form_error, ..site.request.clone() }),
+        cause: Some(head.cause),
     };
     Ok(ScriptCall::new(ScriptName::parse(MAIN)?, vars, request))
 }

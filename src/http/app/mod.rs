@@ -26,7 +26,7 @@ use super::request::names::Others;
 use super::request::site::{SITE, Site, host_of_url, origin_of};
 use super::response::failure::{error_response, large_head_response};
 use super::response::{APPLIED, Outcome, etag, with_applied};
-use super::run::{TRACE, run, trace};
+use super::run::{run, trace};
 use super::server::proxies;
 use super::server::state::ServerState;
 use crate::api::parameters::IF_MATCH;
@@ -173,7 +173,7 @@ async fn execute(
     endpoint: Result<&Endpoint>,
     body: Body,
 ) -> Outcome {
-    match head.headers.contains_key(TRACE) {
+    match head.trace.is_some() {
         true => trace(server, head, endpoint, body).boxed().await,
         false => run(server, head, endpoint, body).await,
     }

@@ -17,6 +17,7 @@ use crate::http::request::websocket::is_same_origin;
 use crate::http::response;
 use crate::http::server::state::ServerState;
 use crate::kv::App;
+use crate::kv::cause::REQUEST_ID;
 use crate::kv::web::Web;
 
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
@@ -139,7 +140,8 @@ impl Access {
         match self {
             Access::Listed(origin) => {
                 // With credentials, `*` is no wildcard.
-                let names: Vec<_> = headers.keys().map(HeaderName::as_str).collect();
+                let names: Vec<_> =
+                    headers.keys().map(HeaderName::as_str).chain([REQUEST_ID]).collect();
                 let exposed = HeaderValue::try_from(names.join(", "));
                 headers.extend(exposed.map(|names| (ACCESS_CONTROL_EXPOSE_HEADERS, names)));
                 headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone());

@@ -10,6 +10,7 @@ use crate::api::parameters::{CURSOR, FORMAT, FROM, LIMIT, PREFIX, WAIT, WRITES};
 use crate::api::{self, paths};
 use crate::http::handlers::{backup, bucket_list, cluster, health, index};
 use crate::http::request::names::Others;
+use crate::kv::Role::{Backup, Monitor, Operate};
 
 const STATUS: &[Media] = &[json::<api::Status>("Status")];
 const VERSIONS: &[Media] = &[json::<api::Versions>("Versions")];
@@ -105,6 +106,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "digest",
         summary: "Get checksums of this node's state; bucket names only with the admin key",
+        roles: &[Monitor, Operate],
         path: paths::DIGEST,
         returns: &[json::<api::Digest>("Digest")],
         errors: &[Corrupt],
@@ -115,6 +117,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "listBuckets",
         summary: "List all buckets by name, with their sizes",
+        roles: &[Monitor, Operate],
         path: paths::BUCKETS,
         parameters: &[PREFIX, CURSOR, LIMIT, FORMAT],
         returns: &[TEXT, json::<Vec<api::BucketSize>>("Buckets"), LINES],
@@ -125,14 +128,16 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "copyState",
         summary: "Copy all rows of this node for a backup, as length-prefixed parts",
+        roles: &[Backup],
         path: paths::BACKUP_STATE,
         audit: Some("copy all data"),
-        handler: |server, _, _| backup::state(server).boxed(),
+        handler: |server, head, _| backup::state(server, head).boxed(),
         ..COPY
     },
     Endpoint {
         id: "copyLog",
         summary: "Copy the applied log entries of this node for a backup, as length-prefixed parts",
+        roles: &[Backup],
         path: paths::BACKUP_LOG,
         parameters: &[FROM],
         errors: &[Conflict],
@@ -143,6 +148,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "addMember",
         summary: "Add a node as a learner",
+        // No role: the leader sends all data to the address that the caller names.
         path: paths::MEMBERS,
         body: &[json::<api::AddMember>("AddMember")],
         audit: Some("add a member"),
@@ -152,6 +158,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "removeMember",
         summary: "Remove a node; its ID cannot be reused",
+        roles: &[Operate],
         method: Method::DELETE,
         path: "/-/cluster/members/{node}",
         audit: Some("remove a member"),
@@ -161,6 +168,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "promote",
         summary: "Make a learner a voter",
+        roles: &[Operate],
         path: "/-/cluster/members/{node}/promote",
         parameters: &[WAIT],
         audit: Some("promote a member"),
@@ -170,6 +178,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "canStop",
         summary: "Test whether writes would continue without a member; 409 if not",
+        roles: &[Monitor, Operate],
         path: "/-/cluster/members/{node}/can-stop",
         audit: Some("test if a member can stop"),
         handler: |server, head, _| cluster::can_stop(server, head).boxed(),
@@ -178,6 +187,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "transferLeader",
         summary: "Transfer leadership to a voter",
+        roles: &[Operate],
         path: paths::LEADER,
         body: &[json::<api::TransferLeader>("TransferLeader")],
         audit: Some("move leadership"),
@@ -188,6 +198,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "snapshot",
         summary: "Take a snapshot on this node",
+        roles: &[Operate],
         path: paths::SNAPSHOT,
         runs: Runs::Node,
         audit: Some("take a snapshot"),
@@ -198,6 +209,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "checkData",
         summary: "Start a scrub on all members; the status shows the results",
+        roles: &[Operate],
         path: paths::CHECK,
         audit: Some("check the data"),
         metric: "integrity",
@@ -207,6 +219,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "renewData",
         summary: "Resync this node from the leader; the status shows when it is done",
+        roles: &[Operate],
         path: paths::RENEW,
         runs: Runs::Node,
         audit: Some("get a new copy of the data"),
@@ -226,6 +239,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "raiseVersion",
         summary: "Raise the cluster version as far as all members allow; older binaries cannot rejoin",
+        roles: &[Operate],
         path: paths::VERSION,
         // The leader may be too old to know this path.
         runs: Runs::Node,

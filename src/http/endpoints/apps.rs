@@ -8,14 +8,16 @@ use super::model::{
 };
 use crate::api::ErrorCode::{BucketNotFound, IndexNotReady, PreconditionFailed};
 use crate::api::app::{
-    AppInfo, AppPush, BindHost, DryRunRequest, HostInfo, PUSH_BYTES_MAX, Pushed,
+    AppInfo, AppPush, BindHost, DryRunRequest, HostInfo, PUSH_BYTES_MAX, PastPush, Pushed,
 };
 use crate::api::jobs::{JobInfo, PutJob, SchedulerChange, SchedulerInfo};
 use crate::api::logs::LogEntry;
 use crate::api::parameters::*;
 use crate::api::{DryRun, paths, schema};
+use crate::http::handlers::logs::Source;
 use crate::http::handlers::{dry_request, hosts, jobs, logs, push, secrets};
 use crate::http::request::body::BodyLimit;
+use crate::kv::Role::{Deploy, Export, Jobs, Logs, Monitor, Operate};
 use crate::kv::limits::SECRET_BYTES_MAX;
 
 const READ: Endpoint = Endpoint {
@@ -61,6 +63,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "pushApp",
         summary: "Replace the scripts, files and settings of the app in one transaction",
+        roles: &[Deploy],
         parameters: &[IF_APP_VERSION, IF_NO_APP, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
         body: &[media(JSON, "AppPush", schema::nullable::<AppPush>)],
         limit: BodyLimit::fixed("a push", PUSH_BYTES_MAX),
@@ -74,14 +77,25 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "getApp",
         summary: "Get the settings of the app, and the hashes of its scripts and files",
+        roles: &[Deploy, Export],
         returns: &[json::<AppInfo>("App")],
         headers: &["ETag"],
         handler: |server, head, _| push::describe(server, head).boxed(),
         ..READ
     },
     Endpoint {
+        id: "listPushes",
+        summary: "List the last pushes, oldest first, with the credential that made each",
+        roles: &[Deploy, Logs],
+        path: "/-/buckets/{bucket}/app/history",
+        returns: &[json::<Vec<PastPush>>("Pushes")],
+        handler: |server, head, _| push::history(server, head).boxed(),
+        ..READ
+    },
+    Endpoint {
         id: "getAppFile",
         summary: "Get the content of a static file",
+        roles: &[Deploy, Export],
         path: "/-/buckets/{bucket}/app/files/{file}",
         returns: &[Media { kind: "application/octet-stream", ..BYTES }],
         handler: |server, head, _| push::read_file(server, head).boxed(),
@@ -91,6 +105,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "listSecrets",
         summary: "List the names of the secrets",
+        roles: &[Deploy],
         path: "/-/buckets/{bucket}/secrets/",
         parameters: &[FORMAT],
         returns: &[TEXT, json::<Vec<String>>("Names"), LINES],
@@ -101,6 +116,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "setSecret",
         summary: "Set a secret to the body",
+        roles: &[Deploy],
         body: &[BYTES],
         limit: BodyLimit::fixed("a secret", SECRET_BYTES_MAX),
         audit: Some("set a secret"),
@@ -110,6 +126,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "deleteSecret",
         summary: "Delete a secret",
+        roles: &[Deploy],
         method: Method::DELETE,
         audit: Some("delete a secret"),
         handler: |server, head, body| secrets::change(server, head, body).boxed(),
@@ -118,17 +135,27 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "listLogs",
         summary: "List recent log lines, failures and slow calls from all nodes",
-        parameters: &[LOG_SCRIPT, LOG_REQUEST, LOG_LIMIT, LOG_CURSOR, FORMAT],
+        roles: &[Logs],
+        parameters: &[LOG_SCRIPT, LOG_REQUEST, LOG_LEVEL, LOG_TEXT, LOG_LIMIT, LOG_CURSOR, FORMAT],
         returns: &[TEXT, json::<Vec<LogEntry>>("LogEntries"), LINES],
         headers: &["X-Kvdb-Cursor", "X-Kvdb-Truncated"],
-        handler: |server, head, _| logs::list(server, head).boxed(),
+        handler: |server, head, _| logs::list(server, head, Source::Log).boxed(),
         ..LOGS
     },
     Endpoint {
         id: "followLogs",
         summary: "Stream them as server-sent events",
+        roles: &[Logs],
         selected_by: &[FOLLOW],
-        parameters: &[LOG_SCRIPT, LOG_REQUEST, LOG_LIMIT, LOG_CURSOR, LOG_EVENT_ID],
+        parameters: &[
+            LOG_SCRIPT,
+            LOG_REQUEST,
+            LOG_LEVEL,
+            LOG_TEXT,
+            LOG_LIMIT,
+            LOG_CURSOR,
+            LOG_EVENT_ID,
+        ],
         returns: &[media("text/event-stream", "Events", schema::of::<String>)],
         handler: |server, head, _| logs::follow(server, head).boxed(),
         ..LOGS
@@ -136,6 +163,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "tryRequest",
         summary: "Run a source with a request, and discard its writes",
+        roles: &[Deploy],
         method: Method::POST,
         path: "/-/buckets/{bucket}/dry-run",
         body: &[json::<DryRunRequest>("DryRunRequest")],
@@ -149,6 +177,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "listJobs",
         summary: "List the jobs by ID, without their payloads",
+        roles: &[Deploy, Jobs],
         path: "/-/buckets/{bucket}/jobs/",
         parameters: &[JOB_STATE, JOB_PREFIX, JOB_LIMIT, CURSOR, FORMAT],
         returns: &[TEXT, json::<Vec<JobInfo>>("Jobs"), LINES],
@@ -158,8 +187,20 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         ..READ
     },
     Endpoint {
+        id: "listJobRuns",
+        summary: "List recent attempts of jobs from all nodes, as log entries",
+        roles: &[Jobs, Logs],
+        path: "/-/buckets/{bucket}/runs",
+        parameters: &[LOG_SCRIPT, LOG_REQUEST, LOG_LEVEL, LOG_TEXT, LOG_LIMIT, LOG_CURSOR, FORMAT],
+        returns: &[TEXT, json::<Vec<LogEntry>>("LogEntries"), LINES],
+        headers: &["X-Kvdb-Cursor", "X-Kvdb-Truncated"],
+        handler: |server, head, _| logs::list(server, head, Source::JobRuns).boxed(),
+        ..LOGS
+    },
+    Endpoint {
         id: "getJob",
         summary: "Get a job with its progress",
+        roles: &[Jobs],
         path: JOB.path,
         returns: &[json::<JobInfo>("Job")],
         metric: "job",
@@ -169,6 +210,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "putJob",
         summary: "Create or replace a job",
+        roles: &[Deploy],
         body: &[json::<PutJob>("PutJob")],
         limit: BodyLimit::fixed("a job", JOB_BYTES_MAX),
         audit: Some("put a job"),
@@ -177,6 +219,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "runJob",
         summary: "Run a job now, or retry a failed one",
+        roles: &[Jobs],
         method: Method::POST,
         audit: Some("run a job"),
         ..JOB
@@ -184,6 +227,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "cancelJob",
         summary: "Cancel a job",
+        roles: &[Jobs],
         method: Method::DELETE,
         audit: Some("cancel a job"),
         ..JOB
@@ -191,6 +235,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "getScheduler",
         summary: "Count the jobs, and tell whether they are paused",
+        roles: &[Deploy, Jobs, Monitor, Operate],
         method: Method::GET,
         returns: &[json::<SchedulerInfo>("Scheduler")],
         handler: |server, head, _| jobs::status(server, head).boxed(),
@@ -199,6 +244,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "changeScheduler",
         summary: "Pause or resume the jobs",
+        roles: &[Jobs, Operate],
         body: &[json::<SchedulerChange>("SchedulerChange")],
         audit: Some("pause or resume jobs"),
         handler: |server, head, body| jobs::pause_or_resume(server, head, body).boxed(),
@@ -207,6 +253,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "listHosts",
         summary: "List the bound hosts",
+        roles: &[Monitor, Operate],
         path: paths::HOSTS,
         parameters: &[FORMAT],
         needs: Needs::Admin,

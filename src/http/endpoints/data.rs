@@ -8,9 +8,12 @@ use super::model::{
 };
 use crate::api::parameters::*;
 use crate::api::{self, ErrorCode, data, schema};
-use crate::http::handlers::{backup, buckets, keys, list, prefix, tokens, transaction, watch};
+use crate::http::handlers::{
+    access, backup, buckets, keys, list, prefix, tokens, transaction, watch,
+};
 use crate::http::request::body::BodyLimit;
 use crate::http::request::names::Others;
+use crate::kv::Role::{self, Export};
 use crate::kv::limits::TRANSACTION_BYTES_MAX;
 use crate::kv::{Deleted, Results};
 
@@ -123,7 +126,9 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "exportBucket",
         summary: "Export the bucket with its scripts",
+        roles: &[Export],
         selected_by: &[EXPORT],
+        audit: Some("export a bucket"),
         returns: &[LINES],
         handler: |server, head, _| backup::export(server, head).boxed(),
         ..KEYS
@@ -187,6 +192,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "showPolicy",
         summary: "Get the policy without its keys, and the size of the bucket",
+        roles: Role::OF_BUCKET,
         path: "/{bucket}",
         parameters: &[POLICY],
         returns: &[json::<api::BucketInfo>("Policy")],
@@ -233,8 +239,9 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         path: TOKENS.path,
         parameters: &[FORMAT],
         returns: &[TEXT, json::<Vec<api::TokenInfo>>("Tokens"), LINES],
+        headers: &["X-Kvdb-Truncated"],
         metric: "token",
-        handler: |server, head, _| tokens::list(server, head).boxed(),
+        handler: |server, head, _| access::list_tokens(server, head).boxed(),
         ..READ
     },
     Endpoint {

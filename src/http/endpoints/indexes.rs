@@ -11,6 +11,7 @@ use crate::api::parameters::*;
 use crate::api::schema;
 use crate::http::handlers::{index_queries, indexes, migrations};
 use crate::http::request::body::BodyLimit;
+use crate::kv::Role::{Deploy, Indexes};
 use crate::kv::index::{Definition, IndexInfo, Verified};
 use crate::kv::migration::{Migration, Start};
 
@@ -45,6 +46,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "listIndexes",
         summary: "List the indexes with their states",
+        roles: &[Deploy, Indexes],
         path: "/-/buckets/{bucket}/indexes/",
         parameters: &[FORMAT],
         returns: &[TEXT, json::<Vec<IndexInfo>>("Indexes"), LINES],
@@ -54,6 +56,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "createIndex",
         summary: "Start to build an index, unless it has this definition already",
+        roles: &[Deploy, Indexes],
         method: Method::PUT,
         parameters: &[STAGED, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
         body: &[media(JSON, "IndexDefinition", schema::nullable::<Definition>)],
@@ -65,6 +68,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "rebuildIndex",
         summary: "Start to build an index again, beside the one in use",
+        roles: &[Deploy, Indexes],
         method: Method::POST,
         returns: &[json::<IndexInfo>("Index")],
         audit: Some("rebuild an index"),
@@ -73,6 +77,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "dropIndex",
         summary: "Drop an index",
+        roles: &[Deploy, Indexes],
         method: Method::DELETE,
         audit: Some("drop an index"),
         ..WRITE
@@ -80,6 +85,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "verifyIndex",
         summary: "Compare a part of an index with its records",
+        roles: &[Deploy, Indexes],
         path: "/-/buckets/{bucket}/indexes/{index}/verify",
         parameters: &[CURSOR],
         returns: &[json::<Verified>("Verified")],
@@ -143,6 +149,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "listMigrations",
         summary: "List the migrations with their progress",
+        roles: &[Deploy],
         path: "/-/buckets/{bucket}/migrations/",
         parameters: &[FORMAT],
         returns: &[TEXT, json::<Vec<Migration>>("Migrations"), LINES],
@@ -153,6 +160,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "getMigration",
         summary: "Get the progress of a migration",
+        roles: &[Deploy],
         method: Method::GET,
         parameters: &[],
         runs: Runs::Replica,
@@ -162,6 +170,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "startMigration",
         summary: "Start or resume running a script once for each key under a prefix",
+        roles: &[Deploy],
         method: Method::PUT,
         body: &[media(JSON, "StartMigration", schema::nullable::<Start>)],
         limit: BODY,
@@ -171,6 +180,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "stopMigration",
         summary: "Stop a migration, and keep its progress",
+        roles: &[Deploy],
         method: Method::DELETE,
         audit: Some("stop a migration"),
         ..MIGRATE

@@ -1,8 +1,9 @@
 //! The endpoint table: routing, limits, audit lines, metrics and the OpenAPI document all come from it.
 //!
-//! Its rows are in [`data`], [`scripts`], [`apps`], [`indexes`] and [`admin`], like the pages of the API reference. New endpoints belong under `/-/`:
+//! Its rows are in [`data`], [`scripts`], [`apps`], [`indexes`], [`access`] and [`admin`], like the pages of the API reference. New endpoints belong under `/-/`:
 //! any other path or parameter would take away a key name or a script's argument.
 
+mod access;
 mod admin;
 mod apps;
 mod data;
@@ -22,9 +23,16 @@ use crate::error::{Error, Missing, Result};
 
 /// All endpoints.
 pub(super) fn all() -> impl Iterator<Item = &'static Endpoint> {
-    [data::ENDPOINTS, scripts::ENDPOINTS, apps::ENDPOINTS, indexes::ENDPOINTS, admin::ENDPOINTS]
-        .into_iter()
-        .flatten()
+    [
+        data::ENDPOINTS,
+        scripts::ENDPOINTS,
+        apps::ENDPOINTS,
+        indexes::ENDPOINTS,
+        access::ENDPOINTS,
+        admin::ENDPOINTS,
+    ]
+    .into_iter()
+    .flatten()
 }
 
 /// The endpoints of one path.

@@ -19,6 +19,7 @@ use crate::http::request::names::{Ignored, Others};
 use crate::http::request::text::is_on;
 use crate::http::response::Outcome;
 use crate::http::server::state::ServerState;
+use crate::kv::Role;
 
 /// Handles a request on the node where its endpoint runs.
 pub(crate) type Handler = for<'a> fn(
@@ -44,6 +45,8 @@ pub(crate) struct Endpoint {
     /// Added to the error for a parameter that it does not take.
     pub(crate) advice: &'static str,
     pub(crate) needs: Needs,
+    /// The roles of named tokens that it accepts, too.
+    pub(crate) roles: &'static [Role],
     /// True if the cluster's version must allow apps.
     pub(crate) needs_apps: bool,
     pub(crate) runs: Runs,
@@ -199,6 +202,7 @@ pub(crate) const DEFAULT: Endpoint = Endpoint {
     others: Others::Rejected(&[]),
     advice: "",
     needs: Needs::Nothing,
+    roles: &[],
     needs_apps: false,
     runs: Runs::Node,
     body: &[],

@@ -15,6 +15,7 @@ use crate::api::{self, data, schema};
 use crate::http::handlers::{batch, dry_run, script_call, scripts};
 use crate::http::request::body::BodyLimit;
 use crate::http::request::names::Others;
+use crate::kv::Role::{Deploy, Export, Logs};
 use crate::kv::limits::SCRIPT_SOURCE_BYTES_MAX;
 
 const SOURCE_LIMIT: BodyLimit = BodyLimit::fixed("a script", SCRIPT_SOURCE_BYTES_MAX);
@@ -75,6 +76,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "scriptSource",
         summary: "Get the source",
+        roles: &[Deploy, Export],
         selected_by: &[SOURCE],
         parameters: &[SCRIPT_VERSION],
         errors: &[ScriptNotFound, ScriptVersionNotFound],
@@ -85,6 +87,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "scriptVersions",
         summary: "List the retained versions, oldest first",
+        roles: &[Deploy, Export],
         selected_by: &[VERSIONS],
         parameters: &[FORMAT],
         returns: LISTED,
@@ -94,6 +97,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "scriptMetrics",
         summary: "Get this node's statistics",
+        roles: &[Logs],
         selected_by: &[METRICS],
         // Nodes collect `?failures` from each other this way.
         others: Others::Rejected(&["failures"]),
@@ -104,6 +108,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "scriptFailures",
         summary: "List recent failures on all nodes",
+        roles: &[Logs],
         selected_by: &[FAILURES],
         parameters: &[FORMAT],
         returns: &[TEXT, json::<Vec<api::ScriptFailure>>("ScriptFailures"), FAILURE_LINES],
@@ -114,6 +119,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "putScript",
         summary: "Upload a script, and return its version",
+        roles: &[Deploy],
         method: Method::PUT,
         parameters: &[READONLY, RUN_AS, IF_MATCH, IF_ABSENT, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
         body: &[TEXT],
@@ -128,6 +134,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "rollBackScript",
         summary: "Make an earlier version current",
+        roles: &[Deploy],
         selected_by: &[ROLLBACK],
         returns: &[TEXT],
         errors: &[ScriptNotFound, ScriptVersionNotFound],
@@ -138,6 +145,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "deleteScript",
         summary: "Delete a script",
+        roles: &[Deploy],
         method: Method::DELETE,
         audit: Some("remove a script"),
         handler: |server, head, body| scripts::delete(server, head, body).boxed(),
@@ -146,6 +154,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "listScripts",
         summary: "List the scripts",
+        roles: &[Deploy, Export],
         parameters: &[FORMAT],
         returns: LISTED,
         handler: |server, head, _| scripts::list(server, head).boxed(),
@@ -154,6 +163,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "tryScript",
         summary: "Run the script in the body, and discard its writes",
+        roles: &[Deploy],
         method: Method::POST,
         selected_by: &[DRY_RUN, DRY_RUN_AS],
         others: Others::Passed,

@@ -3,9 +3,12 @@
 //! An answer with parts is a sequence of parts, each behind its length (4 bytes, little endian). An empty part ends it: without one,
 //! the answer broke off.
 
+use std::sync::Arc;
+
 use axum::body::Body;
+use axum::response::Response;
 use bytes::Bytes;
-use futures::stream;
+use futures::{StreamExt, stream};
 use http::{HeaderValue, StatusCode};
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -18,17 +21,17 @@ use crate::http::server::state::ServerState;
 const PARTS: HeaderValue = HeaderValue::from_static("application/octet-stream");
 
 /// `GET /-/backup/state`: the description of the state in JSON, then all of its rows.
-pub(crate) async fn state(server: &ServerState) -> Outcome {
+pub(crate) async fn state(server: &Arc<ServerState>, head: &RequestHead) -> Outcome {
     let permit = server.admission.admit_backup()?;
-    Ok(answer(server.node.group().copy_state().await?, permit))
+    Ok(until_revoked(server, head, answer(server.node.group().copy_state().await?, permit)))
 }
 
 /// `GET /-/backup/log?from=INDEX`: the applied entries of the log from there on.
-pub(crate) async fn log(server: &ServerState, head: &RequestHead) -> Outcome {
+pub(crate) async fn log(server: &Arc<ServerState>, head: &RequestHead) -> Outcome {
     let from = head.query.count("from", 0)? as u64;
     let permit = server.admission.admit_backup()?;
     match server.node.group().copy_log(from).await? {
-        Some(parts) => Ok(answer(parts, permit)),
+        Some(parts) => Ok(until_revoked(server, head, answer(parts, permit))),
         None => {
             let text =
                 format!("entry {from} is no longer in this node's log: a new base is needed");
@@ -38,7 +41,7 @@ pub(crate) async fn log(server: &ServerState, head: &RequestHead) -> Outcome {
 }
 
 /// `GET /BUCKET/?export`: a bucket as lines of JSON, for its owner.
-pub(crate) async fn export(server: &ServerState, head: &RequestHead) -> Outcome {
+pub(crate) async fn export(server: &Arc<ServerState>, head: &RequestHead) -> Outcome {
     let bucket = head.bucket()?;
     let permit = server.admission.admit_backup()?;
     let parts = server.node.group_for(bucket).export(bucket, &head.credential()?).await?;
@@ -53,10 +56,20 @@ pub(crate) async fn export(server: &ServerState, head: &RequestHead) -> Outcome 
     });
     let mut response = respond(StatusCode::OK, JSON_LINES, Bytes::new());
     *response.body_mut() = Body::from_stream(pieces);
-    Ok(response)
+    Ok(until_revoked(server, head, response))
 }
 
-fn answer(parts: PartStream, permit: OwnedSemaphorePermit) -> axum::response::Response {
+/// Breaks a download off once its credential is revoked or has expired. A large one can take hours.
+fn until_revoked(server: &Arc<ServerState>, head: &RequestHead, response: Response) -> Response {
+    let (server, head) = (Arc::clone(server), head.clone());
+    let check = move |piece| match server.identify(&head) {
+        Ok(None) => Err(axum::Error::new("the credential is no longer valid")),
+        _ => piece,
+    };
+    response.map(|body| Body::from_stream(body.into_data_stream().map(check)))
+}
+
+fn answer(parts: PartStream, permit: OwnedSemaphorePermit) -> Response {
     let pieces = stream::unfold((parts, permit), async |(mut parts, permit)| {
         let part = parts.recv().await?;
         let length = u32::try_from(part.len()).unwrap_or(u32::MAX).to_le_bytes();

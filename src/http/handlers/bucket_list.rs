@@ -10,6 +10,7 @@ use crate::http::request::head::RequestHead;
 use crate::http::response::format::{Format, format_rows};
 use crate::http::response::{CURSOR, Outcome, TRUNCATED};
 use crate::http::server::state::ServerState;
+use crate::kv::jobs::Scheduler;
 use crate::kv::limits::LIST_LIMIT_DEFAULT;
 use crate::kv::{BucketId, DIRECTORY, Table, View, keyspace, store};
 
@@ -24,9 +25,10 @@ pub(crate) async fn list(server: &ServerState, head: &RequestHead) -> Outcome {
     let page = tokio::task::spawn_blocking(read).await;
     let (buckets, is_cut) = page.map_err(|e| Error::Internal(format!("buckets: {e}")))??;
     let mut response = format_rows(&buckets, format, |bucket| {
-        let BucketSize { id, revision, keys, bytes, scripts, tokens } = bucket;
+        let BucketSize { id, revision, keys, bytes, scripts, tokens, failed_jobs } = bucket;
+        let failed = failed_jobs.map(|jobs| format!(" failed_jobs={jobs}")).unwrap_or_default();
         format!(
-            "{id} revision={revision} keys={keys} bytes={bytes} scripts={scripts} tokens={tokens}"
+            "{id} revision={revision} keys={keys} bytes={bytes} scripts={scripts} tokens={tokens}{failed}"
         )
     })?;
     if is_cut && let Some(last) = buckets.last() {
@@ -58,6 +60,9 @@ fn read_page(
         let id: BucketId = encoding::decode("directory row", &row?.1)?;
         let Some(meta) = store::meta(view, id)? else { continue };
         let counts = meta.counts;
+        let scheduler = store::row(view, id, &Scheduler::row())?;
+        let scheduler: Option<Scheduler> =
+            scheduler.map(|row| encoding::decode("scheduler", &row)).transpose()?;
         buckets.push(BucketSize {
             id: meta.name,
             revision: meta.revision,
@@ -65,6 +70,7 @@ fn read_page(
             bytes: counts.bytes,
             scripts: counts.scripts,
             tokens: counts.tokens,
+            failed_jobs: scheduler.map(|own| own.failed).filter(|failed| *failed > 0),
         });
     }
     Ok((buckets, false))

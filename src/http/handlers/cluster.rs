@@ -30,7 +30,7 @@ pub(crate) async fn digest(server: &ServerState, head: &RequestHead) -> Outcome 
     let node = server.node.clone();
     let digest = tokio::task::spawn_blocking(move || node.group().digest()).await;
     let mut digest = digest.map_err(|e| Error::Internal(format!("digest: {e}")))??;
-    if server.check_admin(head).is_err() {
+    if server.check_admin(head).await.is_err() {
         digest.buckets.iter_mut().for_each(|bucket| bucket.name.clear());
     }
     Ok(response::json(&digest)?)

@@ -67,6 +67,7 @@ fn job_call(
     let (args, response) =
         (args.map(|args| args.to_string()), response.map(|response| response.build()).transpose()?);
     let job = JobContext {
+        route: None,
         id: NAME.to_owned(),
         args,
         due: server.node.group().now_ms(),

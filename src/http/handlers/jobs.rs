@@ -1,5 +1,7 @@
 //! Lists and changes the jobs of a bucket, and pauses or resumes them.
 
+use std::collections::BTreeMap;
+
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use bytes::Bytes;
@@ -8,7 +10,9 @@ use http::{HeaderValue, Method};
 use super::cluster::parse_json;
 use super::owner::{check_owner, read_as_owner};
 use crate::api::Applied;
-use crate::api::jobs::{JobInfo, Json, Paused, SchedulerChange, SchedulerInfo, State, target};
+use crate::api::jobs::{
+    JobInfo, JobSpec, Json, Paused, SchedulerChange, SchedulerInfo, State, target,
+};
 use crate::api::logs::one_line;
 use crate::api::time::show;
 use crate::error::{Error, Result};
@@ -20,7 +24,7 @@ use crate::http::response::{self, CURSOR, Outcome, TRUNCATED, from_result, with_
 use crate::http::server::state::ServerState;
 use crate::kv::jobs::{self, Change, JobId, Scheduler, references};
 use crate::kv::limits::LIST_LIMIT_DEFAULT;
-use crate::kv::{Operation, secrets};
+use crate::kv::{Cause, Operation, Transaction, secrets};
 
 const JOB_EXAMPLE: &str = r#"{"script":"NAME","delay":60}"#;
 
@@ -52,6 +56,7 @@ pub(crate) async fn list(server: &ServerState, head: &RequestHead) -> Outcome {
             })
             .collect::<Result<_>>()?;
         let next = rows.split_off(limit.min(rows.len())).pop();
+        name_blockers(txn, &mut rows)?;
         let mut response = format_rows(&rows, format, line)?;
         if let Some(cursor) =
             next.and_then(|next| HeaderValue::try_from(BASE64_URL_SAFE_NO_PAD.encode(next.id)).ok())
@@ -64,6 +69,19 @@ pub(crate) async fn list(server: &ServerState, head: &RequestHead) -> Outcome {
         Ok(response)
     })
     .await
+}
+
+/// Sets `blocked_by` of the queued jobs.
+fn name_blockers(txn: &Transaction, jobs: &mut [JobInfo]) -> Result<()> {
+    let mut firsts = BTreeMap::new();
+    for info in jobs.iter_mut().filter(|info| info.state == State::Queued) {
+        let Some(queue) = &info.job.queue else { continue };
+        if !firsts.contains_key(queue) {
+            firsts.insert(queue.clone(), jobs::first_in_queue(txn, queue, 0)?);
+        }
+        info.blocked_by = firsts.get(queue).and_then(Option::as_ref).map(JobId::to_string);
+    }
+    Ok(())
 }
 
 fn line(JobInfo { id, state, next, attempted, job, error, .. }: &JobInfo) -> String {
@@ -96,7 +114,7 @@ pub(crate) async fn change(
 ) -> Outcome {
     let (id, body) = (JobId::parse(placeholder(&head.args.name)?)?, body.read().await?);
     let change = match head.method {
-        Method::PUT => parse_job(id, &body)?,
+        Method::PUT => parse_job(id, &body, head.cause)?,
         Method::DELETE => Change::Cancel(id),
         _ => Change::Run(id),
     };
@@ -104,16 +122,18 @@ pub(crate) async fn change(
 }
 
 /// Tells the two forms apart first, so that an error names the field.
-fn parse_job(id: JobId, body: &Bytes) -> Result<Change> {
+fn parse_job(id: JobId, body: &Bytes, cause: Cause) -> Result<Change> {
     match parse_json::<serde_json::Map<String, Json>>(body, JOB_EXAMPLE)?.contains_key("job") {
         true => Ok(Change::Restore(id, parse_json(body, r#"{"id":…,"state":…,"job":{…}}"#)?)),
-        false => Ok(Change::Put(id, parse_json(body, JOB_EXAMPLE)?)),
+        false => {
+            Ok(Change::Put(id, JobSpec { cause: Some(cause), ..parse_json(body, JOB_EXAMPLE)? }))
+        }
     }
 }
 
 /// `GET /-/buckets/BUCKET/scheduler`, on the leader: its `--jobs` counts.
 pub(crate) async fn status(server: &ServerState, head: &RequestHead) -> Outcome {
-    let (bucket, is_admin) = (head.bucket()?, server.node.is_admin(&head.credential()?));
+    let (bucket, is_admin) = (head.bucket()?, server.is_operator(head).await?);
     let group = server.node.group_for(bucket);
     let mut txn =
         if is_admin { group.read(bucket).await? } else { check_owner(server, head).await? };
@@ -146,7 +166,7 @@ pub(crate) async fn pause_or_resume(
         SchedulerChange { paused: false, copy: false, overdue } => Change::Resume(overdue, cluster),
         _ => return Err(Error::invalid("`copy` is for pausing, and `overdue` for resuming").into()),
     });
-    from_result(match server.node.is_admin(&head.credential()?) {
+    from_result(match server.is_operator(head).await? {
         true => group.execute(bucket, BucketRequest::ChangeJobs(change), None).await,
         false => server.execute(head, &body, Operation::ChangeJobs(change)).await,
     })

@@ -1,4 +1,5 @@
-//! `GET /-/buckets/BUCKET/logs`: merges the log entries that each node keeps of a bucket.
+//! `GET /-/buckets/BUCKET/logs`: merges the log entries that each node keeps of a bucket. `…/runs` does the same for the
+//! attempts of its jobs.
 //!
 //! A cursor has the reader's position on every node, so it is valid at any of them.
 
@@ -10,11 +11,10 @@ use std::time::Duration;
 use axum::body::Body;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use http::header::AUTHORIZATION;
-use http::{HeaderMap, HeaderValue, Method};
+use http::HeaderValue;
 use serde::{Deserialize, Serialize};
 
-use super::owner::check_owner;
+use super::owner::{check_owner, peer_request};
 use super::watch::{LAST_EVENT_ID, event_stream};
 use crate::api::logs::{LogEntry, LogKind, one_line};
 use crate::api::{ErrorCode, paths};
@@ -25,11 +25,17 @@ use crate::http::response::format::{Format, format_rows};
 use crate::http::response::{self, Outcome, to_json};
 use crate::http::server::state::ServerState;
 use crate::kv::BucketId;
-use crate::peer::Forwarded;
 
 const LIMIT_DEFAULT: usize = 100;
 /// The interval at which a stream polls the nodes.
 const POLL: Duration = Duration::from_millis(250);
+
+/// The entries to read.
+#[derive(Clone, Copy)]
+pub(crate) enum Source {
+    Log,
+    JobRuns,
+}
 
 /// The position on each node.
 type Cursor = BTreeMap<u64, (u64, u64)>;
@@ -44,14 +50,14 @@ struct Page {
 }
 
 /// Lists entries, oldest first.
-pub(crate) async fn list(server: &ServerState, head: &RequestHead) -> Outcome {
+pub(crate) async fn list(server: &ServerState, head: &RequestHead, source: Source) -> Outcome {
     let cursor = parse_cursor(head.query.text("cursor").as_deref())?;
     if head.origin.hops > 0 {
         let bucket = check_owner(server, head).await?.bucket();
-        return Ok(response::json(&own_page(server, head, bucket, &cursor))?);
+        return Ok(response::json(&own_page(server, head, (source, bucket), &cursor))?);
     }
     let format = Format::of(head)?;
-    let page = gather(server, head, cursor).await?;
+    let page = gather(server, head, source, cursor).await?;
     let mut response = format_rows(&page.entries, format, ToString::to_string)?;
     if let Ok(cursor) = HeaderValue::try_from(format_cursor(&page.cursor)) {
         response.headers_mut().insert(paths::CURSOR, cursor);
@@ -68,12 +74,12 @@ pub(crate) async fn follow(server: &Arc<ServerState>, head: &RequestHead) -> Out
     let cursor = parse_cursor(head.header(&LAST_EVENT_ID).or(sent.as_deref()))?;
     let bucket = check_owner(server, head).await?.bucket();
     let permit = server.admission.admit_bucket_watch(bucket, server.admission.admit_watch()?)?;
-    let first = gather(server, head, cursor).await?;
+    let first = gather(server, head, Source::Log, cursor).await?;
     let opening = format_events(&first)?;
     let state = (Arc::clone(server), head.clone(), first.cursor, permit);
     let rest = stream::unfold(state, async |(server, head, cursor, permit)| {
         tokio::time::sleep(POLL).await;
-        let page = match gather(&server, &head, cursor.clone()).await {
+        let page = match gather(&server, &head, Source::Log, cursor.clone()).await {
             _ if server.node.is_stopping() => return None,
             Ok(page) => page,
             Err(failure) if ErrorCode::of(&failure.error).is_retryable() => {
@@ -94,12 +100,16 @@ pub(crate) async fn follow(server: &Arc<ServerState>, head: &RequestHead) -> Out
 async fn gather(
     server: &ServerState,
     head: &RequestHead,
+    source: Source,
     cursor: Cursor,
 ) -> std::result::Result<Page, Failure> {
     let limit = head.query.count("limit", LIMIT_DEFAULT)?;
     let bucket = check_owner(server, head).await?.bucket();
-    let mut page = own_page(server, head, bucket, &cursor);
-    for response in server.node.group().ask_others(&peer_request(head, &cursor)?).await {
+    let is_wanted = filter(head)?;
+    let mut page = own_page(server, head, (source, bucket), &cursor);
+    for response in
+        server.node.group().ask_others(&peer_request(head, own_path(head, &cursor))).await
+    {
         match response.map(|response| serde_json::from_slice::<Page>(response.body())) {
             Ok(Ok(other)) => {
                 page.entries.extend(other.entries);
@@ -108,6 +118,7 @@ async fn gather(
             _ => page.is_partial = true,
         }
     }
+    page.entries.retain(is_wanted);
     page.entries.sort_by_key(|entry| entry.time);
     if cursor.is_empty() {
         page.entries.drain(..page.entries.len().saturating_sub(limit));
@@ -116,10 +127,37 @@ async fn gather(
     Ok(page)
 }
 
-fn own_page(server: &ServerState, head: &RequestHead, bucket: BucketId, cursor: &Cursor) -> Page {
+/// The filters by level and text. Nodes of release 0.3 do not know them, so the first node applies them to all entries.
+fn filter(head: &RequestHead) -> Result<impl Fn(&LogEntry) -> bool> {
+    let kinds: &[LogKind] = match head.query.text("level").as_deref() {
+        None | Some("info") => &[LogKind::Log, LogKind::Slow, LogKind::Error],
+        Some("warn") => &[LogKind::Slow, LogKind::Error],
+        Some("error") => &[LogKind::Error],
+        Some(_) => return Err(Error::invalid("`level` is info, warn or error")),
+    };
+    let wanted = head.query.text("contains").map(|text| one_line(&text).to_lowercase());
+    Ok(move |entry: &LogEntry| {
+        let has = |wanted: &String| {
+            [&entry.message, &entry.route].iter().any(|text| text.to_lowercase().contains(wanted))
+        };
+        // The dropped entries may have matched.
+        entry.kind == LogKind::Gap
+            || (kinds.contains(&entry.kind) && wanted.as_ref().is_none_or(has))
+    })
+}
+
+fn own_page(
+    server: &ServerState,
+    head: &RequestHead,
+    (source, bucket): (Source, BucketId),
+    cursor: &Cursor,
+) -> Page {
     let node = server.node.id();
     let after = cursor.get(&node).map(|&(epoch, next)| LogPosition { epoch, next });
-    let kept = server.node.group().logs(bucket, after);
+    let kept = match source {
+        Source::Log => server.node.group().logs(bucket, after),
+        Source::JobRuns => server.node.group().job_runs(bucket, after),
+    };
     let gap = kept.entries.first().filter(|_| kept.dropped > 0).map(|first| LogEntry {
         time: first.time,
         node,
@@ -127,12 +165,14 @@ fn own_page(server: &ServerState, head: &RequestHead, bucket: BucketId, cursor: 
         script: String::new(),
         request: String::new(),
         job: String::new(),
+        route: String::new(),
         message: format!("{} entries were dropped before they were read", kept.dropped),
         traceback: Vec::new(),
     });
     let matches = |name, own: &str| head.query.get(name).is_none_or(|wanted| wanted == own);
     let is_wanted = |entry: &Logged| {
-        matches("script", entry.script.as_str()) && matches("request", &entry.request)
+        matches("script", entry.script.as_str())
+            && (matches("request", &entry.request) || matches("request", &entry.job))
     };
     let entries = kept.entries.into_iter().filter(is_wanted).map(|entry| describe(node, entry));
     let cursor = Cursor::from([(node, (kept.position.epoch, kept.position.next))]);
@@ -141,37 +181,37 @@ fn own_page(server: &ServerState, head: &RequestHead, bucket: BucketId, cursor: 
 
 fn describe(
     node: u64,
-    Logged { time, script, request, is_job, kind, message }: Logged,
+    Logged { time, script, request, job, route, kind, message }: Logged,
 ) -> LogEntry {
     let (kind, traceback) = match kind {
         executor::LogKind::Line => (LogKind::Log, None),
         executor::LogKind::Slow => (LogKind::Slow, None),
         executor::LogKind::Failure(traceback) => (LogKind::Error, traceback),
     };
-    let (request, job) =
-        if is_job { (String::new(), one_line(&request)) } else { (request, String::new()) };
+    let (job, route) = (one_line(&job), one_line(&route));
     let traceback = traceback.unwrap_or_default().lines().map(one_line).collect();
-    LogEntry { time, node, kind, script, request, job, message: one_line(&message), traceback }
+    LogEntry {
+        time,
+        node,
+        kind,
+        script,
+        request,
+        job,
+        route,
+        message: one_line(&message),
+        traceback,
+    }
 }
 
-/// The request for another node's own entries.
-fn peer_request(head: &RequestHead, cursor: &Cursor) -> Result<Forwarded> {
-    let mut path_and_query =
-        format!("{}?cursor={}", paths::logs(head.bucket()?.as_str()), format_cursor(cursor));
-    for name in ["script", "request"].into_iter().chain(paths::CREDENTIALS) {
-        if let Some(value) = head.query.get(name) {
-            path_and_query += &format!("&{name}={}", paths::parameter(value));
-        }
+/// The path and query for another node's own entries.
+fn own_path(head: &RequestHead, cursor: &Cursor) -> String {
+    let mut path = format!("{}?cursor={}", head.path, format_cursor(cursor));
+    for name in ["script", "request"] {
+        path.extend(
+            head.query.get(name).map(|value| format!("&{name}={}", paths::parameter(value))),
+        );
     }
-    let key = head.headers.get(AUTHORIZATION).map(|key| (AUTHORIZATION, key.clone()));
-    Ok(Forwarded {
-        method: Method::GET,
-        path_and_query,
-        headers: HeaderMap::from_iter(key),
-        body: Bytes::new(),
-        remote_addr: head.origin.remote_addr.clone(),
-        hops: 1,
-    })
+    path
 }
 
 fn parse_cursor(text: Option<&str>) -> Result<Cursor> {

@@ -1,5 +1,6 @@
 //! The handlers of the endpoints.
 
+pub(super) mod access;
 pub(super) mod backup;
 pub(super) mod batch;
 pub(super) mod bucket_list;

@@ -1,21 +1,27 @@
-//! Reads that only a bucket's owner may make.
+//! Reads that only a bucket's owner may make, or a token with one of the endpoint's roles.
 
 use axum::response::Response;
+use bytes::Bytes;
+use http::header::AUTHORIZATION;
+use http::{HeaderMap, Method};
 
+use crate::api::paths;
 use crate::error::{Failure, Result};
+use crate::http::request::cause::set_id;
 use crate::http::request::head::RequestHead;
 use crate::http::response::{self, Outcome};
 use crate::http::server::state::ServerState;
 use crate::kv::{Transaction, grant};
+use crate::peer::Forwarded;
 
-/// Takes a linearizable view of the bucket, on any node, if the caller is its owner.
+/// Takes a linearizable view of the bucket, on any node, if the caller may use the endpoint.
 pub(crate) async fn check_owner(
     server: &ServerState,
     head: &RequestHead,
 ) -> std::result::Result<Transaction, Failure> {
     let (bucket, credential) = (head.bucket()?, head.credential()?);
     let mut txn = server.node.group_for(bucket).read(bucket).await?;
-    let checked = grant(&mut txn, &credential).and_then(|grant| grant.check_owner());
+    let checked = grant(&mut txn, &credential).and_then(|grant| grant.check_owner_or(head.roles));
     checked.map_err(|error| Failure::at(txn.read_revision(), error))?;
     Ok(txn)
 }
@@ -34,4 +40,25 @@ pub(crate) async fn read_as_owner(
     let mut response = tokio::task::block_in_place(|| read(&mut txn)).map_err(fail)?;
     response::set_revision(response.headers_mut(), revision);
     Ok(response)
+}
+
+/// A GET by which this node collects another node's own part of a response, with the caller's credential. The path must
+/// have a query.
+pub(super) fn peer_request(head: &RequestHead, mut path_and_query: String) -> Forwarded {
+    for name in paths::CREDENTIALS {
+        if let Some(value) = head.query.get(name) {
+            path_and_query += &format!("&{name}={}", paths::parameter(value));
+        }
+    }
+    let key = head.headers.get(AUTHORIZATION).map(|key| (AUTHORIZATION, key.clone()));
+    let mut headers = HeaderMap::from_iter(key);
+    set_id(&mut headers, head.cause.request);
+    Forwarded {
+        method: Method::GET,
+        path_and_query,
+        headers,
+        body: Bytes::new(),
+        remote_addr: head.origin.remote_addr.clone(),
+        hops: 1,
+    }
 }

@@ -23,7 +23,7 @@ use crate::kv::file::{BINARY, guess_type};
 use crate::kv::limits::FILE_BYTES_MAX;
 use crate::kv::push::{self, Content, Push};
 use crate::kv::record::is_media_type;
-use crate::kv::{File, FilePath, Operation, ScriptName};
+use crate::kv::{File, FilePath, Operation, ScriptName, push_history};
 use crate::mutant::{self, Mutant};
 use crate::script;
 
@@ -158,6 +158,11 @@ pub(crate) async fn describe(server: &ServerState, head: &RequestHead) -> Outcom
         Ok(response)
     })
     .await
+}
+
+/// `GET /-/buckets/BUCKET/app/history`.
+pub(crate) async fn history(server: &ServerState, head: &RequestHead) -> Outcome {
+    read_as_owner(server, head, |txn| response::json(&push_history::read(txn)?)).await
 }
 
 /// `GET /-/buckets/BUCKET/app/files/PATH`. Its own media type would let a page run at the origin of the API.

@@ -103,6 +103,7 @@ pub(crate) fn script_call(
         body,
         fields: head.query.beyond_vars(&form, &CREDENTIALS),
         app: None,
+        cause: Some(head.cause),
     };
     Ok(ScriptCall::new(
         name.clone(),

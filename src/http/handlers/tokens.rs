@@ -1,16 +1,15 @@
-//! Creates, lists and revokes tokens, for the bucket's owner.
+//! Creates signed tokens and revokes tokens, for the bucket's owner.
 
-use super::owner::read_as_owner;
-use crate::api::{NewToken, TokenInfo, TokenMinted};
+use crate::api::{NewToken, TokenMinted};
 use crate::error::{Error, Result};
 use crate::http::request::body::RequestBody;
 use crate::http::request::fields::Fields;
 use crate::http::request::head::{RequestHead, placeholder};
-use crate::http::response::format::{Format, format_rows};
+use crate::http::response::format::Format;
 use crate::http::response::{Outcome, from_result, to_json, with_ignored};
 use crate::http::server::state::ServerState;
 use crate::kv::limits::TOKEN_TTL_DEFAULT;
-use crate::kv::{Answer, Operation, Token, TokenRequest, parse_permissions, token};
+use crate::kv::{Answer, Operation, TokenRequest, parse_permissions};
 
 /// `POST /BUCKET/tokens/`: creates a token.
 pub(crate) async fn mint(
@@ -40,7 +39,7 @@ fn parse_request(fields: &Fields) -> Result<TokenRequest> {
 }
 
 /// Formats a new token as the hosted service does: as a form, or as JSON if the client accepts that.
-fn format_token(head: &RequestHead, mut answer: Answer) -> Result<Answer> {
+pub(super) fn format_token(head: &RequestHead, mut answer: Answer) -> Result<Answer> {
     let token = String::from_utf8_lossy(&answer.body).into_owned();
     let (media, body) = match Format::accepted(head.accept()) {
         Format::Json => ("application/json", to_json(&TokenMinted { access_token: token })?),
@@ -53,28 +52,6 @@ fn format_token(head: &RequestHead, mut answer: Answer) -> Result<Answer> {
     answer.headers.push(("content-type".to_owned(), media.to_owned()));
     answer.body = body;
     Ok(answer)
-}
-
-/// `GET /BUCKET/tokens/`: lists tokens by id, with what they permit. The tokens themselves are not stored.
-pub(crate) async fn list(server: &ServerState, head: &RequestHead) -> Outcome {
-    let format = Format::of(head)?;
-    read_as_owner(server, head, |txn| {
-        let infos: Vec<_> =
-            token::list(txn)?.into_iter().map(|(id, token)| describe(id, token)).collect();
-        format_rows(&infos, format, |info| {
-            let TokenInfo { id, prefix, permissions, expires_at } = info;
-            let permissions = permissions.join(",");
-            format!("{id} prefix={prefix} permissions={permissions} expires_at={expires_at}")
-        })
-    })
-    .await
-}
-
-fn describe(id: String, token: Token) -> TokenInfo {
-    let expires_at = token.expires_at;
-    let grant = token.grant();
-    let prefix = String::from_utf8_lossy(&grant.prefix).into_owned();
-    TokenInfo { id, prefix, permissions: grant.words().collect(), expires_at }
 }
 
 /// `DELETE /BUCKET/tokens/ID`: revokes a token.

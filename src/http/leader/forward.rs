@@ -11,9 +11,10 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::redirect::{issue_ticket, location};
 use crate::api::Applied;
+use crate::http::request::cause::set_id;
 use crate::http::request::head::{FORWARDED_HOST, NO_ACCEPT, OF_CLIENT, RequestHead, is_internal};
 use crate::http::request::ticket::check_hops;
-use crate::http::response::{APPLIED, Outcome, with_applied};
+use crate::http::response::{APPLIED, Outcome, ROUTE, with_applied};
 use crate::http::server::state::ServerState;
 use crate::metrics;
 use crate::peer::Forwarded;
@@ -42,7 +43,8 @@ pub(crate) async fn forward(server: &ServerState, head: &RequestHead, body: Byte
     check_hops(head.origin.hops)?;
     server.admission.check_body_bytes()?;
     metrics::count_forward();
-    let headers = request_headers(head);
+    let mut headers = request_headers(head);
+    set_id(&mut headers, head.cause.request);
     let request = Forwarded {
         method: head.method.clone(),
         path_and_query: location("", &head.path_and_query(), ticket.as_ref()),
@@ -55,6 +57,11 @@ pub(crate) async fn forward(server: &ServerState, head: &RequestHead, body: Byte
     let mut response = Response::new(Body::from(body));
     *response.status_mut() = parts.status;
     *response.headers_mut() = end_to_end(parts.headers);
+    if let Some(site) = &head.site
+        && let Some(route) = response.headers_mut().remove(ROUTE)
+    {
+        site.request.route.get_or_init(|| String::from_utf8_lossy(route.as_bytes()).into_owned());
+    }
     // An answer that does not say whether the request was applied leaves that unknown.
     if !response.headers().contains_key(APPLIED) {
         response = with_applied(response, Applied::Unknown);
@@ -65,7 +72,7 @@ pub(crate) async fn forward(server: &ServerState, head: &RequestHead, body: Byte
 /// The headers of a forwarded request. Those of the client's connection travel under other names, so that a script sees
 /// what it would see at the leader.
 fn request_headers(head: &RequestHead) -> HeaderMap {
-    let mut headers = HeaderMap::with_capacity(head.headers.len() + 2);
+    let mut headers = HeaderMap::with_capacity(head.headers.len() + 3);
     for (name, value) in &head.headers {
         let name = match name {
             _ if head.origin.hops == 0 && is_internal(name) => None,

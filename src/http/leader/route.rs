@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use http::HeaderName;
 use tokio::time::Instant;
 
 use crate::api::paths::IDEMPOTENCY_KEY;
@@ -39,7 +40,7 @@ pub(crate) fn may_redirect(server: &ServerState, head: &RequestHead, body: &Requ
 /// script was not read-only yet, and only the leader can find the recorded response.
 pub(crate) fn may_run_anywhere(server: &ServerState, head: &RequestHead) -> Result<bool> {
     let (bucket, name) = (head.bucket()?, head.script()?);
-    Ok(!head.headers.contains_key(IDEMPOTENCY_KEY)
+    Ok(!head.headers.contains_key(const { HeaderName::from_static(IDEMPOTENCY_KEY) })
         && server.node.group_for(bucket).may_be_readonly(bucket, name)?)
 }
 

@@ -10,13 +10,15 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Version, request};
 
+use super::cause::{self, REQUEST_ID};
 use super::path::PathArgs;
 use super::query::Query;
 use super::site::Site;
 use super::ticket::{Ticket, split_ticket};
 use super::websocket::Handshake;
 use crate::error::{Error, Result};
-use crate::kv::{BucketName, Credential, Key, ScriptName};
+use crate::executor::Trace;
+use crate::kv::{BucketName, Cause, Credential, Key, Role, ScriptName};
 
 /// Maximum bytes of a client's path, query and headers, counted as HTTP/2 counts them. Peers accept 16 KiB,
 /// and a follower that forwards a request adds headers of its own. With this limit, leader and followers
@@ -62,6 +64,12 @@ pub(crate) struct RequestHead {
     pub(crate) websocket: Option<Box<Handshake>>,
     /// The caller that a ticket stands for, once the ticket was redeemed.
     pub(crate) principal: OnceLock<Credential>,
+    /// Its ID, and the W3C trace that it belongs to.
+    pub(crate) cause: Cause,
+    /// The roles that its endpoint accepts.
+    pub(crate) roles: &'static [Role],
+    /// Times its stages, if the client or the access log wants them.
+    pub(crate) trace: Option<Trace>,
 }
 
 impl RequestHead {
@@ -78,6 +86,9 @@ impl RequestHead {
         let (raw_query, ticket) = split_ticket(parts.uri.query());
         RequestHead {
             websocket: Handshake::take(&mut parts),
+            cause: cause::take(&mut parts.headers, origin.hops > 0),
+            roles: &[],
+            trace: None,
             method: parts.method,
             version: parts.version,
             path: parts.uri.path().to_owned(),
@@ -95,6 +106,11 @@ impl RequestHead {
     /// The bucket in the path.
     pub(crate) fn bucket(&self) -> Result<&BucketName> {
         placeholder(&self.args.bucket)
+    }
+
+    /// The pattern of the app's route that has handled it.
+    pub(crate) fn app_route(&self) -> Option<&str> {
+        self.site.as_ref()?.request.route.get().map(String::as_str)
     }
 
     /// The key in the path.
@@ -242,7 +258,9 @@ impl RequestHead {
 /// Returns true for a header that only nodes send to each other.
 pub(crate) fn is_internal(name: &HeaderName) -> bool {
     let starts = [OF_CLIENT, "x-kvdb-forward-", "x-kvdb-peer"];
-    name == FORWARDED_HOST || starts.iter().any(|start| name.as_str().starts_with(start))
+    name == FORWARDED_HOST
+        || name == REQUEST_ID
+        || starts.iter().any(|start| name.as_str().starts_with(start))
 }
 
 /// The value of a placeholder that the endpoint's path must have.

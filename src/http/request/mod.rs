@@ -1,6 +1,7 @@
 //! Parses requests: head, path, query, body and credentials.
 
 pub(super) mod body;
+pub(super) mod cause;
 pub(super) mod chunks;
 pub(super) mod encoding;
 pub(super) mod fields;

@@ -64,8 +64,19 @@ const FOREIGN: [(&[&str], &str); 7] = [
     (&paths::CREDENTIALS, "send the credential in the header Authorization"),
 ];
 /// Parameters of newer endpoints. Clients of a release may send these names anywhere, so other endpoints keep ignoring them.
-const UNRESERVED: [&str; 9] =
-    ["delimiter", "follow", "match", "of", "script", "request", "staged", "state", "version"];
+const UNRESERVED: [&str; 11] = [
+    "contains",
+    "delimiter",
+    "follow",
+    "level",
+    "match",
+    "of",
+    "script",
+    "request",
+    "staged",
+    "state",
+    "version",
+];
 /// The shortest names in which a typo is recognised. Shorter ones are too close to unrelated words.
 const OWN_TYPO_BYTES_MIN: usize = 5;
 const OTHER_TYPO_BYTES_MIN: usize = 6;

@@ -57,6 +57,9 @@ pub(crate) fn parse<'t>(
             "{file}" | "{secret}" | "{host}" | "{job}" | "{index}" | "{migration}" => {
                 args.name = Some(String::from_utf8_lossy(&percent_decode(sent)?).into_owned());
             }
+            "{token}" => {
+                args.token = Some(String::from_utf8_lossy(&percent_decode(sent)?).into_owned());
+            }
             "{node}" => {
                 args.node = Some(sent.parse().map_err(|_| Error::not_found(Missing::Member, sent))?)
             }

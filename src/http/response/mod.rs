@@ -36,6 +36,8 @@ const REPLAYED: HeaderName = HeaderName::from_static("idempotency-replayed");
 pub(crate) const AGE: HeaderName = HeaderName::from_static(paths::AGE);
 /// `X-Kvdb-Cursor`.
 pub(crate) const CURSOR: HeaderName = HeaderName::from_static(paths::CURSOR);
+/// Carries the pattern of an app's route from the leader to a follower, for its access log.
+pub(crate) const ROUTE: HeaderName = HeaderName::from_static("x-kvdb-route");
 /// Scripts cannot set headers with this prefix: what they say is the node's to say.
 const OWN_PREFIX: &str = "x-kvdb-";
 

@@ -6,31 +6,48 @@
 use std::num::NonZeroU32;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use axum::response::Response;
 use governor::{DefaultDirectRateLimiter, Quota, RateLimiter};
+use http::StatusCode;
 use http::header::LOCATION;
 
-use super::state::ServerState;
+use super::state::{Identity, ServerState};
 use crate::http::request::head::RequestHead;
 
 /// The log target of these lines.
 const AUDIT: &str = "kvdb::audit";
 /// Maximum lines a second: strangers cause some of them, and must not fill the disk.
 const LINES_PER_SECOND: NonZeroU32 = NonZeroU32::new(200).unwrap();
+/// Maximum wait for this node to learn of a new credential.
+const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 
 static LINES: LazyLock<DefaultDirectRateLimiter> =
     LazyLock::new(|| RateLimiter::direct(Quota::per_second(LINES_PER_SECOND)));
 /// Lines that were left out since the last one.
 static LEFT_OUT: AtomicU64 = AtomicU64::new(0);
 
-/// Writes the line of an answered request.
-pub(crate) fn record(
-    server: &ServerState,
-    head: &RequestHead,
-    action: &'static str,
+/// Writes the line of a request, after its response. `caller` is what this node knew of its credential before it ran.
+pub(crate) fn record<'a>(
+    server: &'a ServerState,
+    head: &'a RequestHead,
+    (action, caller): (&'static str, Identity),
     response: &Response,
-) {
+) -> impl Future<Output = ()> + use<'a> {
+    // The name of a new bucket is only in the response.
+    let made = response.headers().get(LOCATION).and_then(|path| path.to_str().ok());
+    let (path, status) = (made.unwrap_or(&head.path).to_owned(), response.status());
+    async move {
+        let caller = match caller {
+            Ok(Some(caller)) => caller,
+            _ => late_caller(server, head, status).await,
+        };
+        write(head, action, &path, &caller, status);
+    }
+}
+
+fn write(head: &RequestHead, action: &str, path: &str, caller: &str, status: StatusCode) {
     if LINES.check().is_err() {
         LEFT_OUT.fetch_add(1, Ordering::Relaxed);
         return;
@@ -39,27 +56,24 @@ pub(crate) fn record(
     if left_out > 0 {
         tracing::warn!(target: AUDIT, left_out, "more requests than lines");
     }
-    let status = response.status().as_u16();
-    let (caller, from) = (caller(server, head), &head.origin.remote_addr);
-    // The name of a new bucket is only in the answer.
-    let made = response.headers().get(LOCATION).and_then(|path| path.to_str().ok());
-    let path = made.unwrap_or(&head.path);
-    if response.status().is_success() {
-        tracing::info!(target: AUDIT, action, path, caller, from, "done");
+    let (from, request) = (&head.origin.remote_addr, head.cause.request.to_string());
+    if status.is_success() {
+        tracing::info!(target: AUDIT, action, path, caller, from, request, "done");
     } else {
-        tracing::warn!(target: AUDIT, action, path, caller, from, status, "refused");
+        let status = status.as_u16();
+        tracing::warn!(target: AUDIT, action, path, caller, from, status, request, "refused");
     }
 }
 
-/// The caller, as far as its credential tells without being one.
-fn caller(server: &ServerState, head: &RequestHead) -> String {
-    match head.credential() {
-        Err(_) => "an unreadable credential".to_owned(),
-        Ok(credential) if server.node.is_admin(&credential) => "the admin key".to_owned(),
-        Ok(credential) if credential.is_none() => "nobody".to_owned(),
-        Ok(credential) => match credential.token_id() {
-            Some(id) => format!("token {id}"),
-            None => "a key".to_owned(),
-        },
+/// Names a caller whom this node did not know. If the leader did, this node is behind, and catches up first.
+async fn late_caller(server: &ServerState, head: &RequestHead, status: StatusCode) -> String {
+    let Ok(credential) = head.credential() else { return "an unreadable credential".to_owned() };
+    if status.is_success() || status == StatusCode::FORBIDDEN {
+        let _ = tokio::time::timeout(CATCH_UP_MAX, server.node.group().linearizable_view()).await;
+    }
+    match (server.identify(head), credential.token_id()) {
+        (Ok(Some(caller)), _) => caller,
+        (_, Some(id)) => format!("unknown token {id}"),
+        (_, None) => "an unknown key".to_owned(),
     }
 }

@@ -1,5 +1,6 @@
 //! Connections, and the state and limits that all requests share.
 
+pub(super) mod access_log;
 pub(super) mod admission;
 pub(super) mod audit;
 pub(super) mod connections;

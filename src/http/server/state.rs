@@ -13,8 +13,11 @@ use crate::error::{Error, Result};
 use crate::executor::{BucketRequest, CallResult};
 use crate::http::request::head::RequestHead;
 use crate::http::request::idempotency::read_idempotency_key;
-use crate::kv::Operation;
+use crate::kv::{Operation, Policy, Role, token};
 use crate::node::Node;
+
+/// The name of a caller's credential; `None` if it is not valid.
+pub(crate) type Identity = Result<Option<String>>;
 
 /// The node, its limits, and the options that handlers need.
 pub(crate) struct ServerState {
@@ -76,12 +79,41 @@ impl ServerState {
         self.node.group_for(bucket).execute(bucket, request, idempotency_key).await
     }
 
-    /// Fails unless the caller has sent the admin key.
-    pub(crate) fn check_admin(&self, head: &RequestHead) -> Result<()> {
+    /// Names the caller's credential, by this node's own state.
+    pub(crate) fn identify(&self, head: &RequestHead) -> Identity {
+        let credential = head.credential()?;
+        match self.node.name_admin_key(&credential) {
+            Some(name) => Ok(Some(name.to_owned())),
+            None => self.node.group().identify(head.args.bucket.as_ref(), &credential),
+        }
+    }
+
+    /// Returns true for the admin key, and for a token of the cluster with one of the endpoint's roles. Fails for one without.
+    pub(crate) async fn is_operator(&self, head: &RequestHead) -> Result<bool> {
         let credential = head.credential()?;
         if self.node.is_admin(&credential) {
+            return Ok(true);
+        }
+        if credential.token_id().is_none() {
+            return Ok(false);
+        }
+        let mut directory = self.node.group().read_directory().await?;
+        let Some((_, token)) = token::of(&mut directory, &credential)? else { return Ok(false) };
+        if token.grant(&Policy::default()).roles.iter().any(|role| head.roles.contains(role)) {
+            return Ok(true);
+        }
+        Err(Error::Forbidden(match Role::alternatives(head.roles, Role::OF_CLUSTER) {
+            Some(roles) => format!("this needs the admin key, or a cluster token with {roles}"),
+            None => "this needs the admin key: no token may do it".to_owned(),
+        }))
+    }
+
+    /// Fails unless [`Self::is_operator`] is true.
+    pub(crate) async fn check_admin(&self, head: &RequestHead) -> Result<()> {
+        if self.is_operator(head).await? {
             return Ok(());
         }
+        let credential = head.credential()?;
         if !self.node.has_admin_key() {
             let none = "nobody may: the node was started without --admin-key";
             return Err(Error::Forbidden(none.to_owned()));
@@ -89,6 +121,9 @@ impl ServerState {
         if credential.is_none() {
             return Err(Error::Forbidden("the admin key is missing".to_owned()));
         }
-        Err(Error::Unauthorized("the credential is not the admin key".to_owned()))
+        Err(Error::Unauthorized(match credential.token_id() {
+            Some(_) => "the credential is not the admin key, and no valid token of the cluster: it may have expired",
+            None => "the credential is not the admin key",
+        }.to_owned()))
     }
 }

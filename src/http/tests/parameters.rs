@@ -24,7 +24,7 @@ const INTENTS: [&str; 9] = [
     "dryRun",
     "prefx",
 ];
-const UNRELATED: [&str; 12] = [
+const UNRELATED: [&str; 14] = [
     "_",
     "t",
     "v",
@@ -37,6 +37,17 @@ const UNRELATED: [&str; 12] = [
     "request",
     "of",
     "staged",
+    "level",
+    "contains",
+];
+
+/// These act only on later changes, on an unhealthy cluster, or on jobs that have run.
+const NO_EFFECT_HERE: [(&str, &str); 5] = [
+    ("watchKeys", "prefix"),
+    ("ready", "writes"),
+    ("listJobRuns", "script"),
+    ("listJobRuns", "request"),
+    ("listJobRuns", "contains"),
 ];
 
 /// Says independently of the table where a known name may be ignored.
@@ -157,6 +168,9 @@ impl Fixture {
             "tryScript" => ("dry_run".to_owned(), "kvdb.print(kvdb.json.encode(kvdb.var))"),
             "changePolicy" => (String::new(), "max_keys=9"),
             "createToken" => (String::new(), "permissions=read"),
+            "createNamedToken" => (String::new(), "name=n&permissions=logs"),
+            "createClusterToken" => (String::new(), "name=n&permissions=monitor"),
+            "rotateKey" => (String::new(), "replace=secret&with=s&overlap=9"),
             "rollBackScript" => (format!("rollback={}", self.version), ""),
             "showPolicy" => ("policy".to_owned(), ""),
             "deletePrefix" if extra.starts_with("prefix=") => (String::new(), ""),
@@ -212,7 +226,9 @@ async fn every_parameter_is_honoured_rejected_or_harmless_on_every_endpoint() {
     for endpoint in crate::http::endpoints::all() {
         let (plain, _) = fixture.observe(endpoint, "").await;
         assert!(
-            plain.status < 300 || endpoint.path.starts_with("/-/cluster/"),
+            plain.status < 300
+                || endpoint.path.starts_with("/-/cluster/")
+                || endpoint.id == "revokeClusterToken",
             "{}: {plain:?}",
             endpoint.id
         );
@@ -235,9 +251,7 @@ async fn every_parameter_is_honoured_rejected_or_harmless_on_every_endpoint() {
             let is_rejected = seen.status == 400 && seen.bucket == untouched;
             let is_ignored = seen == plain && (ignored == name || seen.status >= 400);
             let is_right = if endpoint.all_parameters().any(|own| own.name == name) {
-                // These two act only on later changes, or on an unhealthy cluster.
-                seen != plain
-                    || [("watchKeys", "prefix"), ("ready", "writes")].contains(&(endpoint.id, name))
+                seen != plain || NO_EFFECT_HERE.contains(&(endpoint.id, name))
             } else if endpoint.others == Others::Passed {
                 seen.body.contains(name) || (name == "dry_run" && is_rejected)
             } else if UNRELATED.contains(&name) {
@@ -251,6 +265,8 @@ async fn every_parameter_is_honoured_rejected_or_harmless_on_every_endpoint() {
                         "request",
                         "of",
                         "staged",
+                        "level",
+                        "contains",
                     ]
                     .contains(&name);
                 if is_strict { is_rejected } else { is_ignored }

@@ -122,7 +122,12 @@ fn build(txn: &mut Transaction, spec: &JobSpec, key: &str) -> Result<Job> {
     if spec.request.as_ref().is_some_and(|request| request.url.is_some()) {
         version::require(version::WEB, app::cluster_version(txn)?)?;
     }
-    spec.build((txn.now(), txn.clock()), key)
+    let mut job = spec.build((txn.now(), txn.clock()), key)?;
+    // The occurrences of a repeating job do not belong to the request that once scheduled them.
+    if spec.cause.is_some() && !job.repeats() && app::cluster_version(txn)? >= version::TEAMS {
+        (job.cause, job.route) = (spec.cause, spec.route.clone());
+    }
+    Ok(job)
 }
 
 fn put(txn: &mut Transaction, id: &JobId, spec: &JobSpec, key: &str) -> Result<()> {

@@ -11,7 +11,7 @@ use super::request::Request;
 use crate::encoding;
 use crate::error::{Error, Missing, Result};
 use crate::kv::limits::JOB_NAME_BYTES_MAX;
-use crate::kv::{Row, ScriptName, Table, Transaction};
+use crate::kv::{Cause, Row, ScriptName, Table, Transaction};
 use crate::mutant::{self, Mutant};
 
 /// Begins the ID of a job that `app.toml` declares.
@@ -99,6 +99,12 @@ pub struct Job {
     pub(super) first_claim: Option<u64>,
     /// The cause of the last failure.
     pub error: Option<String>,
+    /// The request that created it, or that created the job that did. Since cluster version 4.
+    #[serde(skip)]
+    pub cause: Option<Cause>,
+    /// With `cause`: the route of that request, or the path of the script that it called.
+    #[serde(skip)]
+    pub route: Option<String>,
 }
 
 /// The thing that a job does.
@@ -232,7 +238,26 @@ impl State {
     }
 }
 
+/// The layout of a row that has a [`Cause`] and a route after its job.
+const WITH_CAUSE: u8 = 4;
+
 impl Job {
+    pub(super) fn encode(&self) -> Result<Vec<u8>> {
+        match &self.cause {
+            Some(cause) => encoding::encode_as(WITH_CAUSE, &(self, cause, &self.route)),
+            None => encoding::encode(self),
+        }
+    }
+
+    /// Reads its row.
+    pub fn decode(row: &[u8]) -> Result<Self> {
+        if encoding::layout(row) != Some(WITH_CAUSE) {
+            return encoding::decode("job", row);
+        }
+        let (job, cause, route): (Job, Cause, _) = encoding::decode_as("job", WITH_CAUSE, row)?;
+        Ok(Job { cause: Some(cause), route, ..job })
+    }
+
     /// The name of its endpoint; empty for a script.
     #[must_use]
     pub fn lane(&self) -> &str {

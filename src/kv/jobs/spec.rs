@@ -11,8 +11,8 @@ use super::model::{
 use super::repeat::{Repeat, check_steps};
 use super::request::{RequestSpec, decode_body, encode_body, too_large};
 use crate::error::{Error, Result};
-use crate::kv::ScriptName;
 use crate::kv::limits::{JOB_NAME_BYTES_MAX, JOB_PAYLOAD_BYTES_MAX, TTL_SECONDS_MAX};
+use crate::kv::{Cause, ScriptName};
 
 /// Any JSON.
 pub type Json = serde_json::Value;
@@ -73,6 +73,12 @@ pub struct JobSpec {
     /// with the form `raw`, `url`, `json`, `json-url` or `json-json`. Each attempt replaces them with the current values.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub secrets: Option<String>,
+    /// The request that creates it. The node sets it, never the caller.
+    #[serde(skip)]
+    pub cause: Option<Cause>,
+    /// The route of that request, likewise.
+    #[serde(skip)]
+    pub route: Option<String>,
 }
 
 /// The response to a request.
@@ -115,6 +121,18 @@ pub struct JobInfo {
     /// The cause of the last failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// The ID of the request that created it, directly or through other jobs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request_id: Option<String>,
+    /// That request's route pattern, or the path of the script that it called.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub route: Option<String>,
+    /// The ID of that request's W3C trace.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub trace_id: Option<String>,
+    /// In a list, for a queued job: the ID of the first job in its queue.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub blocked_by: Option<String>,
     /// Its definition. A list leaves out `args`, `request` and `response`.
     pub job: JobSpec,
 }
@@ -219,6 +237,8 @@ impl JobSpec {
             attempts_max,
             first_claim: None,
             error: None,
+            cause: None,
+            route: None,
         })
     }
 
@@ -406,6 +426,10 @@ impl JobInfo {
             attempted: job.attempts,
             first_sent: job.first_claim,
             error: job.error,
+            request_id: job.cause.map(|cause| cause.request.to_string()),
+            trace_id: job.cause.and_then(|cause| Some(cause.trace?.trace_id())),
+            route: job.route,
+            blocked_by: None,
             job: spec,
         }
     }

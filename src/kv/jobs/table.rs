@@ -95,7 +95,7 @@ fn queue_row(queue: &str, position: Option<u64>) -> Row {
 
 /// Reads a job.
 pub fn read(txn: &mut Transaction, id: &JobId) -> Result<Option<Job>> {
-    txn.row(&id.row())?.map(|row| encoding::decode("job", &row)).transpose()
+    txn.row(&id.row())?.map(|row| Job::decode(&row)).transpose()
 }
 
 /// Iterates over the jobs whose IDs have a prefix, from an ID on.
@@ -106,7 +106,7 @@ pub fn list<'t>(
 ) -> impl Iterator<Item = Result<(JobId, Job)>> + use<'t> {
     let rows = txn.merged(Table::Job, start.max(prefix), prefix_end(prefix).as_deref(), false);
     let decode = |(id, row): (Bytes, Option<Bytes>)| {
-        row.map(|row| Ok((JobId::of_row(&id), encoding::decode("job", &row)?))).transpose()
+        row.map(|row| Ok((JobId::of_row(&id), Job::decode(&row)?))).transpose()
     };
     rows.filter_map(move |row| row.and_then(decode).transpose())
 }
@@ -129,7 +129,7 @@ pub(super) fn update(
     let mut totals = Scheduler::read(txn)?;
     let stored = txn.current(&id.row())?;
     new.iter_mut().for_each(|job| job.version = txn.revision());
-    let encoded = new.as_ref().map(encoding::encode).transpose()?.map(Bytes::from);
+    let encoded = new.as_ref().map(Job::encode).transpose()?.map(Bytes::from);
     let bytes =
         |row: &Option<Bytes>| row.as_ref().map_or(0, |row| (id.as_str().len() + row.len()) as u64);
     let failed = |job: Option<&Job>| u64::from(job.is_some_and(|job| job.state == State::Failed));
@@ -184,13 +184,17 @@ pub(super) fn remove(txn: &mut Transaction, id: &JobId, job: &Job) -> Result<()>
     if add_to_length(txn, queue, -1)? == 0 || job.state == State::Queued {
         return Ok(());
     }
-    let end = [queue.as_bytes(), &[1]].concat();
-    let next = txn
-        .merged(Table::Queue, &row.name, Some(&end), false)
-        .find_map(|row| row.map(|(_, id)| id).transpose());
-    let Some(id) = next.transpose()?.map(|id| JobId::of_row(&id)) else { return Ok(()) };
+    let Some(id) = first_in_queue(txn, queue, *position)? else { return Ok(()) };
     let next = read(txn, &id)?.ok_or_else(|| Error::corrupt("queue row", "it names no job"))?;
     update(txn, &id, Some(&next), Some(Job { state: State::Scheduled, ..next.clone() }))
+}
+
+/// The first job of a queue from a position on. From 0, it is the job that all others wait for.
+pub fn first_in_queue(txn: &Transaction, queue: &str, position: u64) -> Result<Option<JobId>> {
+    let (start, end) = (queue_row(queue, Some(position)), [queue.as_bytes(), &[1]].concat());
+    let mut rows = txn.merged(Table::Queue, &start.name, Some(&end), false);
+    let first = rows.find_map(|row| row.map(|(_, id)| id).transpose());
+    Ok(first.transpose()?.map(|id| JobId::of_row(&id)))
 }
 
 /// Returns the new length. It is stored, because finding the first job would step over the tombstones of earlier ones.
@@ -214,7 +218,7 @@ pub fn find_inconsistency(view: &dyn View, bucket: BucketId) -> Result<Option<&'
         (Scheduler { jobs: 0, failed: 0, bytes: 0, ..totals.clone() }, 0, 0, 0);
     for row in rows(Table::Job) {
         let (name, value) = row?;
-        let (id, job): (_, Job) = (JobId::of_row(&name), encoding::decode("job", &value)?);
+        let (id, job) = (JobId::of_row(&name), Job::decode(&value)?);
         counted.jobs += 1;
         counted.failed += u64::from(job.state == State::Failed);
         counted.bytes += (name.len() + value.len()) as u64;

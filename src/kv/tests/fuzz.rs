@@ -55,6 +55,7 @@ fn damaged_rows_are_refused_or_decoded() {
     let (policy, grant) = (PolicyPatch::default().create().unwrap(), Grant::owner());
     let answer = Answer { headers: vec![("a".into(), "b".into())], ..Answer::text("body") };
     let token = Token {
+        holder: None,
         prefix: "a".into(),
         permissions: grant.permissions,
         execute: Execute::Only(vec![ScriptName::parse("s").unwrap()].into_iter().collect()),

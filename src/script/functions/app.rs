@@ -90,6 +90,9 @@ fn serve(host: &Host, lua: &Lua, array_mt: &Table, routes: &Value) -> mlua::Resu
     if let Some(path) = route.respelled(&request.path) {
         return redirect(host, &request, &path);
     }
+    if let Some(app) = &request.app {
+        app.route.get_or_init(|| text.to_string_lossy());
+    }
     if host.session()?.rerun.is_some() {
         host.session()?.inputs.route = Some(text.to_string_lossy());
     }

@@ -35,7 +35,7 @@ pub(super) fn fetch(
     drop(session);
     let (endpoint, send) = host.or_raise(lua, "fetch", endpoint)?;
     let mut session = host.session()?;
-    let Session { fetches, txn, answer, now, secrets, .. } = &mut *session;
+    let Session { fetches, txn, answer, now, secrets, request, .. } = &mut *session;
     let Some(fetches) = fetches.as_mut().filter(|_| !txn.is_readonly()) else {
         return Err(raise(
             lua,
@@ -52,8 +52,8 @@ pub(super) fn fetch(
         let max = format!("{FETCHES_MAX} requests");
         return Err(host.budget.fail(Error::ScriptLimit { limit: "`kvdb.fetch`", max }));
     }
-    let fetch =
-        Fetch { send, endpoint, masked: secrets.clone(), position: fetches.position(), now: *now };
+    let (masked, position) = (secrets.clone(), fetches.position());
+    let fetch = Fetch { send, endpoint, masked, cause: request.cause, position, now: *now };
     answer.hand_off(Handoff::Fetch(Box::new(fetch)));
     Err(host.budget.stop())
 }

@@ -13,7 +13,7 @@ use crate::kv::jobs::{self, Cancelled, JobId, JobSpec, Json};
 use crate::script::arguments::{Options, wrong_type};
 use crate::script::binding::function;
 use crate::script::call::JobContext;
-use crate::script::host::Host;
+use crate::script::host::{Host, Session};
 use crate::script::stack::raise;
 
 /// Steps for the rows of a job, and for finding a cron pattern's next date.
@@ -125,6 +125,7 @@ impl Call<'_> {
                 Ok(())
             },
         )?;
+        note_cause(&mut spec, &*self.host.session()?);
         spec.args = spec.args.or(self.json("`args`", &args)?);
         if id.is_none() && (spec.every.is_some() || spec.cron.is_some()) {
             return Err(raise(
@@ -159,6 +160,16 @@ impl Call<'_> {
     fn json(&self, what: &str, value: &Value) -> mlua::Result<Option<Json>> {
         outbound::payload(self.host, self.lua, self.array_mt, (self.function, what), value)
     }
+}
+
+/// Records the request that creates a job. An app's path may contain secrets, so only its route's pattern is kept.
+fn note_cause(spec: &mut JobSpec, Session { request, job, .. }: &Session) {
+    spec.cause = request.cause;
+    spec.route = match (job, &request.app) {
+        (Some(job), _) => job.route.clone(),
+        (None, Some(_)) => request.route().map(str::to_owned),
+        (None, None) => Some(request.path.clone()),
+    };
 }
 
 /// Makes `kvdb.job`.

@@ -9,7 +9,7 @@ fn app(method: &str, path: &str) -> World {
         base: "https://shop.example".to_owned(),
         query: "a=%20".to_owned(),
         bound_to: Some(BUCKET),
-        form_error: None,
+        ..AppRequest::default()
     };
     world.request = HttpRequest {
         method: method.to_owned(),

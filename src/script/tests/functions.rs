@@ -387,6 +387,7 @@ fn a_script_has_only_the_permissions_of_its_caller() {
     let mut world = world().with("a:1", "x").with("b:1", "y");
     world.grant = Grant {
         owner: false,
+        roles: Vec::new(),
         prefix: Bytes::from_static(b"a:"),
         permissions: vec![Permission::Read, Permission::Enumerate],
         execute: Default::default(),

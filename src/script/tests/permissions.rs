@@ -84,6 +84,7 @@ fn a_token_has_the_permissions_of_its_options() {
         granted,
         Grant {
             owner: false,
+            roles: Vec::new(),
             prefix: Bytes::from_static(b"a:"),
             permissions: vec![Permission::Read],
             execute: Execute::Only(vec![ScriptName::parse("lib/x").unwrap()]),

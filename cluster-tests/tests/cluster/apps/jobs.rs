@@ -217,10 +217,12 @@ async fn copies_keep_their_jobs_and_are_paused() {
     let pay = json!({"url": "http://127.0.0.1:1", "headers": {"authorization": "${PAY}"}});
     shop.push_jobs(json!({"endpoints": {"pay": pay}}), &[APPEND], &[("go", schedule)]).await;
     shop.ok("job pause shop");
-    shop.post("go").await;
+    let request = shop.post("go").await.header("x-kvdb-request-id").unwrap().to_owned();
     let jobs =
         |shop: &Shop| shop.ok("job list shop --json").stdout + &shop.ok("job show shop pay").stdout;
-    let original = jobs(&shop);
+    // A copy has everything but the request that created each job.
+    let cause = format!(r#""request_id":"{request}","route":"POST /go","#);
+    let original = jobs(&shop).replace(&cause, "");
     shop.write("shop.jsonl", shop.ok("bucket export shop").stdout);
     shop.ok("bucket delete shop --yes");
     assert!(shop.ok("bucket import shop shop.jsonl --secret-key s").stderr.contains("paused"));

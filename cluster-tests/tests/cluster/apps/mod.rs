@@ -19,10 +19,13 @@ mod marker;
 mod migrations;
 mod project;
 mod push;
+mod roles;
+mod rotation;
 mod runner;
 mod same_on_all_nodes;
 mod sends;
 mod serve;
+mod tracing;
 mod two_users;
 mod web;
 
@@ -128,6 +131,20 @@ impl Shop {
     async fn keys_at(&self, jobs: usize) -> String {
         self.shows("/-/buckets/shop/scheduler", &format!("\"jobs\":{jobs},")).await;
         self.shows("/shop/?values", "").await.trim_end().replace('\n', " ")
+    }
+
+    /// Creates a named token: of the cluster, or of the bucket.
+    fn token(&self, name: &str, permissions: &str) -> String {
+        let is_of_cluster = ["monitor", "backup", "operate"].contains(&permissions);
+        let command = if is_of_cluster { "cluster token create" } else { "token create shop" };
+        self.ok(&format!("{command} {permissions} --name {name} --ttl 1h")).stdout.trim().to_owned()
+    }
+
+    /// The lines of all nodes' logs that have a text.
+    fn logged(&self, text: &str) -> Vec<String> {
+        let read = |id| fs::read_to_string(self.cluster.log(id)).unwrap();
+        let logs: String = self.cluster.ids().into_iter().map(read).collect();
+        logs.lines().filter(|line| line.contains(text)).map(str::to_owned).collect()
     }
 
     async fn revision(&self) -> u64 {

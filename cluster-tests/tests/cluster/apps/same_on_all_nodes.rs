@@ -98,7 +98,7 @@ async fn exchange(url: String, request: Vec<u8>) -> (Vec<String>, String) {
     tokio::time::timeout(TIMEOUT, socket.read_to_string(&mut response)).await.unwrap().unwrap();
     let (head, body) = response.split_once("\r\n\r\n").unwrap();
     let varies = |line: &str| {
-        ["date:", "x-request-id:", "x-kvdb-node:"].iter().any(|name| line.starts_with(name))
+        ["date:", "x-kvdb-request-id:", "x-kvdb-node:"].iter().any(|name| line.starts_with(name))
     };
     let mut lines: Vec<_> = head.lines().filter(|line| !varies(line)).map(str::to_owned).collect();
     lines.sort();

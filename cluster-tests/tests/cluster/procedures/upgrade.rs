@@ -333,6 +333,46 @@ async fn what_0_3_cannot_read_waits_for_the_raise() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn named_tokens_rotations_and_causes_of_jobs_wait_for_the_raise() {
+    let Some(released) = release("0.3") else { return };
+    let scenario = Scenario::begin("teams-gate");
+    let mut cluster = Launch::of(1).binary(&released).start(&scenario).await;
+    cluster.create_bucket(1, "shop", "secret_key=s&signing_key=g").await;
+    let cli = |cluster: &Cluster, line: &str| {
+        cluster.cli(1, &[line.split(' ').collect(), vec!["--key", "s"]].concat())
+    };
+    let run = async |cluster: &mut Cluster, binary: &Path| {
+        cluster.stop(1).await;
+        cluster.process(1).run_binary(binary);
+        cluster.restart(1);
+        cluster.ready().await;
+    };
+    let gated = [
+        "token create shop logs --name kim",
+        "cluster token create monitor --name kim",
+        "bucket rotate shop secret --to s2",
+    ];
+    let put_job = r#"job put shop j {"script":"tick","delay":600}"#;
+    let signed = cli(&cluster, "token create shop read").stdout;
+    assert!(gated.iter().all(|line| cli(&cluster, line).stderr.contains("before 0.4")));
+
+    run(&mut cluster, &process::binary()).await;
+    assert!(gated.iter().all(|line| cli(&cluster, line).stderr.contains("--raise")));
+    let app = r#"{"config":{},"files":{},"scripts":{"tick":{"source":"return"}}}"#;
+    cluster.http.put(cluster.at(1, "/-/buckets/shop/app"), app).bearer("s").expect(200).await;
+    assert!(cli(&cluster, put_job).success);
+    assert_eq!(cli(&cluster, "pushes shop").stdout, "");
+    run(&mut cluster, &released).await;
+    assert!(cli(&cluster, "job show shop j").success);
+
+    run(&mut cluster, &process::binary()).await;
+    assert!(cli(&cluster, "cluster version --raise").success);
+    assert!(gated.iter().chain([&put_job]).all(|line| cli(&cluster, line).success));
+    assert!(cli(&cluster, "job show shop j").stdout.contains("request_id"));
+    cluster.http.get(cluster.at(1, "/shop/k")).bearer(signed.trim()).expect(404).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_verdict_covers_the_disk_and_the_clock_of_a_released_node() {
     let Some(released) = release("0.3") else { return };
     let scenario = Scenario::begin("mixed-verdict");

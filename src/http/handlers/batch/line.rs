@@ -24,7 +24,7 @@ use crate::http::request::names::is_dry_run;
 use crate::http::request::query::Query;
 use crate::http::request::text::is_off;
 use crate::http::server::state::ServerState;
-use crate::kv::{BucketName, Credential, IdempotencyKey, Operation, ScriptName, json};
+use crate::kv::{BucketName, Cause, Credential, IdempotencyKey, Operation, ScriptName, json};
 use crate::script::{HttpRequest, REMOTE_ADDR, ScriptCall};
 
 /// The field with a call's `Idempotency-Key`.
@@ -40,6 +40,7 @@ pub(super) struct Parser {
     vars: BTreeMap<String, Bytes>,
     cookies: Vec<u8>,
     remote_addr: Bytes,
+    cause: Cause,
     value_bytes_max: usize,
     /// True if the query requests a dry run. A script may implement one; an operation would be applied.
     wants_dry_run: bool,
@@ -60,6 +61,7 @@ impl Parser {
             vars: script_vars(&head.query, &Query::default(), remote_addr),
             cookies: head.cookies().join(&b';'),
             remote_addr: remote_addr.clone().into(),
+            cause: head.cause,
             value_bytes_max: server.value_bytes_max,
             wants_dry_run: head
                 .query
@@ -136,7 +138,14 @@ impl Parser {
         Ok(ScriptCall::new(
             name,
             vars,
-            HttpRequest { method, path, headers, body, ..HttpRequest::default() },
+            HttpRequest {
+                method,
+                path,
+                headers,
+                body,
+                cause: Some(self.cause),
+                ..HttpRequest::default()
+            },
         ))
     }
 

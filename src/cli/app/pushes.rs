@@ -1,0 +1,39 @@
+//! `kvdb pushes`.
+
+use clap::Args;
+
+use crate::api::app::PastPush;
+use crate::api::logs::one_line;
+use crate::api::time::show;
+use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::{note, print_json};
+use crate::cli::terminal::table::print_rows;
+use crate::client::Client;
+
+#[derive(Debug, Args)]
+pub(crate) struct Pushes {
+    /// Name of the bucket.
+    bucket: String,
+    /// Print a JSON object on each line.
+    #[arg(long)]
+    json: bool,
+}
+
+impl Pushes {
+    pub(crate) async fn run(self, client: &Client) -> Result<(), CliError> {
+        let pushes = client.pushes(&self.bucket).await?;
+        if pushes.is_empty() {
+            note("no pushes: they are recorded from cluster version 4 on");
+        }
+        if self.json {
+            return pushes.iter().try_for_each(print_json);
+        }
+        let row = |PastPush { version, time, by, message }: &PastPush| {
+            vec![version.to_string(), show(*time), by.clone(), one_line(message)]
+        };
+        print_rows(
+            &["version", "time", "by", "message"],
+            &pushes.iter().map(row).collect::<Vec<_>>(),
+        )
+    }
+}
