@@ -21,11 +21,14 @@ let shownHash = "";
 export const bucketLink = (bucket, section = "data", item = "") =>
   `#/buckets/${bucket}/${section}${item && `/${percentEncode(item)}`}`;
 
-/** Empty parameters are left out. @param {string} bucket @param {Params} query */
-export function tableLink(bucket, query) {
+/** Empty parameters are left out. @param {string} bucket @param {string} section @param {Params} query */
+export function queryLink(bucket, section, query) {
   const pairs = Object.entries(query).flatMap(([name, value]) => (value ? `${name}=${percentEncode(value)}` : []));
-  return bucketLink(bucket, "table") + (pairs.length > 0 ? `?${pairs.join("&")}` : "");
+  return bucketLink(bucket, section) + (pairs.length > 0 ? `?${pairs.join("&")}` : "");
 }
+
+/** @param {string} bucket @param {Params} query */
+export const tableLink = (bucket, query) => queryLink(bucket, "table", query);
 
 /** @param {string} hash @returns {Route} */
 function parse(hash) {
@@ -54,9 +57,9 @@ export const mayDiscard = async () =>
     danger: true,
   });
 
-/** Shows a route without asking. @param {string} [hash] @param {{rebuild?: boolean}} [options] */
-export function show(hash = shownHash, { rebuild = false } = {}) {
-  if (hash !== location.hash) history.pushState(null, "", hash);
+/** Shows a route without asking. @param {string} [hash] @param {{rebuild?: boolean, replace?: boolean}} [options] */
+export function show(hash = shownHash, { rebuild = false, replace = false } = {}) {
+  if (hash !== location.hash) history[replace ? "replaceState" : "pushState"](null, "", hash);
   shownHash = hash;
   render(parse(hash), rebuild);
 }

@@ -3,7 +3,8 @@
 /**
  * @typedef {{version: string, urls: string[], key: string | null, admin_key: string | null,
  *   bucket: string | null}} Session
- * @typedef {{id: string, keys: number, bytes: number, scripts: number, tokens: number}} BucketSize
+ * @typedef {{id: string, keys: number, bytes: number, scripts: number, tokens: number,
+ *   failed_jobs?: number}} BucketSize
  * @typedef {BucketSize & {default_ttl: number, max_keys: number, max_bytes: number, email: string | null,
  *   has_secret_key: boolean, has_write_key: boolean, has_read_key: boolean, signing_keys: number}} Policy
  * @typedef {{id: string, prefix: string, permissions: string[], expires_at: number}} TokenInfo
@@ -23,11 +24,12 @@
  *   reads: string[], writes: Write[], jobs?: {id: string, job?: JobSpec}[], logs: string[], refused_writes?: string[],
  *   cost: {fuel: number, micros: number, memory: number}, truncated?: boolean}} DryRun
  * @typedef {{time: number, node: number, kind: string, script?: string, request?: string, job?: string,
- *   message: string, traceback?: string[]}} LogEntry
+ *   route?: string, message: string, traceback?: string[]}} LogEntry
  *
  * @typedef {{script?: string, endpoint?: string, cron?: string, timezone?: string, every?: number, queue?: string,
- *   attempts?: number}} JobSpec
- * @typedef {{id: string, state: string, next: number, attempted: number, error?: string, job: JobSpec}} Job
+ *   attempts?: number, reply?: string, idempotency_key?: string}} JobSpec
+ * @typedef {{id: string, state: string, next: number, attempted: number, error?: string, first_sent?: number,
+ *   request_id?: string, route?: string, trace_id?: string, blocked_by?: string, job: JobSpec}} Job
  * @typedef {{jobs: number, failed: number, paused?: "request" | "copy", enabled: boolean,
  *   disk_full?: boolean}} Scheduler
  *
@@ -48,7 +50,7 @@
  *   verify_failure?: string}} Backup
  * @typedef {{cluster_id: string, node_id: number, leader: number | null, term: number, committed_index: number,
  *   has_quorum: boolean | null, no_quorum_reason: string | null, backup?: Backup, warnings?: Record<string, string>,
- *   health?: Verdict, members: Member[]}} ClusterStatus
+ *   health?: Verdict, failed_jobs?: number, members: Member[]}} ClusterStatus
  */
 
 export {};

@@ -136,6 +136,10 @@ def button(scope, name):
     return scope.get_by_role("button", name=name, exact=True)
 
 
+def link(scope, name):
+    return scope.get_by_role("link", name=name, exact=True)
+
+
 def field(scope, label):
     return scope.get_by_label(label, exact=True)
 

@@ -1,7 +1,10 @@
 """Apps and their jobs."""
 
+import re
+from urllib.parse import quote
+
 import pytest
-from harness import ADMIN_KEY, button, confirm, expect_toast, field, poll_now, tab
+from harness import ADMIN_KEY, Console, button, confirm, expect_toast, field, link, poll_now, tab
 from playwright.sync_api import expect
 from servers import wait_for
 
@@ -54,6 +57,48 @@ def test_a_job_is_retried_and_another_cancelled(page, console, app):
     button(page, "Resume").click()
     confirm(page, "Resume")
     assert "paused" not in app.call("GET", "~/scheduler").json()
+
+
+def test_a_blocked_queue_leads_from_the_cluster_to_the_line(page, console, app):
+    app.put_script("work", "local ready = kvdb.get('ready')\nassert(ready, '<b>not ready')")
+    for name in ("first/é", "second"):
+        app.call("PUT", f"~/jobs/{quote(name, safe='')}", json={"script": "work", "queue": "mail", "attempts": 1})
+    wait_for("the failure", lambda: app.call("GET", "~/scheduler").json()["failed"])
+    console.open(page, "/cluster")
+    link(field(page, "Failed jobs"), app.name).click()
+    expect(field(page, "State")).to_have_value("failed")
+    warning = "Queue mail is blocked by first/é, which has failed. Waiting: 1 job."
+    expect(page.get_by_role("alert")).to_have_text(warning)
+    expect(field(page, "Recent runs")).to_contain_text("attempt 1 failed")
+    field(page, "State").select_option("queued")
+    link(field(page, "Jobs"), "first/é").click()
+    expect(field(page, "Runs of this job")).to_contain_text("<b>not ready")
+    link(page.get_by_role("dialog"), "script work line 2").click()
+    expect(page.locator(".error-line")).to_have_text("2")
+    expect(page.get_by_text("This is the current source")).to_be_visible()
+
+
+def test_a_token_follows_a_job_to_its_request(page, stack, app):
+    token = app.call("POST", "~/tokens", json={"name": "on-call", "permissions": "logs,jobs"}).json()["access_token"]
+    app.http.get(f"/~{app.name}/log?n=1").raise_for_status()
+    created = app.call("PUT", "~/jobs/once", json={"script": "work", "attempts": 1})
+    request = created.headers["x-kvdb-request-id"]
+    # As a node of release 0.3 responds.
+    page.route("**/runs?*", lambda route: route.fulfill(status=404))
+    Console(stack, app.node.url, "--key", token).open(page, app.route("jobs"))
+    expect(field(page, "Recent runs")).to_contain_text("Nodes before 0.4")
+    button(page, "once").click()
+    link(page.get_by_role("dialog"), request).click()
+    entries = field(page, "Log entries").get_by_role("listitem")
+    expect(entries).to_have_text([re.compile(f"not ready.*job once · {request}")])
+    expect(link(entries, "work:1")).to_have_attribute("href", f"#{app.route('scripts')}?name=work&line=1")
+
+    field(page, "Request or job ID").clear()
+    expect(entries).to_have_count(2)
+    field(page, "Text in the message or route").fill("get /log")
+    expect(entries).to_have_text([re.compile("note 1.*GET /log")])
+    field(page, "Level").select_option("error")
+    expect(page.get_by_text("No entries")).to_be_visible()
 
 
 def test_a_declared_job_cannot_be_cancelled(page, console, app, tmp_path):

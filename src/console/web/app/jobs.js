@@ -1,17 +1,24 @@
 // The section Jobs.
 
+import { orMissing } from "../errors.js";
+import { toText } from "../lib/bytes.js";
 import { fill, h, liveView } from "../lib/dom.js";
 import { editableJson } from "../lib/editable.js";
 import { count, dateTime, duration } from "../lib/format.js";
 import { Pages } from "../lib/pages.js";
 import { successive } from "../lib/tasks.js";
+import { bucketLink, show } from "../router.js";
+import { jobAddress, jobLink, linkedError, requestLink } from "../scripts/entries.js";
 import { action, button, input, select } from "../ui/controls.js";
 import { ask, inform } from "../ui/dialog.js";
 import { empty, load, notice, poll, toast } from "../ui/feedback.js";
-import { badge, card, cursorPager, table } from "../ui/layout.js";
+import { badge, card, cursorPager, facts, table } from "../ui/layout.js";
 import { code, showBlock, showMessage, showText } from "../ui/text.js";
+import { blockedQueues, recentRuns } from "./job-diagnosis.js";
 
 /** @import { Bucket } from "../api.js" */
+/** @import { Bytes } from "../lib/bytes.js" */
+/** @import { Params } from "../router.js" */
 /** @import { Job, JobSpec, Scheduler } from "../types.js" */
 
 const REFRESH_MS = 1500;
@@ -30,9 +37,11 @@ export function jobsSection(bucket, signal) {
   const nextSignal = successive(signal);
   let pages = new Pages();
   const pager = cursorPager(() => pages, reload);
+  const [queues, nextQueuesSignal] = [h("div", "contents"), successive(signal)];
+  const reloadQueues = () => fill(queues, blockedQueues(bucket, nextQueuesSignal()));
   /** @param {() => Promise<unknown>} change */
-  const perform = (change) => action(errors, errors, () => change().then(reload))();
-  const list = jobTable(bucket, perform, signal);
+  const perform = (change) => action(errors, errors, () => change().then(reload).then(reloadQueues))();
+  const list = jobTable(bucket, perform);
   const showScheduler = liveView(summary, (/** @type {Scheduler} */ scheduler) =>
     schedulerBar(bucket, scheduler, reload),
   );
@@ -59,8 +68,18 @@ export function jobsSection(bucket, signal) {
     });
   }
   reload();
+  reloadQueues();
+
+  /** @param {Bytes} id @param {Params} query */
+  function onRoute(id, query) {
+    if (id) showJob(bucket, toText(id) ?? "", signal);
+    if (!query.state || !Object.hasOwn(STATES, query.state)) return;
+    state.value = query.state;
+    state.dispatchEvent(new Event("input"));
+  }
   const jobs = card("Jobs", [prefix, state], errors, list.element, none, progress, pager.element);
-  return { element: h("div", "page", h("div", "stack", summary, jobs)) };
+  const runs = card("Recent runs", null, recentRuns(bucket, signal));
+  return { element: h("div", "page", h("div", "stack", summary, queues, jobs, runs)), select: onRoute };
 }
 
 /** @param {JobSpec} job */
@@ -70,19 +89,25 @@ export const repetition = ({ cron, timezone, every }) =>
 /** @param {Bucket} bucket @param {string} id */
 const jobPath = (bucket, id) => bucket.route(`jobs/${encodeURIComponent(id)}`);
 
-/** @param {Bucket} bucket @param {(change: () => Promise<unknown>) => void} perform @param {AbortSignal} signal */
-function jobTable(bucket, perform, signal) {
+/** @param {JobSpec} job */
+const target = (job) => (job.script ? code(job.script) : h("span", {}, "Send to ", code(job.endpoint ?? "")));
+
+/** @param {string} state */
+const stateBadge = (state) => badge(state, state === "failed" ? "danger" : state === "sending" ? "accent" : "");
+
+/** @param {Bucket} bucket @param {(change: () => Promise<unknown>) => void} perform */
+function jobTable(bucket, perform) {
   return table({
     ID: (/** @type {Job} */ { id, error }) => [
-      h("button", { type: "button", class: "link", onclick: () => showJob(bucket, id, signal) }, code(id)),
+      h("button", { type: "button", class: "link", onclick: () => show(jobAddress(bucket.name, id)) }, code(id)),
       id.startsWith(DECLARED_PREFIX) && h("div", "hint", "To remove it, change app.toml and push"),
-      error && h("div", "hint problem", showMessage(error)),
+      error && h("div", "hint problem", linkedError(bucket.name, error, showMessage)),
     ],
-    Target: ({ job }) => [
-      job.script ? code(job.script) : ["Send to ", code(job.endpoint ?? "")],
-      h("div", "hint", showText(job.queue ? `queue ${job.queue}` : repetition(job))),
+    Target: ({ job }) => [target(job), h("div", "hint", showText(job.queue ? `queue ${job.queue}` : repetition(job)))],
+    State: ({ state, blocked_by: first }) => [
+      stateBadge(state),
+      first && h("p", "hint", "blocked by ", jobLink(bucket.name, first)),
     ],
-    State: ({ state }) => badge(state, state === "failed" ? "danger" : state === "sending" ? "accent" : ""),
     Next: ({ state, next }) => state === "scheduled" && dateTime(next),
     Attempts: ({ attempted, job }) => `${attempted} of ${job.attempts}`,
     Actions: ({ id, state }) => {
@@ -99,10 +124,40 @@ function jobTable(bucket, perform, signal) {
 }
 
 /** @param {Bucket} bucket @param {string} id @param {AbortSignal} signal */
-function showJob(bucket, id, signal) {
-  const read = async () =>
-    showBlock(editableJson((await bucket.call({ path: jobPath(bucket, id), signal })).text()).shown);
-  return inform("Job", load(h("div"), signal, read));
+async function showJob(bucket, id, signal) {
+  const [address, dialog] = [location.hash, new AbortController()];
+  const open = AbortSignal.any([signal, dialog.signal]);
+  const details = load(h("div", "stack"), open, async () => {
+    const response = await orMissing(bucket.call({ path: jobPath(bucket, id), signal: open }));
+    if (!response) return h("p", {}, code(id), " has finished, was cancelled, or never existed.");
+    return [
+      jobFacts(bucket.name, /** @type {Job} */ (response.json())),
+      h("details", {}, h("summary", {}, "JSON with payloads"), showBlock(editableJson(response.text()).shown)),
+    ];
+  });
+  await inform("Job", details, card("Runs of this job", null, recentRuns(bucket, open, id)));
+  dialog.abort();
+  if (location.hash === address) show(bucketLink(bucket.name, "jobs"), { replace: true });
+}
+
+/** @param {string} bucket @param {Job} info */
+function jobFacts(bucket, { id, state, next, attempted, error, job, ...info }) {
+  return facts({
+    ID: code(id),
+    State: stateBadge(state),
+    Target: target(job),
+    "Reply script": job.reply && code(job.reply),
+    Repeats: repetition(job),
+    Queue: job.queue && code(job.queue),
+    "Next attempt": state === "scheduled" && dateTime(next),
+    "First sent": info.first_sent ? dateTime(info.first_sent) : null,
+    Attempts: `${attempted} of ${job.attempts}`,
+    "Last error": error && h("span", "problem", linkedError(bucket, error, showMessage)),
+    "Idempotency key": job.idempotency_key && code(job.idempotency_key),
+    "Created by request": info.request_id && requestLink(bucket, info.request_id),
+    "Its route": info.route && code(info.route),
+    Trace: info.trace_id && code(info.trace_id),
+  });
 }
 
 /** @param {Bucket} bucket @param {string} id */

@@ -7,6 +7,7 @@ import { empty, loading, notice } from "../ui/feedback.js";
 import { badge, card, facts, muted, remark, table } from "../ui/layout.js";
 import { code, showMessage } from "../ui/text.js";
 import { charts } from "./charts.js";
+import { failedJobsCard } from "./failed-jobs.js";
 import { monitorCluster } from "./status.js";
 import { isTls, liveUrls } from "./urls.js";
 
@@ -30,6 +31,8 @@ export function clusterPage(signal) {
   const showTasks = liveView(tasks, (/** @type {string[]} */ all) =>
     all.length > 0 ? card("In progress", null, h("div", "pad stack", ...all.map((text) => h("p", {}, text)))) : null,
   );
+  const failed = h("div", "slot");
+  const showFailed = liveView(failed, (/** @type {number} */ total) => total > 0 && failedJobsCard(total, signal));
   const showBackup = liveView(backup, backupFacts);
   const showCommands = liveView(commands, operations);
   const members = memberTable();
@@ -41,6 +44,7 @@ export function clusterPage(signal) {
     warnings,
     overview,
     card("Members", null, members.element),
+    failed,
     tasks,
     charts(() => alive, signal),
     h(
@@ -74,6 +78,7 @@ export function clusterPage(signal) {
       status.members.map((member) => ({ ...member, role: member.id === leader ? "leader" : member.role })),
     );
     showTasks(tasksOf(status.members));
+    showFailed(status.failed_jobs ?? 0);
     showBackup(status.backup);
     const successor = status.members.find(({ id, role, alive }) => id !== leader && role === "voter" && alive)?.id;
     showCommands({ successor, urls: liveUrls(status) });

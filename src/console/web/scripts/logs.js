@@ -1,23 +1,30 @@
 // The section Logs. It polls, because all tabs share a few connections.
 
+import { toText } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
-import { clockTime, dateTime, zone } from "../lib/format.js";
+import { zone } from "../lib/format.js";
 import { successive } from "../lib/tasks.js";
-import { checkbox, input } from "../ui/controls.js";
+import { show } from "../router.js";
+import { checkbox, input, select } from "../ui/controls.js";
 import { empty, notice, poll } from "../ui/feedback.js";
-import { muted } from "../ui/layout.js";
-import { code, showText } from "../ui/text.js";
+import { code } from "../ui/text.js";
+import { logLine, logsAddress } from "./entries.js";
 
 /** @import { Bucket } from "../api.js" */
+/** @import { Bytes } from "../lib/bytes.js" */
+/** @import { Params } from "../router.js" */
 /** @import { LogEntry } from "../types.js" */
 
 const REFRESH_MS = 1000;
 const ENTRIES_MAX = 500;
+const LEVELS = { "": "All levels", warn: "Slow calls and errors", error: "Errors" };
 
 /** @param {Bucket} bucket @param {AbortSignal} signal */
 export function logsSection(bucket, signal) {
   const script = input({ type: "search", "aria-label": "Script", placeholder: "Script" });
   const request = input({ type: "search", "aria-label": "Request or job ID", placeholder: "Request or job ID" });
+  const contains = input({ type: "search", "aria-label": "Text in the message or route", placeholder: "Text" });
+  const level = select(LEVELS, "", { "aria-label": "Level" });
   const follow = checkbox("Follow", true);
   const state = h("div", "gutters");
   const partial = h(
@@ -46,6 +53,8 @@ export function logsSection(bucket, signal) {
     const query = {
       script: script.value.trim() || undefined,
       request: request.value.trim() || undefined,
+      contains: contains.value.trim() || undefined,
+      level: level.value || undefined,
       limit: ENTRIES_MAX,
       cursor,
     };
@@ -53,7 +62,8 @@ export function logsSection(bucket, signal) {
     if (round.aborted) return;
     const wasAtEnd = scroller.scrollHeight - scroller.scrollTop - scroller.clientHeight < 40;
     cursor = response.headers.get("x-kvdb-cursor") ?? cursor;
-    list.append(.../** @type {LogEntry[]} */ (response.json()).slice(-ENTRIES_MAX).map(logLine));
+    const entries = /** @type {LogEntry[]} */ (response.json()).slice(-ENTRIES_MAX);
+    list.append(...entries.map((entry) => logLine(bucket.name, entry)));
     while (list.childElementCount > ENTRIES_MAX) list.firstElementChild?.remove();
     none.hidden = list.hasChildNodes();
     partial.hidden = !response.headers.has("x-kvdb-truncated");
@@ -66,22 +76,16 @@ export function logsSection(bucket, signal) {
     fill(list);
     fill(state, poll(REFRESH_MS, nextSignal(), refresh));
   }
-  for (const filter of [script, request]) filter.addEventListener("input", restart);
-  restart();
-  const times = h("span", "hint", `Times in ${zone(Date.now())}`);
-  const toolbar = h("div", "toolbar", script, request, h("span", "grow"), times, follow.element);
-  return { element: h("div", "column logs gutters", toolbar, state, partial, scroller) };
-}
 
-/** @param {LogEntry} entry */
-function logLine({ time, node, kind, script, request, job, message, traceback = [] }) {
-  const stack = traceback.map((line) => h("div", "muted", "  ", showText(line)));
-  return h(
-    "li",
-    `log-line ${kind}`,
-    h("time", { class: "muted", title: dateTime(time) }, clockTime(time)),
-    h("span", "log-script ellipsis", showText(script ?? (job ? "send" : ""))),
-    h("div", "grow", kind !== "log" && h("b", {}, `${kind.toUpperCase()} `), showText(message), stack),
-    muted(showText(job ? `job ${job}` : (request ?? "")), ` · node ${node}`),
-  );
+  /** @param {Bytes} _item @param {Params} query */
+  function onRoute(_item, query) {
+    const id = toText(query.request ?? "") ?? "";
+    if (id !== request.value.trim()) request.value = id;
+    restart();
+  }
+  for (const filter of [script, contains, level]) filter.addEventListener("input", restart);
+  request.addEventListener("input", () => show(logsAddress(bucket.name, request.value.trim()), { replace: true }));
+  const times = h("span", "hint", `Times in ${zone(Date.now())}`);
+  const toolbar = h("div", "toolbar", script, request, contains, level, h("span", "grow"), times, follow.element);
+  return { element: h("div", "column logs gutters", toolbar, state, partial, scroller), select: onRoute };
 }

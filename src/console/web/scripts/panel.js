@@ -125,6 +125,13 @@ export class ScriptPanel {
     fill(this.#changed, notice("warning", message, current && button("Discard mine", reload)));
   }
 
+  /** Goes to the line of an earlier error, if there is one. @param {number} line */
+  showLine(line) {
+    if (!(line > 0)) return;
+    fill(this.#errors, notice("info", `The error was in line ${line}. This is the current source, which may differ.`));
+    this.#editor.goTo(line);
+  }
+
   get #isPushed() {
     return Object.hasOwn(this.#app?.scripts ?? {}, this.name);
   }

@@ -11,6 +11,7 @@ import { ScriptPanel } from "./panel.js";
 import { listScripts, readApp, readScript } from "./store.js";
 
 /** @import { Bucket } from "../api.js" */
+/** @import { Params } from "../router.js" */
 
 const REFRESH_MS = 2000;
 
@@ -42,13 +43,14 @@ class ScriptsSection {
     this.element = h("div", "split", list, this.#detail);
   }
 
-  /** @param {string} name */
-  select(name) {
+  /** @param {string} item @param {Params} query Names a script and a line, instead of `item`. */
+  select(item, query) {
+    const [name, line] = [query.name ?? item, parseInt(query.line ?? "")];
     this.#selected = name;
     this.#draw();
-    if (name && name === this.#panel?.name) return;
+    if (name && name === this.#panel?.name) return this.#panel.showLine(line);
     this.#panel = undefined;
-    if (name) return this.#open(name);
+    if (name) return this.#open(name, line);
     this.#nextSignal();
     this.element.classList.remove("open");
     const advice = "Select one, or choose New script. Scripts are written in Lua, and each call is one transaction.";
@@ -76,8 +78,8 @@ class ScriptsSection {
     if (panel?.version === version) await panel?.observe(scripts.find(({ name }) => name === panel.name));
   }
 
-  /** Opens a script, or a new one for an empty name. @param {string} name */
-  #open(name) {
+  /** Opens a script, or a new one for an empty name. @param {string} name @param {number} [line] */
+  #open(name, line = 0) {
     const [bucket, signal] = [this.#bucket, this.#nextSignal()];
     this.element.classList.add("open");
     load(this.#detail, signal, async () => {
@@ -86,6 +88,8 @@ class ScriptsSection {
       if (name && !script) return empty("code", "No such script", "It was deleted, or never existed.", back);
       const app = await readApp(bucket, signal);
       this.#panel = new ScriptPanel(bucket, script, app, signal, (created) => this.#onCreated(created));
+      // The editor can scroll only once it is in the page.
+      requestAnimationFrame(() => signal.aborted || this.#panel?.showLine(line));
       return this.#panel.element;
     });
   }

@@ -18,7 +18,7 @@ function open(title, ...content) {
 /** @param {HTMLDialogElement} dialog */
 const closed = (dialog) => new Promise((resolve) => dialog.addEventListener("close", resolve));
 
-/** Shows something until it is closed. @param {string} title @param {...Child} content */
+/** Shows something until it is closed or a link is followed. @param {string} title @param {...Child} content */
 export function inform(title, ...content) {
   const footer = h(
     "div",
@@ -26,6 +26,10 @@ export function inform(title, ...content) {
     button("Close", () => dialog.close()),
   );
   const dialog = open(title, h("div", "stack", ...content, footer));
+  // The router stays on its page while a dialog is open.
+  dialog.addEventListener("click", ({ target, ctrlKey, metaKey }) => {
+    if (target instanceof Element && target.closest("a[href^='#']") && !ctrlKey && !metaKey) dialog.close();
+  });
   return closed(dialog);
 }
 
