@@ -167,19 +167,26 @@ fn pytest_part(suite: &'static str, selection: &str) {
     scenario.say(output.trim_end().lines().last().unwrap_or_default());
 }
 
+// The largest suites run in parts. On a slow machine, the whole of one takes longer than a tool may run.
+const PROXIED_STREAMS: &str =
+    "test_apps.py or test_batches.py or test_live.py or test_reconnects.py or test_watches.py";
+const CONSOLE_SCREENS: &str = "test_accessibility.py";
+const CONSOLE_OPERATIONS: &str = "test_apps.py or test_cluster.py or test_scale.py or test_tabs.py";
+
 #[test]
 fn proxies_and_ordinary_clients_get_the_results_of_a_direct_connection() {
-    pytest("proxies");
+    pytest_part("proxies", &format!("not ({PROXIED_STREAMS})"));
+}
+
+#[test]
+fn proxies_pass_on_apps_and_streams() {
+    pytest_part("proxies", PROXIED_STREAMS);
 }
 
 #[test]
 fn the_installed_client_libraries_pass_their_cases_and_survive_leader_kills() {
     pytest("clients");
 }
-
-// The console's suite runs in three parts. On a slow machine, the whole takes longer than one tool may run.
-const CONSOLE_SCREENS: &str = "test_accessibility.py";
-const CONSOLE_OPERATIONS: &str = "test_apps.py or test_cluster.py or test_scale.py or test_tabs.py";
 
 #[test]
 fn the_console_is_accessible_in_chromium() {
