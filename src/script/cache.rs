@@ -1,6 +1,6 @@
 //! The scripts that a VM has loaded. To load a script takes several times as long as to run it.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 
 use mlua::Function;
 
@@ -25,7 +25,8 @@ struct Entry {
 /// The functions of one machine.
 #[derive(Default)]
 pub(super) struct Cache {
-    entries: HashMap<Id, Entry>,
+    /// Sorted: comparing a few digests costs less than hashing one.
+    entries: BTreeMap<Id, Entry>,
     bytes: usize,
     clock: u64,
 }

@@ -43,15 +43,24 @@ pub(super) fn without_memory_limit<T>(
     bytes: usize,
     make: impl FnOnce() -> mlua::Result<T>,
 ) -> mlua::Result<T> {
+    lifting_memory_limit(lua, bytes, |_| make())
+}
+
+/// The same, and tells `make` whether the limit is lifted.
+pub(super) fn lifting_memory_limit<T>(
+    lua: &Lua,
+    bytes: usize,
+    make: impl FnOnce(bool) -> mlua::Result<T>,
+) -> mlua::Result<T> {
     if bytes > SMALL_BYTES {
-        return make();
+        return make(false);
     }
     let limit = lua.set_memory_limit(0)?;
     if limit > 0 && lua.used_memory() > limit {
         lua.set_memory_limit(limit)?;
-        return make();
+        return make(false);
     }
-    let made = make();
+    let made = make(true);
     lua.set_memory_limit(limit)?;
     made
 }

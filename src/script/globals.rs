@@ -6,7 +6,7 @@
 
 use mlua::{Function, Lua, LuaString, Table, Value};
 
-use super::fallible::without_memory_limit;
+use super::raw::{Stack, briefly};
 
 /// Makes tables of globals.
 #[derive(Clone)]
@@ -23,21 +23,26 @@ pub(super) struct Globals {
 impl Globals {
     /// Runs the function of a script with new globals.
     pub(super) fn run(&self, lua: &Lua, function: &Function) -> mlua::Result<Value> {
-        function.set_environment(without_memory_limit(lua, 0, || self.make(lua))?)?;
+        briefly(lua, |stack| self.renew(stack, function))?;
         let result = function.call(());
         // The function stays in the cache, and would keep its last globals alive.
         function.set_environment(self.shared.clone())?;
         result
     }
 
-    fn make(&self, lua: &Lua) -> mlua::Result<Table> {
-        let globals = lua.create_table_with_capacity(0, 2)?;
+    fn renew(&self, stack: &mut Stack<'_>, function: &Function) -> mlua::Result<()> {
+        let (function, globals) = (stack.push_reference(function)?, stack.push_record(2));
         let [kvdb, itself] = &self.names;
-        globals.raw_set(kvdb, &self.kvdb)?;
-        globals.raw_set(itself, &globals)?;
-        globals.set_metatable(Some(self.metatable.clone()))?;
+        stack.push_reference(kvdb)?;
+        stack.push_reference(&self.kvdb)?;
+        stack.pop_field(globals);
+        stack.push_reference(itself)?;
+        stack.push_copy(globals);
+        stack.pop_field(globals);
+        stack.push_reference(&self.metatable)?;
+        stack.pop_metatable(globals);
         // Luau may look up library functions when it loads a script: the frozen globals behind cannot change.
-        globals.set_safeenv(true);
-        Ok(globals)
+        stack.pop_environment(function);
+        Ok(())
     }
 }

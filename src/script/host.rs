@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mlua::{Lua, Table, Value};
+use mlua::{Lua, Table};
 
 use super::answer::AnswerBuilder;
 use super::arguments;
@@ -18,6 +18,7 @@ use super::log::Log;
 use super::modules::Modules;
 use super::password::PasswordResult;
 use super::random::Random;
+use super::raw::Argument;
 use super::refused_writes::RefusedWrites;
 use super::scope::Scope;
 use super::stack::raise;
@@ -34,7 +35,7 @@ pub(super) struct Host {
     /// False if scripts must come from the cache of bytecode.
     pub(super) may_compile: Cell<bool>,
     /// Empty between two calls.
-    session: RefCell<Option<Session>>,
+    session: RefCell<Option<Box<Session>>>,
 }
 
 /// The state of one call.
@@ -89,7 +90,7 @@ impl Host {
         let mut secrets = Secrets::default();
         call.call.job.iter().flat_map(|job| &job.secrets).for_each(|value| secrets.add(value));
         let fetches = call.call.passwords.is_some().then(|| Replay::new(&call.call.fetched));
-        *self.session.borrow_mut() = Some(Session {
+        *self.session.borrow_mut() = Some(Box::new(Session {
             now: fetches.as_ref().and_then(Replay::time).unwrap_or(txn.now()),
             fetches,
             placeholders: Placeholders::default(),
@@ -113,11 +114,11 @@ impl Host {
             rerun: call.call.rerun,
             inputs: Inputs::default(),
             fields: None,
-        });
+        }));
     }
 
     /// Ends the session and returns it.
-    pub(super) fn end(&self) -> Option<Session> {
+    pub(super) fn end(&self) -> Option<Box<Session>> {
         self.session.borrow_mut().take()
     }
 
@@ -126,7 +127,7 @@ impl Host {
     pub(super) fn session(&self) -> mlua::Result<RefMut<'_, Session>> {
         let outside = || mlua::Error::RuntimeError("no call is running".to_owned());
         let session = self.session.try_borrow_mut().map_err(|_| outside())?;
-        RefMut::filter_map(session, Option::as_mut).map_err(|_| outside())
+        RefMut::filter_map(session, Option::as_deref_mut).map_err(|_| outside())
     }
 
     /// Turns an error of the database into a message for the script, or ends the call: see
@@ -167,10 +168,14 @@ impl Host {
         &self,
         lua: &Lua,
         function: &str,
-        key: &Value,
+        key: Argument,
         permission: Permission,
     ) -> mlua::Result<OrMessage<Key>> {
-        let key = self.session()?.key(arguments::string(lua, function, 1, key)?, permission);
+        let key = match key {
+            Argument::Text(text) => text,
+            Argument::Other(value) => arguments::string(lua, function, 1, &value)?,
+        };
+        let key = self.session()?.key(key, permission);
         if writes(permission) {
             self.write_or_message(lua, function, key)
         } else {

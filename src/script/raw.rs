@@ -8,15 +8,20 @@
 //! - A borrowed string stays on the stack, because every method that could remove it needs `&mut self`.
 //! - Only raw operations are offered, so no script code runs meanwhile.
 //!
-//! A failed allocation is a C++ exception. It unwinds through the closure, and `with_stack` returns it as an error.
+//! A failed allocation is a C++ exception. It unwinds through the closure, and `with_stack` returns it as an error. Only
+//! [`results`] may omit the protected call, and only while there is no memory limit to fail at.
 
 #![expect(unsafe_code, reason = "Luau's C API")]
 
 use std::ffi::{CStr, c_int};
 
-use mlua::{FromLuaMulti, IntoLuaMulti, Lua, Value, ffi};
+use bytes::Bytes;
+use mlua::state::RawLua;
+use mlua::{FromLua, FromLuaMulti, IntoLua, IntoLuaMulti, Lua, MultiValue, Value, ffi};
 
-/// The stack of a protected call.
+use super::fallible::lifting_memory_limit;
+
+/// The stack of a protected call, or of a host function.
 pub(super) struct Stack<'l> {
     lua: &'l Lua,
     state: *mut ffi::lua_State,
@@ -58,6 +63,115 @@ pub(super) fn with_stack<T, R: FromLuaMulti>(
     match result {
         Some(result) => Ok((result?, top?)),
         None => Err(top.err().unwrap_or(mlua::Error::StackError)),
+    }
+}
+
+/// An argument of a host function. A string is copied straight from the stack, without a reference to it.
+pub(super) enum Argument {
+    Text(Bytes),
+    Other(Value),
+}
+
+impl FromLua for Argument {
+    fn from_lua(value: Value, _: &Lua) -> mlua::Result<Self> {
+        Ok(match value {
+            Value::String(text) => Argument::Text(Bytes::copy_from_slice(&text.as_bytes())),
+            other => Argument::Other(other),
+        })
+    }
+
+    unsafe fn from_stack(index: c_int, lua: &RawLua) -> mlua::Result<Self> {
+        // SAFETY: mlua passes a valid index, and the string stays on the stack while it is copied.
+        unsafe {
+            match text_at(lua.state(), index) {
+                Some(text) => Ok(Argument::Text(Bytes::copy_from_slice(text))),
+                None => Value::from_stack(index, lua).map(Argument::Other),
+            }
+        }
+    }
+}
+
+/// # Safety
+///
+/// The index must be valid, and its value must stay on the stack for `'s`.
+unsafe fn text_at<'s>(state: *mut ffi::lua_State, index: c_int) -> Option<&'s [u8]> {
+    unsafe {
+        (ffi::lua_type(state, index) == ffi::LUA_TSTRING).then(|| {
+            let mut length = 0;
+            let start = ffi::lua_tolstring(state, index, &raw mut length);
+            std::slice::from_raw_parts(start.cast(), length)
+        })
+    }
+}
+
+/// The results of a host function, which must return them at once.
+pub(super) struct Results(Place);
+
+enum Place {
+    /// The values above the first slot, up to the second.
+    Stack(Slot, Slot),
+    References(MultiValue),
+}
+
+/// Returns the values that `work` pushes as the results of the running host function. `bytes` is their approximate size.
+///
+/// Small values are made directly on the function's own stack, with neither a protected call nor references. So `work` must
+/// not cause a Lua error, as by writing to a frozen table: that would end the process.
+pub(super) fn results(
+    lua: &Lua,
+    bytes: usize,
+    work: impl FnOnce(&mut Stack<'_>) -> mlua::Result<()>,
+) -> mlua::Result<Results> {
+    lifting_memory_limit(lua, bytes, |is_lifted| {
+        if is_lifted {
+            let mut stack = Stack { lua, state: lua.exec_raw_lua(RawLua::state) };
+            let below = stack.top();
+            work(&mut stack)?;
+            return Ok(Results(Place::Stack(below, stack.top())));
+        }
+        let mut result = Ok(());
+        // SAFETY: as in `with_stack`.
+        let values = unsafe { lua.exec_raw((), |state| result = work(&mut Stack { lua, state })) };
+        result.and(values).map(|values| Results(Place::References(values)))
+    })
+}
+
+/// Runs `work`, which creates only a few small values, and leaves the stack as it was.
+pub(super) fn briefly(
+    lua: &Lua,
+    work: impl FnOnce(&mut Stack<'_>) -> mlua::Result<()>,
+) -> mlua::Result<()> {
+    let and_clean = |stack: &mut Stack<'_>| {
+        let (below, result) = (stack.top(), work(stack));
+        // SAFETY: the index is at most the present top, so nothing is pushed.
+        unsafe { ffi::lua_settop(stack.state, below.0.min(stack.top().0)) };
+        result
+    };
+    results(lua, 0, and_clean).map(drop)
+}
+
+impl IntoLuaMulti for Results {
+    fn into_lua_multi(self, _: &Lua) -> mlua::Result<MultiValue> {
+        match self.0 {
+            Place::References(values) => Ok(values),
+            Place::Stack(..) => Err(mlua::Error::StackError),
+        }
+    }
+
+    unsafe fn push_into_stack_multi(self, lua: &RawLua) -> mlua::Result<c_int> {
+        // SAFETY: mlua passes the running thread. The count is of values that are on its stack.
+        unsafe {
+            match self.0 {
+                Place::References(values) => values.push_into_stack_multi(lua),
+                Place::Stack(Slot(below), Slot(top)) => {
+                    assert!(
+                        below <= top && top == ffi::lua_gettop(lua.state()),
+                        "the stack changed"
+                    );
+                    Ok(top - below)
+                }
+            }
+        }
     }
 }
 
@@ -115,11 +229,7 @@ impl Stack<'_> {
 
     /// The bytes of a string; `None` for any other value.
     pub(super) fn text(&self, slot: Slot) -> Option<&[u8]> {
-        (self.kind(slot) == ffi::LUA_TSTRING).then(|| unsafe {
-            let mut length = 0;
-            let start = ffi::lua_tolstring(self.state, slot.0, &raw mut length);
-            std::slice::from_raw_parts(start.cast(), length)
-        })
+        unsafe { text_at(self.state, self.index(slot)) }
     }
 
     /// Copies a value out of the stack. That is cheap only for nil, booleans and numbers.
@@ -137,6 +247,19 @@ impl Stack<'_> {
     pub(super) fn push(&mut self, value: &Value) -> mlua::Result<()> {
         self.reserve(4);
         self.lua.exec_raw_lua(|lua| unsafe { lua.push_value(value) })
+    }
+
+    /// Pushes a table, a function or a string that Rust refers to.
+    pub(super) fn push_reference(&mut self, value: impl IntoLua) -> mlua::Result<Slot> {
+        self.reserve(4);
+        self.lua.exec_raw_lua(|lua| unsafe { lua.push(value) })?;
+        Ok(self.top())
+    }
+
+    /// Pushes the value in a slot again.
+    pub(super) fn push_copy(&mut self, slot: Slot) {
+        self.reserve(1);
+        unsafe { ffi::lua_pushvalue(self.state, self.index(slot)) }
     }
 
     pub(super) fn push_text(&mut self, text: impl AsRef<[u8]>) {
@@ -181,12 +304,31 @@ impl Stack<'_> {
         self.pop_field(table);
     }
 
-    pub(super) fn set_metatable(&mut self, table: Slot, metatable: Slot) {
-        let (table, metatable) = (self.table(table), self.table(metatable));
+    /// Sets a field to a number.
+    pub(super) fn set_number(&mut self, table: Slot, name: &str, number: u64) {
+        self.push_text(name);
         self.reserve(1);
+        unsafe { ffi::lua_pushnumber(self.state, number as f64) };
+        self.pop_field(table);
+    }
+
+    pub(super) fn set_metatable(&mut self, table: Slot, metatable: Slot) {
+        self.push_copy(metatable);
+        self.pop_metatable(table);
+    }
+
+    /// Pops a table, and makes it the metatable of another.
+    pub(super) fn pop_metatable(&mut self, table: Slot) {
+        self.table(self.top());
+        unsafe { ffi::lua_setmetatable(self.state, self.target(table, 1)) };
+    }
+
+    /// Pops a table, and makes it the globals of a function. Luau may then cache what it finds in the libraries behind it.
+    pub(super) fn pop_environment(&mut self, function: Slot) {
+        assert!(function.0 < self.top().0 && self.is_function(function), "no function below");
         unsafe {
-            ffi::lua_pushvalue(self.state, metatable);
-            ffi::lua_setmetatable(self.state, table);
+            ffi::lua_setsafeenv(self.state, self.table(self.top()), 1);
+            ffi::lua_setfenv(self.state, function.0);
         }
     }
 

@@ -168,7 +168,7 @@ impl Machine {
         let broken = is_fatal || ended.as_ref().is_err_and(is_out_of_memory);
         let result = outcome(host, lua, &session, fatal, ended);
         let Session { mut txn, mut answer, mut log, mut refused_writes, fields, secrets, .. } =
-            session;
+            *session;
         for (_, place) in session.cut_lists.iter().filter(|_| answer.handoff.is_none()) {
             log.push_warning(&format!(
                 "{LIST_WARNING} in {place}: pass `limit`, or continue after `more`"

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use mlua::{Lua, LuaString, MultiValue, Table, Value};
+use mlua::{Lua, Table, Value};
 
 use crate::error::{Error, Result};
 use crate::kv::record::is_media_type;
@@ -11,9 +11,9 @@ use crate::kv::{Condition, Key, Lifetime, Number, Permission, Record, Transactio
 use crate::script::arguments::{self, Options, lua_string, wrong_type};
 use crate::script::binding::function;
 use crate::script::budget::OrMessage;
-use crate::script::fallible::without_memory_limit;
 use crate::script::host::Host;
 use crate::script::numbers;
+use crate::script::raw::{Argument, Results, Stack, results};
 use crate::script::stack::raise;
 use crate::script::value;
 
@@ -29,12 +29,6 @@ pub(super) fn info_metatable(lua: &Lua) -> mlua::Result<Table> {
     Ok(metatable)
 }
 
-/// The parts that all `info` tables share, made once.
-struct InfoShape {
-    metatable: Table,
-    version: LuaString,
-}
-
 /// Adds the functions to `kvdb`.
 pub(super) fn register(
     lua: &Lua,
@@ -42,60 +36,68 @@ pub(super) fn register(
     kvdb: &Table,
     info_mt: &Table,
 ) -> mlua::Result<()> {
-    let for_get = InfoShape { metatable: info_mt.clone(), version: lua.create_string("version")? };
-    let get = move |host: &Host, lua: &Lua, key| get(host, lua, &for_get, &key);
+    let for_get = info_mt.clone();
+    let get = move |host: &Host, lua: &Lua, key| get(host, lua, &for_get, key);
     kvdb.raw_set("get", function(lua, host, get)?)?;
     let for_set = info_mt.clone();
     let set = move |host: &Host, lua: &Lua, args| set(host, lua, &for_set, args);
     kvdb.raw_set("set", function(lua, host, set)?)?;
     kvdb.raw_set("incr", function(lua, host, incr)?)?;
-    kvdb.raw_set("delete", function(lua, host, |host, lua, key| delete(host, lua, &key))?)
+    kvdb.raw_set("delete", function(lua, host, delete)?)
 }
 
 /// Returns value and `info`, only nil if there is no key, or nil, nil and a message. There are no more
 /// results than that, so that `kvdb.say(kvdb.get(key))` prints a single `nil`.
-fn get(host: &Host, lua: &Lua, shape: &InfoShape, key: &Value) -> mlua::Result<MultiValue> {
+fn get(host: &Host, lua: &Lua, info_mt: &Table, key: Argument) -> mlua::Result<Results> {
     let key = match host.key(lua, "get", key, Permission::Read)? {
         Ok(key) => key,
-        Err(error) => return get_error(lua, error),
+        Err(error) => return get_error(lua, &error),
     };
     let found = host.session()?.txn.get(&key);
     match host.or_message(found)? {
         Ok(None) => {
             host.budget.charge(1)?;
-            Ok(MultiValue::from_vec(vec![Value::Nil]))
+            results(lua, 0, |stack| stack.push(&Value::Nil))
         }
         Ok(Some(record)) => {
             host.budget.charge_bytes(record.value.len())?;
-            let ttl = match record.expires_at {
-                Some(expires_at) => Some(expires_at.saturating_sub(host.now()?).div_ceil(1000)),
-                None => None,
-            };
-            let make = || {
-                let info = Value::Table(info(lua, shape, &record, ttl)?);
-                Ok(MultiValue::from_vec(vec![lua_string(lua, &record.value)?, info]))
-            };
-            without_memory_limit(lua, record.value.len(), make)
+            let now = if record.expires_at.is_some() { host.now()? } else { 0 };
+            results(lua, record.value.len(), |stack| {
+                stack.push_text(&record.value);
+                push_info(stack, info_mt, &record, now)
+            })
         }
-        Err(error) => get_error(lua, error),
+        Err(error) => get_error(lua, &error),
     }
 }
 
-fn get_error(lua: &Lua, error: String) -> mlua::Result<MultiValue> {
-    Ok(MultiValue::from_vec(vec![Value::Nil, Value::Nil, lua_string(lua, error)?]))
+fn get_error(lua: &Lua, error: &str) -> mlua::Result<Results> {
+    results(lua, error.len(), |stack| {
+        stack.push(&Value::Nil)?;
+        stack.push(&Value::Nil)?;
+        stack.push_text(error);
+        Ok(())
+    })
 }
 
-fn info(lua: &Lua, shape: &InfoShape, record: &Record, ttl: Option<u64>) -> mlua::Result<Table> {
-    let info = lua.create_table_from([(&shape.version, record.version)])?;
+fn push_info(
+    stack: &mut Stack<'_>,
+    info_mt: &Table,
+    record: &Record,
+    now: u64,
+) -> mlua::Result<()> {
+    let info = stack.push_record(1);
+    stack.set_number(info, "version", record.version);
     if let Some(expires_at) = record.expires_at {
-        info.raw_set("expires_at", expires_at)?;
-        info.raw_set("ttl", ttl)?;
+        stack.set_number(info, "expires_at", expires_at);
+        stack.set_number(info, "ttl", expires_at.saturating_sub(now).div_ceil(1000));
     }
     if let Some(content_type) = &record.content_type {
-        info.raw_set("type", content_type.as_str())?;
+        stack.set_text(info, "type", content_type);
     }
-    info.set_metatable(Some(shape.metatable.clone()))?;
-    Ok(info)
+    stack.push_reference(info_mt)?;
+    stack.pop_metatable(info);
+    Ok(())
 }
 
 /// The options of `kvdb.set`, its third argument.
@@ -113,18 +115,21 @@ fn set(
     host: &Host,
     lua: &Lua,
     info_mt: &Table,
-    (key, value, options): (Value, Value, Value),
+    (key, value, options): (Argument, Argument, Value),
 ) -> mlua::Result<Value> {
     let options = set_options(lua, "set", info_mt, &options)?;
-    let bytes = match value::stored(&value) {
-        Some(bytes) => bytes,
-        None if value.is_number() => {
-            let error = Err(Error::invalid("the value is not a finite number"));
-            return message_or_nil(lua, host.write_or_message(lua, "set", error)?);
-        }
-        None => return Err(wrong_type(lua, "set", 2, "string or number", &value)),
+    let bytes = match value {
+        Argument::Text(bytes) => bytes,
+        Argument::Other(value) => match value::stored(&value) {
+            Some(bytes) => bytes,
+            None if value.is_number() => {
+                let error = Err(Error::invalid("the value is not a finite number"));
+                return message_or_nil(lua, host.write_or_message(lua, "set", error)?);
+            }
+            None => return Err(wrong_type(lua, "set", 2, "string or number", &value)),
+        },
     };
-    let key = match host.key(lua, "set", &key, Permission::Write)? {
+    let key = match host.key(lua, "set", key, Permission::Write)? {
         Ok(key) => key,
         Err(error) => return lua_string(lua, error),
     };
@@ -208,7 +213,7 @@ pub(super) fn set_options(
     Ok(SetOptions { condition, ttl, keep_ttl, content_type })
 }
 
-fn incr(host: &Host, lua: &Lua, (key, by): (Value, Value)) -> mlua::Result<(Value, Value)> {
+fn incr(host: &Host, lua: &Lua, (key, by): (Argument, Value)) -> mlua::Result<(Value, Value)> {
     let by = match &by {
         Value::Nil => Ok(Number::Int(1)),
         Value::String(text) => Number::parse(&text.as_bytes()),
@@ -218,7 +223,7 @@ fn incr(host: &Host, lua: &Lua, (key, by): (Value, Value)) -> mlua::Result<(Valu
             None => return Err(wrong_type(lua, "incr", 2, "number or string", by)),
         },
     };
-    let sum = match host.key(lua, "incr", &key, Permission::Write)? {
+    let sum = match host.key(lua, "incr", key, Permission::Write)? {
         Ok(key) => {
             host.budget.charge(1)?;
             // With the default lifetime, a key keeps the time at which it expires.
@@ -236,7 +241,7 @@ fn incr(host: &Host, lua: &Lua, (key, by): (Value, Value)) -> mlua::Result<(Valu
     }
 }
 
-fn delete(host: &Host, lua: &Lua, key: &Value) -> mlua::Result<Value> {
+fn delete(host: &Host, lua: &Lua, key: Argument) -> mlua::Result<Value> {
     let key = match host.key(lua, "delete", key, Permission::Delete)? {
         Ok(key) => key,
         Err(error) => return lua_string(lua, error),

@@ -42,8 +42,8 @@ pub use self::list::LIST_WARNING;
 pub(super) use self::require::{relative_name, require};
 use super::arguments::string_or_none;
 use super::binding::{freeze, function};
-use super::fallible::without_memory_limit;
 use super::host::Host;
+use super::raw::{Argument, Results, Slot, Stack, results};
 use super::stack::raise;
 use crate::error::Error;
 
@@ -81,8 +81,8 @@ pub(super) fn kvdb(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     encoding::register(lua, host, &kvdb)?;
     answer::register(lua, host, &kvdb, &info_mt)?;
     log::register(lua, host, &kvdb, &info_mt)?;
-    let read = function(lua, host, move |host, lua, (fields, name): (Table, Value)| {
-        field(host, lua, &fields, &name, [&req_mt, &var_mt, &array_mt])
+    let read = function(lua, host, move |host, lua, (fields, name): (Table, Argument)| {
+        field(host, lua, fields, &name, [&req_mt, &var_mt, &array_mt])
     })?;
     let fields = lua.create_table()?;
     fields.set_metatable(Some(lua.create_table_from([("__index", read)])?))?;
@@ -98,28 +98,42 @@ pub(super) fn kvdb(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
 fn field(
     host: &Host,
     lua: &Lua,
-    fields: &Table,
-    name: &Value,
+    fields: Table,
+    name: &Argument,
     [req_mt, var_mt, array_mt]: [&Table; 3],
-) -> mlua::Result<Value> {
-    let Value::String(name) = name else { return Ok(Value::Nil) };
-    let mut session = host.session()?;
-    let table = match &*name.as_bytes() {
-        b"status" => return Ok(answer::read_status(&session)),
-        b"var" => match session.request.app.as_ref().and_then(|app| app.form_error.as_ref()) {
-            Some(why) => return Err(host.budget.fail(Error::invalid(why))),
-            None => request::vars(&session, lua, var_mt)?,
-        },
-        b"req" => request::request(&session, lua, req_mt)?,
-        b"job" => match &session.job {
-            Some(job) => jobs::context(host, lua, array_mt, job)?,
-            None => return Ok(Value::Nil),
-        },
-        _ => return Ok(Value::Nil),
+) -> mlua::Result<Results> {
+    let just = |value| results(lua, 0, |stack| stack.push(&value));
+    let Argument::Text(name) = name else { return just(Value::Nil) };
+    let session = &mut *host.session()?;
+    let keep = |bytes, push: &dyn Fn(&mut Stack<'_>) -> mlua::Result<Slot>| {
+        results(lua, bytes, |stack| {
+            let (table, kept) = (push(stack)?, stack.push_reference(&fields)?);
+            stack.push_text(name);
+            stack.push_copy(table);
+            stack.pop_field(kept);
+            stack.remove_from(kept);
+            Ok(())
+        })
     };
-    without_memory_limit(lua, 0, || fields.raw_set(name, &table))?;
-    session.fields = Some(fields.clone());
-    Ok(Value::Table(table))
+    let form_error = session.request.app.as_ref().and_then(|app| app.form_error.as_ref());
+    let table = match (&name[..], form_error, &session.job) {
+        (b"status", ..) => return just(answer::read_status(session)),
+        (b"var", Some(why), _) => return Err(host.budget.fail(Error::invalid(why))),
+        (b"var", None, _) => {
+            keep(request::vars_bytes(session), &|stack| request::push_vars(stack, session, var_mt))
+        }
+        (b"req", ..) => keep(request::request_bytes(session), &|stack| {
+            request::push_request(stack, session, req_mt)
+        }),
+        (b"job", _, Some(job)) => {
+            let context = jobs::context(host, lua, array_mt, job)?;
+            keep(0, &|stack| stack.push_reference(&context))
+        }
+        _ => return just(Value::Nil),
+    };
+    // Also after an error, which may have come after the table was kept.
+    session.fields = Some(fields);
+    table
 }
 
 fn assign(host: &Host, lua: &Lua, name: &Value, value: &Value) -> mlua::Result<()> {

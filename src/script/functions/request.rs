@@ -10,22 +10,32 @@ use crate::script::arguments::lua_string;
 use crate::script::binding::function;
 use crate::script::call::{HttpRequest, REMOTE_ADDR};
 use crate::script::host::{Host, Session};
-use crate::script::raw::{FIRST, Slot, Stack, with_stack};
+use crate::script::raw::{Slot, Stack, with_stack};
 
-/// Makes `kvdb.var`.
-pub(super) fn vars(session: &Session, lua: &Lua, metatable: &Table) -> mlua::Result<Table> {
-    let ((), table) = with_stack(lua, metatable, |stack| {
-        let (table, is_tracked) = (stack.push_record(session.vars.len()), session.tracks_inputs());
-        for (name, value) in session.vars.iter() {
-            if !is_tracked || name != REMOTE_ADDR {
-                stack.set_text(table, name, value);
-            }
+/// Approximate memory of a field besides its name and value, in bytes.
+const FIELD_BYTES: usize = 64;
+
+/// The approximate size of `kvdb.var`.
+pub(super) fn vars_bytes(session: &Session) -> usize {
+    session.vars.iter().map(|(name, value)| FIELD_BYTES + name.len() + value.len()).sum()
+}
+
+/// Pushes `kvdb.var`.
+pub(super) fn push_vars(
+    stack: &mut Stack<'_>,
+    session: &Session,
+    metatable: &Table,
+) -> mlua::Result<Slot> {
+    let (table, is_tracked) = (stack.push_record(session.vars.len()), session.tracks_inputs());
+    for (name, value) in session.vars.iter() {
+        if !is_tracked || name != REMOTE_ADDR {
+            stack.set_text(table, name, value);
         }
-        if is_tracked {
-            stack.set_metatable(table, FIRST);
-        }
-        Ok(())
-    })?;
+    }
+    if is_tracked {
+        stack.push_reference(metatable)?;
+        stack.pop_metatable(table);
+    }
     Ok(table)
 }
 
@@ -105,20 +115,28 @@ fn push_headers(stack: &mut Stack<'_>, request: &HttpRequest) -> Slot {
     headers
 }
 
-/// Makes `kvdb.req`.
-pub(super) fn request(session: &Session, lua: &Lua, metatable: &Table) -> mlua::Result<Table> {
-    let ((), table) = with_stack(lua, metatable, |stack| {
-        let (table, request) = (stack.push_table(0), &session.request);
-        stack.set_text(table, "method", &request.method);
-        stack.set_text(table, "path", &request.path);
-        if !session.tracks_inputs() {
-            stack.push_text("headers");
-            push_headers(stack, request);
-            stack.pop_field(table);
-        }
-        stack.set_text(table, "body", &request.body);
-        stack.set_metatable(table, FIRST);
-        Ok(())
-    })?;
+/// The approximate size of `kvdb.req`.
+pub(super) fn request_bytes(Session { request, .. }: &Session) -> usize {
+    let header = |(name, value): &(String, String)| FIELD_BYTES + name.len() + value.len();
+    request.path.len() + request.body.len() + request.headers.iter().map(header).sum::<usize>()
+}
+
+/// Pushes `kvdb.req`.
+pub(super) fn push_request(
+    stack: &mut Stack<'_>,
+    session: &Session,
+    metatable: &Table,
+) -> mlua::Result<Slot> {
+    let (table, request) = (stack.push_table(0), &session.request);
+    stack.set_text(table, "method", &request.method);
+    stack.set_text(table, "path", &request.path);
+    if !session.tracks_inputs() {
+        stack.push_text("headers");
+        push_headers(stack, request);
+        stack.pop_field(table);
+    }
+    stack.set_text(table, "body", &request.body);
+    stack.push_reference(metatable)?;
+    stack.pop_metatable(table);
     Ok(table)
 }

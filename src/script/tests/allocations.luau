@@ -69,6 +69,7 @@ for j = 1, n do keep(big + j * i) end
 keep(big .. i, -big, kvdb.compare(big, n), string.format("%d", big), table.concat({ big, i }), math.max(big, 1))
 
 kvdb.set("a" .. i, ("v"):rep(n * 30) .. i, { ttl = 60 }) keep(kvdb.get("a" .. i)) keep(kvdb.get("large"))
+keep(kvdb.get("")) keep(kvdb.get(i), kvdb.get("none"), kvdb.set(i, i, { type = "a/b" }))
 keep(kvdb.set("k", "w", { if_absent = true }), kvdb.incr("k", 1), kvdb.incr("big", i), kvdb.delete("a" .. i - 2))
 
 for j = 1, 5 do kvdb.set(`l{i}-{j}`, j) end keep(kvdb.list("", { limit = n, values = i % 2 == 0 }))

@@ -178,6 +178,24 @@ fn get_returns_value_and_info() {
 }
 
 #[test]
+fn get_has_the_same_results_for_small_and_large_values() {
+    for length in [0, 1, 4096, 4097, 100_000] {
+        let source = format!(
+            "local value = ('\\0v'):rep({length}):sub(1, {length})
+             assert(not kvdb.set('k', value, {{ttl = 9, type = 'a/b'}}))
+             local function check(...)
+                local got, info = ...
+                kvdb.print(select('#', ...), got == value, info.version, info.ttl, info.type, getmetatable(info), ' ')
+             end
+             check(kvdb.get('k', 'more', 'arguments'))
+             coroutine.wrap(function() check(kvdb.get('k')) end)()
+             check(select(2, pcall(kvdb.get, 'k')))"
+        );
+        assert_eq!(world().prints(&source), "2true429a/bfalse ".repeat(3), "{length}");
+    }
+}
+
+#[test]
 fn set_stores_text_and_numbers() {
     let outcome = world().run(
         "for k, v in pairs({s = 'text', i = 5, f = 0.1, whole = 3.0, big = 2^60, e = 1e300}) do
