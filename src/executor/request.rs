@@ -25,9 +25,9 @@ pub enum BucketRequest {
     Run(ScriptCall, Credential),
     /// A new secret key for a bucket whose owner has lost the old one. Only the operator of the cluster may ask for it,
     /// which is checked before.
-    ReplaceSecretKey(PolicyPatch),
+    ReplaceSecretKey(Box<PolicyPatch>),
     /// A new bucket; the directory is asked for it.
-    CreateBucket(BucketName, PolicyPatch),
+    CreateBucket(BucketName, Box<PolicyPatch>),
     /// Binds a host to a bucket, or removes it; in the directory. The admin key is checked before.
     BindHost(HostName, Option<BucketName>),
     /// Creates a token of the cluster, in the directory. The admin key is checked before.

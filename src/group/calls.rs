@@ -14,7 +14,7 @@ use crate::executor::{
 use crate::failpoint;
 use crate::kv::{
     BucketId, BucketName, DIRECTORY, HostName, IdempotencyKey, Operation, PolicyPatch, ScriptName,
-    idempotency, store, transaction,
+    idempotency, store,
 };
 
 /// Maximum wait of a call for a new leader to become ready.
@@ -61,9 +61,7 @@ impl Group {
         error: Error,
     ) -> CallResult {
         let Some(idempotency_key) = idempotency_key else { return Err(error.into()) };
-        let (view, now) = self.linearizable_view().await?;
-        let directory = transaction::read_only(view, DIRECTORY, now)?;
-        let mut directory = directory.ok_or(Error::Internal("no directory".to_owned()))?;
+        let mut directory = self.read_directory().await?;
         idempotency::find_answer(&mut directory, &idempotency_key.in_directory(name.as_str()))?
             .ok_or(error.into())
     }
@@ -100,8 +98,9 @@ impl Group {
         idempotency_key: Option<IdempotencyKey>,
     ) -> CallResult {
         self.ready().await?;
-        let mut answer =
-            self.run(DIRECTORY, BucketRequest::CreateBucket(name, policy), idempotency_key).await?;
+        let mut answer = self
+            .run(DIRECTORY, BucketRequest::CreateBucket(name, policy.into()), idempotency_key)
+            .await?;
         if answer.idempotency_replayed {
             // The first revision is the bucket's number, which is known only once the creation is applied.
             let name = BucketName::parse(&String::from_utf8_lossy(&answer.body))?;

@@ -40,9 +40,13 @@ pub struct Limits {
     pub bytes_max: u64,
 }
 
-/// The idempotency key of a call, with a digest that tells other calls from it.
+/// The idempotency key of a call, with a digest that tells other calls from it. It is boxed, because every request has room
+/// for one and is moved many times.
 #[derive(Clone, PartialEq, Eq)]
-pub struct IdempotencyKey {
+pub struct IdempotencyKey(Box<Parts>);
+
+#[derive(Clone, PartialEq, Eq)]
+struct Parts {
     name: Vec<u8>,
     /// A digest of the request and its credential.
     digest: [u8; 32],
@@ -57,7 +61,7 @@ pub struct IdempotencyKey {
     /// The headers that a script sees.
     headers: Option<Arc<[(String, String)]>>,
     /// The key as earlier releases compute it, if that differs.
-    earlier: Option<Box<IdempotencyKey>>,
+    earlier: Option<IdempotencyKey>,
 }
 
 /// The request headers on which the response of a script may depend. A caller with other values may be another user.
@@ -111,7 +115,7 @@ impl IdempotencyKey {
         // No credential and an empty one are different.
         hash.update([u8::from(credential.secret().is_some())]);
         hash.update(credential.secret().unwrap_or_default());
-        Ok(IdempotencyKey {
+        Ok(Self::of(Parts {
             name: key.to_vec(),
             digest: hash.finalize().into(),
             context: None,
@@ -120,32 +124,37 @@ impl IdempotencyKey {
             cookie_key: Sha256::new_with_prefix(COOKIES).chain_update(request).finalize().into(),
             headers: None,
             earlier: None,
-        })
+        }))
+    }
+
+    fn of(parts: Parts) -> Self {
+        IdempotencyKey(Box::new(parts))
     }
 
     /// Also accepts the record that an earlier release made under this form of the key.
     #[must_use]
     pub fn or_earlier(self, earlier: IdempotencyKey) -> Self {
-        IdempotencyKey { earlier: Some(Box::new(earlier)), ..self }
+        Self::of(Parts { earlier: Some(earlier), ..*self.0 })
     }
 
     /// Makes retries differ if these headers do, as far as the script reads them.
     #[must_use]
     pub fn with_headers(self, headers: &Arc<[(String, String)]>) -> Self {
-        IdempotencyKey { headers: Some(Arc::clone(headers)), ..self }
+        Self::of(Parts { headers: Some(Arc::clone(headers)), ..*self.0 })
     }
 
     /// A hash of the request's key, its `cookie_key` and some of its headers, in any order.
     fn hash_headers(&self, used: &HeaderUse) -> Sha256 {
-        let all = self.headers.as_deref().unwrap_or_default().iter();
+        let all = self.0.headers.as_deref().unwrap_or_default().iter();
         // Clients add this `Accept` if they have none.
         let counts = |(name, value): &&(String, String)| {
             used.has(name) && (name != "accept" || value != "*/*")
         };
         let mut headers: Vec<_> = all.filter(counts).collect();
         headers.sort_by_key(|(name, _)| name);
-        let mut hash =
-            Sha256::new_with_prefix(self.cookie_key).chain_update(&self.name).chain_update("\n");
+        let mut hash = Sha256::new_with_prefix(self.0.cookie_key)
+            .chain_update(&self.0.name)
+            .chain_update("\n");
         headers.iter().for_each(|(name, value)| hash.update(format!("{name}:{value}\n")));
         hash
     }
@@ -167,39 +176,39 @@ impl IdempotencyKey {
     }
 
     fn matches(&self, digest: &[u8; 32], context: Option<&str>) -> bool {
-        *digest == self.digest && (context.is_none() || context == self.context.as_deref())
+        *digest == self.0.digest && (context.is_none() || context == self.0.context.as_deref())
     }
 
     /// Asks for a shorter retention.
     #[must_use]
     pub fn with_retention(self, seconds: Option<u64>) -> Self {
-        IdempotencyKey { seconds, ..self }
+        Self::of(Parts { seconds, ..*self.0 })
     }
 
     fn expires_at(&self, now: u64, limits: &Limits) -> u64 {
-        now.saturating_add(self.seconds.unwrap_or(limits.seconds).saturating_mul(1000))
+        now.saturating_add(self.0.seconds.unwrap_or(limits.seconds).saturating_mul(1000))
     }
 
     /// Makes retries differ if these inputs of a script do.
     #[must_use]
     pub fn with_context<'p>(mut self, parts: impl Iterator<Item = &'p [u8]> + Clone) -> Self {
-        self.earlier = self.earlier.map(|earlier| Box::new(earlier.with_context(parts.clone())));
-        let mut hash = Sha256::new_with_prefix(self.digest);
+        self.0.earlier = self.0.earlier.take().map(|earlier| earlier.with_context(parts.clone()));
+        let mut hash = Sha256::new_with_prefix(self.0.digest);
         for part in parts {
             hash.update((part.len() as u64).to_le_bytes());
             hash.update(part);
         }
         let digest = hash.finalize();
-        IdempotencyKey { context: Some(hex::encode(digest.split_at(8).0)), ..self }
+        Self::of(Parts { context: Some(hex::encode(digest.split_at(8).0)), ..*self.0 })
     }
 
     /// Has the record store `slow_hash(digests, salt)` instead of the digests.
     pub fn harden(&mut self, slow_hash: impl Fn(&[u8], &[u8]) -> Result<[u8; 32]>) -> Result<()> {
-        if self.hardened.is_none() {
+        if self.0.hardened.is_none() {
             let digests =
-                [&self.digest, self.context.as_deref().unwrap_or_default().as_bytes()].concat();
-            self.hardened = Some(Box::new(slow_hash(&digests, &Sha256::digest(&self.name))?));
-            self.cookie_key = slow_hash(&self.cookie_key, &Sha256::digest(&self.name))?;
+                [&self.0.digest, self.0.context.as_deref().unwrap_or_default().as_bytes()].concat();
+            self.0.hardened = Some(Box::new(slow_hash(&digests, &Sha256::digest(&self.0.name))?));
+            self.0.cookie_key = slow_hash(&self.0.cookie_key, &Sha256::digest(&self.0.name))?;
         }
         Ok(())
     }
@@ -207,19 +216,19 @@ impl IdempotencyKey {
     /// Returns true after [`IdempotencyKey::harden`].
     #[must_use]
     pub fn is_hardened(&self) -> bool {
-        self.hardened.is_some()
+        self.0.hardened.is_some()
     }
 
     /// The key under which the directory records the deletion of this bucket, or with an empty name, a
     /// creation.
     #[must_use]
     pub fn in_directory(&self, bucket: &str) -> Self {
-        let name = [bucket.as_bytes(), &[0], &self.name].concat();
-        IdempotencyKey { name, ..self.clone() }
+        let name = [bucket.as_bytes(), &[0], &self.0.name].concat();
+        Self::of(Parts { name, ..Parts::clone(&self.0) })
     }
 
     fn row(&self) -> Row {
-        Row::idempotency(self.name.clone())
+        Row::idempotency(self.0.name.clone())
     }
 }
 
@@ -266,9 +275,11 @@ fn decode_answer(
         |wanted| answer.headers.pop_if(|(name, _)| name == wanted).map(|(_, value)| value);
     let (context, headers, cookies) = (pop(CONTEXT), pop(HEADERS), pop(COOKIES));
     let is_same = match context.as_deref() {
-        Some(HARDENED) => digest == **idempotency_key.hardened.as_ref().ok_or(Error::NeedsHash)?,
+        Some(HARDENED) => {
+            digest == **idempotency_key.0.hardened.as_ref().ok_or(Error::NeedsHash)?
+        }
         context => {
-            let mut forms = [idempotency_key].into_iter().chain(idempotency_key.earlier.as_deref());
+            let mut forms = [idempotency_key].into_iter().chain(idempotency_key.0.earlier.as_ref());
             forms.any(|form| form.matches(&digest, context))
         }
     };
@@ -324,7 +335,7 @@ pub fn record_rows(
     let row = idempotency_key.row();
     let expires_at = idempotency_key.expires_at(now, limits);
     let record =
-        IdempotencyRecord { digest: idempotency_key.digest, expires_at, answer: answer.clone() };
+        IdempotencyRecord { digest: idempotency_key.0.digest, expires_at, answer: answer.clone() };
     let expiry = Write { row: Row::expiry(expires_at, &row), value: Some(Bytes::new()) };
     Ok(vec![expiry, Write { row, value: Some(encoding::encode(&record)?.into()) }])
 }
@@ -377,9 +388,9 @@ pub fn record_answer(
         &used.unwrap_or(HeaderUse::NONE),
         expires_at,
     )?;
-    let (digest, context) = match &idempotency_key.hardened {
+    let (digest, context) = match &idempotency_key.0.hardened {
         Some(hardened) => (**hardened, Some(HARDENED.to_owned())),
-        None => (idempotency_key.digest, idempotency_key.context.clone()),
+        None => (idempotency_key.0.digest, idempotency_key.0.context.clone()),
     };
     answer.headers.extend(context.map(|context| (CONTEXT.to_owned(), context)));
     let record = IdempotencyRecord { digest, expires_at, answer };

@@ -211,12 +211,13 @@ impl Row {
     /// The key of the row in the key space.
     #[must_use]
     pub fn encode(&self, bucket: BucketId) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(ROW_PREFIX_BYTES + self.name.len());
-        bytes.push(ROW);
-        bytes.extend_from_slice(&bucket.0.to_be_bytes());
-        bytes.push(self.table as u8);
-        bytes.extend_from_slice(&self.name);
-        bytes
+        [&self.prefix(bucket)[..], &self.name].concat()
+    }
+
+    /// The part of that key before the name.
+    pub(super) fn prefix(&self, bucket: BucketId) -> [u8; ROW_PREFIX_BYTES] {
+        let [b0, b1, b2, b3, b4, b5, b6, b7] = bucket.0.to_be_bytes();
+        [ROW, b0, b1, b2, b3, b4, b5, b6, b7, self.table as u8]
     }
 
     /// The inverse of [`Row::encode`].

@@ -111,7 +111,7 @@ pub enum Operation {
         id: String,
     },
     /// Changes the policy.
-    ChangePolicy(PolicyPatch),
+    ChangePolicy(Box<PolicyPatch>),
     /// Deletes the bucket with everything in it.
     DeleteBucket,
 }

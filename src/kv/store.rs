@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::id::{BucketId, DIRECTORY};
@@ -104,7 +105,10 @@ pub fn each_bucket(
 
 /// Reads a row of a bucket.
 pub fn row(view: &(impl Get + ?Sized), bucket: BucketId, row: &Row) -> Result<Option<Bytes>> {
-    view.get(&row.encode(bucket))
+    // Most keys fit on the stack.
+    let mut key = SmallVec::<[u8; 128]>::from_slice(&row.prefix(bucket));
+    key.extend_from_slice(&row.name);
+    view.get(&key)
 }
 
 /// Looks up a bucket's number in the directory.

@@ -24,6 +24,15 @@ async fn unreleased_commands_print_what_the_transcript_shows() {
     run("commands-unreleased", "unreleased", 10).await;
 }
 
+/// jemalloc silently ignores a variable with another name than the one that it was built for.
+#[test]
+fn the_allocator_finds_its_options() {
+    let mut command = process::command();
+    let output = command.arg("--version").env("MALLOC_CONF", "confirm_conf:true").output().unwrap();
+    let confirmed = String::from_utf8_lossy(&output.stderr);
+    assert!(confirmed.contains("Set conf value: tcache_gc_incr_bytes:"), "{confirmed}");
+}
+
 async fn run(name: &'static str, folder: &str, fewest: usize) {
     let scenario = Scenario::begin(name);
     scenario.phase("start a node");

@@ -1,7 +1,7 @@
 //! Counts the calls of each script on this node, and their cost, for the bucket's owner. They are not among the node's
 //! metrics: a time series for each script would fill the memory of the monitoring system.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -56,7 +56,7 @@ pub struct Stats {
 
 #[derive(Default)]
 struct Counted {
-    scripts: HashMap<BucketId, HashMap<ScriptName, ScriptStats>>,
+    scripts: BTreeMap<BucketId, BTreeMap<ScriptName, ScriptStats>>,
     /// Number of scripts in all buckets.
     count: usize,
 }

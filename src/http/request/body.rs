@@ -95,6 +95,9 @@ impl RequestBody {
     /// Reads and decodes the whole body. Fails as soon as more bytes than the limit have arrived.
     pub(crate) async fn read(&mut self) -> Result<Bytes> {
         let Some(mut body) = self.unread.take() else { return Ok(self.bytes.clone()) };
+        if self.encoding == Encoding::Plain && http_body::Body::is_end_stream(&body) {
+            return Ok(Bytes::new());
+        }
         let (limit, max) = self.limit;
         let too_large = || Error::TooLarge { limit, max: max as u64 };
         if http_body::Body::size_hint(&body).lower() > max as u64 {

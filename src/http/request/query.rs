@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures::{FutureExt, stream};
 use http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use multer::Multipart;
+use smallvec::SmallVec;
 
 use super::text::{is_off, parse_whole, without_bom};
 use crate::api::paths::{CREDENTIALS, TICKET};
@@ -25,17 +26,22 @@ pub(crate) struct Query(Vec<Field>);
 impl Query {
     /// Parses `a=1&b=2`, with `+` for a space and `%XX` for a byte. An invalid escape is kept as it is.
     pub(crate) fn parse(raw: &[u8]) -> Self {
+        Self::parse_shared(&Bytes::copy_from_slice(raw))
+    }
+
+    /// Values without escapes share the memory of `raw`.
+    fn parse_shared(raw: &Bytes) -> Self {
         let pairs = without_bom(raw).split(|byte| *byte == b'&').filter(|pair| !pair.is_empty());
-        Query(pairs.map(parse_pair).collect())
+        Query(pairs.map(|pair| parse_pair(raw, pair)).collect())
     }
 
     /// Parses a form, and limits the number of its fields. A form can be as large as a body, and in memory
     /// each field takes many times its bytes.
-    pub(crate) fn parse_form(raw: &[u8]) -> Result<Self> {
+    pub(crate) fn parse_form(raw: &Bytes) -> Result<Self> {
         if raw.iter().filter(|byte| **byte == b'&').count() >= FORM_FIELDS_MAX {
             return Err(too_many_fields());
         }
-        Ok(Self::parse(raw))
+        Ok(Self::parse_shared(raw))
     }
 
     /// Parses a form that `curl -F` or a browser's `FormData` has made. Files are fields too.
@@ -99,7 +105,8 @@ impl Query {
         let fields = fields.filter(|field| field.name != TICKET && field.name != REMOTE_ADDR);
         // Listing a file twice makes its name a repeated one. Sorting a few names costs less than hashing them.
         let files = fields.clone().filter(|field| field.file.is_some());
-        let mut names: Vec<_> = fields.clone().chain(files).map(|field| &field.name).collect();
+        let mut names: SmallVec<[_; 16]> =
+            fields.clone().chain(files).map(|field| &field.name).collect();
         names.sort_unstable();
         let runs = names.chunk_by(|a, b| a == b);
         let repeated: Vec<_> = runs.filter_map(|run| run.get(1).copied()).collect();
@@ -172,16 +179,20 @@ fn parameter(disposition: &str, wanted: &str) -> Option<String> {
     })
 }
 
-fn parse_pair(pair: &[u8]) -> Field {
+/// Parses a pair that is a part of `raw`.
+fn parse_pair(raw: &Bytes, pair: &[u8]) -> Field {
     let mut halves = pair.splitn(2, |byte| *byte == b'=');
     let name = decode(halves.next().unwrap_or_default());
-    let value = decode(halves.next().unwrap_or_default());
-    Field { name: String::from_utf8_lossy(&name).into_owned(), value: value.into(), file: None }
+    let value = match decode(halves.next().unwrap_or_default()) {
+        Cow::Borrowed(plain) => raw.slice_ref(plain),
+        Cow::Owned(decoded) => decoded.into(),
+    };
+    Field { name: String::from_utf8_lossy(&name).into_owned(), value, file: None }
 }
 
-fn decode(text: &[u8]) -> Vec<u8> {
+fn decode(text: &[u8]) -> Cow<'_, [u8]> {
     if memchr::memchr2(b'+', b'%', text).is_none() {
-        return text.to_vec();
+        return Cow::Borrowed(text);
     }
     let spaced: Vec<u8> = text.iter().map(|b| if *b == b'+' { b' ' } else { *b }).collect();
     percent_encoding::percent_decode(&spaced).collect()
@@ -208,7 +219,7 @@ mod tests {
 
     #[test]
     fn the_fields_of_a_form_are_limited() {
-        let form = |fields: usize| Query::parse_form("a=1&".repeat(fields - 1).as_bytes());
+        let form = |fields: usize| Query::parse_form(&"a=1&".repeat(fields - 1).into());
         assert!(form(FORM_FIELDS_MAX).is_ok());
         assert!(matches!(form(FORM_FIELDS_MAX + 1), Err(Error::Invalid(_))));
     }
