@@ -68,9 +68,12 @@ fn is_deletion(effect: &Effect) -> bool {
             // the client that is filling the disk. Deleting a record changes the counts of its indexes.
             let cancels =
                 writes.iter().any(|write| write.row.table == Table::Job && write.value.is_none());
+            // A key rotation is such a policy, and keeps the previous key as a token.
+            let sets_policy = writes.iter().any(|write| write.row.table == Table::Policy);
             let is_bookkeeping = |table| {
                 matches!(table, Table::Scheduler | Table::Policy | Table::Index)
                     || (cancels && matches!(table, Table::Job | Table::Due | Table::Queue))
+                    || (sets_policy && table == Table::Token)
             };
             let stored = writes
                 .iter()
@@ -103,6 +106,7 @@ mod tests {
     #[test]
     fn a_nearly_full_disk_takes_deletions_with_their_records() {
         let record = |bytes| write(Row::idempotency("i"), Some(bytes));
+        let token = || write(Row::token("t"), Some(100));
         let create = Effect::CreateBucket {
             name: BucketName::parse("b").unwrap(),
             rows: Vec::new(),
@@ -114,6 +118,8 @@ mod tests {
             (Effect::Write(vec![key(None), record(1 << 20)]), false, false),
             (Effect::Write(vec![key(None), key(Some(1))]), false, false),
             (Effect::Write(vec![write(Row::policy(), Some(200))]), true, false),
+            (Effect::Write(vec![write(Row::policy(), Some(200)), token()]), true, false),
+            (Effect::Write(vec![token()]), false, false),
             (Effect::Sweep(vec![key(None)]), true, false),
             (Effect::DeleteBucket { directory: Vec::new() }, true, false),
             (create, false, false),

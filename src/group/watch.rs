@@ -118,7 +118,7 @@ impl Follower {
         let grant = grant(txn, credential)?;
         grant.check(Permission::Enumerate, &self.prefix)?;
         grant.check(Permission::Read, &self.prefix)?;
-        credential.row_id(self.bucket).map_or(Ok(None), |id| token::valid_until(txn, &id))
+        token::row_id(txn, credential)?.map_or(Ok(None), |id| token::valid_until(txn, &id))
     }
 
     fn follows(&self, write: &Write) -> bool {
@@ -173,7 +173,9 @@ impl Group {
         let missing = || Error::not_found(Missing::Bucket, bucket.as_str());
         let (view, now) = self.linearizable_view().await?;
         let id = store::bucket_id(&*view, bucket)?.ok_or_else(missing)?;
-        let token = credential.row_id(id).map(Bytes::from);
+        let mut txn = transaction::read_only(view.clone(), id, now)?.ok_or_else(missing)?;
+        let token = token::row_id(&mut txn, &credential)?.map(Bytes::from);
+        drop(txn);
         // A copy, since a slice would keep the connection's buffer.
         let prefix = Bytes::copy_from_slice(&prefix);
         let follower = Follower { bucket: id, prefix, credential: Some(credential), token };

@@ -19,8 +19,8 @@
 //! - A request is proposed or sent at most once (`leader`).
 //! - Permissions are not checked here, except for the admin key and the tokens of the cluster. The edge passes on which key the caller
 //!   sent, and the bucket's policy decides in the state that the request runs on.
-//! - Queries, headers and bodies are never logged: they may contain keys. `audit` logs who changed scripts, policies
-//!   and members.
+//! - Queries, bodies and headers are never logged, because they may contain keys. The only exception is the trace ID of
+//!   `traceparent`. `audit` logs who changed scripts, policies and members.
 
 mod app;
 mod dispatch;
@@ -55,7 +55,7 @@ use self::request::head::{Origin, RequestHead};
 use self::response::etag;
 use self::response::failure::{error_response, large_head_response};
 use self::response::{APPLIED, ROUTE, preflight, with_applied};
-use self::run::{TRACE, run, trace};
+use self::run::{TRACE, execute};
 pub use self::server::access_log::REQUESTS;
 use self::server::state::ServerState;
 use self::server::{access_log, audit, connections, proxies};
@@ -156,8 +156,7 @@ impl Service {
             false if head.method == Method::OPTIONS => {
                 Ok(with_allow(preflight(), known_route, None))
             }
-            false if head.trace.is_some() => trace(server, &head, resolved, body).boxed().await,
-            false => run(server, &head, resolved, body).await,
+            false => execute(server, &head, resolved, body).await,
         };
         let mut response = match outcome {
             Ok(response) => response,
@@ -183,7 +182,7 @@ impl Service {
         response::add_common_headers(response.headers_mut());
         rate.inspect(|rate| rate.add_headers(response.headers_mut()));
         if let Some((action, caller)) = audited {
-            audit::record(server, &head, (action, caller), &response).boxed().await;
+            audit::record(server, &head, (action, caller), &response);
         }
         let path = (first.map_or("none", |own| own.metric), first.map(|own| own.path));
         finish(server, &head, path, response, began)

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
+use futures::FutureExt;
 use http::{HeaderName, HeaderValue};
 
 use super::dispatch;
@@ -21,14 +22,27 @@ use crate::executor::Trace;
 pub(super) const TRACE: HeaderName = HeaderName::from_static(paths::TRACE);
 const SERVER_TIMING: HeaderName = HeaderName::from_static("server-timing");
 
-/// Runs a request, and times its stages. The response has them if the client asked for that.
-pub(super) async fn trace(
+/// Runs a request.
+pub(super) async fn execute(
     server: &Arc<ServerState>,
     head: &RequestHead,
     endpoint: Result<&Endpoint>,
     body: Body,
 ) -> Outcome {
-    let trace = head.trace.clone().unwrap_or_else(Trace::begin);
+    match &head.trace {
+        Some(stages) => trace(server, head, stages, endpoint, body).boxed().await,
+        None => run(server, head, endpoint, body).await,
+    }
+}
+
+/// Times the stages of a request. The response has them if the client asked for that.
+async fn trace(
+    server: &Arc<ServerState>,
+    head: &RequestHead,
+    trace: &Trace,
+    endpoint: Result<&Endpoint>,
+    body: Body,
+) -> Outcome {
     let mut response = trace.clone().follow(run(server, head, endpoint, body)).await?;
     // The leader has traced what another node handed on.
     if head.headers.contains_key(TRACE) && !response.headers().contains_key(SERVER_TIMING) {
@@ -42,7 +56,7 @@ pub(super) async fn trace(
     Ok(response)
 }
 
-pub(super) async fn run(
+async fn run(
     server: &Arc<ServerState>,
     head: &RequestHead,
     endpoint: Result<&Endpoint>,

@@ -78,14 +78,14 @@ pub enum Holder {
 impl Token {
     /// A token that is not signed.
     pub(super) fn held_by(holder: Holder, request: TokenRequest, now: u64) -> Result<Self> {
-        Ok(Token { holder: Some(holder), ..Token::new(request, now, 0)? })
+        check_limits(&request)?;
+        Ok(Token { holder: Some(holder), ..Token::new(request, now, 0) })
     }
 
-    fn new(request: TokenRequest, now: u64, signing_key: u64) -> Result<Self> {
-        check_limits(&request)?;
+    fn new(request: TokenRequest, now: u64, signing_key: u64) -> Self {
         let TokenRequest { prefix, permissions, execute, ttl } = request;
         let expires_at = now.saturating_add(ttl.saturating_mul(1000));
-        Ok(Token { prefix, permissions, execute, expires_at, signing_key, holder: None })
+        Token { prefix, permissions, execute, expires_at, signing_key, holder: None }
     }
 
     /// The rights of its holder.
@@ -166,7 +166,7 @@ pub fn mint(
         return Err(Error::invalid("the bucket has no signing_key: set one, tokens need it"));
     };
     let id = id(txn.bucket(), txn.revision(), seed, nonce);
-    insert(txn, &id, &Token::new(request.clone(), txn.now(), key.number)?)?;
+    insert(txn, &id, &Token::new(request.clone(), txn.now(), key.number))?;
     Ok(format!(
         "{id}.{}",
         BASE64_URL_SAFE_NO_PAD.encode(sign(key, txn.bucket(), &id).finalize().into_bytes())
@@ -240,20 +240,26 @@ fn sign(key: &SigningKey, bucket: BucketId, id: &str) -> Hmac<Sha256> {
     mac
 }
 
+/// Returns true if a text has the form of a token's ID.
+#[must_use]
+pub fn is_id(text: &str) -> bool {
+    text.len() == ID_CHARACTERS && text.bytes().all(|byte| ALPHABET.contains(&byte))
+}
+
+/// The ID of the row that can end a credential: that of a token, or the one that a key has after its rotation. Its form does
+/// not tell which, because a key may look like a token.
+pub fn row_id(txn: &mut Transaction, credential: &Credential) -> Result<Option<String>> {
+    let Some(text) = credential.secret() else { return Ok(None) };
+    Ok(by_id(txn, text)?.map(|(id, _)| id).or_else(|| credential.id_as_key(txn.bucket())))
+}
+
 impl Credential {
     /// The id of a token, which is no secret; `None` for anything else.
     #[must_use]
     pub fn token_id(&self) -> Option<&str> {
         let (id, mac) = self.secret()?.split_once('.')?;
-        let is_id = id.len() == ID_CHARACTERS && id.bytes().all(|byte| ALPHABET.contains(&byte));
         let has_mac = BASE64_URL_SAFE_NO_PAD.decode(mac).is_ok_and(|mac| mac.len() == MAC_BYTES);
-        (is_id && has_mac).then_some(id)
-    }
-
-    /// The ID of the row that can end this credential: that of a token, or the one that a key has after its rotation.
-    #[must_use]
-    pub fn row_id(&self, bucket: BucketId) -> Option<String> {
-        self.token_id().map(str::to_owned).or_else(|| self.id_as_key(bucket))
+        (is_id(id) && has_mac).then_some(id)
     }
 
     fn id_as_key(&self, bucket: BucketId) -> Option<String> {

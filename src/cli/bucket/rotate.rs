@@ -6,7 +6,7 @@ use crate::api::access::KeyRotation;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, print_line};
 use crate::cli::terminal::time;
-use crate::client::{Client, retry};
+use crate::client::{Client, Retry};
 use crate::clock::random_name;
 
 pub(super) const EXAMPLES: &str = "\
@@ -47,12 +47,16 @@ impl Rotate {
             })?;
         }
         let once = client.with_idempotency_key(Some(random_name()));
-        let rotated =
-            retry(async || once.rotate_key(&bucket, &rotation).await).await.map_err(CliError::from);
+        let mut attempts = Retry::default();
+        let rotated = attempts.run(async || once.rotate_key(&bucket, &rotation).await).await;
         match &rotated {
-            Err(error) if is_generated && error.is_unknown() => {
-                note("keep the printed key, and repeat the command with it as --to");
-            }
+            // Even after a definite error, an earlier attempt may have been applied.
+            Err(_) if attempts.was_unknown() => note(match is_generated {
+                true => {
+                    "the key may have been replaced: keep the printed key, and repeat the command with it as --to"
+                }
+                false => "the key may have been replaced: repeat the command with the same --to",
+            }),
             Err(_) if is_generated => note("the printed key is not in use"),
             _ => {}
         }

@@ -8,8 +8,9 @@ use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, print_json, print_line};
 use crate::cli::terminal::table::print_rows;
 use crate::cli::terminal::time;
-use crate::client::Client;
+use crate::client::{Client, ClientError};
 use crate::kv::Role;
+use crate::kv::token::is_id;
 
 type Result<T> = std::result::Result<T, CliError>;
 
@@ -184,26 +185,33 @@ async fn list(client: &Client, bucket: Option<&str>, json: bool) -> Result<()> {
     print_rows(columns.split_at(shown).0, &rows)
 }
 
-/// Looks up a name first. That fails if several tokens have it, because one of them may be the other's replacement.
+/// Revokes a token by its text, its ID or else its name. Several tokens with the name are an error, because one of them may
+/// be the other's replacement.
 async fn revoke(client: &Client, bucket: Option<&str>, token: &str) -> Result<()> {
+    // The secret after the dot must not be sent in a path.
+    let id = token.split('.').next().unwrap_or_default();
+    let not_found = match is_id(id) {
+        true => match client.revoke_token(bucket, id).await {
+            Err(error @ ClientError::Refused { status: 404, .. }) => Some(error),
+            result => return Ok(result?),
+        },
+        false => None,
+    };
     let (tokens, _) = client.tokens(bucket).await?;
     let named = tokens.iter().filter(|info| info.name.as_deref() == Some(token));
-    let ids: Vec<_> = named.map(|info| info.id.as_str()).collect();
-    let id = match ids[..] {
-        // The ID is the part before the dot.
-        [] => token.split('.').next().unwrap_or_default(),
-        [id] => id,
-        _ => {
-            let ids = ids.join(", ");
-            return Err(CliError::Other(format!(
-                "several tokens have this name: revoke one of {ids}"
-            )));
-        }
-    };
-    if bucket.is_none() && tokens.iter().all(|info| info.id != id) {
-        return Err(CliError::Other(
+    match named.map(|info| info.id.as_str()).collect::<Vec<_>>()[..] {
+        [] if bucket.is_none() && tokens.iter().all(|info| info.id != id) => Err(CliError::Other(
             "no such token: `kvdb cluster token list` lists the valid ones".to_owned(),
-        ));
+        )),
+        // The server's error has the exit code that scripts know.
+        [] => match not_found {
+            Some(error) => Err(error.into()),
+            None => Ok(client.revoke_token(bucket, id).await?),
+        },
+        [id] => Ok(client.revoke_token(bucket, id).await?),
+        ref ids => Err(CliError::Other(format!(
+            "several tokens have this name: revoke one of {}",
+            ids.join(", ")
+        ))),
     }
-    Ok(client.revoke_token(bucket, id).await?)
 }

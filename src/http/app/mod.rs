@@ -26,7 +26,7 @@ use super::request::names::Others;
 use super::request::site::{SITE, Site, host_of_url, origin_of};
 use super::response::failure::{error_response, large_head_response};
 use super::response::{APPLIED, Outcome, etag, with_applied};
-use super::run::{run, trace};
+use super::run::execute;
 use super::server::proxies;
 use super::server::state::ServerState;
 use crate::api::parameters::IF_MATCH;
@@ -165,18 +165,6 @@ async fn admit(
     head.headers.insert(SITE, header);
     Ok(read::or_substitute(head, execute(server, head, Ok(&WRITE), body).await?, substitute)
         .await?)
-}
-
-async fn execute(
-    server: &Arc<ServerState>,
-    head: &RequestHead,
-    endpoint: Result<&Endpoint>,
-    body: Body,
-) -> Outcome {
-    match head.trace.is_some() {
-        true => trace(server, head, endpoint, body).boxed().await,
-        false => run(server, head, endpoint, body).await,
-    }
 }
 
 fn fail(server: &ServerState, head: &RequestHead, mut failure: Failure) -> Response {

@@ -105,7 +105,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     },
     Endpoint {
         id: "digest",
-        summary: "Get checksums of this node's state; bucket names only with the admin key",
+        summary: "Get checksums of this node's state; bucket names only with the admin key or a cluster token",
         roles: &[Monitor, Operate],
         path: paths::DIGEST,
         returns: &[json::<api::Digest>("Digest")],

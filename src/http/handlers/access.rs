@@ -185,9 +185,14 @@ async fn with_uses_of_others(
             continue;
         };
         for other in listed {
-            let own = all.entry(other.id.clone()).or_insert_with(|| other.clone());
-            own.last_used = own.last_used.max(other.last_used);
-            own.expires_at = own.expires_at.max(other.expires_at);
+            // Each node has its own option for it. Any other token that only a peer lists has just been revoked or created.
+            if other.id == PREVIOUS_ADMIN_KEY {
+                let own = all.entry(other.id.clone()).or_insert_with(|| other.clone());
+                own.expires_at = own.expires_at.max(other.expires_at);
+            }
+            if let Some(own) = all.get_mut(&other.id) {
+                own.last_used = own.last_used.max(other.last_used);
+            }
         }
     }
     (all.into_values().collect(), is_complete)

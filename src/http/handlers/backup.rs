@@ -59,12 +59,13 @@ pub(crate) async fn export(server: &Arc<ServerState>, head: &RequestHead) -> Out
     Ok(until_revoked(server, head, response))
 }
 
-/// Breaks a download off once its credential is revoked or has expired. A large one can take hours.
+/// Breaks a download off once its credential is revoked, has expired, or was deleted with its bucket. A large one can take hours.
 fn until_revoked(server: &Arc<ServerState>, head: &RequestHead, response: Response) -> Response {
     let (server, head) = (Arc::clone(server), head.clone());
     let check = move |piece| match server.identify(&head) {
+        Ok(Some(_)) => piece,
         Ok(None) => Err(axum::Error::new("the credential is no longer valid")),
-        _ => piece,
+        Err(error) => Err(axum::Error::new(error)),
     };
     response.map(|body| Body::from_stream(body.into_data_stream().map(check)))
 }

@@ -4,14 +4,15 @@
 //! The node that the client asked writes it. Requests that only change keys have none.
 
 use std::num::NonZeroU32;
-use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use axum::response::Response;
 use governor::{DefaultDirectRateLimiter, Quota, RateLimiter};
 use http::StatusCode;
 use http::header::LOCATION;
+use tokio::time::timeout;
 
 use super::state::{Identity, ServerState};
 use crate::http::request::head::RequestHead;
@@ -28,26 +29,13 @@ static LINES: LazyLock<DefaultDirectRateLimiter> =
 /// Lines that were left out since the last one.
 static LEFT_OUT: AtomicU64 = AtomicU64::new(0);
 
-/// Writes the line of a request, after its response. `caller` is what this node knew of its credential before it ran.
-pub(crate) fn record<'a>(
-    server: &'a ServerState,
-    head: &'a RequestHead,
+/// Writes the line of a request that has a response. `caller` is what this node knew of its credential before it ran.
+pub(crate) fn record(
+    server: &Arc<ServerState>,
+    head: &RequestHead,
     (action, caller): (&'static str, Identity),
     response: &Response,
-) -> impl Future<Output = ()> + use<'a> {
-    // The name of a new bucket is only in the response.
-    let made = response.headers().get(LOCATION).and_then(|path| path.to_str().ok());
-    let (path, status) = (made.unwrap_or(&head.path).to_owned(), response.status());
-    async move {
-        let caller = match caller {
-            Ok(Some(caller)) => caller,
-            _ => late_caller(server, head, status).await,
-        };
-        write(head, action, &path, &caller, status);
-    }
-}
-
-fn write(head: &RequestHead, action: &str, path: &str, caller: &str, status: StatusCode) {
+) {
     if LINES.check().is_err() {
         LEFT_OUT.fetch_add(1, Ordering::Relaxed);
         return;
@@ -56,6 +44,24 @@ fn write(head: &RequestHead, action: &str, path: &str, caller: &str, status: Sta
     if left_out > 0 {
         tracing::warn!(target: AUDIT, left_out, "more requests than lines");
     }
+    // The name of a new bucket is only in the response.
+    let made = response.headers().get(LOCATION).and_then(|path| path.to_str().ok());
+    let (path, status) = (made.unwrap_or(&head.path), response.status());
+    match caller {
+        Ok(Some(caller)) => write(head, action, path, &caller, status),
+        // The leader may have known the credential. Then this node is behind, and the response must not wait for it.
+        _ if status.is_success() || status == StatusCode::FORBIDDEN => {
+            let (server, head, path) = (Arc::clone(server), head.clone(), path.to_owned());
+            tokio::spawn(async move {
+                let _ = timeout(CATCH_UP_MAX, server.node.group().linearizable_view()).await;
+                write(&head, action, &path, &name_caller(&server, &head), status);
+            });
+        }
+        _ => write(head, action, path, &name_caller(server, head), status),
+    }
+}
+
+fn write(head: &RequestHead, action: &str, path: &str, caller: &str, status: StatusCode) {
     let (from, request) = (&head.origin.remote_addr, head.cause.request.to_string());
     if status.is_success() {
         tracing::info!(target: AUDIT, action, path, caller, from, request, "done");
@@ -65,12 +71,9 @@ fn write(head: &RequestHead, action: &str, path: &str, caller: &str, status: Sta
     }
 }
 
-/// Names a caller whom this node did not know. If the leader did, this node is behind, and catches up first.
-async fn late_caller(server: &ServerState, head: &RequestHead, status: StatusCode) -> String {
+/// Names a caller whom this node did not know before the request ran.
+fn name_caller(server: &ServerState, head: &RequestHead) -> String {
     let Ok(credential) = head.credential() else { return "an unreadable credential".to_owned() };
-    if status.is_success() || status == StatusCode::FORBIDDEN {
-        let _ = tokio::time::timeout(CATCH_UP_MAX, server.node.group().linearizable_view()).await;
-    }
     match (server.identify(head), credential.token_id()) {
         (Ok(Some(caller)), _) => caller,
         (_, Some(id)) => format!("unknown token {id}"),

@@ -207,7 +207,8 @@ async fn every_endpoint_admits_exactly_its_credentials() {
                     continue;
                 }
                 let (passes, reply) = probe.passes(&shop.cluster, node, secret).await;
-                if passes != is_allowed || reply.header("x-kvdb-request-id").is_none() {
+                let has_id = reply.header("x-kvdb-request-id").is_some();
+                if passes != is_allowed || reply.status >= 500 || !has_id {
                     wrong.push(format!("{} with {name} at node {node}: {reply}", probe.id));
                 }
             }
@@ -291,6 +292,8 @@ async fn a_revoked_or_expired_token_fails_on_every_node_and_its_streams_end() {
     let shop = Shop::start("roles-revoked", Launch::of(3)).await;
     let (kim, ops) = (shop.token("kim", "logs,read,enumerate"), shop.token("ops", "monitor"));
     let brief = shop.ok("token create shop read,enumerate --name brief --ttl 3").stdout;
+    let brief_ops = shop.ok("cluster token create monitor --name brief --ttl 3").stdout;
+    shop.request("GET /-/buckets").bearer(brief_ops.trim()).expect(200).await;
     let open = async |node, path: &str, token: &str| {
         let key = format!("Bearer {token}");
         Events::open(shop.cluster.at(node, path), &[("authorization", &key)]).await.0
@@ -346,5 +349,38 @@ async fn a_revoked_or_expired_token_fails_on_every_node_and_its_streams_end() {
         assert!(download.bytes().await.is_err(), "{url} is complete");
     }
     shop.request("GET /shop/1").bearer(brief.trim()).expect(401).await;
+    until("the cluster token's expiry", TIMEOUT, async || {
+        let reply = shop.request("GET /-/buckets").bearer(brief_ops.trim()).send().await.unwrap();
+        holds(reply.status == 401, || reply.to_string())
+    })
+    .await;
+
+    shop.scenario.phase("deleting the bucket ends its export");
+    let download = open(shop.node, "/shop/?export", "s").await;
+    shop.ok("bucket delete shop --yes");
     shop.cluster.agree().await;
+    assert!(download.bytes().await.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn revoke_prefers_an_id_to_a_name_and_accepts_no_misspelling() {
+    let shop = Shop::start("roles-revoke-by", Launch::of(1)).await;
+    let first = shop.token("kim.lee", "logs");
+    let id = &first[..22];
+    let named_like_it = shop.token(id, "logs");
+    let valid = async || {
+        let mut valid = Vec::new();
+        for token in [&first, &named_like_it] {
+            let reply = shop.request("GET /-/buckets/shop/logs").bearer(token).send().await;
+            valid.push(reply.unwrap().status == 200);
+        }
+        valid
+    };
+    shop.fails("token revoke shop kim.le", "kvdb token list");
+    assert_eq!(valid().await, [true, true]);
+    shop.ok(&format!("token revoke shop {id}"));
+    assert_eq!(valid().await, [false, true]);
+    shop.ok(&format!("token revoke shop {id}"));
+    assert_eq!(valid().await, [false, false]);
+    shop.fails(&format!("token revoke shop {id}"), "kvdb token list");
 }

@@ -117,7 +117,10 @@ async fn an_overlap_ends_by_itself_and_outlives_a_second_rotation_and_a_restart(
     shop.request("GET /shop/k").bearer("r").expect(200).await;
     shop.fails("bucket rotate shop write --to r2", "another key of the bucket");
     shop.fails("bucket rotate shop write --to x --overlap 0", "kvdb bucket change");
-    assert_eq!(shop.run("bucket rotate shop write --key fourth").stdout, "");
+    let rejected = shop.run("bucket rotate shop write --key fourth");
+    assert!(!rejected.success && rejected.stderr.contains("secret key"), "{rejected:?}");
+    assert_eq!(rejected.stdout, "");
+    shop.request("PUT /shop/k").bearer("fourth").expect(200).await;
 
     shop.scenario.phase("a watch that began before the rotation ends with the overlap");
     let url = shop.cluster.at(other, "/shop/?watch");
@@ -131,6 +134,21 @@ async fn an_overlap_ends_by_itself_and_outlives_a_second_rotation_and_a_restart(
     })
     .await;
     shop.cluster.agree().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn revoking_a_previous_key_that_looks_like_a_token_ends_its_watch() {
+    let shop = Shop::start("rotation-token-like", Launch::of(1)).await;
+    let key = format!("{}.{}", "a".repeat(22), "A".repeat(43));
+    shop.ok(&format!("bucket change shop --secret-key {key}"));
+    let header = [("authorization", &*format!("Bearer {key}"))];
+    let watch = Events::open(shop.cluster.at(1, "/shop/?watch"), &header).await.0;
+    shop.ok(&format!("bucket rotate shop secret --to s --key {key}"));
+    let listed = previous(&shop, "/shop/tokens/", "s").await;
+    shop.ok(&format!("token revoke shop {}", listed[0]["id"].as_str().unwrap()));
+    shop.request("PUT /shop/later").bearer("s").body("1").expect(200).await;
+    let events = tokio::time::timeout(TIMEOUT, watch.text()).await.unwrap().unwrap();
+    assert!(events.contains("revoked") && !events.contains("later"), "{events}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
