@@ -13,6 +13,8 @@ Each option of `kvdb start` can be set in three ways. The first that is present 
 2. In the environment, in capitals and with the prefix `KVDB_`: `KVDB_NODE_ID=2`. Prefer this for secrets.
 3. In the file that `--config` names: `node-id = 2`. [`deploy/kvdb.toml`](../../deploy/kvdb.toml) is a template.
 
+Options with `bytes` in their name also take a unit, as in `64MiB`.
+
 | Option | Description |
 |---|---|
 EOF

@@ -10,7 +10,8 @@ use super::store::Store;
 use crate::error::Error;
 
 /// The remedy if the backup does not reach far enough.
-pub(super) const ADD_FIRST: &str = "first update the backup with `kvdb backup create`";
+pub(super) const ADD_FIRST: &str =
+    "first update the backup with `kvdb backup create`, or wait a few seconds for a continuous one";
 /// Ranges that are downloaded at a time. Most are small, so latency dominates.
 const READ_AHEAD: usize = 16;
 

@@ -32,7 +32,7 @@ pub enum ScriptRouting {
 pub enum TlsMode {
     /// Only TLS.
     Require,
-    /// TLS, and also connections without it: while a cluster changes from one to the other.
+    /// TLS, and also connections without it. Use this while a cluster migrates to TLS.
     Allow,
 }
 
@@ -40,9 +40,9 @@ pub enum TlsMode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Toggle {
-    /// It is on.
+    /// Enabled.
     On,
-    /// It is off.
+    /// Disabled.
     Off,
 }
 

@@ -262,6 +262,7 @@ fn instance_of(node: &Node, id: NodeId) -> Result<Option<bytes::Bytes>> {
 fn used(id: NodeId) -> Error {
     Error::Conflict(format!(
         "node id {id} was used by another data directory or was removed: node ids are never used \
-         again, choose a new one and an empty data directory"
+         again, choose a new one and an empty data directory. With `--node-id auto`, a node that has \
+         not joined yet gets a new id at each start"
     ))
 }

@@ -58,4 +58,9 @@ async fn the_history_of_a_prefix_does_not_wait_for_the_idle_marker() {
     let output = cluster.cli(node, &["bucket", "history", "history", "apples"]);
     assert!(output.success && output.stdout.ends_with("  set apples=3\n"), "{output:?}");
     assert!(started.elapsed() < IDLE_MARKER);
+    assert_eq!(output.stderr, "");
+
+    let output = cluster.cli(node, &["bucket", "history", "history", "apples", "--last", "1"]);
+    assert!(output.success && output.stdout.is_empty(), "{output:?}");
+    assert!(output.stderr.contains("none of the last 1 writes changed a key"), "{output:?}");
 }

@@ -7,7 +7,7 @@ use crate::api::jobs::{JobInfo, State};
 use crate::api::logs::one_line;
 use crate::api::time::show;
 use crate::cli::terminal::io::note;
-use crate::client::{Client, JobQuery};
+use crate::client::{Client, ClientError, JobQuery};
 
 /// Maximum queues that are explained.
 const QUEUES_MAX: usize = 10;
@@ -17,19 +17,29 @@ pub(super) async fn note_queues(client: &Client, bucket: &str) {
     let mut query =
         JobQuery { state: Some(State::Queued.as_str().to_owned()), ..JobQuery::default() };
     let mut waiting = BTreeMap::<String, usize>::new();
-    for job in client.jobs(bucket, &mut query).await.unwrap_or_default() {
+    let queued = match client.jobs(bucket, &mut query).await {
+        Ok(queued) => queued,
+        Err(error) => return note(&format!("warning: could not look for blocked queues: {error}")),
+    };
+    for job in queued {
         job.blocked_by.into_iter().for_each(|first| *waiting.entry(first).or_default() += 1);
     }
     let mut waiting: Vec<_> = waiting.into_iter().collect();
     waiting.sort_by_key(|(_, jobs)| std::cmp::Reverse(*jobs));
     let at_least = if query.cursor.is_some() { "at least " } else { "" };
     for (first, jobs) in waiting.iter().take(QUEUES_MAX) {
-        if let Ok(first) = client.job(bucket, first).await {
-            let queue = one_line(first.job.queue.as_deref().unwrap_or_default());
-            note(&format!(
-                "queue `{queue}`: {at_least}{jobs} waiting for {}",
-                describe(bucket, &first)
-            ));
+        match client.job(bucket, first).await {
+            Ok(first) => {
+                let queue = one_line(first.job.queue.as_deref().unwrap_or_default());
+                let first = describe(bucket, &first);
+                note(&format!("queue `{queue}`: {at_least}{jobs} waiting for {first}"));
+            }
+            // It has finished meanwhile.
+            Err(ClientError::Refused { status: 404, .. }) => {}
+            Err(error) => note(&format!(
+                "{at_least}{jobs} waiting for `{}`, which could not be read: {error}",
+                one_line(first)
+            )),
         }
     }
     if waiting.len() > QUEUES_MAX {

@@ -140,5 +140,7 @@ pub(super) fn print_restored(restored: &Restored) -> Result<()> {
 }
 
 pub(super) fn mebibytes(bytes: u64) -> String {
-    format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
+    // A small backup must not look empty.
+    let least = if bytes > 0 { 0.1 } else { 0.0 };
+    format!("{:.1} MiB", (bytes as f64 / f64::from(1 << 20)).max(least))
 }

@@ -24,13 +24,14 @@ pub(super) use restore::Restore;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Backup {
-    /// Create or update a backup of the cluster. Needs the admin key.
+    /// Create or update a backup of the cluster. Needs the admin key, or a token with the role `backup`.
     #[command(after_help = "\
 Examples:
   kvdb backup create /backups                 once, as from cron
   kvdb backup create /backups --follow        continuously
-  kvdb backup create s3://backups/shop        with AWS_REGION, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY
+  kvdb backup create s3://backups/shop        to S3
 
+S3 needs AWS_REGION, AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
 The first run copies all data, later ones only the log since. Any point in between can be restored.")]
     Create(create::Create),
     /// List the periods that can be restored, one for each base.

@@ -41,7 +41,7 @@ pub(crate) async fn print(client: &Client, bucket: &str, prefix: &[u8], last: u6
     if back < last {
         note("older writes are no longer in the log: only a backup has them");
     }
-    let mut changes: Vec<u8> = Vec::new();
+    let (mut changes, mut is_empty) = (Vec::new(), true);
     while let Some(event) = watch.next().await? {
         if event.name == "commit" {
             let commit: Commit = serde_json::from_str(&event.data)
@@ -51,6 +51,7 @@ pub(crate) async fn print(client: &Client, bucket: &str, prefix: &[u8], last: u6
             let time = time.map_or_else(String::new, |time| time.to_string());
             let head = format!("{time} revision {}\n", commit.revision);
             print_lines(&[head.as_bytes(), &std::mem::take(&mut changes)].concat())?;
+            is_empty = false;
         } else if event.id.is_none() && event.name != "end" {
             let entry = Entry::parse(event.data.as_bytes())
                 .map_err(|error| CliError::Other(format!("an event: {error}")))?;
@@ -58,8 +59,12 @@ pub(crate) async fn print(client: &Client, bucket: &str, prefix: &[u8], last: u6
             push_line(&mut changes, &entry, false);
         }
         if event.id >= Some(until) || event.name == "end" {
-            return Ok(());
+            break;
         }
+    }
+    if is_empty {
+        let key = if prefix.is_empty() { "a key" } else { "a key with this prefix" };
+        note(&format!("none of the last {back} writes changed {key}; --last N looks further back"));
     }
     Ok(())
 }

@@ -250,8 +250,8 @@ impl<'i> Import<'i> {
         }
         if retry(async || own.app(self.bucket).await).await?.is_some() {
             note(&format!(
-                "warning: the copy's app is public at {}, where its `main` runs as the owner on the copied data: push \
-                 another app, or delete the copy when you are done",
+                "warning: the bucket's app is public at {}, where its `main` runs as the owner on the copied data. If \
+                 the bucket is a temporary copy, push another app, or delete it when you are done",
                 own.app_url(self.bucket)
             ));
         }

@@ -119,7 +119,7 @@ Examples:
         /// Only keys that begin with this.
         #[arg(default_value = "")]
         prefix: String,
-        /// Look at this many writes of the bucket.
+        /// Look at this many writes of the bucket. Those that changed no key, such as pushes, count but are not shown.
         #[arg(long, value_name = "N", default_value_t = 100)]
         last: u64,
     },

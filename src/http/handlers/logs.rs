@@ -169,7 +169,10 @@ fn own_page(
         message: format!("{} entries were dropped before they were read", kept.dropped),
         traceback: Vec::new(),
     });
-    let matches = |name, own: &str| head.query.get(name).is_none_or(|wanted| wanted == own);
+    // An entry without a request or a job matches no ID, not even an empty one.
+    let matches = |name, own: &str| {
+        head.query.get(name).is_none_or(|wanted| wanted == own && !own.is_empty())
+    };
     let is_wanted = |entry: &Logged| {
         matches("script", entry.script.as_str())
             && (matches("request", &entry.request) || matches("request", &entry.job))

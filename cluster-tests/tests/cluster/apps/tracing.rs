@@ -172,4 +172,18 @@ async fn a_blocked_queue_names_its_job_and_that_job_its_line() {
     );
     assert_eq!(runs[1..], [1, 2, 3].map(|n| format!("q{n} broken: attempt 1 succeeded")));
     shop.shows("/-/cluster", "\"failed_jobs\":0").await;
+    let count = async |query: &str| {
+        let listed = shop.request(&format!("GET /-/buckets/shop/{query}")).bearer("s");
+        listed.expect(200).await.text().matches(" job=").count()
+    };
+    assert_eq!(
+        [count("runs?contains=SUCCEEDED").await, count("runs?contains=no+mail").await],
+        [3, 1]
+    );
+
+    shop.scenario.phase("an empty ID matches no entry");
+    shop.request("PUT /shop/scripts/plain").bearer("s").body("kvdb.log('hi')").expect(200).await;
+    shop.request("POST /shop/scripts/plain").bearer("s").follow().expect(200).await;
+    assert!(shop.ok("logs shop").stdout.contains("plain: hi"));
+    assert_eq!(shop.ok("logs shop --request=").stdout, "");
 }
