@@ -32,10 +32,7 @@ impl RowResult {
     /// Returns true if the target is met.
     #[must_use]
     pub fn met(&self) -> bool {
-        match self.best_case_against_release() {
-            Some(ratio) => self.direction.met(ratio, self.target),
-            None => self.direction.met(Summary::of(&self.rounds).ratio, self.target),
-        }
+        matches!(self.verdict(), "ok" | "level")
     }
 
     /// The upper end of the interval, for a comparison with the last release: to be level within the noise is enough there.
@@ -51,15 +48,18 @@ impl RowResult {
         matches!(self.verdict(), "failed" | "slower")
     }
 
-    /// Returns `ok`, `short` if the target is missed, `slower` for a regression, `-` if there is no target, or `failed`.
+    /// Returns `ok` or `short` by the median, `-` if there is no target, or `failed`. A median below the last release's is
+    /// `level` if the interval reaches it, and otherwise `slower`.
     #[must_use]
     pub fn verdict(&self) -> &'static str {
-        match self.met() {
+        let meets = |ratio| self.direction.met(ratio, self.target);
+        match self.best_case_against_release() {
             _ if self.rounds.is_empty() => "failed",
             _ if !self.has_target() => "-",
-            true => "ok",
-            false if self.best_case_against_release().is_some() => "slower",
-            false => "short",
+            _ if meets(Summary::of(&self.rounds).ratio) => "ok",
+            Some(best) if meets(best) => "level",
+            Some(_) => "slower",
+            None => "short",
         }
     }
 
@@ -123,7 +123,8 @@ mod tests {
             (row.verdict(), row.fails())
         };
         let (level, slower) = ([0.9, 0.9, 0.9, 0.9, 0.9, 1.1], [0.9; 6]);
-        assert_eq!(verdict("put-released", &level), ("ok", false));
+        assert_eq!(verdict("put-released", &level), ("level", false));
+        assert_eq!(verdict("put-released", &[1.0; 6]), ("ok", false));
         assert_eq!(verdict("put-released", &slower), ("slower", true));
         assert_eq!(verdict("put-released", &slower[1..]), ("short", false));
         assert_eq!(verdict("put-grpc", &level), ("short", false));

@@ -266,7 +266,7 @@ pub const ROWS: &[Row] = &[
     row(
         "mixed-p99",
         "3,000 reads and writes and 800 transfers a second, 99th percentile, while buckets are made, watched and deleted",
-        "the time that users may count on",
+        "a budget of 25 ms",
         "ms",
         (AtMost, 1.0),
         mixed::mixed,
