@@ -181,10 +181,9 @@ table! {
         listen: String = "127.0.0.1:7400".to_owned(), "KVDB_LISTEN", "ADDR";
         /// Address on which this node serves the other nodes. Default: 127.0.0.1:7401.
         peer_listen: String = "127.0.0.1:7401".to_owned(), "KVDB_PEER_LISTEN", "ADDR";
-        /// Requires or only allows TLS for clients if there is a `tls-cert`. Allow it while they migrate to TLS. Default: require.
+        /// Makes TLS mandatory or optional for clients, if there is a `tls-cert`. Default: require.
         tls: TlsMode = TlsMode::Require, "KVDB_TLS", "HOW";
-        /// Requires or only allows TLS between nodes if there is a `peer-tls-ca`. Allow it while they migrate to TLS.
-        /// Default: require.
+        /// Makes TLS mandatory or optional between nodes, if there is a `peer-tls-ca`. Default: require.
         peer_tls: TlsMode = TlsMode::Require, "KVDB_PEER_TLS", "HOW";
         /// Clients that may create buckets. Default: open.
         create_buckets: CreateBuckets = CreateBuckets::Open, "KVDB_CREATE_BUCKETS", "WHO";

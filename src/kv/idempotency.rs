@@ -115,7 +115,7 @@ impl IdempotencyKey {
         // No credential and an empty one are different.
         hash.update([u8::from(credential.secret().is_some())]);
         hash.update(credential.secret().unwrap_or_default());
-        Ok(Self::of(Parts {
+        Ok(IdempotencyKey(Box::new(Parts {
             name: key.to_vec(),
             digest: hash.finalize().into(),
             context: None,
@@ -124,23 +124,21 @@ impl IdempotencyKey {
             cookie_key: Sha256::new_with_prefix(COOKIES).chain_update(request).finalize().into(),
             headers: None,
             earlier: None,
-        }))
-    }
-
-    fn of(parts: Parts) -> Self {
-        IdempotencyKey(Box::new(parts))
+        })))
     }
 
     /// Also accepts the record that an earlier release made under this form of the key.
     #[must_use]
-    pub fn or_earlier(self, earlier: IdempotencyKey) -> Self {
-        Self::of(Parts { earlier: Some(earlier), ..*self.0 })
+    pub fn or_earlier(mut self, earlier: IdempotencyKey) -> Self {
+        self.0.earlier = Some(earlier);
+        self
     }
 
     /// Makes retries differ if these headers do, as far as the script reads them.
     #[must_use]
-    pub fn with_headers(self, headers: &Arc<[(String, String)]>) -> Self {
-        Self::of(Parts { headers: Some(Arc::clone(headers)), ..*self.0 })
+    pub fn with_headers(mut self, headers: &Arc<[(String, String)]>) -> Self {
+        self.0.headers = Some(Arc::clone(headers));
+        self
     }
 
     /// A hash of the request's key, its `cookie_key` and some of its headers, in any order.
@@ -181,8 +179,9 @@ impl IdempotencyKey {
 
     /// Asks for a shorter retention.
     #[must_use]
-    pub fn with_retention(self, seconds: Option<u64>) -> Self {
-        Self::of(Parts { seconds, ..*self.0 })
+    pub fn with_retention(mut self, seconds: Option<u64>) -> Self {
+        self.0.seconds = seconds;
+        self
     }
 
     fn expires_at(&self, now: u64, limits: &Limits) -> u64 {
@@ -199,7 +198,8 @@ impl IdempotencyKey {
             hash.update(part);
         }
         let digest = hash.finalize();
-        Self::of(Parts { context: Some(hex::encode(digest.split_at(8).0)), ..*self.0 })
+        self.0.context = Some(hex::encode(digest.split_at(8).0));
+        self
     }
 
     /// Has the record store `slow_hash(digests, salt)` instead of the digests.
@@ -224,7 +224,7 @@ impl IdempotencyKey {
     #[must_use]
     pub fn in_directory(&self, bucket: &str) -> Self {
         let name = [bucket.as_bytes(), &[0], &self.0.name].concat();
-        Self::of(Parts { name, ..Parts::clone(&self.0) })
+        IdempotencyKey(Box::new(Parts { name, ..Parts::clone(&self.0) }))
     }
 
     fn row(&self) -> Row {

@@ -42,7 +42,7 @@ pub(crate) async fn print(client: &Client, bucket: &str, prefix: &[u8], last: u6
         note("older writes are no longer in the log: only a backup has them");
     }
     let (mut changes, mut is_empty) = (Vec::new(), true);
-    while let Some(event) = watch.next().await? {
+    while let Some(event) = watch.next().await?.filter(|event| event.name != "end") {
         if event.name == "commit" {
             let commit: Commit = serde_json::from_str(&event.data)
                 .map_err(|error| CliError::Other(format!("an event: {error}")))?;
@@ -52,19 +52,23 @@ pub(crate) async fn print(client: &Client, bucket: &str, prefix: &[u8], last: u6
             let head = format!("{time} revision {}\n", commit.revision);
             print_lines(&[head.as_bytes(), &std::mem::take(&mut changes)].concat())?;
             is_empty = false;
-        } else if event.id.is_none() && event.name != "end" {
+        } else if event.id.is_none() {
             let entry = Entry::parse(event.data.as_bytes())
                 .map_err(|error| CliError::Other(format!("an event: {error}")))?;
             changes.extend_from_slice(format!("  {} ", event.name).as_bytes());
             push_line(&mut changes, &entry, false);
         }
-        if event.id >= Some(until) || event.name == "end" {
-            break;
+        if event.id >= Some(until) {
+            if is_empty {
+                let key = if prefix.is_empty() { "a key" } else { "a key with this prefix" };
+                note(&format!(
+                    "none of the last {back} writes changed {key}; --last N looks further back"
+                ));
+            }
+            return Ok(());
         }
     }
-    if is_empty {
-        let key = if prefix.is_empty() { "a key" } else { "a key with this prefix" };
-        note(&format!("none of the last {back} writes changed {key}; --last N looks further back"));
-    }
-    Ok(())
+    Err(CliError::Other(format!(
+        "the history is incomplete: the node ended the watch before revision {until}; retry"
+    )))
 }

@@ -2,6 +2,7 @@
 
 use clap::Args;
 
+use crate::api::Applied;
 use crate::api::access::KeyRotation;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, print_line};
@@ -51,12 +52,16 @@ impl Rotate {
         let rotated = attempts.run(async || once.rotate_key(&bucket, &rotation).await).await;
         match &rotated {
             // Even after a definite error, an earlier attempt may have been applied.
-            Err(_) if attempts.was_unknown() => note(match is_generated {
-                true => {
-                    "the key may have been replaced: keep the printed key, and repeat the command with it as --to"
-                }
-                false => "the key may have been replaced: repeat the command with the same --to",
-            }),
+            Err(error) if attempts.was_unknown() || error.applied() != Some(Applied::No) => {
+                note(match is_generated {
+                    true => {
+                        "the key may have been replaced: keep the printed key, and repeat the command with it as --to"
+                    }
+                    false => {
+                        "the key may have been replaced: repeat the command with the same --to"
+                    }
+                })
+            }
             Err(_) if is_generated => note("the printed key is not in use"),
             _ => {}
         }

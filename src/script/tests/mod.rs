@@ -5,6 +5,7 @@ mod compiler;
 mod examples;
 mod functions;
 mod fuzz;
+mod get;
 mod hashes;
 mod hints;
 mod limits;

@@ -292,8 +292,6 @@ async fn a_revoked_or_expired_token_fails_on_every_node_and_its_streams_end() {
     let shop = Shop::start("roles-revoked", Launch::of(3)).await;
     let (kim, ops) = (shop.token("kim", "logs,read,enumerate"), shop.token("ops", "monitor"));
     let brief = shop.ok("token create shop read,enumerate --name brief --ttl 3").stdout;
-    let brief_ops = shop.ok("cluster token create monitor --name brief --ttl 3").stdout;
-    shop.request("GET /-/buckets").bearer(brief_ops.trim()).expect(200).await;
     let open = async |node, path: &str, token: &str| {
         let key = format!("Bearer {token}");
         Events::open(shop.cluster.at(node, path), &[("authorization", &key)]).await.0
@@ -349,11 +347,6 @@ async fn a_revoked_or_expired_token_fails_on_every_node_and_its_streams_end() {
         assert!(download.bytes().await.is_err(), "{url} is complete");
     }
     shop.request("GET /shop/1").bearer(brief.trim()).expect(401).await;
-    until("the cluster token's expiry", TIMEOUT, async || {
-        let reply = shop.request("GET /-/buckets").bearer(brief_ops.trim()).send().await.unwrap();
-        holds(reply.status == 401, || reply.to_string())
-    })
-    .await;
 
     shop.scenario.phase("deleting the bucket ends its export");
     let download = open(shop.node, "/shop/?export", "s").await;
@@ -383,4 +376,16 @@ async fn revoke_prefers_an_id_to_a_name_and_accepts_no_misspelling() {
     shop.ok(&format!("token revoke shop {id}"));
     assert_eq!(valid().await, [false, false]);
     shop.fails(&format!("token revoke shop {id}"), "kvdb token list");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_token_expires_on_a_running_node() {
+    let shop = Shop::start("roles-cluster-expiry", Launch::of(3)).await;
+    let brief = shop.ok("cluster token create monitor --name brief --ttl 3").stdout;
+    shop.request("GET /-/buckets").bearer(brief.trim()).expect(200).await;
+    until("the cluster token's expiry", TIMEOUT, async || {
+        let reply = shop.request("GET /-/buckets").bearer(brief.trim()).send().await.unwrap();
+        holds(reply.status == 401, || reply.to_string())
+    })
+    .await;
 }
