@@ -207,7 +207,10 @@ fn finish(
     let (status, took) = (response.status().as_u16(), began.elapsed());
     metrics::observe_request(label, method_label(&head.method), status, took);
     access_log::write(head, path, status, took);
-    if head.method == Method::HEAD { response::without_body(response) } else { response }
+    // A forwarded request travels as a POST, whose response must have the body that its length announces. The node that
+    // the client called removes it.
+    let omits_body = head.method == Method::HEAD && head.origin.hops == 0;
+    if omits_body { response::without_body(response) } else { response }
 }
 
 fn add_route(head: &RequestHead, response: &mut Response) {

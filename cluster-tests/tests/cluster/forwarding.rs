@@ -1,8 +1,11 @@
-//! Writes at followers, as a load balancer sends them.
+//! Requests at followers, as a load balancer sends them.
+
+use std::time::Duration;
 
 use cluster_tests::launch::Launch;
 use cluster_tests::load::{Load, Request};
 use cluster_tests::scenario::Scenario;
+use cluster_tests::wait::{holds, until};
 
 const INCREMENTS: u64 = 5000;
 
@@ -26,4 +29,25 @@ async fn a_follower_forwards_in_batches_and_each_write_once() {
     let unbatched = count("kvdb_http_unbatched_forwards_total");
     assert!(count("kvdb_http_forwards_total") >= INCREMENTS);
     assert!(unbatched < INCREMENTS / 2, "{unbatched} requests were sent individually");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_forwarded_head_has_the_length_of_the_leaders_get() {
+    const PATH: &str = "/-/buckets/b/scheduler";
+    let scenario = Scenario::begin("forwarding-head");
+    let mut cluster = Launch::of(3).start(&scenario).await;
+    let (leader, follower) = (cluster.leader().await, cluster.followers().await[0]);
+    cluster.create_bucket(leader, "b", "secret_key=s").await;
+    let body = cluster.http.get(cluster.at(leader, PATH)).bearer("s").expect(200).await.body;
+
+    // A follower sends its first request individually, and later ones on a stream.
+    until("a request on a stream", Duration::from_secs(30), async || {
+        let head = cluster.http.call("HEAD", cluster.at(follower, PATH)).bearer("s");
+        let reply = head.expect(200).await;
+        assert_eq!(reply.header("content-length"), Some(&*body.len().to_string()));
+        let all = cluster.metric(follower, "kvdb_http_forwards_total").await;
+        let unbatched = cluster.metric(follower, "kvdb_http_unbatched_forwards_total").await;
+        holds(unbatched > Some(0) && all > unbatched, || format!("{unbatched:?} of {all:?}"))
+    })
+    .await;
 }
