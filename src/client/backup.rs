@@ -36,6 +36,10 @@ impl Parts {
         Parts { response, arrived: BytesMut::new() }
     }
 
+    pub(super) fn url(&self) -> &str {
+        self.response.url().as_str()
+    }
+
     /// Returns the next part; `None` at the end. Fails if the answer breaks off before.
     pub async fn next(&mut self) -> Result<Option<Bytes>> {
         loop {

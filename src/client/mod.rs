@@ -110,6 +110,13 @@ impl Client {
         self.transport.open(self.admin(Method::GET, paths::BACKUP_STATE)).await.map(Parts::new)
     }
 
+    /// Returns a client that calls only the node from which a copy of the state comes.
+    #[must_use]
+    pub fn only_sender_of(&self, state: &Parts) -> Self {
+        let url = state.url().trim_end_matches(paths::BACKUP_STATE);
+        Client { transport: self.transport.at(url), ..self.clone() }
+    }
+
     /// Copies the log of a node from an entry on. Refused with status 409 if that entry is gone.
     pub async fn copy_log(&self, from: u64) -> Result<Parts> {
         let path = format!("{}?from={from}", paths::BACKUP_LOG);

@@ -11,7 +11,6 @@ use cluster_tests::http::Outcome;
 use cluster_tests::launch::{ADMIN_KEY, Launch};
 use cluster_tests::process;
 use cluster_tests::scenario::Scenario;
-use cluster_tests::wait;
 use cluster_tests::wait::{holds, until};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -123,17 +122,23 @@ async fn add_ballast(cluster: &Cluster, node: u64, values: usize) {
     }
 }
 
-/// Begins a backup of a node.
-fn begin_backup(cluster: &Cluster, node: u64, store: &Path, bytes_per_second: &str) -> Child {
-    process::command()
+/// Begins a backup of a node, with the other nodes as fallbacks, and waits for its first part.
+async fn begin_backup(cluster: &Cluster, node: u64, store: &Path, bytes_per_second: &str) -> Child {
+    let urls = cluster.urls(&[vec![node], cluster.others(node)].concat());
+    let backup = process::command()
         .args(["backup", "create", "--bytes-per-second", bytes_per_second])
         .arg(store)
-        .env("KVDB_URL", cluster.url(node))
+        .env("KVDB_URL", urls.join(","))
         .env("KVDB_ADMIN_KEY", ADMIN_KEY)
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
-        .unwrap()
+        .unwrap();
+    until("the first part", PATIENCE, async || {
+        holds(!files(store).is_empty(), || "none".to_owned())
+    })
+    .await;
+    backup
 }
 
 /// Checks that nobody takes the copy of a damaged node for a backup.
@@ -168,11 +173,7 @@ async fn damage_and_renew(scenario: &Scenario, cluster: &mut Cluster, node: u64,
         assert!(moved.success, "{moved:?}");
     }
     let store = scenario.dir().join(format!("backup-{node}"));
-    let backup = begin_backup(cluster, node, &store, slow.bytes_per_second);
-    wait::until("the first part", Duration::from_secs(30), async || {
-        wait::holds(!files(&store).is_empty(), || "none".to_owned())
-    })
-    .await;
+    let backup = begin_backup(cluster, node, &store, slow.bytes_per_second).await;
     let clients = Clients::start(cluster, node, other).await;
     let checked = cluster.cli(other, &["cluster", "check"]);
     assert!(!checked.success, "{checked:?}");
@@ -246,4 +247,33 @@ async fn a_changed_row_is_found_and_mended() {
     // Its totals match its rows: only the comparison with others shows it.
     let leader = cluster.leader().await;
     damage_and_renew(&scenario, &mut cluster, leader, true).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_confirmation_of_a_base_waits_for_a_leader() {
+    const REJECTED: &str = r#"kvdb_http_requests_total{route="backup",method="GET",status="503"}"#;
+    let scenario = Scenario::begin("base-without-leader");
+    let mut cluster = Launch::of(3).start(&scenario).await;
+    let (leader, node) = (cluster.leader().await, cluster.followers().await[0]);
+    cluster.create_bucket(leader, BUCKET, "").await;
+    let value: Vec<u8> = std::iter::repeat_with(|| fastrand::u8(..)).take(50_000).collect();
+    cluster.http.put(cluster.at(leader, &format!("/{BUCKET}/key")), value).expect(200).await;
+
+    // The rate limit makes the command pause for five seconds after its only part.
+    let store = scenario.dir().join("backup");
+    let backup = begin_backup(&cluster, node, &store, "10000").await;
+    let others = cluster.others(node);
+    cluster.kill_all(&others);
+    until("a periodic copy of the log, the confirmation and its retry", PATIENCE, async || {
+        let rejected = cluster.metric(node, REJECTED).await;
+        holds(rejected >= Some(3), || format!("{rejected:?} were rejected"))
+    })
+    .await;
+    for other in others {
+        cluster.restart(other);
+    }
+    let output = backup.wait_with_output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let verified = cluster.cli(node, &["backup", "verify", store.to_str().unwrap()]);
+    assert!(verified.success, "{verified:?}");
 }

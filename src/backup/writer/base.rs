@@ -19,6 +19,9 @@ const LOG_EVERY: Duration = Duration::from_secs(3);
 const SAVE_EVERY: Duration = Duration::from_secs(1);
 /// Minimum time between two forks. Two live copies of a cluster would otherwise upload bases in turn for ever.
 const FORK_EVERY: Duration = Duration::from_secs(600);
+/// Maximum wait for a leader after the last part of a base, and the pause between two requests.
+const LEADER_WAIT: Duration = Duration::from_secs(60);
+const LEADER_PAUSE: Duration = Duration::from_millis(200);
 
 /// A base during its upload.
 struct Upload {
@@ -188,9 +191,22 @@ impl<S: Source> Round<'_, S> {
                 log_due = Instant::now() + LOG_EVERY.max(share.unwrap_or_default());
             }
         }
-        // Socket buffers can hold the last 40 MiB, so the node may have found its data damaged since it sent them. If so, it
-        // rejects this request, and the base gets no manifest.
-        LogReader::open(self.source, timeline.last).await.map(drop)
+        self.confirm_base(timeline).await
+    }
+
+    /// Socket buffers can hold the last 40 MiB, so the node may have found its data damaged since it sent them. If so, it
+    /// rejects this request, and the base gets no manifest.
+    async fn confirm_base(&self, timeline: &Timeline) -> Result<()> {
+        // Without a keeper, a failure discards the whole base.
+        let can_wait = self.source.keeper().is_none();
+        let deadline = Instant::now() + LEADER_WAIT;
+        loop {
+            match LogReader::open(self.source, timeline.last).await.map(drop) {
+                Err(Error::NoLeader(_)) if can_wait && Instant::now() < deadline => {}
+                result => return result,
+            }
+            tokio::time::sleep(LEADER_PAUSE).await;
+        }
     }
 
     /// Saves the progress. If that fails, as on a full disk, an interruption only costs more.

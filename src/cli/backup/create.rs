@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::Args;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::access::{KeyFile, Result, mebibytes};
@@ -42,7 +43,7 @@ impl Create {
     pub(super) async fn run(mut self, client: &Client) -> Result<()> {
         let rate = self.bytes_per_second.filter(|rate| *rate > 0);
         let mut writer = Writer::new(self.key_file.open(&self.store, true)?, rate);
-        let node = Remote { client, has_failed: Arc::default() };
+        let node = Remote { client, base_node: Mutex::default(), has_failed: Arc::default() };
         if !self.follow {
             // An unreachable node has its own exit code and advice.
             client.status().await?;
@@ -65,6 +66,7 @@ impl Create {
     }
 
     async fn round(&self, node: &Remote<'_>, writer: &mut Writer) -> Result<()> {
+        *node.base_node.lock() = None;
         let line = StatusLine::alone();
         let progress = |bytes| line.show(&format!("{} copied", mebibytes(bytes)));
         let added = writer.add(node, self.full, &progress).await?;
@@ -89,6 +91,8 @@ impl Create {
 /// A node, as the command line reaches it.
 struct Remote<'c> {
     client: &'c Client,
+    /// The node that sends the base of this round. No other can confirm that the base's data was not damaged.
+    base_node: Mutex<Option<Client>>,
     /// Tells an error of the node from one of the store: the writer reports both as text.
     has_failed: Arc<AtomicBool>,
 }
@@ -99,13 +103,16 @@ impl Source for Remote<'_> {
     }
 
     async fn copy_state(&self) -> error::Result<PartStream> {
-        Ok(self.forward(self.client.copy_state().await.map_err(|error| self.failed(error))?))
+        let parts = self.client.copy_state().await.map_err(|error| self.failed(error))?;
+        *self.base_node.lock() = Some(self.client.only_sender_of(&parts));
+        Ok(self.forward(parts))
     }
 
     async fn copy_log(&self, from: u64) -> error::Result<Option<PartStream>> {
+        let client = self.base_node.lock().as_ref().unwrap_or(self.client).clone();
         let mut retries = 0..BUSY_RETRIES;
         loop {
-            match self.client.copy_log(from).await {
+            match client.copy_log(from).await {
                 Err(ClientError::Refused { status: 409, .. }) => return Ok(None),
                 Err(ClientError::Refused { code, .. })
                     if code == "overloaded" && retries.next().is_some() =>
@@ -122,7 +129,12 @@ impl Source for Remote<'_> {
 impl Remote<'_> {
     fn failed(&self, error: ClientError) -> Error {
         self.has_failed.store(true, Ordering::Relaxed);
-        Error::Io(CliError::from(error).to_string())
+        let text = CliError::from(error).to_string();
+        // A node with damaged data responds with the same code, so only the message identifies an election.
+        match text.strip_prefix("no leader: ") {
+            Some(why) => Error::NoLeader(why.to_owned()),
+            None => Error::Io(text),
+        }
     }
 
     /// Passes parts on as they arrive.
