@@ -13,6 +13,10 @@ pub fn grant(txn: &mut Transaction, credential: &Credential) -> Result<Grant> {
     match policy.grant(credential) {
         Err(Error::Unauthorized(reason)) => match token::of(txn, credential)? {
             Some((_, token)) => Ok(token.grant(&policy)),
+            // The row of an expired token is deleted, so only the credential's form remains to go by.
+            None if credential.token_id().is_some() => Err(Error::Unauthorized(format!(
+                "{reason}: the token may have expired or been revoked"
+            ))),
             None => Err(Error::Unauthorized(reason)),
         },
         decided => decided,
