@@ -97,7 +97,11 @@ async fn ask_to_join(node: &Node, member: &Hello) -> Result<()> {
     let address = member.leader_addr.as_ref().unwrap_or(&member.peer_addr);
     let cluster_id: String = node.0.host.peers.ask(address, JOIN, &hello(node)).await?;
     adopt(node, &cluster_id)?;
-    tracing::info!(cluster_id, "joined as a learner; `kvdb cluster promote` makes it a voter");
+    if node.0.wants_vote {
+        tracing::info!(cluster_id, "joined as a learner; it becomes a voter once it has caught up");
+    } else {
+        tracing::info!(cluster_id, "joined as a learner; `kvdb cluster promote` makes it a voter");
+    }
     Ok(())
 }
 

@@ -73,6 +73,8 @@ struct Inner {
     url: String,
     /// The addresses in `--join`.
     join: Vec<String>,
+    /// The option `--voter`.
+    wants_vote: bool,
     default_host: Option<crate::kv::HostName>,
     check_hours: u64,
     /// Runs the requests that other nodes forward to this one; set once the HTTP interface is there.
@@ -199,6 +201,12 @@ impl Node {
     #[must_use]
     pub fn is_stopping(&self) -> bool {
         self.0.host.is_shutting_down()
+    }
+
+    /// Waits until the node is told to stop.
+    pub async fn stopping(&self) {
+        // The node holds the sender, so this cannot fail.
+        let _ = self.0.host.shutting_down.subscribe().wait_for(|stops| *stops).await;
     }
 
     /// The difference between this node's clock and the voters'; zero if no majority's clocks are known.

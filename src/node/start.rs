@@ -98,6 +98,7 @@ impl Node {
             peer_addr: config.peer_advertise().to_owned(),
             url: config.advertise(),
             join: config.join().to_vec(),
+            wants_vote: config.voter,
             check_hours: config.check_hours,
             default_host: environment.default_host,
             forward_target: OnceLock::new(),
@@ -116,7 +117,7 @@ impl Node {
             listen(&config.peer_listen, routes, tls).await?;
         }
         node.start_tasks(config);
-        tokio::spawn(node.clone().enter(config.voter));
+        tokio::spawn(node.clone().enter());
         Ok(node)
     }
 
@@ -139,14 +140,14 @@ impl Node {
     }
 
     /// Enters a cluster, then waits until this node has applied what the leader has.
-    async fn enter(self, wants_vote: bool) {
+    async fn enter(self) {
         if let Err(error) = join::enter_cluster(&self, &self.0.join).await {
             return self.0.host.fail(&error.to_string());
         }
         self.group().catch_up().await;
         self.0.caught_up.store(true, Ordering::Relaxed);
         tracing::info!(node = self.0.host.identity.node_id, url = self.0.url, "ready");
-        if wants_vote {
+        if self.0.wants_vote {
             voting::become_voter(self).await;
         }
     }

@@ -56,6 +56,7 @@ async fn a_node_without_its_disk_comes_back_in_its_own_place() {
     scenario.figure("longest time without an answer", format!("{:.2?}", result.longest_gap));
     counter.check(&cluster, &result).await;
     let log = std::fs::read_to_string(cluster.log(lost)).unwrap();
+    assert!(log.contains("joined as a learner; it becomes a voter"), "{log}");
     assert!(!log.contains("check --advertise"), "a false warning about the node's predecessor");
     assert!(result.longest_gap < GAP_MAX, "{:?}: {:?}", result.longest_gap, result.reasons);
 }

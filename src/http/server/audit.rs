@@ -53,7 +53,11 @@ pub(crate) fn record(
         _ if status.is_success() || status == StatusCode::FORBIDDEN => {
             let (server, head, path) = (Arc::clone(server), head.clone(), path.to_owned());
             tokio::spawn(async move {
-                let _ = timeout(CATCH_UP_MAX, server.node.group().linearizable_view()).await;
+                tokio::select! {
+                    _ = timeout(CATCH_UP_MAX, server.node.group().linearizable_view()) => {}
+                    // A shutdown would cancel this task, and lose the line.
+                    () = server.node.stopping() => {}
+                }
                 write(&head, action, &path, &name_caller(&server, &head), status);
             });
         }
