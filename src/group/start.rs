@@ -44,9 +44,7 @@ impl Group {
         host: Arc<Host>,
     ) -> Result<Self> {
         let state = Arc::new(open_state(config, data)?);
-        let log = LogStore::open(&data.log())?;
-        refuse_lost_log(&state, &log)?;
-        refuse_old_identity(identity, &log)?;
+        let log = open_log(data, &state, identity)?;
         let state_machine =
             StateMachine::new(Arc::clone(&state), Arc::clone(&host.before_version))?;
         let timing = timing(config);
@@ -214,6 +212,13 @@ pub fn refuse_lost_log(state: &State, log: &LogStore) -> Result<()> {
         return Err(Error::corrupt("raft log", detail));
     }
     Ok(())
+}
+
+fn open_log(data: &DataDir, state: &State, identity: &Identity) -> Result<LogStore> {
+    let log = LogStore::open(&data.log())?;
+    refuse_lost_log(state, &log)?;
+    refuse_old_identity(identity, &log)?;
+    Ok(log)
 }
 
 fn open_state(config: &Config, data: &DataDir) -> Result<State> {

@@ -245,8 +245,7 @@ impl Stack<'_> {
     }
 
     pub(super) fn push(&mut self, value: &Value) -> mlua::Result<()> {
-        self.reserve(4);
-        self.lua.exec_raw_lua(|lua| unsafe { lua.push_value(value) })
+        self.push_reference(value).map(drop)
     }
 
     /// Pushes a table, a function or a string that Rust refers to.
