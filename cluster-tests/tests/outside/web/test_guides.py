@@ -114,7 +114,7 @@ def test_a_page_watches_its_items(app, page, tmp_path):
 
 
 class CorsStore(BaseHTTPRequestHandler):
-    """Keeps uploads, under the guide's CORS rule. rclone, which checks signatures in other tests, rejects preflights."""
+    """Keeps uploads, under the guide's CORS rule. rclone cannot do that: it rejects preflight requests."""
 
     def respond(self, status):
         (rule,) = json.loads(*blocks("files.md", "json"))["CORSRules"]
