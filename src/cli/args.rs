@@ -279,7 +279,7 @@ Each line is a transaction of its own:
   {\"run\":\"buy\",\"params\":{\"n\":2}}    {\"set\":\"apples\",\"value\":3}    {\"txn\":[…]}
 With an \"idempotency_key\", a retried request is applied once.
 
-Exit codes are as ever; 1 also where a call failed.";
+The command exits with 1 if a call failed.";
 
 #[cfg(test)]
 mod tests {

@@ -20,9 +20,9 @@ Examples:
 
 Without --rate a client calls again after each response (closed loop): that finds the peak, and \
 hides how long a stall was. With --rate calls are due at a steady pace and latency counts from when \
-a call was due (open loop): measure latency so, at a rate below the peak.
+a call was due (open loop): use this mode to measure latency, at a rate below the peak.
 
-Exit codes are as ever; 1 also where a call failed or a sum is wrong.";
+The command exits with 1 if a call failed or a sum is wrong.";
 
 /// Maximum size of a value.
 const VALUE_MAX: u64 = 1024 * 1024;

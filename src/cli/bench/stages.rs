@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 /// The stages, in the order of a call, with what happens in each.
 const STAGES: [(&str, &str); 5] = [
     ("read", "the request is read, and its caller is known"),
-    ("wait", "it waits for the calls of its bucket before it"),
+    ("wait", "it is queued behind earlier calls in its bucket"),
     ("run", "it runs"),
     ("commit", "a majority gets it on disk; it is applied"),
     ("answer", "response is built"),
@@ -51,7 +51,7 @@ impl Stages {
         rows.push((
             "network",
             (latency_ms - known).max(0.0),
-            "the way there and back, any hop to the leader, the client",
+            "the round trip, any hop to the leader, and delays in the client",
         ));
         let longest = rows.iter().map(|(_, mean, _)| *mean).fold(f64::MIN_POSITIVE, f64::max);
         let mut text = "\nmean times, ms\n".to_owned();
