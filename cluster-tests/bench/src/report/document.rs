@@ -16,7 +16,7 @@ const HEADLINE: [(&str, &str, &str); 10] = [
     ("put-grpc", "Write of 256 bytes", "etcd"),
     ("get-leader", "Linearizable read", "etcd"),
     ("article-node", "One article of the RealWorld example", "Node with SQLite"),
-    ("page-node", "Its page of 20 articles", "Node with SQLite"),
+    ("page-node", "A page of 20 articles in that example", "Node with SQLite"),
     ("put-p50", "Median latency of a write, one client", "etcd"),
     ("outage", "Pause in writes when the leader is killed", "etcd"),
     ("memory", "Memory with a million keys and a 64 MiB cache", "etcd"),
@@ -99,7 +99,7 @@ fn notes(rows: &[RowResult]) -> String {
         let each = noisy.iter().map(|row| format!("`{}` {}", row.name, row.noisy_rounds()));
         let each = each.collect::<Vec<_>>().join(", ");
         text += &format!(
-            "- Rounds in which something else used more than a quarter of a processor: {each}\n"
+            "- Number of rounds in which other processes used over a quarter of a core, by row: {each}\n"
         );
     }
     text
@@ -108,7 +108,7 @@ fn notes(rows: &[RowResult]) -> String {
 fn machine(results: &Results) -> String {
     let machine = &results.machine;
     format!(
-        "{} × {}, {:.0} GiB of memory, {}; data on {}",
+        "{} cores of {}, {:.0} GiB of memory, {}; data on {}",
         machine.cores, machine.cpu, machine.memory_gib, machine.system, machine.disk
     )
 }
@@ -123,7 +123,7 @@ fn how(results: &Results) -> String {
     let scaled =
         if how.quick { ", with data scaled down: not suitable for publication" } else { "" };
     format!(
-        "{} rounds of {} s after {} s of warm-up{scaled}",
+        "Most rows have {} rounds of {} s after {} s of warm-up{scaled}",
         how.rounds, how.seconds, how.warmup_seconds
     )
 }

@@ -151,7 +151,7 @@ pub const ROWS: &[Row] = &[
     ),
     row(
         "transfer-stream",
-        "the transfer, likewise",
+        "the transfer, pipelined: 64 clients with 40 in flight each",
         "KVdb: 64 clients with one call each",
         "1/s",
         (AtLeast, 2.5),
@@ -159,7 +159,7 @@ pub const ROWS: &[Row] = &[
     ),
     row(
         "stream-valkey",
-        "the transfer, likewise, between 100,000 accounts",
+        "the pipelined transfer, between 100,000 accounts",
         "Valkey as above, with one WAITAOF for each 40 calls",
         "1/s",
         (AtLeast, 1.0),
@@ -167,7 +167,7 @@ pub const ROWS: &[Row] = &[
     ),
     row(
         "stream-skewed",
-        "the same, accounts chosen by Zipf 1.5",
+        "the pipelined transfer, with accounts chosen by Zipf 1.5",
         "KVdb: accounts chosen evenly",
         "1/s",
         (AtLeast, 1.0),
@@ -258,7 +258,7 @@ pub const ROWS: &[Row] = &[
     row(
         "put-p99",
         "PUT at half of KVdb's peak rate, 99th percentile, open loop",
-        "etcd gRPC at the same rate, or at its own peak if that is lower",
+        "etcd gRPC at the same rate, or at its peak if that leaves too little headroom",
         "ms",
         (AtMost, 0.5),
         latency::put_p99,
@@ -361,7 +361,7 @@ pub const ROWS: &[Row] = &[
     ),
     row(
         "transfer-spread",
-        "the transfer likewise, forwarded by the followers",
+        "the transfer, spread over three nodes and forwarded by the followers",
         "KVdb: all at the leader",
         "1/s",
         (AtLeast, 0.8),
@@ -433,7 +433,7 @@ pub const ROWS: &[Row] = &[
     ),
     row(
         "job-rate",
-        "jobs that count, in one bucket, without the rate limit",
+        "jobs that increment a counter, in one bucket, without the rate limit",
         "KVdb: direct calls of that script, 64 clients",
         "1/s",
         (AtLeast, 0.5),
@@ -569,7 +569,7 @@ pub const ROWS: &[Row] = &[
     ),
     row(
         "backup",
-        "PUT on the leader while it gives out a backup of 1 GiB, 64 clients",
+        "PUT on the leader while it streams a backup of 1 GiB, 64 clients",
         "KVdb: before that",
         "1/s",
         (AtLeast, 0.85),
