@@ -14,8 +14,11 @@ async fn each_change_has_one_line_without_secrets() {
     const FORM: &str = "application/x-www-form-urlencoded";
     let post = |path, form| cluster.http.post(at(path), form).header("content-type", FORM);
     post("/", form).expect(201).await;
+    // A follower that has not applied a credential yet writes the line later, when it can name the caller.
+    cluster.agree().await;
     let minted = post("/shop/tokens/", "permissions=write").bearer("S3CRET-of-the-shop");
     let minted = minted.expect(200).await.text();
+    cluster.agree().await;
     let token = minted.trim_start_matches("access_token=").to_owned();
     let id = token.split('.').next().unwrap().to_owned();
     cluster

@@ -195,7 +195,7 @@ mod tests {
         let text = rendered();
         assert!(!text.contains("{{"), "{text}");
         assert!(text.contains("- `get-leader`: 100 keys"));
-        assert!(text.contains("a quarter of a processor: `get-leader` 1"));
+        assert!(text.contains("a quarter of a core, by row: `get-leader` 1"));
         assert!(text.contains("etcd 3.4.23. KVdb's build: release"));
     }
 }
