@@ -18,6 +18,13 @@ pub trait Source: Sync {
     fn copy_state(&self) -> impl Future<Output = Result<PartStream>> + Send;
     /// Copies the applied entries of the log from an index on; `None` if the log begins later or ends earlier.
     fn copy_log(&self, from: u64) -> impl Future<Output = Result<Option<PartStream>>> + Send;
+    /// Returns a source that calls only the node that sent the last copy of the state; `None` if it is that node itself.
+    fn state_sender(&self) -> Option<Self>
+    where
+        Self: Sized,
+    {
+        None
+    }
     /// Its help through interruptions; `None` for a remote node.
     fn keeper(&self) -> Option<&dyn Keeper> {
         None

@@ -6,7 +6,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use cluster_tests::cluster::Cluster;
-use cluster_tests::faulty_s3::files;
+use cluster_tests::faulty_s3::{Fault, FaultyS3, STORE, files};
 use cluster_tests::http::Outcome;
 use cluster_tests::launch::{ADMIN_KEY, Launch};
 use cluster_tests::process;
@@ -122,18 +122,19 @@ async fn add_ballast(cluster: &Cluster, node: u64, values: usize) {
     }
 }
 
-/// Begins a backup of a node, with the other nodes as fallbacks, and waits for its first part.
-async fn begin_backup(cluster: &Cluster, node: u64, store: &Path, bytes_per_second: &str) -> Child {
+/// The command that backs up a node, with the other nodes as fallbacks.
+fn backup_command(cluster: &Cluster, node: u64) -> Command {
     let urls = cluster.urls(&[vec![node], cluster.others(node)].concat());
-    let backup = process::command()
-        .args(["backup", "create", "--bytes-per-second", bytes_per_second])
-        .arg(store)
-        .env("KVDB_URL", urls.join(","))
-        .env("KVDB_ADMIN_KEY", ADMIN_KEY)
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
+    let mut command = process::command();
+    command.args(["backup", "create"]).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command.env("KVDB_URL", urls.join(",")).env("KVDB_ADMIN_KEY", ADMIN_KEY);
+    command
+}
+
+/// Begins a backup, and waits for its first part.
+async fn begin_backup(cluster: &Cluster, node: u64, store: &Path, bytes_per_second: &str) -> Child {
+    let mut command = backup_command(cluster, node);
+    let backup = command.args(["--bytes-per-second", bytes_per_second]).arg(store).spawn().unwrap();
     until("the first part", PATIENCE, async || {
         holds(!files(store).is_empty(), || "none".to_owned())
     })
@@ -275,5 +276,34 @@ async fn the_confirmation_of_a_base_waits_for_a_leader() {
     let output = backup.wait_with_output().unwrap();
     assert!(output.status.success(), "{output:?}");
     let verified = cluster.cli(node, &["backup", "verify", store.to_str().unwrap()]);
+    assert!(verified.success, "{verified:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_node_sends_the_log_after_a_confirmed_base() {
+    let scenario = Scenario::begin("log-after-base");
+    let mut cluster = Launch::of(3).start(&scenario).await;
+    let (leader, node) = (cluster.leader().await, cluster.followers().await[0]);
+    cluster.create_bucket(leader, BUCKET, "").await;
+
+    // The store rejects the manifest, which follows the confirmation, until the node is dead.
+    let store = scenario.dir().join("backup");
+    std::fs::create_dir(&store).unwrap();
+    let s3 = FaultyS3::start(store.clone()).await;
+    let (confirmed, mut is_confirmed) = watch::channel(false);
+    s3.set(move |method, name| {
+        if method != "PUT" || !name.ends_with("/manifest") {
+            return Fault::None;
+        }
+        confirmed.send_replace(true);
+        Fault::Status(503)
+    });
+    let backup = backup_command(&cluster, node).arg(STORE).envs(s3.env()).spawn().unwrap();
+    tokio::time::timeout(PATIENCE, is_confirmed.changed()).await.unwrap().unwrap();
+    cluster.kill(node);
+    s3.set(|_, _| Fault::None);
+    let output = backup.wait_with_output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let verified = cluster.cli(leader, &["backup", "verify", store.to_str().unwrap()]);
     assert!(verified.success, "{verified:?}");
 }

@@ -197,11 +197,13 @@ impl<S: Source> Round<'_, S> {
     /// Socket buffers can hold the last 40 MiB, so the node may have found its data damaged since it sent them. If so, it
     /// rejects this request, and the base gets no manifest.
     async fn confirm_base(&self, timeline: &Timeline) -> Result<()> {
+        let sender = self.source.state_sender();
+        let source = sender.as_ref().unwrap_or(self.source);
         // Without a keeper, a failure discards the whole base.
         let can_wait = self.source.keeper().is_none();
         let deadline = Instant::now() + LEADER_WAIT;
         loop {
-            match LogReader::open(self.source, timeline.last).await.map(drop) {
+            match LogReader::open(source, timeline.last).await.map(drop) {
                 Err(Error::NoLeader(_)) if can_wait && Instant::now() < deadline => {}
                 result => return result,
             }

@@ -43,7 +43,7 @@ impl Create {
     pub(super) async fn run(mut self, client: &Client) -> Result<()> {
         let rate = self.bytes_per_second.filter(|rate| *rate > 0);
         let mut writer = Writer::new(self.key_file.open(&self.store, true)?, rate);
-        let node = Remote { client, base_node: Mutex::default(), has_failed: Arc::default() };
+        let node = Remote::new(client.clone(), Arc::default());
         if !self.follow {
             // An unreachable node has its own exit code and advice.
             client.status().await?;
@@ -65,8 +65,7 @@ impl Create {
         }
     }
 
-    async fn round(&self, node: &Remote<'_>, writer: &mut Writer) -> Result<()> {
-        *node.base_node.lock() = None;
+    async fn round(&self, node: &Remote, writer: &mut Writer) -> Result<()> {
         let line = StatusLine::alone();
         let progress = |bytes| line.show(&format!("{} copied", mebibytes(bytes)));
         let added = writer.add(node, self.full, &progress).await?;
@@ -89,15 +88,15 @@ impl Create {
 }
 
 /// A node, as the command line reaches it.
-struct Remote<'c> {
-    client: &'c Client,
-    /// The node that sends the base of this round. No other can confirm that the base's data was not damaged.
+struct Remote {
+    client: Client,
+    /// The node that sent the last base. No other can confirm that the base's data was not damaged.
     base_node: Mutex<Option<Client>>,
     /// Tells an error of the node from one of the store: the writer reports both as text.
     has_failed: Arc<AtomicBool>,
 }
 
-impl Source for Remote<'_> {
+impl Source for Remote {
     async fn cluster(&self) -> error::Result<String> {
         Ok(self.client.status().await.map_err(|error| self.failed(error))?.cluster_id)
     }
@@ -109,10 +108,9 @@ impl Source for Remote<'_> {
     }
 
     async fn copy_log(&self, from: u64) -> error::Result<Option<PartStream>> {
-        let client = self.base_node.lock().as_ref().unwrap_or(self.client).clone();
         let mut retries = 0..BUSY_RETRIES;
         loop {
-            match client.copy_log(from).await {
+            match self.client.copy_log(from).await {
                 Err(ClientError::Refused { status: 409, .. }) => return Ok(None),
                 Err(ClientError::Refused { code, .. })
                     if code == "overloaded" && retries.next().is_some() =>
@@ -124,9 +122,18 @@ impl Source for Remote<'_> {
             }
         }
     }
+
+    fn state_sender(&self) -> Option<Self> {
+        let client = self.base_node.lock().clone()?;
+        Some(Remote::new(client, Arc::clone(&self.has_failed)))
+    }
 }
 
-impl Remote<'_> {
+impl Remote {
+    fn new(client: Client, has_failed: Arc<AtomicBool>) -> Self {
+        Remote { client, base_node: Mutex::default(), has_failed }
+    }
+
     fn failed(&self, error: ClientError) -> Error {
         self.has_failed.store(true, Ordering::Relaxed);
         let text = CliError::from(error).to_string();
