@@ -169,6 +169,8 @@ fn check_routes(mut rest: &[Located<'_>]) -> Vec<Finding> {
     use Token::{Sign, Word};
     // The depth of braces within the table of routes; 0 outside of it.
     let (mut findings, mut depth) = (Vec::new(), 0_usize);
+    // The earlier keys of that table.
+    let mut entries = Vec::new();
     while let Some((_, after)) = rest.split_first() {
         match rest {
             [(_, Word("kvdb")), (_, Sign(".")), (_, Word("serve")), (_, Sign("{")), table @ ..]
@@ -181,7 +183,8 @@ fn check_routes(mut rest: &[Located<'_>]) -> Vec<Finding> {
                 table @ ..,
             ] => {
                 (rest, depth) = (table, 1);
-                findings.extend(check_route(rest, true));
+                entries.clear();
+                findings.extend(check_route(rest, Some(&mut entries)));
                 continue;
             }
             [(_, Sign("{")), ..] if depth > 0 => depth += 1,
@@ -189,14 +192,14 @@ fn check_routes(mut rest: &[Located<'_>]) -> Vec<Finding> {
             _ => {}
         }
         let is_entry = depth == 1 && matches!(rest, [(_, Sign(",")), ..]);
-        findings.extend(check_route(after, is_entry));
+        findings.extend(check_route(after, is_entry.then_some(&mut entries)));
         rest = after;
     }
     findings
 }
 
-/// Checks `["ROUTE"] =` at the beginning of the tokens.
-fn check_route(tokens: &[Located<'_>], is_entry: bool) -> Option<Finding> {
+/// Checks `["ROUTE"] =` at the beginning of the tokens. In a table of routes, `entries` has the earlier keys.
+fn check_route<'s>(tokens: &[Located<'s>], entries: Option<&mut Vec<&'s str>>) -> Option<Finding> {
     use Token::{Sign, Text, Word};
     let [(_, Sign("[")), (at, Text(text)), (_, Sign("]")), (_, Sign("=")), (_, value), ..] = tokens
     else {
@@ -207,8 +210,13 @@ fn check_route(tokens: &[Located<'_>], is_entry: bool) -> Option<Finding> {
         methods.iter().any(|own| own.eq_ignore_ascii_case(method))
             && path.trim_start().starts_with('/')
     });
-    let is_route = is_entry || (has_method && *value == Word("function"));
-    let remedy = routes::problem(text).filter(|_| is_route && !text.contains('\\'))?;
+    let is_route = entries.is_some() || (has_method && *value == Word("function"));
+    let conflict = entries.and_then(|entries| {
+        entries.push(text);
+        let is_ambiguous = entries.iter().any(|other| routes::are_ambiguous(text, other));
+        is_ambiguous.then_some("another route differs from it only in the names of its parameters")
+    });
+    let remedy = routes::problem(text).or(conflict).filter(|_| is_route && !text.contains('\\'))?;
     Some(Finding {
         span: *at..at + text.len(),
         message: format!("the route `{text}` cannot work: {remedy}"),

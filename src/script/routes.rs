@@ -103,6 +103,14 @@ impl<'r> Route<'r> {
     }
 }
 
+/// Returns true if two keys differ only in the names of their parameters, so that neither takes precedence.
+pub(super) fn are_ambiguous(one: &str, other: &str) -> bool {
+    fn unnamed(segment: &str) -> &str {
+        segment.get(..1).filter(|mark| [":", "*"].contains(mark)).unwrap_or(segment)
+    }
+    one != other && one.split('/').map(unnamed).eq(other.split('/').map(unnamed))
+}
+
 /// Says why a key of the table of routes cannot do what it seems to. Most of these match nothing, or the wrong paths.
 pub(super) fn problem(text: &str) -> Option<&'static str> {
     let Some(route) = Route::parse(text.as_bytes()) else {

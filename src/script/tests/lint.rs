@@ -54,6 +54,18 @@ fn routes_that_cannot_work_are_found() {
 }
 
 #[test]
+fn routes_that_differ_only_in_names_are_found() {
+    let found = findings("kvdb.serve({['GET /u/:a/*b'] = print, ['GET /u/:c/*d'] = print})");
+    assert!(matches!(&found[..], [(text, _)] if *text == "GET /u/:c/*d"), "{found:?}");
+    for source in [
+        "kvdb.serve({['GET /:a'] = print, ['PUT /:b'] = print, ['GET /*c'] = print, ['GET /a'] = print})",
+        "if kvdb.var.a then kvdb.serve({['GET /:a'] = print}) else kvdb.serve({['GET /:b'] = print}) end",
+    ] {
+        assert_eq!(findings(source), [], "{source}");
+    }
+}
+
+#[test]
 fn correct_code_has_no_findings() {
     for source in [
         "-- kvdb.sett\nprint('kvdb.sett', [[kvdb.sett]], `kvdb.sett \\{kvdb.sett}`)",
