@@ -237,7 +237,8 @@ pub(super) async fn admit(node: &Node, candidate: Hello) -> Result<String> {
     let id = candidate.node_id;
     if candidate.cluster_id.as_deref().is_some_and(|id| id != cluster_id) {
         return Err(Error::Conflict(format!(
-            "node {id} belongs to another cluster: start it on an empty data directory"
+            "node {id} belongs to another cluster: start it on an empty data directory, \
+             with a member of this cluster in `--join`"
         )));
     }
     let _one_at_a_time = node.0.admission.lock().await;
@@ -267,6 +268,6 @@ fn used(id: NodeId) -> Error {
     Error::Conflict(format!(
         "node id {id} was used by another data directory or was removed: node ids are never used \
          again, choose a new one and an empty data directory. With `--node-id auto`, a node that has \
-         not joined yet gets a new id at each start"
+         not joined yet gets a new id at each start, if it can reach a member in `--join`"
     ))
 }
