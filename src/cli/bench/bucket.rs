@@ -175,7 +175,7 @@ impl BenchBucket {
         paths::scripts(&self.name)
     }
 
-    /// Returns the line that is printed first.
+    /// Describes the bucket and the nodes.
     pub(super) fn note(&self) -> String {
         let own = if self.created { "a bucket of its own, " } else { "bucket " };
         format!("{own}{}, at {}", self.name, self.urls.join(", "))

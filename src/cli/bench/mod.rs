@@ -62,7 +62,7 @@ fn measure(
 /// Runs a share of the clients on each thread; the first thread prints the progress of all.
 fn drive(bucket: &BenchBucket, plans: &[Plan], in_flight: u64) -> Result<Report, String> {
     let all = Mutex::new(vec![Progress::default(); plans.len()]);
-    let mut line = output::ProgressLine::new(&bucket.note());
+    let mut line = output::ProgressLine::new(&format!("measuring in {}", bucket.note()));
     let (first, others) = plans.split_first().ok_or("no clients")?;
     std::thread::scope(|scope| {
         let mut before = first.clients;

@@ -149,13 +149,14 @@ fn text(bench: &Bench, note: &str, report: &Report) -> String {
         None if bench.in_flight > 1 => format!("each with {} calls in flight", bench.in_flight),
         None => "each in a closed loop".to_owned(),
     };
-    let mut text = format!(
-        "{}: {} clients, {pace}; {} keys, values of {} bytes\n{note}\n\n",
-        bench.name(),
-        bench.clients,
-        bench.keys,
-        bench.value_size
-    );
+    // A script decides itself what it writes.
+    let values = match bench.script {
+        None => format!(", values of {} bytes", bench.value_size),
+        Some(_) => String::new(),
+    };
+    let Bench { clients, keys, .. } = bench;
+    let mut text =
+        format!("{}: {clients} clients, {pace}; {keys} keys{values}\n{note}\n\n", bench.name());
     text += &format!("done         {} ({:.0}/s)\n", report.done, report.per_second());
     text += &format!("failed       {}", report.failed);
     if let Some(why) = &report.first_failure {
