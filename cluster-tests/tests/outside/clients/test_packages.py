@@ -6,6 +6,7 @@ import sys
 
 import pytest
 from runners import CHECKOUT
+from servers import code_blocks
 
 MANUAL = "docs/guides/connect.md"
 EXAMPLES = [
@@ -38,8 +39,7 @@ def block(clusters, installation):
     """Returns a function that finds a code block, after the manual's commands have prepared its bucket."""
 
     def block(page, language):
-        blocks = re.findall(r"^```(\w*)\n(.*?)^```$", (CHECKOUT / page).read_text(), re.MULTILINE | re.DOTALL)
-        (text,) = [text for name, text in blocks if name == language]
+        (text,) = code_blocks((CHECKOUT / page).read_text(), language)
         return re.sub(r"localhost:741(\d)", lambda port: clusters["default"].nodes[int(port[1]) - 1].address, text)
 
     commands = re.findall(r"^\$ (.*<<'END'\n(?s:.*?)^END$|.*)", block(MANUAL, ""), re.MULTILINE)

@@ -25,6 +25,11 @@ APP_HOST = "board.localhost"
 DEADLINE = 30
 
 
+def code_blocks(markdown, language):
+    blocks = re.findall(r"^```(\w*)\n(.*?)^```$", markdown, re.MULTILINE | re.DOTALL)
+    return [text for name, text in blocks if name == language]
+
+
 def tool(name):
     # Servers are in /usr/sbin, which is not in an ordinary user's PATH.
     path = shutil.which(name, path=f"{os.environ['PATH']}:/usr/sbin")
@@ -206,7 +211,7 @@ class Cluster:
 
 def configuration(language, proxy, upstreams, certificates):
     """Returns a block of the guide with local addresses, ports and certificates."""
-    (block,) = re.findall(rf"^```{language}\n(.*?)^```$", GUIDE.read_text(), re.MULTILINE | re.DOTALL)
+    (block,) = code_blocks(GUIDE.read_text(), language)
     listener = {
         "nginx": ("listen 443 ", f"listen {proxy.address} "),
         "caddyfile": ("kvdb.example.com:443 ", f"https://{proxy.address} "),

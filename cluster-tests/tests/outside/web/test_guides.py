@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 import pytest
 from hosting import NODE_MODULES, write_files
 from playwright.sync_api import expect
-from servers import GUIDE, HOST, child, tool, wait_for
+from servers import GUIDE, HOST, child, code_blocks, tool, wait_for
 
 CLIENTS = GUIDE.parents[2] / "deploy/clients"
 # The functions that the guides leave to the reader.
@@ -28,8 +28,7 @@ SEND = """async ([method, path, form, json]) => {
 
 
 def blocks(guide, language):
-    text = GUIDE.with_name(guide).read_text()
-    return re.findall(rf"^```{language}\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
+    return code_blocks(GUIDE.with_name(guide).read_text(), language)
 
 
 def saved(guide, path, marker):
@@ -119,7 +118,8 @@ class CorsStore(BaseHTTPRequestHandler):
     def respond(self, status):
         (rule,) = json.loads(*blocks("files.md", "json"))["CORSRules"]
         self.send_response(status)
-        self.send_header("access-control-allow-origin", "*")
+        for origin in rule["AllowedOrigins"]:
+            self.send_header("access-control-allow-origin", origin.replace("https://app.example.com", self.server.app))
         self.send_header("access-control-allow-methods", ",".join(rule["AllowedMethods"]))
         self.send_header("access-control-allow-headers", ",".join(rule["AllowedHeaders"]))
         self.send_header("content-length", "0")
@@ -152,7 +152,8 @@ def test_a_page_uploads_a_file_to_the_store(app, page, stack, tmp_path):
         "scripts/api.luau": saved("files.md", "api.luau", "SIZE_MAX"),
         "public/index.html": f"<script>{blocks('files.md', 'js')[0]}</script>",
     }
-    page.goto(app.deploy(write_files(tmp_path, files), S3_ACCESS_KEY="made-up", S3_SECRET_KEY="made-up").url)
+    store.app = app.deploy(write_files(tmp_path, files), S3_ACCESS_KEY="made-up", S3_SECRET_KEY="made-up").url
+    page.goto(store.app)
 
     file_id = page.evaluate("upload(new File(['hello'], 'note.txt', {type: 'text/plain'}))")
     assert store.objects == {f"/drive/{file_id}": b"hello"}

@@ -6,7 +6,7 @@ import pytest
 from harness import button
 from hosting import NODE_MODULES, wait_until_listening, write_files
 from playwright.sync_api import expect
-from servers import DEADLINE, GUIDE, HOST, Server, kvdb, output, tool, wait_for
+from servers import DEADLINE, GUIDE, HOST, Server, code_blocks, kvdb, output, tool, wait_for
 
 VITE = NODE_MODULES / "vite/bin/vite.js"
 
@@ -43,7 +43,7 @@ FOLLOW = """([path, deadline]) => new Promise((resolve) => {
 
 def from_guide(language):
     section = GUIDE.with_name("files.md").read_text().partition("\n## Vite\n")[2]
-    (block,) = re.findall(rf"^```{language}\n(.*?)^```$", section, re.MULTILINE | re.DOTALL)
+    (block,) = code_blocks(section, language)
     return block
 
 
