@@ -45,18 +45,15 @@ impl Group {
     ) -> Result<Self> {
         let state = Arc::new(open_state(config, data)?);
         let log = open_log(data, &state, identity)?;
-        let state_machine =
-            StateMachine::new(Arc::clone(&state), Arc::clone(&host.before_version))?;
+        let machine = StateMachine::new(Arc::clone(&state), Arc::clone(&host.before_version))?;
         let timing = timing(config);
-        let raft =
-            RaftGroup::start(&timing, connector, log.clone(), state_machine, data.incoming());
+        let raft = RaftGroup::start(&timing, connector, log.clone(), machine, data.incoming());
         let raft = raft.await?;
         let damage = data.damage()?;
         raft.keep_state_back(damage.is_some());
         let (ready, ready_term) = watch::channel(None);
-        let is_sound = damage.is_none();
         let damage = watch::Sender::new(damage);
-        let never_damaged = is_sound.then(|| damage.subscribe());
+        let never_damaged = Some(damage.subscribe()).filter(|damage| damage.borrow().is_none());
         let signs = Signs {
             quorum_age_max: Duration::from_millis(config.election_ms * QUORUM_AGE_MAX),
             skew: host.skew.subscribe(),

@@ -40,6 +40,8 @@ const UNRELATED: [&str; 14] = [
     "level",
     "contains",
 ];
+/// The unrelated names that even the deletion of a prefix ignores.
+const ALWAYS_IGNORED: [&str; 4] = ["_", "t", "v", "utm_source"];
 
 /// These act only on later changes, on an unhealthy cluster, or on jobs that have run.
 const NO_EFFECT_HERE: [(&str, &str); 5] = [
@@ -255,20 +257,7 @@ async fn every_parameter_is_honoured_rejected_or_harmless_on_every_endpoint() {
             } else if endpoint.others == Others::Passed {
                 seen.body.contains(name) || (name == "dry_run" && is_rejected)
             } else if UNRELATED.contains(&name) {
-                let is_strict = endpoint.id.ends_with("Prefix")
-                    && [
-                        "batch",
-                        "delimiter",
-                        "state",
-                        "follow",
-                        "script",
-                        "request",
-                        "of",
-                        "staged",
-                        "level",
-                        "contains",
-                    ]
-                    .contains(&name);
+                let is_strict = endpoint.id.ends_with("Prefix") && !ALWAYS_IGNORED.contains(&name);
                 if is_strict { is_rejected } else { is_ignored }
             } else {
                 is_rejected
