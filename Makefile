@@ -139,7 +139,7 @@ check: ## Run everything that CI runs; needs root and the git history
 	@.ci/run
 
 .PHONY: release-check
-release-check: ## Run every check that CI omits, with fresh seeds or SEED=n; about an hour, as root
+release-check: ## Run every check that CI omits, with fresh seeds or SEED=n; one to two hours, as root
 	@seed=$(or $(SEED),$$((SRANDOM % 1000000))); KVDB_NO_SKIPS=1 .ci/steps.sh release-check advisories test-full package-test bench-check \
 		"fuzz SEED=$$seed" "operations SEED=$$seed SEEDS=40" "faults FAILPOINTS=1 SEED=$$seed" \
 		"jepsen FAILPOINTS=1 MINUTES=5 SEED=$$seed" "mutants SEED=$$seed"
