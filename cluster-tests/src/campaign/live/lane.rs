@@ -137,7 +137,8 @@ impl Lane {
             let call = self.shared.http.get(self.shared.any_url() + &query.path());
             let call =
                 query.headers().iter().fold(call, |call, (name, value)| call.header(name, value));
-            if let Ok(reply) = call.timeout(ATTEMPT).send().await
+            // A follower redirects the call until it has replicated the script.
+            if let Ok(reply) = call.follow().timeout(ATTEMPT).send().await
                 && let revision = number(&reply, "x-kvdb-revision")
                 && let Some(response) =
                     viewer::classify(query, reply.status, revision, &reply.text())
