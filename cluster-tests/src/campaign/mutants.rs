@@ -65,7 +65,7 @@ const MUTANTS: &[MutantRow] = &[
     ("live-loses-commit-during-run", "live counter", "", "live"),
     ("live-shares-cookies", "live counter", "", "live"),
     ("live-ignores-expiry", "live counter", "", "live"),
-    ("old-response-confirms", "register counter", "old-responses", "linearizable certificate counter"),
+    ("old-response-confirms", "register counter", "old-responses", "confirmations"),
     ("snapshot-ack-unsynced", "set counter", "unsynced-snapshot", "acknowledgements"),
     ("joint-left", "counter", "abort-joint", "members"),
     ("watch-skips-event", "watch counter", "", "watch"),
@@ -78,11 +78,12 @@ const FORCED: [&str; 3] = ["old-response-confirms", "snapshot-ack-unsynced", "jo
 const FORCED_LIMIT: Duration = Duration::from_secs(180);
 
 /// The checks that report a trouble instead of a verdict, each with the words of that trouble.
-const TROUBLES: [(&str, &str); 5] = [
+const TROUBLES: [(&str, &str); 6] = [
     ("panic", " panicked: "),
     ("start", " had ended by itself"),
     ("answers", "unexpected: 418"),
     ("acknowledgements", nemesis::UNSYNCED_ACK),
+    ("confirmations", nemesis::STALE_CONFIRMATION),
     ("members", nemesis::LEFT_JOINT),
 ];
 

@@ -39,7 +39,7 @@ use crate::lab::{Lab, Needs};
 
 pub(crate) use ask::leader as leader_status;
 pub use damage::outcome as damage_outcome;
-pub(crate) use failpoints::{LEFT_JOINT, UNSYNCED_ACK};
+pub(crate) use failpoints::{LEFT_JOINT, STALE_CONFIRMATION, UNSYNCED_ACK};
 
 /// The future of an async trait method.
 pub type Task<'a, T> = Pin<Box<dyn Future<Output = Result<T, String>> + Send + 'a>>;

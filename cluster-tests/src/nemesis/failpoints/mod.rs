@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use armed::Armed;
 pub(super) use orderings::ORDERINGS;
-pub(crate) use orderings::{LEFT_JOINT, UNSYNCED_ACK};
+pub(crate) use orderings::{LEFT_JOINT, STALE_CONFIRMATION, UNSYNCED_ACK};
 
 use super::until::until;
 use super::{Evidence, Fault, Kind, Task, Testbed, ask, node, pick};

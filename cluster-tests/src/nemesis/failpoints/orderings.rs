@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::armed::Armed;
@@ -12,6 +13,8 @@ use crate::nemesis::until::until;
 use crate::nemesis::{Evidence, Fault, Kind, Task, Testbed, ask, membership, network, node, pick};
 use crate::wait::holds;
 
+/// The trouble of a leader that serves a linearizable read while it is cut off.
+pub(crate) const STALE_CONFIRMATION: &str = "served a read without a quorum";
 /// The trouble of a follower that acknowledges more than it has written.
 pub(crate) const UNSYNCED_ACK: &str = "acknowledged entries that it had not written";
 /// The trouble of a change of voters that no leader finishes.
@@ -19,6 +22,10 @@ pub(crate) const LEFT_JOINT: &str = "the interrupted change of voters was not fi
 
 /// Time for messages that are on their way.
 const SETTLE: Duration = Duration::from_millis(300);
+/// Time between two reads at a deposed leader. Reads that are closer together wait for each other's confirmation.
+const READ_GAP: Duration = Duration::from_millis(150);
+/// Time for such a read, which a correct node does not serve.
+const READ_TIME: Duration = Duration::from_secs(1);
 /// More entries than any campaign or trial keeps behind a snapshot.
 const BEYOND_KEPT: u64 = 550;
 
@@ -74,8 +81,16 @@ impl Ordering {
     /// for that request, which would confirm the reads that have arrived meanwhile.
     async fn old_responses(&mut self, testbed: &mut Testbed) -> Result<Evidence, String> {
         let old = pick::leader(testbed).await?;
+        // A follower that needs a snapshot sends no responses.
+        for follower in testbed.cluster.others(old) {
+            caught_up(testbed, old, follower).await?;
+        }
         self.armed.arm(testbed, old, "append-response", "pause")?;
         self.armed.reached(old, "append-response").await?;
+        until!(LOAD, {
+            let status = testbed.cluster.try_status(old).await?;
+            holds(status.last_log_index > status.committed_index, || "all is committed".to_owned())
+        })?;
         // An entry without a response would stand between the old responses and the announcement.
         self.armed.arm(testbed, old, "before-proposal", "pause")?;
         sleep(SETTLE).await;
@@ -92,9 +107,17 @@ impl Ordering {
         // Clients write at the new leader, and then read at the old one.
         sleep(Duration::from_millis(testbed.rng.u64(1000..3000))).await;
         node::resume(testbed, &[old]);
-        sleep(SETTLE).await;
+        // The clients' reads do not suffice: most have timed out, or wait behind one that has.
+        let mut reads = JoinSet::new();
+        for _ in 0..3 {
+            let read = testbed.cluster.http.get(testbed.cluster.at(old, "/no-such-bucket/key"));
+            reads.spawn(read.timeout(READ_TIME).send());
+            sleep(READ_GAP).await;
+        }
         self.armed.disarm(old, "append-response");
-        sleep(2 * SETTLE).await;
+        if reads.join_all().await.iter().flatten().any(|reply| reply.status == 404) {
+            testbed.troubles.push(format!("node {old} {STALE_CONFIRMATION}, while node {new} led"));
+        }
         Ok(format!("node {old} handled them while node {new} led"))
     }
 
@@ -103,11 +126,7 @@ impl Ordering {
         let leader = pick::leader(testbed).await?;
         let slow = follower(testbed, leader)?;
         // A snapshot that is still on its way would wait for the paused log, and the leader would send no second one.
-        let last = testbed.cluster.try_status(leader).await?.last_log_index.unwrap_or(0);
-        until!(LOAD, {
-            let index = acknowledged(testbed, leader, slow).await?;
-            holds(index >= last, || format!("node {slow} has acknowledged {index} of {last}"))
-        })?;
+        caught_up(testbed, leader, slow).await?;
         for (id, point) in
             [(leader, "before-checkpoint"), (slow, "before-checkpoint"), (slow, "before-log-write")]
         {
@@ -164,6 +183,15 @@ impl Ordering {
         }
         Ok(format!("node {old} died while it removed node {added}"))
     }
+}
+
+/// Waits until a follower has acknowledged all entries that the leader has now.
+async fn caught_up(testbed: &mut Testbed, leader: u64, follower: u64) -> Result<(), String> {
+    let last = testbed.cluster.try_status(leader).await?.last_log_index.unwrap_or(0);
+    until!(LOAD, {
+        let index = acknowledged(testbed, leader, follower).await?;
+        holds(index >= last, || format!("node {follower} has acknowledged {index} of {last}"))
+    })
 }
 
 /// The last index that a follower has acknowledged to the leader.
