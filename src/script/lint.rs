@@ -11,7 +11,7 @@ use super::functions::relative_name;
 use super::host::Host;
 use super::lexer::{Located, Token, tokens};
 use super::limits::Limits;
-use super::routes;
+use super::routes::{self, Route};
 use super::sandbox::Sandbox;
 use crate::error::{Error, Result};
 
@@ -169,7 +169,7 @@ fn check_routes(mut rest: &[Located<'_>]) -> Vec<Finding> {
     use Token::{Sign, Word};
     // The depth of braces within the table of routes; 0 outside of it.
     let (mut findings, mut depth) = (Vec::new(), 0_usize);
-    // The earlier keys of that table.
+    // The earlier routes of that table.
     let mut entries = Vec::new();
     while let Some((_, after)) = rest.split_first() {
         match rest {
@@ -191,15 +191,18 @@ fn check_routes(mut rest: &[Located<'_>]) -> Vec<Finding> {
             [(_, Sign("}")), ..] => depth = depth.saturating_sub(1),
             _ => {}
         }
-        let is_entry = depth == 1 && matches!(rest, [(_, Sign(",")), ..]);
+        let is_entry = depth == 1 && matches!(rest, [(_, Sign("," | ";")), ..]);
         findings.extend(check_route(after, is_entry.then_some(&mut entries)));
         rest = after;
     }
     findings
 }
 
-/// Checks `["ROUTE"] =` at the beginning of the tokens. In a table of routes, `entries` has the earlier keys.
-fn check_route<'s>(tokens: &[Located<'s>], entries: Option<&mut Vec<&'s str>>) -> Option<Finding> {
+/// Checks `["ROUTE"] =` at the beginning of the tokens. In a table of routes, `entries` has the earlier routes.
+fn check_route<'s>(
+    tokens: &[Located<'s>],
+    entries: Option<&mut Vec<Route<'s>>>,
+) -> Option<Finding> {
     use Token::{Sign, Text, Word};
     let [(_, Sign("[")), (at, Text(text)), (_, Sign("]")), (_, Sign("=")), (_, value), ..] = tokens
     else {
@@ -212,8 +215,9 @@ fn check_route<'s>(tokens: &[Located<'s>], entries: Option<&mut Vec<&'s str>>) -
     });
     let is_route = entries.is_some() || (has_method && *value == Word("function"));
     let conflict = entries.and_then(|entries| {
-        entries.push(text);
-        let is_ambiguous = entries.iter().any(|other| routes::are_ambiguous(text, other));
+        let route = Route::parse(text.as_bytes())?;
+        let is_ambiguous = entries.iter().any(|other| route.is_ambiguous_with(*other));
+        entries.push(route);
         is_ambiguous.then_some("another route differs from it only in the names of its parameters")
     });
     let remedy = routes::problem(text).or(conflict).filter(|_| is_route && !text.contains('\\'))?;

@@ -90,6 +90,17 @@ impl<'r> Route<'r> {
         self.segments().map(rank).cmp(other.segments().map(rank))
     }
 
+    /// Returns true if two routes differ only in the names of their parameters, so that neither takes precedence.
+    pub(super) fn is_ambiguous_with(self, other: Self) -> bool {
+        let unnamed = |segment: &'r [u8]| match segment {
+            [mark @ (b':' | b'*'), ..] => std::slice::from_ref(mark),
+            literal => literal,
+        };
+        self.method == other.method
+            && self.pattern != other.pattern
+            && self.segments().map(unnamed).eq(other.segments().map(unnamed))
+    }
+
     /// The names and values of the parameters in a path that matches.
     pub(super) fn parameters<'p>(
         self,
@@ -101,14 +112,6 @@ impl<'r> Route<'r> {
             _ => None,
         })
     }
-}
-
-/// Returns true if two keys differ only in the names of their parameters, so that neither takes precedence.
-pub(super) fn are_ambiguous(one: &str, other: &str) -> bool {
-    fn unnamed(segment: &str) -> &str {
-        segment.get(..1).filter(|mark| [":", "*"].contains(mark)).unwrap_or(segment)
-    }
-    one != other && one.split('/').map(unnamed).eq(other.split('/').map(unnamed))
 }
 
 /// Says why a key of the table of routes cannot do what it seems to. Most of these match nothing, or the wrong paths.

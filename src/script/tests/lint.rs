@@ -55,8 +55,16 @@ fn routes_that_cannot_work_are_found() {
 
 #[test]
 fn routes_that_differ_only_in_names_are_found() {
-    let found = findings("kvdb.serve({['GET /u/:a/*b'] = print, ['GET /u/:c/*d'] = print})");
-    assert!(matches!(&found[..], [(text, _)] if *text == "GET /u/:c/*d"), "{found:?}");
+    for source in [
+        "kvdb.serve({['GET /u/:a/*b'] = print, ['GET /u/:c/*d'] = print})",
+        "kvdb.serve({['GET /u/:a/*b'] = print; ['GET /u/:c/*d'] = print})",
+    ] {
+        let found = findings(source);
+        assert!(
+            matches!(&found[..], [(text, _)] if *text == "GET /u/:c/*d"),
+            "{source}: {found:?}"
+        );
+    }
     for source in [
         "kvdb.serve({['GET /:a'] = print, ['PUT /:b'] = print, ['GET /*c'] = print, ['GET /a'] = print})",
         "if kvdb.var.a then kvdb.serve({['GET /:a'] = print}) else kvdb.serve({['GET /:b'] = print}) end",
