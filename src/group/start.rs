@@ -53,7 +53,7 @@ impl Group {
         raft.keep_state_back(damage.is_some());
         let (ready, ready_term) = watch::channel(None);
         let damage = watch::Sender::new(damage);
-        let never_damaged = Some(damage.subscribe()).filter(|damage| damage.borrow().is_none());
+        let never_damaged = damage.borrow().is_none().then(|| damage.subscribe());
         let signs = Signs {
             quorum_age_max: Duration::from_millis(config.election_ms * QUORUM_AGE_MAX),
             skew: host.skew.subscribe(),
