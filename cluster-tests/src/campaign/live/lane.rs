@@ -137,8 +137,9 @@ impl Lane {
             let call = self.shared.http.get(self.shared.any_url() + &query.path());
             let call =
                 query.headers().iter().fold(call, |call, (name, value)| call.header(name, value));
-            // A follower redirects the call until it has replicated the script.
-            if let Ok(reply) = call.follow().timeout(ATTEMPT).send().await
+            // A fault can add a node, which redirects the call until it has replicated the script.
+            let call = if self.shared.has_faults { call.follow() } else { call };
+            if let Ok(reply) = call.timeout(ATTEMPT).send().await
                 && let revision = number(&reply, "x-kvdb-revision")
                 && let Some(response) =
                     viewer::classify(query, reply.status, revision, &reply.text())

@@ -119,7 +119,10 @@ async fn set_up(cluster: &Cluster, node: u64) -> Result<(), String> {
     cluster.put_script_as(node, LIVE, "query?readonly&run_as=owner", QUERY, Some(SECRET_KEY)).await;
     let binding = json!({"bucket": LIVE}).to_string();
     cluster.admin("PUT", node, &format!("/-/hosts/{HOST}"), &binding).await;
-    // Queries fail until the index is built.
-    let count = cluster.at(node, &format!("/-/buckets/{LIVE}/indexes/by_score/count"));
-    succeed(cluster.http.get(count).bearer(SECRET_KEY)).await.map(drop)
+    // Queries fail until the index is built. The read is linearizable, so each node then also has the script.
+    for id in cluster.ids() {
+        let count = cluster.at(id, &format!("/-/buckets/{LIVE}/indexes/by_score/count"));
+        succeed(cluster.http.get(count).bearer(SECRET_KEY)).await?;
+    }
+    Ok(())
 }
