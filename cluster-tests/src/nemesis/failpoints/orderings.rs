@@ -115,8 +115,15 @@ impl Ordering {
             sleep(READ_GAP).await;
         }
         self.armed.disarm(old, "append-response");
-        if reads.join_all().await.iter().flatten().any(|reply| reply.status == 404) {
-            testbed.troubles.push(format!("node {old} {STALE_CONFIRMATION}, while node {new} led"));
+        for outcome in reads.join_all().await {
+            let trouble = match outcome {
+                Err(failure) if failure.sent => continue,
+                Ok(reply) if reply.status == 503 => continue,
+                Ok(reply) if reply.status == 404 => STALE_CONFIRMATION.to_owned(),
+                Ok(reply) => format!("responded to a read with {reply}"),
+                Err(failure) => return Err(format!("a read was not sent: {}", failure.reason)),
+            };
+            testbed.troubles.push(format!("node {old} {trouble}, while node {new} led"));
         }
         Ok(format!("node {old} handled them while node {new} led"))
     }
