@@ -66,7 +66,8 @@ pub async fn restore(
     let mut first_error = None;
     loop {
         let data = DataDir::open(data)?;
-        match attempt(from, &timeline, until, &data, progress).await {
+        let next = next_start(timelines, &timeline);
+        match attempt(from, &timeline, next, until, &data, progress).await {
             Ok(restored) => return Ok(restored),
             Err(ReadError::Damaged(damage)) => {
                 found.push(damage.clone());
@@ -100,9 +101,16 @@ fn candidates<'t>(timelines: &'t [Timeline], until: Until<'_>) -> Vec<&'t Timeli
     if candidates.is_empty() { timelines.last().into_iter().collect() } else { candidates }
 }
 
+/// The earliest point of the timelines that follow this one.
+fn next_start(timelines: &[Timeline], timeline: &Timeline) -> Option<Moment> {
+    let later = timelines.iter().skip_while(|other| other.name != timeline.name).skip(1);
+    later.flat_map(|other| &other.bases).map(Moment::of).next()
+}
+
 async fn attempt(
     from: &Store,
     timeline: &Timeline,
+    next: Option<Moment>,
     until: Until<'_>,
     data: &DataDir,
     progress: &dyn Fn(&Progress),
@@ -110,7 +118,7 @@ async fn attempt(
     let (base, mut cut) = find_base(from, timeline, until).await?;
     // Only the log itself tells where a revision is.
     if !matches!(until, Until::Revision { .. }) {
-        check_reach(timeline, base, until, &cut)?;
+        check_reach(timeline, base, next, until, &cut)?;
     }
     let ranges: Vec<Range> = timeline.log_of(base).into_iter().cloned().collect();
     let all = base.bytes() + ranges.iter().map(|range| range.bytes).sum::<u64>();
@@ -141,7 +149,7 @@ async fn attempt(
         count(range.bytes);
     }
     if cut.left_out.is_none() {
-        check_reach(timeline, base, until, &cut)?;
+        check_reach(timeline, base, next, until, &cut)?;
     }
     cut.check_revision()?;
     let view = state.view();
@@ -177,8 +185,14 @@ fn verify(view: &dyn View, progress: &dyn Fn(&Progress)) -> Result<()> {
     store::verify(&PacedView::new(view, Pace::default(), &AtomicBool::new(false), &count))
 }
 
-/// Fails if writes before the requested point may be missing.
-fn check_reach(timeline: &Timeline, base: &Base, until: Until<'_>, cut: &Cut<'_>) -> Result<()> {
+/// Fails if writes before the requested point may be missing. `next` is the start of the following timeline.
+fn check_reach(
+    timeline: &Timeline,
+    base: &Base,
+    next: Option<Moment>,
+    until: Until<'_>,
+    cut: &Cut<'_>,
+) -> Result<()> {
     let end = timeline.reach(base);
     if let Some(gap) = timeline.gap_after(base).filter(|_| cut.asks_for_more(end)) {
         return Err(Error::Conflict(format!(
@@ -187,9 +201,14 @@ fn check_reach(timeline: &Timeline, base: &Base, until: Until<'_>, cut: &Cut<'_>
         )));
     }
     if until.is_after(end) && !mutant::is(Mutant::RestorePastEnd) {
-        return Err(Error::Conflict(format!(
-            "the backup ends at {end}: choose that or an earlier point, or {ADD_FIRST}"
-        )));
+        return Err(Error::Conflict(match next {
+            Some(next) => format!(
+                "the backup has a gap between two timelines, from {end} to {next}: choose a point outside of it"
+            ),
+            None => {
+                format!("the backup ends at {end}: choose that or an earlier point, or {ADD_FIRST}")
+            }
+        }));
     }
     Ok(())
 }

@@ -109,9 +109,18 @@ async fn an_encrypted_backup_needs_its_key() {
         site.fails(command, "no key was given");
         site.fails(&format!("{command} --backup-key-file new"), "a different key");
     }
-    site.shell("cat new old >both");
+    site.shell("cat new old >both; echo hello >junk");
+    site.fails("backup verify store --backup-key-file junk", "the backup key file junk: expected");
+    site.ok("set shop apples 6");
+    let in_gap = site.cluster.status(1).await.last_log_index.unwrap();
     site.ok("set shop apples 5");
     site.ok("backup create store --backup-key-file both");
+    let restore = "restore --from store --data d --backup-key-file both --index";
+    site.fails(
+        &format!("{restore} {in_gap}"),
+        &format!("(entry {}): choose a point outside", in_gap + 1),
+    );
+    site.fails(&format!("{restore} {}", in_gap + 100), "the backup ends at");
     assert_eq!(site.restored("store --backup-key-file new"), "5");
     assert_eq!(site.restored("store --backup-key-file both --timeline 1"), "4");
     assert!(
