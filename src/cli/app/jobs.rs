@@ -151,7 +151,7 @@ pub(crate) struct Buckets {
     /// Name of the bucket.
     #[arg(required_unless_present = "all", conflicts_with = "all")]
     bucket: Option<String>,
-    /// All buckets. Needs the admin key.
+    /// All buckets. Needs the admin key, or a token with the role `operate`.
     #[arg(long)]
     all: bool,
 }

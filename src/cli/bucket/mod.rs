@@ -41,7 +41,7 @@ Examples:
         #[command(flatten)]
         policy: Policy,
     },
-    /// List all buckets with their sizes. Needs the admin key.
+    /// List all buckets with their sizes. Needs the admin key, or a token with the role `monitor`.
     #[command(after_help = "Examples:\n  kvdb bucket list --admin-key A")]
     List {
         /// List only buckets whose names begin with this.
@@ -81,7 +81,7 @@ Examples:
     /// Replace an access key, and keep the previous one valid for a while.
     #[command(after_help = rotate::EXAMPLES)]
     Rotate(rotate::Rotate),
-    /// Print a bucket as lines of JSON, with its scripts. Needs the bucket's secret key.
+    /// Print a bucket as lines of JSON, with its scripts. Needs the secret key, or a token with the role `export`.
     #[command(after_help = "\
 Examples:
   kvdb bucket export shop --key S >shop.jsonl
