@@ -31,8 +31,8 @@ while read -r mutant test expected; do
         result="NOT CAUGHT: $test passes"
     elif [[ $(assertion "$output") != *"$expected"* ]]; then
         result="NOT CAUGHT: $test does not fail at '$expected':"$'\n'$(assertion "$output" | cut -c1-300)
-    elif ! "${run[@]}" &>/dev/null </dev/null; then
-        result="NOT CAUGHT: $test also fails without the bug"
+    elif ! output=$("${run[@]}" 2>&1 </dev/null); then
+        result="NOT CAUGHT: $test also fails without the bug:"$'\n'$(assertion "$output" | cut -c1-300)
     else
         result="caught by $test" caught=$((caught + 1))
     fi
