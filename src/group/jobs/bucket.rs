@@ -3,7 +3,7 @@
 //! Each script and each endpoint has a *lane*, so none waits behind another. The task keeps only the place of each lane's next
 //! job, and sleeps until the earliest: pending jobs cost neither memory nor CPU.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -45,8 +45,8 @@ pub(super) struct Bucket {
     group: Group,
     id: BucketId,
     next_due: NextDue,
-    /// The first job of each running batch or send, by lane.
-    open: BTreeMap<String, BTreeSet<jobs::JobId>>,
+    /// The first job of each running batch or send, by lane, and the place at which a scan last skipped it.
+    open: BTreeMap<String, BTreeMap<jobs::JobId, Option<Due>>>,
     running: FuturesUnordered<BoxFuture<'static, Finished>>,
     /// The starts that the rate limit allows, and the time of that count.
     tokens: (f64, Instant),
@@ -191,7 +191,7 @@ impl Bucket {
         if is_script_lane(lane) {
             return if open(true) == 0 { BATCH_MAX } else { 0 };
         }
-        let own = self.open.get(lane).map_or(0, BTreeSet::len);
+        let own = self.open.get(lane).map_or(0, BTreeMap::len);
         // The first request is always allowed, so that hanging endpoints block no other.
         let of_bucket =
             (BUCKET_SENDS_MAX as usize).saturating_sub(open(false)).max(usize::from(own == 0));
@@ -212,7 +212,9 @@ impl Bucket {
             let is_first_of_bucket =
                 self.open.iter().all(|(lane, open)| is_script_lane(lane) || open.is_empty());
             let (due, open) = (due?, self.open.entry(lane.to_owned()).or_default());
-            if open.contains(&due.id()) {
+            // The send may be settled already, and this row its retry. The lane returns here when the send ends.
+            if let Some(skipped) = open.get_mut(&due.id()) {
+                *skipped = Some(due);
                 continue;
             }
             let may_start = due.wake <= txn.clock() && started < limit;
@@ -227,7 +229,7 @@ impl Bucket {
             started += 1;
             match permit.flatten() {
                 Some(permit) => {
-                    open.insert(due.id());
+                    open.insert(due.id(), None);
                     let sent = send::start(self.group.clone(), self.id, due.id(), job, permit);
                     // One tenant's 429 says nothing about the URLs of the others.
                     let is_shared =
@@ -235,7 +237,7 @@ impl Bucket {
                     let lane = lane.to_owned();
                     self.running.push(Box::pin(async move {
                         let send::Sent { is_settled, pause } = sent.await.unwrap_or_default();
-                        // The job may have moved within the lane, where it was skipped as open.
+                        // The job may still be at its old place, or anywhere else in the lane.
                         let again = (!is_settled).then(Due::default);
                         Finished { lane, started: due, pause: pause.filter(|_| !is_shared), again }
                     }));
@@ -248,7 +250,7 @@ impl Bucket {
             None => self.next_due.0.remove(lane),
         };
         if let Some((first, _)) = batch.first() {
-            self.open.entry(lane.to_owned()).or_default().insert(first.id());
+            self.open.entry(lane.to_owned()).or_default().insert(first.id(), None);
             self.running.push(fire(self.group.clone(), self.id, lane.to_owned(), batch).boxed());
         }
         Ok(started)
@@ -256,14 +258,11 @@ impl Bucket {
 
     fn finish(&mut self, Finished { lane, started, pause, again }: Finished) {
         pause.into_iter().for_each(|pause| self.pace.pause(&lane, Instant::now() + pause));
-        if self
-            .open
-            .get_mut(&lane)
-            .is_some_and(|open| open.remove(&started.id()) && open.is_empty())
-        {
+        let skipped = self.open.get_mut(&lane).and_then(|open| open.remove(&started.id())?);
+        if self.open.get(&lane).is_some_and(BTreeMap::is_empty) {
             self.open.remove(&lane);
         }
-        again.into_iter().for_each(|again| self.next_due.lower(lane.clone(), again));
+        again.into_iter().chain(skipped).for_each(|place| self.next_due.lower(lane.clone(), place));
     }
 }
 

@@ -82,6 +82,21 @@ async fn a_request_is_sent_after_its_commit_and_its_reply_runs_once() {
     assert!(keys[0] != keys[1] && keys[1] == keys[2], "{keys:?}");
 }
 
+/// Each endpoint has one job more than it may send at once, so its lane is scanned while the others are being settled.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_retry_is_missed_when_many_sends_end_together() {
+    let (shop, receiver) = start("sends-together", allowing(1), REPLY).await;
+    let endpoint = json!({"url": receiver.url, "concurrency": 4});
+    let endpoints: serde_json::Map<_, _> =
+        (1..=16).map(|i| (format!("e{i}"), endpoint.clone())).collect();
+    let send =
+        "for i = 1, 16 do for j = 1, 5 do kvdb.send(`e{i}`, {path = `/once/{i}/{j}`}) end end";
+    shop.push_jobs(json!({"endpoints": endpoints}), &[], &[("send", send)]).await;
+    shop.post("send").await;
+    shop.keys_at(0).await;
+    assert_eq!(receiver.requests("/once").len(), 2 * 16 * 5);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failing_reply_does_not_send_again() {
     let reply = (
