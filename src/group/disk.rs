@@ -193,6 +193,7 @@ impl Group {
         if let Err(error) = self.0.state.limit_compactions(is_near.then_some(step)) {
             tracing::debug!(%error, "files are still merged in large steps");
         }
+        self.0.state.note_free_space(space.free);
         Ok(space)
     }
 

@@ -12,6 +12,7 @@ use rocksdb::{
     LruCacheOptions, Options, WriteBatch, WriteBufferManager, WriteOptions,
 };
 
+use super::compaction_limit::{CompactionLimit, LEVEL_0_FILES};
 use super::empty_ranges::EmptyRanges;
 use super::full_disk::{RESUME_TIME_MAX, SpaceWaits, is_stuck};
 use super::idempotency_filter::IdempotencyFilter;
@@ -40,16 +41,6 @@ const TABLE_BYTES: usize = 4 << 20;
 const TABLES_MAX: usize = 16;
 /// Size of a table's filter relative to the table: about ten bits per row, if a row has 60 bytes.
 const TABLE_FILTER_RATIO: f64 = 0.02;
-/// Files of level 0 that are compacted together. Compacting them rewrites most of a state of some hundred megabytes: more
-/// files at a time mean fewer compactions.
-const LEVEL_0_FILES: u64 = 8;
-/// The same on a disk that is nearly full.
-const LEVEL_0_FILES_FEW: u64 = 2;
-/// RocksDB's usual sizes: of the first level below level 0, and of a file.
-const LEVEL_BYTES: u64 = 256 << 20;
-const FILE_BYTES: u64 = 64 << 20;
-/// RocksDB's usual limit for the bytes of a compaction, in files.
-const COMPACTION_FILES: u64 = 25;
 /// A deleted range is reclaimed at once if it has `1 / RECLAIM_SHARE` of the bytes that are rewritten for it.
 const RECLAIM_SHARE: u64 = 4;
 /// Maximum number of deleted ranges to remember, for [`Db::reclaim`].
@@ -113,8 +104,7 @@ pub(super) struct Db {
     path: PathBuf,
     /// True if RocksDB made the last writes wait.
     was_waiting: AtomicBool,
-    /// Maximum bytes that a compaction writes, if that is limited.
-    compaction_bytes: Mutex<Option<u64>>,
+    pub(super) compaction_limit: CompactionLimit,
     pub(super) space_waits: SpaceWaits,
     /// True once another database has replaced this one.
     deletes_on_drop: AtomicBool,
@@ -157,7 +147,7 @@ impl Db {
             read_time: ReadTime::default(),
             path: path.to_owned(),
             was_waiting: AtomicBool::new(false),
-            compaction_bytes: Mutex::default(),
+            compaction_limit: CompactionLimit::default(),
             space_waits: SpaceWaits::default(),
             deletes_on_drop: AtomicBool::new(false),
             removed: Mutex::default(),
@@ -205,6 +195,9 @@ impl Db {
     /// and so are the following ones until RocksDB is no longer behind. The same goes for a full disk: RocksDB
     /// refuses all writes after it could not write a file, and takes them again some seconds after there is space.
     pub(super) fn write(&self, batch: WriteBatch) -> Result<()> {
+        if self.compaction_limit.holds_writes() {
+            run_blocking(|| self.space_waits.pause_while(|| self.compaction_limit.holds_writes()));
+        }
         let mut options = WriteOptions::default();
         options.disable_wal(true);
         let again = batch.data().to_vec();
@@ -314,31 +307,6 @@ impl Db {
                 && file.end_key.as_ref().is_some_and(|last| last.as_slice() >= start)
         });
         deleted > 0 && deleted * RECLAIM_SHARE >= files.map(|file| file.size as u64).sum()
-    }
-
-    /// Has compactions write about this many bytes at a time, or as many as usual. A compaction needs space for its new files
-    /// before it can delete the old ones. If a disk has too little, RocksDB makes no more compactions, and so frees
-    /// nothing, until there is space for all that the last one read.
-    pub(super) fn limit_compactions(&self, bytes: Option<u64>) -> Result<()> {
-        let mut limit = self.compaction_bytes.lock();
-        if *limit == bytes {
-            return Ok(());
-        }
-        let (files, level, file, most) = match bytes {
-            Some(bytes) => (LEVEL_0_FILES_FEW, bytes / 2, bytes / 4, bytes),
-            None => (LEVEL_0_FILES, LEVEL_BYTES, FILE_BYTES, COMPACTION_FILES * FILE_BYTES),
-        };
-        let options = [
-            ("level0_file_num_compaction_trigger", files),
-            ("max_bytes_for_level_base", level),
-            ("target_file_size_base", file),
-            ("max_compaction_bytes", most),
-        ]
-        .map(|(name, value)| (name, value.to_string()));
-        let options = options.each_ref().map(|(name, value)| (*name, value.as_str()));
-        self.rocks().set_options(&options).map_err(storage_error)?;
-        *limit = bytes;
-        Ok(())
     }
 
     /// Writes out all changes and removes deleted rows from the files.

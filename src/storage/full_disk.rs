@@ -53,6 +53,14 @@ impl SpaceWaits {
         done.inspect(|_| tracing::info!("the disk has space again"))
     }
 
+    /// Blocks the thread while a condition holds, or until the node shuts down. This is backpressure and no fault, so it
+    /// does not count as waiting for space.
+    pub(super) fn pause_while(&self, condition: impl Fn() -> bool) {
+        while condition() && !self.is_stopped.load(Ordering::Relaxed) {
+            std::thread::sleep(PAUSE / 10);
+        }
+    }
+
     /// Returns true if a thread is waiting.
     #[must_use]
     pub fn is_waiting(&self) -> bool {

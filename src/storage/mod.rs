@@ -28,6 +28,7 @@
 mod arriving;
 mod batch;
 mod checkpoint;
+mod compaction_limit;
 mod db;
 mod directory;
 mod empty_ranges;

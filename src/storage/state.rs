@@ -128,7 +128,15 @@ impl State {
     /// Has the database need little space to merge its files, about this many bytes, or as much as usual. Does nothing if
     /// it is so already.
     pub fn limit_compactions(&self, bytes: Option<u64>) -> Result<()> {
-        self.db().limit_compactions(bytes)
+        let db = self.db();
+        db.compaction_limit.set(db.rocks(), bytes)
+    }
+
+    /// Reports the disk's free bytes. While compactions are limited, writes wait if the next one might not fit, so this must
+    /// be called periodically.
+    pub fn note_free_space(&self, free: u64) {
+        let db = self.db();
+        db.compaction_limit.note_free_space(db.rocks(), free);
     }
 
     /// Reclaims the disk space of all deleted rows. This can take long; the state can change meanwhile.

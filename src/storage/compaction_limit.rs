@@ -1,0 +1,215 @@
+//! Keeps compactions small on a disk that is nearly full.
+//!
+//! A compaction needs space for its new files before it can delete the old ones. After one has failed for lack of space,
+//! RocksDB runs no more, and so frees nothing, until there is space for all that the failed one read.
+//!
+//! RocksDB's options limit every compaction except that of level 0, which can rewrite all of level 0 and of the *base level*
+//! below it. Both grow while writes outpace compaction, so writes wait when the two levels approach the free space.
+//! RocksDB's own write stalls do not fit: they count files or the backlog of all levels, and they last even if the
+//! compaction cannot run, which would block deletions and reads.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+use rocksdb::properties::{BACKGROUND_ERRORS, BASE_LEVEL, LEVELSTATS};
+
+use super::db::storage_error;
+use crate::error::Result;
+
+/// Files of level 0 that are compacted together. Compacting them rewrites most of a state of some hundred megabytes: more
+/// files at a time mean fewer compactions.
+pub(super) const LEVEL_0_FILES: u64 = 8;
+/// The same on a disk that is nearly full.
+const LEVEL_0_FILES_FEW: u64 = 2;
+/// RocksDB's usual sizes: of the first level below level 0, and of a file.
+const LEVEL_BYTES: u64 = 256 << 20;
+const FILE_BYTES: u64 = 64 << 20;
+/// RocksDB's usual limit for the bytes of a compaction, in files.
+const COMPACTION_FILES: u64 = 25;
+/// The two levels may have `1 / FREE_SHARE` of the free space. The rest is for pending flushes and the Raft log.
+const FREE_SHARE: u64 = 2;
+/// They may always have this many steps. RocksDB leaves up to one step in them, so a write could otherwise wait for a
+/// compaction that never starts.
+const STEPS_MIN: u64 = 2;
+
+/// The limit on the compactions of one database.
+#[derive(Default)]
+pub(super) struct CompactionLimit {
+    /// The bytes that one compaction should write, if that is limited.
+    step: Mutex<Option<u64>>,
+    /// While the two levels are too large: RocksDB's count of background errors when that began.
+    errors_before: Mutex<Option<u64>>,
+    holds_writes: AtomicBool,
+}
+
+impl CompactionLimit {
+    /// Makes compactions write about `bytes` at a time, or as many as usual.
+    pub(super) fn set(&self, rocks: &rocksdb::DB, bytes: Option<u64>) -> Result<()> {
+        let mut step = self.step.lock();
+        if *step == bytes {
+            return Ok(());
+        }
+        let (files, level, file, most) = match bytes {
+            Some(bytes) => (LEVEL_0_FILES_FEW, bytes / 2, bytes / 4, bytes),
+            None => (LEVEL_0_FILES, LEVEL_BYTES, FILE_BYTES, COMPACTION_FILES * FILE_BYTES),
+        };
+        let options = [
+            ("level0_file_num_compaction_trigger", files),
+            ("max_bytes_for_level_base", level),
+            ("target_file_size_base", file),
+            ("max_compaction_bytes", most),
+        ]
+        .map(|(name, value)| (name, value.to_string()));
+        let options = options.each_ref().map(|(name, value)| (*name, value.as_str()));
+        rocks.set_options(&options).map_err(storage_error)?;
+        *step = bytes;
+        Ok(())
+    }
+
+    /// Decides from the disk's free bytes if writes must wait. The decision holds until the next call.
+    pub(super) fn note_free_space(&self, rocks: &rocksdb::DB, free: u64) {
+        let allowed = self.step.lock().map(|step| (free / FREE_SHARE).max(STEPS_MIN * step));
+        let is_behind = allowed.is_some_and(|allowed| top_bytes(rocks) > Some(allowed));
+        let errors = rocks.property_int_value(BACKGROUND_ERRORS).ok().flatten();
+        self.note_backlog(is_behind, errors.unwrap_or(0));
+    }
+
+    /// Waiting helps only while compactions succeed. RocksDB counts an error each second while it cannot run one.
+    fn note_backlog(&self, is_behind: bool, errors: u64) {
+        let mut before = self.errors_before.lock();
+        *before = is_behind.then(|| before.unwrap_or(errors));
+        self.holds_writes.store(*before == Some(errors), Ordering::Relaxed);
+    }
+
+    /// Returns true if writes must wait for compactions.
+    pub(super) fn holds_writes(&self) -> bool {
+        self.holds_writes.load(Ordering::Relaxed)
+    }
+}
+
+/// The size of level 0 and the base level together, rounded to megabytes.
+fn top_bytes(rocks: &rocksdb::DB) -> Option<u64> {
+    let base = rocks.property_int_value(BASE_LEVEL).ok()??;
+    // Each row of this table has a level, its number of files and its size in MiB.
+    let table = rocks.property_value(LEVELSTATS).ok()??;
+    let sizes = table.lines().filter_map(|row| {
+        let mut numbers = row.split_whitespace().map(|number| number.parse::<u64>().ok());
+        let (level, size) = (numbers.next()??, numbers.nth(1)??);
+        (level == 0 || level == base).then_some(size << 20)
+    });
+    Some(sizes.sum())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::thread::{ScopedJoinHandle, scope, sleep};
+    use std::time::{Duration, Instant};
+
+    use rocksdb::WriteBatch;
+
+    use super::super::db::{Db, Memory, Tuning};
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    /// Writes rows that do not compress, with keys that spread over those of every other call.
+    fn write(db: &Db, mib: u64) {
+        let mut random = fastrand::Rng::with_seed(db.rocks().latest_sequence_number());
+        let (mut batch, mut value) = (WriteBatch::default(), vec![0; 64 << 10]);
+        for _ in 0..mib * 16 {
+            random.fill(&mut value);
+            batch.put(random.u64(..).to_be_bytes(), &value);
+        }
+        db.write(batch).unwrap();
+    }
+
+    fn pause_compactions(db: &Db, is_paused: bool) {
+        db.rocks().set_options(&[("disable_auto_compactions", &is_paused.to_string())]).unwrap();
+    }
+
+    /// A database with steps of 4 MiB, and 12 MiB in level 0 that no compaction takes.
+    fn behind(dir: &tempfile::TempDir) -> Db {
+        let db =
+            Db::create(&dir.path().join("db"), Tuning::default(), &Memory::new(64 << 20)).unwrap();
+        db.compaction_limit.set(db.rocks(), Some(4 * MIB)).unwrap();
+        pause_compactions(&db, true);
+        for _ in 0..4 {
+            write(&db, 3);
+            db.flush().unwrap();
+        }
+        db
+    }
+
+    fn holds(db: &Db, free: u64) -> bool {
+        db.compaction_limit.note_free_space(db.rocks(), free);
+        db.compaction_limit.holds_writes()
+    }
+
+    fn is_waiting(writer: &ScopedJoinHandle<'_, ()>) -> bool {
+        sleep(Duration::from_millis(300));
+        !writer.is_finished()
+    }
+
+    #[test]
+    fn a_write_waits_until_the_next_compaction_fits_the_disk() {
+        let dir = tempfile::tempdir().unwrap();
+        let db = behind(&dir);
+        assert_eq!([24, 23, 0].map(|free| holds(&db, free * MIB)), [false, true, true]);
+        scope(|threads| {
+            let writer = threads.spawn(|| write(&db, 1));
+            assert!(is_waiting(&writer));
+            pause_compactions(&db, false);
+            let begun = Instant::now();
+            while holds(&db, 0) && begun.elapsed() < Duration::from_secs(60) {
+                sleep(Duration::from_millis(10));
+            }
+            let is_released = !db.compaction_limit.holds_writes();
+            db.space_waits.stop();
+            assert!(is_released, "{:?}", db.rocks().property_value(LEVELSTATS));
+        });
+    }
+
+    #[test]
+    fn the_base_level_counts_and_deeper_levels_do_not() {
+        let dir = tempfile::tempdir().unwrap();
+        let db = behind(&dir);
+        db.compact().unwrap();
+        assert_eq!(top_bytes(db.rocks()), Some(0), "all rows are in the last level");
+        write(&db, 3);
+        db.flush().unwrap();
+        let mut to_base = rocksdb::CompactOptions::default();
+        let base = db.rocks().property_int_value(BASE_LEVEL).unwrap().unwrap();
+        to_base.set_change_level(true);
+        to_base.set_target_level(i32::try_from(base).unwrap());
+        db.rocks().compact_range_opt(None::<&[u8]>, None::<&[u8]>, &to_base);
+        write(&db, 2);
+        db.flush().unwrap();
+        assert_eq!(top_bytes(db.rocks()), Some(17 * MIB));
+    }
+
+    #[test]
+    fn a_shutdown_or_a_lifted_limit_ends_the_wait() {
+        let dir = tempfile::tempdir().unwrap();
+        let db = behind(&dir);
+        assert!(holds(&db, 0));
+        scope(|threads| {
+            let writer = threads.spawn(|| write(&db, 1));
+            assert!(is_waiting(&writer));
+            db.space_waits.stop();
+        });
+        db.compaction_limit.set(db.rocks(), None).unwrap();
+        assert!(!holds(&db, 0));
+    }
+
+    #[test]
+    fn writes_do_not_wait_for_compactions_that_fail() {
+        let limit = CompactionLimit::default();
+        let holds = [(true, 3), (true, 3), (true, 4), (true, 4), (false, 4), (true, 4)].map(
+            |(is_behind, errors)| {
+                limit.note_backlog(is_behind, errors);
+                limit.holds_writes()
+            },
+        );
+        assert_eq!(holds, [true, true, false, false, false, true]);
+    }
+}
