@@ -29,6 +29,9 @@ use crate::storage::{
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// Minimum time between two checks for kept files that are no longer needed.
 const CLEAR_INTERVAL: Duration = Duration::from_secs(1);
+/// Delay of the response to a snapshot that did not fit the disk. The leader retries as soon as it has the response, and each
+/// attempt costs it a checkpoint and a transfer.
+const FULL_DISK_PAUSE: Duration = Duration::from_secs(2);
 
 /// Receives snapshots, each into a new directory in `incoming`.
 pub(in crate::raft) struct Receiver {
@@ -139,6 +142,7 @@ impl Receiver {
         if let Err(Error::DiskFull(_)) = checkpoint {
             // The node itself needs the space more than the next transfer does.
             block_in_place(|| self.kept.clear())?;
+            tokio::time::sleep(FULL_DISK_PAUSE).await;
         }
         let checkpoint = check.finish(checkpoint?, meta.clone()).await?;
         Ok((vote.into(), Snapshot { meta, snapshot: Arc::new(checkpoint) }))
@@ -219,5 +223,17 @@ mod tests {
             assert!(matches!(&refused, Err(Error::Io(_))), "{refused:?}");
             assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0, "its files are deleted");
         }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_full_disk_slows_the_retries_of_the_sender() {
+        let dir = tempfile::tempdir().unwrap();
+        let receiver = Receiver::new(dir.path().to_owned(), dir.path(), Pace::default());
+        let (vote, meta) = (Vote::new_committed(1, 1).into(), (&SnapshotMeta::default()).into());
+        let full = Error::DiskFull(crate::error::MAKE_SPACE);
+        let parts = stream::iter([Ok(Part::Header { vote, meta }), Err(full.clone())]);
+        let begun = std::time::Instant::now();
+        assert_eq!(receiver.receive(None, parts).await.map(drop), Err(full));
+        assert!(begun.elapsed() >= FULL_DISK_PAUSE, "{:?}", begun.elapsed());
     }
 }
