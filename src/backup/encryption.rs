@@ -51,8 +51,7 @@ impl Keys {
             .collect::<Option<Vec<_>>>()
             .filter(|keys| !keys.is_empty());
         keys.map(Keys).ok_or_else(|| {
-            // With a key's whole prefix, this message would be taken for a key and hidden.
-            "expected lines of the form AGE-SECRET-KEY-…, as `kvdb backup keygen` writes them"
+            "expected lines of the form AGE-SECRET-KEY-1…, as `kvdb backup keygen` writes them"
                 .to_owned()
         })
     }

@@ -79,7 +79,10 @@ pub(super) struct Contents {
 /// Returns true if a text has a private key: as PEM, as PEM in base64, or as a backup key. It must never be quoted.
 #[must_use]
 pub fn has_private_key(text: &str) -> bool {
-    ["PRIVATE KEY--", "LS0tLS1CRUdJTi", "AGE-SECRET-KEY-1"].iter().any(|mark| text.contains(mark))
+    // A message may name the prefix of a backup key to explain the format.
+    let mut after_prefix = text.split("AGE-SECRET-KEY-1").skip(1);
+    after_prefix.any(|rest| rest.starts_with(|next: char| next.is_ascii_alphanumeric()))
+        || ["PRIVATE KEY--", "LS0tLS1CRUdJTi"].iter().any(|mark| text.contains(mark))
 }
 
 /// The remedy for a file that is not PEM. The parser's own errors quote the file, which may be a key.
