@@ -13,7 +13,7 @@ use super::export::export;
 use super::parts::{AHEAD_MS, Entries, ROWS_BYTES};
 use super::revision::Sought;
 use super::store::Store;
-use super::timeline::Timeline;
+use super::timeline::{Timeline, describe_gap};
 use super::until::{Moment, Until};
 use super::verify::Totals;
 use crate::clock::wall_ms;
@@ -194,21 +194,19 @@ fn check_reach(
     cut: &Cut<'_>,
 ) -> Result<()> {
     let end = timeline.reach(base);
-    if let Some(gap) = timeline.gap_after(base).filter(|_| cut.asks_for_more(end)) {
+    let is_past_end = until.is_after(end) && !mutant::is(Mutant::RestorePastEnd);
+    let within = timeline.gap_after(base).filter(|_| cut.asks_for_more(end));
+    let between = || next.filter(|_| is_past_end).map(|next| describe_gap(end, &next));
+    if let Some(gap) = within.or_else(between) {
         return Err(Error::Conflict(format!(
             "{gap}: choose a point outside of it, such as --index {}",
             end.index
         )));
     }
-    if until.is_after(end) && !mutant::is(Mutant::RestorePastEnd) {
-        return Err(Error::Conflict(match next {
-            Some(next) => format!(
-                "the backup has a gap between two timelines, from {end} to {next}: choose a point outside of it"
-            ),
-            None => {
-                format!("the backup ends at {end}: choose that or an earlier point, or {ADD_FIRST}")
-            }
-        }));
+    if is_past_end {
+        return Err(Error::Conflict(format!(
+            "the backup ends at {end}: choose that or an earlier point, or {ADD_FIRST}"
+        )));
     }
     Ok(())
 }

@@ -51,7 +51,8 @@ impl<'b> Sought<'b> {
             (None, _) if alone => exact,
             _ => before,
         };
-        let (base, found) = chosen.ok_or_else(|| begins_later(bucket, revision, behind))?;
+        let (base, found) =
+            chosen.ok_or_else(|| begins_later(history, bucket, revision, behind))?;
         Ok((base, Sought { bucket, revision, found, deleted: None }))
     }
 
@@ -107,20 +108,30 @@ impl<'b> Sought<'b> {
 }
 
 /// The error if no log leads to a revision. `next` is the first base behind it, with the bucket's revision there.
-fn begins_later(bucket: &BucketName, revision: u64, next: Option<(&Base, Option<u64>)>) -> Error {
+fn begins_later(
+    timeline: &Timeline,
+    bucket: &BucketName,
+    revision: u64,
+    next: Option<(&Base, Option<u64>)>,
+) -> Error {
+    // An earlier timeline may have older revisions, with a gap up to this one.
+    let subject = match timeline.number {
+        1 => "the backup".to_owned(),
+        number => format!("timeline {number} of the backup"),
+    };
+    let periods = "`kvdb backup list` shows the restorable periods";
     Error::Conflict(match next {
         Some((base, Some(found))) if found == revision => format!(
-            "the backup begins after the write that gave the bucket `{bucket}` revision {revision}, so other buckets may have \
+            "{subject} begins after the write that gave the bucket `{bucket}` revision {revision}, so other buckets may have \
              later writes there: take that by `--index {}`, or restore only this bucket",
             base.manifest.index
         ),
         Some((_, Some(found))) => format!(
-            "the backup begins with revision {found} of the bucket `{bucket}`, and no longer has {revision}: choose \
-             {found} or a later one"
+            "{subject} begins with revision {found} of the bucket `{bucket}`, and does not have {revision}: choose \
+             {found} or a later one; {periods}"
         ),
         _ => format!(
-            "the backup begins after revision {revision} of the bucket `{bucket}`: choose a later one; `kvdb backup list` \
-             shows the restorable periods"
+            "{subject} begins after revision {revision} of the bucket `{bucket}`: choose a later one; {periods}"
         ),
     })
 }

@@ -301,7 +301,7 @@ impl Timeline {
         let next = self.bases.iter().map(Moment::of).find(|next| next.index > end.index);
         let next =
             next.map_or(format!("its end (entry {})", self.last.index), |next| next.to_string());
-        Some(format!("the backup has a gap from {end} to {next}"))
+        Some(describe_gap(end, &next))
     }
 
     /// The latest time that any object names.
@@ -325,6 +325,11 @@ impl Timeline {
     pub fn with_base(&self, base: &Base) -> Self {
         Timeline { bases: vec![base.clone()], ..self.clone() }
     }
+}
+
+/// Describes a period that cannot be restored.
+pub(super) fn describe_gap(from: Moment, to: &dyn std::fmt::Display) -> String {
+    format!("the backup has a gap from {from} to {to}")
 }
 
 #[cfg(test)]

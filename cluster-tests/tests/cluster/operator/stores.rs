@@ -3,6 +3,7 @@
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use cluster_tests::cluster::CliOutput;
 use cluster_tests::faulty_s3::{self, Fault, FaultyS3, STORE, files};
 use cluster_tests::launch::Launch;
 use cluster_tests::place::free_port;
@@ -110,17 +111,26 @@ async fn an_encrypted_backup_needs_its_key() {
         site.fails(&format!("{command} --backup-key-file new"), "a different key");
     }
     site.shell("cat new old >both; echo hello >junk");
-    site.fails("backup verify store --backup-key-file junk", "the backup key file junk: expected");
-    site.ok("set shop apples 6");
-    let in_gap = site.cluster.status(1).await.last_log_index.unwrap();
+    site.fails("backup verify store --backup-key-file junk", "junk: expected lines of the form");
+    let key = std::fs::read_to_string(site.path("old")).unwrap();
+    let key = key.lines().last().unwrap();
+    let misplaced = CliOutput::of(&mut site.command(&format!("backup list store {key}")));
+    assert!(!misplaced.success && !misplaced.stderr.contains(key), "{misplaced:?}");
+    let written = site.cluster.http.put(site.cluster.at(1, "/shop/apples"), "6").expect(200).await;
+    let revision = written.header("x-kvdb-revision").unwrap();
+    let index = site.cluster.status(1).await.last_log_index.unwrap();
+    site.shell("date -u +%FT%T.%3NZ >time");
+    let time = std::fs::read_to_string(site.path("time")).unwrap();
     site.ok("set shop apples 5");
     site.ok("backup create store --backup-key-file both");
-    let restore = "restore --from store --data d --backup-key-file both --index";
-    site.fails(
-        &format!("{restore} {in_gap}"),
-        &format!("(entry {}): choose a point outside", in_gap + 1),
-    );
-    site.fails(&format!("{restore} {}", in_gap + 100), "the backup ends at");
+    for (point, why) in [
+        (format!("--index {index}"), "has a gap from"),
+        (format!("--at {}", time.trim()), "has a gap from"),
+        (format!("--revision shop@{revision}"), "timeline 2 of the backup begins with revision"),
+        (format!("--index {}", index + 100), "the backup ends at"),
+    ] {
+        site.fails(&format!("restore --from store --data d --backup-key-file both {point}"), why);
+    }
     assert_eq!(site.restored("store --backup-key-file new"), "5");
     assert_eq!(site.restored("store --backup-key-file both --timeline 1"), "4");
     assert!(
