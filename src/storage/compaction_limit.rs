@@ -1,10 +1,10 @@
 //! Keeps compactions small on a disk that is nearly full.
 //!
 //! A compaction needs space for its new files before it can delete the old ones. After one has failed for lack of space,
-//! RocksDB runs no more, and so frees nothing, until there is space for all that the failed one read.
+//! RocksDB rejects every compaction that might not fit, and so may free nothing.
 //!
-//! RocksDB's options limit every compaction except that of level 0, which can rewrite all of level 0 and of the *base level*
-//! below it. Both grow while writes outpace compaction, so writes wait when the two levels approach the free space.
+//! Small files keep most compactions small. But that of level 0 can rewrite all of level 0 and of the *base level* below it.
+//! Both grow while writes outpace compaction, so writes wait when the two levels approach the free space.
 //! RocksDB's own write stalls do not fit: they count files or the backlog of all levels, and they last even if the
 //! compaction cannot run, which would block deletions and reads.
 
@@ -35,18 +35,36 @@ const STEPS_MIN: u64 = 2;
 /// The limit on the compactions of one database.
 #[derive(Default)]
 pub(super) struct CompactionLimit {
-    /// The bytes that one compaction should write, if that is limited.
-    step: Mutex<Option<u64>>,
-    /// While the two levels are too large: RocksDB's count of background errors when that began.
-    errors_before: Mutex<Option<u64>>,
+    inner: Mutex<Inner>,
+    /// The last result of [`CompactionLimit::must_wait`], which is cheap enough to read for each write.
     holds_writes: AtomicBool,
+}
+
+#[derive(Default)]
+struct Inner {
+    /// The bytes that one compaction should write, if that is limited.
+    step: Option<u64>,
+    /// True if the last change of the options failed. RocksDB may have applied it nevertheless.
+    is_step_unknown: bool,
+    /// The free bytes on the disk, as last reported.
+    free: u64,
+    /// While the two levels are too large: RocksDB's count of background errors when that began.
+    errors_before: Option<u64>,
+}
+
+impl Inner {
+    /// Waiting helps only while compactions succeed. RocksDB counts an error each second while one does not fit.
+    fn must_wait(&mut self, is_behind: bool, errors: u64) -> bool {
+        self.errors_before = is_behind.then(|| self.errors_before.unwrap_or(errors));
+        self.errors_before == Some(errors)
+    }
 }
 
 impl CompactionLimit {
     /// Makes compactions write about `bytes` at a time, or as many as usual.
     pub(super) fn set(&self, rocks: &rocksdb::DB, bytes: Option<u64>) -> Result<()> {
-        let mut step = self.step.lock();
-        if *step == bytes {
+        let mut inner = self.inner.lock();
+        if inner.step == bytes && !inner.is_step_unknown {
             return Ok(());
         }
         let (files, level, file, most) = match bytes {
@@ -61,27 +79,29 @@ impl CompactionLimit {
         ]
         .map(|(name, value)| (name, value.to_string()));
         let options = options.each_ref().map(|(name, value)| (*name, value.as_str()));
-        rocks.set_options(&options).map_err(storage_error)?;
-        *step = bytes;
-        Ok(())
+        let set = rocks.set_options(&options).map_err(storage_error);
+        (inner.step, inner.is_step_unknown) = (bytes.filter(|_| set.is_ok()), set.is_err());
+        set
     }
 
-    /// Decides from the disk's free bytes if writes must wait. The decision holds until the next call.
+    /// Notes the disk's free bytes, and decides if writes must wait.
     pub(super) fn note_free_space(&self, rocks: &rocksdb::DB, free: u64) {
-        let allowed = self.step.lock().map(|step| (free / FREE_SHARE).max(STEPS_MIN * step));
+        self.inner.lock().free = free;
+        self.must_wait(rocks);
+    }
+
+    /// Decides from the current sizes of the levels if writes must wait.
+    pub(super) fn must_wait(&self, rocks: &rocksdb::DB) -> bool {
+        let mut inner = self.inner.lock();
+        let allowed = inner.step.map(|step| (inner.free / FREE_SHARE).max(STEPS_MIN * step));
         let is_behind = allowed.is_some_and(|allowed| top_bytes(rocks) > Some(allowed));
         let errors = rocks.property_int_value(BACKGROUND_ERRORS).ok().flatten();
-        self.note_backlog(is_behind, errors.unwrap_or(0));
+        let must_wait = inner.must_wait(is_behind, errors.unwrap_or(0));
+        self.holds_writes.store(must_wait, Ordering::Relaxed);
+        must_wait
     }
 
-    /// Waiting helps only while compactions succeed. RocksDB counts an error each second while it cannot run one.
-    fn note_backlog(&self, is_behind: bool, errors: u64) {
-        let mut before = self.errors_before.lock();
-        *before = is_behind.then(|| before.unwrap_or(errors));
-        self.holds_writes.store(*before == Some(errors), Ordering::Relaxed);
-    }
-
-    /// Returns true if writes must wait for compactions.
+    /// Returns the last decision.
     pub(super) fn holds_writes(&self) -> bool {
         self.holds_writes.load(Ordering::Relaxed)
     }
@@ -102,7 +122,7 @@ fn top_bytes(rocks: &rocksdb::DB) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use std::thread::{ScopedJoinHandle, scope, sleep};
+    use std::thread::{scope, sleep};
     use std::time::{Duration, Instant};
 
     use rocksdb::WriteBatch;
@@ -145,27 +165,47 @@ mod tests {
         db.compaction_limit.holds_writes()
     }
 
-    fn is_waiting(writer: &ScopedJoinHandle<'_, ()>) -> bool {
-        sleep(Duration::from_millis(300));
-        !writer.is_finished()
+    /// Starts a write, and checks that it waits until `release` is called, with no further report of the free space.
+    fn assert_waits_for(db: &Db, release: impl FnOnce()) -> Result<()> {
+        assert!(holds(db, 0));
+        scope(|threads| {
+            let writer = threads.spawn(|| db.write(WriteBatch::default()));
+            sleep(Duration::from_millis(300));
+            assert!(!writer.is_finished());
+            release();
+            let begun = Instant::now();
+            while !writer.is_finished() && begun.elapsed() < Duration::from_secs(30) {
+                sleep(Duration::from_millis(10));
+            }
+            let is_released = writer.is_finished();
+            db.space_waits.stop();
+            assert!(is_released, "{:?}", db.rocks().property_value(LEVELSTATS));
+            writer.join().unwrap()
+        })
     }
 
     #[test]
     fn a_write_waits_until_the_next_compaction_fits_the_disk() {
         let dir = tempfile::tempdir().unwrap();
         let db = behind(&dir);
-        assert_eq!([24, 23, 0].map(|free| holds(&db, free * MIB)), [false, true, true]);
+        assert_eq!([24, 23].map(|free| holds(&db, free * MIB)), [false, true]);
+        assert_waits_for(&db, || pause_compactions(&db, false)).unwrap();
+    }
+
+    #[test]
+    fn a_write_does_not_wait_for_a_database_that_an_error_has_stopped() {
+        let dir = tempfile::tempdir().unwrap();
+        let db = behind(&dir);
+        write(&db, 1);
+        std::fs::rename(db.path(), dir.path().join("gone")).unwrap();
+        db.flush().unwrap_err();
+        assert!(holds(&db, 0), "the error is older than the backlog");
+        let (done, result) = std::sync::mpsc::channel();
         scope(|threads| {
-            let writer = threads.spawn(|| write(&db, 1));
-            assert!(is_waiting(&writer));
-            pause_compactions(&db, false);
-            let begun = Instant::now();
-            while holds(&db, 0) && begun.elapsed() < Duration::from_secs(60) {
-                sleep(Duration::from_millis(10));
-            }
-            let is_released = !db.compaction_limit.holds_writes();
+            threads.spawn(|| done.send(db.write(WriteBatch::default())));
+            let written = result.recv_timeout(Duration::from_secs(30));
             db.space_waits.stop();
-            assert!(is_released, "{:?}", db.rocks().property_value(LEVELSTATS));
+            written.unwrap().unwrap_err();
         });
     }
 
@@ -191,25 +231,16 @@ mod tests {
     fn a_shutdown_or_a_lifted_limit_ends_the_wait() {
         let dir = tempfile::tempdir().unwrap();
         let db = behind(&dir);
-        assert!(holds(&db, 0));
-        scope(|threads| {
-            let writer = threads.spawn(|| write(&db, 1));
-            assert!(is_waiting(&writer));
-            db.space_waits.stop();
-        });
+        assert_waits_for(&db, || db.space_waits.stop()).unwrap();
         db.compaction_limit.set(db.rocks(), None).unwrap();
         assert!(!holds(&db, 0));
     }
 
     #[test]
     fn writes_do_not_wait_for_compactions_that_fail() {
-        let limit = CompactionLimit::default();
-        let holds = [(true, 3), (true, 3), (true, 4), (true, 4), (false, 4), (true, 4)].map(
-            |(is_behind, errors)| {
-                limit.note_backlog(is_behind, errors);
-                limit.holds_writes()
-            },
-        );
+        let mut inner = Inner::default();
+        let holds = [(true, 3), (true, 3), (true, 4), (true, 4), (false, 4), (true, 4)]
+            .map(|(is_behind, errors)| inner.must_wait(is_behind, errors));
         assert_eq!(holds, [true, true, false, false, false, true]);
     }
 }

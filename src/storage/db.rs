@@ -196,7 +196,10 @@ impl Db {
     /// refuses all writes after it could not write a file, and takes them again some seconds after there is space.
     pub(super) fn write(&self, batch: WriteBatch) -> Result<()> {
         if self.compaction_limit.holds_writes() {
-            run_blocking(|| self.space_waits.pause_while(|| self.compaction_limit.holds_writes()));
+            // A stopped database compacts nothing. The write below reports its error, or waits for space.
+            let must_wait =
+                || self.compaction_limit.must_wait(self.rocks()) && self.check_running().is_ok();
+            run_blocking(|| self.space_waits.pause_while(must_wait));
         }
         let mut options = WriteOptions::default();
         options.disable_wal(true);

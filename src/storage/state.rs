@@ -132,8 +132,7 @@ impl State {
         db.compaction_limit.set(db.rocks(), bytes)
     }
 
-    /// Reports the disk's free bytes. While compactions are limited, writes wait if the next one might not fit, so this must
-    /// be called periodically.
+    /// Reports the disk's free bytes. While compactions are limited, writes wait if the next one might not fit.
     pub fn note_free_space(&self, free: u64) {
         let db = self.db();
         db.compaction_limit.note_free_space(db.rocks(), free);
