@@ -139,10 +139,13 @@ impl Receiver {
         let mut check = Check::new(self.pace, self.check_meter.clone(), number > 0, busy);
         let directory = self.incoming.join(number.to_string());
         let checkpoint = self.write_files(directory, bytes, &mut parts, &mut check).await;
-        if let Err(Error::DiskFull(_)) = checkpoint {
+        if let Err(full @ Error::DiskFull(_)) = checkpoint {
             // The node itself needs the space more than the next transfer does.
             block_in_place(|| self.kept.clear())?;
+            // The check has the deleted files open, which keeps their space in use.
+            drop(check);
             tokio::time::sleep(FULL_DISK_PAUSE).await;
+            return Err(full);
         }
         let checkpoint = check.finish(checkpoint?, meta.clone()).await?;
         Ok((vote.into(), Snapshot { meta, snapshot: Arc::new(checkpoint) }))
