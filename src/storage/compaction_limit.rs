@@ -13,9 +13,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use rocksdb::properties::{BACKGROUND_ERRORS, BASE_LEVEL, LEVELSTATS};
 
-use super::db::storage_error;
-use crate::error::Result;
-
 /// Files of level 0 that are compacted together. Compacting them rewrites most of a state of some hundred megabytes: more
 /// files at a time mean fewer compactions.
 pub(super) const LEVEL_0_FILES: u64 = 8;
@@ -62,7 +59,11 @@ impl Inner {
 
 impl CompactionLimit {
     /// Makes compactions write about `bytes` at a time, or as many as usual.
-    pub(super) fn set(&self, rocks: &rocksdb::DB, bytes: Option<u64>) -> Result<()> {
+    pub(super) fn set(
+        &self,
+        rocks: &rocksdb::DB,
+        bytes: Option<u64>,
+    ) -> Result<(), rocksdb::Error> {
         let mut inner = self.inner.lock();
         if inner.step == bytes && !inner.is_step_unknown {
             return Ok(());
@@ -79,7 +80,7 @@ impl CompactionLimit {
         ]
         .map(|(name, value)| (name, value.to_string()));
         let options = options.each_ref().map(|(name, value)| (*name, value.as_str()));
-        let set = rocks.set_options(&options).map_err(storage_error);
+        let set = rocks.set_options(&options);
         (inner.step, inner.is_step_unknown) = (bytes.filter(|_| set.is_ok()), set.is_err());
         set
     }
@@ -127,8 +128,9 @@ mod tests {
 
     use rocksdb::WriteBatch;
 
-    use super::super::db::{Db, Memory, Tuning};
     use super::*;
+    use crate::error::Result;
+    use crate::storage::db::{Db, Memory, Tuning};
 
     const MIB: u64 = 1 << 20;
 

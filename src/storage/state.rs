@@ -129,7 +129,7 @@ impl State {
     /// it is so already.
     pub fn limit_compactions(&self, bytes: Option<u64>) -> Result<()> {
         let db = self.db();
-        db.compaction_limit.set(db.rocks(), bytes)
+        db.compaction_limit.set(db.rocks(), bytes).map_err(storage_error)
     }
 
     /// Reports the disk's free bytes. While compactions are limited, writes wait if the next one might not fit.
