@@ -123,9 +123,11 @@ async fn an_encrypted_backup_needs_its_key() {
     let time = std::fs::read_to_string(site.path("time")).unwrap();
     site.ok("set shop apples 5");
     site.ok("backup create store --backup-key-file both");
+    let gap_end = site.cluster.status(1).await.last_log_index.unwrap();
+    let gap = format!("(entry {gap_end}): choose a point outside");
     for (point, why) in [
-        (format!("--index {index}"), "has a gap from"),
-        (format!("--at {}", time.trim()), "has a gap from"),
+        (format!("--index {index}"), gap.as_str()),
+        (format!("--at {}", time.trim()), gap.as_str()),
         (format!("--revision shop@{revision}"), "timeline 2 of the backup begins with revision"),
         (format!("--index {}", index + 100), "the backup ends at"),
     ] {
