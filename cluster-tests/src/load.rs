@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use tokio::task::JoinSet;
 
@@ -43,6 +43,8 @@ pub struct LoadResult {
     pub elapsed: Duration,
     /// Longest time in which no call was acknowledged.
     pub longest_gap: Duration,
+    /// The end of that time, if there was any.
+    pub longest_gap_end: Option<SystemTime>,
 }
 
 impl LoadResult {
@@ -53,6 +55,17 @@ impl LoadResult {
         other.reasons.into_iter().for_each(|reason| note(&mut self.reasons, reason));
         let unknown = other.unknown_reasons.into_iter();
         unknown.for_each(|reason| note(&mut self.unknown_reasons, reason));
+    }
+
+    /// Asserts that calls were acknowledged at intervals shorter than `limit`.
+    ///
+    /// # Panics
+    /// Otherwise, with the time to look for in the nodes' logs.
+    #[track_caller]
+    pub fn assert_gaps_below(&self, limit: Duration) {
+        let end = self.longest_gap_end.expect("a call was acknowledged");
+        let (gap, end) = (self.longest_gap, humantime::format_rfc3339_millis(end));
+        assert!(gap < limit, "no call was acknowledged for {gap:?}, until {end}");
     }
 
     /// Acknowledged calls per second.
@@ -88,12 +101,15 @@ fn note(reasons: &mut Vec<String>, reason: String) {
 struct Gaps {
     last: Instant,
     longest: Duration,
+    longest_end: Option<SystemTime>,
 }
 
 impl Gaps {
     fn note(&mut self) {
         let now = Instant::now();
-        self.longest = self.longest.max(now - self.last);
+        if now - self.last > self.longest {
+            (self.longest, self.longest_end) = (now - self.last, Some(SystemTime::now()));
+        }
         self.last = now;
     }
 }
@@ -134,7 +150,11 @@ impl Load {
             budget: AtomicI64::new(calls),
             serial: AtomicU64::new(0),
             acked: AtomicU64::new(0),
-            gaps: Mutex::new(Gaps { last: Instant::now(), longest: Duration::ZERO }),
+            gaps: Mutex::new(Gaps {
+                last: Instant::now(),
+                longest: Duration::ZERO,
+                longest_end: None,
+            }),
             stopped: AtomicBool::new(false),
             think_ms: AtomicU64::new(0),
         });
@@ -187,7 +207,8 @@ impl Load {
             account.absorb(done.expect("a client does not panic"));
         }
         account.elapsed = self.started.elapsed();
-        account.longest_gap = self.shared.gaps.lock().expect("no client panics").longest;
+        let gaps = self.shared.gaps.lock().expect("no client panics");
+        (account.longest_gap, account.longest_gap_end) = (gaps.longest, gaps.longest_end);
         account.acked.sort_unstable();
         account
     }

@@ -4,7 +4,13 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use nix::sys::statvfs::statvfs;
 use tempfile::TempDir;
+
+/// A file system in memory.
+const MEMORY: &str = "/dev/shm";
+/// With less free space there, as in many containers, the nodes would begin to save space.
+const MEMORY_BYTES_MIN: u64 = 2 << 30;
 
 /// A running test. Make it first, so that it is dropped after the cluster.
 pub struct Scenario {
@@ -17,7 +23,26 @@ impl Scenario {
     /// Creates the test's directory.
     #[must_use]
     pub fn begin(name: &'static str) -> Self {
-        let dir = tempfile::Builder::new().prefix(&format!("kvdb-{name}-")).tempdir();
+        Self::begin_in(name, &std::env::temp_dir())
+    }
+
+    /// Creates the directory of a test that asserts a latency, in memory if there is room.
+    ///
+    /// The nodes of a test share one disk with all other programs. While the kernel writes back or discards the files of a
+    /// build, which may be minutes after that build, a sync can take most of a second on every node at once.
+    #[must_use]
+    pub fn begin_timed(name: &'static str) -> Self {
+        let free = statvfs(MEMORY).map_or(0, |space| space.blocks_available() * space.block_size());
+        if free >= MEMORY_BYTES_MIN {
+            return Self::begin_in(name, Path::new(MEMORY));
+        }
+        let scenario = Self::begin(name);
+        scenario.say(&format!("{MEMORY} is too small: a busy disk can make this test fail"));
+        scenario
+    }
+
+    fn begin_in(name: &'static str, parent: &Path) -> Self {
+        let dir = tempfile::Builder::new().prefix(&format!("kvdb-{name}-")).tempdir_in(parent);
         let dir = dir.expect("a temporary directory can be made");
         Scenario { name, dir, started: Instant::now() }
     }

@@ -19,7 +19,7 @@ const KILLED_OUTAGE_MAX: Duration = Duration::from_millis(1200);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killed_leader_loses_nothing_and_doubles_nothing() {
-    let scenario = Scenario::begin("failover");
+    let scenario = Scenario::begin_timed("failover");
     scenario.phase("start three nodes");
     let mut cluster = Launch::of(3).start(&scenario).await;
     let old = cluster.leader().await;
@@ -61,7 +61,7 @@ async fn killed_leader_loses_nothing_and_doubles_nothing() {
 /// wait for its answer, must not hang until they time out once another node leads.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nobody_waits_for_a_leader_that_another_has_followed() {
-    let scenario = Scenario::begin("superseded");
+    let scenario = Scenario::begin_timed("superseded");
     scenario.phase("start three nodes");
     let mut cluster = Launch::of(3).start(&scenario).await;
     let old = cluster.leader().await;
@@ -111,7 +111,7 @@ const DRAIN_SECONDS: u64 = 2;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_stops_still_serves_those_who_have_not_noticed() {
-    let scenario = Scenario::begin("drain");
+    let scenario = Scenario::begin_timed("drain");
     let mut cluster = Launch::of(3).flag("--drain-seconds", DRAIN_SECONDS).start(&scenario).await;
     let old = cluster.leader().await;
     cluster.create_bucket(old, "b", "").await;

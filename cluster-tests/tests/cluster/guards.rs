@@ -17,7 +17,7 @@ const GAP_MAX: Duration = Duration::from_millis(500);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn with_one_voter_dead_the_others_are_kept() {
-    let scenario = Scenario::begin("guards");
+    let scenario = Scenario::begin_timed("guards");
     scenario.phase("three nodes, a learner, and clients");
     let mut cluster = Launch::of(3).start(&scenario).await;
     cluster.add_node(4, CLUSTER_SECRET);
@@ -50,7 +50,7 @@ async fn with_one_voter_dead_the_others_are_kept() {
     load.more_acked(200, PATIENCE).await;
     let result = load.stop().await;
     scenario.figure("longest time without an answer", format!("{:.2?}", result.longest_gap));
-    assert!(result.longest_gap < GAP_MAX, "{:?}: {:?}", result.longest_gap, result.reasons);
+    result.assert_gaps_below(GAP_MAX);
     assert!(result.unknown.is_empty(), "{:?}", result.unknown_reasons);
 
     scenario.phase("the removed node comes back, serves nothing, and names the cluster");

@@ -60,7 +60,7 @@ const OTHERS_MAX: Duration = Duration::from_millis(500);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hostile_scripts_are_stopped_and_disturb_nobody() {
-    let scenario = Scenario::begin("limits");
+    let scenario = Scenario::begin_timed("limits");
     scenario.phase("start three nodes");
     let mut cluster = Launch::of(3).flag("--script-time-ms", SCRIPT_TIME_MS).start(&scenario).await;
     let leader = cluster.leader().await;

@@ -19,7 +19,7 @@ const HANDOVER_MAX: Duration = Duration::from_secs(1);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_node_is_a_cluster_within_seconds() {
-    let scenario = Scenario::begin("one-node");
+    let scenario = Scenario::begin_timed("one-node");
     scenario.phase("start one node");
     let started = Instant::now();
     let mut cluster = Launch::of(1).start(&scenario).await;
@@ -44,7 +44,7 @@ async fn one_node_is_a_cluster_within_seconds() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_join_lead_and_leave() {
-    let scenario = Scenario::begin("members");
+    let scenario = Scenario::begin_timed("members");
     scenario.phase("start three nodes, write to them all the while");
     let mut cluster = Launch::of(3).start(&scenario).await;
     cluster.create_bucket(1, "members", "").await;
@@ -114,7 +114,7 @@ async fn wiped_voters_and_strangers_are_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn graceful_stop_hands_leadership_over() {
-    let scenario = Scenario::begin("handover");
+    let scenario = Scenario::begin_timed("handover");
     scenario.phase("start three nodes, write to the followers all the while");
     let mut cluster = Launch::of(3).start(&scenario).await;
     cluster.create_bucket(1, "handover", "").await;

@@ -16,7 +16,7 @@ const GAP_MAX: Duration = Duration::from_secs(2);
 /// All nodes have the same options, as the replicas of a set have.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_without_its_disk_comes_back_in_its_own_place() {
-    let scenario = Scenario::begin("lost-disk");
+    let scenario = Scenario::begin_timed("lost-disk");
     scenario.phase("three nodes number themselves");
     let launch = Launch::of(3).flag("--voter", true);
     let mut cluster = launch.start(&scenario).await;
@@ -58,7 +58,7 @@ async fn a_node_without_its_disk_comes_back_in_its_own_place() {
     let log = std::fs::read_to_string(cluster.log(lost)).unwrap();
     assert!(log.contains("joined as a learner; it becomes a voter"), "{log}");
     assert!(!log.contains("check --advertise"), "a false warning about the node's predecessor");
-    assert!(result.longest_gap < GAP_MAX, "{:?}: {:?}", result.longest_gap, result.reasons);
+    result.assert_gaps_below(GAP_MAX);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

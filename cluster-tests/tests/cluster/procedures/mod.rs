@@ -49,7 +49,7 @@ impl Trial {
 
     /// Starts three nodes, and clients on all of them.
     async fn begin(name: &'static str, launch: Launch) -> Self {
-        let scenario = Scenario::begin(name);
+        let scenario = Scenario::begin_timed(name);
         scenario.phase("three nodes, and clients on all of them");
         let cluster = launch.start(&scenario).await;
         let counter = Counter::create(&cluster, 1, "counted").await;
@@ -92,7 +92,7 @@ impl Trial {
         assert!(!drains || result.unknown.len() < clients() / 4, "{} calls", result.unknown.len());
         counter.check(&cluster, &result).await;
         cluster.agree().await;
-        assert!(result.longest_gap < GAP_MAX, "{:?}: {:?}", result.longest_gap, result.reasons);
+        result.assert_gaps_below(GAP_MAX);
         (scenario, cluster)
     }
 }
