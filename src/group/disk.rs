@@ -190,10 +190,9 @@ impl Group {
         let is_near = share(space.free, *reserve, false) < NEAR;
         let step = (reserve / COMPACTION_SHARE).max(COMPACTION_MIN);
         // An error comes from a full disk. The next look tries again.
-        if let Err(error) = self.0.state.limit_compactions(is_near.then_some(step)) {
+        if let Err(error) = self.0.state.limit_compactions(is_near.then_some(step), space.free) {
             tracing::debug!(%error, "files are still merged in large steps");
         }
-        self.0.state.note_free_space(space.free);
         Ok(space)
     }
 

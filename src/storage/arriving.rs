@@ -102,7 +102,7 @@ mod tests {
     /// A checkpoint with several tables on the last level, and newer values on level 0.
     fn checkpoint(data: &DataDir) -> Checkpoint {
         let state = State::open(data, Tuning::default()).unwrap();
-        state.limit_compactions(Some(2 << 20)).unwrap();
+        state.limit_compactions(Some(2 << 20), u64::MAX).unwrap();
         for step in [1, 7, 500] {
             state.compact().unwrap();
             let mut batch = state.batch();

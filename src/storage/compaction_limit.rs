@@ -39,65 +39,61 @@ pub(super) struct CompactionLimit {
 
 #[derive(Default)]
 struct Inner {
-    /// The bytes that one compaction should write, if that is limited.
-    step: Option<u64>,
-    /// True if the last change of the options failed. RocksDB may have applied it nevertheless.
-    is_step_unknown: bool,
+    step: Step,
     /// The free bytes on the disk, as last reported.
     free: u64,
     /// While the two levels are too large: RocksDB's count of background errors when that began.
     errors_before: Option<u64>,
 }
 
+/// The size of compactions that RocksDB is set to.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Step {
+    #[default]
+    Usual,
+    /// One compaction should write about this many bytes.
+    Bytes(u64),
+    /// The last change of the options failed. RocksDB may have applied it nevertheless.
+    Unknown,
+}
+
 impl Inner {
     /// Waiting helps only while compactions succeed. RocksDB counts an error each second while one does not fit.
-    fn must_wait(&mut self, is_behind: bool, errors: u64) -> bool {
+    fn waiting_helps(&mut self, is_behind: bool, errors: u64) -> bool {
         self.errors_before = is_behind.then(|| self.errors_before.unwrap_or(errors));
         self.errors_before == Some(errors)
     }
 }
 
 impl CompactionLimit {
-    /// Makes compactions write about `bytes` at a time, or as many as usual.
+    /// Makes compactions write about `bytes` at a time, or as many as usual. Decides from the disk's `free` bytes if writes
+    /// must wait, even if the options cannot be changed.
     pub(super) fn set(
         &self,
         rocks: &rocksdb::DB,
         bytes: Option<u64>,
+        free: u64,
     ) -> Result<(), rocksdb::Error> {
+        let step = bytes.map_or(Step::Usual, Step::Bytes);
         let mut inner = self.inner.lock();
-        if inner.step == bytes && !inner.is_step_unknown {
-            return Ok(());
-        }
-        let (files, level, file, most) = match bytes {
-            Some(bytes) => (LEVEL_0_FILES_FEW, bytes / 2, bytes / 4, bytes),
-            None => (LEVEL_0_FILES, LEVEL_BYTES, FILE_BYTES, COMPACTION_FILES * FILE_BYTES),
-        };
-        let options = [
-            ("level0_file_num_compaction_trigger", files),
-            ("max_bytes_for_level_base", level),
-            ("target_file_size_base", file),
-            ("max_compaction_bytes", most),
-        ]
-        .map(|(name, value)| (name, value.to_string()));
-        let options = options.each_ref().map(|(name, value)| (*name, value.as_str()));
-        let set = rocks.set_options(&options);
-        (inner.step, inner.is_step_unknown) = (bytes.filter(|_| set.is_ok()), set.is_err());
-        set
-    }
-
-    /// Notes the disk's free bytes, and decides if writes must wait.
-    pub(super) fn note_free_space(&self, rocks: &rocksdb::DB, free: u64) {
-        self.inner.lock().free = free;
+        let set = if inner.step == step { Ok(()) } else { set_options(rocks, bytes) };
+        (inner.step, inner.free) = (if set.is_ok() { step } else { Step::Unknown }, free);
+        drop(inner);
         self.must_wait(rocks);
+        set
     }
 
     /// Decides from the current sizes of the levels if writes must wait.
     pub(super) fn must_wait(&self, rocks: &rocksdb::DB) -> bool {
         let mut inner = self.inner.lock();
-        let allowed = inner.step.map(|step| (inner.free / FREE_SHARE).max(STEPS_MIN * step));
-        let is_behind = allowed.is_some_and(|allowed| top_bytes(rocks) > Some(allowed));
+        let is_behind = match inner.step {
+            Step::Bytes(step) => {
+                top_bytes(rocks) > Some((inner.free / FREE_SHARE).max(STEPS_MIN * step))
+            }
+            Step::Usual | Step::Unknown => false,
+        };
         let errors = rocks.property_int_value(BACKGROUND_ERRORS).ok().flatten();
-        let must_wait = inner.must_wait(is_behind, errors.unwrap_or(0));
+        let must_wait = inner.waiting_helps(is_behind, errors.unwrap_or(0));
         self.holds_writes.store(must_wait, Ordering::Relaxed);
         must_wait
     }
@@ -106,6 +102,21 @@ impl CompactionLimit {
     pub(super) fn holds_writes(&self) -> bool {
         self.holds_writes.load(Ordering::Relaxed)
     }
+}
+
+fn set_options(rocks: &rocksdb::DB, step: Option<u64>) -> Result<(), rocksdb::Error> {
+    let (files, level, file, most) = match step {
+        Some(bytes) => (LEVEL_0_FILES_FEW, bytes / 2, bytes / 4, bytes),
+        None => (LEVEL_0_FILES, LEVEL_BYTES, FILE_BYTES, COMPACTION_FILES * FILE_BYTES),
+    };
+    let options = [
+        ("level0_file_num_compaction_trigger", files),
+        ("max_bytes_for_level_base", level),
+        ("target_file_size_base", file),
+        ("max_compaction_bytes", most),
+    ]
+    .map(|(name, value)| (name, value.to_string()));
+    rocks.set_options(&options.each_ref().map(|(name, value)| (*name, value.as_str())))
 }
 
 /// The size of level 0 and the base level together, rounded to megabytes.
@@ -153,7 +164,7 @@ mod tests {
     fn behind(dir: &tempfile::TempDir) -> Db {
         let db =
             Db::create(&dir.path().join("db"), Tuning::default(), &Memory::new(64 << 20)).unwrap();
-        db.compaction_limit.set(db.rocks(), Some(4 * MIB)).unwrap();
+        assert!(!holds(&db, u64::MAX));
         pause_compactions(&db, true);
         for _ in 0..4 {
             write(&db, 3);
@@ -163,7 +174,7 @@ mod tests {
     }
 
     fn holds(db: &Db, free: u64) -> bool {
-        db.compaction_limit.note_free_space(db.rocks(), free);
+        db.compaction_limit.set(db.rocks(), Some(4 * MIB), free).unwrap();
         db.compaction_limit.holds_writes()
     }
 
@@ -234,15 +245,15 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let db = behind(&dir);
         assert_waits_for(&db, || db.space_waits.stop()).unwrap();
-        db.compaction_limit.set(db.rocks(), None).unwrap();
-        assert!(!holds(&db, 0));
+        db.compaction_limit.set(db.rocks(), None, 0).unwrap();
+        assert!(!db.compaction_limit.holds_writes());
     }
 
     #[test]
     fn writes_do_not_wait_for_compactions_that_fail() {
         let mut inner = Inner::default();
         let holds = [(true, 3), (true, 3), (true, 4), (true, 4), (false, 4), (true, 4)]
-            .map(|(is_behind, errors)| inner.must_wait(is_behind, errors));
+            .map(|(is_behind, errors)| inner.waiting_helps(is_behind, errors));
         assert_eq!(holds, [true, true, false, false, false, true]);
     }
 }

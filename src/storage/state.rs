@@ -125,17 +125,11 @@ impl State {
         flushed
     }
 
-    /// Has the database need little space to merge its files, about this many bytes, or as much as usual. Does nothing if
-    /// it is so already.
-    pub fn limit_compactions(&self, bytes: Option<u64>) -> Result<()> {
+    /// Makes compactions write about `bytes` at a time, or as many as usual. While they are limited, writes wait if the next
+    /// compaction might not fit into the disk's `free` bytes.
+    pub fn limit_compactions(&self, bytes: Option<u64>, free: u64) -> Result<()> {
         let db = self.db();
-        db.compaction_limit.set(db.rocks(), bytes).map_err(storage_error)
-    }
-
-    /// Reports the disk's free bytes. While compactions are limited, writes wait if the next one might not fit.
-    pub fn note_free_space(&self, free: u64) {
-        let db = self.db();
-        db.compaction_limit.note_free_space(db.rocks(), free);
+        db.compaction_limit.set(db.rocks(), bytes, free).map_err(storage_error)
     }
 
     /// Reclaims the disk space of all deleted rows. This can take long; the state can change meanwhile.
