@@ -196,7 +196,7 @@ fn check_reach(
     let end = timeline.reach(base);
     let is_past_end = until.is_after(end) && !mutant::is(Mutant::RestorePastEnd);
     let within = timeline.gap_after(base).filter(|_| cut.asks_for_more(end));
-    let between = || next.filter(|_| is_past_end).map(|next| describe_gap(end, &next));
+    let between = || next.filter(|_| is_past_end).map(|next| describe_gap(end, &next.to_string()));
     if let Some(gap) = within.or_else(between) {
         return Err(Error::Conflict(format!(
             "{gap}: choose a point outside of it, such as --index {}",

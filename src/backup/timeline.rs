@@ -328,7 +328,7 @@ impl Timeline {
 }
 
 /// Describes a period that cannot be restored.
-pub(super) fn describe_gap(from: Moment, to: &dyn std::fmt::Display) -> String {
+pub(super) fn describe_gap(from: Moment, to: &str) -> String {
     format!("the backup has a gap from {from} to {to}")
 }
 
