@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 /// A file system in memory.
 const MEMORY: &str = "/dev/shm";
-/// With less free space there, as in many containers, the nodes would begin to save space.
+/// With less free space there, as in many containers, the nodes could treat it as a nearly full disk.
 const MEMORY_BYTES_MIN: u64 = 2 << 30;
 
 /// A running test. Make it first, so that it is dropped after the cluster.
