@@ -66,6 +66,7 @@ run: binary ## Start one node on 127.0.0.1:7400, with its data in .kvdb/single
 .PHONY: setup
 setup: ## Install missing tools and build RocksDB, once per machine; other targets run this
 	@deploy/setup.sh
+	@deploy/rocksdb.sh development
 
 .PHONY: binary
 binary: setup
