@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use nix::sys::statvfs::statvfs;
+use nix::sys::statvfs::{FsFlags, statvfs};
 use tempfile::TempDir;
 
 /// A file system in memory.
@@ -20,25 +20,35 @@ pub struct Scenario {
 }
 
 impl Scenario {
-    /// Creates the test's directory.
-    #[must_use]
-    pub fn begin(name: &'static str) -> Self {
-        Self::begin_in(name, &std::env::temp_dir())
-    }
-
-    /// Creates the directory of a test that asserts a latency, in memory if there is room.
+    /// Creates the test's directory, in memory if there is room.
     ///
     /// The nodes of a test share one disk with all other programs. While the kernel writes back or discards the files of a
     /// build, which may be minutes after that build, a sync can take most of a second on every node at once.
     #[must_use]
-    pub fn begin_timed(name: &'static str) -> Self {
-        let free = statvfs(MEMORY).map_or(0, |space| space.blocks_available() * space.block_size());
-        if free >= MEMORY_BYTES_MIN {
+    pub fn begin(name: &'static str) -> Self {
+        // Some tests run programs from their directory.
+        let is_usable = statvfs(MEMORY).is_ok_and(|space| {
+            space.blocks_available() * space.block_size() >= MEMORY_BYTES_MIN
+                && !space.flags().contains(FsFlags::ST_NOEXEC)
+        });
+        if is_usable {
             return Self::begin_in(name, Path::new(MEMORY));
         }
-        let scenario = Self::begin(name);
-        scenario.say(&format!("{MEMORY} is too small: a busy disk can make this test fail"));
+        let scenario = Self::begin_on_disk(name);
+        scenario.say(&format!("{MEMORY} is too small or noexec: a busy disk can fail this test"));
         scenario
+    }
+
+    /// The same as [`Self::begin`].
+    #[must_use]
+    pub fn begin_timed(name: &'static str) -> Self {
+        Self::begin(name)
+    }
+
+    /// Creates the directory of a test that needs real syncs, or more space than memory has.
+    #[must_use]
+    pub fn begin_on_disk(name: &'static str) -> Self {
+        Self::begin_in(name, &std::env::temp_dir())
     }
 
     fn begin_in(name: &'static str, parent: &Path) -> Self {

@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn client_of_a_closed_loop_makes_one_call_at_a_time() {
+    fn client_of_a_closed_loop_makes_one_call_at_a_time_timed() {
         let serials = Rc::new(RefCell::new(Vec::new()));
         let seen = serials.clone();
         let report = go(&plan(3, Pace::Closed, 0, 200), async move |serial| {
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn pause_delays_all_calls_that_are_due_meanwhile() {
+    fn pause_delays_all_calls_that_are_due_meanwhile_timed() {
         // One client with 200 calls per second, one of which takes half a second: a hundred others were due.
         let pace = Pace::Open { per_second: 200.0 };
         let report = go(&plan(1, pace, 0, 1500), async |serial| {
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn calls_of_an_open_loop_are_spread_over_clients_and_time() {
+    fn calls_of_an_open_loop_are_spread_over_clients_and_time_timed() {
         let serials = Rc::new(RefCell::new(Vec::new()));
         let seen = serials.clone();
         let begun = Instant::now();
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn calls_that_were_due_but_not_made_are_missed() {
+    fn calls_that_were_due_but_not_made_are_missed_timed() {
         // The calls of each of two clients take a fifth of the run, so 100 are too many.
         let pace = Pace::Open { per_second: 200.0 };
         let report = go(&plan(2, pace, 0, 500), async |_| {

@@ -260,7 +260,7 @@ mod tests {
 
     /// The server has a single thread, and one request keeps it for a second.
     #[tokio::test]
-    async fn cancelled_calls_do_not_end_others() {
+    async fn cancelled_calls_do_not_end_others_timed() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         listener.set_nonblocking(true).unwrap();
         let address = listener.local_addr().unwrap().to_string();

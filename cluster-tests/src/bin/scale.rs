@@ -34,5 +34,5 @@ async fn main() {
     // No scheduled scrub may disturb the figures.
     let launch = Launch::of(3).flag("--check-hours", 0);
     let plan = Plan { bytes: gib << 30, memory_bytes, writes_per_second: None, launch, only_load };
-    scale::run(&Scenario::begin("scale"), &plan).await;
+    scale::run(&Scenario::begin_on_disk("scale"), &plan).await;
 }

@@ -457,7 +457,7 @@ async fn a_backup_of_the_first_format_is_restored() {
 
 /// The store refuses, is slow, and cuts uploads half-way, while leaders are killed. Then all nodes are lost at once.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_outlives_a_bad_store_and_the_loss_of_all_nodes() {
+async fn a_backup_outlives_a_bad_store_and_the_loss_of_all_nodes_timed() {
     const STORE: &str = "s3://backups/bad";
     let scenario = Scenario::begin("bad-store");
     let service = ObjectStore::start(scenario.dir()).await;

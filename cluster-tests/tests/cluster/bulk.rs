@@ -63,7 +63,7 @@ async fn a_slow_client_of_many_large_reads_costs_little_memory() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn calls_wait_at_a_rate_limit_and_keep_their_order() {
+async fn calls_wait_at_a_rate_limit_and_keep_their_order_timed() {
     let scenario = Scenario::begin("bulk-rate");
     let launch =
         Launch::of(3).flag("--script-routing", "forward").flag("--bucket-requests-per-second", 100);

@@ -185,7 +185,7 @@ async fn a_transfer_sends_only_the_files_that_the_receiver_lacks() {
 
 /// `make scale`, with a log that is purged about twice during each transfer.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_scale_test_passes_in_miniature() {
+async fn the_scale_test_passes_in_miniature_timed() {
     let launch = Launch::of(3)
         .flag("--log-bytes-max", MIB)
         .flag("--snapshot-bytes-per-second", 8 * MIB)

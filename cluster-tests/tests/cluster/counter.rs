@@ -28,8 +28,9 @@ fn increment(key: &'static str) -> impl Fn(u64) -> Request + Send + Sync + 'stat
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn hot_counter_is_exact_and_its_increments_share_commits() {
-    let scenario = Scenario::begin("counter");
+async fn hot_counter_is_exact_and_its_increments_share_commits_timed_on_disk() {
+    // Increments gather while the log is synced, which takes no time in memory.
+    let scenario = Scenario::begin_on_disk("counter");
     scenario.phase("start three nodes");
     let mut cluster = Launch::of(3).start(&scenario).await;
     let leader = cluster.leader().await;

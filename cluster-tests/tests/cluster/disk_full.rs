@@ -254,7 +254,7 @@ async fn lost(cluster: &Cluster, id: u64, stored: &BTreeSet<(u64, u64)>) -> usiz
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disk_is_filled_and_emptied_over_and_over() {
-    let scenario = Scenario::begin("disk-full");
+    let scenario = Scenario::begin_on_disk("disk-full");
     let (mib, rounds) = (setting("KVDB_DISK_MIB", sized(256, 384)), setting("KVDB_DISK_ROUNDS", 3));
     scenario.phase(&format!("three nodes with disks of {mib} MiB"));
     let Some((mut cluster, _disks)) = cluster(&scenario, mib).await else { return };
@@ -327,7 +327,7 @@ async fn conclude(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disk_is_filled_by_others() {
     const MIB_EACH: u64 = 1024;
-    let scenario = Scenario::begin("disk-taken");
+    let scenario = Scenario::begin_on_disk("disk-taken");
     scenario.phase("three nodes");
     let Some((mut cluster, disks)) = cluster(&scenario, MIB_EACH).await else { return };
     let pids = cluster.pids();
@@ -377,7 +377,7 @@ async fn a_disk_is_filled_by_others() {
 /// Frequent snapshots make it likely that the disk is full during a flush, which stops RocksDB until it resumes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_recovers_from_a_disk_that_is_briefly_full() {
-    let scenario = Scenario::begin("disk-brief");
+    let scenario = Scenario::begin_on_disk("disk-brief");
     let launch =
         Launch::of(3).snapshot_entries(50).keep_entries(200).flag("--write-buffer-bytes", MIB);
     let Some((mut cluster, disks)) = cluster_of(launch, &scenario, 512).await else { return };

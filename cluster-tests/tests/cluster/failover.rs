@@ -19,9 +19,21 @@ const KILLED_OUTAGE_MAX: Duration = Duration::from_millis(1200);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn killed_leader_loses_nothing_and_doubles_nothing() {
-    let scenario = Scenario::begin_timed("failover");
+    kill_leader(&Scenario::begin("failover")).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn killed_leader_is_replaced_at_once_timed() {
+    let scenario = Scenario::begin("failover-outage");
+    let outage = kill_leader(&scenario).await;
+    let limit = KILLED_OUTAGE_MAX;
+    assert!(outage < limit, "no new leader served within {limit:?}, but after {outage:?}");
+}
+
+/// Kills the leader under load and checks the counter. Returns the time until a new leader served.
+async fn kill_leader(scenario: &Scenario) -> Duration {
     scenario.phase("start three nodes");
-    let mut cluster = Launch::of(3).start(&scenario).await;
+    let mut cluster = Launch::of(3).start(scenario).await;
     let old = cluster.leader().await;
     let counter = Counter::create(&cluster, old, "failover").await;
     cluster.put_script(old, "failover", "probe", "kvdb.set('probe', 1) kvdb.print('ok')").await;
@@ -37,8 +49,6 @@ async fn killed_leader_loses_nothing_and_doubles_nothing() {
     until_served(&cluster, &survivors).await;
     let outage = killed.elapsed();
     scenario.figure("until a new leader served", format!("{outage:.2?}"));
-    let limit = KILLED_OUTAGE_MAX;
-    assert!(outage < limit, "no new leader served within {limit:?}, but after {outage:?}");
     let new = cluster.leader().await;
     assert_ne!(new, old);
     load.more_acked(1_000, Duration::from_secs(30)).await;
@@ -55,13 +65,14 @@ async fn killed_leader_loses_nothing_and_doubles_nothing() {
     scenario.figure("refused", account.refused);
     counter.check(&cluster, &account).await;
     cluster.agree().await;
+    outage
 }
 
 /// A leader that stands still keeps its connections. Calls that a follower had handed to it, and reads that
 /// wait for its answer, must not hang until they time out once another node leads.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nobody_waits_for_a_leader_that_another_has_followed() {
-    let scenario = Scenario::begin_timed("superseded");
+async fn nobody_waits_for_a_leader_that_another_has_followed_timed() {
+    let scenario = Scenario::begin("superseded");
     scenario.phase("start three nodes");
     let mut cluster = Launch::of(3).start(&scenario).await;
     let old = cluster.leader().await;
@@ -110,8 +121,8 @@ async fn until_served(cluster: &Cluster, survivors: &[u64]) {
 const DRAIN_SECONDS: u64 = 2;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_stops_still_serves_those_who_have_not_noticed() {
-    let scenario = Scenario::begin_timed("drain");
+async fn a_node_that_stops_still_serves_those_who_have_not_noticed_timed() {
+    let scenario = Scenario::begin("drain");
     let mut cluster = Launch::of(3).flag("--drain-seconds", DRAIN_SECONDS).start(&scenario).await;
     let old = cluster.leader().await;
     cluster.create_bucket(old, "b", "").await;

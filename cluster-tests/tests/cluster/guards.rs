@@ -16,8 +16,8 @@ const REFUSAL_MAX: Duration = Duration::from_millis(1500);
 const GAP_MAX: Duration = Duration::from_millis(500);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn with_one_voter_dead_the_others_are_kept() {
-    let scenario = Scenario::begin_timed("guards");
+async fn with_one_voter_dead_the_others_are_kept_timed() {
+    let scenario = Scenario::begin("guards");
     scenario.phase("three nodes, a learner, and clients");
     let mut cluster = Launch::of(3).start(&scenario).await;
     cluster.add_node(4, CLUSTER_SECRET);
@@ -66,7 +66,7 @@ async fn with_one_voter_dead_the_others_are_kept() {
 
 /// Each removal alone would leave a majority that answers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_removals_at_once_do_not_end_the_writes() {
+async fn two_removals_at_once_do_not_end_the_writes_timed() {
     let scenario = Scenario::begin("guards-twice");
     scenario.phase("four nodes, and one is killed");
     let mut cluster = Launch::of(4).start(&scenario).await;

@@ -48,7 +48,7 @@ async fn a_watch_from_too_long_ago_is_told_where_to_begin() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_history_of_a_prefix_does_not_wait_for_the_idle_marker() {
+async fn the_history_of_a_prefix_does_not_wait_for_the_idle_marker_timed() {
     const IDLE_MARKER: Duration = Duration::from_secs(10);
     let scenario = Scenario::begin("history-of-a-prefix");
     let mut cluster = Launch::of(1).start(&scenario).await;

@@ -59,8 +59,8 @@ const SCRIPT_TIME_MS: u64 = 600;
 const OTHERS_MAX: Duration = Duration::from_millis(500);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn hostile_scripts_are_stopped_and_disturb_nobody() {
-    let scenario = Scenario::begin_timed("limits");
+async fn hostile_scripts_are_stopped_and_disturb_nobody_timed() {
+    let scenario = Scenario::begin("limits");
     scenario.phase("start three nodes");
     let mut cluster = Launch::of(3).flag("--script-time-ms", SCRIPT_TIME_MS).start(&scenario).await;
     let leader = cluster.leader().await;

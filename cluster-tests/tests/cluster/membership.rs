@@ -1,12 +1,10 @@
 //! Changes of the members: nodes join, lead, leave, and are refused.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use cluster_tests::cluster::Cluster;
-use cluster_tests::http::{Http, Outcome};
 use cluster_tests::launch::{CLUSTER_SECRET, Launch};
+use cluster_tests::load::{Load, Request};
 use cluster_tests::scenario::Scenario;
 use cluster_tests::wait::{self, holds};
 
@@ -18,8 +16,8 @@ const WATCH: Duration = Duration::from_secs(4);
 const HANDOVER_MAX: Duration = Duration::from_secs(1);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_node_is_a_cluster_within_seconds() {
-    let scenario = Scenario::begin_timed("one-node");
+async fn one_node_is_a_cluster_within_seconds_timed() {
+    let scenario = Scenario::begin("one-node");
     scenario.phase("start one node");
     let started = Instant::now();
     let mut cluster = Launch::of(1).start(&scenario).await;
@@ -43,12 +41,12 @@ async fn one_node_is_a_cluster_within_seconds() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn members_join_lead_and_leave() {
-    let scenario = Scenario::begin_timed("members");
+async fn members_join_lead_and_leave_timed() {
+    let scenario = Scenario::begin("members");
     scenario.phase("start three nodes, write to them all the while");
     let mut cluster = Launch::of(3).start(&scenario).await;
     cluster.create_bucket(1, "members", "").await;
-    let writer = Writer::start(cluster.urls(&[1, 2, 3]));
+    let writer = start_writes("members", cluster.urls(&[1, 2, 3]));
 
     scenario.phase("a fourth joins as a learner");
     cluster.add_node(4, CLUSTER_SECRET);
@@ -78,10 +76,12 @@ async fn members_join_lead_and_leave() {
     must_stay_out(&mut cluster, 3).await;
 
     scenario.phase("writes went on, and all agree");
+    // A gap counts only once a write has ended it.
+    writer.more_acked(10, CHANGE).await;
     let account = writer.stop().await;
-    scenario.figure("writes", account.acked);
+    scenario.figure("writes", account.acked.len());
     scenario.figure("longest time without one", format!("{:.1?}", account.longest_gap));
-    assert!(account.longest_gap < Duration::from_secs(3), "{account:?}");
+    account.assert_gaps_below(Duration::from_secs(3));
     cluster.agree().await;
 }
 
@@ -113,24 +113,32 @@ async fn wiped_voters_and_strangers_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn graceful_stop_hands_leadership_over() {
-    let scenario = Scenario::begin_timed("handover");
+async fn graceful_stop_hands_leadership_over_timed() {
+    hand_over(&Scenario::begin("handover")).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn graceful_stop_hands_leadership_over_timed_on_disk() {
+    hand_over(&Scenario::begin_on_disk("handover-on-disk")).await;
+}
+
+async fn hand_over(scenario: &Scenario) {
     scenario.phase("start three nodes, write to the followers all the while");
-    let mut cluster = Launch::of(3).start(&scenario).await;
+    let mut cluster = Launch::of(3).start(scenario).await;
     cluster.create_bucket(1, "handover", "").await;
     let leader = cluster.leader().await;
-    let writer = Writer::start_in("handover", cluster.urls(&cluster.others(leader)));
-    writer.until_writes(200).await;
+    let writer = start_writes("handover", cluster.urls(&cluster.others(leader)));
+    writer.more_acked(200, CHANGE).await;
 
     scenario.phase("SIGTERM to the leader");
     let exit = cluster.stop(leader).await;
     assert!(exit.success(), "the leader's exit: {exit}");
     let next = cluster.leader().await;
     assert_ne!(next, leader);
-    writer.until_writes(200).await;
+    writer.more_acked(200, CHANGE).await;
     let account = writer.stop().await;
     scenario.figure("longest time without a write", format!("{:.1?}", account.longest_gap));
-    assert!(account.longest_gap < HANDOVER_MAX, "{account:?}");
+    account.assert_gaps_below(HANDOVER_MAX);
 
     scenario.phase("it comes back as a follower");
     cluster.restart(leader);
@@ -194,81 +202,13 @@ async fn must_stay_out(cluster: &mut Cluster, id: u64) {
     cluster.destroy(id);
 }
 
-/// A client that writes all the time.
-struct Writer {
-    stop: Arc<AtomicBool>,
-    writes: Arc<std::sync::atomic::AtomicU64>,
-    task: tokio::task::JoinHandle<Writes>,
-}
-
-/// The results of its writes.
-#[derive(Debug, Default)]
-struct Writes {
-    acked: u64,
-    refused: u64,
-    unknown: u64,
-    longest_gap: Duration,
-    reasons: Vec<String>,
-}
-
-impl Writer {
-    fn start(urls: Vec<String>) -> Self {
-        Writer::start_in("members", urls)
-    }
-
-    fn start_in(bucket: &'static str, urls: Vec<String>) -> Self {
-        let (stop, writes) = (Arc::default(), Arc::default());
-        let task = tokio::spawn(write(bucket, urls, Arc::clone(&stop), Arc::clone(&writes)));
-        Writer { stop, writes, task }
-    }
-
-    async fn until_writes(&self, more: u64) {
-        let goal = self.writes.load(Ordering::Relaxed) + more;
-        wait::until(&format!("{more} more writes"), CHANGE, async || {
-            let writes = self.writes.load(Ordering::Relaxed);
-            holds(writes >= goal, || format!("{writes} of {goal}"))
-        })
-        .await;
-    }
-
-    async fn stop(self) -> Writes {
-        self.stop.store(true, Ordering::Relaxed);
-        self.task.await.unwrap()
-    }
-}
-
-async fn write(
-    bucket: &'static str,
-    urls: Vec<String>,
-    stop: Arc<AtomicBool>,
-    acked: Arc<std::sync::atomic::AtomicU64>,
-) -> Writes {
-    let (http, mut writes) = (Http::default(), Writes::default());
-    let mut last = Instant::now();
-    for (serial, url) in urls.iter().cycle().enumerate() {
-        if stop.load(Ordering::Relaxed) {
-            break;
-        }
-        let put = http.put(format!("{url}/{bucket}/{serial}"), "v");
-        match put.timeout(Duration::from_millis(800)).outcome().await {
-            Outcome::Done(_) => {
-                writes.longest_gap = writes.longest_gap.max(last.elapsed());
-                last = Instant::now();
-                writes.acked += 1;
-                acked.fetch_add(1, Ordering::Relaxed);
-            }
-            Outcome::Refused(reason) => {
-                writes.refused += 1;
-                writes.reasons.push(reason);
-            }
-            Outcome::Unknown(reason) => {
-                writes.unknown += 1;
-                writes.reasons.push(reason);
-            }
-        }
-        writes.reasons.truncate(5);
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
-    writes.longest_gap = writes.longest_gap.max(last.elapsed());
-    writes
+/// Starts one client for each node, which writes until it is stopped.
+fn start_writes(bucket: &'static str, urls: Vec<String>) -> Load {
+    let clients = urls.len();
+    let put = move |serial: u64| Request {
+        method: "PUT",
+        path: format!("/{bucket}/{serial}"),
+        body: "v".to_owned(),
+    };
+    Load::start(urls, clients, i64::MAX, put).with_think_time(10)
 }

@@ -41,6 +41,15 @@ fn limited(program: impl Into<PathBuf>) -> Command {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn generated_requests_get_the_answers_that_the_openapi_document_promises() {
+    generate_requests(&["--max-examples", sized("5", "20")]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn generated_requests_sample() {
+    generate_requests(&["--max-examples", "1", "--phases", "fuzzing"]).await;
+}
+
+async fn generate_requests(options: &[&str]) {
     let scenario = Scenario::begin("schemathesis");
     let Some(schemathesis) = tool("outside/bin/schemathesis") else { return };
     let cluster = Launch::of(1).start(&scenario).await;
@@ -53,7 +62,7 @@ async fn generated_requests_get_the_answers_that_the_openapi_document_promises()
         .arg("--config-file")
         .arg(files().join("schemathesis.toml"))
         .args(["run", "--no-color", &cluster.at(1, "/-/openapi.json")])
-        .args(["--max-examples", sized("5", "20")])
+        .args(options)
         .env("SCHEMATHESIS_HOOKS", files().join("schemathesis_hooks.py"))
         .env("PYTHONDONTWRITEBYTECODE", "1")
         .current_dir(scenario.dir()));
@@ -206,4 +215,26 @@ fn the_console_edits_data_in_chromium() {
 #[test]
 fn web_apps_work_with_stock_clients_and_tools() {
     pytest("web");
+}
+
+// CI runs these few cases of each large suite instead of the whole.
+
+#[test]
+fn proxies_sample() {
+    pytest_part("proxies", "test_conditional_writes or test_forged_addresses_are_ignored");
+}
+
+#[test]
+fn clients_sample() {
+    pytest_part("clients", "test_cases.py and conditional and writes");
+}
+
+#[test]
+fn console_sample() {
+    pytest_part("console", "test_a_key_is_created_and_deleted or test_a_page_of_another_origin");
+}
+
+#[test]
+fn web_sample() {
+    pytest_part("web", "test_pages.py or test_tus.py");
 }

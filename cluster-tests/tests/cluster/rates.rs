@@ -14,7 +14,7 @@ const OF_CLIENT: usize = 100;
 const LIMIT: Duration = Duration::from_secs(20);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_asks_too_often_is_refused_by_that_node_for_a_while() {
+async fn who_asks_too_often_is_refused_by_that_node_for_a_while_timed() {
     let scenario = Scenario::begin("rates");
     scenario.phase("start three nodes");
     let launch = Launch::of(3).flag("--bucket-requests-per-second", OF_BUCKET);

@@ -15,8 +15,8 @@ const GAP_MAX: Duration = Duration::from_secs(2);
 
 /// All nodes have the same options, as the replicas of a set have.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_without_its_disk_comes_back_in_its_own_place() {
-    let scenario = Scenario::begin_timed("lost-disk");
+async fn a_node_without_its_disk_comes_back_in_its_own_place_timed() {
+    let scenario = Scenario::begin("lost-disk");
     scenario.phase("three nodes number themselves");
     let launch = Launch::of(3).flag("--voter", true);
     let mut cluster = launch.start(&scenario).await;

@@ -449,7 +449,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_slow_client_gets_everything() {
+    async fn a_slow_client_gets_everything_timed() {
         let (mut client, body) = open_stream(TIME);
         let value = vec![b'v'; PIECE_BYTES * 10];
         let commit = commit_of(&value);

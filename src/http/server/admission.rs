@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn lists_wait_for_each_other_and_give_up() {
+    async fn lists_wait_for_each_other_and_give_up_timed() {
         let list_wait = Duration::from_millis(200);
         let admission = Arc::new(Admission { list_wait, ..Admission::new(1, 0) });
         let first = admission.admit_list(BucketId(1)).await.unwrap();

@@ -544,7 +544,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn running_requests_are_answered_at_shutdown() {
+    async fn running_requests_are_answered_at_shutdown_timed() {
         let slow = async |_, _| {
             tokio::time::sleep(Duration::from_millis(300)).await;
             Response::new("late".into())
@@ -582,7 +582,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_tls_handshake_is_finished_at_shutdown() {
+    async fn a_tls_handshake_is_finished_at_shutdown_timed() {
         let dir = tempfile::tempdir().unwrap();
         let path = |name: &str| dir.path().join(name);
         let ca = Authority::create(1).unwrap();
@@ -637,7 +637,7 @@ mod tests {
 
     /// Its window for each answer has no bytes.
     #[tokio::test]
-    async fn an_http2_client_that_takes_nothing_is_cut_off() {
+    async fn an_http2_client_that_takes_nothing_is_cut_off_timed() {
         let time = Duration::from_millis(300);
         let limits = Limits { unsent_time: time, finish_time: time, ..Limits::new(1024, 0) };
         let (addr, _stop, _) = start_within(limits, echo).await;

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_slow_reader_gets_the_whole_answer() {
+    async fn a_slow_reader_gets_the_whole_answer_timed() {
         let (ours, mut theirs) = duplex(1);
         let mut ours = with_short_timeout(ours);
         let written = tokio::spawn(async move { ours.write_all(b"slowly").await.is_ok() });

@@ -109,7 +109,7 @@ async fn least(node: &Node, bucket: &BucketName) -> Duration {
 
 /// A script that yielded always would wait for a slice of somebody else's after each tenth of a millisecond of its own.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_long_script_gets_its_share_of_a_busy_machine() {
+async fn a_long_script_gets_its_share_of_a_busy_machine_timed() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(&dir, 1).await.remove(0);
     let bucket = BucketName::parse("long").unwrap();

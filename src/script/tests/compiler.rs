@@ -16,7 +16,7 @@ fn calls_within_calls() -> String {
 }
 
 #[test]
-fn compiling_takes_time_and_memory_by_the_length_of_the_source() {
+fn compiling_takes_time_and_memory_by_the_length_of_the_source_timed() {
     let constants = (1..60).fold("local s0 = ('x') .. 'yyyyyyyy'\n".to_owned(), |text, i| {
         text + &format!("local s{i} = s{0} .. s{0} .. 'z'\n", i - 1)
     });

@@ -79,7 +79,7 @@ fn uuids_are_different_and_follow_the_seed() {
 }
 
 #[test]
-fn work_on_bytes_costs_steps() {
+fn work_on_bytes_costs_steps_timed() {
     let kib = |call: &str, kib: usize| {
         let source = format!("local s = ('x'):rep({kib} * 1024) local f = {call} f(s)");
         let outcome = world().run(&source);

@@ -66,7 +66,7 @@ fn the_limit_of_steps_cannot_be_caught() {
 }
 
 #[test]
-fn the_time_limit_ends_scripts_that_take_few_steps() {
+fn the_time_limit_ends_scripts_that_take_few_steps_timed() {
     for source in [
         "while true do end",
         "pcall(function() while true do end end) while true do end",
@@ -155,7 +155,7 @@ fn garbage_does_not_count() {
 
 /// With hardly any memory left, collections must not take all the time.
 #[test]
-fn collecting_garbage_takes_limited_time() {
+fn collecting_garbage_takes_limited_time_timed() {
     let source = "local t = {} for i = 1, 1e9 do t[i % 130000 + 1] = {i} end";
     let outcome = timed().run(source);
     assert!(outcome.took < Duration::from_millis(1000), "{:?}", outcome.took);
@@ -171,7 +171,7 @@ fn a_machine_that_ran_out_of_memory_is_replaced() {
 }
 
 #[test]
-fn library_functions_end_in_time() {
+fn library_functions_end_in_time_timed() {
     for source in [
         "table.move({}, 1, 2^31 - 2, 1)",
         "local s = ('a'):rep(1e6) s:split(('a'):rep(1000))",
@@ -233,7 +233,7 @@ fn the_limits_of_the_transaction_cannot_be_caught() {
 }
 
 #[test]
-fn json_has_a_maximum_depth_and_size() {
+fn json_has_a_maximum_depth_and_size_timed() {
     let deep = "local v, e = kvdb.json.decode(('['):rep(100000)) kvdb.print(v, e)";
     assert_eq!(world().prints(deep), "nilmore than 100 levels at line 1 column 101");
     let cyclic = "local t = {} t.t = t kvdb.print(kvdb.json.encode(t))";

@@ -397,7 +397,7 @@ fn nested_source_does_not_overflow_the_stack() {
 /// Library functions accept `"1"` for 1 and any float for an integer. Our checks before them must do the
 /// same.
 #[test]
-fn converted_arguments_get_around_no_check() {
+fn converted_arguments_get_around_no_check_timed() {
     for source in [
         "table.move({}, '1', '30000000', 2)",
         "table.move({}, 1, '3e7', 2)",
@@ -428,7 +428,7 @@ fn converted_arguments_get_around_no_check() {
 }
 
 #[test]
-fn a_sort_can_always_be_interrupted() {
+fn a_sort_can_always_be_interrupted_timed() {
     for source in [
         "table.sort(table.create(1900000, 0), bit32.btest)",
         "table.sort(table.create(1900000, 0), rawequal)",

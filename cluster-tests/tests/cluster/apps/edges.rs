@@ -142,7 +142,7 @@ async fn a_stream_sends_the_cookie_of_its_handler() {
 
 /// Other processes take most of the processors' time, and scripts that run long have the lowest priority.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_script_is_not_charged_for_the_time_that_it_waits() {
+async fn a_script_is_not_charged_for_the_time_that_it_waits_timed() {
     let mut shop = Shop::start("edges-stalled", Launch::of(1).flag("--script-time-ms", 400)).await;
     let mut scripts: Value =
         (0..50).map(|n| (format!("m{n}"), json!({"source": format!("return {n}")}))).collect();

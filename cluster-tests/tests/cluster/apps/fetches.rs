@@ -141,7 +141,7 @@ async fn a_fetch_that_loses_its_leader_commits_once_after_a_retry() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_planned_handover_waits_for_calls_that_have_fetched() {
+async fn a_planned_handover_waits_for_calls_that_have_fetched_timed() {
     let (mut shop, receiver) = start("fetch-handover", 3).await;
     let leader = shop.cluster.leader().await;
     let call = |node| {

@@ -80,7 +80,7 @@ async fn a_password_call_commits_once_and_judges_each_hash() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_flood_of_logins_is_rejected_and_stalls_no_write() {
+async fn a_flood_of_logins_is_rejected_and_stalls_no_write_timed() {
     let shop = Shop::start("app-flood", Launch::of(1).flag("--executor-threads", 2)).await;
     shop.push_main(LOGIN).await;
     let mut flood = send_all(&shop.request("POST /~shop/flood"), 300);
@@ -102,7 +102,7 @@ async fn a_flood_of_logins_is_rejected_and_stalls_no_write() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dozen_logins_succeed_beside_a_busy_process() {
+async fn a_dozen_logins_succeed_beside_a_busy_process_timed() {
     let mut shop =
         Shop::start("app-busy-logins", Launch::of(1).flag("--executor-threads", 2)).await;
     shop.push_main(LOGIN).await;

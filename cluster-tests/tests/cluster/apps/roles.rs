@@ -288,15 +288,25 @@ async fn each_role_completes_its_commands_and_is_named_in_the_logs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_revoked_or_expired_token_fails_on_every_node_and_its_streams_end() {
+async fn an_expired_token_fails_and_its_stream_ends_timed() {
+    let shop = Shop::start("roles-expired", Launch::of(3)).await;
+    let brief = shop.ok("token create shop read,enumerate --name brief --ttl 3").stdout;
+    let key = format!("Bearer {}", brief.trim());
+    let url = shop.cluster.at(shop.node, "/shop/?watch&prefix=none");
+    let stream = Events::open(url, &[("authorization", &key)]).await.0;
+    tokio::time::timeout(TIMEOUT, stream.bytes()).await.expect("the stream ends").unwrap();
+    shop.request("GET /shop/1").bearer(brief.trim()).expect(401).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_revoked_token_fails_on_every_node_and_its_streams_end() {
     let shop = Shop::start("roles-revoked", Launch::of(3)).await;
     let (kim, ops) = (shop.token("kim", "logs,read,enumerate"), shop.token("ops", "monitor"));
-    let brief = shop.ok("token create shop read,enumerate --name brief --ttl 3").stdout;
     let open = async |node, path: &str, token: &str| {
         let key = format!("Bearer {token}");
         Events::open(shop.cluster.at(node, path), &[("authorization", &key)]).await.0
     };
-    let mut streams = vec![open(shop.node, "/shop/?watch&prefix=none", brief.trim()).await];
+    let mut streams = Vec::new();
     for node in shop.cluster.ids() {
         streams.push(open(node, "/shop/?watch&prefix=none", &kim).await);
         streams.push(open(node, "/-/buckets/shop/logs?follow", &kim).await);
@@ -346,7 +356,6 @@ async fn a_revoked_or_expired_token_fails_on_every_node_and_its_streams_end() {
         let url = download.url().clone();
         assert!(download.bytes().await.is_err(), "{url} is complete");
     }
-    shop.request("GET /shop/1").bearer(brief.trim()).expect(401).await;
 
     shop.scenario.phase("deleting the bucket ends its export");
     let download = open(shop.node, "/shop/?export", "s").await;
@@ -379,7 +388,7 @@ async fn revoke_prefers_an_id_to_a_name_and_accepts_no_misspelling() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_token_expires_on_a_running_node() {
+async fn a_cluster_token_expires_on_a_running_node_timed() {
     let shop = Shop::start("roles-cluster-expiry", Launch::of(3)).await;
     let brief = shop.ok("cluster token create monitor --name brief --ttl 3").stdout;
     shop.request("GET /-/buckets").bearer(brief.trim()).expect(200).await;

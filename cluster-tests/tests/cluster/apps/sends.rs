@@ -169,7 +169,7 @@ async fn a_new_leader_repeats_an_open_request_unless_it_is_at_most_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rolling_restart_and_a_transfer_send_nothing_twice() {
+async fn a_rolling_restart_and_a_transfer_send_nothing_twice_timed() {
     let mut shop = Shop::start("sends-rolling", allowing(3)).await;
     let receiver = Receiver::start("127.0.0.1", status).await;
     let endpoint =
@@ -214,7 +214,7 @@ async fn a_rolling_restart_and_a_transfer_send_nothing_twice() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_single_node_settles_its_sends_before_it_stops() {
+async fn a_single_node_settles_its_sends_before_it_stops_timed() {
     let (mut shop, receiver) = start("sends-single", allowing(1), REPLY).await;
     shop.post("send?path=hang&id=x&reply=reply&attempts=1").await;
     arrive(&receiver, "/hang", 1).await;

@@ -49,7 +49,7 @@ impl Trial {
 
     /// Starts three nodes, and clients on all of them.
     async fn begin(name: &'static str, launch: Launch) -> Self {
-        let scenario = Scenario::begin_timed(name);
+        let scenario = Scenario::begin(name);
         scenario.phase("three nodes, and clients on all of them");
         let cluster = launch.start(&scenario).await;
         let counter = Counter::create(&cluster, 1, "counted").await;

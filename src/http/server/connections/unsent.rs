@@ -118,7 +118,7 @@ mod tests {
     const TIME: Duration = Duration::from_millis(30);
 
     #[tokio::test]
-    async fn a_piece_that_is_kept_is_noticed() {
+    async fn a_piece_that_is_kept_is_noticed_timed() {
         let unsent = Unsent::default();
         let text = vec![b'x'; 2 * PIECE_BYTES + 1];
         let mut body = unsent.watch(Response::new(Body::from(text.clone()))).into_body();

@@ -165,7 +165,7 @@ fn until<T>(what: &str, mut holds: impl FnMut() -> Option<T>) -> T {
 
 /// The last answer on the leader's stream must not count as a new sign of life after the stream has ended.
 #[test]
-fn leader_whose_process_has_ended_is_replaced_soon() {
+fn leader_whose_process_has_ended_is_replaced_soon_timed() {
     let (dir, addresses) = (tempfile::tempdir().unwrap(), free_addresses(3));
     let mut members = start(&dir, &addresses, 100);
     found(&members, &addresses);
@@ -181,7 +181,7 @@ fn leader_whose_process_has_ended_is_replaced_soon() {
 }
 
 #[test]
-fn leader_that_dies_while_no_stream_ends_is_replaced_soon() {
+fn leader_that_dies_while_no_stream_ends_is_replaced_soon_timed() {
     let (dir, addresses) = (tempfile::tempdir().unwrap(), free_addresses(3));
     let mut members = start(&dir, &addresses, 100);
     found(&members, &addresses);
@@ -205,7 +205,7 @@ fn leader_that_dies_while_no_stream_ends_is_replaced_soon() {
 }
 
 #[test]
-fn split_vote_is_resolved_soon() {
+fn split_vote_is_resolved_soon_timed() {
     let (dir, addresses) = (tempfile::tempdir().unwrap(), free_addresses(3));
     let members = start(&dir, &addresses, 100);
     found(&members, &addresses);
@@ -231,7 +231,7 @@ fn split_vote_is_resolved_soon() {
 }
 
 #[test]
-fn restarted_cluster_has_a_leader_soon() {
+fn restarted_cluster_has_a_leader_soon_timed() {
     let (dir, addresses) = (tempfile::tempdir().unwrap(), free_addresses(3));
     let members = start(&dir, &addresses, 100);
     found(&members, &addresses);
@@ -246,7 +246,7 @@ fn restarted_cluster_has_a_leader_soon() {
 }
 
 #[test]
-fn paused_leader_is_not_replaced_early() {
+fn paused_leader_is_not_replaced_early_timed() {
     let (dir, addresses) = (tempfile::tempdir().unwrap(), free_addresses(3));
     let members = start(&dir, &addresses, 100);
     found(&members, &addresses);
