@@ -20,8 +20,15 @@ async fn commands_of_0_3_print_what_the_transcript_shows() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commands_of_0_4_print_what_the_transcript_shows() {
+    run("commands-0.4", "released/0.4", 10).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unreleased_commands_print_what_the_transcript_shows() {
-    run("commands-unreleased", "unreleased", 10).await;
+    if crate::released::path("../unreleased", "commands.md").exists() {
+        run("commands-unreleased", "unreleased", 0).await;
+    }
 }
 
 /// jemalloc silently ignores a variable with another name than the one that it was built for.

@@ -14,14 +14,51 @@ use super::wire::{
     FORMAT, Peer, append, bytes, command, frame, number, numbers, sign, value, write,
 };
 
-/// The first number that version 0.1 has for no effect of a command.
+/// The first number that the releases have for no effect of a command.
 const UNKNOWN_EFFECT: u64 = 4;
-/// The first number that version 0.1 has for no table.
-const UNKNOWN_TABLE: u64 = 10;
 /// The table of keys.
 const KEYS: u64 = 0;
 /// More commands than a new node has executed.
 const COMMANDS_MAX: u64 = 100;
+
+/// The limits of what a release can read.
+struct Release {
+    name: &'static str,
+    /// The cluster version that its peers must state. Nodes of 0.1 state none.
+    version: Option<&'static str>,
+    /// The first number that it has for no table.
+    unknown_table: u64,
+    /// The first format of `IDENTITY` that it cannot read.
+    unknown_identity: u8,
+    /// An option that it does not have.
+    unknown_option: &'static str,
+}
+
+const RELEASE_0_1: Release = Release {
+    name: "0.1",
+    version: None,
+    unknown_table: 10,
+    unknown_identity: 4,
+    unknown_option: "other-cluster-secret",
+};
+const RELEASE_0_4: Release = Release {
+    name: "0.4",
+    version: Some("4"),
+    unknown_table: 22,
+    unknown_identity: 5,
+    unknown_option: "future-option",
+};
+
+impl Release {
+    /// Returns a peer that a node of this release accepts.
+    async fn meet(&self, cluster: &Cluster) -> Peer {
+        let peer = Peer::meet(cluster).await;
+        match self.version {
+            Some(version) => peer.saying_more(version),
+            None => peer,
+        }
+    }
+}
 
 /// Starts a node of the released version that knows the cluster secret.
 async fn start(scenario: &Scenario, released: &Path) -> Cluster {
@@ -30,12 +67,21 @@ async fn start(scenario: &Scenario, released: &Path) -> Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unknown_headers_are_ignored_and_unknown_messages_refused() {
-    let Some(released) = release("0.1") else { return };
+async fn unknown_headers_are_ignored_and_unknown_messages_refused_by_0_1() {
+    unknown_messages(&RELEASE_0_1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unknown_headers_are_ignored_and_unknown_messages_refused_by_0_4() {
+    unknown_messages(&RELEASE_0_4).await;
+}
+
+async fn unknown_messages(old: &Release) {
+    let Some(released) = release(old.name) else { return };
     let scenario = Scenario::begin("unknown-messages");
     scenario.phase("a node of the released version");
     let cluster = start(&scenario, &released).await;
-    let peer = Peer::meet(&cluster).await;
+    let peer = old.meet(&cluster).await;
     let (hello, nothing) = ("/peer/hello", || value(FORMAT, &[]));
 
     scenario.phase("more words, headers and signatures than it knows");
@@ -64,17 +110,26 @@ async fn unknown_headers_are_ignored_and_unknown_messages_refused() {
     assert_eq!(cluster.status(1).await.leader, Some(1), "nothing has happened");
 }
 
-/// So nothing unknown may be proposed before every member has a binary that knows it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_unknown_entry_is_acknowledged_and_stops_the_node_for_good() {
-    let Some(released) = release("0.1") else { return };
+async fn an_unknown_entry_is_acknowledged_and_stops_a_node_of_0_1() {
+    unknown_entries(&RELEASE_0_1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unknown_entry_is_acknowledged_and_stops_a_node_of_0_4() {
+    unknown_entries(&RELEASE_0_4).await;
+}
+
+/// The node never starts again, so nothing unknown may be proposed before every member has a binary that knows it.
+async fn unknown_entries(old: &Release) {
+    let Some(released) = release(old.name) else { return };
     let scenario = Scenario::begin("unknown-entries");
     for (name, effect) in
-        [("effect", number(UNKNOWN_EFFECT)), ("table", write(UNKNOWN_TABLE, b"name", b"row"))]
+        [("effect", number(UNKNOWN_EFFECT)), ("table", write(old.unknown_table, b"name", b"row"))]
     {
         scenario.phase(&format!("an entry with an unknown {name}"));
         let mut cluster = start(&scenario, &released).await;
-        let peer = Peer::meet(&cluster).await;
+        let peer = old.meet(&cluster).await;
         let last = last_entry(&cluster).await;
         let entry = command(0, (0, 0), &effect);
         let appended = append(last, std::slice::from_ref(&entry), 0);
@@ -90,15 +145,24 @@ async fn an_unknown_entry_is_acknowledged_and_stops_the_node_for_good() {
     }
 }
 
-/// So a row keeps its layout until the cluster's version is raised.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_row_with_a_new_layout_is_stored_and_cannot_be_read() {
-    let Some(released) = release("0.1") else { return };
+async fn a_row_with_a_new_layout_is_stored_and_cannot_be_read_by_0_1() {
+    unknown_layout(&RELEASE_0_1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_row_with_a_new_layout_is_stored_and_cannot_be_read_by_0_4() {
+    unknown_layout(&RELEASE_0_4).await;
+}
+
+/// So a row keeps its layout until the cluster's version is raised.
+async fn unknown_layout(old: &Release) {
+    let Some(released) = release(old.name) else { return };
     let scenario = Scenario::begin("unknown-layout");
     scenario.phase("a key whose row has another format");
     let cluster = start(&scenario, &released).await;
     cluster.create_bucket(1, "b", "").await;
-    let peer = Peer::meet(&cluster).await;
+    let peer = old.meet(&cluster).await;
     let last = last_entry(&cluster).await;
     let effect = write(KEYS, b"k", &value(FORMAT + 1, &[]));
     // One of them follows the command that created the bucket. The others change nothing.
@@ -118,10 +182,19 @@ async fn last_entry(cluster: &Cluster) -> (u64, u64) {
     (status.term, status.last_log_index.unwrap())
 }
 
-/// So a directory of a newer cluster is safe from an older binary.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn newer_files_are_refused_by_name() {
-    let Some(released) = release("0.1") else { return };
+async fn newer_files_are_refused_by_name_in_0_1() {
+    newer_files(&RELEASE_0_1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn newer_files_are_refused_by_name_in_0_4() {
+    newer_files(&RELEASE_0_4).await;
+}
+
+/// So a directory of a newer cluster is safe from an older binary.
+async fn newer_files(old: &Release) {
+    let Some(released) = release(old.name) else { return };
     let scenario = Scenario::begin("unknown-files");
     scenario.phase("a node of the released version, stopped");
     let mut cluster = start(&scenario, &released).await;
@@ -129,26 +202,27 @@ async fn newer_files_are_refused_by_name() {
     let file = |name: &str| cluster.data(1).join(name);
     let (identity, segment) = (file("IDENTITY"), file("log/segments/00000000000000000000.log"));
 
-    let raised = value(FORMAT + 1, &[numbers(&[2, 1]), bytes(b"instance")].concat());
+    let format = format!("format {}", old.unknown_identity);
+    let raised = value(old.unknown_identity, &[numbers(&[2, 1]), bytes(b"instance")].concat());
     let mut log = fs::read(&segment).unwrap();
     assert!(log.starts_with(b"KVDBLOG\x01"));
     log[7] = 2;
     for (name, file, newer, why) in [
-        ("an IDENTITY of format 4", &identity, raised, "format 4"),
+        ("an IDENTITY of a newer format", &identity, raised, format.as_str()),
         ("a log of another version", &segment, log, "does not begin as a segment"),
     ] {
         scenario.phase(name);
-        let old = fs::read(file).unwrap();
+        let original = fs::read(file).unwrap();
         fs::write(file, newer).unwrap();
         refuses(&mut cluster, why).await;
-        fs::write(file, old).unwrap();
+        fs::write(file, original).unwrap();
     }
 
     scenario.phase("a configuration file with an unknown entry");
     let config = scenario.dir().join("kvdb.toml");
-    fs::write(&config, "other-cluster-secret = \"new\"\n").unwrap();
+    fs::write(&config, format!("{} = \"new\"\n", old.unknown_option)).unwrap();
     cluster.process(1).set_flag("--config", &config.display().to_string());
-    refuses(&mut cluster, "other-cluster-secret").await;
+    refuses(&mut cluster, old.unknown_option).await;
     fs::write(&config, "").unwrap();
     cluster.restart(1);
     cluster.ready().await;

@@ -21,17 +21,22 @@ const VERSION: u64 = 4;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rolling_upgrade_from_0_1() {
-    rolling_upgrade("0.1", "IDENTITY: format 4").await;
+    rolling_upgrade("0.1", Some("IDENTITY: format 4")).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rolling_upgrade_from_0_2() {
-    rolling_upgrade("0.2", "install a newer one").await;
+    rolling_upgrade("0.2", Some("install a newer one")).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rolling_upgrade_from_0_3() {
-    rolling_upgrade("0.3", "install a newer one").await;
+    rolling_upgrade("0.3", Some("install a newer one")).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rolling_upgrade_from_0_4() {
+    rolling_upgrade("0.4", None).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -49,8 +54,14 @@ async fn snapshots_pass_to_and_from_0_3() {
     snapshots_pass("0.3").await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn snapshots_pass_to_and_from_0_4() {
+    snapshots_pass("0.4").await;
+}
+
 /// Upgrades a cluster under load, downgrades it, and upgrades it again. The release then rejects the data with `refusal`.
-async fn rolling_upgrade(name: &str, refusal: &str) {
+/// A release without one knows the newest cluster version: the raise changes nothing, and its binary can still return.
+async fn rolling_upgrade(name: &str, refusal: Option<&str>) {
     let Some(released) = release(name) else { return };
     let present = process::binary();
     let mut trial = Trial::begin("upgrade", Launch::of(3).binary(&released)).await;
@@ -68,7 +79,9 @@ async fn rolling_upgrade(name: &str, refusal: &str) {
     last.rotate_left(1);
     let (old, others) = last.split_last().unwrap();
     step(&mut trial, "upgrade again, the leader last", others, &present, &mut writes).await;
-    refuse_to_raise(&mut trial.cluster, *old).await;
+    if refusal.is_some() {
+        refuse_to_raise(&mut trial.cluster, *old).await;
+    }
     step(&mut trial, "the last one", &[*old], &present, &mut writes).await;
 
     trial.scenario.phase("raise the cluster's version");
@@ -81,13 +94,19 @@ async fn rolling_upgrade(name: &str, refusal: &str) {
     trial.load.more_acked(calls(), PATIENCE).await;
     let (scenario, mut cluster) = trial.end().await;
 
-    scenario.phase("the released binary refuses the data, and says why");
+    scenario.phase("start the released binary after the raise");
     cluster.stop(*old).await;
     cluster.process(*old).run_binary(&released);
     cluster.restart(*old);
-    let exit = cluster.process(*old).exited(PATIENCE).await;
-    let log = cluster.log_tail(*old);
-    assert!(!exit.success() && log.contains(refusal), "{log}");
+    if let Some(refusal) = refusal {
+        let exit = cluster.process(*old).exited(PATIENCE).await;
+        let log = cluster.log_tail(*old);
+        assert!(!exit.success() && log.contains(refusal), "{log}");
+    } else {
+        cluster.ready().await;
+        cluster.agree().await;
+        cluster.stop(*old).await;
+    }
     cluster.process(*old).run_binary(&present);
     cluster.restart(*old);
     cluster.ready().await;
@@ -177,7 +196,7 @@ async fn snapshots_pass(name: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_version_waits_for_every_member() {
+async fn the_version_waits_for_every_member_to_leave_0_1() {
     let Some(released) = release("0.1") else { return };
     let present = process::binary();
     let scenario = Scenario::begin("raise");
@@ -236,7 +255,7 @@ async fn the_version_waits_for_every_member() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn apps_wait_for_the_raise() {
+async fn apps_wait_for_the_raise_from_0_2() {
     let Some(released) = release("0.2") else { return };
     let scenario = Scenario::begin("apps-gate");
     let mut cluster = Launch::of(3).binary(&released).start(&scenario).await;
@@ -333,7 +352,7 @@ async fn what_0_3_cannot_read_waits_for_the_raise() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn named_tokens_rotations_and_causes_of_jobs_wait_for_the_raise() {
+async fn named_tokens_rotations_and_causes_of_jobs_wait_for_the_raise_from_0_3() {
     let Some(released) = release("0.3") else { return };
     let scenario = Scenario::begin("teams-gate");
     let mut cluster = Launch::of(1).binary(&released).start(&scenario).await;
@@ -373,7 +392,7 @@ async fn named_tokens_rotations_and_causes_of_jobs_wait_for_the_raise() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_verdict_covers_the_disk_and_the_clock_of_a_released_node() {
+async fn the_verdict_covers_the_disk_and_the_clock_of_a_node_of_0_3() {
     let Some(released) = release("0.3") else { return };
     let scenario = Scenario::begin("mixed-verdict");
     let mut lab = Lab::new(Isolation::Plain("only clocks".to_owned()), scenario.dir()).unwrap();
@@ -409,7 +428,7 @@ async fn the_verdict_covers_the_disk_and_the_clock_of_a_released_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn indexes_wait_for_the_raise_and_then_cover_the_records_of_a_release() {
+async fn indexes_wait_for_the_raise_and_then_cover_the_records_of_0_3() {
     let Some(released) = release("0.3") else { return };
     let scenario = Scenario::begin("index-gate");
     let mut cluster = Launch::of(1).binary(&released).start(&scenario).await;

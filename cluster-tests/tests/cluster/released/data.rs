@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use cluster_tests::cluster::Cluster;
 use cluster_tests::launch::{CLUSTER_SECRET, Launch};
 use cluster_tests::place::Place;
 use cluster_tests::process;
 use cluster_tests::scenario::Scenario;
+use cluster_tests::wait::{self, holds};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -18,6 +20,10 @@ use super::{path, read};
 const IDEMPOTENCY_SECONDS: u64 = 300_000_000;
 
 const VERSION_3: &str = "format-4-version-3";
+const VERSION_4: &str = "format-4-version-4";
+
+/// Maximum wait for a migration or for due jobs.
+const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A request, and what the released version answered.
 #[derive(Deserialize)]
@@ -26,6 +32,9 @@ struct Exchange {
     path: String,
     headers: BTreeMap<String, String>,
     send: String,
+    /// True if the status is 503 until work in the background has finished.
+    #[serde(default)]
+    waits: bool,
     status: u16,
     answer_headers: BTreeMap<String, String>,
     /// The body, a character from U+0000 to U+00FF for each byte.
@@ -45,6 +54,11 @@ async fn data_of_format_4_opens_whole() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_of_cluster_version_3_opens_whole() {
     opens_whole("0.3", VERSION_3).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn data_of_cluster_version_4_opens_whole() {
+    opens_whole("0.4", VERSION_4).await;
 }
 
 async fn opens_whole(release: &str, format: &str) {
@@ -72,20 +86,35 @@ async fn opens_whole(release: &str, format: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_of_format_1_restores_whole() {
-    restores_whole("0.2", "format-4").await;
+    restores_whole("0.2", "format-4", "backup", &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_of_format_2_restores_whole() {
-    restores_whole("0.3", VERSION_3).await;
+    restores_whole("0.3", VERSION_3, "backup", &[]).await;
 }
 
-async fn restores_whole(release: &str, format: &str) {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_of_cluster_version_4_restores_whole() {
+    restores_whole("0.4", VERSION_4, "backup", &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_encrypted_backup_restores_whole() {
+    restores_whole("0.4", VERSION_4, "backup-encrypted", &["--backup-key-file", "backup.key"])
+        .await;
+}
+
+async fn restores_whole(release: &str, format: &str, archive: &str, options: &[&str]) {
     let scenario = Scenario::begin("released-backup");
-    unpack(&scenario, &path(release, format).join("backup.tar.gz"));
+    unpack(&scenario, &path(release, format).join(format!("{archive}.tar.gz")));
     for args in ["backup verify backup --all", "restore --from backup --data d"] {
-        let output =
-            process::command().args(args.split(' ')).current_dir(scenario.dir()).output().unwrap();
+        let output = process::command()
+            .args(args.split(' '))
+            .args(options)
+            .current_dir(scenario.dir())
+            .output()
+            .unwrap();
         assert!(output.status.success(), "{args}: {output:?}");
     }
     let cluster = start(&scenario).await;
@@ -103,13 +132,19 @@ async fn restores_whole(release: &str, format: &str) {
         format!("{exchange}\n")
     });
     check_answers(&cluster, 1, &reads.collect::<String>()).await;
+    // The responses to the writes of earlier releases have revisions from before the restore.
+    if format == VERSION_4 {
+        check_answers(&cluster, 1, &read(release, &format!("{format}/writes.jsonl"))).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn exports_of_every_format_import_whole() {
     let scenario = Scenario::begin("released-export");
     let cluster = Launch::of(1).start(&scenario).await;
-    for (bucket, release, format) in [("two", "0.2", "format-4"), ("three", "0.3", VERSION_3)] {
+    for (bucket, release, format) in
+        [("two", "0.2", "format-4"), ("three", "0.3", VERSION_3), ("four", "0.4", VERSION_4)]
+    {
         let file = path(release, format).join("export.jsonl");
         let (then, now) = import_and_export(&cluster, bucket, &file, &["--signing-key", "g"]);
         then.iter().zip(&now).for_each(|(then, now)| assert_eq!(then, now));
@@ -117,17 +152,41 @@ async fn exports_of_every_format_import_whole() {
     }
 
     let file = path("0.3", VERSION_3).join("export-app.jsonl");
-    let (mut then, mut now) = import_and_export(&cluster, "app", &file, &[]);
+    let (then, mut now) = import_and_export_app(&cluster, "app", &file);
+    // Unlike today's, this export has no line for the job that `app.toml` declares.
+    let declared = now.iter().position(|line| line["job"]["id"] == "app:leap");
+    now.remove(declared.expect("the import has scheduled the declared job"));
+    assert_eq!((then.len(), &then), (13, &now));
+
+    for (name, lines) in [("export-app", 14), ("export-indexes", 624)] {
+        let file = path("0.4", VERSION_4).join(format!("{name}.jsonl"));
+        let (then, now) = import_and_export_app(&cluster, name, &file);
+        then.iter().zip(&now).for_each(|(then, now)| assert_eq!(then, now));
+        assert_eq!((then.len(), now.len()), (lines, lines));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_imported_bucket_has_its_indexes_migrations_and_jobs() {
+    let scenario = Scenario::begin("released-import");
+    let cluster = Launch::of(1).start(&scenario).await;
+    let file = path("0.4", VERSION_4).join("export-indexes.jsonl");
+    let import = ["bucket", "import", "teamcopy", file.to_str().unwrap(), "--secret-key", "s"];
+    let imported = cluster.cli(1, &import);
+    assert!(imported.success, "{imported:?}");
+    check_answers(&cluster, 1, &read("0.4", &format!("{VERSION_4}/imported.jsonl"))).await;
+}
+
+/// Like [`import_and_export`], without the fields that differ between an app and its copy.
+fn import_and_export_app(cluster: &Cluster, bucket: &str, file: &Path) -> (Vec<Value>, Vec<Value>) {
+    let (mut then, mut now) = import_and_export(cluster, bucket, file, &[]);
     // An export has the names of secrets, but no values to import. A push has its own time and version.
     for line in then.iter_mut().chain(&mut now) {
         for (part, field) in [("policy", "secrets"), ("app", "time"), ("app", "version")] {
             line.get_mut(part).map(|part| part.as_object_mut().unwrap().remove(field));
         }
     }
-    // Unlike today's, this export has no line for the job that `app.toml` declares.
-    let declared = now.iter().position(|line| line["job"]["id"] == "app:leap");
-    now.remove(declared.expect("the import has scheduled the declared job"));
-    assert_eq!((then.len(), &then), (13, &now));
+    (then, now)
 }
 
 /// Returns the lines of an export, and of the export of the bucket into which it is imported.
@@ -172,6 +231,14 @@ async fn start(scenario: &Scenario) -> Cluster {
     cluster
 }
 
+/// Removes the times that a list of tokens gains when the recorded requests use them.
+fn without_last_used(answer: &str) -> String {
+    let mut parts = answer.split(r#","last_used":"#);
+    let first = parts.next();
+    let rest = parts.map(|part| part.trim_start_matches(|c: char| c.is_ascii_digit()));
+    first.into_iter().chain(rest).collect()
+}
+
 /// Asks a node what the released version was asked, and compares the answers.
 async fn check_answers(cluster: &Cluster, id: u64, exchanges: &str) {
     let mut failures = Vec::new();
@@ -182,12 +249,19 @@ async fn check_answers(cluster: &Cluster, id: u64, exchanges: &str) {
         for (name, value) in headers {
             call = call.header(name, value);
         }
+        if exchange.waits {
+            wait::until(path, PATIENCE, async || {
+                let reply = call.clone().send().await.map_err(|failure| failure.reason)?;
+                holds(reply.status != 503, || reply.to_string())
+            })
+            .await;
+        }
         let reply = call.send().await.unwrap_or_else(|failure| panic!("{}", failure.reason));
         let answer: String = reply.body.iter().copied().map(char::from).collect();
         let mut headers = exchange.answer_headers.iter();
         let same = reply.status == exchange.status
             && headers.all(|(name, value)| reply.header(name) == Some(value))
-            && answer == exchange.answer;
+            && without_last_used(&answer) == exchange.answer;
         if !same {
             failures.push(format!("node {id}: {method} {path}\n  then: {line}\n  now: {reply}"));
         }

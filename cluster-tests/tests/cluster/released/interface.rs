@@ -107,14 +107,19 @@ fn commands_and_their_options_are_still_there() {
         commands += 1;
     }
     assert_none(&missing);
-    assert_eq!(commands, 22 + 59 + 87);
+    assert_eq!(commands, 22 + 59 + 87 + 106);
 }
 
 /// A definition may gain parameters, fields and alternatives, but keeps each of its words in order.
 #[test]
 fn lua_definitions_are_still_there() {
+    check_definitions("0.3");
+    check_definitions("0.4");
+}
+
+fn check_definitions(release: &str) {
     let today = run(&["types", "-"]);
-    let (then, today) = (definitions(&read("0.3", "interface/kvdb.d.luau")), definitions(&today));
+    let (then, today) = (definitions(&read(release, "interface/kvdb.d.luau")), definitions(&today));
     let is_there = |(name, words): &(String, Vec<String>)| {
         today.iter().filter(|(other, _)| other == name).any(|(_, today)| {
             let mut today = today.iter();
@@ -146,6 +151,7 @@ fn configuration_is_still_read_and_means_the_same() {
     check_configuration("0.1", 35);
     check_configuration("0.2", 50);
     check_configuration("0.3", 60);
+    check_configuration("0.4", 62);
 }
 
 fn check_configuration(release: &str, options: usize) {
