@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use serde::Serialize;
 use sha2::{Digest, Sha256};
 
 use super::fetch::{Fetch, Fetched};
@@ -40,7 +41,7 @@ pub struct HttpRequest {
 }
 
 /// A parameter of the query, or a field of a form.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Field {
     /// Its name.
     pub name: String,
@@ -51,7 +52,7 @@ pub struct Field {
 }
 
 /// A file as its client describes it.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Upload {
     /// Its name, without a folder.
     pub name: String,

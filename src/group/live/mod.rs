@@ -33,7 +33,7 @@ use super::runner::Next;
 use crate::encoding;
 use crate::error::Result;
 use crate::kv::{BucketId, BucketName, Credential, Transaction};
-use crate::script::{HttpRequest, REMOTE_ADDR, Rerun, ScriptCall};
+use crate::script::{AppRequest, HttpRequest, REMOTE_ADDR, Rerun, ScriptCall};
 pub use audience::Ending;
 use costs::{Budget, Costs};
 use query::Query;
@@ -78,8 +78,12 @@ impl LiveCall {
         let mut vars = (*self.call.vars).clone();
         vars.remove(REMOTE_ADDR);
         let request = HttpRequest { headers: Arc::default(), ..(*self.call.request).clone() };
-        let app = request.app.as_ref().map(|app| (&app.base, &app.query, app.bound_to));
-        let parts = (self.bucket, &self.credential, &request.path, &vars, app);
+        // No `..` here: whoever adds a field must decide whether it separates viewers.
+        let HttpRequest { method, path, body, fields, app, headers: _, cause: _ } = &request;
+        let app = app.as_ref().map(|AppRequest { base, query, bound_to, form_error, route: _ }| {
+            (base, query, bound_to, form_error)
+        });
+        let parts = (self.bucket, &self.credential, method, path, body, fields, &vars, app);
         let key = Sha256::digest(encoding::encode(&parts)?).into();
         let call = ScriptCall::new(self.call.name.clone(), vars, request);
         let call = ScriptCall { rerun: Some(Rerun::Shared), ..call };
@@ -133,5 +137,37 @@ impl Group {
             _ = stopping.wait_for(|stopping| *stopping) => {}
             () = is_outdated => {}
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kv::ScriptName;
+    use crate::script::Field;
+
+    /// The key of `?doc=FIRST&doc=pub` for a client.
+    fn key(first: &'static str, client: &'static str) -> SharingKey {
+        let field = |value| Field { name: "doc".to_owned(), value: Bytes::from(value), file: None };
+        let request = HttpRequest {
+            fields: vec![field(first), field("pub")],
+            headers: [("user-agent".to_owned(), client.to_owned())].into(),
+            ..HttpRequest::default()
+        };
+        let vars = [("doc".to_owned(), "pub".into()), (REMOTE_ADDR.to_owned(), client.into())];
+        let live = LiveCall {
+            name: BucketName::parse("b").unwrap(),
+            bucket: BucketId(1),
+            call: ScriptCall::new(ScriptName::parse("multi").unwrap(), vars.into(), request),
+            credential: Credential::NONE,
+            route_check: None,
+        };
+        live.shared().unwrap().0
+    }
+
+    #[test]
+    fn viewers_share_a_query_only_if_all_values_of_a_parameter_are_equal() {
+        assert_eq!(key("ann", "one"), key("ann", "two"));
+        assert_ne!(key("ann", "one"), key("bob", "one"));
     }
 }
