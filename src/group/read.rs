@@ -105,7 +105,9 @@ impl Group {
         // The age comes first: an answer that arrives after the view says nothing about it.
         let (age, view) = (self.0.raft.state_age(), self.0.state.view());
         let id = store::bucket_id(&*view, bucket)?.ok_or_else(missing)?;
-        let txn = transaction::read_only(view, id, 0)?.ok_or_else(missing)?;
+        let mut txn = transaction::read_only(view, id, 0)?.ok_or_else(missing)?;
+        // The caller chooses a stale read, and must not be able to set a script's clock back with it.
+        txn.clock = self.leader_now_ms();
         let age = age.unwrap_or_else(|| self.age_by_clock(txn.now()));
         Ok((txn, age))
     }

@@ -59,7 +59,7 @@ pub struct Transaction {
     /// a write needs the row that it replaces.
     recent: VecDeque<(Row, Option<Bytes>)>,
     now: u64,
-    clock: u64,
+    pub(crate) clock: u64,
     saw_pending_expiry: bool,
     readonly: bool,
     /// The policy, after it was first read.
@@ -223,6 +223,7 @@ impl Transaction {
     }
 
     /// The node's clock when the transaction began. After a clock was set back, it is behind [`Transaction::now`].
+    /// In a stale read it is ahead, because that expires rows by the bucket's time.
     #[must_use]
     pub fn clock(&self) -> u64 {
         self.clock

@@ -250,7 +250,7 @@ async fn a_step_of_one_wall_clock_moves_no_time_but_that_of_a_node_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn stale_reads_need_no_leader_and_say_their_age() {
+async fn stale_reads_need_no_leader_and_say_their_age_timed() {
     let dir = tempfile::tempdir().unwrap();
     let bucket = BucketName::parse("b").unwrap();
     let nodes = start(&dir, 3).await;

@@ -91,7 +91,7 @@ impl Host {
         call.call.job.iter().flat_map(|job| &job.secrets).for_each(|value| secrets.add(value));
         let fetches = call.call.passwords.is_some().then(|| Replay::new(&call.call.fetched));
         *self.session.borrow_mut() = Some(Box::new(Session {
-            now: fetches.as_ref().and_then(Replay::time).unwrap_or(txn.now()),
+            now: fetches.as_ref().and_then(Replay::time).unwrap_or(txn.now().max(txn.clock())),
             fetches,
             placeholders: Placeholders::default(),
             txn,

@@ -180,7 +180,7 @@ async fn a_shared_query_splits_once_it_reads_an_input_of_its_client() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_logout_an_expiry_and_a_revocation_end_only_their_streams() {
+async fn a_logout_an_expiry_and_a_revocation_end_only_their_streams_timed() {
     // Without sweeps, only a query's own timer can notice an expiry.
     let launch = Launch::of(3).flag("--task-intervals", "expiry=10y");
     let shop = Shop::with_live_app("live-access", launch).await;
@@ -311,7 +311,7 @@ async fn a_client_that_does_not_read_skips_versions_and_delays_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn slow_queries_of_one_bucket_delay_no_other() {
+async fn slow_queries_of_one_bucket_delay_no_other_timed() {
     let launch = Launch::of(1).flag("--script-time-ms", 60_000).flag("--script-fuel", 1u64 << 50);
     let shop = Shop::with_live_app("live-fair", launch).await;
     shop.cluster.create_bucket(1, "hog", "").await;
@@ -334,6 +334,40 @@ async fn slow_queries_of_one_bucket_delay_no_other() {
         shop.on_host("GET /once").expect(200).await;
         shop.request("GET /hog/scripts/quick").expect(200).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn viewers_with_different_repeated_parameters_get_their_own_responses() {
+    let shop = Shop::start("live-repeated", Launch::of(1)).await;
+    let source =
+        "kvdb.live() for _, id in kvdb.values('doc') do kvdb.print(id, kvdb.get('n') or '') end";
+    shop.cluster.put_script_as(shop.node, "shop", "multi?readonly", source, Some("s")).await;
+    let mut streams = Vec::new();
+    for name in ["ann", "bob"] {
+        let url = shop.cluster.at(shop.node, &format!("/shop/scripts/multi?doc={name}&doc=pub"));
+        let mut stream = Stream::open(url, &[("authorization", "Bearer s")]).await;
+        assert_eq!(stream.next().await, format!("{name}pub"));
+        streams.push((name, stream));
+    }
+    shop.set("n", "1").await;
+    for (name, stream) in &mut streams {
+        assert_eq!(stream.next().await, format!("{name}1pub1"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stale_read_does_not_set_the_clock_of_a_script_back() {
+    let shop = Shop::start("stale-clock", Launch::of(1)).await;
+    let source = "kvdb.print(kvdb.now())";
+    shop.cluster.put_script_as(shop.node, "shop", "now?readonly", source, Some("s")).await;
+    let now = async |consistency: &str| -> u64 {
+        let request = shop.request(&format!("GET /shop/scripts/now?consistency={consistency}"));
+        request.bearer("s").expect(200).await.text().parse().unwrap()
+    };
+    // The clock must move past the bucket's last write.
+    tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+    let times = [now("linearizable").await, now("stale").await, now("linearizable").await];
+    assert!(times.is_sorted(), "{times:?}");
 }
 
 type Socket = tokio_tungstenite::WebSocketStream<tokio::net::TcpStream>;
