@@ -1,13 +1,17 @@
 # All tasks have a target here; `make help` lists them. CI runs the same targets (.ci/run).
 
-SHELL := /bin/bash
+ifneq ($(shell uname -s),Linux)
+$(error KVdb builds and runs only on Linux: use a virtual machine, a container or WSL 2)
+endif
+
+SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
 
 # RocksDB is built once per machine, and the target directory is outside of the checkout, so a second clone
 # builds fast. `--env` only prints these paths; `make setup` does the work.
-where := $(shell PGO='$(PGO)' deploy/setup.sh --env)
-ifneq ($(.SHELLSTATUS),0)
+where := $(shell KVDB_CACHE='$(KVDB_CACHE)' deploy/setup.sh --env)
+ifeq ($(where),)
 $(error cannot build, see the message above)
 endif
 $(foreach pair,$(where),$(eval export $(pair)))
@@ -16,9 +20,11 @@ $(foreach pair,$(where),$(eval export $(pair)))
 PROFILE := test-release
 export KVDB_BIN := $(CARGO_TARGET_DIR)/$(PROFILE)/kvdb
 export PATH := $(KVDB_TOOLS)/bin:$(PATH)
-LATEST_RELEASE := 0.3
+RELEASES := 0.1 0.2 0.3 0.4
+LATEST_RELEASE := $(lastword $(RELEASES))
 # The release that mixed-version campaigns and the package test start from.
-export KVDB_RELEASED ?= $(KVDB_RELEASES)/kvdb-$(or $(RELEASE),$(LATEST_RELEASE))
+RELEASE ?= $(LATEST_RELEASE)
+export KVDB_RELEASED ?= $(KVDB_RELEASES)/kvdb-$(RELEASE)
 # With the whole workspace and one profile, each dependency has the same features everywhere and is compiled once.
 WORKSPACE := --locked --workspace --profile $(PROFILE)
 # Unit tests compile the whole crate again; optimising it would take longer than running them.
@@ -27,6 +33,10 @@ NEXTEST := .ci/nextest.sh --workspace --cargo-profile $(PROFILE) $(UNOPTIMISED)
 # Tests must not inherit the user's KVDB_, proxy and AWS variables. .ci/nextest.sh and deploy/test/run.sh use it too.
 ISOLATED := .ci/isolated.sh
 CLUSTER := $(ISOLATED) deploy/cluster.sh
+# BIN=path runs that binary instead of building one. The name is too common to take from the environment.
+HAS_BIN := $(and $(filter command,$(origin BIN)),$(BIN))
+RUN_BUILD := $(if $(HAS_BIN),,binary)
+RUN_BIN := $(if $(HAS_BIN),'$(patsubst ~/%,$(HOME)/%,$(BIN))',$(KVDB_BIN))
 
 DAILY := cluster status kill-leader stop run quick unit cluster-test test fix check jepsen
 help_rows = sed -n -e 's/^\# --- \(.*\)/|\1/p' -e 's/^\([a-z-]*\):[^\#]*\#\# \(.*\)/\1|\2/p' $(firstword $(MAKEFILE_LIST))
@@ -42,8 +52,8 @@ help:
 # --- Run
 
 .PHONY: cluster
-cluster: binary ## Start three nodes on this machine, with the example scripts and app; Ctrl-C stops them. TLS=1: with TLS
-	@TLS='$(TLS)' $(CLUSTER) up
+cluster: $(RUN_BUILD) ## Start three nodes on this machine, with the example scripts and app; Ctrl-C stops them. TLS=1; BIN=path skips the build
+	@KVDB_BIN=$(RUN_BIN) TLS='$(TLS)' $(CLUSTER) up
 
 .PHONY: status
 status: ## Show the state of the three nodes, and which one is the leader
@@ -58,32 +68,32 @@ stop: ## Stop a cluster that is still running
 	@$(CLUSTER) stop
 
 .PHONY: run
-run: binary ## Start one node on 127.0.0.1:7400, with its data in .kvdb/single
-	@$(KVDB_BIN) start --data .kvdb/single
+run: $(RUN_BUILD) ## Start one node on 127.0.0.1:7400, with its data in .kvdb/single
+	@$(RUN_BIN) start --data .kvdb/single
 
 # --- Build
 
 .PHONY: setup
-setup: ## Install missing tools and build RocksDB, once per machine; other targets run this
+setup: ## Install missing tools and RocksDB, and configure cargo; other targets run this. ROCKSDB=source compiles it
 	@deploy/setup.sh
 	@deploy/rocksdb.sh development
 
 .PHONY: binary
 binary: setup
-	@[ -e $(KVDB_BIN) ] || echo 'building KVdb once; with RocksDB, the first build takes about 15 minutes on 2 cores' >&2
+	@[ -e $(KVDB_BIN) ] || echo 'building KVdb once: about 8 minutes on 2 cores, the last 3 of them for the crate kvdb' >&2
 	@cargo build $(WORKSPACE) --bin kvdb
 
 .PHONY: build
-build: setup
+build: binary
 	@cargo build $(WORKSPACE) --bin kvdb --bin jepsen --bin operations --example corrupt-row
 
 # Releases, and all that is measured, take RocksDB with every optimisation, and need no library of the system's but glibc's.
-RELEASE_ENV := env -u ZSTD_SYS_USE_PKG_CONFIG ROCKSDB_LIB_DIR=$(ROCKSDB_RELEASE_LIB_DIR)
+RELEASE_ENV := env -u ZSTD_SYS_USE_PKG_CONFIG ROCKSDB_STATIC=1 ROCKSDB_LIB_DIR="$$(deploy/rocksdb.sh release-dir)"
 RELEASE_CARGO := $(RELEASE_ENV) cargo
 
 .PHONY: setup-release
-setup-release:
-	@deploy/setup.sh --release
+setup-release: setup
+	@deploy/rocksdb.sh release
 
 # The flags of a release; other profiles have none.
 profile_flags = flags=$$($(if $(filter release,$(1)),$(RELEASE_ENV) deploy/profile.sh,:)) && RUSTFLAGS="$${RUSTFLAGS:-} $$flags"
@@ -99,11 +109,17 @@ setup-package:
 
 # Packs the release build, unless the command line names a PROFILE.
 PACKAGE_PROFILE := $(if $(filter command,$(origin PROFILE)),$(PROFILE),release)
+PACKAGES_DIR := $(or $(PACKAGES),$(CARGO_TARGET_DIR)/$(PACKAGE_PROFILE)/packages)
 
 .PHONY: package
-package: setup setup-release setup-package package-clients ## Make a Debian package, a tarball, a container image and the clients' packages
+package: setup setup-release setup-package package-clients ## Make a Debian package, a tarball, a container image and the clients' packages, with checksums; PACKAGES=dir
 	@$(call profile_flags,$(PACKAGE_PROFILE)) $(RELEASE_CARGO) build --locked --workspace --bin kvdb --profile $(PACKAGE_PROFILE)
 	@deploy/package/build.sh $(CARGO_TARGET_DIR)/$(PACKAGE_PROFILE)/kvdb
+	@$(MAKE) --no-print-directory checksums
+
+.PHONY: checksums
+checksums:
+	@cd '$(PACKAGES_DIR)' && sha256sum -- kvdb* >SHA256SUMS && echo "$$PWD/SHA256SUMS"
 
 # Needs no Rust build.
 .PHONY: package-clients
@@ -111,7 +127,7 @@ package-clients:
 	@deploy/setup.sh --client-package
 	@deploy/tools.sh packages deploy/package
 	@PATH=$(KVDB_TOOLS)/package/bin:$(KVDB_TOOLS)/package/node_modules/.bin:$$PATH \
-		deploy/package/clients.sh $(or $(PACKAGES),$(CARGO_TARGET_DIR)/$(PACKAGE_PROFILE)/packages)
+		deploy/package/clients.sh '$(PACKAGES_DIR)'
 
 # --- Check
 
@@ -129,41 +145,54 @@ quick-test: setup-nextest setup-tests
 
 .PHONY: build-tests
 build-tests: build setup-nextest
+	@compgen -G '$(CARGO_TARGET_DIR)/$(PROFILE)/deps/cluster-*' >/dev/null || echo 'building the tests once: about 3 minutes on 2 cores' >&2
 	@cargo nextest run --locked --workspace --cargo-profile $(PROFILE) $(UNOPTIMISED) --tests --no-run
 
 .PHONY: test
-test: build setup-nextest setup-tests ## Run the unit tests and the cluster tests
-	@$(NEXTEST) --tests
+test: build-tests setup-tests ## Run the unit tests and the cluster tests that have no time limits
+	@KVDB_TEST_IN_MEMORY=1 $(NEXTEST) --tests
 
 .PHONY: check
 check: ## Run everything that CI runs; needs root and the git history
 	@.ci/run
 
+.PHONY: check-full
+check-full: ## Run CI and the nightly checks: the whole outside suites, more campaigns, rustdoc, and the harness's own tests
+	@.ci/run test-nightly nightly-campaigns docs
+
 .PHONY: release-check
-release-check: ## Run every check that CI omits, with fresh seeds or SEED=n; one to two hours, as root
-	@seed=$(or $(SEED),$$((SRANDOM % 1000000))); KVDB_NO_SKIPS=1 .ci/steps.sh release-check advisories test-full package-test bench-check \
+release-check: ## Run every check, with fresh seeds or SEED=n; two to three hours, as root
+	@seed=$(or $(SEED),$$((SRANDOM % 1000000))); KVDB_NO_SKIPS=1 .ci/steps.sh release-check advisories check-full \
+		test-releases release-campaigns test-full bench-check \
 		"fuzz SEED=$$seed" "operations SEED=$$seed SEEDS=40" "faults FAILPOINTS=1 SEED=$$seed" \
-		"jepsen FAILPOINTS=1 MINUTES=5 SEED=$$seed" "mutants SEED=$$seed"
+		"jepsen FAILPOINTS=1 MINUTES=5 SEED=$$seed" "mutants SEED=$$seed" package-test
 
 .PHONY: unit
 unit: setup setup-nextest ## Run the unit tests; T=executor selects by name
-	@$(NEXTEST) --tests -E 'kind(lib)' $(T)
+	@$(NEXTEST) --tests -E 'kind(lib)' $(if $(T),--ignore-default-filter $(T))
 
 .PHONY: cluster-test
 cluster-test: build setup-nextest setup-tests ## Run the cluster tests; T=failover selects by name, V=1 shows their output
 	@$(NEXTEST) --test cluster $(if $(T),--ignore-default-filter $(T)) $(if $(V),--no-capture)
 
 .PHONY: test-extra
-test-extra: build setup-nextest setup-released setup-clients ## Test upgrades from the releases, real clients, outside suites and the benchmark's code
-	@.ci/nextest.sh --workspace --exclude kvdb --cargo-profile $(PROFILE) \
-		--lib --test cluster --test end --ignore-default-filter -E 'not default()' $(T)
+test-extra: build setup-nextest setup-released setup-clients ## Run the tests that CI adds: time limits, the upgrade from the latest release, samples of the outside suites
+	@$(NEXTEST) --tests --profile ci $(T)
+
+.PHONY: test-nightly
+test-nightly: build setup-nextest setup-released setup-clients ## Run the tests that check-full adds; T=console selects by name
+	@$(NEXTEST) --tests --profile nightly $(T)
+
+.PHONY: test-releases
+test-releases: build setup-nextest setup-all-released ## Test upgrades from the releases before the latest
+	@$(NEXTEST) --tests --profile releases $(T)
 
 .PHONY: test-full
-test-full: build setup-nextest setup-released setup-clients ## Run the long tests at their full size; other targets run them smaller
+test-full: build setup-nextest setup-all-released setup-clients ## Run the long tests at their full size; other targets run them smaller
 	@KVDB_TEST_FULL=1 .ci/nextest.sh --workspace --exclude kvdb --cargo-profile $(PROFILE) --test cluster --profile full $(T)
 
 .PHONY: lint
-lint: setup-lint ## Lint and type-check shell, Python and JavaScript files
+lint: setup-lint ## Lint and type-check shell, Python and JavaScript files, and the workflows
 	@.ci/lint.sh
 
 .PHONY: lint-test
@@ -195,10 +224,17 @@ advisories: setup-deny
 tidy: ## Check the architecture: imports between modules, lengths of files, links
 	@cargo test --locked --quiet --profile $(PROFILE) --package tidy --test tidy
 
-.PHONY: setup-lint setup-deny setup-nextest setup-tests setup-released setup-clients
+.PHONY: setup-lint setup-deny setup-nextest setup-tests setup-released setup-all-released setup-clients
 setup-lint:
 	@deploy/setup.sh --lint
 	@deploy/tools.sh packages .ci/lint
+	@deploy/tools.sh conda actionlint 1.7 || echo 'setup: install actionlint or micromamba, to lint the workflows' >&2
+
+# For the workflows: their image has a minimal Rust, and their checkout belongs to another user.
+.PHONY: setup-runner
+setup-runner:
+	@rustup component add clippy rustfmt
+	@git config --global --add safe.directory '$(CURDIR)'
 
 setup-deny:
 	@deploy/tools.sh crate cargo-deny 0.18.9
@@ -206,12 +242,15 @@ setup-deny:
 setup-nextest:
 	@deploy/tools.sh crate cargo-nextest 0.9.128
 
-# Tests report what these three could not install as skipped.
+# Tests report what these could not install as skipped.
 setup-tests:
 	@deploy/setup.sh --tests
 
 setup-released: binary
-	@deploy/setup.sh --released
+	@deploy/released.sh tests $(RELEASE)
+
+setup-all-released: binary
+	@deploy/released.sh tests $(RELEASES)
 
 setup-clients:
 	@deploy/setup.sh --python || echo 'setup: install Python, or the outside suites will be skipped' >&2
@@ -220,15 +259,16 @@ setup-clients:
 	@deploy/tools.sh packages cluster-tests/tests/outside || echo 'setup: the outside suites will be skipped' >&2
 
 .PHONY: smoke
-smoke: binary
-	@$(CLUSTER) smoke
+smoke: $(RUN_BUILD)
+	@KVDB_BIN=$(RUN_BIN) $(CLUSTER) smoke
 
 .PHONY: package-test
-package-test: binary setup-package ## Test the packages, the image and the manifests of deploy/; as root. K=kubernetes selects, RELEASE=0.2
+package-test: setup-package ## Test the packages, the image and the manifests of deploy/; as root. K=kubernetes selects, RELEASE=0.2
 	@deploy/setup.sh --deploy
 	@deploy/tools.sh conda rclone 1.65 || echo 'setup: install rclone 1.65 or later, or its test will be skipped' >&2
-	@deploy/setup.sh --released
-	@deploy/test/run.sh $(KVDB_BIN) $(if $(K),-k $(K))
+	@# Packages run on a bare system, so both binaries need the static RocksDB.
+	@$(MAKE) --no-print-directory setup-released ROCKSDB=source KVDB_RELEASES=$(KVDB_RELEASES)/static
+	@KVDB_RELEASED=$(KVDB_RELEASES)/static/kvdb-$(RELEASE) deploy/test/run.sh $(KVDB_BIN) $(if $(K),-k $(K))
 
 # --- Inject faults
 
@@ -253,12 +293,17 @@ jepsen: $(JEPSEN_BUILD) $(if $(filter mixed,$(KNOBS)),setup-released) ## Run a f
 
 SHORT = $(JEPSEN) run --seed 20261124 --seconds 20
 
-# The campaigns of CI, always with the same faults. Several at a time: each has its own namespaces, and limits its request rate.
-.PHONY: short-campaigns
+# The campaigns of each tier, always with the same faults. Several at a time: each has its own namespaces, and limits its request rate.
+TOGETHER := --no-print-directory --jobs 4 --keep-going --output-sync
+.PHONY: short-campaigns nightly-campaigns release-campaigns
 short-campaigns: build setup-lab setup-released
-	@$(MAKE) --no-print-directory --jobs 4 --keep-going --output-sync \
-		short-drawn-20261126 short-operations short-drawn-20261124 short-mixed-0.3 short-jobs-and-watches short-indexes \
-		short-mixed-0.2 short-mixed-0.1
+	@$(MAKE) $(TOGETHER) short-drawn-20261124 short-mixed-$(LATEST_RELEASE)
+
+nightly-campaigns: build setup-lab
+	@$(MAKE) $(TOGETHER) short-drawn-20261126 short-operations short-jobs-and-watches short-indexes
+
+release-campaigns: build setup-lab setup-all-released
+	@$(MAKE) $(TOGETHER) $(addprefix short-mixed-,$(filter-out $(LATEST_RELEASE),$(RELEASES)))
 
 short-drawn-%:
 	@$(JEPSEN) run --seed $* --seconds 20 --reports $(REPORTS)-$* --histories 2
@@ -297,7 +342,7 @@ build-mutants: build
 	@cargo build $(WORKSPACE) --bin kvdb # restores the binary without bugs
 
 .PHONY: mutants mutants-campaign mutants-tests mutants-operations
-mutants: build-mutants setup-lab setup-nextest setup-released ## Check that campaigns and tests catch planted bugs; BY=campaign|tests|operations, and with it MUTANTS=a,b
+mutants: build-mutants setup-lab setup-nextest setup-all-released ## Check that campaigns and tests catch planted bugs; BY=campaign|tests|operations, and with it MUTANTS=a,b
 	@.ci/steps.sh mutants $(addprefix mutants-,$(or $(BY),campaign tests operations))
 
 # In three parts at once, because a campaign mostly waits. Named mutants run one after the other.
@@ -326,6 +371,7 @@ fuzz: setup setup-nextest ## Test generated requests, scripts and bytes under Ad
 # Measures the release build, unless the command line names a PROFILE.
 BENCH_PROFILE := $(if $(filter command,$(origin PROFILE)),$(PROFILE),release)
 BENCH := $(ISOLATED) $(CARGO_TARGET_DIR)/$(BENCH_PROFILE)/bench
+KVDB_RELEASED_FAST ?= $(KVDB_RELEASES)/kvdb-$(LATEST_RELEASE)-optimised$(if $(filter 0,$(PGO)),-without-pgo)
 
 .PHONY: setup-bench
 setup-bench: setup
@@ -343,7 +389,7 @@ ifdef LIST
 	@cargo build $(WORKSPACE) --bin bench
 	@$(CARGO_TARGET_DIR)/$(PROFILE)/bench rows
 else
-	@$(if $(or $(findstring released,$(ROWS)),$(if $(ROWS),,all)),deploy/setup.sh --released-fast)
+	@$(if $(or $(findstring released,$(ROWS)),$(if $(ROWS),,all)),$(RELEASE_ENV) deploy/released.sh bench $(LATEST_RELEASE) $(KVDB_RELEASED_FAST))
 	@# make forwards signals to the process that it started: `exec` makes that the benchmark, not a shell.
 	@exec env KVDB_BIN=$(CARGO_TARGET_DIR)/$(BENCH_PROFILE)/kvdb KVDB_RELEASED=$(KVDB_RELEASED_FAST) $(BENCH) run $(if $(QUICK),--quick) \
 		$(call comma_flag,ROWS,rows) $(call comma_flag,ROUNDS,rounds) $(call comma_flag,SECONDS,seconds)

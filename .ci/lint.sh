@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Lints shell, Python, JavaScript and TypeScript files, and type-checks those that are not tests. Reports all findings.
+# Lints shell, Python, JavaScript and TypeScript files and the workflows, and type-checks those that are not tests. Reports all findings.
 #
 # usage: .ci/lint.sh [DIRECTORY]    the checkout by default; `make lint` installs the tools first
 set -euo pipefail
@@ -33,4 +33,5 @@ check "$sources" '\.py$' mypy --strict --cache-dir "$tools/mypy-cache"
 check "$all" '\.[cm]?[jt]s$' eslint --max-warnings 0 --config "$tools/eslint.config.mjs"
 check "$sources" '\.[cm]?[jt]s$' tsc --noEmit --strict --allowJs --checkJs --skipLibCheck --target es2022 \
     --module nodenext --typeRoots "$tools/node_modules/@types"
+check "$all" '^\.github/workflows/.*\.yml$' actionlint
 exit $code

@@ -8,11 +8,15 @@
 #
 # environment: KVDB_NO_SKIPS=1         a test that cannot run fails
 #              PROPTEST_RNG_SEED, SEED the seeds of generated cases; fixed by default
+#              KVDB_TEST_IN_MEMORY=1   unit tests keep their files in memory too, where a busy disk cannot stall them
 set -euo pipefail
 shopt -s lastpipe
 export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1} SEED=${SEED:-1}
 # Downloads may need the user's proxy, which nextest and the tests do not get.
 cargo fetch --locked --target "$(rustc --print host-tuple)"
+if [ -n "${KVDB_TEST_IN_MEMORY:-}" ] && read -r free options < <(findmnt -nbo AVAIL,OPTIONS /dev/shm | tail -n 1); then
+    ((free < 2 << 30)) || [[ $options == *noexec* ]] || export TMPDIR=/dev/shm
+fi
 skips=$(mktemp)
 trap 'rm -f "$skips"' EXIT
 [ -n "${KVDB_NO_SKIPS:-}" ] || export KVDB_SKIPS=$skips

@@ -5,6 +5,8 @@
 #
 # A step is a target with its variables, such as 'operations SEEDS=12'. The steps after --idle run beside those after --then,
 # on the processor time that these leave unused. Their output is printed last.
+#
+# environment: CPU_BUDGET   CPU seconds to compare the total with. Exceeding it is no failure, since machines differ
 set -euo pipefail
 cd "$(dirname "$0")/.."
 title=$1
@@ -54,6 +56,11 @@ fi
 
 echo
 cat "$work/results"
+awk -v budget="${CPU_BUDGET:-}" '{ total += $4 } END {
+    printf "%d s CPU in total", total
+    if (budget) printf ", %s the budget of %d s for a warm cache", (total > budget ? "OVER" : "within"), budget
+    print ""
+}' "$work/results"
 failed=$(awk '$1 != "ok" { printf " %s", $7 }' "$work/results")
 if [ -n "$failed" ] || [ "$(wc -l <"$work/results")" != $((${#first[@]} + ${#later[@]} + ${#idle[@]})) ]; then
     echo "$title FAILED after $SECONDS s:$failed"

@@ -118,9 +118,18 @@ pid_of() {
 
 runs() { pid_of "$1" >/dev/null; }
 
+# Checks the binary, which may be a name in the PATH, and makes its path absolute.
+need_binary() {
+    local found=$bin
+    command -v curl >/dev/null || die "curl is missing: install it, then run this again"
+    [ -f "$bin" ] || found=$(command -v -- "$bin") || die "no binary at '$bin': correct BIN, or omit it to build one"
+    bin=$(realpath -s -- "$found")
+    [ -x "$bin" ] || die "'$bin' is not executable: run \`chmod +x\` on it"
+    [[ $("$bin" --version) == 'kvdb '* ]] || die "'$bin' is not a kvdb binary that runs on this machine"
+}
+
 start_node() {
     local n=$1 flags=()
-    [ -x "$bin" ] || die "no binary at '$bin': run this with make"
     if [ -n "$ca" ]; then
         # `ask` follows no redirect to https: one example has one to another machine.
         flags=(--tls-cert "$dir/certs/node-$n.pem" --tls-key "$dir/certs/node-$n.key" --peer-tls-ca "$ca"
@@ -339,8 +348,11 @@ up() {
     # Not local: the EXIT trap runs after this function has returned.
     followers=()
     choose_standing
+    need_binary
     take_turn cluster
     need_free_ports
+    # `kill-leader` restarts the node with the same binary.
+    ln -sfn "$bin" "$dir/binary"
     choose_tls
     trap end_up INT TERM
     trap 'stop_nodes || true; kill "${followers[@]}" 2>/dev/null || true' EXIT
@@ -370,7 +382,7 @@ how_to_use() {
   In another terminal:
     curl ${ca:+--cacert $ca }-L '$(url 1)/$bucket/scripts/hello?name=you'
     make status; make kill-leader
-    export KVDB_URL=$(url 1) ${ca:+KVDB_CA=$PWD/$ca }PATH=\$PATH:${bin%/*}
+    export KVDB_URL=$(url 1) ${ca:+KVDB_CA=$PWD/$ca }PATH=\$PATH:$(printf %q "${bin%/*}")
     kvdb --help
 
   The admin key is '$admin_key'. The bucket '$bucket' has the scripts of $examples. Logs and data: $dir
@@ -392,6 +404,8 @@ kill_leader() {
 kill_leader_and_show() {
     local next
     choose_standing
+    bin=$(readlink "$dir/binary") || die "no cluster has run here: start one with \`make cluster\`"
+    need_binary
     kill_leader
     say "killed n$victim, the leader"
     until next=$(leader); do
@@ -552,6 +566,7 @@ end_smoke() {
 # Starts nodes without data, and has a function end the script.
 start_new() {
     local n
+    need_binary
     # Nodes of an earlier run that was killed.
     stop_nodes || true
     need_free_ports

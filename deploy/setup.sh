@@ -55,16 +55,41 @@ any() {
 # Servers are in /usr/sbin, which is not in an ordinary user's PATH.
 has_server() { PATH=$PATH:/usr/sbin command -v "$1" >/dev/null; }
 
-can_be_root() { [ "$(id -u)" = 0 ] || command -v sudo >/dev/null; }
+# sudo may be installed for other users only, and can ask for a password only in a terminal.
+can_be_root() {
+    [ "$(id -u)" = 0 ] || sudo -n true 2>/dev/null || { [ -t 0 ] && command -v sudo >/dev/null && sudo -v; }
+}
 
 as_root() {
     if [ "$(id -u)" = 0 ]; then "$@"; else sudo "$@"; fi
 }
 
+# Prints the command that installs Debian's packages on this distribution. The table has those that a build needs.
+install_command() {
+    local column command package
+    local names='g++ gcc-c++ gcc-c++ gcc
+        pkg-config pkgconf-pkg-config pkg-config pkgconf
+        libzstd-dev libzstd-devel libzstd-devel zstd
+        liblz4-dev lz4-devel liblz4-devel lz4
+        libclang-dev clang-devel clang-devel clang
+        ninja-build ninja-build ninja ninja'
+    if   command -v apt-get >/dev/null; then column=1 command='apt-get install'
+    elif command -v dnf     >/dev/null; then column=2 command='dnf install'
+    elif command -v zypper  >/dev/null; then column=3 command='zypper install'
+    elif command -v pacman  >/dev/null; then column=4 command='pacman -S'
+    else column=1 command="install the equivalents of Debian's"
+    fi
+    for package in "$@"; do
+        command+=" $(awk -v name="$package" -v column="$column" '$1 == name { name = $column; exit } END { print name }' <<<"$names")"
+    done
+    echo "$command"
+}
+
+can_install() { command -v apt-get >/dev/null && can_be_root; }
+
 # Installs Debian packages, or says what to do if that is not possible.
 install() {
-    command -v apt-get >/dev/null || die "install these packages first, then run this again: $*"
-    can_be_root || die "install these packages as root, then run this again: $*"
+    can_install || die "packages are missing. As root: $(install_command "$@")"
     say "installing $*"
     as_root apt-get update -qq
     as_root env DEBIAN_FRONTEND=noninteractive \
@@ -204,7 +229,7 @@ disable_new_services() {
 # occupy a port and use processor time. The subshell keeps the trap, and a `die`, from the rest of this script.
 without_services() (
     policy=/usr/sbin/policy-rc.d ours=''
-    if ! command -v apt-get >/dev/null || ! can_be_root; then
+    if ! can_install; then
         "$@"
         return
     fi
@@ -233,6 +258,11 @@ install_packages() {
     command -v pkg-config    >/dev/null || missing+=(pkg-config)
     has_library libzstd || missing+=(libzstd-dev)
     has_libclang        || missing+=(libclang-dev)
+    # bindgen searches more places than the check above, so the build may still work.
+    if [ "${missing[*]}" = libclang-dev ] && ! can_install; then
+        say "libclang was not found. If the build fails, set LIBCLANG_PATH, or as root: $(install_command libclang-dev)"
+        return
+    fi
     [ ${#missing[@]} -eq 0 ] || install "${missing[@]}"
 }
 
@@ -242,6 +272,10 @@ install_rocksdb_tools() {
     command -v ninja >/dev/null || missing+=(ninja-build)
     has_library liblz4 || missing+=(liblz4-dev)
     [ ${#missing[@]} -eq 0 ] || install "${missing[@]}"
+}
+
+need_glibc() {
+    getconf GNU_LIBC_VERSION &>/dev/null || die "KVdb builds only on Linux with glibc: use a container with Debian or Fedora"
 }
 
 need_rust() {
@@ -279,6 +313,7 @@ case "${1:-}" in
     ?*) die "unknown option $1: the top of deploy/setup.sh lists the options" ;;
 esac
 
+need_glibc
 need_rust
 install_packages
 claim_target_dir

@@ -17,8 +17,10 @@ mv "$dir"/tests/b.* "$dir"
 printf '#!/bin/sh\ncd nowhere\n' >"$dir/tests/c.sh"
 printf 'import os\n' >"$dir/tests/c.py"
 printf 'undefinedFunction();\n' >"$dir/tests/c.mjs"
-if output=$("$lint" "$dir" 2>&1) || [ "$(grep -c '^lint: .*FAILED' <<<"$output")" != 5 ]; then
+mkdir -p "$dir/.github/workflows"
+printf 'on: push\n' >"$dir/.github/workflows/c.yml"
+if output=$("$lint" "$dir" 2>&1) || [ "$(grep -c '^lint: .*FAILED' <<<"$output")" != 6 ]; then
     printf '%s\nlint accepts bad files\n' "$output"
     exit 1
 fi
-echo 'lint: all 5 tools find their planted mistake'
+echo 'lint: all 6 tools find their planted mistake'

@@ -35,7 +35,7 @@ pub fn binary() -> PathBuf {
     })
 }
 
-/// The binary of the released version: `KVDB_RELEASED`, if `deploy/setup.sh --released` has built it.
+/// The binary of the released version: `KVDB_RELEASED`, if `make setup-released` has built it.
 #[must_use]
 pub fn released_binary() -> Option<PathBuf> {
     let path = PathBuf::from(std::env::var_os("KVDB_RELEASED")?);

@@ -39,12 +39,6 @@ impl Scenario {
         scenario
     }
 
-    /// The same as [`Self::begin`].
-    #[must_use]
-    pub fn begin_timed(name: &'static str) -> Self {
-        Self::begin(name)
-    }
-
     /// Creates the directory of a test that needs real syncs, or more space than memory has.
     #[must_use]
     pub fn begin_on_disk(name: &'static str) -> Self {

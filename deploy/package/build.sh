@@ -23,6 +23,8 @@ for tool in dh dpkg-buildpackage buildah; do
     command -v "$tool" >/dev/null || die "$tool is missing: run \`deploy/setup.sh --package\`"
 done
 
+[[ $(ldd "$binary") != *librocksdb* ]] || die "$binary needs a shared RocksDB, which servers lack: use \`make package\`"
+
 manual="${KVDB_MANUAL:-$binary}"
 version=$("$binary" --version | sed 's/^kvdb //')
 machine=$(dpkg --print-architecture)

@@ -56,7 +56,7 @@ impl Knobs {
         if self != Knobs::Mixed {
             return Ok(Vec::new());
         }
-        let missing = "there is no released binary (deploy/setup.sh --released)";
+        let missing = "there is no released binary (make setup-released)";
         Ok(vec![process::released_binary().ok_or(missing)?, process::binary()])
     }
 }

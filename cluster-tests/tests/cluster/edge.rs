@@ -20,7 +20,7 @@ const ELSEWHERE: [&str; 9] = [
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_node_answers_as_the_contract_says() {
-    let scenario = Scenario::begin_timed("edge");
+    let scenario = Scenario::begin("edge");
     scenario.phase("start three nodes");
     let mut cluster = Launch::of(3).start(&scenario).await;
     let Findings { mut failures, mut error_codes } = Findings::default();

@@ -1,0 +1,33 @@
+name: CI
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_call:
+    inputs:
+      target:
+        type: string
+        required: true
+permissions:
+  contents: read
+jobs:
+  check:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container:
+      image: rust:1.95-bookworm
+      # The tests create network namespaces, mount disk images and keep their data in /dev/shm.
+      options: --init --privileged --volume /dev:/dev
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          # The upgrade tests build the latest release from its commit.
+          fetch-depth: 0
+      - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/cache@v4
+        with:
+          path: ~/.cache/kvdb
+          key: kvdb-${{ hashFiles('Cargo.lock', 'Cargo.toml', 'deploy/*.sh') }}
+      - run: make setup-runner "$TARGET"
+        env:
+          TARGET: ${{ inputs.target || 'check' }}

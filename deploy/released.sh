@@ -1,0 +1,54 @@
+#!/usr/bin/env bash
+# Builds the binaries of earlier releases from their commits, once per machine. Run it through make.
+#
+# usage: deploy/released.sh tests VERSION...     for tests, as $KVDB_RELEASES/kvdb-VERSION
+#        deploy/released.sh bench VERSION FILE   fully optimized, as it was shipped; PGO=0 omits the training run
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+declare -A commits=([0.1]=e8344d4 [0.2]=76e9548 [0.3]=2d5523e [0.4]=b68d382)
+work=${KVDB_CACHE:?run this through make}/released-build
+
+say() { printf 'setup: %s\n' "$*" >&2; }
+die() { say "$*"; exit 1; }
+
+# Prints the tables of a manifest that are profiles (1), or all the others (0).
+tables() { awk -v wanted="$1" '/^\[/ { is_profile = /^\[profile\./ } is_profile == wanted'; }
+
+# usage: build VERSION PROFILE FILE MINUTES
+build() (
+    version=$1 profile=$2 file=$3 minutes=$4 commit=${commits[$1]:-}
+    [ -n "$commit" ] || die "there is no release $version: choose one of ${!commits[*]}"
+    mkdir -p "$KVDB_CACHE" "$(dirname "$file")"
+    exec 9>"$work.lock"
+    flock 9
+    [ ! -x "$file" ] || return 0
+    if ! git cat-file -e "$commit^{commit}" 2>/dev/null; then
+        say "tests that need release $version will be skipped: this clone lacks commit $commit (git fetch --unshallow)"
+        return
+    fi
+    say "building release $version once ($minutes minutes on 2 cores)"
+    rm -rf "$work"
+    mkdir -p "$work"
+    git archive "$commit" | tar -x -C "$work"
+    if [ "$profile" != release ]; then
+        # With today's settings, cargo reuses each dependency whose version and features are unchanged.
+        { git show "$commit:Cargo.toml" | tables 0; tables 1 <Cargo.toml; } >"$work/Cargo.toml"
+        cp -r .cargo "$work/"
+    fi
+    # The result goes elsewhere, so that it does not replace the current binary.
+    export CARGO_BUILD_BUILD_DIR=$CARGO_TARGET_DIR CARGO_TARGET_DIR=$work/target CARGO_INCREMENTAL=0
+    cd "$work"
+    [ "$profile" != release ] || flags=$(deploy/profile.sh)
+    [ -z "${flags:-}" ] || export RUSTFLAGS=$flags
+    cargo build --locked --workspace --bin kvdb --profile "$profile"
+    cp "target/$profile/kvdb" "$file.tmp"
+    mv "$file.tmp" "$file"
+    rm -rf "$work"
+)
+
+case "${1:-}" in
+    tests) for release in "${@:2}"; do build "$release" test-release "$KVDB_RELEASES/kvdb-$release" '3 to 6'; done ;;
+    bench) build "$2" release "$3" '20 to 50' ;;
+    *) die "usage: deploy/released.sh tests VERSION... | bench VERSION FILE" ;;
+esac
