@@ -80,7 +80,7 @@ setup: ## Install missing tools and RocksDB, and configure cargo; other targets 
 
 .PHONY: binary
 binary: setup
-	@[ -e $(KVDB_BIN) ] || echo 'building KVdb once: about 8 minutes on 2 cores, the last 3 of them for the crate kvdb' >&2
+	@[ -e $(KVDB_BIN) ] || echo 'building KVdb once: about 10 minutes on 2 cores, the last 4 of them for the crate kvdb' >&2
 	@cargo build $(WORKSPACE) --bin kvdb
 
 .PHONY: build
