@@ -10,21 +10,43 @@ use cluster_tests::process;
 use cluster_tests::scenario::Scenario;
 use cluster_tests::transcript::{Step, Transcript};
 
+/// The variables that the README leaves in the reader's shell.
+const README_EXPORT: &str = "export KVDB_URL=localhost:7411 KVDB_KEY=S KVDB_ADMIN_KEY=admin";
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transcripts_are_true() {
-    let scenario = Scenario::begin("docs");
+    let pages: Vec<_> = ["README.md", "docs"].into_iter().flat_map(pages_with_commands).collect();
+    assert!(pages.len() > 25, "only {} pages have commands", pages.len());
+    run_pages(Scenario::begin("docs"), &pages, None).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn transcripts_are_true_after_the_readme() {
+    let readme = fs::read_to_string(Scenario::checkout().join("README.md")).unwrap();
+    assert!(readme.contains(README_EXPORT), "the README exports other variables");
+    // Only `kvdb` reads the variables. The test above covers the pages that set the same key.
+    let mut pages = pages_with_commands("docs");
+    pages.retain(|page| page.text.contains("\n$ kvdb ") && !page.text.contains(" KVDB_KEY=S"));
+    // This page uses no bucket, and shows the health of a cluster that has run for a while.
+    pages.retain(|page| page.path != "docs/guides/monitoring.md");
+    assert!(!pages.is_empty(), "no page is left to check");
+    run_pages(Scenario::begin("docs-after-readme"), &pages, Some(README_EXPORT)).await;
+}
+
+fn pages_with_commands(under: &str) -> Vec<tidy::Source> {
+    let pages = tidy::read(&Scenario::checkout(), under, &[".md"]);
+    pages.into_iter().filter(|page| page.text.contains("\n$ ")).collect()
+}
+
+/// Runs the pages on a new cluster, each in its own shell that first runs `setup`.
+async fn run_pages(scenario: Scenario, pages: &[tidy::Source], setup: Option<&str>) {
     scenario.phase("start three nodes");
     // On a busy machine, an endless loop must reach this limit before the node reports an overload.
     let mut cluster = Launch::of(3).flag("--script-time-ms", 500).start(&scenario).await;
     cluster.leader().await;
     let here = replacements(&cluster);
-    let pages =
-        ["README.md", "docs"].map(|under| tidy::read(&Scenario::checkout(), under, &[".md"]));
-    let pages: Vec<_> =
-        pages.into_iter().flatten().filter(|page| page.text.contains("\n$ ")).collect();
-    assert!(pages.len() > 25, "only {} pages have commands", pages.len());
     let mut failures = Vec::new();
-    for tidy::Source { path, text, .. } in &pages {
+    for tidy::Source { path, text, .. } in pages {
         let mut transcript = Transcript::of_document(text);
         let commands = transcript.steps.len();
         assert_eq!(
@@ -32,6 +54,9 @@ async fn transcripts_are_true() {
             text.matches("\n$ ").count(),
             "{path} has commands outside a transcript"
         );
+        if let Some(command) = setup {
+            transcript.steps.insert(0, Step { command: command.to_owned(), ..Step::default() });
+        }
         transcript.steps.extend(libraries(text));
         scenario.phase(&format!("{path}: {commands} commands"));
         let dir = scenario.dir().join(path.replace('/', "-"));
