@@ -8,10 +8,18 @@
 //!   call could overlap with the effect of the first one. A new client takes its place.
 //! - Answers are recorded as they came. Nothing is concluded while recording.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 /// Microseconds since the run began, by one monotonic clock.
 pub type Micros = u64;
+
+pub(crate) fn micros(time: Duration) -> Micros {
+    Micros::try_from(time.as_micros()).unwrap_or(Micros::MAX)
+}
 
 /// A step of a list-append transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -296,6 +304,62 @@ pub struct FaultRecord {
     pub undo_failed: Option<String>,
 }
 
+/// A time in which the faults did not change, and a connected majority with working disks existed.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Period {
+    /// A description for the report, such as `during cut 2 | 1 3`.
+    pub condition: String,
+    /// Starts when the fault was confirmed or reverted.
+    pub time: Range<Micros>,
+    /// The nodes outside the majority.
+    pub impaired: Vec<u64>,
+    /// The impaired nodes that may keep a watch open without delivering.
+    pub silent: Vec<u64>,
+    /// The observations, which start before the period does.
+    pub seen: Observations,
+}
+
+/// The evidence of progress. Samples and stalls are in chronological order.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Observations {
+    /// The requests to all nodes.
+    pub probes: Vec<Probe>,
+    /// The terms that the nodes reported.
+    pub terms: Vec<Sample>,
+    /// Each watcher's last revision after every connection and commit, by the node on which it began.
+    pub watchers: BTreeMap<u64, Vec<Sample>>,
+    /// The times at which the test machine's own scheduler or disk stalled.
+    pub stalls: Vec<Range<Micros>>,
+}
+
+/// A request that is retried at one node until it succeeds or times out.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Probe {
+    /// The node.
+    pub node: u64,
+    /// False for a linearizable read.
+    pub is_write: bool,
+    /// The start of the first attempt.
+    pub began: Micros,
+    /// The end of the last attempt.
+    pub ended: Micros,
+    /// The revision in the response, if it succeeded.
+    pub revision: Option<u64>,
+    /// The error of the last attempt that failed.
+    pub error: Option<String>,
+}
+
+/// A term or revision that a node reported.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Sample {
+    /// The time of its arrival.
+    pub at: Micros,
+    /// The node.
+    pub node: u64,
+    /// The term or revision.
+    pub value: u64,
+}
+
 /// All rows of a node at the end, read from the node itself.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Dump {
@@ -357,6 +421,9 @@ pub struct Run {
     pub operations: Vec<Operation>,
     /// All faults.
     pub faults: Vec<FaultRecord>,
+    /// The periods in which progress was measured.
+    #[serde(default)]
+    pub periods: Vec<Period>,
     /// The rows of every node at the end.
     pub dumps: Vec<Dump>,
     /// The checkers' words.

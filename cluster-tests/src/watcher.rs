@@ -146,6 +146,42 @@ pub(crate) async fn follow(
     Ok(Watched { reached: stream.revision, ..stream.told })
 }
 
+/// Watches a bucket at the first node, and moves to the next only when a node ends or rejects the stream. Reports the
+/// node and the last commit's revision after each connection and commit. Runs until a message is invalid.
+pub(crate) async fn follow_passively(
+    nodes: &[(u64, String)],
+    bucket: &str,
+    report: impl Fn(u64, u64),
+) -> Result<(), String> {
+    let client = reqwest::Client::builder().no_proxy().tls_backend_preconfigured(tls::config(None));
+    let client = client.build().map_err(|error| error.to_string())?;
+    let (mut stream, mut delivered) = (Stream::new(0), 0);
+    for (node, url) in nodes.iter().cycle() {
+        let mut request = client.get(format!("{url}/{bucket}/?watch"));
+        if stream.revision > 0 {
+            request = request.header("last-event-id", stream.revision.to_string());
+        }
+        match tokio::time::timeout(CONNECT, request.send()).await {
+            Ok(Ok(mut response)) if response.status() == 200 => {
+                stream.begin();
+                report(*node, delivered);
+                while let Ok(Some(piece)) = response.chunk().await {
+                    stream.take(&piece)?;
+                    for commit in stream.told.commits.drain(..) {
+                        delivered = commit.revision;
+                        report(*node, delivered);
+                    }
+                }
+            }
+            // The history is gone, so it restarts at the current revision, as a client would.
+            Ok(Ok(response)) if response.status() == 410 => stream = Stream::new(0),
+            _ => {}
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    Err("no nodes".to_owned())
+}
+
 /// The messages so far.
 struct Stream {
     told: Watched,

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
-use cluster_tests::campaign::{self, Knobs, Settings, Trial};
+use cluster_tests::campaign::{self, Knobs, Load, Progress, Settings, Trial};
 use cluster_tests::lab::{self, Isolation};
 use cluster_tests::{nemesis, process, workload};
 
@@ -21,6 +21,7 @@ use cluster_tests::{nemesis, process, workload};
 ///   jepsen run --minutes 60 --seed 7                 an hour, from a seed
 ///   jepsen run --faults kill-leader,power-all --workloads bank,append
 ///   jepsen run --faults power-all --knobs bench      nodes as the benchmark starts them
+///   jepsen run --progress --load idle --rtt 300      does a majority keep serving?
 ///   jepsen mutants                                   are planted bugs found?
 ///   jepsen faults --only disk-full,grow              does each fault come, go and lose nothing?
 ///   jepsen check REPORTS/003-seed-9                  judge a recorded history again
@@ -84,6 +85,15 @@ struct RunArgs {
     /// Options that the nodes are started with.
     #[arg(long, value_enum, default_value_t)]
     knobs: Knobs,
+    /// Hold one fault at a time for 30 seconds, and check that the majority keeps serving.
+    #[arg(long)]
+    progress: bool,
+    /// Load of every progress history; random if not given.
+    #[arg(long, value_enum, requires = "progress")]
+    load: Option<Load>,
+    /// Round trip between the nodes of every progress history, in milliseconds; random if not given.
+    #[arg(long, requires = "progress", value_parser = clap::value_parser!(u64).range(..=300))]
+    rtt: Option<u64>,
     #[command(flatten)]
     common: Common,
 }
@@ -181,9 +191,13 @@ fn list() -> ExitCode {
         .iter()
         .chain(&campaign::OWN_RECORD)
         .for_each(|name| campaign::print_line(&format!("  {name}")));
-    campaign::print_line("faults:");
-    for kind in nemesis::kinds() {
-        campaign::print_line(&format!("  {:24} {}", kind.name, kind.about));
+    for (title, kinds) in
+        [("faults:", nemesis::kinds()), ("faults with --progress:", nemesis::held_kinds())]
+    {
+        campaign::print_line(title);
+        for kind in kinds {
+            campaign::print_line(&format!("  {:24} {}", kind.name, kind.about));
+        }
     }
     ExitCode::SUCCESS
 }
@@ -291,10 +305,27 @@ impl RunArgs {
             }
             workloads.retain(|name| !is_new(name));
         }
-        let kinds = nemesis::named(&self.faults)?;
+        let (kinds, progress) = if self.progress {
+            if self.nodes.is_some_and(|nodes| nodes < 3) {
+                return Err("--progress needs at least three nodes".to_owned());
+            }
+            let release = (self.knobs == Knobs::Mixed).then_some(release.as_str());
+            let progress = Progress::new(self.load, self.rtt, release)?;
+            (progress.kinds(&self.faults)?, Some(progress))
+        } else {
+            (nemesis::named(&self.faults)?, None)
+        };
         let time = Duration::from_secs(self.minutes * 60);
         let (nodes, histories, knobs) = (self.nodes, self.histories, self.knobs);
-        Ok(Settings { workloads, kinds, nodes, histories, knobs, ..self.common.settings(time) })
+        Ok(Settings {
+            workloads,
+            kinds,
+            nodes,
+            histories,
+            knobs,
+            progress,
+            ..self.common.settings(time)
+        })
     }
 }
 
@@ -318,6 +349,7 @@ impl Common {
             nodes: None,
             knobs: Knobs::Tiny,
             rate: self.rate,
+            progress: None,
             reports: self.reports.clone(),
             scratch: self.scratch.clone(),
         }

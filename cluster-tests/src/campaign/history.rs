@@ -7,13 +7,15 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use super::indexes::{INDEXES, Indexes};
 use super::jobs::{self, JOBS, Jobs};
 use super::live::{LIVE, LiveQueries};
+use super::observer::{self, Observer};
 use super::plan::{Plan, plant_mutant};
+use super::progress::Conditions;
 use super::schedule::{Round, Schedule};
 use super::watch::{WATCH, Watches};
 use super::{Knobs, OWN_RECORD, members};
 use crate::check;
 use crate::cluster::Cluster;
-use crate::history::{Dump, FaultRecord, Finding, Run, Verdict};
+use crate::history::{Dump, FaultRecord, Finding, Period, Run, Verdict, micros};
 use crate::lab::{Isolation, Lab};
 use crate::launch::Launch;
 use crate::nemesis::{self, Fault, Kind, Testbed};
@@ -40,6 +42,10 @@ const OPERATIONS_MAX: usize = 500_000;
 const REQUEST: Duration = Duration::from_millis(2500);
 /// Maximum time to read the nodes at the end.
 const READ: Duration = Duration::from_secs(60);
+/// Time for which a progress history holds each fault.
+const HOLD: Duration = Duration::from_secs(30);
+/// Time for which it then observes the majority: a node that returns must not disrupt it.
+const REJOIN: Duration = Duration::from_secs(20);
 
 /// A history while it runs.
 struct LiveHistory {
@@ -51,6 +57,7 @@ struct LiveHistory {
     watches: Option<Watches>,
     began: Instant,
     faults: Vec<FaultRecord>,
+    periods: Vec<Period>,
 }
 
 /// Runs a history and judges it.
@@ -61,13 +68,18 @@ pub async fn run(plan: &Plan, isolation: &Isolation, scratch: &Path) -> Run {
     let began = Instant::now();
     match LiveHistory::set_up(plan, isolation, &dir).await {
         Ok(mut live) => {
-            live.run_schedule(plan).await;
+            match plan.progress {
+                Some(conditions) => live.run_progress(plan, conditions, &dir).await,
+                None => live.run_schedule(plan).await,
+            }
+            run.periods = std::mem::take(&mut live.periods);
             finish(live, &mut run).await;
         }
         Err(trouble) => run.troubles.push(format!("the cluster did not start: {trouble}")),
     }
     run.took = micros(began.elapsed());
     run.verdicts.extend(check::judge(&run.operations, &run.dumps, &run.faults));
+    run.verdicts.extend(check::progress::judge(&run.periods));
     run.verdicts.extend(coverage(plan, &run));
     run.verdicts.extend(lost_buckets(plan, &run));
     if is_clean(&run) {
@@ -89,6 +101,7 @@ fn new_run(plan: &Plan, isolation: &Isolation) -> Run {
         took: 0,
         operations: Vec::new(),
         faults: Vec::new(),
+        periods: Vec::new(),
         dumps: Vec::new(),
         verdicts: Vec::new(),
         troubles: Vec::new(),
@@ -109,8 +122,12 @@ fn replay(plan: &Plan) -> String {
             format!(" KNOBS=mixed RELEASE={}", process::released_version().unwrap_or_default())
         }
     };
+    let progress =
+        plan.progress.map_or(String::new(), |Conditions { load, round_trip_ms, .. }| {
+            format!(" PROGRESS=1 LOAD={load} RTT={round_trip_ms}")
+        });
     format!(
-        "make jepsen SEED={} HISTORIES=1 NODES={} SECONDS={} WORKLOADS={}{faults}{knobs}",
+        "make jepsen SEED={} HISTORIES=1 NODES={} SECONDS={} WORKLOADS={}{faults}{knobs}{progress}",
         plan.seed,
         plan.nodes,
         plan.time.as_secs(),
@@ -129,10 +146,6 @@ fn build() -> &'static str {
         let sum: String = String::from_utf8_lossy(&sum).chars().take(16).collect();
         format!("{}, sha256 {sum}…", String::from_utf8_lossy(&version).trim())
     })
-}
-
-fn micros(time: Duration) -> u64 {
-    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
 /// Reports each workload of which no operation was judged: it was not tested.
@@ -197,9 +210,20 @@ impl LiveHistory {
         let launch = Launch { flags, binaries, ..Launch::of(plan.nodes) };
         let mut cluster = Cluster::launch_at(&launch, PathBuf::from(dir), places?);
         cluster.try_ready(START).await?;
+        if plan.progress.is_some() && plan.knobs == Knobs::Mixed {
+            // All nodes start on the release, and the few faults of such a history might never restart one.
+            for id in 1..=1 + plan.seed % (plan.nodes - 1) {
+                cluster.kill(id);
+                cluster.restart(id);
+                cluster.try_ready(START).await?;
+            }
+        }
         let first = cluster.leader().await;
         for name in &workloads {
             workload::setup(&cluster, name, first).await?;
+        }
+        if plan.progress.is_some() {
+            workload::setup(&cluster, observer::BUCKET, first).await?;
         }
         let jobs = if has_jobs {
             Some(Jobs::start(&cluster, first, isolation, plan.time).await?)
@@ -235,14 +259,94 @@ impl LiveHistory {
             watches,
             began,
             faults: Vec::new(),
+            periods: Vec::new(),
         })
+    }
+
+    fn available_kinds(&self, plan: &Plan) -> Vec<&'static Kind> {
+        plan.kinds.iter().copied().filter(|kind| self.testbed.lab.has(kind.needs).is_ok()).collect()
+    }
+
+    /// Holds one fault after another, at the history's distance, until the time is over.
+    async fn run_progress(&mut self, plan: &Plan, conditions: Conditions, dir: &Path) {
+        let mut distance = None;
+        if conditions.round_trip_ms > 0 {
+            let round_trip = Duration::from_millis(conditions.round_trip_ms);
+            let fault = nemesis::distance(self.testbed.cluster.ids(), round_trip);
+            distance = Some(self.install("distance", fault).await);
+        }
+        let (kinds, mut rng) = (self.available_kinds(plan), fastrand::Rng::with_seed(plan.seed));
+        while let Some(kind) = rng.choice(&kinds) {
+            if let Err(why) = self.hold(kind, conditions, dir).await {
+                self.testbed.troubles.push(format!("progress was not measured: {why}"));
+                break;
+            }
+            if self.began.elapsed() >= plan.time {
+                break;
+            }
+        }
+        if let Some((record, mut fault)) = distance {
+            self.undo(record, fault.as_mut()).await;
+        }
+        // With so few faults, a history that misses one would pass without having tested anything.
+        for FaultRecord { kind, confirmed, .. } in &self.faults {
+            if let Err(why) = confirmed {
+                self.testbed.troubles.push(format!("{kind} did not take effect: {why}"));
+            }
+        }
+    }
+
+    /// Records one period under a fault, and one after it.
+    async fn hold(
+        &mut self,
+        kind: &Kind,
+        conditions: Conditions,
+        dir: &Path,
+    ) -> Result<(), String> {
+        if self.periods.last().is_some_and(|period| !period.impaired.is_empty()) {
+            restart_ended_nodes(&mut self.testbed);
+            observer::await_caught_up(&self.testbed.cluster).await?;
+        }
+        let (nodes, began) = (nodes(&self.testbed.cluster), self.began);
+        let observe = || Observer::start(&nodes, conditions.load, began, dir);
+        let observer = observe().await;
+        let Some(fault) = (kind.draw)(&mut self.testbed) else {
+            return self.record(observer, HOLD, "without a fault".to_owned(), &[], &[]).await;
+        };
+        let (record, mut fault) = self.install(kind.name, fault).await;
+        let impaired = fault.impaired();
+        let silent = if conditions.ends_watches(kind) { &[] } else { impaired.as_slice() };
+        let held =
+            self.record(observer, HOLD, format!("during `{fault}`"), &impaired, silent).await;
+        self.undo(record, fault.as_mut()).await;
+        held?;
+        // The returning nodes stay exempt, because they may need a snapshot first.
+        self.record(observe().await, REJOIN, format!("after `{fault}`"), &impaired, &impaired).await
+    }
+
+    async fn record(
+        &mut self,
+        observer: Observer,
+        duration: Duration,
+        condition: String,
+        impaired: &[u64],
+        silent: &[u64],
+    ) -> Result<(), String> {
+        let start = micros(self.began.elapsed());
+        tokio::time::sleep(duration).await;
+        self.periods.push(Period {
+            condition,
+            time: start..start + micros(duration),
+            impaired: impaired.to_vec(),
+            silent: silent.to_vec(),
+            seen: observer.finish().await?,
+        });
+        Ok(())
     }
 
     /// Runs the rounds of the schedule until the time is over.
     async fn run_schedule(&mut self, plan: &Plan) {
-        let able = |kind: &&'static Kind| self.testbed.lab.has(kind.needs).is_ok();
-        let kinds: Vec<&'static Kind> = plan.kinds.iter().copied().filter(able).collect();
-        let mut schedule = Schedule::new(plan.seed, &kinds);
+        let mut schedule = Schedule::new(plan.seed, &self.available_kinds(plan));
         // Faults shall meet clients at work.
         tokio::time::sleep(FIRST).await;
         while self.began.elapsed() < plan.time {
@@ -261,7 +365,7 @@ impl LiveHistory {
         kinds.sort_by_key(|kind| !nemesis::needs_quorum(kind));
         for kind in &kinds {
             if let Some(fault) = (kind.draw)(&mut self.testbed) {
-                there.push(self.install(kind, fault).await);
+                there.push(self.install(kind.name, fault).await);
             }
         }
         tokio::time::sleep(hold).await;
@@ -289,12 +393,12 @@ impl LiveHistory {
         self.watches.iter().for_each(|watches| watches.set_nodes(&self.testbed.cluster));
     }
 
-    async fn install(&mut self, kind: &Kind, mut fault: Box<dyn Fault>) -> (usize, Box<dyn Fault>) {
+    async fn install(&mut self, kind: &str, mut fault: Box<dyn Fault>) -> (usize, Box<dyn Fault>) {
         let began = micros(self.began.elapsed());
         let installed = tokio::time::timeout(INSTALL, fault.install(&mut self.testbed)).await;
         let confirmed = installed.unwrap_or_else(|_| Err(format!("not there after {INSTALL:?}")));
         self.faults.push(FaultRecord {
-            kind: kind.name.to_owned(),
+            kind: kind.to_owned(),
             what: fault.to_string(),
             began,
             ended: began,

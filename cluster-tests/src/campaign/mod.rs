@@ -11,7 +11,9 @@ mod jobs;
 mod live;
 mod members;
 mod mutants;
+mod observer;
 mod plan;
+mod progress;
 mod schedule;
 mod trial;
 mod watch;
@@ -25,9 +27,10 @@ pub use jobs::JOBS;
 pub use live::LIVE;
 pub use mutants::{MutantResult, hunt, is_known, mutant_names};
 pub use plan::Plan;
+pub use progress::{Conditions, Load, Progress};
 pub use trial::{Trial, TrialResult, try_faults};
 
-use crate::lab::Isolation;
+use crate::lab::{Isolation, Needs};
 use crate::nemesis::Kind;
 use crate::process;
 use crate::report::{self, Summary, Totals};
@@ -82,6 +85,8 @@ pub struct Settings {
     pub knobs: Knobs,
     /// Calls per second, over all clients.
     pub rate: f64,
+    /// Set if the histories hold faults and check progress.
+    pub progress: Option<Progress>,
     /// Directory for reports.
     pub reports: PathBuf,
     /// Directory for the clusters.
@@ -97,9 +102,13 @@ pub async fn campaign(settings: &Settings, isolation: &Isolation) -> std::io::Re
     if !skipped.is_empty() {
         print_progress(&format!("skipped, this machine cannot do them: {}", skipped.join(", ")));
     }
+    let mut settings = settings.clone();
+    if isolation.has(Needs::Namespaces).is_err() {
+        settings.progress.iter_mut().for_each(Progress::stay_local);
+    }
     let mut summaries: Vec<Summary> = Vec::new();
     for number in 0..HISTORIES_MAX {
-        let plan = plan::plan(settings, number);
+        let plan = plan::plan(&settings, number);
         print_progress(&format!("[{:4} s] {plan}", began.elapsed().as_secs()));
         let run = history::run(&plan, isolation, &settings.scratch).await;
         let page = report::write_run(&settings.reports, &run)?;
@@ -111,6 +120,13 @@ pub async fn campaign(settings: &Settings, isolation: &Isolation) -> std::io::Re
             "         {headline}: {operations} operations, {faults} faults; {}",
             page.display()
         ));
+        for violation in summary.violations.iter().filter(|found| found.checker == "progress") {
+            print_progress(&format!("         no progress {}", violation.what));
+        }
+        let stalls: usize = run.periods.iter().map(|period| period.seen.stalls.len()).sum();
+        if stalls > 0 {
+            print_progress(&format!("         progress unchecked around {stalls} machine stalls"));
+        }
         if let Some(first) = summary.unknown.first() {
             let first: String =
                 first.lines().next().unwrap_or_default().chars().take(160).collect();
@@ -141,6 +157,7 @@ fn damages(summaries: &[Summary]) -> String {
 pub fn judge_recorded(dir: &Path) -> std::io::Result<Summary> {
     let mut run = report::read_run(dir)?;
     run.verdicts = crate::check::judge(&run.operations, &run.dumps, &run.faults);
+    run.verdicts.extend(crate::check::progress::judge(&run.periods));
     report::write_run(dir.parent().unwrap_or(dir), &run)?;
     Ok(Summary::of(&run))
 }

@@ -196,6 +196,7 @@ fn plan(settings: &Settings, &(mutant, workloads, faults, _): &MutantRow, number
         knobs: Knobs::Tiny,
         flags: plan::knobs(&mut rng),
         mutant: Some(mutant.to_owned()),
+        progress: None,
     }
 }
 

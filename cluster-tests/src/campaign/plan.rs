@@ -3,7 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::{Knobs, Settings};
+use super::progress::{Conditions, Load};
+use super::{Knobs, OWN_RECORD, Settings};
 use crate::launch::Launch;
 use crate::nemesis::Kind;
 use crate::place::Place;
@@ -17,6 +18,10 @@ const WORKLOADS: usize = 4;
 const CLIENTS: usize = 5;
 /// Sizes of clusters, each as often as it should be drawn.
 const NODES: [u64; 8] = [3, 3, 3, 3, 3, 5, 5, 1];
+/// Requests per second of a nearly idle history.
+const IDLE_RATE: f64 = 1.0;
+/// Workloads whose checkers reach a verdict from a few dozen operations.
+const IDLE_WORKLOADS: [&str; 5] = ["register", "counter", "set", "append", "bank"];
 
 /// The settings of one history.
 #[derive(Clone, Debug)]
@@ -43,12 +48,17 @@ pub struct Plan {
     pub flags: Vec<String>,
     /// A planted bug, by its name.
     pub mutant: Option<String>,
+    /// Set if it holds faults and checks progress.
+    pub progress: Option<Conditions>,
 }
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Plan { name, nodes, workloads, .. } = self;
-        write!(f, "{name}: {nodes} nodes, {}", workloads.join(" "))
+        write!(f, "{name}: {nodes} nodes, {}", workloads.join(" "))?;
+        self.progress.map_or(Ok(()), |Conditions { load, round_trip_ms, .. }| {
+            write!(f, "; {load}, round trip {round_trip_ms} ms")
+        })
     }
 }
 
@@ -76,7 +86,7 @@ pub(super) fn plan(settings: &Settings, number: u64) -> Plan {
         rng.shuffle(&mut workloads);
         workloads.truncate(WORKLOADS);
     }
-    Plan {
+    let mut plan = Plan {
         name: format!("{:03}-seed-{seed}", number + 1),
         seed,
         nodes: settings.nodes.unwrap_or(drawn),
@@ -88,7 +98,26 @@ pub(super) fn plan(settings: &Settings, number: u64) -> Plan {
         knobs: settings.knobs,
         flags,
         mutant: None,
+        progress: settings.progress.map(|progress| progress.draw(&mut rng)),
+    };
+    if let Some(conditions) = plan.progress {
+        // A majority must survive the loss of a node.
+        plan.nodes = plan.nodes.max(3);
+        if conditions.load == Load::Idle {
+            (plan.workloads, plan.rate) = (vec![idle_workload(settings, &mut rng)], IDLE_RATE);
+        }
     }
+    plan
+}
+
+fn idle_workload(settings: &Settings, rng: &mut fastrand::Rng) -> String {
+    let mut names: Vec<&str> = settings.workloads.iter().map(String::as_str).collect();
+    // These ignore the rate.
+    names.retain(|name| !OWN_RECORD.contains(name));
+    if names.iter().any(|name| IDLE_WORKLOADS.contains(name)) {
+        names.retain(|name| IDLE_WORKLOADS.contains(name));
+    }
+    rng.choice(names).unwrap_or("counter").to_owned()
 }
 
 fn flags(kind: Knobs, rng: &mut fastrand::Rng) -> Vec<String> {

@@ -28,6 +28,7 @@ mod idempotent;
 mod linearizable;
 mod lock;
 mod order;
+pub mod progress;
 mod replicas;
 mod serializable;
 mod set;

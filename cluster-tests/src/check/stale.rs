@@ -17,7 +17,7 @@ const LATENCY: Micros = 2_000_000;
 /// Maximum time after a fault until messages arrive that it held up.
 const SETTLE: Micros = 3_000_000;
 /// Faults under which messages arrive in time or never.
-const DROPPING: &[&str] = &["partition-", "kill-", "power-"];
+const DROPPING: &[&str] = &["partition-", "kill-", "power-", "distance"];
 
 pub(super) fn check(part: &Part) -> Judged {
     let written = Written::of(part);

@@ -53,6 +53,13 @@ fn delay(testbed: &mut Testbed, rule: HoldRule) -> Option<Box<dyn Fault>> {
     Some(Box::new(Delay { rule, ids, holders: Vec::new() }))
 }
 
+/// Gives all links between these nodes a constant round trip.
+pub(crate) fn distance(ids: Vec<u64>, round_trip: Duration) -> Box<dyn Fault> {
+    let rule =
+        HoldRule { least: round_trip / 2, jitter: Duration::ZERO, share: 100, in_order: true };
+    Box::new(Delay { rule, ids, holders: Vec::new() })
+}
+
 /// Nodes that receive packets of their peers late.
 struct Delay {
     rule: HoldRule,

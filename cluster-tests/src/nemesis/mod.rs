@@ -39,6 +39,7 @@ use crate::lab::{Lab, Needs};
 
 pub(crate) use ask::leader as leader_status;
 pub use damage::outcome as damage_outcome;
+pub(crate) use delay::distance;
 pub(crate) use failpoints::{LEFT_JOINT, STALE_CONFIRMATION, UNSYNCED_ACK};
 
 /// The future of an async trait method.
@@ -69,6 +70,11 @@ pub trait Fault: fmt::Display + Send {
     /// Undoes it, and waits until it is gone and the nodes that it stopped run again. It does not wait until
     /// the cluster is healthy: other faults may be present.
     fn undo<'a>(&'a mut self, testbed: &'a mut Testbed) -> Task<'a, ()>;
+
+    /// The nodes that it takes out of service once it is installed. Required only of [`held_kinds`].
+    fn impaired(&self) -> Vec<u64> {
+        Vec::new()
+    }
 }
 
 /// A kind of fault.
@@ -108,6 +114,29 @@ pub fn kinds() -> Vec<&'static Kind> {
     .collect()
 }
 
+/// The kinds for progress histories: each lasts until it is undone, and leaves a known majority intact.
+/// Some are not in [`kinds`], because an addition there changes the schedule of every seed.
+#[must_use]
+pub fn held_kinds() -> Vec<&'static Kind> {
+    const SHARED: [&str; 6] = [
+        "kill-one",
+        "kill-leader",
+        "pause-one",
+        "pause-leader",
+        "partition-leader",
+        "partition-minority",
+    ];
+    const NONE: &Kind = &Kind {
+        name: "none",
+        about: "no fault",
+        needs: Needs::Processes,
+        alone: false,
+        draw: |_| None,
+    };
+    let shared = kinds().into_iter().filter(|kind| SHARED.contains(&kind.name));
+    shared.chain(disk::HANGS).chain([NONE]).collect()
+}
+
 /// The kinds with these names. If none is named: all that the binary under test supports.
 pub fn named(names: &[String]) -> Result<Vec<&'static Kind>, String> {
     let mut all = kinds();
@@ -115,6 +144,14 @@ pub fn named(names: &[String]) -> Result<Vec<&'static Kind>, String> {
         all.retain(|kind| kind.needs != Needs::Failpoints || crate::process::has_failpoints());
         return Ok(all);
     }
+    select(&all, names)
+}
+
+/// Looks up each name among these kinds.
+pub(crate) fn select(
+    all: &[&'static Kind],
+    names: &[String],
+) -> Result<Vec<&'static Kind>, String> {
     let find = |name: &String| {
         let found = all.iter().copied().find(|kind| kind.name == name);
         found.ok_or_else(|| {

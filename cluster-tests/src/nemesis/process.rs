@@ -60,6 +60,10 @@ impl fmt::Display for Kill {
 }
 
 impl Fault for Kill {
+    fn impaired(&self) -> Vec<u64> {
+        self.0.nodes()
+    }
+
     fn install<'a>(&'a mut self, testbed: &'a mut Testbed) -> Task<'a, Evidence> {
         Box::pin(async move {
             let ids = self.0.resolve(testbed).await?;
@@ -83,6 +87,10 @@ impl fmt::Display for Pause {
 }
 
 impl Fault for Pause {
+    fn impaired(&self) -> Vec<u64> {
+        self.0.nodes()
+    }
+
     fn install<'a>(&'a mut self, testbed: &'a mut Testbed) -> Task<'a, Evidence> {
         Box::pin(async move {
             let ids = self.0.resolve(testbed).await?;

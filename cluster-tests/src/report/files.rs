@@ -104,6 +104,7 @@ fn without_operations(run: &Run) -> Run {
         took: run.took,
         operations: Vec::new(),
         faults: run.faults.clone(),
+        periods: run.periods.clone(),
         dumps: run.dumps.clone(),
         verdicts: run.verdicts.clone(),
         troubles: run.troubles.clone(),

@@ -65,6 +65,7 @@ const WORDS: &[(Group, &[&str])] = &[
             "loss",
             "drop",
             "delay",
+            "distance",
             "jitter",
             "reorder",
             "duplicat",

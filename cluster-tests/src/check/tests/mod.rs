@@ -3,6 +3,7 @@
 
 mod generated;
 mod planted;
+mod progress;
 mod simulator;
 mod story;
 mod timed;

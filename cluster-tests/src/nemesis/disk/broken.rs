@@ -28,11 +28,15 @@ impl Stall {
 
 impl fmt::Display for Stall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "disk of {} stalls for {} ms", self.id, self.lasts.as_millis())
+        write!(f, "disk of {} stalls for up to {} ms", self.id, self.lasts.as_millis())
     }
 }
 
 impl Fault for Stall {
+    fn impaired(&self) -> Vec<u64> {
+        vec![self.id]
+    }
+
     fn install<'a>(&'a mut self, testbed: &'a mut Testbed) -> Task<'a, Evidence> {
         Box::pin(async move {
             let mount = background::on_disk(testbed, self.id, |disk| {

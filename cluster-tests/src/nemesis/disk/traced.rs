@@ -33,6 +33,8 @@ const EXITS: Duration = Duration::from_secs(1);
 pub(super) enum Injection {
     /// It begins this much later.
     Slow(Duration),
+    /// It blocks until the tracer leaves.
+    Hang,
     /// The first of each thread fails with EIO and syncs nothing; then the tracer leaves.
     FailOnce,
     /// Every one fails with EIO and syncs nothing.
@@ -44,6 +46,7 @@ impl Injection {
     fn option(self) -> String {
         match self {
             Injection::Slow(delay) => format!("delay_enter={}", delay.as_micros()),
+            Injection::Hang => "delay_enter=600s".to_owned(),
             Injection::FailOnce => "error=EIO:when=1".to_owned(),
             Injection::Fail => "error=EIO".to_owned(),
         }
@@ -53,6 +56,8 @@ impl Injection {
     fn mark(self) -> &'static str {
         match self {
             Injection::Slow(_) => "(DELAYED)",
+            // The call never returns, so the record has only its beginning.
+            Injection::Hang => "sync(",
             Injection::FailOnce | Injection::Fail => "(INJECTED)",
         }
     }
@@ -62,6 +67,7 @@ impl fmt::Display for Injection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Injection::Slow(delay) => write!(f, "syncs take {} ms longer", delay.as_millis()),
+            Injection::Hang => f.write_str("syncs hang"),
             Injection::FailOnce => f.write_str("a sync fails with EIO"),
             Injection::Fail => f.write_str("syncs fail with EIO"),
         }
@@ -88,6 +94,10 @@ impl fmt::Display for Traced {
 }
 
 impl Fault for Traced {
+    fn impaired(&self) -> Vec<u64> {
+        vec![self.id]
+    }
+
     fn install<'a>(&'a mut self, testbed: &'a mut Testbed) -> Task<'a, Evidence> {
         Box::pin(async move {
             let pid = node::pid(testbed, self.id)?;
@@ -98,7 +108,7 @@ impl Fault for Traced {
                 tracer.detach().await?;
             }
             let running = match self.injection {
-                Injection::Slow(_) => String::new(),
+                Injection::Slow(_) | Injection::Hang => String::new(),
                 _ => match node::ended(testbed, self.id, EXITS).await {
                     Ok(status) => format!("; the node exited: {status}"),
                     Err(_) => "; the node runs on".to_owned(),

@@ -148,6 +148,13 @@ fn are_neighbours(ring: &[u64], a: u64, b: u64) -> bool {
 }
 
 impl Fault for Cut {
+    fn impaired(&self) -> Vec<u64> {
+        match &self.shape {
+            Shape::Sides(a, b) => std::cmp::min_by_key(a, b, |side| side.len()).clone(),
+            _ => Vec::new(),
+        }
+    }
+
     fn install<'a>(&'a mut self, testbed: &'a mut Testbed) -> Task<'a, Evidence> {
         Box::pin(async move {
             self.shape.resolve(testbed).await?;

@@ -68,6 +68,7 @@ pub(in crate::report) fn quiet(operations: u64) -> Run {
         took: 118 * SECOND,
         operations: (0..operations).map(|id| operation(id, operations)).collect(),
         faults: Vec::new(),
+        periods: Vec::new(),
         dumps: [1, 2, 3].map(dump).into(),
         verdicts: vec![verdict],
         troubles: Vec::new(),
