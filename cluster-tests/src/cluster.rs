@@ -10,6 +10,7 @@ use crate::http::{Http, Reply};
 use crate::launch::{ADMIN_KEY, CLUSTER_SECRET, Launch};
 use crate::place::{Place, free_port};
 use crate::process::{self, Process};
+use crate::relay::Relay;
 use crate::scenario::Scenario;
 use crate::status::{Digest, Status};
 use crate::wait::{self, holds};
@@ -39,6 +40,7 @@ pub struct Cluster {
     dir: PathBuf,
     flags: Vec<String>,
     env: Vec<(String, String)>,
+    relay: Option<Relay>,
 }
 
 /// The output of a command of the binary.
@@ -87,11 +89,11 @@ impl Cluster {
         let mut flags = launch.flags.clone();
         flags.extend(["--admin-key".to_owned(), ADMIN_KEY.to_owned()]);
         let (http, nodes, env) = (Http::default(), Vec::new(), launch.env.clone());
-        let mut cluster = Cluster { http, nodes, dir, flags, env };
+        let mut cluster = Cluster { http, nodes, dir, flags, env, relay: launch.relay.clone() };
         let peers: Vec<String> = if launch.nodes == 1 {
             Vec::new()
         } else {
-            places.iter().map(|place| format!("{}:{}", place.host, place.peer_port)).collect()
+            places.iter().map(|place| cluster.advertised(place)).collect()
         };
         for place in places {
             cluster.put_node(place, &peers, CLUSTER_SECRET);
@@ -108,6 +110,14 @@ impl Cluster {
         cluster
     }
 
+    /// Returns the address at which the other nodes reach a node.
+    fn advertised(&self, place: &Place) -> String {
+        match &self.relay {
+            Some(relay) => relay.address(place.id, place.peer_port).to_string(),
+            None => format!("{}:{}", place.host, place.peer_port),
+        }
+    }
+
     fn put_node(&mut self, mut place: Place, join: &[String], secret: &str) {
         place.env.extend(self.env.clone());
         let (host, port, peer_port) = (&place.host, place.port, place.peer_port);
@@ -117,6 +127,9 @@ impl Cluster {
         flag("--data", place.data.display().to_string());
         flag("--listen", format!("{host}:{port}"));
         flag("--peer-listen", format!("{host}:{peer_port}"));
+        if self.relay.is_some() {
+            flag("--peer-advertise", self.advertised(&place));
+        }
         if !join.is_empty() {
             flag("--cluster-secret", secret.to_owned());
             flag("--join", join.join(","));
@@ -126,7 +139,7 @@ impl Cluster {
         self.nodes.push(Node {
             id: place.id,
             url: format!("http://{host}:{port}"),
-            peer: format!("{host}:{peer_port}"),
+            peer: self.advertised(&place),
             process: Process::new(&place, args, log),
             data: place.data,
         });
@@ -155,7 +168,7 @@ impl Cluster {
 
     fn place_node(&mut self, place: Place, secret: &str) {
         let mut join: Vec<String> = self.nodes.iter().map(|node| node.peer.clone()).collect();
-        join.push(format!("{}:{}", place.host, place.peer_port));
+        join.push(self.advertised(&place));
         self.put_node(place, &join, secret);
     }
 

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::relay::Relay;
 use crate::tls::Certificates;
 
 /// The key for changing the cluster.
@@ -24,14 +25,16 @@ pub struct Launch {
     pub env: Vec<(String, String)>,
     /// The binaries, if it is not only the one under test: each start of a node runs the next one.
     pub binaries: Vec<PathBuf>,
+    /// The relay through which the nodes reach each other.
+    pub relay: Option<Relay>,
 }
 
 impl Launch {
     /// A cluster of some nodes, with the defaults of the binary.
     #[must_use]
     pub fn of(nodes: u64) -> Self {
-        let (flags, ca, env, binaries) = Default::default();
-        Launch { nodes, flags, ca, env, binaries }
+        let (flags, ca, env, binaries, relay) = Default::default();
+        Launch { nodes, flags, ca, env, binaries, relay }
     }
 
     /// Starts the nodes with another binary.
@@ -44,6 +47,12 @@ impl Launch {
     #[must_use]
     pub fn env(self, env: Vec<(String, String)>) -> Self {
         Launch { env, ..self }
+    }
+
+    /// Routes the traffic between nodes through a relay. The nodes must be on loopback.
+    #[must_use]
+    pub fn relay(self, relay: &Relay) -> Self {
+        Launch { relay: Some(relay.clone()), ..self }
     }
 
     /// Adds a flag and its value.

@@ -18,6 +18,7 @@ pub mod http;
 pub mod launch;
 pub mod place;
 pub mod process;
+pub mod relay;
 pub mod scenario;
 pub mod status;
 pub mod tls;
@@ -50,6 +51,7 @@ pub mod model;
 // The parts of a campaign: a lab for the nodes, faults, and clients at work.
 pub mod lab;
 pub mod nemesis;
+pub mod node_shim;
 pub mod workload;
 
 // Campaigns, and their reports.
