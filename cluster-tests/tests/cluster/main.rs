@@ -8,6 +8,7 @@
 
 mod apps;
 mod audit;
+mod availability;
 mod backup;
 mod bulk;
 mod catch_up;

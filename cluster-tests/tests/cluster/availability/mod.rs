@@ -1,0 +1,8 @@
+//! With default options, a cluster keeps serving across regions, behind partitions and on bad disks.
+
+mod disks;
+mod distance;
+mod fixture;
+mod leadership;
+mod partitions;
+mod writers;
