@@ -102,7 +102,8 @@ impl Testbed {
     /// Starts three empty members of etcd.
     pub fn start_etcd(&self, name: &str) -> Result<EtcdCluster, String> {
         print_progress(&format!("   starting etcd ({name})"));
-        EtcdCluster::start(self.runtime.handle(), &self.run_dir.create(&format!("etcd-{name}"))?)
+        let dir = self.run_dir.create(&format!("etcd-{name}"))?;
+        EtcdCluster::start(self.runtime.handle(), &dir, None)
     }
 
     /// Returns KVdb with the usual keys and accounts.

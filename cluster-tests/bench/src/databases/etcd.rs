@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use cluster_tests::http::{Http, Reply};
 use cluster_tests::place::free_port;
+use cluster_tests::relay::Relay;
 use cluster_tests::wait::holds;
 use serde_json::Value;
 use tokio::runtime::Handle;
@@ -32,14 +33,24 @@ pub struct EtcdCluster {
     http: Http,
 }
 
+struct PeerUrls {
+    listen: String,
+    advertise: String,
+}
+
 impl EtcdCluster {
-    /// Starts three members and waits until they accept writes.
-    pub fn start(runtime: &Handle, dir: &Path) -> Result<Self, String> {
+    /// Starts three members and waits until they accept writes. With a relay, they reach each other through it.
+    pub fn start(runtime: &Handle, dir: &Path, relay: Option<&Relay>) -> Result<Self, String> {
         let program = require_program("etcd")?;
         let url = |port: u16| format!("http://127.0.0.1:{port}");
         let urls: Vec<String> = (0..3).map(|_| url(free_port())).collect();
-        let peers: Vec<String> = (0..3).map(|_| url(free_port())).collect();
-        let named = peers.iter().enumerate().map(|(n, peer)| format!("n{n}={peer}"));
+        let peer_urls = |id: u64| {
+            let port = free_port();
+            let advertised = relay.map_or(port, |relay| relay.address(id, port).port());
+            PeerUrls { listen: url(port), advertise: url(advertised) }
+        };
+        let peers: Vec<PeerUrls> = (1..=3).map(peer_urls).collect();
+        let named = peers.iter().enumerate().map(|(n, peer)| format!("n{n}={}", peer.advertise));
         let cluster = named.collect::<Vec<_>>().join(",");
         let mut members = Vec::new();
         for (number, (url, peer)) in urls.iter().zip(&peers).enumerate() {
@@ -83,15 +94,15 @@ impl EtcdCluster {
     }
 }
 
-fn arguments(number: usize, url: &str, peer: &str, cluster: &str, dir: &Path) -> Vec<String> {
+fn arguments(number: usize, url: &str, peer: &PeerUrls, cluster: &str, dir: &Path) -> Vec<String> {
     let data: PathBuf = dir.join(format!("n{number}"));
     let pairs = [
         ("--name", format!("n{number}")),
         ("--data-dir", data.display().to_string()),
         ("--listen-client-urls", url.to_owned()),
         ("--advertise-client-urls", url.to_owned()),
-        ("--listen-peer-urls", peer.to_owned()),
-        ("--initial-advertise-peer-urls", peer.to_owned()),
+        ("--listen-peer-urls", peer.listen.clone()),
+        ("--initial-advertise-peer-urls", peer.advertise.clone()),
         ("--initial-cluster", cluster.to_owned()),
         ("--initial-cluster-state", "new".to_owned()),
         ("--logger", "zap".to_owned()),

@@ -113,7 +113,7 @@ fn operations_for(bytes: usize) -> usize {
 }
 
 /// Places a node on loopback, with defaults in everything.
-fn place(id: u64, dir: &Path) -> Place {
+pub(crate) fn place(id: u64, dir: &Path) -> Place {
     let place = Place::on_loopback(id, dir.join(format!("node-{id}")));
     Place { prefix: die_with_parent(), ..place }
 }

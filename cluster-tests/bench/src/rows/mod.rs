@@ -9,6 +9,7 @@ mod background;
 mod backup;
 mod conduit;
 mod disk;
+mod distance;
 mod expiry;
 mod indexes;
 mod jobs;

@@ -95,12 +95,17 @@ pub(super) fn rejoin(testbed: &mut Testbed) -> Result<Measured, String> {
     Ok(Measured { rounds: vec![round], note })
 }
 
-fn status(testbed: &Testbed, ours: &KvdbCluster, id: u64) -> Result<Status, String> {
+pub(super) fn status(testbed: &Testbed, ours: &KvdbCluster, id: u64) -> Result<Status, String> {
     testbed.runtime.block_on(ours.cluster.try_status(id))
 }
 
 /// Takes a snapshot and waits until the leader has purged the entries that the follower lacks.
-fn purge(testbed: &Testbed, ours: &KvdbCluster, leader: u64, known: u64) -> Result<(), String> {
+pub(super) fn purge(
+    testbed: &Testbed,
+    ours: &KvdbCluster,
+    leader: u64,
+    known: u64,
+) -> Result<(), String> {
     print_progress("   taking a snapshot");
     testbed.runtime.block_on(ours.cluster.admin("POST", leader, "/-/cluster/snapshot", ""));
     wait_for("the leader to purge its log", READY, || {

@@ -1,9 +1,9 @@
 //! All rows, with their targets.
 
 use super::{
-    Measured, Row, apps, backup, conduit, disk, expiry, indexes, jobs, latency, live, mixed,
-    outage, rates, rejoin, released, scripts, sizes, streams, tls, tools, watches, web, writes,
-    ycsb,
+    Measured, Row, apps, backup, conduit, disk, distance, expiry, indexes, jobs, latency, live,
+    mixed, outage, rates, rejoin, released, scripts, sizes, streams, tls, tools, watches, web,
+    writes, ycsb,
 };
 use crate::stats::Direction::{self, AtLeast, AtMost, Reported};
 use crate::testbed::Testbed;
@@ -575,4 +575,14 @@ pub const ROWS: &[Row] = &[
         (AtLeast, 0.85),
         backup::backup,
     ),
+    distance::put::<2>("put-2-ms", "median PUT, one client; 2 ms round trip"),
+    distance::put::<30>("put-30-ms", "median PUT, one client; 30 ms round trip"),
+    distance::put::<100>("put-100-ms", "median PUT, one client; 100 ms round trip"),
+    distance::get::<2>("get-2-ms", "median linearizable GET, one client; 2 ms round trip"),
+    distance::get::<30>("get-30-ms", "median linearizable GET, one client; 30 ms round trip"),
+    distance::get::<100>("get-100-ms", "median linearizable GET, one client; 100 ms round trip"),
+    distance::writers::<2>("writers-2-ms", "median PUT, 64 clients; 2 ms round trip"),
+    distance::writers::<30>("writers-30-ms", "median PUT, 64 clients; 30 ms round trip"),
+    distance::writers::<100>("writers-100-ms", "median PUT, 64 clients; 100 ms round trip"),
+    distance::SNAPSHOT,
 ];

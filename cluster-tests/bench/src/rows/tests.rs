@@ -76,6 +76,16 @@ const TARGETS: &[(&str, char, f64)] = &[
     ("five-million", '≥', 0.85),
     ("rejoin", '≥', 0.8),
     ("backup", '≥', 0.85),
+    ("put-2-ms", '-', 0.0),
+    ("put-30-ms", '-', 0.0),
+    ("put-100-ms", '-', 0.0),
+    ("get-2-ms", '-', 0.0),
+    ("get-30-ms", '-', 0.0),
+    ("get-100-ms", '-', 0.0),
+    ("writers-2-ms", '≤', 1.08),
+    ("writers-30-ms", '≤', 1.08),
+    ("writers-100-ms", '≤', 1.08),
+    ("snapshot-80-ms", '≥', 0.7),
 ];
 
 #[test]

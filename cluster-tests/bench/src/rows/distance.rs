@@ -1,0 +1,152 @@
+//! Rows with a delay between the nodes. Clients are beside the leader, and `MS` is the round trip in milliseconds.
+
+use std::cell::RefCell;
+use std::time::{Duration, Instant};
+
+use cluster_tests::launch::{BENCH_KEEP_ENTRIES, CLUSTER_SECRET, Launch};
+use cluster_tests::relay::{Link, Relay};
+use cluster_tests::wait::holds;
+
+use super::rejoin::{FullCluster, purge, status};
+use super::row::{Measured, Row};
+use crate::clients::Operation;
+use crate::clients::kvdb_http::VALUES;
+use crate::databases::etcd::EtcdCluster;
+use crate::databases::kvdb::{KvdbCluster, place};
+use crate::databases::{DatabaseCluster as _, Dataset, READY, wait_for};
+use crate::load::{run_etcd_load, run_kvdb_load};
+use crate::settings::{CLIENTS, KEYS};
+use crate::stats::Direction::{AtLeast, AtMost, Reported};
+use crate::stats::{Summary, format_figure};
+use crate::testbed::Testbed;
+
+/// At 100 ms, this allows 1.15 round trips where etcd needs 1.06.
+const WRITERS_TARGET: f64 = 1.08;
+const SNAPSHOT_ROUNDS_MAX: usize = 3;
+const SNAPSHOT_TIME_MAX: Duration = Duration::from_secs(600);
+
+pub(super) const SNAPSHOT: Row = Row {
+    name: "snapshot-80-ms",
+    what: "a new node receives and installs a snapshot; 80 ms round trip",
+    peer: "KVdb: without delay",
+    unit: "MiB/s",
+    direction: AtLeast,
+    target: 0.7,
+    measure: snapshot,
+};
+
+pub(super) const fn put<const MS: u64>(name: &'static str, what: &'static str) -> Row {
+    beside_etcd(name, what, |testbed| latency(testbed, MS, 1, Operation::Put(KEYS)))
+}
+
+pub(super) const fn get<const MS: u64>(name: &'static str, what: &'static str) -> Row {
+    beside_etcd(name, what, |testbed| latency(testbed, MS, 1, Operation::Get(KEYS)))
+}
+
+pub(super) const fn writers<const MS: u64>(name: &'static str, what: &'static str) -> Row {
+    let row =
+        beside_etcd(name, what, |testbed| latency(testbed, MS, CLIENTS, Operation::Put(KEYS)));
+    Row { direction: AtMost, target: WRITERS_TARGET, ..row }
+}
+
+const fn beside_etcd(
+    name: &'static str,
+    what: &'static str,
+    measure: fn(&mut Testbed) -> Result<Measured, String>,
+) -> Row {
+    Row { name, what, peer: "etcd gRPC", unit: "ms", direction: Reported, target: 0.0, measure }
+}
+
+fn latency(
+    testbed: &mut Testbed,
+    round_trip_ms: u64,
+    clients: usize,
+    operation: Operation,
+) -> Result<Measured, String> {
+    testbed.clear();
+    let runtime = testbed.runtime.handle().clone();
+    let (our_relay, etcd_relay) = (Relay::new(&runtime), Relay::new(&runtime));
+    let mut ours = testbed.start_kvdb("distance", &Launch::of(3).relay(&our_relay))?;
+    let dir = testbed.run_dir.create("etcd-distance")?;
+    let mut etcd = EtcdCluster::start(&runtime, &dir, Some(&etcd_relay))?;
+    let data = Dataset::values(VALUES, 0..KEYS);
+    ours.insert(&data)?;
+    etcd.insert(&data)?;
+    for relay in [&our_relay, &etcd_relay] {
+        relay.set_all(Link::delayed(Duration::from_millis(round_trip_ms)));
+    }
+    let (rounds, plan) = (testbed.settings.rounds, testbed.settings.closed(clients));
+    let rounds = testbed.measure_rounds(
+        rounds,
+        |testbed| {
+            let report = run_kvdb_load(&plan, &ours.leader_url()?, testbed.seed(), operation)?;
+            Ok(report.quantile_ms(0.5))
+        },
+        |testbed| {
+            let report = run_etcd_load(&plan, etcd.leader_url()?, testbed.seed(), operation)?;
+            Ok(report.quantile_ms(0.5))
+        },
+    )?;
+    let medians = Summary::of(&rounds);
+    let trips = |ms: f64| format_figure(ms / round_trip_ms as f64);
+    let note = format!("{} round trips; etcd {}", trips(medians.ours), trips(medians.peer));
+    Ok(Measured { rounds, note })
+}
+
+fn snapshot(testbed: &mut Testbed) -> Result<Measured, String> {
+    let relay = Relay::new(testbed.runtime.handle());
+    let launch = Launch::of(3).keep_entries(BENCH_KEEP_ENTRIES).relay(&relay);
+    let FullCluster { ours, leader, mebibytes } = FullCluster::start(testbed, "snapshot", &launch)?;
+    purge(testbed, &ours, leader, 0)?;
+    let source = RefCell::new(SnapshotSource { ours, leader, relay, last_id: 3 });
+    let rounds = testbed.settings.rounds.min(SNAPSHOT_ROUNDS_MAX);
+    let rounds = testbed.measure_rounds(
+        rounds,
+        |testbed| source.borrow_mut().send(testbed, Link::delayed(Duration::from_millis(80))),
+        |testbed| source.borrow_mut().send(testbed, Link::default()),
+    )?;
+    Ok(Measured { rounds, note: format!("{mebibytes} MiB of values; both sides use the relay") })
+}
+
+/// A cluster that has purged its log.
+struct SnapshotSource {
+    ours: KvdbCluster,
+    leader: u64,
+    relay: Relay,
+    last_id: u64,
+}
+
+impl SnapshotSource {
+    /// Returns the speed of a snapshot in MiB/s. It goes to a new node, because a follower would reuse its files.
+    fn send(&mut self, testbed: &Testbed, link: Link) -> Result<f64, String> {
+        self.last_id += 1;
+        self.relay.set(self.last_id, link);
+        let (dir, before) = (testbed.run_dir.create("snapshot-receiver")?, self.sent(testbed));
+        self.ours.cluster.add_node_at(place(self.last_id, &dir), CLUSTER_SECRET);
+        let speed = self.measure(testbed, before);
+        self.ours.cluster.destroy(self.last_id);
+        let (speed, member) = (speed?, format!("/-/cluster/members/{}", self.last_id));
+        testbed.runtime.block_on(self.ours.cluster.admin("DELETE", self.leader, &member, ""));
+        Ok(speed)
+    }
+
+    fn measure(&self, testbed: &Testbed, sent_before: u64) -> Result<f64, String> {
+        let purged = status(testbed, &self.ours, self.leader)?.purged_index;
+        // Starting and joining are not part of the transfer.
+        wait_for("the snapshot to start", READY, || {
+            holds(self.sent(testbed) > sent_before, || "nothing was sent".to_owned())
+        })?;
+        let started = Instant::now();
+        wait_for("the snapshot to be installed", SNAPSHOT_TIME_MAX, || {
+            let applied = status(testbed, &self.ours, self.last_id)?.applied_index;
+            holds(applied >= purged, || format!("applied {applied:?} of {purged:?}"))
+        })?;
+        let seconds = started.elapsed().as_secs_f64();
+        Ok(((self.sent(testbed) - sent_before) >> 20) as f64 / seconds)
+    }
+
+    fn sent(&self, testbed: &Testbed) -> u64 {
+        let bytes = self.ours.cluster.metric(self.leader, "kvdb_raft_snapshot_sent_bytes_total");
+        testbed.runtime.block_on(bytes).unwrap_or(0)
+    }
+}
