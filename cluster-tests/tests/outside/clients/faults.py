@@ -8,6 +8,9 @@
 | {"error": CODE, "message": …}   | A node's error                                                      |
 | {"status", "headers", "body"}   | Any response. With "hang", it stays open after the body             |
 | {"suspend": SECONDS, …}         | Stops the client's process while the response is sent               |
+| {"delay": SECONDS, …}           | Waits before it responds                                            |
+
+Requests for `/livez` have one action of their own, and are not recorded with the others.
 """
 
 import json
@@ -58,8 +61,11 @@ class Handler(BaseHTTPRequestHandler):
         self.close_connection = True
         body = self.rfile.read(int(self.headers.get("content-length", 0)))
         headers = {name.lower(): value for name, value in self.headers.items()}
-        action = self.actions[min(len(self.requests), len(self.actions) - 1)]
-        self.requests.append({"path": self.path, "lines": body.count(b"\n"), **headers})
+        if self.path.endswith("/livez"):
+            action, log = self.livez, self.probes
+        else:
+            action, log = self.actions[min(len(self.requests), len(self.actions) - 1)], self.requests
+        log.append({"path": self.path, "lines": body.count(b"\n"), **headers})
         with suppress(ConnectionError, httpx.TransportError):
             if action == "hang":
                 self.done.wait()
@@ -71,6 +77,7 @@ class Handler(BaseHTTPRequestHandler):
     do_GET = do_PUT = do_POST = do_PATCH = do_DELETE = act
 
     def pretend(self, action):
+        self.done.wait(action.get("delay", 0))
         if "error" in action:
             action = action | error_response(action["error"], action.get("message", "rejected"))
         if "suspend" in action:
@@ -117,9 +124,10 @@ def first_bytes(pieces, count):
 
 
 @contextmanager
-def faulty(actions, node=None, client=None, certificates=None):
+def faulty(actions, node=None, client=None, certificates=None, livez=None, probes=None):
     """Yields the server's URL, and the list of the requests that it receives."""
     state = {"actions": actions, "node": node, "client": client, "requests": [], "done": threading.Event()}
+    state |= {"livez": livez or {"status": 200}, "probes": [] if probes is None else probes}
     with mock(type("Handler", (Handler,), {**state, "certificates": certificates})) as address:
         try:
             yield f"{'https' if certificates else 'http'}://{address}", state["requests"]

@@ -1,6 +1,7 @@
 import { encodeQuery, mergeHeaders, randomId, toBytes, toLatin1 } from "./encoding.js";
 import { Failure, KvdbError, errorDetail, failureOf } from "./errors.js";
 import { Exchange } from "./exchange.js";
+import { Monitor, TICK_MS } from "./liveness.js";
 import { sleep, stopwatch } from "./time.js";
 import { KvdbResponse } from "./values.js";
 
@@ -28,6 +29,7 @@ import { KvdbResponse } from "./values.js";
  */
 
 const REDIRECTS_MAX = 4;
+const BACKOFF_MAX_MS = 1000;
 /** Seconds. A caller's own key is meant to outlive the process. */
 const SUPPLIED_KEY_RETENTION = 86_400;
 const RETENTION_LIMIT = /^X-Kvdb-Idempotency-Ttl .* from 1 to (\d+)/;
@@ -49,6 +51,10 @@ export class Call {
   /** Seconds for which the server is asked to keep the response; 0 without an idempotency key. */
   #retention = 0;
   #url = "";
+  /** @type {Monitor | undefined} */
+  #monitor;
+  /** @type {Set<string>} These nodes get the whole timeout next time, so that a wrong verdict is not repeated. */
+  #abandoned = new Set();
   #failures = 0;
   /** Consecutive failures that only another node could avoid. */
   #streak = 0;
@@ -132,7 +138,12 @@ export class Call {
     if (!(failure instanceof Failure)) throw failure;
     this.applied = this.#combined(this.#writes ? (failure.applied ?? this.#attempt) : "no");
     if (this.#writes && (this.applied !== "no" || this.#hidden)) this.#sinceDoubt ??= this.#sinceSent;
-    if (this.#progressed) [this.#sinceStart, this.#progressed] = [stopwatch(), false];
+    if (this.#progressed) {
+      [this.#sinceStart, this.#progressed] = [stopwatch(), false];
+      this.#abandoned.clear();
+      // A stream that keeps ending at once still backs off.
+      if (this.#sinceSent() > BACKOFF_MAX_MS) this.#failures = 0;
+    }
     this.#checkSignal();
     const limit = Number(failure.code === "invalid" && RETENTION_LIMIT.exec(failure.message)?.[1]);
     if (limit > 0 && limit < this.#retention) {
@@ -140,8 +151,9 @@ export class Call {
       if (this.#remaining > 0) return;
     }
     if (failure.retry === "never") throw this.#error(failure);
-    if (failure.code !== "rate_limited") this.#nodes.passOver(this.#url);
-    const backoff = Math.min(1000, 20 * 2 ** this.#failures++) * (0.5 + Math.random() / 2);
+    // If a follower reports the failure, the next node in the list may be its silent leader.
+    if (failure.code !== "rate_limited") this.#nodes.passOver(this.#url, this.#monitor?.alternative);
+    const backoff = Math.min(BACKOFF_MAX_MS, 20 * 2 ** this.#failures++) * (0.5 + Math.random() / 2);
     const pause = Math.max(backoff, failure.wait);
     this.#streak = failure.retry === "elsewhere" ? this.#streak + 1 : 0;
     // Two rounds, because the leader may change during one.
@@ -160,6 +172,8 @@ export class Call {
     const { path, query } = this.#request;
     const search = encodeQuery({ ...query, ...moreQuery });
     this.#url = this.#nodes.current;
+    this.#sinceSent = stopwatch();
+    this.#monitor = undefined;
     return this.#url + path + (search && (path.includes("?") ? "&" : "?") + search);
   }
 
@@ -186,12 +200,12 @@ export class Call {
     const headers = new Headers(this.#headers);
     this.#retention = Math.min(this.#retention, this.#nodes.retentionMax);
     if (this.#retention) headers.set("x-kvdb-idempotency-ttl", String(this.#retention));
-    this.#sinceSent = stopwatch();
     /** @type {RequestInit} */
     const init = { method, headers, body: /** @type {BodyInit | undefined} */ (body), redirect: "manual" };
     let url = this.aim(moreQuery);
+    let node = this.#url;
     for (let hops = 0; hops <= REDIRECTS_MAX; hops++) {
-      const { exchange, response } = await this.#send(url, init);
+      const { exchange, response } = await this.#send(node, url, init, body?.length ?? 0);
       if (response.type === "opaqueredirect") {
         // Browsers hide a redirect's target. A batch is redirected only to the leader, so they may follow that.
         this.#hidden = !this.#traits.lineKeys;
@@ -201,9 +215,10 @@ export class Call {
         url = leaderLocation(url, response);
         // The ticket in the location replaces the key.
         headers.delete("authorization");
-        this.#nodes.prefer(url);
+        const leader = this.#nodes.prefer(url);
+        [this.#url, node] = [leader ?? this.#url, leader ?? new URL(url).origin];
       } else {
-        if (response.redirected) this.#nodes.prefer(response.url);
+        if (response.redirected) this.#url = this.#nodes.prefer(response.url) ?? this.#url;
         return { exchange, response };
       }
     }
@@ -211,17 +226,44 @@ export class Call {
   }
 
   /**
+   * Aborts the exchange if its node is silent and the request can be retried. Returns a function that ends this.
+   * @param {string} node
+   * @param {Exchange} exchange
+   * @param {number} size
+   */
+  #startMonitor(node, exchange, size) {
+    const others = this.#nodes.others(node);
+    // A caller's own `fetch` may queue a probe behind the request.
+    if (this.#nodes.fetch || !others.length || this.#abandoned.has(node)) return undefined;
+    if (this.#writes && !this.#retention) return undefined;
+    const monitor = (this.#monitor = new Monitor(this.#nodes.probes, node, others, size));
+    const timer = setInterval(() => {
+      const safe = this.#writes ? this.#retention * 500 - this.#sinceSent() : Infinity;
+      if (!monitor.tick(exchange.isCrowded) || Math.min(this.#remaining, safe) <= BACKOFF_MAX_MS) return;
+      this.#abandoned.add(node);
+      exchange.close();
+    }, TICK_MS);
+    return () => {
+      clearInterval(timer);
+      monitor.close();
+    };
+  }
+
+  /**
+   * @param {string} node
    * @param {string} url
    * @param {RequestInit} init
+   * @param {number} size
    */
-  async #send(url, init) {
+  async #send(node, url, init, size) {
     this.close();
     this.#attempt = "no";
     this.#checkSignal();
     if (this.#remaining <= 0) throw new Failure("timeout", "the deadline passed before the request was sent");
     const exchange = (this.#exchange = new Exchange(url, this.#request.signal));
     if (this.#writes) this.#attempt = "unknown";
-    const response = await exchange.send(this.#nodes.fetch, init, this.#nodes.timeout);
+    const stopMonitor = this.#startMonitor(node, exchange, size);
+    const response = await exchange.send(this.#nodes.fetch, init, this.#nodes.timeout).finally(stopMonitor);
     const applied = response.headers.get("x-kvdb-applied");
     if (applied === "yes" || applied === "no") this.#attempt = applied;
     return { exchange, response };

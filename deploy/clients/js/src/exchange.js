@@ -8,6 +8,11 @@ export const BUFFER_MAX = 256 << 20;
 const NOT_CONNECTED = /^(ECONNREFUSED|ENOTFOUND|EAI_AGAIN|UND_ERR_CONNECT_TIMEOUT)$/;
 const UNTRUSTED = /^(UNABLE_TO_|CERT_|ERR_TLS_CERT_|(DEPTH_ZERO_)?SELF_SIGNED_CERT)/;
 
+/** A browser's limit for each origin over HTTP/1.1. */
+const BROWSER_CONNECTIONS = 6;
+/** @type {Set<Exchange> | undefined} The exchanges of all clients, in browsers only. */
+const OPEN = "document" in globalThis || "importScripts" in globalThis ? new Set() : undefined;
+
 /** @param {number} bytes */
 export function checkSize(bytes) {
   if (bytes <= BUFFER_MAX) return;
@@ -35,6 +40,14 @@ export class Exchange {
     this.origin = new URL(url).origin;
     this.#signal = signal;
     signal?.addEventListener("abort", this.#abort);
+    OPEN?.add(this);
+  }
+
+  /** True if a browser may hold back another request to the same origin. */
+  get isCrowded() {
+    let count = 0;
+    for (const { origin } of OPEN ?? []) if (origin === this.origin && ++count >= BROWSER_CONNECTIONS) return true;
+    return false;
   }
 
   /**
@@ -91,6 +104,7 @@ export class Exchange {
   }
 
   close() {
+    OPEN?.delete(this);
     this.#signal?.removeEventListener("abort", this.#abort);
     if (!this.#finished) this.#abort();
   }

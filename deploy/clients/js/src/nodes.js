@@ -1,4 +1,5 @@
 import { KvdbError } from "./errors.js";
+import { Probes } from "./liveness.js";
 
 /**
  * @typedef {object} ClientOptions
@@ -16,6 +17,7 @@ const DAY_MS = 86_400_000;
 export class Nodes {
   /** The server's `--idempotency-seconds`, once it has rejected a longer retention. */
   retentionMax = Infinity;
+  probes = new Probes();
 
   /** @param {ClientOptions} options */
   constructor({ urls = [], key, headers = {}, fetch, timeout = 10_000, deadline = 30_000 }) {
@@ -35,19 +37,31 @@ export class Nodes {
   }
 
   /**
-   * Moves on from a node that failed, unless a concurrent call already has.
+   * The other nodes, in the order in which they are tried after this one.
    * @param {string} url
    */
-  passOver(url) {
-    if (url === this.current) this.current = this.urls[(this.urls.indexOf(url) + 1) % this.urls.length];
+  others(url) {
+    const at = this.urls.indexOf(url);
+    return at < 0 ? this.urls : [...this.urls.slice(at + 1), ...this.urls.slice(0, at)];
   }
 
   /**
-   * Sends later requests straight to the leader, if it is one of the configured nodes.
+   * Moves on from a node that failed, unless a concurrent call already has.
+   * @param {string} url
+   * @param {string} [alternative]
+   */
+  passOver(url, alternative) {
+    if (url === this.current) this.current = alternative ?? this.others(url)[0] ?? url;
+  }
+
+  /**
+   * Sends later requests straight to the leader and returns it, if it is one of the configured nodes.
    * @param {string} location
    */
   prefer(location) {
-    this.current = this.urls.find((url) => location.startsWith(`${url}/`)) ?? this.current;
+    const leader = this.urls.find((url) => location.startsWith(`${url}/`));
+    this.current = leader ?? this.current;
+    return leader;
   }
 }
 

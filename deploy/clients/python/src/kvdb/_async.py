@@ -15,6 +15,7 @@ from ._effects import Effect, Emit, Flow, Read, Send, Sleep, Stream, T, as_strea
 from ._errors import network_failure
 from ._exchange import Exchange, Kind
 from ._help import describe_methods
+from ._liveness import TICK
 from ._nodes import Nodes
 from ._pool import ONE_CONNECTION, Connection, Pool, lost
 from ._values import OMITTED, Ttl
@@ -40,6 +41,7 @@ class AsyncConnection(Connection):
         self.pending: asyncio.Task[object] | None = None
         self.closing: asyncio.Task[None] | None = None
         self.closed = False
+        self.is_sending = False
         self.lifetime: AsyncGenerator[None, None] | None = None
         self.stream: Any = None
         self.url: httpx.URL
@@ -66,8 +68,13 @@ class AsyncConnection(Connection):
             self.lifetime = self.close_with_loop()
             await anext(self.lifetime)
         task = self.pending = self.pending or self.loop.create_task(self.transfer(effect))
-        if not task.done():
-            await asyncio.wait([task])
+        monitor = effect.monitor if isinstance(effect, Send) else None
+        while not task.done():
+            await asyncio.wait([task], timeout=TICK if monitor else None)
+            # An attempt to connect has its own timeout, whose failure says that nothing was sent.
+            if monitor and not task.done() and self.is_sending and monitor.tick(self.tls):
+                self.close()
+                return monitor.failure
         self.pending = None
         # Whatever was read: a shutdown can look like the end of a body.
         if self.interrupted or task.cancelled():
@@ -92,6 +99,7 @@ class AsyncConnection(Connection):
     async def trace(self, event: str, details: dict[str, Any]) -> None:
         if event == "connection.connect_tcp.complete":
             self.stream = details["return_value"]
+        self.is_sending = not event.startswith("connection.")
         self.observe(event, details)
 
     async def close_with_loop(self) -> AsyncGenerator[None, None]:

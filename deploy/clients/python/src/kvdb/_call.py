@@ -14,10 +14,12 @@ import httpx
 from ._effects import Flow, Send, Sleep, T, read_body
 from ._encoding import Headers, Query, encode_query, merge_headers, to_text
 from ._errors import Failure, KvdbError, error_detail, failure_of
+from ._liveness import CONNECT_SECONDS, Monitor
 from ._nodes import DAY, Nodes, parse_url
 from ._values import Applied, Response
 
 REDIRECTS_MAX = 4
+BACKOFF_MIN, BACKOFF_MAX = 0.02, 1.0
 RETENTION_LIMIT = re.compile(r"X-Kvdb-Idempotency-Ttl .* from 1 to (\d+)")
 
 
@@ -78,7 +80,10 @@ class Call:
         # The outcome of the current attempt, should it fail now.
         self._attempt: Applied = "no"
         self._url = nodes.current
-        self._backoff = 0.02
+        self._monitor: Monitor | None = None
+        # These nodes get the whole timeout next time, so that a wrong verdict cannot keep the call from finishing.
+        self._abandoned: set[str] = set()
+        self._backoff = BACKOFF_MIN
         # Consecutive failures that only another node could avoid.
         self._streak = 0
         self._progressed = False
@@ -118,6 +123,13 @@ class Call:
             self._since_doubt = self._since_doubt or self._since_sent
         if self._progressed:
             self._since_start, self._progressed = Stopwatch(), False
+            self._abandoned.clear()
+            # A stream that keeps ending at once still backs off.
+            if self._since_sent.elapsed() > BACKOFF_MAX:
+                self._backoff = BACKOFF_MIN
+        monitor, self._monitor = self._monitor, None
+        if monitor and failure.code == "timeout" and failure.retry != "same-node":
+            self._abandoned.add(monitor.url)
         limit = RETENTION_LIMIT.match(failure.message) if failure.code == "invalid" else None
         if limit and 0 < int(limit[1]) < self.retention:
             self.retention = self.nodes.retention_max = int(limit[1])
@@ -125,9 +137,10 @@ class Call:
                 return
         if failure.retry != "never":
             if failure.code != "rate_limited" and failure.retry != "same-node":
-                self.nodes.pass_over(self._url)
+                # If a follower reports the failure, the next node in the list may be its silent leader.
+                self.nodes.pass_over(self._url, monitor.alternative if monitor else None)
             pause = max(self._backoff * random.uniform(0.5, 1), failure.wait)
-            self._backoff = min(1, 2 * self._backoff)
+            self._backoff = min(BACKOFF_MAX, 2 * self._backoff)
             self._streak = self._streak + 1 if failure.retry == "elsewhere" else 0
             # Two rounds, because the leader may change during one.
             if self._streak < 2 * len(self.nodes.urls) and pause < self._remaining():
@@ -144,24 +157,40 @@ class Call:
         if self.retention:
             headers[b"x-kvdb-idempotency-ttl"] = b"%d" % self.retention
         self._url, self._since_sent = self.nodes.current, Stopwatch()
-        url = self._url + self.request.path
+        node, url = self._url, self._url + self.request.path
         if search := encode_query(self.request.query):
             url += ("&" if "?" in url else "?") + search
         for _ in range(REDIRECTS_MAX + 1):
-            head = yield from self._send(url, headers, idle)
+            head = yield from self._send(node, url, headers, idle)
             if head.status_code != 307 or self._attempt != "no" or "x-kvdb-applied" not in head.headers:
                 return head
             url = leader_location(url, head)
             # The ticket in the location replaces the key.
             headers.pop(b"authorization", None)
-            self.nodes.prefer(url)
+            leader = self.nodes.prefer(url)
+            self._url, node = leader or self._url, leader or str(httpx.URL(url).join("/")).rstrip("/")
         raise Failure("no_leader", "the nodes disagree about the leader: try again")
 
-    def _send(self, url: str, headers: dict[bytes, bytes], idle: float | None) -> Flow[httpx.Response]:
+    def _monitor_for(self, node: str) -> Monitor | None:
+        """Returns None unless the request could be retried on another node."""
+        others = self.nodes.others(node)
+        if not others or node in self._abandoned or (self.writes and not self.retention):
+            return None
+        safe = self.retention / 2 - self._since_sent.elapsed() if self.writes else math.inf
+        spare, waited = min(self._remaining(), safe) - BACKOFF_MAX, Stopwatch()
+        if spare <= CONNECT_SECONDS:
+            return None
+        size = len(self.request.body or b"")
+        return Monitor(self.nodes.probes, node, others, size, lambda: waited.elapsed() < spare)
+
+    def _send(self, node: str, url: str, headers: dict[bytes, bytes], idle: float | None) -> Flow[httpx.Response]:
         self._attempt = "no"
         if self._remaining() <= 0:
             raise Failure("timeout", "the deadline passed before the request was sent")
         timeouts = httpx.Timeout(self.nodes.timeout).as_dict()
+        self._monitor = self._monitor_for(node)
+        if self._monitor:
+            timeouts["connect"] = min(self.nodes.timeout, CONNECT_SECONDS)
         try:
             request = httpx.Request(
                 self.request.method, url, headers=headers, content=self.request.body, extensions={"timeout": timeouts}
@@ -170,7 +199,7 @@ class Call:
             raise Failure("invalid", "the path is too long or not percent-encoded", retry="never") from None
         if self.writes:
             self._attempt = "unknown"
-        head: httpx.Response = yield Send(request)
+        head: httpx.Response = yield Send(request, self._monitor)
         # httpcore looks the timeout up again when it starts on the body.
         timeouts["read"] = idle or self.nodes.timeout
         if (applied := head.headers.get("x-kvdb-applied")) in ("yes", "no"):

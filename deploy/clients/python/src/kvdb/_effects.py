@@ -10,6 +10,7 @@ from typing import Any, Generic, TypeVar
 import httpx
 
 from ._errors import Failure
+from ._liveness import Monitor
 
 T = TypeVar("T")
 
@@ -22,6 +23,7 @@ class Send:
     """Closes the previous response and sends a request. Results in the response, with its body unread."""
 
     request: httpx.Request
+    monitor: Monitor | None = None
 
 
 class Read:

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping
 import httpx
 
 from ._errors import KvdbError
+from ._liveness import Probes
 
 DAY = 86_400
 
@@ -26,15 +27,25 @@ class Nodes:
         self.current = self.urls[0]
         # The server's `--idempotency-seconds`, once it has rejected a longer retention.
         self.retention_max = sys.maxsize
+        self.probes = Probes()
 
-    def pass_over(self, url: str) -> None:
+    def others(self, url: str) -> list[str]:
+        """The other nodes, in the order in which they are tried after this one."""
+        if url not in self.urls:
+            return self.urls
+        at = self.urls.index(url)
+        return self.urls[at + 1 :] + self.urls[:at]
+
+    def pass_over(self, url: str, alternative: str | None) -> None:
         """Moves on from a node that failed, unless a concurrent call already has."""
         if url == self.current:
-            self.current = self.urls[(self.urls.index(url) + 1) % len(self.urls)]
+            self.current = alternative or self.urls[(self.urls.index(url) + 1) % len(self.urls)]
 
-    def prefer(self, location: str) -> None:
-        """Sends later requests straight to the leader, if it is one of the configured nodes."""
-        self.current = next((url for url in self.urls if location.startswith(f"{url}/")), self.current)
+    def prefer(self, location: str) -> str | None:
+        """Sends later requests straight to the leader and returns it, if it is one of the configured nodes."""
+        leader = next((url for url in self.urls if location.startswith(f"{url}/")), None)
+        self.current = leader or self.current
+        return leader
 
 
 def parse_url(text: str) -> httpx.URL | None:

@@ -42,6 +42,7 @@ class Connection(ABC):
 
     def __init__(self, tls: ssl.SSLContext) -> None:
         self.pid: int | None = os.getpid()
+        self.tls = tls
         self.socket: Any = None
         # False from the start of a request until the end of its response.
         self.reusable = True

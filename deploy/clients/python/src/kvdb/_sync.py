@@ -1,11 +1,13 @@
 """Performs flows with blocking I/O."""
 
+import select
 import ssl
 import threading
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from contextlib import suppress
 from functools import wraps
-from typing import Concatenate, ParamSpec
+from typing import Any, Concatenate, ParamSpec
 
 import httpx
 
@@ -14,11 +16,15 @@ from ._effects import Emit, Flow, Read, Send, Sleep, Stream, T, as_stream
 from ._errors import network_failure
 from ._exchange import Exchange, Kind
 from ._help import describe_methods
+from ._liveness import TICK, Monitor
 from ._nodes import Nodes
 from ._pool import ONE_CONNECTION, Connection, Pool, lost
 from ._values import OMITTED, Ttl
 
 P = ParamSpec("P")
+
+# A response that arrives within these seconds does not pay for a monitor's thread.
+PROMPT_SECONDS = 0.05
 
 
 class SyncConnection(Connection):
@@ -26,18 +32,22 @@ class SyncConnection(Connection):
         super().__init__(tls)
         self.http = httpx.HTTPTransport(verify=tls, limits=ONE_CONNECTION)
         self.in_use = threading.Lock()
+        self.monitor: Monitor | None = None
+        self.monitoring: tuple[threading.Thread, threading.Event] | None = None
+        self.after_handshake = False
         self.url: httpx.URL
         self.pieces: Iterator[bytes]
 
     def perform(self, effect: Send | Read) -> object:
         if self.is_orphan():
             return lost()
+        self.monitor = effect.monitor if isinstance(effect, Send) else None
         with self.in_use:
             result = None if self.interrupted else self.transfer(effect)
         if self.interrupted:
             self.dispose()
             # Whatever was read: a shutdown can look like the end of a body.
-            return lost()
+            return (self.monitor and self.monitor.failure) or lost()
         self.reusable = result is None
         return result
 
@@ -51,6 +61,44 @@ class SyncConnection(Connection):
             return response
         except httpx.RequestError as error:
             return network_failure(error, self.url)
+        finally:
+            self.stop_monitor()
+
+    def observe(self, event: str, details: dict[str, Any]) -> None:
+        super().observe(event, details)
+        if event == "connection.start_tls.complete":
+            self.after_handshake = True
+        elif event == "http11.receive_response_headers.started":
+            # Session tickets make a new TLS connection readable without a response.
+            if self.monitor and (self.after_handshake or not self.responds_promptly()):
+                self.start_monitor(self.monitor)
+            self.after_handshake = False
+
+    def responds_promptly(self) -> bool:
+        try:
+            return bool(select.select([self.socket], [], [], PROMPT_SECONDS)[0])
+        except (OSError, ValueError):
+            # The descriptor is closed, or too high for `select`.
+            return False
+
+    def start_monitor(self, monitor: Monitor) -> None:
+        def run() -> None:
+            while not self.interrupted and not done.wait(TICK):
+                if monitor.tick(self.tls):
+                    self.close()
+
+        thread, done = threading.Thread(target=run, name="kvdb-monitor", daemon=True), threading.Event()
+        # Where no thread can start, as during the interpreter's exit, the timeout still applies.
+        with suppress(RuntimeError):
+            thread.start()
+            self.monitoring = thread, done
+
+    def stop_monitor(self) -> None:
+        """Waits for the thread, which could otherwise close the connection under its next request."""
+        if self.monitoring and not self.is_orphan():
+            (thread, done), self.monitoring = self.monitoring, None
+            done.set()
+            thread.join()
 
     def dispose(self) -> None:
         # Otherwise `perform` does this.

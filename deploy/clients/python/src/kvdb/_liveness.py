@@ -1,0 +1,95 @@
+"""Tells a silent node from a slow call, by probing the nodes while a response is overdue.
+
+Time is counted in ticks, so that a suspended process or a blocked event loop is not blamed on the node.
+"""
+
+import ssl
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+
+import httpx
+
+from ._errors import Failure
+
+TICK = 0.1
+# The pause before each round of probes.
+PAUSE_TICKS = 10
+# Enough for a new TLS connection at a round trip of 300 ms, with one lost packet.
+SILENT_TICKS = 20
+ROUND_TICKS = 50
+# On a thin link, a probe would wait behind the request's body.
+BODY_BYTES_PER_TICK = 3200
+# A blocking attempt to connect cannot be interrupted, so it gets a timeout instead.
+CONNECT_SECONDS = (PAUSE_TICKS + SILENT_TICKS) * TICK
+
+
+class Probe:
+    """A request for `/livez` without credentials, on its own thread and connection."""
+
+    def __init__(self, url: str, tls: ssl.SSLContext) -> None:
+        self.url, self.started = url, time.monotonic()
+        # A refused connection is not silence: a node that shuts down still finishes its calls.
+        self.is_silent = True
+        self.is_serving = False
+        try:
+            threading.Thread(target=self._run, args=(tls,), name="kvdb-probe", daemon=True).start()
+        except RuntimeError:
+            self.is_silent = False
+
+    def _run(self, tls: ssl.SSLContext) -> None:
+        timeouts = httpx.Timeout(ROUND_TICKS * TICK).as_dict()
+        request = httpx.Request("GET", f"{self.url}/livez", extensions={"timeout": timeouts})
+        with suppress(httpx.RequestError, OSError), httpx.HTTPTransport(verify=tls) as http:
+            try:
+                self.is_serving = http.handle_request(request).status_code < 500
+            except httpx.TimeoutException:
+                return
+        self.is_silent = False
+
+
+class Probes:
+    """Lets the calls of a client share about one probe per node and second."""
+
+    def __init__(self) -> None:
+        self._latest: dict[str, Probe] = {}
+
+    def get(self, url: str, tls: ssl.SSLContext) -> Probe:
+        probe = self._latest.get(url)
+        if not probe or time.monotonic() - probe.started >= PAUSE_TICKS * TICK:
+            probe = self._latest[url] = Probe(url, tls)
+        return probe
+
+
+class Monitor:
+    """Judges the node of one request. Another node must respond, to rule out a slow link at the client."""
+
+    def __init__(self, probes: Probes, url: str, others: list[str], size: int, may_retry: Callable[[], bool]) -> None:
+        self.url = url
+        # Another node that has responded to a probe.
+        self.alternative: str | None = None
+        self.failure: Failure | None = None
+        self._probes, self._others, self._may_retry = probes, others, may_retry
+        self._round: list[Probe] = []
+        # Relative to the start of the round.
+        self._ticks = -PAUSE_TICKS - size // BODY_BYTES_PER_TICK
+        self._limit = SILENT_TICKS
+
+    def tick(self, tls: ssl.SSLContext) -> bool:
+        """Call it every `TICK` seconds. Sets `failure` and returns true if the request should be abandoned."""
+        self._ticks += 1
+        if self._ticks == 0:
+            self._round = [self._probes.get(url, tls) for url in (self.url, *self._others)]
+            self._limit = SILENT_TICKS
+        serving = next((probe.url for probe in self._round[1:] if probe.is_serving), None)
+        self.alternative = serving or self.alternative
+        if self._ticks <= 0:
+            return False
+        if not self._round[0].is_silent or self._ticks >= ROUND_TICKS:
+            self._ticks = -PAUSE_TICKS
+        elif not serving:
+            self._limit = max(SILENT_TICKS, 2 * (self._ticks + 1))
+        elif self._ticks >= self._limit and self._may_retry():
+            self.failure = Failure("timeout", f"{self.url} responds neither to the request nor to a probe")
+        return self.failure is not None
