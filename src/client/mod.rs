@@ -2,13 +2,16 @@
 //!
 //! [`Client`] has a method for each call. `transport.rs` sends the requests, `retry.rs` repeats them, `watch.rs` reads the events of a
 //! watch, and `types.rs` has the options of calls and the answers that are more than a text.
+//! `liveness.rs` detects a silent node, and `failover.rs` takes a write to another one.
 
 mod access;
 mod app;
 mod backup;
 mod error;
+mod failover;
 mod indexes;
 mod jobs;
+mod liveness;
 mod relay;
 mod retry;
 #[cfg(test)]
@@ -277,7 +280,7 @@ impl Client {
         if let Some(content_type) = &options.content_type {
             request = request.header(CONTENT_TYPE, content_type)?;
         }
-        Ok(self.transport.call(request).await?.body)
+        Ok(self.transport.call_write(request).await?.body)
     }
 
     /// Lists keys, one on each line. Returns a cursor if a limit cut the list.
@@ -297,7 +300,7 @@ impl Client {
         let mut request = self.request(Method::POST, &bucket_path(bucket));
         request = request.header(CONTENT_TYPE, "application/json")?;
         request.body = operations;
-        Ok(self.transport.call(request).await?.body)
+        Ok(self.transport.call_write(request).await?.body)
     }
 
     /// Watches the keys with a prefix, from after a revision or from now.
@@ -371,7 +374,7 @@ impl Client {
     async fn call_script(&self, path: &str, content_type: &str, body: Bytes) -> Result<Response> {
         let mut request = self.request(Method::POST, path).header(CONTENT_TYPE, content_type)?;
         request.body = body;
-        let answer = self.transport.send(&request).await?;
+        let answer = self.transport.send_write(&request).await?;
         match self.transport.check(&request, &answer) {
             // Without a code, the status is the script's own.
             Err(ClientError::Refused { code, .. }) if code.is_empty() => Ok(answer),

@@ -3,11 +3,14 @@
 //! reqwest's own redirects are off, so that the bucket's key never reaches another host: `Location` carries a
 //! ticket in its place. A redirect that a *script* answered is an ordinary answer, and is not followed.
 //! Nothing is sent twice except after a redirect, where no connection was made, or if a node says that it has nothing to
-//! answer with: all mean that the first node did nothing.
+//! answer with: all mean that the first node did nothing. The exceptions are reads and writes with an idempotency key.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, LOCATION};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use memchr::memmem;
@@ -16,6 +19,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::error::{ClientError, Result};
+use super::liveness::{Attempts, silence};
 use crate::api::{Applied, ErrorBody, paths};
 use crate::tls::{self, ClientTls};
 
@@ -59,6 +63,11 @@ pub(super) struct Request {
 }
 
 impl Request {
+    /// Returns true if the request concerns the node that receives it.
+    fn is_about_node(&self) -> bool {
+        [paths::RENEW, paths::SNAPSHOT].iter().any(|path| self.path_and_query.starts_with(path))
+    }
+
     /// Sets a header.
     pub(super) fn header(mut self, name: HeaderName, value: &str) -> Result<Self> {
         let text = header_value(name.as_str(), value)?;
@@ -109,6 +118,8 @@ pub(super) struct Transport {
     http: reqwest::Client,
     /// Each node is asked if those before it cannot be reached, or have nothing to answer with.
     pub(super) urls: Vec<String>,
+    /// The index of the node to begin with. It moves on when a node is silent or leaves an outcome unknown.
+    start: Arc<AtomicUsize>,
 }
 
 impl Transport {
@@ -124,7 +135,7 @@ impl Transport {
             .timeout(CALL_TIME)
             .build()
             .map_err(|error| ClientError::Invalid(describe(&error)))?;
-        Ok(Transport { http, urls: parse_urls(urls)? })
+        Ok(Transport { http, urls: parse_urls(urls)?, start: Arc::default() })
     }
 
     /// Returns the transport to another node.
@@ -134,7 +145,7 @@ impl Transport {
 
     /// Returns the transport to other nodes, which are tried in this order.
     pub(super) fn at_any(&self, urls: Vec<String>) -> Self {
-        Transport { urls, http: self.http.clone() }
+        Transport { urls, http: self.http.clone(), start: Arc::default() }
     }
 
     /// Sends a request and parses the JSON in the answer.
@@ -151,7 +162,39 @@ impl Transport {
 
     /// Sends a request to the leader if a node redirects it, and reads the response.
     pub(super) async fn send(&self, request: &Request) -> Result<Response> {
-        read(&request.method, self.follow(request, CALL_TIME).await?).await
+        let mut attempts = Attempts::default();
+        if self.urls.len() > 1 && request.idempotency_key.is_some() {
+            return self.resend(request, &mut attempts).await;
+        }
+        self.attempt(request, &mut attempts).await
+    }
+
+    /// The same without retries. After an unknown outcome, the next request begins with another node.
+    pub(super) async fn attempt(
+        &self,
+        request: &Request,
+        attempts: &mut Attempts,
+    ) -> Result<Response> {
+        let result = match Box::pin(self.reach_leader(request, CALL_TIME, attempts)).await {
+            Ok(response) => read(&request.method, response).await,
+            Err(error) => Err(error),
+        };
+        if self
+            .error_of(request, &result)
+            .is_some_and(|error| error.applied() == Some(Applied::Unknown))
+        {
+            self.pass_over(attempts);
+        }
+        result
+    }
+
+    /// Prefers a node that responded to a probe: after a follower, the next in the list may be its silent leader.
+    fn pass_over(&self, attempts: &Attempts) {
+        let index = |node: &str| self.urls.iter().position(|url| url == node);
+        let next = index(&attempts.node).map(|at| (at + 1) % self.urls.len());
+        if let Some(start) = attempts.alternative.as_deref().and_then(index).or(next) {
+            self.start.store(start, Ordering::Relaxed);
+        }
     }
 
     /// Sends a request, and sends it again to the node that a redirect names as the leader.
@@ -160,7 +203,16 @@ impl Transport {
         request: &Request,
         time: Duration,
     ) -> Result<reqwest::Response> {
-        let mut response = self.send_to_any(request, time).await?;
+        self.reach_leader(request, time, &mut Attempts::default()).await
+    }
+
+    async fn reach_leader(
+        &self,
+        request: &Request,
+        time: Duration,
+        attempts: &mut Attempts,
+    ) -> Result<reqwest::Response> {
+        let mut response = self.send_to_any(request, time, attempts).await?;
         for _ in 0..REDIRECTS_MAX {
             let Some(location) = leader_redirect(&response) else { return Ok(response) };
             let url = Url::parse(location).map_err(|error| self.malformed(error))?;
@@ -169,7 +221,11 @@ impl Transport {
             // The location contains a ticket instead of the key, which must not reach other hosts.
             let mut request = request.clone();
             request.headers.remove(AUTHORIZATION);
-            response = self.send_once(&request, url, None, time).await?;
+            let listed =
+                self.urls.iter().find(|base| url.as_str().starts_with(&format!("{base}/")));
+            attempts.node = listed.cloned().unwrap_or_else(|| node(&url));
+            attempts.redirects += 1;
+            response = self.send_monitored(&request, url, None, time, attempts).await?;
         }
         if leader_redirect(&response).is_none() {
             return Ok(response);
@@ -184,7 +240,7 @@ impl Transport {
 
     /// The same for a response that is read as a stream.
     pub(super) async fn open(&self, request: Request) -> Result<reqwest::Response> {
-        let response = self.send_to_any(&request, STREAM_TIME).await?;
+        let response = self.send_to_any(&request, STREAM_TIME, &mut Attempts::default()).await?;
         if response.status().is_success() && is_own_success(&request, response.headers()) {
             return Ok(response);
         }
@@ -231,11 +287,24 @@ impl Transport {
     }
 
     /// Sends a request to the first node that can be reached and does not pass it by.
-    async fn send_to_any(&self, request: &Request, time: Duration) -> Result<reqwest::Response> {
+    async fn send_to_any(
+        &self,
+        request: &Request,
+        time: Duration,
+        attempts: &mut Attempts,
+    ) -> Result<reqwest::Response> {
         let mut last = Err(ClientError::Invalid("no URL of a node".to_owned()));
-        for base in &self.urls {
-            let url = address(base, &request.path_and_query)?;
-            match self.send_once(request, url, request.key.as_deref(), time).await {
+        let mut left = self.urls.clone();
+        if !request.is_about_node() {
+            left.rotate_left(self.start.load(Ordering::Relaxed));
+        }
+        let mut tried: Vec<String> = Vec::new();
+        while !left.is_empty() {
+            let serving = left.iter().position(|url| Some(url) == attempts.alternative.as_ref());
+            attempts.node = left.remove(serving.unwrap_or(0));
+            tried.push(attempts.node.clone());
+            let url = address(&attempts.node, &request.path_and_query)?;
+            match self.send_monitored(request, url, request.key.as_deref(), time, attempts).await {
                 Ok(response) if passes_by(request, &response) => last = Ok(response),
                 // A refusal says more.
                 Err(ClientError::Unreachable { .. }) if last.is_ok() => {}
@@ -244,12 +313,47 @@ impl Transport {
             }
         }
         if let Err(ClientError::Unreachable { cause, .. }) = &mut last
-            && let [earlier @ .., _] = self.urls.as_slice()
+            && let [earlier @ .., _] = tried.as_slice()
             && !earlier.is_empty()
         {
             *cause += &format!(" (also tried {})", earlier.join(", "));
         }
         last
+    }
+
+    /// Sends a request to `attempts.node`. One that is safe to repeat fails early if that node is silent.
+    async fn send_monitored(
+        &self,
+        request: &Request,
+        url: Url,
+        key: Option<&str>,
+        time: Duration,
+        attempts: &mut Attempts,
+    ) -> Result<reqwest::Response> {
+        attempts.alternative = None;
+        let (base, is_read) = (attempts.node.clone(), request.method == Method::GET);
+        let sending = Box::pin(self.send_once(request, url, key, time));
+        let may_repeat = is_read || request.idempotency_key.is_some();
+        if self.urls.len() < 2 || !may_repeat || attempts.abandoned.contains(&base) {
+            return sending.await;
+        }
+        let mut others = self.urls.clone();
+        others.retain(|other| *other != base);
+        let size = request.body.len();
+        let silent = silence(&self.http, &base, &others, size, &mut attempts.alternative).boxed();
+        tokio::select! {
+            biased;
+            result = sending => return result,
+            () = silent => {}
+        }
+        attempts.abandoned.push(base.clone());
+        self.pass_over(attempts);
+        let url = Url::parse(&base).map(|url| node(&url)).unwrap_or_default();
+        let cause = "it responds neither to the request nor to a probe".to_owned();
+        Err(match is_read {
+            true => ClientError::Unreachable { url, cause, tls: None },
+            false => ClientError::Broken { url, cause },
+        })
     }
 
     async fn send_once(
@@ -402,10 +506,11 @@ pub(super) fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
 /// damaged. An answer of a script has a revision, and is meant for the caller. A request about a node is meant for that node.
 fn passes_by(request: &Request, response: &reqwest::Response) -> bool {
     let headers = response.headers();
-    let own = [paths::RENEW, paths::SNAPSHOT];
+    // The rejection of a watch has a revision too.
+    let is_watch = request.path_and_query.contains("/?watch&");
     response.status() == StatusCode::SERVICE_UNAVAILABLE
-        && !headers.contains_key(paths::REVISION)
-        && !own.iter().any(|path| request.path_and_query.starts_with(path))
+        && (is_watch || !headers.contains_key(paths::REVISION))
+        && !request.is_about_node()
         && (request.method == Method::GET || text(headers, paths::APPLIED) == Some("no"))
 }
 
