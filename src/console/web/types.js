@@ -40,6 +40,7 @@
  *   files: Record<string, {type: string, bytes: number}>}} App
  *
  * @typedef {{id: number, role: string, url: string, alive: boolean | null, silent_ms: number | null,
+ *   round_trip_ms?: number | null, sync_ms?: number | null,
  *   lag_entries: number | null, version: string | null, disk_free_bytes: number | null,
  *   disk_size_bytes: number | null, certificate_ends_at: number | null, data: string | null,
  *   progress?: Progress[]}} Member

@@ -61,6 +61,7 @@ def test_the_console_outlives_the_leader_that_is_its_only_url(page, stack, tmp_p
     dead = page.get_by_role("row").filter(has_text=leader.url)
     expect(dead).to_contain_text("silent")
     expect(dead.locator("[data-label=Lag]")).not_to_contain_text("entr")
+    expect(dead.locator("[data-label='Disk sync']")).not_to_contain_text("ms")
     expect(field(page, "Operations")).to_contain_text(cluster.follower.url)
     expect(field(page, "Operations")).not_to_contain_text(leader.url)
     console.open(page, bucket.route("app"))
@@ -73,12 +74,15 @@ def test_problems_are_named(page, console, http):
 
     status = http.get("/-/cluster").json()
     status["members"][0] |= {"certificate_ends_at": int(time.time() + 3.5 * 86_400) * 1000, "lag_entries": 1200}
+    status["members"][0] |= {"round_trip_ms": 140, "sync_ms": 450}
     status["backup"] = {"age_seconds": 7200, "failure": "the disk is full"}
     page.route("**/relay/-/cluster", lambda route: route.fulfill(json=status))
     page.route("**/relay/metrics", deny)
     console.open(page, "/cluster")
     for text in ("3 days left", "1,200 entries", "the disk is full", "a proxy denies /metrics"):
         expect(page.get_by_role("main")).to_contain_text(text)
+    expect(page.locator("[data-label='Round trip']")).to_have_text("140 ms")
+    expect(page.locator("[data-label='Disk sync']")).to_have_text("450 ms")
     page.route("**/relay/-/cluster", deny)
     poll_now(page)
     expect(page.get_by_text("A proxy rejects /-/cluster")).to_be_visible()

@@ -126,6 +126,8 @@ const tasksOf = (members) =>
 
 function memberTable() {
   const unknown = () => muted("–");
+  const time = (/** @type {number | null | undefined} */ ms) =>
+    typeof ms === "number" ? `${number(ms)} ms` : unknown();
   return table({
     Node: (/** @type {Member} */ { id, url }) => [h("b", {}, id), " ", muted(code(url))],
     Role: ({ role }) => badge(role, role === "leader" ? "accent" : ""),
@@ -137,6 +139,8 @@ function memberTable() {
           : unknown(),
     Lag: ({ alive, lag_entries: lag }) =>
       lag === null || alive === false ? unknown() : `${number(lag)} ${lag === 1 ? "entry" : "entries"}`,
+    "Round trip": ({ round_trip_ms: ms }) => time(ms),
+    "Disk sync": ({ alive, sync_ms: ms }) => (alive === false ? unknown() : time(ms)),
     "Free disk": ({ disk_free_bytes: free, disk_size_bytes: total }) =>
       free === null || !total ? unknown() : [size(free), muted(` of ${size(total)}`)],
     Certificate: ({ certificate_ends_at: end }) => (end ? certificate(end) : unknown()),
