@@ -201,6 +201,36 @@ tests:
           - { labels: '{alertname="KvdbDiskNearlyFull", instance="c"}', value: 1 }
           - { labels: '{alertname="KvdbSlowDisk", instance="e"}', value: 1 }
 
+  - name: a disk that hangs, beside a busy one, one that stalls once, and a full one
+    interval: 1m
+    input_series:
+      - { series: 'up{job="kvdb", instance="a"}', values: "1x10" }
+      - { series: 'kvdb_disk_stall_seconds{job="kvdb", instance="a"}', values: "0+60x10" }
+      - { series: 'kvdb_disk_full{job="kvdb", instance="a"}', values: "0x10" }
+      - { series: 'kvdb_disk_stall_seconds{job="kvdb", instance="b"}', values: "2x10" }
+      - { series: 'kvdb_disk_stall_seconds{job="kvdb", instance="c"}', values: "0x4 20 0x4" }
+      - { series: 'kvdb_disk_stall_seconds{job="kvdb", instance="d"}', values: "0+60x10" }
+      - { series: 'kvdb_disk_full{job="kvdb", instance="d"}', values: "1x10" }
+    promql_expr_test:
+      - expr: 'group by (alertname, instance) (count_over_time(ALERTS{alertstate="firing"}[10m]))'
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="KvdbDiskStalled", instance="a"}', value: 1 }
+          - { labels: '{alertname="KvdbDiskFull", instance="d"}', value: 1 }
+
+  - name: voters that are too far apart, and a link that is congested for a few minutes
+    interval: 1m
+    input_series:
+      - { series: 'up{job="kvdb", instance="a"}', values: "1x20" }
+      - { series: 'kvdb_health_reason{job="kvdb", instance="a", kind="distance"}', values: "0x4 1x5 0x9" }
+      - { series: 'kvdb_health_reason{job="kvdb", instance="a", kind="disk_low"}', values: "1x20" }
+      - { series: 'kvdb_health_reason{job="kvdb-far", instance="b", kind="distance"}', values: "1x20" }
+    promql_expr_test:
+      - expr: 'group by (alertname, job) (count_over_time(ALERTS{alertstate="firing"}[20m]))'
+        eval_time: 20m
+        exp_samples:
+          - { labels: '{alertname="KvdbRoundTripHigh", job="kvdb-far"}', value: 1 }
+
   - name: memory, open files, refused connections and certificates
     interval: 1m
     input_series:

@@ -121,6 +121,18 @@ groups:
             stalls for longer than `--election-ms`: compare the times in the nodes' logs with the graphs of the disks.
           docs: reference/logs.md#leadership-and-membership
 
+      # The limit depends on --election-ms and applies only to voters, so the nodes evaluate it.
+      - alert: KvdbRoundTripHigh
+        expr: max by (job) (kvdb_health_reason{kind="distance"}) == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "A round trip between voters of {{ $labels.job }} is long enough to cause elections"
+          description: >-
+            `kvdb status` names the two nodes. Check their link for congestion. If they are that far apart, set
+            `--election-ms` on all nodes to the value that it suggests.
+          docs: guides/regions.md#timeouts
+
       - alert: KvdbClockOff
         expr: kvdb_clock_skewed == 1
         for: 5m
@@ -187,6 +199,18 @@ groups:
             Enlarge the disk, delete what else is on it, or have less kept of the log by `--log-bytes-max`. A node that
             receives a snapshot needs space for a second copy of its state.
           docs: guides/sizing.md#full-disks
+
+      # KvdbSlowDisk sees only syncs that finish. KvdbDiskFull reports a write that waits for space.
+      - alert: KvdbDiskStalled
+        expr: kvdb_disk_stall_seconds >= 3 unless kvdb_disk_full == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has been waiting for its disk for {{ $value | humanizeDuration }}"
+          description: >-
+            The node stores no writes, so it does not help to form a quorum. Check the kernel's log and the volume of
+            `--data`. If the disk does not recover, replace the node.
+          docs: guides/monitoring.md#stalled-disks
 
       # The leader writes an entry to its disk while followers write it to theirs, and answers after a majority has.
       - alert: KvdbSlowDisk

@@ -185,7 +185,11 @@ fn replication() -> Row {
         Panel::lines("Time left of long tasks", "s", "At the rate of the last 30 seconds.")
             .query("kvdb_task_left_seconds{@}", "{{instance}} {{task}}"),
     ];
-    let panels = panels.into_iter().map(|panel| panel.size(8, 8)).collect();
+    let round_trips =
+        Panel::lines("Round trips", "s", "From each node to each peer that responds.")
+            .size(24, 8)
+            .query("kvdb_peer_round_trip_seconds{@}", "{{instance}} to node {{peer}}");
+    let panels = panels.into_iter().map(|panel| panel.size(8, 8)).chain([round_trips]).collect();
     Row { title: "Raft and replication", panels }
 }
 
@@ -221,6 +225,10 @@ fn disk() -> Row {
             "Grows until a snapshot is taken; then older entries are purged.",
         )
         .query("kvdb_raft_last_log_index{@} - kvdb_raft_purged_index{@}", "{{instance}}"),
+        Panel::lines("Disk stalls", "s", "Time for which the current write has been waiting.")
+            .size(24, 8)
+            .limit(3.0)
+            .query("kvdb_disk_stall_seconds{@}", "{{instance}}"),
     ];
     Row { title: "Disk and log", panels }
 }
