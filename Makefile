@@ -15,6 +15,8 @@ ifeq ($(where),)
 $(error cannot build, see the message above)
 endif
 $(foreach pair,$(where),$(eval export $(pair)))
+# These would override .cargo/config.toml.
+unexport ROCKSDB_LIB_DIR ROCKSDB_STATIC
 
 # Profile of the local cluster and of the cluster tests: with debug assertions, and only as much optimised as is quick.
 PROFILE := test-release
@@ -69,12 +71,12 @@ stop: ## Stop a cluster that is still running
 
 .PHONY: run
 run: $(RUN_BUILD) ## Start one node on 127.0.0.1:7400, with its data in .kvdb/single
-	@$(RUN_BIN) start --data .kvdb/single
+	@bin=$$(KVDB_BIN=$(RUN_BIN) deploy/cluster.sh binary) && exec "$$bin" start --data .kvdb/single
 
 # --- Build
 
 .PHONY: setup
-setup: ## Install missing tools and RocksDB, and configure cargo; other targets run this. ROCKSDB=source compiles it
+setup: ## Install missing tools and RocksDB, and configure cargo; other targets run this
 	@deploy/setup.sh
 	@deploy/rocksdb.sh development
 
@@ -228,7 +230,7 @@ tidy: ## Check the architecture: imports between modules, lengths of files, link
 setup-lint:
 	@deploy/setup.sh --lint
 	@deploy/tools.sh packages .ci/lint
-	@deploy/tools.sh conda actionlint 1.7 || echo 'setup: install actionlint or micromamba, to lint the workflows' >&2
+	@deploy/tools.sh conda actionlint 1.7 || { echo 'setup: install actionlint or micromamba, to lint the workflows' >&2; exit 1; }
 
 # For the workflows: their image has a minimal Rust, and their checkout belongs to another user.
 .PHONY: setup-runner

@@ -7,6 +7,7 @@
 #        deploy/cluster.sh status        show the state of each node, and the leader
 #        deploy/cluster.sh kill-leader   kill the leader with SIGKILL, and restart it afterwards
 #        deploy/cluster.sh stop          stop a cluster that is still running
+#        deploy/cluster.sh binary        check the binary, and print its path
 #
 # environment: KVDB_BIN               path of the binary
 #              TLS=1                  with `up`: clients and nodes speak TLS, with certificates of a new CA
@@ -123,7 +124,7 @@ need_binary() {
     local found=$bin
     command -v curl >/dev/null || die "curl is missing: install it, then run this again"
     [ -f "$bin" ] || found=$(command -v -- "$bin") || die "no binary at '$bin': correct BIN, or omit it to build one"
-    bin=$(realpath -s -- "$found")
+    bin=$(realpath -- "$found")
     [ -x "$bin" ] || die "'$bin' is not executable: run \`chmod +x\` on it"
     [[ $("$bin" --version) == 'kvdb '* ]] || die "'$bin' is not a kvdb binary that runs on this machine"
 }
@@ -351,8 +352,9 @@ up() {
     need_binary
     take_turn cluster
     need_free_ports
-    # `kill-leader` restarts the node with the same binary.
-    ln -sfn "$bin" "$dir/binary"
+    # `kill-leader` restarts the node with the same binary, and the user's PATH finds it as `kvdb`.
+    mkdir -p "$dir/bin"
+    ln -sfn "$bin" "$dir/bin/kvdb"
     choose_tls
     trap end_up INT TERM
     trap 'stop_nodes || true; kill "${followers[@]}" 2>/dev/null || true' EXIT
@@ -382,7 +384,7 @@ how_to_use() {
   In another terminal:
     curl ${ca:+--cacert $ca }-L '$(url 1)/$bucket/scripts/hello?name=you'
     make status; make kill-leader
-    export KVDB_URL=$(url 1) ${ca:+KVDB_CA=$PWD/$ca }PATH=\$PATH:$(printf %q "${bin%/*}")
+    export KVDB_URL=$(url 1) ${ca:+KVDB_CA=$PWD/$ca }PATH=\$PATH:$(printf %q "$PWD/$dir/bin")
     kvdb --help
 
   The admin key is '$admin_key'. The bucket '$bucket' has the scripts of $examples. Logs and data: $dir
@@ -404,7 +406,7 @@ kill_leader() {
 kill_leader_and_show() {
     local next
     choose_standing
-    bin=$(readlink "$dir/binary") || die "no cluster has run here: start one with \`make cluster\`"
+    bin=$(readlink "$dir/bin/kvdb") || die "no cluster has run here: start one with \`make cluster\`"
     need_binary
     kill_leader
     say "killed n$victim, the leader"
@@ -652,6 +654,7 @@ load() {
 
 case "${1:-}" in
     up) up ;;
+    binary) need_binary; say "$bin" ;;
     smoke) smoke ;;
     load) load ;;
     status) choose_standing; show_status ;;

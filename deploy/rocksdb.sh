@@ -131,6 +131,8 @@ ROCKSDB_LIB_DIR = \"$1\"${2:+$'\n'$2}"
 
 case "${1:-}" in
     development)
+        # Ctrl-C must not count as a failed download, which starts the source build.
+        trap 'exit 130' INT
         mkdir -p "$cache"
         [[ ${ROCKSDB:-source} = source ]] || die "ROCKSDB is \`$ROCKSDB\`: set it to \`source\`, or unset it"
         if [ -z "${ROCKSDB:-}" ] && install_prebuilt; then

@@ -29,8 +29,9 @@ die() { say "$*"; exit 1; }
 
 # make splits values at blanks, and so do helpers of cmake and cargo.
 for path in "$cache" "${CARGO_TARGET_DIR:-}"; do
-    case "$path" in *[[:space:]]*)
-        die "the path \`$path\` contains a blank: set KVDB_CACHE or CARGO_TARGET_DIR to a path without blanks" ;;
+    case "$path" in
+        [!/]*) die "the path \`$path\` is relative: set KVDB_CACHE or CARGO_TARGET_DIR to an absolute path" ;;
+        *[[:space:]]*) die "the path \`$path\` contains a blank: set KVDB_CACHE or CARGO_TARGET_DIR to a path without blanks" ;;
     esac
 done
 
@@ -72,13 +73,18 @@ install_command() {
         libzstd-dev libzstd-devel libzstd-devel zstd
         liblz4-dev lz4-devel liblz4-devel lz4
         libclang-dev clang-devel clang-devel clang
-        ninja-build ninja-build ninja ninja'
+        ninja-build ninja-build ninja ninja
+        cmake cmake cmake cmake
+        curl curl curl curl'
     if   command -v apt-get >/dev/null; then column=1 command='apt-get install'
     elif command -v dnf     >/dev/null; then column=2 command='dnf install'
     elif command -v zypper  >/dev/null; then column=3 command='zypper install'
     elif command -v pacman  >/dev/null; then column=4 command='pacman -S'
     else column=1 command="install the equivalents of Debian's"
     fi
+    for package in "$@"; do
+        [ "$column" = 1 ] || [[ $names == *"$package "* ]] || column=1 command="install the equivalents of Debian's"
+    done
     for package in "$@"; do
         command+=" $(awk -v name="$package" -v column="$column" '$1 == name { name = $column; exit } END { print name }' <<<"$names")"
     done
@@ -91,8 +97,9 @@ can_install() { command -v apt-get >/dev/null && can_be_root; }
 install() {
     can_install || die "packages are missing. As root: $(install_command "$@")"
     say "installing $*"
-    as_root apt-get update -qq
-    as_root env DEBIAN_FRONTEND=noninteractive \
+    # apt cannot run twice at once, as it would under `make -j`.
+    as_root flock /etc/apt apt-get update -qq
+    as_root flock --close /etc/apt env DEBIAN_FRONTEND=noninteractive \
         apt-get install -y -qq --no-install-recommends "$@" >/dev/null
 }
 
@@ -110,7 +117,7 @@ install_lab() {
     command -v ping      >/dev/null || missing+=(iputils-ping)
     command -v strace    >/dev/null || missing+=(strace)
     command -v mkfs.ext4 >/dev/null || missing+=(e2fsprogs)
-    any /usr/lib/*/libeatmydata.so* || missing+=(libeatmydata1)
+    any /usr/lib{/*,64,}/libeatmydata.so* || missing+=(libeatmydata1)
     [ ${#missing[@]} -eq 0 ] && return
     if [ "$(id -u)" != 0 ]; then
         say "not root: campaigns run plain processes with fewer kinds of faults (missing: ${missing[*]})"
@@ -258,6 +265,7 @@ install_packages() {
     command -v pkg-config    >/dev/null || missing+=(pkg-config)
     has_library libzstd || missing+=(libzstd-dev)
     has_libclang        || missing+=(libclang-dev)
+    command -v micromamba >/dev/null || find_rocksdb_tools
     # bindgen searches more places than the check above, so the build may still work.
     if [ "${missing[*]}" = libclang-dev ] && ! can_install; then
         say "libclang was not found. If the build fails, set LIBCLANG_PATH, or as root: $(install_command libclang-dev)"
@@ -266,11 +274,16 @@ install_packages() {
     [ ${#missing[@]} -eq 0 ] || install "${missing[@]}"
 }
 
-install_rocksdb_tools() {
-    local missing=()
+# Adds the missing ones to the caller's `missing`.
+find_rocksdb_tools() {
     command -v cmake >/dev/null || missing+=(cmake)
     command -v ninja >/dev/null || missing+=(ninja-build)
     has_library liblz4 || missing+=(liblz4-dev)
+}
+
+install_rocksdb_tools() {
+    local missing=()
+    find_rocksdb_tools
     [ ${#missing[@]} -eq 0 ] || install "${missing[@]}"
 }
 
@@ -280,7 +293,7 @@ need_glibc() {
 
 need_rust() {
     local needed=1.89 found
-    found=$(cargo --version 2>/dev/null | sed -n 's/^cargo \([0-9]*\.[0-9]*\).*/\1/p')
+    found=$(cargo --version 2>/dev/null | sed -n 's/^cargo \([0-9]*\.[0-9]*\).*/\1/p') || true
     [ "$(printf '%s\n' "$needed" "${found:-0}" | sort -V | head -n 1)" = "$needed" ] && return
     die "Rust $needed or later is needed, found ${found:-none} (Debian's own may be older):" \
         "install it with rustup, then run this again"

@@ -298,7 +298,7 @@ impl RunArgs {
             }
             workloads.retain(|name| !needs_apps(name));
         }
-        if matches!(self.knobs, Knobs::Mixed) {
+        if matches!(self.knobs, Knobs::Mixed) && ["0.1", "0.2", "0.3"].contains(&release.as_str()) {
             let is_new = |name: &String| name == campaign::INDEXES || name == campaign::LIVE;
             if let Some(name) = self.workloads.iter().find(|name| is_new(name)) {
                 return Err(format!("`{name}` needs release 0.4 or later, not {release}"));

@@ -1,7 +1,10 @@
 """Live queries in Chromium: the board with many notes on three nodes, behind each proxy.
 
-With `-s`, the tests print their times. `KVDB_TEST_FULL=1` selects a million notes; docs/guides/proxy.md has the
-command.
+With `-s`, the tests print their times. For a million notes, run this after `make binary setup-clients`:
+
+    export $(deploy/setup.sh --env)
+    export KVDB_TEST_FULL=1 KVDB_BIN=$CARGO_TARGET_DIR/test-release/kvdb
+    "$KVDB_TOOLS/outside/bin/pytest" -s cluster-tests/tests/outside/proxies/test_live.py
 """
 
 import hashlib
