@@ -13,12 +13,12 @@ use super::writers::Writers;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_resume_when_the_leaders_disk_hangs() {
-    survives_a_hung_leader(&Scenario::begin_timed("hung-leader"), Launch::of(3)).await;
+    survives_a_hung_leader(&Scenario::begin("hung-leader"), Launch::of(3)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_resume_when_the_leaders_disk_hangs_with_tls_and_five_voters() {
-    let scenario = Scenario::begin_timed("hung-leader-tls");
+    let scenario = Scenario::begin("hung-leader-tls");
     survives_a_hung_leader(&scenario, with_tls(&scenario, 5)).await;
 }
 
@@ -28,7 +28,9 @@ async fn survives_a_hung_leader(scenario: &Scenario, launch: Launch) {
     let writers = Writers::start(&fixture.cluster, &fixture.followers, 100_000, "");
     fixture.shim.hang_syncs(hung);
     let started = Instant::now();
-    // The followers can commit about 60 MB without the leader's disk, which would hide the fault.
+    let successor = fixture.until_one_leads(&fixture.followers).await;
+    assert_within(scenario, "new leader", started.elapsed(), 5);
+    // More than the 60 MB that a node buffers before a hung disk blocks it.
     wait::until("90 MB of writes, or an outage", 4 * PATIENCE, async || {
         let count = writers.acknowledged();
         let is_enough = count >= 900 && started.elapsed().as_secs() >= 8;
@@ -38,7 +40,6 @@ async fn survives_a_hung_leader(scenario: &Scenario, launch: Launch) {
     scenario.figure("writes of 100 kB", writers.acknowledged());
     assert_within(scenario, "longest pause", writers.longest_pause(), 5);
     drop(writers);
-    let successor = fixture.until_one_leads(&fixture.followers).await;
 
     scenario.phase("the old leader serves no outdated value");
     fixture.put(successor, "k").body("new").must(PATIENCE).await;
@@ -58,7 +59,7 @@ async fn survives_a_hung_leader(scenario: &Scenario, launch: Launch) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_is_elected_while_syncs_take_450_ms() {
-    let scenario = Scenario::begin_timed("slow-election");
+    let scenario = Scenario::begin("slow-election");
     let mut fixture = Fixture::start(&scenario, Launch::of(3)).await;
     for id in fixture.cluster.ids() {
         fixture.shim.delay_syncs(id, Duration::from_millis(450));
@@ -74,13 +75,13 @@ async fn a_leader_is_elected_while_syncs_take_450_ms() {
 /// Each node looks stalled at the end of a sync, and sound at the start of the next.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_does_not_circle_when_all_disks_are_slow() {
-    let scenario = Scenario::begin_timed("all-slow");
+    let scenario = Scenario::begin("all-slow");
     keeps_its_leader(&scenario, |id| Duration::from_millis(3500 + 400 * id), sized(15, 30)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_does_not_circle_when_all_disks_hang() {
-    keeps_its_leader(&Scenario::begin_timed("all-hung"), |_| Duration::MAX, sized(8, 30)).await;
+    keeps_its_leader(&Scenario::begin("all-hung"), |_| Duration::MAX, sized(8, 30)).await;
 }
 
 async fn keeps_its_leader(scenario: &Scenario, delay: fn(u64) -> Duration, seconds: u64) {
@@ -103,7 +104,7 @@ async fn keeps_its_leader(scenario: &Scenario, delay: fn(u64) -> Duration, secon
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_with_a_hung_sync_is_reported_until_it_recovers() {
-    let scenario = Scenario::begin_timed("stalled-follower");
+    let scenario = Scenario::begin("stalled-follower");
     let mut fixture = Fixture::start(&scenario, Launch::of(3)).await;
     let hung = fixture.followers[0];
     reports_a_stall(&scenario, &mut fixture, hung).await;
@@ -111,7 +112,7 @@ async fn a_follower_with_a_hung_sync_is_reported_until_it_recovers() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_with_a_hung_sync_is_reported_until_it_recovers() {
-    let scenario = Scenario::begin_timed("stalled-leader");
+    let scenario = Scenario::begin("stalled-leader");
     let mut fixture = Fixture::start(&scenario, Launch::of(3)).await;
     let hung = fixture.leader;
     reports_a_stall(&scenario, &mut fixture, hung).await;

@@ -17,12 +17,12 @@ use super::writers::Writers;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_cluster_is_stable_at_300_ms() {
-    stays_stable(&Scenario::begin_timed("far-idle"), Launch::of(3)).await;
+    stays_stable(&Scenario::begin("far-idle"), Launch::of(3)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_idle_cluster_is_stable_at_300_ms_with_tls_and_five_voters() {
-    let scenario = Scenario::begin_timed("far-idle-tls");
+    let scenario = Scenario::begin("far-idle-tls");
     stays_stable(&scenario, with_tls(&scenario, 5)).await;
 }
 
@@ -54,7 +54,7 @@ async fn stays_stable(scenario: &Scenario, launch: Launch) {
 /// The first request on a TLS connection takes three round trips, which exceeds the timeout of a heartbeat or vote.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_tls_cluster_forms_and_fails_over_at_300_ms() {
-    let scenario = Scenario::begin_timed("far-failover");
+    let scenario = Scenario::begin("far-failover");
     let mut fixture =
         Fixture::start_over(&scenario, with_tls(&scenario, 3), Link::delayed(FAR)).await;
     let killed = fixture.kill_leader();
@@ -64,7 +64,7 @@ async fn a_tls_cluster_forms_and_fails_over_at_300_ms() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_far_node_is_promoted_counts_for_can_stop_and_takes_a_transfer() {
-    let scenario = Scenario::begin_timed("far-voter");
+    let scenario = Scenario::begin("far-voter");
     let mut fixture = Fixture::start(&scenario, Launch::of(3)).await;
     let (leader, near, started) = (fixture.leader, fixture.followers[0], Instant::now());
     fixture.relay.set(4, Link::delayed(FAR));
@@ -95,7 +95,7 @@ async fn a_far_node_is_promoted_counts_for_can_stop_and_takes_a_transfer() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn status_and_metrics_show_round_trips_and_sync_times() {
-    let scenario = Scenario::begin_timed("far-status");
+    let scenario = Scenario::begin("far-status");
     let fixture = Fixture::start(&scenario, Launch::of(3)).await;
     let (leader, far, slow) = (fixture.leader, fixture.followers[0], fixture.followers[1]);
     fixture.relay.set(far, Link::delayed(Duration::from_millis(80)));
@@ -131,7 +131,7 @@ async fn status_and_metrics_show_round_trips_and_sync_times() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_catches_up_over_2_mbit_per_second() {
-    let scenario = Scenario::begin_timed("slow-link");
+    let scenario = Scenario::begin("slow-link");
     let mut fixture = Fixture::start(&scenario, Launch::of(3)).await;
     let (leader, follower, term) = (fixture.leader, fixture.followers[0], fixture.term().await);
     fixture.cluster.kill(follower);
@@ -156,7 +156,7 @@ async fn a_follower_catches_up_over_2_mbit_per_second() {
 async fn a_migration_does_100_keys_per_round_trip() {
     const ROUND_TRIP: Duration = Duration::from_millis(30);
     const PATH: &str = "/-/buckets/m/migrations/mark";
-    let scenario = Scenario::begin_timed("far-migration");
+    let scenario = Scenario::begin("far-migration");
     let fixture = Fixture::start(&scenario, Launch::of(3)).await;
     let (cluster, leader) = (&fixture.cluster, fixture.leader);
     let call = |method: &str, path: &str| {
@@ -188,7 +188,7 @@ async fn a_migration_does_100_keys_per_round_trip() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn expiry_of_other_keys_adds_no_round_trip_to_a_read() {
     const ROUND_TRIP: Duration = Duration::from_millis(40);
-    let scenario = Scenario::begin_timed("far-expiry");
+    let scenario = Scenario::begin("far-expiry");
     let fixture = Fixture::start(&scenario, Launch::of(3)).await;
     fixture.relay.set_all(Link::delayed(ROUND_TRIP));
     let median_read = async |query| {

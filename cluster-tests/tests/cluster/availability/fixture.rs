@@ -11,7 +11,6 @@ use cluster_tests::scenario::Scenario;
 use cluster_tests::tls::Certificates;
 use cluster_tests::wait::{self, holds};
 use serde_json::Value;
-use tempfile::TempDir;
 use tokio::runtime::Handle;
 
 /// Deadline of the steps whose duration a test does not assert.
@@ -28,8 +27,6 @@ pub(super) struct Fixture {
     pub(super) leader: u64,
     /// The other nodes, by ascending ID.
     pub(super) followers: Vec<u64>,
-    /// Apart from the data, because `/dev/shm` is often mounted with `noexec`.
-    _shim_dir: TempDir,
 }
 
 pub(super) fn with_tls(scenario: &Scenario, nodes: u64) -> Launch {
@@ -60,8 +57,7 @@ impl Fixture {
     }
 
     pub(super) async fn start_over(scenario: &Scenario, launch: Launch, link: Link) -> Self {
-        let shim_dir = tempfile::tempdir().unwrap();
-        let (shim, relay) = (NodeShim::build(shim_dir.path()), Relay::new(&Handle::current()));
+        let (shim, relay) = (NodeShim::build(scenario.dir()), Relay::new(&Handle::current()));
         let (dir, mut places) = (scenario.dir().to_owned(), Vec::new());
         for id in 1..=launch.nodes {
             relay.set(id, link);
@@ -72,7 +68,7 @@ impl Fixture {
         let leader = cluster.leader().await;
         cluster.create_bucket(leader, "b", "").await;
         let followers = cluster.others(leader);
-        let fixture = Fixture { cluster, relay, shim, leader, followers, _shim_dir: shim_dir };
+        let fixture = Fixture { cluster, relay, shim, leader, followers };
         fixture.put(leader, "k").expect(200).await;
         fixture.until_healthy().await;
         fixture
