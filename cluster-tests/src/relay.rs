@@ -28,6 +28,8 @@ const CHUNK_BYTES: usize = 128 << 10;
 const THROTTLED_CHUNK_BYTES: usize = 4 << 10;
 /// Enough that the nodes' own windows limit their throughput first.
 const CHUNKS_IN_FLIGHT: usize = 4096;
+/// A slow link reads this far ahead, so that a thread that wakes late wastes none of its capacity.
+const QUEUE_TIME: Duration = Duration::from_millis(50);
 const CUT_POLL: Duration = Duration::from_millis(10);
 
 /// The connection of a node to all others. The default adds no fault.
@@ -223,13 +225,15 @@ impl Route {
             let limit = self.link()?.bits_per_second.map_or(CHUNK_BYTES, |_| THROTTLED_CHUNK_BYTES);
             let length = from.read(buffer.split_at_mut(limit).0).unwrap_or(0);
             let link = self.link()?;
+            let mut sent = Instant::now();
             if let Some(rate) = link.bits_per_second {
-                sleep_until(self.reserve(Duration::from_secs(8 * length as u64) / rate)?);
+                sent = self.reserve(Duration::from_secs(8 * length as u64) / rate)?;
             }
             let chunk = buffer.split_at(length).0.to_vec();
-            if queue.send((Instant::now() + link.round_trip / 2, chunk)).is_err() || length == 0 {
+            if queue.send((sent + link.round_trip / 2, chunk)).is_err() || length == 0 {
                 return Ok(());
             }
+            sleep_until(sent - QUEUE_TIME);
         }
     }
 

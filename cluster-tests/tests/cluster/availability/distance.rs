@@ -142,6 +142,7 @@ async fn a_follower_catches_up_over_2_mbit_per_second() {
     fixture.relay.set(follower, Link { bits_per_second: Some(2_000_000), ..Link::default() });
     let (started, ideal) = (Instant::now(), Duration::from_secs(12));
     fixture.cluster.restart(follower);
+    wait::until("its start", PATIENCE, async || fixture.cluster.try_status(follower).await).await;
     wait::until("the follower to catch up", ideal * 3 / 2, async || {
         let applied = fixture.cluster.try_status(follower).await?.applied_index;
         holds(applied >= last, || format!("applied {applied:?} of {last:?}"))
