@@ -167,7 +167,7 @@ release-check: ## Run every check, with fresh seeds or SEED=n; two to three hour
 	@seed=$(or $(SEED),$$((SRANDOM % 1000000))); KVDB_NO_SKIPS=1 .ci/steps.sh release-check advisories check-full \
 		test-releases release-campaigns test-full bench-check \
 		"fuzz SEED=$$seed" "operations SEED=$$seed SEEDS=40" "faults FAILPOINTS=1 SEED=$$seed" \
-		"jepsen FAILPOINTS=1 MINUTES=5 SEED=$$seed" "mutants SEED=$$seed" package-test
+		"jepsen FAILPOINTS=1 MINUTES=5 SEED=$$seed" "jepsen PROGRESS=1 SEED=$$seed" "mutants SEED=$$seed" package-test
 
 .PHONY: unit
 unit: setup setup-nextest ## Run the unit tests; T=executor selects by name
@@ -287,11 +287,11 @@ REPORTS ?= .kvdb/jepsen
 comma_flag = $(if $($(1)),--$(2) $($(1)))
 
 .PHONY: jepsen
-jepsen: $(JEPSEN_BUILD) $(if $(filter mixed,$(KNOBS)),setup-released) ## Run a fault campaign, 10 minutes; MINUTES=n SEED=n FAULTS=a,b WORKLOADS=a,b NODES=n FAILPOINTS=1 KNOBS=bench|mixed
+jepsen: $(JEPSEN_BUILD) $(if $(filter mixed,$(KNOBS)),setup-released) ## Run a fault campaign, 10 minutes; MINUTES=n SEED=n FAULTS=a,b WORKLOADS=a,b NODES=n FAILPOINTS=1 KNOBS=bench|mixed PROGRESS=1
 	@$(JEPSEN) run --reports $(REPORTS) --minutes $(or $(MINUTES),$(if $(LONG),240,10)) \
 		$(call comma_flag,SEED,seed) $(call comma_flag,FAULTS,faults) $(call comma_flag,NODES,nodes) \
 		$(call comma_flag,WORKLOADS,workloads) $(call comma_flag,HISTORIES,histories) $(call comma_flag,SECONDS,seconds) \
-		$(call comma_flag,KNOBS,knobs)
+		$(call comma_flag,KNOBS,knobs) $(if $(PROGRESS),--progress) $(call comma_flag,LOAD,load) $(call comma_flag,RTT,rtt)
 
 SHORT = $(JEPSEN) run --seed 20261124 --seconds 20
 
@@ -302,7 +302,7 @@ short-campaigns: build setup-lab setup-released
 	@$(MAKE) $(TOGETHER) short-drawn-20261124 short-mixed-$(LATEST_RELEASE)
 
 nightly-campaigns: build setup-lab
-	@$(MAKE) $(TOGETHER) short-drawn-20261126 short-operations short-jobs-and-watches short-indexes
+	@$(MAKE) $(TOGETHER) short-drawn-20261126 short-progress short-operations short-jobs-and-watches short-indexes
 
 release-campaigns: build setup-lab setup-all-released
 	@$(MAKE) $(TOGETHER) $(addprefix short-mixed-,$(filter-out $(LATEST_RELEASE),$(RELEASES)))
@@ -312,6 +312,9 @@ short-drawn-%:
 
 short-jobs-and-watches:
 	@$(SHORT) --reports $(REPORTS)-jobs --histories 1 --nodes 3 --workloads jobs,watch,app,half
+
+short-progress:
+	@$(SHORT) --reports $(REPORTS)-progress --histories 1 --nodes 3 --progress --faults partition-leader --load idle --rtt 200
 
 short-indexes:
 	@$(SHORT) --reports $(REPORTS)-indexes --histories 1 --nodes 3 --workloads indexes,live

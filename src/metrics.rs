@@ -5,6 +5,8 @@
 //! the name of a bucket, a key or a script, or one client could fill the memory of every Prometheus that collects
 //! them.
 
+mod peers;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -17,6 +19,7 @@ use metrics::{
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use parking_lot::RwLock;
 
+pub use self::peers::{FollowerFigures, render_peers};
 use crate::error::{Error, Result};
 use crate::progress::{NODE_TASKS, Progress};
 
@@ -454,16 +457,6 @@ pub fn observe_process() {
     metrics_process::Collector::default().collect();
 }
 
-/// Another member, as the leader sees it.
-pub struct FollowerFigures {
-    /// Its node id.
-    pub node: u64,
-    /// Entries of the leader's log that it lacks, if that is known.
-    pub lag: Option<u64>,
-    /// Time since the leader last heard from it.
-    pub silence: Duration,
-}
-
 /// Records the age of the backup and of its last verification in seconds, and whether that failed.
 pub fn observe_backup(age: u64, unverified: u64, has_failed: bool) {
     describe_gauge!("kvdb_backup_age_seconds", "Time since everything was in the backup.");
@@ -511,32 +504,6 @@ pub fn observe_progress(running: &[Progress]) {
     }
 }
 
-/// The metrics that only a leader has, as text: those of the other members. They are recorded nowhere:
-/// a node that no longer leads, or a member that was removed, must leave no old figures behind.
-#[must_use]
-pub fn render_leader(followers: &[FollowerFigures]) -> String {
-    let recorder = PrometheusBuilder::new().build_recorder();
-    metrics::with_local_recorder(&recorder, || {
-        describe_gauge!(
-            "kvdb_raft_follower_lag_entries",
-            "Entries of the leader's log that a member lacks; only on the leader."
-        );
-        describe_gauge!(
-            "kvdb_raft_follower_last_heard_seconds",
-            "Time since the leader last heard from a member; only on the leader."
-        );
-        for FollowerFigures { node, lag, silence } in followers {
-            let node = node.to_string();
-            if let Some(lag) = lag {
-                gauge!("kvdb_raft_follower_lag_entries", "node" => node.clone()).set(index(*lag));
-            }
-            gauge!("kvdb_raft_follower_last_heard_seconds", "node" => node)
-                .set(silence.as_secs_f64());
-        }
-    });
-    recorder.handle().render()
-}
-
 /// Counts the bytes of a snapshot's files that this node has sent.
 pub fn count_snapshot_bytes(bytes: usize) {
     counter!("kvdb_raft_snapshot_sent_bytes").increment(bytes as u64);
@@ -569,6 +536,15 @@ pub fn observe_disk(size: u64, free: u64, is_full: bool) {
     gauge!("kvdb_disk_size_bytes").set(index(size));
     gauge!("kvdb_disk_free_bytes").set(index(free));
     gauge!("kvdb_disk_full").set(flag(is_full));
+}
+
+/// Records the time for which the current write has been waiting for the disk.
+pub fn observe_disk_stall(stall: Duration) {
+    describe_gauge!(
+        "kvdb_disk_stall_seconds",
+        "Time for which the current write has been waiting."
+    );
+    gauge!("kvdb_disk_stall_seconds").set(stall);
 }
 
 fn flag(is: bool) -> f64 {
@@ -627,13 +603,17 @@ mod tests {
     #[test]
     fn members_are_in_the_text_only_as_long_as_there_are_any() {
         let silence = Duration::from_millis(1500);
-        let text = render_leader(&[FollowerFigures { node: 2, lag: Some(7), silence }]);
+        let text = render_peers(
+            &[FollowerFigures { node: 2, lag: Some(7), silence }],
+            [(3, Duration::from_millis(30))],
+        );
+        assert!(text.contains("kvdb_peer_round_trip_seconds{peer=\"3\"} 0.03\n"), "{text}");
         for line in [
             "# TYPE kvdb_raft_follower_lag_entries gauge\nkvdb_raft_follower_lag_entries{node=\"2\"} 7\n",
             "kvdb_raft_follower_last_heard_seconds{node=\"2\"} 1.5\n",
         ] {
             assert!(text.contains(line), "{line} in {text}");
         }
-        assert_eq!(render_leader(&[]), "");
+        assert_eq!(render_peers(&[], []), "");
     }
 }

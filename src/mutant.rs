@@ -117,11 +117,6 @@ mutants! {
     MinRevisionIgnored = "min-revision-ignored",
     /// A stale answer claims an age of 0. Found by stale, nodes cut off, stale.
     AgeZero = "age-zero",
-    /// A delayed append response also confirms a read that arrived after it was sent. Found by register, old-responses,
-    /// linearizable.
-    OldResponseConfirms = "old-response-confirms",
-    /// A snapshot that the log covers is acknowledged before the log is synced. Found by any workload, unsynced-snapshot.
-    SnapshotAckUnsynced = "snapshot-ack-unsynced",
     /// A new leader does not finish a change of voters that another began. Found by any workload, abort-joint.
     JointLeft = "joint-left",
     /// A watch omits one command in five hundred. Found by watch, no fault, watch.

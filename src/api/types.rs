@@ -42,6 +42,12 @@ pub struct MemberStatus {
     /// Number of entries of the leader's log that it lacks.
     #[serde(default)]
     pub lag_entries: Option<u64>,
+    /// The round trip to it from the node that responds, in milliseconds.
+    #[serde(default)]
+    pub round_trip_ms: Option<u64>,
+    /// The median time of the last five syncs of its log, in milliseconds.
+    #[serde(default)]
+    pub sync_ms: Option<u64>,
     /// The version of its binary.
     #[serde(default)]
     pub version: Option<String>,

@@ -374,7 +374,12 @@ impl Client {
     async fn call_script(&self, path: &str, content_type: &str, body: Bytes) -> Result<Response> {
         let mut request = self.request(Method::POST, path).header(CONTENT_TYPE, content_type)?;
         request.body = body;
-        let answer = self.transport.send_write(&request).await?;
+        // An idempotency key would send a stale read to the leader, which it must work without.
+        let mut parameters = path.split(['?', '&']).skip(1);
+        let answer = match parameters.any(|pair| pair == "consistency=stale") {
+            true => self.transport.send(&request).await?,
+            false => self.transport.send_write(&request).await?,
+        };
         match self.transport.check(&request, &answer) {
             // Without a code, the status is the script's own.
             Err(ClientError::Refused { code, .. }) if code.is_empty() => Ok(answer),

@@ -282,6 +282,9 @@ table! {
         /// Makes this node a voter as soon as it has caught up, if it joins a cluster. It takes the place of a member
         /// with the same `peer-advertise` that does not answer. Default: false, it stays a learner.
         voter, "KVDB_VOTER";
+        /// Lets this node lead only while no other voter can: if it is elected, it hands over. Use it for a node that is
+        /// far from the clients. Default: false.
+        avoid_leading, "KVDB_AVOID_LEADING";
     }
 }
 

@@ -56,13 +56,20 @@ pub enum Task {
     Live,
     /// Reads the schedule of each bucket with jobs again.
     Jobs,
+    /// Hands leadership over if the disk hangs, or with `--avoid-leading`.
+    Handover,
+    /// Logs when the disk hangs, and when it recovers.
+    DiskStall,
 }
 
 impl Task {
     fn default_interval(self) -> Duration {
         match self {
+            Task::Handover => Duration::from_millis(100),
             Task::Address => Duration::from_millis(200),
-            Task::Raft | Task::StateAge | Task::Live => Duration::from_millis(500),
+            Task::Raft | Task::StateAge | Task::Live | Task::DiskStall => {
+                Duration::from_millis(500)
+            }
             Task::Members
             | Task::Clocks
             | Task::Integrity

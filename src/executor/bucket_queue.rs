@@ -56,6 +56,10 @@ struct Inner {
     removed: bool,
     /// True while the queue waits in the pool, or a thread has it.
     scheduled: bool,
+    /// Set while a timer calls [`BucketQueue::check_hold`], to the value of `runs` at its last call.
+    hold_timer: Option<u64>,
+    /// True if the last turn is so long ago that the next request must not wait for others.
+    is_overdue: bool,
 }
 
 /// A proposed command without an outcome.
@@ -191,6 +195,7 @@ impl BucketQueue {
             inner.overlay = Overlay::default();
         }
         inner.runs += 1;
+        inner.is_overdue = false;
         queued.run = inner.runs;
         Taken::Request(queued, std::mem::take(&mut inner.overlay))
     }
@@ -277,6 +282,28 @@ impl BucketQueue {
         inner.next_step()
     }
 
+    /// Returns true if new requests would be held back, and no timer limits that yet. The caller must then start one.
+    pub(super) fn needs_hold_timer(&self) -> bool {
+        let mut inner = self.inner.lock();
+        let needs = inner.hold_timer.is_none() && inner.in_flight.len() >= UNBATCHED_MAX;
+        if needs {
+            inner.hold_timer = Some(inner.runs);
+        }
+        needs
+    }
+
+    /// Stops holding requests back if none has run since the timer's last call. That ends the timer, and returns whether
+    /// the queue must be scheduled.
+    pub(super) fn check_hold(&self) -> Option<bool> {
+        let mut inner = self.inner.lock();
+        let runs = inner.runs;
+        if inner.hold_timer.replace(runs) != Some(runs) {
+            return None;
+        }
+        (inner.hold_timer, inner.is_overdue) = (None, true);
+        Some(inner.wants_turn())
+    }
+
     /// Takes the outcome of a command: answers its request, or keeps it to run again.
     pub(super) fn settle(
         &self,
@@ -330,7 +357,8 @@ impl Inner {
     fn wants_turn(&mut self) -> bool {
         let room =
             self.in_flight.len() < IN_FLIGHT_MAX && self.in_flight_bytes < IN_FLIGHT_BYTES_MAX;
-        let worth_it = is_worth_a_turn(self.waiting.len(), self.in_flight.len());
+        let holding = if self.is_overdue { 0 } else { self.in_flight.len() };
+        let worth_it = is_worth_a_turn(self.waiting.len(), holding);
         let wants = !self.scheduled && !self.blocked && room && worth_it;
         self.scheduled |= wants;
         wants
@@ -388,7 +416,7 @@ fn at_revision(result: CallResult, revision: u64) -> CallResult {
 }
 
 /// Returns true if this many waiting requests should run now. A few requests beside many commands in flight wait for more,
-/// until those commands have their outcome at the latest: every turn costs a round of messages and syncs, which is most
+/// until those commands have their outcome or the hold times out: every turn costs a round of messages and syncs, which is most
 /// of a loaded node's work. A request that finds hardly anything in flight never waits. And turns grow with the time that a
 /// commit takes, until no request waits.
 fn is_worth_a_turn(waiting: usize, in_flight: usize) -> bool {
@@ -523,6 +551,21 @@ mod tests {
             assert!(waiting < QUEUED_PER_IN_FLIGHT * in_flight, "{waiting} wait for {in_flight}");
             assert!(waiting == 0 || in_flight >= UNBATCHED_MAX, "{waiting} wait for {in_flight}");
         }
+    }
+
+    #[test]
+    fn a_held_request_runs_once_the_timer_sees_no_other_run() {
+        assert!(!in_flight(7).0.needs_hold_timer());
+        let (queue, _answers) = in_flight(8);
+        assert!(queue.needs_hold_timer() && !queue.needs_hold_timer());
+        let ((first, _first), (held, _held), (next, _next)) = (queued(), queued(), queued());
+        enqueue(&queue, first);
+        run(&queue, 8);
+        assert_eq!((queue.end_turn(), enqueue(&queue, held)), (NOTHING, false));
+        assert_eq!([queue.check_hold(), queue.check_hold()], [None, Some(true)]);
+        run(&queue, 9);
+        assert_eq!((queue.end_turn(), enqueue(&queue, next)), (NOTHING, false));
+        assert!(queue.needs_hold_timer());
     }
 
     #[test]

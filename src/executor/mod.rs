@@ -129,6 +129,10 @@ const NODE_REQUESTS_MAX: usize = 32_768;
 const ROOM_PAUSE: Duration = Duration::from_millis(5);
 /// Maximum time for a call's outcome. An election takes less.
 pub const OUTCOME_TIME: Duration = Duration::from_secs(10);
+/// Time after the end of leadership in which a proposed command can still get its outcome, as it does after a handover.
+const DEPOSED_GRACE: Duration = Duration::from_secs(1);
+/// Maximum wait for the threads at shutdown.
+const STOP_TIME: Duration = Duration::from_secs(1);
 /// Answers that wait for one read index together.
 const CONFIRM_BATCH_MAX: usize = 1024;
 
@@ -189,6 +193,8 @@ pub struct Executor {
     unconfirmed: mpsc::UnboundedSender<Unconfirmed>,
     stats: Arc<Stats>,
     runtime: tokio::runtime::Handle,
+    /// Has a receiver for each thread that holds this executor.
+    running_threads: watch::Sender<()>,
 }
 
 impl Executor {
@@ -226,19 +232,34 @@ impl Executor {
             unconfirmed,
             stats,
             runtime: tokio::runtime::Handle::current(),
+            running_threads: watch::Sender::new(()),
         });
-        tokio::spawn(refuse_requests_after_leadership(Arc::clone(&executor)));
-        tokio::spawn(answer_late_requests(Arc::clone(&executor)));
         passwords::start(&executor)?;
-        let kept = Arc::clone(&executor);
-        std::thread::Builder::new().name("keeper".to_owned()).spawn(move || {
-            threads::keep_started(&kept.pool, |name, lane| {
-                let executor = Arc::clone(&kept);
-                let thread = std::thread::Builder::new().name(name);
-                thread.spawn(move || turn::run_turns(&executor, lane)).map(drop)
+        executor.spawn_thread("keeper".to_owned(), |executor| {
+            threads::keep_started(&executor.pool, |name, lane| {
+                executor.spawn_thread(name, move |executor| turn::run_turns(executor, lane))
             });
         })?;
         Ok(executor)
+    }
+
+    fn spawn_thread(
+        self: &Arc<Self>,
+        name: String,
+        work: impl FnOnce(&Arc<Self>) + Send + 'static,
+    ) -> std::io::Result<()> {
+        let (executor, running) = (Arc::clone(self), self.running_threads.subscribe());
+        let thread = std::thread::Builder::new().name(name).spawn(move || {
+            work(&executor);
+            drop((executor, running));
+        });
+        thread.map(drop)
+    }
+
+    /// Starts, on the current runtime, the tasks that respond to requests which cannot finish.
+    pub fn start_timeouts(self: &Arc<Self>) {
+        tokio::spawn(refuse_requests_after_leadership(Arc::clone(self)));
+        tokio::spawn(answer_late_requests(Arc::clone(self)));
     }
 
     /// The schedule of sweeps.
@@ -334,7 +355,7 @@ impl Executor {
             call.entropy = script::Entropy(self.clock.bytes());
             // A call of a batch that ran again would lose its place.
             call.passwords = matches!(reply, Reply::Single(_)).then(Vec::new);
-        } else if let BucketRequest::MigrateKey(call) = &mut request {
+        } else if let BucketRequest::MigrateKey(call, _) = &mut request {
             call.entropy = script::Entropy(self.clock.bytes());
         } else if let BucketRequest::Step(step) = &mut request
             && let Action::Fire(call, _) = &mut step.action
@@ -433,6 +454,12 @@ impl Executor {
         self.passwords.stop();
     }
 
+    /// Waits until the stopped threads have ended, but not for a long script. The last of them could otherwise close the
+    /// database while the process exits, which makes RocksDB abort.
+    pub async fn stopped(&self) {
+        let _ = tokio::time::timeout(STOP_TIME, self.running_threads.closed()).await;
+    }
+
     fn admit(&self) -> Result<Admitted> {
         let admitted = Admitted(Arc::clone(&self.requests));
         if self.requests.fetch_add(1, Ordering::Relaxed) >= NODE_REQUESTS_MAX {
@@ -459,12 +486,18 @@ impl Drop for Admitted {
     }
 }
 
-/// Refuses all waiting requests whenever this node stops leading: their callers then turn to the new leader.
+/// Rejects all waiting requests whenever this node stops leading: their callers then turn to the new leader. Proposed
+/// commands get [`DEPOSED_GRACE`] for their outcome, which a node that is cut off would never learn.
 async fn refuse_requests_after_leadership(executor: Arc<Executor>) {
     let mut ready = executor.ready.clone();
-    while ready.changed().await.is_ok() {
-        if ready.borrow_and_update().is_none() {
-            executor.queues.all().iter().for_each(|queue| queue.refuse_waiting());
+    while ready.wait_for(Option::is_none).await.is_ok() {
+        executor.queues.all().iter().for_each(|queue| queue.refuse_waiting());
+        if tokio::time::timeout(DEPOSED_GRACE, ready.wait_for(Option::is_some)).await.is_err() {
+            let why = "this node stopped leading before it knew the outcome";
+            executor.queues.all().iter().for_each(|queue| queue.give_up(u32::MAX, why));
+        }
+        if ready.wait_for(Option::is_some).await.is_err() {
+            return;
         }
     }
 }

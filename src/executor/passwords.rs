@@ -148,13 +148,12 @@ impl Passwords {
 pub(super) fn start(executor: &Arc<Executor>) -> Result<()> {
     let threads = executor.passwords.threads;
     for number in 0..=threads {
-        let executor = Arc::clone(executor);
-        std::thread::Builder::new().name(format!("password-{number}")).spawn(move || {
+        executor.spawn_thread(format!("password-{number}"), move |executor| {
             if number == threads {
-                return work(&executor, Passwords::next_starved);
+                return work(executor, Passwords::next_starved);
             }
             storage::lower_priority(NICE);
-            work(&executor, Passwords::next);
+            work(executor, Passwords::next);
         })?;
     }
     Ok(())

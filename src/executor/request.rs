@@ -1,12 +1,13 @@
 //! A request on its way through the executor.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
 
 use super::Admitted;
 use super::diagnostics::trace::{Stage, Trace};
-use super::jobs::step::Step;
+use super::jobs::step::{BatchTime, Step};
 use super::open_sends::Counted;
 use super::response_queue::{CallResult, Slot};
 use crate::error::{Error, Failure, Result};
@@ -39,11 +40,21 @@ pub enum BucketRequest {
     /// A step of a scheduled job.
     Step(Box<Step>),
     /// A step of building or deleting an index.
-    BuildIndex,
+    BuildIndex(Arc<BatchTime>),
     /// Runs the script of a migration for its next key.
-    MigrateKey(ScriptCall),
+    MigrateKey(ScriptCall, Arc<BatchTime>),
     /// A change that the database makes by itself.
     Maintenance(Maintenance),
+}
+
+impl BucketRequest {
+    /// The total to which a step of an index build or a migration adds its running time.
+    pub(super) fn backfill_time(&self) -> Option<&Arc<BatchTime>> {
+        match self {
+            BucketRequest::BuildIndex(time) | BucketRequest::MigrateKey(_, time) => Some(time),
+            _ => None,
+        }
+    }
 }
 
 /// A change that the database makes to a bucket by itself.
@@ -174,7 +185,7 @@ impl QueuedRequest {
     #[cfg(test)]
     pub(super) fn of(request: BucketRequest) -> (Self, oneshot::Receiver<CallResult>) {
         let (reply, answer) = oneshot::channel();
-        let (reply, _admitted) = (Reply::Single(reply), Admitted(std::sync::Arc::default()));
+        let (reply, _admitted) = (Reply::Single(reply), Admitted(Arc::default()));
         (
             QueuedRequest {
                 request,

@@ -58,8 +58,8 @@ impl RequestRunner<'_> {
             | BucketRequest::RevokeClusterToken(_)
             | BucketRequest::ChangeJobs(_)
             | BucketRequest::Step(_)
-            | BucketRequest::BuildIndex
-            | BucketRequest::MigrateKey(_)
+            | BucketRequest::BuildIndex(_)
+            | BucketRequest::MigrateKey(..)
             | BucketRequest::ReplaceSecretKey(_) => {}
         }
         let earlier = match &queued.idempotency_key {
@@ -120,8 +120,8 @@ impl RequestRunner<'_> {
                 operation.run(&mut txn, credential, queued.seed)
             }
             BucketRequest::Step(step) => return self.run_step(step, queued, txn),
-            BucketRequest::BuildIndex => self.build_index(&mut txn),
-            BucketRequest::MigrateKey(call) => return self.migrate_key(call, queued, txn),
+            BucketRequest::BuildIndex(_) => self.build_index(&mut txn),
+            BucketRequest::MigrateKey(call, _) => return self.migrate_key(call, queued, txn),
             BucketRequest::ChangeJobs(change) => change.run(&mut txn, queued.seed),
             BucketRequest::BindHost(host, bucket) => hosts::bind(&mut txn, host, bucket.as_ref()),
             BucketRequest::CreateClusterToken(token) => token.create(&mut txn, queued.seed),
@@ -357,8 +357,8 @@ fn answer_of_earlier_call(
         | BucketRequest::BindHost(..) => {}
         BucketRequest::CreateBucket(..)
         | BucketRequest::Step(_)
-        | BucketRequest::BuildIndex
-        | BucketRequest::MigrateKey(_)
+        | BucketRequest::BuildIndex(_)
+        | BucketRequest::MigrateKey(..)
         | BucketRequest::Maintenance(_) => {
             return Ok(None);
         }

@@ -39,6 +39,8 @@ const TURN_REQUESTS_ALONE: usize = 512;
 const TURN_TIME_ALONE: Duration = Duration::from_millis(8);
 /// Pause before a refused bucket tries again. An election takes longer; a short loss of contact does not.
 const REFUSED_PAUSE: Duration = Duration::from_millis(25);
+/// Requests are held back for one to two times this. Commits within a data center are faster, and keep their full batches.
+const HOLD_TIME: Duration = Duration::from_millis(5);
 
 /// Runs turns on an executor thread, one bucket after another.
 pub(super) fn run_turns(executor: &Arc<Executor>, lane: Lane) {
@@ -50,10 +52,26 @@ pub(super) fn run_turns(executor: &Arc<Executor>, lane: Lane) {
         let ended = turn.run();
         proposals.send();
         if ended == Ended::Here {
+            if queue.needs_hold_timer() {
+                executor.runtime.spawn(limit_hold(Arc::clone(executor), Arc::clone(&queue)));
+            }
             let next = queue.end_turn();
             take_next_step(executor, queue, &next);
         }
     });
+}
+
+/// Limits the time for which a queue holds requests back to batch them. They would otherwise wait for a commit, which across
+/// regions adds a round trip.
+async fn limit_hold(executor: Arc<Executor>, queue: Arc<BucketQueue>) {
+    loop {
+        tokio::time::sleep(HOLD_TIME).await;
+        match queue.check_hold() {
+            Some(true) => return executor.pool.schedule(queue),
+            Some(false) => return,
+            None => {}
+        }
+    }
 }
 
 /// The end of a turn.
@@ -97,7 +115,10 @@ impl Turn<'_> {
                 // Deletions of buckets change the directory too, and do not go through its queue.
                 snapshot = None;
             }
+            let batch =
+                queued.request.backfill_time().map(|time| (Arc::clone(time), Instant::now()));
             self.run_request(term, queued, overlay, &mut snapshot);
+            batch.into_iter().for_each(|(time, started)| time.add(started.elapsed()));
             let elapsed = begun.elapsed();
             let is_long = number >= TURN_REQUESTS_MAX || elapsed > TURN_TIME_MAX;
             let others_wait =
@@ -284,7 +305,7 @@ fn overlay_writes(effect: Effect) -> Vec<Write> {
 
 fn script_of(queued: &QueuedRequest) -> Option<&ScriptCall> {
     match &queued.request {
-        BucketRequest::Run(call, _) | BucketRequest::MigrateKey(call) => Some(call),
+        BucketRequest::Run(call, _) | BucketRequest::MigrateKey(call, _) => Some(call),
         BucketRequest::Step(step) => {
             if let Action::Fire(call, _) = &step.action {
                 Some(call)
@@ -299,7 +320,7 @@ fn script_of(queued: &QueuedRequest) -> Option<&ScriptCall> {
         | BucketRequest::CreateClusterToken(_)
         | BucketRequest::RevokeClusterToken(_)
         | BucketRequest::ChangeJobs(_)
-        | BucketRequest::BuildIndex
+        | BucketRequest::BuildIndex(_)
         | BucketRequest::Maintenance(_) => None,
     }
 }

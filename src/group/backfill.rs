@@ -1,7 +1,6 @@
 //! Drives the work that visits every record under a prefix: builds and deletions of indexes, and migrations.
 
 use std::sync::Arc;
-use std::time::Instant;
 
 use futures::future::join_all;
 use futures::stream::{self, StreamExt};
@@ -11,7 +10,7 @@ use super::Group;
 use super::driver::{Progress, Work};
 use super::runner::Next;
 use crate::error::{Error, Missing, Result};
-use crate::executor::BucketRequest;
+use crate::executor::{BatchTime, BucketRequest};
 use crate::kv::migration::{Migration, MigrationState};
 use crate::kv::{BucketId, ScriptName, SharedView, store, transaction};
 use crate::script::{HttpRequest, ScriptCall};
@@ -20,9 +19,7 @@ use crate::script::{HttpRequest, ScriptCall};
 const BUCKETS_AT_A_TIME: usize = 8;
 /// Maximum keys of a migration that are committed together.
 const BATCH_KEYS_MAX: usize = 256;
-/// The intended time of such a batch, in milliseconds. Clients of the bucket wait behind it.
-const BATCH_MS: u128 = 20;
-/// While clients write, each batch is followed by a pause of this many times its duration.
+/// While clients write, each batch is followed by a pause of this many times its running time.
 const PAUSE_FACTOR: u32 = 3;
 
 struct Backfill {
@@ -66,32 +63,39 @@ impl Work for Backfill {
         if pending.is_empty() {
             return Ok(Progress::Done);
         }
-        let mut steps = Vec::from_iter(pending.has_builds.then_some(BucketRequest::BuildIndex));
+        // Clients wait only while the steps run. The time until they commit must not shrink the batch.
+        let time = Arc::new(BatchTime::default());
+        let mut steps = Vec::from_iter(
+            pending.has_builds.then(|| BucketRequest::BuildIndex(Arc::clone(&time))),
+        );
         if let Some(script) = pending.migration {
             let call = ScriptCall::new(
                 ScriptName::parse(&script)?,
                 Default::default(),
                 HttpRequest::default(),
             );
-            steps.extend(std::iter::repeat_n(BucketRequest::MigrateKey(call), self.batch_keys));
+            steps.extend(std::iter::repeat_n(
+                BucketRequest::MigrateKey(call, Arc::clone(&time)),
+                self.batch_keys,
+            ));
         }
         let revision = || {
             Ok::<_, Error>(
                 store::meta(&group.0.state.latest(), *bucket)?.map_or(0, |meta| meta.revision),
             )
         };
-        let (expected, begun) = (revision()? + steps.len() as u64, Instant::now());
+        let expected = revision()? + steps.len() as u64;
         let results =
             join_all(steps.into_iter().map(|step| group.0.executor.step(*bucket, step))).await;
-        let (took, has_clients) = (begun.elapsed(), revision()? > expected);
+        let has_clients = revision()? > expected;
         drop(turn);
         results.into_iter().try_for_each(|result| result.map(drop))?;
         let batch_keys =
-            if took.as_millis() < BATCH_MS { self.batch_keys * 2 } else { self.batch_keys * 3 / 4 };
+            if time.is_used_up() { self.batch_keys * 3 / 4 } else { self.batch_keys * 2 };
         self.batch_keys = batch_keys.clamp(1, BATCH_KEYS_MAX);
         // Not `Progress::Wait`: the wakeups of these very steps would end it.
         if has_clients {
-            tokio::time::sleep(took * PAUSE_FACTOR).await;
+            tokio::time::sleep(time.total() * PAUSE_FACTOR).await;
         }
         Ok(Progress::More)
     }

@@ -154,6 +154,9 @@ impl Group {
         if leadership.own_term.is_none() {
             return Err(Error::NotLeader { leader: leadership.leader });
         }
+        if self.0.raft.quorum_age().is_some_and(|age| age > self.0.quorum_age_max) {
+            return Err(Error::NoLeader("this leader has lost its quorum".to_owned()));
+        }
         let mut ready = self.0.ready_term.clone();
         let reached = ready.wait_for(Option::is_some);
         tokio::select! {

@@ -247,7 +247,7 @@ impl Group {
             // Not at once: a compaction takes space for a moment.
             *rounds = if self.disk_is_full() { *rounds + 1 } else { 0 };
             if *rounds > 1 {
-                self.hand_to_space(*rounds).await;
+                self.hand_to_space(*rounds - 2).await;
             }
         } else {
             self.0.disk.others.lock().clear();
@@ -282,14 +282,15 @@ impl Group {
                 Err(_) => peers.version_of_member(voter).await.ok().map(|_| ENOUGH),
             }
         };
-        let share = tokio::time::timeout(ASK_TIMEOUT, ask).await.ok()??;
+        let share =
+            tokio::time::timeout(self.0.raft.with_distance(ASK_TIMEOUT), ask).await.ok()??;
         Some((voter.id, share))
     }
 
     /// Hands leadership to a voter with space, if a majority has some. Each try takes another voter, since one may be
     /// unable to lead.
     async fn hand_to_space(&self, attempt: usize) {
-        let able: Vec<NodeId> = {
+        let mut able: Vec<NodeId> = {
             let others = self.0.disk.others.lock();
             let able = others
                 .iter()
@@ -297,11 +298,17 @@ impl Group {
             able.map(|(id, _)| *id).collect()
         };
         let voters = self.0.raft.members().iter().filter(|member| member.voter).count();
+        able.sort_by_cached_key(|id| self.0.raft.distance(*id));
         let Some(to) = able.get(attempt % able.len().max(1)) else { return };
         if able.len() <= voters / 2 {
             return;
         }
-        match tokio::time::timeout(HANDOVER_TIMEOUT, self.0.raft.transfer_leader(*to)).await {
+        match tokio::time::timeout(
+            self.0.raft.with_distance(HANDOVER_TIMEOUT),
+            self.0.raft.transfer_leader(*to),
+        )
+        .await
+        {
             Ok(Ok(())) => tracing::info!(to, "handed over leadership to a node with space"),
             _ => tracing::warn!(to, "could not hand over leadership to a node with space yet"),
         }

@@ -11,7 +11,7 @@ use super::Group;
 use crate::api::Member;
 use crate::error::{Error, Result};
 use crate::peer::{CONNECT_TIMEOUT, Forwarded, MemberInfo, NodeId};
-use crate::raft::Leadership;
+use crate::raft::{Leadership, PING_AGE_MAX};
 
 /// Time for the other members to answer together.
 const OTHERS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -84,6 +84,17 @@ impl Group {
             () = self.replaced_for_good(leader.id, began) => {
                 Err(Error::Unknown("another node leads, and the old leader is silent".to_owned()))
             }
+            () = self.until_silent(leader.id) => {
+                Err(Error::Unknown("this node has lost contact with the leader".to_owned()))
+            }
+        }
+    }
+
+    /// Waits until a member has answered no ping for a while, counting from this call.
+    async fn until_silent(&self, id: NodeId) {
+        tokio::time::sleep(PING_AGE_MAX).await;
+        while self.0.raft.round_trip(id).is_some() {
+            tokio::time::sleep(PING_AGE_MAX / 10).await;
         }
     }
 

@@ -69,7 +69,7 @@ mod watch;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -119,6 +119,8 @@ struct Inner {
     leader_offset_ms: AtomicI64,
     /// The term in which this node leads and may serve; `None` while it may not.
     ready_term: Receiver<Option<u64>>,
+    /// Time without a response of a quorum after which this leader stops serving.
+    quorum_age_max: Duration,
     /// Reads that wait for a read index of another leader, and share it.
     read_indexes: SharedQuery<ReadIndex>,
     /// Reads that wait for a linearizable view on this leader, and share it.

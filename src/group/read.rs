@@ -16,6 +16,7 @@
 //!
 //! `kv::grant` judges in the view itself who may see it.
 
+use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -61,18 +62,51 @@ pub struct Consistency {
 impl Group {
     /// Takes a linearizable view of a bucket.
     pub async fn read(&self, bucket: &BucketName) -> Result<Transaction> {
+        self.read_rows(bucket, |_| false).await
+    }
+
+    /// The same for a caller that knows its rows. While an expiry is pending, `rehearse` must read all of them and return
+    /// true, or else return false. If none of them has expired, the read needs no tick.
+    pub async fn read_rows(
+        &self,
+        bucket: &BucketName,
+        rehearse: impl FnOnce(&mut Transaction) -> bool,
+    ) -> Result<Transaction> {
         let missing = || Error::not_found(Missing::Bucket, bucket.as_str());
         let (view, now) = self.linearizable_view().await?;
         let id = store::bucket_id(&*view, bucket)?.ok_or_else(missing)?;
-        let txn = transaction::read_only(view, id, now)?.ok_or_else(missing)?;
-        if !self.0.next_expiries.is_pending(&txn)? || mutant::is(Mutant::NoTick) {
+        let mut txn = transaction::read_only(view, id, now)?.ok_or_else(missing)?;
+        if !self.0.next_expiries.is_pending(&txn)?
+            || mutant::is(Mutant::NoTick)
+            || rehearse(&mut txn) && !txn.saw_pending_expiry()
+        {
             return Ok(txn);
         }
-        self.tick(id, now).boxed().await?;
-        // The bucket's time is now at least that of this read. What expires later does not concern this read.
-        let (view, _) = self.linearizable_view().await?;
+        // The bucket's time is then at least that of this read. What expires later does not concern this read.
+        let view = self.view_after_tick(id, now).boxed().await?;
         let id = store::bucket_id(&*view, bucket)?.ok_or_else(missing)?;
         transaction::read_only(view, id, 0)?.ok_or_else(missing)
+    }
+
+    /// Advances a bucket's time for a read that has a linearizable view from before that time. Any later state is as valid
+    /// for that read, so it takes the first that has the time. The second read index ends the wait if none ever has it, as
+    /// under a new leader with an earlier clock.
+    async fn view_after_tick(&self, bucket: BucketId, time: u64) -> Result<SharedView> {
+        let mut applied = self.0.raft.applied_index();
+        let mut ticked = pin!(async {
+            self.tick(bucket, time).await?;
+            Ok(self.linearizable_view().await?.0)
+        });
+        loop {
+            let view = self.0.state.view();
+            if store::meta(&*view, bucket)?.is_some_and(|meta| meta.now >= time) {
+                return Ok(view);
+            }
+            tokio::select! {
+                view = &mut ticked => return view,
+                Ok(()) = applied.changed() => {}
+            }
+        }
     }
 
     /// Takes a view with the guarantees that the caller asks for, and returns its age if it may be stale. Fails with
@@ -81,6 +115,16 @@ impl Group {
         &self,
         bucket: &BucketName,
         consistency: Consistency,
+    ) -> Result<(Transaction, Option<Duration>)> {
+        self.read_rows_with(bucket, consistency, |_| false).await
+    }
+
+    /// The same for a caller that knows its rows: see [`Group::read_rows`].
+    pub async fn read_rows_with(
+        &self,
+        bucket: &BucketName,
+        consistency: Consistency,
+        rehearse: impl FnOnce(&mut Transaction) -> bool,
     ) -> Result<(Transaction, Option<Duration>)> {
         let Consistency { stale, min_revision } = consistency;
         if stale && mutant::is(Mutant::MinRevisionIgnored) {
@@ -91,7 +135,7 @@ impl Group {
             let (txn, age) = self.read_stale(bucket)?;
             return Ok((at_least(txn, min_revision)?, Some(age)));
         }
-        let mut txn = self.read(bucket).await?;
+        let mut txn = self.read_rows(bucket, rehearse).await?;
         if min_revision.is_some_and(|asked| txn.read_revision() < asked) {
             self.wait_for_revision(bucket, min_revision).await?;
             txn = self.read(bucket).await?;

@@ -17,7 +17,7 @@ const CLOCKS_TIMEOUT: Duration = Duration::from_secs(1);
 /// The age of a quorum's answer up to which a leader that does not serve is only catching up.
 const ANSWERED_LATELY: Duration = Duration::from_secs(1);
 /// Time between two looks at whether a quorum still answers.
-const CHECK_EVERY: Duration = Duration::from_millis(500);
+const CHECK_EVERY: Duration = Duration::from_millis(100);
 /// Time without a commit, while entries wait, after which a leader reports that it takes no writes.
 const STALLED_AFTER: Duration = Duration::from_secs(3);
 

@@ -54,12 +54,10 @@ impl Group {
         let (ready, ready_term) = watch::channel(None);
         let damage = watch::Sender::new(damage);
         let never_damaged = damage.borrow().is_none().then(|| damage.subscribe());
-        let signs = Signs {
-            quorum_age_max: Duration::from_millis(config.election_ms * QUORUM_AGE_MAX),
-            skew: host.skew.subscribe(),
-            damage: damage.subscribe(),
-        };
-        tokio::spawn(keep_ready_term(raft.clone(), signs, ready));
+        let quorum_age_max = Duration::from_millis(config.election_ms * QUORUM_AGE_MAX);
+        let signs =
+            Signs { quorum_age_max, skew: host.skew.subscribe(), damage: damage.subscribe() };
+        host.clients.spawn(keep_ready_term(raft.clone(), signs, ready));
         let script_stats = Arc::new(Stats::new(Duration::from_millis(config.script_slow_ms)));
         let jobs = super::jobs::shared::Shared::new(config)?;
         let own_fetcher = || super::jobs::fetcher(&jobs, raft.clone(), Arc::clone(&host.clock));
@@ -89,6 +87,7 @@ impl Group {
             live: super::live::Live::default(),
             leader_offset_ms: 0.into(),
             ready_term,
+            quorum_age_max,
             read_indexes: SharedQuery::default(),
             views: SharedQuery::default(),
             history_readers: Arc::new(Semaphore::new(HISTORY_READERS_MAX)),
@@ -127,7 +126,6 @@ impl Group {
             group.0.raft.finish_change().map(|()| Next::Interval).boxed()
         });
         tasks.spawn(Task::StateAge, AnyNode, |group, ()| group.check_age().boxed());
-        tasks.spawn(Task::Live, AnyNode, |group, ()| group.supervise_live().boxed());
         tasks.spawn(Task::Expiry, Leader, |group, ()| group.sweep().boxed());
         tasks.spawn(Task::Backfill, Leader, |group, ()| group.backfill().boxed());
         tasks.spawn(Task::IdempotencyFilter, Leader, |group, ()| group.filter_records().boxed());
@@ -142,6 +140,10 @@ impl Group {
         tasks.spawn(Task::Compaction, AnyNode, |group, index| group.free_space(index).boxed());
         tokio::spawn(self.clone().check_marks());
         tokio::spawn(self.end_watches());
+        // These release clients, and must also run while Raft's thread hangs.
+        let _clients = self.0.host.clients.enter();
+        tasks.spawn(Task::Live, AnyNode, |group, ()| group.supervise_live().boxed());
+        self.0.executor.start_timeouts();
     }
 
     /// Waits until this node has applied what the leader has.
@@ -183,6 +185,7 @@ impl Group {
         self.0.executor.stop();
         self.0.readers.stop();
         self.0.raft.shutdown().await?;
+        self.0.executor.stopped().await;
         // openraft's tasks may hold handles on the log a little longer.
         self.0.log.close()?;
         let state = Arc::clone(&self.0.state);

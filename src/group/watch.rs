@@ -63,7 +63,7 @@ pub enum Reason {
     Revoked,
     /// The bucket was deleted.
     Deleted,
-    /// This node serves no watches any more: it is shutting down, was removed, or its data is damaged.
+    /// This node serves no watches any more: it is shutting down, was removed, is cut off, or its data is damaged.
     Shutdown,
 }
 
@@ -134,6 +134,7 @@ impl Follower {
 pub struct Watch {
     group: Group,
     follower: Follower,
+    started: Instant,
     /// The place behind the last command that was looked at.
     place: Place,
     /// The index up to which the log must be read; later commands come from the feed.
@@ -232,6 +233,7 @@ impl Group {
         let watch = Watch {
             group: self.clone(),
             follower,
+            started: judged,
             place,
             until: end.next,
             catches_up_at: Some(end.revision),
@@ -345,7 +347,7 @@ impl Watch {
 
     async fn advance(&mut self) -> std::result::Result<Event, Cut> {
         loop {
-            if !self.group.serves_watches() {
+            if !self.group.serves_watches() || self.group.is_outdated_since(self.started) {
                 return Err(Cut::End(Reason::Shutdown));
             }
             if self.judged.elapsed() >= JUDGE_EVERY || self.token_left().is_zero() {

@@ -19,8 +19,6 @@ use crate::peer::{HELLO, NodeId};
 
 /// Rounds after which the others should know the new addresses.
 const ROUNDS_MAX: u32 = 25;
-/// Maximum time for all members to hear of a move.
-const ROUND_TIME: Duration = Duration::from_secs(1);
 /// Time for a member to respond at its old address, if it still runs there.
 const OLD_ADDRESS_TIMEOUT: Duration = Duration::from_millis(400);
 /// The end of the error for a copy of a running member.
@@ -94,11 +92,7 @@ async fn tell(node: &Node, hello: &Hello, join: &[String]) -> Result<()> {
     let mut addresses: BTreeSet<String> = known.map(|member| member.peer.peer_addr).collect();
     let is_alone = addresses.is_empty();
     addresses.extend(join.iter().filter(|address| **address != hello.peer_addr).cloned());
-    let ask = async |address: &String| {
-        let asked = node.0.host.peers.ask::<_, ()>(address, MOVED, hello);
-        let late = |_| Err(Error::NoLeader(format!("{address} does not answer")));
-        tokio::time::timeout(ROUND_TIME, asked).await.unwrap_or_else(late)
-    };
+    let ask = async |address: &String| node.0.host.peers.ask::<_, ()>(address, MOVED, hello).await;
     // Some may be gone, or not there yet: one that has reached this node is enough.
     let answers = join_all(addresses.iter().map(ask)).await;
     if let Some(why) = answers
@@ -136,7 +130,8 @@ pub(super) async fn note_move(node: &Node, hello: Hello) -> Result<()> {
         return Ok(());
     }
     let old = node.0.host.peers.ask::<_, Hello>(&recorded.peer_addr, HELLO, &());
-    if let Ok(Ok(live)) = tokio::time::timeout(OLD_ADDRESS_TIMEOUT, old).await
+    if let Ok(Ok(live)) =
+        tokio::time::timeout(node.group().raft().with_distance(OLD_ADDRESS_TIMEOUT), old).await
         && peer(live) == recorded
     {
         return Err(Error::Conflict(format!(

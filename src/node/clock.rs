@@ -59,7 +59,8 @@ impl Known {
 #[derive(Default)]
 pub(super) struct Rounds {
     known: Known,
-    count: usize,
+    /// Attempts to hand over in a row.
+    attempts: usize,
     /// True if the wall clock had stepped away in the last round.
     stepped: bool,
 }
@@ -73,7 +74,6 @@ impl Rounds {
         let said = join_all(others.map(|voter| ask(node, voter))).await;
         let said: Vec<_> = said.into_iter().flatten().collect();
         let (_, monotonic) = node.clock().read();
-        self.count += 1;
         self.known.note(&said, monotonic);
         self.known.forget(&voters, monotonic);
         let known = self.known.clocks();
@@ -91,6 +91,9 @@ impl Rounds {
         tell(node, now.skew);
         if let Some(median) = now.median.filter(|_| node.group().leads() && is_skewed(now.skew)) {
             self.hand_on(node, said, median).await;
+            self.attempts += 1;
+        } else {
+            self.attempts = 0;
         }
         Next::Interval
     }
@@ -115,10 +118,11 @@ impl Rounds {
     async fn hand_on(&self, node: &Node, mut said: Vec<(NodeId, Clocks)>, median: i64) {
         let away = |clocks: &Clocks| apart(clocks.time, median);
         said.retain(|(_, clocks)| away(clocks) <= node.0.clock_skew_max_ms);
-        said.sort_by_key(|(_, clocks)| away(clocks));
-        let Some((to, _)) = said.get(self.count % said.len().max(1)) else { return };
+        said.sort_by_cached_key(|(id, clocks)| (node.group().raft().distance(*id), away(clocks)));
+        let Some((to, _)) = said.get(self.attempts % said.len().max(1)) else { return };
         let moved = node.group().raft().transfer_leader(*to);
-        match tokio::time::timeout(HANDOVER_TIMEOUT, moved).await {
+        match tokio::time::timeout(node.group().raft().with_distance(HANDOVER_TIMEOUT), moved).await
+        {
             Ok(Ok(())) => tracing::info!(to, "handed over leadership to a better clock"),
             _ => tracing::warn!(to, "could not hand over leadership to a better clock yet"),
         }
@@ -129,7 +133,10 @@ impl Rounds {
 async fn ask(node: &Node, voter: &MemberInfo) -> Option<(NodeId, Clocks)> {
     let (_, sent) = node.clock().read();
     let asked = node.0.host.peers.ask_member::<_, Clocks>(voter, CLOCK, &());
-    let answer = tokio::time::timeout(ASK_TIMEOUT, asked).await.ok()?.ok()?;
+    let answer = tokio::time::timeout(node.group().raft().with_distance(ASK_TIMEOUT), asked)
+        .await
+        .ok()?
+        .ok()?;
     let (_, received) = node.clock().read();
     Some((voter.id, answer.from(sent.midpoint(received))))
 }

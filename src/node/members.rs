@@ -10,7 +10,7 @@ use futures::future::join_all;
 use parking_lot::RwLock;
 
 use super::Node;
-use super::peer_messages::{ABOUT, About, Hello};
+use super::peer_messages::{ABOUT, About, Hello, millis};
 use crate::metrics;
 use crate::peer::{HELLO, MemberInfo, NodeId};
 
@@ -31,7 +31,7 @@ pub(super) struct Answers {
 /// The last answer of a member.
 #[derive(Clone, Debug)]
 pub(super) struct Answer {
-    at: Instant,
+    pub(super) at: Instant,
     pub(super) about: About,
     /// The time since which its log ends before an entry that it has acknowledged.
     reverted_since: Option<Instant>,
@@ -64,6 +64,7 @@ impl Node {
             last_log_index: Some(self.group().raft().status().last_log_index),
             leads: Some(leads),
             commits_nothing: self.check_commits().err().filter(|_| leads),
+            sync_ms: self.group().raft().sync_time().map(millis),
             disk_free: space.map(|space| space.free),
             disk_size: space.map(|space| space.size),
             certificate_ends: metrics::certificate_ends(),
@@ -115,10 +116,13 @@ pub(super) async fn ask_all(node: &Node) {
     for member in &members {
         node.0.answers.first_asked.write().entry(member.id).or_insert_with(Instant::now);
     }
-    let answers = join_all(members.iter().map(|member| ask(node, member))).await;
-    let mut last = node.0.answers.last.write();
-    last.retain(|id, _| members.iter().any(|member| member.id == *id));
-    last.extend(answers.into_iter().flatten());
+    // Stored as they arrive: they would grow old while a silent member times out.
+    let poll = async |member: &MemberInfo| {
+        let answer = ask(node, member).await;
+        node.0.answers.last.write().extend(answer);
+    };
+    join_all(members.iter().map(poll)).await;
+    node.0.answers.last.write().retain(|id, _| members.iter().any(|member| member.id == *id));
 }
 
 async fn ask(node: &Node, member: &MemberInfo) -> Option<(NodeId, Answer)> {
@@ -140,7 +144,9 @@ async fn ask(node: &Node, member: &MemberInfo) -> Option<(NodeId, Answer)> {
             }
         }
     };
-    let mut about = tokio::time::timeout(ASK_TIMEOUT, asked).await.ok()??;
+    let mut about = tokio::time::timeout(node.group().raft().with_distance(ASK_TIMEOUT), asked)
+        .await
+        .ok()??;
     let (at, last) = (Instant::now(), about.last_log_index);
     if !about.condition.is_reported {
         about.condition = node.measure_condition(member).await;

@@ -10,6 +10,7 @@ mod backup;
 mod backup_record;
 mod clock;
 mod events;
+mod handover;
 mod health;
 mod identity;
 mod integrity;
@@ -21,6 +22,7 @@ mod peer_messages;
 mod quorum;
 mod recovery;
 mod renewal;
+mod stall;
 mod start;
 mod status;
 #[cfg(test)]
@@ -75,6 +77,9 @@ struct Inner {
     join: Vec<String>,
     /// The option `--voter`.
     wants_vote: bool,
+    avoids_leading: bool,
+    /// The longest round trip at which heartbeats keep a leader in office.
+    round_trip_max_ms: u64,
     default_host: Option<crate::kv::HostName>,
     check_hours: u64,
     /// Runs the requests that other nodes forward to this one; set once the HTTP interface is there.
@@ -194,6 +199,7 @@ impl Node {
             && self.0.host.failure.borrow().is_none()
             && !self.group().is_removed()
             && !self.group().is_behind()
+            && self.disk_stall().is_none()
             && self.group().damage().is_none()
     }
 

@@ -1,6 +1,7 @@
 //! The questions and answers between nodes that [`peer_api`](super::peer_api) serves, and their paths.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -55,6 +56,8 @@ pub(super) struct About {
     pub(super) leads: Option<bool>,
     /// The reason why it can commit nothing, if it leads.
     pub(super) commits_nothing: Option<String>,
+    /// The typical time of a sync of its log, in milliseconds.
+    pub(super) sync_ms: Option<u64>,
     /// Bytes left on the disk of its data.
     pub(super) disk_free: Option<u64>,
     /// Size of that disk, in bytes.
@@ -89,7 +92,15 @@ pub(super) struct Condition {
     pub(super) is_behind: bool,
     pub(super) disk_is_full: bool,
     pub(super) disk_is_low: bool,
+    pub(super) disk_is_stalled: bool,
+    /// The time for which its current write has been waiting.
+    pub(super) stall_ms: u64,
+    /// Its longest recent write.
+    pub(super) slowest_write_ms: u64,
     pub(super) clock_is_off: bool,
+    pub(super) avoids_leading: bool,
+    /// The members that are too far away for its `--election-ms`, with the round trip in milliseconds.
+    pub(super) too_far: BTreeMap<NodeId, u64>,
     /// The members that are silent to it.
     pub(super) unreachable: Vec<NodeId>,
     pub(super) warnings: BTreeMap<String, String>,
@@ -98,6 +109,11 @@ pub(super) struct Condition {
     pub(super) lags: Option<BTreeMap<NodeId, u64>>,
     /// From a leader: the members that have lost entries.
     pub(super) lost_entries: Vec<NodeId>,
+}
+
+/// Rounds a time to milliseconds.
+pub(super) fn millis(time: Duration) -> u64 {
+    u64::try_from((time.as_micros() + 500) / 1000).unwrap_or(u64::MAX)
 }
 
 impl About {

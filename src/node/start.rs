@@ -2,7 +2,6 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use futures::FutureExt;
 use parking_lot::Mutex;
@@ -11,7 +10,6 @@ use tokio::sync::watch;
 
 use super::admin_key::AdminKeys;
 use super::identity::{StoredIdentity, peer_identity};
-use super::peer_messages::Hello;
 use super::tickets::Tickets;
 use super::version::before_version;
 use super::{
@@ -22,12 +20,9 @@ use crate::config::{Config, Task};
 use crate::error::Result;
 use crate::group::{Group, Host, RunOn};
 use crate::kv::HostName;
-use crate::peer::{Connector, HELLO, MemberInfo, PeerClient, listen};
+use crate::peer::{Connector, PeerClient, listen};
 use crate::script::HashCost;
 use crate::storage::DataDir;
-
-/// Time for one voter to take leadership over.
-const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The parts of a node that no option changes. `kvdb dev` and `kvdb test` replace them.
 #[derive(Clone, Default)]
@@ -99,6 +94,9 @@ impl Node {
             url: config.advertise(),
             join: config.join().to_vec(),
             wants_vote: config.voter,
+            avoids_leading: config.avoid_leading,
+            // One heartbeat is in flight at a time, so the last confirmed one is up to two round trips old.
+            round_trip_max_ms: config.election_ms.saturating_sub(config.heartbeat_ms) / 2,
             check_hours: config.check_hours,
             default_host: environment.default_host,
             forward_target: OnceLock::new(),
@@ -137,6 +135,11 @@ impl Node {
         if config.can_be_reached() {
             tasks.spawn(Task::Address, AnyNode, |node, told| address::announce(node, told).boxed());
         }
+        tasks
+            .spawn(Task::Handover, AnyNode, |node, failed| node.reconsider_leading(failed).boxed());
+        // Not on Raft's thread, which may be the one that hangs.
+        let _clients = self.0.host.clients.enter();
+        tasks.spawn(Task::DiskStall, AnyNode, |node, was| node.log_stall(was).boxed());
     }
 
     /// Enters a cluster, then waits until this node has applied what the leader has.
@@ -183,30 +186,6 @@ impl Node {
             let handover = tokio::spawn(self.clone().hand_over());
             *self.0.handover.lock() = Some(handover);
         }
-    }
-
-    pub(super) async fn hand_over(self) {
-        let own = self.0.host.identity.node_id;
-        let _no_sends = self.group().finish_sends().await;
-        let raft = self.group().raft();
-        for member in raft.members() {
-            if !self.group().leads() {
-                return;
-            }
-            let is_able = member.voter && self.check_sound(member.id).is_ok();
-            if member.id == own || !is_able || !self.answers(&member).await {
-                continue;
-            }
-            let moved = raft.transfer_leader(member.id);
-            if matches!(tokio::time::timeout(HANDOVER_TIMEOUT, moved).await, Ok(Ok(()))) {
-                tracing::info!(to = member.id, "handed over leadership");
-            }
-        }
-    }
-
-    /// Returns true if a member answers: a handover to one that does not would only cost time.
-    async fn answers(&self, member: &MemberInfo) -> bool {
-        self.0.host.peers.ask_member::<_, Hello>(member, HELLO, &()).await.is_ok()
     }
 
     /// Waits until leadership is handed over, then stops the group. To be called once no request is under way.

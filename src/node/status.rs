@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::Node;
 use super::members::SILENCE_MAX;
+use super::peer_messages::millis;
 use crate::api::{Member, MemberStatus, Status};
 use crate::peer::{MemberInfo, NodeId};
 
@@ -57,6 +58,12 @@ impl Node {
             silent_ms: silence
                 .map(|silence| u64::try_from(silence.as_millis()).unwrap_or(u64::MAX)),
             lag_entries: lags.get(&id).copied(),
+            round_trip_ms: if is_own {
+                Some(0)
+            } else {
+                self.group().raft().round_trip(id).map(millis)
+            },
+            sync_ms: about.sync_ms,
             version: about.version,
             disk_free_bytes: about.disk_free,
             disk_size_bytes: about.disk_size,

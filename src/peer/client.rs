@@ -43,7 +43,7 @@ pub struct PeerClient {
 impl PeerClient {
     /// Makes a client with connections of its own.
     pub fn new(connector: Arc<Connector>) -> Result<Self> {
-        let (calls, forwards) = (connector.client()?, connector.client()?);
+        let (calls, forwards) = (connector.client()?, connector.bulk_client()?);
         let introductions = connector.introducing_client()?;
         let streams = ForwardStreams::new(Arc::clone(&connector), forwards.clone());
         Ok(PeerClient { calls, forwards, streams, introductions, connector })

@@ -25,6 +25,12 @@ use crate::tls::{self, Keys, node_host, node_id};
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time after which a silent connection is probed; one that stays silent for twice as long is dead.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
+/// Time for the reply to a probe that may wait behind megabytes of data on a thin link.
+const BULK_PROBE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time after which the kernel closes a connection whose data is not acknowledged. It detects a dead host without a probe.
+const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(4);
+/// The HTTP/2 window of a stream, which limits the bytes per round trip. A connection has twice as much.
+pub(super) const WINDOW_BYTES: u32 = 16 << 20;
 /// Time after which a connection without calls is closed; up to twice as long.
 const IDLE_TIME: Duration = Duration::from_secs(10);
 
@@ -52,23 +58,29 @@ impl Connector {
 
     /// Makes a client with connections of its own: HTTP/2 without negotiation, and no proxy from the environment.
     pub fn client(&self) -> Result<Client> {
-        self.build_client(usize::MAX)
+        self.build_client(usize::MAX, KEEP_ALIVE * 2)
+    }
+
+    /// Makes a client for large bodies. It is slow to notice a frozen peer.
+    pub fn bulk_client(&self) -> Result<Client> {
+        self.build_client(usize::MAX, BULK_PROBE_TIMEOUT)
     }
 
     /// Makes a client for [`Self::introduce`], with a connection for each request.
     pub(super) fn introducing_client(&self) -> Result<Client> {
-        self.build_client(0)
+        self.build_client(0, KEEP_ALIVE * 2)
     }
 
-    fn build_client(&self, idle_max: usize) -> Result<Client> {
+    fn build_client(&self, idle_max: usize, probe_timeout: Duration) -> Result<Client> {
         let tls = self.tls.as_ref().map_or_else(tls::without_tls, tls::peer_client)?;
         Client::builder()
             .tls_backend_preconfigured(tls)
             .http2_prior_knowledge()
             .http2_keep_alive_interval(KEEP_ALIVE)
-            .http2_keep_alive_timeout(KEEP_ALIVE * 2)
-            .http2_initial_stream_window_size(4 << 20)
-            .http2_initial_connection_window_size(8 << 20)
+            .http2_keep_alive_timeout(probe_timeout)
+            .tcp_user_timeout(UNACKNOWLEDGED_MAX)
+            .http2_initial_stream_window_size(WINDOW_BYTES)
+            .http2_initial_connection_window_size(2 * WINDOW_BYTES)
             .connect_timeout(CONNECT_TIMEOUT)
             .pool_idle_timeout(IDLE_TIME)
             .pool_max_idle_per_host(idle_max)

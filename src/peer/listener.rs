@@ -24,6 +24,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore};
 
+use super::connector::WINDOW_BYTES;
 use super::identity::{PeerIdentity, say_version, sender};
 use super::wire_error::WireError;
 use crate::encoding;
@@ -168,6 +169,8 @@ fn builder() -> Builder<TokioExecutor> {
     builder.http1().timer(TokioTimer::new());
     builder
         .http2()
+        .initial_stream_window_size(WINDOW_BYTES)
+        .initial_connection_window_size(2 * WINDOW_BYTES)
         .max_concurrent_streams(STREAMS_MAX)
         .max_pending_accept_reset_streams(CANCELLED_MAX)
         // Counts what arrives for requests that have ended, for as long as the connection lasts.

@@ -29,7 +29,9 @@ impl RaftGroup {
     }
 
     async fn append(&self, payload: Payload) -> Result<u64> {
-        let written = tokio::time::timeout(MARK_TIMEOUT, self.raft.client_write(payload)).await;
+        let written =
+            tokio::time::timeout(self.with_distance(MARK_TIMEOUT), self.raft.client_write(payload))
+                .await;
         let late = |_| Error::Unknown("no quorum confirms the newest entry of the log".to_owned());
         match written.map_err(late)? {
             Ok(written) => Ok(written.log_id.index),

@@ -43,6 +43,7 @@
 //! | [`compaction`] | decides when to take a snapshot, and how much of the log to keep |
 //! | [`feed`] | passes applied commands on to watches and live queries |
 //! | [`shared_query`] | lets callers that wait for the same question share an answer |
+//! | [`vitals`], [`io_timer`], [`round_trips`] | measure the disk and the links, for health and timeouts |
 //! | [`timing`], [`status`], [`errors`] | openraft's configuration, metrics and errors |
 //! | [`types`], [`wire`] | openraft's types with our parameters, and the types for disk and network |
 //!
@@ -61,6 +62,7 @@ mod compaction;
 mod election;
 mod errors;
 mod feed;
+mod io_timer;
 mod log;
 mod marks;
 mod member_changes;
@@ -71,6 +73,7 @@ mod read_index;
 mod replacement;
 mod replay;
 mod replication;
+mod round_trips;
 mod shared_query;
 mod state_machine;
 mod status;
@@ -78,6 +81,7 @@ mod status;
 mod testing;
 mod timing;
 pub mod types;
+mod vitals;
 pub mod wire;
 
 pub use applied::{applied_entry, applied_index};
@@ -93,6 +97,7 @@ pub use raft_group::RaftGroup;
 pub use read_index::{ConfirmLeadership, READ_TIMEOUT};
 pub use replay::{Replay, apply_log, found_alone};
 pub use replication::CHECKPOINT;
+pub use round_trips::PING_AGE_MAX;
 pub use shared_query::SharedQuery;
 pub use state_machine::{BeforeVersion, Marked, StateMachine};
 pub use status::{Leadership, RaftStatus};

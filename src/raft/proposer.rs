@@ -9,6 +9,7 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
+use openraft::raft::WriteOption;
 use tokio::runtime::Handle;
 
 use super::state_machine::StateMachine;
@@ -82,7 +83,7 @@ impl Proposer {
         if failpoint::reach_blocking("before-proposal").is_err() {
             return;
         }
-        let mut sent = Box::pin(self.raft.client_write_many(payloads));
+        let mut sent = Box::pin(self.raft.client_write_many(payloads, WriteOption::default()));
         // This is ready at once, unless the queue is full.
         let sent = match sent.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(sent) => sent,

@@ -16,16 +16,19 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::compaction::{self, Compaction, Rules};
-use super::election::{EarlyElection, LeaderContact};
+use super::election::{Candidacy, EarlyElection, LeaderContact, Quiet};
 use super::errors::raft_failed;
 use super::feed::Feed;
+use super::io_timer::IoTimer;
 use super::log::LogStore;
 use super::read_index::{ConfirmLeadership, READ_TIMEOUT, read_index};
 use super::replication::{Context, Network, Receiver, Server, Traffic, routes};
+use super::round_trips::RoundTrips;
 use super::shared_query::SharedQuery;
 use super::state_machine::StateMachine;
 use super::status::{
-    Leadership, RaftStatus, follow_leadership, follow_members, has_everything, quorum_age,
+    HeardLeader, Leadership, RaftStatus, follow_leadership, follow_members, has_everything,
+    quorum_age,
 };
 use super::timing::Timing;
 use super::types::{LogId, NodeId, Peer, Raft};
@@ -39,7 +42,7 @@ use crate::storage::Pace;
 #[derive(Clone)]
 pub struct RaftGroup {
     pub(super) raft: Raft<StateMachine>,
-    log: LogStore,
+    pub(super) log: LogStore,
     pub(super) state_machine: StateMachine,
     pub(super) identity: Arc<PeerIdentity>,
     /// Time in which a member that is there answers a heartbeat, whatever their interval.
@@ -49,6 +52,11 @@ pub struct RaftGroup {
     pub(super) addresses: Arc<Addresses>,
     pub(super) leadership: Arc<watch::Sender<Leadership>>,
     early_election: EarlyElection,
+    candidacy: Arc<Candidacy>,
+    heard: HeardLeader,
+    pub(super) round_trips: Arc<RoundTrips>,
+    /// Restarted regularly by a task on Raft's thread.
+    pub(super) pulse: Arc<IoTimer>,
     snapshot_pace: Pace,
     /// Receives snapshots of other members.
     pub(super) snapshots: Arc<Receiver>,
@@ -76,14 +84,19 @@ impl RaftGroup {
         let traffic = Arc::new(Traffic::default());
         let (snapshot_pace, appended) = (timing.snapshot_pace, log.appended());
         let keeps_state_back = Arc::new(AtomicBool::new(false));
-        let network = Network::new(Context {
+        let candidacy = Arc::new(Candidacy::new(Arc::clone(log.vote_timer())));
+        let context = Context {
+            quiet: Quiet::default(),
+            control: connector.client()?,
+            candidacy: Arc::clone(&candidacy),
             connector: Arc::clone(&connector),
             snapshot_pace,
             compaction: Arc::clone(state_machine.compaction()),
             keeps_state_back: Arc::clone(&keeps_state_back),
             traffic: Arc::clone(&traffic),
             appended,
-        })?;
+        };
+        let network = Network::new(context.clone())?;
         let identity = Arc::clone(&connector.identity);
         if let Some(applied) = state_machine.applied_log_id()? {
             log.drop_overwritten(applied)?;
@@ -94,8 +107,13 @@ impl RaftGroup {
             Raft::new(identity.node_id, config, network, log.clone(), state_machine.clone()).await;
         let raft = raft.map_err(raft_failed)?;
         let leadership = Arc::new(watch::Sender::new(Leadership::default()));
-        tokio::spawn(follow_leadership(raft.clone(), Arc::clone(&leadership)));
+        let (heard, round_trips, pulse): (HeardLeader, Arc<RoundTrips>, Arc<IoTimer>) =
+            Default::default();
+        tokio::spawn(follow_leadership(raft.clone(), heard.clone(), Arc::clone(&leadership)));
         tokio::spawn(follow_members(raft.clone(), Arc::clone(&connector.addresses)));
+        tokio::spawn(context.quiet.clone().follow(raft.clone(), timing.election_timeout()));
+        tokio::spawn(Arc::clone(&round_trips).measure(raft.clone(), context));
+        tokio::spawn(IoTimer::pulse(Arc::downgrade(&pulse)));
         tokio::spawn(compaction::run(raft.clone(), compaction));
         let contact = Arc::new(LeaderContact::new(timing.election_timeout()));
         let addresses = Arc::clone(&connector.addresses);
@@ -113,6 +131,10 @@ impl RaftGroup {
             addresses: Arc::clone(&connector.addresses),
             leadership,
             early_election,
+            candidacy,
+            heard,
+            round_trips,
+            pulse,
             snapshot_pace,
             snapshots,
             keeps_state_back,
@@ -134,7 +156,9 @@ impl RaftGroup {
         let group = self.clone();
         routes(Server {
             raft: self.raft.clone(),
-            log: self.log.clone(),
+            candidacy: Arc::clone(&self.candidacy),
+            heard: self.heard.clone(),
+            applied: self.state_machine.applied(),
             identity: Arc::clone(&self.identity),
             snapshots: Arc::clone(&self.snapshots),
             snapshot_pace: self.snapshot_pace,
@@ -243,7 +267,7 @@ impl RaftGroup {
     pub fn status(&self) -> RaftStatus {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let applied_index = *self.state_machine.applied().borrow();
-        RaftStatus::new(&metrics, applied_index)
+        RaftStatus::new(&metrics, applied_index, &self.heard)
     }
 
     /// Has Raft take little space, with a log of at most so many bytes, or as much as usual again.

@@ -48,9 +48,10 @@ use tokio::sync::watch;
 use super::applied::{Position, applied_entry, applied_index, read_applied};
 use super::compaction::Compaction;
 use super::feed::{Applied, Feed};
+use super::io_timer::IoTimer;
 use super::types::{
     Entry, EntryPayload, LogId, Membership, Payload, Response, Snapshot, SnapshotMeta,
-    StoredMembership, TypeConfig,
+    StoredMembership, TypeConfig, entry_bytes,
 };
 use crate::encoding;
 use crate::error::{Error, Result};
@@ -84,6 +85,7 @@ pub struct StateMachine {
     /// The state at the last mark in the log, until somebody has read it.
     marked: watch::Sender<Option<Marked>>,
     compaction: Arc<Compaction>,
+    apply_timer: Arc<IoTimer>,
     before_version: BeforeVersion,
 }
 
@@ -125,6 +127,7 @@ impl StateMachine {
             feed: Feed::default(),
             marked: watch::Sender::new(None),
             compaction: Arc::default(),
+            apply_timer: Arc::default(),
             before_version,
         })
     }
@@ -154,6 +157,10 @@ impl StateMachine {
     #[must_use]
     pub fn feed(&self) -> &Feed {
         &self.feed
+    }
+
+    pub(super) fn apply_timer(&self) -> &IoTimer {
+        &self.apply_timer
     }
 
     /// Decides when the next snapshot is due, from what is applied here.
@@ -211,6 +218,7 @@ impl StateMachine {
 
     /// Applies entries as one batch, and returns their responses in the same order.
     fn apply_batch(&self, entries: &[Entry]) -> Result<Vec<Response>> {
+        let _run = self.apply_timer.start();
         let mut batch = self.state.batch();
         let mut position = Position::read(&batch)?;
         let mut responses = Vec::with_capacity(entries.len());
@@ -293,13 +301,6 @@ pub(super) fn record_nodes(batch: &mut Batch, membership: &Membership) -> Result
 
 fn is_joint(entry: &Entry) -> bool {
     matches!(&entry.payload, EntryPayload::Membership(new) if new.get_joint_config().len() > 1)
-}
-
-fn entry_bytes(entry: &Entry) -> usize {
-    match &entry.payload {
-        EntryPayload::Normal(Payload(bytes)) => bytes.len(),
-        _ => 0,
-    }
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {

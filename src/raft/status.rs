@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use super::member_changes::Roles;
 use super::state_machine::StateMachine;
-use super::types::{LogId, Metrics, NodeId, Raft};
+use super::types::{LogId, Metrics, NodeId, Raft, Term, Vote};
 use crate::peer::Addresses;
 
 /// The leader, as far as this node knows.
@@ -21,6 +21,31 @@ pub struct Leadership {
     pub own_term: Option<u64>,
     /// Number of leaders that this node has seen begin. Each election makes a new one, even of the same node.
     pub begun: u64,
+}
+
+/// The newest leader that has sent this node a request, and its term.
+///
+/// openraft reports a new leader only once that is on disk. A node whose disk hangs must learn of it anyway, to stop acting as
+/// the leader and to forward requests.
+#[derive(Clone, Default)]
+pub(super) struct HeardLeader(watch::Sender<(Term, NodeId)>);
+
+impl HeardLeader {
+    pub(super) fn note(&self, vote: Vote) {
+        let heard = (vote.leader_id.term, vote.leader_id.voted_for);
+        self.0.send_if_modified(|last| {
+            let is_newer = vote.committed && heard > *last;
+            if is_newer {
+                *last = heard;
+            }
+            is_newer
+        });
+    }
+
+    /// The term and the leader, if that term is later than this one.
+    fn after(&self, term: Term) -> Option<(Term, NodeId)> {
+        Some(*self.0.borrow()).filter(|(heard, _)| *heard > term)
+    }
 }
 
 /// The status of this node in its group.
@@ -45,18 +70,20 @@ pub struct RaftStatus {
 }
 
 impl RaftStatus {
-    pub(super) fn new(metrics: &Metrics, applied_index: u64) -> Self {
+    pub(super) fn new(metrics: &Metrics, applied_index: u64, heard: &HeardLeader) -> Self {
+        let newer = heard.after(metrics.current_term);
         let index = |log_id: Option<LogId>| log_id.map_or(0, |id| id.index());
         RaftStatus {
             state: match metrics.state {
+                ServerState::Leader if newer.is_some() => "follower",
                 ServerState::Leader => "leader",
                 ServerState::Follower => "follower",
                 ServerState::Candidate => "candidate",
                 ServerState::Learner => "learner",
                 ServerState::Shutdown => "shutdown",
             },
-            leader: metrics.current_leader,
-            term: metrics.current_term,
+            leader: newer.map(|(_, leader)| leader).or(metrics.current_leader),
+            term: newer.map_or(metrics.current_term, |(term, _)| term),
             last_log_index: metrics.last_log_index.unwrap_or(0),
             // A new leader does not know yet how far the log is committed, but what it has applied is.
             committed_index: index(metrics.cluster_committed).max(applied_index),
@@ -89,7 +116,7 @@ fn is_only_voter(metrics: &Metrics) -> bool {
 /// Tells the addresses of each new membership to those who make connections, and logs its changes, until Raft stops.
 pub(super) async fn follow_members(raft: Raft<StateMachine>, addresses: Arc<Addresses>) {
     let mut metrics = raft.server_metrics();
-    let mut last = None;
+    let (mut last, mut last_committed) = (None, None);
     let mut roles = Roles::default();
     loop {
         let membership = Arc::clone(&metrics.borrow_watched().membership_config);
@@ -99,7 +126,10 @@ pub(super) async fn follow_members(raft: Raft<StateMachine>, addresses: Arc<Addr
             addresses.set_members(members.collect());
         }
         let committed = Arc::clone(&metrics.borrow_watched().committed_membership_config);
-        roles.note(*raft.node_id(), &committed);
+        // The metrics change with every message from the leader.
+        if last_committed.replace(*committed.log_id()) != Some(*committed.log_id()) {
+            roles.note(*raft.node_id(), &committed);
+        }
         if metrics.changed().await.is_err() {
             return;
         }
@@ -109,25 +139,33 @@ pub(super) async fn follow_members(raft: Raft<StateMachine>, addresses: Arc<Addr
 /// Copies changes of leadership from openraft's watch into tokio's, until Raft stops.
 pub(super) async fn follow_leadership(
     raft: Raft<StateMachine>,
+    heard: HeardLeader,
     leadership: Arc<watch::Sender<Leadership>>,
 ) {
+    let mut hears = heard.0.subscribe();
     let mut metrics = raft.server_metrics();
     let (mut newest, mut begun) = (None, 0);
     loop {
         let now = {
             let metrics = metrics.borrow_watched();
-            let leads =
-                metrics.state == ServerState::Leader && metrics.current_leader == Some(metrics.id);
             let term = metrics.vote.leader_id().term;
+            let (term, leader) = heard
+                .after(term)
+                .map_or((term, metrics.current_leader), |(term, leader)| (term, Some(leader)));
+            let leads = metrics.state == ServerState::Leader && leader == Some(metrics.id);
             // A term has one leader.
-            if metrics.current_leader.is_some() && newest != Some(term) {
+            if leader.is_some() && newest != Some(term) {
                 newest = Some(term);
                 begun += 1;
             }
-            Leadership { leader: metrics.current_leader, own_term: leads.then_some(term), begun }
+            Leadership { leader, own_term: leads.then_some(term), begun }
         };
         leadership.send_if_modified(|last| std::mem::replace(last, now) != now);
-        if metrics.changed().await.is_err() {
+        let has_stopped = tokio::select! {
+            changed = metrics.changed() => changed.is_err(),
+            Ok(()) = hears.changed() => false,
+        };
+        if has_stopped {
             leadership.send_replace(Leadership::default());
             return;
         }

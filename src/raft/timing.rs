@@ -56,11 +56,8 @@ impl Timing {
             replication_lag_threshold: CAUGHT_UP_ENTRIES,
             max_payload_entries: 1024,
             // Counts messages, each of which may hold all commands of a turn of the executor.
-            api_batch_capacity: 64,
+            api_batch_capacity: Some(64),
             enable_pre_vote: Some(true),
-            // Without this, an old leader that has lost its majority keeps the followers that still hear it
-            // from electing another one (openraft #2080).
-            quorum_loss_probe_interval: Some(self.election_ms * 2),
             // A restarted leader must take a new term: command ids count up within a term and a process.
             enable_leader_restore: Some(false),
             allow_log_reversion: Some(false),

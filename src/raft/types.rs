@@ -32,6 +32,8 @@ impl RaftTypeConfig for TypeConfig {
     type Term = Term;
     type LeaderId = LeaderId;
     type Vote = Vote;
+    type Membership = Membership;
+    type MembershipEdit = openraft::impls::ChangeMembers<NodeId, Peer>;
     type Payload = EntryPayload;
     type Entry = Entry;
     type AsyncRuntime = Runtime;
@@ -59,7 +61,7 @@ pub type Vote = openraft::impls::Vote<LeaderId>;
 /// A log entry: its id, and a command, a membership or nothing.
 pub type Entry = openraft::Entry<CommittedLeaderId, EntryPayload>;
 /// The content of an entry.
-pub type EntryPayload = openraft::EntryPayload<Payload, NodeId, Peer>;
+pub type EntryPayload = openraft::EntryPayload<Payload, Membership>;
 /// Voters and learners.
 pub type Membership = openraft::Membership<NodeId, Peer>;
 /// A membership and the log id that made it.
@@ -83,6 +85,14 @@ pub type Metrics = openraft::RaftMetrics<TypeConfig>;
 #[must_use]
 pub fn log_id(term: Term, index: u64) -> LogId {
     LogId::new(CommittedLeaderId::new(term), index)
+}
+
+/// The size of an entry's command.
+pub(super) fn entry_bytes(entry: &Entry) -> usize {
+    match &entry.payload {
+        EntryPayload::Normal(Payload(bytes)) => bytes.len(),
+        _ => 0,
+    }
 }
 
 /// An encoded [`crate::kv::Command`].

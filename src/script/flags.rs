@@ -7,11 +7,9 @@ use std::sync::Once;
 
 use mlua::Lua;
 
-const FLAGS: [&str; 2] = [
-    // Resizes a table only after both of its parts are allocated. Otherwise a failure corrupts the heap.
-    "LuauTableRobustOom",
-    // Rejects an array size before computing with it.
-    "LuauTableArrayAdjustCheck",
+const FLAGS: [&str; 1] = [
+    // Without it, the compiler can replace a table's field by a constant although the field is changed later.
+    "LuauCompileTableFoldFix",
 ];
 
 /// Sets the flags. They are global to the process, and must not change while a VM exists.

@@ -65,8 +65,6 @@ const MUTANTS: &[MutantRow] = &[
     ("live-loses-commit-during-run", "live counter", "", "live"),
     ("live-shares-cookies", "live counter", "", "live"),
     ("live-ignores-expiry", "live counter", "", "live"),
-    ("old-response-confirms", "register counter", "old-responses", "confirmations"),
-    ("snapshot-ack-unsynced", "set counter", "unsynced-snapshot", "acknowledgements"),
     ("joint-left", "counter", "abort-joint", "members"),
     ("watch-skips-event", "watch counter", "", "watch"),
     ("watch-repeats-event", "watch counter", "", "watch"),
@@ -74,7 +72,7 @@ const MUTANTS: &[MutantRow] = &[
 ];
 
 /// Reverted fixes of rare orderings. A failpoint forces each ordering, so finding them must not take luck.
-const FORCED: [&str; 3] = ["old-response-confirms", "snapshot-ack-unsynced", "joint-left"];
+const FORCED: [&str; 1] = ["joint-left"];
 const FORCED_LIMIT: Duration = Duration::from_secs(180);
 
 /// The checks that report a trouble instead of a verdict, each with the words of that trouble.

@@ -218,12 +218,16 @@ fn backup_text(backup: &BackupStatus) -> String {
 
 /// The members with their health, in columns.
 fn members_table(status: &Status) -> String {
-    let columns: Vec<_> =
-        ["id", "role", "leads"].into_iter().chain(HEALTH).chain(["peers", "clients"]).collect();
+    let columns: Vec<_> = ["id", "role", "leads"]
+        .into_iter()
+        .chain(HEALTH)
+        .chain(["peers", "clients"])
+        .chain(SPEED)
+        .collect();
     let row = |member: &MemberStatus| {
         let place = [member.id.to_string(), member.role.clone(), leads(status, member).to_owned()];
         let addresses = [member.peer_addr.clone(), member.url.clone()];
-        place.into_iter().chain(health(member)).chain(addresses).collect()
+        place.into_iter().chain(health(member)).chain(addresses).chain(speed(member)).collect()
     };
     aligned(&columns, &status.members.iter().map(row).collect::<Vec<_>>())
 }
@@ -231,7 +235,7 @@ fn members_table(status: &Status) -> String {
 /// The members as `kvdb cluster list` has them, which programs may read; behind each its health as NAME=VALUE.
 fn members_lines(status: &Status) -> String {
     let health = status.members.iter().map(|member| {
-        let cells = HEALTH.iter().zip(health(member));
+        let cells = HEALTH.iter().zip(health(member)).chain(SPEED.iter().zip(speed(member)));
         cells.map(|(name, cell)| format!(" {name}={cell}")).collect::<String>()
     });
     let text = members_text(status);
@@ -258,6 +262,14 @@ fn health(member: &MemberStatus) -> [String; 7] {
         member.data.map(|data| data.to_string()),
     ]
     .map(|cell| cell.unwrap_or("-".to_owned()))
+}
+
+/// The names of the cells of [`speed`]. They come last, so that the other columns keep their positions.
+const SPEED: [&str; 2] = ["rtt", "sync"];
+
+fn speed(member: &MemberStatus) -> [String; 2] {
+    [member.round_trip_ms, member.sync_ms]
+        .map(|ms| ms.map_or("-".to_owned(), |ms| format!("{ms}ms")))
 }
 
 /// Shows a number of bytes, rounded down.
@@ -319,6 +331,8 @@ mod tests {
             alive: Some(false),
             silent_ms: Some(75_999),
             lag_entries: Some(7),
+            round_trip_ms: Some(30),
+            sync_ms: Some(2),
             version: Some("0.2.0".to_owned()),
             disk_free_bytes: Some(700 << 20),
             disk_size_bytes: Some(4 << 30),
@@ -358,9 +372,9 @@ term      3
 applied   11 of 12
 snapshot  0 (log purged to 0)
 cluster   c
-id  role   leads  state   heard  lag  disk    version  certificate  data   peers           clients
-1   voter  -      silent  75s    7    700MiB  0.2.0    2001-09-09   sound  127.0.0.1:7411  http://127.0.0.1:7410
-2   voter  yes    -       -      -    -       -        -            -      127.0.0.1:7421  http://127.0.0.1:7420
+id  role   leads  state   heard  lag  disk    version  certificate  data   peers           clients                rtt   sync
+1   voter  -      silent  75s    7    700MiB  0.2.0    2001-09-09   sound  127.0.0.1:7411  http://127.0.0.1:7410  30ms  2ms
+2   voter  yes    -       -      -    -       -        -            -      127.0.0.1:7421  http://127.0.0.1:7420  -     -
 ";
         assert_eq!(status_text(&status(), true), expected);
     }
@@ -378,9 +392,9 @@ id  role   leads  state   heard  lag  disk    version  certificate  data   peers
         let expected = "\
 id    role     leads   peers                   clients
 1     voter    -       127.0.0.1:7411          http://127.0.0.1:7410 state=silent heard=75s lag=7 \
-disk=700MiB version=0.2.0 certificate=2001-09-09 data=sound
+disk=700MiB version=0.2.0 certificate=2001-09-09 data=sound rtt=30ms sync=2ms
 2     voter    yes     127.0.0.1:7421          http://127.0.0.1:7420 state=- heard=- lag=- \
-disk=- version=- certificate=- data=-
+disk=- version=- certificate=- data=- rtt=- sync=-
 ";
         assert_eq!(members_lines(&status()), expected);
     }

@@ -15,7 +15,7 @@ use crate::cli::terminal::key_encoding::{KeyForm, push_line};
 use crate::client::{Client, ClientError, Entry, Event};
 
 /// Time between two attempts to connect again.
-const PAUSE: Duration = Duration::from_secs(1);
+const PAUSE: Duration = Duration::from_millis(200);
 
 type Result<T> = std::result::Result<T, CliError>;
 

@@ -68,8 +68,12 @@ impl BatchTime {
         self.longest.fetch_max(micros, Ordering::Relaxed);
     }
 
+    pub(crate) fn total(&self) -> Duration {
+        Duration::from_micros(self.total.load(Ordering::Relaxed))
+    }
+
     pub(crate) fn is_used_up(&self) -> bool {
-        Duration::from_micros(self.total.load(Ordering::Relaxed)) > BATCH_TIME_MAX
+        self.total() > BATCH_TIME_MAX
     }
 
     /// The pause before the next batch: after a slow script, clients get as much time as it took.

@@ -19,6 +19,7 @@ mod stream;
 mod update;
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -109,16 +110,28 @@ pub(super) struct Live {
     costs: Costs,
     /// Notifies the queries, again and again, while the state is too old.
     outdated: watch::Sender<()>,
+    /// True meanwhile. Watches read it for each event.
+    is_outdated: AtomicBool,
 }
 
 impl Group {
-    /// Logs the cost of recent reruns, and ends all streams if this node cannot vouch for its state.
+    /// Logs the cost of recent reruns, and ends all streams and watches if this node cannot vouch for its state.
     pub(super) async fn supervise_live(&self) -> Next {
         self.0.live.costs.log_if_due(&self.0.script_stats, self.now_ms());
-        if self.state_age() > STATE_AGE_MAX || !self.serves_watches() {
+        let is_outdated = self.state_age() > STATE_AGE_MAX;
+        self.0.live.is_outdated.store(is_outdated, Ordering::Relaxed);
+        if is_outdated {
+            self.0.raft.feed().interrupt();
+        }
+        if is_outdated || !self.serves_watches() {
             self.0.live.outdated.send_replace(());
         }
         Next::Interval
+    }
+
+    /// Returns true if a watch must end because this node is cut off. Its start has proved that the state was current then.
+    pub(super) fn is_outdated_since(&self, started: Instant) -> bool {
+        self.0.live.is_outdated.load(Ordering::Relaxed) && started.elapsed() > STATE_AGE_MAX
     }
 
     /// Waits until a query that starts now must end because of its node.

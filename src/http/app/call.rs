@@ -32,7 +32,16 @@ pub(super) fn site(head: &RequestHead) -> Result<&Site> {
 
 /// Takes a linearizable view of the app.
 pub(super) async fn read_app(server: &ServerState, site: &Site) -> Result<(App, Transaction)> {
-    let mut txn = server.node.group_for(&site.bucket).read(&site.bucket).await?;
+    read_app_rows(server, site, |_| false).await
+}
+
+/// The same for a caller that knows its rows: see `Group::read_rows`.
+pub(super) async fn read_app_rows(
+    server: &ServerState,
+    site: &Site,
+    rehearse: impl FnOnce(&mut Transaction) -> bool,
+) -> Result<(App, Transaction)> {
+    let mut txn = server.node.group_for(&site.bucket).read_rows(&site.bucket, rehearse).await?;
     let is_same = site.request.bound_to.is_none_or(|bucket| bucket == txn.bucket());
     let app = App::read(&mut txn)?.filter(|_| is_same);
     Ok((app.ok_or_else(|| Error::not_found(Missing::App, &site.request.base))?, txn))

@@ -9,7 +9,7 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
-use super::call::{read_app, site};
+use super::call::{read_app_rows, site};
 use crate::error::{Error, Result};
 use crate::http::request::head::RequestHead;
 use crate::http::request::site::Site;
@@ -46,7 +46,8 @@ impl Access {
             Ok(access) => return Ok(access),
             Err(origin) => Some(origin),
         };
-        let (app, mut txn) = read_app(server, site).await?;
+        // An app's settings never expire.
+        let (app, mut txn) = read_app_rows(server, site, |_| true).await?;
         Ok(match origin.map_or(Access::Foreign, |origin| Access::by_list(&app, origin)) {
             Access::Foreign | Access::Anonymous
                 if head.method == Method::POST

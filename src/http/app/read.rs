@@ -8,7 +8,7 @@ use futures::FutureExt;
 use http::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, ETAG, LOCATION, VARY};
 use http::{HeaderValue, Method, StatusCode};
 
-use super::call::{read_app, script_call, site};
+use super::call::{read_app_rows, script_call, site};
 use super::files::{self, Found};
 use super::watch;
 use crate::api::Applied;
@@ -47,7 +47,11 @@ pub(super) async fn read(
     body: &mut RequestBody,
 ) -> Outcome {
     let (site, body) = (site(head)?, body.read().await?);
-    let (app, mut txn) = read_app(server, site).await?;
+    let is_file = |txn: &mut Transaction| {
+        let app = App::read(txn).ok().flatten().filter(|_| head.reads());
+        app.is_some_and(|app| matches!(files::find(txn, &app, &site.path), Ok(Some(_))))
+    };
+    let (app, mut txn) = read_app_rows(server, site, is_file).await?;
     if head.reads()
         && let Some(file) = files::find(&mut txn, &app, &site.path)?
     {

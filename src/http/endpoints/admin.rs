@@ -61,9 +61,10 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     },
     Endpoint {
         id: "live",
-        summary: "Return 200 while the process runs",
+        summary: "Return 200 while the process runs, or 503 if it hangs and needs a restart",
         path: paths::LIVEZ,
-        handler: |_, _, _| ready(Ok(health::livez())).boxed(),
+        errors: &[NoLeader],
+        handler: |server, _, _| ready(Ok(health::livez(server))).boxed(),
         ..PROBE
     },
     Endpoint {

@@ -12,9 +12,13 @@ use crate::node::HEALTH_KINDS;
 /// The media type of Prometheus' text format.
 const PROMETHEUS: HeaderValue = HeaderValue::from_static("text/plain; version=0.0.4");
 
-/// `/livez`: the process answers requests.
-pub(crate) fn livez() -> Response {
-    text("ok\n")
+/// `/livez`: the process responds to requests, and Raft's thread runs.
+pub(crate) fn livez(server: &ServerState) -> Response {
+    if server.node.is_live() {
+        return text("ok\n");
+    }
+    let why = "the Raft thread is blocked: check the disk, and restart this node\n";
+    respond(StatusCode::SERVICE_UNAVAILABLE, TEXT, why.into())
 }
 
 /// `/readyz`: the node has caught up with the cluster once, and is not shutting down. With `?writes`, the cluster can also
@@ -23,6 +27,12 @@ pub(crate) fn readyz(server: &ServerState, writes: bool) -> Response {
     let refuse = |why: String| respond(StatusCode::SERVICE_UNAVAILABLE, TEXT, why.into());
     if let Some(why) = server.node.group().damage() {
         return refuse(format!("the data of this node is damaged: {why}\n"));
+    }
+    if let Some(stall) = server.node.disk_stall() {
+        return refuse(format!(
+            "not ready: the disk of this node has been stalled for {} s\n",
+            stall.as_secs()
+        ));
     }
     match server.node.check_writes() {
         Err(why) if writes => refuse(format!("{why}\n")),
@@ -83,8 +93,12 @@ pub(crate) fn render_metrics(server: &ServerState) -> Response {
     metrics::observe_progress(&server.node.group().progress());
     metrics::observe_jobs(server.node.group().job_figures(), server.node.group().runs_jobs());
     metrics::observe_process();
-    let of_leader = metrics::render_leader(&followers(server));
-    respond(StatusCode::OK, PROMETHEUS, (metrics::render() + &of_leader).into())
+    let raft = server.node.group().raft();
+    metrics::observe_disk_stall(raft.stall());
+    let round_trips =
+        status.members.iter().filter_map(|member| Some((member.id, raft.round_trip(member.id)?)));
+    let of_peers = metrics::render_peers(&followers(server), round_trips);
+    respond(StatusCode::OK, PROMETHEUS, (metrics::render() + &of_peers).into())
 }
 
 /// The other members, if this node leads.

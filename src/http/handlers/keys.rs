@@ -26,7 +26,11 @@ pub(crate) async fn get(server: &ServerState, head: &RequestHead) -> Outcome {
     let bucket = head.bucket()?;
     let key = head.key()?;
     let consistency = parse_consistency(&head.query)?;
-    let (outcome, age) = match server.node.group_for(bucket).read_with(bucket, consistency).await {
+    let rehearse = |txn: &mut Transaction| {
+        matches!(read_record(txn, head, key), Ok(_) | Err(Error::NotFound { .. }))
+    };
+    let read = server.node.group_for(bucket).read_rows_with(bucket, consistency, rehearse);
+    let (outcome, age) = match read.await {
         Ok((txn, age)) => (answer_key(txn, head, key), age),
         Err(error) => {
             (Err(error.into()), consistency.stale.then(|| server.node.group().state_age()))

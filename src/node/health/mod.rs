@@ -14,7 +14,7 @@ use verdict::{Facts, Member};
 
 use super::Node;
 use super::members::{SILENCE_MAX, ask_all};
-use super::peer_messages::Condition;
+use super::peer_messages::{Condition, millis};
 use crate::api::Health;
 use crate::error::{Error, Result};
 use crate::peer::{MemberInfo, NodeId};
@@ -50,6 +50,7 @@ impl Node {
         let others =
             raft.members().into_iter().map(|member| member.id).filter(|id| *id != self.id());
         let lags = raft.followers().into_iter().filter(|(_, follower)| follower.has_acknowledged);
+        let round_trips = others.clone().filter_map(|id| Some((id, millis(raft.round_trip(id)?))));
         let warnings = self.0.warnings.lock().clone();
         Condition {
             is_reported: true,
@@ -57,6 +58,11 @@ impl Node {
             is_behind: !self.0.caught_up.load(Ordering::Relaxed) || group.is_behind(),
             disk_is_full: group.disk_is_full() || group.space_wait().is_some(),
             disk_is_low: group.disk_is_low(),
+            disk_is_stalled: self.disk_stall().is_some(),
+            stall_ms: millis(raft.stall()),
+            slowest_write_ms: millis(raft.slowest_write()),
+            avoids_leading: self.0.avoids_leading,
+            too_far: round_trips.filter(|(_, ms)| *ms > self.0.round_trip_max_ms).collect(),
             clock_is_off: self.clock_skew().is_skewed,
             unreachable: others.filter(|id| self.silence_at_least(*id) > SILENCE_MAX).collect(),
             warnings,

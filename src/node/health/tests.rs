@@ -39,7 +39,8 @@ fn a_healthy_cluster_tolerates_a_minority() {
 
 #[test]
 fn only_the_voter_that_cannot_store_entries_may_stop() {
-    let troubles: [(&str, Trouble); 8] = [
+    let troubles: [(&str, Trouble); 9] = [
+        ("disk_stalled", |member| member.about.condition.disk_is_stalled = true),
         ("silent", |member| member.is_silent = true),
         ("stopping", |member| member.about.condition.is_stopping = true),
         ("lost_entries", |member| member.has_lost_entries = true),
@@ -97,4 +98,17 @@ fn problems_that_stop_no_writes_need_attention() {
     facts.backup = serde_json::from_str::<BackupStatus>(r#"{"age_seconds":2000}"#).ok();
     let expected = "attention disk_low certificate warning backup".to_owned();
     assert_eq!(summary(&facts), (expected, 1, vec![1, 2, 3]));
+}
+
+#[test]
+fn a_slow_disk_and_a_long_link_are_named_with_their_times() {
+    let mut facts = cluster(3);
+    facts.members[0].about.sync_ms = Some(450);
+    assert_eq!(summary(&facts).0, "healthy", "no recent write was slow");
+    facts.members[0].about.condition.slowest_write_ms = 460;
+    facts.members[1].about.condition.too_far = [(3, 420), (9, 900)].into();
+    assert_eq!(summary(&facts), ("attention disk_slow distance".to_owned(), 1, vec![1, 2, 3]));
+    let reasons = facts.verdict().reasons;
+    assert!(reasons[0].message.starts_with("node 1 needs 450 ms"), "{reasons:?}");
+    assert!(reasons[1].message.contains("--election-ms to at least 1300"), "{reasons:?}");
 }

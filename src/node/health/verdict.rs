@@ -11,6 +11,8 @@ use crate::raft::LAG_MAX;
 /// The same thresholds as in the alerts on certificates and backups.
 const CERTIFICATE_SECONDS: u64 = 14 * 86_400;
 const BACKUP_AGE_SECONDS: u64 = 1800;
+/// Typical sync time from which a disk is reported as slow.
+const SLOW_SYNC_MS: u64 = 400;
 
 /// The consequence of a problem, from mild to severe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,7 +28,7 @@ enum Effect {
 }
 
 /// The kinds of reasons, for the metrics.
-pub const KINDS: [&str; 16] = [
+pub const KINDS: [&str; 19] = [
     "no_quorum",
     "disks_full",
     "silent",
@@ -43,6 +45,9 @@ pub const KINDS: [&str; 16] = [
     "data_unclear",
     "backup",
     "warning",
+    "disk_stalled",
+    "disk_slow",
+    "distance",
 ];
 
 struct Problem {
@@ -131,7 +136,25 @@ impl Member {
         ];
         let found = checks.into_iter().filter(|(applies, ..)| *applies);
         let found = found.map(|(_, effect, kind, text)| problem(effect, kind, text));
-        found.chain(self.warnings()).collect()
+        let disk = self.disk_speed().map(|(effect, kind, text)| problem(effect, kind, &text));
+        disk.into_iter().chain(found).chain(self.warnings()).collect()
+    }
+
+    fn disk_speed(&self) -> Option<(Effect, &'static str, String)> {
+        let condition = &self.about.condition;
+        if condition.disk_is_stalled {
+            let seconds = condition.stall_ms / 1000;
+            let text = format!(
+                "has been waiting for its disk for {seconds} s: check the disk, or replace the node"
+            );
+            return Some((Effect::CannotStore, "disk_stalled", text));
+        }
+        // An idle node's typical time may be from long ago.
+        let ms =
+            self.about.sync_ms.filter(|ms| condition.slowest_write_ms.min(*ms) >= SLOW_SYNC_MS)?;
+        let text =
+            format!("needs {ms} ms for a sync, which slows writes and elections: check its disk");
+        Some((Effect::NeedsAttention, "disk_slow", text))
     }
 
     fn warnings(&self) -> impl Iterator<Item = Problem> {
@@ -262,10 +285,29 @@ impl Facts {
             .chain(
                 self.partitions().map(|message| of_cluster(Effect::Splits, "partition", message)),
             )
+            .chain(
+                self.excess_distance()
+                    .map(|message| of_cluster(Effect::NeedsAttention, "distance", message)),
+            )
             .chain(backup.map(|message| of_cluster(Effect::NeedsAttention, "backup", message)))
             .collect();
         problems.sort_by_key(|problem| Reverse(problem.effect));
         problems
+    }
+
+    /// Describes the longest round trip between two voters, if it is too long.
+    fn excess_distance(&self) -> Option<String> {
+        let pairs = self.voters().filter(|one| !one.is_silent).flat_map(|one| {
+            self.voters().filter_map(|other| {
+                Some((*one.about.condition.too_far.get(&other.id)?, one.id, other.id))
+            })
+        });
+        let (ms, one, other) = pairs.max()?;
+        Some(format!(
+            "the round trip between nodes {one} and {other} takes {ms} ms, which can cause elections: set \
+             --election-ms to at least {} on all nodes",
+            (3 * ms).next_multiple_of(100)
+        ))
     }
 
     fn partitions(&self) -> impl Iterator<Item = String> {

@@ -84,6 +84,14 @@ impl EarlyElection {
         let election = EarlyElection { ended, contact: Arc::clone(&contact) };
         tokio::spawn(async move {
             let silence = Silence::since(&contact, contact.count());
+            // openraft gives the leader from before the restart a new lease.
+            if let Ok(vote) = raft.with_raft_state(|state| *state.vote_ref()).await
+                && vote.committed
+                && vote.leader_id.voted_for != *raft.node_id()
+                && silence.reaches(heartbeat_timeout).await
+            {
+                forget_lease(&raft, &silence, vote).await;
+            }
             ask_for_votes(&raft, silence, current_vote(&raft), None).await;
             let mut suspicions = Suspicions { ends, heartbeat_timeout, confirmed: None };
             while let Some((leader, count)) = suspicions.next(&raft, &contact).await {
@@ -202,8 +210,14 @@ async fn forget_if_ended(
     if !refuses(address).await {
         return false;
     }
-    silence.contact.forget_lease(vote, silence.count);
     tracing::info!(target: "kvdb::raft::vacancy", leader, "the leader's process is gone");
+    forget_lease(raft, silence, vote).await
+}
+
+/// Ends the lease of the leader with this vote. Returns false if Raft has stopped.
+async fn forget_lease(raft: &Raft<StateMachine>, silence: &Silence<'_>, vote: Vote) -> bool {
+    let leader = vote.leader_id.voted_for;
+    silence.contact.forget_lease(vote, silence.count);
     // A transfer to the old leader itself makes openraft forget the lease, and no node asks for votes because
     // of it.
     raft.handle_transfer_leader(TransferLeaderRequest::new(vote, leader, None)).await.is_ok()

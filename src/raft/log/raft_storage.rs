@@ -18,6 +18,9 @@ use crate::mutant::{self, Mutant};
 use crate::raft::types::{Entry, IOFlushed, LogId, TypeConfig, Vote};
 use crate::raft::wire;
 
+/// Maximum size of an append request, unless one entry is larger. A thin link then shows its progress by frequent responses.
+const APPEND_BYTES_MAX: u64 = 256 << 10;
+
 /// Returns the first index of a range, and the index after its last.
 fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let from = match range.start_bound() {
@@ -50,15 +53,15 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     /// Returns nothing if the first entry is purged: a follower must not get entries with a gap before them.
-    /// openraft before 0.10.2 may purge while a replication task still reads; `replication/purged.rs` ends its stream.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        let entries = self.read_entries(start, end, self.handle.read_bytes_max)?;
+        let entries =
+            self.read_entries(start, end, self.handle.read_bytes_max.min(APPEND_BYTES_MAX))?;
         let is_first_there = entries.first().is_none_or(|first| first.log_id.index == start);
         Ok(if is_first_there { entries } else { Vec::new() })
     }
 
-    /// Streams the entries that are to be applied. It reads them batch by batch, so that a node far behind
-    /// does not hold them all in memory.
+    /// Streams the entries that are to be applied. It reads them batch by batch, so that it never holds the
+    /// log's lock for long.
     async fn entries_stream<R>(
         &mut self,
         range: R,
@@ -121,6 +124,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
         let vote = wire::Vote::from(*vote);
+        // Raft needs only the term and the chosen node on disk. The news that this node has won goes with the next sync,
+        // before any of its entries. Waiting for it would add two syncs to every election.
+        let cast = Some(wire::Vote { committed: false, ..vote });
+        if vote.committed && self.read(|log| Ok(log.head.vote == cast)).map_err(io::Error::other)? {
+            return self.write(|log| log.add_record(Record::Vote(vote))).map_err(io::Error::other);
+        }
+        let _run = self.vote_timer().start();
         let (callback, synced) = TypeConfig::oneshot();
         let save = |log: &mut LogContents| {
             if mutant::is(Mutant::UnsyncedVote) && Some(&vote) < log.head.vote.as_ref() {

@@ -4,8 +4,8 @@
 //! nobody waits for a sync.
 
 use std::io;
-use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
 use std::thread::Thread;
 
 use parking_lot::{RwLock, RwLockWriteGuard};
@@ -13,6 +13,7 @@ use parking_lot::{RwLock, RwLockWriteGuard};
 use super::RAFT_LOG;
 use super::contents::{Batch, LogContents};
 use crate::error::{Error, Result};
+use crate::raft::io_timer::IoTimer;
 use crate::raft::types::IOFlushed;
 use crate::storage::SpaceWaits;
 
@@ -22,6 +23,8 @@ pub(super) struct SharedLog {
     writer: OnceLock<Thread>,
     pub(super) space_waits: SpaceWaits,
     pub(super) counters: Counters,
+    pub(super) write_timer: IoTimer,
+    pub(super) vote_timer: Arc<IoTimer>,
 }
 
 struct State {
@@ -57,8 +60,15 @@ pub(super) enum Step {
 impl SharedLog {
     pub(super) fn new(log: LogContents) -> Self {
         let state = State { log, status: LogStatus::Open, is_writer_idle: false };
-        let (writer, space_waits, counters) = Default::default();
-        SharedLog { state: RwLock::new(state), writer, space_waits, counters }
+        let (writer, space_waits, counters, write_timer, vote_timer) = Default::default();
+        SharedLog {
+            state: RwLock::new(state),
+            writer,
+            space_waits,
+            counters,
+            write_timer,
+            vote_timer,
+        }
     }
 
     /// Sets the thread that is woken when somebody waits for a sync.

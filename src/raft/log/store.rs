@@ -19,6 +19,7 @@ use super::synced_position::SyncedPosition;
 use super::writer::{self, Writer};
 use super::{Options, RAFT_LOG, recovery};
 use crate::error::{Error, Result};
+use crate::raft::io_timer::IoTimer;
 use crate::raft::types::{Entry, IOFlushed, LogId, TypeConfig};
 use crate::raft::wire;
 use crate::storage::run_blocking;
@@ -131,6 +132,14 @@ impl LogStore {
     /// counted.
     pub fn disk_bytes(&self) -> Result<u64> {
         self.read(|log| Ok(log.disk_bytes()))
+    }
+
+    pub(in crate::raft) fn write_timer(&self) -> &IoTimer {
+        &self.handle.shared.write_timer
+    }
+
+    pub(in crate::raft) fn vote_timer(&self) -> &Arc<IoTimer> {
+        &self.handle.shared.vote_timer
     }
 
     /// Number of syncs since the log was opened.

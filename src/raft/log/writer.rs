@@ -52,6 +52,7 @@ fn run(mut writer: Writer, shared: &SharedLog) -> Result<()> {
             Step::Stop => return Ok(()),
             Step::Sleep => thread::park(),
             Step::Write(mut batch) => {
+                let _run = shared.write_timer.start();
                 let callbacks = Callbacks::from(std::mem::take(&mut batch.callbacks));
                 writer.write(&mut batch, shared)?;
                 callbacks.report_success();

@@ -51,7 +51,9 @@ impl RaftGroup {
             let (stored, lacking): (BTreeSet<_>, BTreeSet<_>) = voters
                 .map(|voter| voter.id)
                 .partition(|id| self.acknowledged_by(*id) >= Some(index));
-            if lacking.iter().all(|id| *id == except) || begun.elapsed() > PROBE_TIME {
+            if lacking.iter().all(|id| *id == except)
+                || begun.elapsed() > self.with_distance(PROBE_TIME)
+            {
                 return Ok(stored);
             }
             tokio::time::sleep(LOOK_EVERY).await;

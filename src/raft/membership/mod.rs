@@ -136,7 +136,7 @@ impl RaftGroup {
         .await?;
         // Waits for the last entries: commits would have to wait for a voter that lacks them.
         let caught_up = self.raft.add_learner(id, self.member(id)?.peer, true);
-        let rest = wait.saturating_sub(begin.elapsed()).max(PATIENCE);
+        let rest = wait.saturating_sub(begin.elapsed()).max(self.with_distance(PATIENCE));
         match tokio::time::timeout(rest, caught_up).await {
             Ok(caught_up) => caught_up.map(|_| ()).map_err(|error| refused(error, false))?,
             Err(_) => {
@@ -189,7 +189,7 @@ impl RaftGroup {
         check: impl Fn(&Members) -> Result<()>,
     ) -> Result<()> {
         let begin = Instant::now();
-        let moment = PATIENCE.max(self.answer_time);
+        let moment = self.with_distance(PATIENCE.max(self.answer_time));
         loop {
             let members = self.judge_members(begin.elapsed())?;
             let patience = match members.fitness(id) {
@@ -217,7 +217,7 @@ impl RaftGroup {
     /// at once could each be harmless, and together end the writes.
     async fn begin_change(&self) -> Result<OwnedMutexGuard<()>> {
         let turn = Arc::clone(&self.changes).lock_owned();
-        tokio::time::timeout(PATIENCE, turn).await.map_err(|_| {
+        tokio::time::timeout(self.with_distance(PATIENCE), turn).await.map_err(|_| {
             Error::NoLeader("another membership change is in progress: retry".to_owned())
         })
     }
@@ -333,7 +333,7 @@ type ChangeError = RaftError<TypeConfig, ClientWriteError<TypeConfig>>;
 
 /// Converts the error of a change. If a part of the change may already be proposed, its outcome is unknown.
 fn refused(error: ChangeError, may_be_proposed: bool) -> Error {
-    use openraft::errors::ChangeMembershipError::InProgress;
+    use openraft::errors::ChangeMembershipError::{InProgress, UncommittedLeaderLog};
     match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(to)) if may_be_proposed => {
             let leader = to.leader_id.map_or("nobody".to_owned(), |id| format!("node {id}"));
@@ -344,6 +344,9 @@ fn refused(error: ChangeError, may_be_proposed: bool) -> Error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(to)) => not_leader(&to),
         RaftError::APIError(ClientWriteError::ChangeMembershipError(InProgress(_))) => {
             Error::NoLeader("another membership change is in progress".to_owned())
+        }
+        RaftError::APIError(ClientWriteError::ChangeMembershipError(UncommittedLeaderLog(_))) => {
+            Error::NoLeader("the new leader is not ready yet".to_owned())
         }
         RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => {
             Error::Conflict(format!("membership: {error}"))

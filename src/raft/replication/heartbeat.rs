@@ -5,20 +5,20 @@
 //! rest of a read. Also, a follower checks whether its leader is dead when a stream ends
 //! (`election::EarlyElection`), and must not do so after each heartbeat.
 //!
-//! One heartbeat is under way at a time. openraft gives up on a heartbeat after a while, and then the stream
-//! is dropped with it, so that a late answer cannot be taken for the next heartbeat's.
+//! One heartbeat is in flight at a time. After a timeout the stream is dropped, so that a late response cannot
+//! be taken for the next heartbeat's.
 
 use std::pin::Pin;
 
 use futures::{Stream, StreamExt};
-use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, AppendResult};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::raft::types::TypeConfig;
 
 type Request = AppendEntriesRequest<TypeConfig>;
-type Answer = StreamAppendResult<TypeConfig>;
+type Answer = AppendResult<TypeConfig>;
 
 /// An open stream of heartbeats.
 pub(super) struct Heartbeats<E> {

@@ -17,7 +17,7 @@
 //!  server ════ POST /raft/checkpoint ═══════════► leader             if the follower's state is damaged
 //! ```
 //!
-//! Votes, pre-votes and transfers of leadership are single requests.
+//! Votes, pre-votes and transfers of leadership are single requests on the heartbeats' connection.
 //!
 //! # What must hold
 //!
@@ -25,24 +25,20 @@
 //!   behind a snapshot, followers would take their leader for dead.
 //! - **Many appends are under way at a time.** A leader that waited for each answer could commit only one
 //!   batch per round trip and sync. Answers come in the order of the requests, as openraft expects.
-//! - **An old answer never confirms a new read** ([`pipeline`]). openraft would count some answers for
-//!   requests that were sent after them.
 //! - **A commit is announced with the next entries** ([`commit_delay`]). A message of its own for each commit
 //!   would double the traffic.
-//! - **A stream ends if the log has lost its entries** ([`purged`]). openraft would not end it.
 //! - **One stream carries all heartbeats** ([`heartbeat`]), because each linearizable read may need one.
 //! - **The end of a leader's stream is a sign.** If the leader's process has ended, its machine closes the
 //!   connections at once, so the follower need not wait for the election timeout
 //!   ([`election`](super::election)).
 //! - **The types of [`wire`](super::wire) travel, never openraft's own**, which change between its releases.
 
-mod answers;
+mod backlog;
 mod commit_delay;
 mod heartbeat;
 mod network;
 mod peer_client;
 mod pipeline;
-mod purged;
 mod rpc_error;
 mod server;
 mod snapshot;

@@ -12,7 +12,6 @@ use crate::raft::types::{NodeId, Peer, TypeConfig};
 pub(in crate::raft) struct Network {
     context: Context,
     entries: reqwest::Client,
-    heartbeats: reqwest::Client,
     snapshots: reqwest::Client,
 }
 
@@ -20,9 +19,8 @@ impl Network {
     /// Prepares connections.
     pub(in crate::raft) fn new(context: Context) -> Result<Self> {
         Ok(Network {
-            entries: context.connector.client()?,
-            heartbeats: context.connector.client()?,
-            snapshots: context.connector.client()?,
+            entries: context.connector.bulk_client()?,
+            snapshots: context.connector.bulk_client()?,
             context,
         })
     }
@@ -30,7 +28,7 @@ impl Network {
     fn client(&self, purpose: Purpose, target: NodeId, peer: &Peer) -> PeerClient {
         let connection = match purpose {
             Purpose::Entries => &self.entries,
-            Purpose::Heartbeats => &self.heartbeats,
+            Purpose::Heartbeats => &self.context.control,
             Purpose::Snapshots => &self.snapshots,
         };
         self.context.connector.addresses.add(target, peer);

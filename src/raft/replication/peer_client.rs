@@ -21,18 +21,16 @@ use futures::{FutureExt, Stream, StreamExt};
 use openraft::errors::{ReplicationClosed, StreamingError};
 use openraft::network::{Backoff, RPCOption, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest, VoteRequest,
+    VoteResponse,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
-use super::answers::{APPEND_TIMEOUT, read_answers};
 use super::commit_delay::CommitDelay;
 use super::heartbeat::{Heartbeats, heartbeats};
-use super::pipeline::pipeline;
-use super::purged::PurgedEntries;
+use super::pipeline::{APPEND_TIMEOUT, pipeline};
 use super::rpc_error::{RpcError, check_accepted, interrupted, unreachable};
 use super::server::INVENTORY;
 use super::snapshot;
@@ -40,13 +38,14 @@ use super::traffic::Traffic;
 use crate::encoding;
 use crate::peer::{Connector, Frames, HELLO, ask_version, check_recent, frame};
 use crate::raft::compaction::{Compaction, Transfer};
+use crate::raft::election::{Candidacy, Quiet};
 use crate::raft::types::{NodeId, Snapshot, TypeConfig, Vote};
 use crate::raft::wire;
 use crate::storage::{Checkpoint, Pace, TableId};
 use crate::version::FIRST;
 
-/// Maximum time for a vote or another small call.
-const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum time for a vote or a transfer, which wait for the member's disk.
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum time for which the news of a commit waits for entries to travel with. Watches and stale reads on
 /// followers are late by up to this.
 const COMMIT_DELAY_MAX: Duration = Duration::from_millis(5);
@@ -60,6 +59,10 @@ type AnswerBody = Pin<Box<dyn Stream<Item = reqwest::Result<Bytes>> + Send + Syn
 #[derive(Clone)]
 pub(in crate::raft) struct Context {
     pub(in crate::raft) connector: Arc<Connector>,
+    /// The connections for heartbeats, votes and pings, on which no large message delays them.
+    pub(in crate::raft) control: reqwest::Client,
+    pub(in crate::raft) candidacy: Arc<Candidacy>,
+    pub(in crate::raft) quiet: Quiet,
     /// The speed at which snapshots are sent.
     pub(in crate::raft) snapshot_pace: Pace,
     /// Keeps the log while a snapshot is sent.
@@ -70,6 +73,18 @@ pub(in crate::raft) struct Context {
     pub(in crate::raft) traffic: Arc<Traffic>,
     /// The index of the log's last entry.
     pub(in crate::raft) appended: watch::Receiver<u64>,
+}
+
+impl Context {
+    /// Makes the smallest request that every release answers, and returns the member's version.
+    pub(in crate::raft) async fn ping(
+        &self,
+        id: NodeId,
+        instance: &str,
+    ) -> crate::error::Result<u32> {
+        let request = self.connector.post(&self.control, id, instance, HELLO).await?;
+        ask_version(request, &format!("node {id}")).await
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -115,11 +130,12 @@ impl PeerClient {
         &self,
         path: &str,
         request: &Q,
-        timeout: Duration,
     ) -> std::result::Result<A, RpcError> {
         let body = encoding::encode(request).map_err(unreachable)?;
         self.context.traffic.count(body.len());
-        let request = self.post(path).await?.timeout(timeout).body(body);
+        let Context { connector, control, .. } = &self.context;
+        let request = connector.post(control, self.target, &self.instance, path).await;
+        let request = request.map_err(unreachable)?.timeout(CALL_TIMEOUT).body(body);
         let response = check_accepted(request.send().await)?;
         let bytes = response.bytes().await.map_err(interrupted)?;
         encoding::decode("peer answer", &bytes).map_err(unreachable)
@@ -130,8 +146,8 @@ impl PeerClient {
     async fn check_version(&self) -> std::result::Result<u32, RpcError> {
         let cluster = self.context.connector.identity.cluster_version();
         if cluster > FIRST {
-            let name = format!("node {}", self.target);
-            let version = ask_version(self.post(HELLO).await?, &name).await.map_err(unreachable)?;
+            let version =
+                self.context.ping(self.target, &self.instance).await.map_err(unreachable)?;
             check_recent(version, cluster).map_err(|error| {
                 tracing::warn!(target: "kvdb::raft::network", node = self.target, %error, "a member gets no entries");
                 unreachable(error)
@@ -159,7 +175,7 @@ impl PeerClient {
 
     /// Opens a stream, and returns the body of its answers. When a CA is taken away, it takes no more requests, and the next
     /// one has another connection.
-    async fn open_stream<S>(&self, requests: S) -> std::result::Result<AnswerBody, RpcError>
+    async fn open_stream<S>(&mut self, requests: S) -> std::result::Result<AnswerBody, RpcError>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
@@ -180,7 +196,13 @@ impl PeerClient {
                 let body = check_accepted(response)?.bytes_stream();
                 Ok(Box::pin(body.take_until(over)))
             }
-            Err(_) => Err(unreachable("no stream response")),
+            Err(_) => {
+                // A proxy can keep a dead connection open, and the pool would use it again.
+                if self.purpose == Purpose::Entries {
+                    self.connection = connector.bulk_client().map_err(unreachable)?;
+                }
+                Err(unreachable("no stream response"))
+            }
         }
     }
 
@@ -188,7 +210,7 @@ impl PeerClient {
     async fn send_heartbeat(
         &mut self,
         heartbeat: AppendEntriesRequest<TypeConfig>,
-    ) -> std::result::Result<StreamAppendResult<TypeConfig>, RpcError> {
+    ) -> std::result::Result<AppendResult<TypeConfig>, RpcError> {
         // If the old stream has ended, that does not mean that the follower is down now: a new one will show.
         if let Some(mut stream) = self.heartbeats.take()
             && let Some(Ok(answer)) = stream.send(heartbeat.clone()).await
@@ -223,21 +245,23 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
-    ) -> std::result::Result<AppendEntriesResponse<TypeConfig>, RpcError> {
-        let request = wire::AppendEntriesRequest::from(request);
-        let answer: wire::AppendEntriesResponse =
-            self.call("/raft/append", &request, APPEND_TIMEOUT).await?;
-        Ok(answer.into())
+    ) -> std::result::Result<AppendResult<TypeConfig>, RpcError> {
+        if self.context.quiet.is_on() {
+            return Err(unreachable("this leader has no quorum, and lets the others elect"));
+        }
+        // openraft waits for a heartbeat's response indefinitely.
+        let response = tokio::time::timeout(APPEND_TIMEOUT, self.send_heartbeat(request)).await;
+        response.map_err(|_| unreachable("a heartbeat is overdue"))?
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
-        _: RPCOption,
+        option: RPCOption,
     ) -> BoxFuture<
         's,
         std::result::Result<
-            BoxStream<'s, std::result::Result<StreamAppendResult<TypeConfig>, RpcError>>,
+            BoxStream<'s, std::result::Result<AppendResult<TypeConfig>, RpcError>>,
             RpcError,
         >,
     >
@@ -246,31 +270,29 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
     {
         Box::pin(async move {
             if self.purpose == Purpose::Heartbeats {
-                let answers = futures::stream::unfold((self, input), |(client, mut input)| async {
-                    let answer = client.send_heartbeat(input.next().await?).await;
-                    Some((answer, (client, input)))
+                let state = (self, input, option);
+                let answers = futures::stream::unfold(state, |(client, mut input, option)| async {
+                    let answer = client.append_entries(input.next().await?, option.clone()).await;
+                    Some((answer, (client, input, option)))
                 });
                 return Ok(answers.boxed());
             }
             self.pause_after_refusal().await;
             let appended = self.context.appended.clone();
-            let (requests, answers) = pipeline(CommitDelay::new(input, appended, COMMIT_DELAY_MAX));
+            let (requests, in_flight) =
+                pipeline(CommitDelay::new(input, appended, COMMIT_DELAY_MAX));
             let opened = match self.check_version().await {
                 Ok(version) => {
                     // Once the cluster's version is raised, the member is asked again: its binary may be another one now.
                     let identity = Arc::clone(&self.context.connector.identity);
-                    let (last, mut purged) =
-                        (self.context.appended.clone(), PurgedEntries::default());
-                    let goes_on = move |request: &_| {
-                        let is_same = identity.cluster_version() == version;
-                        std::future::ready(is_same && !purged.are_wanted(request, *last.borrow()))
-                    };
+                    let goes_on =
+                        move |_: &_| std::future::ready(identity.cluster_version() == version);
                     self.open_stream(requests.take_while(goes_on)).await
                 }
                 Err(error) => Err(error),
             };
             match opened {
-                Ok(body) => Ok(read_answers(body, answers).boxed()),
+                Ok(body) => Ok(in_flight.responses(body).boxed()),
                 Err(error) => {
                     self.refused_at = Some(Instant::now());
                     Err(error)
@@ -285,7 +307,8 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         _: RPCOption,
     ) -> std::result::Result<VoteResponse<TypeConfig>, RpcError> {
         let request = wire::VoteRequest::from(request);
-        let answer: wire::VoteResponse = self.call("/raft/vote", &request, CALL_TIMEOUT).await?;
+        let _asked = self.context.candidacy.ask(self.target);
+        let answer: wire::VoteResponse = self.call("/raft/vote", &request).await?;
         Ok(answer.into())
     }
 
@@ -295,8 +318,10 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         _: RPCOption,
     ) -> std::result::Result<VoteResponse<TypeConfig>, RpcError> {
         let request = wire::VoteRequest::from(request);
-        let answer: wire::VoteResponse =
-            self.call("/raft/pre-vote", &request, CALL_TIMEOUT).await?;
+        let (sent, is_voting) = (Instant::now(), self.context.candidacy.awaits(self.target));
+        let mut answer: wire::VoteResponse = self.call("/raft/pre-vote", &request).await?;
+        answer.granted &=
+            !is_voting && !self.context.candidacy.must_wait(request.vote.term, sent.elapsed());
         Ok(answer.into())
     }
 
@@ -344,9 +369,14 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         _: RPCOption,
     ) -> std::result::Result<openraft::raft::TransferLeaderResponse<TypeConfig>, RpcError> {
         let request = wire::TransferLeaderRequest::from(request);
-        let answer: wire::TransferLeaderResponse =
-            self.call("/raft/transfer", &request, CALL_TIMEOUT).await?;
-        Ok(answer.into())
+        self.context.candidacy.note_handover(Some(request.from.term + 1));
+        let answer = self.call("/raft/transfer", &request).await;
+        if self.target == request.to
+            && !matches!(answer, Ok(wire::TransferLeaderResponse::Accepted))
+        {
+            self.context.candidacy.note_handover(None);
+        }
+        Ok(answer?.into())
     }
 
     fn backoff(&self) -> Option<Backoff> {

@@ -3,6 +3,7 @@
 //! Each request proves that it comes from a member of this cluster and is meant for this node.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use axum::Router;
 use axum::body::Body;
@@ -15,22 +16,22 @@ use futures::future::BoxFuture;
 use futures::{Stream, StreamExt};
 use http::HeaderMap;
 use openraft::async_runtime::WatchReceiver;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::raft::{AppendEntriesRequest, TransferLeaderError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
+use super::backlog::limit_backlog;
 use super::snapshot::{Receiver, parts, size_header};
 use super::traffic::Traffic;
 use crate::encoding;
 use crate::error::{Error, Result};
 use crate::failpoint;
-use crate::mutant::{self, Mutant};
 use crate::peer::{Frames, PeerIdentity, PeerResponse, Refusal, authenticate, frame};
 use crate::raft::compaction::{Compaction, Transfer};
-use crate::raft::election::EarlyElection;
-use crate::raft::log::LogStore;
+use crate::raft::election::{Candidacy, EarlyElection, HANDOVER_TIME};
 use crate::raft::state_machine::StateMachine;
+use crate::raft::status::HeardLeader;
 use crate::raft::types::{Raft, Snapshot, TypeConfig, Vote};
 use crate::raft::wire;
 use crate::storage::{Checkpoint, Pace};
@@ -43,7 +44,9 @@ pub(in crate::raft) type TakeCheckpoint =
 #[derive(Clone)]
 pub(in crate::raft) struct Server {
     pub(in crate::raft) raft: Raft<StateMachine>,
-    pub(in crate::raft) log: LogStore,
+    pub(in crate::raft) candidacy: Arc<Candidacy>,
+    pub(in crate::raft) heard: HeardLeader,
+    pub(in crate::raft) applied: watch::Receiver<u64>,
     pub(in crate::raft) identity: Arc<PeerIdentity>,
     pub(in crate::raft) snapshots: Arc<Receiver>,
     pub(in crate::raft) snapshot_pace: Pace,
@@ -108,8 +111,7 @@ async fn append(State(server): State<Server>, headers: HeaderMap, body: Bytes) -
     let request: wire::AppendEntriesRequest = server.decode(&headers, &body)?;
     server.check_pause()?;
     let response = server.raft.append_entries(request.try_into()?).await.map_err(stopped)?;
-    use AppendEntriesResponse::{PartialSuccess, Success};
-    if matches!(response, Success | PartialSuccess(_)) {
+    if response.is_ok() {
         server.election.leader_contact().note();
     }
     server.encode(&wire::AppendEntriesResponse::from(response))
@@ -117,7 +119,8 @@ async fn append(State(server): State<Server>, headers: HeaderMap, body: Bytes) -
 
 async fn vote(State(server): State<Server>, headers: HeaderMap, body: Bytes) -> PeerResponse {
     let request: wire::VoteRequest = server.decode(&headers, &body)?;
-    let response = server.raft.vote(request.into()).await.map_err(stopped)?;
+    let own = server.raft.server_metrics().borrow_watched().vote;
+    let response = server.raft.vote(request.for_voter(own)).await.map_err(stopped)?;
     server.encode(&wire::VoteResponse::from(response))
 }
 
@@ -128,14 +131,27 @@ async fn pre_vote(State(server): State<Server>, headers: HeaderMap, body: Bytes)
         let vote = vote.into();
         return server.encode(&wire::VoteResponse { vote, granted: false, last_log_id: None });
     }
-    let response = server.raft.pre_vote(request.into()).await.map_err(stopped)?;
+    let response = server.raft.pre_vote(request.for_voter(vote)).await.map_err(stopped)?;
+    if response.vote_granted && request.vote.node < server.identity.node_id {
+        server.candidacy.concede(request.vote.term);
+    }
     server.encode(&wire::VoteResponse::from(response))
 }
 
 async fn transfer(State(server): State<Server>, headers: HeaderMap, body: Bytes) -> PeerResponse {
     let request: wire::TransferLeaderRequest = server.decode(&headers, &body)?;
-    let response = server.raft.handle_transfer_leader(request.into()).await.map_err(stopped)?;
-    server.encode(&wire::TransferLeaderResponse::from(response))
+    if request.to != server.identity.node_id {
+        server.candidacy.note_handover(Some(request.from.term + 1));
+    }
+    let began = Instant::now();
+    loop {
+        let response = server.raft.handle_transfer_leader(request.into()).await.map_err(stopped)?;
+        // openraft waits only for half an election timeout, which one sync of a slow disk exceeds.
+        let is_syncing = matches!(response, Err(TransferLeaderError::LogNotFlushed { .. }));
+        if !is_syncing || began.elapsed() > HANDOVER_TIME / 2 {
+            return server.encode(&wire::TransferLeaderResponse::from(response));
+        }
+    }
 }
 
 /// Serves a stream of appends. Each is answered when its entries are on disk, in order.
@@ -151,7 +167,10 @@ async fn stream(State(server): State<Server>, headers: HeaderMap, body: Body) ->
         frame
     });
     let frames = Box::pin(frames.take_until(begins_pause(server.pauses.clone())));
-    let answers = server.raft.stream_append(requests(frames)).inspect(move |_| {
+    let heard = server.heard.clone();
+    let requests = requests(frames).inspect(move |request| heard.note(request.vote));
+    let requests = limit_backlog(requests, server.applied.clone());
+    let answers = server.raft.stream_append(requests).inspect(move |_| {
         let _kept = &leader_stream;
     });
     let answers = answers.map(move |answer| match answer {
@@ -210,11 +229,6 @@ async fn install(State(server): State<Server>, headers: HeaderMap, body: Body) -
     failpoint::reach("before-install").await?;
     let response = server.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
     failpoint::reach("after-install").await?;
-    // The leader takes the response to mean that this node has everything up to the snapshot on disk. But openraft
-    // before 0.10.2 responds at once if the log has those entries as committed, even unsynced.
-    if !mutant::is(Mutant::SnapshotAckUnsynced) {
-        server.log.sync().await?;
-    }
     server.encode(&wire::SnapshotResponse::from(response))
 }
 
@@ -240,59 +254,4 @@ async fn checkpoint(State(server): State<Server>, headers: HeaderMap) -> PeerRes
 async fn wait_stopped(raft: &Raft<StateMachine>) {
     let mut metrics = raft.server_metrics();
     while metrics.changed().await.is_ok() {}
-}
-
-#[cfg(test)]
-mod tests {
-    use tower::ServiceExt;
-
-    use super::*;
-    use crate::peer::Connector;
-    use crate::raft::types::{Entry, EntryPayload, log_id};
-    use crate::raft::{RaftGroup, Timing, testing};
-    use crate::storage::{DataDir, State, Tuning};
-
-    #[tokio::test(flavor = "multi_thread")]
-    async fn a_snapshot_that_the_log_covers_is_acknowledged_after_a_sync() {
-        let dir = tempfile::tempdir().unwrap();
-        let data = DataDir::open(dir.path()).unwrap();
-        let state = Arc::new(State::open(&data, Tuning::default()).unwrap());
-        let machine = StateMachine::new(state, Arc::new(|_| Ok(()))).unwrap();
-        let log = LogStore::open(&data.log()).unwrap();
-        let identity = |id: u64| PeerIdentity::new(id, id.to_string(), Some("c".into()), "secret");
-        let connector = Arc::new(Connector::new(Arc::new(identity(2)), None));
-        let timing = Timing {
-            has_backup: false,
-            heartbeat_ms: 1_000,
-            election_ms: 60_000,
-            snapshot_entries: 1_000,
-            log_bytes: 0,
-            keep_entries: 1_000,
-            snapshot_pace: Pace::default(),
-        };
-        let group =
-            RaftGroup::start(&timing, connector, log.clone(), machine.clone(), data.incoming());
-        let group = group.await.unwrap();
-        let mut entries = AppendEntriesRequest { prev_log_id: None, ..testing::append(0, 3) };
-        entries.entries.insert(0, Entry { log_id: log_id(1, 0), payload: EntryPayload::Blank });
-        let commit =
-            AppendEntriesRequest { leader_commit: Some(log_id(1, 3)), ..testing::append(3, 3) };
-        let vote = commit.vote;
-        for request in [entries, commit] {
-            assert!(group.raft().append_entries(request).await.unwrap().is_success());
-        }
-        group.wait_applied(3).await.unwrap();
-
-        let snapshot = machine.build_checkpoint().await.unwrap();
-        let parts =
-            parts(vote, snapshot, [].into(), Pace::default(), |_| std::time::Duration::ZERO)
-                .unwrap();
-        let mut request =
-            http::Request::post("/raft/snapshot").body(Body::from_stream(parts)).unwrap();
-        *request.headers_mut() = identity(1).headers(2, "2").unwrap();
-        let syncs = log.fsyncs();
-        assert_eq!(group.routes().oneshot(request).await.unwrap().status(), 200);
-        assert_eq!(log.fsyncs(), syncs + 1);
-        group.shutdown().await.unwrap();
-    }
 }

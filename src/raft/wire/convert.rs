@@ -6,7 +6,7 @@
 
 use std::cmp::Ordering;
 
-use openraft::raft::{self, StreamAppendError, TransferLeaderError};
+use openraft::raft::{self, AppendError, TransferLeaderError};
 
 use super::{
     AppendEntriesRequest, AppendEntriesResponse, Body, Entry, LogId, Membership, SnapshotMeta,
@@ -184,69 +184,58 @@ impl TryFrom<AppendEntriesRequest> for raft::AppendEntriesRequest<TypeConfig> {
     }
 }
 
-impl From<raft::AppendEntriesResponse<TypeConfig>> for AppendEntriesResponse {
-    fn from(response: raft::AppendEntriesResponse<TypeConfig>) -> Self {
-        match response {
-            raft::AppendEntriesResponse::Success => Self::Success,
-            raft::AppendEntriesResponse::PartialSuccess(id) => {
-                Self::PartialSuccess(id.map(LogId::from))
-            }
-            raft::AppendEntriesResponse::Conflict => Self::Conflict,
-            raft::AppendEntriesResponse::HigherVote(vote) => Self::HigherVote(vote.into()),
+impl From<raft::AppendResult<TypeConfig>> for AppendEntriesResponse {
+    fn from(result: raft::AppendResult<TypeConfig>) -> Self {
+        match result.into() {
+            StreamAppendResult::Matching(_) => Self::Success,
+            StreamAppendResult::Conflict(_) => Self::Conflict,
+            StreamAppendResult::HigherVote(vote) => Self::HigherVote(vote),
         }
     }
 }
 
-impl From<AppendEntriesResponse> for raft::AppendEntriesResponse<TypeConfig> {
-    fn from(response: AppendEntriesResponse) -> Self {
-        match response {
-            AppendEntriesResponse::Success => Self::Success,
-            AppendEntriesResponse::PartialSuccess(id) => {
-                Self::PartialSuccess(id.map(types::LogId::from))
-            }
-            AppendEntriesResponse::Conflict => Self::Conflict,
-            AppendEntriesResponse::HigherVote(vote) => Self::HigherVote(vote.into()),
-        }
-    }
-}
-
-impl From<raft::StreamAppendResult<TypeConfig>> for StreamAppendResult {
-    fn from(result: raft::StreamAppendResult<TypeConfig>) -> Self {
+impl From<raft::AppendResult<TypeConfig>> for StreamAppendResult {
+    fn from(result: raft::AppendResult<TypeConfig>) -> Self {
         match result {
             Ok(id) => Self::Matching(id.map(LogId::from)),
-            Err(StreamAppendError::Conflict(id)) => Self::Conflict(id.into()),
-            Err(StreamAppendError::HigherVote(vote)) => Self::HigherVote(vote.into()),
+            Err(AppendError::Conflict { log_id, hint: _ }) => Self::Conflict(log_id.into()),
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote.into()),
         }
     }
 }
 
-impl From<StreamAppendResult> for raft::StreamAppendResult<TypeConfig> {
+impl From<StreamAppendResult> for raft::AppendResult<TypeConfig> {
     fn from(result: StreamAppendResult) -> Self {
         match result {
             StreamAppendResult::Matching(id) => Ok(id.map(types::LogId::from)),
-            StreamAppendResult::Conflict(id) => Err(StreamAppendError::Conflict(id.into())),
-            StreamAppendResult::HigherVote(vote) => Err(StreamAppendError::HigherVote(vote.into())),
+            StreamAppendResult::Conflict(id) => {
+                Err(AppendError::Conflict { log_id: id.into(), hint: None })
+            }
+            StreamAppendResult::HigherVote(vote) => Err(AppendError::HigherVote(vote.into())),
         }
     }
 }
 
 impl From<raft::VoteRequest<TypeConfig>> for VoteRequest {
     fn from(request: raft::VoteRequest<TypeConfig>) -> Self {
-        let raft::VoteRequest { vote, last_log_id, leadership_transfer } = request;
+        let raft::VoteRequest { vote, last_log_id, leadership_transfer_from } = request;
         VoteRequest {
             vote: vote.into(),
             last_log_id: last_log_id.map(LogId::from),
-            leadership_transfer,
+            leadership_transfer: leadership_transfer_from.is_some(),
         }
     }
 }
 
-impl From<VoteRequest> for raft::VoteRequest<TypeConfig> {
-    fn from(request: VoteRequest) -> Self {
+impl VoteRequest {
+    /// Converts the request for a voter with this vote. The wire format does not name the leader that authorized a
+    /// transfer. That is the leader of the term before the candidate's, since a term has only one.
+    pub(in crate::raft) fn for_voter(self, own: types::Vote) -> raft::VoteRequest<TypeConfig> {
+        let is_next_term = own.leader_id.term.checked_add(1) == Some(self.vote.term);
         raft::VoteRequest {
-            vote: request.vote.into(),
-            last_log_id: request.last_log_id.map(types::LogId::from),
-            leadership_transfer: request.leadership_transfer,
+            vote: self.vote.into(),
+            last_log_id: self.last_log_id.map(types::LogId::from),
+            leadership_transfer_from: (self.leadership_transfer && is_next_term).then_some(own),
         }
     }
 }

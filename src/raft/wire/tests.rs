@@ -95,29 +95,22 @@ proptest! {
 
     #[test]
     fn answers_to_appends_round_trip(vote in vote(), id in log_id()) {
-        for response in [
-            AppendEntriesResponse::Success,
-            AppendEntriesResponse::PartialSuccess(Some(id)),
-            AppendEntriesResponse::PartialSuccess(None),
-            AppendEntriesResponse::Conflict,
-            AppendEntriesResponse::HigherVote(vote),
-        ] {
-            round_trip::<_, raft::AppendEntriesResponse<TypeConfig>>(response);
-        }
         for result in [
             StreamAppendResult::Matching(Some(id)),
             StreamAppendResult::Matching(None),
             StreamAppendResult::Conflict(id),
             StreamAppendResult::HigherVote(vote),
         ] {
-            round_trip::<_, raft::StreamAppendResult<TypeConfig>>(result);
+            round_trip::<_, raft::AppendResult<TypeConfig>>(result);
         }
     }
 
     #[test]
     fn elections_round_trip(vote in vote(), last_log_id in option::of(log_id()), flag: bool, to: u64) {
-        round_trip::<_, raft::VoteRequest<TypeConfig>>(
-            VoteRequest { vote, last_log_id, leadership_transfer: flag });
+        let request = VoteRequest { vote: Vote { term: 5, ..vote }, last_log_id, leadership_transfer: flag };
+        let seen_in = |term| VoteRequest::from(through_bytes(&request).for_voter(types::Vote::new_committed(term, to)));
+        prop_assert_eq!(seen_in(4), request);
+        prop_assert!(!seen_in(3).leadership_transfer, "only the previous leader can authorize it");
         round_trip::<_, raft::VoteResponse<TypeConfig>>(
             VoteResponse { vote, granted: flag, last_log_id });
         round_trip::<_, raft::TransferLeaderRequest<TypeConfig>>(

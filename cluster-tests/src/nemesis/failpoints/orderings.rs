@@ -154,10 +154,10 @@ impl Ordering {
                 format!("node {slow} has committed {committed:?} of {last:?}")
             })
         })?;
-        self.armed.arm(testbed, slow, "after-install", "delay 0")?;
+        self.armed.arm(testbed, slow, "before-install", "delay 0")?;
         self.armed.disarm(leader, "before-checkpoint");
         ask::change(testbed, "POST", "/-/cluster/snapshot", "").await?;
-        self.armed.reached(slow, "after-install").await?;
+        self.armed.reached(slow, "before-install").await?;
         sleep(2 * SETTLE).await;
         let index = acknowledged(testbed, leader, slow).await?;
         let seen = format!("node {slow} has written at most {written}, and acknowledged {index}");

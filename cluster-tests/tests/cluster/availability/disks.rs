@@ -12,7 +12,7 @@ use super::fixture::{Fixture, PATIENCE, assert_within, with_tls};
 use super::writers::Writers;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writes_resume_when_the_leaders_disk_hangs() {
+async fn writes_resume_when_the_leaders_disk_hangs_sample() {
     survives_a_hung_leader(&Scenario::begin("hung-leader"), Launch::of(3)).await;
 }
 

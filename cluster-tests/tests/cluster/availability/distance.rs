@@ -16,7 +16,7 @@ use super::fixture::{FAR, Fixture, PATIENCE, assert_within, random_value, with_t
 use super::writers::Writers;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_idle_cluster_is_stable_at_300_ms() {
+async fn an_idle_cluster_is_stable_at_300_ms_sample() {
     stays_stable(&Scenario::begin("far-idle"), Launch::of(3)).await;
 }
 

@@ -14,7 +14,7 @@ use serde_json::Value;
 use super::fixture::{Fixture, PATIENCE, assert_within};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_leaves_an_isolated_follower() {
+async fn a_watch_leaves_an_isolated_follower_sample() {
     let scenario = Scenario::begin("watch-cut-follower");
     let fixture = Fixture::start(&scenario, Launch::of(3)).await;
     watch_moves(&scenario, &fixture, fixture.followers[0]).await;

@@ -16,7 +16,8 @@ const OF_THE_MACHINE: [&str; 2] = ["executor-threads", "state-memory-bytes"];
 /// Runs the binary, and returns what it printed.
 fn run(args: &[&str]) -> String {
     // `TMPDIR` is the default of `--scratch`.
-    let output = process::command().env_remove("TMPDIR").args(args).output().expect("the binary can be run");
+    let output =
+        process::command().env_remove("TMPDIR").args(args).output().expect("the binary can be run");
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "kvdb {args:?}: {errors}");
     String::from_utf8(output.stdout).expect("the binary prints text")

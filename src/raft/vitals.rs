@@ -1,0 +1,55 @@
+//! The speed of this node's disk and links. Reading it needs neither the disk nor Raft's thread, which may both hang.
+
+use std::time::Duration;
+
+use super::io_timer::PULSE_INTERVAL;
+use super::raft_group::RaftGroup;
+use super::types::NodeId;
+
+impl RaftGroup {
+    /// The time for which Raft's thread has been blocked.
+    #[must_use]
+    pub fn thread_stall(&self) -> Duration {
+        self.pulse.current().saturating_sub(PULSE_INTERVAL)
+    }
+
+    /// The time for which a write to the log or the state has been waiting, or Raft's thread has been blocked.
+    #[must_use]
+    pub fn stall(&self) -> Duration {
+        let writes =
+            self.log.write_timer().current().max(self.state_machine.apply_timer().current());
+        writes.max(self.thread_stall())
+    }
+
+    /// The typical time to write and sync a batch of the log; `None` before the first.
+    #[must_use]
+    pub fn sync_time(&self) -> Option<Duration> {
+        self.log.write_timer().typical()
+    }
+
+    /// The longest recent write to the log or the state.
+    #[must_use]
+    pub fn slowest_write(&self) -> Duration {
+        self.log.write_timer().slowest().max(self.state_machine.apply_timer().slowest())
+    }
+
+    /// The round trip to another member; `None` if it is silent.
+    #[must_use]
+    pub fn round_trip(&self, id: NodeId) -> Option<Duration> {
+        self.round_trips.of(id)
+    }
+
+    /// Orders members from near to far. Small differences are noise, and count as equal.
+    #[must_use]
+    pub fn distance(&self, id: NodeId) -> u128 {
+        self.round_trip(id).unwrap_or(Duration::MAX).as_millis() / 10
+    }
+
+    /// Extends a timeout by three round trips to the farthest member: for TCP, TLS and the request itself.
+    #[must_use]
+    pub fn with_distance(&self, timeout: Duration) -> Duration {
+        let farthest =
+            self.members().into_iter().filter_map(|member| self.round_trip(member.id)).max();
+        timeout + 3 * farthest.unwrap_or_default()
+    }
+}
