@@ -130,6 +130,9 @@ fn compiler(optimization_level: u8) -> Compiler {
         .set_debug_level(1)
         // The compiler must not look up fields of `kvdb` when it loads a script: some change while it runs.
         .add_mutable_global("kvdb")
+        // Luau has an instruction for these, which would bypass the sandbox's own versions.
+        .add_mutable_global("pcall")
+        .add_mutable_global("xpcall")
         // Luau's shortcut for it answers nil for an `Int64`, and never asks our own function.
         .add_disabled_builtin("tonumber")
 }
