@@ -36,7 +36,8 @@ impl Runtimes {
     /// Runs work that starts a node on Raft's runtime, and waits for no task afterwards.
     pub(super) fn run<T>(self, work: impl AsyncFnOnce(&Handle) -> T) -> T {
         let result = self.edge.block_on(work(self.raft.handle()));
-        self.edge.shutdown_background();
+        // The thread of an interrupted test still uses this runtime, and would panic if it were shut down.
+        std::mem::forget(self.edge);
         self.raft.shutdown_background();
         result
     }
