@@ -15,7 +15,7 @@ use super::request::idempotency::read_retention;
 use super::request::names::Others;
 use super::response::Outcome;
 use super::server::state::ServerState;
-use crate::api::parameters::IF_MATCH;
+use crate::api::parameters::{IF_MATCH, WATCH};
 use crate::api::paths;
 use crate::config::CreateBuckets;
 use crate::error::{Error, Failure, Result};
@@ -41,6 +41,12 @@ pub(super) async fn dispatch(
     if endpoint.needs_apps && !server.node.has_apps() {
         // An older leader would respond that there is no such path.
         server.node.require_apps().boxed().await?;
+    }
+    if server.node.group().is_cut_off()
+        && endpoint.selected_by.iter().any(|own| own.name == WATCH.name)
+    {
+        // This node has just ended its watches. Their clients must not wait here for a leader before they move.
+        return Err(ask_another(server, "this node has no contact with a quorum").into());
     }
     let retry = LeaderRetry::begin();
     loop {

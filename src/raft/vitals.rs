@@ -39,6 +39,16 @@ impl RaftGroup {
         self.round_trips.of(id)
     }
 
+    /// Returns true if most voters respond to this node's pings. It counts itself if it votes.
+    #[must_use]
+    pub fn reaches_majority(&self) -> bool {
+        let voters = self.members().into_iter().filter(|member| member.voter);
+        let (reached, silent): (Vec<_>, Vec<_>) = voters.partition(|voter| {
+            voter.id == self.identity.node_id || self.round_trip(voter.id).is_some()
+        });
+        reached.len() > silent.len()
+    }
+
     /// Orders members from near to far. Small differences are noise, and count as equal.
     #[must_use]
     pub fn distance(&self, id: NodeId) -> u128 {

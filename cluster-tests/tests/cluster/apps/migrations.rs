@@ -41,7 +41,10 @@ async fn each_key_is_migrated_once_although_the_leader_dies() {
     let last =
         shop.request("GET /shop/order:19999?consistency=stale").bearer("s").expect(200).await;
     assert!(!last.text().contains("runs"), "the migration ended before the kill");
-    // The new leader goes on by itself.
+    // The new leader goes on by itself. Each step has its own deadline, so that a slow machine passes too.
+    for order in (2000..20_000).step_by(2000) {
+        shop.shows(&format!("/shop/order:{order:05}"), "runs").await;
+    }
     shop.shows(PATH, r#""state":"done","migrated":20000"#).await;
     assert!(shop.ok(MIGRATE).stdout.contains("was done before"));
     assert_eq!(shop.runs("shop"), [0, 20_000, 0]);

@@ -155,7 +155,8 @@ async fn a_follower_catches_up_over_2_mbit_per_second() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_migration_does_100_keys_per_round_trip() {
-    const ROUND_TRIP: Duration = Duration::from_millis(30);
+    // On a shorter link, this would measure the processor instead of the size of a batch.
+    const ROUND_TRIP: Duration = Duration::from_millis(100);
     const PATH: &str = "/-/buckets/m/migrations/mark";
     let scenario = Scenario::begin("far-migration");
     let fixture = Fixture::start(&scenario, Launch::of(3)).await;
@@ -166,7 +167,7 @@ async fn a_migration_does_100_keys_per_round_trip() {
     };
     cluster.create_bucket(leader, "m", "secret_key=s").await;
     cluster.put_script_as(leader, "m", "mark", "kvdb.set(kvdb.var.key, 'new')", Some("s")).await;
-    for batch in 0..15 {
+    for batch in 0..8 {
         let set = |n| json!({"set": format!("row:{batch}:{n}"), "value": "old"});
         let sets: Vec<_> = (0..1000).map(set).collect();
         call("POST", "/m").body(json!({"txn": sets}).to_string()).must(PATIENCE).await;
@@ -176,7 +177,7 @@ async fn a_migration_does_100_keys_per_round_trip() {
     let started = Instant::now();
     let progress = wait::until("the migration", PATIENCE, async || {
         let progress = call("GET", PATH).expect(200).await.json();
-        let is_over = progress["state"] != "running" || started.elapsed().as_secs() >= 5;
+        let is_over = progress["state"] != "running" || started.elapsed().as_secs() >= 8;
         holds(is_over, || progress.to_string()).map(|()| progress)
     })
     .await;
