@@ -286,10 +286,6 @@ impl RunArgs {
             return Err(format!("no workload `{name}`; there are {}", all.join(", ")));
         }
         let mut workloads = if self.workloads.is_empty() { all } else { self.workloads.clone() };
-        if workloads.iter().all(|name| campaign::OWN_RECORD.contains(&name.as_str())) {
-            // A history needs operations, and these add none.
-            workloads.push("counter".to_owned());
-        }
         let release = process::released_version().unwrap_or_default();
         if matches!(self.knobs, Knobs::Mixed) && ["0.1", "0.2"].contains(&release.as_str()) {
             let needs_apps = |name: &String| name == "app" || name == campaign::JOBS;

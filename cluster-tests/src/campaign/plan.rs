@@ -86,6 +86,10 @@ pub(super) fn plan(settings: &Settings, number: u64) -> Plan {
         rng.shuffle(&mut workloads);
         workloads.truncate(WORKLOADS);
     }
+    if workloads.iter().all(|name| OWN_RECORD.contains(&name.as_str())) {
+        // A history needs operations, and these add none.
+        workloads.push("counter".to_owned());
+    }
     let mut plan = Plan {
         name: format!("{:03}-seed-{seed}", number + 1),
         seed,
