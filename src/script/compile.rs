@@ -35,6 +35,10 @@ const INTERPOLATED_BYTES_MAX: usize = 32 << 20;
 /// Luau's limit on a string that it concatenates from constants.
 const FOLDED_BYTES_MAX: usize = 4096;
 
+/// Luau compiles calls of these functions to an instruction that bypasses the sandbox's own versions, unless the source
+/// assigns to them. This statement generates no code, and adds no line.
+const NO_FAST_PCALL: &str = "if false then pcall, xpcall = nil end ";
+
 /// Some editors begin a file with this character. It is no part of the text.
 pub(super) const BYTE_ORDER_MARK: &str = "\u{feff}";
 
@@ -107,7 +111,9 @@ fn optimise(source: &str) -> mlua::Result<Vec<u8>> {
         }
     }
     // Level 2 inlines calls within calls: the bytecode can grow exponentially with the source.
-    compiler(1).compile(source)
+    // The second attempt gives a syntax error its true columns.
+    let result = compiler(1).compile(format!("{NO_FAST_PCALL}{source}"));
+    result.map_err(|error| compiler(0).compile(source).err().unwrap_or(error))
 }
 
 /// Returns the length of the longest string in bytecode. The string table follows two version bytes.
@@ -130,9 +136,6 @@ fn compiler(optimization_level: u8) -> Compiler {
         .set_debug_level(1)
         // The compiler must not look up fields of `kvdb` when it loads a script: some change while it runs.
         .add_mutable_global("kvdb")
-        // Luau has an instruction for these, which would bypass the sandbox's own versions.
-        .add_mutable_global("pcall")
-        .add_mutable_global("xpcall")
         // Luau's shortcut for it answers nil for an `Int64`, and never asks our own function.
         .add_disabled_builtin("tonumber")
 }

@@ -152,6 +152,14 @@ fn a_module_that_failed_can_be_required_again() {
 }
 
 #[test]
+fn a_coroutine_catches_errors_through_the_sandbox_too() {
+    let source = "coroutine.wrap(function()
+        kvdb.print(type(select(2, pcall(require, 'none'))), ' ', select(2, xpcall(require, type, 'none')))
+    end)()";
+    assert_eq!(World::new(limits()).prints(source), "string string");
+}
+
+#[test]
 fn limits_cannot_be_caught_around_a_module() {
     for (source, limit) in [
         ("while true do end", "fuel"),
