@@ -137,9 +137,7 @@ impl Group {
     /// Returns true if this node's state is outdated, and it reaches no majority of the voters.
     #[must_use]
     pub fn is_cut_off(&self) -> bool {
-        self.0.live.is_outdated.load(Ordering::Relaxed)
-            && self.0.raft.state_age().is_some_and(|age| age > STATE_AGE_MAX)
-            && !self.0.raft.reaches_majority()
+        self.0.live.is_outdated.load(Ordering::Relaxed) && !self.0.raft.reaches_majority()
     }
 
     /// Waits until a query that starts now must end because of its node.
