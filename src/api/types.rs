@@ -45,9 +45,12 @@ pub struct MemberStatus {
     /// The round trip to it from the node that responds, in milliseconds.
     #[serde(default)]
     pub round_trip_ms: Option<u64>,
-    /// The median time of the last five syncs of its log, in milliseconds.
+    /// The median time of the last five syncs of its log, or the duration of a current stall, in milliseconds.
     #[serde(default)]
     pub sync_ms: Option<u64>,
+    /// True if it runs with `--avoid-leading`.
+    #[serde(default)]
+    pub avoids_leading: bool,
     /// The version of its binary.
     #[serde(default)]
     pub version: Option<String>,

@@ -232,6 +232,11 @@ impl Group {
 
     /// Takes a linearizable view that is not shared with other reads.
     pub(super) async fn take_view(self) -> Result<(SharedView, u64)> {
+        if self.is_cut_off() && self.0.raft.stall() > READ_TIMEOUT && self.space_wait().is_none() {
+            return Err(Error::AskAnother(
+                "the disk of this node is stalled: use another node".to_owned(),
+            ));
+        }
         for _ in 0..READ_ATTEMPTS_MAX {
             let ReadIndex { index, now } = self.shared_read_index().await?;
             self.0.raft.wait_applied(index).await?;

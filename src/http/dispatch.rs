@@ -46,7 +46,11 @@ pub(super) async fn dispatch(
         && endpoint.selected_by.iter().any(|own| own.name == WATCH.name)
     {
         // This node has just ended its watches. Their clients must not wait here for a leader before they move.
-        return Err(ask_another(server, "this node has no contact with a quorum").into());
+        return Err(ask_another(
+            server,
+            "this node is cut off from the cluster, or its disk is stalled",
+        )
+        .into());
     }
     let retry = LeaderRetry::begin();
     loop {

@@ -73,7 +73,11 @@ impl Node {
     pub(super) async fn hand_over(self) {
         let _no_sends = self.group().finish_sends().await;
         if self.group().leads() {
-            self.transfer_to(successors(Reason::Leaving, &self.poll_voters().await)).await;
+            self.transfer_to(
+                Reason::Leaving,
+                successors(Reason::Leaving, &self.poll_voters().await),
+            )
+            .await;
         }
     }
 
@@ -93,10 +97,10 @@ impl Node {
         let successors = successors(reason, &voters);
         if reason != Reason::AvoidsLeading {
             // A stalled leader may be unable to record the outcome of its sends, so it does not wait for them.
-            self.transfer_to(successors).await;
+            self.transfer_to(reason, successors).await;
         } else if !successors.is_empty() {
             let _no_sends = self.group().finish_sends().await;
-            self.transfer_to(successors).await;
+            self.transfer_to(reason, successors).await;
             *failed_at = self.group().leads().then(Instant::now);
         }
         Next::NotBefore(SEARCH_PAUSE)
@@ -130,7 +134,7 @@ impl Node {
         others.map(|member| describe(member.id)).collect()
     }
 
-    async fn transfer_to(&self, successors: Vec<NodeId>) {
+    async fn transfer_to(&self, reason: Reason, successors: Vec<NodeId>) {
         let raft = self.group().raft();
         for to in successors {
             let moved = tokio::time::timeout(
@@ -138,7 +142,7 @@ impl Node {
                 raft.transfer_leader(to),
             );
             if matches!(moved.await, Ok(Ok(()))) {
-                return tracing::info!(target: "kvdb::node::start", to, "handed over leadership");
+                return tracing::info!(target: "kvdb::node::start", to, ?reason, "handed over leadership");
             }
         }
     }

@@ -63,7 +63,10 @@ impl Node {
             } else {
                 self.group().raft().round_trip(id).map(millis)
             },
-            sync_ms: about.sync_ms,
+            sync_ms: about
+                .sync_ms
+                .max(about.condition.disk_is_stalled.then_some(about.condition.stall_ms)),
+            avoids_leading: about.condition.avoids_leading,
             version: about.version,
             disk_free_bytes: about.disk_free,
             disk_size_bytes: about.disk_size,

@@ -51,7 +51,7 @@ pub struct RaftGroup {
     pub(super) changes: Arc<tokio::sync::Mutex<()>>,
     pub(super) addresses: Arc<Addresses>,
     pub(super) leadership: Arc<watch::Sender<Leadership>>,
-    early_election: EarlyElection,
+    pub(super) early_election: EarlyElection,
     candidacy: Arc<Candidacy>,
     heard: HeardLeader,
     pub(super) round_trips: Arc<RoundTrips>,

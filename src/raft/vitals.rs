@@ -39,14 +39,14 @@ impl RaftGroup {
         self.round_trips.of(id)
     }
 
-    /// Returns true if most voters respond to this node's pings. It counts itself if it votes.
+    /// The time since a quorum has confirmed this leader, or since this follower has accepted a request of a leader.
     #[must_use]
-    pub fn reaches_majority(&self) -> bool {
-        let voters = self.members().into_iter().filter(|member| member.voter);
-        let (reached, silent): (Vec<_>, Vec<_>) = voters.partition(|voter| {
-            voter.id == self.identity.node_id || self.round_trip(voter.id).is_some()
-        });
-        reached.len() > silent.len()
+    pub fn contact_age(&self) -> Duration {
+        let leads = self.leadership.borrow().own_term.is_some();
+        match leads {
+            true => self.quorum_age().unwrap_or_default(),
+            false => self.early_election.leader_contact().age(),
+        }
     }
 
     /// Orders members from near to far. Small differences are noise, and count as equal.

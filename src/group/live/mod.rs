@@ -134,10 +134,11 @@ impl Group {
         self.0.live.is_outdated.load(Ordering::Relaxed) && started.elapsed() > STATE_AGE_MAX
     }
 
-    /// Returns true if this node's state is outdated, and it reaches no majority of the voters.
+    /// Returns true if this node's state is outdated, and a lost contact or a stalled disk keeps it so.
     #[must_use]
     pub fn is_cut_off(&self) -> bool {
-        self.0.live.is_outdated.load(Ordering::Relaxed) && !self.0.raft.reaches_majority()
+        self.0.live.is_outdated.load(Ordering::Relaxed)
+            && self.0.raft.contact_age().max(self.0.raft.stall()) > self.0.quorum_age_max
     }
 
     /// Waits until a query that starts now must end because of its node.
