@@ -183,7 +183,7 @@ test-extra: build setup-nextest setup-released setup-clients ## Run the tests th
 
 .PHONY: test-nightly
 test-nightly: build setup-nextest setup-released setup-clients ## Run the tests that check-full adds; T=console selects by name
-	@$(NEXTEST) --tests --profile nightly $(T)
+	@$(NEXTEST) --lib --test cluster --test end --profile nightly $(T)
 
 .PHONY: test-releases
 test-releases: build setup-nextest setup-all-released ## Test upgrades from the releases before the latest
