@@ -223,6 +223,16 @@ impl Cluster {
         std::fs::remove_dir_all(&self.node(id).data).expect("the node's data can be deleted");
     }
 
+    /// Replaces a voter by a new node at the same address, which asks for its vote.
+    pub fn supersede(&mut self, old: u64, new: u64) {
+        self.wipe(old);
+        let node = self.node_mut(old);
+        node.id = new;
+        node.process.set_flag("--node-id", &new.to_string());
+        node.process.set_switch("--voter", true);
+        node.process.start();
+    }
+
     fn node(&self, id: u64) -> &Node {
         let node = self.nodes.iter().find(|node| node.id == id);
         node.unwrap_or_else(|| panic!("no node {id}"))

@@ -116,9 +116,8 @@ impl RaftGroup {
         tokio::spawn(IoTimer::pulse(Arc::downgrade(&pulse)));
         tokio::spawn(compaction::run(raft.clone(), compaction));
         let contact = Arc::new(LeaderContact::new(timing.election_timeout()));
-        let addresses = Arc::clone(&connector.addresses);
-        let early_election =
-            EarlyElection::start(raft.clone(), addresses, contact, timing.heartbeat_timeout());
+        let (addresses, silence) = (Arc::clone(&connector.addresses), timing.heartbeat_timeout());
+        let early_election = EarlyElection::start(raft.clone(), addresses, contact, silence);
         let snapshots = Arc::new(Receiver::new(incoming, state_machine.directory(), snapshot_pace));
         tokio::spawn(Arc::clone(&snapshots).clear_when_replicating(log.appended()));
         Ok(RaftGroup {

@@ -1,6 +1,7 @@
 //! The members of a group: voters, which count for a quorum, and learners, which only receive the log.
 //!
-//! A change of voters is two entries of the log: first one with the old and the new voters, under which every
+//! Adding or removing one voter takes one entry, because the old and the new majorities overlap.
+//! Replacing one can take two entries of the log: first one with the old and the new voters, under which every
 //! decision needs a majority of both, then one with the new voters alone. So two majorities never decide
 //! without each other.
 //!
@@ -233,7 +234,7 @@ impl RaftGroup {
     }
 
     /// Makes a change of membership in a task of its own, so that it is completed even if the caller stops
-    /// waiting. It takes two entries, and between them the cluster needs two majorities for every decision.
+    /// waiting. It may take two entries, and between them the cluster needs two majorities for every decision.
     async fn change(
         &self,
         turn: OwnedMutexGuard<()>,

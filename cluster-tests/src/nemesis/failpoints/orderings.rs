@@ -67,13 +67,13 @@ struct Ordering {
     schedule: Schedule,
     armed: Armed,
     cut: Option<Box<dyn Fault>>,
-    /// A node that must be removed again.
-    added: Option<u64>,
+    /// The nodes that must be removed again.
+    added: Vec<u64>,
 }
 
 impl Ordering {
     fn draw(testbed: &mut Testbed, schedule: Schedule) -> Option<Box<dyn Fault>> {
-        let ordering = Ordering { schedule, armed: Armed::default(), cut: None, added: None };
+        let ordering = Ordering { schedule, armed: Armed::default(), cut: None, added: Vec::new() };
         (testbed.cluster.ids().len() >= 3).then(|| Box::new(ordering) as _)
     }
 
@@ -167,17 +167,19 @@ impl Ordering {
         Ok(seen)
     }
 
-    /// The removal is committed in its first entry, so the next leader must finish it without another request.
+    /// Only a replacement takes two entries. It is committed in the first, so the next leader must finish it without another request.
     async fn abort_joint(&mut self, testbed: &mut Testbed) -> Result<Evidence, String> {
-        let added = *self.added.insert(membership::add(testbed).await?);
+        // Among an even number of voters, the majorities still overlap, and one entry would do.
+        if testbed.cluster.ids().len() % 2 == 1 {
+            self.added.push(membership::add(testbed).await?);
+        }
+        let added = membership::add(testbed).await?;
+        testbed.last_id += 1;
+        self.added.extend([testbed.last_id, added]);
         let old = pick::leader(testbed).await?;
         self.armed.arm(testbed, old, "joint-membership", "abort")?;
-        let removal =
-            ask::change(testbed, "DELETE", &format!("/-/cluster/members/{added}"), "").await;
-        self.armed
-            .reached(old, "joint-membership")
-            .await
-            .map_err(|why| format!("{why}: {removal:?}"))?;
+        testbed.cluster.supersede(added, testbed.last_id);
+        self.armed.reached(old, "joint-membership").await?;
         self.armed.disarm_all();
         node::kill(testbed, &[old]).await?;
         node::start(testbed, &[old]).await?;
@@ -188,7 +190,7 @@ impl Ordering {
         if let Err(why) = finished {
             testbed.troubles.push(format!("{LEFT_JOINT}: {why}"));
         }
-        Ok(format!("node {old} died while it removed node {added}"))
+        Ok(format!("node {old} died while it replaced node {added}"))
     }
 }
 
@@ -233,10 +235,10 @@ impl Fault for Ordering {
                 cut.undo(testbed).await?;
             }
             node::start(testbed, &testbed.cluster.ids()).await?;
-            match self.added.take() {
-                Some(added) => membership::take_away(testbed, added).await,
-                None => Ok(()),
+            while let Some(added) = self.added.pop() {
+                membership::take_away(testbed, added).await?;
             }
+            Ok(())
         })
     }
 }
