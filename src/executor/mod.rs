@@ -84,7 +84,7 @@ mod wakeups;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot, watch};
@@ -187,6 +187,8 @@ pub struct Executor {
     sequence: AtomicU64,
     /// Seconds since the start. Each call notes it: a timer for each would cost far more.
     seconds: AtomicU32,
+    /// True if a commit takes a long round trip.
+    is_distant: AtomicBool,
     /// Requests that wait or are in flight.
     requests: Arc<AtomicUsize>,
     /// Answers that still need a read index.
@@ -228,6 +230,7 @@ impl Executor {
             settings,
             sequence: AtomicU64::new(1),
             seconds: AtomicU32::new(0),
+            is_distant: AtomicBool::new(false),
             requests: Arc::default(),
             unconfirmed,
             stats,
@@ -284,6 +287,12 @@ impl Executor {
     #[must_use]
     pub fn is_slow(&self, bucket: BucketId, script: &ScriptName) -> bool {
         self.slow_scripts.contains(bucket, script)
+    }
+
+    /// Records the round trip to a quorum. If that is short, slow commits are due to the processor or the disk, and larger
+    /// batches are worth their wait.
+    pub fn note_round_trip(&self, time: Duration) {
+        self.is_distant.store(time > 2 * turn::HOLD_TIME, Ordering::Relaxed);
     }
 
     /// Sets the commands that the space on the disks allows from now on.

@@ -7,6 +7,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::bucket_queue::{BucketQueue, NextStep, Taken};
@@ -39,8 +40,8 @@ const TURN_REQUESTS_ALONE: usize = 512;
 const TURN_TIME_ALONE: Duration = Duration::from_millis(8);
 /// Pause before a refused bucket tries again. An election takes longer; a short loss of contact does not.
 const REFUSED_PAUSE: Duration = Duration::from_millis(25);
-/// Requests are held back for one to two times this. Commits within a data center are faster, and keep their full batches.
-const HOLD_TIME: Duration = Duration::from_millis(5);
+/// At a distance, requests are held back for one to two times this.
+pub(super) const HOLD_TIME: Duration = Duration::from_millis(4);
 
 /// Runs turns on an executor thread, one bucket after another.
 pub(super) fn run_turns(executor: &Arc<Executor>, lane: Lane) {
@@ -52,7 +53,7 @@ pub(super) fn run_turns(executor: &Arc<Executor>, lane: Lane) {
         let ended = turn.run();
         proposals.send();
         if ended == Ended::Here {
-            if queue.needs_hold_timer() {
+            if executor.is_distant.load(Ordering::Relaxed) && queue.needs_hold_timer() {
                 executor.runtime.spawn(limit_hold(Arc::clone(executor), Arc::clone(&queue)));
             }
             let next = queue.end_turn();

@@ -160,6 +160,7 @@ impl Group {
             return Next::NotBefore(Duration::MAX);
         }
         self.note_commits();
+        self.0.executor.note_round_trip(self.0.raft.quorum_round_trip());
         Next::Interval
     }
 

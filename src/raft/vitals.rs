@@ -49,6 +49,16 @@ impl RaftGroup {
         }
     }
 
+    /// The round trip to the farthest voter of the nearest majority; zero if this node needs none, or has none.
+    #[must_use]
+    pub fn quorum_round_trip(&self) -> Duration {
+        let voters: Vec<_> = self.members().into_iter().filter(|member| member.voter).collect();
+        let others = voters.iter().filter_map(|voter| self.round_trip(voter.id));
+        let mut times: Vec<_> = others.chain([Duration::ZERO]).collect();
+        times.sort_unstable();
+        times.get(voters.len() / 2).copied().unwrap_or_default()
+    }
+
     /// Orders members from near to far. Small differences are noise, and count as equal.
     #[must_use]
     pub fn distance(&self, id: NodeId) -> u128 {
