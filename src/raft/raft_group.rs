@@ -155,6 +155,7 @@ impl RaftGroup {
         let group = self.clone();
         routes(Server {
             raft: self.raft.clone(),
+            log: self.log.clone(),
             candidacy: Arc::clone(&self.candidacy),
             heard: self.heard.clone(),
             applied: self.state_machine.applied(),

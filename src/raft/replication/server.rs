@@ -30,6 +30,7 @@ use crate::failpoint;
 use crate::peer::{Frames, PeerIdentity, PeerResponse, Refusal, authenticate, frame};
 use crate::raft::compaction::{Compaction, Transfer};
 use crate::raft::election::{Candidacy, EarlyElection, HANDOVER_TIME};
+use crate::raft::log::LogStore;
 use crate::raft::state_machine::StateMachine;
 use crate::raft::status::HeardLeader;
 use crate::raft::types::{Raft, Snapshot, TypeConfig, Vote};
@@ -44,6 +45,7 @@ pub(in crate::raft) type TakeCheckpoint =
 #[derive(Clone)]
 pub(in crate::raft) struct Server {
     pub(in crate::raft) raft: Raft<StateMachine>,
+    pub(in crate::raft) log: LogStore,
     pub(in crate::raft) candidacy: Arc<Candidacy>,
     pub(in crate::raft) heard: HeardLeader,
     pub(in crate::raft) applied: watch::Receiver<u64>,
@@ -229,6 +231,8 @@ async fn install(State(server): State<Server>, headers: HeaderMap, body: Body) -
     failpoint::reach("before-install").await?;
     let response = server.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
     failpoint::reach("after-install").await?;
+    // The leader resumes sending entries after this response, so a node whose log hangs must not send it.
+    server.log.sync().await?;
     server.encode(&wire::SnapshotResponse::from(response))
 }
 

@@ -137,6 +137,9 @@ fn found(members: &BTreeMap<NodeId, Member>, reached_at: &[String]) {
     };
     let voters = (1..).zip(reached_at).map(|(id, address)| peer(id, address)).collect();
     members[&1].runtime.block_on(members[&1].group.found_cluster(voters)).unwrap();
+    // A follower confirms its leader before it has any entry.
+    let has_applied = |member: &Member| member.group.status().applied_index > 0;
+    until("all know the members", || members.values().all(has_applied).then_some(()));
     agree(members);
 }
 
