@@ -90,7 +90,11 @@ async fn unknown_messages(old: &Release) {
     newer.post(&cluster, "/peer/clock", nothing()).expect(200).await;
     let (right, wrong) =
         (sign(CLUSTER_SECRET, &peer.statement), sign("another secret", &peer.statement));
-    for (first, second, status) in [(&right, &wrong, 200), (&wrong, &right, 401)] {
+    // Only 0.1 ignores the second signature, which a node sends while the secret is rotated.
+    let rotating = if old.name == "0.1" { 401 } else { 200 };
+    for (first, second, status) in
+        [(&right, &wrong, 200), (&wrong, &right, rotating), (&wrong, &wrong, 401)]
+    {
         let signed = peer.post_unsigned(&cluster, hello, nothing());
         let signed = signed.header("x-kvdb-peer-signature", first);
         signed.header("x-kvdb-peer-signature", second).expect(status).await;
