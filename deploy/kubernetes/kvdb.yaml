@@ -113,7 +113,7 @@ spec:
             timeoutSeconds: 2
             failureThreshold: 2
           livenessProbe:
-            httpGet: {path: /livez, port: http}
+            httpGet: {path: "/livez?raft", port: http}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6

@@ -113,6 +113,7 @@ parameters! {
     READONLY: query "readonly", Flag, "Forbid writes, so that any node can run the script";
     RUN_AS: query "run_as", OneOf(&["caller", "owner"]), "The permissions of the script; default: `caller`";
     WRITES: query "writes", Flag, "Return 200 only if the cluster also commits writes";
+    RAFT: query "raft", Flag, "Return 503 if the Raft thread has been blocked for 30 seconds";
     WAIT: query "wait", Integer(u64::MAX), "Seconds to wait for the learner to catch up; default and maximum: 15";
     ROLLBACK: query "rollback", Integer(u64::MAX), "Make this version current instead of running the script";
     DRY_RUN: query "dry_run", Flag, "Report what would happen, and write nothing";

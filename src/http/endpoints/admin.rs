@@ -6,7 +6,7 @@ use http::Method;
 
 use super::model::{BYTES, DEFAULT, Endpoint, JSON, LINES, Media, Needs, Runs, TEXT, json};
 use crate::api::ErrorCode::{Conflict, Corrupt, MemberNotFound, NoLeader};
-use crate::api::parameters::{CURSOR, FORMAT, FROM, LIMIT, PREFIX, WAIT, WRITES};
+use crate::api::parameters::{CURSOR, FORMAT, FROM, LIMIT, PREFIX, RAFT, WAIT, WRITES};
 use crate::api::{self, paths};
 use crate::http::handlers::{backup, bucket_list, cluster, health, index};
 use crate::http::request::names::Others;
@@ -61,10 +61,13 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     },
     Endpoint {
         id: "live",
-        summary: "Return 200 while the process runs, or 503 if it hangs and needs a restart",
+        summary: "Return 200 while the process runs",
         path: paths::LIVEZ,
+        parameters: &[RAFT],
         errors: &[NoLeader],
-        handler: |server, _, _| ready(Ok(health::livez(server))).boxed(),
+        handler: |server, head, _| {
+            ready(Ok(health::livez(server, head.query.flag("raft")))).boxed()
+        },
         ..PROBE
     },
     Endpoint {

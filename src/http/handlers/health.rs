@@ -12,9 +12,9 @@ use crate::node::HEALTH_KINDS;
 /// The media type of Prometheus' text format.
 const PROMETHEUS: HeaderValue = HeaderValue::from_static("text/plain; version=0.0.4");
 
-/// `/livez`: the process responds to requests, and Raft's thread runs.
-pub(crate) fn livez(server: &ServerState) -> Response {
-    if server.node.is_live() {
+/// `/livez`: the process responds to requests. With `?raft`, Raft's thread also runs.
+pub(crate) fn livez(server: &ServerState, raft: bool) -> Response {
+    if !raft || server.node.is_live() {
         return text("ok\n");
     }
     let why = "the Raft thread is blocked: check the disk, and restart this node\n";
