@@ -298,7 +298,7 @@ impl Group {
             able.map(|(id, _)| *id).collect()
         };
         let voters = self.0.raft.members().iter().filter(|member| member.voter).count();
-        able.sort_by_cached_key(|id| self.0.raft.distance(*id));
+        able.sort_by_cached_key(|id| (self.0.host.avoids_leading(*id), self.0.raft.distance(*id)));
         let Some(to) = able.get(attempt % able.len().max(1)) else { return };
         if able.len() <= voters / 2 {
             return;

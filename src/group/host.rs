@@ -1,7 +1,9 @@
 //! The node, as its groups see it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
@@ -9,7 +11,7 @@ use crate::clock::{ClockAndRandom, Skew};
 use crate::config::Intervals;
 use crate::error::Error;
 use crate::executor::Fetcher;
-use crate::peer::{PeerClient, PeerIdentity};
+use crate::peer::{NodeId, PeerClient, PeerIdentity};
 use crate::raft::BeforeVersion;
 use crate::script::HashCost;
 use crate::storage::DAMAGED;
@@ -28,6 +30,8 @@ pub struct Host {
     pub fetcher: Option<Fetcher>,
     /// The clock's distance from the voters'; `None` until the clocks of a majority are known.
     pub skew: watch::Sender<Option<Skew>>,
+    /// The members that run with `--avoid-leading`, as far as they have reported it.
+    pub avoiding_leading: Mutex<BTreeSet<NodeId>>,
     /// The runtime on which calls of clients are answered.
     pub clients: Handle,
     /// The intervals of periodic tasks.
@@ -48,6 +52,12 @@ impl Host {
     pub fn is_shutting_down(&self) -> bool {
         // Without the lock, which all requests would contend for.
         self.running.has_changed().unwrap_or(true)
+    }
+
+    /// Returns true if a member should lead only when no other can.
+    #[must_use]
+    pub fn avoids_leading(&self, member: NodeId) -> bool {
+        self.avoiding_leading.lock().contains(&member)
     }
 
     /// Ends this node, whose process should exit with the reason.

@@ -118,7 +118,9 @@ impl Rounds {
     async fn hand_on(&self, node: &Node, mut said: Vec<(NodeId, Clocks)>, median: i64) {
         let away = |clocks: &Clocks| apart(clocks.time, median);
         said.retain(|(_, clocks)| away(clocks) <= node.0.clock_skew_max_ms);
-        said.sort_by_cached_key(|(id, clocks)| (node.group().raft().distance(*id), away(clocks)));
+        said.sort_by_cached_key(|(id, clocks)| {
+            (node.0.host.avoids_leading(*id), node.group().raft().distance(*id), away(clocks))
+        });
         let Some((to, _)) = said.get(self.attempts % said.len().max(1)) else { return };
         let moved = node.group().raft().transfer_leader(*to);
         match tokio::time::timeout(node.group().raft().with_distance(HANDOVER_TIMEOUT), moved).await

@@ -144,6 +144,7 @@ impl Node {
             if matches!(moved.await, Ok(Ok(()))) {
                 return tracing::info!(target: "kvdb::node::start", to, ?reason, "handed over leadership");
             }
+            tracing::warn!(to, ?reason, "could not hand over leadership");
         }
     }
 }

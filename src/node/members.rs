@@ -119,7 +119,10 @@ pub(super) async fn ask_all(node: &Node) {
     // Stored as they arrive: they would grow old while a silent member times out.
     let poll = async |member: &MemberInfo| {
         let answer = ask(node, member).await;
-        node.0.answers.last.write().extend(answer);
+        let mut last = node.0.answers.last.write();
+        last.extend(answer);
+        let avoiding = last.iter().filter(|(_, answer)| answer.about.condition.avoids_leading);
+        *node.0.host.avoiding_leading.lock() = avoiding.map(|(id, _)| *id).collect();
     };
     join_all(members.iter().map(poll)).await;
     node.0.answers.last.write().retain(|id, _| members.iter().any(|member| member.id == *id));

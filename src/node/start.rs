@@ -71,6 +71,7 @@ impl Node {
             clock: environment.clock,
             hash_cost: environment.hash_cost,
             fetcher: environment.fetcher,
+            avoiding_leading: Default::default(),
             skew: watch::Sender::new(None),
             clients,
             intervals: config.intervals()?,
