@@ -20,18 +20,24 @@ end
 
 local function fetch(endpoint: string, request: KvdbSendRequest?): any
 	local response = kvdb.fetch(endpoint, request)
-	return response.status == 200 and response.json or kvdb.abort(502, "The provider did not confirm the sign-in.")
+	if response.status ~= 200 or not response.json then
+		kvdb.log(response.error or `{endpoint}: expected status 200 with JSON`)
+		kvdb.abort(502, "The provider did not confirm the sign-in.")
+	end
+	return response.json
 end
 
 function auth.start()
 	local verifier = kvdb.sha256(kvdb.uuid())
 	local challenge = challenge_of(verifier)
+	local has_scope, scope = pcall(kvdb.secret, "OIDC_SCOPE")
 	-- A "lax" cookie would not arrive with the provider's POST.
 	kvdb.cookie("verifier", verifier, { ttl = ATTEMPT_SECONDS, same_site = "none" })
 	kvdb.redirect(
 		`{kvdb.secret("OIDC_AUTHORIZE_URL")}?response_type=code&response_mode={kvdb.secret("OIDC_RESPONSE_MODE")}`
 			.. `&client_id={kvdb.url.encode(kvdb.secret("OIDC_CLIENT_ID"))}&redirect_uri={kvdb.url.encode(CALLBACK)}`
-			.. `&scope=openid+profile&state={challenge}&nonce={challenge}&code_challenge={challenge}&code_challenge_method=S256`
+			.. `&scope={kvdb.url.encode(if has_scope then scope else "openid profile")}`
+			.. `&state={challenge}&nonce={challenge}&code_challenge={challenge}&code_challenge_method=S256`
 	)
 end
 

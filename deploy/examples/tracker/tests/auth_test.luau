@@ -51,6 +51,27 @@ test("a cancelled or failed sign-in leaves the session as it is", function(t)
 	t:eq(me(kim).json.name, "kim")
 end)
 
+test("OIDC_SCOPE replaces the default scope", function(t)
+	local function scope(): string?
+		return string.match(t:request("GET", "/auth/start").headers.location, "&scope=([^&]+)")
+	end
+	provider.authorize(t, { sub = "kim" })
+	t:eq(scope(), "openid%20profile")
+	t:secret("OIDC_SCOPE", "openid")
+	t:eq(scope(), "openid")
+end)
+
+test("a provider's error starts no session, and does not reach the browser", function(t)
+	for _, failure in { { status = 401, body = '{"error":"invalid_client"}' }, { status = 200, body = "invalid_client" } } do
+		local query = provider.authorize(t, { sub = "kim" })
+		t:mock("oidc_token", failure)
+		local response = t:request("GET", "/auth/callback", { query = query })
+		t:eq(response.status, 502)
+		t:eq(string.match(response.body, "invalid_client"), nil)
+	end
+	t:eq(t:list("session:"), {})
+end)
+
 test("signing out revokes the cookie", function(t)
 	local kim = provider.sign_in(t, "kim")
 	t.cookies.sid = kim.cookies.sid
