@@ -1,4 +1,4 @@
-//! Fills the template of `docs/performance.md` with the figures of a run.
+//! Fills the templates of `docs/performance.md` and `results.md` with the figures of a run.
 
 use super::costs;
 use super::plots::Plot;
@@ -7,6 +7,10 @@ use crate::stats::{Round, Summary, format_figure, median_interval};
 
 /// The hand-written part. Edit it, and `bench docs` generates the document again.
 const TEMPLATE: &str = include_str!("performance.md");
+const RESULTS_TEMPLATE: &str = include_str!("results.md");
+
+/// Units of sizes, for which one round is enough.
+const SIZE_UNITS: [&str; 3] = ["KiB", "MiB", "ratio"];
 
 /// The rows with which the page opens. Each is described without reference to another row.
 const HEADLINE: [(&str, &str, &str); 10] = [
@@ -22,32 +26,57 @@ const HEADLINE: [(&str, &str, &str); 10] = [
     ("memory", "Memory with a million keys and a 64 MiB cache", "etcd"),
 ];
 
-/// Returns the whole document.
+/// The rows in which another system is faster. Review the list after a run.
+const LOSSES: [(&str, &str, &str); 6] = [
+    ("rank-valkey", "Set a score and get its rank among 10,000", "Valkey"),
+    ("stream-valkey", "Bank transfer, pipelined", "Valkey"),
+    ("put-64-kib", "Write of 64 KiB", "etcd"),
+    ("app-file", "Static file of 256 bytes, one node", "nginx"),
+    ("get-nginx", "Read of 256 bytes, one node", "nginx"),
+    ("page-node", "A page of 20 articles in the RealWorld example", "Node with SQLite"),
+];
+
+/// Returns the page of the manual.
 #[must_use]
-pub fn document(results: &Results, plots: &[Plot]) -> String {
+pub fn document(results: &Results) -> String {
+    fill(TEMPLATE, results, &[])
+}
+
+/// Returns the page with the whole table.
+#[must_use]
+pub fn all_results(results: &Results, plots: &[Plot]) -> String {
+    fill(RESULTS_TEMPLATE, results, plots)
+}
+
+fn fill(template: &str, results: &Results, plots: &[Plot]) -> String {
+    let mut rows = results.rows.clone();
+    rows.retain(|row| row.rounds.len() != 1 || SIZE_UNITS.contains(&row.unit.as_str()));
+    let ours = results.versions.iter().find(|(name, _)| name == "KVdb");
     let parts = [
-        ("headline", headline(&results.rows)),
-        ("table", table(&results.rows)),
-        ("notes", notes(&results.rows)),
+        ("version", ours.map_or_else(|| "KVdb".to_owned(), |(_, number)| format!("KVdb {number}"))),
+        ("headline", selection(&HEADLINE, &rows)),
+        ("losses", selection(&LOSSES, &rows)),
+        ("table", table(&rows)),
+        ("notes", notes(&rows)),
         ("costs", costs::table(&results.costs)),
         ("machine", machine(results)),
         ("versions", versions(results)),
         ("how", how(results)),
         ("plots", images(plots)),
     ];
-    let mut text = TEMPLATE.to_owned();
+    let mut text = template.to_owned();
     for (name, part) in parts {
         text = text.replace(&format!("{{{{{name}}}}}"), part.trim_end());
     }
     text
 }
 
-fn headline(rows: &[RowResult]) -> String {
+fn selection(selected: &[(&str, &str, &str)], rows: &[RowResult]) -> String {
     let line = |(name, what, peer): (&str, &str, &str)| {
         let [ours, theirs, ratio] = figures(rows.iter().find(|row| row.name == name)?);
         Some(format!("| {what} | {ours} | {peer}: {theirs} | {ratio} |\n"))
     };
-    let lines: String = HEADLINE.into_iter().filter_map(line).collect();
+    let lines: String = selected.iter().copied().filter_map(line).collect();
     format!("| Workload | KVdb | Compared with | Ratio |\n|---|---|---|---|\n{lines}")
 }
 
@@ -91,7 +120,7 @@ fn interval(rounds: &[Round]) -> String {
 
 fn notes(rows: &[RowResult]) -> String {
     let mut text = String::new();
-    for row in rows.iter().filter(|row| !row.note.is_empty()) {
+    for row in rows.iter().filter(|row| !row.note.is_empty() && row.rounds.len() != 1) {
         text += &format!("- `{}`: {}\n", row.name, row.note);
     }
     let noisy: Vec<_> = rows.iter().filter(|row| row.noisy_rounds() > 0).collect();
@@ -129,7 +158,8 @@ fn how(results: &Results) -> String {
 }
 
 fn images(plots: &[Plot]) -> String {
-    let images = plots.iter().map(|plot| format!("![{}](plots/{})\n", plot.title, plot.file));
+    let images =
+        plots.iter().map(|plot| format!("![{}](../../docs/plots/{})\n", plot.title, plot.file));
     images.collect::<Vec<_>>().join("\n")
 }
 
@@ -143,14 +173,16 @@ mod tests {
             rows: vec![
                 example_row("put-grpc", &[(8000.0, 2000.0), (9000.0, 3000.0), (9000.0, 2000.0)]),
                 example_row("get-leader", &[(3.0, 1.0)]),
+                example_row("backup", &[(3.0, 2.0)]),
             ],
             versions: vec![("etcd".into(), "3.4.23".into())],
             build: "release".into(),
             ..Results::default()
         };
-        results.rows[1].note = "100 keys".into();
+        results.rows[0].note = "100 keys".into();
+        results.rows[1].unit = "MiB".into();
         results.rows[1].rounds[0].noise.other_cores = 0.9;
-        document(&results, &[])
+        document(&results) + &all_results(&results, &[])
     }
 
     #[test]
@@ -167,6 +199,11 @@ mod tests {
         assert!(line.ends_with("| **3.00** | 1 round |"), "{line}");
     }
 
+    #[test]
+    fn a_timing_of_one_round_is_not_published() {
+        assert!(!rendered().contains("`backup`"));
+    }
+
     /// The critical ranks are those of the sign test's tables.
     #[test]
     fn the_interval_narrows_with_more_rounds() {
@@ -179,7 +216,7 @@ mod tests {
     #[test]
     fn each_headline_is_a_row() {
         let is_row = |name: &str| crate::rows::ROWS.iter().any(|row| row.name == name);
-        assert_eq!(HEADLINE.iter().find(|(name, ..)| !is_row(name)), None);
+        assert_eq!(HEADLINE.iter().chain(&LOSSES).find(|(name, ..)| !is_row(name)), None);
     }
 
     #[test]
@@ -194,7 +231,7 @@ mod tests {
     fn all_placeholders_of_the_template_are_replaced() {
         let text = rendered();
         assert!(!text.contains("{{"), "{text}");
-        assert!(text.contains("- `get-leader`: 100 keys"));
+        assert!(text.contains("- `put-grpc`: 100 keys"));
         assert!(text.contains("a quarter of a core, by row: `get-leader` 1"));
         assert!(text.contains("etcd 3.4.23. KVdb's build: release"));
     }

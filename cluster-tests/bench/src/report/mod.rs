@@ -1,4 +1,4 @@
-//! Writes the results of a run for readers: `docs/performance.md` with its table, and the plots.
+//! Writes the results of a run for readers: `docs/performance.md`, this package's `results.md`, and the plots.
 
 mod costs;
 mod document;
@@ -6,12 +6,12 @@ mod plots;
 
 use std::path::Path;
 
-pub use document::document;
+pub use document::{all_results, document};
 pub use plots::plots;
 
 use crate::results::Results;
 
-/// Writes the document and its plots into the `docs` directory.
+/// Writes the summary and the plots into the `docs` directory, and the whole table into this package.
 pub fn write(results: &Results, docs: &Path) -> Result<(), String> {
     let images = docs.join("plots");
     std::fs::create_dir_all(&images).map_err(|e| format!("{}: {e}", images.display()))?;
@@ -19,7 +19,8 @@ pub fn write(results: &Results, docs: &Path) -> Result<(), String> {
     for plot in &drawn {
         put(&images.join(plot.file), &plot.svg)?;
     }
-    put(&docs.join("performance.md"), &document(results, &drawn))
+    put(&docs.join("../cluster-tests/bench/results.md"), &all_results(results, &drawn))?;
+    put(&docs.join("performance.md"), &document(results))
 }
 
 fn put(path: &Path, text: &str) -> Result<(), String> {
