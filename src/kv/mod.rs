@@ -95,83 +95,50 @@
 //! - Limits that differ between nodes: `apply` must not depend on configuration.
 //! - A history of old values. Watches read the Raft log.
 
-// Each module uses only modules that stand before it: this is also the order to read them in.
-
-// Names, numbers and limits.
-pub mod cause;
-pub mod id;
-pub mod limits;
-pub mod number;
-
-pub mod json;
-pub mod name;
-mod percent;
-
-// The replicated state: rows, commands, and how a command changes rows.
-pub mod keyspace;
-pub mod prefix;
-pub mod record;
-
-pub mod meta;
-
-pub mod command;
-
-pub mod store;
-
+// The core: rows, commands and transactions. It imports nothing from the features below, except that each write maintains
+// the indexes. `cluster-tests/tidy` enforces this.
+pub mod answer;
 pub mod apply;
+pub mod cause;
+pub mod command;
+pub mod id;
+pub mod json;
+pub mod keyspace;
+pub mod limits;
 pub mod memory;
+pub mod meta;
 #[cfg(feature = "mutants")]
 mod mutant_store;
-
-// Transactions on the leader, ahead of the applied state.
-pub mod role;
-
+pub mod name;
+pub mod number;
+mod percent;
 pub mod permission;
 pub mod policy;
-
-mod decode_cache;
-mod finished;
-mod lifetime;
-mod list_range;
-mod merge;
-pub mod overlay;
-pub mod read_set;
-mod trace;
+pub mod record;
+pub mod role;
+pub mod store;
 pub mod transaction;
 
-// The calls of clients.
-pub mod answer;
-pub mod idempotency;
-pub mod last_use;
-pub mod token;
-
+// The features.
+mod access;
 pub mod app;
-pub mod app_config;
-pub mod authority;
-pub mod batch;
-pub mod expiry;
-pub mod file;
-pub mod headers;
-pub mod hosts;
+mod calls;
 pub mod index;
 pub mod jobs;
-mod mask;
-pub mod migration;
-pub mod named_token;
-pub mod operation;
-pub mod push;
-pub mod push_history;
-pub mod retired;
-pub mod rotation;
-pub mod script_versions;
-pub mod secrets;
-pub mod web;
+
+pub use access::{authority, last_use, named_token, rotation, token};
+pub use app::{app_config, file, headers, hosts, push, push_history, retired, secrets, web};
+pub use calls::{
+    batch, expiry, idempotency, migration, operation, prefix, read_set, script_versions,
+};
+pub use transaction::overlay;
 
 #[cfg(test)]
 pub(crate) mod tests;
 
 pub use answer::{Answer, REFUSED_WRITES};
 pub use app::App;
+pub use app::mask::Secrets;
 pub use app_config::{AppConfig, Callable};
 #[cfg(not(feature = "mutants"))]
 pub use apply::apply;
@@ -180,13 +147,11 @@ pub use authority::grant;
 pub use batch::{BatchOperation, OperationResult, Results};
 pub use cause::{Cause, RequestId};
 pub use command::{Command, Effect, Outcome, Replaced, Write};
-pub use decode_cache::DECODED_ROW_BYTES_MAX;
 pub use file::{File, FilePath};
 pub use hosts::HostName;
 pub use id::{BucketId, CommandId, DIRECTORY};
 pub use idempotency::IdempotencyKey;
 pub use keyspace::{Row, Table};
-pub use mask::Secrets;
 pub use meta::{BucketMeta, Counts};
 #[cfg(feature = "mutants")]
 pub use mutant_store::apply;
@@ -205,4 +170,5 @@ pub use role::Role;
 pub use secrets::SecretName;
 pub use store::{Get, SharedView, Store, View};
 pub use token::{Token, TokenRequest};
+pub use transaction::decode_cache::DECODED_ROW_BYTES_MAX;
 pub use transaction::{Finished, Lifetime, ListRange, Transaction};

@@ -299,6 +299,26 @@ fn files_import_each_other_in_no_circle() {
     assert_none(&failures);
 }
 
+#[test]
+fn the_core_of_kv_imports_no_feature() {
+    let sources = tidy::read(&checkout(), "src", &[".rs"]);
+    let folder = |path: &'_ str| {
+        let below = path.strip_prefix("src/kv/")?;
+        Some(below.split_once('/').map_or("", |(folder, _)| folder).to_owned())
+    };
+    let mut failures = Vec::new();
+    for (file, imports) in graph("src/lib.rs", &sources) {
+        for import in imports.keys() {
+            if let (Some("" | "transaction"), Some("access" | "app" | "calls" | "jobs")) =
+                (folder(file).as_deref(), folder(import).as_deref())
+            {
+                failures.push(format!("{file} imports {import}"));
+            }
+        }
+    }
+    assert_none(&failures);
+}
+
 /// `lib.rs` declares the modules of the cluster tests in groups, which a newcomer can read in that order.
 #[test]
 fn cluster_tests_import_only_from_groups_above() {

@@ -9,7 +9,6 @@ use super::text::UNICODE;
 use super::tree::Tree;
 use crate::error::{Error, Missing, Result};
 use crate::kv::answer::Answer;
-use crate::kv::app::cluster_version;
 use crate::kv::limits::INDEXES_MAX;
 use crate::kv::transaction::Transaction;
 use crate::version;
@@ -140,7 +139,7 @@ impl Catalog {
 
     /// Starts a build, in place of any unfinished one. It takes the first step at once, which completes a small index.
     fn start(&mut self, txn: &mut Transaction, index: Index) -> Result<u32> {
-        version::require(version::INDEXES, cluster_version(txn)?)?;
+        version::require(version::INDEXES, txn.cluster_version()?)?;
         index.definition.check()?;
         self.remove(|other| other.name == index.name && !other.is_active());
         // A push may replace all indexes of an app by others, so staged ones are counted apart.

@@ -9,7 +9,7 @@ use super::catalog::{Catalog, Index};
 use crate::encoding;
 use crate::error::Result;
 use crate::kv::keyspace::{Row, Table};
-use crate::kv::merge::Layer;
+use crate::kv::transaction::merge::Layer;
 
 /// The methods of a transaction with the same names.
 pub(in crate::kv) trait Rows {

@@ -9,8 +9,8 @@ use super::maintain::expiry;
 use crate::error::{Error, Result};
 use crate::kv::keyspace::{Table, prefix_end};
 use crate::kv::limits::TRANSACTION_READS_MAX;
-use crate::kv::merge::Layer;
 use crate::kv::transaction::Transaction;
+use crate::kv::transaction::merge::Layer;
 
 /// A seek costs about as much as reading this many entries, and counts so towards the limit on reads.
 const SEEK_READS: usize = 16;

@@ -8,8 +8,8 @@ use super::catalog::Catalog;
 use super::rows::Rows;
 use crate::error::Result;
 use crate::kv::keyspace::{Row, Table};
-use crate::kv::merge::Layer;
 use crate::kv::transaction::Transaction;
+use crate::kv::transaction::merge::Layer;
 
 impl Rows for Transaction {
     fn current(&self, row: &Row) -> Result<Option<Bytes>> {

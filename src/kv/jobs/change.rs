@@ -117,14 +117,14 @@ pub fn cancel(txn: &mut Transaction, id: &JobId) -> Result<Cancelled> {
 
 fn build(txn: &mut Transaction, spec: &JobSpec, key: &str) -> Result<Job> {
     if spec.secrets.is_some() {
-        version::require(version::HIDDEN_SECRETS, app::cluster_version(txn)?)?;
+        version::require(version::HIDDEN_SECRETS, txn.cluster_version()?)?;
     }
     if spec.request.as_ref().is_some_and(|request| request.url.is_some()) {
-        version::require(version::WEB, app::cluster_version(txn)?)?;
+        version::require(version::WEB, txn.cluster_version()?)?;
     }
     let mut job = spec.build((txn.now(), txn.clock()), key)?;
     // The occurrences of a repeating job do not belong to the request that once scheduled them.
-    if spec.cause.is_some() && !job.repeats() && app::cluster_version(txn)? >= version::TEAMS {
+    if spec.cause.is_some() && !job.repeats() && txn.cluster_version()? >= version::TEAMS {
         (job.cause, job.route) = (spec.cause, spec.route.clone());
     }
     Ok(job)

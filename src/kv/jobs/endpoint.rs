@@ -16,7 +16,7 @@ use super::s3::S3;
 use crate::error::{Error, Result};
 use crate::kv::limits::BUCKET_SENDS_MAX;
 use crate::kv::percent::{URL_ESCAPED, is_unreserved};
-use crate::kv::{Row, SecretName, Table, Transaction, app, secrets};
+use crate::kv::{Row, SecretName, Table, Transaction, secrets};
 use crate::{encoding, version};
 
 /// Begins the name of an endpoint's row.
@@ -123,7 +123,7 @@ impl Endpoint {
         if self.per_minute.is_none() && self.s3.is_none() && !self.takes_any_url() {
             return encoding::encode(self);
         }
-        version::require(version::WEB, app::cluster_version(txn)?)?;
+        version::require(version::WEB, txn.cluster_version()?)?;
         encoding::encode_as(EXTENDED, &(self, self.per_minute, &self.s3))
     }
 

@@ -6,7 +6,7 @@ use super::model::{Job, JobId, Scheduler, State, Work};
 use crate::error::{Error, Result};
 use crate::kv::keyspace::prefix_end;
 use crate::kv::limits::{JOBS_BYTES_MAX, JOBS_MAX};
-use crate::kv::{BucketId, Row, Table, Transaction, View, app, store};
+use crate::kv::{BucketId, Row, Table, Transaction, View, store};
 use crate::mutant::{self, Mutant};
 use crate::{encoding, version};
 
@@ -143,7 +143,7 @@ pub(super) fn update(
     }
     if let Some((row, former)) = new.and_then(|job| due_rows(id, &job)) {
         let row =
-            if row == former || app::cluster_version(txn)? >= version::WEB { row } else { former };
+            if row == former || txn.cluster_version()? >= version::WEB { row } else { former };
         txn.put_row(row, Some(Bytes::new()))?;
     }
     txn.replace_row(id.row(), stored.as_ref(), encoded)?;

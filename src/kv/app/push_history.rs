@@ -3,11 +3,10 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::app;
-use super::keyspace::{Row, Table};
-use super::limits::PUSHES_KEPT;
-use super::transaction::Transaction;
 use crate::error::Result;
+use crate::kv::keyspace::{Row, Table};
+use crate::kv::limits::PUSHES_KEPT;
+use crate::kv::transaction::Transaction;
 use crate::{encoding, version};
 
 /// A push that changed the app.
@@ -33,8 +32,8 @@ pub fn read(txn: &mut Transaction) -> Result<Vec<PastPush>> {
 }
 
 /// Adds the push of this transaction, if the cluster's version has the history.
-pub(super) fn add(txn: &mut Transaction, by: String, message: String) -> Result<()> {
-    if app::cluster_version(txn)? < version::TEAMS {
+pub(in crate::kv) fn add(txn: &mut Transaction, by: String, message: String) -> Result<()> {
+    if txn.cluster_version()? < version::TEAMS {
         return Ok(());
     }
     let mut pushes = read(txn)?;

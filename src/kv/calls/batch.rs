@@ -7,15 +7,15 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::answer::Answer;
-use super::json;
-use super::limits::{BATCH_ANSWER_BYTES_MAX, BATCH_OPERATIONS_MAX, TTL_SECONDS_MAX};
-use super::name::Key;
-use super::number::Number;
-use super::permission::{Grant, Permission};
-use super::record::checked_content_type;
-use super::transaction::{Lifetime, Transaction};
 use crate::error::{Error, Result};
+use crate::kv::answer::Answer;
+use crate::kv::json;
+use crate::kv::limits::{BATCH_ANSWER_BYTES_MAX, BATCH_OPERATIONS_MAX, TTL_SECONDS_MAX};
+use crate::kv::name::Key;
+use crate::kv::number::Number;
+use crate::kv::permission::{Grant, Permission};
+use crate::kv::record::checked_content_type;
+use crate::kv::transaction::{Lifetime, Transaction};
 use crate::mutant::{self, Mutant};
 
 /// One operation of a batch.
@@ -61,7 +61,7 @@ pub enum BatchOperation {
 }
 
 impl BatchOperation {
-    pub(super) fn key(&self) -> &Key {
+    pub(in crate::kv) fn key(&self) -> &Key {
         match self {
             BatchOperation::Set { key, .. }
             | BatchOperation::Delete { key }
@@ -81,7 +81,7 @@ impl BatchOperation {
 }
 
 /// Fails unless the caller may do all operations.
-pub(super) fn check_permissions(operations: &[BatchOperation], grant: &Grant) -> Result<()> {
+pub(in crate::kv) fn check_permissions(operations: &[BatchOperation], grant: &Grant) -> Result<()> {
     let check = |op: &BatchOperation| grant.check(op.permission(), op.key().bytes());
     operations.iter().try_for_each(check)
 }
@@ -120,7 +120,7 @@ pub struct OperationResult {
 }
 
 /// Runs the operations. The response is [`Results`] as JSON.
-pub(super) fn run(operations: &[BatchOperation], txn: &mut Transaction) -> Result<Answer> {
+pub(in crate::kv) fn run(operations: &[BatchOperation], txn: &mut Transaction) -> Result<Answer> {
     if operations.len() > BATCH_OPERATIONS_MAX {
         let text = format!("a transaction has at most {BATCH_OPERATIONS_MAX} operations");
         return Err(Error::invalid(text));

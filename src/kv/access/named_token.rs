@@ -3,16 +3,15 @@
 //! The text is `ID.SECRET`, and the row has a hash of the secret. A signed token can be rebuilt from a backup, which has the
 //! hash of its signing key; a named one cannot. The tokens of the cluster are rows of the directory.
 
-use super::answer::Answer;
-use super::app;
-use super::id::DIRECTORY;
-use super::limits::TOKEN_NAME_BYTES_MAX;
-use super::permission::{Execute, parse_permissions};
-use super::policy::KeyHash;
-use super::role::Role;
 use super::token::{self, Holder, Token, TokenRequest};
-use super::transaction::Transaction;
 use crate::error::{Error, Result};
+use crate::kv::answer::Answer;
+use crate::kv::id::DIRECTORY;
+use crate::kv::limits::TOKEN_NAME_BYTES_MAX;
+use crate::kv::permission::{Execute, parse_permissions};
+use crate::kv::policy::KeyHash;
+use crate::kv::role::Role;
+use crate::kv::transaction::Transaction;
 use crate::version;
 
 /// A request for a named token.
@@ -33,7 +32,7 @@ pub struct NamedToken {
 impl NamedToken {
     /// Stores the token, and responds with its ID.
     pub fn create(&self, txn: &mut Transaction, seed: u64) -> Result<Answer> {
-        version::require(version::TEAMS, app::cluster_version(txn)?)?;
+        version::require(version::TEAMS, txn.cluster_version()?)?;
         let is_of_cluster = txn.bucket() == DIRECTORY;
         if !is_of_cluster && txn.policy()?.secret_key.is_none() {
             return Err(Error::Conflict(

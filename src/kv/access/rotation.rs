@@ -8,13 +8,12 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::answer::Answer;
-use super::app;
-use super::limits::TTL_SECONDS_MAX;
-use super::policy::{AccessKey, KeyHash, PolicyPatch};
 use super::token::{self, Holder, Token, TokenRequest};
-use super::transaction::Transaction;
 use crate::error::{Error, Result};
+use crate::kv::answer::Answer;
+use crate::kv::limits::TTL_SECONDS_MAX;
+use crate::kv::policy::{AccessKey, KeyHash, PolicyPatch};
+use crate::kv::transaction::Transaction;
 use crate::version;
 
 /// A rotation of one key.
@@ -44,8 +43,8 @@ impl fmt::Debug for Rotation {
 
 impl Rotation {
     /// Replaces the key. A retry finds the new value in place, and changes nothing.
-    pub(super) fn run(&self, txn: &mut Transaction) -> Result<Answer> {
-        version::require(version::TEAMS, app::cluster_version(txn)?)?;
+    pub(in crate::kv) fn run(&self, txn: &mut Transaction) -> Result<Answer> {
+        version::require(version::TEAMS, txn.cluster_version()?)?;
         if !(1..=TTL_SECONDS_MAX).contains(&self.overlap) {
             return Err(Error::invalid(format!(
                 "`overlap` is 1 to {TTL_SECONDS_MAX} seconds. To end a key at once, use `kvdb bucket change`"

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::keyspace::{self, Table};
-use super::record::Record;
-use super::store::{Get, Pair, SharedView, View};
-use super::token;
-use super::transaction::Transaction;
 use crate::error::Result;
+use crate::kv::access::token;
+use crate::kv::keyspace::{self, Table};
+use crate::kv::record::Record;
+use crate::kv::store::{Get, Pair, SharedView, View};
+use crate::kv::transaction::Transaction;
 use crate::mutant::{self, Mutant};
 
 /// Maximum ranges of a read set. Beyond it, the closest ones are merged.

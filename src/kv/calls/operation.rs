@@ -6,26 +6,29 @@
 
 use bytes::Bytes;
 
-use super::answer::Answer;
-use super::app;
-use super::authority::{grant, identify};
 use super::batch::{self, BatchOperation};
-use super::name::{Key, ScriptName};
-use super::named_token::NamedToken;
-use super::number::Number;
-use super::permission::{Grant, Permission};
-use super::policy::{Credential, PolicyPatch};
+use super::migration;
 use super::prefix::DeletePrefix;
-use super::push::Push;
-use super::record::{ScriptMode, checked_content_type};
-use super::role::Role;
-use super::rotation::Rotation;
 use super::script_versions;
-use super::secrets::{self, SecretName};
-use super::token::{self, TokenRequest};
-use super::transaction::{Lifetime, Transaction};
-use super::{index, jobs, migration, push_history};
 use crate::error::{Error, Result};
+use crate::kv::access::authority::{grant, identify};
+use crate::kv::access::named_token::NamedToken;
+use crate::kv::access::rotation::Rotation;
+use crate::kv::access::token::{self, TokenRequest};
+use crate::kv::answer::Answer;
+use crate::kv::app;
+use crate::kv::app::push::Push;
+use crate::kv::app::push_history;
+use crate::kv::app::secrets::{self, SecretName};
+use crate::kv::index;
+use crate::kv::jobs;
+use crate::kv::name::{Key, ScriptName};
+use crate::kv::number::Number;
+use crate::kv::permission::{Grant, Permission};
+use crate::kv::policy::{Credential, PolicyPatch};
+use crate::kv::record::{ScriptMode, checked_content_type};
+use crate::kv::role::Role;
+use crate::kv::transaction::{Lifetime, Transaction};
 use crate::mutant::{self, Mutant};
 
 /// An operation that changes one bucket.

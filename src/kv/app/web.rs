@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::app::{self, normalize_path};
 use super::headers::{self, Sender};
-use super::keyspace::{Row, Table};
-use super::record::is_media_type;
-use super::transaction::Transaction;
 use crate::error::{Error, Result};
+use crate::kv::app::{self, normalize_path};
+use crate::kv::keyspace::{Row, Table};
+use crate::kv::record::is_media_type;
+use crate::kv::transaction::Transaction;
 use crate::{encoding, version};
 
 /// Maximum size of all rules for headers, in bytes.
@@ -41,11 +41,11 @@ impl Web {
     }
 
     /// Stores them if they differ.
-    pub(super) fn write(&self, txn: &mut Transaction) -> Result<()> {
+    pub(in crate::kv) fn write(&self, txn: &mut Transaction) -> Result<()> {
         if Web::read(txn)? == *self {
             return Ok(());
         }
-        version::require(version::WEB, app::cluster_version(txn)?)?;
+        version::require(version::WEB, txn.cluster_version()?)?;
         let row =
             Some(self).filter(|web| **web != Web::default()).map(encoding::encode).transpose()?;
         txn.put_row(Web::row(), row.map(Into::into))
@@ -84,7 +84,7 @@ pub fn matches(pattern: &str, file: &str) -> bool {
 }
 
 /// Validates the rules of an `app.toml`.
-pub(super) fn check_headers(rules: &HeaderRules) -> Result<()> {
+pub(in crate::kv) fn check_headers(rules: &HeaderRules) -> Result<()> {
     let mut bytes = 0;
     for (pattern, headers) in rules {
         let invalid = |why: &str| Error::invalid(format!("app.toml: `headers.{pattern:?}`: {why}"));

@@ -40,7 +40,7 @@ static DECODED: LazyLock<Cache<Place, Entry, BySize>> =
     LazyLock::new(|| Cache::with_weighter(ENTRIES_EXPECTED, BYTES_MAX, BySize));
 
 /// Decodes a row, or finds its value in the cache. `what` names the row in an error.
-pub(super) fn decode<T: DeserializeOwned + Send + Sync + 'static>(
+pub(in crate::kv) fn decode<T: DeserializeOwned + Send + Sync + 'static>(
     what: &'static str,
     row: Bytes,
 ) -> Result<Arc<T>> {

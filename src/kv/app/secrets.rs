@@ -3,13 +3,13 @@
 use bytes::Bytes;
 use percent_encoding::percent_encode;
 
-use super::answer::Answer;
-use super::app;
-use super::keyspace::{Row, Table};
-use super::limits::SECRETS_MAX;
-use super::percent::URL_ESCAPED;
-use super::transaction::Transaction;
 use crate::error::{Error, Missing, Result};
+use crate::kv::answer::Answer;
+use crate::kv::app;
+use crate::kv::keyspace::{Row, Table};
+use crate::kv::limits::SECRETS_MAX;
+use crate::kv::percent::URL_ESCAPED;
+use crate::kv::transaction::Transaction;
 
 /// Maximum length of a name, in bytes.
 const NAME_BYTES_MAX: usize = 128;
@@ -103,7 +103,7 @@ pub fn names(txn: &mut Transaction) -> Result<Vec<String>> {
 }
 
 /// Sets a secret, or deletes it.
-pub(super) fn set(
+pub(in crate::kv) fn set(
     txn: &mut Transaction,
     name: &SecretName,
     value: Option<Bytes>,

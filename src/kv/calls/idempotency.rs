@@ -18,15 +18,15 @@ use chacha20poly1305::{ChaCha20Poly1305, KeyInit};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::answer::Answer;
-use super::command::Write;
-use super::id::DIRECTORY;
-use super::keyspace::Row;
-use super::limits::IDEMPOTENCY_KEY_BYTES_MAX;
-use super::policy::Credential;
-use super::transaction::Transaction;
 use crate::encoding;
 use crate::error::{Error, Result};
+use crate::kv::answer::Answer;
+use crate::kv::command::Write;
+use crate::kv::id::DIRECTORY;
+use crate::kv::keyspace::Row;
+use crate::kv::limits::IDEMPOTENCY_KEY_BYTES_MAX;
+use crate::kv::policy::Credential;
+use crate::kv::transaction::Transaction;
 use crate::mutant::{self, Mutant};
 
 /// The limits of a bucket's records, which the leader enforces.
@@ -305,7 +305,7 @@ fn decode_answer(
 }
 
 /// The expiry time in a record's row.
-pub(super) fn expires_at(row: &[u8]) -> Result<u64> {
+pub(in crate::kv) fn expires_at(row: &[u8]) -> Result<u64> {
     Ok(encoding::decode::<IdempotencyRecord>("recorded answer", row)?.expires_at)
 }
 
@@ -350,7 +350,7 @@ fn bind_to_caller(
 ) -> Result<()> {
     let failed = |error: &dyn std::fmt::Display| Error::Internal(format!("a record: {error}"));
     let has_cookies = answer.headers.iter().any(|(name, _)| name == SET_COOKIE);
-    if has_cookies && super::app::cluster_version(txn)? >= crate::version::HIDDEN_SECRETS {
+    if has_cookies && txn.cluster_version()? >= crate::version::HIDDEN_SECRETS {
         let cookies = answer.headers.extract_if(.., |(name, _)| name == SET_COOKIE);
         let cookies: String = cookies.map(|(_, value)| value + "\n").collect();
         let (cipher, nonce) = key.cipher(used, expires_at);

@@ -1,12 +1,12 @@
 //! The sweep: deletes rows that have expired. No transaction sees them any more, but they still take space.
 
 use super::idempotency;
-use super::keyspace::{Row, Table};
-use super::limits::SWEEP_BYTES_MAX;
-use super::record::Record;
-use super::token;
-use super::transaction::Transaction;
 use crate::error::{Error, Result};
+use crate::kv::access::token;
+use crate::kv::keyspace::{Row, Table};
+use crate::kv::limits::SWEEP_BYTES_MAX;
+use crate::kv::record::Record;
+use crate::kv::transaction::Transaction;
 use crate::mutant::{self, Mutant};
 
 /// Deletes up to `limit` expired rows. Returns the expiry time of the first row that remains.

@@ -6,11 +6,11 @@ use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::answer::Answer;
-use super::limits::BATCH_OPERATIONS_MAX;
-use super::name::Key;
-use super::transaction::{ListRange, Transaction};
 use crate::error::{Error, Result};
+use crate::kv::answer::Answer;
+use crate::kv::limits::BATCH_OPERATIONS_MAX;
+use crate::kv::name::Key;
+use crate::kv::transaction::{ListRange, Transaction};
 use crate::mutant::{self, Mutant};
 
 /// Maximum rows that one transaction steps over, and their bytes. Other writes of the bucket wait meanwhile.
@@ -45,7 +45,7 @@ pub struct Deleted {
 
 impl DeletePrefix {
     /// The body of the response is [`Deleted`] as JSON.
-    pub(super) fn run(&self, txn: &mut Transaction) -> Result<Answer> {
+    pub(in crate::kv) fn run(&self, txn: &mut Transaction) -> Result<Answer> {
         let range =
             ListRange { prefix: self.prefix.clone(), start: self.start()?, ..ListRange::default() };
         let (mut keys, mut live, mut bytes, mut cursor) = (Vec::new(), 0, 0, None);

@@ -6,11 +6,11 @@ use bytes::Bytes;
 use icu_normalizer::ComposingNormalizerBorrowed;
 use serde::{Deserialize, Serialize};
 
-use super::keyspace::{Row, Table};
-use super::limits::FILE_PATH_BYTES_MAX;
-use super::transaction::Transaction;
 use crate::encoding;
 use crate::error::{Error, Result};
+use crate::kv::keyspace::{Row, Table};
+use crate::kv::limits::FILE_PATH_BYTES_MAX;
+use crate::kv::transaction::Transaction;
 
 /// The path of a file below `public/`. Accents are composed (NFC), as browsers send them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

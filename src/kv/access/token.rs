@@ -14,18 +14,18 @@ use hmac::{Hmac, KeyInit, Mac};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use super::id::BucketId;
-use super::keyspace::{Row, Table};
 use super::last_use;
-use super::limits::{
-    KEY_BYTES_MAX, TOKEN_PERMISSIONS_MAX, TOKENS_MAX, TOKENS_RESERVED, TTL_SECONDS_MAX,
-};
-use super::permission::{Execute, Grant, Permission};
-use super::policy::{AccessKey, Credential, KeyHash, Policy, PolicyPatch, SigningKey};
-use super::role::Role;
-use super::transaction::Transaction;
 use crate::encoding;
 use crate::error::{Error, Missing, Result};
+use crate::kv::id::BucketId;
+use crate::kv::keyspace::{Row, Table};
+use crate::kv::limits::{
+    KEY_BYTES_MAX, TOKEN_PERMISSIONS_MAX, TOKENS_MAX, TOKENS_RESERVED, TTL_SECONDS_MAX,
+};
+use crate::kv::permission::{Execute, Grant, Permission};
+use crate::kv::policy::{AccessKey, Credential, KeyHash, Policy, PolicyPatch, SigningKey};
+use crate::kv::role::Role;
+use crate::kv::transaction::Transaction;
 
 /// Letters and digits without the ones that look alike (base58).
 const ALPHABET: &[u8; 58] = b"123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz";
@@ -77,7 +77,7 @@ pub enum Holder {
 
 impl Token {
     /// A token that is not signed.
-    pub(super) fn held_by(holder: Holder, request: TokenRequest, now: u64) -> Result<Self> {
+    pub(in crate::kv) fn held_by(holder: Holder, request: TokenRequest, now: u64) -> Result<Self> {
         check_limits(&request)?;
         Ok(Token { holder: Some(holder), ..Token::new(request, now, 0) })
     }
@@ -110,7 +110,7 @@ impl Token {
     }
 
     /// Names it for logs. The ID tells tokens of the same name apart.
-    pub(super) fn describe(&self, id: &str) -> String {
+    pub(in crate::kv) fn describe(&self, id: &str) -> String {
         match (&self.holder, self.name()) {
             (Some(Holder::Named { .. }), Some(name)) => format!("token {name} ({id})"),
             (_, Some(name)) => format!("the {name}"),
@@ -174,7 +174,7 @@ pub fn mint(
 }
 
 /// Writes a token's row. Only a key that is rotated a second time can have one already.
-pub(super) fn insert(txn: &mut Transaction, id: &str, token: &Token) -> Result<()> {
+pub(in crate::kv) fn insert(txn: &mut Transaction, id: &str, token: &Token) -> Result<()> {
     let max = TOKENS_MAX + if token.holder.is_some() { TOKENS_RESERVED } else { 0 };
     if txn.counts().tokens >= max {
         return Err(Error::Quota { what: "tokens", max });
@@ -204,7 +204,7 @@ fn check_limits(request: &TokenRequest) -> Result<()> {
 }
 
 /// Makes the id of a token. It is as random as the seed, and the same if the call is executed again.
-pub(super) fn id(bucket: BucketId, revision: u64, seed: u64, nonce: u64) -> String {
+pub(in crate::kv) fn id(bucket: BucketId, revision: u64, seed: u64, nonce: u64) -> String {
     let mut hash = Sha256::new_with_prefix(b"token");
     for number in [bucket.0, revision, seed, nonce] {
         hash.update(number.to_le_bytes());
@@ -213,7 +213,7 @@ pub(super) fn id(bucket: BucketId, revision: u64, seed: u64, nonce: u64) -> Stri
 }
 
 /// The ID of the token that a key becomes when it is rotated. It differs between buckets, because logs show it.
-pub(super) fn id_of_key(bucket: BucketId, key: &KeyHash) -> String {
+pub(in crate::kv) fn id_of_key(bucket: BucketId, key: &KeyHash) -> String {
     let hash = Sha256::new_with_prefix(b"previous key").chain_update(bucket.0.to_be_bytes());
     id_of_digest(&hash.chain_update(key.bytes()).finalize())
 }
@@ -314,7 +314,7 @@ fn read(txn: &mut Transaction, id: &str) -> Result<Option<Token>> {
     txn.row(&Row::token(id))?.as_deref().map(Token::decode).transpose()
 }
 
-pub(super) fn find(txn: &mut Transaction, id: &str) -> Result<Option<Token>> {
+pub(in crate::kv) fn find(txn: &mut Transaction, id: &str) -> Result<Option<Token>> {
     Ok(read(txn, id)?.filter(|token| txn.is_alive(Some(token.expires_at))))
 }
 
@@ -324,7 +324,7 @@ pub fn valid_until(txn: &mut Transaction, id: &str) -> Result<Option<u64>> {
 }
 
 /// The expiry time in a token's row.
-pub(super) fn expires_at(row: &[u8]) -> Result<u64> {
+pub(in crate::kv) fn expires_at(row: &[u8]) -> Result<u64> {
     Ok(Token::decode(row)?.expires_at)
 }
 

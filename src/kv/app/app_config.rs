@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::index::{Definition, IndexName};
-use super::jobs::{DeclaredJob, Endpoint, EndpointConfig};
-use super::limits::{DECLARED_MAX, INDEXES_MAX};
-use super::record::ScriptMode;
 use super::web::{self, HeaderRules};
 use crate::error::{Error, Result};
+use crate::kv::index::{Definition, IndexName};
+use crate::kv::jobs::{DeclaredJob, Endpoint, EndpointConfig};
+use crate::kv::limits::{DECLARED_MAX, INDEXES_MAX};
+use crate::kv::record::ScriptMode;
 
 /// Maximum entries of a list, and maximum bytes of each: every request decodes them.
 const ENTRIES_MAX: usize = 100;

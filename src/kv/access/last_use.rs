@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 use quick_cache::sync::Cache;
 
-use super::id::BucketId;
+use crate::kv::id::BucketId;
 
 /// Maximum credentials. Beyond it, rarely used ones are forgotten.
 const CREDENTIALS_MAX: usize = 50_000;

@@ -7,17 +7,19 @@
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
-use super::answer::Answer;
-use super::keyspace::{Row, Table, script_versions_start};
-use super::limits::{SCRIPT_SOURCE_BYTES_MAX, SCRIPT_VERSIONS_MAX, SCRIPTS_BYTES_MAX, SCRIPTS_MAX};
-use super::name::ScriptName;
-use super::record::{Script, ScriptMode};
-use super::transaction::Transaction;
 use crate::encoding;
 use crate::error::{Error, Missing, Result};
+use crate::kv::answer::Answer;
+use crate::kv::keyspace::{Row, Table, script_versions_start};
+use crate::kv::limits::{
+    SCRIPT_SOURCE_BYTES_MAX, SCRIPT_VERSIONS_MAX, SCRIPTS_BYTES_MAX, SCRIPTS_MAX,
+};
+use crate::kv::name::ScriptName;
+use crate::kv::record::{Script, ScriptMode};
+use crate::kv::transaction::Transaction;
 
 /// Stores a new version of a script. Calls run this one from now on.
-pub(super) fn upload(
+pub(in crate::kv) fn upload(
     txn: &mut Transaction,
     name: &ScriptName,
     source: &str,
@@ -48,7 +50,11 @@ pub(super) fn upload(
 }
 
 /// Makes calls run an earlier version of a script.
-pub(super) fn roll_back(txn: &mut Transaction, name: &ScriptName, version: u64) -> Result<Answer> {
+pub(in crate::kv) fn roll_back(
+    txn: &mut Transaction,
+    name: &ScriptName,
+    version: u64,
+) -> Result<Answer> {
     if txn.script(name)?.is_none() {
         return Err(Error::not_found(Missing::Script, name.as_str()));
     }
@@ -87,7 +93,7 @@ fn answer(version: u64) -> Answer {
 }
 
 /// Deletes a script with all its versions.
-pub(super) fn delete(txn: &mut Transaction, name: &ScriptName) -> Result<Answer> {
+pub(in crate::kv) fn delete(txn: &mut Transaction, name: &ScriptName) -> Result<Answer> {
     if txn.script(name)?.is_none() {
         return Err(Error::not_found(Missing::Script, name.as_str()));
     }

@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
-use super::command::Write;
-use super::id::CommandId;
-use super::keyspace::Row;
-use super::meta::{BucketMeta, Counts};
+use crate::kv::command::Write;
+use crate::kv::id::CommandId;
+use crate::kv::keyspace::Row;
+use crate::kv::meta::{BucketMeta, Counts};
 
 /// The merged writes of a bucket's proposed commands.
 #[derive(Debug, Default)]
@@ -22,7 +22,7 @@ pub struct Overlay {
     /// The proposed commands, oldest first.
     commands: VecDeque<Proposed>,
     /// The newest value of each written row, and the command that wrote it.
-    pub(super) rows: BTreeMap<Row, (CommandId, Option<Bytes>)>,
+    pub(in crate::kv) rows: BTreeMap<Row, (CommandId, Option<Bytes>)>,
     /// The bucket's revision after the newest command.
     revision: u64,
     /// The bucket's time after the newest command.

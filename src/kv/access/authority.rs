@@ -1,10 +1,11 @@
 //! Decides what the sender of a credential may do in a bucket.
 
-use super::permission::Grant;
-use super::policy::{AccessKey, Credential};
-use super::transaction::Transaction;
-use super::{store, token};
+use super::token;
 use crate::error::{Error, Result};
+use crate::kv::permission::Grant;
+use crate::kv::policy::{AccessKey, Credential};
+use crate::kv::store;
+use crate::kv::transaction::Transaction;
 
 /// The rights of a credential, by the bucket's keys, or else by its tokens. They are read in the transaction
 /// that uses them: so a key or token that was taken away ends before any command that follows.

@@ -8,21 +8,22 @@ use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::answer::Answer;
-use super::app::{self, App};
 use super::app_config::AppConfig;
 use super::file::{File, FilePath};
-use super::index;
-use super::jobs::{self, Endpoint};
-use super::keyspace::{Row, Table};
-use super::limits::{FILES_BYTES_MAX, FILES_MAX, TRANSACTION_BYTES_MAX};
-use super::name::ScriptName;
-use super::record::ScriptMode;
-use super::transaction::Transaction;
+use super::retired;
 use super::web::Web;
-use super::{retired, script_versions};
 use crate::encoding;
 use crate::error::{Error, Result};
+use crate::kv::answer::Answer;
+use crate::kv::app::{self, App};
+use crate::kv::calls::script_versions;
+use crate::kv::index;
+use crate::kv::jobs::{self, Endpoint};
+use crate::kv::keyspace::{Row, Table};
+use crate::kv::limits::{FILES_BYTES_MAX, FILES_MAX, TRANSACTION_BYTES_MAX};
+use crate::kv::name::ScriptName;
+use crate::kv::record::ScriptMode;
+use crate::kv::transaction::Transaction;
 
 /// The content of a script or file.
 #[derive(Clone, Debug, PartialEq)]
@@ -145,7 +146,7 @@ pub fn describe(txn: &mut Transaction) -> Result<Option<AppInfo>> {
 
 impl Push {
     /// Writes what differs. A push that changes nothing keeps the version and the message.
-    pub(super) fn run(&self, txn: &mut Transaction) -> Result<Answer> {
+    pub(in crate::kv) fn run(&self, txn: &mut Transaction) -> Result<Answer> {
         app::check_version(txn)?;
         app::check_secret_key(txn)?;
         let (old_app, old) = (App::read(txn)?, Manifest::read(txn)?);

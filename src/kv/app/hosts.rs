@@ -4,16 +4,16 @@
 
 use std::fmt;
 
-use super::answer::Answer;
-use super::app;
-use super::id::{BucketId, DIRECTORY};
-use super::keyspace::{Row, Table};
-use super::limits::HOSTS_MAX;
-use super::name::BucketName;
-use super::store::{self, Get, View};
-use super::transaction::Transaction;
 use crate::encoding;
 use crate::error::{Error, Missing, Result};
+use crate::kv::answer::Answer;
+use crate::kv::app;
+use crate::kv::id::{BucketId, DIRECTORY};
+use crate::kv::keyspace::{Row, Table};
+use crate::kv::limits::HOSTS_MAX;
+use crate::kv::name::BucketName;
+use crate::kv::store::{self, Get, View};
+use crate::kv::transaction::Transaction;
 
 /// Maximum length of a DNS name, in bytes.
 const NAME_BYTES_MAX: usize = 253;

@@ -6,27 +6,27 @@ use std::iter::Peekable;
 
 use bytes::Bytes;
 
-use super::keyspace::{Row, Table};
 use crate::error::Result;
+use crate::kv::keyspace::{Row, Table};
 
 /// The rows of one layer in order. A deleted row is `None`, so that it hides the same row of later layers.
-pub(super) type Layer<'t> = Box<dyn Iterator<Item = Result<(Bytes, Option<Bytes>)>> + 't>;
+pub(in crate::kv) type Layer<'t> = Box<dyn Iterator<Item = Result<(Bytes, Option<Bytes>)>> + 't>;
 
 /// Selects a range of one table from a map of rows.
-pub(super) struct RowBounds {
+pub(in crate::kv) struct RowBounds {
     start: Row,
     end: Option<Row>,
     table: Table,
 }
 
 impl RowBounds {
-    pub(super) fn new(table: Table, start: &[u8], end: Option<&[u8]>) -> Self {
+    pub(in crate::kv) fn new(table: Table, start: &[u8], end: Option<&[u8]>) -> Self {
         let row = |name: &[u8]| Row { table, name: Bytes::copy_from_slice(name) };
         RowBounds { start: row(start), end: end.map(row), table }
     }
 
     /// The selected rows, each with what `value` makes of its entry.
-    pub(super) fn select<'t, V>(
+    pub(in crate::kv) fn select<'t, V>(
         &self,
         map: &'t BTreeMap<Row, V>,
         reverse: bool,
@@ -48,13 +48,13 @@ impl RowBounds {
 }
 
 /// Iterates over the rows of three layers in order.
-pub(super) struct Merge<'t> {
+pub(in crate::kv) struct Merge<'t> {
     layers: [Peekable<Layer<'t>>; 3],
     reverse: bool,
 }
 
 impl<'t> Merge<'t> {
-    pub(super) fn new(layers: [Layer<'t>; 3], reverse: bool) -> Self {
+    pub(in crate::kv) fn new(layers: [Layer<'t>; 3], reverse: bool) -> Self {
         Merge { layers: layers.map(Iterator::peekable), reverse }
     }
 }

@@ -1,4 +1,15 @@
-//! The app of a bucket, as requests read it. [`push`](super::push) writes it.
+//! The app of a bucket, as requests read it. [`push`] writes it.
+
+pub mod app_config;
+pub mod file;
+pub mod headers;
+pub mod hosts;
+pub(super) mod mask;
+pub mod push;
+pub mod push_history;
+pub mod retired;
+pub mod secrets;
+pub mod web;
 
 use std::borrow::Cow;
 
@@ -6,7 +17,6 @@ use serde::{Deserialize, Serialize};
 
 use super::keyspace::{Row, Table};
 use super::name::ScriptName;
-use super::store;
 use super::transaction::Transaction;
 use crate::error::{Error, Result};
 use crate::mutant::{self, Mutant};
@@ -106,17 +116,12 @@ pub(super) fn check_not_main(txn: &mut Transaction, name: &ScriptName) -> Result
 
 /// Fails if a member may run a binary that does not know the tables of apps.
 pub(super) fn check_version(txn: &mut Transaction) -> Result<()> {
-    let cluster = cluster_version(txn)?;
+    let cluster = txn.cluster_version()?;
     if mutant::is(Mutant::VersionGateOpen) {
         Ok(())
     } else {
         version::require(version::APPS, cluster)
     }
-}
-
-pub(super) fn cluster_version(txn: &mut Transaction) -> Result<u32> {
-    let row = txn.directory_row(&Row::cluster_version())?;
-    row.map_or(Ok(version::FIRST), |text| store::parse_version(&text))
 }
 
 /// Fails unless the bucket has a secret key. Without one, anyone could be its owner.

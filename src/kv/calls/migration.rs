@@ -11,13 +11,13 @@ use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::answer::Answer;
-use super::app::{App, cluster_version};
-use super::keyspace::{Row, Table, prefix_end};
-use super::limits::{KEY_BYTES_MAX, MIGRATIONS_MAX};
-use super::name::ScriptName;
-use super::transaction::{ListRange, Transaction};
 use crate::error::{Error, Missing, Result};
+use crate::kv::answer::Answer;
+use crate::kv::app::App;
+use crate::kv::keyspace::{Row, Table, prefix_end};
+use crate::kv::limits::{KEY_BYTES_MAX, MIGRATIONS_MAX};
+use crate::kv::name::ScriptName;
+use crate::kv::transaction::{ListRange, Transaction};
 use crate::{encoding, version};
 
 /// Maximum characters of a stored error.
@@ -166,13 +166,13 @@ impl Migration {
 }
 
 /// Starts or resumes the migration of a script, or with `None` stops it. The response is the [`Migration`].
-pub(super) fn change(
+pub(in crate::kv) fn change(
     txn: &mut Transaction,
     script: &ScriptName,
     start: Option<&Start>,
 ) -> Result<Answer> {
     use MigrationState::Running;
-    version::require(version::INDEXES, cluster_version(txn)?)?;
+    version::require(version::INDEXES, txn.cluster_version()?)?;
     let old = Migration::read(txn, script.as_str())?;
     let all = Migration::list(txn)?;
     if old.is_none() && start.is_some() && all.len() >= MIGRATIONS_MAX {

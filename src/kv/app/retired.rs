@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::app::{self, App};
-use super::keyspace::{Row, Table};
-use super::limits::{FILES_BYTES_MAX, FILES_MAX};
-use super::transaction::Transaction;
 use crate::error::Result;
+use crate::kv::app::App;
+use crate::kv::keyspace::{Row, Table};
+use crate::kv::limits::{FILES_BYTES_MAX, FILES_MAX};
+use crate::kv::transaction::Transaction;
 use crate::{encoding, version};
 
 /// Seconds for which they stay, unless `app.toml` says otherwise.
@@ -29,13 +29,13 @@ pub fn has_expired(txn: &mut Transaction, path: &str) -> Result<bool> {
 
 /// Deletes or retires the files that a push removes, given with their sizes. Also deletes those that were retired earlier
 /// and have expired, or exceed the limits of an app. `is_current` tells if the new app has a file.
-pub(super) fn update(
+pub(in crate::kv) fn update(
     txn: &mut Transaction,
     (app, keep): (&App, Option<u32>),
     removed: impl Iterator<Item = (String, u64)>,
     is_current: impl Fn(&str) -> bool,
 ) -> Result<()> {
-    let may_keep = app::cluster_version(txn)? >= version::WEB;
+    let may_keep = txn.cluster_version()? >= version::WEB;
     let (now, keep) = (txn.now(), if may_keep { keep.unwrap_or(KEEP_DEFAULT) } else { 0 });
     let mut stored = BTreeMap::new();
     for (name, value) in txn.rows(Table::App, ROW_PREFIX.as_bytes())? {

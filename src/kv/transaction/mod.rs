@@ -12,35 +12,48 @@
 //! transaction that saw a pending expiry ([`Transaction::saw_pending_expiry`]) must be applied even if it
 //! writes nothing. Otherwise another reader could see the row again.
 
+pub(super) mod decode_cache;
+mod keys;
+pub(super) mod merge;
+pub mod overlay;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
 
+use self::keys::Trace;
+pub use self::keys::{Lifetime, ListRange};
+use self::merge::{Merge, RowBounds};
+use self::overlay::Overlay;
 use super::command::{Replaced, Write};
-use super::decode_cache;
-pub use super::finished::Finished;
 use super::id::{BucketId, DIRECTORY};
 use super::index::{self, Catalog};
 use super::keyspace::{self, Row, Table};
-pub use super::lifetime::Lifetime;
 use super::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_READS_MAX, TRANSACTION_WRITES_MAX};
-pub use super::list_range::ListRange;
-use super::merge::{Merge, RowBounds};
 use super::meta::Counts;
-use super::name::{Key, ScriptName};
-use super::number::Number;
-use super::overlay::Overlay;
+use super::name::ScriptName;
 use super::policy::Policy;
-use super::record::{Record, Script};
+use super::record::Script;
 use super::store::{self, SharedView};
-use super::trace::Trace;
-use crate::encoding;
 use crate::error::{Error, Result};
 use crate::mutant::{self, Mutant};
+use crate::{encoding, version};
 
 /// Keys whose rows a transaction keeps after it has read them.
 const RECENT_READS: usize = 4;
+
+/// The result of a transaction: the parts of a command.
+pub struct Finished {
+    /// The overlay that the transaction was given, unchanged.
+    pub overlay: Overlay,
+    /// The writes, sorted by row.
+    pub writes: Vec<Write>,
+    /// The change of the bucket's counts by these writes.
+    pub delta: Counts,
+    /// Totals over the old values of the written rows.
+    pub replaced: Replaced,
+}
 
 /// A transaction on one bucket.
 pub struct Transaction {
@@ -152,6 +165,12 @@ impl Transaction {
     pub(super) fn directory_row(&mut self, row: &Row) -> Result<Option<Bytes>> {
         self.count_read()?;
         store::row(&*self.view, DIRECTORY, row)
+    }
+
+    /// The cluster's version, which decides the rows that a command may contain.
+    pub fn cluster_version(&mut self) -> Result<u32> {
+        let row = self.directory_row(&Row::cluster_version())?;
+        row.map_or(Ok(version::FIRST), |text| store::parse_version(&text))
     }
 
     /// Returns true if the view has a bucket.
@@ -335,47 +354,6 @@ impl Transaction {
         Ok(())
     }
 
-    /// Reads a key, unless it has expired.
-    pub fn get(&mut self, key: &Key) -> Result<Option<Record>> {
-        self.trace.iter_mut().for_each(|trace| trace.add(key.bytes()));
-        let record = self.row(&Row::key(key))?.map(|bytes| Record::decode(&bytes)).transpose()?;
-        Ok(record.filter(|record| self.is_alive(record.expires_at)))
-    }
-
-    /// Sets a key. Its version is the revision that this transaction will have.
-    pub fn set(
-        &mut self,
-        key: &Key,
-        value: Bytes,
-        content_type: Option<String>,
-        lifetime: Lifetime,
-    ) -> Result<()> {
-        let expires_at = self.expires_at(lifetime)?;
-        let record = Record { version: self.revision(), expires_at, content_type, value };
-        let bytes = encoding::encode(&record)?;
-        let row = Row::key(key);
-        let old = self.current(&row)?;
-        let old_expires_at = match &old {
-            Some(old) => Record::expires_at(old)?,
-            None => None,
-        };
-        // The key first: an index may reject it.
-        self.replace_row(row.clone(), old.as_ref(), Some(bytes.into()))?;
-        self.move_expiry(&row, old_expires_at, expires_at)
-    }
-
-    /// The expiry time of a key that is written now with this time to live.
-    fn expires_at(&mut self, lifetime: Lifetime) -> Result<Option<u64>> {
-        let seconds = match lifetime {
-            Lifetime::Default => self.policy()?.default_ttl,
-            Lifetime::Unlimited => 0,
-            Lifetime::Seconds(seconds) => seconds,
-            Lifetime::Until(expires_at) => return Ok(Some(expires_at)),
-        };
-        let expires_at = self.now.saturating_add(seconds.saturating_mul(1000));
-        Ok((seconds > 0).then_some(expires_at))
-    }
-
     /// Moves the expiry row of a row from one time to another. `None` means that the row does not expire.
     pub(super) fn move_expiry(
         &mut self,
@@ -394,93 +372,6 @@ impl Transaction {
             Some(to) => self.replace_row(Row::expiry(to, of), None, Some(Bytes::new())),
             None => Ok(()),
         }
-    }
-
-    /// Deletes a key. Returns true if it existed and had not expired.
-    pub fn delete(&mut self, key: &Key) -> Result<bool> {
-        let row = Row::key(key);
-        let Some(old) = self.row(&row)? else { return Ok(false) };
-        let expires_at = Record::expires_at(&old)?;
-        let alive = self.is_alive(expires_at);
-        self.move_expiry(&row, expires_at, None)?;
-        self.replace_row(row, Some(&old), None)?;
-        Ok(alive)
-    }
-
-    /// Adds to the number that a key holds; a missing key counts as 0. The content type stays, and so does
-    /// the expiry time unless `lifetime` sets another.
-    pub fn increment(&mut self, key: &Key, by: Number, lifetime: Lifetime) -> Result<Number> {
-        let Some(old) = self.get(key)? else {
-            let sum = Number::Int(0).plus(by)?;
-            self.set(key, sum.to_string().into(), None, lifetime)?;
-            return Ok(sum);
-        };
-        let sum = Number::parse(&old.value)?.plus(by)?;
-        let lifetime = match (lifetime, old.expires_at) {
-            (Lifetime::Default, Some(expires_at)) => Lifetime::Until(expires_at),
-            (Lifetime::Default, None) => Lifetime::Unlimited,
-            (other, _) => other,
-        };
-        self.set(key, sum.to_string().into(), old.content_type, lifetime)?;
-        Ok(sum)
-    }
-
-    /// Reads up to `limit` keys of a range, this transaction's own writes included.
-    pub fn list(&mut self, range: &ListRange, limit: usize) -> Result<Vec<(Bytes, Record)>> {
-        let (start, end) = range.bounds();
-        let (mut found, mut stepped, mut saw_pending_expiry) = (Vec::new(), 0, false);
-        let (now, settled) = (self.now, self.overlay.now());
-        let mut pairs = self.merged(Table::Key, &start, end.as_deref(), range.reverse);
-        while found.len() < limit {
-            let Some(pair) = pairs.next() else { break };
-            let (name, value) = pair?;
-            stepped += 1;
-            if self.reads + stepped > TRANSACTION_READS_MAX {
-                break;
-            }
-            let Some(value) = value else { continue };
-            let record = Record::decode(&value)?;
-            match record.expires_at {
-                Some(at) if at <= now => saw_pending_expiry |= at > settled,
-                _ => found.push((name, record)),
-            }
-        }
-        drop(pairs);
-        self.saw_pending_expiry |= saw_pending_expiry;
-        self.reads += stepped;
-        self.trace.iter_mut().for_each(|trace| found.iter().for_each(|(key, _)| trace.add(key)));
-        self.count_read()?;
-        if !found.is_empty() && mutant::strikes(Mutant::ListStopsEarly, 20) {
-            found.pop();
-        }
-        Ok(found)
-    }
-
-    /// Iterates over the keys of a range, each with its encoded row. A deleted or expired key yields `None`,
-    /// so that the caller can count it as work. The limit on reads does not apply: the caller bounds each
-    /// stretch that it reads.
-    pub fn steps<'t>(
-        &'t self,
-        range: &ListRange,
-    ) -> impl Iterator<Item = Result<(Bytes, Option<Bytes>)>> + use<'t> {
-        let (start, end) = range.bounds();
-        // If no row of the bucket can expire, no row has to be decoded here.
-        let all_live = self.counts().expiring == 0;
-        let pairs = self.merged(Table::Key, &start, end.as_deref(), range.reverse);
-        pairs.map(move |pair| {
-            let (name, row) = pair?;
-            let expires_at = match &row {
-                Some(row) if !all_live => Record::expires_at(row)?,
-                _ => None,
-            };
-            let lives = expires_at.is_none_or(|at| at > self.now);
-            Ok((name, row.filter(|_| lives)))
-        })
-    }
-
-    /// Decodes a row that [`Transaction::steps`] returned.
-    pub fn record(&self, row: &[u8]) -> Result<Record> {
-        encoding::decode("record", row)
     }
 
     /// Iterates over a range of a table: over own writes, the overlay and the view. A deleted row yields

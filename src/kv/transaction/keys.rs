@@ -1,0 +1,218 @@
+//! A transaction's operations on keys: the rows that clients read and write.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::Transaction;
+use crate::encoding;
+use crate::error::{Error, Result};
+use crate::kv::keyspace::{self, Row, Table};
+use crate::kv::limits::{TRANSACTION_READS_MAX, TTL_SECONDS_MAX};
+use crate::kv::name::Key;
+use crate::kv::number::Number;
+use crate::kv::record::Record;
+use crate::mutant::{self, Mutant};
+
+impl Transaction {
+    /// Reads a key, unless it has expired.
+    pub fn get(&mut self, key: &Key) -> Result<Option<Record>> {
+        self.trace.iter_mut().for_each(|trace| trace.add(key.bytes()));
+        let record = self.row(&Row::key(key))?.map(|bytes| Record::decode(&bytes)).transpose()?;
+        Ok(record.filter(|record| self.is_alive(record.expires_at)))
+    }
+
+    /// Sets a key. Its version is the revision that this transaction will have.
+    pub fn set(
+        &mut self,
+        key: &Key,
+        value: Bytes,
+        content_type: Option<String>,
+        lifetime: Lifetime,
+    ) -> Result<()> {
+        let expires_at = self.expires_at(lifetime)?;
+        let record = Record { version: self.revision(), expires_at, content_type, value };
+        let bytes = encoding::encode(&record)?;
+        let row = Row::key(key);
+        let old = self.current(&row)?;
+        let old_expires_at = match &old {
+            Some(old) => Record::expires_at(old)?,
+            None => None,
+        };
+        // The key first: an index may reject it.
+        self.replace_row(row.clone(), old.as_ref(), Some(bytes.into()))?;
+        self.move_expiry(&row, old_expires_at, expires_at)
+    }
+
+    /// The expiry time of a key that is written now with this time to live.
+    fn expires_at(&mut self, lifetime: Lifetime) -> Result<Option<u64>> {
+        let seconds = match lifetime {
+            Lifetime::Default => self.policy()?.default_ttl,
+            Lifetime::Unlimited => 0,
+            Lifetime::Seconds(seconds) => seconds,
+            Lifetime::Until(expires_at) => return Ok(Some(expires_at)),
+        };
+        let expires_at = self.now.saturating_add(seconds.saturating_mul(1000));
+        Ok((seconds > 0).then_some(expires_at))
+    }
+
+    /// Deletes a key. Returns true if it existed and had not expired.
+    pub fn delete(&mut self, key: &Key) -> Result<bool> {
+        let row = Row::key(key);
+        let Some(old) = self.row(&row)? else { return Ok(false) };
+        let expires_at = Record::expires_at(&old)?;
+        let alive = self.is_alive(expires_at);
+        self.move_expiry(&row, expires_at, None)?;
+        self.replace_row(row, Some(&old), None)?;
+        Ok(alive)
+    }
+
+    /// Adds to the number that a key holds; a missing key counts as 0. The content type stays, and so does
+    /// the expiry time unless `lifetime` sets another.
+    pub fn increment(&mut self, key: &Key, by: Number, lifetime: Lifetime) -> Result<Number> {
+        let Some(old) = self.get(key)? else {
+            let sum = Number::Int(0).plus(by)?;
+            self.set(key, sum.to_string().into(), None, lifetime)?;
+            return Ok(sum);
+        };
+        let sum = Number::parse(&old.value)?.plus(by)?;
+        let lifetime = match (lifetime, old.expires_at) {
+            (Lifetime::Default, Some(expires_at)) => Lifetime::Until(expires_at),
+            (Lifetime::Default, None) => Lifetime::Unlimited,
+            (other, _) => other,
+        };
+        self.set(key, sum.to_string().into(), old.content_type, lifetime)?;
+        Ok(sum)
+    }
+
+    /// Reads up to `limit` keys of a range, this transaction's own writes included.
+    pub fn list(&mut self, range: &ListRange, limit: usize) -> Result<Vec<(Bytes, Record)>> {
+        let (start, end) = range.bounds();
+        let (mut found, mut stepped, mut saw_pending_expiry) = (Vec::new(), 0, false);
+        let (now, settled) = (self.now, self.overlay.now());
+        let mut pairs = self.merged(Table::Key, &start, end.as_deref(), range.reverse);
+        while found.len() < limit {
+            let Some(pair) = pairs.next() else { break };
+            let (name, value) = pair?;
+            stepped += 1;
+            if self.reads + stepped > TRANSACTION_READS_MAX {
+                break;
+            }
+            let Some(value) = value else { continue };
+            let record = Record::decode(&value)?;
+            match record.expires_at {
+                Some(at) if at <= now => saw_pending_expiry |= at > settled,
+                _ => found.push((name, record)),
+            }
+        }
+        drop(pairs);
+        self.saw_pending_expiry |= saw_pending_expiry;
+        self.reads += stepped;
+        self.trace.iter_mut().for_each(|trace| found.iter().for_each(|(key, _)| trace.add(key)));
+        self.count_read()?;
+        if !found.is_empty() && mutant::strikes(Mutant::ListStopsEarly, 20) {
+            found.pop();
+        }
+        Ok(found)
+    }
+
+    /// Iterates over the keys of a range, each with its encoded row. A deleted or expired key yields `None`,
+    /// so that the caller can count it as work. The limit on reads does not apply: the caller bounds each
+    /// stretch that it reads.
+    pub fn steps<'t>(
+        &'t self,
+        range: &ListRange,
+    ) -> impl Iterator<Item = Result<(Bytes, Option<Bytes>)>> + use<'t> {
+        let (start, end) = range.bounds();
+        // If no row of the bucket can expire, no row has to be decoded here.
+        let all_live = self.counts().expiring == 0;
+        let pairs = self.merged(Table::Key, &start, end.as_deref(), range.reverse);
+        pairs.map(move |pair| {
+            let (name, row) = pair?;
+            let expires_at = match &row {
+                Some(row) if !all_live => Record::expires_at(row)?,
+                _ => None,
+            };
+            let lives = expires_at.is_none_or(|at| at > self.now);
+            Ok((name, row.filter(|_| lives)))
+        })
+    }
+
+    /// Decodes a row that [`Transaction::steps`] returned.
+    pub fn record(&self, row: &[u8]) -> Result<Record> {
+        encoding::decode("record", row)
+    }
+}
+
+/// The time to live of a key that is written.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Lifetime {
+    /// The default of the bucket's policy. An increment of an existing key leaves its expiry time as it is.
+    #[default]
+    Default,
+    /// The key does not expire.
+    Unlimited,
+    /// The key expires after this many seconds.
+    Seconds(u64),
+    /// The key expires at this time, in milliseconds since 1970.
+    Until(u64),
+}
+
+impl Lifetime {
+    /// Converts a time to live as callers give it: in seconds, where 0 means for ever.
+    pub fn of_seconds(seconds: u64) -> Result<Self> {
+        match seconds {
+            0 => Ok(Lifetime::Unlimited),
+            seconds if seconds > TTL_SECONDS_MAX => {
+                Err(Error::invalid(format!("a ttl is at most {TTL_SECONDS_MAX} seconds")))
+            }
+            seconds => Ok(Lifetime::Seconds(seconds)),
+        }
+    }
+}
+
+/// A range of keys to list.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ListRange {
+    /// Only keys with this prefix.
+    pub prefix: Bytes,
+    /// Only keys from this one on, in byte order.
+    pub start: Option<Bytes>,
+    /// Only keys before this one.
+    pub end: Option<Bytes>,
+    /// List from the last key to the first.
+    pub reverse: bool,
+}
+
+impl ListRange {
+    /// The range as `start <= key < end`. An end of `None` is the end of the table.
+    #[must_use]
+    pub fn bounds(&self) -> (Bytes, Option<Bytes>) {
+        let start = match &self.start {
+            Some(start) if *start > self.prefix => start.clone(),
+            _ => self.prefix.clone(),
+        };
+        let prefix_end = keyspace::prefix_end(&self.prefix).map(Bytes::from);
+        let end = match (prefix_end, self.end.clone()) {
+            (Some(a), Some(b)) => Some(a.min(b)),
+            (a, b) => a.or(b),
+        };
+        (start, end)
+    }
+}
+
+/// The keys that a dry run has read, each with the position of its first read.
+#[derive(Debug, Default)]
+pub(super) struct Trace(BTreeMap<Bytes, usize>);
+
+impl Trace {
+    pub(super) fn add(&mut self, key: &Bytes) {
+        let next = self.0.len();
+        self.0.entry(key.clone()).or_insert(next);
+    }
+
+    pub(super) fn keys(&self) -> Vec<Bytes> {
+        let keys: BTreeMap<_, _> = self.0.iter().map(|(key, at)| (at, key)).collect();
+        keys.into_values().cloned().collect()
+    }
+}
