@@ -5,7 +5,7 @@
 | "lose"                          | The same, but closes the connection instead of responding           |
 | {"cut": N, "clean": BOOL}       | The same, but ends the body after N bytes, with or without an error |
 | "hang"                          | Never responds                                                      |
-| {"error": CODE, "message": …}   | A node's error                                                      |
+| {"error": CODE, "message": …}   | A node's error, which may have a "reason"                           |
 | {"status", "headers", "body"}   | Any response. With "hang", it stays open after the body             |
 | {"suspend": SECONDS, …}         | Stops the client's process while the response is sent               |
 | {"delay": SECONDS, …}           | Waits before it responds                                            |
@@ -29,6 +29,7 @@ ERRORS = {
     "revision_gone": (410, False, "no"),
     "idempotency_full": (429, False, "no"),
     "rate_limited": (429, True, "no"),
+    "script_error": (500, False, "no"),
     "no_leader": (503, True, "no"),
     "outcome_unknown": (503, False, "unknown"),
 }
@@ -37,9 +38,11 @@ CORS["access-control-allow-headers"] = "authorization, *"
 HOP_BY_HOP = ("host", "connection", "content-length", "transfer-encoding")
 
 
-def error_response(code, message):
+def error_response(code, message, reason=None):
     status, retryable, applied = ERRORS[code]
     error = {"code": code, "message": message, "retryable": retryable, "applied": applied}
+    if reason is not None:
+        error["reason"] = reason
     return {"status": status, "headers": {"x-kvdb-applied": applied}, "body": json.dumps({"error": error})}
 
 
@@ -79,7 +82,7 @@ class Handler(BaseHTTPRequestHandler):
     def pretend(self, action):
         self.done.wait(action.get("delay", 0))
         if "error" in action:
-            action = action | error_response(action["error"], action.get("message", "rejected"))
+            action = action | error_response(action["error"], action.get("message", "rejected"), action.get("reason"))
         if "suspend" in action:
             self.client.send_signal(signal.SIGSTOP)
             threading.Timer(action["suspend"], self.client.send_signal, [signal.SIGCONT]).start()

@@ -55,6 +55,37 @@ def run(single_nodes, certificates, installation):
     return lambda source: installation.python("-c", START + dedent(source), env=env)
 
 
+def test_a_reader_thread_survives_a_fork_and_ends_with_its_query(run):
+    run("""
+        source = "kvdb.live() kvdb.print(kvdb.get('k') or 'none')"
+        client.request("PUT", f"/{bucket.name}/scripts/s?readonly", body=source, key=os.environ["KEY"])
+        updates = bucket.live("s", latest=True)
+        assert next(updates).text == "none"
+        bucket.set("k", "new")
+        def follow():
+            assert next(updates).text == "new"
+        in_child(follow)
+        follow()
+        del updates
+        client.close()
+        asyncio.run(until(lambda: threading.active_count() == 1))
+        assert sockets() == BEFORE
+    """)
+
+
+def test_the_timeout_of_a_watch_excludes_the_callers_time(run):
+    run("""
+        import time
+        events = bucket.watch(timeout=60)
+        next(events)
+        monotonic = time.monotonic
+        time.monotonic = lambda: monotonic() + 100
+        bucket.set("k", 1)
+        assert keys(next(events)) == ["k"]
+        events.close()
+    """)
+
+
 def test_parent_and_child_both_continue_a_watch_and_a_list(run):
     run("""
         events = bucket.watch()

@@ -179,6 +179,25 @@ def test_a_revoked_token_is_final(viewer, site, http):
 
 
 @everywhere()
+def test_a_query_survives_a_revoked_token_and_a_broken_script(viewer, site, http, cluster):
+    old, new = (viewer.perform("createToken", args=["page", ["read", "execute"]])["value"] for _ in range(2))
+    options = {"latest": True, "deadline": 60}
+    expect(viewer.script(key=old, renewals=[new], options=options, recordStates=True), text="first")
+    viewer.perform("revokeToken", args=[old])
+    site.set("second")
+    expect(viewer.next(), text="second")
+    http.put(f"/{site.name}/scripts/show?readonly", content="error('broken')").raise_for_status()
+    wait_for_streams(cluster.follower, 0)
+    http.put(f"/{site.name}/scripts/show?readonly", content=SHOW).raise_for_status()
+    site.set("third")
+    expect(viewer.next(), text="third")
+    assert viewer.perform("states")["value"][1::2] == ["reconnecting unauthorized", "reconnecting script_error"]
+    viewer.check_transport()
+    viewer.perform("close")
+    wait_for_streams(cluster.follower, 0)
+
+
+@everywhere()
 def test_a_status_of_the_app_is_final(viewer, site):
     for value, status in [("moved", 302), ("forbidden", 403)]:
         site.set("allowed")

@@ -61,9 +61,9 @@ export async function* batch(nodes, request, lines) {
  * @param {number} line
  * @param {boolean} wrote
  */
-function ending({ code, message, status, applied, response, cause }, line, wrote) {
+function ending({ code, reason, message, status, applied, response, cause }, line, wrote) {
   const text = `the batch ended at line ${line}${wrote ? ", and earlier lines are not undone" : ""}: ${message}`;
-  const error = new KvdbError(code, text, { status, response });
+  const error = new KvdbError(code, text, { reason, status, response });
   error.applied = wrote ? "unknown" : applied;
   if (cause !== undefined) error.cause = cause;
   return error;
@@ -181,8 +181,8 @@ function decodeLine(line, response, applied) {
   const status = Number(response.status);
   const body = toBytes(decodeField(response, "body") ?? "");
   if (response.error) {
-    const { code, message } = rejection(status, response.error);
-    return { status, applied, error: new KvdbError(code, message, { status, applied }) };
+    const { code, reason, message } = rejection(status, response.error);
+    return { status, applied, error: new KvdbError(code, message, { reason, status, applied }) };
   }
   if ("run" in line) {
     const headers = new Headers({ "content-type": "text/plain" });

@@ -7,6 +7,7 @@ import { live } from "./live.js";
 import { decodeTransaction, encodeOperation, onlyReads } from "./operations.js";
 import { checkOperations, checkOptions, checkParams } from "./options.js";
 import { pages } from "./pages.js";
+import { decodeTokens, tokenForm, tokenPath } from "./tokens.js";
 import { Entry, decodeItem, decodePair, versionOf } from "./values.js";
 import { watch } from "./watch.js";
 
@@ -18,7 +19,8 @@ import { watch } from "./watch.js";
 /** @typedef {{signal?: AbortSignal}} Abortable */
 /** @typedef {Abortable & {consistency?: "linearizable" | "stale", minRevision?: number}} ReadOptions */
 /** @typedef {Abortable & {idempotencyKey?: string}} WriteOptions */
-/** @typedef {WriteOptions & {ttl?: number, ifVersion?: number, ifAbsent?: boolean}} KeyOptions `ttl` is in seconds. */
+/** @typedef {{ifVersion?: number, ifAbsent?: boolean, ifPresent?: boolean}} Conditions */
+/** @typedef {WriteOptions & Conditions & {ttl?: number}} KeyOptions `ttl` is in seconds. */
 
 /**
  * @typedef {object} Range
@@ -200,15 +202,54 @@ export class Bucket {
   }
 
   /**
+   * Creates a named token and returns it. It is not retried after an unknown outcome, which could create a second one.
+   * @param {string} name
+   * @param {readonly string[]} permissions Permissions and roles, such as `read` or `deploy`.
+   * @param {Abortable & {prefix?: Key, ttl?: number}} [options] `ttl` is in seconds. Default: a day.
+   */
+  async createToken(name, permissions, options = {}) {
+    checkOptions("createToken", options);
+    const call = new Call(this.#nodes, {
+      method: "POST",
+      path: `/-/buckets/${this.name}/tokens`,
+      headers: { "content-type": FORM },
+      body: tokenForm(name, permissions, options),
+      key: this.#key,
+      idempotencyKey: null,
+      signal: options.signal,
+    });
+    return call.complete((response) => String(parseWire(response.text()).access_token));
+  }
+
+  /**
+   * Describes the bucket's tokens, without their secrets.
+   * @param {Abortable} [options]
+   */
+  async listTokens(options = {}) {
+    checkOptions("listTokens", options);
+    return this.#call("/tokens/", options, { expect: undefined }).complete(decodeTokens);
+  }
+
+  /**
+   * @param {string} token A token, or its ID.
+   * @param {WriteOptions} [options]
+   */
+  async revokeToken(token, options = {}) {
+    checkOptions("revokeToken", options);
+    await this.#call(tokenPath(token), { ...options, method: "DELETE" }).complete(() => {});
+  }
+
+  /**
    * @param {string} method
    * @param {Key} key
    * @param {Value | undefined} body
    * @param {KeyOptions & {type?: string}} options
    */
-  #write(method, key, body, { ttl, type, ifVersion, ifAbsent, idempotencyKey, signal }) {
+  #write(method, key, body, { ttl, type, ifVersion, ifAbsent, ifPresent, idempotencyKey, signal }) {
+    const anyVersion = ifPresent ? "*" : undefined;
     const headers = {
       "content-type": type,
-      "if-match": ifVersion === undefined ? undefined : `"${ifVersion}"`,
+      "if-match": ifVersion === undefined ? anyVersion : `"${ifVersion}"`,
       "if-none-match": ifAbsent ? "*" : undefined,
     };
     return this.#call(keyPath(key), { method, query: { ttl }, headers, body, idempotencyKey, signal });

@@ -23,6 +23,7 @@ import { KvdbResponse } from "./values.js";
 /**
  * @typedef {object} Traits
  * @property {string} [expect] A header without which a response is not from KVdb.
+ * @property {number} [deadline] For a read: replaces the client's.
  * @property {boolean} [readOnly] True for a POST that writes nothing.
  * @property {boolean} [script] True if any status that a script sets is a result.
  * @property {"generated" | "supplied"} [lineKeys] For a batch: the origin of the idempotency keys in its body.
@@ -81,7 +82,7 @@ export class Call {
     this.#headers = mergeHeaders(
       { accept: "application/json" },
       nodes.headers,
-      { authorization: key ? `Bearer ${toLatin1(toBytes(key))}` : undefined },
+      { authorization: key ? bearer(key) : undefined },
       request.headers ?? {},
       { "idempotency-key": idempotencyKey ?? undefined },
     );
@@ -179,6 +180,14 @@ export class Call {
 
   get headers() {
     return this.#headers;
+  }
+
+  /**
+   * Replaces the credential of later attempts.
+   * @param {string} key
+   */
+  authorize(key) {
+    mergeHeaders({ authorization: bearer(key) }).forEach((value, name) => this.#headers.set(name, value));
   }
 
   /** Notes that a stream has advanced, so that its next failure starts a new deadline. */
@@ -292,7 +301,7 @@ export class Call {
   /** Milliseconds left for attempts. Half of the retention is a margin for requests in transit and for clock skew. */
   get #remaining() {
     const safe = this.#sinceDoubt ? this.#retention * 500 - this.#sinceDoubt() : Infinity;
-    return Math.min(this.#nodes.deadline - this.#sinceStart(), safe);
+    return Math.min((this.#traits.deadline ?? this.#nodes.deadline) - this.#sinceStart(), safe);
   }
 
   #checkSignal() {
@@ -300,10 +309,11 @@ export class Call {
   }
 
   /** @param {Failure} failure */
-  #error({ code, message, status, response }) {
+  #error({ code, reason, message, status, response }) {
     // A script runs only if there is no recorded response, so a hidden one was not the script's.
     const doubt = this.#writes && this.#hidden && !code.startsWith("script_");
-    return new KvdbError(code, message, { status, applied: this.#combined(doubt ? "unknown" : "no"), response });
+    const applied = this.#combined(doubt ? "unknown" : "no");
+    return new KvdbError(code, message, { reason, status, applied, response });
   }
 }
 
@@ -317,6 +327,11 @@ function leaderLocation(from, response) {
   if (allowed.test(location) && URL.canParse(location)) return location;
   const message = "the leader's URL is invalid or lacks TLS: fix --advertise, or use --script-routing forward";
   throw new Failure("redirect", message, { status: 307, retry: "elsewhere" });
+}
+
+/** @param {string} key */
+function bearer(key) {
+  return `Bearer ${toLatin1(toBytes(key))}`;
 }
 
 function hiddenRedirect() {

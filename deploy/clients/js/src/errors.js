@@ -7,12 +7,14 @@ export class KvdbError extends Error {
   /**
    * @param {string} code
    * @param {string} message
-   * @param {{status?: number, applied?: Applied, response?: KvdbResponse}} [details]
+   * @param {{reason?: string, status?: number, applied?: Applied, response?: KvdbResponse}} [details]
    */
-  constructor(code, message, { status = 0, applied = "no", response } = {}) {
+  constructor(code, message, { reason, status = 0, applied = "no", response } = {}) {
     super(applied === "unknown" ? `${message} (the write may have been applied)` : message);
     /** The server's error code, or one of the client's, such as `timeout`. */
     this.code = code;
+    /** @type {string | undefined} Tells the causes of one code apart, such as `ticket_invalid`. */
+    this.reason = reason;
     /** The HTTP status, or 0 without a response. */
     this.status = status;
     /** The outcome of all attempts together. */
@@ -39,15 +41,17 @@ export class Failure extends Error {
    * @param {string} code
    * @param {string} message
    * @param {object} [details]
+   * @param {string} [details.reason]
    * @param {number} [details.status]
    * @param {Applied} [details.applied] Default: what the attempt has shown so far.
    * @param {"never" | "elsewhere" | "until-deadline"} [details.retry]
    * @param {number} [details.wait] Minimum milliseconds before a retry.
    * @param {KvdbResponse} [details.response]
    */
-  constructor(code, message, { status = 0, applied, retry = "until-deadline", wait = 0, response } = {}) {
+  constructor(code, message, { reason, status = 0, applied, retry = "until-deadline", wait = 0, response } = {}) {
     super(message);
     this.code = code;
+    this.reason = reason;
     this.status = status;
     this.applied = applied;
     this.retry = retry;
@@ -56,7 +60,10 @@ export class Failure extends Error {
   }
 }
 
-/** @typedef {{code: string, message: string, retryable: boolean, applied: Applied, traceback?: string}} ErrorDetail */
+/**
+ * @typedef {{code: string, reason?: unknown, message: string, retryable: boolean, applied: Applied,
+ *   traceback?: string}} ErrorDetail
+ */
 
 /**
  * Interprets an error that a node reported.
@@ -64,13 +71,15 @@ export class Failure extends Error {
  * @param {ErrorDetail} detail
  * @param {KvdbResponse} [response]
  */
-export function rejection(status, { code, message, retryable, applied, traceback }, response) {
-  // A redirect's ticket is lost when the leader restarts.
-  const lostTicket = code === "unauthorized" && message.includes("kvdb_ticket");
+export function rejection(status, detail, response) {
+  const { code, message, retryable, applied, traceback } = detail;
+  const reason = typeof detail.reason === "string" ? detail.reason : undefined;
+  // A redirect's ticket is lost when the leader restarts. Nodes before 0.5 send no reason.
+  const lostTicket = reason ? reason === "ticket_invalid" : code === "unauthorized" && message.includes("kvdb_ticket");
   const retry = retryable || applied === "unknown" || lostTicket ? "until-deadline" : "never";
   const wait = code === "rate_limited" ? 1000 : 0;
   const text = traceback ? `${message}\n${traceback}` : message;
-  return new Failure(code, text, { status, applied, retry, wait, response });
+  return new Failure(code, text, { reason, status, applied, retry, wait, response });
 }
 
 /**

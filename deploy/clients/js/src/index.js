@@ -15,8 +15,10 @@ export { Entry, KvdbResponse } from "./values.js";
 /** @typedef {import("./indexes.js").IndexValue} IndexValue */
 /** @typedef {import("./encoding.js").Key} Key */
 /** @typedef {import("./live.js").LiveOptions} LiveOptions */
+/** @typedef {import("./recovery.js").LiveState} LiveState */
 /** @typedef {import("./operations.js").Operation} Operation */
 /** @typedef {import("./call.js").RequestOptions} RequestOptions */
+/** @typedef {import("./tokens.js").TokenInfo} TokenInfo */
 /** @typedef {import("./encoding.js").Value} Value */
 /** @typedef {import("./values.js").VersionedEntry} VersionedEntry */
 /** @typedef {import("./watch.js").WatchEvent} WatchEvent */

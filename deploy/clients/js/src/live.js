@@ -2,16 +2,23 @@ import { Call } from "./call.js";
 import { parseJson, toBytes } from "./encoding.js";
 import { Failure, KvdbError, failureOf } from "./errors.js";
 import { checkSize } from "./exchange.js";
+import { Recovery } from "./recovery.js";
 import { Socket, parseMessage } from "./socket.js";
+import { sleep } from "./time.js";
 import { KvdbResponse } from "./values.js";
 
 /** @typedef {import("./socket.js").Message} Message */
+/** @typedef {(exchange: import("./exchange.js").Exchange) => AsyncIterable<Message>} Reader */
 
 /**
  * @typedef {object} LiveOptions
  * @property {Record<string, string>} [headers]
  * @property {number} [idle] Milliseconds of silence before reconnecting. Default: 25,000; nodes write every 10 s.
  * @property {"websocket" | "sse"} [transport] Default: a WebSocket where a browser would run out of connections.
+ * @property {boolean} [latest] Skips an update if a newer one has arrived. A WebSocket always does.
+ * @property {number} [deadline] Replaces the client's, and may be `Infinity`. Statuses from 500 are then retried too.
+ * @property {(state: import("./recovery.js").LiveState, error?: KvdbError) => unknown} [onState] Gets each change.
+ * @property {() => string | Promise<string>} [renewKey] Returns a new credential after a 401.
  * @property {AbortSignal} [signal]
  */
 
@@ -48,28 +55,37 @@ const ACCEPT = "text/event-stream;kvdb=live, application/json";
  * @param {LiveOptions} options
  * @returns {AsyncGenerator<LiveUpdate, void>}
  */
-export async function* live(nodes, request, { headers, idle = 25_000, transport, signal }) {
-  const call = new Call(nodes, { ...request, headers: { ...headers, accept: ACCEPT }, signal });
+export async function* live(nodes, request, { headers, idle = 25_000, transport, latest, ...options }) {
+  const { deadline, signal } = options;
+  const call = new Call(nodes, { ...request, headers: { ...headers, accept: ACCEPT }, signal }, { deadline });
+  const recovery = new Recovery(call, options);
+  /** @type {Reader} */
+  const read = (exchange) => {
+    const events = readEvents(exchange.lines(idle));
+    return latest ? newest(events) : events;
+  };
   const suitsSocket = chooseTransport(nodes, call.headers, transport);
   let last;
   for (;;) {
     try {
       const url = call.aim();
       const { origin } = new URL(url);
-      const messages = suitsSocket(url) ? preferSocket(call, url, nodes.timeout, idle, signal) : stream(call, idle);
+      const messages = suitsSocket(url)
+        ? preferSocket(call, url, read, nodes.timeout, idle, signal)
+        : read(await openStream(call));
       for await (const message of messages) {
         if (signal?.aborted) break;
         if (message.end !== undefined) throw ended(message, origin);
         const { revision = NaN, body } = message;
         if (!Number.isInteger(revision) || typeof body !== "string") throw notLive();
-        call.progress();
+        await recovery.progress();
         // An event stream cannot carry CR, and the transport may change between connections.
         const text = body.replace(/\r\n?/g, "\n");
         if (text !== last) yield new LiveUpdate(revision, (last = text));
       }
       throw new Failure("connection", `${origin} closed the live query: check the node and any proxy`);
     } catch (failure) {
-      await call.recover(failure);
+      await recovery.recover(failure);
     } finally {
       call.close();
     }
@@ -108,11 +124,12 @@ function isHttp1(url) {
  * Browsers hide why a handshake failed, so `fetch` repeats the request.
  * @param {Call} call
  * @param {string} url
+ * @param {Reader} read
  * @param {number} timeout
  * @param {number} idle
  * @param {AbortSignal} [signal]
  */
-async function* preferSocket(call, url, timeout, idle, signal) {
+async function* preferSocket(call, url, read, timeout, idle, signal) {
   const authorization = call.headers.get("authorization");
   let socket = new Socket(url, authorization, signal);
   try {
@@ -126,18 +143,38 @@ async function* preferSocket(call, url, timeout, idle, signal) {
       probe.close();
       if (opened) exchange.close();
     });
-    yield* readEvents(exchange.lines(idle));
+    yield* read(exchange);
   } finally {
     socket.close();
   }
 }
 
 /**
- * @param {Call} call
- * @param {number} idle
+ * Reads ahead until the exchange closes, and keeps only the latest update and the end.
+ * @param {AsyncIterable<Message>} messages
  */
-async function* stream(call, idle) {
-  yield* readEvents((await openStream(call)).lines(idle));
+async function* newest(messages) {
+  /** @type {Message[]} */
+  let unread = [];
+  let [done, wake] = [false, () => {}];
+  const reading = (async () => {
+    for await (const message of messages) {
+      unread = message.end === undefined ? [message] : [...unread, message];
+      wake();
+    }
+  })();
+  const finish = () => {
+    done = true;
+    wake();
+  };
+  reading.then(finish, finish);
+  while (!done || unread.length > 0) {
+    if (unread.length === 0) await new Promise((resolve) => (wake = () => resolve(undefined)));
+    // Lets the reader parse the events that arrived together with this one.
+    await sleep(0);
+    yield* unread.splice(0);
+  }
+  await reading;
 }
 
 /** @param {Call} call */

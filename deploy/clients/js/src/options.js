@@ -5,7 +5,7 @@ const READ = ["consistency", "minRevision", "signal"];
 const WRITE = ["idempotencyKey", "signal"];
 const RANGE = ["prefix", "start", "end", "reverse", "limit", "pageSize", ...READ];
 const ORDER = ["start", "end", "reverse", ...READ];
-const LIVE = ["headers", "idle", "transport", "signal"];
+const LIVE = ["headers", "idle", "transport", "latest", "deadline", "onState", "renewKey", "signal"];
 
 const OPTIONS = {
   Client: ["urls", "key", "headers", "fetch", "timeout", "deadline"],
@@ -14,8 +14,8 @@ const OPTIONS = {
   policy: ["id", "secretKey", "writeKey", "readKey", "signingKey", "defaultTtl", "maxKeys", "maxBytes", "email"],
   request: ["method", "path", "query", "headers", "body", "key", ...WRITE],
   get: READ,
-  set: ["ttl", "type", "ifVersion", "ifAbsent", ...WRITE],
-  incr: ["ttl", "ifVersion", "ifAbsent", ...WRITE],
+  set: ["ttl", "type", "ifVersion", "ifAbsent", "ifPresent", ...WRITE],
+  incr: ["ttl", "ifVersion", "ifAbsent", "ifPresent", ...WRITE],
   delete: ["ifVersion", ...WRITE],
   list: RANGE,
   keys: RANGE,
@@ -23,6 +23,9 @@ const OPTIONS = {
   run: ["body", "headers", ...WRITE],
   batch: ["signal"],
   watch: ["prefix", "since", "snapshot", "idle", "signal"],
+  createToken: ["prefix", "ttl", "signal"],
+  listTokens: ["signal"],
+  revokeToken: WRITE,
   live: LIVE,
   "client.live": ["query", "key", ...LIVE],
   "index.list": ["limit", "pageSize", ...ORDER],
@@ -58,7 +61,13 @@ export function checkOptions(method, options) {
   if ("ifVersion" in fields && (fields.ifVersion ?? null) === null) {
     throw invalid(`\`ifVersion\` is ${fields.ifVersion}: ${NO_VERSION}, or omit it to write unconditionally`);
   }
-  if ("ifAbsent" in fields && typeof fields.ifAbsent !== "boolean") throw invalid("`ifAbsent` must be true or false");
+  for (const name of ["ifAbsent", "ifPresent"]) {
+    if (name in fields && typeof fields[name] !== "boolean") throw invalid(`\`${name}\` must be true or false`);
+  }
+  if (fields.ifPresent && fields.ifAbsent) throw invalid("`ifPresent` and `ifAbsent` exclude each other");
+  for (const name of ["onState", "renewKey"]) {
+    if (fields[name] !== undefined && typeof fields[name] !== "function") throw invalid(`\`${name}\` is a function`);
+  }
   if (fields.transport !== undefined && fields.transport !== "websocket" && fields.transport !== "sse") {
     throw invalid('`transport` is "websocket" or "sse"');
   }

@@ -4,7 +4,7 @@ import { Client, Entry, KvdbError, KvdbResponse, LiveUpdate, NULL } from "kvdb";
 const clients = new Map();
 const HEX = Array.from({ length: 256 }, (_, n) => n.toString(16).padStart(2, "0"));
 const STREAMS = ["list", "keys", "batch", "watch", "live", "liveRoute"];
-let stream, controller, queries;
+let stream, controller, queries, states;
 
 // A live query falls back to an event stream silently, so tests look at its sockets.
 const sockets = [];
@@ -83,6 +83,15 @@ function connect({ timeout, deadline, tls, ...options }, fetchWith) {
   return new Client({ ...options, fetch, timeout: timeout && timeout * 1000, deadline: deadline && deadline * 1000 });
 }
 
+/** Returns the keys in turn. "throw" fails, and "hang" never returns. */
+function renewer(keys) {
+  return async () => {
+    const key = keys.shift();
+    if (key === "throw") throw new Error("boom");
+    return key === "hang" ? new Promise(() => {}) : key;
+  };
+}
+
 async function call(step, reply, fetchWith) {
   const { call, args = [] } = step;
   const name = JSON.stringify(step.client);
@@ -92,6 +101,12 @@ async function call(step, reply, fetchWith) {
   const target = "index" in step ? bucket.index(step.index) : bucket;
   const options = { ...step.options };
   if (options.idle) options.idle *= 1000;
+  if (options.deadline) options.deadline *= 1000;
+  if (step.renewals) options.renewKey = renewer(step.renewals);
+  if (step.recordStates) {
+    states = [];
+    options.onState = (state, error) => states.push(error ? `${state} ${error.code}` : state);
+  }
   if (options.idempotencyKey === false) options.idempotencyKey = null;
   if (step.cancelAfter) options.signal = AbortSignal.timeout(step.cancelAfter * 1000);
   if (step.abortable) options.signal = (controller = new AbortController()).signal;
@@ -104,6 +119,7 @@ async function call(step, reply, fetchWith) {
   if (call === "liveMany") queries = args.map((one) => bucket.live(...one));
   if (STREAMS.includes(call) || call === "next") await take((reply.value = []), step.take);
   else if (call === "liveMany" || call === "nextOfEach") reply.value = await Promise.all(queries.map(nextValue));
+  else if (call === "states") reply.value = states;
   else if (call === "close") await stream?.return();
   else if (call === "abort") await Promise.all([stream.next(), setTimeout(() => controller.abort())]);
   else if (call === "sockets") reply.value = sockets.filter((one) => one.readyState === WebSocket.OPEN).length;

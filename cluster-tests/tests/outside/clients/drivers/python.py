@@ -121,9 +121,20 @@ async def count_async(bucket, key, times, workers, last, since=None):
     return {"sums": list(itertools.chain(*sums)), "seen": seen}
 
 
+def renewer(keys):
+    """Returns the keys in turn. "throw" fails, and with asyncio, "hang" never returns."""
+
+    def renew():
+        if (key := keys.pop(0)) == "throw":
+            raise ValueError("boom")
+        return asyncio.sleep(3600 if key == "hang" else 0, key) if IS_ASYNC else key
+
+    return renew
+
+
 class Driver:
     def __init__(self):
-        self.clients, self.stream = {}, None
+        self.clients, self.stream, self.states = {}, None, []
 
     async def call(self, step, reply):
         call, args, options = step["call"], step.get("args", []), arguments(step.get("options", {}))
@@ -132,6 +143,11 @@ class Driver:
         client = self.clients[name]
         bucket = client.bucket(step["bucket"], key=step.get("key"))
         target = bucket.index(step["index"]) if "index" in step else bucket
+        if "renewals" in step:
+            options["renew_key"] = renewer(step["renewals"])
+        if "recordStates" in step:
+            self.states = []
+            options["on_state"] = lambda state, error: self.states.append(f"{state} {error.code}" if error else state)
         if call in ("txn", "batch"):
             args = [lines_of(step)]
         if call in (*STREAMS, "close") and self.stream:
@@ -142,6 +158,8 @@ class Driver:
             items = reply["value"] = []
             while len(items) != step.get("take") and (item := await self.next()) is not None:
                 items.append(item)
+        elif call == "states":
+            reply["value"] = self.states
         elif call == "abort":
             await self.abort(client)
         elif call == "count" and target is bucket:
@@ -149,7 +167,8 @@ class Driver:
         elif call == "createBucket":
             reply["value"] = (await resolve(client.create_bucket(**options))).name
         elif call != "close":
-            reply["value"] = await resolve(getattr(client if call == "request" else target, call)(*args, **options))
+            method = getattr(client if call == "request" else target, call.replace("Token", "_token"))
+            reply["value"] = await resolve(method(*args, **options))
 
     async def next(self):
         return await anext(self.stream, None) if IS_ASYNC else next(self.stream, None)

@@ -2,9 +2,10 @@
 
 from ._async import AsyncBucket, AsyncClient, AsyncIndex
 from ._errors import KvdbError
-from ._live import LiveUpdate
+from ._live import LiveState, LiveUpdate
 from ._operations import BatchResult, Check, Delete, Get, Incr, Operation, Run, Set, Txn, TxnResult
 from ._sync import Bucket, Client, Index
+from ._tokens import TokenInfo
 from ._values import ABSENT, NULL, Applied, Entry, IndexPage, IndexValue, Key, Response, Value, key_text
 from ._watch import Change, WatchEvent
 
@@ -29,11 +30,13 @@ __all__ = [
     "IndexValue",
     "Key",
     "KvdbError",
+    "LiveState",
     "LiveUpdate",
     "Operation",
     "Response",
     "Run",
     "Set",
+    "TokenInfo",
     "Txn",
     "TxnResult",
     "Value",

@@ -24,11 +24,11 @@ from ._encoding import (
     to_text,
 )
 from ._errors import KvdbError
-from ._live import LiveUpdate, run_live
-from ._nodes import Nodes
+from ._live import LiveUpdate, OnState, RenewKey, run_live
+from ._nodes import DAY, Nodes
 from ._operations import NO_VERSION, BatchResult, Operation, Txn, TxnResult, decode_transaction, encode, only_reads
 from ._values import OMITTED, Entry, Key, Response, Sentinel, Ttl, Value
-from ._watch import WatchEvent, run_watch
+from ._watch import WatchEvent, run_watch, with_timeout
 
 Consistency = Literal["linearizable", "stale"]
 # None is rejected. The type allows it because `Entry.version` does.
@@ -110,10 +110,11 @@ def put(
     type: str | None = None,
     if_version: Version = OMITTED,
     if_absent: bool = False,
+    if_present: bool = False,
     idempotency_key: str | None = None,
 ) -> Flow[int]:
     """Returns the new version. `ttl` is seconds or a timedelta."""
-    headers = {"content-type": type, **conditions(if_version, if_absent)}
+    headers = {"content-type": type, **conditions(if_version, if_absent, if_present)}
     options = {"query": {"ttl": to_seconds(ttl)}, "headers": headers, "idempotency_key": idempotency_key}
     return scope.call("PUT", key_path(key), body=to_bytes(value), **options).complete(version_of)
 
@@ -127,10 +128,11 @@ def incr(
     ttl: Ttl | None = None,
     if_version: Version = OMITTED,
     if_absent: bool = False,
+    if_present: bool = False,
     idempotency_key: str | None = None,
 ) -> Flow[int | float]:
     """Returns the sum."""
-    headers = conditions(if_version, if_absent)
+    headers = conditions(if_version, if_absent, if_present)
     options = {"query": {"ttl": to_seconds(ttl)}, "headers": headers, "idempotency_key": idempotency_key}
     call = scope.call("PATCH", key_path(key), body=to_bytes(by), **options)
     return call.complete(lambda response: parse_number(response.text))
@@ -140,7 +142,7 @@ def delete(
     scope: Scope, /, key: Key, *, if_version: Version = OMITTED, idempotency_key: str | None = None
 ) -> Flow[None]:
     """Succeeds even if the key is missing."""
-    call = scope.call("DELETE", key_path(key), headers=conditions(if_version, False), idempotency_key=idempotency_key)
+    call = scope.call("DELETE", key_path(key), headers=conditions(if_version), idempotency_key=idempotency_key)
     return call.complete(lambda _: None)
 
 
@@ -218,14 +220,24 @@ def batch(scope: Scope, /, lines: Iterable[BatchLine]) -> Stream[BatchResult]:
 
 
 def watch(
-    scope: Scope, /, *, prefix: Key | None = None, since: int | None = None, snapshot: bool = False, idle: float = 25
+    scope: Scope,
+    /,
+    *,
+    prefix: Key | None = None,
+    since: int | None = None,
+    snapshot: bool = False,
+    idle: float = 25,
+    timeout: float | None = None,
 ) -> Stream[WatchEvent]:
     """Yields each transaction under a prefix once and in order, across reconnections.
 
     Starts now, after the revision `since`, or with `snapshot` with a `reset`. Reconnects after `idle` seconds of
-    silence; nodes write every 10 s.
+    silence; nodes write every 10 s. After waiting `timeout` seconds for an event, it ends with the error `timeout`.
     """
-    return run_watch(scope.nodes, scope.request("GET", "/", query={"prefix": prefix}), since, snapshot, idle)
+    if timeout is not None and not 0 < timeout <= DAY:
+        raise KvdbError("invalid", "`timeout` is seconds, above 0 and at most a day")
+    events = run_watch(scope.nodes, scope.request("GET", "/", query={"prefix": prefix}), since, snapshot, idle)
+    return events if timeout is None else with_timeout(events, timeout)
 
 
 def live(
@@ -236,15 +248,24 @@ def live(
     *,
     headers: Mapping[str, str] | None = None,
     idle: float = 25,
+    latest: bool = False,
+    deadline: float | None = None,
+    on_state: OnState | None = None,
+    renew_key: RenewKey | None = None,
 ) -> Stream[LiveUpdate]:
     """Follows a read-only script that calls `kvdb.live()`: yields its response, and again whenever that changes.
 
     `params` are its `kvdb.var`. Reconnects after `idle` seconds of silence; nodes write every 10 s.
+
+    `latest` skips an update if a newer one has arrived. `deadline` replaces the client's, and may be `math.inf`;
+    statuses from 500 are then retried too. `on_state(state, error)` gets each change of the connection's state.
+    `renew_key()` returns a new credential after a 401.
     """
     query = dict(params or {})
     if reserved := [one for one in RESERVED if one in query]:
         raise KvdbError("invalid", f"a live query reserves the parameter `{reserved[0]}`: rename it")
-    return run_live(scope.nodes, scope.request("GET", script_path(name), query=query, headers=headers or {}), idle)
+    sent = scope.request("GET", script_path(name), query=query, headers=headers or {}, deadline=deadline)
+    return run_live(scope.nodes, sent, idle, latest, on_state, renew_key)
 
 
 def live_route(
@@ -256,13 +277,18 @@ def live_route(
     headers: Mapping[str, str] | None = None,
     key: str | None = None,
     idle: float = 25,
+    latest: bool = False,
+    deadline: float | None = None,
+    on_state: OnState | None = None,
+    renew_key: RenewKey | None = None,
 ) -> Stream[LiveUpdate]:
     """Follows an app's route that calls `kvdb.live()`: yields its response, and again whenever that changes.
 
     `path` is percent-encoded, such as `/api/notes?tag=a` on a bound host or `/~BUCKET/api/notes`. Reconnects after
-    `idle` seconds of silence; nodes write every 10 s.
+    `idle` seconds of silence; nodes write every 10 s. `Bucket.live` describes the other options.
     """
-    return run_live(scope.nodes, Request("GET", path, key, dict(query or {}), headers or {}), idle)
+    sent = Request("GET", path, key, dict(query or {}), headers or {}, deadline=deadline)
+    return run_live(scope.nodes, sent, idle, latest, on_state, renew_key)
 
 
 def pages(
@@ -297,12 +323,17 @@ def unless_missing(flow: Flow[T]) -> Flow[T | None]:
         raise
 
 
-def conditions(if_version: Version, if_absent: bool) -> dict[str, str | None]:
+def conditions(if_version: Version, if_absent: bool = False, if_present: bool = False) -> dict[str, str | None]:
     if if_version is None:
         raise KvdbError("invalid", f"`if_version` is None: {NO_VERSION}, or omit it to write unconditionally")
     if not isinstance(if_absent, bool):
         raise KvdbError("invalid", "`if_absent` must be True or False")
-    etag = None if if_version is OMITTED else f'"{to_text(if_version)}"'
+    if not isinstance(if_present, bool):
+        raise KvdbError("invalid", "`if_present` must be True or False")
+    if if_present and if_absent:
+        raise KvdbError("invalid", "`if_present` and `if_absent` exclude each other")
+    any_version = "*" if if_present else None
+    etag = any_version if if_version is OMITTED else f'"{to_text(if_version)}"'
     return {"if-match": etag, "if-none-match": "*" if if_absent else None}
 
 

@@ -1,6 +1,8 @@
 """Performs flows with asyncio."""
 
 import asyncio
+import inspect
+import math
 import os
 import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Hashable, Iterable, Mapping
@@ -10,10 +12,10 @@ from typing import Any, Concatenate, ParamSpec
 
 import httpx
 
-from . import _api, _indexes
-from ._effects import Effect, Emit, Flow, Read, Send, Sleep, Stream, T, as_stream
+from . import _api, _indexes, _tokens
+from ._effects import Effect, Emit, Flow, Invoke, Pending, Read, Send, Sleep, Stream, T, as_stream
 from ._errors import network_failure
-from ._exchange import Exchange, Kind
+from ._exchange import NAP_MAX, Exchange, Kind
 from ._help import describe_methods
 from ._liveness import TICK
 from ._nodes import Nodes
@@ -69,8 +71,12 @@ class AsyncConnection(Connection):
             await anext(self.lifetime)
         task = self.pending = self.pending or self.loop.create_task(self.transfer(effect))
         monitor = effect.monitor if isinstance(effect, Send) else None
+        end = math.inf if effect.within is None else self.loop.time() + effect.within
         while not task.done():
-            await asyncio.wait([task], timeout=TICK if monitor else None)
+            if (left := end - self.loop.time()) <= 0:
+                return Pending()
+            pause = min(left, TICK) if monitor else left
+            await asyncio.wait([task], timeout=None if pause == math.inf else pause)
             # An attempt to connect has its own timeout, whose failure says that nothing was sent.
             if monitor and not task.done() and self.is_sending and monitor.tick(self.tls):
                 self.close()
@@ -148,6 +154,7 @@ class AsyncConnection(Connection):
 class AsyncExchange(Exchange[AsyncConnection, T]):
     # The step in progress, which outlives a cancelled `next`.
     step: Effect | Emit[T] | None = None
+    invoked: asyncio.Future[object] | None = None
     finished = running = False
 
     async def next(self) -> T:
@@ -170,12 +177,35 @@ class AsyncExchange(Exchange[AsyncConnection, T]):
             self.running = False
 
     async def perform(self, effect: Effect) -> object:
+        if isinstance(effect, Invoke):
+            return await self.invoke(effect)
         if not isinstance(effect, Sleep):
             return await self.connection.perform(effect) if self.connection else None
         # It polls, because `close` may come from another thread or loop.
         while not self.finished and (seconds := self.nap()):  # noqa: ASYNC110
             await asyncio.sleep(seconds)
         return None
+
+    async def invoke(self, effect: Invoke) -> object:
+        """A cancelled `next` neither interrupts the function nor repeats it."""
+        # The end of an event loop cancels its tasks.
+        if not self.invoked or self.invoked.cancelled():
+            if not inspect.isawaitable(result := effect.function()):
+                return result
+            self.invoked = asyncio.ensure_future(result)
+        task = self.invoked
+        while not task.done():
+            self.check_open()
+            await asyncio.wait([task], timeout=NAP_MAX)
+        self.invoked = None
+        return None if self.finished else task.result()
+
+    def release(self) -> None:
+        super().release()
+        if self.invoked:
+            # The garbage collector may call this in any thread, and after the loop was closed.
+            with suppress(RuntimeError):
+                self.invoked.get_loop().call_soon_threadsafe(self.invoked.cancel)
 
     async def aclose(self) -> None:
         connection, self.finished, self.step = self.connection, True, None
@@ -285,6 +315,9 @@ class AsyncBucket(Handle):
     batch = iterator(_api.batch)
     watch = iterator(_api.watch, "watch")
     live = iterator(_api.live, "watch")
+    create_token = method(_tokens.create_token)
+    list_tokens = method(_tokens.list_tokens)
+    revoke_token = method(_tokens.revoke_token)
 
     def index(self, name: str) -> AsyncIndex:
         """Returns a handle for queries of an index. It sends no request."""

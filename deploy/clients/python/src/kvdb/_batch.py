@@ -53,7 +53,7 @@ class Progress:
         """Reports the outcome of the whole batch. After a part was applied, neither "no" nor "yes" would be true."""
         kept = ", and earlier lines are not undone" if self.wrote else ""
         message = f"the batch ended at line {self.finished + 1}{kept}: {error.message}"
-        ending = KvdbError(error.code, message, error.status, response=error.response)
+        ending = KvdbError(error.code, message, error.status, response=error.response, reason=error.reason)
         ending.applied = "unknown" if self.wrote else error.applied
         return ending
 
@@ -140,7 +140,7 @@ def decode_line(line: BatchLine, response: dict[str, Any], applied: Applied) -> 
     status = int(response["status"])
     if "error" in response:
         failure = rejection(status, response["error"])
-        return BatchResult(status, applied, error=KvdbError(failure.code, failure.message, status, applied))
+        return BatchResult(status, applied, error=failure.error(applied))
     if isinstance(line, Run):
         headers = {"content-type": "text/plain", **response.get("headers", {})}
         if "revision" in response:

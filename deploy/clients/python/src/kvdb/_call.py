@@ -40,6 +40,8 @@ class Request:
     """True if any status that a script sets is a result."""
     line_keys: Literal["generated", "supplied"] | None = None
     """For a batch: the origin of the idempotency keys in its body."""
+    deadline: float | None = None
+    """For a read: replaces the client's."""
 
 
 class Stopwatch:
@@ -111,6 +113,10 @@ class Call:
             raise failure_of((yield from self._read(head)), self._url)
         return head
 
+    def authorize(self, key: str) -> None:
+        """Replaces the credential of later attempts."""
+        self.headers = merge_headers(self.headers, {"authorization": "Bearer " + to_text(key)})
+
     def progress(self) -> None:
         """Notes that a stream has advanced, so that its next failure starts a new deadline."""
         self._progressed = True
@@ -148,7 +154,7 @@ class Call:
                 # The process may have been suspended meanwhile.
                 if self._remaining() > 0:
                     return
-        raise KvdbError(failure.code, failure.message, failure.status, self.applied, failure.response) from None
+        raise failure.error(self.applied) from None
 
     def _reach_leader(self, idle: float | None) -> Flow[httpx.Response]:
         """Sends the request, and follows redirects to the leader but no others."""
@@ -220,7 +226,7 @@ class Call:
     def _remaining(self) -> float:
         """Seconds left for attempts. Half of the retention is a margin for requests in transit and for clock skew."""
         safe = self.retention / 2 - self._since_doubt.elapsed() if self._since_doubt else math.inf
-        return min(self.nodes.deadline - self._since_start.elapsed(), safe)
+        return min((self.request.deadline or self.nodes.deadline) - self._since_start.elapsed(), safe)
 
 
 def leader_location(origin: str, head: httpx.Response) -> str:

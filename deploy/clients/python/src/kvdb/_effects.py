@@ -3,7 +3,7 @@
 All logic is in flows: generators that yield these effects and receive their results. `_sync` and `_async` perform them.
 """
 
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
@@ -24,10 +24,28 @@ class Send:
 
     request: httpx.Request
     monitor: Monitor | None = None
+    within: float | None = None
 
 
+@dataclass
 class Read:
     """Results in the next piece of the body, or None at its end."""
+
+    within: float | None = None
+
+
+class Pending(Failure):
+    """An effect did not finish `within` its seconds. It goes on, and repeating it collects the result."""
+
+    def __init__(self) -> None:
+        super().__init__("timeout", "nothing has arrived yet")
+
+
+@dataclass
+class Invoke:
+    """Calls one of the caller's functions, and results in its value. `_async` awaits that if it can."""
+
+    function: Callable[[], object]
 
 
 @dataclass
@@ -44,7 +62,7 @@ class Emit(Generic[T]):
     item: T
 
 
-Effect = Send | Read | Sleep
+Effect = Send | Read | Sleep | Invoke
 Flow = Generator[Effect, Any, T]
 Stream = Generator[Effect | Emit[T], Any, None]
 
@@ -81,11 +99,11 @@ class Lines:
     def __init__(self) -> None:
         self.buffer = bytearray()
 
-    def next(self) -> Flow[bytes | None]:
+    def next(self, within: float | None = None) -> Flow[bytes | None]:
         searched = 0
         while (end := self.buffer.find(b"\n", searched)) < 0:
             check_size(searched := len(self.buffer))
-            if (piece := (yield Read())) is None:
+            if (piece := (yield Read(within))) is None:
                 return None
             self.buffer += piece
         line = bytes(self.buffer[:end])

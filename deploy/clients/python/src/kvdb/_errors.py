@@ -13,14 +13,22 @@ class KvdbError(Exception):
     """A failed call.
 
     `code` is the server's error code or one of the client's, such as `timeout`. `status` is 0 without a response.
-    `applied` is the outcome of all attempts together.
+    `applied` is the outcome of all attempts together. `reason`, if set, tells the causes of one code apart.
     """
 
     def __init__(
-        self, code: str, message: str, status: int = 0, applied: Applied = "no", response: Response | None = None
+        self,
+        code: str,
+        message: str,
+        status: int = 0,
+        applied: Applied = "no",
+        response: Response | None = None,
+        *,
+        reason: str | None = None,
     ) -> None:
         super().__init__(code, message, status, applied)
         self.code = code
+        self.reason = reason
         self.message = f"{message} (the write may have been applied)" if applied == "unknown" else message
         self.status = status
         self.applied = applied
@@ -43,17 +51,22 @@ class Failure(Exception):
     wait: float = 0
     """Minimum seconds before a retry."""
     response: Response | None = None
+    reason: str | None = None
+
+    def error(self, applied: Applied) -> KvdbError:
+        return KvdbError(self.code, self.message, self.status, applied, self.response, reason=self.reason)
 
 
 def rejection(status: int, detail: dict[str, Any], response: Response | None = None) -> Failure:
     """Interprets an error that a node reported."""
     code, applied = detail["code"], detail["applied"]
     message = "\n".join(filter(None, [detail["message"], detail.get("traceback")]))
-    # A redirect's ticket is lost when the leader restarts.
-    lost_ticket = code == "unauthorized" and "kvdb_ticket" in message
+    reason = detail["reason"] if isinstance(detail.get("reason"), str) else None
+    # A redirect's ticket is lost when the leader restarts. Nodes before 0.5 send no reason.
+    lost_ticket = reason == "ticket_invalid" if reason else code == "unauthorized" and "kvdb_ticket" in message
     transient = detail["retryable"] or applied == "unknown" or lost_ticket
     wait = 1 if code == "rate_limited" else 0
-    return Failure(code, message, status, applied, "until-deadline" if transient else "never", wait, response)
+    return Failure(code, message, status, applied, "until-deadline" if transient else "never", wait, response, reason)
 
 
 def error_detail(response: Response) -> dict[str, Any] | None:

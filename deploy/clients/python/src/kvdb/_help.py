@@ -5,13 +5,13 @@ from collections.abc import AsyncGenerator, Generator
 from types import GenericAlias, NoneType
 from typing import Any, get_args, get_origin
 
-from . import _api, _indexes
+from . import _api, _indexes, _tokens
 from ._effects import Emit
 
 
 def describe_methods(owner: type, *, is_async: bool) -> None:
     for name, member in vars(owner).items():
-        if getattr(member, "__module__", None) not in (_api.__name__, _indexes.__name__):
+        if getattr(member, "__module__", None) not in (_api.__name__, _indexes.__name__, _tokens.__name__):
             continue
         flow = inspect.signature(member)
         scope, *parameters = flow.parameters.values()

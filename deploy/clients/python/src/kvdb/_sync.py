@@ -5,14 +5,15 @@ import ssl
 import threading
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from concurrent.futures import Future, wait
 from contextlib import suppress
 from functools import wraps
 from typing import Any, Concatenate, ParamSpec
 
 import httpx
 
-from . import _api, _indexes
-from ._effects import Emit, Flow, Read, Send, Sleep, Stream, T, as_stream
+from . import _api, _indexes, _tokens
+from ._effects import Emit, Flow, Invoke, Pending, Read, Send, Sleep, Stream, T, as_stream
 from ._errors import network_failure
 from ._exchange import Exchange, Kind
 from ._help import describe_methods
@@ -35,12 +36,22 @@ class SyncConnection(Connection):
         self.monitor: Monitor | None = None
         self.monitoring: tuple[threading.Thread, threading.Event] | None = None
         self.after_handshake = False
+        self.pending: Future[object] | None = None
         self.url: httpx.URL
         self.pieces: Iterator[bytes]
 
     def perform(self, effect: Send | Read) -> object:
         if self.is_orphan():
             return lost()
+        if effect.within is not None and not self.pending:
+            self.pending = in_background(lambda: self.block_on(effect))
+        if self.pending and not wait([self.pending], effect.within).done:
+            return Pending()
+        result = self.pending.result() if self.pending else self.block_on(effect)
+        self.pending, self.reusable = None, result is None
+        return result
+
+    def block_on(self, effect: Send | Read) -> object:
         self.monitor = effect.monitor if isinstance(effect, Send) else None
         with self.in_use:
             result = None if self.interrupted else self.transfer(effect)
@@ -48,7 +59,6 @@ class SyncConnection(Connection):
             self.dispose()
             # Whatever was read: a shutdown can look like the end of a body.
             return (self.monitor and self.monitor.failure) or lost()
-        self.reusable = result is None
         return result
 
     def transfer(self, effect: Send | Read) -> object:
@@ -101,13 +111,27 @@ class SyncConnection(Connection):
             thread.join()
 
     def dispose(self) -> None:
-        # Otherwise `perform` does this.
+        # Otherwise `block_on` does this.
         if self.in_use.acquire(blocking=False):
             try:
                 self.http.close()
                 self.forget()
             finally:
                 self.in_use.release()
+
+
+def in_background(function: Callable[[], object]) -> Future[object]:
+    """httpx closes a connection whose read times out, so a wait that can be resumed needs a thread."""
+    future: Future[object] = Future()
+
+    def run() -> None:
+        try:
+            future.set_result(function())
+        except Exception as error:
+            future.set_exception(error)
+
+    threading.Thread(target=run, name="kvdb-reader", daemon=True).start()
+    return future
 
 
 def iterate(exchange: Exchange[SyncConnection, T]) -> Generator[T, None, None]:
@@ -120,6 +144,8 @@ def iterate(exchange: Exchange[SyncConnection, T]) -> Generator[T, None, None]:
             elif isinstance(step, Sleep):
                 while seconds := exchange.nap():
                     time.sleep(seconds)
+            elif isinstance(step, Invoke):
+                result = step.function()
             elif exchange.connection:
                 result = exchange.connection.perform(step)
     finally:
@@ -190,6 +216,9 @@ class Bucket(Handle):
     batch = iterator(_api.batch)
     watch = iterator(_api.watch, "watch")
     live = iterator(_api.live, "watch")
+    create_token = method(_tokens.create_token)
+    list_tokens = method(_tokens.list_tokens)
+    revoke_token = method(_tokens.revoke_token)
 
     def index(self, name: str) -> Index:
         """Returns a handle for queries of an index. It sends no request."""

@@ -1,11 +1,12 @@
 """Watches that resume after a failure."""
 
 import sys
+import time
 from dataclasses import dataclass, replace
 from typing import Literal
 
 from ._call import Call, Request
-from ._effects import Emit, Flow, Lines, Stream, check_size
+from ._effects import Emit, Flow, Lines, Pending, Read, Send, Sleep, Stream, advance, check_size
 from ._encoding import decode_entry, decode_field, decode_pair, parse_wire
 from ._errors import Failure, KvdbError
 from ._nodes import Nodes
@@ -47,6 +48,30 @@ def run_watch(nodes: Nodes, request: Request, since: int | None, snapshot: bool,
             if error.code != "revision_gone":
                 raise
         snapshot = True
+
+
+def with_timeout(watch: Stream[WatchEvent], timeout: float) -> Stream[WatchEvent]:
+    """Limits each wait for an event, including reconnections. The caller's time between events does not count."""
+    result: object = None
+    end = time.monotonic() + timeout
+    while step := advance(watch, result):
+        if isinstance(step, Emit):
+            result = yield step
+            end = time.monotonic() + timeout
+            continue
+        if (left := end - time.monotonic()) <= 0:
+            break
+        if isinstance(step, Sleep):
+            step.seconds = min(step.seconds, left)
+        elif isinstance(step, Send | Read):
+            step.within = left
+        try:
+            result = yield step
+        except Pending:
+            break
+        except Failure as failure:
+            result = failure
+    raise KvdbError("timeout", f"the watch received no event for {timeout} s", reason="no_event")
 
 
 def decode_reset(response: Response) -> WatchEvent:
