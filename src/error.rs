@@ -94,6 +94,33 @@ pub enum Error {
     /// The request is malformed. The message says how to correct it.
     #[error("{0}")]
     Invalid(String),
+    /// An index rejects a record, for another reason than a duplicate.
+    #[error("rejected by index `{index}`: {why}")]
+    IndexRejected {
+        /// The name of the index.
+        index: String,
+        /// The problem of the record.
+        why: String,
+    },
+    /// The cursor or the search text of an index query is invalid. Both come from a script's caller.
+    #[error("{0}")]
+    InvalidQuery(String),
+    /// The requested retention of an idempotency record is invalid, or above this maximum.
+    #[error(
+        "X-Kvdb-Idempotency-Ttl is one number of seconds, from 1 to {0} (--idempotency-seconds)"
+    )]
+    InvalidRetention(u64),
+    /// The ticket of a redirect is not valid. The original request may be retried.
+    #[error(
+        "the ticket was used, is too old or belongs to another request: call again without `kvdb_ticket`"
+    )]
+    InvalidTicket,
+    /// The caller's token lacks a role, which the message names.
+    #[error("{0}")]
+    RoleMissing(String),
+    /// A node was started on a copy of the data directory of the member that the text names.
+    #[error("{0}{IS_A_COPY}")]
+    CopiedNode(String),
     /// The credential is no key and no token of the bucket.
     #[error("{0}")]
     Unauthorized(String),
@@ -255,6 +282,11 @@ pub enum Error {
     #[error("internal: {0}")]
     Internal(String),
 }
+
+/// The end of the message of [`Error::CopiedNode`]. It is part of the peer protocol.
+pub(crate) const IS_A_COPY: &str = "this data directory is a copy of its own: start a new node on an empty directory, with a new id";
+/// The name of the limit on a transaction's size.
+pub const TRANSACTION_WRITES: &str = "the writes of a transaction";
 
 /// The beginning of the message of [`Error::Duplicate`]. The name of the index follows.
 pub const DUPLICATE: &str = "duplicate in unique index `";

@@ -187,13 +187,16 @@ impl ErrorCode {
     #[must_use]
     pub fn of(error: &Error) -> Self {
         match error {
-            Error::Invalid(_) => ErrorCode::Invalid,
-            Error::Unauthorized(_) => ErrorCode::Unauthorized,
-            Error::Forbidden(_) => ErrorCode::Forbidden,
+            Error::Invalid(_)
+            | Error::IndexRejected { .. }
+            | Error::InvalidQuery(_)
+            | Error::InvalidRetention(_) => ErrorCode::Invalid,
+            Error::Unauthorized(_) | Error::InvalidTicket => ErrorCode::Unauthorized,
+            Error::Forbidden(_) | Error::RoleMissing(_) => ErrorCode::Forbidden,
             Error::NotFound { what, .. } => Self::of_missing(*what),
             Error::MethodNotAllowed(_) => ErrorCode::MethodNotAllowed,
             Error::NotAcceptable(_) => ErrorCode::Format,
-            Error::Conflict(_) => ErrorCode::Conflict,
+            Error::Conflict(_) | Error::CopiedNode(_) => ErrorCode::Conflict,
             Error::Duplicate { .. } => ErrorCode::Duplicate,
             Error::IndexNotReady(_) => ErrorCode::IndexNotReady,
             Error::PreconditionFailed(_) => ErrorCode::PreconditionFailed,

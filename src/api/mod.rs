@@ -24,6 +24,7 @@ pub mod jobs;
 pub mod logs;
 pub mod parameters;
 pub mod paths;
+mod reason;
 pub mod schema;
 pub mod time;
 pub mod tree;
@@ -33,6 +34,7 @@ pub use crate::kv::Deleted;
 pub use data::{BatchResponse, DryRun, DryRunCost, Headers, KeyValue, text_fields};
 pub use error::{Applied, ErrorCode};
 pub use health::{Health, HealthReason};
+pub use reason::ErrorReason;
 pub use types::{
     AddMember, BackupStatus, BucketCreated, BucketDigest, BucketInfo, BucketSize, DataState,
     Digest, ErrorBody, ErrorDetail, Member, MemberStatus, MemberVersion, NewBucket, NewToken,

@@ -282,6 +282,9 @@ pub struct ErrorDetail {
     /// The stack of a failed script, only for the owner of the bucket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub traceback: Option<String>,
+    /// Tells apart some errors that share a code. Ignore unknown values.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
 }
 
 fn error_codes(_: &mut SchemaGenerator) -> Schema {
@@ -542,6 +545,7 @@ mod tests {
     #[test]
     fn an_error_as_json() {
         let detail = ErrorDetail {
+            reason: None,
             code: "no_leader".to_owned(),
             message: "no leader: election".to_owned(),
             retryable: true,

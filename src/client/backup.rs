@@ -22,7 +22,7 @@ impl Pieces {
 /// The error of an answer that breaks off. Nothing was changed.
 fn broken(response: &reqwest::Response, cause: String) -> ClientError {
     let url = response.url().origin().ascii_serialization();
-    ClientError::Unreachable { url, cause, tls: None }
+    ClientError::Unreachable { url, cause, tls: None, from_proxy: false }
 }
 
 /// Parts that a node sends one after the other.

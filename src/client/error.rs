@@ -1,6 +1,6 @@
 //! The reasons why a call of the client fails.
 
-use crate::api::{Applied, ErrorCode};
+use crate::api::{Applied, ErrorCode, ErrorReason};
 use crate::tls;
 
 /// The reasons why a call fails.
@@ -18,6 +18,8 @@ pub enum ClientError {
         cause: String,
         /// The kind of the cause, if it is TLS.
         tls: Option<tls::Fault>,
+        /// True if a proxy or another server has responded instead of a node.
+        from_proxy: bool,
     },
     /// The connection broke, or no answer came: a write may have happened.
     #[error("no answer from {url}: {cause}")]
@@ -34,6 +36,8 @@ pub enum ClientError {
         status: u16,
         /// Name of an [`ErrorCode`]; empty if the server named none.
         code: String,
+        /// Tells apart errors with the same code.
+        reason: Option<ErrorReason>,
         /// The server's message.
         message: String,
         /// Says if the call took effect.
@@ -55,6 +59,12 @@ impl ClientError {
     pub fn code(&self) -> Option<ErrorCode> {
         let ClientError::Refused { code, .. } = self else { return None };
         ErrorCode::ALL.iter().copied().find(|known| known.as_str() == code)
+    }
+
+    /// The reason beside the code, if there is one that this version knows.
+    #[must_use]
+    pub fn reason(&self) -> Option<ErrorReason> {
+        if let ClientError::Refused { reason, .. } = self { *reason } else { None }
     }
 
     /// Returns true if the request did nothing, and may succeed in a moment.
@@ -82,12 +92,13 @@ impl ClientError {
     pub(super) fn without_effect(self) -> Self {
         match self {
             ClientError::Broken { url, cause } => {
-                ClientError::Unreachable { url, cause, tls: None }
+                ClientError::Unreachable { url, cause, tls: None, from_proxy: false }
             }
             ClientError::Refused { .. } if self.applied() == Some(Applied::Unknown) => {
                 ClientError::Refused {
                     status: 503,
                     code: ErrorCode::NoLeader.as_str().to_owned(),
+                    reason: None,
                     message: "the leader did not respond".to_owned(),
                     applied: Applied::No,
                 }
@@ -96,11 +107,10 @@ impl ClientError {
         }
     }
 
-    /// Returns true if the node has no such route, as a node of an older version. A missing app, file, job, secret or host
-    /// has the same code, so only the message tells them apart.
+    /// Returns true if the node has no such route, as a node of an older version.
     #[must_use]
     pub fn is_unknown_route(&self) -> bool {
-        self.code() == Some(ErrorCode::PathNotFound) && self.to_string().starts_with("no such path")
+        self.reason() == Some(ErrorReason::UnknownRoute)
     }
 
     /// Replaces the message of an unknown route with one that says which version has it.
@@ -112,6 +122,7 @@ impl ClientError {
                 ClientError::Refused {
                     status,
                     code: String::new(),
+                    reason: None,
                     message: remedy.to_owned(),
                     applied: Applied::No,
                 }
@@ -132,7 +143,13 @@ mod tests {
     #[test]
     fn a_request_without_an_effect_has_no_unknown_outcome() {
         let (code, applied) = (String::new(), Applied::Unknown);
-        let refused = ClientError::Refused { status: 504, code, message: String::new(), applied };
+        let refused = ClientError::Refused {
+            status: 504,
+            code,
+            reason: None,
+            message: String::new(),
+            applied,
+        };
         for error in [refused, ClientError::Broken { url: String::new(), cause: String::new() }] {
             assert!(!error.is_retryable());
             let error = error.without_effect();
@@ -145,7 +162,9 @@ mod tests {
         let shown = |what| {
             let (code, message) =
                 ("path_not_found".to_owned(), Error::not_found(what, "x").to_string());
-            let error = ClientError::Refused { status: 404, code, message, applied: Applied::No };
+            let reason = ErrorReason::parse(None, &code, &message);
+            let error =
+                ClientError::Refused { status: 404, code, reason, message, applied: Applied::No };
             error.if_unknown_route("upgrade").to_string()
         };
         assert_eq!(shown(Missing::Path), "upgrade");

@@ -9,7 +9,7 @@ use super::error::{ClientError, Result};
 use super::liveness::Attempts;
 use super::retry::Retry;
 use super::transport::{Request, Response, Transport};
-use crate::api::{Applied, ErrorCode, paths};
+use crate::api::{Applied, ErrorCode, ErrorReason, paths};
 
 /// Seconds for which the response to a generated key is kept: well beyond the end of the last retry.
 const RETENTION: &str = "120";
@@ -90,9 +90,9 @@ fn is_due_to_key(error: &ClientError, attempts: &Attempts) -> bool {
     match error {
         // A key sends even a read-only script to the leader, whose URL may be internal.
         ClientError::Unreachable { .. } => attempts.redirects > 0,
-        ClientError::Refused { code, message, applied: Applied::No, .. } => {
+        ClientError::Refused { reason, applied: Applied::No, .. } => {
             error.code() == Some(ErrorCode::IdempotencyFull)
-                || (code == "invalid" && message.starts_with("X-Kvdb-Idempotency-Ttl"))
+                || *reason == Some(ErrorReason::RetentionInvalid)
         }
         _ => false,
     }

@@ -40,7 +40,6 @@ pub use self::retry::{Retry, retry};
 pub use self::transport::{Response, parse_urls};
 pub use self::types::{Condition, Entry, ListFormat, ListOptions, ScriptMode, Value, WriteOptions};
 pub use self::watch::{Event, Watch};
-pub(crate) use transport::FROM_PROXY;
 
 /// Says why a node has no path for the cluster's version.
 fn name_older_version(error: ClientError) -> ClientError {
@@ -455,6 +454,7 @@ impl Client {
             return Err(ClientError::Refused {
                 status: StatusCode::NOT_FOUND.as_u16(),
                 code: "path_not_found".to_owned(),
+                reason: None,
                 message: "this node is of an older version, which records no failures".to_owned(),
                 applied: Applied::No,
             });

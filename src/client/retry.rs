@@ -75,7 +75,13 @@ mod tests {
                 code if code == "ok" => Ok(()),
                 code => {
                     let message = code.clone();
-                    Err(ClientError::Refused { status: 503, code, message, applied: Applied::No })
+                    Err(ClientError::Refused {
+                        status: 503,
+                        code,
+                        reason: None,
+                        message,
+                        applied: Applied::No,
+                    })
                 }
             }
         });

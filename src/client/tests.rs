@@ -132,6 +132,7 @@ async fn error_contains_the_servers_message() {
         ClientError::Refused {
             status: 503,
             code: "outcome_unknown".to_owned(),
+            reason: None,
             message: "outcome unknown: x".to_owned(),
             applied: Applied::Unknown,
         }

@@ -20,11 +20,8 @@ use serde::de::DeserializeOwned;
 
 use super::error::{ClientError, Result};
 use super::liveness::{Attempts, silence};
-use crate::api::{Applied, ErrorBody, paths};
+use crate::api::{Applied, ErrorBody, ErrorReason, paths};
 use crate::tls::{self, ClientTls};
-
-/// Ends the cause of an error whose response did not come from a node.
-pub(crate) const FROM_PROXY: &str = "from a proxy or another server";
 
 /// Maximum number of redirects in a call.
 pub(super) const REDIRECTS_MAX: usize = 5;
@@ -233,6 +230,7 @@ impl Transport {
         Err(ClientError::Refused {
             status: StatusCode::SERVICE_UNAVAILABLE.as_u16(),
             code: "no_leader".to_owned(),
+            reason: None,
             message: format!("redirected {REDIRECTS_MAX} times without finding the leader"),
             applied: Applied::No,
         })
@@ -351,7 +349,7 @@ impl Transport {
         let url = Url::parse(&base).map(|url| node(&url)).unwrap_or_default();
         let cause = "it responds neither to the request nor to a probe".to_owned();
         Err(match is_read {
-            true => ClientError::Unreachable { url, cause, tls: None },
+            true => ClientError::Unreachable { url, cause, tls: None, from_proxy: false },
             false => ClientError::Broken { url, cause },
         })
     }
@@ -408,15 +406,22 @@ impl Transport {
         let refused = |code: &str, message, applied| ClientError::Refused {
             status: status.as_u16(),
             code: code.to_owned(),
+            reason: None,
             message,
             applied,
         };
         let is_json = text(&answer.headers, CONTENT_TYPE.as_str())
             .is_some_and(|own| own.starts_with("application/json"));
         if is_json && let Ok(ErrorBody { error }) = serde_json::from_slice(&answer.body) {
-            return Err(refused(&error.code, error.message, applied.unwrap_or(Applied::Unknown)));
+            return Err(ClientError::Refused {
+                status: status.as_u16(),
+                reason: ErrorReason::parse(error.reason.as_deref(), &error.code, &error.message),
+                code: error.code,
+                message: error.message,
+                applied: applied.unwrap_or(Applied::Unknown),
+            });
         }
-        let cause = format!("{status} {FROM_PROXY}");
+        let cause = format!("{status} from a proxy or another server");
         Err(match (applied, text(&answer.headers, LOCATION.as_str())) {
             (Some(applied), _) => {
                 refused("", format!("{url}{} returned {status}", request.path_and_query), applied)
@@ -430,7 +435,9 @@ impl Transport {
             _ if status.is_server_error() && request.method != Method::GET => {
                 ClientError::Broken { url, cause }
             }
-            _ if status.is_server_error() => ClientError::Unreachable { url, cause, tls: None },
+            _ if status.is_server_error() => {
+                ClientError::Unreachable { url, cause, tls: None, from_proxy: true }
+            }
             _ if status == StatusCode::TOO_MANY_REQUESTS => {
                 refused("rate_limited", format!("{url}: {cause}"), Applied::No)
             }
@@ -472,7 +479,7 @@ fn node(url: &Url) -> String {
 fn failed(method: &Method, node: &str, error: &reqwest::Error) -> ClientError {
     let (url, cause) = (node.to_owned(), describe(error));
     if error.is_connect() || *method == Method::GET || tls::is_refused_certificate(error) {
-        return ClientError::Unreachable { url, cause, tls: tls::fault(error) };
+        return ClientError::Unreachable { url, cause, tls: tls::fault(error), from_proxy: false };
     }
     ClientError::Broken { url, cause }
 }

@@ -67,7 +67,7 @@ impl Watch {
 
     fn broken(&self, cause: &str) -> ClientError {
         let url = self.response.url().origin().ascii_serialization();
-        ClientError::Unreachable { url, cause: cause.to_owned(), tls: None }
+        ClientError::Unreachable { url, cause: cause.to_owned(), tls: None, from_proxy: false }
     }
 }
 

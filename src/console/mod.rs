@@ -149,6 +149,7 @@ fn json(body: serde_json::Value) -> Response {
 fn error(status: StatusCode, code: &str, message: &str, applied: Applied) -> Response {
     let retryable = status == StatusCode::SERVICE_UNAVAILABLE && applied == Applied::No;
     let error = ErrorDetail {
+        reason: None,
         code: code.to_owned(),
         message: message.to_owned(),
         retryable,

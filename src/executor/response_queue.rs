@@ -78,7 +78,16 @@ impl Slots {
             return false;
         }
         let may_have_run = |answer: &CallResult| {
-            !is_refusal(answer) && !matches!(answer, Err(Failure { error: Error::Invalid(_), .. }))
+            !is_refusal(answer)
+                && !matches!(
+                    answer,
+                    Err(Failure {
+                        error: Error::Invalid(_)
+                            | Error::IndexRejected { .. }
+                            | Error::InvalidQuery(_),
+                        ..
+                    })
+                )
         };
         let last = self.answers.iter().rposition(|answer| answer.iter().any(may_have_run));
         let overtaken = self.answers.iter_mut().take(last.unwrap_or(0)).flatten();

@@ -92,7 +92,7 @@ pub use jobs::{Stepped, outcome as describe_response};
 pub use leader::Leader;
 pub use live::{Encoding, Ending, LiveCall, LiveStream, RouteCheck, Update};
 pub use read::{Consistency, READ_INDEX, ReadIndex};
-pub use readiness::DISKS_FULL;
+pub use readiness::{DISKS_FULL, NoWrites};
 pub use readonly::{DryRun, ViewRun};
 pub use runner::{Next, Round, RunOn, Runner};
 pub use start::{refuse_lost_log, refuse_old_identity};

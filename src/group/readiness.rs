@@ -24,6 +24,25 @@ const STALLED_AFTER: Duration = Duration::from_secs(3);
 /// The reason why a leader with a quorum accepts no writes. Other nodes recognize it, also from older leaders.
 pub const DISKS_FULL: &str = "the disks of a majority are nearly full: free space on them";
 
+/// The reason why the cluster takes no writes.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NoWrites {
+    /// A majority lacks disk space.
+    #[error("{DISKS_FULL}")]
+    DisksFull,
+    /// There is no leader that can commit.
+    #[error("{0}")]
+    Other(String),
+}
+
+impl NoWrites {
+    /// Reads the reason from a leader's report, which has it as text in every release.
+    #[must_use]
+    pub fn of_report(text: String) -> Self {
+        if text == DISKS_FULL { NoWrites::DisksFull } else { NoWrites::Other(text) }
+    }
+}
+
 impl Group {
     /// Notes for how long this leader's entries have been waiting for a commit.
     pub(super) fn note_commits(&self) {
@@ -43,29 +62,35 @@ impl Group {
     }
 
     /// Fails with the reason if this node leads and can commit nothing.
-    pub fn check_leader(&self) -> std::result::Result<(), String> {
+    pub fn check_leader(&self) -> std::result::Result<(), NoWrites> {
         if self.0.ready_term.borrow().is_some() {
             return match self.0.executor.takes_writes() {
                 true => Ok(()),
-                false => Err(DISKS_FULL.to_owned()),
+                false => Err(NoWrites::DisksFull),
             };
         }
         let id = self.0.host.identity.node_id;
         if is_skewed(*self.0.host.skew.borrow()) {
-            return Err(format!("the clock of the leader, node {id}, is off: set it right"));
+            return Err(NoWrites::Other(format!(
+                "the clock of the leader, node {id}, is off: set it right"
+            )));
         }
         if self.damage().is_some() {
-            return Err(format!("the data of the leader, node {id}, is corrupt: it hands over"));
+            return Err(NoWrites::Other(format!(
+                "the data of the leader, node {id}, is corrupt: it hands over"
+            )));
         }
         let voters = self.0.raft.members().iter().filter(|member| member.voter).count();
         if voters < 2 || self.0.raft.quorum_age().is_some_and(|age| age < ANSWERED_LATELY) {
-            return Err(format!("node {id} leads, and has not applied the whole log yet: wait"));
+            return Err(NoWrites::Other(format!(
+                "node {id} leads, and has not applied the whole log yet: wait"
+            )));
         }
-        Err(format!(
+        Err(NoWrites::Other(format!(
             "no quorum: node {id} leads, and fewer than {} of the {voters} voters respond: start the others, or fix the \
              network between them",
             voters / 2 + 1
-        ))
+        )))
     }
 }
 

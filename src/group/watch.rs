@@ -504,7 +504,9 @@ impl Watch {
         self.judged = Instant::now();
         let judged = self.follower.judge(self.group.0.state.view(), self.group.now_ms());
         self.valid_until = judged.map_err(|failure| match failure.error {
-            Error::Unauthorized(_) | Error::Forbidden(_) => Cut::End(Reason::Revoked),
+            Error::Unauthorized(_) | Error::Forbidden(_) | Error::RoleMissing(_) => {
+                Cut::End(Reason::Revoked)
+            }
             Error::NotFound { what: Missing::Bucket, .. } => Cut::End(Reason::Deleted),
             error => Cut::Failed(error),
         })?;

@@ -177,11 +177,15 @@ impl Grant {
         if self.owner || self.roles.iter().any(|role| roles.contains(role)) {
             return Ok(());
         }
-        Err(Error::Forbidden(match Role::alternatives(roles, Role::OF_BUCKET) {
-            _ if self.roles.is_empty() => "the secret key is missing or wrong".to_owned(),
-            Some(roles) => format!("this needs the secret key, or a token with {roles}"),
-            None => "this needs the secret key: no token may do it".to_owned(),
-        }))
+        Err(match Role::alternatives(roles, Role::OF_BUCKET) {
+            _ if self.roles.is_empty() => {
+                Error::Forbidden("the secret key is missing or wrong".to_owned())
+            }
+            Some(roles) => {
+                Error::RoleMissing(format!("this needs the secret key, or a token with {roles}"))
+            }
+            None => Error::Forbidden("this needs the secret key: no token may do it".to_owned()),
+        })
     }
 }
 

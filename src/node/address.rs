@@ -21,8 +21,6 @@ use crate::peer::{HELLO, NodeId};
 const ROUNDS_MAX: u32 = 25;
 /// Time for a member to respond at its old address, if it still runs there.
 const OLD_ADDRESS_TIMEOUT: Duration = Duration::from_millis(400);
-/// The end of the error for a copy of a running member.
-const IS_A_COPY: &str = "this data directory is a copy of its own: start a new node on an empty directory, with a new id";
 
 /// The state of announcing new addresses.
 #[derive(Default)]
@@ -98,7 +96,7 @@ async fn tell(node: &Node, hello: &Hello, join: &[String]) -> Result<()> {
     if let Some(why) = answers
         .iter()
         .filter_map(|answer| answer.as_ref().err())
-        .find(|why| why.to_string().ends_with(IS_A_COPY))
+        .find(|why| matches!(why, Error::CopiedNode(_)))
     {
         node.0.host.fail(&why.to_string());
         return Err(why.clone());
@@ -134,8 +132,8 @@ pub(super) async fn note_move(node: &Node, hello: Hello) -> Result<()> {
         tokio::time::timeout(node.group().raft().with_distance(OLD_ADDRESS_TIMEOUT), old).await
         && peer(live) == recorded
     {
-        return Err(Error::Conflict(format!(
-            "node {id} is still running at {}, and {IS_A_COPY}",
+        return Err(Error::CopiedNode(format!(
+            "node {id} is still running at {}, and ",
             recorded.peer_addr
         )));
     }

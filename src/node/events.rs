@@ -47,7 +47,7 @@ impl Events {
     }
 
     fn log_quorum(&mut self, node: &Node) {
-        let Err(why) = node.check_writes() else {
+        let Err(why) = node.check_writes().map_err(|why| why.to_string()) else {
             self.has_worked = true;
             self.lost_at = None;
             if std::mem::take(&mut self.is_lost) {

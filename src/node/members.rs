@@ -63,7 +63,11 @@ impl Node {
             version: Some(env!("CARGO_PKG_VERSION").to_owned()),
             last_log_index: Some(self.group().raft().status().last_log_index),
             leads: Some(leads),
-            commits_nothing: self.check_commits().err().filter(|_| leads),
+            commits_nothing: self
+                .check_commits()
+                .err()
+                .filter(|_| leads)
+                .map(|why| why.to_string()),
             sync_ms: self.group().raft().sync_time().map(millis),
             disk_free: space.map(|space| space.free),
             disk_size: space.map(|space| space.size),

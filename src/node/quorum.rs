@@ -7,15 +7,17 @@
 
 use super::Node;
 use super::members::{Answer, SILENCE_MAX};
-use crate::group::Leader;
+use crate::group::{Leader, NoWrites};
 use crate::mutant::{self, Mutant};
 use crate::peer::NodeId;
 
 impl Node {
     /// Fails with the reason if nothing can be written, as far as this node knows.
-    pub fn check_writes(&self) -> std::result::Result<(), String> {
+    pub fn check_writes(&self) -> std::result::Result<(), NoWrites> {
         if self.group().is_removed() {
-            return Err("this node was removed from its cluster: use the members".to_owned());
+            return Err(NoWrites::Other(
+                "this node was removed from its cluster: use the members".to_owned(),
+            ));
         }
         match self.group().leader() {
             Leader::ThisNode => self.check_commits(),
@@ -23,20 +25,20 @@ impl Node {
             Leader::Unknown if self.group().raft().members().is_empty() => {
                 let tasks = self.group().progress().into_iter();
                 let tasks: String = tasks.map(|task| format!(" ({task})")).collect();
-                Err(format!(
+                Err(NoWrites::Other(format!(
                     "this node has not received the cluster's data yet{tasks}: wait, or use another node"
-                ))
+                )))
             }
             Leader::Unknown => {
                 let why = "no quorum: no node leads, because fewer than a majority of the voters \
                     reach each other, or an election is in progress";
-                Err(why.to_owned())
+                Err(NoWrites::Other(why.to_owned()))
             }
         }
     }
 
     /// Fails with the reason if this node leads and its entries do not commit.
-    pub(super) fn check_commits(&self) -> std::result::Result<(), String> {
+    pub(super) fn check_commits(&self) -> std::result::Result<(), NoWrites> {
         self.group().check_leader()?;
         if mutant::is(Mutant::ProbeIgnoresCommits) {
             return Ok(());
@@ -48,31 +50,35 @@ impl Node {
         if let Some(id) = reverted.first()
             && voters.iter().filter(|voter| counts(voter.id)).count() <= voters.len() / 2
         {
-            return Err(format!(
+            return Err(NoWrites::Other(format!(
                 "no quorum: node {id} has lost log entries: start the other voters, then replace it"
-            ));
+            )));
         }
         match self.group().is_stalled() {
-            true => {
-                Err("no quorum: entries do not commit: check the voters' disks and logs".to_owned())
-            }
+            true => Err(NoWrites::Other(
+                "no quorum: entries do not commit: check the voters' disks and logs".to_owned(),
+            )),
             false => Ok(()),
         }
     }
 
-    fn check_other_leader(&self, id: NodeId) -> std::result::Result<(), String> {
+    fn check_other_leader(&self, id: NodeId) -> std::result::Result<(), NoWrites> {
         let Some(answer) = self.answer_of(id).filter(Answer::is_recent) else {
-            return Err(format!(
+            return Err(NoWrites::Other(format!(
                 "no quorum: the leader, node {id}, is silent, and no other can be elected: start the silent nodes, or \
                  mend the network between them"
-            ));
+            )));
         };
         match answer.about.leads {
-            Some(true) => answer.about.commits_nothing.map_or(Ok(()), Err),
-            Some(false) => Err(format!("no quorum: election in progress, of node {id} or another")),
+            Some(true) => answer.about.commits_nothing.map(NoWrites::of_report).map_or(Ok(()), Err),
+            Some(false) => Err(NoWrites::Other(format!(
+                "no quorum: election in progress, of node {id} or another"
+            ))),
             // A leader of version 0.1 says nothing. It answers a read only if it has a quorum.
             None if self.group().state_age() <= SILENCE_MAX => Ok(()),
-            None => Err(format!("no quorum: the leader, node {id}, answers no reads")),
+            None => {
+                Err(NoWrites::Other(format!("no quorum: the leader, node {id}, answers no reads")))
+            }
         }
     }
 }

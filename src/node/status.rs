@@ -34,7 +34,7 @@ impl Node {
             snapshot_index: status.snapshot_index,
             purged_index: status.purged_index,
             has_quorum: Some(writes.is_ok()),
-            no_quorum_reason: writes.err(),
+            no_quorum_reason: writes.err().map(|why| why.to_string()),
             health: Some(self.health()),
             failed_jobs: status.leader.and_then(|id| self.report_of(id)?.failed_jobs),
             backup: self.backup(),

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::error::{Error, Missing};
+use crate::error::{Error, IS_A_COPY, Missing};
 
 /// An error as one node sends it to another: errors on which the caller acts keep their kind, the others
 /// become text.
@@ -25,7 +25,8 @@ impl From<Error> for WireError {
             Error::NotLeader { leader } => WireError::NotLeader(leader),
             Error::NoLeader(text) => WireError::NoLeader(text),
             Error::Unauthorized(text) => WireError::Unauthorized(text),
-            Error::Forbidden(text) => WireError::Forbidden(text),
+            Error::CopiedNode(_) => WireError::Conflict(error.to_string()),
+            Error::Forbidden(text) | Error::RoleMissing(text) => WireError::Forbidden(text),
             Error::NotFound { what: Missing::Bucket, name } => WireError::NoBucket(name),
             Error::Conflict(text) => WireError::Conflict(text),
             Error::Overloaded(text) => WireError::Overloaded(text),
@@ -42,7 +43,11 @@ impl From<WireError> for Error {
             WireError::Unauthorized(text) => Error::Unauthorized(text),
             WireError::Forbidden(text) => Error::Forbidden(text),
             WireError::NoBucket(name) => Error::not_found(Missing::Bucket, name),
-            WireError::Conflict(text) => Error::Conflict(text),
+            // Released nodes could not decode another variant.
+            WireError::Conflict(text) => match text.strip_suffix(IS_A_COPY) {
+                Some(member) => Error::CopiedNode(member.to_owned()),
+                None => Error::Conflict(text),
+            },
             WireError::Overloaded(text) => Error::Overloaded(text),
         }
     }

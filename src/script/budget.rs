@@ -277,6 +277,7 @@ impl Budget {
             Ok(value) => Ok(Ok(value)),
             Err(
                 error @ (Error::Invalid(_)
+                | Error::IndexRejected { .. }
                 | Error::Forbidden(_)
                 | Error::PreconditionFailed(_)
                 | Error::Conflict(_)

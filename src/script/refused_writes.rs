@@ -8,7 +8,7 @@ use std::fmt;
 use mlua::Lua;
 
 use super::stack;
-use crate::error::{DUPLICATE, Error};
+use crate::error::Error;
 use crate::kv::{Answer, REFUSED_WRITES};
 
 /// Maximum number of writes that are described. Others are only counted.
@@ -23,6 +23,8 @@ pub struct RefusedWrites {
     pub first: Vec<String>,
     /// The number of them that a unique index has rejected.
     pub duplicates: u64,
+    /// The positions of those in `first`.
+    pub described_duplicates: Vec<usize>,
 }
 
 impl RefusedWrites {
@@ -33,8 +35,10 @@ impl RefusedWrites {
             return;
         }
         self.count += 1;
-        self.duplicates += u64::from(matches!(error, Error::Duplicate { .. }));
+        let is_duplicate = matches!(error, Error::Duplicate { .. });
+        self.duplicates += u64::from(is_duplicate);
         if self.first.len() < DESCRIBED_MAX {
+            self.described_duplicates.extend(is_duplicate.then_some(self.first.len()));
             let place = stack::script_line(lua).map(|place| format!("{place}: "));
             self.first.push(format!("{}`kvdb.{function}`: {error}", place.unwrap_or_default()));
         }
@@ -46,7 +50,7 @@ impl RefusedWrites {
             return;
         }
         (self.count, self.duplicates) = (self.count - 1, self.duplicates - 1);
-        if let Some(last) = self.first.iter().rposition(|write| write.contains(DUPLICATE)) {
+        if let Some(last) = self.described_duplicates.pop() {
             self.first.remove(last);
         }
     }

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use super::problem::Location;
 use crate::api::jobs::{JobInfo, State};
 use crate::api::logs::one_line;
 use crate::api::time::show;
 use crate::cli::terminal::io::note;
 use crate::client::{Client, ClientError, JobQuery};
+use crate::script::Location;
 
 /// Maximum queues that are explained.
 const QUEUES_MAX: usize = 10;

@@ -8,6 +8,7 @@ use annotate_snippets::{AnnotationKind, Level, Renderer, Snippet};
 
 use super::folder::{Local, shown};
 use crate::api::logs::one_line;
+use crate::script::Location;
 
 /// A mistake, or the failure of a call.
 #[derive(Clone, Debug, PartialEq)]
@@ -23,26 +24,6 @@ struct Place {
     path: String,
     source: String,
     span: Range<usize>,
-}
-
-/// The place that the error of a script names.
-pub(super) struct Location<'m> {
-    pub(super) script: &'m str,
-    pub(super) line: usize,
-    /// The error, without the place if it begins with that.
-    pub(super) text: &'m str,
-}
-
-impl<'m> Location<'m> {
-    pub(super) fn of(message: &'m str) -> Option<Self> {
-        let (before, rest) =
-            message.rsplit_once(", reached in script `").or(message.split_once("script `"))?;
-        let (script, rest) = rest.split_once("` line ")?;
-        let (line, text) =
-            rest.split_at(rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len()));
-        let text = if before.is_empty() { text.trim_start_matches(": ") } else { message };
-        Some(Location { script, line: line.parse().ok()?, text })
-    }
 }
 
 impl Problem {

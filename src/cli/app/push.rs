@@ -11,8 +11,8 @@ use super::check;
 use super::folder::{CONFIG, Folder, Local, about, shown};
 use super::jobs::note_standstill;
 use super::upload::Upload;
-use crate::api::ScriptInfo;
 use crate::api::app::{AppInfo, AppPush, MESSAGE_BYTES_MAX};
+use crate::api::{ErrorReason, ScriptInfo};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{StatusLine, confirm, note, print_lines};
 use crate::cli::terminal::key_encoding::bucket_name;
@@ -57,7 +57,7 @@ impl Push {
         check::fail_on(&check::errors(&folder)?)?;
         let stored = client.app(&self.bucket).await.map_err(|error| match error {
             // More roles may read an app than push one.
-            ClientError::Refused { status: 403, message, .. } if message.contains("token with") => {
+            ClientError::Refused { reason: Some(ErrorReason::RoleMissing), .. } => {
                 CliError::Other("a push needs the secret key, or a token with `deploy`".to_owned())
             }
             other => other.into(),

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::access::{KeyFile, Result, mebibytes};
+use crate::api::ErrorReason;
 use crate::api::time::{show, show_exactly};
 use crate::backup::{PartStream, Source, Writer};
 use crate::cli::terminal::error::CliError;
@@ -136,11 +137,11 @@ impl Remote {
 
     fn failed(&self, error: ClientError) -> Error {
         self.has_failed.store(true, Ordering::Relaxed);
-        let text = CliError::from(error).to_string();
-        // A node with damaged data responds with the same code, so only the message identifies an election.
-        match text.strip_prefix("no leader: ") {
-            Some(why) => Error::NoLeader(why.to_owned()),
-            None => Error::Io(text),
+        let (reason, text) = (error.reason(), CliError::from(error).to_string());
+        match reason {
+            // The error adds these words again.
+            Some(ErrorReason::Election) => Error::NoLeader(text.replacen("no leader: ", "", 1)),
+            _ => Error::Io(text),
         }
     }
 

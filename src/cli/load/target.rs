@@ -6,11 +6,11 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 
 use super::rows::{Expiry, Row, excerpt};
-use crate::api::KeyValue;
+use crate::api::{ErrorReason, KeyValue};
 use crate::cli::terminal::error::CliError;
 use crate::client::retry;
 use crate::client::{Client, ClientError, Entry};
-use crate::kv::{Results, index};
+use crate::kv::Results;
 
 type Result<T> = std::result::Result<T, CliError>;
 
@@ -158,10 +158,9 @@ fn status(failure: &CliError) -> Option<u16> {
 
 /// Returns true if an index has rejected a row, or the rows have too many entries for one transaction.
 fn depends_on_rows(failure: &CliError) -> bool {
-    let CliError::Client(ClientError::Refused { code, message, .. }) = failure else {
+    let CliError::Client(ClientError::Refused { code, reason, .. }) = failure else {
         return false;
     };
     ["duplicate", "script_limit"].contains(&code.as_str())
-        || message.starts_with(index::REJECTED)
-        || message.starts_with("the writes of a transaction")
+        || matches!(reason, Some(ErrorReason::IndexRejected | ErrorReason::TransactionTooLarge))
 }

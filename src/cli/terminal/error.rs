@@ -2,9 +2,8 @@
 
 use std::fmt;
 
-use crate::api::Applied;
+use crate::api::{Applied, ErrorReason};
 use crate::client::ClientError;
-use crate::client::FROM_PROXY;
 use crate::error::Error;
 use crate::tls::Fault;
 
@@ -107,7 +106,7 @@ fn advice(error: &ClientError) -> &'static str {
             }
             Fault::Other => "",
         },
-        ClientError::Unreachable { cause, .. } if cause.ends_with(FROM_PROXY) => {
+        ClientError::Unreachable { from_proxy: true, .. } => {
             "Check that the proxy can reach a node"
         }
         ClientError::Unreachable { tls: None, .. } => {
@@ -116,7 +115,7 @@ fn advice(error: &ClientError) -> &'static str {
         _ if error.applied() == Some(Applied::Unknown) => UNKNOWN,
         _ if error.is_retryable() => "Nothing was done: try again in a moment, or at another node",
         // The message names the role that is missing.
-        ClientError::Refused { status: 403, message, .. } if message.contains("token with `") => "",
+        ClientError::Refused { reason: Some(ErrorReason::RoleMissing), .. } => "",
         ClientError::Refused { code, .. } => match code.as_str() {
             "bucket_not_found" => "Create it with `kvdb bucket create --id NAME`",
             "script_not_found" => "Upload it with `kvdb script put BUCKET NAME FILE`",
@@ -146,6 +145,7 @@ mod tests {
             CliError::Client(ClientError::Refused {
                 status: 0,
                 code: code.to_owned(),
+                reason: None,
                 message: String::new(),
                 applied: Applied::No,
             })
@@ -155,11 +155,13 @@ mod tests {
         assert_eq!(refused("outcome_unknown").code(), 4);
         assert_eq!(CliError::Usage(String::new()).code(), 2);
         let (url, cause) = ("http://a".to_owned(), "refused".to_owned());
-        let unreachable = CliError::Client(ClientError::Unreachable { url, cause, tls: None });
+        let unreachable =
+            CliError::Client(ClientError::Unreachable { url, cause, tls: None, from_proxy: false });
         assert_eq!(unreachable.code(), 3);
         assert!(unreachable.to_string().contains("kvdb start --data DIR"));
         let (url, cause, tls) = ("https://a".to_owned(), String::new(), Some(Fault::UnknownCa));
-        let untrusted = CliError::Client(ClientError::Unreachable { url, cause, tls });
+        let untrusted =
+            CliError::Client(ClientError::Unreachable { url, cause, tls, from_proxy: false });
         assert!(untrusted.to_string().contains("--ca FILE"));
     }
 }

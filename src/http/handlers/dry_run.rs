@@ -171,7 +171,11 @@ mod tests {
             reads: vec![text("a"), Bytes::from_static(b"\xff")],
             writes: vec![(text("b"), Some(text("9007199254740993"))), (text("c"), None)],
             log: vec!["x \"y\"".to_owned()],
-            refused_writes: RefusedWrites { count: 1, first: vec!["no".to_owned()], duplicates: 0 },
+            refused_writes: RefusedWrites {
+                count: 1,
+                first: vec!["no".to_owned()],
+                ..RefusedWrites::default()
+            },
             cost: script::Cost { fuel: 3, memory_bytes: 5 },
             took: Duration::from_micros(11),
         };

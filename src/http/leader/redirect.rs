@@ -76,13 +76,7 @@ pub(crate) fn redeem_ticket(server: &ServerState, head: &RequestHead) -> Result<
     let Some(ticket) = &head.ticket else { return Ok(()) };
     let path_and_query = head.path_and_query();
     let principal = server.node.take_ticket(&ticket.nonce, head.method.as_str(), &path_and_query);
-    let principal = principal.ok_or_else(|| {
-        Error::Unauthorized(
-            "the ticket was used, is too old or belongs to another request: call again without \
-             `kvdb_ticket`"
-                .to_owned(),
-        )
-    })?;
+    let principal = principal.ok_or(Error::InvalidTicket)?;
     head.principal.get_or_init(|| principal);
     Ok(())
 }

@@ -50,9 +50,7 @@ pub(crate) fn read_retention(head: &RequestHead, max: u64) -> Result<Option<u64>
     let seconds = digits.and_then(|text| text.parse().ok());
     match seconds.filter(|seconds| (1..=max).contains(seconds) && values.next().is_none()) {
         Some(seconds) => Ok(Some(seconds)),
-        None => Err(Error::invalid(format!(
-            "X-Kvdb-Idempotency-Ttl is one number of seconds, from 1 to {max} (--idempotency-seconds)"
-        ))),
+        None => Err(Error::InvalidRetention(max)),
     }
 }
 

@@ -6,7 +6,7 @@ use http::{HeaderValue, StatusCode};
 
 use super::format::Format;
 use super::{JSON, TEXT, respond, set_revision, to_json, with_applied};
-use crate::api::{Applied, ErrorBody, ErrorCode, ErrorDetail};
+use crate::api::{Applied, ErrorBody, ErrorCode, ErrorDetail, ErrorReason};
 use crate::error::{Error, Failure};
 use crate::http::request::head::{HEAD_BYTES_MAX, RequestHead};
 
@@ -76,7 +76,8 @@ pub(crate) fn describe_error(error: &Error, code: ErrorCode) -> ErrorDetail {
         _ => None,
     };
     let (retryable, applied) = (code.is_retryable(), code.applied());
-    ErrorDetail { code: code.as_str().to_owned(), message, retryable, applied, traceback }
+    let reason = ErrorReason::of(error).map(|reason| reason.as_str().to_owned());
+    ErrorDetail { code: code.as_str().to_owned(), message, retryable, applied, traceback, reason }
 }
 
 fn answer_error(head: &RequestHead, error: &Error, code: ErrorCode) -> Response {

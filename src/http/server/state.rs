@@ -102,10 +102,12 @@ impl ServerState {
         if token.grant(&Policy::default()).roles.iter().any(|role| head.roles.contains(role)) {
             return Ok(true);
         }
-        Err(Error::Forbidden(match Role::alternatives(head.roles, Role::OF_CLUSTER) {
-            Some(roles) => format!("this needs the admin key, or a cluster token with {roles}"),
-            None => "this needs the admin key: no token may do it".to_owned(),
-        }))
+        Err(match Role::alternatives(head.roles, Role::OF_CLUSTER) {
+            Some(roles) => Error::RoleMissing(format!(
+                "this needs the admin key, or a cluster token with {roles}"
+            )),
+            None => Error::Forbidden("this needs the admin key: no token may do it".to_owned()),
+        })
     }
 
     /// Fails unless [`Self::is_operator`] is true.

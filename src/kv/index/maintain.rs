@@ -15,14 +15,10 @@ use crate::kv::keyspace::{Row, Table, prefix_end};
 use crate::kv::record::Record;
 use crate::mutant::{self, Mutant};
 
-/// The beginning of the message of a write that an index rejects, unless it is a duplicate.
-pub const REJECTED: &str = "rejected by index `";
-
 /// Returns true for the error of a write that an index has rejected.
 #[must_use]
 pub fn is_rejection(error: &Error) -> bool {
-    matches!(error, Error::Duplicate { .. })
-        || matches!(error, Error::Invalid(why) if why.starts_with(REJECTED))
+    matches!(error, Error::Duplicate { .. } | Error::IndexRejected { .. })
 }
 
 /// The reason why an index cannot take a record.
@@ -38,7 +34,7 @@ impl Rejection {
             Rejection::Duplicate(other) => {
                 Error::Duplicate { index: index.name.clone(), other, names_other: false }
             }
-            Rejection::Other(why) => Error::invalid(format!("{REJECTED}{}`: {why}", index.name)),
+            Rejection::Other(why) => Error::IndexRejected { index: index.name.clone(), why },
         }
     }
 

@@ -131,7 +131,7 @@ impl Reader {
             let cursor = BASE64_URL_SAFE_NO_PAD.decode(&paging.cursor).unwrap_or_default();
             // A suffix can only narrow the range, whatever its bytes are.
             range.begin_after(cursor.strip_prefix(&page.signature).ok_or_else(|| {
-                Error::invalid("`cursor` is not from this query: keep the values and the direction, or start again without it")
+                Error::InvalidQuery("`cursor` is not from this query: keep the values and the direction, or start again without it".to_owned())
             })?);
         }
         let mut skip = paging.skip;
@@ -270,7 +270,7 @@ fn search(value: &Scalar<'_>) -> Result<Vec<Vec<u8>>> {
     words.sort_unstable();
     words.dedup();
     if words.len() > QUERY_WORDS_MAX {
-        return Err(Error::invalid(format!("a search is limited to {QUERY_WORDS_MAX} words")));
+        return Err(Error::InvalidQuery(format!("a search is limited to {QUERY_WORDS_MAX} words")));
     }
     Ok(words.iter().map(|word| entries::encode_word(word)).collect())
 }

@@ -36,7 +36,7 @@ use super::name::ScriptName;
 use super::policy::Policy;
 use super::record::Script;
 use super::store::{self, SharedView};
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, TRANSACTION_WRITES};
 use crate::mutant::{self, Mutant};
 use crate::{encoding, version};
 
@@ -345,11 +345,11 @@ impl Transaction {
         self.write_bytes += bytes;
         if self.write_bytes > TRANSACTION_BYTES_MAX {
             let max = TRANSACTION_BYTES_MAX as u64;
-            return Err(Error::TooLarge { limit: "the writes of a transaction", max });
+            return Err(Error::TooLarge { limit: TRANSACTION_WRITES, max });
         }
         if old.is_none() && self.writes.len() > TRANSACTION_WRITES_MAX {
             let max = format!("{TRANSACTION_WRITES_MAX} rows");
-            return Err(Error::ScriptLimit { limit: "the writes of a transaction", max });
+            return Err(Error::ScriptLimit { limit: TRANSACTION_WRITES, max });
         }
         Ok(())
     }

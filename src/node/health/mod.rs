@@ -30,7 +30,7 @@ impl Node {
     pub async fn check_stop(&self, id: NodeId) -> Result<()> {
         let rejected = |why| Error::Conflict(format!("do not stop node {id}: {why}"));
         self.group().raft().member(id)?;
-        self.check_writes().map_err(rejected)?;
+        self.check_writes().map_err(|why| rejected(why.to_string()))?;
         let stored = self.group().raft().probe_voters(id).await.map_err(|error| match error {
             Error::Unknown(why) => rejected(why),
             error => error,

@@ -2,7 +2,7 @@
 
 use super::verdict::{Facts, KINDS, Member};
 use crate::api::{BackupStatus, DataState};
-use crate::group::DISKS_FULL;
+use crate::group::{DISKS_FULL, NoWrites};
 
 type Trouble = fn(&mut Member);
 
@@ -83,7 +83,7 @@ fn the_only_link_between_two_voters_must_remain() {
 #[test]
 fn full_disks_are_no_loss_of_quorum() {
     for (why, kind) in [(DISKS_FULL, "disks_full"), ("no quorum: …", "no_quorum")] {
-        let facts = Facts { writes: Err(why.to_owned()), ..cluster(3) };
+        let facts = Facts { writes: Err(NoWrites::of_report(why.to_owned())), ..cluster(3) };
         assert_eq!(summary(&facts), (format!("unavailable {kind}"), 0, vec![]));
     }
 }

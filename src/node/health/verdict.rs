@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use crate::api::{BackupStatus, DataState, Health, HealthReason};
-use crate::group::DISKS_FULL;
+use crate::group::NoWrites;
 use crate::node::peer_messages::About;
 use crate::peer::NodeId;
 use crate::raft::LAG_MAX;
@@ -180,7 +180,7 @@ impl Member {
 pub(super) struct Facts {
     pub(super) members: Vec<Member>,
     /// The reason why writes fail, if they do.
-    pub(super) writes: Result<(), String>,
+    pub(super) writes: Result<(), NoWrites>,
     pub(super) backup: Option<BackupStatus>,
     pub(super) now_seconds: u64,
 }
@@ -209,7 +209,7 @@ impl Facts {
 
     /// Fails with the reasons unless writes would continue without a member.
     pub(super) fn check_stop(&self, id: NodeId) -> Result<(), String> {
-        self.writes.clone()?;
+        self.writes.clone().map_err(|why| why.to_string())?;
         let problems = self.problems();
         if self.leaders(&problems, Some(id)).next().is_some() {
             return Ok(());
@@ -274,8 +274,8 @@ impl Facts {
         let writes = self.writes.clone().err().map(|why| {
             of_cluster(
                 Effect::StopsWrites,
-                if why == DISKS_FULL { "disks_full" } else { "no_quorum" },
-                why,
+                if why == NoWrites::DisksFull { "disks_full" } else { "no_quorum" },
+                why.to_string(),
             )
         });
         let backup = self.backup.as_ref().and_then(backup_problem);

@@ -218,11 +218,7 @@ impl Call<'_> {
         let result = read(&self.reader, &mut self.host.session()?.txn);
         match result {
             // Cursors and search texts come from clients.
-            Err(Error::Invalid(why))
-                if why.starts_with("`cursor`") || why.starts_with("a search") =>
-            {
-                Err(self.host.budget.fail(Error::Invalid(why)))
-            }
+            Err(error @ Error::InvalidQuery(_)) => Err(self.host.budget.fail(error)),
             result => self.host.or_raise(self.lua, self.method, result),
         }
     }
