@@ -181,9 +181,16 @@ pub enum Error {
     },
     /// The `Idempotency-Key` was used for another request, or by another caller.
     #[error(
-        "the Idempotency-Key was used for another request or by another caller: choose a new one"
+        "the Idempotency-Key was used for another request or by another caller, and that request was applied: to get its \
+         response, repeat it unchanged and with the original credential. Only a new operation needs a new key"
     )]
     IdempotencyMismatch,
+    /// The same, where only headers differ that the script has read.
+    #[error(
+        "a request with this Idempotency-Key was already applied, with other values in headers that its script reads: \
+         repeat those values to get its response. Another key would apply it twice"
+    )]
+    IdempotencyHeaders,
     /// The bucket, or the directory, has as many recorded answers as it may.
     #[error(
         "the idempotency records of {owner} have reached {option} {max}: retry after some have expired, shorten their \
@@ -221,9 +228,6 @@ pub enum Error {
         /// True if it exceeded a limit.
         is_limit: bool,
     },
-    /// The call must run again once a password is hashed. It never reaches a client.
-    #[error("the call waits for a password hash")]
-    NeedsHash,
     /// A bounded queue is full. Nothing was done.
     #[error("overloaded: {0}")]
     Overloaded(String),

@@ -203,7 +203,9 @@ impl ErrorCode {
             Error::TooLarge { .. } | Error::Oversized(_) | Error::Quota { .. } => {
                 ErrorCode::TooLarge
             }
-            Error::IdempotencyMismatch => ErrorCode::IdempotencyMismatch,
+            Error::IdempotencyMismatch | Error::IdempotencyHeaders => {
+                ErrorCode::IdempotencyMismatch
+            }
             Error::IdempotencyFull { .. } => ErrorCode::IdempotencyFull,
             Error::Script { .. } | Error::App { is_limit: false, .. } => ErrorCode::ScriptError,
             Error::ScriptLimit { .. } | Error::App { is_limit: true, .. } => ErrorCode::ScriptLimit,
@@ -219,7 +221,7 @@ impl ErrorCode {
             Error::Behind { .. } => ErrorCode::Behind,
             Error::Unknown(_) => ErrorCode::OutcomeUnknown,
             Error::Corrupt { .. } => ErrorCode::Corrupt,
-            Error::Io(_) | Error::Internal(_) | Error::NeedsHash => ErrorCode::Internal,
+            Error::Io(_) | Error::Internal(_) => ErrorCode::Internal,
         }
     }
 

@@ -9,6 +9,8 @@ use crate::error::{Error, Missing, TRANSACTION_WRITES};
 pub enum ErrorReason {
     /// The cluster has no leader, as opposed to a problem of the responding node.
     Election,
+    /// A retry differs from the applied request only in headers that the script has read.
+    HeadersDiffer,
     /// An index rejects a record.
     IndexRejected,
     /// `X-Kvdb-Idempotency-Ttl` is invalid.
@@ -27,6 +29,7 @@ pub enum ErrorReason {
 /// Their clients match these phrases too, so the messages must keep them.
 const REASONS: &[(ErrorReason, &str, ErrorCode, &[&str])] = &[
     (ErrorReason::Election, "election", ErrorCode::NoLeader, &["no leader: "]),
+    (ErrorReason::HeadersDiffer, "headers_differ", ErrorCode::IdempotencyMismatch, &[]),
     (ErrorReason::IndexRejected, "index_rejected", ErrorCode::Invalid, &["rejected by index `"]),
     (
         ErrorReason::RetentionInvalid,
@@ -64,6 +67,7 @@ impl ErrorReason {
     pub fn of(error: &Error) -> Option<Self> {
         Some(match error {
             Error::NoLeader(_) => Self::Election,
+            Error::IdempotencyHeaders => Self::HeadersDiffer,
             Error::IndexRejected { .. } => Self::IndexRejected,
             Error::InvalidRetention(_) => Self::RetentionInvalid,
             Error::RoleMissing(_) => Self::RoleMissing,

@@ -10,6 +10,7 @@
 use std::collections::VecDeque;
 
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 
 use super::QUEUE_REQUESTS_MAX;
 use super::request::{BucketRequest, QueuedRequest, Unconfirmed};
@@ -70,6 +71,8 @@ struct InFlight {
     answer: CallResult,
     /// Requests that read this command's writes and wrote nothing. They are answered after it.
     readers: Vec<(QueuedRequest, CallResult)>,
+    /// Notified once it is applied, and dropped if it is lost.
+    observers: Vec<oneshot::Sender<()>>,
 }
 
 /// The next step for a queue, after an outcome or a turn.
@@ -131,7 +134,7 @@ impl BucketQueue {
         }
         if inner.waiting.len() >= QUEUE_REQUESTS_MAX {
             let (closed, open): (VecDeque<_>, _) =
-                inner.waiting.drain(..).partition(|queued| queued.reply.is_closed());
+                inner.waiting.drain(..).partition(QueuedRequest::is_abandoned);
             inner.waiting = open;
             closed.into_iter().for_each(QueuedRequest::refuse_not_leader);
         }
@@ -181,7 +184,7 @@ impl BucketQueue {
         }
         let mut queued = loop {
             let Some(queued) = inner.waiting.pop_front() else { return Taken::Nothing };
-            if queued.reply.may_begin() {
+            if queued.reply.may_begin() || queued.has_fetched() {
                 break queued;
             }
             // It has done nothing yet. Its client has gone, has no room, or was refused an earlier call.
@@ -236,7 +239,14 @@ impl BucketQueue {
         }
         inner.overlay = overlay;
         inner.in_flight_bytes += bytes;
-        inner.in_flight.push_back(InFlight { id, bytes, queued, answer, readers: Vec::new() });
+        inner.in_flight.push_back(InFlight {
+            id,
+            bytes,
+            queued,
+            answer,
+            readers: Vec::new(),
+            observers: Vec::new(),
+        });
         Some(())
     }
 
@@ -273,6 +283,18 @@ impl BucketQueue {
         if !inner.blocked {
             inner.overlay = overlay;
         }
+    }
+
+    /// Resolves once all commands that the last run has seen are applied, and fails if one is lost. Call it within the turn.
+    pub(super) fn committed(&self) -> oneshot::Receiver<()> {
+        let (observer, committed) = oneshot::channel();
+        let Inner { blocked, in_flight, .. } = &mut *self.inner.lock();
+        match in_flight.back_mut() {
+            _ if *blocked => {}
+            Some(last) => last.observers.push(observer),
+            None => _ = observer.send(()),
+        }
+        committed
     }
 
     /// Ends a turn.
@@ -320,6 +342,7 @@ impl BucketQueue {
         match outcome {
             ProposalOutcome::Applied { revision } => {
                 let term = id.term;
+                command.observers.into_iter().for_each(|observer| _ = observer.send(()));
                 command.queued.answer(at_revision(command.answer, revision));
                 for (queued, answer) in command.readers {
                     confirm(Unconfirmed { term, queued, answer });

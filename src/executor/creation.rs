@@ -57,6 +57,7 @@ impl RequestRunner<'_> {
         if let Some(idempotency_key) = &queued.idempotency_key
             && let Some(answer) =
                 recorded_answer(txn, idempotency_key, &self.executor.settings.idempotency)?
+                    .replay()?
         {
             return Ok(Created::Earlier(answer));
         }

@@ -360,11 +360,7 @@ impl Executor {
         reply: Reply,
         _admitted: Admitted,
     ) -> QueuedRequest {
-        if let BucketRequest::Run(call, _) = &mut request {
-            call.entropy = script::Entropy(self.clock.bytes());
-            // A call of a batch that ran again would lose its place.
-            call.passwords = matches!(reply, Reply::Single(_)).then(Vec::new);
-        } else if let BucketRequest::MigrateKey(call, _) = &mut request {
+        if let BucketRequest::Run(call, _) | BucketRequest::MigrateKey(call, _) = &mut request {
             call.entropy = script::Entropy(self.clock.bytes());
         } else if let BucketRequest::Step(step) = &mut request
             && let Action::Fire(call, _) = &mut step.action

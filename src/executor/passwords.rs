@@ -161,8 +161,7 @@ pub(super) fn start(executor: &Arc<Executor>) -> Result<()> {
 
 fn work(executor: &Executor, next: fn(&Passwords) -> Option<(BucketId, Waiting)>) {
     while let Some((bucket, Waiting { mut queued, input, since })) = next(&executor.passwords) {
-        let is_late =
-            queued.reply.is_closed() || (!queued.is_resumed() && since.elapsed() > WAIT_MAX);
+        let is_late = queued.is_abandoned() || (!queued.is_resumed() && since.elapsed() > WAIT_MAX);
         match if is_late {
             Err(overloaded())
         } else {
@@ -181,7 +180,7 @@ fn compute(queued: &mut QueuedRequest, input: Option<PasswordInput>, cost: HashC
         .iter_mut()
         .try_for_each(|key| key.harden(|bytes, salt| cost.slow_hash(bytes, salt)))?;
     if let (BucketRequest::Run(call, _), Some(input)) = (&mut queued.request, input) {
-        call.passwords.get_or_insert_default().push(input.compute(cost)?);
+        call.passwords.push(input.compute(cost)?);
     }
     Ok(())
 }

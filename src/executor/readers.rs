@@ -90,8 +90,7 @@ impl Readers {
         mut txn: Transaction,
         logs: bool,
     ) -> Result<(Report, Duration)> {
-        // Reruns must yield to direct calls, and a dry run has writes.
-        if call.call.rerun.is_none() && txn.is_readonly() && !txn.is_traced() {
+        if call.call.kind.may_run_inline() {
             match inline::attempt(&self.limits, &call, txn) {
                 Attempt::Done(report, took) => {
                     self.record(&call, &report, took, logs);
@@ -202,7 +201,7 @@ impl Readers {
 
 impl QueuedRead {
     fn is_rerun(&self) -> bool {
-        self.call.call.rerun.is_some()
+        self.call.call.kind.is_live_rerun()
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use super::Admitted;
 use super::diagnostics::trace::{Stage, Trace};
@@ -15,7 +15,7 @@ use crate::kv::{
     BucketName, Command, Counts, Credential, HostName, IdempotencyKey, NamedToken, Operation,
     PolicyPatch, jobs,
 };
-use crate::script::{Fetch, PasswordInput, ScriptCall};
+use crate::script::{ScriptCall, Suspension};
 
 /// A request for a bucket that may write.
 #[derive(Clone, Debug)]
@@ -172,12 +172,21 @@ pub(super) struct QueuedRequest {
     pub(super) run: u64,
     /// The second of the executor's time in which it came.
     pub(super) since: u32,
-    /// Set from its first `kvdb.fetch` on, with the time that it has waited for responses.
-    pub(super) fetching: Option<(Counted, Duration)>,
+    /// Set from its first `kvdb.fetch` on.
+    pub(super) fetching: Option<Box<Fetching>>,
     /// Notes when the request reaches each stage, if its caller asked for that.
     pub(super) trace: Option<Trace>,
     pub(super) reply: Reply,
     pub(super) _admitted: Admitted,
+}
+
+/// The state of a call that uses `kvdb.fetch`.
+pub(super) struct Fetching {
+    pub(super) _counted: Counted,
+    /// The time that it has spent between its runs.
+    pub(super) waited: Duration,
+    /// Other attempts with its idempotency key wait until this is dropped.
+    pub(super) claim: Option<watch::Sender<()>>,
 }
 
 impl QueuedRequest {
@@ -206,7 +215,19 @@ impl QueuedRequest {
     /// Returns true if a password hash was computed for this request, or a response fetched.
     pub(super) fn is_resumed(&self) -> bool {
         matches!(&self.request, BucketRequest::Run(call, _) if call.has_results())
+            || self.fetching.is_some()
             || self.idempotency_key.as_ref().is_some_and(IdempotencyKey::is_hardened)
+    }
+
+    /// Returns true if a request of `kvdb.fetch` may have left. The call must then finish, even without its caller: the
+    /// receiver may have spent a one-time code.
+    pub(super) fn has_fetched(&self) -> bool {
+        matches!(&self.request, BucketRequest::Run(call, _) if !call.fetched.is_empty())
+    }
+
+    /// Returns true if its caller has gone, and it has had no effect.
+    pub(super) fn is_abandoned(&self) -> bool {
+        self.reply.is_closed() && !self.has_fetched()
     }
 
     pub(super) fn reach(&self, stage: Stage) {
@@ -216,7 +237,7 @@ impl QueuedRequest {
     pub(super) fn answer(self, mut answer: CallResult) {
         self.reach(Stage::Committed);
         // A node passes such a call on to the next leader, which would fetch again without the client's knowledge.
-        if self.fetching.is_some()
+        if self.has_fetched()
             && let Err(Failure {
                 error: error @ (Error::NotLeader { .. } | Error::NoLeader(_)),
                 ..
@@ -251,10 +272,8 @@ pub(super) enum RequestOutput {
     Read(CallResult),
     /// The request did not run. The answer leaves at once.
     Refused(Error),
-    /// The run is discarded, and repeated once a password is hashed.
-    Hash(Option<PasswordInput>),
-    /// The run is discarded, and repeated with the response to this request.
-    Fetch(Box<Fetch>),
+    /// The run is discarded, and repeated later.
+    Suspended(Suspension),
 }
 
 /// An answer that depends on applied state only, and still lacks its read index.

@@ -6,7 +6,7 @@
 
 use std::rc::Rc;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::Executor;
 use super::diagnostics::failures::Caller;
@@ -14,13 +14,13 @@ use super::diagnostics::stats::Run;
 use super::prepare::prepare;
 use super::request::{BucketRequest, QueuedRequest, RequestOutput, StepResult};
 use crate::error::{Error, Failure, Result};
-use crate::kv::idempotency::HeaderUse;
+use crate::kv::idempotency::{HeaderUse, Lookup};
 use crate::kv::{
     Answer, BucketId, Command, CommandId, Credential, Effect, Finished, IdempotencyKey, Operation,
     Overlay, Replaced, Transaction, grant, hosts, idempotency, token,
 };
 use crate::mutant::{self, Mutant};
-use crate::script::{Handoff, PreparedCall, Report, ScriptCall, Vm, Watchdog};
+use crate::script::{Handoff, PreparedCall, Report, ScriptCall, Suspension, Vm, Watchdog};
 
 /// Everything that a request needs to run.
 pub(super) struct RequestRunner<'t> {
@@ -31,10 +31,14 @@ pub(super) struct RequestRunner<'t> {
     pub(super) bucket: BucketId,
     pub(super) bucket_name: &'t str,
     pub(super) term: u64,
-    /// The hash or the response that the script has asked for.
-    pub(super) handoff: Option<Handoff>,
     /// The result of the request, if it is a step.
     pub(super) step: StepResult,
+}
+
+/// The end of a run that has not failed.
+enum Ran {
+    Done(Answer),
+    Suspended(Suspension),
 }
 
 impl RequestRunner<'_> {
@@ -73,38 +77,42 @@ impl RequestRunner<'_> {
                     &mut txn,
                 )
             }
-            None => Ok(None),
+            None => Ok(Lookup::New),
         };
-        let result = match earlier {
-            Ok(Some(answer)) => Ok(answer),
-            Err(error) => Err(error),
-            Ok(None) => {
-                let result;
-                (txn, result) = self.run_request(queued, txn);
-                result
+        let ran;
+        (txn, ran) = match (earlier, &queued.request) {
+            (Err(error), _) => (txn, Err(error)),
+            (Ok(Lookup::Replay(answer)), _) => (txn, Ok(Ran::Done(answer))),
+            (Ok(Lookup::NeedsSlowDigest), BucketRequest::Run(call, _))
+                if call.kind.may_suspend() =>
+            {
+                (txn, Ok(Ran::Suspended(Suspension::Digest)))
+            }
+            (Ok(Lookup::Resigned(recorded)), BucketRequest::Run(call, credential)) => {
+                self.run_script(call, credential, queued, Some(&recorded), txn)
+            }
+            (Ok(Lookup::NeedsSlowDigest | Lookup::Resigned(_)), _) => {
+                (txn, Err(Error::IdempotencyMismatch))
+            }
+            (Ok(Lookup::New), BucketRequest::Run(call, credential)) => {
+                self.run_script(call, credential, queued, None, txn)
+            }
+            (Ok(Lookup::New), _) => {
+                let (txn, result) = self.run_request(queued, txn);
+                (txn, result.map(Ran::Done))
             }
         };
-        if matches!(result, Err(Error::NeedsHash)) {
-            return (txn.finish().overlay, self.suspend(queued));
-        }
+        let result = match ran {
+            Ok(Ran::Suspended(work)) => {
+                return (txn.finish().overlay, RequestOutput::Suspended(work));
+            }
+            Ok(Ran::Done(answer)) => Ok(answer),
+            Err(error) => Err(error),
+        };
         if result.is_err() && !mutant::is(Mutant::NoRollback) {
             txn.discard();
         }
         self.conclude(queued, result, txn)
-    }
-
-    fn suspend(&mut self, queued: &QueuedRequest) -> RequestOutput {
-        match &queued.request {
-            BucketRequest::Run(ScriptCall { passwords: Some(_), .. }, _) => {
-                match self.handoff.take() {
-                    Some(Handoff::Fetch(fetch)) => RequestOutput::Fetch(fetch),
-                    Some(Handoff::Password(input)) => RequestOutput::Hash(Some(input)),
-                    _ => RequestOutput::Hash(None),
-                }
-            }
-            // The key's record is that of a single call with a password.
-            _ => RequestOutput::Read(Err(Error::IdempotencyMismatch.into())),
-        }
     }
 
     fn run_request(
@@ -113,9 +121,6 @@ impl RequestRunner<'_> {
         mut txn: Transaction,
     ) -> (Transaction, Result<Answer>) {
         let result = match &queued.request {
-            BucketRequest::Run(call, credential) => {
-                return self.run_script(call, credential, queued, txn);
-            }
             BucketRequest::Operation(operation, credential) => {
                 operation.run(&mut txn, credential, queued.seed)
             }
@@ -131,8 +136,10 @@ impl RequestRunner<'_> {
             BucketRequest::ReplaceSecretKey(patch) => {
                 token::change_policy(&mut txn, patch).map(|()| Answer::text(""))
             }
-            BucketRequest::CreateBucket(..) | BucketRequest::Maintenance(_) => {
-                Err(Error::Internal("no request of a client".to_owned()))
+            BucketRequest::Run(..)
+            | BucketRequest::CreateBucket(..)
+            | BucketRequest::Maintenance(_) => {
+                Err(Error::Internal("the request has a runner of its own".to_owned()))
             }
         };
         let result = result.and_then(|answer| self.complete(queued, answer, None, &mut txn));
@@ -243,23 +250,45 @@ impl RequestRunner<'_> {
         Command { bucket, prev, id, now, seed, replaced, effect }
     }
 
+    /// Runs a client's call. `recorded` is the response to its first attempt, if that had another signature.
     fn run_script(
         &mut self,
         call: &ScriptCall,
         credential: &Credential,
         queued: &QueuedRequest,
+        recorded: Option<&Answer>,
         mut txn: Transaction,
-    ) -> (Transaction, Result<Answer>) {
-        let (prepared, caller) = match prepare(call, credential, queued.seed, &mut txn) {
+    ) -> (Transaction, Result<Ran>) {
+        let found = prepare(call, credential, queued.seed, &mut txn);
+        let (watchdog, begun) = (Rc::clone(&self.watchdog), Instant::now());
+        let ((mut prepared, caller), vm) = match found.and_then(|found| Ok((found, self.vm()?))) {
             Ok(found) => found,
             Err(error) => return (txn, Err(error)),
         };
         if prepared.script.mode.readonly {
             txn.forbid_writes();
         }
-        self.run_prepared(&prepared, &caller, queued, txn)
+        prepared.call.observes_headers = queued.idempotency_key.is_some();
+        let mut report = vm.run(&prepared, txn, watchdog);
+        if let Some(Handoff::Suspend(work)) = report.handoff {
+            return (report.txn, Ok(Ran::Suspended(work)));
+        }
+        if let Some(recorded) = recorded {
+            let has_written = report.txn.writes().next().is_some();
+            report.txn.discard();
+            // The first record stays.
+            report.txn.forbid_writes();
+            report.result =
+                report.result.map(|new| idempotency::acknowledge(recorded, new, has_written));
+        } else if needs_slow_digest(queued, call, &report) {
+            return (report.txn, Ok(Ran::Suspended(Suspension::Digest)));
+        }
+        let (txn, result) =
+            self.finish_script(&prepared.call, &caller, queued, report, begun.elapsed());
+        (txn, result.map(Ran::Done))
     }
 
+    /// Runs the script of a job or a migration. These kinds never suspend.
     pub(super) fn run_prepared(
         &mut self,
         prepared: &PreparedCall,
@@ -267,31 +296,39 @@ impl RequestRunner<'_> {
         queued: &QueuedRequest,
         txn: Transaction,
     ) -> (Transaction, Result<Answer>) {
-        let call = &prepared.call;
-        let limits = &self.executor.settings.limits;
-        let vm = match &mut self.vm {
-            Some(vm) => vm,
-            empty => match Vm::new(limits.clone()) {
-                Ok(vm) => empty.insert(vm),
-                Err(error) => return (txn, Err(error)),
-            },
+        let (watchdog, begun) = (Rc::clone(&self.watchdog), Instant::now());
+        let report = match self.vm() {
+            Ok(vm) => vm.run(prepared, txn, watchdog),
+            Err(error) => return (txn, Err(error)),
         };
-        let begun = Instant::now();
-        let report = vm.run(prepared, txn, Rc::clone(&self.watchdog));
-        let took = begun.elapsed();
-        if report.handoff.as_ref().is_some_and(Handoff::reruns) {
-            self.handoff = report.handoff;
-            return (report.txn, report.result);
-        }
-        if needs_slow_digest(queued, call, &report) {
-            return (report.txn, Err(Error::NeedsHash));
-        }
+        self.finish_script(&prepared.call, caller, queued, report, begun.elapsed())
+    }
+
+    fn vm(&mut self) -> Result<&mut Vm> {
+        Ok(match &mut *self.vm {
+            Some(vm) => vm,
+            empty => empty.insert(Vm::new(self.executor.settings.limits.clone())?),
+        })
+    }
+
+    /// Completes the last run of a call, and logs and counts it.
+    fn finish_script(
+        &self,
+        call: &ScriptCall,
+        caller: &Caller<'_>,
+        queued: &QueuedRequest,
+        report: Report,
+        took: Duration,
+    ) -> (Transaction, Result<Answer>) {
         report.write_log(call);
         let used = queued.idempotency_key.as_ref().map(|_| report.header_use());
         let (mut txn, cost) = (report.txn, report.cost);
-        let result = report.result.and_then(|answer| self.complete(queued, answer, used, &mut txn));
+        let result = report.result.and_then(|answer| match answer.idempotency_replayed {
+            true => Ok(answer),
+            false => self.complete(queued, answer, used, &mut txn),
+        });
         // A job's failure quotes the output.
-        let result = result.map(|answer| match call.job {
+        let result = result.map(|answer| match call.kind.job() {
             Some(_) => {
                 Answer { body: report.secrets.mask(&answer.body).into_owned().into(), ..answer }
             }
@@ -318,7 +355,7 @@ fn needs_slow_digest(queued: &QueuedRequest, call: &ScriptCall, report: &Report)
     let is_basic =
         |(name, value): &(String, String)| name == "authorization" && value.starts_with("Basic");
     queued.idempotency_key.as_ref().is_some_and(|key| !key.is_hardened())
-        && call.passwords.is_some()
+        && call.kind.may_suspend()
         && report.result.as_ref().is_ok_and(Answer::is_completed)
         && report.uses_passwords()
         && (mentions_password(&call.request.body)
@@ -334,7 +371,7 @@ fn answer_of_earlier_call(
     limits: &idempotency::Limits,
     bucket: &str,
     txn: &mut Transaction,
-) -> Result<Option<Answer>> {
+) -> Result<Lookup> {
     match request {
         BucketRequest::Operation(operation, credential) => {
             operation.check_authority(&grant(txn, credential)?)?;
@@ -360,7 +397,7 @@ fn answer_of_earlier_call(
         | BucketRequest::BuildIndex(_)
         | BucketRequest::MigrateKey(..)
         | BucketRequest::Maintenance(_) => {
-            return Ok(None);
+            return Ok(Lookup::New);
         }
     }
     recorded_answer(txn, idempotency_key, limits)
@@ -370,9 +407,9 @@ pub(super) fn recorded_answer(
     txn: &mut Transaction,
     idempotency_key: &IdempotencyKey,
     limits: &idempotency::Limits,
-) -> Result<Option<Answer>> {
+) -> Result<Lookup> {
     let answer = idempotency::find_answer(txn, idempotency_key)?;
-    if answer.is_none() {
+    if answer == Lookup::New {
         idempotency::check_capacity(txn, limits)?;
     }
     Ok(answer)

@@ -30,7 +30,7 @@ use crate::kv::{
 };
 use crate::mutant::{self, Mutant};
 use crate::raft::{Proposal, ProposalOutcome};
-use crate::script::{ScriptCall, Vm, Watchdog};
+use crate::script::{ScriptCall, Suspension, Vm, Watchdog};
 
 /// Requests that a bucket may run before the next bucket has its turn, and if no other bucket waits. Requests of one turn
 /// are committed together, so a longer turn costs less for each of them.
@@ -188,7 +188,6 @@ impl Turn<'_> {
             bucket: self.queue.bucket,
             bucket_name: &meta.name,
             term,
-            handoff: None,
             step: StepResult::Skipped,
         };
         queued.reach(Stage::Begun);
@@ -203,13 +202,16 @@ impl Turn<'_> {
             (overlay, RequestOutput::Read(answer)) => {
                 self.answer_read(term, queued, answer, overlay)
             }
-            (overlay, RequestOutput::Hash(input)) => {
+            (overlay, RequestOutput::Suspended(work)) => {
                 self.queue.return_overlay(overlay);
-                self.executor.passwords.submit(self.queue.bucket, queued, input);
-            }
-            (overlay, RequestOutput::Fetch(fetch)) => {
-                self.queue.return_overlay(overlay);
-                super::fetches::submit(self.executor, self.queue.bucket, queued, *fetch);
+                let (passwords, bucket) = (&self.executor.passwords, self.queue.bucket);
+                match work {
+                    Suspension::Password(input) => passwords.submit(bucket, queued, Some(input)),
+                    Suspension::Digest => passwords.submit(bucket, queued, None),
+                    Suspension::Fetch(fetch) => {
+                        super::fetches::submit(self.executor, self.queue, queued, *fetch)
+                    }
+                }
             }
             (overlay, RequestOutput::Refused(error)) => {
                 self.queue.return_overlay(overlay);

@@ -13,7 +13,7 @@ use crate::error::{Error, Missing, Result};
 use crate::executor::{BatchTime, BucketRequest};
 use crate::kv::migration::{Migration, MigrationState};
 use crate::kv::{BucketId, ScriptName, SharedView, store, transaction};
-use crate::script::{HttpRequest, ScriptCall};
+use crate::script::{CallKind, HttpRequest, ScriptCall};
 
 /// Buckets that take a step at the same time.
 const BUCKETS_AT_A_TIME: usize = 8;
@@ -75,7 +75,7 @@ impl Work for Backfill {
                 HttpRequest::default(),
             );
             steps.extend(std::iter::repeat_n(
-                BucketRequest::MigrateKey(call, Arc::clone(&time)),
+                BucketRequest::MigrateKey(call.of_kind(CallKind::Migration), Arc::clone(&time)),
                 self.batch_keys,
             ));
         }

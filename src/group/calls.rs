@@ -63,6 +63,7 @@ impl Group {
         let Some(idempotency_key) = idempotency_key else { return Err(error.into()) };
         let mut directory = self.read_directory().await?;
         idempotency::find_answer(&mut directory, &idempotency_key.in_directory(name.as_str()))?
+            .replay()?
             .ok_or(error.into())
     }
 

@@ -21,7 +21,7 @@ use crate::kv::{
     ScriptName, Table, Transaction, grant, store,
 };
 use crate::script::{
-    self, Entropy, Handoff, Inputs, PreparedCall, RefusedWrites, Report, ScriptCall,
+    self, CallKind, Entropy, Handoff, Inputs, PreparedCall, RefusedWrites, Report, ScriptCall,
 };
 
 /// The result of a dry run.
@@ -170,7 +170,7 @@ impl Group {
         let grant = dry_run_grant(&mut txn, owner, run_as);
         let grant = grant.map_err(|error| Failure::at(revision, error))?;
         txn.trace_reads();
-        let is_private = call.request.app.is_some() || call.job.is_some();
+        let is_private = call.request.app.is_some() || call.kind.job().is_some();
         if call.request.app.is_some() && !may_write(&call, &mut txn)? {
             txn.forbid_writes();
         }
@@ -179,7 +179,8 @@ impl Group {
         let script = Arc::new(script);
         let begun = Instant::now();
         let clock = &self.0.host.clock;
-        let call = ScriptCall { entropy: Entropy(clock.bytes()), ..call };
+        let kind = CallKind::DryRun(call.kind.job().cloned());
+        let call = ScriptCall { entropy: Entropy(clock.bytes()), kind, ..call };
         let prepared = PreparedCall { call, script, grant, seed: clock.seed(), is_private };
         let (report, _) = self.0.readers.run(prepared, txn, false).await?;
         let took = begun.elapsed();

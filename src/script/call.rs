@@ -8,14 +8,14 @@ use serde::Serialize;
 use sha2::{Digest, Sha256};
 
 use super::fetch::{Fetch, Fetched};
-use super::header_use;
+use super::header_use::HeaderReads;
+use super::kind::{CallKind, Rerun};
 use super::limits::Cost;
 use super::password::{PasswordInput, PasswordResult};
 use super::refused_writes::RefusedWrites;
 use crate::error::Result;
 use crate::kv::Secrets;
 use crate::kv::idempotency::HeaderUse;
-use crate::kv::jobs::Response;
 use crate::kv::{Answer, BucketId, Cause, Grant, Script, ScriptName, Transaction};
 
 /// The variable with the client's address, which no parameter can set.
@@ -65,6 +65,8 @@ pub struct Upload {
 pub struct AppRequest {
     /// The URL of the app, without a trailing slash.
     pub base: String,
+    /// The path as the client has spelled it, unless that is the normalized one.
+    pub raw_path: Option<String>,
     /// The raw query.
     pub query: String,
     /// The bucket to which the request's host is bound; `None` under `/~`.
@@ -121,25 +123,6 @@ impl std::fmt::Debug for Entropy {
     }
 }
 
-/// The job that a script runs for: `kvdb.job`.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct JobContext {
-    /// Its ID.
-    pub id: String,
-    /// Its arguments, as JSON.
-    pub args: Option<String>,
-    /// The route of the request that created it, which the jobs that it creates inherit.
-    pub route: Option<String>,
-    /// The scheduled time.
-    pub due: u64,
-    /// The number of this attempt, from 1.
-    pub attempt: u32,
-    /// Set for the reply to a send.
-    pub response: Option<Response>,
-    /// The secrets that its arguments or its response may contain. They are masked like those that the script reads.
-    pub secrets: Vec<Bytes>,
-}
-
 /// A call of a script, as the caller made it. The script itself is read in the transaction of the call.
 #[derive(Clone, Debug)]
 pub struct ScriptCall {
@@ -151,23 +134,14 @@ pub struct ScriptCall {
     pub request: Arc<HttpRequest>,
     /// Drawn by the node that runs the call, and kept when it runs again.
     pub entropy: Entropy,
-    /// The password hashes that earlier runs asked for; `None` if the call cannot run again.
-    pub passwords: Option<Vec<PasswordResult>>,
+    /// The password hashes that earlier runs asked for.
+    pub passwords: Vec<PasswordResult>,
     /// The responses that earlier runs asked for.
     pub fetched: Vec<Fetched>,
-    /// Set for a job.
-    pub job: Option<Arc<JobContext>>,
-    /// Set when a live query runs again.
-    pub rerun: Option<Rerun>,
-}
-
-/// The streams for which a live query runs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Rerun {
-    /// All with the same URL and credential. The call has no headers and no address, and is void if it reads them.
-    Shared,
-    /// One stream.
-    Own,
+    /// Decides what the call may do.
+    pub kind: CallKind,
+    /// Set if the response will be recorded, so that [`Report::header_use`] is needed.
+    pub observes_headers: bool,
 }
 
 /// The inputs that a call has used besides rows, as far as a live query needs to know.
@@ -184,7 +158,7 @@ pub struct Inputs {
 }
 
 impl ScriptCall {
-    /// A call that no node has accepted yet.
+    /// A request that no node has accepted yet.
     #[must_use]
     pub fn new(name: ScriptName, vars: BTreeMap<String, Bytes>, request: HttpRequest) -> Self {
         let (vars, request) = (Arc::new(vars), Arc::new(request));
@@ -194,17 +168,23 @@ impl ScriptCall {
             vars,
             request,
             entropy,
-            passwords: None,
+            passwords: Vec::new(),
             fetched: Vec::new(),
-            job: None,
-            rerun: None,
+            kind: CallKind::Request,
+            observes_headers: false,
         }
+    }
+
+    /// The same call as another kind.
+    #[must_use]
+    pub fn of_kind(self, kind: CallKind) -> Self {
+        ScriptCall { kind, ..self }
     }
 
     /// Returns true if an earlier run has asked for a hash or a response.
     #[must_use]
     pub fn has_results(&self) -> bool {
-        !self.fetched.is_empty() || self.passwords.as_ref().is_some_and(|hashes| !hashes.is_empty())
+        !self.fetched.is_empty() || !self.passwords.is_empty()
     }
 }
 
@@ -226,20 +206,21 @@ pub struct PreparedCall {
 /// Work that a script has left to the node.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Handoff {
-    /// Compute this, then run the call again.
-    Password(PasswordInput),
-    /// Send this, then run the call again.
-    Fetch(Box<Fetch>),
+    /// Discard this run, and repeat it with what it waits for.
+    Suspend(Suspension),
     /// Respond with a watch of this prefix.
     Watch(Bytes),
 }
 
-impl Handoff {
-    /// Returns true if the run is discarded and repeated.
-    #[must_use]
-    pub fn reruns(&self) -> bool {
-        matches!(self, Handoff::Password(_) | Handoff::Fetch(_))
-    }
+/// The slow work that a call waits for between two runs, while its bucket serves other calls.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Suspension {
+    /// A hash of `kvdb.password`.
+    Password(PasswordInput),
+    /// The slow digest of a request that has both a password and an idempotency key.
+    Digest,
+    /// The response to a request of `kvdb.fetch`.
+    Fetch(Box<Fetch>),
 }
 
 /// The result of a call.
@@ -262,19 +243,20 @@ pub struct Report {
     pub secrets: Secrets,
     /// The called script and its modules.
     pub(super) scripts: Vec<Arc<Script>>,
+    pub(super) header_reads: HeaderReads,
 }
 
 impl Report {
     /// Returns true if this was a shared run that needed the inputs of one client. Its result means nothing.
     #[must_use]
     pub fn is_void(&self, call: &ScriptCall) -> bool {
-        self.inputs.is_personal && call.rerun == Some(Rerun::Shared)
+        self.inputs.is_personal && call.kind == CallKind::LiveRerun(Rerun::Shared)
     }
 
     /// The request headers on which the response may depend.
     #[must_use]
     pub fn header_use(&self) -> HeaderUse {
-        header_use::of(&self.scripts)
+        self.header_reads.to_use(&self.scripts)
     }
 
     /// Returns true if the scripts of the call handle passwords.

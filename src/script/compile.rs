@@ -138,6 +138,11 @@ fn compiler(optimization_level: u8) -> Compiler {
         .add_mutable_global("kvdb")
         // Luau's shortcut for it answers nil for an `Int64`, and never asks our own function.
         .add_disabled_builtin("tonumber")
+        // The shortcuts for these would see an empty `kvdb.req.headers`: see `functions/headers.rs`.
+        .add_mutable_global("next")
+        .add_disabled_builtin("getmetatable")
+        .add_disabled_builtin("rawget")
+        .add_disabled_builtin("rawset")
 }
 
 /// Refuses bytecode that is too large to load and keep.

@@ -14,8 +14,8 @@ pub struct Fetch {
     pub masked: Secrets,
     /// The request whose script sends it.
     pub cause: Option<Cause>,
-    /// The number of fetches that the run had made before.
-    pub(super) position: usize,
+    /// True if the script has chosen the idempotency key.
+    pub(super) has_own_key: bool,
     /// The time that the run saw.
     pub(super) now: u64,
 }
@@ -45,25 +45,20 @@ impl Replay {
         self.results.len()
     }
 
-    /// The number of responses that this run has taken.
-    pub(super) fn position(&self) -> usize {
-        self.results.iter().filter(|(_, is_taken)| *is_taken).count()
-    }
-
-    /// The time that an earlier run saw at this position. A request that contains the time must come out the same again.
+    /// The time of the run that made the first request. Later runs keep it, so that a request with the time repeats.
     pub(super) fn time(&self) -> Option<u64> {
-        let mut fetches = self.results.iter().map(|(result, _)| &result.0);
-        fetches.find(|fetch| fetch.position == self.position()).map(|fetch| fetch.now)
+        self.results.first().map(|(result, _)| result.0.now)
     }
 
     /// Takes the response to an equal request. A script that makes one request twice gets two responses.
-    pub(super) fn take(&mut self, send: &Send) -> Option<Fetched> {
-        let is_equal =
-            |other: &Send| other.endpoint == send.endpoint && other.request == send.request;
-        let (result, is_taken) = self
-            .results
-            .iter_mut()
-            .find(|(result, is_taken)| !is_taken && is_equal(&result.0.send))?;
+    pub(super) fn take(&mut self, send: &Send, own_key: Option<&str>) -> Option<Fetched> {
+        let is_equal = |Fetch { send: other, has_own_key, .. }: &Fetch| {
+            other.endpoint == send.endpoint
+                && other.request == send.request
+                && has_own_key.then_some(&*other.key) == own_key
+        };
+        let (result, is_taken) =
+            self.results.iter_mut().find(|(result, is_taken)| !is_taken && is_equal(&result.0))?;
         *is_taken = true;
         Some(result.clone())
     }

@@ -11,8 +11,10 @@ use super::answer::AnswerBuilder;
 use super::arguments;
 use super::budget::{Budget, OrMessage};
 use super::cache::Cache;
-use super::call::{HttpRequest, Inputs, JobContext, PreparedCall, Rerun};
+use super::call::{HttpRequest, Inputs, PreparedCall};
 use super::fetch::Replay;
+use super::header_use::HeaderReads;
+use super::kind::CallKind;
 use super::limits::Limits;
 use super::log::Log;
 use super::modules::Modules;
@@ -34,6 +36,8 @@ pub(super) struct Host {
     pub(super) cache: RefCell<Cache>,
     /// False if scripts must come from the cache of bytecode.
     pub(super) may_compile: Cell<bool>,
+    /// `kvdb.req.headers`, for as long as it is empty so that its reads can be observed.
+    pub(super) lazy_headers: RefCell<Option<Table>>,
     /// Empty between two calls.
     session: RefCell<Option<Box<Session>>>,
 }
@@ -51,15 +55,15 @@ pub(super) struct Session {
     pub(super) tokens: u64,
     pub(super) vars: Arc<BTreeMap<String, Bytes>>,
     pub(super) request: Arc<HttpRequest>,
-    pub(super) passwords: Option<Vec<PasswordResult>>,
-    /// `None` if the call cannot run again.
-    pub(super) fetches: Option<Replay>,
+    pub(super) passwords: Vec<PasswordResult>,
+    pub(super) fetches: Replay,
     pub(super) secrets: Secrets,
     pub(super) placeholders: Placeholders,
-    pub(super) job: Option<Arc<JobContext>>,
-    pub(super) rerun: Option<Rerun>,
+    pub(super) kind: CallKind,
     pub(super) inputs: Inputs,
-    /// The time that the script sees. Only `kvdb.fetch` and a test file advance it.
+    pub(super) observes_headers: bool,
+    pub(super) header_reads: HeaderReads,
+    /// The time that the script sees. Only a test file advances it.
     pub(super) now: u64,
     /// The text of the last table that was raised as an error.
     pub(super) table_error: Option<String>,
@@ -80,6 +84,7 @@ impl Host {
             random: Random::default(),
             cache: RefCell::default(),
             may_compile: Cell::new(true),
+            lazy_headers: RefCell::default(),
             session: RefCell::new(None),
         }
     }
@@ -88,10 +93,15 @@ impl Host {
     pub(super) fn begin(&self, call: &PreparedCall, txn: Transaction) {
         self.random.begin(call.seed, call.call.entropy);
         let mut secrets = Secrets::default();
-        call.call.job.iter().flat_map(|job| &job.secrets).for_each(|value| secrets.add(value));
-        let fetches = call.call.passwords.is_some().then(|| Replay::new(&call.call.fetched));
+        call.call
+            .kind
+            .job()
+            .iter()
+            .flat_map(|job| &job.secrets)
+            .for_each(|value| secrets.add(value));
+        let fetches = Replay::new(&call.call.fetched);
         *self.session.borrow_mut() = Some(Box::new(Session {
-            now: fetches.as_ref().and_then(Replay::time).unwrap_or(txn.now().max(txn.clock())),
+            now: fetches.time().unwrap_or(txn.now().max(txn.clock())),
             fetches,
             placeholders: Placeholders::default(),
             txn,
@@ -110,15 +120,17 @@ impl Host {
             index_rejection: None,
             met_invalid_text: false,
             cut_lists: Vec::new(),
-            job: call.call.job.clone(),
-            rerun: call.call.rerun,
+            kind: call.call.kind.clone(),
             inputs: Inputs::default(),
+            observes_headers: call.call.observes_headers,
+            header_reads: HeaderReads::default(),
             fields: None,
         }));
     }
 
     /// Ends the session and returns it.
     pub(super) fn end(&self) -> Option<Box<Session>> {
+        self.lazy_headers.take();
         self.session.borrow_mut().take()
     }
 
@@ -162,6 +174,12 @@ impl Host {
         Ok(session.now)
     }
 
+    /// The time by which tokens and keys expire. After a fetch it is later than [`Host::now`], so that a token which was issued
+    /// meanwhile is valid.
+    pub(super) fn expiry_time(&self) -> mlua::Result<u64> {
+        Ok(self.now()?.max(self.session()?.txn.now()))
+    }
+
     /// Reads the first argument of a function as a key, and checks that the script has this permission for
     /// it.
     pub(super) fn key(
@@ -196,6 +214,11 @@ impl Host {
 }
 
 impl Session {
+    /// Returns true if the call may end this run with a suspension. A read-only one may not be on the leader.
+    pub(super) fn may_suspend(&self) -> bool {
+        self.kind.may_suspend() && !self.txn.is_readonly()
+    }
+
     /// Parses a key, and checks that the script has this permission for it.
     pub(super) fn key(&self, bytes: Bytes, permission: Permission) -> Result<Key> {
         // A key that is too long is the script's to handle.

@@ -35,6 +35,7 @@ pub(super) const COMPUTED: &[&str] = &[
     "kvdb.req.method",
     "kvdb.req.path",
     "kvdb.req.query",
+    "kvdb.req.raw_path",
     "kvdb.scope.permissions",
     "kvdb.scope.prefix",
     "kvdb.status",

@@ -61,6 +61,7 @@ mod header_use;
 mod hints;
 mod host;
 mod jwt;
+mod kind;
 mod lexer;
 mod limits;
 mod lint;
@@ -84,12 +85,13 @@ mod value;
 mod vm;
 
 pub use call::{
-    AppRequest, Entropy, Field, Handoff, HttpRequest, Inputs, JobContext, PreparedCall,
-    REMOTE_ADDR, Report, Rerun, ScriptCall, Upload,
+    AppRequest, Entropy, Field, Handoff, HttpRequest, Inputs, PreparedCall, REMOTE_ADDR, Report,
+    ScriptCall, Suspension, Upload,
 };
 pub use compile::check;
 pub use fetch::{Fetch, Fetched};
 pub use functions::LIST_WARNING;
+pub use kind::{CallKind, JobContext, Rerun};
 pub use limits::{Cost, Limits, Watchdog};
 pub use lint::{DEFINITIONS, Finding, Linter, unknown_indexes};
 pub use location::Location;

@@ -2,12 +2,25 @@
 //!
 //! `math.random` uses SplitMix64, which is fast but not secret: from a few numbers, the others can be
 //! computed. UUIDs and salts must stay secret, so they derive from the entropy alone.
+//!
+//! A call that runs again on changed data may skip some of its code. With one sequence, all later values would shift: a value
+//! that an earlier run has sent to a third party could become a session ID. So each place in the script has its own sequence.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 
 use sha2::{Digest, Sha256};
 
 use super::call::Entropy;
+
+/// Values for different purposes never coincide.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Purpose {
+    Uuid,
+    Job,
+    Salt,
+    SecretMarker,
+}
 
 /// The random numbers of a call.
 #[derive(Default)]
@@ -16,8 +29,8 @@ pub(super) struct Random {
     /// The state of SplitMix64, once it has been used.
     state: Cell<Option<u64>>,
     entropy: Cell<Entropy>,
-    /// The number of values that were derived from it.
-    drawn: Cell<u64>,
+    /// The number of values that were derived from it, by purpose and place.
+    drawn: RefCell<BTreeMap<(Purpose, u64), u64>>,
 }
 
 impl Random {
@@ -26,12 +39,12 @@ impl Random {
         self.seed.set(seed);
         self.state.set(None);
         self.entropy.set(entropy);
-        self.drawn.set(0);
+        self.drawn.take();
     }
 
     /// Returns true if the call has used a random value.
     pub(super) fn is_used(&self) -> bool {
-        self.state.get().is_some() || self.drawn.get() > 0
+        self.state.get().is_some() || !self.drawn.borrow().is_empty()
     }
 
     /// Sets the state of `math.random`.
@@ -50,9 +63,17 @@ impl Random {
             .fold(0, |bits, byte| bits << 8 | u64::from(*byte))
     }
 
-    /// The next unguessable value.
-    pub(super) fn draw(&self) -> u128 {
-        self.entropy.get().derive(b"value", self.drawn.replace(self.drawn.get() + 1))
+    /// The next unguessable value for a place in the script.
+    pub(super) fn draw(&self, purpose: Purpose, place: u64) -> u128 {
+        let number = *self
+            .drawn
+            .borrow_mut()
+            .entry((purpose, place))
+            .and_modify(|last| *last += 1)
+            .or_default();
+        self.entropy
+            .get()
+            .derive(&((purpose as u128) << 64 | u128::from(place)).to_be_bytes(), number)
     }
 
     fn bits(&self) -> u64 {
@@ -80,9 +101,17 @@ impl Random {
         low.wrapping_add_unsigned(offset)
     }
 
-    /// The next UUID, in the form of version 4.
-    pub(super) fn uuid(&self) -> String {
-        let bits = self.draw();
+    /// The next UUID for a place in the script.
+    pub(super) fn uuid(&self, purpose: Purpose, place: u64) -> String {
+        Self::version_4(self.draw(purpose, place))
+    }
+
+    /// The idempotency key of the request that the call sends after so many others.
+    pub(super) fn fetch_key(&self, sent: usize) -> String {
+        Self::version_4(self.entropy.get().derive(b"fetch", sent as u64))
+    }
+
+    fn version_4(bits: u128) -> String {
         let bits = bits & !(0xf << 76) | 4 << 76;
         let bits = bits & !(3 << 62) | 2 << 62;
         format!(
@@ -116,10 +145,10 @@ mod tests {
         let uuids = |seed, entropy| {
             let random = Random::default();
             random.begin(seed, Entropy([entropy; 32]));
-            let first = random.uuid();
+            let first = random.uuid(Purpose::Uuid, 0);
             random.reseed(7);
             random.float();
-            (first, random.uuid())
+            (first, random.uuid(Purpose::Uuid, 0))
         };
         assert_eq!(uuids(1, 2), uuids(2, 2));
         let mut all = [uuids(1, 2), uuids(1, 3), uuids(1, 4)].map(|(a, b)| [a, b]).concat();

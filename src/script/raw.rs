@@ -17,7 +17,9 @@ use std::ffi::{CStr, c_int};
 
 use bytes::Bytes;
 use mlua::state::RawLua;
-use mlua::{FromLua, FromLuaMulti, IntoLua, IntoLuaMulti, Lua, MultiValue, Value, ffi};
+use mlua::{
+    FromLua, FromLuaMulti, Function, IntoLua, IntoLuaMulti, Lua, MultiValue, Table, Value, ffi,
+};
 
 use super::fallible::lifting_memory_limit;
 
@@ -188,6 +190,50 @@ pub(super) fn with_source<T>(lua: &Lua, level: usize, read: impl FnOnce(&str) ->
     })
 }
 
+/// Wraps a function of the standard library. If its first argument has this metatable, `hook` is called with that first.
+///
+/// The original then runs in the wrapper's own frame, so results, errors and fuel stay the same.
+pub(super) fn with_hook(
+    lua: &Lua,
+    original: &Function,
+    metatable: &Table,
+    hook: &Function,
+) -> mlua::Result<Function> {
+    unsafe extern "C-unwind" fn wrapper(state: *mut ffi::lua_State) -> c_int {
+        let [original, metatable, hook] = [2, 3, 4].map(ffi::lua_upvalueindex);
+        // SAFETY: a C function has room for 20 values, and the upvalues are those of `with_hook`.
+        unsafe {
+            if ffi::lua_type(state, 1) == ffi::LUA_TTABLE && ffi::lua_getmetatable(state, 1) != 0 {
+                let is_hooked = ffi::lua_rawequal(state, -1, metatable) != 0;
+                ffi::lua_pop(state, 1);
+                if is_hooked {
+                    ffi::lua_pushvalue(state, hook);
+                    ffi::lua_pushvalue(state, 1);
+                    ffi::lua_call(state, 1, 0);
+                }
+            }
+            ffi::lua_tocfunction(state, original).map_or(0, |original| original(state))
+        }
+    }
+    let info = original.info();
+    assert!(
+        info.what == "C" && info.num_upvalues <= 1,
+        "the wrapper keeps one upvalue of a C function"
+    );
+    // SAFETY: the stack has the three arguments. The name lives as long as the original, which the wrapper keeps alive.
+    unsafe {
+        lua.exec_raw((original, metatable, hook), |state| {
+            let mut about: ffi::lua_Debug = std::mem::zeroed();
+            ffi::lua_getinfo(state, -3, c"n".as_ptr(), &raw mut about);
+            if ffi::lua_getupvalue(state, 1, 1).is_null() {
+                ffi::lua_pushnil(state);
+            }
+            ffi::lua_insert(state, 1);
+            ffi::lua_pushcclosurek(state, wrapper, about.name, 4, None);
+        })
+    }
+}
+
 // SAFETY, for each block below: `state` is valid for as long as the `Stack` exists, and the rules of this module hold.
 impl Stack<'_> {
     /// The slot of the last value.
@@ -355,6 +401,11 @@ impl Stack<'_> {
     pub(super) fn push_metatable(&mut self, table: Slot) -> Option<Slot> {
         self.reserve(1);
         (unsafe { ffi::lua_getmetatable(self.state, self.table(table)) } != 0).then(|| self.top())
+    }
+
+    /// Returns true if a slot holds this table.
+    pub(super) fn holds(&self, slot: Slot, table: &Table) -> bool {
+        unsafe { ffi::lua_topointer(self.state, self.index(slot)) == table.to_pointer() }
     }
 
     /// Returns true if two slots hold the same table.

@@ -1,5 +1,7 @@
 //! The place in a script at which the machine is, for error messages.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
+
 use mlua::Lua;
 
 use super::raw;
@@ -40,4 +42,16 @@ pub(super) fn with_caller<T>(lua: &Lua, read: impl Fn(&str) -> T) -> T {
     (1..FRAMES_MAX)
         .find_map(|level| raw::with_source(lua, level, of_script)?)
         .unwrap_or_else(|| read(""))
+}
+
+/// A hash of the lines that have led to the running host function.
+pub(super) fn call_site(lua: &Lua) -> u64 {
+    let mut hash = DefaultHasher::new();
+    let mut add = |level| {
+        lua.inspect_stack(level, |frame| {
+            (frame.source().short_src, frame.current_line()).hash(&mut hash)
+        })
+    };
+    (1..2 * FRAMES_MAX).find(|level| add(*level).is_none());
+    hash.finish()
 }

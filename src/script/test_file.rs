@@ -14,6 +14,7 @@ use super::binding::function;
 use super::call::{Entropy, PreparedCall, ScriptCall};
 use super::globals::Globals;
 use super::host::Host;
+use super::kind::CallKind;
 use super::limits::{Limits, Watchdog};
 use super::stack::{LIBRARY, raise};
 use super::vm::Vm;
@@ -122,7 +123,11 @@ impl TestFiles {
         let call =
             ScriptCall::new(ScriptName::parse(ENTRY)?, Default::default(), Default::default());
         let call = PreparedCall {
-            call: ScriptCall { entropy: Entropy(Sha256::digest(seed).into()), ..call },
+            call: ScriptCall {
+                entropy: Entropy(Sha256::digest(seed).into()),
+                kind: CallKind::TestFile,
+                ..call
+            },
             script: Arc::new(script(format!("_run_tests(function() require('{file}') end)"))),
             grant: Grant::owner(),
             seed: Sha256::digest(seed).iter().fold(0, |bits, byte| bits << 8 | u64::from(*byte)),

@@ -11,14 +11,15 @@ use mlua::{Function, Lua};
 use super::budget::is_out_of_memory;
 use super::call::{Handoff, Inputs, PreparedCall, Report};
 use super::functions::LIST_WARNING;
+use super::header_use::HeaderReads;
 use super::host::{Host, Session};
 use super::limits::{Cost, Limits, Watchdog};
 use super::refused_writes::RefusedWrites;
 use super::sandbox::{Extension, Sandbox};
 use super::{compile, messages};
 use crate::error::{Error, Result};
-use crate::kv::Secrets;
 use crate::kv::Transaction;
+use crate::kv::{Answer, Secrets};
 use crate::mutant::{self, Mutant};
 
 /// Number of calls after which a machine is replaced, so that nothing accumulates in it.
@@ -139,6 +140,7 @@ fn not_run(mut txn: Transaction, error: Error) -> Report {
         inputs: Inputs::default(),
         secrets: Secrets::default(),
         scripts: Vec::new(),
+        header_reads: HeaderReads::default(),
     }
 }
 
@@ -178,8 +180,9 @@ impl Machine {
         let handoff = answer.handoff.take();
         refused_writes.first.iter_mut().for_each(|write| secrets.mask_text(write));
         let result = result.and_then(|()| {
-            if handoff.as_ref().is_some_and(Handoff::reruns) {
-                return Err(Error::NeedsHash);
+            if let Some(Handoff::Suspend(_)) = handoff {
+                txn.discard();
+                return Ok(Answer::default());
             }
             let (answer, keep) = answer.finish();
             if !keep {
@@ -195,8 +198,18 @@ impl Machine {
         let (log, scripts) = (log.finish(), session.modules.into_scripts());
         let mut inputs = session.inputs;
         inputs.is_personal |= host.random.is_used();
-        let report =
-            Report { txn, result, cost, log, refused_writes, handoff, inputs, secrets, scripts };
+        let report = Report {
+            txn,
+            result,
+            cost,
+            log,
+            refused_writes,
+            handoff,
+            inputs,
+            secrets,
+            scripts,
+            header_reads: session.header_reads,
+        };
         (report, broken | self.collect_garbage(lua).is_err())
     }
 

@@ -114,7 +114,7 @@ impl Failures {
             let error = problem.to_string();
             let (request, route) = (call.request.id(), call.request.route());
             // A job has no path that would name its bucket.
-            let job = call.job.as_ref().map(|job| job.id.as_str());
+            let job = call.kind.job().map(|job| job.id.as_str());
             let bucket = job.and_then(|_| authority::bucket_name(txn));
             // The target by which `--log` selects all lines about scripts.
             tracing::warn!(target: "kvdb::script", script, path, caller = kind, request, route, bucket, job, error, "a script failed");

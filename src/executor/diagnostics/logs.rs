@@ -53,7 +53,7 @@ impl Logged {
             time,
             script: call.name.to_string(),
             request: call.request.id(),
-            job: call.job.as_ref().map(|job| job.id.clone()).unwrap_or_default(),
+            job: call.kind.job().map(|job| job.id.clone()).unwrap_or_default(),
             route: call.request.route().unwrap_or_default().to_owned(),
             kind,
             message,

@@ -12,7 +12,7 @@ use crate::executor::request_runner::RequestRunner;
 use crate::kv::jobs::{self, Response, State, Work, references, step};
 use crate::kv::{Answer, Credential, Grant, Transaction};
 use crate::mutant::{self, Mutant};
-use crate::script::{JobContext, PreparedCall, ScriptCall};
+use crate::script::{CallKind, JobContext, PreparedCall, ScriptCall};
 
 /// Maximum bytes of a script's output that its failure quotes.
 const OUTPUT_QUOTED_MAX: usize = 200;
@@ -138,8 +138,8 @@ fn prepare(
         .script(&call.name)?
         .ok_or_else(|| Error::not_found(Missing::Script, call.name.as_str()))?;
     let mut call = call.clone();
-    if let (Work::Script { args, response, .. }, Some(job)) =
-        (references::resolve(txn, due.work.clone())?, &mut call.job)
+    if let (Work::Script { args, response, .. }, CallKind::Job(job)) =
+        (references::resolve(txn, due.work.clone())?, &mut call.kind)
     {
         let secrets = references::quoted(txn, args.as_deref(), response.as_ref())?;
         *job = Arc::new(JobContext {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::kv::jobs::{Job, JobId, Response, Work};
-use crate::script::{HttpRequest, JobContext, ScriptCall};
+use crate::script::{CallKind, HttpRequest, JobContext, ScriptCall};
 
 /// Script time after which the rest of a batch is dropped, so that clients do not wait behind it.
 const BATCH_TIME_MAX: Duration = Duration::from_millis(20);
@@ -50,7 +50,7 @@ impl Action {
         };
         let request = HttpRequest { cause: job.cause, ..HttpRequest::default() };
         let call = ScriptCall::new(script, Default::default(), request);
-        Action::Fire(ScriptCall { job: Some(Arc::new(context)), ..call }, Arc::clone(batch))
+        Action::Fire(call.of_kind(CallKind::Job(Arc::new(context))), Arc::clone(batch))
     }
 }
 

@@ -34,7 +34,7 @@ use super::runner::Next;
 use crate::encoding;
 use crate::error::Result;
 use crate::kv::{BucketId, BucketName, Credential, Transaction};
-use crate::script::{AppRequest, HttpRequest, REMOTE_ADDR, Rerun, ScriptCall};
+use crate::script::{AppRequest, CallKind, HttpRequest, REMOTE_ADDR, Rerun, ScriptCall};
 pub use audience::Ending;
 use costs::{Budget, Costs};
 use query::Query;
@@ -69,7 +69,7 @@ type SharingKey = [u8; 32];
 impl LiveCall {
     fn own(&self) -> Self {
         LiveCall {
-            call: ScriptCall { rerun: Some(Rerun::Own), ..self.call.clone() },
+            call: self.call.clone().of_kind(CallKind::LiveRerun(Rerun::Own)),
             ..self.clone()
         }
     }
@@ -81,13 +81,15 @@ impl LiveCall {
         let request = HttpRequest { headers: Arc::default(), ..(*self.call.request).clone() };
         // No `..` here: whoever adds a field must decide whether it separates viewers.
         let HttpRequest { method, path, body, fields, app, headers: _, cause: _ } = &request;
-        let app = app.as_ref().map(|AppRequest { base, query, bound_to, form_error, route: _ }| {
-            (base, query, bound_to, form_error)
-        });
+        let app = app.as_ref().map(
+            |AppRequest { base, raw_path, query, bound_to, form_error, route: _ }| {
+                (base, raw_path, query, bound_to, form_error)
+            },
+        );
         let parts = (self.bucket, &self.credential, method, path, body, fields, &vars, app);
         let key = Sha256::digest(encoding::encode(&parts)?).into();
         let call = ScriptCall::new(self.call.name.clone(), vars, request);
-        let call = ScriptCall { rerun: Some(Rerun::Shared), ..call };
+        let call = call.of_kind(CallKind::LiveRerun(Rerun::Shared));
         Ok((key, LiveCall { call, ..self.clone() }))
     }
 

@@ -7,7 +7,7 @@ use crate::executor::BucketRequest;
 use crate::http::handlers::script_call::{parse_form, script_headers};
 use crate::http::request::body::RequestBody;
 use crate::http::request::head::{RequestHead, placeholder};
-use crate::http::request::idempotency::read_idempotency_key;
+use crate::http::request::idempotency::{bind_to_script, read_idempotency_key};
 use crate::http::request::site::Site;
 use crate::http::response::{Outcome, from_result};
 use crate::http::server::state::ServerState;
@@ -21,7 +21,8 @@ const MAIN: &str = "main";
 pub(crate) fn enter(head: &mut RequestHead, mut site: Site) {
     site.query = std::mem::take(&mut head.query);
     site.request.query = head.raw_query.clone().unwrap_or_default();
-    head.path = format!("/~{}{}", site.bucket, site.path);
+    head.path =
+        format!("/~{}{}", site.bucket, site.request.raw_path.as_ref().unwrap_or(&site.path));
     head.args.bucket = Some(site.bucket.clone());
     head.site = Some(Box::new(site));
 }
@@ -78,7 +79,7 @@ pub(super) async fn write(
 ) -> Outcome {
     let (bucket, body) = (head.bucket()?, body.read().await?);
     let (idempotency_key, call) = (read_idempotency_key(head, &body)?, script_call(head, body)?);
-    let idempotency_key = idempotency_key.map(|key| key.with_headers(&call.request.headers));
+    let idempotency_key = idempotency_key.map(|key| bind_to_script(key, &call.request));
     let request = BucketRequest::Run(call, Credential::NONE);
     from_result(server.node.group_for(bucket).execute(bucket, request, idempotency_key).await)
 }

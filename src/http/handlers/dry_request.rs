@@ -21,7 +21,7 @@ use crate::http::request::text::without_bom;
 use crate::http::response::Outcome;
 use crate::http::server::state::ServerState;
 use crate::kv::ScriptName;
-use crate::script::{self, HttpRequest, JobContext, ScriptCall};
+use crate::script::{self, CallKind, HttpRequest, JobContext, ScriptCall};
 
 /// Runs the source on this node, on a linearizable view.
 pub(crate) async fn run(
@@ -76,7 +76,7 @@ fn job_call(
         secrets: Vec::new(),
     };
     let call = ScriptCall::new(name.clone(), Default::default(), HttpRequest::default());
-    Ok(ScriptCall { job: Some(job.into()), ..call })
+    Ok(call.of_kind(CallKind::DryRun(Some(job.into()))))
 }
 
 /// The head of the request that the script sees.

@@ -16,7 +16,7 @@ use crate::executor::BucketRequest;
 use crate::group::{Consistency, LiveCall};
 use crate::http::request::body::RequestBody;
 use crate::http::request::head::{NO_ACCEPT, OF_CLIENT, RequestHead, is_internal};
-use crate::http::request::idempotency::read_idempotency_key;
+use crate::http::request::idempotency::{bind_to_script, read_idempotency_key};
 use crate::http::request::query::Query;
 use crate::http::request::site::SITE;
 use crate::http::response::consistency::{parse_consistency, with_age};
@@ -46,9 +46,8 @@ pub(crate) async fn run(
     let body = body.read().await?;
     let (idempotency_key, call) =
         (read_idempotency_key(head, &body)?, script_call(head, name, body)?);
-    let idempotency_key = idempotency_key.map(|key| {
-        key.with_context(head.cookies().into_iter()).with_headers(&call.request.headers)
-    });
+    let idempotency_key = idempotency_key
+        .map(|key| bind_to_script(key.with_context(head.cookies().into_iter()), &call.request));
     let request = BucketRequest::Run(call, head.credential()?);
     from_result(server.node.group_for(bucket).execute(bucket, request, idempotency_key).await)
 }

@@ -10,7 +10,9 @@ use sha2::{Digest, Sha256};
 use super::head::RequestHead;
 use crate::api::paths::{CREDENTIALS, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL};
 use crate::error::{Error, Result};
+use crate::kv::app::normalize_path;
 use crate::kv::{Credential, HostName, IdempotencyKey};
+use crate::script::{AppRequest, HttpRequest};
 
 /// The headers that change what a request does, or how it is answered. A new one belongs here: otherwise a repeat
 /// with another value of it would get the first answer.
@@ -39,6 +41,34 @@ pub(crate) fn read_idempotency_key(
             Ok(Some(key.with_retention(read_retention(head, u64::MAX)?)))
         }
     }
+}
+
+/// Binds a key to the inputs of a script that the digest of the request does not cover.
+pub(crate) fn bind_to_script(key: IdempotencyKey, request: &HttpRequest) -> IdempotencyKey {
+    // No `..` here: whoever adds a field must decide whether it separates callers.
+    let HttpRequest {
+        // The digest covers these.
+        method: _,
+        path: _,
+        body: _,
+        fields: _,
+        // Each attempt has its own, and scripts cannot read it.
+        cause: _,
+        app:
+            None
+            | Some(AppRequest {
+                // The digest covers these, or the parts of the request from which they follow.
+                query: _,
+                bound_to: _,
+                form_error: _,
+                route: _,
+                // A retry may go to another node, or through a proxy that normalizes the path.
+                base: _,
+                raw_path: _,
+            }),
+        headers,
+    } = request;
+    key.with_headers(headers)
 }
 
 /// Returns the retention that a request asks for. More than `max` is rejected: a late retry would run again.
@@ -76,7 +106,10 @@ fn digest_request(head: &RequestHead, body: &[u8], parts: Option<Vec<&[u8]>>) ->
         hash.update(bytes);
     };
     part(head.method.as_str().as_bytes());
-    part(head.path.as_bytes());
+    part(
+        if head.site.is_some() { normalize_path(&head.path) } else { head.path.as_str().into() }
+            .as_bytes(),
+    );
     // The credential has a digest of its own, and a repeat may send it in the header instead of the query.
     for (name, value) in head.query.texts().filter(|(name, _)| !CREDENTIALS.contains(name)) {
         part(name.as_bytes());

@@ -2,6 +2,7 @@
 
 use http::header::HOST;
 use http::{HeaderName, HeaderValue, Uri};
+use percent_encoding::{CONTROLS, utf8_percent_encode};
 
 use super::path::bucket_name;
 use super::query::Query;
@@ -62,14 +63,11 @@ impl Site {
         path: &str,
         bound_to: Option<BucketId>,
     ) -> Self {
-        let request = AppRequest { base, bound_to, ..AppRequest::default() };
-        Site {
-            bucket,
-            path: normalize_path(path).into_owned(),
-            request,
-            host: None,
-            query: Query::default(),
-        }
+        let normal = normalize_path(path);
+        // A follower may forward the path in a header, which must be ASCII.
+        let raw_path = (normal != path).then(|| utf8_percent_encode(path, CONTROLS).to_string());
+        let request = AppRequest { base, raw_path, bound_to, ..AppRequest::default() };
+        Site { bucket, path: normal.into_owned(), request, host: None, query: Query::default() }
     }
 
     pub(crate) fn is_on_host(&self) -> bool {

@@ -91,6 +91,10 @@ const CONTEXT: &str = "x-kvdb-context";
 /// those headers, and the encrypted values of `Set-Cookie`.
 const HEADERS: &str = "x-kvdb-context-headers";
 const COOKIES: &str = "x-kvdb-context-cookies";
+/// Likewise, a digest of the used headers without those of a signature. It is absent if the request has no such header.
+const UNSIGNED: &str = "x-kvdb-context-unsigned";
+/// Parts of the names of headers that a sender computes anew for each attempt.
+const SIGNATURE_WORDS: [&str; 5] = ["hmac", "nonce", "signature", "timestamp", "transmission"];
 const SET_COOKIE: &str = "set-cookie";
 /// The context of a record that has the hardened digest.
 const HARDENED: &str = "argon2id";
@@ -142,11 +146,11 @@ impl IdempotencyKey {
     }
 
     /// A hash of the request's key, its `cookie_key` and some of its headers, in any order.
-    fn hash_headers(&self, used: &HeaderUse) -> Sha256 {
+    fn hash_headers(&self, is_used: impl Fn(&str) -> bool) -> Sha256 {
         let all = self.0.headers.as_deref().unwrap_or_default().iter();
         // Clients add this `Accept` if they have none.
         let counts = |(name, value): &&(String, String)| {
-            used.has(name) && (name != "accept" || value != "*/*")
+            is_used(name) && (name != "accept" || value != "*/*")
         };
         let mut headers: Vec<_> = all.filter(counts).collect();
         headers.sort_by_key(|(name, _)| name);
@@ -157,8 +161,14 @@ impl IdempotencyKey {
         hash
     }
 
-    fn digest_headers(&self, used: &HeaderUse) -> String {
-        hex::encode(self.hash_headers(used).finalize().split_at(16).0)
+    fn digest_headers(&self, is_used: impl Fn(&str) -> bool) -> String {
+        hex::encode(self.hash_headers(is_used).finalize().split_at(16).0)
+    }
+
+    fn digest_unsigned(&self, used: &HeaderUse) -> String {
+        self.digest_headers(|name| {
+            used.has(name) && !SIGNATURE_WORDS.iter().any(|word| name.contains(word))
+        })
     }
 
     /// Encrypts or decrypts cookies. A key has one record at a time, so its expiry is a nonce.
@@ -167,7 +177,8 @@ impl IdempotencyKey {
         used: &HeaderUse,
         expires_at: u64,
     ) -> (ChaCha20Poly1305, chacha20poly1305::Nonce) {
-        let key: [u8; 32] = self.hash_headers(used).chain_update(COOKIES).finalize().into();
+        let key: [u8; 32] =
+            self.hash_headers(|name| used.has(name)).chain_update(COOKIES).finalize().into();
         let mut nonce = chacha20poly1305::Nonce::default();
         nonce.iter_mut().zip(expires_at.to_le_bytes()).for_each(|(own, byte)| *own = byte);
         (ChaCha20Poly1305::new(&key.into()), nonce)
@@ -227,7 +238,9 @@ impl IdempotencyKey {
         IdempotencyKey(Box::new(Parts { name, ..Parts::clone(&self.0) }))
     }
 
-    fn row(&self) -> Row {
+    /// The row of its record.
+    #[must_use]
+    pub fn row(&self) -> Row {
         Row::idempotency(self.0.name.clone())
     }
 }
@@ -240,11 +253,47 @@ struct IdempotencyRecord {
     answer: Answer,
 }
 
-/// Finds the answer of an earlier call with this key. Fails if that call was a different one.
-pub fn find_answer(
-    txn: &mut Transaction,
-    idempotency_key: &IdempotencyKey,
-) -> Result<Option<Answer>> {
+/// The result of looking for the record of an earlier call.
+#[derive(Debug, PartialEq)]
+pub enum Lookup {
+    /// The key has no record.
+    New,
+    /// The same call was made before, and got this response.
+    Replay(Answer),
+    /// The record can only be compared after [`IdempotencyKey::harden`].
+    NeedsSlowDigest,
+    /// The same request was made before with another signature, and got this response. Only the script can tell if the new
+    /// signature is valid: see [`acknowledge`].
+    Resigned(Answer),
+}
+
+impl Lookup {
+    /// The response to replay, for a request that is no script call.
+    pub fn replay(self) -> Result<Option<Answer>> {
+        match self {
+            Lookup::New => Ok(None),
+            Lookup::Replay(answer) => Ok(Some(answer)),
+            Lookup::NeedsSlowDigest | Lookup::Resigned(_) => Err(Error::IdempotencyMismatch),
+        }
+    }
+}
+
+/// The response to a [resigned](Lookup::Resigned) retry whose script has run again, and whose writes are discarded.
+///
+/// The signature may be another caller's, so nothing of the recorded response is revealed. If the new response describes
+/// discarded writes and differs from the recorded one, only its status is true.
+#[must_use]
+pub fn acknowledge(recorded: &Answer, new: Answer, has_written: bool) -> Answer {
+    if new.status >= 400 {
+        return Answer { committed: false, ..new };
+    }
+    let is_true = !has_written || (new.body == recorded.body && new.headers == recorded.headers);
+    let answer = if is_true { new } else { Answer { status: new.status, ..Answer::default() } };
+    Answer { revision: recorded.revision, idempotency_replayed: true, ..answer }
+}
+
+/// Finds the record of an earlier call with this key. Fails if that call was a different one.
+pub fn find_answer(txn: &mut Transaction, idempotency_key: &IdempotencyKey) -> Result<Lookup> {
     let row = txn.row(&idempotency_key.row())?;
     decode_answer(txn, idempotency_key, row)
 }
@@ -255,7 +304,7 @@ pub fn find_answer(
 pub fn find_deletion_answer(
     txn: &mut Transaction,
     idempotency_key: &IdempotencyKey,
-) -> Result<Option<Answer>> {
+) -> Result<Lookup> {
     let row = txn.directory_row(&idempotency_key.row())?;
     decode_answer(txn, idempotency_key, row)
 }
@@ -264,20 +313,20 @@ fn decode_answer(
     txn: &mut Transaction,
     idempotency_key: &IdempotencyKey,
     row: Option<Bytes>,
-) -> Result<Option<Answer>> {
-    let Some(bytes) = row else { return Ok(None) };
+) -> Result<Lookup> {
+    let Some(bytes) = row else { return Ok(Lookup::New) };
     let IdempotencyRecord { digest, expires_at, mut answer } =
         encoding::decode("recorded answer", &bytes)?;
     if !txn.is_alive(Some(expires_at)) || mutant::strikes(Mutant::RecordForgotten, 20) {
-        return Ok(None);
+        return Ok(Lookup::New);
     }
-    let mut pop =
-        |wanted| answer.headers.pop_if(|(name, _)| name == wanted).map(|(_, value)| value);
-    let (context, headers, cookies) = (pop(CONTEXT), pop(HEADERS), pop(COOKIES));
+    let pop = |wanted| answer.headers.pop_if(|(name, _)| name == wanted).map(|(_, value)| value);
+    let [context, headers, cookies, unsigned] = [CONTEXT, HEADERS, COOKIES, UNSIGNED].map(pop);
     let is_same = match context.as_deref() {
-        Some(HARDENED) => {
-            digest == **idempotency_key.0.hardened.as_ref().ok_or(Error::NeedsHash)?
-        }
+        Some(HARDENED) => match &idempotency_key.0.hardened {
+            Some(own) => digest == **own,
+            None => return Ok(Lookup::NeedsSlowDigest),
+        },
         context => {
             let mut forms = [idempotency_key].into_iter().chain(idempotency_key.0.earlier.as_ref());
             forms.any(|form| form.matches(&digest, context))
@@ -286,12 +335,16 @@ fn decode_answer(
     let corrupt = |error: &dyn std::fmt::Display| Error::corrupt("recorded answer", error);
     let headers = headers.map(|text| serde_json::from_str::<(HeaderUse, String)>(&text));
     let headers = headers.transpose().map_err(|error| corrupt(&error))?;
-    if !is_same
-        || headers
-            .as_ref()
-            .is_some_and(|(used, digest)| *digest != idempotency_key.digest_headers(used))
-    {
+    if !is_same {
         return Err(Error::IdempotencyMismatch);
+    }
+    if let Some((used, digest)) = &headers
+        && *digest != idempotency_key.digest_headers(|name| used.has(name))
+    {
+        return match unsigned == Some(idempotency_key.digest_unsigned(used)) {
+            true => Ok(Lookup::Resigned(answer)),
+            false => Err(Error::IdempotencyHeaders),
+        };
     }
     if let Some(cookies) = cookies {
         let used = headers.map_or(HeaderUse::NONE, |(used, _)| used);
@@ -301,7 +354,7 @@ fn decode_answer(
         let header = |line: &str| (SET_COOKIE.to_owned(), line.to_owned());
         answer.headers.extend(String::from_utf8_lossy(&lines).lines().map(header));
     }
-    Ok(Some(Answer { idempotency_replayed: true, ..answer }))
+    Ok(Lookup::Replay(Answer { idempotency_replayed: true, ..answer }))
 }
 
 /// The expiry time in a record's row.
@@ -349,6 +402,10 @@ fn bind_to_caller(
     expires_at: u64,
 ) -> Result<()> {
     let failed = |error: &dyn std::fmt::Display| Error::Internal(format!("a record: {error}"));
+    let digest = (*used != HeaderUse::NONE).then(|| key.digest_headers(|name| used.has(name)));
+    let unsigned =
+        digest.as_ref().and_then(|all| Some(key.digest_unsigned(used)).filter(|rest| rest != all));
+    answer.headers.extend(unsigned.map(|digest| (UNSIGNED.to_owned(), digest)));
     let has_cookies = answer.headers.iter().any(|(name, _)| name == SET_COOKIE);
     if has_cookies && txn.cluster_version()? >= crate::version::HIDDEN_SECRETS {
         let cookies = answer.headers.extract_if(.., |(name, _)| name == SET_COOKIE);
@@ -357,8 +414,8 @@ fn bind_to_caller(
         let sealed = cipher.encrypt(&nonce, cookies.as_bytes()).map_err(|error| failed(&error))?;
         answer.headers.push((COOKIES.to_owned(), hex::encode(sealed)));
     }
-    if *used != HeaderUse::NONE {
-        let text = serde_json::to_string(&(used, key.digest_headers(used)));
+    if let Some(digest) = digest {
+        let text = serde_json::to_string(&(used, digest));
         answer.headers.push((HEADERS.to_owned(), text.map_err(|error| failed(&error))?));
     }
     Ok(())

@@ -149,12 +149,6 @@ impl Transaction {
         self.trace = Some(Trace::default());
     }
 
-    /// Returns true after [`Transaction::trace_reads`], which only dry runs call.
-    #[must_use]
-    pub fn is_traced(&self) -> bool {
-        self.trace.is_some()
-    }
-
     /// The keys read since [`Transaction::trace_reads`], each once, in the order of their first read.
     #[must_use]
     pub fn traced_reads(&self) -> Vec<Bytes> {

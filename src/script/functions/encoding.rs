@@ -16,7 +16,8 @@ use crate::script::arguments::{lua_string, string_or_none, value_or_message, wro
 use crate::script::binding::function;
 use crate::script::host::Host;
 use crate::script::numbers;
-use crate::script::stack::raise;
+use crate::script::random::Purpose;
+use crate::script::stack::{call_site, raise};
 
 /// Bytes that are hashed at a time. Between two pieces, the budget is checked.
 const HASH_BYTES: usize = 64 << 10;
@@ -54,7 +55,7 @@ pub(super) fn register(lua: &Lua, host: &Rc<Host>, kvdb: &Table) -> mlua::Result
     kvdb.raw_set("equal", function(lua, host, equal)?)?;
     kvdb.raw_set("sha256", function(lua, host, sha256)?)?;
     kvdb.raw_set("hmac", function(lua, host, hmac)?)?;
-    let uuid = |host: &Host, _: &Lua, ()| Ok(host.random.uuid());
+    let uuid = |host: &Host, lua: &Lua, ()| Ok(host.random.uuid(Purpose::Uuid, call_site(lua)));
     kvdb.raw_set("uuid", function(lua, host, uuid)?)
 }
 

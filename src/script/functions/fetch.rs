@@ -9,7 +9,7 @@ use super::outbound::{self, check_owner, expand, text};
 use crate::error::{Error, Result};
 use crate::kv::jobs::{JobSpec, RequestSpec, Send, references};
 use crate::script::arguments::wrong_type;
-use crate::script::call::Handoff;
+use crate::script::call::{Handoff, Suspension};
 use crate::script::fetch::Fetch;
 use crate::script::host::{Host, Session};
 use crate::script::stack::raise;
@@ -28,23 +28,29 @@ pub(super) fn fetch(
         return Err(raise(lua, "`kvdb.fetch` takes no options: it makes one attempt, at once"));
     }
     check_owner(host, lua, "fetch")?;
-    let request = outbound::request(host, lua, array_mt, "fetch", &request)?;
+    let mut request = outbound::request(host, lua, array_mt, "fetch", &request)?;
+    let own_key = request
+        .headers
+        .extract_if(.., |name, _| name.eq_ignore_ascii_case("idempotency-key"))
+        .last()
+        .map(|(_, key)| key);
     let mut session = host.session()?;
-    let send = prepare(&mut session, name, request, &host.random.uuid());
+    // Each request that is sent has its own key, or a receiver would replay its response to another one.
+    let key = own_key.clone().unwrap_or_else(|| host.random.fetch_key(session.fetches.sent()));
+    let send = prepare(&mut session, name, request, &key);
     let endpoint = send.and_then(|send| Ok((expand(&mut session, &send.endpoint)?, send)));
     drop(session);
     let (endpoint, send) = host.or_raise(lua, "fetch", endpoint)?;
     let mut session = host.session()?;
-    let Session { fetches, txn, answer, now, secrets, request, .. } = &mut *session;
-    let Some(fetches) = fetches.as_mut().filter(|_| !txn.is_readonly()) else {
+    if !session.may_suspend() {
         return Err(raise(
             lua,
             "`kvdb.fetch` needs a single call that may write, such as a POST or a GET under `get_writes`: no other \
              GET, read-only script, batch or dry run. In a job, use `kvdb.send` with a `reply`",
         ));
-    };
-    if let Some(result) = fetches.take(&send) {
-        *now = fetches.time().unwrap_or(txn.now());
+    }
+    let Session { fetches, answer, now, secrets, request, .. } = &mut *session;
+    if let Some(result) = fetches.take(&send, own_key.as_deref()) {
         drop(session);
         return outbound::response(host, lua, array_mt, &result.1);
     }
@@ -52,9 +58,9 @@ pub(super) fn fetch(
         let max = format!("{FETCHES_MAX} requests");
         return Err(host.budget.fail(Error::ScriptLimit { limit: "`kvdb.fetch`", max }));
     }
-    let (masked, position) = (secrets.clone(), fetches.position());
-    let fetch = Fetch { send, endpoint, masked, cause: request.cause, position, now: *now };
-    answer.hand_off(Handoff::Fetch(Box::new(fetch)));
+    let (masked, has_own_key) = (secrets.clone(), own_key.is_some());
+    let fetch = Fetch { send, endpoint, masked, cause: request.cause, has_own_key, now: *now };
+    answer.hand_off(Handoff::Suspend(Suspension::Fetch(Box::new(fetch))));
     Err(host.budget.stop())
 }
 

@@ -12,9 +12,10 @@ use crate::kv::Permission;
 use crate::kv::jobs::{self, Cancelled, JobId, JobSpec, Json};
 use crate::script::arguments::{Options, wrong_type};
 use crate::script::binding::function;
-use crate::script::call::JobContext;
 use crate::script::host::{Host, Session};
-use crate::script::stack::raise;
+use crate::script::kind::JobContext;
+use crate::script::random::Purpose;
+use crate::script::stack::{call_site, raise};
 
 /// Steps for the rows of a job, and for finding a cron pattern's next date.
 const JOB_STEPS: usize = 64;
@@ -137,12 +138,18 @@ impl Call<'_> {
         let id = self.host.or_raise(
             self.lua,
             self.function,
-            JobId::parse(&id.unwrap_or_else(|| self.host.random.uuid())),
+            JobId::parse(
+                &id.unwrap_or_else(|| self.host.random.uuid(Purpose::Job, call_site(self.lua))),
+            ),
         )?;
         let marked = self.host.session()?.placeholders.turn_into_references(&mut spec);
         self.host.or_raise(self.lua, self.function, marked)?;
-        let created =
-            jobs::schedule(&mut self.host.session()?.txn, &id, &spec, &self.host.random.uuid());
+        let created = jobs::schedule(
+            &mut self.host.session()?.txn,
+            &id,
+            &spec,
+            &self.host.random.uuid(Purpose::Job, call_site(self.lua)),
+        );
         self.host.or_raise(self.lua, self.function, created).map(|()| id.to_string())
     }
 
@@ -163,7 +170,8 @@ impl Call<'_> {
 }
 
 /// Records the request that creates a job. An app's path may contain secrets, so only its route's pattern is kept.
-fn note_cause(spec: &mut JobSpec, Session { request, job, .. }: &Session) {
+fn note_cause(spec: &mut JobSpec, Session { request, kind, .. }: &Session) {
+    let job = kind.job();
     spec.cause = request.cause;
     spec.route = match (job, &request.app) {
         (Some(job), _) => job.route.clone(),

@@ -17,6 +17,7 @@ use std::rc::Rc;
 use mlua::{Lua, MultiValue, Table, Value};
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 
+use super::headers;
 use crate::kv::limits::JSON_DEPTH_MAX as DEPTH_MAX;
 use crate::kv::number::float_text;
 use crate::script::arguments::{lua_string, value_or_message, wrong_type};
@@ -275,6 +276,7 @@ impl Encoder<'_> {
         if depth >= DEPTH_MAX {
             return Err(Failed::Data(format!("more than {DEPTH_MAX} levels")));
         }
+        headers::fill_slot(self.host, stack, table)?;
         if self.is_array(stack, table)? {
             self.array(stack, table, depth)
         } else {

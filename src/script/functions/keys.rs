@@ -61,7 +61,7 @@ fn get(host: &Host, lua: &Lua, info_mt: &Table, key: Argument) -> mlua::Result<R
         }
         Ok(Some(record)) => {
             host.budget.charge_bytes(record.value.len())?;
-            let now = if record.expires_at.is_some() { host.now()? } else { 0 };
+            let now = if record.expires_at.is_some() { host.expiry_time()? } else { 0 };
             results(lua, record.value.len(), |stack| {
                 stack.push_text(&record.value);
                 push_info(stack, info_mt, &record, now)

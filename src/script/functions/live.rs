@@ -6,13 +6,14 @@
 use mlua::Lua;
 
 use crate::script::host::{Host, Session};
+use crate::script::kind::CallKind;
 use crate::script::stack::raise;
 
 /// `kvdb.live()`.
 pub(super) fn live(host: &Host, lua: &Lua, (): ()) -> mlua::Result<()> {
     let session = &mut *host.session()?;
     // The source of a script's dry run has no mode yet.
-    if session.txn.is_traced() && session.request.app.is_none() && session.job.is_none() {
+    if session.kind == CallKind::DryRun(None) && session.request.app.is_none() {
         session.txn.forbid_writes();
     }
     if !session.txn.is_readonly() {
@@ -28,6 +29,6 @@ pub(super) fn live(host: &Host, lua: &Lua, (): ()) -> mlua::Result<()> {
 impl Session {
     /// Returns true if the inputs that differ between clients must be kept out of plain tables.
     pub(super) fn tracks_inputs(&self) -> bool {
-        self.inputs.is_live || self.rerun.is_some()
+        self.inputs.is_live || self.kind.is_live_rerun()
     }
 }

@@ -14,6 +14,7 @@ mod cookies;
 mod encoding;
 mod fetch;
 mod form;
+mod headers;
 mod index;
 mod jobs;
 mod json;
@@ -42,6 +43,7 @@ pub use self::list::LIST_WARNING;
 pub(super) use self::require::{relative_name, require};
 use super::arguments::string_or_none;
 use super::binding::{freeze, function};
+use super::fallible;
 use super::host::Host;
 use super::raw::{Argument, Results, Slot, Stack, results};
 use super::stack::raise;
@@ -76,13 +78,14 @@ pub(super) fn kvdb(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     signatures::register(lua, host, &kvdb, &array_mt)?;
     form::register(lua, host, &kvdb, &array_mt)?;
     let req_mt = request::metatable(lua, host, &json)?;
+    let headers_mt = headers::install(lua, host, &fallible::globals(lua)?)?;
     let var_mt = request::vars_metatable(lua, host)?;
     kvdb.raw_set("json", json)?;
     encoding::register(lua, host, &kvdb)?;
     answer::register(lua, host, &kvdb, &info_mt)?;
     log::register(lua, host, &kvdb, &info_mt)?;
     let read = function(lua, host, move |host, lua, (fields, name): (Table, Argument)| {
-        field(host, lua, fields, &name, [&req_mt, &var_mt, &array_mt])
+        field(host, lua, fields, &name, [&req_mt, &headers_mt, &var_mt, &array_mt])
     })?;
     let fields = lua.create_table()?;
     fields.set_metatable(Some(lua.create_table_from([("__index", read)])?))?;
@@ -100,7 +103,7 @@ fn field(
     lua: &Lua,
     fields: Table,
     name: &Argument,
-    [req_mt, var_mt, array_mt]: [&Table; 3],
+    [req_mt, headers_mt, var_mt, array_mt]: [&Table; 4],
 ) -> mlua::Result<Results> {
     let just = |value| results(lua, 0, |stack| stack.push(&value));
     let Argument::Text(name) = name else { return just(Value::Nil) };
@@ -116,14 +119,14 @@ fn field(
         })
     };
     let form_error = session.request.app.as_ref().and_then(|app| app.form_error.as_ref());
-    let table = match (&name[..], form_error, &session.job) {
+    let table = match (&name[..], form_error, session.kind.job()) {
         (b"status", ..) => return just(answer::read_status(session)),
         (b"var", Some(why), _) => return Err(host.budget.fail(Error::invalid(why))),
         (b"var", None, _) => {
             keep(request::vars_bytes(session), &|stack| request::push_vars(stack, session, var_mt))
         }
         (b"req", ..) => keep(request::request_bytes(session), &|stack| {
-            request::push_request(stack, session, req_mt)
+            request::push_request(host, stack, session, [req_mt, headers_mt])
         }),
         (b"job", _, Some(job)) => {
             let context = jobs::context(host, lua, array_mt, job)?;

@@ -36,8 +36,8 @@ pub(super) fn whole<T: TryFrom<i64>>(
 }
 
 /// A table of names with texts, lists and further such tables.
-fn fields(value: &Value) -> Result<BTreeMap<String, Json>, &'static str> {
-    match field(value, DEPTH_MAX, &mut JOB_PAYLOAD_BYTES_MAX.clone()) {
+fn fields(host: &Host, lua: &Lua, value: &Value) -> Result<BTreeMap<String, Json>, &'static str> {
+    match field(host, lua, value, DEPTH_MAX, &mut JOB_PAYLOAD_BYTES_MAX.clone()) {
         Some(Json::Object(fields)) => Ok(fields.into_iter().collect()),
         _ => Err(
             "a table of names with strings, numbers, booleans, lists or tables, of at most 64 KiB",
@@ -46,7 +46,7 @@ fn fields(value: &Value) -> Result<BTreeMap<String, Json>, &'static str> {
 }
 
 /// `room` is the number of bytes that the rest may have.
-fn field(value: &Value, depth: usize, room: &mut usize) -> Option<Json> {
+fn field(host: &Host, lua: &Lua, value: &Value, depth: usize, room: &mut usize) -> Option<Json> {
     let Value::Table(table) = value else {
         let text =
             value.as_boolean().map_or_else(|| text(value).ok(), |flag| Some(flag.to_string()))?;
@@ -55,10 +55,11 @@ fn field(value: &Value, depth: usize, room: &mut usize) -> Option<Json> {
     };
     let (mut named, mut listed, depth) =
         (serde_json::Map::new(), BTreeMap::new(), depth.checked_sub(1)?);
+    super::headers::fill(host, lua, table).ok()?;
     for pair in table.pairs::<Value, Value>() {
         let (name, value) = pair.ok()?;
         *room = room.checked_sub(name.as_string().map_or(0, |name| name.as_bytes().len()) + 1)?;
-        let value = field(&value, depth, room)?;
+        let value = field(host, lua, &value, depth, room)?;
         match name.is_string() {
             true => named.insert(text(&name).ok()?, value),
             false => listed.insert(arguments::whole(&name)?, value),
@@ -71,11 +72,15 @@ fn field(value: &Value, depth: usize, room: &mut usize) -> Option<Json> {
     }
 }
 
-fn headers(value: &Value) -> Result<BTreeMap<String, String>, &'static str> {
+fn headers(
+    host: &Host,
+    lua: &Lua,
+    value: &Value,
+) -> Result<BTreeMap<String, String>, &'static str> {
     const WANTED: &str = "a table of names with strings, numbers or booleans, of at most 64 KiB";
     let header =
         |(name, value): (String, Json)| Ok((name, value.as_str().ok_or(WANTED)?.to_owned()));
-    fields(value).map_err(|_| WANTED)?.into_iter().map(header).collect()
+    fields(host, lua, value).map_err(|_| WANTED)?.into_iter().map(header).collect()
 }
 
 /// Reads a request, which is the second argument of a function.
@@ -93,9 +98,9 @@ pub(super) fn request(
             "method" => request.method = Some(text(value)?),
             "url" => request.url = Some(text(value)?),
             "path" => request.path = text(value)?,
-            "query" => request.query = fields(value)?,
-            "headers" => request.headers = headers(value)?,
-            "form" => request.form = Some(fields(value)?),
+            "query" => request.query = fields(host, lua, value)?,
+            "headers" => request.headers = headers(host, lua, value)?,
+            "form" => request.form = Some(fields(host, lua, value)?),
             "json" => json = value.clone(),
             _ => {
                 let body = value.as_string().map(|body| body.as_bytes());

@@ -12,9 +12,10 @@ use crate::error::Error;
 use crate::kv::{SecretName, secrets};
 use crate::script::arguments::{self, lua_string, string_or_none, wrong_type};
 use crate::script::binding::function;
-use crate::script::call::Handoff;
+use crate::script::call::{Handoff, Suspension};
 use crate::script::host::Host;
 use crate::script::password::{PasswordInput, check_hash};
+use crate::script::random::Purpose;
 use crate::script::stack::raise;
 
 /// Maximum hashes of a call.
@@ -35,7 +36,11 @@ pub(super) fn register(lua: &Lua, host: &Rc<Host>, kvdb: &Table) -> mlua::Result
 
 fn hash(host: &Host, lua: &Lua, password: Value) -> mlua::Result<Option<String>> {
     let password = read_password(host, lua, "password.hash", &password)?;
-    result_of(host, lua, PasswordInput::Hash(password, host.random.draw().to_be_bytes()))
+    result_of(
+        host,
+        lua,
+        PasswordInput::Hash(password, host.random.draw(Purpose::Salt, 0).to_be_bytes()),
+    )
 }
 
 fn verify(host: &Host, lua: &Lua, (password, hash): (Value, Value)) -> mlua::Result<bool> {
@@ -62,21 +67,21 @@ fn read_password(host: &Host, lua: &Lua, function: &str, password: &Value) -> ml
 
 fn result_of(host: &Host, lua: &Lua, input: PasswordInput) -> mlua::Result<Option<String>> {
     let session = &mut *host.session()?;
-    let Some(results) = session.passwords.as_ref().filter(|_| !session.txn.is_readonly()) else {
+    if !session.may_suspend() {
         return Err(raise(
             lua,
             "`kvdb.password` needs a single call that may write, such as a POST: no GET of an app, read-only script, \
              batch, job or dry run",
         ));
-    };
-    if let Some(hash) = input.find(results) {
+    }
+    if let Some(hash) = input.find(&session.passwords) {
         return Ok(hash.map(str::to_owned));
     }
-    if results.len() >= HASHES_MAX {
+    if session.passwords.len() >= HASHES_MAX {
         let max = format!("{HASHES_MAX} hashes");
         return Err(host.budget.fail(Error::ScriptLimit { limit: "`kvdb.password`", max }));
     }
-    session.answer.hand_off(Handoff::Password(input));
+    session.answer.hand_off(Handoff::Suspend(Suspension::Password(input)));
     Err(host.budget.stop())
 }
 
@@ -100,6 +105,6 @@ fn secret(host: &Host, lua: &Lua, name: Value) -> mlua::Result<Value> {
 fn secret_reference(host: &Host, lua: &Lua, name: Value) -> mlua::Result<String> {
     // Reading it checks the rights and the name, and masks its value in errors.
     secret(host, lua, name.clone())?;
-    let marker = || format!("{:032x}", host.random.draw());
+    let marker = || format!("{:032x}", host.random.draw(Purpose::SecretMarker, 0));
     Ok(host.session()?.placeholders.add(&string_or_none(&name).unwrap_or_default(), marker))
 }

@@ -4,11 +4,11 @@ use std::rc::Rc;
 
 use mlua::{Function, Lua, Table, Value};
 
-use super::cookies;
+use super::{cookies, headers};
 use crate::mutant::{self, Mutant};
 use crate::script::arguments::lua_string;
 use crate::script::binding::function;
-use crate::script::call::{HttpRequest, REMOTE_ADDR};
+use crate::script::call::REMOTE_ADDR;
 use crate::script::host::{Host, Session};
 use crate::script::raw::{Slot, Stack, with_stack};
 
@@ -89,6 +89,9 @@ fn lazy_field(lua: &Lua, session: &mut Session, name: &Value) -> mlua::Result<Op
     let Session { request, inputs, .. } = session;
     Ok(Some(match (&*name.as_bytes(), &request.app) {
         (b"base", Some(app)) => lua_string(lua, &app.base)?,
+        (b"raw_path", Some(app)) => {
+            lua_string(lua, app.raw_path.as_ref().unwrap_or(&request.path))?
+        }
         (b"query", Some(app)) => lua_string(lua, &app.query)?,
         (b"cookies", Some(_)) => {
             inputs.is_personal |= !mutant::is(Mutant::LiveSharesCookies);
@@ -96,23 +99,15 @@ fn lazy_field(lua: &Lua, session: &mut Session, name: &Value) -> mlua::Result<Op
         }
         (b"headers", _) if is_tracked => {
             inputs.is_personal = true;
-            with_stack(lua, (), |stack| Ok(push_headers(stack, request)))?.1
+            with_stack(lua, (), |stack| {
+                let table = stack.push_table(0);
+                headers::set_all(stack, table, request);
+                Ok(())
+            })?
+            .1
         }
         _ => return Ok(None),
     }))
-}
-
-fn push_headers(stack: &mut Stack<'_>, request: &HttpRequest) -> Slot {
-    let headers = stack.push_table(0);
-    for (name, value) in request.headers.iter() {
-        // HTTP allows a header to come several times; its values then are one list.
-        let (earlier, separator) =
-            (stack.push_field(headers, name), if name == "cookie" { b"; " } else { b", " });
-        let joined = stack.text(earlier).map(|text| [text, separator, value.as_bytes()].concat());
-        stack.remove_from(earlier);
-        stack.set_text(headers, name, joined.as_deref().unwrap_or(value.as_bytes()));
-    }
-    headers
 }
 
 /// The approximate size of `kvdb.req`.
@@ -123,16 +118,17 @@ pub(super) fn request_bytes(Session { request, .. }: &Session) -> usize {
 
 /// Pushes `kvdb.req`.
 pub(super) fn push_request(
+    host: &Host,
     stack: &mut Stack<'_>,
     session: &Session,
-    metatable: &Table,
+    [metatable, of_headers]: [&Table; 2],
 ) -> mlua::Result<Slot> {
     let (table, request) = (stack.push_table(0), &session.request);
     stack.set_text(table, "method", &request.method);
     stack.set_text(table, "path", &request.path);
     if !session.tracks_inputs() {
         stack.push_text("headers");
-        push_headers(stack, request);
+        headers::push(host, stack, session, of_headers)?;
         stack.pop_field(table);
     }
     stack.set_text(table, "body", &request.body);

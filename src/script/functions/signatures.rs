@@ -113,7 +113,7 @@ fn verify(
         issuers: issuers.ok_or_else(|| fail("pass `issuer`, or `issuer = false` to accept any"))?,
         audiences: audiences
             .ok_or_else(|| fail("pass `audience`, or `audience = false` to accept any"))?,
-        now: host.now()? as f64 / 1000.0,
+        now: host.expiry_time()? as f64 / 1000.0,
         leeway: leeway.into(),
     };
     host.budget.charge(SIGNATURE_STEPS)?;

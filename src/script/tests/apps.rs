@@ -27,7 +27,7 @@ fn with_hashes(world: &mut World, source: &str) -> (Outcome, usize) {
     loop {
         let outcome = world.run(source);
         match &outcome.handoff {
-            Some(Handoff::Password(input)) => {
+            Some(Handoff::Suspend(Suspension::Password(input))) => {
                 world.passwords.push(input.clone().compute(Default::default()).unwrap())
             }
             _ => return (outcome, world.passwords.len()),

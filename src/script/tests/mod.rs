@@ -28,8 +28,8 @@ use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
 use super::{
-    Cost, Entropy, Handoff, HttpRequest, Limits, PasswordResult, PreparedCall, Report, ScriptCall,
-    Vm, Watchdog,
+    CallKind, Cost, Entropy, Handoff, HttpRequest, Limits, PasswordResult, PreparedCall, Report,
+    ScriptCall, Suspension, Vm, Watchdog,
 };
 use crate::encoding;
 use crate::error::{Error, Result};
@@ -165,10 +165,10 @@ impl World {
                 vars: Arc::new(self.vars.clone()),
                 request: Arc::new(self.request.clone()),
                 entropy: Entropy(Sha256::digest(self.seed.to_be_bytes()).into()),
-                passwords: Some(self.passwords.clone()),
+                passwords: self.passwords.clone(),
                 fetched: self.fetched.clone(),
-                job: self.job.clone(),
-                rerun: None,
+                kind: self.job.clone().map_or(CallKind::Request, CallKind::Job),
+                observes_headers: true,
             },
             script: Arc::new(script(source)),
             grant: self.grant.clone(),

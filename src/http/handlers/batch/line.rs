@@ -19,13 +19,13 @@ use crate::http::handlers::transaction::{
     OperationFields, parse_list, parse_step, parse_string, parse_value,
 };
 use crate::http::request::head::RequestHead;
-use crate::http::request::idempotency::read_retention;
+use crate::http::request::idempotency::{bind_to_script, read_retention};
 use crate::http::request::names::is_dry_run;
 use crate::http::request::query::Query;
 use crate::http::request::text::is_off;
 use crate::http::server::state::ServerState;
 use crate::kv::{BucketName, Cause, Credential, IdempotencyKey, Operation, ScriptName, json};
-use crate::script::{HttpRequest, REMOTE_ADDR, ScriptCall};
+use crate::script::{CallKind, HttpRequest, REMOTE_ADDR, ScriptCall};
 
 /// The field with a call's `Idempotency-Key`.
 const ONCE: &str = "idempotency_key";
@@ -95,11 +95,11 @@ impl Parser {
         };
         let credential = self.credential.clone();
         if fields.contains_key("run") {
-            let call = self.script_call(&fields)?;
+            let call = self.script_call(&fields)?.of_kind(CallKind::BatchLine);
             let vars = self.vars.iter().filter(|(name, _)| *name != REMOTE_ADDR);
             let context =
                 vars.flat_map(|(name, value)| [name.as_bytes(), value]).chain([&self.cookies[..]]);
-            let once = once.map(|key| key.with_context(context).with_headers(&self.headers));
+            let once = once.map(|key| bind_to_script(key.with_context(context), &call.request));
             return Ok((Kind::Script, (BucketRequest::Run(call, credential), once)));
         }
         if self.wants_dry_run {
