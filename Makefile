@@ -186,7 +186,7 @@ test-nightly: build setup-nextest setup-released setup-clients ## Run the tests 
 	@$(NEXTEST) --lib --test cluster --test end --profile nightly $(T)
 
 .PHONY: test-releases
-test-releases: build setup-nextest setup-all-released ## Test upgrades from the releases before the latest
+test-releases: build setup-nextest setup-all-released setup-clients ## Test upgrades from the releases before the latest
 	@$(NEXTEST) --tests --profile releases $(T)
 
 .PHONY: test-full

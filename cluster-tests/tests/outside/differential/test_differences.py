@@ -1,0 +1,98 @@
+"""Sends the same cases to KVDB_RELEASED and KVDB_BIN. SEED selects others, and KVDB_TEST_SIZE multiplies them."""
+
+import json
+import os
+import re
+from contextlib import ExitStack
+from pathlib import Path
+from random import Random
+from types import SimpleNamespace
+
+import calls
+import pytest
+import visits
+from comparison import compare, succeeded
+from nodes import Echo, Node
+from servers import kvdb, mock, output
+
+SEED = int(os.environ.get("SEED") or 1)
+SIZE = int(os.environ.get("KVDB_TEST_SIZE") or 1)
+MANUAL = Path(__file__).resolve().parents[4] / "docs/reference/lua-api.md"
+
+# Intended changes since the latest release, as (pattern of the case, pattern of the place, reason).
+# Each also belongs in docs/reference/compatibility.md. Empty the list after a release.
+INTENDED = []
+
+WITHOUT_EXAMPLE = {
+    "error": "It never returns. The examples of pcall and xpcall call it.",
+    "coroutine.yield": "It needs a coroutine. The example of coroutine.resume calls it.",
+}
+
+
+def released():
+    assert os.environ.get("KVDB_RELEASED"), "set KVDB_RELEASED to the path of a released binary"
+    return Path(os.environ["KVDB_RELEASED"]).resolve(strict=True)
+
+
+def words():
+    """Returns a module with the names that scripts/functions.luau tries."""
+    text = output(released(), "types", "-").decode() + " ".join(re.findall(r"`\w+`", MANUAL.read_text()))
+    return {"words": "return {" + json.dumps(sorted(set(re.findall(r"[a-z_]\w*", text))))[1:-1] + "}"}
+
+
+@pytest.fixture(scope="module")
+def run(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("nodes")
+    cases, modules = calls.generate(Random(SEED), SIZE)
+    cases += visits.generate(Random(SEED), SIZE)
+    with ExitStack() as stack:
+        endpoint = stack.enter_context(mock(Echo))
+        release, candidate = Node(stack, directory / "old", released()), Node(stack, directory / "new", kvdb())
+        release.deploy(words(), endpoint)
+        functions = set(release.manage("GET", "/~app/functions"))
+        for node in release, candidate:
+            node.deploy(words() | modules, endpoint, functions)
+        run = SimpleNamespace(functions=functions, called=set(), failed=[], differences=[], requests=[])
+        for case in cases:
+            responses, differences = compare(case, release, candidate)
+            run.differences += [found for found in differences if "/call/methods" not in found.place]
+            run.requests += [succeeded(case, response) for response in responses]
+            if case.example_of:
+                note_example(run, case, responses[0])
+    print(f"SEED={SEED}: the release accepted {sum(run.requests)} of {len(run.requests)} requests")
+    return run
+
+
+def note_example(run, case, response):
+    run.functions.update(response["call"].get("methods", []))
+    first, *others = response["call"].get("results") or [None]
+    returned_error = first == "nil nil" and any(str(other).startswith("string") for other in others)
+    if succeeded(case, response) and not returned_error:
+        run.called.add(case.example_of)
+    else:
+        run.failed.append(f"{case.label}: {response['body']} {others}")
+
+
+def test_every_released_function_is_called_successfully(run):
+    assert not run.failed, "\n".join(run.failed)
+    assert run.functions == run.called | WITHOUT_EXAMPLE.keys(), "examples.txt must have exactly the released functions"
+
+
+def test_what_worked_in_the_release_is_unchanged(run):
+    assert sum(run.requests) > len(run.requests) / 2, "too few requests succeed for a comparison"
+    unintended = [
+        str(found)
+        for found in run.differences
+        if not any(re.search(case, found.case) and re.search(place, found.place) for case, place, _ in INTENDED)
+    ]
+    if unintended:
+        pytest.fail("\n".join([f"{len(unintended)} differences:", *unintended[:100]]), pytrace=False)
+
+
+def test_the_changes_from_0_3_to_0_4_are_found(run):
+    """Checks the comparison itself. Select it only with those two binaries."""
+    assert any(found.case.startswith("kvdb.hmac(") and "/call/results/" in found.place for found in run.differences)
+    paths = [(found.old, found.new) for found in run.differences if found.place.endswith("/kvdb.req.path")]
+    assert ("string /echo/%7Ekim", "string /echo/~kim") in paths
+    assert any(found.place.startswith("stored") and found.new == "string page:/echo/~kim" for found in run.differences)
+    assert not any(found.case.startswith("kvdb.sha256(") for found in run.differences), "it did not change"
