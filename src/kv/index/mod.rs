@@ -29,6 +29,7 @@ mod query;
 pub mod build;
 mod change;
 mod verify;
+mod verify_cursor;
 
 #[cfg(test)]
 mod tests;

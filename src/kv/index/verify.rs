@@ -1,12 +1,13 @@
 //! Compares an index with its records, in parts.
 //!
 //! Each check concerns one record or one entry and holds in every state. So the parts may use different views, and
-//! writes need not stop. The first pass finds missing entries; the second finds surplus ones, duplicates and wrong counts.
+//! writes need not stop. The first pass finds missing entries; the second finds duplicates and wrong counts.
+//!
+//! To prove that an entry is not surplus, its record must be parsed, and a text has hundreds of entries. So both passes only
+//! keep checksums of the entries. Where these differ, by damage or by a concurrent write, a third pass parses the records.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base64::Engine;
-use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -17,6 +18,7 @@ use super::entries::{Entries, Parsed, Parts};
 use super::maintain::{expiry, holder};
 use super::text::UNICODE;
 use super::tree::Tree;
+use super::verify_cursor::{Balance, Cursor, CursorKey, Pass};
 use crate::error::{Error, Missing, Result};
 use crate::kv::keyspace::{Row, Table, prefix_end};
 use crate::kv::record::Record;
@@ -79,37 +81,27 @@ pub fn verify(txn: &mut Transaction, name: &str, cursor: &[u8]) -> Result<Verifi
             false => Error::not_found(Missing::Index, name),
         }
     })?;
-    let (mut verified, number) = (Verified::default(), index.prefix());
-    let first = [&number[..], &[Table::Key as u8], index.definition.prefix.as_bytes()].concat();
-    let cursor = if cursor.is_empty() {
-        first.clone()
-    } else {
-        BASE64_URL_SAFE_NO_PAD.decode(cursor).unwrap_or_default()
-    };
-    if cursor == first && index.is_outdated() {
+    let (mut verified, key) = (Verified::default(), CursorKey::of(txn, index)?);
+    if cursor.is_empty() && index.is_outdated() {
         verified.note(format!(
             "it was built with Unicode {}, and this node has {UNICODE}",
             index.unicode
         ));
     }
-    let (table, next) = match cursor.strip_prefix(&*number).and_then(<[u8]>::split_first) {
-        Some((_, key)) if cursor.starts_with(&first) => {
-            match verified.check_records(txn, index, key)? {
-                Some(key) => (Table::Key, Some(key)),
-                None => (Table::Entry, Some(number.clone().into())),
-            }
+    let Cursor { pass, next, mut balance } = key.open(index, cursor)?;
+    let (rest, then) = match pass {
+        Pass::Records => {
+            (verified.check_records(txn, index, &next, &mut balance)?, Some(Pass::Entries))
         }
-        Some((table, name)) if *table == Table::Entry as u8 && name.starts_with(&number) => {
-            (Table::Entry, verified.check_entries(txn, index, name)?)
+        Pass::Entries => {
+            let rest = verified.check_entries(txn, index, &next, &mut balance)?;
+            (rest, (!balance.is_even()).then_some(Pass::Suspects))
         }
-        _ => {
-            return Err(Error::invalid(
-                "`cursor` is not from this version of the index: start again",
-            ));
-        }
+        Pass::Suspects => (verified.check_suspects(txn, index, &next, &balance)?, None),
     };
-    verified.cursor = next
-        .map(|next| BASE64_URL_SAFE_NO_PAD.encode([&number[..], &[table as u8], &next].concat()));
+    let next = rest.map(|rest| (pass, rest)).or(then.map(|pass| (pass, index.prefix().into())));
+    verified.cursor =
+        next.map(|(pass, next)| key.seal(&Cursor { pass, next, balance })).transpose()?;
     Ok(verified)
 }
 
@@ -130,6 +122,7 @@ impl Verified {
         txn: &mut Transaction,
         index: &Index,
         start: &[u8],
+        balance: &mut Balance,
     ) -> Result<Option<Bytes>> {
         let end = prefix_end(index.definition.prefix.as_bytes());
         let (rows, rest) = read(txn, Table::Key, start, end.as_deref(), ROWS_MAX)?;
@@ -145,6 +138,7 @@ impl Verified {
                 self.skipped.push(String::from_utf8_lossy(&key).into_owned());
             }
             for name in entries.names {
+                balance.toggle(&key, &name);
                 if txn.current(&Row { table: Table::Entry, name })?.as_ref() != Some(&entries.value)
                 {
                     self.note_key(&key, "lacks an entry");
@@ -160,20 +154,16 @@ impl Verified {
         txn: &mut Transaction,
         index: &Index,
         start: &[u8],
+        balance: &mut Balance,
     ) -> Result<Option<Bytes>> {
-        let (rows, mut rest) =
+        let (rows, rest) =
             read(txn, Table::Entry, start, prefix_end(&index.prefix()).as_deref(), ROWS_MAX)?;
         let tree = index.definition.counted.then_some(Tree(index));
         let mut position = tree.map_or(Ok(0), |tree| tree.position(txn, start))?;
         let mut leaf_start =
             tree.map(|tree| tree.leaf_of(txn, start)).transpose()?.map(|leaf| leaf.start);
-        let mut expected = Expected::default();
         for (name, value) in rows {
-            if expected.bytes > PARSED_BYTES_MAX {
-                rest = Some(name);
-                break;
-            }
-            self.check_entry(txn, index, (&name, &value), &mut expected)?;
+            self.check_entry(txn, index, (&name, &value), balance)?;
             if let Some(leaf) = tree.map(|tree| tree.leaf_of(txn, &name)).transpose()?
                 && leaf_start.replace(leaf.start.clone()) != Some(leaf.start)
                 && leaf.before != position
@@ -192,20 +182,42 @@ impl Verified {
         Ok(rest)
     }
 
+    fn check_suspects(
+        &mut self,
+        txn: &Transaction,
+        index: &Index,
+        start: &[u8],
+        balance: &Balance,
+    ) -> Result<Option<Bytes>> {
+        let (rows, rest) =
+            read(txn, Table::Entry, start, prefix_end(&index.prefix()).as_deref(), ROWS_MAX)?;
+        let mut expected = Expected::default();
+        for (name, _) in rows {
+            if expected.bytes > PARSED_BYTES_MAX {
+                return Ok(Some(name));
+            }
+            let key = Parts::of(index, &name)?.key;
+            if balance.suspects(&key) && !expected.has(txn, index, &key, &name)? {
+                self.note_key(&key, "has an entry that does not match its value");
+            }
+        }
+        Ok(rest)
+    }
+
     fn check_entry(
         &mut self,
         txn: &mut Transaction,
         index: &Index,
         (name, value): (&Bytes, &Bytes),
-        expected: &mut Expected,
+        balance: &mut Balance,
     ) -> Result<()> {
         self.entries += 1;
         let key = Parts::of(index, name)?.key;
-        if !expected.has(txn, index, &key, name)? {
-            self.note_key(&key, "has an entry that does not match its value");
-        } else if index.definition.unique
+        balance.toggle(&key, name);
+        if index.definition.unique
             && txn.is_alive(expiry(txn, index, name, value)?)
             && holder(txn, index, name)?.is_some()
+            && Expected::default().has(txn, index, &key, name)?
         {
             self.note_key(&key, "has the same values as another");
         }

@@ -376,3 +376,23 @@ fn a_definition_is_checked() {
     (0..32).for_each(|number| db.create(&format!("i{number}"), "p a"));
     assert_fails(db.change(&Change::Create(named("more"), defined("p a"))), "32 indexes");
 }
+
+#[test]
+fn the_cursor_of_a_verification_hides_values_and_cannot_be_edited() {
+    use base64::prelude::*;
+    let mut db = Db::new();
+    db.create("i", "u: secret");
+    (0..9).for_each(|n| db.set(&format!("u:{n}"), r#"{"secret":"aaaaaaaa"}"#).unwrap());
+    let (mut cursor, mut parts) = (String::new(), 1);
+    while let Some(next) = db.run(|txn| verify(txn, "i", cursor.as_bytes())).unwrap().cursor {
+        let mut bytes = BASE64_URL_SAFE_NO_PAD.decode(&next).unwrap();
+        assert!(!bytes.windows(8).any(|run| run == [run[0]; 8]));
+        bytes[20] ^= 1;
+        assert!(
+            db.run(|txn| verify(txn, "i", BASE64_URL_SAFE_NO_PAD.encode(bytes).as_bytes()))
+                .is_err()
+        );
+        (cursor, parts) = (next, parts + 1);
+    }
+    assert_eq!(parts, 4, "a sound index needs no third pass");
+}
