@@ -5,7 +5,8 @@
 //! ends the process at once, which is as safe as a crash.
 
 use std::io::IsTerminal;
-use std::process::ExitCode;
+use std::os::unix::process::CommandExt;
+use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
 use tokio::runtime::Handle;
@@ -17,7 +18,7 @@ use super::crash;
 use super::terminal::error::CliError;
 use super::terminal::io;
 use super::terminal::signals::{Stop, listen};
-use crate::config::{Config, LogFormat, Options};
+use crate::config::{Config, LogFormat, Options, OwnId};
 use crate::error::Error;
 use crate::node::{Environment, Force};
 use crate::server::{Server, runtime};
@@ -134,12 +135,36 @@ async fn serve(
             std::process::exit(INTERRUPTED.into());
         });
     };
-    let node = server.serve(stopping).await.map_err(CliError::Other)?;
+    let started = server.node().clone();
+    let node = server.serve(stopping).await.map_err(|reason| {
+        if config.node_id == OwnId::Auto && started.status().cluster_id.is_empty() {
+            start_with_another_id();
+        }
+        CliError::Other(reason)
+    })?;
     // openraft takes it for an error that peers still call it after its end.
     set_filter(filter(&format!("{},openraft=off", config.log)));
     node.shutdown().await.map_err(failed)?;
     tracing::info!("stopped");
     Ok(())
+}
+
+/// Starts over in this process, because another node may have joined with the allocated ID, on which every part of a node
+/// depends. Returns only after too many attempts.
+fn start_with_another_id() {
+    const ATTEMPT: &str = "_KVDB_JOIN_ATTEMPT";
+    const ATTEMPTS_MAX: u32 = 4;
+    let attempt = std::env::var(ATTEMPT).ok().and_then(|text| text.parse().ok()).unwrap_or(1_u32);
+    if attempt < ATTEMPTS_MAX
+        && let Ok(program) = std::env::current_exe()
+    {
+        tracing::warn!(attempt, "the node could not join: requesting another ID");
+        let error = Command::new(program)
+            .args(std::env::args_os().skip(1))
+            .env(ATTEMPT, (attempt + 1).to_string())
+            .exec();
+        tracing::error!(%error, "the node could not start over");
+    }
 }
 
 /// Operators send SIGHUP to reload certificates. Their files are polled anyway, so it only must not end the process.

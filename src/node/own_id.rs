@@ -4,8 +4,8 @@
 //! nobody ever used. If none of them is in a cluster, this one is among the founders: then its id is its position in
 //! `--join`, which all of them have alike.
 //!
-//! Two nodes can get the same id only from two leaders. Then the first gets in; the other stops, and gets another id when it
-//! is started again.
+//! Two nodes can have the same id if two leaders allocate it, or if one names it with `--node-id`. The first gets in. If the
+//! other has `auto`, `kvdb start` starts it over with another id.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
