@@ -110,6 +110,27 @@ pub fn decode_first<'b, T: DeserializeOwned>(
     Ok((first, body.get(read..).unwrap_or_default()))
 }
 
+/// Encodes a value with fields that a later layout has added. Without those, it keeps the layout that every release reads.
+pub fn encode_extended<T: Serialize, E: Serialize>(
+    layout: u8,
+    value: &T,
+    added: Option<E>,
+) -> Result<Vec<u8>> {
+    added.map_or_else(|| encode(value), |added| encode_as(layout, &(value, added)))
+}
+
+/// The inverse of [`encode_extended`].
+pub fn decode_extended<T: DeserializeOwned, E: DeserializeOwned>(
+    what: &'static str,
+    extended: u8,
+    bytes: &[u8],
+) -> Result<(T, Option<E>)> {
+    match layout(bytes) == Some(extended) {
+        true => decode_as(what, extended, bytes).map(|(value, added)| (value, Some(added))),
+        false => decode(what, bytes).map(|value| (value, None)),
+    }
+}
+
 /// Decodes a value of a type with this layout number.
 pub fn decode_as<T: DeserializeOwned>(what: &'static str, layout: u8, bytes: &[u8]) -> Result<T> {
     decode_body(what, verify(what, layout, bytes)?)

@@ -96,6 +96,7 @@ fn describe_requests() {
     describe_gauge!("kvdb_http_watches", "Open watches, and streams of live queries.");
     describe_gauge!("kvdb_live_streams", "Open streams of live queries.");
     describe_gauge!("kvdb_live_queries", "Live queries; streams that share their runs have one.");
+    describe_counter!("kvdb_index_build_steps", "Steps that built or deleted a part of an index.");
     describe_counter!("kvdb_live_reruns", "Reruns of live queries, by outcome.");
     describe_histogram!("kvdb_live_rerun_seconds", "Time that the script of a rerun took.");
     describe_histogram!(
@@ -237,6 +238,11 @@ pub fn count_streamed_calls(calls: usize) {
     counter!("kvdb_http_streamed_calls").increment(calls as u64);
 }
 
+/// Counts steps that built or deleted a part of an index.
+pub fn count_index_build_steps(steps: u64) {
+    counter!("kvdb_index_build_steps").increment(steps);
+}
+
 /// Counts lines of batches that were answered with this status.
 pub fn count_batch_lines(route: &'static str, status: u16, lines: u64) {
     counter!("kvdb_http_batch_lines", "route" => route, "status" => status.to_string())
@@ -250,6 +256,7 @@ pub fn start_at_zero(routes: impl Iterator<Item = (&'static str, &'static str)>)
         rerun_counter(outcome).increment(0);
     }
     let _ = (histogram!("kvdb_live_wait_seconds"), histogram!("kvdb_live_rerun_seconds"));
+    count_index_build_steps(0);
     const STATUSES: [u16; 2] = [500, 503];
     for (route, method) in routes {
         STATUSES.iter().for_each(|status| request_counter((route, method, *status)).increment(0));

@@ -50,6 +50,7 @@ pub const TOKENS: &str = "tokens/";
 /// The query parameter with the ticket of a redirected client. The leader accepts it in place of the key,
 /// which clients do not send along with a redirect.
 pub const TICKET: &str = "kvdb_ticket";
+pub use crate::kv::WARNING;
 /// The query parameters that can hold a key or a token.
 pub const CREDENTIALS: [&str; 2] = ["access_token", "key"];
 

@@ -164,19 +164,28 @@ impl Client {
 
     /// Changes the policy of a bucket. Without a key that the bucket accepts, the admin key is sent: it can replace a lost
     /// secret key.
-    pub async fn change_bucket(&self, bucket: &str, change: &PolicyChange) -> Result<()> {
+    /// Returns the node's warnings.
+    pub async fn change_bucket(&self, bucket: &str, change: &PolicyChange) -> Result<Vec<String>> {
+        let warnings = |response: Response| {
+            response
+                .headers
+                .get_all(paths::WARNING)
+                .iter()
+                .flat_map(|text| text.to_str().map(str::to_owned))
+                .collect()
+        };
         let request = self.request(Method::PATCH, &bucket_path(bucket)).json(change)?;
         let as_admin = Request { key: self.admin_key.clone(), ..request.clone() };
         if request.key.is_none() {
-            return self.transport.call(as_admin).await.map(drop);
+            return self.transport.call(as_admin).await.map(warnings);
         }
         match self.transport.call(request).await {
             Err(ClientError::Refused { code, .. })
                 if code == "unauthorized" && as_admin.key.is_some() =>
             {
-                self.transport.call(as_admin).await.map(drop)
+                self.transport.call(as_admin).await.map(warnings)
             }
-            answer => answer.map(drop),
+            answer => answer.map(warnings),
         }
     }
 

@@ -133,9 +133,7 @@ impl RequestRunner<'_> {
             BucketRequest::RevokeClusterToken(id) => {
                 token::revoke(&mut txn, id).map(|()| Answer::text(""))
             }
-            BucketRequest::ReplaceSecretKey(patch) => {
-                token::change_policy(&mut txn, patch).map(|()| Answer::text(""))
-            }
+            BucketRequest::ReplaceSecretKey(patch) => token::change_policy(&mut txn, patch),
             BucketRequest::Run(..)
             | BucketRequest::CreateBucket(..)
             | BucketRequest::Maintenance(_) => {

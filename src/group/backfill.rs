@@ -13,6 +13,7 @@ use crate::error::{Error, Missing, Result};
 use crate::executor::{BatchTime, BucketRequest};
 use crate::kv::migration::{Migration, MigrationState};
 use crate::kv::{BucketId, ScriptName, SharedView, store, transaction};
+use crate::metrics;
 use crate::script::{CallKind, HttpRequest, ScriptCall};
 
 /// Buckets that take a step at the same time.
@@ -90,6 +91,7 @@ impl Work for Backfill {
         let has_clients = revision()? > expected;
         drop(turn);
         results.into_iter().try_for_each(|result| result.map(drop))?;
+        metrics::count_index_build_steps(pending.has_builds.into());
         let batch_keys =
             if time.is_used_up() { self.batch_keys * 3 / 4 } else { self.batch_keys * 2 };
         self.batch_keys = batch_keys.clamp(1, BATCH_KEYS_MAX);

@@ -1,9 +1,12 @@
 //! Sends requests to the edge of a node in this process, without a socket.
 
 mod admission;
+mod apps;
 mod fuzz;
 mod parameters;
+mod reruns;
 mod retention;
+mod retries;
 mod watch;
 
 use std::sync::Arc;
@@ -16,7 +19,7 @@ use tokio::runtime::Handle;
 use super::Service;
 use super::request::head::Origin;
 use crate::config::{Config, CreateBuckets, Options};
-use crate::node::Node;
+use crate::node::{Environment, Node};
 
 /// An answer with its whole body.
 struct Reply {
@@ -50,6 +53,14 @@ impl Edge {
 
     /// Starts a node with the data of a directory.
     async fn start_in(directory: tempfile::TempDir, options: Options) -> Self {
+        Edge::start_with(directory, options, Environment::default()).await
+    }
+
+    async fn start_with(
+        directory: tempfile::TempDir,
+        options: Options,
+        environment: Environment,
+    ) -> Self {
         let free = |option: Option<String>| option.or(Some("127.0.0.1:0".to_owned()));
         let options = Options {
             data: Some(directory.path().join("data")),
@@ -60,7 +71,7 @@ impl Edge {
             ..options
         };
         let config = Config::settle(options, Options::default()).unwrap();
-        let node = Node::start(&config, Handle::current()).await.unwrap();
+        let node = Node::start_with(&config, Handle::current(), environment).await.unwrap();
         for _ in 0..500 {
             if node.is_ready() {
                 break;

@@ -9,6 +9,8 @@ use crate::error::{Error, Result};
 
 /// The header with the number of writes that a script was refused, although it answered as if all went well.
 pub const REFUSED_WRITES: &str = "x-kvdb-refused-writes";
+/// The header that describes an effect which the caller may not expect.
+pub const WARNING: &str = "x-kvdb-warning";
 
 /// The answer to a call. The executor releases it once the call's command is applied.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

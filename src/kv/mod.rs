@@ -136,7 +136,7 @@ pub use transaction::overlay;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub use answer::{Answer, REFUSED_WRITES};
+pub use answer::{Answer, REFUSED_WRITES, WARNING};
 pub use app::App;
 pub use app::mask::Secrets;
 pub use app_config::{AppConfig, Callable};

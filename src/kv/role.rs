@@ -32,6 +32,13 @@ impl Role {
     /// The roles within the cluster.
     pub const OF_CLUSTER: &[Role] = &[Role::Monitor, Role::Backup, Role::Operate];
 
+    /// The roles that may change or start code. Operations check these lists, and the endpoint table shows them.
+    pub const FOR_CODE: &[Role] = &[Role::Deploy];
+    /// The roles that may change existing jobs.
+    pub const FOR_JOBS: &[Role] = &[Role::Jobs];
+    /// The roles that may manage indexes.
+    pub const FOR_INDEXES: &[Role] = &[Role::Deploy, Role::Indexes];
+
     /// The word for it in a list of permissions.
     #[must_use]
     pub fn as_str(self) -> &'static str {

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::id::{BucketId, DIRECTORY};
@@ -105,10 +104,7 @@ pub fn each_bucket(
 
 /// Reads a row of a bucket.
 pub fn row(view: &(impl Get + ?Sized), bucket: BucketId, row: &Row) -> Result<Option<Bytes>> {
-    // Most keys fit on the stack.
-    let mut key = SmallVec::<[u8; 128]>::from_slice(&row.prefix(bucket));
-    key.extend_from_slice(&row.name);
-    view.get(&key)
+    view.get(&row.encode_on_stack(bucket))
 }
 
 /// Looks up a bucket's number in the directory.

@@ -153,8 +153,6 @@ pub struct Inputs {
     pub is_personal: bool,
     /// True if it read the clock.
     pub reads_clock: bool,
-    /// The route that `kvdb.serve` chose for a [`Rerun`].
-    pub route: Option<String>,
 }
 
 impl ScriptCall {

@@ -23,7 +23,7 @@ use super::random::Random;
 use super::raw::Argument;
 use super::refused_writes::RefusedWrites;
 use super::scope::Scope;
-use super::stack::raise;
+use super::stack::{raise, script_line};
 use crate::error::{Error, Result};
 use crate::kv::Secrets;
 use crate::kv::jobs::references::Placeholders;
@@ -165,6 +165,13 @@ impl Host {
             self.session()?.refused_writes.note(lua, function, error);
         }
         self.or_message(result)
+    }
+
+    /// Logs a warning about the running line.
+    pub(super) fn warn(&self, lua: &Lua, message: &str) -> mlua::Result<()> {
+        let place = script_line(lua).unwrap_or_default();
+        self.session()?.log.push_warning(&format!("warning: {place}: {message}"));
+        Ok(())
     }
 
     /// The time of the call in milliseconds since 1970. It does not change while the script runs.

@@ -27,9 +27,12 @@ impl Log {
         }
     }
 
-    /// Adds a line of the node's own, which is kept however many the script has written.
+    /// Adds a line of the node's own, which is kept however many the script has written. A loop adds it only once.
     pub(super) fn push_warning(&mut self, text: &str) {
-        self.lines.push(line(text.as_bytes()));
+        let line = line(text.as_bytes());
+        if self.lines.len() < 2 * LINES_MAX && !self.lines.contains(&line) {
+            self.lines.push(line);
+        }
     }
 
     /// Returns the lines. If some were dropped, a last line says how many.

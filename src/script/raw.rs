@@ -215,16 +215,15 @@ pub(super) fn with_hook(
             ffi::lua_tocfunction(state, original).map_or(0, |original| original(state))
         }
     }
-    let info = original.info();
-    assert!(
-        info.what == "C" && info.num_upvalues <= 1,
-        "the wrapper keeps one upvalue of a C function"
-    );
     // SAFETY: the stack has the three arguments. The name lives as long as the original, which the wrapper keeps alive.
     unsafe {
         lua.exec_raw((original, metatable, hook), |state| {
             let mut about: ffi::lua_Debug = std::mem::zeroed();
-            ffi::lua_getinfo(state, -3, c"n".as_ptr(), &raw mut about);
+            ffi::lua_getinfo(state, -3, c"nu".as_ptr(), &raw mut about);
+            assert!(
+                ffi::lua_iscfunction(state, 1) != 0 && about.nupvals <= 1,
+                "the wrapper keeps one upvalue of a C function"
+            );
             if ffi::lua_getupvalue(state, 1, 1).is_null() {
                 ffi::lua_pushnil(state);
             }

@@ -126,7 +126,7 @@ pub(super) fn problem(text: &str) -> Option<&'static str> {
         [b':' | b'*', name @ ..] if name.iter().any(|byte| b".?(:*+ ".contains(byte)) => Some(
             "a parameter is a whole segment, and cannot have a suffix or a pattern, or be optional",
         ),
-        [b':' | b'*', name @ ..] if names.contains(&name.to_vec()) => {
+        [b':' | b'*', name @ ..] if name != b"_" && names.contains(&name.to_vec()) => {
             Some("two parameters have the same name")
         }
         [b':' | b'*', name @ ..] => {
@@ -151,5 +151,16 @@ pub(super) fn problem(text: &str) -> Option<&'static str> {
         b"ALL" | b"ANY" => Some("there is no route for all methods: write one for each"),
         _ if text.ends_with(' ') => Some("it ends with a space"),
         _ => route.segments().find_map(of_segment),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_placeholder_name_may_repeat() {
+        assert_eq!(problem("GET /x/:_/:_"), None);
+        assert_eq!(problem("GET /x/:a/:a"), Some("two parameters have the same name"));
     }
 }

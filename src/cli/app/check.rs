@@ -47,6 +47,7 @@ impl Check {
             .map(|(name, local)| (name.clone(), local.clone()))
             .collect();
         let mut problems = all_problems(&folder)?;
+        problems.extend(lint_schedules(&folder));
         problems.extend(compile(&tests)?);
         problems.extend(lint(&tests, &modules.into_keys().collect())?);
         fail_on(&problems)?;
@@ -85,7 +86,7 @@ pub(super) fn errors(folder: &Folder) -> Result<Vec<Problem>> {
     };
     let config = folder.config.check(|name| folder.scripts.contains_key(name), has_file).err();
     let config = config.map(|error| in_config(folder, &error.to_string()));
-    Ok(config.into_iter().chain(check_jobs(folder)).chain(compile(&folder.scripts)?).collect())
+    Ok(config.into_iter().chain(check_endpoints(folder)).chain(compile(&folder.scripts)?).collect())
 }
 
 /// A problem at the line of `app.toml` that its message quotes.
@@ -100,19 +101,16 @@ fn in_config(folder: &Folder, message: &str) -> Problem {
     problem.at_line(Path::new(CONFIG), &folder.config_text, line.unwrap_or(0) + 1)
 }
 
-/// Finds the schedules and endpoints that are well-formed, but that a node rejects.
-fn check_jobs(folder: &Folder) -> Vec<Problem> {
-    let AppConfig { jobs, endpoints, .. } = &folder.config;
-    let jobs = jobs
-        .iter()
-        .filter_map(|(name, job)| Some(format!("`jobs.{name}`: {}", job.check_meaning().err()?)));
+/// Finds the endpoints that are well-formed, but that a node rejects.
+fn check_endpoints(folder: &Folder) -> Vec<Problem> {
+    let AppConfig { endpoints, .. } = &folder.config;
     let endpoints = endpoints.iter().filter_map(|(name, config)| {
         let endpoint = Endpoint::from(config.clone());
         endpoint.check(name).ok()?;
         let expanded = endpoint.expand(|secret| Ok(endpoint.placeholder(secret))).ok()?;
         Some(format!("`endpoints.{name}`: {}", expanded.check_expanded().err()?))
     });
-    jobs.chain(endpoints).map(|message| in_config(folder, &message)).collect()
+    endpoints.map(|message| in_config(folder, &message)).collect()
 }
 
 /// Finds settings that a node accepts, but that cannot do what they seem to.
@@ -133,6 +131,15 @@ pub(super) fn lint_config(folder: &Folder) -> Vec<Problem> {
         .filter(|pattern| !folder.files.keys().any(|file| web::matches(pattern, file)))
         .map(|pattern| format!("the headers for {pattern:?} match no file under public/"));
     patterns.chain(unused).map(|message| in_config(folder, &message)).collect()
+}
+
+/// Finds schedules that run, but not as they seem to. They stop no push, because 0.3 accepted them.
+pub(super) fn lint_schedules(folder: &Folder) -> Vec<Problem> {
+    let jobs =
+        folder.config.jobs.iter().filter_map(|(name, job)| {
+            Some(format!("`jobs.{name}`: {}", job.check_meaning().err()?))
+        });
+    jobs.map(|message| in_config(folder, &message)).collect()
 }
 
 /// Those, and the mistakes that would fail at run time.

@@ -55,6 +55,7 @@ impl Push {
         let folder = Folder::of_app(&self.dir)?;
         folder.skipped.iter().for_each(|remark| note(remark));
         check::fail_on(&check::errors(&folder)?)?;
+        check::lint_schedules(&folder).iter().for_each(|problem| problem.print(Level::WARNING));
         let stored = client.app(&self.bucket).await.map_err(|error| match error {
             // More roles may read an app than push one.
             ClientError::Refused { reason: Some(ErrorReason::RoleMissing), .. } => {

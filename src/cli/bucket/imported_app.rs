@@ -15,6 +15,8 @@ use crate::kv::AppConfig;
 
 /// Jobs that are created at once.
 const GROUP_JOBS: usize = 32;
+/// Explains the interim push, and so the one after it, in `kvdb pushes`. That one keeps the original's message.
+const MESSAGE: &str = "start of a restore or an import";
 
 pub(crate) struct ImportedApp<'a> {
     info: AppInfo,
@@ -31,7 +33,12 @@ impl<'a> ImportedApp<'a> {
     pub(crate) fn new(client: &'a Client, bucket: &'a str, info: AppInfo) -> Self {
         // Without `main`, no request runs on a part of the keys.
         let config = AppConfig { callable: info.config.callable.clone(), ..AppConfig::default() };
-        let interim = AppPush { config, files: Default::default(), ..AppPush::from(&info) };
+        let interim = AppPush {
+            config,
+            message: MESSAGE.to_owned(),
+            files: Default::default(),
+            ..AppPush::from(&info)
+        };
         ImportedApp {
             info,
             upload: Upload::new(client, bucket, None, interim),

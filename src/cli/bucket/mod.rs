@@ -222,7 +222,9 @@ impl Bucket {
                 });
                 let warnings: Vec<_> = opened.collect();
                 let change = PolicyChange { policy, keep_signing_key, previous_signing_key };
-                client.change_bucket(&bucket, &change).await?;
+                for warning in client.change_bucket(&bucket, &change).await? {
+                    note(&format!("warning: {warning}"));
+                }
                 warnings.iter().for_each(|warning| note(warning));
                 Ok(())
             }

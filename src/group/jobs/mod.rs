@@ -71,12 +71,7 @@ impl Group {
     #[must_use]
     pub fn job_figures(&self) -> JobFigures {
         let (mut all, now) = (JobFigures::default(), self.now_ms());
-        let figures = self.0.jobs.figures.lock().clone();
-        // The task of a deleted bucket only ends at its next rescan.
-        for (_, (scheduler, oldest)) in figures
-            .iter()
-            .filter(|(bucket, (scheduler, _))| scheduler.jobs > 0 && self.applied(**bucket).is_ok())
-        {
+        for (scheduler, oldest) in self.schedulers(|scheduler| scheduler.jobs > 0) {
             all.jobs += scheduler.jobs;
             all.failed += scheduler.failed;
             match scheduler.paused(self.cluster_id()) {
@@ -92,12 +87,24 @@ impl Group {
     /// The failed jobs of all buckets; 0 on a follower.
     #[must_use]
     pub fn failed_jobs(&self) -> u64 {
-        let failed: Vec<_> = (self.0.jobs.figures.lock().iter())
-            .map(|(bucket, (scheduler, _))| (*bucket, scheduler.failed))
-            .filter(|(_, failed)| *failed > 0)
+        self.schedulers(|scheduler| scheduler.failed > 0)
+            .iter()
+            .map(|(scheduler, _)| scheduler.failed)
+            .sum()
+    }
+
+    /// The counts of some buckets, each with the time of its oldest due job.
+    fn schedulers(&self, is_wanted: fn(&Scheduler) -> bool) -> Vec<(Scheduler, Option<u64>)> {
+        let wanted: Vec<_> = (self.0.jobs.figures.lock().iter())
+            .filter(|(_, (scheduler, _))| is_wanted(scheduler))
+            .map(|(bucket, figures)| (*bucket, figures.clone()))
             .collect();
-        let of_existing = failed.into_iter().filter(|(bucket, _)| self.applied(*bucket).is_ok());
-        of_existing.map(|(_, failed)| failed).sum()
+        // The task of a deleted bucket only ends at its next rescan.
+        wanted
+            .into_iter()
+            .filter(|(bucket, _)| self.applied(*bucket).is_ok())
+            .map(|(_, figures)| figures)
+            .collect()
     }
 
     /// A view of a bucket's applied state.

@@ -135,7 +135,8 @@ impl Follower {
         }
         let timeout = self.timeout(&reads, run.inputs.reads_clock);
         self.dependent.end_run(reads);
-        let (took, fuel, route) = (run.took, run.fuel, run.inputs.route.clone());
+        let (took, fuel, route) =
+            (run.took, run.fuel, self.live.call.request.route().map(str::to_owned));
         let script = run.script.clone().unwrap_or_else(|| self.live.call.name.clone());
         let update = self.update_of(run);
         let outcome = match (&update, self.last) {

@@ -22,8 +22,18 @@ const CACHE_BYTES_MAX: u64 = 64 << 20;
 /// Maximum files that are being compressed or wait for that. Further ones are sent as they are.
 const WAITING_MAX: usize = 32;
 /// Parts of the media types that compress well.
-const COMPRESSIBLE: [&str; 7] =
-    ["text/", "json", "javascript", "xml", "wasm", "font/ttf", "font/otf"];
+const COMPRESSIBLE: &[&str] = &[
+    "text/",
+    "json",
+    "javascript",
+    "xml",
+    "yaml",
+    "toml",
+    "wasm",
+    "font/ttf",
+    "font/otf",
+    "font-sfnt",
+];
 
 #[derive(Clone)]
 struct BySize;
@@ -63,4 +73,34 @@ pub(super) async fn gzip(head: &RequestHead, file: &File) -> Option<Bytes> {
     };
     let compressed: Bytes = CACHE.get_or_insert_async(&file.sha256, compress).await.ok()?;
     Some(compressed).filter(|compressed| compressed.len() < file.content.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn common_files_have_their_registered_type_and_are_compressed_unless_they_are_already() {
+        let file =
+            File { sha256: [0; 32], content_type: Bytes::new(), content: vec![0; 2000].into() };
+        for (path, media, is_compressed) in [
+            ("a.html", "text/html", true),
+            ("a.css", "text/css", true),
+            ("a.js", "text/javascript", true),
+            ("a.json", "application/json", true),
+            ("a.svg", "image/svg+xml", true),
+            ("a.xml", "text/xml", true),
+            ("a.wasm", "application/wasm", true),
+            ("a.ttf", "font/ttf", true),
+            ("a.OTF", "font/otf", true),
+            ("a.yaml", "application/yaml", true),
+            ("a.woff", "font/woff", false),
+            ("a.woff2", "font/woff2", false),
+            ("a.m4b", "audio/mp4", false),
+            ("a.mp3", "audio/mpeg", false),
+        ] {
+            let guessed = crate::kv::file::guess_type(path, &file.content);
+            assert_eq!((&*guessed, is_worthwhile(&guessed, &file)), (media, is_compressed));
+        }
+    }
 }

@@ -3,16 +3,18 @@
 use axum::body::Body;
 use axum::response::Response;
 use http::header::{
-    ACCEPT_RANGES, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_RANGE, CONTENT_TYPE, ETAG, IF_RANGE,
-    RANGE, VARY,
+    ACCEPT_RANGES, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_RANGE, CONTENT_TYPE, ETAG, IF_MATCH,
+    IF_RANGE, RANGE, VARY,
 };
 use http::{HeaderName, HeaderValue, Method, StatusCode};
+use sha2::{Digest, Sha256};
 
 use super::compress;
 use crate::error::{Error, Result};
 use crate::http::request::head::RequestHead;
 use crate::http::request::path::percent_decode;
 use crate::http::response::etag;
+use crate::kv::file::is_guessed_type;
 use crate::kv::headers::Sender;
 use crate::kv::web::Web;
 use crate::kv::{App, File, FilePath, Transaction, retired};
@@ -68,7 +70,9 @@ impl Found {
                 .headers
                 .get(IF_RANGE)
                 .is_none_or(|tag| Some(tag) == response.headers().get(ETAG));
-            if is_current && !etag::is_known(head, &response) {
+            // A range of the plain file does not continue a compressed part.
+            let is_compressed = head.header(&IF_MATCH).is_some_and(|tags| tags.contains('-'));
+            if is_current && !is_compressed && !etag::is_known(head, &response) {
                 self.keep_range(range, &mut response)?;
             }
         } else if may_compress && let Some(compressed) = compress::gzip(head, &self.file).await {
@@ -103,8 +107,15 @@ impl Found {
         Ok(response)
     }
 
+    /// A 304 cannot remove or correct what a browser has stored, so the tag also covers what the app has configured.
     fn tag(&self, encoding: &str) -> Result<HeaderValue> {
-        let hash = hex::encode(self.file.sha256.split_at(16).0);
+        let (path, media) = (self.path.as_str(), String::from_utf8_lossy(&self.file.content_type));
+        let own_type = (!is_guessed_type(path, &media)).then(|| format!("content-type:{media}"));
+        let headers = self.web.headers_of(path).map(|(name, value)| format!("{name}:{value}"));
+        let add = |hash: [u8; 32], header: String| {
+            Sha256::new_with_prefix(hash).chain_update(header).finalize().into()
+        };
+        let hash = hex::encode(headers.chain(own_type).fold(self.file.sha256, add).split_at(16).0);
         HeaderValue::try_from(format!("\"{hash}{encoding}\"")).map_err(invalid)
     }
 
@@ -112,6 +123,10 @@ impl Found {
     fn keep_range(&self, header: &str, response: &mut Response) -> Result<()> {
         let (content, size) = (&self.file.content, self.file.content.len());
         let Ok(parsed) = http_range_header::parse_range_header(header) else { return Ok(()) };
+        let is_satisfiable = |range: &str| {
+            http_range_header::parse_range_header(&format!("bytes={}", range.trim()))
+                .is_ok_and(|one| one.validate(size as u64).is_ok())
+        };
         let (status, range, part) = match parsed.validate(size as u64).as_deref() {
             Ok([range]) => {
                 let (first, last) = (*range.start() as usize, *range.end() as usize);
@@ -122,6 +137,9 @@ impl Found {
                 )
             }
             Ok(_) => return Ok(()),
+            Err(_) if header.trim_start_matches("bytes=").split(',').any(is_satisfiable) => {
+                return Ok(());
+            }
             Err(_) => {
                 response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
                 (StatusCode::RANGE_NOT_SATISFIABLE, "*".to_owned(), content.slice(..0))

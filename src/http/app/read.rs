@@ -20,7 +20,7 @@ use crate::http::request::head::RequestHead;
 use crate::http::request::site::Site;
 use crate::http::response::failure::error_response;
 use crate::http::response::format::accepts;
-use crate::http::response::{Outcome, from_answer, with_applied, with_cookies_of};
+use crate::http::response::{Outcome, from_answer, with_applied, with_cookies_of, with_headers_of};
 use crate::http::server::state::ServerState;
 use crate::kv::{App, Credential, FilePath, Transaction, hosts};
 
@@ -82,7 +82,7 @@ pub(super) async fn read(
     };
     let grant = watch::Grant { site: site.clone(), call, bucket, prefix };
     let stream = watch::watch(server, head, grant, revision).boxed().await?;
-    Ok(with_cookies_of(&response, stream))
+    Ok(with_headers_of(&response, stream))
 }
 
 /// Repeats the decisions that have led a live query's request to `main`.

@@ -17,7 +17,7 @@ use crate::api::{DryRun, paths, schema};
 use crate::http::handlers::logs::Source;
 use crate::http::handlers::{dry_request, hosts, jobs, logs, push, secrets};
 use crate::http::request::body::BodyLimit;
-use crate::kv::Role::{Deploy, Export, Jobs, Logs, Monitor, Operate};
+use crate::kv::Role::{self, Deploy, Export, Jobs, Logs, Monitor, Operate};
 use crate::kv::limits::SECRET_BYTES_MAX;
 
 const READ: Endpoint = Endpoint {
@@ -63,7 +63,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "pushApp",
         summary: "Replace the scripts, files and settings of the app in one transaction",
-        roles: &[Deploy],
+        roles: Role::FOR_CODE,
         parameters: &[IF_APP_VERSION, IF_NO_APP, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
         body: &[media(JSON, "AppPush", schema::nullable::<AppPush>)],
         limit: BodyLimit::fixed("a push", PUSH_BYTES_MAX),
@@ -105,7 +105,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "listSecrets",
         summary: "List the names of the secrets",
-        roles: &[Deploy],
+        roles: Role::FOR_CODE,
         path: "/-/buckets/{bucket}/secrets/",
         parameters: &[FORMAT],
         returns: &[TEXT, json::<Vec<String>>("Names"), LINES],
@@ -116,7 +116,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "setSecret",
         summary: "Set a secret to the body",
-        roles: &[Deploy],
+        roles: Role::FOR_CODE,
         body: &[BYTES],
         limit: BodyLimit::fixed("a secret", SECRET_BYTES_MAX),
         audit: Some("set a secret"),
@@ -126,7 +126,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "deleteSecret",
         summary: "Delete a secret",
-        roles: &[Deploy],
+        roles: Role::FOR_CODE,
         method: Method::DELETE,
         audit: Some("delete a secret"),
         handler: |server, head, body| secrets::change(server, head, body).boxed(),
@@ -163,7 +163,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "tryRequest",
         summary: "Run a source with a request, and discard its writes",
-        roles: &[Deploy],
+        roles: Role::FOR_CODE,
         method: Method::POST,
         path: "/-/buckets/{bucket}/dry-run",
         body: &[json::<DryRunRequest>("DryRunRequest")],
@@ -200,7 +200,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "getJob",
         summary: "Get a job with its progress",
-        roles: &[Jobs],
+        roles: Role::FOR_JOBS,
         path: JOB.path,
         returns: &[json::<JobInfo>("Job")],
         metric: "job",
@@ -210,7 +210,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "putJob",
         summary: "Create or replace a job",
-        roles: &[Deploy],
+        roles: Role::FOR_CODE,
         body: &[json::<PutJob>("PutJob")],
         limit: BodyLimit::fixed("a job", JOB_BYTES_MAX),
         audit: Some("put a job"),
@@ -219,7 +219,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "runJob",
         summary: "Run a job now, or retry a failed one",
-        roles: &[Jobs],
+        roles: Role::FOR_JOBS,
         method: Method::POST,
         audit: Some("run a job"),
         ..JOB
@@ -227,7 +227,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "cancelJob",
         summary: "Cancel a job",
-        roles: &[Jobs],
+        roles: Role::FOR_JOBS,
         method: Method::DELETE,
         audit: Some("cancel a job"),
         ..JOB

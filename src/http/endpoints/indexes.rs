@@ -11,7 +11,7 @@ use crate::api::parameters::*;
 use crate::api::schema;
 use crate::http::handlers::{index_queries, indexes, migrations};
 use crate::http::request::body::BodyLimit;
-use crate::kv::Role::{Deploy, Indexes};
+use crate::kv::Role;
 use crate::kv::index::{Definition, IndexInfo, Verified};
 use crate::kv::migration::{Migration, Start};
 
@@ -46,7 +46,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "listIndexes",
         summary: "List the indexes with their states",
-        roles: &[Deploy, Indexes],
+        roles: Role::FOR_INDEXES,
         path: "/-/buckets/{bucket}/indexes/",
         parameters: &[FORMAT],
         returns: &[TEXT, json::<Vec<IndexInfo>>("Indexes"), LINES],
@@ -56,7 +56,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "createIndex",
         summary: "Start to build an index, unless it has this definition already",
-        roles: &[Deploy, Indexes],
+        roles: Role::FOR_INDEXES,
         method: Method::PUT,
         parameters: &[STAGED, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
         body: &[media(JSON, "IndexDefinition", schema::nullable::<Definition>)],
@@ -68,7 +68,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "rebuildIndex",
         summary: "Start to build an index again, beside the one in use",
-        roles: &[Deploy, Indexes],
+        roles: Role::FOR_INDEXES,
         method: Method::POST,
         returns: &[json::<IndexInfo>("Index")],
         audit: Some("rebuild an index"),
@@ -77,7 +77,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "dropIndex",
         summary: "Drop an index",
-        roles: &[Deploy, Indexes],
+        roles: Role::FOR_INDEXES,
         method: Method::DELETE,
         audit: Some("drop an index"),
         ..WRITE
@@ -85,7 +85,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "verifyIndex",
         summary: "Compare a part of an index with its records",
-        roles: &[Deploy, Indexes],
+        roles: Role::FOR_INDEXES,
         path: "/-/buckets/{bucket}/indexes/{index}/verify",
         parameters: &[CURSOR],
         returns: &[json::<Verified>("Verified")],
@@ -149,7 +149,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "listMigrations",
         summary: "List the migrations with their progress",
-        roles: &[Deploy],
+        roles: Role::FOR_CODE,
         path: "/-/buckets/{bucket}/migrations/",
         parameters: &[FORMAT],
         returns: &[TEXT, json::<Vec<Migration>>("Migrations"), LINES],
@@ -160,7 +160,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "getMigration",
         summary: "Get the progress of a migration",
-        roles: &[Deploy],
+        roles: Role::FOR_CODE,
         method: Method::GET,
         parameters: &[],
         runs: Runs::Replica,
@@ -170,7 +170,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "startMigration",
         summary: "Start or resume running a script once for each key under a prefix",
-        roles: &[Deploy],
+        roles: Role::FOR_CODE,
         method: Method::PUT,
         body: &[media(JSON, "StartMigration", schema::nullable::<Start>)],
         limit: BODY,
@@ -180,7 +180,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "stopMigration",
         summary: "Stop a migration, and keep its progress",
-        roles: &[Deploy],
+        roles: Role::FOR_CODE,
         method: Method::DELETE,
         audit: Some("stop a migration"),
         ..MIGRATE

@@ -15,7 +15,7 @@ use crate::api::{self, data, schema};
 use crate::http::handlers::{batch, dry_run, script_call, scripts};
 use crate::http::request::body::BodyLimit;
 use crate::http::request::names::Others;
-use crate::kv::Role::{Deploy, Export, Logs};
+use crate::kv::Role::{self, Deploy, Export, Logs};
 use crate::kv::limits::SCRIPT_SOURCE_BYTES_MAX;
 
 const SOURCE_LIMIT: BodyLimit = BodyLimit::fixed("a script", SCRIPT_SOURCE_BYTES_MAX);
@@ -119,7 +119,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "putScript",
         summary: "Upload a script, and return its version",
-        roles: &[Deploy],
+        roles: Role::FOR_CODE,
         method: Method::PUT,
         parameters: &[READONLY, RUN_AS, IF_MATCH, IF_ABSENT, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
         body: &[TEXT],
@@ -134,7 +134,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "rollBackScript",
         summary: "Make an earlier version current",
-        roles: &[Deploy],
+        roles: Role::FOR_CODE,
         selected_by: &[ROLLBACK],
         returns: &[TEXT],
         errors: &[ScriptNotFound, ScriptVersionNotFound],
@@ -145,7 +145,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "deleteScript",
         summary: "Delete a script",
-        roles: &[Deploy],
+        roles: Role::FOR_CODE,
         method: Method::DELETE,
         audit: Some("remove a script"),
         handler: |server, head, body| scripts::delete(server, head, body).boxed(),
@@ -163,7 +163,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "tryScript",
         summary: "Run the script in the body, and discard its writes",
-        roles: &[Deploy],
+        roles: Role::FOR_CODE,
         method: Method::POST,
         selected_by: &[DRY_RUN, DRY_RUN_AS],
         others: Others::Passed,

@@ -8,11 +8,11 @@ use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use http::HeaderValue;
 
-use super::owner::{check_owner, peer_request};
+use super::owner::{peer_request, read_with_revision};
 use super::tokens::format_token;
 use crate::api::TokenInfo;
 use crate::api::access::{KeyRotation, NewNamedToken};
-use crate::error::{Error, Failure, Result};
+use crate::error::{Error, Result};
 use crate::executor::{BucketRequest, CallResult};
 use crate::http::request::body::RequestBody;
 use crate::http::request::fields::Fields;
@@ -106,13 +106,7 @@ pub(crate) async fn rotate(
 
 /// `GET /BUCKET/tokens/`: lists tokens by ID, with what they permit. The tokens themselves are not stored.
 pub(crate) async fn list_tokens(server: &ServerState, head: &RequestHead) -> Outcome {
-    let mut txn = check_owner(server, head).await?;
-    let revision = txn.read_revision();
-    let fail = |error| Failure::at(revision, error);
-    // Tokens can be many, so they count as a list does.
-    let permit = server.admission.admit_list(txn.bucket()).await.map_err(fail)?;
-    let tokens = tokio::task::block_in_place(|| describe_all(&mut txn)).map_err(fail)?;
-    drop(permit);
+    let (tokens, revision) = read_with_revision(server, head, describe_all).await?;
     let has_names = tokens.iter().any(|token| token.name.is_some());
     let mut response = respond(server, head, tokens, has_names).await?;
     set_revision(response.headers_mut(), revision);

@@ -32,14 +32,23 @@ pub(crate) async fn read_as_owner(
     head: &RequestHead,
     read: impl FnOnce(&mut Transaction) -> Result<Response>,
 ) -> Outcome {
+    let (mut response, revision) = read_with_revision(server, head, read).await?;
+    response::set_revision(response.headers_mut(), revision);
+    Ok(response)
+}
+
+/// The same for a caller that makes the response later.
+pub(super) async fn read_with_revision<T>(
+    server: &ServerState,
+    head: &RequestHead,
+    read: impl FnOnce(&mut Transaction) -> Result<T>,
+) -> std::result::Result<(T, u64), Failure> {
     let mut txn = check_owner(server, head).await?;
     let revision = txn.read_revision();
     let fail = |error| Failure::at(revision, error);
     // Sources and tokens can be many, so they count as a list does.
     let _permit = server.admission.admit_list(txn.bucket()).await.map_err(fail)?;
-    let mut response = tokio::task::block_in_place(|| read(&mut txn)).map_err(fail)?;
-    response::set_revision(response.headers_mut(), revision);
-    Ok(response)
+    Ok((tokio::task::block_in_place(|| read(&mut txn)).map_err(fail)?, revision))
 }
 
 /// A GET by which this node collects another node's own part of a response, with the caller's credential. The path must

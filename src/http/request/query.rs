@@ -146,8 +146,10 @@ async fn read_multipart(
         let (disposition, media_type) = (header(CONTENT_DISPOSITION), header(CONTENT_TYPE));
         let name = parameter(&disposition, "name").ok_or("a part has no name")?;
         // A file input that was left empty is sent with an empty file name.
-        let file =
-            parameter(&disposition, "filename").filter(|name| !name.is_empty()).map(|name| {
+        let file = extended_file_name(&disposition)
+            .or_else(|| parameter(&disposition, "filename"))
+            .filter(|name| !name.is_empty())
+            .map(|name| {
                 let media_type =
                     if is_media_type(&media_type) { media_type } else { BINARY.to_owned() };
                 Box::new(Upload { name: file_name(&name), media_type })
@@ -155,6 +157,15 @@ async fn read_multipart(
         fields.push(Field { name, value: field.bytes().await?, file });
     }
     Ok(fields)
+}
+
+/// The `filename*` of RFC 8187. .NET sends it beside a `filename` that is encoded as in an email.
+fn extended_file_name(disposition: &str) -> Option<String> {
+    let value = parameter(disposition, "filename*")?;
+    let (_, rest) =
+        value.split_once('\'').filter(|(charset, _)| charset.eq_ignore_ascii_case("utf-8"))?;
+    let name = percent_encoding::percent_decode_str(rest.split_once('\'')?.1).decode_utf8().ok()?;
+    Some(name.into_owned()).filter(|name| !name.contains(char::is_control))
 }
 
 /// Undoes the escape that browsers use for quotes, and drops the folder that some clients send.
@@ -268,6 +279,21 @@ mod tests {
         fn parsing_never_panics(raw: Vec<u8>) {
             let query = Query::parse(&raw);
             let _ = (query.credential(), query.flag("a"), query.count("a", 0));
+        }
+    }
+
+    #[tokio::test]
+    async fn the_extended_name_of_a_file_is_preferred() {
+        for (names, expected) in [
+            ("filename=x; filename*=utf-8''R%C3%A9.pdf", "Ré.pdf"),
+            ("filename*=UTF-8'de'a%2Fb", "b"),
+            ("filename=x; filename*=utf-8''a%0Ab", "x"),
+        ] {
+            let body =
+                format!("--b\r\nContent-Disposition: form-data; name=f; {names}\r\n\r\n1\r\n--b--");
+            let fields =
+                read_multipart("multipart/form-data; boundary=b", body.into()).await.unwrap();
+            assert_eq!(fields[0].file.as_ref().unwrap().name, expected);
         }
     }
 }

@@ -123,7 +123,7 @@ mod tests {
         let json = error_response(&head("/b/k", "application/json"), &failure);
         assert_eq!(
             shown(json).await,
-            r#"503 {"error":{"code":"no_leader","message":"no leader: an election","retryable":true,"applied":"no"}}"#
+            r#"503 {"error":{"code":"no_leader","message":"no leader: an election","retryable":true,"applied":"no","reason":"election"}}"#
         );
     }
 }

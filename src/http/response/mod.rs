@@ -22,7 +22,7 @@ use crate::api::{Applied, paths};
 use crate::error::{Error, Failure, Result};
 use crate::executor::CallResult;
 use crate::http::request::names::Ignored;
-use crate::kv::{Answer, REFUSED_WRITES};
+use crate::kv::{Answer, REFUSED_WRITES, WARNING};
 
 /// `X-Kvdb-Applied`.
 pub(crate) const APPLIED: HeaderName = HeaderName::from_static(paths::APPLIED);
@@ -127,6 +127,31 @@ pub(crate) fn with_cookies_of(replaced: &Response, mut response: Response) -> Re
     response
 }
 
+/// Gives a stream the headers of the script's response, except those that describe a body or that the stream has itself.
+pub(crate) fn with_headers_of(script: &Response, mut stream: Response) -> Response {
+    const LEFT_OUT: [&str; 9] = [
+        OWN_PREFIX,
+        "content-disposition",
+        "content-encoding",
+        "content-length",
+        "content-range",
+        "content-type",
+        "etag",
+        "last-modified",
+        "set-cookie",
+    ];
+    for name in script.headers().keys() {
+        if !stream.headers().contains_key(name)
+            && !LEFT_OUT.iter().any(|start| name.as_str().starts_with(start))
+        {
+            stream.headers_mut().extend(
+                script.headers().get_all(name).iter().map(|value| (name.clone(), value.clone())),
+            );
+        }
+    }
+    with_cookies_of(script, stream)
+}
+
 /// Lists the fields of the request that had no effect.
 pub(crate) fn with_ignored(mut response: Response, ignored: &Ignored) -> Response {
     ignored.report(response.headers_mut());
@@ -185,7 +210,7 @@ pub(crate) fn from_answer(answer: Answer) -> Result<Response> {
 fn set_script_header(headers: &mut HeaderMap, name: &str, value: &str) {
     let parsed = (name.parse::<HeaderName>(), HeaderValue::from_str(value));
     if let (Ok(name), Ok(value)) = parsed
-        && (name == REFUSED_WRITES || !name.as_str().starts_with(OWN_PREFIX))
+        && (name == REFUSED_WRITES || name == WARNING || !name.as_str().starts_with(OWN_PREFIX))
     {
         headers.append(name, value);
     }

@@ -40,6 +40,10 @@ impl NamedToken {
             ));
         }
         self.check_name()?;
+        // Tokens are revoked by ID or by name, so a repeated revocation would hit this one too.
+        if token::find(txn, &self.name)?.is_some() {
+            return Err(Error::invalid("the name is the ID of another token: choose another"));
+        }
         let (roles, request) = self.rights(is_of_cluster)?;
         let holder = Holder::Named { name: self.name.clone(), roles, secret: self.secret.clone() };
         let token = Token::held_by(holder, request, txn.now())?;

@@ -7,6 +7,8 @@
 //!
 //! A token with a [`Holder`] is not signed. Its row has the hash of its secret instead.
 
+use std::collections::BTreeSet;
+
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use bytes::Bytes;
@@ -17,6 +19,7 @@ use sha2::{Digest, Sha256};
 use super::last_use;
 use crate::encoding;
 use crate::error::{Error, Missing, Result};
+use crate::kv::answer::{Answer, WARNING};
 use crate::kv::id::BucketId;
 use crate::kv::keyspace::{Row, Table};
 use crate::kv::limits::{
@@ -119,18 +122,12 @@ impl Token {
     }
 
     fn encode(&self) -> Result<Vec<u8>> {
-        match &self.holder {
-            Some(holder) => encoding::encode_as(WITH_HOLDER, &(self, holder)),
-            None => encoding::encode(self),
-        }
+        encoding::encode_extended(WITH_HOLDER, self, self.holder.as_ref())
     }
 
     fn decode(row: &[u8]) -> Result<Self> {
-        if encoding::layout(row) != Some(WITH_HOLDER) {
-            return encoding::decode("token", row);
-        }
-        let (token, holder): (Token, Holder) = encoding::decode_as("token", WITH_HOLDER, row)?;
-        Ok(Token { holder: Some(holder), ..token })
+        let (token, holder) = encoding::decode_extended("token", WITH_HOLDER, row)?;
+        Ok(Token { holder, ..token })
     }
 }
 
@@ -337,10 +334,23 @@ pub fn revoke(txn: &mut Transaction, id: &str) -> Result<()> {
 }
 
 /// Changes the policy. Deletes the tokens that neither of its signing keys has signed, and the previous values of each key
-/// that it replaces: a key is replaced without an overlap when it has leaked.
-pub fn change_policy(txn: &mut Transaction, patch: &PolicyPatch) -> Result<()> {
+/// that it replaces: a key is replaced without an overlap when it has leaked. The response warns of each old value that
+/// still works.
+pub fn change_policy(txn: &mut Transaction, patch: &PolicyPatch) -> Result<Answer> {
     let old = txn.policy()?;
     let new = patch.change(&old)?;
+    let mut warnings = BTreeSet::new();
+    for key in AccessKey::ALL.into_iter().filter(|key| old.key(*key) != new.key(*key)) {
+        for other in old.key(key).map(|value| new.keys_with(value)).unwrap_or_default() {
+            warnings.insert(format!(
+                "the old {} key still works as the {} key: change that too",
+                key.as_str(),
+                other.as_str()
+            ));
+        }
+    }
+    let named =
+        AccessKey::ALL.into_iter().zip([&patch.secret_key, &patch.write_key, &patch.read_key]);
     let signing_keys = [&new.signing_key, &new.previous_signing_key];
     let live: Vec<u64> = signing_keys.into_iter().flatten().map(|key| key.number).collect();
     for (id, bytes) in txn.rows(Table::Token, b"")? {
@@ -358,9 +368,19 @@ pub fn change_policy(txn: &mut Transaction, patch: &PolicyPatch) -> Result<()> {
             let row = Row { table: Table::Token, name: id };
             txn.move_expiry(&row, Some(token.expires_at), None)?;
             txn.put_row(row, None)?;
+        } else if let Some(Holder::PreviousKey { keys, .. }) = &token.holder
+            && let Some((key, _)) =
+                named.clone().find(|(key, value)| value.is_some() && keys.contains(key))
+            && txn.is_alive(Some(token.expires_at))
+        {
+            warnings.insert(format!("the {} key is unchanged, so its previous values still work: end them with `kvdb token revoke`", key.as_str()));
         }
     }
-    txn.set_policy(&new)
+    txn.set_policy(&new)?;
+    Ok(Answer {
+        headers: warnings.into_iter().map(|text| (WARNING.to_owned(), text)).collect(),
+        ..Answer::text("")
+    })
 }
 
 /// Lists the valid tokens, sorted by id.

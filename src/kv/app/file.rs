@@ -53,9 +53,17 @@ impl fmt::Display for FilePath {
 pub const BINARY: &str = "application/octet-stream";
 const UTF_8: &str = "; charset=utf-8";
 /// The types that mime_guess lacks or has in an obsolete form, by the end of the path.
-const TYPES: [(&str, &str); 3] = [
+const TYPES: &[(&str, &str)] = &[
     (".cjs", "text/javascript"),
+    (".m3u8", "application/vnd.apple.mpegurl"),
+    (".m4a", "audio/mp4"),
+    (".m4b", "audio/mp4"),
+    (".m4v", "video/mp4"),
+    (".otf", "font/otf"),
+    (".toml", "application/toml"),
     (".woff", "font/woff"),
+    (".yaml", "application/yaml"),
+    (".yml", "application/yaml"),
     ("apple-app-site-association", "application/json"),
 ];
 

@@ -184,9 +184,10 @@ impl Push {
                     .map_err(|error| oversized(error, "the list of files"))?;
             }
         }
-        let headers = vec![("content-type".to_owned(), "application/json".to_owned())];
-        let answer = Answer::text(format!("{{\"version\":{}}}", app.version));
-        Ok(Answer { headers, version: Some(app.version), ..answer })
+        Ok(Answer {
+            version: Some(app.version),
+            ..Answer::json(&serde_json::json!({"version": app.version}))?
+        })
     }
 
     fn app(&self, version: u64) -> Result<App> {

@@ -138,11 +138,7 @@ pub(in crate::kv) fn run(operations: &[BatchOperation], txn: &mut Transaction) -
     }
     let writes = txn.writes().next().is_some();
     let revision = if writes { txn.revision() } else { txn.read_revision() };
-    let mut body = Vec::with_capacity(bytes + 64 * (results.len() + 1));
-    serde_json::to_writer(&mut body, &Results { revision, results })
-        .map_err(|e| Error::Internal(format!("JSON: {e}")))?;
-    let headers = vec![("content-type".to_owned(), "application/json".to_owned())];
-    Ok(Answer { headers, ..Answer::text(body) })
+    Answer::json(&Results { revision, results })
 }
 
 impl BatchOperation {

@@ -244,10 +244,7 @@ impl Operation {
                 token::revoke(txn, id)?;
                 Ok(Answer::text(""))
             }
-            Operation::ChangePolicy(patch) => {
-                token::change_policy(txn, patch)?;
-                Ok(Answer::text(""))
-            }
+            Operation::ChangePolicy(patch) => token::change_policy(txn, patch),
             // No rows are written here: the executor proposes `Effect::DeleteBucket`.
             Operation::DeleteBucket => Ok(Answer::text("")),
         }
@@ -270,18 +267,18 @@ impl Operation {
             | Operation::DeleteScript { .. }
             | Operation::Push(_)
             | Operation::SetSecret(..)
-            | Operation::Migrate(..) => grant.check_owner_or(&[Role::Deploy]),
+            | Operation::Migrate(..) => grant.check_owner_or(Role::FOR_CODE),
             Operation::ChangeJobs(change) => match **change {
                 // A new job runs any private script, with any arguments.
                 jobs::Change::Put(..) | jobs::Change::Restore(..) => {
-                    grant.check_owner_or(&[Role::Deploy])
+                    grant.check_owner_or(Role::FOR_CODE)
                 }
                 jobs::Change::Cancel(_)
                 | jobs::Change::Run(_)
                 | jobs::Change::Pause(..)
-                | jobs::Change::Resume(..) => grant.check_owner_or(&[Role::Jobs]),
+                | jobs::Change::Resume(..) => grant.check_owner_or(Role::FOR_JOBS),
             },
-            Operation::ChangeIndex(_) => grant.check_owner_or(&[Role::Deploy, Role::Indexes]),
+            Operation::ChangeIndex(_) => grant.check_owner_or(Role::FOR_INDEXES),
             Operation::MintToken(_)
             | Operation::NameToken(_)
             | Operation::Rotate(_)

@@ -77,9 +77,7 @@ impl DeletePrefix {
             }
         }
         let deleted = Deleted { deleted: live as u64, dry_run: self.dry_run, cursor };
-        Ok(Answer::text(
-            serde_json::to_vec(&deleted).map_err(|e| Error::Internal(format!("JSON: {e}")))?,
-        ))
+        Answer::json(&deleted)
     }
 
     fn start(&self) -> Result<Option<Bytes>> {

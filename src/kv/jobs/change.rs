@@ -9,7 +9,6 @@ use sha2::{Digest, Sha256};
 
 use super::endpoint::{Endpoint, EndpointConfig, TIMEOUT_MAX};
 use super::model::{DECLARED_PREFIX, Job, JobId, Paused, Scheduler, State, Work};
-use super::repeat::check_steps;
 use super::spec::{DeclaredJob, JobInfo, JobSpec, shorten};
 use super::step::{CLAIM_MARGIN_MS, check_script};
 use super::table;
@@ -101,7 +100,6 @@ pub fn schedule(txn: &mut Transaction, id: &JobId, spec: &JobSpec, key: &str) ->
             "the job `{id}` has sent its request, and cannot be replaced: wait for it, or cancel it with `kvdb job cancel`"
         )));
     }
-    spec.cron.as_deref().map_or(Ok(()), check_steps)?;
     put(txn, id, spec, key)
 }
 
@@ -285,7 +283,6 @@ pub fn declare(
     // An export has no secrets, and must be imported as it is.
     if scheduler.paused != Some(Paused::Copy) {
         check_secrets(txn)?;
-        jobs.values().try_for_each(DeclaredJob::check_meaning)?;
         for (name, endpoint) in Endpoint::all(txn)? {
             let checked =
                 endpoint.expand_from(txn, |_| ()).and_then(|expanded| expanded.check_expanded());

@@ -32,6 +32,7 @@ mod tests;
 pub use change::{Cancelled, Change, Overdue, cancel, declare, declared, schedule};
 pub use endpoint::{Endpoint, EndpointConfig};
 pub use model::{DECLARED_PREFIX, Job, JobId, Paused, Response, Scheduler, Send, State, Work};
+pub use repeat::check_steps;
 pub use request::{Request, RequestSpec};
 pub use spec::{DeclaredJob, JobInfo, JobSpec, Json, ResponseSpec};
 pub use table::{Due, find_inconsistency, first_in_queue, in_order, is_script_lane, list, read};

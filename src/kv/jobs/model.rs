@@ -243,19 +243,14 @@ const WITH_CAUSE: u8 = 4;
 
 impl Job {
     pub(super) fn encode(&self) -> Result<Vec<u8>> {
-        match &self.cause {
-            Some(cause) => encoding::encode_as(WITH_CAUSE, &(self, cause, &self.route)),
-            None => encoding::encode(self),
-        }
+        encoding::encode_extended(WITH_CAUSE, self, self.cause.map(|cause| (cause, &self.route)))
     }
 
     /// Reads its row.
     pub fn decode(row: &[u8]) -> Result<Self> {
-        if encoding::layout(row) != Some(WITH_CAUSE) {
-            return encoding::decode("job", row);
-        }
-        let (job, cause, route): (Job, Cause, _) = encoding::decode_as("job", WITH_CAUSE, row)?;
-        Ok(Job { cause: Some(cause), route, ..job })
+        let (job, added) = encoding::decode_extended("job", WITH_CAUSE, row)?;
+        let (cause, route) = added.map_or((None, None), |(cause, route)| (Some(cause), route));
+        Ok(Job { cause, route, ..job })
     }
 
     /// The name of its endpoint; empty for a script.

@@ -85,8 +85,8 @@ fn list_ranges(field: &str) -> String {
         .join(",")
 }
 
-/// Rejects a step beyond its field, such as `*/90` for minutes, which runs every hour.
-pub(super) fn check_steps(pattern: &str) -> Result<()> {
+/// Fails for a step beyond its field, such as `*/90` for minutes, which runs every hour. Callers only warn: 0.3 accepted it.
+pub fn check_steps(pattern: &str) -> Result<()> {
     for (field, size) in pattern.split_whitespace().zip([60, 24, 31, 12, 7]) {
         let mut steps =
             field.split(',').filter_map(|item| item.split_once('/')?.1.parse::<u32>().ok());

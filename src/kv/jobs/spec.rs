@@ -183,7 +183,7 @@ impl DeclaredJob {
         self.spec().build((AT_MIN, AT_MIN), "").map(drop)
     }
 
-    /// Rejects a schedule that runs, but not as it seems to.
+    /// Fails for a schedule that runs, but not as it seems to.
     pub fn check_meaning(&self) -> Result<()> {
         self.cron.as_deref().map_or(Ok(()), check_steps)
     }

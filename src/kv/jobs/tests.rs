@@ -219,7 +219,6 @@ fn wrong_jobs_are_rejected_with_the_cause() {
         (json!({"script": "s", "delay": START}), "ten years"),
         (json!({"script": "s", "every": 1, "queue": "q"}), "can repeat"),
         (json!({"script": "s", "timezone": "UTC"}), "`cron`"),
-        (json!({"script": "s", "cron": "*/90 * * * *"}), "`every`"),
         (json!({"script": "s", "args": "x".repeat(64 << 10)}), "64 KiB"),
         (json!({"endpoint": "pay", "idempotency_key": "a.b"}), "without a dot"),
         (send(json!({"path": "/a/../../admin"})), "between slashes"),

@@ -93,9 +93,6 @@ fn serve(host: &Host, lua: &Lua, array_mt: &Table, routes: &Value) -> mlua::Resu
     if let Some(app) = &request.app {
         app.route.get_or_init(|| text.to_string_lossy());
     }
-    if host.session()?.kind.is_live_rerun() {
-        host.session()?.inputs.route = Some(text.to_string_lossy());
-    }
     let parameters = without_memory_limit(lua, request.path.len() + route.len(), || {
         let table = lua.create_table()?;
         route

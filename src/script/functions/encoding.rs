@@ -182,19 +182,21 @@ fn sha256(host: &Host, lua: &Lua, bytes: Value) -> mlua::Result<String> {
 }
 
 fn hmac(host: &Host, lua: &Lua, (key, bytes, hash): (Value, Value, Value)) -> mlua::Result<String> {
-    let algorithm =
-        match &*string_or_none(&hash).unwrap_or_default().to_ascii_lowercase().replace('-', "") {
-            "sha1" => hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY,
-            "sha512" => hmac::HMAC_SHA512,
-            "md5" | "sha224" | "sha384" => {
-                return Err(raise(
-                    lua,
-                    "the hash of `kvdb.hmac` is \"sha1\", \"sha256\" or \"sha512\"",
-                ));
-            }
-            // Released scripts may pass a further result of another function here.
-            _ => hmac::HMAC_SHA256,
-        };
+    let algorithm = match &*string_or_none(&hash)
+        .unwrap_or_default()
+        .to_ascii_lowercase()
+        .replace('-', "")
+    {
+        "sha1" => hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY,
+        "sha512" => hmac::HMAC_SHA512,
+        // 0.3 ignored the argument, and scripts have stored those results.
+        name @ ("md5" | "sha224" | "sha384") => {
+            host.warn(lua, &format!("`kvdb.hmac` has no {name}, and uses SHA-256: pass \"sha1\", \"sha256\" or \"sha512\""))?;
+            hmac::HMAC_SHA256
+        }
+        // Released scripts may pass a further result of another function here.
+        _ => hmac::HMAC_SHA256,
+    };
     let key = text(host, lua, "hmac", 1, &key)?;
     let bytes = text(host, lua, "hmac", 2, &bytes)?;
     host.budget.charge_bytes(key.as_bytes().len())?;

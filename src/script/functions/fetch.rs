@@ -29,11 +29,8 @@ pub(super) fn fetch(
     }
     check_owner(host, lua, "fetch")?;
     let mut request = outbound::request(host, lua, array_mt, "fetch", &request)?;
-    let own_key = request
-        .headers
-        .extract_if(.., |name, _| name.eq_ignore_ascii_case("idempotency-key"))
-        .last()
-        .map(|(_, key)| key);
+    let header = request.headers.keys().find(|name| name.eq_ignore_ascii_case("idempotency-key"));
+    let own_key = header.cloned().and_then(|name| request.headers.remove(&name));
     let mut session = host.session()?;
     // Each request that is sent has its own key, or a receiver would replay its response to another one.
     let key = own_key.clone().unwrap_or_else(|| host.random.fetch_key(session.fetches.sent()));

@@ -92,6 +92,14 @@ impl Grant {
                 ));
             }
         }
+        // Temporary credentials are valid only with their token, and the client has nothing but the URL.
+        if let Some((_, token)) = endpoint
+            .headers
+            .iter()
+            .find(|(name, _)| name.eq_ignore_ascii_case("x-amz-security-token"))
+        {
+            url.query_pairs_mut().append_pair("X-Amz-Security-Token", token);
+        }
         Ok(credentials.sign(method, url, &headers, (now, ttl))?.into())
     }
 }

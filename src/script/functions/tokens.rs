@@ -11,7 +11,7 @@ use mlua::{Lua, MultiValue, Table, Value};
 
 use crate::error::{Error, Result};
 use crate::kv::limits::{KEY_BYTES_MAX, TOKEN_PERMISSIONS_MAX, TOKEN_TTL_DEFAULT};
-use crate::kv::{Execute, Permission, TokenRequest, parse_permissions, token};
+use crate::kv::{Execute, Permission, Role, TokenRequest, parse_permissions, token};
 use crate::script::arguments::{
     self, Options, lua_string, string_or_none, value_or_message, wrong_type,
 };
@@ -48,7 +48,7 @@ fn scope(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
                 Ok(())
             }
             (Some("permissions"), Value::Table(words)) => {
-                let (permissions, execute) = permissions(lua, words)?;
+                let (permissions, execute) = permissions(lua, words, Role::OF_BUCKET)?;
                 host.session()?.scope.set_permissions(permissions, execute);
                 Ok(())
             }
@@ -60,7 +60,11 @@ fn scope(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     proxy(lua, read, write)
 }
 
-fn permissions(lua: &Lua, words: &Table) -> mlua::Result<(Vec<Permission>, Execute)> {
+fn permissions(
+    lua: &Lua,
+    words: &Table,
+    ignored: &[Role],
+) -> mlua::Result<(Vec<Permission>, Execute)> {
     if words.raw_len() > TOKEN_PERMISSIONS_MAX {
         let message = format!("a list of permissions has at most {TOKEN_PERMISSIONS_MAX} words");
         return Err(raise(lua, &message));
@@ -68,6 +72,8 @@ fn permissions(lua: &Lua, words: &Table) -> mlua::Result<(Vec<Permission>, Execu
     let mut list = Vec::new();
     for index in 1..=words.raw_len() {
         match string_or_none(&words.raw_get(index)?) {
+            // `kvdb.scope.permissions` lists the caller's roles too. They allow nothing in a script.
+            Some(word) if ignored.iter().any(|role| role.as_str() == word) => {}
             Some(word) => list.push(word),
             None => return Err(raise(lua, "a permission is a string")),
         }
@@ -101,7 +107,7 @@ fn access_token(host: &Host, lua: &Lua, options: Value) -> mlua::Result<MultiVal
         }
         Ok(())
     })?;
-    let words = asked.permissions.as_ref().map(|words| permissions(lua, words)).transpose()?;
+    let words = asked.permissions.as_ref().map(|words| permissions(lua, words, &[])).transpose()?;
     host.budget.charge(MINT_STEPS)?;
     let minted = mint(&mut *host.session()?, &asked, words);
     match host.write_or_message(lua, "access_token", minted)? {

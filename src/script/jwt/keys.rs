@@ -106,6 +106,7 @@ fn public_key(algorithm: Algorithm, text: &[u8]) -> Option<DecodingKey> {
 
 /// Skips a key of another type, purpose or ID: a provider's set may hold keys that we cannot read.
 fn of_jwk(json: &Value, algorithm: Algorithm, id: Option<&str>) -> Option<DecodingKey> {
+    let json = &normalized(json)?;
     let jwk = Jwk::deserialize(json).ok()?;
     let common = &jwk.common;
     let is_for_signatures = common
@@ -117,4 +118,29 @@ fn of_jwk(json: &Value, algorithm: Algorithm, id: Option<&str>) -> Option<Decodi
     let has_algorithm = json.get("alg").is_none_or(|own| *own == format!("{algorithm:?}"));
     let key = DecodingKey::from_jwk(&jwk).ok().filter(|key| key.family() == algorithm.family());
     key.filter(|_| is_for_signatures && is_named && has_algorithm)
+}
+
+/// Some libraries write an absent member as `null` or `[]`, or pad their base64.
+fn normalized(key: &Value) -> Option<Value> {
+    let member = |(name, value): (&String, &Value)| match (name.as_str(), value) {
+        (_, Value::Null) => None,
+        (_, Value::Array(items)) if items.is_empty() => None,
+        ("n" | "e" | "x" | "y" | "k", Value::String(text)) => {
+            Some((name.clone(), text.trim_end_matches('=').into()))
+        }
+        _ => Some((name.clone(), value.clone())),
+    };
+    Some(Value::Object(key.as_object()?.iter().filter_map(member).collect()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_key_is_usable_despite_empty_members_and_padding() {
+        let key = |operations: &[&str]| serde_json::json!({"kty": "RSA", "kid": "a=", "alg": null, "key_ops": operations, "n": "AQABAQ==", "e": "AQAB"});
+        assert!(of_jwk(&key(&[]), Algorithm::RS256, Some("a=")).is_some());
+        assert!(of_jwk(&key(&["encrypt"]), Algorithm::RS256, Some("a=")).is_none());
+    }
 }

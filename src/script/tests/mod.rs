@@ -7,6 +7,7 @@ mod functions;
 mod fuzz;
 mod get;
 mod hashes;
+mod headers;
 mod hints;
 mod limits;
 mod lint;

@@ -106,7 +106,12 @@ fn hmac_takes_the_name_of_a_hash_and_ignores_other_values() {
         ));
         assert!(mac.starts_with(start), "{hash}: {mac}");
     }
-    assert!(world().fails("kvdb.hmac('k', 't', 'md5')").contains("sha512"));
+    let unknown = world()
+        .run("for _ = 1, 2 do assert(kvdb.hmac('k', 't', 'md5') == kvdb.hmac('k', 't')) end");
+    assert!(
+        unknown.result.is_ok() && matches!(&unknown.log[..], [line] if line.contains("has no md5")),
+        "{unknown:?}"
+    );
 }
 
 /// The example of AWS's documentation of Signature Version 4.

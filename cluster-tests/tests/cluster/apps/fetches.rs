@@ -141,6 +141,21 @@ async fn a_fetch_that_loses_its_leader_commits_once_after_a_retry() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_fetch_never_carries_a_write_that_has_not_committed() {
+    let (mut shop, receiver) = start("fetch-uncommitted", 3).await;
+    shop.request("PUT /shop/user").bearer("s").body("kim").expect(200).await;
+    let leader = shop.cluster.leader().await;
+    for node in shop.cluster.others(leader) {
+        shop.cluster.process(node).signal(nix::sys::signal::Signal::SIGSTOP);
+    }
+    let (http, at) = (&shop.cluster.http, |path| shop.cluster.at(leader, path));
+    let lost = http.put(at("/shop/user"), "lost").bearer("s").timeout(Duration::from_millis(150));
+    assert!(!lost.send().await.is_ok_and(|reply| reply.status == 200));
+    drop(http.post(at("/~shop/read"), "").timeout(Duration::from_secs(1)).send().await);
+    assert_eq!(receiver.requests("/hang/lost").len(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_planned_handover_waits_for_calls_that_have_fetched_timed() {
     let (mut shop, receiver) = start("fetch-handover", 3).await;
     let leader = shop.cluster.leader().await;

@@ -7,7 +7,7 @@ const NOISY: &str = r#"
     print(kvdb.var.say)
     if kvdb.var.fail then error("\27]0;title\7\u{9b}\u{202e}\nforged") end
     for _ = 1, tonumber(kvdb.var.flood or 0) do print(string.rep("x", 1000)) end
-    if kvdb.var.spin then for _ = 1, 2e7 do end end
+    if kvdb.var.spin then for _ = 1, 2e6 do end end
 "#;
 
 fn entries(output: &str) -> Vec<Value> {

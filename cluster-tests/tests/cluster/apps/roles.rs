@@ -365,14 +365,15 @@ async fn a_revoked_token_fails_on_every_node_and_its_streams_end() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn revoke_prefers_an_id_to_a_name_and_accepts_no_misspelling() {
+async fn revoke_takes_an_id_or_a_name_and_accepts_no_misspelling() {
     let shop = Shop::start("roles-revoke-by", Launch::of(1)).await;
     let first = shop.token("kim.lee", "logs");
     let id = &first[..22];
-    let named_like_it = shop.token(id, "logs");
+    shop.fails(&format!("token create shop logs --name {id} --ttl 1h"), "the ID of another token");
+    let second = shop.token("ann", "logs");
     let valid = async || {
         let mut valid = Vec::new();
-        for token in [&first, &named_like_it] {
+        for token in [&first, &second] {
             let reply = shop.request("GET /-/buckets/shop/logs").bearer(token).send().await;
             valid.push(reply.unwrap().status == 200);
         }
@@ -382,7 +383,7 @@ async fn revoke_prefers_an_id_to_a_name_and_accepts_no_misspelling() {
     assert_eq!(valid().await, [true, true]);
     shop.ok(&format!("token revoke shop {id}"));
     assert_eq!(valid().await, [false, true]);
-    shop.ok(&format!("token revoke shop {id}"));
+    shop.ok("token revoke shop ann");
     assert_eq!(valid().await, [false, false]);
     shop.fails(&format!("token revoke shop {id}"), "kvdb token list");
 }

@@ -321,20 +321,14 @@ async fn what_0_3_cannot_read_waits_for_the_raise() {
         let reply = login.clone().header("idempotency-key", key).expect(200).await;
         reply.header("set-cookie").unwrap().to_owned()
     };
-    let run = async |cluster: &mut Cluster, binary: &Path| {
-        cluster.stop(1).await;
-        cluster.process(1).run_binary(binary);
-        cluster.restart(1);
-        cluster.ready().await;
-    };
     let of_release = cookie("old").await;
-    run(&mut cluster, &process::binary()).await;
+    restart_with(&mut cluster, &process::binary()).await;
     let before_raise = cookie("new").await;
     assert!(job.clone().expect(409).await.text().contains("--raise"));
-    run(&mut cluster, &released).await;
+    restart_with(&mut cluster, &released).await;
     assert_eq!(cookie("new").await, before_raise);
 
-    run(&mut cluster, &process::binary()).await;
+    restart_with(&mut cluster, &process::binary()).await;
     assert!(cluster.cli(1, &["cluster", "version", "--raise"]).success);
     job.must(PATIENCE).await;
     let after_raise = cookie("raised").await;
@@ -360,12 +354,6 @@ async fn named_tokens_rotations_and_causes_of_jobs_wait_for_the_raise_from_0_3()
     let cli = |cluster: &Cluster, line: &str| {
         cluster.cli(1, &[line.split(' ').collect(), vec!["--key", "s"]].concat())
     };
-    let run = async |cluster: &mut Cluster, binary: &Path| {
-        cluster.stop(1).await;
-        cluster.process(1).run_binary(binary);
-        cluster.restart(1);
-        cluster.ready().await;
-    };
     let gated = [
         "token create shop logs --name kim",
         "cluster token create monitor --name kim",
@@ -375,16 +363,16 @@ async fn named_tokens_rotations_and_causes_of_jobs_wait_for_the_raise_from_0_3()
     let signed = cli(&cluster, "token create shop read").stdout;
     assert!(gated.iter().all(|line| cli(&cluster, line).stderr.contains("before 0.4")));
 
-    run(&mut cluster, &process::binary()).await;
+    restart_with(&mut cluster, &process::binary()).await;
     assert!(gated.iter().all(|line| cli(&cluster, line).stderr.contains("--raise")));
     let app = r#"{"config":{},"files":{},"scripts":{"tick":{"source":"return"}}}"#;
     cluster.http.put(cluster.at(1, "/-/buckets/shop/app"), app).bearer("s").expect(200).await;
     assert!(cli(&cluster, put_job).success);
     assert_eq!(cli(&cluster, "pushes shop").stdout, "");
-    run(&mut cluster, &released).await;
+    restart_with(&mut cluster, &released).await;
     assert!(cli(&cluster, "job show shop j").success);
 
-    run(&mut cluster, &process::binary()).await;
+    restart_with(&mut cluster, &process::binary()).await;
     assert!(cli(&cluster, "cluster version --raise").success);
     assert!(gated.iter().chain([&put_job]).all(|line| cli(&cluster, line).success));
     assert!(cli(&cluster, "job show shop j").stdout.contains("request_id"));
@@ -451,4 +439,11 @@ async fn indexes_wait_for_the_raise_and_then_cover_the_records_of_0_3() {
     assert!(run(&cluster, "cluster version --raise").success);
     assert!(lines.iter().all(|line| run(&cluster, line).success));
     assert_eq!(run(&cluster, "index query shop names kim").stdout, "user:1\n");
+}
+
+async fn restart_with(cluster: &mut Cluster, binary: &Path) {
+    cluster.stop(1).await;
+    cluster.process(1).run_binary(binary);
+    cluster.restart(1);
+    cluster.ready().await;
 }

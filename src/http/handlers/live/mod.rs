@@ -19,7 +19,7 @@ use crate::group::{Encoding, LiveCall, LiveStream};
 use crate::http::request::head::RequestHead;
 use crate::http::request::websocket::Handshake;
 use crate::http::response::format::accepts;
-use crate::http::response::{self, Outcome, from_answer, with_applied, with_cookies_of};
+use crate::http::response::{self, Outcome, from_answer, with_applied, with_headers_of};
 use crate::http::server::admission::BucketPermit;
 use crate::http::server::state::ServerState;
 use crate::kv::Answer;
@@ -77,7 +77,7 @@ pub(crate) fn respond(
         }
     };
     response::set_revision(response.headers_mut(), first.revision);
-    Ok(with_applied(with_cookies_of(&once, response), Applied::No))
+    Ok(with_applied(with_headers_of(&once, response), Applied::No))
 }
 
 /// The encoded updates and heartbeats of a stream, and then its end. Each is taken only when the connection has room.
