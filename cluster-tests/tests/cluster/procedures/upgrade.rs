@@ -17,26 +17,26 @@ use cluster_tests::watcher::Watcher;
 use super::{PATIENCE, Trial, calls};
 
 /// The newest cluster version.
-const VERSION: u64 = 4;
+const VERSION: u64 = 5;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rolling_upgrade_from_0_1() {
-    rolling_upgrade("0.1", Some("IDENTITY: format 4")).await;
+    rolling_upgrade("0.1", "IDENTITY: format 4").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rolling_upgrade_from_0_2() {
-    rolling_upgrade("0.2", Some("install a newer one")).await;
+    rolling_upgrade("0.2", "install a newer one").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rolling_upgrade_from_0_3() {
-    rolling_upgrade("0.3", Some("install a newer one")).await;
+    rolling_upgrade("0.3", "install a newer one").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rolling_upgrade_from_0_4() {
-    rolling_upgrade("0.4", None).await;
+    rolling_upgrade("0.4", "install a newer one").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -60,8 +60,7 @@ async fn snapshots_pass_to_and_from_0_4() {
 }
 
 /// Upgrades a cluster under load, downgrades it, and upgrades it again. The release then rejects the data with `refusal`.
-/// A release without one knows the newest cluster version: the raise changes nothing, and its binary can still return.
-async fn rolling_upgrade(name: &str, refusal: Option<&str>) {
+async fn rolling_upgrade(name: &str, refusal: &str) {
     let Some(released) = release(name) else { return };
     let present = process::binary();
     let mut trial = Trial::begin("upgrade", Launch::of(3).binary(&released)).await;
@@ -79,9 +78,7 @@ async fn rolling_upgrade(name: &str, refusal: Option<&str>) {
     last.rotate_left(1);
     let (old, others) = last.split_last().unwrap();
     step(&mut trial, "upgrade again, the leader last", others, &present, &mut writes).await;
-    if refusal.is_some() {
-        refuse_to_raise(&mut trial.cluster, *old).await;
-    }
+    refuse_to_raise(&mut trial.cluster, *old).await;
     step(&mut trial, "the last one", &[*old], &present, &mut writes).await;
 
     trial.scenario.phase("raise the cluster's version");
@@ -98,15 +95,9 @@ async fn rolling_upgrade(name: &str, refusal: Option<&str>) {
     cluster.stop(*old).await;
     cluster.process(*old).run_binary(&released);
     cluster.restart(*old);
-    if let Some(refusal) = refusal {
-        let exit = cluster.process(*old).exited(PATIENCE).await;
-        let log = cluster.log_tail(*old);
-        assert!(!exit.success() && log.contains(refusal), "{log}");
-    } else {
-        cluster.ready().await;
-        cluster.agree().await;
-        cluster.stop(*old).await;
-    }
+    let exit = cluster.process(*old).exited(PATIENCE).await;
+    let log = cluster.log_tail(*old);
+    assert!(!exit.success() && log.contains(refusal), "{log}");
     cluster.process(*old).run_binary(&present);
     cluster.restart(*old);
     cluster.ready().await;
