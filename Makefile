@@ -317,7 +317,7 @@ short-progress:
 	@$(SHORT) --reports $(REPORTS)-progress --histories 1 --nodes 3 --progress --faults partition-leader --load idle --rtt 200
 
 short-indexes:
-	@$(SHORT) --reports $(REPORTS)-indexes --histories 1 --nodes 3 --workloads indexes,live
+	@$(SHORT) --reports $(REPORTS)-indexes --histories 1 --nodes 3 --workloads indexes,live,cache
 
 # Seven seeds take every kind of step.
 short-operations:

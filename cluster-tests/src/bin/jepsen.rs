@@ -274,6 +274,15 @@ async fn mutants(
     passed(caught == hunts.len() && caught > 0)
 }
 
+/// Workloads, each with the releases that lack its feature.
+const UNSUPPORTED: [(&str, &[&str]); 5] = [
+    ("app", &["0.1", "0.2"]),
+    (campaign::JOBS, &["0.1", "0.2"]),
+    (campaign::INDEXES, &["0.1", "0.2", "0.3"]),
+    (campaign::LIVE, &["0.1", "0.2", "0.3"]),
+    (campaign::CACHE, &["0.1", "0.2", "0.3", "0.4"]),
+];
+
 impl RunArgs {
     fn settings(&self) -> Result<Settings, String> {
         let all: Vec<String> = workload::NAMES
@@ -287,19 +296,13 @@ impl RunArgs {
         }
         let mut workloads = if self.workloads.is_empty() { all } else { self.workloads.clone() };
         let release = process::released_version().unwrap_or_default();
-        if matches!(self.knobs, Knobs::Mixed) && ["0.1", "0.2"].contains(&release.as_str()) {
-            let needs_apps = |name: &String| name == "app" || name == campaign::JOBS;
-            if self.workloads.iter().any(needs_apps) {
-                return Err(format!("`app` and `jobs` need release 0.3 or later, not {release}"));
+        for (name, releases) in UNSUPPORTED {
+            if self.knobs == Knobs::Mixed && releases.contains(&release.as_str()) {
+                if self.workloads.iter().any(|asked| asked == name) {
+                    return Err(format!("`{name}` needs a later release than {release}"));
+                }
+                workloads.retain(|other| other != name);
             }
-            workloads.retain(|name| !needs_apps(name));
-        }
-        if matches!(self.knobs, Knobs::Mixed) && ["0.1", "0.2", "0.3"].contains(&release.as_str()) {
-            let is_new = |name: &String| name == campaign::INDEXES || name == campaign::LIVE;
-            if let Some(name) = self.workloads.iter().find(|name| is_new(name)) {
-                return Err(format!("`{name}` needs release 0.4 or later, not {release}"));
-            }
-            workloads.retain(|name| !is_new(name));
         }
         let (kinds, progress) = if self.progress {
             if self.nodes.is_some_and(|nodes| nodes < 3) {

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use super::cache::{CACHE, CachedReads};
 use super::indexes::{INDEXES, Indexes};
 use super::jobs::{self, JOBS, Jobs};
 use super::live::{LIVE, LiveQueries};
@@ -51,6 +52,7 @@ const REJOIN: Duration = Duration::from_secs(20);
 struct LiveHistory {
     testbed: Testbed,
     clients: Clients,
+    cache: Option<CachedReads>,
     indexes: Option<Indexes>,
     queries: Option<LiveQueries>,
     jobs: Option<Jobs>,
@@ -191,16 +193,20 @@ pub(super) fn is_clean(run: &Run) -> bool {
     run.troubles.is_empty() && run.verdicts.iter().all(holds) && run.faults.iter().all(is_undone)
 }
 
+fn places(plan: &Plan, lab: &mut Lab) -> Result<Vec<Place>, String> {
+    (1..=plan.nodes)
+        .map(|id| {
+            let mut place = lab.place(id)?;
+            plan.mutant.iter().for_each(|name| plant_mutant(&mut place, name));
+            Ok(place)
+        })
+        .collect()
+}
+
 impl LiveHistory {
     async fn set_up(plan: &Plan, isolation: &Isolation, dir: &Path) -> Result<Self, String> {
         let mut lab = Lab::new(isolation.clone(), dir)?;
-        let places: Result<Vec<Place>, String> = (1..=plan.nodes)
-            .map(|id| {
-                let mut place = lab.place(id)?;
-                plan.mutant.iter().for_each(|name| plant_mutant(&mut place, name));
-                Ok(place)
-            })
-            .collect();
+        let places = places(plan, &mut lab)?;
         let binaries = plan.knobs.binaries()?;
         let mut workloads = plan.workloads.clone();
         workloads.retain(|name| !OWN_RECORD.contains(&name.as_str()));
@@ -208,7 +214,7 @@ impl LiveHistory {
         let (has_jobs, mut flags) = (has(JOBS), plan.flags.clone());
         flags.extend(jobs::flags(isolation).into_iter().filter(|_| has_jobs));
         let launch = Launch { flags, binaries, ..Launch::of(plan.nodes) };
-        let mut cluster = Cluster::launch_at(&launch, PathBuf::from(dir), places?);
+        let mut cluster = Cluster::launch_at(&launch, PathBuf::from(dir), places);
         cluster.try_ready(START).await?;
         if plan.progress.is_some() && plan.knobs == Knobs::Mixed {
             // All nodes start on the release, and the few faults of such a history might never restart one.
@@ -236,6 +242,11 @@ impl LiveHistory {
         } else {
             None
         };
+        let cache = if has(CACHE) {
+            Some(CachedReads::start(&cluster, first, plan.seed).await?)
+        } else {
+            None
+        };
         let queries =
             if has(LIVE) { Some(LiveQueries::start(&cluster, first, plan).await?) } else { None };
         let began = Instant::now();
@@ -253,6 +264,7 @@ impl LiveHistory {
         Ok(LiveHistory {
             testbed,
             clients,
+            cache,
             indexes,
             queries,
             jobs,
@@ -387,6 +399,7 @@ impl LiveHistory {
 
     fn set_nodes(&self) {
         self.clients.set_nodes(nodes(&self.testbed.cluster));
+        self.cache.iter().for_each(|cache| cache.set_nodes(&self.testbed.cluster));
         self.indexes.iter().for_each(|indexes| indexes.set_nodes(&self.testbed.cluster));
         self.queries.iter().for_each(|queries| queries.set_nodes(&self.testbed.cluster));
         self.jobs.iter().for_each(|jobs| jobs.set_nodes(&self.testbed.cluster));
@@ -432,7 +445,9 @@ fn restart_ended_nodes(Testbed { cluster, troubles, .. }: &mut Testbed) {
 
 /// Heals, stops the clients, reads every node, and fills the record.
 async fn finish(live: LiveHistory, run: &mut Run) {
-    let LiveHistory { mut testbed, clients, indexes, queries, jobs, watches, faults, .. } = live;
+    let LiveHistory {
+        mut testbed, clients, cache, indexes, queries, jobs, watches, faults, ..
+    } = live;
     restart_ended_nodes(&mut testbed);
     members::reconcile(&mut testbed).await;
     if let Err(why) = try_heal(&mut testbed.cluster).await {
@@ -440,6 +455,9 @@ async fn finish(live: LiveHistory, run: &mut Run) {
         drop_dead_nodes(&mut testbed);
     }
     run.operations = clients.stop().await;
+    if let Some(cache) = cache {
+        run.verdicts.push(cache.finish(&testbed.cluster).await);
+    }
     if let Some(queries) = queries {
         run.verdicts.push(queries.finish(&testbed.cluster).await);
     }

@@ -5,6 +5,7 @@
 //! page. A failure on the way does not end the campaign: a cluster that does not heal is a trouble in the
 //! report of its history, which is judged all the same.
 
+mod cache;
 mod history;
 mod indexes;
 mod jobs;
@@ -21,6 +22,7 @@ mod watch;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+pub use cache::CACHE;
 pub use history::run;
 pub use indexes::INDEXES;
 pub use jobs::JOBS;
@@ -39,7 +41,7 @@ use crate::report::{self, Summary, Totals};
 const HISTORIES_MAX: u64 = 100_000;
 
 /// The workloads that keep and judge a record of their own, outside the history of operations.
-pub const OWN_RECORD: [&str; 4] = [INDEXES, JOBS, LIVE, watch::WATCH];
+pub const OWN_RECORD: [&str; 5] = [CACHE, INDEXES, JOBS, LIVE, watch::WATCH];
 
 /// The options that the nodes of a campaign are started with.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
