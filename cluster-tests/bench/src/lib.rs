@@ -12,7 +12,7 @@
 //!
 //! Invariants:
 //! - All databases get the same plan, the same keys and values, and the same generator; only the protocol
-//!   differs.
+//!   differs. Valkey is also tried with other client setups, and its best result counts.
 //! - A figure counts only if all answers were right.
 //! - No process that a run started outlives it, and its data is deleted.
 //!

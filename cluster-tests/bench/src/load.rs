@@ -12,6 +12,8 @@ use crate::settings::IN_FLIGHT;
 
 /// Maximum share of missed calls in an open loop: calls that were due and never made.
 const MISSED_MAX: f64 = 0.01;
+/// The error of a run in which no call failed, but none was counted either.
+pub const NO_CALLS: &str = "not one call was done";
 
 /// Runs load on KVdb nodes.
 pub fn run_kvdb_load(
@@ -71,7 +73,7 @@ pub fn run_stream_load<C: StreamClient + 'static>(
 
 fn checked(report: Report) -> Result<Report, String> {
     match (report.failed, &report.first_failure) {
-        (0, _) if report.done == 0 => Err("not one call was done".to_owned()),
+        (0, _) if report.done == 0 => Err(NO_CALLS.to_owned()),
         (0, _) if report.missed as f64 > report.done as f64 * MISSED_MAX => {
             Err(format!("the rate was not kept up: {} calls were never made", report.missed))
         }

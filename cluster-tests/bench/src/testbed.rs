@@ -19,7 +19,7 @@ use crate::databases::etcd::EtcdCluster;
 use crate::databases::kvdb::KvdbCluster;
 use crate::databases::valkey::ValkeyServers;
 use crate::databases::{DatabaseCluster, Dataset};
-use crate::load::{run_etcd_load, run_kvdb_load, run_load, run_stream_load};
+use crate::load::{NO_CALLS, run_etcd_load, run_kvdb_load, run_load, run_stream_load};
 use crate::machine::{self, CpuTime};
 use crate::progress::print_progress;
 use crate::results::Series;
@@ -193,30 +193,44 @@ impl Testbed {
         run_etcd_load(plan, urls, self.seed(), operation)
     }
 
-    /// Runs load on Valkey.
-    pub fn load_valkey(&mut self, plan: &Plan, operation: Operation) -> Result<Report, String> {
-        let valkey = self.valkey()?;
-        let (address, script) = (valkey.address().to_owned(), valkey.script().to_owned());
-        let seed = self.seed();
-        run_load(plan, async |index| {
-            let random = RandomData::new(seed, index);
-            ValkeyCommands::connect(&address, &script, operation, random).await.map(ValkeyClient)
+    /// Measures a rate of Valkey with and without [prompts](ValkeyServers::prompted), which prevent stalls but cost CPU
+    /// time, and returns the higher one. `rate` gets a seed.
+    pub fn best_of_valkey(
+        &mut self,
+        rate: impl Fn(&ValkeyServers, u64) -> Result<f64, String>,
+    ) -> Result<f64, String> {
+        let (first, second, valkey) = (self.seed(), self.seed(), self.valkey()?);
+        let prompted = valkey.prompted(|| rate(valkey, first))?;
+        match rate(valkey, second) {
+            // A stall can outlast a short run.
+            Err(reason) if reason == NO_CALLS => Ok(prompted),
+            plain => Ok(prompted.max(plain?)),
+        }
+    }
+
+    /// Returns Valkey's best rate of calls per second.
+    pub fn valkey_rate(&mut self, plan: &Plan, operation: Operation) -> Result<f64, String> {
+        self.best_of_valkey(|valkey, seed| {
+            let connect = async |index| {
+                let random = RandomData::new(seed, index);
+                ValkeyCommands::connect(valkey.address(), valkey.script(), operation, random)
+                    .await
+                    .map(ValkeyClient)
+            };
+            Ok(run_load(plan, connect)?.per_second())
         })
     }
 
-    /// Runs load on Valkey, with many calls of each client in flight.
-    pub fn load_valkey_stream(
-        &mut self,
-        plan: &Plan,
-        operation: Operation,
-    ) -> Result<Report, String> {
-        let valkey = self.valkey()?;
-        let (address, script) = (valkey.address().to_owned(), valkey.script().to_owned());
-        let seed = self.seed();
-        run_stream_load(plan, async |index| {
-            let random = RandomData::new(seed, index);
-            let commands = ValkeyCommands::connect(&address, &script, operation, random).await?;
-            Ok(PipelinedValkeyClient::new(commands))
+    /// The same with many calls of each client in flight.
+    pub fn valkey_stream_rate(&mut self, plan: &Plan, operation: Operation) -> Result<f64, String> {
+        self.best_of_valkey(|valkey, seed| {
+            let connect = async |index| {
+                let random = RandomData::new(seed, index);
+                ValkeyCommands::connect(valkey.address(), valkey.script(), operation, random)
+                    .await
+                    .map(PipelinedValkeyClient::new)
+            };
+            Ok(run_stream_load(plan, connect)?.per_second())
         })
     }
 

@@ -1,6 +1,6 @@
 //! Valkey's protocol, RESP 2: commands are arrays of bulk strings.
 
-use std::io::{BufRead, Error, ErrorKind};
+use std::io::{BufRead, Error, ErrorKind, Write as _};
 
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt};
 
@@ -24,9 +24,10 @@ pub enum Reply {
 
 /// Appends a command to the output buffer.
 pub fn command(output: &mut Vec<u8>, words: &[&str]) {
-    output.extend_from_slice(format!("*{}\r\n", words.len()).as_bytes());
+    // Writing to memory cannot fail.
+    let _ = write!(output, "*{}\r\n", words.len());
     for word in words {
-        output.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
+        let _ = write!(output, "${}\r\n", word.len());
         output.extend_from_slice(word.as_bytes());
         output.extend_from_slice(b"\r\n");
     }

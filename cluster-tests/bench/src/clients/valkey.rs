@@ -1,6 +1,9 @@
 //! Clients of Valkey: one call at a time, or many in flight.
 
-use kvdb::bench::{Client, StreamClient};
+use std::io::{self, Read as _, Write as _};
+use std::time::Instant;
+
+use kvdb::bench::{CALL_MAX, Client, Plan, StreamClient};
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
@@ -16,6 +19,9 @@ if not have or not there or have < amount then return 0 end \
 server.call('SET', KEYS[1], have - amount) \
 server.call('SET', KEYS[2], there + amount) \
 return 1";
+
+/// Waits until the primary and one replica have synced the connection's writes.
+const WAIT: [&str; 4] = ["WAITAOF", "1", "1", "0"];
 
 /// A connection, and the commands to send over it.
 pub struct ValkeyCommands {
@@ -73,7 +79,7 @@ impl ValkeyCommands {
 
     /// Sends the commands with a `WAITAOF` for the primary and one replica, in one write. Returns this many replies.
     async fn replies(&mut self, count: usize) -> Result<Vec<Reply>, String> {
-        resp::command(&mut self.output, &["WAITAOF", "1", "1", "0"]);
+        resp::command(&mut self.output, &WAIT);
         self.stream.get_mut().write_all(&self.output).await.map_err(broken)?;
         self.output.clear();
         let mut replies = Vec::new();
@@ -98,7 +104,7 @@ async fn connected(address: &str) -> Result<BufReader<TcpStream>, String> {
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "it maps errors")]
-fn broken(error: std::io::Error) -> String {
+fn broken(error: io::Error) -> String {
     format!("valkey: {error}")
 }
 
@@ -111,6 +117,51 @@ impl Client for ValkeyClient {
         let expected = self.0.push_command()?;
         self.0.exchange(vec![expected]).await?.into_iter().collect()
     }
+}
+
+/// Returns the transfers per second of a minimal client, which serves blocking connections in turn.
+///
+/// Valkey sends the replies to a call and to its `WAITAOF` separately, so an event loop wakes twice for each transfer, on
+/// the cores that the servers need. This client mostly finds both replies with one read.
+pub fn transfer_in_turn(
+    plan: &Plan,
+    address: &str,
+    script: &str,
+    accounts: u64,
+    mut random: RandomData,
+) -> io::Result<f64> {
+    let mut output = Vec::new();
+    let mut send = |mut stream: &std::net::TcpStream| {
+        let (from, to) = random.pair(accounts);
+        output.clear();
+        resp::command(&mut output, &["EVALSHA", script, "2", &account(from), &account(to), "1"]);
+        resp::command(&mut output, &WAIT);
+        stream.write_all(&output)
+    };
+    let mut streams = Vec::new();
+    for _ in 0..plan.clients {
+        let stream = std::net::TcpStream::connect(address)?;
+        stream.set_nodelay(true)?;
+        stream.set_read_timeout(Some(CALL_MAX))?;
+        send(&stream)?;
+        streams.push(stream);
+    }
+    let (counted_from, mut done) = (Instant::now() + plan.warmup, 0);
+    for mut stream in streams.iter().cycle() {
+        let mut replies = [0; 16];
+        stream.read_exact(&mut replies)?;
+        // The script's result, then the copies on the primary and on replicas.
+        if !matches!(&replies, b":1\r\n*2\r\n:1\r\n:1\r\n" | b":1\r\n*2\r\n:1\r\n:2\r\n") {
+            return Err(io::Error::other(format!("a wrong reply: {}", replies.escape_ascii())));
+        }
+        let now = Instant::now();
+        if now >= counted_from + plan.duration {
+            break;
+        }
+        done += u32::from(now >= counted_from);
+        send(stream)?;
+    }
+    Ok(f64::from(done) / plan.duration.as_secs_f64())
 }
 
 /// A client with many calls in flight, which share one `WAITAOF`.

@@ -3,6 +3,7 @@
 use std::io::{BufReader, Write};
 use std::net::TcpStream;
 use std::path::Path;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use cluster_tests::place::free_port;
@@ -18,11 +19,14 @@ use crate::processes::{Process, require_program};
 const PIPELINE: u64 = 500;
 /// Maximum time to wait for a reply.
 const REPLY: Duration = Duration::from_secs(10);
+/// Time between two prompts to the replicas.
+const PROMPT: Duration = Duration::from_millis(1);
 
 /// The three servers.
 pub struct ValkeyServers {
     address: String,
     script: String,
+    replica_ports: [u16; 2],
     _primary: Process,
     _replicas: [Process; 2],
 }
@@ -32,8 +36,8 @@ impl ValkeyServers {
     pub fn start(dir: &Path) -> Result<Self, String> {
         let port = free_port();
         let primary = server(dir, port, None)?;
-        let replicas =
-            [server(dir, free_port(), Some(port))?, server(dir, free_port(), Some(port))?];
+        let replica_ports @ [first, second] = [free_port(), free_port()];
+        let replicas = [server(dir, first, Some(port))?, server(dir, second, Some(port))?];
         let address = format!("127.0.0.1:{port}");
         wait_for("Valkey and its replicas", READY, || {
             match ask(&address, &["INFO", "replication"])? {
@@ -53,7 +57,7 @@ impl ValkeyServers {
             Reply::Bulk(Some(sha)) => String::from_utf8_lossy(&sha).into_owned(),
             other => return Err(format!("valkey: the script was not loaded: {other:?}")),
         };
-        Ok(ValkeyServers { address, script, _primary: primary, _replicas: replicas })
+        Ok(ValkeyServers { address, script, replica_ports, _primary: primary, _replicas: replicas })
     }
 
     /// Returns the address of the primary.
@@ -66,6 +70,32 @@ impl ValkeyServers {
     #[must_use]
     pub fn script(&self) -> &str {
         &self.script
+    }
+
+    /// Runs a load while the replicas are prompted to report what they have synced.
+    ///
+    /// A replica answers the request that `WAITAOF` causes before it syncs, and reports again only at the next request, or
+    /// once a second. So when all clients wait at the same time, the servers are idle for up to a second.
+    pub fn prompted<T>(&self, load: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+        let mut prompt = Vec::new();
+        // This command has no reply.
+        resp::command(&mut prompt, &["REPLCONF", "GETACK", "*"]);
+        let [first, second] = self.replica_ports.map(|port| connect(&format!("127.0.0.1:{port}")));
+        let mut replicas = [first?.into_inner(), second?.into_inner()];
+        let (running, ended) = mpsc::channel::<()>();
+        let prompter = std::thread::spawn(move || {
+            while ended.recv_timeout(PROMPT) == Err(RecvTimeoutError::Timeout) {
+                replicas.iter_mut().try_for_each(|replica| replica.write_all(&prompt))?;
+            }
+            std::io::Result::Ok(())
+        });
+        let result = load();
+        drop(running);
+        prompter
+            .join()
+            .map_err(|_| "the prompts ended early")?
+            .map_err(|e| format!("valkey: {e}"))?;
+        result
     }
 
     /// Sets keys.
@@ -118,6 +148,7 @@ fn server(dir: &Path, port: u16, primary: Option<u16>) -> Result<Process, String
 
 fn connect(address: &str) -> Result<BufReader<TcpStream>, String> {
     let stream = TcpStream::connect(address).map_err(|e| format!("valkey: {e}"))?;
+    stream.set_nodelay(true).map_err(|e| format!("valkey: {e}"))?;
     stream.set_read_timeout(Some(REPLY)).map_err(|e| format!("valkey: {e}"))?;
     Ok(BufReader::new(stream))
 }

@@ -65,7 +65,7 @@ pub(super) fn rank(testbed: &mut Testbed) -> Result<Measured, String> {
         SCORE,
         Some("s"),
     ));
-    let (urls, valkey) = (ours.leader_url()?, testbed.valkey()?.address().to_owned());
+    let (urls, plan) = (ours.leader_url()?, testbed.settings.closed(CLIENTS));
     let rounds = testbed.measure_rounds(
         testbed.settings.rounds,
         |testbed| {
@@ -79,11 +79,18 @@ pub(super) fn rank(testbed: &mut Testbed) -> Result<Measured, String> {
             })
         },
         |testbed| {
-            let (plan, seed) = (testbed.settings.closed(CLIENTS), testbed.seed());
-            let connect = async |index| {
-                ValkeyScores::connect(&valkey, KEYS, SCORES, RandomData::new(seed, index)).await
-            };
-            Ok(run_load(&plan, connect)?.per_second())
+            testbed.best_of_valkey(|valkey, seed| {
+                let connect = async |index| {
+                    ValkeyScores::connect(
+                        valkey.address(),
+                        KEYS,
+                        SCORES,
+                        RandomData::new(seed, index),
+                    )
+                    .await
+                };
+                Ok(run_load(&plan, connect)?.per_second())
+            })
         },
     )?;
     command(&ours, &["index", "verify", "game", "scores"])?;

@@ -2,7 +2,8 @@
 
 use super::row::Measured;
 use crate::clients::kvdb_http::BANK;
-use crate::clients::{BALANCE, Operation};
+use crate::clients::valkey::transfer_in_turn;
+use crate::clients::{BALANCE, Operation, RandomData};
 use crate::databases::DatabaseCluster as _;
 use crate::databases::kvdb::KvdbCluster;
 use crate::databases::postgres::PostgresServers;
@@ -19,9 +20,14 @@ fn etcd(testbed: &mut Testbed, operation: Operation, nodes: Nodes) -> Result<f64
     Ok(testbed.load_etcd(&plan, operation, nodes)?.per_second())
 }
 
-fn valkey(testbed: &mut Testbed, operation: Operation) -> Result<f64, String> {
+/// Valkey's best rate of transfers, with the usual generator or a minimal client.
+fn valkey_transfers(testbed: &mut Testbed) -> Result<f64, String> {
     let plan = testbed.settings.closed(CLIENTS);
-    Ok(testbed.load_valkey(&plan, operation)?.per_second())
+    let minimal = testbed.best_of_valkey(|valkey, seed| {
+        transfer_in_turn(&plan, valkey.address(), valkey.script(), KEYS, RandomData::new(seed, 0))
+            .map_err(|e| format!("valkey: {e}"))
+    })?;
+    Ok(minimal.max(testbed.valkey_rate(&plan, TRANSFER)?))
 }
 
 fn rounds(
@@ -48,11 +54,8 @@ pub(super) fn transfer_etcd(testbed: &mut Testbed) -> Result<Measured, String> {
 }
 
 pub(super) fn transfer_valkey(testbed: &mut Testbed) -> Result<Measured, String> {
-    let measured = rounds(
-        testbed,
-        |testbed| ours(testbed, TRANSFER, Nodes::Leader),
-        |testbed| valkey(testbed, TRANSFER),
-    )?;
+    let measured =
+        rounds(testbed, |testbed| ours(testbed, TRANSFER, Nodes::Leader), valkey_transfers)?;
     check_sum(testbed)?;
     Ok(measured)
 }
@@ -162,7 +165,7 @@ pub fn measure_by_clients(testbed: &mut Testbed) -> Result<(), String> {
         let plan = testbed.settings.closed(count);
         let ours = testbed.load_kvdb(&plan, PUT, Nodes::Leader)?.per_second();
         let etcd = testbed.load_etcd(&plan, PUT, Nodes::Leader)?.per_second();
-        let valkey = testbed.load_valkey(&plan, PUT)?.per_second();
+        let valkey = testbed.valkey_rate(&plan, PUT)?;
         let clients = count as f64;
         testbed.series.clients.add("KVdb, HTTP", (clients, ours));
         testbed.series.clients.add("etcd, gRPC", (clients, etcd));

@@ -44,7 +44,7 @@ pub(super) fn transfer_valkey(testbed: &mut Testbed) -> Result<Measured, String>
     let rounds = testbed.measure_rounds(
         rounds,
         |testbed| stream(testbed, TRANSFER),
-        |testbed| Ok(testbed.load_valkey_stream(&plan, TRANSFER)?.per_second()),
+        |testbed| testbed.valkey_stream_rate(&plan, TRANSFER),
     )?;
     check_sum_of(testbed, ACCOUNTS)?;
     Ok(rounds.into())

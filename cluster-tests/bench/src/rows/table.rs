@@ -32,7 +32,7 @@ pub const ROWS: &[Row] = &[
     row(
         "transfer-valkey",
         "the same transfer",
-        "Valkey EVALSHA, two replicas, appendfsync always, WAITAOF 1 1",
+        "Valkey EVALSHA, two replicas, appendfsync always, WAITAOF 1 1; the best of four client setups",
         "1/s",
         (AtLeast, 1.4),
         rates::transfer_valkey,
