@@ -1,7 +1,9 @@
 //! Runs load on a database and accepts only right answers.
 
 use std::io::IsTerminal;
+use std::rc::Rc;
 
+use kvdb::bench::http::{Answer, Connection, HttpClient, Request};
 use kvdb::bench::{Client, Plan, Progress, Report, StreamClient, run, run_streams};
 use kvdb::tls::ClientTls;
 
@@ -49,6 +51,37 @@ pub fn run_etcd_load(
     let channels = Channels::new(urls, plan.clients);
     run_load(plan, async |index| {
         Ok(EtcdClient::new(channels.of(index)?, operation, RandomData::new(seed, index)))
+    })
+}
+
+/// Requests these paths in turn. Each response must have the status 200.
+pub fn load_paths(
+    plan: &Plan,
+    urls: &[String],
+    method: &'static str,
+    paths: &[String],
+) -> Result<Report, String> {
+    let paths = Rc::<[String]>::from(paths);
+    run_load(plan, async |index| {
+        let paths = paths.clone();
+        let next = move |serial: u64, request: &mut Request| {
+            request.method = method;
+            request.path.extend(paths.get(serial as usize % paths.len()).map(String::as_str));
+        };
+        let check = |answer: &Answer<'_>| answer.expect(200);
+        Ok(HttpClient::new(Connection::new(urls, index, &[]).await?, (next, check)))
+    })
+}
+
+/// Runs two loads at the same time, the first on a thread of its own.
+pub fn beside<T>(
+    background: impl FnOnce() -> Result<Report, String> + Send,
+    load: impl FnOnce() -> Result<T, String>,
+) -> Result<(Report, T), String> {
+    std::thread::scope(|scope| {
+        let (background, result) = (scope.spawn(background), load());
+        let report = background.join().map_err(|_| "the background load ended early")?;
+        Ok((report.map_err(|reason| format!("in the background: {reason}"))?, result?))
     })
 }
 

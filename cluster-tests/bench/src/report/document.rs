@@ -36,6 +36,29 @@ const LOSSES: [(&str, &str, &str); 6] = [
     ("page-node", "A page of 20 articles in the RealWorld example", "Node with SQLite"),
 ];
 
+/// The rows of the response cache, after the uncached page.
+const CACHED: [(&str, &str, &str); 3] = [
+    ("page-node", "A page of 20 articles, uncached", "Node with SQLite"),
+    (
+        "page-cached",
+        "The same page cached, beside 500 unrelated writes a second",
+        "Node with SQLite",
+    ),
+    ("cache-miss", "One article on a cached route, if requests never repeat", "Uncached"),
+];
+
+/// The rows about aged data.
+const AGED: [(&str, &str, &str); 8] = [
+    ("aged-issues", "The 20 newest open issues", "Fresh data"),
+    ("aged-issues-busy", "The same during updates", "Fresh data"),
+    ("aged-queue", "The first 20 jobs of a queue", "Fresh data"),
+    ("aged-queue-busy", "The same during updates", "Fresh data"),
+    ("aged-leaders", "The top 20 of a leaderboard, and a rank", "Fresh data"),
+    ("aged-leaders-busy", "The same during updates", "Fresh data"),
+    ("aged-sessions", "A user's sessions, among expired ones", "Fresh data"),
+    ("aged-sessions-busy", "The same during updates", "Fresh data"),
+];
+
 /// Returns the page of the manual.
 #[must_use]
 pub fn document(results: &Results) -> String {
@@ -56,6 +79,8 @@ fn fill(template: &str, results: &Results, plots: &[Plot]) -> String {
         ("version", ours.map_or_else(|| "KVdb".to_owned(), |(_, number)| format!("KVdb {number}"))),
         ("headline", selection(&HEADLINE, &rows)),
         ("losses", selection(&LOSSES, &rows)),
+        ("cached", selection(&CACHED, &rows)),
+        ("aged", selection(&AGED, &rows)),
         ("table", table(&rows)),
         ("notes", notes(&rows)),
         ("costs", costs::table(&results.costs)),
@@ -216,7 +241,8 @@ mod tests {
     #[test]
     fn each_headline_is_a_row() {
         let is_row = |name: &str| crate::rows::ROWS.iter().any(|row| row.name == name);
-        assert_eq!(HEADLINE.iter().chain(&LOSSES).find(|(name, ..)| !is_row(name)), None);
+        let mut selected = HEADLINE.iter().chain(&LOSSES).chain(&CACHED).chain(&AGED);
+        assert_eq!(selected.find(|(name, ..)| !is_row(name)), None);
     }
 
     #[test]

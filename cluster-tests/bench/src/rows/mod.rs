@@ -4,6 +4,7 @@
 //! and that of the other database. Some rows compare KVdb with itself, under another load or before a fault;
 //! the second figure is then that of KVdb, too.
 
+mod aged;
 mod apps;
 mod background;
 mod backup;
@@ -33,6 +34,7 @@ mod web;
 mod writes;
 mod ycsb;
 
+pub(crate) use aged::AgingBuckets;
 pub use rates::measure_by_clients;
 pub use row::{Measured, Row};
 pub use table::ROWS;

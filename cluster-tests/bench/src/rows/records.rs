@@ -1,6 +1,8 @@
 //! Buckets of JSON records, and load on them.
 
+use std::cell::Cell;
 use std::ops::Range;
+use std::rc::Rc;
 use std::time::Duration;
 
 use cluster_tests::cluster::CliOutput;
@@ -18,11 +20,20 @@ use crate::testbed::Testbed;
 
 pub(super) const AUTHORS: u64 = 100;
 
+/// Counts of responses, by what they say about the response cache.
+#[derive(Debug, Default)]
+pub(super) struct CacheUse {
+    pub(super) hits: Cell<u64>,
+    pub(super) misses: Cell<u64>,
+    pub(super) uncached: Cell<u64>,
+}
+
 /// Requests that a function makes, and whose responses must contain a text.
 struct Requests<F> {
     make: F,
     expected: String,
     random: RandomData,
+    cache: Rc<CacheUse>,
 }
 
 impl<F: Fn(&mut RandomData, &mut Request)> RequestGenerator for Requests<F> {
@@ -32,24 +43,49 @@ impl<F: Fn(&mut RandomData, &mut Request)> RequestGenerator for Requests<F> {
 
     fn check_answer(&mut self, answer: &Answer<'_>) -> Result<(), String> {
         answer.expect(200)?;
+        let count = match answer.header("server-timing") {
+            Some(timing) if timing.contains(r#"cache;desc="hit""#) => &self.cache.hits,
+            Some(timing) if timing.contains(r#"cache;desc="miss""#) => &self.cache.misses,
+            _ => &self.cache.uncached,
+        };
+        count.set(count.get() + 1);
         let body = String::from_utf8_lossy(answer.body);
         holds(body.contains(&self.expected), || format!("{} is not in {body}", self.expected))
     }
 }
 
+/// Returns the requests per second, none of which may use the response cache.
 pub(super) fn rate(
     testbed: &mut Testbed,
     urls: &[String],
     expected: &str,
     make: impl Fn(&mut RandomData, &mut Request) + Copy + 'static,
 ) -> Result<f64, String> {
+    let (rate, cache) = rate_with_cache(testbed, urls, expected, make)?;
+    holds(cache.hits.get() + cache.misses.get() == 0, || {
+        format!("the route is cached: {cache:?}")
+    })?;
+    Ok(rate)
+}
+
+pub(super) fn rate_with_cache(
+    testbed: &mut Testbed,
+    urls: &[String],
+    expected: &str,
+    make: impl Fn(&mut RandomData, &mut Request) + Copy + 'static,
+) -> Result<(f64, Rc<CacheUse>), String> {
+    let cache = Rc::<CacheUse>::default();
     let (plan, seed) = (testbed.settings.closed(CLIENTS), testbed.seed());
     let report = run_load(&plan, async |index| {
-        let requests =
-            Requests { make, expected: expected.to_owned(), random: RandomData::new(seed, index) };
+        let requests = Requests {
+            make,
+            expected: expected.to_owned(),
+            random: RandomData::new(seed, index),
+            cache: cache.clone(),
+        };
         Ok(HttpClient::new(Connection::new(urls, index, &[]).await?, requests))
     });
-    Ok(report?.per_second())
+    Ok((report?.per_second(), cache))
 }
 
 pub(super) fn command(ours: &KvdbCluster, args: &[&str]) -> Result<(), String> {

@@ -19,6 +19,9 @@ impl From<Vec<Round>> for Measured {
     }
 }
 
+/// A function that measures a row.
+pub(super) type Measure = fn(&mut Testbed) -> Result<Measured, String>;
+
 /// A row of the table.
 pub struct Row {
     /// Its name, for the command line and the table.
@@ -34,7 +37,7 @@ pub struct Row {
     /// Target of the ratio, ours ÷ theirs.
     pub target: f64,
     /// Measures the row.
-    pub measure: fn(&mut Testbed) -> Result<Measured, String>,
+    pub measure: Measure,
 }
 
 impl Row {

@@ -1,12 +1,12 @@
 //! All rows, with their targets.
 
+use super::row::Measure;
 use super::{
-    Measured, Row, apps, backup, conduit, disk, distance, expiry, indexes, jobs, latency, live,
-    mixed, outage, rates, rejoin, released, scripts, sizes, streams, tls, tools, watches, web,
-    writes, ycsb,
+    Row, aged, apps, backup, conduit, disk, distance, expiry, indexes, jobs, latency, live, mixed,
+    outage, rates, rejoin, released, scripts, sizes, streams, tls, tools, watches, web, writes,
+    ycsb,
 };
 use crate::stats::Direction::{self, AtLeast, AtMost, Reported};
-use crate::testbed::Testbed;
 
 const fn row(
     name: &'static str,
@@ -14,7 +14,7 @@ const fn row(
     peer: &'static str,
     unit: &'static str,
     (direction, target): (Direction, f64),
-    measure: fn(&mut Testbed) -> Result<Measured, String>,
+    measure: Measure,
 ) -> Row {
     Row { name, what, peer, unit, direction, target, measure }
 }
@@ -32,7 +32,7 @@ pub const ROWS: &[Row] = &[
     row(
         "transfer-valkey",
         "the same transfer",
-        "Valkey EVALSHA, two replicas, appendfsync always, WAITAOF 1 1; the best of four client setups",
+        "Valkey EVALSHA, two replicas, appendfsync always, WAITAOF 1 1; its best client setup",
         "1/s",
         (AtLeast, 1.4),
         rates::transfer_valkey,
@@ -473,12 +473,14 @@ pub const ROWS: &[Row] = &[
     ),
     row(
         "page-node",
-        "the example's first page, with 20 articles",
+        "the example's first page, with 20 articles, uncached",
         "Node with SQLite, one unreplicated process",
         "1/s",
         (AtLeast, 1.0),
         conduit::page_against_node,
     ),
+    conduit::CACHED_PAGE,
+    conduit::CACHE_MISS,
     row(
         "first-page",
         "first page of the RealWorld example with a million articles, 64 clients",
@@ -519,6 +521,14 @@ pub const ROWS: &[Row] = &[
         (AtLeast, 0.8),
         indexes::build,
     ),
+    aged::ISSUES,
+    aged::ISSUES_BUSY,
+    aged::QUEUE,
+    aged::QUEUE_BUSY,
+    aged::LEADERS,
+    aged::LEADERS_BUSY,
+    aged::SESSIONS,
+    aged::SESSIONS_BUSY,
     row(
         "outage",
         "longest time without a write after kill -9 of the leader; 16 writers over all nodes, 300 ms per attempt",

@@ -20,7 +20,8 @@ use kvdb::bench::{Pace, Plan, Report};
 use crate::clients::RandomData;
 use crate::databases::kvdb::KvdbCluster;
 use crate::databases::{DatabaseCluster as _, READY};
-use crate::load::run_load;
+use crate::load::{beside, run_load};
+use crate::rows::AgingBuckets;
 use crate::settings::CLIENTS;
 use crate::stats::{format_figure, median};
 use crate::testbed::Testbed;
@@ -35,8 +36,8 @@ const WATCHERS: usize = 2;
 const BACKUP_AGE_MAX: u64 = 120;
 
 /// The figures of a period, in this order.
-const FIGURES: [&str; 4] = ["writes/s", "p99 ms", "memory MiB", "disk MiB"];
-type Figures = [f64; 4];
+const FIGURES: [&str; 5] = ["writes/s", "p99 ms", "read p90 ms", "memory MiB", "disk MiB"];
+type Figures = [f64; FIGURES.len()];
 
 static INCREMENTS: AtomicU64 = AtomicU64::new(0);
 
@@ -52,14 +53,15 @@ pub fn run(testbed: &mut Testbed, minutes: u32, print: impl Fn(&str)) -> Result<
         ours.cluster.put_script(leader, QUEUE, "append", APPEND).await;
         ours.cluster.put_script(leader, QUEUE, "take", TAKE).await;
     });
-    let line = |name: &str, cells: [String; 4]| {
+    let aging = AgingBuckets::create(testbed, &mut ours)?;
+    let line = |name: &str, cells: [String; FIGURES.len()]| {
         print(&cells.iter().fold(format!("{name:<8}"), |line, cell| format!("{line}{cell:>12}")));
     };
     line("period", FIGURES.map(str::to_owned));
     let period = Duration::from_secs(60) * minutes / PERIODS as u32;
     let mut all = Vec::new();
     for number in 1..=PERIODS {
-        let figures = run_period(testbed, &mut ours, period)?;
+        let figures = run_period(testbed, &mut ours, &aging, period)?;
         line(&number.to_string(), figures.map(format_figure));
         all.push(figures);
     }
@@ -80,6 +82,7 @@ pub fn run(testbed: &mut Testbed, minutes: u32, print: impl Fn(&str)) -> Result<
 fn run_period(
     testbed: &mut Testbed,
     ours: &mut KvdbCluster,
+    aging: &AgingBuckets,
     period: Duration,
 ) -> Result<Figures, String> {
     let revision = |ours: &mut KvdbCluster| {
@@ -94,8 +97,11 @@ fn run_period(
     let watchers: Vec<_> = (0..WATCHERS).map(start).collect();
     let data = ours.cluster.ids().into_iter().map(|id| ours.cluster.data(id).to_owned());
     let nodes: Vec<_> = ours.pids().into_iter().zip(data).collect();
-    let (report, [memory, disk]) = usage::during(&nodes, || load(&urls, seed, period));
-    let (report, last) = (report?, revision(ours)?);
+    let plan =
+        Plan { clients: CLIENTS, pace: Pace::Closed, warmup: Duration::ZERO, duration: period };
+    let loads = || beside(|| aging.load(&plan, &urls), || load(&urls, seed, &plan));
+    let (reports, [memory, disk]) = usage::during(&nodes, loads);
+    let ((reads, report), last) = (reports?, revision(ours)?);
     for watcher in watchers {
         let watched = testbed.runtime.block_on(watcher.finish(last, READY));
         watched.check_whole(since, last)?;
@@ -107,14 +113,12 @@ fn run_period(
         .as_ref()
         .is_some_and(|own| own.failure.is_none() && own.age_seconds <= BACKUP_AGE_MAX);
     holds(is_current, || format!("the backup does not keep up: {backup:?}"))?;
-    Ok([report.per_second(), report.quantile_ms(0.99), memory, disk])
+    Ok([report.per_second(), report.quantile_ms(0.99), reads.quantile_ms(0.9), memory, disk])
 }
 
-fn load(urls: &[String], seed: u64, period: Duration) -> Result<Report, String> {
-    let plan =
-        Plan { clients: CLIENTS, pace: Pace::Closed, warmup: Duration::ZERO, duration: period };
-    run_load(&plan, async |index| {
-        let (random, ttl) = (RandomData::new(seed, index), period.as_secs());
+fn load(urls: &[String], seed: u64, plan: &Plan) -> Result<Report, String> {
+    run_load(plan, async |index| {
+        let (random, ttl) = (RandomData::new(seed, index), plan.duration.as_secs());
         let requests = Requests { random, ttl, step: 0, increments: &INCREMENTS };
         Ok(HttpClient::new(Connection::new(urls, index, &[]).await?, requests))
     })
@@ -140,8 +144,9 @@ mod tests {
 
     #[test]
     fn drift_compares_the_end_with_the_time_after_the_warmup() {
-        let period =
-            |number: usize| [if number < 5 { 900.0 } else { 100.0 }, 8.0, number as f64 + 1.0, 1.0];
-        assert_eq!(drift(&Vec::from_iter((0..PERIODS).map(period))), [1.0, 1.0, 3.5, 1.0]);
+        let period = |number: usize| {
+            [if number < 5 { 900.0 } else { 100.0 }, 8.0, 2.0, number as f64 + 1.0, 1.0]
+        };
+        assert_eq!(drift(&Vec::from_iter((0..PERIODS).map(period))), [1.0, 1.0, 1.0, 3.5, 1.0]);
     }
 }
