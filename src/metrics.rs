@@ -6,6 +6,7 @@
 //! them.
 
 mod peers;
+mod reads;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -20,6 +21,7 @@ use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use parking_lot::RwLock;
 
 pub use self::peers::{FollowerFigures, render_peers};
+pub use self::reads::{observe_cache, observe_scans};
 use crate::error::{Error, Result};
 use crate::progress::{NODE_TASKS, Progress};
 
@@ -96,6 +98,7 @@ fn describe_requests() {
     describe_gauge!("kvdb_http_watches", "Open watches, and streams of live queries.");
     describe_gauge!("kvdb_live_streams", "Open streams of live queries.");
     describe_gauge!("kvdb_live_queries", "Live queries; streams that share their runs have one.");
+    reads::describe();
     describe_counter!("kvdb_index_build_steps", "Steps that built or deleted a part of an index.");
     describe_counter!("kvdb_live_reruns", "Reruns of live queries, by outcome.");
     describe_histogram!("kvdb_live_rerun_seconds", "Time that the script of a rerun took.");

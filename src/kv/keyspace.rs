@@ -326,6 +326,12 @@ pub fn meta_bucket(key: &[u8]) -> Result<BucketId> {
     }
 }
 
+/// The first key after this one.
+#[must_use]
+pub fn successor(key: &[u8]) -> Vec<u8> {
+    [key, &[0]].concat()
+}
+
 /// The smallest byte string that sorts after all strings with this prefix. There is none for a prefix of only
 /// `ff`.
 #[must_use]

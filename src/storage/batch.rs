@@ -53,8 +53,13 @@ impl Batch {
         let row_cache = &self.db.row_cache;
         let puts =
             self.pending.iter().filter(|(_, value)| value.is_some()).map(|(key, _)| &key[..]);
-        let committing = self.db.idempotency_filter.begin_commit(puts.clone());
-        self.db.empty_ranges.begin_commit(row_cache.last_commit() + 1, puts);
+        let committing = self.db.idempotency_filter.begin_commit(puts);
+        let changes = self.pending.iter().map(|(key, value)| (&key[..], value.is_some()));
+        self.db.gaps.begin_commit(
+            row_cache.last_commit() + 1,
+            changes,
+            !self.deleted_ranges.is_empty(),
+        );
         row_cache.begin_commit(self.pending);
         for (start, end) in &self.deleted_ranges {
             row_cache.delete_range(start, end);
@@ -62,6 +67,7 @@ impl Batch {
         let written = self.db.write(batch);
         if written.is_err() {
             row_cache.clear();
+            self.db.gaps.clear();
         }
         row_cache.end_commit();
         drop(committing);

@@ -13,11 +13,12 @@ use rocksdb::{
 };
 
 use super::compaction_limit::{CompactionLimit, LEVEL_0_FILES};
-use super::empty_ranges::EmptyRanges;
 use super::full_disk::{RESUME_TIME_MAX, SpaceWaits, is_stuck};
+use super::gaps::Gaps;
 use super::idempotency_filter::IdempotencyFilter;
 use super::read_time::ReadTime;
 use super::row_cache::RowCache;
+use super::scan::ScanWork;
 use super::space::Space;
 use super::threads::{open_files_max, run_blocking, start_compaction_thread};
 use crate::error::{Error, MAKE_SPACE, Result};
@@ -98,7 +99,8 @@ pub(super) struct Db {
     rocks: Option<rocksdb::DB>,
     /// Rows that were read recently.
     pub(super) row_cache: RowCache,
-    pub(super) empty_ranges: EmptyRanges,
+    pub(super) gaps: Gaps,
+    pub(super) scan_work: ScanWork,
     pub(super) idempotency_filter: IdempotencyFilter,
     pub(super) read_time: ReadTime,
     path: PathBuf,
@@ -142,7 +144,8 @@ impl Db {
         Db {
             rocks: Some(rocks),
             row_cache: RowCache::default(),
-            empty_ranges: EmptyRanges::default(),
+            gaps: Gaps::default(),
+            scan_work: ScanWork::default(),
             idempotency_filter: IdempotencyFilter::default(),
             read_time: ReadTime::default(),
             path: path.to_owned(),

@@ -19,6 +19,17 @@ use crate::kv::{Get, SharedView};
 /// The filter of idempotency records takes at most `1 / FILTER_SHARE` of the state's memory, in addition to it.
 const FILTER_SHARE: u64 = 8;
 
+/// The work of scans on deleted rows.
+#[derive(Clone, Copy, Debug)]
+pub struct ScanFigures {
+    /// Deleted rows that were stepped over to find the end of a gap.
+    pub tombstones: u64,
+    /// Known gaps that were passed with a seek.
+    pub seeks: u64,
+    /// The memory that remembers the gaps.
+    pub bytes: u64,
+}
+
 /// The replicated state of a node.
 pub struct State {
     dir: PathBuf,
@@ -167,7 +178,16 @@ impl State {
         db.idempotency_filter.build(|| SnapshotView::numbered(&db), bytes_max, stop)
     }
 
-    fn db(&self) -> Arc<Db> {
+    /// The work of scans since the last call.
+    #[must_use]
+    pub fn take_scan_figures(&self) -> ScanFigures {
+        let Db { scan_work, gaps, .. } = &*self.db();
+        let [tombstones, seeks] =
+            [&scan_work.tombstones, &scan_work.seeks].map(|count| count.swap(0, Ordering::Relaxed));
+        ScanFigures { tombstones, seeks, bytes: gaps.bytes() as u64 }
+    }
+
+    pub(super) fn db(&self) -> Arc<Db> {
         Arc::clone(&self.current.read())
     }
 }

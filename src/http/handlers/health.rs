@@ -92,6 +92,8 @@ pub(crate) fn render_metrics(server: &ServerState) -> Response {
     }
     metrics::observe_progress(&server.node.group().progress());
     metrics::observe_jobs(server.node.group().job_figures(), server.node.group().runs_jobs());
+    let scans = server.node.group().state().take_scan_figures();
+    metrics::observe_scans(scans.tombstones, scans.seeks, scans.bytes);
     metrics::observe_process();
     let raft = server.node.group().raft();
     metrics::observe_disk_stall(raft.stall());

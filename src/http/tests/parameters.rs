@@ -44,9 +44,10 @@ const UNRELATED: [&str; 14] = [
 const ALWAYS_IGNORED: [&str; 4] = ["_", "t", "v", "utm_source"];
 
 /// These act only on later changes, on an unhealthy cluster, or on jobs that have run.
-const NO_EFFECT_HERE: [(&str, &str); 5] = [
+const NO_EFFECT_HERE: [(&str, &str); 6] = [
     ("watchKeys", "prefix"),
     ("ready", "writes"),
+    ("live", "raft"),
     ("listJobRuns", "script"),
     ("listJobRuns", "request"),
     ("listJobRuns", "contains"),

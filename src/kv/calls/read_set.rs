@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use crate::error::Result;
 use crate::kv::access::token;
-use crate::kv::keyspace::{self, Table};
+use crate::kv::keyspace::{self, Table, successor};
 use crate::kv::record::Record;
 use crate::kv::store::{Get, Pair, SharedView, View};
 use crate::kv::transaction::Transaction;
@@ -62,10 +62,6 @@ impl KeyRange {
 
 fn common_length(a: &[u8], b: &[u8]) -> usize {
     a.iter().zip(b).take_while(|(a, b)| a == b).count()
-}
-
-fn successor(key: &[u8]) -> Vec<u8> {
-    [key, &[0]].concat()
 }
 
 /// Everything that a transaction has read, and possibly more.

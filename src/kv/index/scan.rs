@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::catalog::Index;
 use super::maintain::expiry;
 use crate::error::{Error, Result};
-use crate::kv::keyspace::{Table, prefix_end};
+use crate::kv::keyspace::{Table, prefix_end, successor};
 use crate::kv::limits::TRANSACTION_READS_MAX;
 use crate::kv::transaction::Transaction;
 use crate::kv::transaction::merge::Layer;
@@ -74,10 +74,6 @@ impl Range {
             self.keep_below(suffix.into())
         }
     }
-}
-
-fn successor(bytes: &[u8]) -> Vec<u8> {
-    [bytes, &[0]].concat()
 }
 
 /// Calls `visit` with the name and the suffix of each match, until it returns false. Fails at the limit on reads.
