@@ -179,6 +179,12 @@ mutants! {
     RejectedLeavesEntries = "rejected-leaves-entries",
     /// A token for a part of an index's prefix can query all of it.
     IndexIgnoresScope = "index-ignores-scope",
+    /// The key of a cached response omits the declared headers.
+    CacheIgnoresHeaders = "cache-ignores-headers",
+    /// The scans of a cached response are not repeated.
+    CacheSkipsValidation = "cache-skips-validation",
+    /// A cached response outlives the time and the TTLs that it has read.
+    CacheIgnoresDeadline = "cache-ignores-deadline",
     /// A live query does not depend on a key that was missing when it read it.
     LiveSkipsMissingKey = "live-skips-missing-key",
     /// A live query does not depend on the last row of a scan that it stopped.

@@ -10,7 +10,8 @@
 //! ```
 //!
 //! Format 2 adds an app: `{"app":{…}}` before the scripts, `{"file":PATH,"value_base64":…}` after them, and
-//! `{"job":{…}}` after the keys. Format 3 adds `{"indexes":{…}}` and `{"migration":{…}}` after those.
+//! `{"job":{…}}` after the keys. Format 3 adds `{"indexes":{…}}` and `{"migration":{…}}` after those. Format 4 adds
+//! the settings of cluster version 5.
 //!
 //! A value is a text or base64, never a number: tools would write `1.10` as `1.1`. The versions of a script come oldest
 //! first. The last line has the number of those before it and their digest, so a file that was cut shows.
@@ -37,7 +38,7 @@ use crate::kv::{
 };
 
 /// The newest format. A bucket is exported in the oldest format that holds it, so that older releases can import it.
-pub const EXPORT_FORMAT: u32 = 3;
+pub const EXPORT_FORMAT: u32 = 4;
 
 /// One line. Each has only the fields of its kind.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -240,6 +241,7 @@ pub fn export(
 
 fn format_of(app: Option<&AppInfo>, index_lines: &[Line]) -> u32 {
     match app {
+        Some(app) if !app.config.cache.is_empty() => 4,
         _ if !index_lines.is_empty() => 3,
         Some(app) if !app.config.indexes.is_empty() => 3,
         Some(_) => 2,

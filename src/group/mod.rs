@@ -60,6 +60,7 @@ mod next_expiries;
 mod read;
 mod readiness;
 mod readonly;
+mod response_cache;
 mod runner;
 mod start;
 mod status;
@@ -114,6 +115,7 @@ struct Inner {
     script_stats: Arc<Stats>,
     jobs: jobs::shared::Shared,
     live: live::Live,
+    responses: response_cache::ResponseCache,
     next_expiries: next_expiries::NextExpiries,
     /// The time by which the leader's clock was last seen to be ahead of this node's, in milliseconds.
     leader_offset_ms: AtomicI64,

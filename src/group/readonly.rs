@@ -15,6 +15,7 @@ use crate::encoding;
 use crate::error::{Error, Failure, Result};
 use crate::executor::{CallResult, Caller, LogKind, Logged, prepare};
 use crate::kv::Secrets;
+use crate::kv::app::cache_rules;
 use crate::kv::jobs::{Job, JobId, JobInfo, JobSpec, references};
 use crate::kv::{
     Answer, App, BucketId, BucketName, Credential, Grant, Record, Role, Row, Script, ScriptMode,
@@ -63,6 +64,27 @@ pub struct ViewRun {
     pub(super) saw_pending_expiry: bool,
     pub(super) took: Duration,
     pub(super) fuel: u64,
+    pub(super) has_logged: bool,
+    /// The headers that it has looked up, if the call observes them.
+    pub(super) header_names: Vec<String>,
+}
+
+impl ViewRun {
+    pub(super) fn without_script(bucket: BucketId, result: CallResult) -> Self {
+        ViewRun {
+            bucket,
+            result,
+            watched: None,
+            inputs: Inputs::default(),
+            script: None,
+            is_void: false,
+            saw_pending_expiry: false,
+            took: Duration::ZERO,
+            fuel: 0,
+            has_logged: false,
+            header_names: Vec::new(),
+        }
+    }
 }
 
 impl Group {
@@ -114,15 +136,8 @@ impl Group {
         // A token may have expired.
         let saw_pending_expiry = txn.saw_pending_expiry();
         let not_run = |error| ViewRun {
-            bucket,
-            result: Err(Failure::at(revision, error)),
-            watched: None,
-            inputs: Inputs::default(),
-            script: None,
-            is_void: false,
             saw_pending_expiry,
-            took: Duration::ZERO,
-            fuel: 0,
+            ..ViewRun::without_script(bucket, Err(Failure::at(revision, error)))
         };
         let (mut prepared, caller) = match found {
             Ok(found) => found,
@@ -136,6 +151,8 @@ impl Group {
             Err(error) => return not_run(error),
         };
         let (is_void, stats) = (report.is_void(&call), &self.0.script_stats);
+        let (has_logged, header_names) =
+            (!report.log.is_empty(), report.header_names().map(str::to_owned).collect());
         let Report { txn, mut result, refused_writes, handoff, inputs, cost, .. } = report;
         if !is_void {
             result = stats.failures.note(&stats.logs, &call, &caller, &txn, result, refused_writes);
@@ -152,6 +169,8 @@ impl Group {
             saw_pending_expiry: txn.saw_pending_expiry(),
             took,
             fuel: cost.fuel,
+            has_logged,
+            header_names,
         }
     }
 
@@ -160,7 +179,7 @@ impl Group {
     pub async fn dry_run(
         &self,
         bucket: &BucketName,
-        call: ScriptCall,
+        mut call: ScriptCall,
         source: String,
         owner: &Credential,
         run_as: Option<&Credential>,
@@ -173,6 +192,12 @@ impl Group {
         let is_private = call.request.app.is_some() || call.kind.job().is_some();
         if call.request.app.is_some() && !may_write(&call, &mut txn)? {
             txn.forbid_writes();
+            let rules = cache_rules::read(&mut txn)?
+                .filter(|_| call.request.method != "OPTIONS")
+                .unwrap_or_default();
+            cache_rules::find(&rules, &call.request.path)
+                .into_iter()
+                .for_each(|rule| call.restrict(rule));
         }
         let sha256 = Sha256::digest(source.as_bytes()).into();
         let script = Script { version: revision, sha256, source, mode: ScriptMode::default() };

@@ -81,6 +81,7 @@ impl Group {
             raft,
             executor,
             readers,
+            responses: Default::default(),
             next_expiries: super::next_expiries::NextExpiries::default(),
             script_stats,
             jobs,

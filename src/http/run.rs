@@ -45,12 +45,16 @@ async fn trace(
 ) -> Outcome {
     let mut response = trace.clone().follow(run(server, head, endpoint, body)).await?;
     // The leader has traced what another node handed on.
-    if head.headers.contains_key(TRACE) && !response.headers().contains_key(SERVER_TIMING) {
+    let is_traced = response
+        .headers()
+        .get(SERVER_TIMING)
+        .is_some_and(|timing| !timing.as_bytes().starts_with(b"cache;"));
+    if head.headers.contains_key(TRACE) && !is_traced {
         let stage =
             |(name, took): (_, Duration)| format!("{name};dur={:.3}", took.as_secs_f64() * 1e3);
         let stages: Vec<_> = trace.stages().into_iter().map(stage).collect();
         if let Ok(stages) = HeaderValue::from_str(&stages.join(", ")) {
-            response.headers_mut().insert(SERVER_TIMING, stages);
+            response.headers_mut().append(SERVER_TIMING, stages);
         }
     }
     Ok(response)

@@ -2,6 +2,7 @@
 
 mod admission;
 mod apps;
+mod cache;
 mod fuzz;
 mod parameters;
 mod reruns;

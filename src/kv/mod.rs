@@ -129,7 +129,7 @@ pub mod jobs;
 pub use access::{authority, last_use, named_token, rotation, token};
 pub use app::{app_config, file, headers, hosts, push, push_history, retired, secrets, web};
 pub use calls::{
-    batch, expiry, idempotency, migration, operation, prefix, read_set, script_versions,
+    batch, expiry, idempotency, migration, operation, prefix, read_log, read_set, script_versions,
 };
 pub use transaction::overlay;
 

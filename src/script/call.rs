@@ -15,6 +15,7 @@ use super::password::{PasswordInput, PasswordResult};
 use super::refused_writes::RefusedWrites;
 use crate::error::Result;
 use crate::kv::Secrets;
+use crate::kv::app::cache_rules::CacheRule;
 use crate::kv::idempotency::HeaderUse;
 use crate::kv::{Answer, BucketId, Cause, Grant, Script, ScriptName, Transaction};
 
@@ -140,11 +141,11 @@ pub struct ScriptCall {
     pub fetched: Vec<Fetched>,
     /// Decides what the call may do.
     pub kind: CallKind,
-    /// Set if the response will be recorded, so that [`Report::header_use`] is needed.
+    /// Set if the response may be recorded or cached, so that the headers which it reads matter.
     pub observes_headers: bool,
 }
 
-/// The inputs that a call has used besides rows, as far as a live query needs to know.
+/// The inputs that a call has used besides rows, as far as live queries and the response cache need to know.
 #[derive(Clone, Debug, Default)]
 pub struct Inputs {
     /// True if it called `kvdb.live`.
@@ -153,6 +154,12 @@ pub struct Inputs {
     pub is_personal: bool,
     /// True if it read the clock.
     pub reads_clock: bool,
+    /// True if it read the clock to the millisecond, so that no later run is the same.
+    pub reads_exact_time: bool,
+    /// The first time at which another of its reads of the clock would give a different result.
+    pub changes_at: Option<u64>,
+    /// True if it used a random value.
+    pub is_random: bool,
 }
 
 impl ScriptCall {
@@ -171,6 +178,17 @@ impl ScriptCall {
             kind: CallKind::Request,
             observes_headers: false,
         }
+    }
+
+    /// Removes the parts of the request that are not in the key of a cached path.
+    pub fn restrict(&mut self, rule: &CacheRule) {
+        Arc::make_mut(&mut self.vars).remove(REMOTE_ADDR);
+        let headers = &mut Arc::make_mut(&mut self.request).headers;
+        *headers = headers
+            .iter()
+            .filter_map(|(name, value)| rule.filter(name, value).map(|value| (name.clone(), value)))
+            .collect();
+        self.observes_headers = true;
     }
 
     /// The same call as another kind.
@@ -255,6 +273,11 @@ impl Report {
     #[must_use]
     pub fn header_use(&self) -> HeaderUse {
         self.header_reads.to_use(&self.scripts)
+    }
+
+    /// The headers that the script has looked up by name, if the call observes them.
+    pub fn header_names(&self) -> impl Iterator<Item = &str> {
+        self.header_reads.names.iter().map(String::as_str)
     }
 
     /// Returns true if the scripts of the call handle passwords.

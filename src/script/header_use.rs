@@ -51,7 +51,7 @@ const PER_ATTEMPT: [&str; 26] = [
 #[derive(Default)]
 pub(super) struct HeaderReads {
     /// The names that were looked up, whether the request has them or not.
-    names: BTreeSet<String>,
+    pub(super) names: BTreeSet<String>,
     /// True if the script has enumerated, copied or changed the headers. Later reads cannot be observed.
     pub(super) has_all: bool,
 }

@@ -177,14 +177,28 @@ impl Host {
     /// The time of the call in milliseconds since 1970. It does not change while the script runs.
     pub(super) fn now(&self) -> mlua::Result<u64> {
         let mut session = self.session()?;
-        session.inputs.reads_clock = true;
+        (session.inputs.reads_clock, session.inputs.reads_exact_time) = (true, true);
         Ok(session.now)
     }
 
+    /// The same in seconds.
+    pub(super) fn seconds(&self) -> mlua::Result<u64> {
+        let seconds = self.session()?.now / 1000;
+        self.note_change((seconds + 1) * 1000).map(|()| seconds)
+    }
+
+    /// Notes that a result depends on the clock, and stays the same until this time.
+    pub(super) fn note_change(&self, at: u64) -> mlua::Result<()> {
+        let inputs = &mut self.session()?.inputs;
+        (inputs.reads_clock, inputs.changes_at) =
+            (true, Some(inputs.changes_at.unwrap_or(at).min(at)));
+        Ok(())
+    }
+
     /// The time by which tokens and keys expire. After a fetch it is later than [`Host::now`], so that a token which was issued
-    /// meanwhile is valid.
+    /// meanwhile is valid. The caller must [note](Host::note_change) when its result changes.
     pub(super) fn expiry_time(&self) -> mlua::Result<u64> {
-        Ok(self.now()?.max(self.session()?.txn.now()))
+        self.session().map(|session| session.now.max(session.txn.now()))
     }
 
     /// Reads the first argument of a function as a key, and checks that the script has this permission for

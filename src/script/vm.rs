@@ -197,7 +197,8 @@ impl Machine {
         }
         let (log, scripts) = (log.finish(), session.modules.into_scripts());
         let mut inputs = session.inputs;
-        inputs.is_personal |= host.random.is_used();
+        inputs.is_random = host.random.is_used();
+        inputs.is_personal |= inputs.is_random;
         let report = Report {
             txn,
             result,

@@ -120,6 +120,7 @@ pub(super) fn lint_config(folder: &Folder) -> Vec<Problem> {
         .iter()
         .chain(immutable)
         .chain(cross_site_posts)
+        .chain(folder.config.cache.keys())
         .filter(|prefix| prefix.contains("/:") || prefix.contains("/{"));
     let patterns = patterns.map(|prefix| {
         format!(

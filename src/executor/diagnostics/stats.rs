@@ -81,6 +81,15 @@ impl Stats {
         counted.scripts.get(&bucket).and_then(|own| own.get(name)).copied().unwrap_or_default()
     }
 
+    /// Counts a call that got a cached response.
+    pub fn count_hit(&self, bucket: BucketId, name: &ScriptName) {
+        if let Some(stats) =
+            self.counted.lock().scripts.get_mut(&bucket).and_then(|own| own.get_mut(name))
+        {
+            stats.calls += 1;
+        }
+    }
+
     pub(crate) fn count(&self, bucket: BucketId, call: &ScriptCall, run: &Run<'_>) {
         let name = &call.name;
         for line in run.log {

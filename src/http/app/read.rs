@@ -13,7 +13,7 @@ use super::files::{self, Found};
 use super::watch;
 use crate::api::Applied;
 use crate::error::{Error, Missing, Result};
-use crate::group::{LiveCall, RouteCheck};
+use crate::group::{LiveCall, RouteCheck, ViewRun};
 use crate::http::handlers::live;
 use crate::http::request::body::RequestBody;
 use crate::http::request::head::RequestHead;
@@ -22,7 +22,9 @@ use crate::http::response::failure::error_response;
 use crate::http::response::format::accepts;
 use crate::http::response::{Outcome, from_answer, with_applied, with_cookies_of, with_headers_of};
 use crate::http::server::state::ServerState;
+use crate::kv::app::cache_rules;
 use crate::kv::{App, Credential, FilePath, Transaction, hosts};
+use crate::script::ScriptCall;
 
 const NOT_FOUND_PAGE: &str = "404.html";
 
@@ -66,8 +68,8 @@ pub(super) async fn read(
         let substitute = substitute.ok_or_else(|| Error::not_found(Missing::Path, &site.path))?;
         return Ok(substitute.respond(head).boxed().await?);
     }
-    let call = script_call(head, body)?;
-    let run = server.node.group_for(&site.bucket).run_app(&call, txn).await;
+    let mut call = script_call(head, body)?;
+    let run = run_main(server, head, &app, &mut call, txn).await?;
     let (answer, bucket) = (run.result?, run.bucket);
     if run.inputs.is_live && run.watched.is_none() {
         let (name, route_check) = (site.bucket.clone(), Some(route_check(site, app)));
@@ -83,6 +85,31 @@ pub(super) async fn read(
     let grant = watch::Grant { site: site.clone(), call, bucket, prefix };
     let stream = watch::watch(server, head, grant, revision).boxed().await?;
     Ok(with_headers_of(&response, stream))
+}
+
+/// Runs `main`, or takes its response from the cache if the app declares that for the path.
+async fn run_main(
+    server: &ServerState,
+    head: &RequestHead,
+    app: &App,
+    call: &mut ScriptCall,
+    mut txn: Transaction,
+) -> Result<ViewRun> {
+    let (group, rules) = (
+        server.node.group_for(head.bucket()?),
+        cache_rules::read(&mut txn)?.filter(|_| head.reads()),
+    );
+    let rule = rules.as_ref().and_then(|rules| cache_rules::find(rules, &call.request.path));
+    rule.into_iter().for_each(|rule| call.restrict(rule));
+    let Some(rule) = rule.filter(|_| call.request.body.is_empty()) else {
+        return Ok(group.run_app(call, txn).await);
+    };
+    let (mut run, is_hit) = group.run_cached((app, rule), call, txn).boxed().await?;
+    let timing = if is_hit { r#"cache;desc="hit""# } else { r#"cache;desc="miss""# };
+    run.result
+        .iter_mut()
+        .for_each(|answer| answer.headers.push(("server-timing".to_owned(), timing.to_owned())));
+    Ok(run)
 }
 
 /// Repeats the decisions that have led a live query's request to `main`.

@@ -94,6 +94,7 @@ pub(crate) fn render_metrics(server: &ServerState) -> Response {
     metrics::observe_jobs(server.node.group().job_figures(), server.node.group().runs_jobs());
     let scans = server.node.group().state().take_scan_figures();
     metrics::observe_scans(scans.tombstones, scans.seeks, scans.bytes);
+    server.node.group().observe_cache();
     metrics::observe_process();
     let raft = server.node.group().raft();
     metrics::observe_disk_stall(raft.stall());

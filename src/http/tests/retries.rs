@@ -66,7 +66,7 @@ async fn a_fresh_signature_is_checked_by_the_script_and_applies_nothing() {
 }
 
 /// An expression, and a request in which `@` stands for what it reads: the path, a header and the body.
-const INPUTS: &[(&str, &str, (&str, &str), &str)] = &[
+pub(super) const INPUTS: &[(&str, &str, (&str, &str), &str)] = &[
     ("kvdb.req.path", "@", JSON, ""),
     ("kvdb.req.query", "?@", JSON, ""),
     ("kvdb.var.a", "?a=@", JSON, ""),
@@ -90,7 +90,7 @@ const INPUTS: &[(&str, &str, (&str, &str), &str)] = &[
 ];
 
 /// Starts a node whose app is bound to `app.test`, because only there does it get cookies.
-async fn on_host() -> Edge {
+pub(super) async fn on_host() -> Edge {
     let options = Options { admin_key: Some("s".parse().unwrap()), ..Options::default() };
     let edge = Edge::start(options).await;
     assert_eq!(edge.send("POST /", &[FORM, apps::OWNER], "id=b&secret_key=s").await.status, 201);

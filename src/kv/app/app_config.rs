@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::cache_rules::CacheRules;
 use super::web::{self, HeaderRules};
 use crate::error::{Error, Result};
 use crate::kv::index::{Definition, IndexName};
@@ -44,6 +45,9 @@ pub struct AppConfig {
     /// Response headers for static files, by a path prefix such as `/assets/` or an ending such as `*.wasm`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub headers: HeaderRules,
+    /// The paths whose responses to GET are cached. Each includes the paths below it.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub cache: CacheRules,
     /// The scripts that are public at `/BUCKET/scripts/NAME`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub callable: BTreeMap<String, Callable>,
@@ -130,6 +134,7 @@ impl AppConfig {
             ("immutable", &self.immutable, prefix),
             ("get_writes", &self.get_writes, prefix),
             ("cross_site_posts", &self.cross_site_posts, prefix),
+            ("cache", &self.cache.keys().cloned().collect(), prefix),
             ("origins", &self.origins, origin),
         ] {
             if entries.len() > ENTRIES_MAX
@@ -144,8 +149,18 @@ impl AppConfig {
             }
         }
         web::check_headers(&self.headers)?;
+        self.check_cache()?;
         self.check_indexes()?;
         self.check_jobs()
+    }
+
+    fn check_cache(&self) -> Result<()> {
+        self.cache.iter().try_for_each(|(path, rule)| match rule.problem(path, &self.get_writes) {
+            Some(problem) => {
+                Err(Error::invalid(format!("app.toml: {path:?} in `cache` {problem}")))
+            }
+            None => Ok(()),
+        })
     }
 
     fn check_indexes(&self) -> Result<()> {

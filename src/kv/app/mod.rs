@@ -1,6 +1,7 @@
 //! The app of a bucket, as requests read it. [`push`] writes it.
 
 pub mod app_config;
+pub mod cache_rules;
 pub mod file;
 pub mod headers;
 pub mod hosts;
@@ -67,6 +68,12 @@ impl App {
 /// The normalized path at which a file is served.
 pub(super) fn path_of_file(file: &str) -> String {
     normalize_path(&format!("/{}", file.replace('%', "%25").replace(' ', "%20"))).into_owned()
+}
+
+/// Returns true if a normalized path is the setting's, or below it. `/callback` does not cover `/callbacks`.
+fn covers(setting: &str, path: &str) -> bool {
+    let rest = path.strip_prefix(&*normalize_path(setting));
+    rest.is_some_and(|rest| setting.ends_with('/') || rest.is_empty() || rest.starts_with('/'))
 }
 
 fn is_under(prefixes: &[String], path: &str) -> bool {

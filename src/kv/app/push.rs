@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use super::app_config::AppConfig;
 use super::file::{File, FilePath};
-use super::retired;
 use super::web::Web;
+use super::{cache_rules, retired};
 use crate::encoding;
 use crate::error::{Error, Result};
 use crate::kv::answer::Answer;
@@ -128,6 +128,7 @@ pub fn describe(txn: &mut Transaction) -> Result<Option<AppInfo>> {
     let indexes = index::declared(txn, true)?;
     let Web { cross_site_posts, keep_immutable, headers } = Web::read(txn)?;
     let config = AppConfig {
+        cache: cache_rules::read(txn)?.as_deref().cloned().unwrap_or_default(),
         cross_site_posts,
         keep_immutable,
         headers,
@@ -167,6 +168,7 @@ impl Push {
         index::switch(txn, &self.config.indexes)?;
         let AppConfig { cross_site_posts, keep_immutable, headers, .. } = self.config.clone();
         Web { cross_site_posts, keep_immutable, headers }.write(txn)?;
+        cache_rules::write(txn, &self.config.cache)?;
         if txn.writes().next().is_some()
             || old.files != new.files
             || old_app.as_ref() != Some(&app)

@@ -54,13 +54,7 @@ impl Web {
     /// Returns true if any site may post to this normalized path.
     #[must_use]
     pub fn allows_cross_site_post(&self, path: &str) -> bool {
-        // Whole segments only: an exemption for `/callback` must not open `/callbacks`.
-        self.cross_site_posts.iter().any(|prefix| {
-            let rest = path.strip_prefix(&*normalize_path(prefix));
-            rest.is_some_and(|rest| {
-                prefix.ends_with('/') || rest.is_empty() || rest.starts_with('/')
-            })
-        })
+        self.cross_site_posts.iter().any(|setting| app::covers(setting, path))
     }
 
     /// The headers of the file at a path below `public/`. Later ones replace earlier ones of the same name: rules for

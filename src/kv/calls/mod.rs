@@ -6,5 +6,6 @@ pub mod idempotency;
 pub mod migration;
 pub mod operation;
 pub mod prefix;
+pub mod read_log;
 pub mod read_set;
 pub mod script_versions;

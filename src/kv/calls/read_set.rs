@@ -128,10 +128,10 @@ pub struct Recorder {
 }
 
 impl Recorder {
-    /// Starts to record a transaction's reads. Must be called before the first, since some rows are read only once.
+    /// Starts to record a transaction's reads.
     pub fn attach(txn: &mut Transaction) -> Arc<Self> {
         let recorder = Recorder::new(Arc::clone(&txn.view), txn.now());
-        txn.view = recorder.clone();
+        txn.replace_view(recorder.clone());
         recorder
     }
 
@@ -155,19 +155,23 @@ impl Recorder {
     }
 
     fn note_expiry(&self, key: &[u8], value: &[u8]) -> Result<()> {
-        let expires_at = if keyspace::is_in_table(key, Table::Key) {
-            Record::expires_at(value)?
-        } else if keyspace::is_in_table(key, Table::Token) {
-            Some(token::expires_at(value)?)
-        } else {
-            None
-        };
-        if let Some(at) = expires_at.filter(|at| *at > self.now) {
+        if let Some(at) = expiry_of(key, value)?.filter(|at| *at > self.now) {
             let earliest = &mut self.reads.lock().expires_at;
             *earliest = Some(earliest.map_or(at, |earliest| earliest.min(at)));
         }
         Ok(())
     }
+}
+
+/// The time at which a row of the store expires.
+pub(super) fn expiry_of(key: &[u8], value: &[u8]) -> Result<Option<u64>> {
+    Ok(if keyspace::is_in_table(key, Table::Key) {
+        Record::expires_at(value)?
+    } else if keyspace::is_in_table(key, Table::Token) {
+        Some(token::expires_at(value)?)
+    } else {
+        None
+    })
 }
 
 impl Get for Recorder {

@@ -304,13 +304,13 @@ fn positions(
     prefix: &[u8],
 ) -> Result<(u64, u64)> {
     txn.count_reads(TREE_READS)?;
-    // Each position costs a scan of a leaf, but those of the whole index are known.
-    if prefix.len() == NUMBER_BYTES && range.start.is_empty() && range.end.is_none() {
-        return Ok((0, Tree(index).total(txn)?));
-    }
-    let (start, end) = range.bounds(prefix);
-    let first = Tree(index).position(txn, &start)?;
-    Ok((first, Tree(index).position(txn, &end)?.max(first)))
+    // Each position costs a scan of a leaf, but the ends of the whole index are known.
+    let ((start, end), is_whole, tree) =
+        (range.bounds(prefix), prefix.len() == NUMBER_BYTES, Tree(index));
+    let first = if is_whole && range.start.is_empty() { 0 } else { tree.position(txn, &start)? };
+    let end =
+        if is_whole && range.end.is_none() { tree.total(txn)? } else { tree.position(txn, &end)? };
+    Ok((first, end.max(first)))
 }
 
 fn count(txn: &mut Transaction, index: &Index, range: &Range) -> Result<u64> {

@@ -125,6 +125,12 @@ impl Transaction {
         (self.policy, self.catalog) = (None, None);
     }
 
+    /// Reads through a wrapper of the view from now on, including the rows that were kept from earlier reads.
+    pub(super) fn replace_view(&mut self, view: SharedView) {
+        (self.view, self.policy, self.catalog) = (view, None, None);
+        self.recent.clear();
+    }
+
     /// Refuses all writes from now on.
     pub fn forbid_writes(&mut self) {
         self.readonly = true;

@@ -61,7 +61,11 @@ fn get(host: &Host, lua: &Lua, info_mt: &Table, key: Argument) -> mlua::Result<R
         }
         Ok(Some(record)) => {
             host.budget.charge_bytes(record.value.len())?;
-            let now = if record.expires_at.is_some() { host.expiry_time()? } else { 0 };
+            let now = host.expiry_time()?;
+            if let Some(expires_at) = record.expires_at {
+                // `info.ttl` counts down in whole seconds.
+                host.note_change(now + expires_at.saturating_sub(now + 1) % 1000 + 1)?;
+            }
             results(lua, record.value.len(), |stack| {
                 stack.push_text(&record.value);
                 push_info(stack, info_mt, &record, now)

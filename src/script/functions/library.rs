@@ -60,7 +60,7 @@ fn helpers(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
             weigh_pattern(host, lua, &text, &pattern)
         })?,
     )?;
-    helpers.raw_set("seconds", function(lua, host, |host, _, ()| Ok(host.now()? / 1000))?)?;
+    helpers.raw_set("seconds", function(lua, host, |host, _, ()| host.seconds())?)?;
     #[expect(clippy::cast_precision_loss, reason = "milliseconds stay below 2^53")]
     let clock = function(lua, host, |host, _, ()| Ok(host.now()? as f64 / 1000.0))?;
     helpers.raw_set("clock", clock)?;

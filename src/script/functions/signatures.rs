@@ -72,7 +72,7 @@ fn sign(
         };
     match (ttl, claims.contains_key("exp")) {
         (Some(ttl), false) => {
-            let now = host.now()? / 1000;
+            let now = host.seconds()?;
             claims.entry("iat").or_insert(now.into());
             claims.insert("exp".to_owned(), (now + u64::from(ttl)).into());
         }
@@ -115,6 +115,7 @@ fn verify(
             .ok_or_else(|| fail("pass `audience`, or `audience = false` to accept any"))?,
         now: host.expiry_time()? as f64 / 1000.0,
         leeway: leeway.into(),
+        changes_at: f64::INFINITY.into(),
     };
     host.budget.charge(SIGNATURE_STEPS)?;
     // A token comes from a client, so a missing one, or one of another type, is no mistake of the script.
@@ -127,6 +128,7 @@ fn verify(
             json::from_text(host, lua, array_mt, text.as_bytes())?
         }
     };
+    host.note_change((expected.changes_at.get() * 1000.0) as u64)?;
     value_or_message(lua, claims)
 }
 

@@ -3,6 +3,8 @@
 mod keys;
 mod provider;
 
+use std::cell::Cell;
+
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{Algorithm, Header, Validation};
 use serde_json::{Map, Value};
@@ -25,6 +27,8 @@ pub(super) struct Expected {
     /// The time of the call, and the tolerance for the issuer's clock, in seconds.
     pub(super) now: f64,
     pub(super) leeway: f64,
+    /// Set by the check: the next time at which its result changes.
+    pub(super) changes_at: Cell<f64>,
 }
 
 /// Parses the name of a supported algorithm.
@@ -93,8 +97,18 @@ fn validation(Expected { algorithm, issuers, audiences, .. }: &Expected) -> Vali
     validation
 }
 
-fn check_time(claims: &Claims, Expected { now, leeway, .. }: &Expected) -> Result<(), String> {
+fn check_time(
+    claims: &Claims,
+    Expected { now, leeway, changes_at, .. }: &Expected,
+) -> Result<(), String> {
     let time = |name: &str| claims.get(name).map(Value::as_f64);
+    let bounds = [
+        time("exp").flatten().map(|end| end + leeway),
+        time("nbf").flatten().map(|start| start - leeway),
+    ];
+    changes_at.set(
+        bounds.into_iter().flatten().filter(|bound| bound >= now).fold(f64::INFINITY, f64::min),
+    );
     let why = match (time("exp"), time("nbf")) {
         (None | Some(None), _) => "the token has no valid `exp`",
         (_, Some(None)) => "the token has no valid `nbf`",

@@ -1,0 +1,103 @@
+//! The paths whose responses an app lets nodes cache: `[cache]` in `app.toml`. They have a row from cluster version 5 on.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{covers, is_under, normalize_path};
+use crate::error::Result;
+use crate::kv::keyspace::{Row, Table};
+use crate::kv::transaction::{Transaction, decode_cache};
+use crate::{encoding, version};
+
+/// Maximum headers and cookies of a rule, and maximum bytes of each name.
+const NAMES_MAX: usize = 16;
+const NAME_BYTES_MAX: usize = 64;
+
+/// The rules by path. Each also covers the paths below its own.
+pub type CacheRules = BTreeMap<String, CacheRule>;
+
+/// The parts of a request, besides its URL, that the handler of a cached path receives.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct CacheRule {
+    /// The names of headers.
+    pub headers: Vec<String>,
+    /// The names of cookies, as in `kvdb.req.cookies`.
+    pub cookies: Vec<String>,
+}
+
+impl CacheRule {
+    /// Returns true if it lists a header.
+    #[must_use]
+    pub fn has_header(&self, name: &str) -> bool {
+        self.headers.iter().any(|own| own.eq_ignore_ascii_case(name))
+    }
+
+    /// The part of a header's value that the handler receives.
+    #[must_use]
+    pub fn filter(&self, name: &str, value: &str) -> Option<String> {
+        if self.has_header(name) {
+            return Some(value.to_owned());
+        }
+        let is_listed = |cookie: &&str| {
+            let name = cookie.split('=').next().unwrap_or_default();
+            self.cookies
+                .iter()
+                .any(|own| own == name || Some(&**own) == name.strip_prefix("__Host-"))
+        };
+        let cookies = (name == "cookie").then(|| value.split(';').map(str::trim_ascii))?;
+        Some(cookies.filter(is_listed).collect::<Vec<_>>().join("; "))
+            .filter(|list| !list.is_empty())
+    }
+
+    /// Describes the mistake in the rule for a path, if it has one.
+    pub(super) fn problem(&self, path: &str, get_writes: &[String]) -> Option<String> {
+        let is_name = |name: &String| {
+            (1..=NAME_BYTES_MAX).contains(&name.len())
+                && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+        };
+        if self.headers.len() + self.cookies.len() > NAMES_MAX
+            || !self.headers.iter().chain(&self.cookies).all(is_name)
+        {
+            Some(format!(
+                "lists at most {NAMES_MAX} names, each of 1 to {NAME_BYTES_MAX} letters, digits and `-_.`"
+            ))
+        } else {
+            is_under(get_writes, &normalize_path(path)).then(|| {
+                "is under `get_writes`, and a request that may write is never cached".to_owned()
+            })
+        }
+    }
+}
+
+/// The rule for a normalized path: the longest one that covers it.
+#[must_use]
+pub fn find<'r>(rules: &'r CacheRules, path: &str) -> Option<&'r CacheRule> {
+    rules
+        .iter()
+        .filter(|(own, _)| covers(own, path))
+        .max_by_key(|(own, _)| normalize_path(own).len())
+        .map(|(_, rule)| rule)
+}
+
+fn row() -> Row {
+    Row::named(Table::App, "cache")
+}
+
+/// Reads the rules of the transaction's bucket; `None` if it has none.
+pub fn read(txn: &mut Transaction) -> Result<Option<Arc<CacheRules>>> {
+    txn.row(&row())?.map(|row| decode_cache::decode("cache rules", row)).transpose()
+}
+
+/// Stores the rules if they differ.
+pub(super) fn write(txn: &mut Transaction, rules: &CacheRules) -> Result<()> {
+    let rules = Some(rules).filter(|rules| !rules.is_empty());
+    if read(txn)?.as_deref() == rules {
+        return Ok(());
+    }
+    version::require(version::CACHE, txn.cluster_version()?)?;
+    txn.put_row(row(), rules.map(encoding::encode).transpose()?.map(Into::into))
+}
