@@ -86,6 +86,7 @@ parameters! {
     NODE: path "node", Integer(u64::MAX), "ID of the node";
 
     TTL: query "ttl", Integer(TTL_SECONDS_MAX), "Time to live in seconds, 0 for none; default: the bucket's `default_ttl`";
+    INITIAL_TTL: query "initial_ttl", Integer(TTL_SECONDS_MAX), "Like `ttl`, but an existing key keeps its expiry";
     CONSISTENCY: query "consistency", OneOf(&["linearizable", "stale"]), "Default: `linearizable`";
     MIN_REVISION: query "min_revision", Integer(u64::MAX), "Wait up to 2 s for this revision of the bucket";
     PREFIX: query "prefix", Text, "Only keys that begin with this";
@@ -127,6 +128,8 @@ parameters! {
     INDEX_END: query "indexEnd" as "end", Text, "Only lower values of the next field than this, as JSON";
     INDEX_LIMIT: query "indexLimit" as "limit", Integer(u64::MAX), "Maximum number of records; default: 100, and at most 10000";
     RANKED: query "ranked" as "of", RequiredText, "The key whose position is wanted";
+    PARTIAL: query "partial", Flag, "The last word of a search matches all words that begin with it";
+    DEFAULT_RULES: query "default_rules", OneOf(&["1", "2"]), "For imports: the rules, unless the definition names them";
     STAGED: query "staged", Flag, "Do not use the index until an app that declares it is pushed";
     LOG_SCRIPT: query "logScript" as "script", Text, "Only entries of this script";
     LOG_REQUEST: query "logRequest" as "request", Text, "Only entries of the request or job with this ID";

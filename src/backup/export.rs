@@ -28,7 +28,7 @@ use super::parts::ROWS_BYTES;
 use crate::clock::random_name;
 use crate::encoding;
 use crate::error::{Error, Missing, Result};
-use crate::kv::index::{self, Definition};
+use crate::kv::index::{self, Catalog, Definition, Rules};
 use crate::kv::jobs::{self, JobInfo, references};
 use crate::kv::migration::Migration;
 use crate::kv::push::{self, AppInfo};
@@ -198,10 +198,14 @@ pub fn export(
     let missing = || Error::not_found(Missing::Bucket, bucket.0.to_string());
     let meta = store::meta(&**view, bucket)?.ok_or_else(missing)?;
     let mut txn = transaction::read_only(view.clone(), bucket, now)?.ok_or_else(missing)?;
-    let app = push::describe(&mut txn)?.map(Box::new);
-    let last = index_lines(&mut txn)?;
+    let mut app = push::describe(&mut txn)?.map(Box::new);
+    let mut last = index_lines(&mut txn)?;
     let head = Line {
-        export: Some(format_of(app.as_deref(), &last)),
+        export: Some(choose_format(
+            &txn.catalog()?.unwrap_or_default(),
+            app.as_deref_mut(),
+            &mut last,
+        )),
         bucket: Some(meta.name),
         revision: Some(meta.revision),
         time: Some(now),
@@ -237,6 +241,31 @@ pub fn export(
         }
     }
     write(None).map(drop)
+}
+
+/// The rules of the indexes in an export whose definitions name none.
+#[must_use]
+pub fn default_rules(format: u32) -> Rules {
+    if format >= 4 { Rules::Second } else { Rules::First }
+}
+
+/// Returns the oldest format that can hold the bucket, and names the rules of each index that has others than its default.
+fn choose_format(catalog: &Catalog, app: Option<&mut AppInfo>, index_lines: &mut [Line]) -> u32 {
+    let oldest = format_of(app.as_deref(), index_lines);
+    let declared = app.into_iter().flat_map(|app| &mut app.config.indexes);
+    let indexes =
+        declared.chain(index_lines.iter_mut().flat_map(|line| &mut line.indexes).flatten());
+    let indexes: Vec<_> =
+        indexes.map(|(name, index)| (catalog.rules_of(name), &mut index.rules)).collect();
+    let has_rules =
+        indexes.iter().any(|(rules, named)| *rules != Some(Rules::First) || named.is_some());
+    let format = if has_rules { 4 } else { oldest };
+    for (rules, named) in
+        indexes.into_iter().filter(|(rules, _)| *rules != Some(default_rules(format)))
+    {
+        *named = rules;
+    }
+    format
 }
 
 fn format_of(app: Option<&AppInfo>, index_lines: &[Line]) -> u32 {

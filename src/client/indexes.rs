@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use super::Client;
 use super::error::{ClientError, Result};
 use super::transport::{Request, Response, text};
-use crate::api::indexes::{Definition, IndexInfo, Migration, Start, Verified};
+use crate::api::indexes::{Definition, IndexInfo, Migration, Rules, Start, Verified};
 use crate::api::paths;
 
 /// The parameters of a query of an index.
@@ -37,6 +37,23 @@ impl Client {
         is_staged: bool,
     ) -> Result<IndexInfo> {
         let path = paths::index(bucket, name) + if is_staged { "?staged" } else { "" };
+        self.index_json(self.request(Method::PUT, &path).json(definition)?).await
+    }
+
+    /// The same with the rules that apply unless the definition names others.
+    pub async fn import_index(
+        &self,
+        bucket: &str,
+        name: &str,
+        definition: &Definition,
+        is_staged: bool,
+        rules: Rules,
+    ) -> Result<IndexInfo> {
+        let path = format!(
+            "{}?staged={is_staged}&default_rules={}",
+            paths::index(bucket, name),
+            u64::from(rules)
+        );
         self.index_json(self.request(Method::PUT, &path).json(definition)?).await
     }
 

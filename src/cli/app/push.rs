@@ -104,7 +104,7 @@ impl Push {
         let sent = changes.iter().filter(|change| self.goes_ahead(change).is_none());
         let message = self.message.clone().or_else(|| commit(&self.dir)).unwrap_or_default();
         let version =
-            upload.finish(&AppPush { message, ..describe(&folder, &stored, sent) }).await?;
+            upload.finish(&AppPush { message, ..describe(&folder, &stored, sent) }, None).await?;
         drop(progress);
         note_standstill(client, &self.bucket).await;
         print_lines(format!("version {version} is at {url}\n").as_bytes())
@@ -266,9 +266,9 @@ fn script_risks(folder: &Folder, stored: &AppInfo, scripts: &[ScriptInfo]) -> Ve
 fn index_risks(folder: &Folder, stored: &AppInfo, others: &[IndexInfo]) -> Vec<String> {
     let declared = &folder.config.indexes;
     let dropped = stored.config.indexes.keys().filter(|name| !declared.contains_key(*name));
-    let replaced = others
-        .iter()
-        .filter(|other| declared.get(&other.name).is_some_and(|own| *own != other.definition));
+    let replaced = others.iter().filter(|other| {
+        declared.get(&other.name).is_some_and(|own| !own.is_like(&other.definition))
+    });
     let replaced = replaced.map(|IndexInfo { name, definition, .. }| {
         format!("index `{name}` ({definition}) was created outside of the app, and is replaced")
     });

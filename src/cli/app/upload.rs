@@ -6,6 +6,7 @@ use crate::cli::terminal::error::CliError;
 use crate::client::Client;
 use crate::client::Retry;
 use crate::clock::random_name;
+use crate::kv::index::Rules;
 use crate::kv::limits::FILE_BYTES_MAX;
 
 use super::changes::{Kind, compare, describe};
@@ -38,7 +39,7 @@ pub(super) async fn synchronize(
     for (path, local) in ahead.iter().filter_map(|change| Some((change.name, change.local?))) {
         upload.add(path, &local.content, None).await?;
     }
-    upload.finish(&describe(folder, &stored, rest.into_iter())).await?;
+    upload.finish(&describe(folder, &stored, rest.into_iter()), None).await?;
     Ok(paths)
 }
 
@@ -94,10 +95,14 @@ impl<'u> Upload<'u> {
     }
 
     /// Pushes the final app, which may name the added files by hash, once its indexes are built. Returns its version.
-    pub(crate) async fn finish(mut self, app: &AppPush) -> Result<u64, CliError> {
+    pub(crate) async fn finish(
+        mut self,
+        app: &AppPush,
+        default_rules: Option<Rules>,
+    ) -> Result<u64, CliError> {
         self.flush().await?;
         // After the interim pushes, which would drop them again.
-        builds::create(self.client, self.bucket, &app.config.indexes, true).await?;
+        builds::create(self.client, self.bucket, &app.config.indexes, true, default_rules).await?;
         self.send(app).await
     }
 

@@ -10,12 +10,14 @@ use tokio::sync::mpsc;
 use super::imported_app::ImportedApp;
 use crate::api::EXPORTED_SOURCE;
 use crate::api::time::moment;
+use crate::backup::export::default_rules;
 use crate::backup::{Digest, EXPORT_FORMAT, Line, PolicyLine};
 use crate::cli::index::builds;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{StatusLine, note, print, without_bom};
 use crate::client::retry;
 use crate::client::{Client, ScriptMode};
+use crate::kv::index::Rules;
 use crate::kv::limits::TTL_SECONDS_MAX;
 use crate::kv::migration::{MigrationState, Start};
 
@@ -135,6 +137,7 @@ pub(crate) async fn fill(
     let (mut number, mut expired, mut uploads) = (1, 0, BTreeMap::new());
     let latest = (UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() + TTL_SECONDS_MAX) * 1000;
     let mut app: Option<ImportedApp<'_>> = None;
+    let rules = default_rules(read_head(first)?.export.unwrap_or_default());
     digest.add(without_bom(first));
     while let Some(line) = lines.recv().await {
         let text = line?;
@@ -152,7 +155,7 @@ pub(crate) async fn fill(
                 return Err(wrong(why.to_owned()));
             }
             if let Some(app) = app {
-                app.finish().await?;
+                app.finish(rules).await?;
             }
             note_omissions(expired, &policy);
             return Ok((policy, count));
@@ -170,7 +173,7 @@ pub(crate) async fn fill(
             app.add_job(*job).await?;
         } else if parsed.indexes.is_some() || parsed.migration.is_some() {
             send(client, bucket, &mut group).await?;
-            add_indexes(client, bucket, parsed).await?;
+            add_indexes(client, bucket, parsed, rules).await?;
         } else if let (Some(name), Some(_)) = (&parsed.script, &parsed.source) {
             // It is callable until the app is pushed, so it must not run as the owner.
             parsed.run_as.take_if(|_| app.as_ref().is_some_and(|app| app.is_private(name)));
@@ -195,8 +198,8 @@ pub(crate) async fn fill(
 }
 
 /// Builds the indexes of a line, or stores the progress of its migration.
-async fn add_indexes(client: &Client, bucket: &str, line: Line) -> Result<()> {
-    builds::create(client, bucket, &line.indexes.unwrap_or_default(), false).await?;
+async fn add_indexes(client: &Client, bucket: &str, line: Line, rules: Rules) -> Result<()> {
+    builds::create(client, bucket, &line.indexes.unwrap_or_default(), false, Some(rules)).await?;
     let Some(migration) = line.migration else { return Ok(()) };
     let (script, start) =
         (migration.script.clone(), Start { restore: Some(*migration), ..Start::default() });

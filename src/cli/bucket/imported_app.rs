@@ -12,6 +12,7 @@ use crate::cli::terminal::io::note;
 use crate::client::Client;
 use crate::client::retry;
 use crate::kv::AppConfig;
+use crate::kv::index::Rules;
 
 /// Jobs that are created at once.
 const GROUP_JOBS: usize = 32;
@@ -92,7 +93,7 @@ impl<'a> ImportedApp<'a> {
         try_join_all(jobs.into_iter().map(put)).await.map(drop)
     }
 
-    pub(crate) async fn finish(mut self) -> Result<(), CliError> {
+    pub(crate) async fn finish(mut self, rules: Rules) -> Result<(), CliError> {
         let AppConfig { jobs, endpoints, .. } = &self.info.config;
         if self.jobs.is_some() || !jobs.is_empty() || !endpoints.is_empty() {
             self.flush_jobs().await?;
@@ -107,6 +108,6 @@ impl<'a> ImportedApp<'a> {
                 self.referring
             ));
         }
-        self.upload.finish(&AppPush::from(&self.info)).await.map(drop)
+        self.upload.finish(&AppPush::from(&self.info), Some(rules)).await.map(drop)
     }
 }

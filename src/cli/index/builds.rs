@@ -8,7 +8,7 @@ use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::note;
 use crate::cli::terminal::progress::ProgressLine;
 use crate::client::{Client, retry};
-use crate::kv::index::{Definition, IndexInfo, IndexState};
+use crate::kv::index::{Definition, IndexInfo, IndexState, Rules};
 
 pub(crate) const POLL: Duration = Duration::from_millis(100);
 
@@ -18,12 +18,15 @@ pub(crate) async fn create(
     bucket: &str,
     indexes: &BTreeMap<String, Definition>,
     is_staged: bool,
+    default_rules: Option<Rules>,
 ) -> Result<()> {
     let mut started = Vec::new();
     for (name, definition) in indexes {
-        started.push(
-            retry(async || client.create_index(bucket, name, definition, is_staged).await).await?,
-        );
+        let start = async || match default_rules {
+            Some(rules) => client.import_index(bucket, name, definition, is_staged, rules).await,
+            None => client.create_index(bucket, name, definition, is_staged).await,
+        };
+        started.push(retry(start).await?);
     }
     for index in started {
         let IndexInfo { name, skipped, state, .. } = wait(client, bucket, index).await?;
@@ -40,6 +43,10 @@ pub(crate) async fn create(
 
 /// Waits until a version of an index is complete. Fails if its build does.
 pub(super) async fn wait(client: &Client, bucket: &str, mut index: IndexInfo) -> Result<IndexInfo> {
+    index
+        .warnings
+        .iter()
+        .for_each(|warning| note(&format!("warning: index `{}` {warning}", index.name)));
     let (progress, name) = (ProgressLine::new(), index.name.clone());
     while index.state == IndexState::Building {
         progress.show_count(

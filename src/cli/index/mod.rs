@@ -16,7 +16,7 @@ use super::terminal::table::print_rows;
 use crate::client::{Client, retry};
 use crate::clock::random_name;
 use crate::error::Error;
-use crate::kv::index::{Definition, Field, IndexInfo, IndexName};
+use crate::kv::index::{Definition, Field, IndexInfo, IndexName, Rules};
 
 type Result<T> = std::result::Result<T, CliError>;
 
@@ -35,13 +35,14 @@ pub(crate) enum Index {
     #[command(after_help = "Examples:
   kvdb index create shop user_by_email 'fold(email)' --prefix user: --unique
   kvdb index create shop orders status created --prefix order: --counted
-  kvdb index create shop search 'words(title, body)' --prefix article:
+  kvdb index create shop search 'words(unaccent(title, body))' --prefix article:
 
 The build continues if this command is interrupted.")]
     Create {
         #[command(flatten)]
         named: Named,
-        /// The fields to sort by: PATH, fold(PATH), each(PATH), each(fold(PATH)) or words(PATH, …).
+        /// The fields to sort by: PATH, fold(PATH), each(PATH), each(fold(PATH)) or words(PATH, …). To ignore accents:
+        /// unaccent(PATH), each(unaccent(PATH)) or words(unaccent(PATH, …)).
         #[arg(required = true, value_name = "FIELD", value_parser = Field::parse)]
         fields: Vec<Field>,
         /// Index the keys that begin with this.
@@ -53,6 +54,9 @@ The build continues if this command is interrupted.")]
         /// Count, rank and skip in logarithmic time.
         #[arg(long)]
         counted: bool,
+        /// The rules for paths and words: 1 or 2. Default: an existing index keeps its rules, and a new one gets the newest.
+        #[arg(long, value_parser = Rules::parse)]
+        rules: Option<Rules>,
     },
     /// List the matching keys in the order of an index.
     #[command(after_help = r#"Examples:
@@ -127,10 +131,17 @@ impl Index {
                 let rows: Vec<_> = client.indexes(&bucket).await?.iter().map(row).collect();
                 print_rows(&["name", "state", "entries", "skipped", "definition", "error"], &rows)
             }
-            Index::Create { named: Named { bucket, name }, fields, prefix, unique, counted } => {
-                let definition = Definition { prefix, fields, unique, counted };
+            Index::Create {
+                named: Named { bucket, name },
+                fields,
+                prefix,
+                unique,
+                counted,
+                rules,
+            } => {
+                let definition = Definition { prefix, fields, unique, counted, rules };
                 definition.check().map_err(|error| CliError::Usage(error.to_string()))?;
-                builds::create(client, &bucket, &[(name.clone(), definition)].into(), false)
+                builds::create(client, &bucket, &[(name.clone(), definition)].into(), false, None)
                     .await?;
                 report(&format!("index `{name}` is ready"))
             }

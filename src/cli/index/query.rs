@@ -20,6 +20,9 @@ pub(crate) struct Matching {
     /// Only lower values of the next field than this.
     #[arg(long, value_name = "VALUE", allow_negative_numbers = true)]
     end: Option<String>,
+    /// The last word of a search matches all words that begin with it.
+    #[arg(long)]
+    partial: bool,
     /// Read from this node, not the leader: faster, maybe stale.
     #[arg(long)]
     stale: bool,
@@ -42,6 +45,7 @@ impl Matching {
         );
         query.set("start", self.start.as_ref().map(json));
         query.set("end", self.end.as_ref().map(json));
+        query.set("partial", self.partial.then_some("true"));
         query.set("consistency", self.stale.then_some("stale"));
         query
     }

@@ -58,7 +58,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         summary: "Start to build an index, unless it has this definition already",
         roles: Role::FOR_INDEXES,
         method: Method::PUT,
-        parameters: &[STAGED, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
+        parameters: &[STAGED, DEFAULT_RULES, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
         body: &[media(JSON, "IndexDefinition", schema::nullable::<Definition>)],
         limit: BODY,
         returns: &[json::<IndexInfo>("Index")],
@@ -99,6 +99,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         path: "/-/buckets/{bucket}/indexes/{index}/keys",
         parameters: &[
             MATCH,
+            PARTIAL,
             INDEX_START,
             INDEX_END,
             REVERSE,
@@ -133,7 +134,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         id: "countIndex",
         summary: "Count the matches",
         path: "/-/buckets/{bucket}/indexes/{index}/count",
-        parameters: &[MATCH, INDEX_START, INDEX_END, CONSISTENCY, MIN_REVISION],
+        parameters: &[MATCH, PARTIAL, INDEX_START, INDEX_END, CONSISTENCY, MIN_REVISION],
         handler: |server, head, _| index_queries::run(server, head, index_queries::count).boxed(),
         ..QUERY
     },

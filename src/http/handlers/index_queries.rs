@@ -73,6 +73,7 @@ fn query(head: &RequestHead) -> Result<Query<'_>> {
         start: bound("start")?,
         end: bound("end")?,
         reverse: head.query.flag("reverse"),
+        partial: head.query.flag("partial"),
     })
 }
 

@@ -11,7 +11,7 @@ use crate::http::response::format::{Format, format_rows};
 use crate::http::response::{self, Outcome, from_result};
 use crate::http::server::state::ServerState;
 use crate::kv::Operation;
-use crate::kv::index::{self, Catalog, Change, IndexInfo, IndexName};
+use crate::kv::index::{self, Catalog, Change, IndexInfo, IndexName, Rules};
 
 const EXAMPLE: &str = r#"{"prefix":"user:","fields":["fold(email)"],"unique":true}"#;
 
@@ -36,10 +36,16 @@ pub(crate) async fn change(
 ) -> Outcome {
     let (name, body) = (name(head)?, body.read().await?);
     let change = match head.method {
-        Method::PUT if head.query.flag("staged") => {
-            Change::Stage(name, parse_json(&body, EXAMPLE)?)
+        Method::PUT => {
+            let (definition, is_staged) = (parse_json(&body, EXAMPLE)?, head.query.flag("staged"));
+            match head.query.text("default_rules") {
+                Some(rules) => {
+                    Change::Import { name, definition, is_staged, rules: Rules::parse(&rules)? }
+                }
+                None if is_staged => Change::Stage(name, definition),
+                None => Change::Create(name, definition),
+            }
         }
-        Method::PUT => Change::Create(name, parse_json(&body, EXAMPLE)?),
         Method::DELETE => Change::Drop(name),
         _ => Change::Rebuild(name),
     };

@@ -18,10 +18,12 @@ const HARMLESS: [&str; 4] = ["consistency", "min_revision", "format", "values"];
 const CACHE_BUSTERS: [&str; 9] =
     ["_", "t", "ts", "v", "cb", "nocache", "cachebust", "cachebuster", "rand"];
 /// The names of other stores and of the command line, with their equivalents.
-const FOREIGN: [(&[&str], &str); 7] = [
+const FOREIGN: [(&[&str], &str); 8] = [
+    (&["keep_ttl"], "only `kvdb.set` in a script can keep a key's expiry"),
     (&["dry"], "only scripts and deletion by prefix have a `dry_run`"),
     (
         &[
+            "acquire",
             "cas",
             "nx",
             "xx",
@@ -50,6 +52,7 @@ const FOREIGN: [(&[&str], &str); 7] = [
             "expiration_ttl",
             "expires_at",
             "expires_in",
+            "lease",
             "ttl_seconds",
             "ttl_ms",
         ],
@@ -64,13 +67,15 @@ const FOREIGN: [(&[&str], &str); 7] = [
     (&paths::CREDENTIALS, "send the credential in the header Authorization"),
 ];
 /// Parameters of newer endpoints. Clients of a release may send these names anywhere, so other endpoints keep ignoring them.
-const UNRESERVED: [&str; 11] = [
+const UNRESERVED: [&str; 13] = [
     "contains",
+    "default_rules",
     "delimiter",
     "follow",
     "level",
     "match",
     "of",
+    "partial",
     "script",
     "request",
     "staged",

@@ -9,12 +9,16 @@ use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::definition::Definition;
-use super::text::UNICODE;
+use super::definition::{Definition, Field, StoredDefinition};
+use super::rules::Rules;
+use super::text::{Folding, UNICODE};
+use crate::encoding;
 use crate::error::{Error, Result};
 use crate::kv::keyspace::{Row, Table};
 
 const NAME_BYTES_MAX: usize = 64;
+/// The layout of a catalog that is followed by the rules of each index: those in effect, and those in its definition.
+const WITH_RULES: u8 = 5;
 
 /// A valid name of an index.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -54,7 +58,11 @@ pub struct Catalog {
 pub(super) struct Index {
     pub(super) number: u32,
     pub(super) name: String,
+    #[serde(with = "StoredDefinition")]
     pub(super) definition: Definition,
+    /// The rules in effect, which the definition need not name.
+    #[serde(skip)]
+    pub(super) rules: Rules,
     pub(super) unicode: String,
     /// True if `app.toml` declares it.
     pub(super) in_app: bool,
@@ -118,6 +126,13 @@ pub struct IndexInfo {
     pub error: Option<String>,
     /// The version of Unicode with which it was built.
     pub unicode: String,
+    /// The rules in effect. Default: 1.
+    #[serde(default, skip_serializing_if = "Rules::is_first")]
+    #[schemars(with = "u8")]
+    pub rules: Rules,
+    /// In the response to a change: signs that the definition does not fit the records.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 impl Catalog {
@@ -125,6 +140,28 @@ impl Catalog {
     #[must_use]
     pub fn row() -> Row {
         Row { table: Table::Index, name: Bytes::new() }
+    }
+
+    pub(super) fn encode(&self) -> Result<Vec<u8>> {
+        let rules: Vec<_> =
+            self.indexes.iter().map(|index| (index.rules, index.definition.rules)).collect();
+        let is_needed = rules.iter().any(|rules| *rules != (Rules::First, None));
+        encoding::encode_extended(WITH_RULES, self, is_needed.then_some(rules))
+    }
+
+    pub(in crate::kv) fn decode(row: &[u8]) -> Result<Self> {
+        let (mut catalog, rules): (Self, Option<Vec<(Rules, Option<Rules>)>>) =
+            encoding::decode_extended("catalog", WITH_RULES, row)?;
+        for (index, rules) in catalog.indexes.iter_mut().zip(rules.unwrap_or_default()) {
+            (index.rules, index.definition.rules) = rules;
+        }
+        Ok(catalog)
+    }
+
+    /// The rules of the active index with this name.
+    #[must_use]
+    pub fn rules_of(&self, name: &str) -> Option<Rules> {
+        self.active(name).map(|index| index.rules)
     }
 
     /// Returns true if an index is being built or deleted.
@@ -141,9 +178,22 @@ impl Catalog {
     /// Returns true if another version of an active index is being built, or waits for a push.
     pub(super) fn is_being_replaced(&self, index: &Index) -> bool {
         let replaces = |other: &Index| {
-            other.name == index.name && matches!(other.state, State::Building { .. } | State::Built)
+            matches!(other.state, State::Building { .. } | State::Built)
+                && (other.name == index.name
+                    || self.renamed_by(other).is_some_and(|old| old.number == index.number))
         };
         index.is_active() && self.indexes.iter().any(replaces)
+    }
+
+    /// The app's index to which a staged one only gives a new name.
+    fn renamed_by(&self, staged: &Index) -> Option<&Index> {
+        let is_same = |old: &&Index| {
+            old.in_app && old.is_active() && old.definition.is_like(&staged.definition)
+        };
+        self.indexes
+            .iter()
+            .find(is_same)
+            .filter(|_| staged.is_staged && self.active(&staged.name).is_none())
     }
 
     /// Removes the matching indexes, and schedules the deletion of their rows.
@@ -171,6 +221,30 @@ impl Catalog {
 }
 
 impl Index {
+    /// An index that is in no catalog yet.
+    pub(super) fn new(name: &str, definition: &Definition, rules: Rules) -> Self {
+        let (name, definition, unicode) = (name.to_owned(), definition.clone(), UNICODE.to_owned());
+        Index {
+            number: 0,
+            name,
+            definition,
+            rules,
+            unicode,
+            in_app: false,
+            is_staged: false,
+            state: State::Built,
+        }
+    }
+
+    /// Returns true if this version is what a definition asks for.
+    pub(super) fn satisfies(&self, wanted: &Definition) -> bool {
+        self.definition.is_like(wanted) && wanted.rules.is_none_or(|rules| rules == self.rules)
+    }
+
+    pub(super) fn folding(&self, field: &Field) -> Folding {
+        Folding { rules: self.rules, ignores_accents: field.ignores_accents }
+    }
+
     pub(super) fn is_active(&self) -> bool {
         self.state == State::Active
     }

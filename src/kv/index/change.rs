@@ -2,19 +2,25 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::build::advance;
+use super::build::{advance, read};
 use super::catalog::{Catalog, Index, IndexInfo, IndexName, IndexState, State};
 use super::definition::Definition;
+use super::rules::Rules;
+use super::survey::Survey;
 use super::text::UNICODE;
 use super::tree::Tree;
 use crate::error::{Error, Missing, Result};
 use crate::kv::answer::Answer;
+use crate::kv::keyspace::{Table, prefix_end};
 use crate::kv::limits::INDEXES_MAX;
+use crate::kv::record::Record;
 use crate::kv::transaction::Transaction;
 use crate::version;
 
 /// Maximum indexes whose rows wait for deletion. They make the catalog larger, which every write reads.
 const GARBAGE_MAX: usize = 256;
+/// Maximum records on which a definition is tried.
+const SURVEYED_MAX: usize = 1000;
 
 /// A change of an index.
 #[derive(Clone, Debug, PartialEq)]
@@ -23,6 +29,17 @@ pub enum Change {
     Create(IndexName, Definition),
     /// The same, but it waits for the push of an app that declares it.
     Stage(IndexName, Definition),
+    /// One of the two above, for the index of an export.
+    Import {
+        /// The name.
+        name: IndexName,
+        /// The definition.
+        definition: Definition,
+        /// True if it waits for a push.
+        is_staged: bool,
+        /// The rules, unless the definition names others.
+        rules: Rules,
+    },
     /// Builds the index again, beside the one in use.
     Rebuild(IndexName),
     /// Removes the index. Of one in `app.toml`, it removes only an unfinished replacement.
@@ -32,16 +49,16 @@ pub enum Change {
 impl Change {
     /// The response is the [`IndexInfo`] of the requested version, or empty for a drop.
     pub(in crate::kv) fn run(&self, txn: &mut Transaction) -> Result<Answer> {
+        let before = txn.catalog()?.unwrap_or_default();
         let number = Catalog::update(txn, |catalog, txn| match self {
             Change::Create(name, definition) => {
-                let active = catalog.active(&name.0);
-                if active.is_some_and(|active| active.in_app && active.definition != *definition) {
-                    return Err(is_declared(name));
-                }
-                catalog.request(txn, &name.0, definition, false).map(Some)
+                catalog.request(txn, &name.0, definition, false, None).map(Some)
             }
             Change::Stage(name, definition) => {
-                catalog.request(txn, &name.0, definition, true).map(Some)
+                catalog.request(txn, &name.0, definition, true, None).map(Some)
+            }
+            Change::Import { name, definition, is_staged, rules } => {
+                catalog.request(txn, &name.0, definition, *is_staged, Some(*rules)).map(Some)
             }
             Change::Rebuild(name) => {
                 let index = catalog
@@ -57,7 +74,7 @@ impl Change {
                     |index: &Index| index.name == name.0 && !(index.in_app && index.is_active());
                 if !catalog.indexes.iter().any(is_droppable) {
                     return Err(if catalog.active(&name.0).is_some() {
-                        is_declared(name)
+                        is_declared(&name.0)
                     } else {
                         missing(name)
                     });
@@ -67,16 +84,43 @@ impl Change {
             }
         })?;
         let info = Catalog::list(txn)?.into_iter().find(|info| Some(info.version) == number);
-        info.map_or(Ok(Answer::text("")), |info| Answer::json(&info))
+        let Some(info) = info else { return Ok(Answer::text("")) };
+        Answer::json(&IndexInfo {
+            warnings: warnings(txn, &info, before.active(&info.name))?,
+            ..info
+        })
     }
+}
+
+/// Tries an index on its first records. `old` is the version that was active before the request.
+fn warnings(txn: &Transaction, info: &IndexInfo, old: Option<&Index>) -> Result<Vec<String>> {
+    let prefix = &info.definition.prefix;
+    let end = prefix_end(prefix.as_bytes());
+    let (rows, _) = read(txn, Table::Key, prefix.as_bytes(), end.as_deref(), SURVEYED_MAX)?;
+    if rows.is_empty()
+        && (prefix.ends_with('*') || old.is_some_and(|old| old.definition.prefix != *prefix))
+    {
+        return Ok(vec![format!(
+            "covers nothing: no key begins with {prefix:?}. A prefix is literal text, without `*`"
+        )]);
+    }
+    let mut survey = Survey::new(&info.definition, info.rules);
+    for (key, row) in rows {
+        survey.add(&key, &Record::decode(&row)?);
+    }
+    // Otherwise each push would repeat the warning about an optional field.
+    if old.is_some_and(|old| old.number == info.version) {
+        survey.keep_certain();
+    }
+    Ok(survey.warnings())
 }
 
 fn missing(name: &IndexName) -> Error {
     Error::not_found(Missing::Index, &name.0)
 }
 
-fn is_declared(name: &IndexName) -> Error {
-    Error::Conflict(format!("app.toml declares index `{}`: change it there, and push", name.0))
+fn is_declared(name: &str) -> Error {
+    Error::Conflict(format!("app.toml declares index `{name}`: change it there, and push"))
 }
 
 impl Catalog {
@@ -101,46 +145,50 @@ impl Catalog {
         name: &str,
         definition: &Definition,
         is_staged: bool,
+        default_rules: Option<Rules>,
     ) -> Result<u32> {
-        if let Some(number) = self
-            .active(name)
-            .filter(|active| active.definition == *definition)
-            .map(|active| active.number)
-        {
-            // Otherwise an earlier request would still replace it.
-            self.remove(|index| {
-                index.name == name
-                    && (index.definition != *definition || matches!(index.state, State::Failed(_)))
-            });
-            return Ok(number);
+        let cluster = txn.cluster_version()?;
+        let rules = definition
+            .rules
+            .or(default_rules)
+            .unwrap_or_else(|| self.default_rules(name, definition, cluster));
+        if rules != Rules::First || definition.rules.is_some() {
+            version::require(version::INDEX_RULES, cluster)?;
         }
-        let is_usable = |index: &&Index| {
-            index.definition == *definition
-                && index.is_staged == is_staged
-                && !matches!(index.state, State::Failed(_))
-        };
-        if let Some(pending) = self.pending(name).filter(is_usable) {
-            return Ok(pending.number);
+        let wanted = Definition { rules: Some(rules), ..definition.clone() };
+        wanted.check()?;
+        let is_usable =
+            |index: &Index| index.satisfies(&wanted) && !matches!(index.state, State::Failed(_));
+        match self.active(name).map(|active| (is_usable(active), active.in_app, active.number)) {
+            Some((true, _, number)) => {
+                // Otherwise an earlier request would still replace it.
+                self.remove(|index| index.name == name && !is_usable(index));
+                return Ok(number);
+            }
+            Some((false, true, _)) if !is_staged => return Err(is_declared(name)),
+            _ => {}
         }
-        let (name, definition, unicode) = (name.to_owned(), definition.clone(), String::new());
-        self.start(
-            txn,
-            Index {
-                number: 0,
-                name,
-                definition,
-                unicode,
-                in_app: false,
-                is_staged,
-                state: State::Built,
-            },
-        )
+        match self.pending(name).filter(|index| is_usable(index) && index.is_staged == is_staged) {
+            Some(pending) => Ok(pending.number),
+            None => self.start(txn, Index { is_staged, ..Index::new(name, definition, rules) }),
+        }
+    }
+
+    /// The rules of a definition that names none.
+    fn default_rules(&self, name: &str, definition: &Definition, cluster: u32) -> Rules {
+        let newest = if cluster >= version::INDEX_RULES { Rules::Second } else { Rules::First };
+        let mut versions = self.active(name).into_iter().chain(self.pending(name));
+        match versions.find(|index| index.satisfies(definition)) {
+            Some(same) => same.rules,
+            None if definition.needs_second_rules() => Rules::Second,
+            None if definition.has_quoted_name() => newest,
+            None => self.rules_of(name).unwrap_or(newest),
+        }
     }
 
     /// Starts a build, in place of any unfinished one. It takes the first step at once, which completes a small index.
     fn start(&mut self, txn: &mut Transaction, index: Index) -> Result<u32> {
         version::require(version::INDEXES, txn.cluster_version()?)?;
-        index.definition.check()?;
         self.remove(|other| other.name == index.name && !other.is_active());
         // A push may replace all indexes of an app by others, so staged ones are counted apart.
         let is_peer = |other: &&Index| (other.is_staged && !other.is_active()) == index.is_staged;
@@ -188,6 +236,8 @@ fn describe(txn: &Transaction, index: &Index) -> Result<IndexInfo> {
         skipped: if error.is_none() { index.skipped(txn)? } else { 0 },
         error,
         unicode: index.unicode.clone(),
+        rules: index.rules,
+        warnings: Vec::new(),
     })
 }
 
@@ -205,10 +255,12 @@ pub fn switch(txn: &mut Transaction, wanted: &BTreeMap<String, Definition>) -> R
         catalog
             .remove(|index| (index.in_app || index.is_staged) && !wanted.contains_key(&index.name));
         for (name, definition) in wanted {
-            let number = catalog.request(txn, name, definition, true)?;
+            let number = catalog.request(txn, name, definition, true, None)?;
             // A rebuild of the same definition belongs to the app too.
             let versions = catalog.indexes.iter_mut().filter(|index| index.name == *name);
-            versions.for_each(|index| index.in_app = true);
+            versions.for_each(|index| {
+                (index.in_app, index.definition.rules) = (true, definition.rules)
+            });
             let why = match catalog
                 .indexes
                 .iter()

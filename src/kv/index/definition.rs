@@ -5,6 +5,8 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::path::Path;
+use super::rules::Rules;
 use crate::error::{Error, Result};
 use crate::kv::limits::{INDEX_FIELDS_MAX, KEY_BYTES_MAX};
 
@@ -16,7 +18,8 @@ const FIELD_BYTES_MAX: usize = 256;
 pub struct Definition {
     /// The index covers the keys that begin with this.
     pub prefix: String,
-    /// The fields to sort by: `PATH`, `fold(PATH)`, `each(PATH)`, `each(fold(PATH))` or `words(PATH, …)`.
+    /// The fields to sort by: `PATH`, `fold(PATH)`, `each(PATH)`, `each(fold(PATH))` or `words(PATH, …)`. To ignore accents:
+    /// `unaccent(PATH)`, `each(unaccent(PATH))` or `words(unaccent(PATH, …))`.
     #[schemars(with = "Vec<String>")]
     pub fields: Vec<Field>,
     /// True if no two records may have the same values.
@@ -25,9 +28,44 @@ pub struct Definition {
     /// True to count, rank and skip in logarithmic time.
     #[serde(default)]
     pub counted: bool,
+    /// The version of the rules for paths and words: 1 or 2. Default: an existing index keeps its rules, and a new one gets the newest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<u8>")]
+    pub rules: Option<Rules>,
+}
+
+/// The layout of a definition in the catalog, which stores the rules separately.
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Definition")]
+pub(super) struct StoredDefinition {
+    prefix: String,
+    fields: Vec<Field>,
+    unique: bool,
+    counted: bool,
+    #[serde(skip)]
+    rules: Option<Rules>,
 }
 
 impl Definition {
+    /// Returns true if the two differ at most in `rules`.
+    #[must_use]
+    pub fn is_like(&self, other: &Definition) -> bool {
+        let Definition { prefix, fields, unique, counted, rules: _ } = other;
+        (&self.prefix, &self.fields, &self.unique, &self.counted)
+            == (prefix, fields, unique, counted)
+    }
+
+    /// Returns true if the first rules cannot express it.
+    pub(super) fn needs_second_rules(&self) -> bool {
+        self.fields
+            .iter()
+            .any(|field| field.ignores_accents || !field.paths.iter().all(Path::is_bare))
+    }
+
+    pub(super) fn has_quoted_name(&self) -> bool {
+        self.fields.iter().flat_map(|field| &field.paths).any(Path::has_quoted_name)
+    }
+
     /// Checks the rules that span several fields.
     pub fn check(&self) -> Result<()> {
         let multiple = self.fields.iter().filter(|field| field.is_multiple()).count();
@@ -39,6 +77,8 @@ impl Definition {
             "only one field may be `each` or `words`".to_owned()
         } else if self.unique && self.fields.iter().any(|field| field.kind == Kind::Words) {
             "an index with `words` cannot be unique".to_owned()
+        } else if self.rules == Some(Rules::First) && self.needs_second_rules() {
+            "`unaccent` and quoted names need rules 2".to_owned()
         } else {
             return Ok(());
         };
@@ -60,8 +100,9 @@ impl fmt::Display for Definition {
 #[serde(try_from = "String", into = "String")]
 pub struct Field {
     pub(super) kind: Kind,
-    /// Dotted paths. Only `words` has several.
-    pub(super) paths: Vec<String>,
+    pub(super) ignores_accents: bool,
+    /// Only `words` has several.
+    pub(super) paths: Vec<Path>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,13 +114,16 @@ pub(super) enum Kind {
     Words,
 }
 
-/// The text before and after the paths of each kind, longest first.
-const SYNTAX: [(Kind, &str, &str); 5] = [
-    (Kind::EachFold, "each(fold(", "))"),
-    (Kind::Words, "words(", ")"),
-    (Kind::Each, "each(", ")"),
-    (Kind::Fold, "fold(", ")"),
-    (Kind::Plain, "", ""),
+/// Each kind, with and without accents, and the text before and after its paths, longest first.
+const SYNTAX: [((Kind, bool), &str, &str); 8] = [
+    ((Kind::Words, true), "words(unaccent(", "))"),
+    ((Kind::EachFold, true), "each(unaccent(", "))"),
+    ((Kind::EachFold, false), "each(fold(", "))"),
+    ((Kind::Fold, true), "unaccent(", ")"),
+    ((Kind::Words, false), "words(", ")"),
+    ((Kind::Each, false), "each(", ")"),
+    ((Kind::Fold, false), "fold(", ")"),
+    ((Kind::Plain, false), "", ""),
 ];
 
 impl Field {
@@ -100,27 +144,20 @@ impl Field {
                 "a field has no direction: write only its path, and query with `reverse`",
             ));
         }
-        let is_name = |name: &str| {
-            !name.is_empty()
-                && name.trim() == name
-                && !name.contains(|c: char| c.is_control() || "()[]".contains(c))
-        };
-        let field = SYNTAX.iter().find_map(|(kind, open, close)| {
-            let paths = text.trim().strip_prefix(open)?.strip_suffix(close)?;
-            Some(Field {
-                kind: *kind,
-                paths: paths.split(',').map(|path| path.trim().into()).collect(),
+        let field = SYNTAX.iter().find_map(|&((kind, ignores_accents), open, close)| {
+            let paths = Path::parse_list(text.trim().strip_prefix(open)?.strip_suffix(close)?)?;
+            (paths.len() == 1 || kind == Kind::Words).then_some(Field {
+                kind,
+                ignores_accents,
+                paths,
             })
-        });
-        let field = field.filter(|Field { kind, paths }| {
-            (paths.len() == 1 || *kind == Kind::Words)
-                && paths.iter().flat_map(|path| path.split('.')).all(is_name)
         });
         match field {
             Some(field) if field.to_string().len() <= FIELD_BYTES_MAX => Ok(field),
             _ => Err(Error::invalid(format!(
-                "{:?} is not a field: write a path such as `author.name`, or fold(PATH), each(PATH), each(fold(PATH)) or \
-                 words(PATH, …), in at most {FIELD_BYTES_MAX} bytes",
+                "{:?} is not a field: write a path such as `author.name` or `\"Mass (g)\"`, or fold(PATH), unaccent(PATH), \
+                 each(PATH), each(fold(PATH)), each(unaccent(PATH)), words(PATH, …) or words(unaccent(PATH, …)), in at most \
+                 {FIELD_BYTES_MAX} bytes",
                 text.chars().take(FIELD_BYTES_MAX).collect::<String>()
             ))),
         }
@@ -129,8 +166,10 @@ impl Field {
 
 impl fmt::Display for Field {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut syntax = SYNTAX.iter().filter(|(kind, ..)| *kind == self.kind);
-        syntax.try_for_each(|(_, open, close)| write!(f, "{open}{}{close}", self.paths.join(", ")))
+        let mut syntax =
+            SYNTAX.iter().filter(|(kind, ..)| *kind == (self.kind, self.ignores_accents));
+        let paths: Vec<_> = self.paths.iter().map(|path| path.text.as_str()).collect();
+        syntax.try_for_each(|(_, open, close)| write!(f, "{open}{}{close}", paths.join(", ")))
     }
 }
 

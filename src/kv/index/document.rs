@@ -35,15 +35,36 @@ impl<'v> Json<'v> {
         }
     }
 
-    /// The value at a dotted path; `null` if it is missing. Of two members with one name, the last counts.
+    /// The value at a dotted path by the first rules; `null` if it is missing.
     pub(super) fn at(&self, path: &str) -> &Self {
-        path.split('.').fold(self, |json, name| match json {
-            Json::Object(members) => {
-                let is_named = |own: &Json<'_>| matches!(own, Json::Scalar(Scalar::Text(own)) if **own == *name.as_bytes());
-                members.iter().rfind(|(own, _)| is_named(own)).map_or(&Json::Scalar(Scalar::Null), |(_, value)| value)
-            }
-            Json::List(_) | Json::Scalar(_) => &Json::Scalar(Scalar::Null),
-        })
+        path.split('.').fold(self, Json::member)
+    }
+
+    /// Of two members with one name, the last counts.
+    fn member(&self, name: &str) -> &Self {
+        let Json::Object(members) = self else { return &Json::Scalar(Scalar::Null) };
+        let is_named = |own: &Json<'_>| matches!(own, Json::Scalar(Scalar::Text(own)) if **own == *name.as_bytes());
+        members
+            .iter()
+            .rfind(|(own, _)| is_named(own))
+            .map_or(&Json::Scalar(Scalar::Null), |(_, value)| value)
+    }
+
+    /// Collects the values at a path by the second rules. In a list, a number selects an element, and any other name
+    /// applies to each element. Returns true if that has happened.
+    pub(super) fn descend<'j>(&'j self, names: &[String], found: &mut Vec<&'j Self>) -> bool {
+        let Some((name, rest)) = names.split_first() else {
+            found.push(self);
+            return false;
+        };
+        let Json::List(items) = self else { return self.member(name).descend(rest, found) };
+        if let Ok(position) = name.parse::<usize>() {
+            return items.get(position).is_some_and(|item| item.descend(rest, found));
+        }
+        for item in items {
+            item.descend(names, found);
+        }
+        true
     }
 
     pub(super) fn scalar(&self) -> Option<&Scalar<'v>> {

@@ -10,7 +10,8 @@ use bytes::Bytes;
 use super::catalog::Index;
 use super::definition::{Field, Kind};
 use super::document::Json;
-use super::text;
+use super::path::Path;
+use super::rules::Rules;
 use super::tuple::{self, Scalar};
 use crate::error::{Error, Result};
 use crate::kv::limits::{
@@ -60,7 +61,7 @@ impl<'r> Parsed<'r> {
         let Some(json) = &self.json else { return Ok(skipped) };
         let mut columns = Vec::with_capacity(index.definition.fields.len());
         for field in &index.definition.fields {
-            match values(field, json) {
+            match values(index, field, json) {
                 Some(values) => columns.push((field, values)),
                 // Otherwise `["kim"]` would be a second `"kim"`.
                 None if index.definition.unique => {
@@ -79,6 +80,13 @@ impl<'r> Parsed<'r> {
             names,
             value: Bytes::from_static(if self.expires { &[1] } else { &[] }),
             is_skipped: false,
+        })
+    }
+
+    /// Returns true if a path of a field leads to something other than `null`.
+    pub(super) fn has_value(&self, index: &Index, field: &Field, path: &Path) -> bool {
+        self.json.as_ref().is_some_and(|json| {
+            follow(index, field, path, json).is_none_or(|found| found.into_iter().any(is_value))
         })
     }
 
@@ -134,31 +142,64 @@ pub(super) fn check_size(entries: usize, bytes: usize) -> std::result::Result<()
     }
 }
 
+fn is_value(json: &Json<'_>) -> bool {
+    json.scalar() != Some(&Scalar::Null)
+}
+
+/// What a path leads to: one value, unless the field takes several. `None` if a unique index would miss values.
+fn follow<'j, 'v>(
+    index: &Index,
+    field: &Field,
+    path: &Path,
+    json: &'j Json<'v>,
+) -> Option<Vec<&'j Json<'v>>> {
+    if index.rules == Rules::First {
+        return Some(vec![json.at(&path.text)]);
+    }
+    let mut found = Vec::new();
+    let has_branched = json.descend(&path.names, &mut found);
+    if field.is_multiple() || !(has_branched || found.is_empty()) {
+        return Some(found);
+    }
+    let is_missed = index.definition.unique && found.into_iter().any(is_value);
+    (!is_missed).then(|| vec![&Json::Scalar(Scalar::Null)])
+}
+
 /// The distinct encoded values of a field; `None` if it has the wrong type.
-fn values(field: &Field, json: &Json<'_>) -> Option<Vec<Vec<u8>>> {
+fn values(index: &Index, field: &Field, json: &Json<'_>) -> Option<Vec<Vec<u8>>> {
     let mut values = Vec::new();
-    for found in field.paths.iter().map(|path| json.at(path)) {
-        for element in
+    for path in &field.paths {
+        let elements = follow(index, field, path, json)?.into_iter().flat_map(|found| {
             if field.is_multiple() { found.elements() } else { std::slice::from_ref(found) }
-        {
-            match (field.kind, element.scalar()?) {
-                (Kind::Words, Scalar::Text(text)) => {
-                    let words = text::words(&String::from_utf8_lossy(text));
-                    values.extend(
-                        words
-                            .iter()
-                            .filter(|word| word.len() <= WORD_BYTES_MAX)
-                            .map(|word| encode_word(word)),
-                    );
+        });
+        for element in elements {
+            match (field.kind, element.scalar()?, index.rules) {
+                (Kind::Words, Scalar::Null | Scalar::Bool(_), _)
+                | (Kind::Words, Scalar::Int(_) | Scalar::Float(_), Rules::First) => {}
+                (Kind::Words, scalar, _) => {
+                    let words = words(index, field, scalar)
+                        .into_iter()
+                        .filter(|word| word.len() <= WORD_BYTES_MAX);
+                    values.extend(words.map(|word| encode_word(&word)));
                 }
-                (Kind::Words, _) => {}
-                (_, scalar) => values.push(encode(field, scalar)),
+                (_, scalar, _) => values.push(encode(index, field, scalar)),
             }
         }
     }
     values.sort_unstable();
     values.dedup();
     Some(values)
+}
+
+/// The words of a value, of a record or of a search, in their order.
+pub(super) fn words(index: &Index, field: &Field, value: &Scalar<'_>) -> Vec<String> {
+    index.folding(field).words(&match value {
+        Scalar::Text(text) => String::from_utf8_lossy(text),
+        Scalar::Int(number) => number.to_string().into(),
+        Scalar::Float(number) => number.to_string().into(),
+        Scalar::Bool(word) => word.to_string().into(),
+        Scalar::Null => "".into(),
+    })
 }
 
 pub(super) fn encode_word(word: &str) -> Vec<u8> {
@@ -168,15 +209,18 @@ pub(super) fn encode_word(word: &str) -> Vec<u8> {
 }
 
 /// Encodes one value of a field, of a record or of a query.
-pub(super) fn encode(field: &Field, value: &Scalar<'_>) -> Vec<u8> {
-    if let Scalar::Text(text) = value
-        && field.folds()
-        && let Ok(text) = std::str::from_utf8(text)
-    {
-        return encode_word(&text::fold(text));
-    }
+pub(super) fn encode(index: &Index, field: &Field, value: &Scalar<'_>) -> Vec<u8> {
     let mut encoded = Vec::new();
-    value.encode(&mut encoded);
+    match value {
+        Scalar::Text(text) if field.folds() => {
+            // A bound such as "Ber\255" is UTF-8 only in its beginning.
+            let valid = text.utf8_chunks().next().map_or("", |chunk| chunk.valid());
+            let mut folded = index.folding(field).fold(valid).into_bytes();
+            folded.extend_from_slice(text.split_at(valid.len()).1);
+            tuple::encode_text(&folded, &mut encoded);
+        }
+        value => value.encode(&mut encoded),
+    }
     encoded
 }
 

@@ -7,6 +7,9 @@
 //! The [catalog] lists a bucket's indexes and their states. The leader [builds](build) and deletes them in steps.
 
 // Each module uses only those before it.
+mod path;
+mod rules;
+
 mod text;
 mod tuple;
 
@@ -17,6 +20,8 @@ mod catalog;
 mod entries;
 mod rows;
 
+mod partial;
+mod survey;
 mod tree;
 
 mod maintain;
@@ -40,6 +45,8 @@ pub use definition::{Definition, Field};
 pub use maintain::is_rejection;
 pub(super) use maintain::maintain;
 pub use query::{Page, Paging, Query, Reader};
+pub use rules::Rules;
+pub use survey::Survey;
 pub use text::fold;
 pub use tuple::Scalar;
 pub use verify::{Verified, verify};

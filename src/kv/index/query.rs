@@ -8,10 +8,10 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::catalog::{Catalog, Index, State};
-use super::definition::Kind;
+use super::definition::{Field, Kind};
 use super::entries::{self, NUMBER_BYTES, Parsed, Parts};
+use super::partial::PartialWord;
 use super::scan::{Range, scan};
-use super::text;
 use super::tree::Tree;
 use super::tuple::Scalar;
 use crate::encoding;
@@ -39,6 +39,8 @@ pub struct Query<'v> {
     pub end: Option<Scalar<'v>>,
     /// True for descending order.
     pub reverse: bool,
+    /// True if the last word of a search matches all words that begin with it.
+    pub partial: bool,
 }
 
 /// Selects a page of the matches.
@@ -57,6 +59,8 @@ pub struct Paging {
 pub struct Page {
     /// The keys of the records, in order.
     pub keys: Vec<Bytes>,
+    /// True if a match has another type than a numeric or text bound of the query.
+    pub has_other_type: bool,
     suffixes: Vec<Bytes>,
     has_more: bool,
     /// Identifies the query in its cursors.
@@ -151,6 +155,10 @@ impl Reader {
             page.has_more = skip == 0 && names.len() >= paging.limit;
             if skip == 0 && !page.has_more {
                 bytes += name.len();
+                let bounded = range.partial.as_ref().and_then(|word| word.suffix(name));
+                let mut bounds = query.start.iter().chain(&query.end);
+                page.has_other_type |=
+                    bounds.any(|bound| bound.differs_in_type(bounded.as_ref().unwrap_or(&suffix)));
                 names.push(name.clone());
                 page.suffixes.push(suffix);
             }
@@ -205,6 +213,9 @@ impl Reader {
 
     /// The position of a record among the matches, from 1; `None` if it is no match.
     pub fn rank(&self, txn: &mut Transaction, key: &Key, query: &Query<'_>) -> Result<Option<u64>> {
+        if query.partial {
+            return Err(Error::invalid("a search with `partial` has no ranks"));
+        }
         let (index, mut range) = (self.index()?, self.range(query)?);
         let record = if index.covers(key.bytes()) { txn.get(key)? } else { None };
         let entries =
@@ -236,48 +247,76 @@ impl Reader {
                 self.name, index.definition
             )));
         }
-        let mut prefixes = vec![index.prefix()];
-        for (field, value) in fields.iter().zip(&query.values) {
-            let values = if field.kind == Kind::Words {
-                search(value)?
-            } else {
-                vec![entries::encode(field, value)]
-            };
-            prefixes = prefixes
-                .iter()
-                .flat_map(|prefix| values.iter().map(move |value| [&prefix[..], value].concat()))
-                .collect();
+        let encode = |(field, value)| entries::encode(index, field, value);
+        let bound =
+            |value: &Option<Scalar<'_>>| Some(entries::encode(index, next?, value.as_ref()?));
+        let (start, end) = (bound(&query.start).unwrap_or_default(), bound(&query.end));
+        let range =
+            Range { prefixes: Vec::new(), start, end, reverse: query.reverse, partial: None };
+        let (mut head, mut values) = (index.prefix(), fields.iter().zip(&query.values));
+        while let Some((field, value)) = values.next() {
+            if field.kind == Kind::Words {
+                let tail: Vec<u8> = values.flat_map(encode).collect();
+                let (words, last) = search(index, field, value, query.partial)?;
+                let prefixes = words.iter().map(|word| [&head[..], word, &tail].concat()).collect();
+                return Ok(with_partial_word(
+                    Range { prefixes, ..range },
+                    last.map(|last| [head, last].concat()),
+                    tail,
+                ));
+            }
+            head.extend(encode((field, value)));
         }
-        let bound = |value: &Option<Scalar<'_>>| Some(entries::encode(next?, value.as_ref()?));
-        Ok(Range {
-            prefixes,
-            start: bound(&query.start).unwrap_or_default(),
-            end: bound(&query.end),
-            reverse: query.reverse,
-        })
+        if query.partial {
+            return Err(Error::invalid(
+                "`partial` needs a value for a `words` field; other fields take a range",
+            ));
+        }
+        Ok(Range { prefixes: vec![head], ..range })
     }
 }
 
-/// The distinct encoded words of a search.
-fn search(value: &Scalar<'_>) -> Result<Vec<Vec<u8>>> {
-    let mut words = match value {
-        Scalar::Text(text) => text::words(&String::from_utf8_lossy(text)),
-        Scalar::Int(number) => text::words(&number.to_string()),
-        Scalar::Float(number) => text::words(&number.to_string()),
-        Scalar::Bool(word) => vec![word.to_string()],
-        Scalar::Null => return Err(Error::invalid("the value for `words` must be a string")),
-    };
+type Encoded = Vec<u8>;
+
+/// The distinct complete words of a search, and its partial one.
+fn search(
+    index: &Index,
+    field: &Field,
+    value: &Scalar<'_>,
+    is_partial: bool,
+) -> Result<(Vec<Encoded>, Option<Encoded>)> {
+    if *value == Scalar::Null {
+        return Err(Error::invalid("the value for `words` must be a string"));
+    }
+    let mut words = entries::words(index, field, value);
+    let last = words.pop_if(|_| is_partial).map(|word| entries::encode_word(&word));
     words.sort_unstable();
     words.dedup();
     if words.len() > QUERY_WORDS_MAX {
         return Err(Error::InvalidQuery(format!("a search is limited to {QUERY_WORDS_MAX} words")));
     }
-    Ok(words.iter().map(|word| entries::encode_word(word)).collect())
+    Ok((words.iter().map(|word| entries::encode_word(word)).collect(), last))
+}
+
+/// `head` ends with the encoded word, if there is one.
+fn with_partial_word(range: Range, head: Option<Encoded>, tail: Encoded) -> Range {
+    let Some(mut head) = head else { return range };
+    // Without its terminator, a string is a prefix of all its completions.
+    head.pop();
+    let (bounds, is_alone) = ((range.start.clone(), range.end.clone()), range.prefixes.is_empty());
+    let partial = Some(PartialWord { head: head.clone(), tail, bounds, is_alone });
+    match is_alone {
+        true => Range { prefixes: vec![head], start: Vec::new(), end: None, partial, ..range },
+        false => Range { partial, ..range },
+    }
 }
 
 /// Omits the index's number, so that cursors survive a rebuild.
 fn signature(index: &Index, range: &Range) -> Result<[u8; 8]> {
-    let values: Vec<_> = range.prefixes.iter().map(|prefix| prefix.get(NUMBER_BYTES..)).collect();
+    let partial =
+        range.partial.iter().flat_map(|word| [word.head.get(NUMBER_BYTES..), Some(&word.tail[..])]);
+    let values: Vec<_> =
+        range.prefixes.iter().map(|prefix| prefix.get(NUMBER_BYTES..)).chain(partial).collect();
     let Index { definition, .. } = index;
     Ok(xxh3_64(&encoding::encode(&(
         &definition.prefix,
@@ -291,7 +330,9 @@ fn signature(index: &Index, range: &Range) -> Result<[u8; 8]> {
 /// The one prefix of a range, if the tree of counts is exact for it.
 fn counted<'r>(index: &Index, range: &'r Range) -> Option<&'r [u8]> {
     match &range.prefixes[..] {
-        [prefix] if index.definition.counted && !index.is_outdated() => Some(prefix),
+        [prefix] if index.definition.counted && !index.is_outdated() && range.partial.is_none() => {
+            Some(prefix)
+        }
         _ => None,
     }
 }

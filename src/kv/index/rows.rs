@@ -34,7 +34,7 @@ impl Catalog {
         let mut new = Catalog::clone(&old);
         let result = change(&mut new, txn)?;
         if new != *old {
-            txn.put_row(Catalog::row(), Some(encoding::encode(&new)?.into()))?;
+            txn.put_row(Catalog::row(), Some(new.encode()?.into()))?;
             txn.cache_catalog(Arc::new(new));
         }
         Ok(result)

@@ -1,19 +1,23 @@
 //! Iterates over the live entries that match a query. For several words, it intersects one range for each.
 
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
 use super::catalog::Index;
 use super::maintain::expiry;
+use super::partial::PartialWord;
 use crate::error::{Error, Result};
-use crate::kv::keyspace::{Table, prefix_end, successor};
+use crate::kv::keyspace::{Row, Table, prefix_end, successor};
 use crate::kv::limits::TRANSACTION_READS_MAX;
 use crate::kv::transaction::Transaction;
 use crate::kv::transaction::merge::Layer;
 
 /// A seek costs about as much as reading this many entries, and counts so towards the limit on reads.
 const SEEK_READS: usize = 16;
+/// Maximum entries of a partial word that are read in advance. A word with more is common enough to be found in the records.
+const CANDIDATES_MAX: usize = if cfg!(test) { 8 } else { 4096 };
 
 /// The entries that a query selects. A *suffix* is the part of an entry's name after the prefix.
 #[derive(Clone, Debug)]
@@ -25,6 +29,7 @@ pub(super) struct Range {
     /// The suffix at which the range ends.
     pub(super) end: Option<Vec<u8>>,
     pub(super) reverse: bool,
+    pub(super) partial: Option<PartialWord>,
 }
 
 impl Range {
@@ -84,11 +89,15 @@ pub(super) fn scan(
     mut visit: impl FnMut(&Bytes, Bytes) -> bool,
 ) -> Result<()> {
     let mut scan = Scan { txn, index, range, reads: 0 };
+    let mut candidates = scan.candidates()?;
     let mut streams: Vec<_> =
         range.prefixes.iter().map(|prefix| scan.open(prefix, range)).collect();
     // The latest expiry among the records that were left out.
     let mut expired = None;
-    while let Some(Hit { name, suffix, value }) = scan.next(&mut streams)? {
+    while let Some(Hit { name, suffix, value }) = match &mut candidates {
+        Some(candidates) => scan.next_candidate(candidates)?,
+        None => scan.next_checked(&mut streams)?,
+    } {
         let expires_at = expiry(scan.txn, index, &name, &value)?;
         scan.reads += usize::from(expires_at.is_some());
         if expires_at.is_some_and(|at| at <= scan.txn.now()) {
@@ -131,6 +140,62 @@ impl<'t> Scan<'t> {
         }
     }
 
+    /// The suffixes of a rare partial word beside complete ones, which may be common.
+    fn candidates(&mut self) -> Result<Option<BTreeSet<Bytes>>> {
+        let Range { start, end, partial, .. } = self.range;
+        let Some(word) = partial.as_ref().filter(|word| !word.is_alone) else { return Ok(None) };
+        let (mut suffixes, last) = (BTreeSet::new(), prefix_end(&word.head));
+        let is_in_range =
+            |suffix: &Bytes| *suffix >= *start && end.as_ref().is_none_or(|end| *suffix < *end);
+        for (count, row) in
+            self.txn.merged(Table::Entry, &word.head, last.as_deref(), false).enumerate()
+        {
+            if count == CANDIDATES_MAX {
+                return Ok(None);
+            }
+            let (name, value) = row?;
+            self.reads += 1;
+            suffixes.extend(value.and_then(|_| word.suffix(&name)).filter(is_in_range));
+        }
+        Ok(Some(suffixes))
+    }
+
+    /// The next candidate that has all complete words.
+    fn next_candidate(&mut self, candidates: &mut BTreeSet<Bytes>) -> Result<Option<Hit>> {
+        while let Some(suffix) =
+            if self.range.reverse { candidates.pop_last() } else { candidates.pop_first() }
+        {
+            let look_up = |prefix: &Vec<u8>| {
+                self.reads += 1;
+                let row = Row { table: Table::Entry, name: [prefix, &suffix[..]].concat().into() };
+                Ok(self.txn.current(&row)?.map(|value| Hit {
+                    name: row.name,
+                    suffix: suffix.clone(),
+                    value,
+                }))
+            };
+            let hits: Result<Option<Vec<_>>> = self.range.prefixes.iter().map(look_up).collect();
+            if let Some(mut hits) = hits? {
+                return Ok(hits.pop());
+            }
+        }
+        Ok(None)
+    }
+
+    /// The next match of the streams that a partial word accepts.
+    fn next_checked(&mut self, streams: &mut [Stream<'t>]) -> Result<Option<Hit>> {
+        let Some(word) = &self.range.partial else { return self.next(streams) };
+        while let Some(hit) = self.next(streams)? {
+            let (is_match, reads) =
+                word.check(self.txn, self.index, &hit.name, self.range.reverse)?;
+            self.reads += reads;
+            if is_match {
+                return Ok(Some(hit));
+            }
+        }
+        Ok(None)
+    }
+
     /// The next suffix that all streams have. They take turns to catch up with the one that is ahead.
     fn next(&mut self, streams: &mut [Stream<'t>]) -> Result<Option<Hit>> {
         let (mut target, mut agreeing, count) = (None::<Hit>, 0, streams.len());
@@ -169,6 +234,7 @@ impl<'t> Scan<'t> {
                         prefixes: Vec::new(),
                         start: self.range.start.clone(),
                         end: self.range.end.clone(),
+                        partial: None,
                         ..*self.range
                     };
                     rest.begin_at(target);
@@ -184,6 +250,9 @@ impl<'t> Scan<'t> {
 
     fn limit(&self) -> Error {
         let remedy = match (self.range.prefixes.len(), self.index.definition.counted) {
+            _ if self.range.partial.is_some() => {
+                "search for a longer word, or ask for fewer matches"
+            }
             (1, false) => {
                 "page with `cursor`, or declare the index with `counted = true` to count, rank and skip"
             }

@@ -1,7 +1,9 @@
 //! Tests of indexes on the store in memory. Steps and trees are tiny here, so that few records reach every case.
 
+mod nested;
 mod oracle;
 mod rules;
+mod second_rules;
 
 use std::sync::Arc;
 
@@ -28,6 +30,10 @@ struct Db {
 
 impl Db {
     fn new() -> Self {
+        Db::of_version("4")
+    }
+
+    fn of_version(version: &'static str) -> Self {
         let mut db = Db {
             store: Arc::default(),
             overlay: Overlay::default(),
@@ -35,7 +41,7 @@ impl Db {
             sequence: 0,
             now: 1,
         };
-        let version = Write { row: Row::cluster_version(), value: Some("4".into()) };
+        let version = Write { row: Row::cluster_version(), value: Some(version.into()) };
         let create = Effect::CreateBucket {
             name: BucketName::parse("b").unwrap(),
             rows: Vec::new(),
@@ -138,13 +144,16 @@ fn named(name: &str) -> IndexName {
     IndexName::parse(name).unwrap()
 }
 
-/// Parses `PREFIX FIELD… [unique] [counted]`.
+/// Parses `PREFIX FIELD… [unique] [counted] [rules=N]`.
 fn defined(text: &str) -> Definition {
     let mut words: Vec<_> = text.split(' ').collect();
+    let rules = words
+        .pop_if(|last| last.starts_with("rules="))
+        .map(|last| Rules::parse(&last[6..]).unwrap());
     let mut take = |option: &str| words.pop_if(|last| *last == option).is_some();
     let (counted, unique) = (take("counted"), take("unique"));
     let fields = words[1..].iter().map(|field| Field::parse(field).unwrap()).collect();
-    Definition { prefix: words[0].to_owned(), fields, unique, counted }
+    Definition { prefix: words[0].to_owned(), fields, unique, counted, rules }
 }
 
 fn key(name: &str) -> Key {

@@ -33,6 +33,15 @@ pub enum Scalar<'v> {
 }
 
 impl Scalar<'_> {
+    /// Returns true if this is a number or a string, and the first value of a tuple has another type.
+    pub(super) fn differs_in_type(&self, tuple: &[u8]) -> bool {
+        match self {
+            Scalar::Null | Scalar::Bool(_) => false,
+            Scalar::Int(_) | Scalar::Float(_) => tuple.first() != Some(&NUMBER),
+            Scalar::Text(_) => tuple.first() != Some(&TEXT),
+        }
+    }
+
     pub(super) fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Scalar::Null => out.push(NULL),

@@ -44,11 +44,19 @@ pub(in crate::kv) fn decode<T: DeserializeOwned + Send + Sync + 'static>(
     what: &'static str,
     row: Bytes,
 ) -> Result<Arc<T>> {
+    decode_with(row, |row| encoding::decode(what, row))
+}
+
+/// The same for a type with several layouts.
+pub(in crate::kv) fn decode_with<T: Send + Sync + 'static>(
+    row: Bytes,
+    decode: impl FnOnce(&[u8]) -> Result<T>,
+) -> Result<Arc<T>> {
     let place = (row.as_ptr().addr(), row.len());
     if let Some(value) = DECODED.get(&place).and_then(|(_, value)| value.downcast().ok()) {
         return Ok(value);
     }
-    let value: Arc<T> = Arc::new(encoding::decode(what, &row)?);
+    let value: Arc<T> = Arc::new(decode(&row)?);
     if row.len() <= DECODED_ROW_BYTES_MAX {
         DECODED.insert(place, (row, Arc::<T>::clone(&value)));
     }

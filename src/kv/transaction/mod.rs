@@ -438,7 +438,8 @@ impl Transaction {
     pub fn catalog(&mut self) -> Result<Option<Arc<Catalog>>> {
         if self.catalog.is_none() {
             let row = self.current(&Catalog::row())?;
-            self.catalog = Some(row.map(|row| decode_cache::decode("catalog", row)).transpose()?);
+            self.catalog =
+                Some(row.map(|row| decode_cache::decode_with(row, Catalog::decode)).transpose()?);
         }
         Ok(self.catalog.clone().flatten())
     }

@@ -208,6 +208,7 @@ impl World {
             start: start.map(scalar),
             end: end.map(scalar),
             reverse: self.rng.bool(),
+            partial: false,
         };
         let mut matches: Vec<_> = matches.into_iter().map(|(_, name)| name).collect();
         if query.reverse {

@@ -137,7 +137,9 @@ fn folding_and_word_splitting_are_those_of_the_recorded_unicode_version() {
     let mut digest = xxhash_rust::xxh3::Xxh3::new();
     let all: Vec<char> = ('\0'..'\u{20000}').collect();
     for part in all.chunks(64) {
-        digest.update(text::words(&part.iter().collect::<String>()).join(" ").as_bytes());
+        digest.update(
+            text::Folding::default().words(&part.iter().collect::<String>()).join(" ").as_bytes(),
+        );
     }
     assert_eq!(
         (text::UNICODE, unicode_segmentation::UNICODE_VERSION, digest.digest()),
