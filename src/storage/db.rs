@@ -14,11 +14,10 @@ use rocksdb::{
 
 use super::compaction_limit::{CompactionLimit, LEVEL_0_FILES};
 use super::full_disk::{RESUME_TIME_MAX, SpaceWaits, is_stuck};
-use super::gaps::Gaps;
+use super::gaps::{Gaps, ScanWork};
 use super::idempotency_filter::IdempotencyFilter;
 use super::read_time::ReadTime;
 use super::row_cache::RowCache;
-use super::scan::ScanWork;
 use super::space::Space;
 use super::threads::{open_files_max, run_blocking, start_compaction_thread};
 use crate::error::{Error, MAKE_SPACE, Result};

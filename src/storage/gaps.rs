@@ -12,10 +12,20 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound::{Included, Unbounded};
+use std::sync::atomic::AtomicU64;
 
 use parking_lot::Mutex;
 
 use crate::kv::keyspace::{prefix_end, successor};
+
+/// The work of scans on deleted rows since it was last reported.
+#[derive(Default)]
+pub(super) struct ScanWork {
+    /// Tombstones of unknown gaps that were stepped over one by one.
+    pub(super) tombstones: AtomicU64,
+    /// Known gaps that were passed with a seek.
+    pub(super) seeks: AtomicU64,
+}
 
 /// The length of the prefix that names a bucket's table.
 pub(super) const TABLE_PREFIX: usize = 10;

@@ -3,13 +3,13 @@
 //! RocksDB's iterator is told to give up after a few tombstones in a row. Only then does the scan look for a known
 //! [gap](super::gaps) and seek past it. If there is none, it steps through the tombstones once, and reports the gap.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use rocksdb::{DBRawIterator, ErrorKind, PerfContext, PerfMetric, ReadOptions};
 
 use super::db::storage_error;
-use super::gaps::{Gaps, Range};
+use super::gaps::{Gaps, Range, ScanWork};
 use crate::error::Result;
 use crate::kv::keyspace::successor;
 use crate::kv::store::Pair;
@@ -19,15 +19,6 @@ const SKIPS_MAX: u64 = if cfg!(test) { 3 } else { 32 };
 
 pub(super) type Snapshot<'db> = rocksdb::SnapshotWithThreadMode<'db, rocksdb::DB>;
 type Row = Option<(Bytes, Bytes)>;
-
-/// The work of scans on deleted rows since it was last reported.
-#[derive(Default)]
-pub(super) struct ScanWork {
-    /// Tombstones of unknown gaps that were stepped over one by one.
-    pub(super) tombstones: AtomicU64,
-    /// Known gaps that were passed with a seek.
-    pub(super) seeks: AtomicU64,
-}
 
 /// The view that a scan reads.
 pub(super) struct Source<'v> {

@@ -52,6 +52,8 @@ fn documented_codes() -> Vec<String> {
     let mut codes: Vec<_> =
         rows.flat_map(|cell| cell.split('`').skip(1).step_by(2).map(str::to_owned)).collect();
     codes.sort();
+    // The table of reasons names some of them again.
+    codes.dedup();
     codes
 }
 

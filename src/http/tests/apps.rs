@@ -127,7 +127,11 @@ async fn a_change_of_keys_warns_of_old_values_that_still_work() {
 async fn a_token_with_a_role_can_keep_its_scope() {
     let edge = Edge::private(Environment::default()).await;
     let created = edge
-        .send("POST /-/buckets/b/tokens", &[OWNER, FORM], "name=ci&permissions=read,execute,logs")
+        .send(
+            "POST /-/buckets/b/tokens?format=json",
+            &[OWNER, FORM],
+            "name=ci&permissions=read,execute,logs",
+        )
         .await;
     let created: Value = serde_json::from_str(&created.body).unwrap();
     edge.as_owner("PUT /b/scripts/s", "kvdb.scope.permissions = kvdb.scope.permissions").await;
