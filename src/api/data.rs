@@ -198,7 +198,7 @@ pub const OPERATIONS: [(&str, &[Field]); 5] = [
         ],
     ),
     ("delete", &[]),
-    ("incr", &[("by", &["number"]), ("ttl", &["integer", "null"])]),
+    ("incr", &[("by", &["number"]), ("ttl", &["integer", "null"]), ("initial_ttl", &["integer"])]),
     ("get", &[]),
     ("check", &[("version", &["integer", "null"])]),
 ];

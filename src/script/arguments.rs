@@ -1,7 +1,7 @@
 //! Arguments and results of the functions that scripts call.
 
 use bytes::Bytes;
-use mlua::{Lua, MultiValue, Value};
+use mlua::{Lua, MultiValue, Table, Value};
 
 use super::budget::OrMessage;
 use super::fallible::without_memory_limit;
@@ -65,13 +65,23 @@ impl Options<'_> {
         &self,
         position: usize,
         options: &Value,
-        mut read: impl FnMut(&str, &Value) -> Result<(), &'static str>,
+        read: impl FnMut(&str, &Value) -> Result<(), &'static str>,
     ) -> mlua::Result<()> {
         let table = match options {
             Value::Nil => return Ok(()),
             Value::Table(table) => table,
             other => return Err(wrong_type(self.lua, self.function, position, "table", other)),
         };
+        self.for_each_known(table, read, |problem| Err(raise(self.lua, problem)))
+    }
+
+    /// The same, but `unknown` gets the message about each option that does not exist.
+    pub(super) fn for_each_known(
+        &self,
+        table: &Table,
+        mut read: impl FnMut(&str, &Value) -> Result<(), &'static str>,
+        mut unknown: impl FnMut(&str) -> mlua::Result<()>,
+    ) -> mlua::Result<()> {
         table.for_each(|name: Value, value: Value| {
             let name = string_or_none(&name).unwrap_or_default();
             let problem = if self.names.contains(&name.as_str()) {
@@ -81,7 +91,11 @@ impl Options<'_> {
                 format!("`{name}` of `kvdb.{}` is {wanted}, not {got}", self.function)
             } else {
                 let (name, names) = (name.escape_default(), self.names.join("`, `"));
-                format!("`{name}` is no option of `kvdb.{}`: it has `{names}`", self.function)
+                let names = if names.is_empty() { "none".to_owned() } else { format!("`{names}`") };
+                return unknown(&format!(
+                    "`{name}` is no option of `kvdb.{}`: it has {names}",
+                    self.function
+                ));
             };
             Err(raise(self.lua, &problem))
         })

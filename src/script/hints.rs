@@ -74,6 +74,14 @@ fn hint(lua: &Lua, message: &str, code: &str) -> Option<String> {
     }
 }
 
+/// The built-in library that replaces a module of other systems, such as `cjson.safe`.
+pub(super) fn built_in(module: &str) -> Option<&'static str> {
+    let is_named = |(other, here): &&(&str, &str)| {
+        module.split('.').next() == Some(other) && *here != "require"
+    };
+    ELSEWHERE.iter().find(is_named).map(|(_, here)| *here)
+}
+
 /// The hint for an error about an integer beyond 2^53.
 fn int64(message: &str) -> Option<&'static str> {
     if message.starts_with("attempt to compare") {
@@ -138,6 +146,9 @@ fn nil(lua: &Lua, mut candidates: Vec<Candidate>) -> Option<String> {
 fn instead(lua: &Lua, name: &str, whole: &str) -> Option<String> {
     if name == "kvdb.job" {
         return Some("because the script was called directly and not as a job".to_owned());
+    }
+    if whole == "ngx.now" {
+        return Some("use `kvdb.now`, which returns milliseconds instead of seconds".to_owned());
     }
     let elsewhere = ELSEWHERE.iter().find(|(other, _)| *other == name);
     let wanted = match elsewhere {

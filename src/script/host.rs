@@ -5,10 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mlua::{Lua, Table};
+use mlua::{Lua, Table, Value};
 
 use super::answer::AnswerBuilder;
-use super::arguments;
 use super::budget::{Budget, OrMessage};
 use super::cache::Cache;
 use super::call::{HttpRequest, Inputs, PreparedCall};
@@ -24,6 +23,8 @@ use super::raw::Argument;
 use super::refused_writes::RefusedWrites;
 use super::scope::Scope;
 use super::stack::{raise, script_line};
+use super::strict::Doubts;
+use super::{arguments, numbers};
 use crate::error::{Error, Result};
 use crate::kv::Secrets;
 use crate::kv::jobs::references::Placeholders;
@@ -69,10 +70,11 @@ pub(super) struct Session {
     pub(super) table_error: Option<String>,
     /// The error of the last write that an index rejected.
     pub(super) index_rejection: Option<Error>,
+    pub(super) doubts: Doubts,
     /// True once a string that is not UTF-8 could not be encoded as JSON.
     pub(super) met_invalid_text: bool,
-    /// The lists that the default limit has cut and whose `more` is unread: the last key and the line of each.
-    pub(super) cut_lists: Vec<(Bytes, String)>,
+    /// What decoded JSON had that Lua values cannot hold: see `functions/json_origins.rs`.
+    pub(super) json_origins: Option<Table>,
     /// Holds `kvdb.var` and `kvdb.req` once the script has read one of them. Must be empty before the next call.
     pub(super) fields: Option<Table>,
 }
@@ -119,7 +121,8 @@ impl Host {
             table_error: None,
             index_rejection: None,
             met_invalid_text: false,
-            cut_lists: Vec::new(),
+            doubts: Doubts::default(),
+            json_origins: None,
             kind: call.call.kind.clone(),
             inputs: Inputs::default(),
             observes_headers: call.call.observes_headers,
@@ -144,13 +147,37 @@ impl Host {
 
     /// Turns an error of the database into a message for the script, or ends the call: see
     /// [`Budget::or_message`].
-    pub(super) fn or_message<T>(&self, result: Result<T>) -> mlua::Result<OrMessage<T>> {
-        if let Err(error) = &result
-            && index::is_rejection(error)
-        {
-            self.session()?.index_rejection = Some(error.clone());
+    fn or_message<T>(&self, result: Result<T>) -> mlua::Result<OrMessage<T>> {
+        if let Err(error) = &result {
+            let mut session = self.session()?;
+            if index::is_rejection(error) {
+                session.index_rejection = Some(error.clone());
+            } else if session.doubts.is_strict {
+                session.doubts.rejection = Some(error.clone());
+            }
         }
         self.budget.or_message(result)
+    }
+
+    /// As [`Host::or_message`], for the result of a function that reads. Its error is doubtful, because it looks like a
+    /// missing key.
+    pub(super) fn read_or_message<T>(
+        &self,
+        lua: &Lua,
+        function: &str,
+        result: Result<T>,
+    ) -> mlua::Result<OrMessage<T>> {
+        let result = self.or_message(result)?;
+        if let Err(message) = &result {
+            let is_strict = self.session()?.doubts.is_strict;
+            let advice = if is_strict {
+                ""
+            } else {
+                ". It returned nil: check its error, or call `kvdb.strict()`"
+            };
+            self.doubt(lua, &format!("`kvdb.{function}`: {message}{advice}"))?;
+        }
+        Ok(result)
     }
 
     /// As [`Host::or_message`], for the result of a function that writes. Its error is also noted for the script's
@@ -162,15 +189,34 @@ impl Host {
         result: Result<T>,
     ) -> mlua::Result<OrMessage<T>> {
         if let Err(error) = &result {
+            if self.session()?.doubts.is_strict {
+                return self.or_raise(lua, function, result).map(Ok);
+            }
             self.session()?.refused_writes.note(lua, function, error);
         }
         self.or_message(result)
     }
 
+    /// Reports a [doubtful operation](super::strict): with an error in strict mode, and otherwise with a warning.
+    pub(super) fn doubt(&self, lua: &Lua, message: &str) -> mlua::Result<()> {
+        if self.session()?.doubts.is_strict {
+            Err(raise(lua, message))
+        } else {
+            self.warn(lua, message)
+        }
+    }
+
+    /// Reports a number that may be a rounded integer.
+    pub(super) fn check_exact(&self, lua: &Lua, value: &Value) -> mlua::Result<()> {
+        if numbers::may_be_rounded(value) { self.doubt(lua, numbers::ROUNDED) } else { Ok(()) }
+    }
+
     /// Logs a warning about the running line.
     pub(super) fn warn(&self, lua: &Lua, message: &str) -> mlua::Result<()> {
         let place = script_line(lua).unwrap_or_default();
-        self.session()?.log.push_warning(&format!("warning: {place}: {message}"));
+        let (mut session, mut line) = (self.session()?, format!("warning: {place}: {message}"));
+        session.secrets.mask_text(&mut line);
+        session.log.push_warning(&line);
         Ok(())
     }
 
@@ -218,7 +264,7 @@ impl Host {
         if writes(permission) {
             self.write_or_message(lua, function, key)
         } else {
-            self.or_message(key)
+            self.read_or_message(lua, function, key)
         }
     }
 

@@ -78,6 +78,7 @@ mod routes;
 mod sandbox;
 mod scope;
 mod stack;
+mod strict;
 mod test_file;
 #[cfg(test)]
 mod tests;
@@ -90,12 +91,12 @@ pub use call::{
 };
 pub use compile::check;
 pub use fetch::{Fetch, Fetched};
-pub use functions::LIST_WARNING;
 pub use kind::{CallKind, JobContext, Rerun};
 pub use limits::{Cost, Limits, Watchdog};
 pub use lint::{DEFINITIONS, Finding, Linter, unknown_indexes};
 pub use location::Location;
 pub use password::{HashCost, PasswordInput, PasswordResult};
 pub use refused_writes::RefusedWrites;
+pub use strict::LIST_WARNING;
 pub use test_file::{TestFiles, TestHost, TestRequest, TestResponse, TestRun};
 pub use vm::Vm;

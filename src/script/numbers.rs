@@ -62,6 +62,19 @@ pub(super) fn number(lua: &Lua, number: Number) -> mlua::Result<Value> {
     }
 }
 
+/// The finding about a number that [`may_be_rounded`].
+pub(super) const ROUNDED: &str = "an integer beyond 2^53 has become a float, and may have lost digits: keep it as a string, or as the \
+    int64 that JSON and `kvdb.incr` return";
+
+/// Returns true for a plain number in the range of 64-bit integers where floats have gaps.
+pub(super) fn may_be_rounded(value: &Value) -> bool {
+    match value {
+        Value::Integer(int) => int.unsigned_abs() >= EXACT_MAX,
+        Value::Number(float) => (EXACT_MAX as f64..=u64::MAX as f64).contains(&float.abs()),
+        _ => false,
+    }
+}
+
 /// The integer of an [`Int64`].
 pub(super) fn int64(userdata: &AnyUserData) -> Option<i64> {
     userdata.borrow::<Int64>().ok().map(|int| int.0)

@@ -236,7 +236,7 @@ pub(super) fn with_hook(
 // SAFETY, for each block below: `state` is valid for as long as the `Stack` exists, and the rules of this module hold.
 impl Stack<'_> {
     /// The slot of the last value.
-    fn top(&self) -> Slot {
+    pub(super) fn top(&self) -> Slot {
         Slot(unsafe { ffi::lua_gettop(self.state) })
     }
 

@@ -5,7 +5,7 @@
 //! around frozen globals, and there are `newproxy`, `collectgarbage` and `gcinfo`. A new version may
 //! bring more. Whatever is not listed here is removed from the machine before it runs its first script.
 //!
-//! `buffer`, `vector`, `debug`, `io` and `string.pack` are not listed because no script needs them.
+//! `buffer`, `vector`, `debug` and `io` are not listed because no script needs them.
 //! Coroutines are: steps and memory are counted for the whole machine, so a coroutine runs within the limits
 //! of its call.
 
@@ -108,8 +108,8 @@ const LIBRARIES: &[(&str, &[&str])] = &[
     (
         "string",
         &[
-            "byte", "char", "find", "format", "gmatch", "gsub", "len", "lower", "match", "rep",
-            "reverse", "split", "sub", "upper",
+            "byte", "char", "find", "format", "gmatch", "gsub", "len", "lower", "match", "pack",
+            "packsize", "rep", "reverse", "split", "sub", "unpack", "upper",
         ],
     ),
     (

@@ -6,17 +6,16 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use mlua::{Function, Lua};
+use mlua::{Function, Lua, Value};
 
 use super::budget::is_out_of_memory;
 use super::call::{Handoff, Inputs, PreparedCall, Report};
-use super::functions::LIST_WARNING;
 use super::header_use::HeaderReads;
 use super::host::{Host, Session};
 use super::limits::{Cost, Limits, Watchdog};
 use super::refused_writes::RefusedWrites;
 use super::sandbox::{Extension, Sandbox};
-use super::{compile, messages};
+use super::{compile, messages, strict};
 use crate::error::{Error, Result};
 use crate::kv::Transaction;
 use crate::kv::{Answer, Secrets};
@@ -162,22 +161,22 @@ impl Machine {
         let ended = ended.map_err(|error| host.budget.classify(lua, error));
         let cost = host.budget.cost(lua.used_memory());
         let fatal = host.budget.end();
-        let Some(session) = host.end() else {
+        let Some(mut session) = host.end() else {
             unreachable!("the session of a running call is only taken here");
         };
         // An overload comes from the watchdog, which stops a script as cleanly as `kvdb.exit` does.
         let is_fatal = fatal.as_ref().is_some_and(|error| !matches!(error, Error::Overloaded(_)));
         let broken = is_fatal || ended.as_ref().is_err_and(is_out_of_memory);
-        let result = outcome(host, lua, &session, fatal, ended);
+        let ended =
+            ended.map(|value| session.doubts.note_returned(call.call.name.as_str(), &value));
+        let mut result = outcome(host, lua, &mut session, fatal, ended);
         let Session { mut txn, mut answer, mut log, mut refused_writes, fields, secrets, .. } =
             *session;
-        for (_, place) in session.cut_lists.iter().filter(|_| answer.handoff.is_none()) {
-            log.push_warning(&format!(
-                "{LIST_WARNING} in {place}: pass `limit`, or continue after `more`"
-            ));
+        if !matches!(answer.handoff, Some(Handoff::Suspend(_))) {
+            result = result.and(session.doubts.settle(&mut log));
         }
         let broken = broken | fields.is_some_and(|fields| fields.clear().is_err());
-        let handoff = answer.handoff.take();
+        let handoff = answer.handoff.take().filter(|_| result.is_ok());
         refused_writes.first.iter_mut().for_each(|write| secrets.mask_text(write));
         let result = result.and_then(|()| {
             if let Some(Handoff::Suspend(_)) = handoff {
@@ -215,12 +214,12 @@ impl Machine {
     }
 
     /// Runs the function with new globals and the memory limit.
-    fn call(&self, function: &Function, memory_limit: usize) -> mlua::Result<()> {
+    fn call(&self, function: &Function, memory_limit: usize) -> mlua::Result<Value> {
         let lua = &self.sandbox.lua;
         lua.set_memory_limit(memory_limit)?;
         let ended = self.sandbox.globals.run(lua, function);
         lua.set_memory_limit(0)?;
-        ended.map(drop)
+        ended
     }
 
     /// Collects garbage if the call left much of it.
@@ -237,7 +236,7 @@ impl Machine {
 fn outcome(
     host: &Host,
     lua: &Lua,
-    session: &Session,
+    session: &mut Session,
     fatal: Option<Error>,
     ended: mlua::Result<()>,
 ) -> Result<()> {
@@ -251,13 +250,25 @@ fn outcome(
             } else {
                 let (sources, table) = (session.modules.sources(), session.table_error.as_deref());
                 let error = messages::script_error(lua, sources, &error, &session.secrets, table);
-                // A taken or overlong name is the client's mistake, not a failure of the script.
-                let is_cause =
-                    |rejection: &&Error| error.to_string().contains(&rejection.to_string());
-                Err(session.index_rejection.as_ref().filter(is_cause).cloned().unwrap_or(error))
+                Err(with_own_status(session, error))
             }
         }
         _ => Ok(()),
+    }
+}
+
+/// Replaces a Lua error by the rejection that has caused it: a taken name or a missing permission is no failure of the script.
+fn with_own_status(session: &mut Session, error: Error) -> Error {
+    let message = error.to_string();
+    let is_cause = |rejection: &Error| message.contains(&rejection.to_string());
+    match session.doubts.rejection.take().filter(is_cause) {
+        // The visitors of an app learn nothing about its source.
+        Some(rejection) if session.request.app.is_some() => {
+            session.log.push_warning(&message);
+            rejection
+        }
+        Some(rejection) => strict::with_message(rejection, message),
+        None => session.index_rejection.take().filter(is_cause).unwrap_or(error),
     }
 }
 

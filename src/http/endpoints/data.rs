@@ -85,6 +85,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "count",
         summary: "Add to a number and return the sum; a missing key counts as 0",
+        parameters: &[TTL, INITIAL_TTL, IF_MATCH, IF_ABSENT, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
         method: Method::PATCH,
         body: &[media("text/plain", "Number", schema::of::<String>)],
         limit: BodyLimit::value("a value"),

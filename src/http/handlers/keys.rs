@@ -85,6 +85,7 @@ fn operation(head: &RequestHead, body: Bytes) -> Result<Operation> {
         return Ok(Operation::Delete { key, condition });
     }
     if head.method == Method::PATCH {
+        let lifetime = with_initial_ttl(lifetime, head.query.text("initial_ttl").as_deref())?;
         return Ok(Operation::Increment { key, by: Number::parse(&body)?, lifetime, condition });
     }
     let content_type = content_type(head)?;
@@ -110,6 +111,15 @@ fn parse_lifetime(head: &RequestHead) -> Result<Lifetime> {
             let wrong = || Error::invalid("`ttl` is a whole number of seconds; 0 is for ever");
             Lifetime::of_seconds(seconds.ok_or_else(wrong)?)
         }
+    }
+}
+
+/// Combines the `ttl` of an increment with the text of its `initial_ttl`.
+pub(super) fn with_initial_ttl(lifetime: Lifetime, initial: Option<&str>) -> Result<Lifetime> {
+    match (initial.map(parse_whole), lifetime) {
+        (None, _) => Ok(lifetime),
+        (Some(Some(seconds)), Lifetime::Default) => Lifetime::initially(seconds),
+        _ => Err(Error::invalid("`initial_ttl` is a whole number of seconds, and excludes `ttl`")),
     }
 }
 

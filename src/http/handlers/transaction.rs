@@ -10,6 +10,7 @@ use serde::de::{Error as _, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
+use super::keys::with_initial_ttl;
 use crate::api::data::{Field, OPERATIONS};
 use crate::error::{Error, Result};
 use crate::http::request::body::RequestBody;
@@ -217,7 +218,11 @@ impl Fields<'_> {
                 BatchOperation::Set { key, value, content_type, lifetime: self.expiry()? }
             }
             "delete" => BatchOperation::Delete { key },
-            "incr" => BatchOperation::Increment { key, by: self.by()?, lifetime: self.lifetime()? },
+            "incr" => BatchOperation::Increment {
+                key,
+                by: self.by()?,
+                lifetime: with_initial_ttl(self.lifetime()?, self.raw("initial_ttl"))?,
+            },
             "get" => BatchOperation::Get { key },
             _ => BatchOperation::Check { key, version: self.version()? },
         })

@@ -49,7 +49,7 @@ impl Transaction {
         let seconds = match lifetime {
             Lifetime::Default => self.policy()?.default_ttl,
             Lifetime::Unlimited => 0,
-            Lifetime::Seconds(seconds) => seconds,
+            Lifetime::Seconds(seconds) | Lifetime::Initial(seconds) => seconds,
             Lifetime::Until(expires_at) => return Ok(Some(expires_at)),
         };
         let expires_at = self.now.saturating_add(seconds.saturating_mul(1000));
@@ -77,8 +77,10 @@ impl Transaction {
         };
         let sum = Number::parse(&old.value)?.plus(by)?;
         let lifetime = match (lifetime, old.expires_at) {
-            (Lifetime::Default, Some(expires_at)) => Lifetime::Until(expires_at),
-            (Lifetime::Default, None) => Lifetime::Unlimited,
+            (Lifetime::Default | Lifetime::Initial(_), Some(expires_at)) => {
+                Lifetime::Until(expires_at)
+            }
+            (Lifetime::Default | Lifetime::Initial(_), None) => Lifetime::Unlimited,
             (other, _) => other,
         };
         self.set(key, sum.to_string().into(), old.content_type, lifetime)?;
@@ -156,9 +158,16 @@ pub enum Lifetime {
     Seconds(u64),
     /// The key expires at this time, in milliseconds since 1970.
     Until(u64),
+    /// For an increment: a new key expires after this many seconds, or never for 0. An existing one keeps its expiry.
+    Initial(u64),
 }
 
 impl Lifetime {
+    /// As [`Lifetime::of_seconds`], but only for a new key.
+    pub fn initially(seconds: u64) -> Result<Self> {
+        Lifetime::of_seconds(seconds).map(|_| Lifetime::Initial(seconds))
+    }
+
     /// Converts a time to live as callers give it: in seconds, where 0 means for ever.
     pub fn of_seconds(seconds: u64) -> Result<Self> {
         match seconds {

@@ -191,7 +191,7 @@ fn hmac(host: &Host, lua: &Lua, (key, bytes, hash): (Value, Value, Value)) -> ml
         "sha512" => hmac::HMAC_SHA512,
         // 0.3 ignored the argument, and scripts have stored those results.
         name @ ("md5" | "sha224" | "sha384") => {
-            host.warn(lua, &format!("`kvdb.hmac` has no {name}, and uses SHA-256: pass \"sha1\", \"sha256\" or \"sha512\""))?;
+            host.doubt(lua, &format!("`kvdb.hmac` has no {name}, and uses SHA-256: pass \"sha1\", \"sha256\" or \"sha512\""))?;
             hmac::HMAC_SHA256
         }
         // Released scripts may pass a further result of another function here.

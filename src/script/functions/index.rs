@@ -6,19 +6,25 @@ use std::rc::Rc;
 use bytes::Bytes;
 use mlua::{Lua, MultiValue, Table, Value};
 
+use super::continuation::Continuation;
 use super::json::{self, PAGE_MARK};
+use super::json_origins;
 use crate::error::{DUPLICATE, Error, Result};
 use crate::kv::index::{self, Paging, Query, Reader, Scalar};
 use crate::kv::limits::{INDEX_FIELDS_MAX, INDEX_LIMIT_DEFAULT, VALUE_BYTES_MAX};
 use crate::kv::{Key, Transaction};
 use crate::script::arguments::{self, Options, lua_string, string_or_none, wrong_type};
 use crate::script::binding::function;
+use crate::script::fallible::has_metatable;
 use crate::script::host::Host;
 use crate::script::raw::{FIRST, Stack, with_stack};
 use crate::script::stack::raise;
 use crate::script::{numbers, value};
 
 const SCALAR: &str = "a string, a finite number, a boolean or kvdb.json.null";
+const OTHER_TYPE: &str = "the range of `index:list` includes values of another type than its bound: pass `start = false` to exclude \
+    records without the field, and convert a parameter with `tonumber`";
+const EMPTY_FILTER: &str = "an empty list or object from the request matches all records: check its type, or pass the value as `{value}`";
 /// The fuel of a query, besides that of its results. It makes a loop of queries reach the clock check in time.
 const QUERY_FUEL: usize = 200;
 
@@ -27,10 +33,20 @@ struct Call<'c> {
     host: &'c Host,
     lua: &'c Lua,
     array_mt: &'c Table,
+    cursor: &'c Continuation,
     method: &'static str,
     reader: Reader,
     /// The arguments that are not read yet.
     args: MultiValue,
+}
+
+/// The arguments of a query.
+struct Arguments {
+    query: Query<'static>,
+    paging: Paging,
+    has_limit: bool,
+    /// True if records are wanted, and not only keys.
+    has_values: bool,
 }
 
 type Method = fn(&mut Call<'_>) -> mlua::Result<MultiValue>;
@@ -42,7 +58,7 @@ pub(super) fn register(
     kvdb: &Table,
     array_mt: &Table,
 ) -> mlua::Result<()> {
-    let methods = lua.create_table()?;
+    let (methods, cursor) = (lua.create_table()?, Continuation::new(lua, host, "cursor")?);
     let all: [(_, _, Method); 4] = [
         ("list", "index:list", list),
         ("get", "index:get", get),
@@ -50,10 +66,10 @@ pub(super) fn register(
         ("rank", "index:rank", rank),
     ];
     for (name, method, run) in all {
-        let array_mt = array_mt.clone();
+        let (array_mt, cursor) = (array_mt.clone(), cursor.clone());
         let call = move |host: &Host, lua: &Lua, mut args: MultiValue| {
             let reader = open(host, lua, method, args.pop_front())?;
-            run(&mut Call { host, lua, array_mt: &array_mt, method, reader, args })
+            run(&mut Call { host, lua, array_mt: &array_mt, cursor: &cursor, method, reader, args })
         };
         methods.raw_set(name, function(lua, host, call)?)?;
     }
@@ -134,9 +150,12 @@ fn open(host: &Host, lua: &Lua, method: &str, index: Option<Value>) -> mlua::Res
 }
 
 fn list(call: &mut Call<'_>) -> mlua::Result<MultiValue> {
-    let (query, paging, has_values) =
-        call.query(&["start", "stop", "reverse", "limit", "cursor", "skip", "values"])?;
+    let Arguments { query, paging, has_limit, has_values } =
+        call.query(&["start", "stop", "reverse", "limit", "cursor", "skip", "values", "partial"])?;
     let page = call.read(|reader, txn| reader.list(txn, &query, &paging))?;
+    if page.has_other_type {
+        call.host.doubt(call.lua, OTHER_TYPE)?;
+    }
     let (lua, budget) = (call.lua, &call.host.budget);
     page.keys.iter().try_for_each(|key| budget.charge_bytes(key.len()))?;
     let push_keys = |stack: &mut Stack<'_>| {
@@ -148,7 +167,7 @@ fn list(call: &mut Call<'_>) -> mlua::Result<MultiValue> {
         Ok(list)
     };
     // In the metatable, so that the page stays an array.
-    let ((), metatable) = with_stack(lua, call.array_mt, |stack| {
+    let ((), metatable): ((), Table) = with_stack(lua, call.array_mt, |stack| {
         let metatable = stack.push_table(0);
         stack.push_text("__index");
         let fields = stack.push_table(0);
@@ -156,13 +175,19 @@ fn list(call: &mut Call<'_>) -> mlua::Result<MultiValue> {
         let keys = push_keys(stack)?;
         stack.set_metatable(keys, FIRST);
         stack.pop_field(fields);
-        page.cursor().into_iter().for_each(|cursor| stack.set_text(fields, "cursor", cursor));
+        page.cursor()
+            .filter(|_| has_limit)
+            .into_iter()
+            .for_each(|cursor| stack.set_text(fields, "cursor", cursor));
         stack.pop_field(metatable);
         stack.push_text(PAGE_MARK);
         stack.push(&Value::Boolean(true))?;
         stack.pop_field(metatable);
         Ok(())
     })?;
+    if !has_limit && let Some(cursor) = page.cursor() {
+        call.cursor.watch(call.host, lua, &metatable.raw_get("__index")?, cursor.into())?;
+    }
     let items: Table =
         if has_values { lua.create_table()? } else { with_stack(lua, (), push_keys)?.1 };
     for key in page.keys.iter().filter(|_| has_values) {
@@ -175,7 +200,7 @@ fn list(call: &mut Call<'_>) -> mlua::Result<MultiValue> {
 fn get(call: &mut Call<'_>) -> mlua::Result<MultiValue> {
     let none = MultiValue::from_vec(vec![Value::Nil]);
     // Like a missing form field, nil matches nothing.
-    if call.args.front().is_some_and(Value::is_nil) {
+    if call.lacks_value()? {
         return Ok(none);
     }
     let values = call.values()?;
@@ -192,7 +217,7 @@ fn get(call: &mut Call<'_>) -> mlua::Result<MultiValue> {
 }
 
 fn count(call: &mut Call<'_>) -> mlua::Result<MultiValue> {
-    let (query, ..) = call.query(&["start", "stop", "reverse"])?;
+    let query = call.query(&["start", "stop", "reverse", "partial"])?.query;
     let count = call.read(|reader, txn| reader.count(txn, &query))?;
     Ok(MultiValue::from_vec(vec![Value::Number(count as f64)]))
 }
@@ -200,7 +225,7 @@ fn count(call: &mut Call<'_>) -> mlua::Result<MultiValue> {
 fn rank(call: &mut Call<'_>) -> mlua::Result<MultiValue> {
     let key =
         arguments::string(call.lua, call.method, 1, &call.args.pop_front().unwrap_or(Value::Nil))?;
-    let (query, ..) = call.query(&["start", "stop", "reverse"])?;
+    let query = call.query(&["start", "stop", "reverse"])?.query;
     let rank = Key::parse(key)
         .ok()
         .map(|key| call.read(|reader, txn| reader.rank(txn, &key, &query)))
@@ -230,6 +255,29 @@ impl Call<'_> {
             .map_err(|why| raise(self.lua, &why))
     }
 
+    /// Returns true if the values are nil, or a list with nil for a field.
+    fn lacks_value(&self) -> mlua::Result<bool> {
+        let Some(Value::Table(list)) = self.args.front() else {
+            return Ok(self.args.front().is_some_and(Value::is_nil));
+        };
+        let (fields, mut present) = (self.read(|reader, _| reader.fields())?, 0);
+        for position in 1..=fields {
+            present += usize::from(!list.raw_get::<Value>(position)?.is_nil());
+        }
+        Ok(present < fields && list.pairs::<Value, Value>().take(fields).count() == present)
+    }
+
+    /// Reports an empty table that the script has not written itself. That is the client's mistake.
+    fn check_empty(&self, table: &Table) -> mlua::Result<()> {
+        if !has_metatable(self.lua, table, self.array_mt)?
+            && !json_origins::is_decoded(self.host, table)?
+        {
+            return Ok(());
+        }
+        self.host.session()?.doubts.rejection = Some(Error::invalid(EMPTY_FILTER));
+        self.host.doubt(self.lua, EMPTY_FILTER)
+    }
+
     /// Reads the values of the leading fields: none, one, or a list.
     fn values(&mut self) -> mlua::Result<Vec<Scalar<'static>>> {
         let wrong = |why: &str| raise(self.lua, &format!("`kvdb.{}`: {why}", self.method));
@@ -249,6 +297,9 @@ impl Call<'_> {
                         "the values must be a list without nil, in the order of the fields; options come after it",
                     ));
                 }
+                if values.is_empty() {
+                    self.check_empty(&table)?;
+                }
                 values
             }
             Some(value) => vec![value],
@@ -256,20 +307,18 @@ impl Call<'_> {
         let bytes: usize =
             values.iter().filter_map(Value::as_string).map(|text| text.as_bytes().len()).sum();
         self.host.budget.charge_bytes(bytes)?;
+        values.iter().try_for_each(|value| self.host.check_exact(self.lua, value))?;
         values
             .iter()
             .map(|value| scalar(value).ok_or_else(|| wrong(&format!("a value is {SCALAR}"))))
             .collect()
     }
 
-    /// Reads the values and the options. The last result is true if records are wanted.
-    fn query(
-        &mut self,
-        names: &'static [&'static str],
-    ) -> mlua::Result<(Query<'static>, Paging, bool)> {
+    /// Reads the values and the options.
+    fn query(&mut self, names: &'static [&'static str]) -> mlua::Result<Arguments> {
         let mut query = Query { values: self.values()?, ..Query::default() };
-        let (mut paging, mut has_values) =
-            (Paging { limit: INDEX_LIMIT_DEFAULT, ..Paging::default() }, true);
+        let (mut paging, mut has_limit, mut has_values) =
+            (Paging { limit: INDEX_LIMIT_DEFAULT, ..Paging::default() }, false, true);
         let options = self.args.pop_front().unwrap_or(Value::Nil);
         let whole = |value: &Value| {
             arguments::whole(value)
@@ -283,20 +332,22 @@ impl Call<'_> {
                 match (name, value) {
                     ("reverse", Value::Boolean(reverse)) => query.reverse = *reverse,
                     ("values", Value::Boolean(wanted)) => has_values = *wanted,
-                    ("reverse" | "values", _) => return Err("true or false"),
+                    ("partial", Value::Boolean(partial)) => query.partial = *partial,
+                    ("reverse" | "values" | "partial", _) => return Err("true or false"),
                     ("start", value) => query.start = Some(scalar(value).ok_or(SCALAR)?),
                     ("stop", value) => query.end = Some(scalar(value).ok_or(SCALAR)?),
                     ("cursor", Value::String(cursor)) => paging.cursor = value::bytes(cursor),
                     ("cursor", _) => return Err("the cursor of the previous page"),
                     ("skip", value) => paging.skip = whole(value)?,
                     (_, value) => {
+                        has_limit = true;
                         paging.limit = usize::try_from(whole(value)?).unwrap_or(usize::MAX)
                     }
                 }
                 Ok(())
             },
         )?;
-        Ok((query, paging, has_values))
+        Ok(Arguments { query, paging, has_limit, has_values })
     }
 }
 

@@ -136,7 +136,7 @@ impl Call<'_> {
         }
         self.host.budget.charge(if spec.cron.is_some() { CRON_STEPS } else { 0 })?;
         if let Some(Err(doubt)) = spec.cron.as_deref().map(jobs::check_steps) {
-            self.host.warn(self.lua, &doubt.to_string())?;
+            self.host.doubt(self.lua, &doubt.to_string())?;
         }
         let id = self.host.or_raise(
             self.lua,

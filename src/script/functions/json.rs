@@ -1,7 +1,8 @@
 //! `kvdb.json`: converts values to JSON and back, without loss.
 //!
 //! - An integer that fits in an int64 comes back as the same integer. Beyond 2^53 it is an
-//!   [`Int64`](crate::script::numbers::Int64). Larger numbers and fractions are floats.
+//!   [`Int64`](crate::script::numbers::Int64). Larger numbers and fractions are floats, but keep
+//!   their [original text](super::json_origins) while the script leaves them alone.
 //! - JSON's `null` is the value `kvdb.json.null`, because a Lua table cannot hold nil.
 //! - A decoded array has the metatable `kvdb.json.array_mt`, so that an empty array stays an array.
 //!   `kvdb.json.empty_array` is an empty array. Any other table is an array if its keys are 1 to n, else an
@@ -18,14 +19,15 @@ use mlua::{Lua, MultiValue, Table, Value};
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 
 use super::headers;
+use super::json_origins::{self, NumberTexts};
 use crate::kv::limits::JSON_DEPTH_MAX as DEPTH_MAX;
-use crate::kv::number::float_text;
+use crate::kv::number::{EXACT_MAX, float_text};
 use crate::script::arguments::{lua_string, value_or_message, wrong_type};
 use crate::script::binding::function;
 use crate::script::budget::OrMessage;
 use crate::script::compile::BYTE_ORDER_MARK;
 use crate::script::host::Host;
-use crate::script::numbers::{integer, whole};
+use crate::script::numbers::{ROUNDED, integer, may_be_rounded, whole};
 use crate::script::raw::{Cursor, FIRST, SECOND, Slot, Stack, with_stack};
 use crate::script::value::type_name;
 
@@ -74,22 +76,26 @@ pub(super) fn to_text(
     array_mt: &Table,
     value: &Value,
 ) -> mlua::Result<OrMessage<Vec<u8>>> {
-    let (text, ()) = with_stack(lua, (array_mt, value), |stack| {
-        let mut encoder = Encoder { host, out: Vec::with_capacity(TEXT_BYTES) };
-        match encoder.value(stack, SECOND, 0) {
-            Ok(()) => Ok(Ok(encoder.out)),
+    let origins = host.session()?.json_origins.clone();
+    let mut encoder =
+        Encoder { host, origins, out: Vec::with_capacity(TEXT_BYTES), has_rounded: false };
+    let (done, ()) =
+        with_stack(lua, (array_mt, value), |stack| match encoder.value(stack, SECOND, 0) {
+            Ok(()) => Ok(Ok(())),
             Err(Failed::Data(message)) => Ok(Err(message)),
             Err(Failed::Stop(error)) => Err(error),
-        }
-    })?;
-    Ok(text)
+        })?;
+    if encoder.has_rounded {
+        host.doubt(lua, ROUNDED)?;
+    }
+    Ok(done.map(|()| encoder.out))
 }
 
 fn decode(host: &Host, lua: &Lua, array_mt: &Table, text: &Value) -> mlua::Result<MultiValue> {
     let Value::String(text) = text else {
         return Err(wrong_type(lua, "json.decode", 1, "string", text));
     };
-    value_or_message(lua, from_text(host, lua, array_mt, &text.as_bytes())?)
+    value_or_message(lua, parse(host, lua, array_mt, &text.as_bytes(), true)?)
 }
 
 /// Decodes a text.
@@ -99,9 +105,28 @@ pub(super) fn from_text(
     array_mt: &Table,
     text: &[u8],
 ) -> mlua::Result<OrMessage<Value>> {
+    parse(host, lua, array_mt, text, false)
+}
+
+fn parse(
+    host: &Host,
+    lua: &Lua,
+    array_mt: &Table,
+    text: &[u8],
+    may_be_request: bool,
+) -> mlua::Result<OrMessage<Value>> {
     let text = text.strip_prefix(BYTE_ORDER_MARK.as_bytes()).unwrap_or(text);
     let (decoded, value) = with_stack(lua, array_mt, |stack| {
-        let mut decoder = Decoder { host, lua, stack, stopped: None, depth: 0 };
+        let mut decoder = Decoder {
+            host,
+            lua,
+            stack,
+            stopped: None,
+            depth: 0,
+            may_be_request,
+            numbers: NumberTexts::new(text),
+            original: None,
+        };
         let mut deserializer = serde_json::Deserializer::from_slice(text);
         let decoded = decoder.deserialize(&mut deserializer).and_then(|()| deserializer.end());
         decoder.stopped.map_or(Ok(decoded), Err)
@@ -117,9 +142,38 @@ struct Decoder<'a, 'l> {
     /// The Lua error that stopped the decoder, if the text was not the reason.
     stopped: Option<mlua::Error>,
     depth: usize,
+    may_be_request: bool,
+    numbers: NumberTexts<'a>,
+    /// The original text of the number that was just pushed, if it needs one.
+    original: Option<Vec<u8>>,
 }
 
 impl Decoder<'_, '_> {
+    /// Adds that text to those of the number's table.
+    fn keep_original<E: serde::de::Error>(
+        &mut self,
+        texts: &mut Option<Table>,
+        key: impl FnOnce(&mut Stack<'_>) -> mlua::Result<Value>,
+    ) -> Result<(), E> {
+        let Some(text) = self.original.take() else { return Ok(()) };
+        let table = texts.take().map_or_else(|| self.lua.create_table(), Ok);
+        let kept = table.and_then(|table| {
+            texts.insert(table).raw_set(key(self.stack)?, self.lua.create_string(text)?)
+        });
+        self.carry(kept)
+    }
+
+    /// Ends an array or object.
+    fn close<E: serde::de::Error>(&mut self, table: Slot, texts: Option<Table>) -> Result<(), E> {
+        self.depth -= 1;
+        let Some(texts) = texts else { return Ok(()) };
+        let noted = self
+            .stack
+            .value(table)
+            .and_then(|table| json_origins::note_texts(self.host, self.lua, &table, &texts));
+        self.carry(noted)
+    }
+
     /// Pushes the table for an array or object.
     fn open<E: serde::de::Error>(&mut self) -> Result<Slot, E> {
         if self.depth >= DEPTH_MAX {
@@ -168,6 +222,11 @@ impl<'de> Visitor<'de> for &mut Decoder<'_, '_> {
     }
 
     fn visit_i64<E: serde::de::Error>(self, value: i64) -> Result<(), E> {
+        // The one integer that is exact as a float, but looks rounded.
+        if value.unsigned_abs() == EXACT_MAX {
+            return self.visit_f64(value as f64);
+        }
+        self.numbers.skip();
         let value = self.carry(integer(self.lua, value))?;
         self.push(&value)
     }
@@ -181,6 +240,7 @@ impl<'de> Visitor<'de> for &mut Decoder<'_, '_> {
     }
 
     fn visit_f64<E: serde::de::Error>(self, value: f64) -> Result<(), E> {
+        self.original = self.numbers.original(value);
         self.push(&Value::Number(value))
     }
 
@@ -191,23 +251,32 @@ impl<'de> Visitor<'de> for &mut Decoder<'_, '_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
-        let table = self.open()?;
+        let (table, mut texts) = (self.open()?, None);
         while items.next_element_seed(&mut *self)?.is_some() {
             self.stack.pop_item(table);
+            self.keep_original(&mut texts, |stack| Ok(Value::Integer(stack.len(table).into())))?;
         }
         self.stack.set_metatable(table, ARRAY_MT);
-        self.depth -= 1;
-        Ok(())
+        self.close(table, texts)
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<(), A::Error> {
-        let table = self.open()?;
+        let (table, mut texts, mut is_empty) = (self.open()?, None, true);
         while fields.next_key_seed(&mut *self)?.is_some() {
+            let key = self.stack.top();
             fields.next_value_seed(&mut *self)?;
+            self.keep_original(&mut texts, |stack| stack.value(key))?;
             self.stack.pop_field(table);
+            is_empty = false;
         }
-        self.depth -= 1;
-        Ok(())
+        if is_empty && self.may_be_request {
+            let noted = self
+                .stack
+                .value(table)
+                .and_then(|table| json_origins::note_empty(self.host, self.lua, &table));
+            self.carry(noted)?;
+        }
+        self.close(table, texts)
     }
 }
 
@@ -227,7 +296,9 @@ impl From<mlua::Error> for Failed {
 
 struct Encoder<'a> {
     host: &'a Host,
+    origins: Option<Table>,
     out: Vec<u8>,
+    has_rounded: bool,
 }
 
 impl Encoder<'_> {
@@ -243,7 +314,23 @@ impl Encoder<'_> {
         }
     }
 
+    /// The original texts of a table's numbers.
+    fn texts(&self, stack: &mut Stack<'_>, table: Slot) -> mlua::Result<Option<Table>> {
+        self.origins
+            .as_ref()
+            .map_or(Ok(None), |origins| json_origins::texts(origins, &stack.value(table)?))
+    }
+
+    /// Writes the original text of a field, and returns true if there is one.
+    fn original(&mut self, texts: &Table, key: &Value, value: &Value) -> mlua::Result<bool> {
+        let Some(text) = json_origins::text_of(texts, key, value)? else { return Ok(false) };
+        self.host.budget.charge_bytes(text.as_bytes().len())?;
+        self.out.extend_from_slice(&text.as_bytes());
+        Ok(true)
+    }
+
     fn scalar(&mut self, value: &Value) -> Result<(), Failed> {
+        self.has_rounded |= may_be_rounded(value);
         match value {
             Value::Nil => self.raw("null"),
             value if value.is_null() => self.raw("null"),
@@ -302,13 +389,22 @@ impl Encoder<'_> {
     }
 
     fn array(&mut self, stack: &mut Stack<'_>, table: Slot, depth: usize) -> Result<(), Failed> {
+        let texts = self.texts(stack, table)?;
         self.raw("[");
         for index in 1..=stack.len(table) {
             if index > 1 {
                 self.raw(",");
             }
             let item = stack.push_item(table, index);
-            self.value(stack, item, depth + 1)?;
+            match &texts {
+                Some(texts)
+                    if self.original(
+                        texts,
+                        &Value::Integer(index.into()),
+                        &stack.value(item)?,
+                    )? => {}
+                _ => self.value(stack, item, depth + 1)?,
+            }
             stack.remove_from(item);
         }
         self.raw("]");
@@ -317,6 +413,7 @@ impl Encoder<'_> {
 
     fn object(&mut self, stack: &mut Stack<'_>, table: Slot, depth: usize) -> Result<(), Failed> {
         let (mut cursor, mut is_first) = (Cursor::default(), true);
+        let texts = self.texts(stack, table)?;
         self.raw("{");
         while let Some((key, value)) = stack.push_next(table, &mut cursor) {
             if !std::mem::take(&mut is_first) {
@@ -324,7 +421,11 @@ impl Encoder<'_> {
             }
             self.key(stack, key)?;
             self.raw(":");
-            self.value(stack, value, depth + 1)?;
+            match &texts {
+                Some(texts)
+                    if self.original(texts, &stack.value(key)?, &stack.value(value)?)? => {}
+                _ => self.value(stack, value, depth + 1)?,
+            }
             stack.remove_from(key);
         }
         self.raw("}");

@@ -3,18 +3,17 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use mlua::{Lua, Table, Value};
+use mlua::{FromLuaMulti, Function, IntoLuaMulti, Lua, Table, Value};
 
+use super::key_options::KeyOptions;
 use crate::error::{Error, Result};
-use crate::kv::record::is_media_type;
-use crate::kv::{Condition, Key, Lifetime, Number, Permission, Record, Transaction};
-use crate::script::arguments::{self, Options, lua_string, wrong_type};
+use crate::kv::{Key, Lifetime, Number, Permission, Record, Transaction};
+use crate::script::arguments::{Options, lua_string, wrong_type};
 use crate::script::binding::function;
 use crate::script::budget::OrMessage;
 use crate::script::host::Host;
 use crate::script::numbers;
 use crate::script::raw::{Argument, Results, Stack, results};
-use crate::script::stack::raise;
 use crate::script::value;
 
 /// Makes the metatable of the `info` tables that `kvdb.get` returns as its second result.
@@ -36,25 +35,37 @@ pub(super) fn register(
     kvdb: &Table,
     info_mt: &Table,
 ) -> mlua::Result<()> {
-    let for_get = info_mt.clone();
-    let get = move |host: &Host, lua: &Lua, key| get(host, lua, &for_get, key);
-    kvdb.raw_set("get", function(lua, host, get)?)?;
-    let for_set = info_mt.clone();
-    let set = move |host: &Host, lua: &Lua, args| set(host, lua, &for_set, args);
-    kvdb.raw_set("set", function(lua, host, set)?)?;
-    kvdb.raw_set("incr", function(lua, host, incr)?)?;
-    kvdb.raw_set("delete", function(lua, host, delete)?)
+    kvdb.raw_set("get", with_info(lua, host, info_mt, get)?)?;
+    kvdb.raw_set("set", with_info(lua, host, info_mt, set)?)?;
+    kvdb.raw_set("incr", with_info(lua, host, info_mt, incr)?)?;
+    kvdb.raw_set("delete", with_info(lua, host, info_mt, delete)?)
+}
+
+fn with_info<A: FromLuaMulti, R: IntoLuaMulti>(
+    lua: &Lua,
+    host: &Rc<Host>,
+    info_mt: &Table,
+    body: impl Fn(&Host, &Lua, &Table, A) -> mlua::Result<R> + 'static,
+) -> mlua::Result<Function> {
+    let info_mt = info_mt.clone();
+    function(lua, host, move |host, lua, args| body(host, lua, &info_mt, args))
 }
 
 /// Returns value and `info`, only nil if there is no key, or nil, nil and a message. There are no more
 /// results than that, so that `kvdb.say(kvdb.get(key))` prints a single `nil`.
-fn get(host: &Host, lua: &Lua, info_mt: &Table, key: Argument) -> mlua::Result<Results> {
+fn get(
+    host: &Host,
+    lua: &Lua,
+    info_mt: &Table,
+    (key, options): (Argument, Value),
+) -> mlua::Result<Results> {
+    KeyOptions::of_surplus(host, &Options { lua, function: "get", names: &[] }, info_mt, &options)?;
     let key = match host.key(lua, "get", key, Permission::Read)? {
         Ok(key) => key,
         Err(error) => return get_error(lua, &error),
     };
     let found = host.session()?.txn.get(&key);
-    match host.or_message(found)? {
+    match host.read_or_message(lua, "get", found)? {
         Ok(None) => {
             host.budget.charge(1)?;
             results(lua, 0, |stack| stack.push(&Value::Nil))
@@ -104,28 +115,17 @@ fn push_info(
     Ok(())
 }
 
-/// The options of `kvdb.set`, its third argument.
-#[derive(Default)]
-pub(super) struct SetOptions {
-    condition: Condition,
-    /// Time to live in seconds.
-    ttl: Option<i64>,
-    /// The key keeps the time at which it expires.
-    keep_ttl: bool,
-    pub(super) content_type: Option<String>,
-}
-
 fn set(
     host: &Host,
     lua: &Lua,
     info_mt: &Table,
     (key, value, options): (Argument, Argument, Value),
 ) -> mlua::Result<Value> {
-    let options = set_options(lua, "set", info_mt, &options)?;
+    let options = KeyOptions::of_set(lua, "set", info_mt, &options)?;
     let bytes = match value {
         Argument::Text(bytes) => bytes,
         Argument::Other(value) => match value::stored(&value) {
-            Some(bytes) => bytes,
+            Some(bytes) => host.check_exact(lua, &value).map(|()| bytes)?,
             None if value.is_number() => {
                 let error = Err(Error::invalid("the value is not a finite number"));
                 return message_or_nil(lua, host.write_or_message(lua, "set", error)?);
@@ -147,7 +147,7 @@ pub(super) fn put(
     txn: &mut Transaction,
     key: &Key,
     value: Bytes,
-    options: SetOptions,
+    options: KeyOptions,
     bytes_max: usize,
 ) -> Result<()> {
     if value.len() > bytes_max {
@@ -155,8 +155,8 @@ pub(super) fn put(
             Error::TooLarge { limit: "a value", max: bytes_max as u64 }.to_string(),
         ));
     }
-    let mut lifetime = options.ttl.map_or(Ok(Lifetime::Default), lifetime)?;
-    options.condition.check(txn, key)?;
+    let mut lifetime = options.lifetime()?;
+    options.condition().check(txn, key)?;
     if options.keep_ttl
         && let Some(old) = txn.get(key)?
     {
@@ -165,59 +165,16 @@ pub(super) fn put(
     txn.set(key, value, options.content_type, lifetime)
 }
 
-fn lifetime(ttl: i64) -> Result<Lifetime> {
-    match u64::try_from(ttl) {
-        Ok(seconds) => Lifetime::of_seconds(seconds),
-        Err(_) => Err(Error::invalid("a ttl is not negative: 0 is for ever")),
-    }
-}
-
-pub(super) fn set_options(
+fn incr(
+    host: &Host,
     lua: &Lua,
-    function: &'static str,
     info_mt: &Table,
-    options: &Value,
-) -> mlua::Result<SetOptions> {
-    if options.is_nil() || value::is_info(lua, options, info_mt)? {
-        return Ok(SetOptions::default());
-    }
-    let mut content_type = None;
-    let (mut absent, mut if_version, mut ttl, mut keep_ttl) = (false, None, None, false);
-    let names = &["ttl", "keep_ttl", "if_absent", "if_version", "type"];
-    Options { lua, function, names }.for_each(3, options, |name, value| {
-        match (name, value) {
-            ("keep_ttl", Value::Boolean(wanted)) => keep_ttl = *wanted,
-            ("if_absent", Value::Boolean(wanted)) => absent = *wanted,
-            ("keep_ttl" | "if_absent", _) => return Err("true or false"),
-            ("type", value) => {
-                let text = arguments::string_or_none(value).filter(|text| is_media_type(text));
-                content_type = Some(text.ok_or("a media type")?);
-            }
-            ("ttl", value) => {
-                ttl = Some(arguments::whole(value).ok_or("a whole number of seconds")?);
-            }
-            (_, version) => {
-                let version = arguments::whole(version).and_then(|v| u64::try_from(v).ok());
-                if_version = Some(version.ok_or("the version of a key")?);
-            }
-        }
-        Ok(())
-    })?;
-    let condition = match (absent, if_version) {
-        (true, Some(_)) => {
-            return Err(raise(lua, "`if_absent` and `if_version` exclude each other"));
-        }
-        (true, None) => Condition::Absent,
-        (false, Some(version)) => Condition::Version(version),
-        (false, None) => Condition::Any,
-    };
-    if keep_ttl && ttl.is_some() {
-        return Err(raise(lua, "`ttl` and `keep_ttl` exclude each other"));
-    }
-    Ok(SetOptions { condition, ttl, keep_ttl, content_type })
-}
-
-fn incr(host: &Host, lua: &Lua, (key, by): (Argument, Value)) -> mlua::Result<(Value, Value)> {
+    (key, by, options): (Argument, Value, Value),
+) -> mlua::Result<(Value, Value)> {
+    let names = &["ttl", "initial_ttl", "if_absent", "if_version"];
+    let options =
+        KeyOptions::of_surplus(host, &Options { lua, function: "incr", names }, info_mt, &options)?;
+    host.check_exact(lua, &by)?;
     let by = match &by {
         Value::Nil => Ok(Number::Int(1)),
         Value::String(text) => Number::parse(&text.as_bytes()),
@@ -230,10 +187,12 @@ fn incr(host: &Host, lua: &Lua, (key, by): (Argument, Value)) -> mlua::Result<(V
     let sum = match host.key(lua, "incr", key, Permission::Write)? {
         Ok(key) => {
             host.budget.charge(1)?;
-            // With the default lifetime, a key keeps the time at which it expires.
-            let sum = match by {
-                Ok(by) => host.session()?.txn.increment(&key, by, Lifetime::Default),
-                Err(error) => Err(error),
+            let sum = {
+                let txn = &mut host.session()?.txn;
+                options
+                    .condition()
+                    .check(txn, &key)
+                    .and_then(|()| txn.increment(&key, by?, options.lifetime()?))
             };
             host.write_or_message(lua, "incr", sum)?
         }
@@ -245,13 +204,27 @@ fn incr(host: &Host, lua: &Lua, (key, by): (Argument, Value)) -> mlua::Result<(V
     }
 }
 
-fn delete(host: &Host, lua: &Lua, key: Argument) -> mlua::Result<Value> {
+fn delete(
+    host: &Host,
+    lua: &Lua,
+    info_mt: &Table,
+    (key, options): (Argument, Value),
+) -> mlua::Result<Value> {
+    let options = KeyOptions::of_surplus(
+        host,
+        &Options { lua, function: "delete", names: &["if_version"] },
+        info_mt,
+        &options,
+    )?;
     let key = match host.key(lua, "delete", key, Permission::Delete)? {
         Ok(key) => key,
         Err(error) => return lua_string(lua, error),
     };
     host.budget.charge(1)?;
-    let done = host.session()?.txn.delete(&key).map(drop);
+    let done = {
+        let txn = &mut host.session()?.txn;
+        options.condition().check(txn, &key).and_then(|()| txn.delete(&key).map(drop))
+    };
     message_or_nil(lua, host.write_or_message(lua, "delete", done)?)
 }
 

@@ -304,6 +304,20 @@ function string.split(text, separator)
 	return raw_split(text, separator)
 end
 
+-- A format is read without a check of the limits. The memory limit bounds the strings that it makes.
+for _, name in { "pack", "packsize", "unpack" } do
+	local raw = string[name]
+	string[name] = function(format, ...)
+		if type(format) == "string" and #format > 1024 then
+			if #format > SMALL then
+				error("the format of `string." .. name .. "` is limited to " .. SMALL .. " bytes", 2)
+			end
+			charge(#format * 16)
+		end
+		return raw(format, ...)
+	end
+end
+
 -- Returns an argument as a number, if a 32-bit integer holds it exactly.
 local function whole(value, position, name)
 	local number = raw_tonumber(value)

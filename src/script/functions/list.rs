@@ -3,8 +3,9 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use mlua::{Function, Lua, MultiValue, Table, Value};
+use mlua::{Lua, MultiValue, Table, Value};
 
+use super::continuation::Continuation;
 use crate::error::Result;
 use crate::kv::limits::LIST_LIMIT_DEFAULT;
 use crate::kv::{ListRange, Permission, Record};
@@ -12,12 +13,7 @@ use crate::script::arguments::{self, Options, lua_string, value_or_message};
 use crate::script::binding::function;
 use crate::script::host::{Host, Session};
 use crate::script::raw::{FIRST, with_stack};
-use crate::script::{stack, value};
-
-/// Begins the log line about a list that was cut although its script set no limit, and never looked at `more`.
-pub const LIST_WARNING: &str = "warning: `kvdb.list` stopped at its default limit of 10000 keys";
-/// Maximum number of such warnings of a call.
-const WARNINGS_MAX: usize = 4;
+use crate::script::value;
 
 /// Number of keys in the first batch. The size of the values decides about the following ones.
 const BATCH_KEYS: usize = 32;
@@ -36,26 +32,15 @@ struct Listing {
 
 /// Adds the function to `kvdb`.
 pub(super) fn register(lua: &Lua, host: &Rc<Host>, kvdb: &Table) -> mlua::Result<()> {
-    let watched = function(lua, host, |host, _, (fields, name): (Table, Value)| {
-        if name.as_string().is_none_or(|name| name != "more") {
-            return Ok(Value::Nil);
-        }
-        let last: Value = fields.raw_get(true)?;
-        let key = last.as_string().map(value::bytes);
-        host.session()?.cut_lists.retain(|(other, _)| Some(other) != key.as_ref());
-        Ok(last)
-    })?;
-    kvdb.raw_set(
-        "list",
-        function(lua, host, move |host, lua, args| list(host, lua, &watched, args))?,
-    )
+    let more = Continuation::new(lua, host, "more")?;
+    kvdb.raw_set("list", function(lua, host, move |host, lua, args| list(host, lua, &more, args))?)
 }
 
-/// `kvdb.list(prefix, options)`. `watched` reads `more`, and withdraws the warning about that list.
+/// `kvdb.list(prefix, options)`.
 fn list(
     host: &Host,
     lua: &Lua,
-    watched: &Function,
+    more: &Continuation,
     (prefix, options): (Value, Value),
 ) -> mlua::Result<MultiValue> {
     let prefix = match &prefix {
@@ -64,38 +49,22 @@ fn list(
     };
     let mut listing = list_options(lua, prefix.clone(), &options)?;
     let allowed = list_prefix(&*host.session()?, prefix, listing.values);
-    match host.or_message(allowed)? {
+    match host.read_or_message(lua, "list", allowed)? {
         Ok(prefix) => listing.range.prefix = prefix,
         Err(error) => return value_or_message(lua, Err(error)),
     }
     let (found, has_limit) = (lua.create_table()?, listing.limit.is_some());
     if let Some(last) = collect(host, lua, listing, &found)? {
-        found.set_metatable(Some(more(lua, &last, (!has_limit).then_some(watched))?))?;
-        let cut_lists = &mut host.session()?.cut_lists;
-        if !has_limit && cut_lists.len() < WARNINGS_MAX {
-            cut_lists.push((last, stack::script_line(lua).unwrap_or_default()));
+        // `more` is the last key. It is no field of the list itself, which stays an array, nor a further result, which
+        // would be an argument too many in `unpack(kvdb.list(…))`.
+        let fields = lua.create_table()?;
+        match has_limit {
+            true => fields.raw_set("more", lua_string(lua, last)?)?,
+            false => more.watch(host, lua, &fields, last)?,
         }
+        found.set_metatable(Some(lua.create_table_from([("__index", fields)])?))?;
     }
     value_or_message(lua, Ok(Value::Table(found)))
-}
-
-/// Makes the metatable of a list that is not complete: its field `more` is the last key, from which the next
-/// list can go on. It is no field of the list itself, which stays an array, nor a further result, which would
-/// be an argument too many in `unpack(kvdb.list(…))`.
-fn more(lua: &Lua, last: &[u8], watched: Option<&Function>) -> mlua::Result<Table> {
-    let fields = lua.create_table()?;
-    match watched {
-        Some(read) => {
-            fields.raw_set(true, lua_string(lua, last)?)?;
-            let inner = lua.create_table()?;
-            inner.raw_set("__index", read)?;
-            fields.set_metatable(Some(inner))?;
-        }
-        None => fields.raw_set("more", lua_string(lua, last)?)?,
-    }
-    let metatable = lua.create_table()?;
-    metatable.raw_set("__index", fields)?;
-    Ok(metatable)
 }
 
 /// Checks the permissions, and narrows the prefix to the keys that the script may list.

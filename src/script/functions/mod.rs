@@ -5,11 +5,13 @@
 //!
 //! There are three kinds of failure:
 //! - A wrong argument, such as a table for a key, is a Lua error.
-//! - If the data or the permissions refuse an operation, the function returns a message. The script goes on.
+//! - If the data or the permissions refuse an operation, the function returns a message. The script goes on,
+//!   unless it has called `kvdb.strict()`.
 //! - A limit, or damaged data, ends the call.
 
 mod answer;
 mod app;
+mod continuation;
 mod cookies;
 mod encoding;
 mod fetch;
@@ -18,6 +20,8 @@ mod headers;
 mod index;
 mod jobs;
 mod json;
+mod json_origins;
+mod key_options;
 mod key_parts;
 mod keys;
 mod library;
@@ -39,7 +43,6 @@ use std::rc::Rc;
 use mlua::{Lua, Table, Value};
 
 pub(super) use self::library::replace_library;
-pub use self::list::LIST_WARNING;
 pub(super) use self::require::{relative_name, require};
 use super::arguments::string_or_none;
 use super::binding::{freeze, function};
@@ -56,6 +59,10 @@ pub(super) fn kvdb(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     keys::register(lua, host, &kvdb, &info_mt)?;
     list::register(lua, host, &kvdb)?;
     kvdb.raw_set("now", function(lua, host, |host, _, ()| host.now())?)?;
+    let strict = |host: &Host, _: &Lua, ()| {
+        host.session().map(|mut session| session.doubts.is_strict = true)
+    };
+    kvdb.raw_set("strict", function(lua, host, strict)?)?;
     tokens::register(lua, host, &kvdb)?;
     numbers::register(lua, host, &kvdb)?;
     let array_mt = lua.create_table()?;

@@ -4,9 +4,10 @@ use std::rc::Rc;
 
 use mlua::{Function, Lua, Table, Value};
 
+use super::key_options::KeyOptions;
 use super::{json, keys};
 use crate::kv::Permission;
-use crate::script::arguments::{self, wrong_type};
+use crate::script::arguments::{self, Options, wrong_type};
 use crate::script::binding::function;
 use crate::script::fallible;
 use crate::script::host::Host;
@@ -20,8 +21,17 @@ pub(super) fn register(
     array_mt: &Table,
     info_mt: &Table,
 ) -> mlua::Result<()> {
-    let mark = array_mt.clone();
-    json.raw_set("get", function(lua, host, move |host, lua, key| get(host, lua, &mark, &key))?)?;
+    let (mark, info) = (array_mt.clone(), info_mt.clone());
+    let get = move |host: &Host, lua: &Lua, (key, options): (Value, Value)| {
+        KeyOptions::of_surplus(
+            host,
+            &Options { lua, function: "json.get", names: &[] },
+            &info,
+            &options,
+        )?;
+        get(host, lua, &mark, &key)
+    };
+    json.raw_set("get", function(lua, host, get)?)?;
     let (mark, info_mt) = (array_mt.clone(), info_mt.clone());
     json.raw_set(
         "set",
@@ -63,7 +73,7 @@ fn set(
             "`kvdb.json.set`: the value is nil; use `kvdb.delete`, or `kvdb.json.null`",
         ));
     }
-    let mut options = keys::set_options(lua, "json.set", info_mt, &options)?;
+    let mut options = KeyOptions::of_set(lua, "json.set", info_mt, &options)?;
     options.content_type.get_or_insert_with(|| "application/json".to_owned());
     let text = json::to_text(host, lua, array_mt, &value)?;
     let text = text.map_err(|why| raise(lua, &format!("`kvdb.json.set`: {why}")))?;

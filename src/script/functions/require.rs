@@ -17,11 +17,11 @@ use crate::error::{Error, Missing};
 use crate::kv::{Script, ScriptName};
 use crate::script::arguments::string_or_none;
 use crate::script::binding::function;
-use crate::script::compile;
 use crate::script::globals::Globals;
 use crate::script::host::Host;
 use crate::script::stack::{raise, with_caller};
 use crate::script::value::type_name;
+use crate::script::{compile, hints};
 
 /// Bytes of source that compile in about the time of one step.
 const SOURCE_BYTES_PER_STEP: usize = 16;
@@ -109,7 +109,11 @@ fn load(host: &Host, lua: &Lua, name: &ScriptName) -> mlua::Result<(Function, Ar
         let missing = Error::not_found(Missing::Script, name.as_str());
         let has_extension =
             [".lua", ".luau"].iter().any(|extension| name.as_str().ends_with(extension));
-        let hint = if has_extension { "; leave out the extension" } else { "" };
+        let hint = match hints::built_in(name.as_str()) {
+            _ if has_extension => "; leave out the extension".to_owned(),
+            Some(library) => format!("; use `{library}`, which needs no `require`"),
+            None => String::new(),
+        };
         return Err(raise(lua, &format!("{missing}{hint}")));
     };
     host.budget.charge(script.source.len() / SOURCE_BYTES_PER_STEP)?;

@@ -114,3 +114,6 @@ keep(kvdb.ed25519.verify(("k"):rep(32), token, token), kvdb.values("long"), kvdb
 local form = { a = { kvdb.secret_reference("S"), ("f"):rep(n) .. i } }
 keep(pcall(function() return kvdb.fetch("e", { form = form }) end))
 keep(pcall(function() return kvdb.presign("e", { key = form.a[2] }) end))
+
+keep(string.unpack("s4zI2", string.pack("s4zI2", ("p"):rep(n) .. i, "z" .. i, 7)))
+keep(kvdb.json.encode(kvdb.json.decode('[{}, 18446744073709551557, {"n": 1' .. i .. ("7"):rep(30) .. "}]")))

@@ -36,17 +36,6 @@ const ENDINGS: &[&str] = &[
 /// Number of limits that each script runs with.
 const POSITIONS: usize = 12;
 
-fn add_index(world: &mut World) {
-    world.store.put(Row::cluster_version().encode(crate::kv::DIRECTORY), "4".into());
-    let definition =
-        serde_json::from_str(r#"{"prefix":"x:","fields":["fold(e)"],"unique":true}"#).unwrap();
-    let mut txn = world.transaction();
-    crate::kv::index::switch(&mut txn, &[("i".to_owned(), definition)].into()).unwrap();
-    for write in txn.finish().writes {
-        world.store.put(write.row.encode(BUCKET), write.value.unwrap());
-    }
-}
-
 fn limited_to(memory_bytes: usize) -> World {
     let signing = PolicyPatch { signing_key: Some("g".to_owned()), ..PolicyPatch::default() };
     let mut world = World::new(Limits { memory_bytes, fuel: u64::MAX, ..limits() })

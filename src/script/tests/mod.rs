@@ -17,6 +17,7 @@ mod numbers;
 mod permissions;
 mod sandbox;
 mod signatures;
+mod strict;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -108,6 +109,18 @@ fn script(source: &str) -> Script {
 
 fn world() -> World {
     World::new(limits())
+}
+
+/// Adds the unique index `i` on `fold(e)` of the keys under `x:`.
+fn add_index(world: &mut World) {
+    world.store.put(Row::cluster_version().encode(crate::kv::DIRECTORY), "4".into());
+    let definition =
+        serde_json::from_str(r#"{"prefix":"x:","fields":["fold(e)"],"unique":true}"#).unwrap();
+    let mut txn = world.transaction();
+    crate::kv::index::switch(&mut txn, &[("i".to_owned(), definition)].into()).unwrap();
+    for write in txn.finish().writes {
+        world.store.put(write.row.encode(BUCKET), write.value.unwrap());
+    }
 }
 
 impl World {

@@ -24,7 +24,6 @@ fn dangerous_names_are_absent() {
         "integer",
         "class",
         "string.dump",
-        "string.pack",
         "os.getenv",
         "os.execute",
         "os.exit",

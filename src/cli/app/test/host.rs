@@ -1,6 +1,7 @@
 //! Connects tests with their node: a bucket for each, requests over loopback, and a clock that stands still.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -18,13 +19,14 @@ use crate::cli::app::folder::{Folder, sha256};
 use crate::cli::app::problem::Problem;
 use crate::cli::app::upload::synchronize;
 use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::note;
 use crate::client::{Client, LogQuery};
 use crate::clock::{Clock, ClockAndRandom, ClockSource, random_name};
 use crate::config::{Options, Toggle};
-use crate::kv::Secrets;
 use crate::kv::jobs::{Endpoint, JobId, Response, Send};
 use crate::kv::limits::TTL_SECONDS_MAX;
 use crate::kv::{BucketName, FilePath};
+use crate::kv::{REFUSED_WRITES, Secrets};
 use crate::node::{Environment, Node, Stepped, describe_response};
 use crate::script::{HashCost, LIST_WARNING, TestHost, TestRequest, TestResponse};
 
@@ -131,6 +133,8 @@ pub(super) struct TestNode {
     app: App,
     secret_key: String,
     state: RefCell<State>,
+    /// The warnings that have been printed.
+    warned: RefCell<BTreeSet<String>>,
 }
 
 /// The state of one run of a file.
@@ -151,7 +155,12 @@ struct State {
 
 impl TestNode {
     pub(super) fn new(app: App) -> Self {
-        TestNode { app, secret_key: random_name(), state: RefCell::default() }
+        TestNode {
+            app,
+            secret_key: random_name(),
+            state: RefCell::default(),
+            warned: RefCell::default(),
+        }
     }
 
     /// Prepares a run that only declares tests.
@@ -206,10 +215,23 @@ impl TestNode {
         Ok(())
     }
 
-    /// Fails a test during which the app silently lost part of a list.
-    pub(super) fn cut_list(&self) -> Result<Option<Failed>, CliError> {
+    fn warn_once(&self, warning: &str) {
+        if self.warned.borrow_mut().insert(warning.to_owned()) {
+            note(warning);
+        }
+    }
+
+    /// Prints the warnings of a test, and fails one during which the app silently lost part of a list of keys.
+    pub(super) fn check_warnings(&self) -> Result<Option<Failed>, CliError> {
         let (owner, bucket, mut query) = (self.owner(), self.bucket(), LogQuery::default());
         let (entries, _) = self.app.runtime.block_on(owner.logs(&bucket, &mut query))?;
+        let is_printed =
+            |text: &&String| text.starts_with("warning: ") && !text.starts_with(LIST_WARNING);
+        entries
+            .iter()
+            .map(|entry| &entry.message)
+            .filter(is_printed)
+            .for_each(|text| self.warn_once(text));
         let warning = entries.iter().find(|entry| entry.message.starts_with(LIST_WARNING));
         Ok(warning
             .map(|entry| Failed::new(Problem::new(entry.message.trim_start_matches("warning: ")))))
@@ -398,6 +420,9 @@ impl TestHost for TestNode {
         } else {
             request.path.strip_prefix("/{bucket}/scripts/")
         };
+        if response.headers.iter().any(|(name, _)| name == REFUSED_WRITES) {
+            self.warn_once("warning: a script reported success although a write was rejected: `kvdb.strict()` shows which");
+        }
         if let Some(path) = path {
             let body: String = String::from_utf8_lossy(&response.body)
                 .trim_end()

@@ -1,0 +1,54 @@
+//! The fields `more` of a list and `cursor` of a page. If a default limit has cut the result, it matters whether the script
+//! reads them.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use mlua::{Lua, Table, Value};
+
+use crate::script::arguments::lua_string;
+use crate::script::binding::function;
+use crate::script::host::Host;
+use crate::script::stack::script_line;
+
+/// One of the two fields.
+#[derive(Clone)]
+pub(super) struct Continuation {
+    name: &'static str,
+    /// Reads the field from the key `true`, and notes that.
+    metatable: Table,
+}
+
+impl Continuation {
+    pub(super) fn new(lua: &Lua, host: &Rc<Host>, name: &'static str) -> mlua::Result<Self> {
+        let read = function(lua, host, move |host, _, (fields, wanted): (Table, Value)| {
+            let is_wanted = wanted.as_string().is_some_and(|wanted| wanted == name);
+            let value = if is_wanted { fields.raw_get(true)? } else { Value::Nil };
+            if let Value::String(text) = &value {
+                host.session()?.doubts.note_continued(&text.as_bytes());
+            }
+            Ok(value)
+        })?;
+        let metatable = lua.create_table_from([("__index", read)])?;
+        metatable.set_readonly(true);
+        Ok(Continuation { name, metatable })
+    }
+
+    /// Sets the field so that the call is doubtful until it has been read.
+    pub(super) fn watch(
+        &self,
+        host: &Host,
+        lua: &Lua,
+        fields: &Table,
+        value: Bytes,
+    ) -> mlua::Result<()> {
+        fields.raw_set(true, lua_string(lua, &value)?)?;
+        fields.set_metatable(Some(self.metatable.clone()))?;
+        host.session()?.doubts.note_cut_list(
+            self.name,
+            value,
+            &script_line(lua).unwrap_or_default(),
+        );
+        Ok(())
+    }
+}

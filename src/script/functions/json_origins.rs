@@ -1,0 +1,108 @@
+//! Remembers, for one call, what decoding JSON would otherwise lose.
+//!
+//! - A number that no float holds exactly reaches the script as the nearest float. If that is still in its place when its table is
+//!   encoded, the original text is written. So a script does not change the fields that it does not touch.
+//! - An empty object of a request looks like the `{}` with which a script asks an index for all records.
+//!
+//! A Lua table with weak keys holds both, within the memory limit. It maps a decoded table to `true` if it was an empty object,
+//! or else to the original texts by key. Under the key `true`, those also have the table's length.
+
+use mlua::{Lua, LuaString, Table, Value};
+
+use crate::kv::number::float_text;
+use crate::script::host::Host;
+use crate::script::numbers::may_be_rounded;
+
+/// A decimal with at most this many digits can be the text of a float.
+const FLOAT_DIGITS: usize = 17;
+
+fn origins(host: &Host, lua: &Lua) -> mlua::Result<Table> {
+    if let Some(origins) = &host.session()?.json_origins {
+        return Ok(origins.clone());
+    }
+    let origins = lua.create_table()?;
+    origins.set_metatable(Some(lua.create_table_from([("__mode", "k")])?))?;
+    Ok(host.session()?.json_origins.insert(origins).clone())
+}
+
+pub(super) fn note_empty(host: &Host, lua: &Lua, object: &Value) -> mlua::Result<()> {
+    origins(host, lua)?.raw_set(object, true)
+}
+
+/// Returns true for a table that has been noted.
+pub(super) fn is_decoded(host: &Host, table: &Table) -> mlua::Result<bool> {
+    host.session()?.json_origins.as_ref().map_or(Ok(false), |origins| origins.raw_get(table))
+}
+
+/// Notes the original texts of a complete table's numbers.
+pub(super) fn note_texts(host: &Host, lua: &Lua, table: &Value, texts: &Table) -> mlua::Result<()> {
+    texts.raw_set(true, table.as_table().map(Table::raw_len))?;
+    origins(host, lua)?.raw_set(table, texts)
+}
+
+/// The original texts of a table's numbers. An array with another length has none, because its items may have moved.
+pub(super) fn texts(origins: &Table, table: &Value) -> mlua::Result<Option<Table>> {
+    let Value::Table(texts) = origins.raw_get(table)? else { return Ok(None) };
+    Ok((texts.raw_get::<Option<usize>>(true)? == table.as_table().map(Table::raw_len))
+        .then_some(texts))
+}
+
+/// The original text of a field, if the field still has the nearest float.
+pub(super) fn text_of(
+    texts: &Table,
+    key: &Value,
+    value: &Value,
+) -> mlua::Result<Option<LuaString>> {
+    let Value::String(text) = texts.raw_get(key)? else { return Ok(None) };
+    let float = value.as_number().or(value.as_integer().map(|int| int as f64));
+    let is_same = text.to_str()?.parse().ok() == float;
+    Ok(is_same.then_some(text))
+}
+
+/// Finds the texts of a document's numbers, which the parser does not report.
+pub(super) struct NumberTexts<'t> {
+    rest: &'t [u8],
+    /// The numbers in `rest` that the parser has passed.
+    passed: usize,
+}
+
+impl<'t> NumberTexts<'t> {
+    pub(super) fn new(document: &'t [u8]) -> Self {
+        NumberTexts { rest: document, passed: 0 }
+    }
+
+    /// Passes a number that the script gets exactly.
+    pub(super) fn skip(&mut self) {
+        self.passed += 1;
+    }
+
+    /// Passes a number that the script gets as this float. Returns the text to write in its place, if it needs one.
+    pub(super) fn original(&mut self, float: f64) -> Option<Vec<u8>> {
+        let text = (0..=std::mem::take(&mut self.passed)).fold(None, |_, _| self.next_number())?;
+        let is_digit = |c: char| matches!(c, '1'..='9');
+        let mantissa = std::str::from_utf8(text).ok()?.split(['e', 'E']).next()?;
+        let digits =
+            mantissa.trim_matches(|c| !is_digit(c)).bytes().filter(u8::is_ascii_digit).count();
+        let is_long_integer =
+            text.len() > FLOAT_DIGITS && !text.iter().any(|byte| b".eE".contains(byte));
+        if digits > FLOAT_DIGITS || is_long_integer {
+            return Some(text.into());
+        }
+        // A float such as 1e18 was not rounded by the script, so it must not be reported.
+        may_be_rounded(&Value::Number(float)).then(|| float_text(float).into())
+    }
+
+    fn next_number(&mut self) -> Option<&'t [u8]> {
+        let (mut is_quoted, mut is_escaped) = (false, false);
+        let start = self.rest.iter().position(|byte| {
+            is_quoted ^= *byte == b'"' && !is_escaped;
+            is_escaped = *byte == b'\\' && !is_escaped;
+            !is_quoted && matches!(byte, b'-' | b'0'..=b'9')
+        })?;
+        let rest = self.rest.get(start..)?;
+        let number =
+            rest.split(|byte| !byte.is_ascii_digit() && !b"+-.eE".contains(byte)).next()?;
+        self.rest = rest.get(number.len()..)?;
+        Some(number)
+    }
+}

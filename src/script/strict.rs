@@ -1,0 +1,90 @@
+//! Doubtful operations: those that let a script report success although it has probably done the wrong thing.
+//!
+//! After `kvdb.strict()` they are errors. Otherwise they keep their results, and log a warning. Most are decided at once, by
+//! [`Host::doubt`](super::host::Host::doubt). This file has those that only the end of the call can decide.
+
+use bytes::Bytes;
+use mlua::Value;
+
+use super::log::Log;
+use crate::error::{Error, Result};
+use crate::kv::limits::INDEX_LIMIT_DEFAULT;
+
+/// Begins the log line about a list that was cut although its script set no limit, and never looked at `more`.
+pub const LIST_WARNING: &str = "warning: `kvdb.list` stopped at its default limit of 10000 keys";
+/// Maximum cut lists that a call remembers.
+const CUT_LISTS_MAX: usize = 64;
+
+/// The mode of a call, and its open doubts.
+#[derive(Default)]
+pub(super) struct Doubts {
+    pub(super) is_strict: bool,
+    /// The last error that keeps its own status if the script does not catch it.
+    pub(super) rejection: Option<Error>,
+    open: Vec<Doubt>,
+}
+
+struct Doubt {
+    /// Of a cut list: its `more` or `cursor`. A script that reads this knows of the rest.
+    continuation: Option<Bytes>,
+    message: String,
+    is_error: bool,
+}
+
+impl Doubts {
+    /// Notes that a default limit has cut a list. `field` is `more` or `cursor`.
+    pub(super) fn note_cut_list(&mut self, field: &str, continuation: Bytes, place: &str) {
+        let message = match field {
+            "more" => format!(
+                "{} in {place}: pass `limit`, or continue after `more`",
+                LIST_WARNING.trim_start_matches("warning: ")
+            ),
+            _ => format!(
+                "`index:list` stopped at its default limit of {INDEX_LIMIT_DEFAULT} records in {place}: pass `limit`, or continue with `cursor`"
+            ),
+        };
+        self.open.truncate(CUT_LISTS_MAX - 1);
+        self.open.push(Doubt {
+            continuation: Some(continuation),
+            message,
+            is_error: self.is_strict,
+        });
+    }
+
+    pub(super) fn note_continued(&mut self, continuation: &[u8]) {
+        self.open.retain(|doubt| doubt.continuation.as_deref() != Some(continuation));
+    }
+
+    /// Looks at the value that the script has returned. In Redis, `{err = …}` is an error response.
+    pub(super) fn note_returned(&mut self, script: &str, value: &Value) {
+        let error = value.as_table().and_then(|table| table.raw_get::<Value>("err").ok());
+        if error.is_some_and(|error| error.is_string()) {
+            let message = format!(
+                "script `{script}` returns `{{err = …}}`, but a returned value is ignored: call `kvdb.abort(409, text)`"
+            );
+            self.open.push(Doubt { continuation: None, message, is_error: self.is_strict });
+        }
+    }
+
+    /// Logs the doubts that are still open, or fails with the first that arose in strict mode.
+    pub(super) fn settle(self, log: &mut Log) -> Result<()> {
+        for Doubt { message, is_error, .. } in self.open {
+            if is_error {
+                return Err(Error::Script { message, traceback: None });
+            }
+            log.push_warning(&format!("warning: {message}"));
+        }
+        Ok(())
+    }
+}
+
+/// Gives a rejection the message of the Lua error that it has caused, which names the line.
+pub(super) fn with_message(rejection: Error, message: String) -> Error {
+    match rejection {
+        Error::Invalid(_) => Error::Invalid(message),
+        Error::Forbidden(_) => Error::Forbidden(message),
+        Error::PreconditionFailed(_) => Error::PreconditionFailed(message),
+        Error::Conflict(_) => Error::Conflict(message),
+        other => other,
+    }
+}
