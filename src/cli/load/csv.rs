@@ -5,7 +5,8 @@ use std::io::{self, Read};
 
 use ::csv::{ByteRecord, ReaderBuilder, Trim};
 
-use super::rows::{Layout, RECORD_BYTES_MAX, Row, Sink, excerpt, position};
+use super::number;
+use super::rows::{KeySource, Layout, RECORD_BYTES_MAX, Row, Sink, excerpt, find_field, position};
 
 const DELIMITERS: [u8; 4] = *b",;\t|";
 /// Maximum lines above the header.
@@ -50,6 +51,7 @@ pub(super) fn parse(
         .trim(trim)
         .from_reader(text);
     let (mut record, mut table) = (ByteRecord::new(), None);
+    let mut count = 0;
     while reader.read_byte_record(&mut record).map_err(|error| error.to_string())? {
         // The record's own position would be that of blank lines before it.
         let line = start.lines + reader.position().line()
@@ -67,7 +69,8 @@ pub(super) fn parse(
                 Some(table) => table,
                 None => table.insert(Table::new(&cells, layout)?),
             };
-            if is_header { Ok(()) } else { sink.row(table.row(&cells, line)?) }
+            count += u64::from(!is_header);
+            if is_header { Ok(()) } else { sink.row(table.row(&cells, line, count)?) }
         };
         read().map_err(|problem: String| format!("line {line}: {problem}"))?;
     }
@@ -115,7 +118,8 @@ fn is_second_header(first: &[String], second: &[String], layout: &Layout) -> boo
     };
     let is_exact = |cells: &[String]| cells.iter().any(|cell| cell.trim() == layout.key_field());
     // Below `key,value`, a key may well be named `key`.
-    layout.key_field.is_some()
+    (layout.key_field.is_some() || layout.key_template.is_some())
+        && !layout.numbers_rows()
         && !layout.no_header
         && !layout.first_header
         && first != second
@@ -139,6 +143,8 @@ fn find_start(opening: &[u8], layout: &Layout, sink: &mut dyn Sink) -> Result<St
             let names: Vec<_> = cells.iter().map(|name| name.trim().trim_matches('"')).collect();
             let has_key = if layout.no_header {
                 filled(line, *delimiter) > 0
+            } else if layout.numbers_rows() {
+                filled(line, *delimiter) > 1
             } else {
                 position(&names, layout.key_field()).is_some()
             };
@@ -186,6 +192,10 @@ fn find_start(opening: &[u8], layout: &Layout, sink: &mut dyn Sink) -> Result<St
 }
 
 fn no_header(above: &[&[u8]], layout: &Layout) -> String {
+    if layout.numbers_rows() {
+        return "there is no header with two or more columns: name the separator with --delimiter"
+            .to_owned();
+    }
     if !layout.key_field().is_ascii() && above.iter().any(|line| std::str::from_utf8(line).is_err())
     {
         return "the header is not UTF-8: name the encoding, as in --encoding windows-1252"
@@ -197,22 +207,24 @@ fn no_header(above: &[&[u8]], layout: &Layout) -> String {
         .map(|line| excerpt(line.trim_ascii()))
         .unwrap_or_default();
     format!(
-        "there is no header with the column `{}` and at least one more; the first line is {first}. Pass --key-field NAME, --no-header or --delimiter",
+        "there is no header with the column `{}` and at least one more; the first line is {first}. Pass --key-field NAME, --no-header or --delimiter, or number the rows with --key-template '{{#}}'",
         layout.key_field()
     )
 }
 
 /// The columns of a table.
-struct Table {
+struct Table<'l> {
     /// The index and the name of each column that has one.
     columns: Vec<(usize, String)>,
-    key: usize,
+    key: KeySource<'l>,
     value: Option<usize>,
-    has_header: bool,
+    /// The positions of the numeric ones among `columns`.
+    numbers: Vec<usize>,
+    layout: &'l Layout,
 }
 
-impl Table {
-    fn new(first: &[&str], layout: &Layout) -> Result<Self, String> {
+impl<'l> Table<'l> {
+    fn new(first: &[&str], layout: &'l Layout) -> Result<Self, String> {
         let name = |(index, cell): (usize, &&str)| {
             (index, if layout.no_header { (index + 1).to_string() } else { cell.trim().to_owned() })
         };
@@ -227,10 +239,15 @@ impl Table {
             return Err(format!("two columns are named {}", excerpt(name.as_bytes())));
         }
         let (key, value) = layout.choose(&names)?;
-        Ok(Table { columns, key, value, has_header: !layout.no_header })
+        let numbers = layout
+            .numbers
+            .iter()
+            .map(|name| find_field(&names, name, "--number"))
+            .collect::<Result<Vec<_>, _>>()?;
+        Ok(Table { columns, key, value, numbers, layout })
     }
 
-    fn row(&self, cells: &[&str], line: u64) -> Result<Row, String> {
+    fn row(&self, cells: &[&str], line: u64, count: u64) -> Result<Row, String> {
         let own: Option<Vec<&str>> =
             self.columns.iter().map(|(index, _)| cells.get(*index).copied()).collect();
         let own = own.ok_or_else(|| {
@@ -246,7 +263,7 @@ impl Table {
                 excerpt(cell.as_bytes())
             ));
         }
-        if self.has_header
+        if !self.layout.no_header
             && own
                 .iter()
                 .zip(&self.columns)
@@ -255,17 +272,38 @@ impl Table {
             return Err("it repeats the header: remove it".to_owned());
         }
         let cell = |index: usize| own.get(index).copied().unwrap_or_default();
-        check_key(cell(self.key))?;
-        let value = self.value.map(|index| cell(index).to_owned()).unwrap_or_else(|| {
-            let text = |text: &str| serde_json::Value::from(text).to_string();
-            let fields = self
-                .columns
-                .iter()
-                .zip(&own)
-                .map(|((_, name), cell)| format!("{}:{}", text(name), text(cell)));
-            format!("{{{}}}", fields.collect::<Vec<_>>().join(","))
-        });
-        Ok(Row::new(line, cell(self.key).to_owned(), value))
+        let key_part = |index: usize| check_key(cell(index)).map(|()| cell(index).to_owned());
+        let key = match self.key {
+            KeySource::Field(index) => key_part(index)?,
+            KeySource::Template(template) => {
+                let names: Vec<_> = self.columns.iter().map(|(_, name)| name.as_str()).collect();
+                template.key(count, |name| key_part(find_field(&names, name, "--key-template")?))?
+            }
+        };
+        let value = match self.value {
+            Some(index) if self.numbers.contains(&index) => {
+                number::to_json(cell(index), &self.layout.nulls)?
+            }
+            Some(index) => cell(index).to_owned(),
+            None => self.object(&own)?,
+        };
+        Ok(Row::new(line, key, value))
+    }
+
+    /// Encodes a whole row as JSON.
+    fn object(&self, cells: &[&str]) -> Result<String, String> {
+        let text = |text: &str| serde_json::Value::from(text).to_string();
+        let mut fields = Vec::with_capacity(cells.len());
+        for (index, ((_, name), cell)) in self.columns.iter().zip(cells).enumerate() {
+            let value = if self.numbers.contains(&index) {
+                number::to_json(cell, &self.layout.nulls)
+                    .map_err(|problem| format!("column {}: {problem}", excerpt(name.as_bytes())))?
+            } else {
+                text(cell)
+            };
+            fields.push(format!("{}:{value}", text(name)));
+        }
+        Ok(format!("{{{}}}", fields.join(",")))
     }
 }
 

@@ -147,7 +147,7 @@ impl Batches<'_> {
     }
 }
 
-fn parse(file: File, layout: &Layout, sink: &mut dyn Sink) -> Result<(), String> {
+pub(super) fn parse(file: File, layout: &Layout, sink: &mut dyn Sink) -> Result<(), String> {
     let mut file = BufReader::new(file);
     let start = file.fill_buf().map_err(|error| error.to_string())?;
     if let Some(problem) = foreign_format(start).filter(|_| layout.encoding.is_none()) {
@@ -165,11 +165,14 @@ fn parse(file: File, layout: &Layout, sink: &mut dyn Sink) -> Result<(), String>
         .or_else(|| json::guess(&opening))
         .unwrap_or(Format::Csv);
     let is_table = layout.delimiter.is_some() || layout.no_header || layout.trim;
-    let has_fields =
-        layout.key_field.is_some() || layout.value_field.is_some() || layout.whole_record;
+    let has_fields = layout.has_fields() || layout.whole_record;
     match format {
         _ if opening.trim_ascii().is_empty() && opening.len() < OPENING_BYTES as usize => Ok(()),
+        _ if layout.records.is_some() && format != Format::Json => {
+            Err("--records is for --format json".to_owned())
+        }
         Format::Csv => csv::parse(&opening, text, layout, sink),
+        _ if !layout.numbers.is_empty() => Err("--number is for --format csv".to_owned()),
         _ if is_table => Err("--delimiter, --no-header and --trim are for --format csv".to_owned()),
         Format::Etcd | Format::Consul | Format::Cloudflare if has_fields => {
             Err("this format has fixed fields: none can be chosen".to_owned())
@@ -219,7 +222,9 @@ impl Batcher<'_> {
 impl Sink for Batcher<'_> {
     fn row(&mut self, mut row: Row) -> Result<(), String> {
         if row.key.is_empty() {
-            return Err("the key is empty".to_owned());
+            return Err(
+                "the key is empty: choose another with --key-field or --key-template".to_owned()
+            );
         }
         row.key = [self.layout.prefix.as_bytes(), &row.key].concat().into();
         Key::parse(row.key.clone())

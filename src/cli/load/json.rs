@@ -13,7 +13,10 @@ use serde::de::{
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
-use super::rows::{Expiry, Format, Layout, RECORD_BYTES_MAX, Row, Sink, excerpt};
+use super::rows::{
+    Expiry, Format, KeySource, Layout, RECORD_BYTES_MAX, Row, Sink, excerpt, find_field, position,
+};
+use super::wrapped::Wrapped;
 
 type Result<T> = std::result::Result<T, String>;
 
@@ -34,10 +37,10 @@ pub(super) fn parse(
     layout: &Layout,
     sink: &mut dyn Sink,
 ) -> Result<()> {
-    let place = Place { line: Cell::new(1), bytes: Cell::new(0) };
+    let place = Place { line: Cell::new(1), bytes: Cell::new(0), is_skipping: Cell::new(false) };
     let mut deserializer = serde_json::Deserializer::from_reader(Counted(&mut text, &place));
     let mut parser =
-        Parser { format, layout, sink, place: &place, problem: None, has_values: None };
+        Parser { format, layout, sink, place: &place, problem: None, has_values: None, count: 0 };
     let parsed = match format {
         Format::Jsonl => deserializer
             .into_iter::<Box<RawValue>>()
@@ -51,7 +54,11 @@ pub(super) fn parse(
                 .then_some(())
                 .ok_or_else(|| de::Error::custom("trailing characters after the JSON"))
         }),
-        _ => deserializer.deserialize_any(&mut parser).and_then(|()| deserializer.end()),
+        _ => {
+            let (path, is_skipping) = (layout.records.as_deref(), &place.is_skipping);
+            let wrapped = Wrapped { path, records: &mut parser, is_skipping };
+            wrapped.deserialize(&mut deserializer).and_then(|()| deserializer.end())
+        }
     };
     parsed.map_err(|error| {
         parser.problem.unwrap_or_else(|| match error.to_string() {
@@ -72,6 +79,7 @@ struct Place {
     line: Cell<u64>,
     /// Since the last record.
     bytes: Cell<usize>,
+    is_skipping: Cell<bool>,
 }
 
 /// `serde_json` reads byte by byte, so this knows its place.
@@ -79,15 +87,15 @@ struct Counted<'p, R>(R, &'p Place);
 
 impl<R: BufRead> Read for Counted<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let Counted(text, Place { line, bytes }) = self;
+        let Counted(text, Place { line, bytes, is_skipping }) = self;
         let read = text.read(buffer)?;
         line.set(
             line.get() + buffer.iter().take(read).filter(|byte| **byte == b'\n').count() as u64,
         );
-        bytes.set(bytes.get() + read);
+        bytes.set(if is_skipping.get() { 0 } else { bytes.get() + read });
         match bytes.get() > RECORD_BYTES_MAX {
             true => Err(io::Error::other(format!(
-                "line {}: a record is larger than {} MiB",
+                "line {}: a record is larger than {} MiB: if it is a list of records, name it with --records",
                 line.get(),
                 RECORD_BYTES_MAX >> 20
             ))),
@@ -105,6 +113,8 @@ struct Parser<'p> {
     problem: Option<String>,
     /// Set once a record is read: true if the records have a field for the value.
     has_values: Option<bool>,
+    /// The records so far.
+    count: u64,
 }
 
 /// The fields of an object, and a name that occurs twice.
@@ -177,6 +187,7 @@ impl Parser<'_> {
         record: &RawValue,
     ) -> std::result::Result<(), E> {
         self.place.bytes.set(0);
+        self.count += 1;
         let line = self.place.line.get() - record.get().matches('\n').count() as u64;
         let row = match (self.format, name.clone()) {
             (Format::Etcd, _) => self.etcd(line, record),
@@ -202,6 +213,9 @@ impl Parser<'_> {
 
     /// The key of a record that is rejected. Its line says little if the whole file is one.
     fn key_to_show(&self, name: Option<String>, record: &RawValue) -> Option<Vec<u8>> {
+        if self.layout.key_template.is_some() {
+            return None;
+        }
         let of_record = || {
             let Fields(fields, _) = serde_json::from_str(record.get()).ok()?;
             let (_, key) = fields
@@ -228,6 +242,9 @@ impl Parser<'_> {
                 (key, _) if key.starts_with('{') => {
                     Err("it is an array of records: pass --format json".to_owned())
                 }
+                _ if self.layout.key_template.is_some() => {
+                    Err("a pair [KEY, VALUE] has no fields: omit --key-template".to_owned())
+                }
                 _ => Ok(Row::new(line, key_of(key)?, stored(value)?)),
             };
         }
@@ -240,7 +257,9 @@ impl Parser<'_> {
             ));
         }
         let has = |name: &str| fields.contains_key(name);
-        let is_open = self.layout.value_field.is_none() && !self.layout.whole_record;
+        let has_template = self.layout.key_template.is_some();
+        let is_open =
+            !has_template && self.layout.value_field.is_none() && !self.layout.whole_record;
         let is_pair = is_open && has("key") && has("value");
         if (is_pair && has("flags")) || (is_open && ["Key", "Value", "Flags"].into_iter().all(has))
         {
@@ -251,7 +270,7 @@ impl Parser<'_> {
             && ["base64", "expiration", "expiration_ttl", "metadata"].into_iter().any(has)
         {
             return Err(other_format("cloudflare"));
-        } else if has("export") && !has(self.layout.key_field()) {
+        } else if has("export") && !has_template && !has(self.layout.key_field()) {
             return Err("this is an export of KVdb: use `kvdb bucket import`".to_owned());
         }
         let (key, value) =
@@ -266,7 +285,13 @@ impl Parser<'_> {
                     .to_owned(),
             );
         }
-        Ok(Row::new(line, key_of(field(key))?, stored(value.map_or(record, field))?))
+        let key = match key {
+            KeySource::Field(index) => key_of(field(index))?,
+            KeySource::Template(template) => {
+                template.key(self.count, |path| key_at(&fields, path))?
+            }
+        };
+        Ok(Row::new(line, key, stored(value.map_or(record, field))?))
     }
 
     fn etcd(&mut self, line: u64, record: &RawValue) -> Result<Row> {
@@ -355,7 +380,6 @@ impl<'de> Visitor<'de> for &mut Parser<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> std::result::Result<(), A::Error> {
-        let Layout { key_field, value_field, .. } = self.layout;
         match self.format {
             Format::Etcd => return self.visit_etcd(members),
             Format::Consul => {
@@ -363,8 +387,8 @@ impl<'de> Visitor<'de> for &mut Parser<'_> {
                     self.stop("an export of Consul is an array, and this is an object".to_owned())
                 );
             }
-            _ if key_field.is_some() || value_field.is_some() => {
-                return Err(self.stop("fields are chosen from an array of records, and this is an object: select the array with `jq`, or pass --format jsonl".to_owned()));
+            _ if self.layout.has_fields() => {
+                return Err(self.stop("fields are chosen from an array of records, and this is an object: select the array with --records, or pass --format jsonl".to_owned()));
             }
             _ => {}
         }
@@ -377,6 +401,12 @@ impl<'de> Visitor<'de> for &mut Parser<'_> {
                     "this looks like a record and not like an object of keys: pass --format jsonl, or else --format json"
                         .to_owned(),
                 ));
+            }
+            if value.get().strip_prefix('[').is_some_and(|rest| rest.trim_start().starts_with('{'))
+            {
+                self.sink.remark(
+                    "lists of records that become one value each, unless --records names one",
+                );
             }
             self.take(Some(name), &value)?;
         }
@@ -411,11 +441,27 @@ fn base64(text: &str) -> Result<Vec<u8>> {
     BASE64_STANDARD.decode(text).map_err(|error| format!("a field is not base64: {error}"))
 }
 
+/// Returns the part of a key at a dotted path. A field whose own name has the dots takes precedence.
+fn key_at(fields: &BTreeMap<String, &RawValue>, path: &str) -> Result<String> {
+    let names: Vec<_> = fields.keys().map(String::as_str).collect();
+    let nested = path.split_once('.').filter(|_| position(&names, path).is_none());
+    let index = find_field(&names, nested.map_or(path, |(name, _)| name), "--key-template")?;
+    let value = fields.values().nth(index).copied().unwrap_or(RawValue::NULL);
+    let Some((name, rest)) = nested else { return key_of(value) };
+    match serde_json::from_str::<Fields<'_>>(value.get()) {
+        Ok(Fields(inner, None)) => key_at(&inner, rest),
+        Ok(_) => Err(format!("`{name}` has a field twice")),
+        Err(_) => {
+            Err(format!("`{name}` is not an object: choose another field with --key-template"))
+        }
+    }
+}
+
 fn key_of(value: &RawValue) -> Result<String> {
     match value.get().as_bytes().first() {
         Some(b'"' | b'-' | b'0'..=b'9') => stored(value),
         _ => Err(format!(
-            "a key is a string or a number, not {}",
+            "a key is a string or a number, not {}: choose another or a nested field with --key-template",
             super::rows::excerpt(value.get().as_bytes())
         )),
     }

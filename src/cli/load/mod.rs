@@ -8,8 +8,13 @@ mod decoded;
 mod duplicates;
 mod input;
 mod json;
+mod number;
 mod rows;
 mod target;
+mod template;
+#[cfg(test)]
+mod tests;
+mod wrapped;
 
 use clap::Args;
 
@@ -28,6 +33,9 @@ Examples:
   kvdb load shop prices.csv --dry-run                   the columns `key` and `value`
   kvdb load shop users.csv --key-field id --prefix user:     each row as a JSON object
   kvdb load shop settings.json                          {\"KEY\": VALUE, …}
+  kvdb load shop sales.csv --key-template '{year}:{city}' --number total --null NA
+  kvdb load shop log.csv --key-template 'row:{####}'    row:0001, row:0002, …
+  kvdb load shop map.geojson --records features --key-template '{properties.code}'
   etcdctl get '' --prefix -w json | kvdb load shop - --format etcd
   consul kv export | kvdb load shop - --format consul
 
@@ -125,7 +133,7 @@ impl Load {
             Some(found) if self.overwrite => note(&format!("warning: {found}; the last wins")),
             Some(found) => {
                 return Err(input
-                    .error(format!("{found}: remove them, or let the last win with --overwrite")));
+                    .error(format!("{found}: remove them, or let the last win with --overwrite. To keep all rows, build distinct keys with --key-template")));
             }
             None => {}
         }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use encoding_rs::Encoding;
 
+use super::template::Template;
 use crate::api::logs::one_line;
 use crate::cli::terminal::time::seconds;
 
@@ -41,6 +42,12 @@ pub(super) struct Layout {
     /// The column or field with the key. Default: `key`.
     #[arg(long, value_name = "NAME", alias = "key-column")]
     pub(super) key_field: Option<String>,
+    /// Build the key from fields, as in `{country}:{address.zip}`. `{#}` is the row number, and `{####}` pads it with zeros. Stores the whole record, unless --value-field is given.
+    #[arg(long, value_name = "TEMPLATE", value_parser = Template::parse, conflicts_with = "key_field")]
+    pub(super) key_template: Option<Template>,
+    /// JSON: the field that holds the records, as in `features` or `data.items`.
+    #[arg(long, value_name = "PATH")]
+    pub(super) records: Option<String>,
     /// The column or field with the value. Default: `value`; without one, the whole record as JSON.
     #[arg(long, value_name = "NAME", alias = "value-column")]
     pub(super) value_field: Option<String>,
@@ -59,6 +66,12 @@ pub(super) struct Layout {
     /// CSV: there is no header. The columns are named 1, 2 and so on; the first is the key.
     #[arg(long)]
     pub(super) no_header: bool,
+    /// CSV: store this column as a number, or as null if the cell is empty. Can be repeated.
+    #[arg(long = "number", value_name = "NAME")]
+    pub(super) numbers: Vec<String>,
+    /// CSV: a text that marks a missing number, such as NA. Can be repeated.
+    #[arg(long = "null", value_name = "TEXT", requires = "numbers", allow_negative_numbers = true)]
+    pub(super) nulls: Vec<String>,
     /// CSV: remove the spaces around each cell.
     #[arg(long)]
     pub(super) trim: bool,
@@ -134,35 +147,64 @@ pub(super) fn position(names: &[&str], wanted: &str) -> Option<usize> {
     names.iter().position(|name| *name == wanted).or_else(loosely)
 }
 
+fn listed(names: &[&str]) -> String {
+    names.iter().map(|name| excerpt(name.as_bytes())).collect::<Vec<_>>().join(", ")
+}
+
+/// Finds the field that an option names.
+pub(super) fn find_field(names: &[&str], wanted: &str, option: &str) -> Result<usize, String> {
+    position(names, wanted).ok_or_else(|| {
+        format!("there is no field `{wanted}`: choose one of {} with {option}", listed(names))
+    })
+}
+
+/// The source of a record's key.
+#[derive(Clone, Copy)]
+pub(super) enum KeySource<'l> {
+    Field(usize),
+    Template(&'l Template),
+}
+
 impl Layout {
+    /// The field with the key, or with its first part.
     pub(super) fn key_field(&self) -> &str {
-        self.key_field.as_deref().unwrap_or(if self.no_header { "1" } else { "key" })
+        let first = self.key_template.as_ref().and_then(Template::first_field);
+        self.key_field.as_deref().or(first).unwrap_or(if self.no_header { "1" } else { "key" })
+    }
+
+    /// Returns true if keys are built from row numbers alone.
+    pub(super) fn numbers_rows(&self) -> bool {
+        self.key_template.as_ref().is_some_and(|template| template.first_field().is_none())
+    }
+
+    /// Returns true if an option chooses the key or the value.
+    pub(super) fn has_fields(&self) -> bool {
+        self.key_field.is_some() || self.key_template.is_some() || self.value_field.is_some()
     }
 
     /// Chooses the key and the value among the fields of a record. Without a value, the whole record is stored.
-    pub(super) fn choose(&self, names: &[&str]) -> Result<(usize, Option<usize>), String> {
-        let listed =
-            || names.iter().map(|name| excerpt(name.as_bytes())).collect::<Vec<_>>().join(", ");
-        let find = |wanted: &str, option: &str| {
-            position(names, wanted).ok_or_else(|| {
-                format!("there is no field `{wanted}`: choose one of {} with {option}", listed())
-            })
-        };
-        let key = find(self.key_field(), "--key-field")?;
+    pub(super) fn choose(&self, names: &[&str]) -> Result<(KeySource<'_>, Option<usize>), String> {
+        let find_value = |wanted: &str| find_field(names, wanted, "--value-field");
+        if let Some(template) = &self.key_template {
+            let value = self.value_field.as_deref().map(find_value).transpose()?;
+            return Ok((KeySource::Template(template), value));
+        }
+        let options = "--key-field, or use nested fields or the row number with --key-template";
+        let key = find_field(names, self.key_field(), options)?;
         let value = match (
             &self.value_field,
             position(names, if self.no_header { "2" } else { "value" }),
         ) {
-            (Some(wanted), _) => Some(find(wanted, "--value-field")?),
+            (Some(wanted), _) => Some(find_value(wanted.as_str())?),
             (None, Some(value)) if !self.whole_record && names.len() > 2 => {
                 let name = names.get(value).unwrap_or(&"");
                 return Err(format!(
                     "the fields are {}: store only one with --value-field {name}, or all with --whole-record",
-                    listed()
+                    listed(names)
                 ));
             }
             (None, value) => value.filter(|value| !self.whole_record && *value != key),
         };
-        Ok((key, value))
+        Ok((KeySource::Field(key), value))
     }
 }

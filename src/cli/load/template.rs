@@ -1,0 +1,65 @@
+//! Builds keys from the fields and the number of a record.
+
+/// The argument of `--key-template`.
+#[derive(Clone, Debug)]
+pub(super) struct Template(Vec<Part>);
+
+#[derive(Clone, Debug)]
+enum Part {
+    Text(char),
+    Field(String),
+    /// The record's number, padded with zeros to this width.
+    Number(usize),
+}
+
+impl Template {
+    pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
+        const SYNTAX: &str = "write fields in braces, as in '{country}:{address.zip}', {#} for the row number, and a literal brace twice";
+        let (mut parts, mut rest) = (Vec::new(), text.chars());
+        while let Some(next) = rest.next() {
+            parts.push(match next {
+                '{' | '}' if rest.as_str().starts_with(next) => {
+                    rest.next();
+                    Part::Text(next)
+                }
+                '{' => {
+                    let (name, after) = rest.as_str().split_once('}').ok_or(SYNTAX)?;
+                    rest = after.chars();
+                    match name {
+                        "" => return Err(SYNTAX),
+                        _ if name.bytes().all(|byte| byte == b'#') => Part::Number(name.len()),
+                        _ => Part::Field(name.to_owned()),
+                    }
+                }
+                '}' => return Err(SYNTAX),
+                _ => Part::Text(next),
+            });
+        }
+        let is_constant = parts.iter().all(|part| matches!(part, Part::Text(_)));
+        if is_constant { Err(SYNTAX) } else { Ok(Template(parts)) }
+    }
+
+    pub(super) fn first_field(&self) -> Option<&str> {
+        self.0.iter().find_map(|part| match part {
+            Part::Field(name) => Some(name.as_str()),
+            Part::Text(_) | Part::Number(_) => None,
+        })
+    }
+
+    /// Builds the key of a record. `field` returns the text of one of its fields.
+    pub(super) fn key(
+        &self,
+        number: u64,
+        field: impl Fn(&str) -> Result<String, String>,
+    ) -> Result<String, String> {
+        let mut key = String::new();
+        for part in &self.0 {
+            match part {
+                Part::Text(text) => key.push(*text),
+                Part::Number(width) => key.push_str(&format!("{number:0width$}", width = *width)),
+                Part::Field(name) => key.push_str(&field(name)?),
+            }
+        }
+        Ok(key)
+    }
+}

@@ -1,0 +1,98 @@
+//! Files as they are published. A comment names the report against another product that suggested a case.
+
+use std::io::{Seek, Write};
+
+use clap::Parser;
+
+use super::input::parse;
+use super::rows::{Layout, RECORD_BYTES_MAX, Row, Sink};
+use super::template::Template;
+
+#[derive(Parser)]
+struct Options {
+    #[command(flatten)]
+    layout: Layout,
+}
+
+struct Lines(Vec<String>);
+
+impl Sink for Lines {
+    fn row(&mut self, row: Row) -> Result<(), String> {
+        self.0.push(row.describe().replace('`', ""));
+        Ok(())
+    }
+
+    fn remark(&mut self, _: &'static str) {}
+}
+
+fn load(options: &str, text: &str) -> Result<String, String> {
+    let options = Options::try_parse_from(format!("load {options}").split_whitespace()).unwrap();
+    let (mut file, mut lines) = (tempfile::tempfile().unwrap(), Lines(Vec::new()));
+    file.write_all(text.as_bytes()).unwrap();
+    file.rewind().unwrap();
+    parse(file, &options.layout, &mut lines)?;
+    Ok(lines.0.join("; "))
+}
+
+#[test]
+fn a_template_joins_fields_and_numbers() {
+    for (options, text, expected) in [
+        // dat-ecosystem/dat#372
+        ("{b}:{a}", "a,b\n1,2", r#"2:1 = {"a":"1","b":"2"}"#),
+        // arangodb/arangodb#16337
+        ("{1}-{2}-{#} --no-header --value-field 2", "a,b\nc,d", "a-b-1 = b; c-d-2 = d"),
+        ("{###} --value-field b", "Title,\na,b\n1,x\n\n2,y", "001 = x; 002 = y"),
+        ("{{{#}}}", "a,value\n1,2", r#"{1} = {"a":"1","value":"2"}"#),
+        ("{a.b}:{c.d} --value-field v", r#"[{"a":{"b":1.50},"c.d":"x","v":2}]"#, "1.50:x = 2"),
+    ] {
+        assert_eq!(load(&format!("--key-template {options}"), text).unwrap(), expected);
+    }
+    for text in ["id", "{id", "{}", "{a}}"] {
+        assert!(Template::parse(text).is_err(), "{text}");
+    }
+}
+
+/// Any order (tilemill-project/tilemill#701), foreign members (orbisgis/h2gis#853), and every record (locationtech/geogig#380).
+#[test]
+fn wrapped_records_are_found_among_members_of_any_size() {
+    let text = r#"{"x":"LARGE","a":{"b":[["k",1],["l",2]],"type":{"b":[]}}}"#;
+    let text = text.replace("LARGE", &"x".repeat(RECORD_BYTES_MAX));
+    assert_eq!(load("--records a.b", &text).unwrap(), "k = 1; l = 2");
+}
+
+#[test]
+fn numbers_keep_their_digits() {
+    for (cell, json) in [
+        ("+2.0", "2.0"),                        // mholt/PapaParse#282
+        ("9.999999974e-07", "9.999999974e-07"), // calpaterson/csvbase#55
+        ("2.399700E+01", "2.399700E+01"),       // binjr/binjr#137
+        ("18446744073709551557", "18446744073709551557"),
+        ("-.5", "-0.5"),
+        ("NA", "null"),
+        ("", "null"),
+    ] {
+        let loaded = load("--number n --null NA", &format!("key,n\n01,{cell}")).unwrap();
+        assert_eq!(loaded, format!(r#"01 = {{"key":"01","n":{json}}}"#));
+    }
+}
+
+#[test]
+fn a_rejection_names_the_remedy() {
+    for (options, text, expected) in [
+        ("--number n", "key,n\na,00601", "leading zeros"), // simonw/csvs-to-sqlite#62
+        ("--number n", "key,n\na,101E010031", "omit --number"), // FlatFilers/csvjson-app#84
+        ("--number n", "key,n\na,NaN", "--null"),          // emer/etable#18
+        ("--number n", "key|n\na|2,334.01", "not a number"), // pandas-dev/pandas#4598
+        ("--number n", "key,n\na,123456789012345678901", "64 bits"),
+        ("--number m", "key,n\na,1", "`n` with --number"),
+        ("", "a,b\n1,2", "--key-template"),
+        ("--key-field a.b", r#"[{"a":{"b":1}}]"#, "--key-template"),
+        ("--key-template {a.c}", r#"[{"a":{"b":1}}]"#, "`b` with --key-template"),
+        ("--key-field id", r#"{"features":[]}"#, "--records"),
+        ("--records rows", r#"{"features":[]}"#, "among `features`"),
+        ("--records a", r#"{"a":[["k",1]]"#, "incomplete"),
+    ] {
+        let problem = load(options, text).unwrap_err();
+        assert!(problem.contains(expected), "{problem}");
+    }
+}
