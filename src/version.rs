@@ -11,7 +11,7 @@
 //! | 2 | 0.2 | nodes say their version, and refuse those whose version is older than the cluster's |
 //! | 3 | 0.3 | the tables of apps, secrets, hosts and jobs |
 //! | 4 | 0.4 | indexes and migrations; jobs that refer to secrets; encrypted cookies in idempotency records; more settings of apps and endpoints; retired files; a lane of jobs for each script; named tokens and previous keys; the history of pushes; the request that created a job |
-//! | 5 | 0.5 | the cached paths of apps; the rules of indexes |
+//! | 5 | 0.5 | the cached paths of apps; the rules of indexes; a migration without keys keeps the earlier record |
 //!
 //! # How to change a message or a row
 //!
@@ -33,6 +33,8 @@ pub const VERSION: u32 = 5;
 pub const CACHE: u32 = 5;
 /// The version that adds the second rules of indexes.
 pub const INDEX_RULES: u32 = 5;
+/// The version in which a migration without keys keeps the record of an earlier run.
+pub const KEPT_MIGRATIONS: u32 = 5;
 
 /// The version that keeps secrets out of imported jobs and recorded responses.
 pub const HIDDEN_SECRETS: u32 = 4;

@@ -42,9 +42,12 @@ pub struct KeyValue {
     /// In a watch: the revision of the change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<u64>,
-    /// In a watch: the expiry of the key, in Unix milliseconds.
+    /// The expiry of the key, in Unix milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_at: Option<u64>,
+    /// In a dry run: true if the key exists, and the write adds, moves or removes its expiry.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub expiry_changed: bool,
     /// In a dry run: true if only the beginning of the value is shown.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub truncated: bool,

@@ -12,7 +12,7 @@ use super::terminal::key_encoding::bucket_name;
 use super::terminal::progress::ProgressLine;
 use super::terminal::table::print_rows;
 use crate::api::app::DryRunRequest;
-use crate::api::{DryRun, paths};
+use crate::api::{DryRun, KeyValue, paths, time};
 use crate::client::{Client, Entry, ListFormat, ListOptions, retry};
 use crate::clock::random_name;
 use crate::kv::migration::{self, Migration, MigrationState, Start};
@@ -163,8 +163,28 @@ async fn wait(client: &Client, bucket: &str, mut migration: Migration) -> Result
     Ok(migration)
 }
 
+/// A write of a dry run.
+struct Write {
+    entry: Entry,
+    /// Describes the change of an existing key's expiry.
+    expiry: Option<String>,
+}
+
+impl Write {
+    fn decode(fields: KeyValue) -> serde_json::Result<Self> {
+        let (is_changed, expires_at) = (fields.expiry_changed, fields.expires_at);
+        let entry = Entry::decode(fields)?;
+        let key = String::from_utf8_lossy(&entry.key).escape_debug().to_string();
+        let expiry = is_changed.then(|| match expires_at {
+            Some(at) => format!("`{key}` would expire at {}", time::show(at)),
+            None => format!("`{key}` would no longer expire"),
+        });
+        Ok(Write { entry, expiry })
+    }
+}
+
 /// The result of the script for one key: its writes, or its error.
-type Trial = std::result::Result<Vec<Entry>, String>;
+type Trial = std::result::Result<Vec<Write>, String>;
 
 async fn dry_run(client: &Client, bucket: &str, script: &str, keys: ListOptions) -> Result<()> {
     let source = String::from_utf8_lossy(&client.script_source(bucket, script).await?).into_owned();
@@ -172,11 +192,12 @@ async fn dry_run(client: &Client, bucket: &str, script: &str, keys: ListOptions)
         DryRunRequest { source, name: Some(script.to_owned()), ..DryRunRequest::default() };
     let mut options = ListOptions { limit: Some(1000), format: ListFormat::JsonLines, ..keys };
     let (progress, mut tried, mut changing, mut failing) = (ProgressLine::new(), 0, 0, 0);
+    let (prefix, mut expiries) = (options.prefix.clone(), 0);
     loop {
         let (lines, cursor) = retry(async || client.list(bucket, &options).await).await?;
         let lines = lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
         let mut trials = stream::iter(lines)
-            .map(|line| try_key(client, bucket, &request, line))
+            .map(|line| try_key(client, bucket, &request, &prefix, line))
             .buffered(DRY_RUNS_AT_A_TIME);
         while let Some((key, trial)) = trials.next().await.transpose()? {
             match &trial {
@@ -185,6 +206,12 @@ async fn dry_run(client: &Client, bucket: &str, script: &str, keys: ListOptions)
                 }
                 Ok(writes) if changing < SHOWN_MAX => writes.iter().try_for_each(print_write)?,
                 _ => {}
+            }
+            for change in trial.iter().flatten().filter_map(|write| write.expiry.as_ref()) {
+                if expiries < SHOWN_MAX {
+                    note(change);
+                }
+                expiries += 1;
             }
             failing += u64::from(trial.is_err());
             changing += u64::from(trial.is_ok_and(|writes| !writes.is_empty()));
@@ -197,6 +224,11 @@ async fn dry_run(client: &Client, bucket: &str, script: &str, keys: ListOptions)
         options.cursor = cursor;
     }
     drop(progress);
+    if expiries > 0 {
+        note(&format!(
+            "warning: writes that would change a key's expiry: {expiries}. To keep it, write with `keep_ttl = true`"
+        ));
+    }
     if tried == 0 {
         note(&format!(
             "warning: no key that is left to migrate begins with {:?}",
@@ -209,7 +241,7 @@ async fn dry_run(client: &Client, bucket: &str, script: &str, keys: ListOptions)
     if failing == 0 { report(&summary) } else { Err(CliError::Other(summary)) }
 }
 
-fn print_write(Entry { key, value }: &Entry) -> Result<()> {
+fn print_write(Write { entry: Entry { key, value }, .. }: &Write) -> Result<()> {
     let line = match value {
         Some(value) => [b"would set ", &key[..], b" to ", value].concat(),
         None => [b"would delete ", &key[..]].concat(),
@@ -217,10 +249,39 @@ fn print_write(Entry { key, value }: &Entry) -> Result<()> {
     print_lines(&[&line[..], b"\n"].concat())
 }
 
+/// Applies the rule of [`Migration::check_writes`] to the writes for the key `current`, and returns its error.
+async fn find_created_ahead(
+    client: &Client,
+    bucket: &str,
+    prefix: &[u8],
+    current: &[u8],
+    writes: &[Write],
+) -> Result<Option<String>> {
+    for Write { entry, .. } in writes {
+        let key: &[u8] = &entry.key;
+        if entry.value.is_none() || !key.starts_with(prefix) || key <= current {
+            continue;
+        }
+        // A list, because the caller may lack the permission to read.
+        let options = ListOptions {
+            prefix: key.into(),
+            limit: Some(1),
+            format: ListFormat::JsonLines,
+            ..ListOptions::default()
+        };
+        let (line, _) = retry(async || client.list(bucket, &options).await).await?;
+        if !Entry::parse(&line).is_ok_and(|first| first.key == entry.key) {
+            return Ok(Some(migration::created_ahead(key).to_string()));
+        }
+    }
+    Ok(None)
+}
+
 async fn try_key(
     client: &Client,
     bucket: &str,
     request: &DryRunRequest,
+    prefix: &[u8],
     line: &[u8],
 ) -> Result<(String, Trial)> {
     let malformed =
@@ -239,14 +300,19 @@ async fn try_key(
     let status = (ran.status >= 400).then(|| {
         format!("the script ended with status {} {}", ran.status, ran.output.unwrap_or_default())
     });
-    let trial = match ran.error.or(status).or(ran.refused_writes.into_iter().next()) {
+    let mut trial: Trial = match ran.error.or(status).or(ran.refused_writes.into_iter().next()) {
         Some(error) => Err(error),
         None => Ok(ran
             .writes
             .into_iter()
-            .map(Entry::decode)
+            .map(Write::decode)
             .collect::<serde_json::Result<_>>()
             .map_err(malformed)?),
     };
+    let writes = trial.as_deref().unwrap_or_default();
+    let problem = find_created_ahead(client, bucket, prefix, &key, writes).await?;
+    if let Some(problem) = problem {
+        trial = Err(problem);
+    }
     Ok((String::from_utf8_lossy(&key).escape_debug().to_string(), trial))
 }

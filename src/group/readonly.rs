@@ -36,6 +36,8 @@ pub struct DryRun {
     pub reads: Vec<Bytes>,
     /// Keys that it would have written, in byte order, with their values; `None` where removed.
     pub writes: Vec<(Bytes, Option<Bytes>)>,
+    /// For each write: its expiry, and true if the key exists with another.
+    pub expiries: Vec<(Option<u64>, bool)>,
     /// Jobs that it would have scheduled; `None` where cancelled.
     pub jobs: Vec<(String, Option<JobInfo>)>,
     /// The lines that it logged.
@@ -216,8 +218,20 @@ impl Group {
         });
         let (reads, writes) = (txn.traced_reads(), key_writes(&txn)?);
         let jobs = job_writes(&txn, &secrets)?;
-        Ok(DryRun { revision, result, reads, writes, jobs, log, refused_writes, cost, took }
-            .masked(&secrets))
+        let expiries = expiries(&txn)?;
+        Ok(DryRun {
+            revision,
+            result,
+            reads,
+            writes,
+            expiries,
+            jobs,
+            log,
+            refused_writes,
+            cost,
+            took,
+        }
+        .masked(&secrets))
     }
 }
 
@@ -271,6 +285,16 @@ fn key_writes(txn: &Transaction) -> Result<Vec<(Bytes, Option<Bytes>)>> {
         Ok(record.value)
     };
     keys.map(|(row, bytes)| Ok((row.name.clone(), bytes.map(value).transpose()?))).collect()
+}
+
+fn expiries(txn: &Transaction) -> Result<Vec<(Option<u64>, bool)>> {
+    let compare = |(row, value): (&Row, Option<&Bytes>)| -> Result<(Option<u64>, bool)> {
+        let Some(value) = value else { return Ok((None, false)) };
+        let new = Record::expires_at(value)?;
+        let old = txn.before(row)?.as_deref().map(Record::expires_at).transpose()?;
+        Ok((new, old.is_some_and(|old| old != new && old.is_none_or(|at| at > txn.now()))))
+    };
+    txn.writes().filter(|(row, _)| row.table == Table::Key).map(compare).collect()
 }
 
 /// Describes the jobs that a transaction has changed.

@@ -99,7 +99,15 @@ fn report(ran: &DryRun) -> api::DryRun<'_> {
             || (ran.refused_writes.first.len() as u64) < ran.refused_writes.count,
         error: error.map(|error| String::from_utf8_lossy(beginning(error.as_bytes())).into_owned()),
         reads: reads.iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect(),
-        writes: writes.iter().map(describe_write).collect(),
+        writes: writes
+            .iter()
+            .zip(&ran.expiries)
+            .map(|(write, &(expires_at, expiry_changed))| KeyValue {
+                expires_at,
+                expiry_changed,
+                ..describe_write(write)
+            })
+            .collect(),
         jobs: jobs
             .iter()
             .map(|(id, info)| JobWrite { id: id.clone(), job: info.clone().map(|info| info.job) })
@@ -170,6 +178,7 @@ mod tests {
             result,
             reads: vec![text("a"), Bytes::from_static(b"\xff")],
             writes: vec![(text("b"), Some(text("9007199254740993"))), (text("c"), None)],
+            expiries: vec![(None, false); 2],
             log: vec!["x \"y\"".to_owned()],
             refused_writes: RefusedWrites {
                 count: 1,
@@ -213,6 +222,7 @@ mod tests {
             result: Ok(Answer { body: controls(8 << 20), ..Answer::text("") }),
             reads: (0..50_000).map(key).collect(),
             writes: (0..50_000).map(|i| (key(i), Some(value.clone()))).collect(),
+            expiries: vec![(None, false); 50_000],
             log: (0..32).map(|_| "\u{1}".repeat(1 << 10)).collect(),
             refused_writes: RefusedWrites::default(),
             cost: script::Cost { fuel: 3, memory_bytes: 5 },

@@ -144,10 +144,7 @@ impl Migration {
         };
         for (row, _) in txn.writes().filter(|(row, value)| value.is_some() && is_ahead(row)) {
             if txn.before(row)?.is_none() {
-                return Err(Error::invalid(format!(
-                    "the script creates the key `{}`, which it would then migrate too: create new keys under another prefix",
-                    String::from_utf8_lossy(&row.name).escape_debug()
-                )));
+                return Err(created_ahead(&row.name));
             }
         }
         Ok(())
@@ -163,6 +160,26 @@ impl Migration {
         }
         .write(txn)
     }
+}
+
+/// The error for a script that creates a key which its migration would meet later.
+#[must_use]
+pub fn created_ahead(key: &[u8]) -> Error {
+    Error::invalid(format!(
+        "the script creates the key `{}`, which it would then migrate too: create new keys under another prefix",
+        String::from_utf8_lossy(key).escape_debug()
+    ))
+}
+
+/// Returns true if one step can tell that no key begins with a prefix.
+fn has_no_keys(txn: &Transaction, prefix: &str) -> Result<bool> {
+    let range = ListRange { prefix: prefix.to_owned().into(), ..ListRange::default() };
+    for (passed, step) in txn.steps(&range).enumerate() {
+        if step?.1.is_some() || passed >= PASSED_MAX {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Starts or resumes the migration of a script, or with `None` stops it. The response is the [`Migration`].
@@ -194,6 +211,13 @@ pub(in crate::kv) fn change(
             )));
         }
         new.sha256 = hex::encode(check_script(txn, script)?);
+        // A mistyped prefix must not erase the record that keeps other keys from being migrated twice.
+        if old.as_ref().is_some_and(|old| old.migrated > 0 && old.prefix != new.prefix)
+            && txn.cluster_version()? >= version::KEPT_MIGRATIONS
+            && has_no_keys(txn, &new.prefix)?
+        {
+            return Answer::json(&Migration { state: MigrationState::Done, ..new });
+        }
     }
     if old.as_ref() != Some(&new) {
         new.write(txn)?;

@@ -280,7 +280,7 @@ impl Transaction {
     }
 
     /// Reads a row as it was before this transaction.
-    pub(super) fn before(&self, row: &Row) -> Result<Option<Bytes>> {
+    pub(crate) fn before(&self, row: &Row) -> Result<Option<Bytes>> {
         if let Some((_, value)) = self.recent.iter().find(|(read, _)| read == row) {
             return Ok(value.clone());
         }
