@@ -3,6 +3,7 @@
 //! It reads the file twice, in constant memory. The first pass finds mistakes and conflicts before anything is written.
 //! The second skips the keys that have their value already, so a rerun continues where an interrupted one stopped.
 
+mod coverage;
 mod csv;
 mod decoded;
 mod duplicates;
@@ -18,6 +19,7 @@ mod wrapped;
 
 use clap::Args;
 
+use self::coverage::Coverage;
 use self::input::Input;
 use self::rows::{Layout, Row};
 use self::target::{Present, Target};
@@ -25,6 +27,7 @@ use super::terminal::error::CliError;
 use super::terminal::io::{StatusLine, note, report, unless_stopped};
 use super::terminal::key_encoding::bucket_name;
 use crate::client::Client;
+use crate::kv::index::IndexState;
 
 type Result<T> = std::result::Result<T, CliError>;
 
@@ -108,7 +111,19 @@ impl Load {
         report(&self.summary(&done))
     }
 
+    async fn indexes(&self, target: &Target<'_>) -> Result<Vec<Coverage>> {
+        let indexes = target.indexes().await?;
+        if indexes.is_none() && self.dry_run {
+            note(
+                "warning: the rows are not checked against indexes: listing those needs the secret key, or the role `indexes` or `deploy`",
+            );
+        }
+        let usable = indexes.into_iter().flatten().filter(|info| info.state != IndexState::Failed);
+        Ok(usable.map(|info| Coverage::new(info.name, info.definition)).collect())
+    }
+
     async fn check(&self, input: &Input, target: &Target<'_>) -> Result<Tally> {
+        let mut indexes = self.indexes(target).await?;
         let (mut batches, progress) = (input.read(true)?, StatusLine::alone());
         let (mut tally, mut first, mut largest) = (Tally::default(), None, None::<Row>);
         while let Some(rows) = batches.next().await {
@@ -118,6 +133,7 @@ impl Load {
                 target.compare(&rows).await?
             };
             tally.add(&rows, &present);
+            indexes.iter_mut().for_each(|index| index.add(&rows));
             first = first.or_else(|| rows.first().cloned());
             largest = largest.into_iter().chain(rows).max_by_key(|row| row.value.len());
             progress.show(&format!("checking: {} rows", tally.rows));
@@ -140,6 +156,7 @@ impl Load {
         let (Some(first), Some(largest)) = (first, largest) else {
             return Err(input.error("it has no rows to load"));
         };
+        indexes.iter().flat_map(|index| index.warnings(self.dry_run)).for_each(|text| note(&text));
         target.probe(&largest).await?;
         if self.dry_run {
             note(&format!("the first row is {}", first.describe()));

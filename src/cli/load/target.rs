@@ -11,6 +11,7 @@ use crate::cli::terminal::error::CliError;
 use crate::client::retry;
 use crate::client::{Client, ClientError, Entry};
 use crate::kv::Results;
+use crate::kv::index::IndexInfo;
 
 type Result<T> = std::result::Result<T, CliError>;
 
@@ -31,6 +32,17 @@ pub(super) struct Target<'t> {
 }
 
 impl Target<'_> {
+    /// Lists the bucket's indexes; `None` if the caller may not.
+    pub(super) async fn indexes(&self) -> Result<Option<Vec<IndexInfo>>> {
+        match retry(async || self.client.indexes(self.bucket).await).await {
+            Ok(indexes) => Ok(Some(indexes)),
+            Err(ClientError::Refused { status: 401 | 403, .. }) => Ok(None),
+            Err(error) if error.is_retryable() => Err(error.into()),
+            // Older nodes have no indexes. The next request reports any other problem.
+            Err(_) => Ok(Some(Vec::new())),
+        }
+    }
+
     pub(super) async fn compare(&self, rows: &[Row]) -> Result<Vec<Present>> {
         let reads = rows.iter().map(|row| json!({"get_base64": BASE64_STANDARD.encode(&row.key)}));
         let response = match self.transact(reads).await {
@@ -128,6 +140,10 @@ impl Target<'_> {
                 row.line,
                 excerpt(&row.key)
             ))),
+            // An earlier row may release the value before this one is written.
+            Err(CliError::Client(ClientError::Refused { code, .. })) if code == "duplicate" => {
+                Ok(())
+            }
             Err(failure) if status(&failure) != Some(400) => Err(failure),
             _ => Ok(()),
         }
