@@ -1,8 +1,9 @@
 //! Conditions that periodic tasks repair or report.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use futures::FutureExt;
+use openraft::async_runtime::WatchReceiver;
+use openraft::{EntryPayload, Membership};
 
 use super::*;
 
@@ -12,8 +13,12 @@ async fn a_leader_finishes_a_change_of_voters_that_nobody_drives() {
     let nodes = start(&dir, 3).await;
     let (raft, id) = (leader(&nodes).group().raft(), leader(&nodes).id());
     let voters = BTreeSet::from([id, id % 3 + 1]);
-    // One poll proposes the joint membership, and the second entry is never proposed.
-    assert!(raft.raft().change_membership(voters.clone(), false).now_or_never().is_none());
+    let current = Arc::clone(&raft.raft().metrics().borrow_watched().membership_config);
+    let peers: BTreeMap<_, _> = current.nodes().map(|(id, peer)| (*id, peer.clone())).collect();
+    // Only the first of the change's two entries.
+    let joint =
+        Membership::new(vec![current.voter_ids().collect(), voters.clone()], peers).unwrap();
+    raft.raft().append_membership(joint, EntryPayload::Blank, []).await.unwrap();
     eventually("two members", || raft.members().iter().map(|member| member.id).eq(voters.clone()))
         .await;
 }
