@@ -347,7 +347,7 @@ build-mutants: build
 	@cargo build $(WORKSPACE) --bin kvdb # restores the binary without bugs
 
 .PHONY: mutants mutants-campaign mutants-tests mutants-operations
-mutants: build-mutants setup-lab setup-nextest setup-all-released ## Check that campaigns and tests catch planted bugs; BY=campaign|tests|operations, and with it MUTANTS=a,b
+mutants: build-mutants setup-lab $(if $(filter-out campaign,$(or $(BY),all)),setup-nextest setup-all-released) ## Check that campaigns and tests catch planted bugs; BY=campaign|tests|operations, and with it MUTANTS=a,b
 	@.ci/steps.sh mutants $(addprefix mutants-,$(or $(BY),campaign tests operations))
 
 # In three parts at once, because a campaign mostly waits. Named mutants run one after the other.

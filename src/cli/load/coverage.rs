@@ -1,14 +1,14 @@
 //! Warns about rows and fields that an index would not see.
 
 use super::rows::Row;
-use crate::kv::index::{Definition, preview};
+use crate::kv::index::{Definition, Rules, Survey};
 
 /// The findings for one index.
 pub(super) struct Coverage {
     name: String,
     definition: Definition,
-    /// For each field: true if a row has data in it. Empty until the index accepts a row.
-    has_data: Vec<bool>,
+    survey: Survey,
+    has_accepted: bool,
     /// The number of skipped rows, and the line of the first.
     skipped: Option<(u64, u64)>,
     /// The line of the first rejected row, and the reason.
@@ -16,19 +16,17 @@ pub(super) struct Coverage {
 }
 
 impl Coverage {
-    pub(super) fn new(name: String, definition: Definition) -> Self {
-        Coverage { name, definition, has_data: Vec::new(), skipped: None, rejected: None }
+    pub(super) fn new(name: String, definition: Definition, rules: Rules) -> Self {
+        let survey = Survey::new(&definition, rules);
+        Coverage { name, definition, survey, has_accepted: false, skipped: None, rejected: None }
     }
 
     pub(super) fn add(&mut self, rows: &[Row]) {
         let prefix = self.definition.prefix.as_bytes();
         for row in rows.iter().filter(|row| row.key.starts_with(prefix)) {
-            match preview(&self.definition, &row.key, &row.value) {
-                Ok(Some(fields)) => {
-                    self.has_data.resize(fields.len(), false);
-                    self.has_data.iter_mut().zip(fields).for_each(|(any, own)| *any |= own);
-                }
-                Ok(None) => self.skipped.get_or_insert((0, row.line)).0 += 1,
+            match self.survey.check(&row.key, &row.value) {
+                Ok(true) => self.has_accepted = true,
+                Ok(false) => self.skipped.get_or_insert((0, row.line)).0 += 1,
                 Err(why) => {
                     self.rejected.get_or_insert((row.line, why));
                 }
@@ -37,21 +35,14 @@ impl Coverage {
     }
 
     pub(super) fn warnings(&self, is_dry_run: bool) -> Vec<String> {
-        let mut found = Vec::new();
-        for (field, _) in
-            self.definition.fields.iter().zip(&self.has_data).filter(|(_, any)| !**any)
-        {
-            found.push(format!(
-                "finds no data for `{field}` in any row: compare the spelling and case of the names"
-            ));
-        }
+        let mut found = self.survey.warnings();
         if let Some((count, line)) = self.skipped {
             found.push(format!("skips {count} of the rows, first line {line}: the value is not a valid JSON object, or a field has the wrong type"));
         }
         if let Some((line, why)) = &self.rejected {
             found.push(format!("rejects line {line}: {why}"));
         }
-        if is_dry_run && self.definition.unique && !self.has_data.is_empty() {
+        if is_dry_run && self.definition.unique && self.has_accepted {
             found.push("is unique, which a dry run does not check: the load stops at the first duplicate, and an empty text counts as a value".to_owned());
         }
         found.iter().map(|text| format!("warning: index `{}` {text}", self.name)).collect()
@@ -67,13 +58,16 @@ mod tests {
         for (key, value, expected) in [
             ("u:1", r#"{"email":"a"}"#, ""),
             ("other", "7", ""),
-            ("u:1", r#"{"Email":"a"}"#, "no data for `email`"),
+            ("u:1", r#"{"Email":"a"}"#, "no value at `email`"),
             ("u:1", "7", "skips 1 of the rows, first line 2"),
             ("u:1", r#"{"email":["a"]}"#, "rejects line 2"),
         ] {
             let definition = r#"{"prefix":"u:","fields":["email"],"unique":true}"#;
-            let mut index =
-                Coverage::new("i".to_owned(), serde_json::from_str(definition).unwrap());
+            let mut index = Coverage::new(
+                "i".to_owned(),
+                serde_json::from_str(definition).unwrap(),
+                Rules::Second,
+            );
             index.add(&[Row::new(2, key, value)]);
             let text = index.warnings(false).concat();
             assert!(text.contains(expected) && text.is_empty() == expected.is_empty(), "{text}");

@@ -119,7 +119,7 @@ impl Load {
             );
         }
         let usable = indexes.into_iter().flatten().filter(|info| info.state != IndexState::Failed);
-        Ok(usable.map(|info| Coverage::new(info.name, info.definition)).collect())
+        Ok(usable.map(|info| Coverage::new(info.name, info.definition, info.rules)).collect())
     }
 
     async fn check(&self, input: &Input, target: &Target<'_>) -> Result<Tally> {

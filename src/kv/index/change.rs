@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::build::{advance, read};
 use super::catalog::{Catalog, Index, IndexInfo, IndexName, IndexState, State};
 use super::definition::Definition;
+use super::entries::Parsed;
 use super::rules::Rules;
 use super::survey::Survey;
 use super::text::UNICODE;
@@ -106,7 +107,7 @@ fn warnings(txn: &Transaction, info: &IndexInfo, old: Option<&Index>) -> Result<
     }
     let mut survey = Survey::new(&info.definition, info.rules);
     for (key, row) in rows {
-        survey.add(&key, &Record::decode(&row)?);
+        survey.add(&Parsed::new(&key, &Record::decode(&row)?));
     }
     // Otherwise each push would repeat the warning about an optional field.
     if old.is_some_and(|old| old.number == info.version) {

@@ -1,5 +1,7 @@
 //! Tries a definition on records, to warn of an index that would be ready and yet see nothing.
 
+use bytes::Bytes;
+
 use super::catalog::Index;
 use super::definition::{Definition, Field};
 use super::entries::Parsed;
@@ -32,13 +34,18 @@ impl Survey {
         }
     }
 
-    /// Adds a record that the index covers.
-    pub fn add(&mut self, key: &[u8], record: &Record) {
+    /// Adds a record that the index covers. Returns false if the index skips it, and fails with the reason if the index
+    /// rejects it. Duplicates and TTLs are not considered.
+    pub fn check(&mut self, key: &[u8], value: &Bytes) -> Result<bool, String> {
+        let record =
+            Record { version: 0, expires_at: None, content_type: None, value: value.clone() };
+        let parsed = Parsed::new(key, &record);
+        self.add(&parsed);
+        parsed.entries(&self.index).map(|entries| !entries.is_skipped)
+    }
+
+    pub(super) fn add(&mut self, parsed: &Parsed<'_>) {
         self.records += 1;
-        if self.empty.is_empty() {
-            return;
-        }
-        let parsed = Parsed::new(key, record);
         self.empty.retain_mut(|(field, path, needs_upgrade)| {
             *needs_upgrade |= parsed.has_value(&self.upgraded, field, path);
             !parsed.has_value(&self.index, field, path)
