@@ -185,6 +185,14 @@ mutants! {
     CacheSkipsValidation = "cache-skips-validation",
     /// A cached response outlives the time and the TTLs that it has read.
     CacheIgnoresDeadline = "cache-ignores-deadline",
+    /// Every place in a lock's line is told that it holds the lock.
+    LockIgnoresLine = "lock-ignores-line",
+    /// `lock.check` accepts any token.
+    LockCheckAcceptsLost = "lock-check-accepts-lost",
+    /// An acknowledged job stays in its queue.
+    QueueAckKeepsJob = "queue-ack-keeps-job",
+    /// The receipt of an earlier take stays valid.
+    QueueAcceptsOldReceipt = "queue-accepts-old-receipt",
     /// A live query does not depend on a key that was missing when it read it.
     LiveSkipsMissingKey = "live-skips-missing-key",
     /// A live query does not depend on the last row of a scan that it stopped.

@@ -16,6 +16,7 @@
 
 pub mod access;
 pub mod app;
+pub mod coordination;
 pub mod data;
 pub mod error;
 pub mod health;

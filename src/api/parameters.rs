@@ -4,6 +4,9 @@ use serde_json::{Value, json};
 
 use crate::kv::limits::TTL_SECONDS_MAX;
 
+/// Maximum time that a request waits for a lock or a job.
+pub const WAIT_SECONDS_MAX: u64 = 300;
+
 /// A parameter of a request.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Parameter {
@@ -32,6 +35,10 @@ pub enum Values {
     OneOf(&'static [&'static str]),
     /// An integer from 0 to this maximum.
     Integer(u64),
+    /// An integer from 1 to this maximum. The parameter is required.
+    RequiredInteger(u64),
+    /// Seconds from 0 to this maximum, with an optional fraction.
+    Seconds(u64),
     /// True unless it is absent or off.
     Flag,
     /// True only if it is empty or on: any other value is meant for the script.
@@ -48,6 +55,10 @@ impl Values {
             Values::Pattern(pattern) => json!({ "type": "string", "pattern": pattern }),
             Values::OneOf(values) => json!({ "type": "string", "enum": values }),
             Values::Integer(max) => json!({ "type": "integer", "minimum": 0, "maximum": max }),
+            Values::RequiredInteger(max) => {
+                json!({ "type": "integer", "format": "int64", "minimum": 1, "maximum": max })
+            }
+            Values::Seconds(max) => json!({ "type": "number", "minimum": 0, "maximum": max }),
             Values::Flag | Values::StrictFlag => json!({ "type": "boolean" }),
         }
     }
@@ -83,6 +94,7 @@ parameters! {
     JOB: path "job", Pattern(r"^[^\x00-\x1f\x7f]{1,255}$"), "ID of the job, percent-encoded";
     INDEX: path "index", Pattern("^[A-Za-z0-9_-]{1,64}$"), "Name of the index";
     MIGRATION: path "migration", Pattern(r"^[A-Za-z0-9_.-]+(/[A-Za-z0-9_.-]+)*$"), "Name of the migration's script, percent-encoded";
+    NAME: path "name", Pattern(r"^[\s\S]{1,128}$"), "Name of the lock, queue or rate limit, percent-encoded; its keys begin with it";
     NODE: path "node", Integer(u64::MAX), "ID of the node";
 
     TTL: query "ttl", Integer(TTL_SECONDS_MAX), "Time to live in seconds, 0 for none; default: the bucket's `default_ttl`";
@@ -130,6 +142,16 @@ parameters! {
     RANKED: query "ranked" as "of", RequiredText, "The key whose position is wanted";
     PARTIAL: query "partial", Flag, "The last word of a search matches all words that begin with it";
     DEFAULT_RULES: query "default_rules", OneOf(&["1", "2"]), "For imports: the rules, unless the definition names them";
+    LEASE: query "lease" as "ttl", Integer(86_400), "Seconds until the lease ends; default: 15 for a lock, 30 for a job";
+    PATIENCE: query "patience" as "wait", Seconds(WAIT_SECONDS_MAX), "Seconds to wait; default: 0";
+    LOCK_TOKEN: query "lockToken" as "token", RequiredInteger(1 << 53), "The token that `acquire` or `join` has returned";
+    AFTER_TOKEN: query "after", Integer(1 << 53), "Wait until the holder has another token than this; default: 0, for no holder";
+    RECEIPT: query "receipt", RequiredText, "The receipt that `take` has returned";
+    DELAY: query "delay", Seconds(366 * 86_400), "Seconds until the job is due; default: 0";
+    ATTEMPTS: query "attempts", Integer(1000), "The number of takes after which the job becomes a dead letter; default: 5";
+    RATE: query "rate" as "limit", RequiredInteger(1_000_000_000), "The amount that is allowed in each period, and at once";
+    PERIOD: query "per", Seconds(366 * 86_400), "The period in seconds; required";
+    COST: query "cost", Integer(1_000_000_000), "The amount to take; default: 1";
     STAGED: query "staged", Flag, "Do not use the index until an app that declares it is pushed";
     LOG_SCRIPT: query "logScript" as "script", Text, "Only entries of this script";
     LOG_REQUEST: query "logRequest" as "request", Text, "Only entries of the request or job with this ID";

@@ -1,10 +1,12 @@
 //! Finds the script of a call and its permissions, in the state that the call runs on.
 
+use std::sync::Arc;
+
 use super::diagnostics::failures::Caller;
 use crate::error::{Error, Missing, Result};
 use crate::kv::{App, Credential, Grant, Transaction, app, grant};
 use crate::mutant::{self, Mutant};
-use crate::script::{PreparedCall, ScriptCall};
+use crate::script::{PreparedCall, ScriptCall, builtin};
 
 /// Prepares a call of a script, or of an app's `main`.
 pub fn prepare<'c>(
@@ -14,6 +16,12 @@ pub fn prepare<'c>(
     txn: &mut Transaction,
 ) -> Result<(PreparedCall, Caller<'c>)> {
     let mut call = call.clone();
+    if let Some((_, script)) = builtin::find(call.name.as_str()) {
+        // It needs no `execute`: it does only what the caller could do with keys.
+        let (grant, script) = (grant(txn, credential)?, Arc::clone(script));
+        let caller = Caller::new(credential, grant.owner, &script, txn);
+        return Ok((PreparedCall { call, script, grant, seed, is_private: false }, caller));
+    }
     let (grant, is_owner, is_private) = match &call.request.app {
         Some(request) => {
             // The name may belong to a new bucket by now.

@@ -157,6 +157,7 @@ impl RequestRunner<'_> {
             && answer.is_completed()
             && !txn.is_readonly()
             && !is_deletion(&queued.request)
+            && !is_empty_take(&queued.request, &answer)
         {
             idempotency::record_answer(
                 txn,
@@ -325,6 +326,10 @@ impl RequestRunner<'_> {
             true => Ok(answer),
             false => self.complete(queued, answer, used, &mut txn),
         });
+        // A lock that is held is no failure of a user's script.
+        if call.name.is_builtin() && !matches!(result, Err(Error::Script { .. })) {
+            return (txn, result);
+        }
         // A job's failure quotes the output.
         let result = result.map(|answer| match call.kind.job() {
             Some(_) => {
@@ -381,6 +386,9 @@ fn answer_of_earlier_call(
                 );
             }
         }
+        BucketRequest::Run(call, credential) if call.name.is_builtin() => {
+            drop(grant(txn, credential)?)
+        }
         BucketRequest::Run(call, credential) if call.request.app.is_none() => {
             grant(txn, credential)?.check_execute(&call.name)?
         }
@@ -415,4 +423,9 @@ pub(super) fn recorded_answer(
 
 fn is_deletion(request: &BucketRequest) -> bool {
     matches!(request, BucketRequest::Operation(Operation::DeleteBucket, _))
+}
+
+/// A take that waits for a job runs again under the same idempotency key.
+fn is_empty_take(request: &BucketRequest, answer: &Answer) -> bool {
+    answer.status == 204 && matches!(request, BucketRequest::Run(call, _) if call.name.is_builtin())
 }

@@ -1,6 +1,7 @@
 //! Each bucket's share of a limit of the node, so that no bucket can take all of it.
 
 use std::collections::HashMap;
+use std::hash::Hash;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
@@ -8,19 +9,19 @@ use tokio::sync::Semaphore;
 
 use crate::kv::BucketId;
 
-/// A value for each bucket that has a user of it.
+/// A value for each bucket, or each part of one, that has a user of it.
 #[derive(Debug)]
-pub(super) struct PerBucket<T>(Mutex<HashMap<BucketId, Weak<T>>>);
+pub(super) struct PerBucket<T, K = BucketId>(Mutex<HashMap<K, Weak<T>>>);
 
-impl<T> Default for PerBucket<T> {
+impl<T, K> Default for PerBucket<T, K> {
     fn default() -> Self {
         PerBucket(Mutex::default())
     }
 }
 
-impl<T> PerBucket<T> {
+impl<T, K: Eq + Hash> PerBucket<T, K> {
     /// The value of a bucket, which is made if nobody holds it.
-    pub(super) fn of(&self, bucket: BucketId, make: impl FnOnce() -> T) -> Arc<T> {
+    pub(super) fn of(&self, bucket: K, make: impl FnOnce() -> T) -> Arc<T> {
         let mut values = self.0.lock();
         values.get(&bucket).and_then(Weak::upgrade).unwrap_or_else(|| {
             // Only before the map grows, which keeps the cost constant on average.

@@ -91,7 +91,7 @@ pub use host::Host;
 pub use integrity::Check;
 pub use jobs::{Stepped, outcome as describe_response};
 pub use leader::Leader;
-pub use live::{Encoding, Ending, LiveCall, LiveStream, RouteCheck, Update};
+pub use live::{Awaited, Encoding, Ending, LiveCall, LiveStream, RouteCheck, Update, Waiter};
 pub use read::{Consistency, READ_INDEX, ReadIndex};
 pub use readiness::{DISKS_FULL, NoWrites};
 pub use readonly::{DryRun, ViewRun};

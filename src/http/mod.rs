@@ -32,6 +32,7 @@ mod request;
 mod response;
 mod run;
 mod server;
+mod waiting;
 
 #[cfg(test)]
 mod tests;

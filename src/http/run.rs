@@ -7,7 +7,6 @@ use axum::body::Body;
 use futures::FutureExt;
 use http::{HeaderName, HeaderValue};
 
-use super::dispatch;
 use super::endpoints::model::Endpoint;
 use super::request::body::RequestBody;
 use super::request::encoding::Encoding;
@@ -15,6 +14,7 @@ use super::request::head::RequestHead;
 use super::response::Outcome;
 use super::response::failure::unknown_encoding_response;
 use super::server::state::ServerState;
+use super::{dispatch, waiting};
 use crate::api::paths;
 use crate::error::Result;
 use crate::executor::Trace;
@@ -74,7 +74,10 @@ async fn run(
         Ok(_) if encoding == Encoding::Unknown => Ok(unknown_encoding_response(head)),
         Ok(endpoint) => {
             body.limit_to(endpoint.limit, server.value_bytes_max);
-            dispatch::dispatch(server, head, &mut body, endpoint).await
+            match endpoint.waits.filter(|_| head.origin.hops == 0) {
+                Some(waits) => waiting::run(server, head, &mut body, endpoint, waits).boxed().await,
+                None => dispatch::dispatch(server, head, &mut body, endpoint).await,
+            }
         }
         Err(error) => Err(error.into()),
     };

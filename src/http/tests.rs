@@ -3,6 +3,7 @@
 mod admission;
 mod apps;
 mod cache;
+mod coordination;
 mod fuzz;
 mod parameters;
 mod reruns;

@@ -22,7 +22,7 @@ use super::random::Random;
 use super::raw::Argument;
 use super::refused_writes::RefusedWrites;
 use super::scope::Scope;
-use super::stack::{raise, script_line};
+use super::stack::{is_called_by_builtin, raise, script_line};
 use super::strict::Doubts;
 use super::{arguments, numbers};
 use crate::error::{Error, Result};
@@ -147,12 +147,12 @@ impl Host {
 
     /// Turns an error of the database into a message for the script, or ends the call: see
     /// [`Budget::or_message`].
-    fn or_message<T>(&self, result: Result<T>) -> mlua::Result<OrMessage<T>> {
+    fn or_message<T>(&self, lua: &Lua, result: Result<T>) -> mlua::Result<OrMessage<T>> {
         if let Err(error) = &result {
-            let mut session = self.session()?;
+            let (is_strict, mut session) = (self.is_strict(lua)?, self.session()?);
             if index::is_rejection(error) {
                 session.index_rejection = Some(error.clone());
-            } else if session.doubts.is_strict {
+            } else if is_strict {
                 session.doubts.rejection = Some(error.clone());
             }
         }
@@ -167,9 +167,9 @@ impl Host {
         function: &str,
         result: Result<T>,
     ) -> mlua::Result<OrMessage<T>> {
-        let result = self.or_message(result)?;
+        let result = self.or_message(lua, result)?;
         if let Err(message) = &result {
-            let is_strict = self.session()?.doubts.is_strict;
+            let is_strict = self.is_strict(lua)?;
             let advice = if is_strict {
                 ""
             } else {
@@ -189,21 +189,21 @@ impl Host {
         result: Result<T>,
     ) -> mlua::Result<OrMessage<T>> {
         if let Err(error) = &result {
-            if self.session()?.doubts.is_strict {
+            if self.is_strict(lua)? {
                 return self.or_raise(lua, function, result).map(Ok);
             }
             self.session()?.refused_writes.note(lua, function, error);
         }
-        self.or_message(result)
+        self.or_message(lua, result)
+    }
+
+    fn is_strict(&self, lua: &Lua) -> mlua::Result<bool> {
+        Ok(self.session()?.doubts.is_strict || is_called_by_builtin(lua))
     }
 
     /// Reports a [doubtful operation](super::strict): with an error in strict mode, and otherwise with a warning.
     pub(super) fn doubt(&self, lua: &Lua, message: &str) -> mlua::Result<()> {
-        if self.session()?.doubts.is_strict {
-            Err(raise(lua, message))
-        } else {
-            self.warn(lua, message)
-        }
+        if self.is_strict(lua)? { Err(raise(lua, message)) } else { self.warn(lua, message) }
     }
 
     /// Reports a number that may be a rounded integer.
@@ -275,7 +275,7 @@ impl Host {
         function: &str,
         result: Result<T>,
     ) -> mlua::Result<T> {
-        self.or_message(result)?
+        self.or_message(lua, result)?
             .map_err(|message| raise(lua, &format!("`kvdb.{function}`: {message}")))
     }
 }

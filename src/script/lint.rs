@@ -7,6 +7,7 @@ use std::rc::Rc;
 
 use mlua::{Table, Value};
 
+use super::builtin;
 use super::functions::relative_name;
 use super::host::Host;
 use super::lexer::{Located, Token, tokens};
@@ -248,7 +249,7 @@ fn check_module(
         false if scripts.contains(&text.replace('.', "/")) => return None,
         false => text.to_owned(),
     };
-    if scripts.contains(&name) {
+    if scripts.contains(&name) || builtin::PUBLIC.contains(&text) {
         return None;
     }
     let remedy =

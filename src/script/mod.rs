@@ -48,6 +48,7 @@ mod answer;
 mod arguments;
 mod binding;
 mod budget;
+pub mod builtin;
 mod cache;
 mod call;
 mod compile;

@@ -37,6 +37,11 @@ impl Modules {
         self.known.iter().map(|module| (module.name.as_str(), module.script.source.as_str()))
     }
 
+    /// Returns true if the called script is a built-in one.
+    pub(super) fn is_builtin(&self) -> bool {
+        self.known.first().is_some_and(|called| called.name.is_builtin())
+    }
+
     /// The scripts that took part in the call.
     pub(super) fn into_scripts(self) -> Vec<Arc<Script>> {
         self.known.into_iter().map(|module| module.script).collect()

@@ -5,6 +5,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use mlua::Lua;
 
 use super::raw;
+use crate::kv::ScriptName;
 
 /// The name under which Luau knows our own Lua code, `functions/library.luau`. Its lines mean nothing to an
 /// author.
@@ -14,7 +15,8 @@ const FRAMES_MAX: usize = 8;
 
 /// Makes a Lua error with the line of the script that called the host function.
 pub(super) fn raise(lua: &Lua, message: &str) -> mlua::Error {
-    let position = position(lua, 1).map(|(source, line)| format!("{source}:{line}: "));
+    let position = if is_called_by_builtin(lua) { innermost(lua) } else { position(lua, 1) };
+    let position = position.map(|(source, line)| format!("{source}:{line}: "));
     mlua::Error::RuntimeError(format!("{}{message}", position.unwrap_or_default()))
 }
 
@@ -25,7 +27,14 @@ pub(super) fn script_line(lua: &Lua) -> Option<String> {
 
 /// The name of that script, and the number of the line.
 fn innermost(lua: &Lua) -> Option<(String, usize)> {
-    (0..FRAMES_MAX).filter_map(|level| position(lua, level)).find(|(source, _)| source != LIBRARY)
+    (0..FRAMES_MAX)
+        .filter_map(|level| position(lua, level))
+        .find(|(source, _)| source != LIBRARY && !source.starts_with(ScriptName::BUILTIN))
+}
+
+/// Returns true if a built-in module has called the running host function.
+pub(super) fn is_called_by_builtin(lua: &Lua) -> bool {
+    raw::with_source(lua, 1, |name| name.starts_with(ScriptName::BUILTIN)).unwrap_or(false)
 }
 
 /// Source and line of a frame; `None` for a function that is not written in Lua.

@@ -262,6 +262,7 @@ fn with_own_status(session: &mut Session, error: Error) -> Error {
     let message = error.to_string();
     let is_cause = |rejection: &Error| message.contains(&rejection.to_string());
     match session.doubts.rejection.take().filter(is_cause) {
+        Some(rejection) if session.modules.is_builtin() => rejection,
         // The visitors of an app learn nothing about its source.
         Some(rejection) if session.request.app.is_some() => {
             session.log.push_warning(&message);

@@ -17,6 +17,7 @@ mod costs;
 mod query;
 mod stream;
 mod update;
+mod waiter;
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -41,6 +42,7 @@ use query::Query;
 pub use stream::LiveStream;
 use update::Unsent;
 pub use update::{Encoding, Update};
+pub use waiter::{Awaited, Waiter};
 
 /// Time without proof of a current state after which a node ends its streams. An election takes less.
 const STATE_AGE_MAX: Duration = Duration::from_secs(5);
@@ -108,6 +110,8 @@ pub(super) struct Live {
     shared: Mutex<HashMap<SharingKey, Weak<Query>>>,
     /// Locked while one of the bucket's queries runs. The lock is fair, so they take turns.
     budgets: PerBucket<tokio::sync::Mutex<Budget>>,
+    /// The lines in which [`Waiter`]s take turns, by name.
+    lines: PerBucket<tokio::sync::Mutex<()>, (BucketId, String)>,
     unsent: Unsent,
     costs: Costs,
     /// Notifies the queries, again and again, while the state is too old.

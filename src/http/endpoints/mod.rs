@@ -1,11 +1,12 @@
 //! The endpoint table: routing, limits, audit lines, metrics and the OpenAPI document all come from it.
 //!
-//! Its rows are in [`data`], [`scripts`], [`apps`], [`indexes`], [`access`] and [`admin`], like the pages of the API reference. New endpoints belong under `/-/`:
+//! Its rows are in [`data`], [`scripts`], [`apps`], [`indexes`], [`coordination`], [`access`] and [`admin`], like the pages of the API reference. New endpoints belong under `/-/`:
 //! any other path or parameter would take away a key name or a script's argument.
 
 mod access;
 mod admin;
 mod apps;
+mod coordination;
 mod data;
 mod indexes;
 pub(super) mod model;
@@ -28,6 +29,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static Endpoint> {
         scripts::ENDPOINTS,
         apps::ENDPOINTS,
         indexes::ENDPOINTS,
+        coordination::ENDPOINTS,
         access::ENDPOINTS,
         admin::ENDPOINTS,
     ]

@@ -50,6 +50,7 @@ pub(crate) struct Endpoint {
     /// True if the cluster's version must allow apps.
     pub(crate) needs_apps: bool,
     pub(crate) runs: Runs,
+    pub(crate) waits: Option<Waits>,
     pub(crate) body: &'static [Media],
     pub(crate) limit: BodyLimit,
     pub(crate) status: u16,
@@ -96,6 +97,17 @@ pub(crate) enum Runs {
     Script,
     /// On the leader; followers redirect it, or relay its lines.
     Batch,
+}
+
+/// What the receiving node waits for after a write has run, if the request has `wait`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Waits {
+    /// For the turn of a place in a lock's line.
+    Turn,
+    /// The same, but it renews the place meanwhile, and gives it up at the end.
+    Grant,
+    /// For a job to take. The response is 204 if there is none.
+    Job,
 }
 
 impl Runs {
@@ -205,6 +217,7 @@ pub(crate) const DEFAULT: Endpoint = Endpoint {
     roles: &[],
     needs_apps: false,
     runs: Runs::Node,
+    waits: None,
     body: &[],
     limit: BodyLimit::fixed("a request body", 4 << 10),
     status: 200,

@@ -6,6 +6,7 @@ pub(super) mod batch;
 pub(super) mod bucket_list;
 pub(super) mod buckets;
 pub(super) mod cluster;
+pub(super) mod coordination;
 pub(super) mod dry_request;
 pub(super) mod dry_run;
 pub(super) mod health;

@@ -67,19 +67,26 @@ const FOREIGN: [(&[&str], &str); 8] = [
     (&paths::CREDENTIALS, "send the credential in the header Authorization"),
 ];
 /// Parameters of newer endpoints. Clients of a release may send these names anywhere, so other endpoints keep ignoring them.
-const UNRESERVED: [&str; 13] = [
+const UNRESERVED: [&str; 20] = [
+    "after",
+    "attempts",
     "contains",
+    "cost",
     "default_rules",
+    "delay",
     "delimiter",
     "follow",
     "level",
     "match",
     "of",
     "partial",
-    "script",
+    "per",
+    "receipt",
     "request",
+    "script",
     "staged",
     "state",
+    "token",
     "version",
 ];
 /// The shortest names in which a typo is recognised. Shorter ones are too close to unrelated words.

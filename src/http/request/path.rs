@@ -18,7 +18,7 @@ pub(crate) struct PathArgs {
     pub(crate) script: Option<ScriptName>,
     pub(crate) token: Option<String>,
     pub(crate) node: Option<u64>,
-    /// A file, secret, host, job, index or migration, decoded.
+    /// A file, secret, host, job, index, migration, lock, queue or rate limit, decoded.
     pub(crate) name: Option<String>,
 }
 
@@ -56,6 +56,10 @@ pub(crate) fn parse<'t>(
             "{bucket}" => args.bucket = Some(bucket_name(sent)?),
             "{file}" | "{secret}" | "{host}" | "{job}" | "{index}" | "{migration}" => {
                 args.name = Some(String::from_utf8_lossy(&percent_decode(sent)?).into_owned());
+            }
+            "{name}" => {
+                let name = String::from_utf8(percent_decode(sent)?.into());
+                args.name = Some(name.map_err(|_| Error::invalid("the name is not UTF-8"))?);
             }
             "{token}" => {
                 args.token = Some(String::from_utf8_lossy(&percent_decode(sent)?).into_owned());

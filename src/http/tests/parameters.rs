@@ -24,7 +24,7 @@ const INTENTS: [&str; 9] = [
     "dryRun",
     "prefx",
 ];
-const UNRELATED: [&str; 14] = [
+const UNRELATED: [&str; 23] = [
     "_",
     "t",
     "v",
@@ -39,6 +39,15 @@ const UNRELATED: [&str; 14] = [
     "staged",
     "level",
     "contains",
+    "after",
+    "attempts",
+    "cost",
+    "delay",
+    "per",
+    "receipt",
+    "token",
+    "partial",
+    "default_rules",
 ];
 /// The unrelated names that even the deletion of a prefix ignores.
 const ALWAYS_IGNORED: [&str; 4] = ["_", "t", "v", "utm_source"];
@@ -91,12 +100,16 @@ struct Fixture {
     last: Option<String>,
     version: String,
     token: String,
+    /// The queries with the token of a lock, and with the receipt of a job.
+    leases: [String; 2],
 }
 
 impl Fixture {
     /// Creates the bucket anew if a request has changed it.
-    async fn reset(&mut self) {
-        if self.last.as_ref() == Some(&self.export) {
+    async fn reset(&mut self, needs_leases: bool) {
+        if self.last.as_ref() == Some(&self.export)
+            && needs_leases == self.export.contains("@lock:")
+        {
             return;
         }
         let edge = &self.edge;
@@ -118,6 +131,18 @@ impl Fixture {
         edge.send("PUT /-/buckets/b/migrations/p", &[OWNER], MIGRATION).await;
         edge.send("DELETE /-/hosts/h.test", &[OWNER], "").await;
         edge.send("PUT /-/hosts/h.test", &[OWNER], r#"{"bucket":"b"}"#).await;
+        if needs_leases {
+            edge.as_owner("POST /-/buckets/b/queues/n/push", "").await;
+            for (query, (path, field)) in self
+                .leases
+                .iter_mut()
+                .zip([("locks/n/join", "token"), ("queues/n/take", "receipt")])
+            {
+                let reply = edge.as_owner(&format!("POST /-/buckets/b/{path}?ttl=999"), "").await;
+                let lease: serde_json::Value = serde_json::from_str(&reply.body).unwrap();
+                *query = format!("{field}={}", lease[field].to_string().trim_matches('"'));
+            }
+        }
         self.export = self.state().await;
     }
 
@@ -135,7 +160,8 @@ impl Fixture {
 
     /// Sends a valid request with one more parameter. Also returns the names that were ignored.
     async fn observe(&mut self, endpoint: &Endpoint, extra: &str) -> (Observed, String) {
-        self.reset().await;
+        self.reset(endpoint.all_parameters().any(|own| ["token", "receipt"].contains(&own.name)))
+            .await;
         let token = self.token.trim_start_matches("access_token=").split('.').next().unwrap();
         let names = [
             ("{bucket}", "b"),
@@ -148,6 +174,7 @@ impl Fixture {
             ("{job}", "j"),
             ("{host}", "h.test"),
             ("{index}", "i"),
+            ("{name}", "n"),
             ("{migration}", "p"),
         ];
         let path = names
@@ -164,6 +191,9 @@ impl Fixture {
             "startMigration" => (String::new(), r#"{"prefix":""}"#),
             "getIndexRecord" if !extra.starts_with("match=") => ("match=%5B1%5D".to_owned(), ""),
             "rankInIndex" if !extra.starts_with("of=") => ("of=ra".to_owned(), ""),
+            "renewLock" | "releaseLock" => (self.leases[0].clone(), ""),
+            "ackInQueue" | "extendInQueue" | "nackInQueue" => (self.leases[1].clone(), ""),
+            "takeFromLimit" => ("limit=1&per=999&cost=0".to_owned(), ""),
             "putJob" => (String::new(), JOB),
             "changeScheduler" => (String::new(), PAUSE),
             "bindHost" => (String::new(), r#"{"bucket":"b"}"#),
@@ -223,6 +253,7 @@ async fn every_parameter_is_honoured_rejected_or_harmless_on_every_endpoint() {
         last: None,
         version: String::new(),
         token: String::new(),
+        leases: Default::default(),
     };
     let known = ALL.iter().filter(|own| own.place == "query").map(|own| own.name).chain(INTENTS);
     let (mut wrong, mut cases) = (Vec::new(), 0);
@@ -240,7 +271,7 @@ async fn every_parameter_is_honoured_rejected_or_harmless_on_every_endpoint() {
             .filter(|own| own.path == endpoint.path && own.method == endpoint.method);
         let selectors: Vec<_> =
             siblings.flat_map(|own| own.selected_by).map(|own| own.name).collect();
-        for name in known.clone().chain(UNRELATED) {
+        for name in known.clone().chain(UNRELATED).collect::<std::collections::BTreeSet<_>>() {
             let is_selector = selectors.contains(&name);
             if is_selector
                 && (endpoint.selected_by.is_empty()

@@ -11,6 +11,7 @@
 
 mod answer;
 mod app;
+mod builtin_host;
 mod continuation;
 mod cookies;
 mod encoding;

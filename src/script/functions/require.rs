@@ -13,15 +13,16 @@ use std::sync::Arc;
 
 use mlua::{Function, Lua, Value};
 
+use super::builtin_host;
 use crate::error::{Error, Missing};
 use crate::kv::{Script, ScriptName};
 use crate::script::arguments::string_or_none;
 use crate::script::binding::function;
 use crate::script::globals::Globals;
 use crate::script::host::Host;
-use crate::script::stack::{raise, with_caller};
+use crate::script::stack::{is_called_by_builtin, raise, with_caller};
 use crate::script::value::type_name;
-use crate::script::{compile, hints};
+use crate::script::{builtin, compile, hints};
 
 /// Bytes of source that compile in about the time of one step.
 const SOURCE_BYTES_PER_STEP: usize = 16;
@@ -33,7 +34,13 @@ pub(in crate::script) fn require(
     globals: &Globals,
 ) -> mlua::Result<Function> {
     let globals = globals.clone();
+    let builtin_host = builtin_host::table(lua, host)?;
     function(lua, host, move |host, lua, name: Value| {
+        if name.as_string().is_some_and(|name| name == builtin_host::NAME)
+            && is_called_by_builtin(lua)
+        {
+            return Ok(Value::Table(builtin_host.clone()));
+        }
         let name = module_name(host, lua, &name)?;
         host.budget.charge(1)?;
         let known = host.session()?.modules.result(&name);
@@ -58,6 +65,15 @@ fn module_name(host: &Host, lua: &Lua, name: &Value) -> mlua::Result<ScriptName>
         let expected = "the name of a script of this bucket";
         return Err(raise(lua, &format!("`require` takes {expected}, not a {got}")));
     };
+    if text.starts_with(ScriptName::BUILTIN) {
+        let is_visible = builtin::PUBLIC.contains(&text.as_str()) || is_called_by_builtin(lua);
+        let missing =
+            || raise(lua, &format!("the built-in modules are {}", builtin::PUBLIC.join(", ")));
+        return builtin::find(&text)
+            .filter(|_| is_visible)
+            .map(|(name, _)| name.clone())
+            .ok_or_else(missing);
+    }
     let is_relative = text.starts_with("./") || text.starts_with("../");
     let text = if is_relative { resolve(lua, &text)? } else { text };
     let name = ScriptName::parse(&text).map_err(|error| raise(lua, &error.to_string()))?;
@@ -104,7 +120,10 @@ pub(in crate::script) fn relative_name(script: &str, path: &str) -> Option<Strin
 
 /// Reads a module from the bucket and makes a function of it.
 fn load(host: &Host, lua: &Lua, name: &ScriptName) -> mlua::Result<(Function, Arc<Script>)> {
-    let found = host.session()?.txn.script(name).map_err(|error| host.budget.fail(error))?;
+    let found = match builtin::find(name.as_str()) {
+        Some((_, script)) => Some(Arc::clone(script)),
+        None => host.session()?.txn.script(name).map_err(|error| host.budget.fail(error))?,
+    };
     let Some(script) = found else {
         let missing = Error::not_found(Missing::Script, name.as_str());
         let has_extension =

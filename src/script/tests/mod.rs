@@ -1,6 +1,7 @@
 //! Tests of everything that scripts can and cannot do. Each test runs scripts on a real machine.
 
 mod apps;
+mod builtin;
 mod compiler;
 mod examples;
 mod functions;

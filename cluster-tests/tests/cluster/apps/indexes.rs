@@ -283,7 +283,7 @@ async fn a_load_splits_its_batches_for_an_index_and_names_a_rejected_row() {
     shop.write("moved.json", r#"[{"id":1,"slug":-1},{"id":5555,"slug":1}]"#);
     let load = "load shop moved.json --key-template doc:{id} --overwrite";
     assert!(shop.ok(&format!("{load} --dry-run")).stderr.contains("`slugs` is unique"));
-    assert!(shop.ok(load).stderr.contains("no value at `words(text)`"));
+    assert!(shop.ok(load).stderr.contains("no value at `text`"));
     shop.ok("set shop doc:odd 7");
     assert!(shop.ok("index verify shop slugs").stderr.contains("doc:odd"));
 }

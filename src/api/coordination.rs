@@ -1,0 +1,62 @@
+//! The responses of locks, queues and rate limits.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A place in the line of a lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Place {
+    /// The fencing token. Each later holder has a larger one.
+    pub token: u64,
+    /// True if it holds the lock.
+    pub held: bool,
+}
+
+/// The holder of a lock.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct Holder {
+    /// Its token; null if the lock is free.
+    pub token: Option<u64>,
+    /// The body of its request.
+    pub value: Option<String>,
+}
+
+/// The result of a release.
+#[derive(Debug, JsonSchema)]
+pub struct Released {
+    /// False if the token had expired, or was released before.
+    pub released: bool,
+}
+
+/// A new job of a queue.
+#[derive(Debug, JsonSchema)]
+pub struct Pushed {
+    /// Its ID.
+    pub id: String,
+}
+
+/// A leased job of a queue.
+#[derive(Debug, JsonSchema)]
+pub struct Taken {
+    /// Its ID, which is the same in each attempt.
+    pub id: String,
+    /// Identifies this attempt to `ack`, `extend` and `nack`.
+    pub receipt: String,
+    /// The number of this attempt, from 1.
+    pub attempt: u32,
+    /// Its payload, if that is plain text.
+    pub payload: Option<String>,
+    /// Any other payload.
+    pub payload_base64: Option<String>,
+}
+
+/// The decision of a rate limit.
+#[derive(Debug, JsonSchema)]
+pub struct Allowance {
+    /// False if the limit is exceeded. Then nothing was taken.
+    pub allowed: bool,
+    /// The amount that can be taken now.
+    pub remaining: u64,
+    /// Seconds until a denied call would be allowed.
+    pub retry_after: f64,
+}

@@ -1,0 +1,123 @@
+//! Waits until a bucket meets a condition. Like a live query, a waiter sleeps until a row that it has read is written or
+//! expires, and holds neither a thread nor a view meanwhile.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::OwnedMutexGuard;
+
+use crate::config::Task;
+use crate::error::{Error, Missing, Result};
+use crate::group::Group;
+use crate::kv::read_set::{ReadSet, Recorder};
+use crate::kv::{BucketId, BucketName, Transaction, transaction};
+use crate::raft::Signal;
+
+/// The state of a condition.
+pub enum Awaited<T> {
+    /// It is met.
+    Ready(T),
+    /// It is not. It may be at this time, even without a write.
+    Pending(Option<u64>),
+}
+
+/// A request that waits for something in a bucket.
+pub struct Waiter<'g> {
+    group: &'g Group,
+    name: &'g BucketName,
+    /// The bucket's number.
+    pub bucket: BucketId,
+}
+
+impl Group {
+    /// Finds a bucket to wait in.
+    pub async fn waiter<'g>(&'g self, name: &'g BucketName) -> Result<Waiter<'g>> {
+        let bucket = match self.read_stale(name).map(|(txn, _)| txn.bucket()) {
+            Ok(bucket) => bucket,
+            Err(_) => self.read(name).await?.bucket(),
+        };
+        Ok(Waiter { group: self, name, bucket })
+    }
+}
+
+impl Waiter<'_> {
+    /// Waits for this node's earlier waiters of the same line, so that an event wakes only one.
+    pub async fn turn(&self, line: &str) -> OwnedMutexGuard<()> {
+        self.group
+            .0
+            .live
+            .lines
+            .of((self.bucket, line.to_owned()), Default::default)
+            .lock_owned()
+            .await
+    }
+
+    /// Waits until a state from `revision` on meets the condition. Fails if this node stops or is cut off.
+    pub async fn until<T>(
+        &self,
+        revision: u64,
+        condition: impl Fn(&mut Transaction) -> Result<Awaited<T>>,
+    ) -> Result<T> {
+        tokio::select! {
+            biased;
+            () = self.group.until_live_unavailable() => {
+                Err(Error::AskAnother("this node is stopping, or is cut off: use another node".to_owned()))
+            }
+            result = self.follow(revision, &condition) => result,
+        }
+    }
+
+    async fn follow<T>(
+        &self,
+        revision: u64,
+        condition: &impl Fn(&mut Transaction) -> Result<Awaited<T>>,
+    ) -> Result<T> {
+        let (group, signal) = (self.group, Arc::<Signal>::default());
+        group.wait_for_revision(self.name, Some(revision)).await?;
+        let mut dependent = group.0.raft.feed().add_dependent(self.bucket, Arc::clone(&signal));
+        loop {
+            dependent.begin_run();
+            let (awaited, reads) = self.check(revision, condition).await?;
+            let due = match awaited {
+                Awaited::Ready(result) => return Ok(result),
+                Awaited::Pending(due) => due.into_iter().chain(reads.expires_at).min(),
+            };
+            dependent.end_run(reads);
+            let left = Duration::from_millis(
+                due.unwrap_or(u64::MAX).saturating_sub(group.leader_now_ms()),
+            );
+            // The leader's clock may jump.
+            let pause = left.min(group.0.host.intervals.of(Task::WatchGrant));
+            _ = tokio::time::timeout(pause, signal.raised()).await;
+        }
+    }
+
+    async fn check<T>(
+        &self,
+        revision: u64,
+        condition: &impl Fn(&mut Transaction) -> Result<Awaited<T>>,
+    ) -> Result<(Awaited<T>, ReadSet)> {
+        let run = |txn: &mut Transaction| {
+            let recorder = Recorder::attach(txn);
+            condition(txn).map(|awaited| (awaited, recorder.finish()))
+        };
+        let local = transaction::read_only(
+            self.group.0.state.view(),
+            self.bucket,
+            self.group.leader_now_ms(),
+        )?;
+        if let Some(mut txn) = local.filter(|txn| txn.read_revision() >= revision) {
+            let checked = run(&mut txn);
+            if !txn.saw_pending_expiry() {
+                return checked;
+            }
+        }
+        // Only the log can make a row expire for all readers. A linearizable read sees to that.
+        let mut txn = self.group.read(self.name).await?;
+        if txn.bucket() == self.bucket {
+            run(&mut txn)
+        } else {
+            Err(Error::not_found(Missing::Bucket, self.name.as_str()))
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! The endpoints of locks, queues and rate limits.
+
+use futures::FutureExt;
+use http::Method;
+
+use super::model::{BYTES, DEFAULT, Endpoint, JSON, Needs, Runs, TEXT, Waits, json, media};
+use crate::api::ErrorCode::Conflict;
+use crate::api::coordination::{Allowance, Holder, Place, Pushed, Released, Taken};
+use crate::api::parameters::*;
+use crate::api::schema;
+use crate::http::handlers::coordination;
+use crate::http::request::body::BodyLimit;
+
+const LOCK: Endpoint = Endpoint {
+    method: Method::POST,
+    needs: Needs::Bucket("`read`, `write`, `enumerate` and `delete` below the name"),
+    runs: Runs::Leader,
+    returns: &[json::<Place>("LockPlace")],
+    errors: &[Conflict],
+    metric: "lock",
+    ..DEFAULT
+};
+const QUEUE: Endpoint = Endpoint {
+    returns: &[media(JSON, "Empty", || serde_json::json!({ "type": "object" }))],
+    metric: "queue",
+    ..LOCK
+};
+
+pub(super) const ENDPOINTS: &[Endpoint] = &[
+    Endpoint {
+        id: "getLockHolder",
+        summary: "Get the holder of a lock, or wait for another one",
+        method: Method::GET,
+        path: "/-/buckets/{bucket}/locks/{name}",
+        parameters: &[AFTER_TOKEN, PATIENCE],
+        needs: Needs::Bucket("`read` and `enumerate` below the name"),
+        runs: Runs::Replica,
+        returns: &[media(JSON, "LockHolder", schema::nullable::<Holder>)],
+        handler: |server, head, _| coordination::holder(server, head).boxed(),
+        ..LOCK
+    },
+    Endpoint {
+        id: "acquireLock",
+        summary: "Acquire a lock, with the body as its value; 409 if another still holds it after `wait`",
+        path: "/-/buckets/{bucket}/locks/{name}/acquire",
+        parameters: &[LEASE, PATIENCE, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
+        body: &[TEXT],
+        waits: Some(Waits::Grant),
+        handler: |server, head, body| coordination::acquire(server, head, body).boxed(),
+        ..LOCK
+    },
+    Endpoint {
+        id: "joinLock",
+        summary: "Take a place in a lock's line, with the body as its value, and wait for its turn",
+        path: "/-/buckets/{bucket}/locks/{name}/join",
+        parameters: &[LEASE, PATIENCE, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
+        body: &[TEXT],
+        waits: Some(Waits::Turn),
+        handler: |server, head, body| coordination::run(server, head, body, "joinLock").boxed(),
+        ..LOCK
+    },
+    Endpoint {
+        id: "renewLock",
+        summary: "Restart the lease of a place, and wait for its turn; 409 if it is lost",
+        path: "/-/buckets/{bucket}/locks/{name}/renew",
+        parameters: &[LOCK_TOKEN, LEASE, PATIENCE, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
+        waits: Some(Waits::Turn),
+        handler: |server, head, body| coordination::run(server, head, body, "renewLock").boxed(),
+        ..LOCK
+    },
+    Endpoint {
+        id: "releaseLock",
+        summary: "Release a lock, or leave its line",
+        path: "/-/buckets/{bucket}/locks/{name}/release",
+        parameters: &[LOCK_TOKEN, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
+        returns: &[json::<Released>("LockReleased")],
+        handler: |server, head, body| coordination::run(server, head, body, "releaseLock").boxed(),
+        ..LOCK
+    },
+    Endpoint {
+        id: "pushToQueue",
+        summary: "Add a job, with the body as its payload",
+        path: "/-/buckets/{bucket}/queues/{name}/push",
+        parameters: &[DELAY, ATTEMPTS, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
+        needs: Needs::Bucket("`write` below the name"),
+        body: &[BYTES],
+        limit: BodyLimit::fixed("a payload", 256 << 10),
+        returns: &[json::<Pushed>("QueuePushed")],
+        handler: |server, head, body| coordination::run(server, head, body, "pushToQueue").boxed(),
+        ..QUEUE
+    },
+    Endpoint {
+        id: "takeFromQueue",
+        summary: "Lease the next job; 204 if there is none after `wait`",
+        path: "/-/buckets/{bucket}/queues/{name}/take",
+        parameters: &[LEASE, PATIENCE, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
+        waits: Some(Waits::Job),
+        returns: &[json::<Taken>("QueueTaken")],
+        handler: |server, head, body| {
+            coordination::run(server, head, body, "takeFromQueue").boxed()
+        },
+        ..QUEUE
+    },
+    Endpoint {
+        id: "ackInQueue",
+        summary: "Delete a finished job",
+        path: "/-/buckets/{bucket}/queues/{name}/ack",
+        parameters: &[RECEIPT, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
+        handler: |server, head, body| coordination::run(server, head, body, "ackInQueue").boxed(),
+        ..QUEUE
+    },
+    Endpoint {
+        id: "extendInQueue",
+        summary: "Restart the lease of a job",
+        path: "/-/buckets/{bucket}/queues/{name}/extend",
+        parameters: &[RECEIPT, LEASE, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
+        handler: |server, head, body| {
+            coordination::run(server, head, body, "extendInQueue").boxed()
+        },
+        ..QUEUE
+    },
+    Endpoint {
+        id: "nackInQueue",
+        summary: "Return a job that has failed",
+        path: "/-/buckets/{bucket}/queues/{name}/nack",
+        parameters: &[RECEIPT, DELAY, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
+        handler: |server, head, body| coordination::run(server, head, body, "nackInQueue").boxed(),
+        ..QUEUE
+    },
+    Endpoint {
+        id: "takeFromLimit",
+        summary: "Take an amount from a rate limit, unless that would exceed it",
+        path: "/-/buckets/{bucket}/limits/{name}",
+        parameters: &[RATE, PERIOD, COST, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
+        needs: Needs::Bucket("`read` and `write` below the name"),
+        returns: &[json::<Allowance>("Allowance")],
+        metric: "limit",
+        handler: |server, head, body| {
+            coordination::run(server, head, body, "takeFromLimit").boxed()
+        },
+        ..LOCK
+    },
+];

@@ -1,0 +1,83 @@
+//! Requests that wait for a lock or a job. `script::tests::builtin` has the rules of the modules.
+
+use serde_json::{Value, json};
+
+use super::*;
+
+impl Edge {
+    async fn coordinate(&self, path: &str, key: &str, body: &str) -> (u16, Value) {
+        let headers = [("authorization", "Bearer s"), ("idempotency-key", key)];
+        let reply = self
+            .send(&format!("POST /-/buckets/b/{path}"), &headers[..1 + key.len().min(1)], body)
+            .await;
+        (reply.brief()[..3].parse().unwrap(), serde_json::from_str(&reply.body).unwrap_or_default())
+    }
+
+    async fn places(&self) -> usize {
+        self.as_owner("GET /b/?prefix=n@lock:", "").await.body.lines().count()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_release_wakes_the_next_in_line_and_those_who_follow_the_holder() {
+    let edge = Edge::private(Environment::default()).await;
+    let first = edge.coordinate("locks/n/acquire?ttl=999", "", "one").await.1["token"].clone();
+    for path in ["locks/n/acquire", "locks/n/acquire?wait=0.01"] {
+        assert_eq!((edge.coordinate(path, "", "").await.0, edge.places().await), (409, 1));
+    }
+    let second = edge.coordinate("locks/n/join?ttl=999&wait=0.01", "", "two").await.1;
+    assert_eq!(second["held"], false);
+    let [renew, follow, release] = [
+        format!("locks/n/renew?wait=60&token={}", second["token"]),
+        format!("GET /-/buckets/b/locks/n?wait=60&after={first}"),
+        format!("locks/n/release?token={first}"),
+    ];
+    let (renewed, holder, _) =
+        tokio::join!(edge.coordinate(&renew, "", ""), edge.as_owner(&follow, ""), async {
+            edge.as_owner("PUT /b/other", "").await;
+            edge.coordinate(&release, "", "").await
+        });
+    assert_eq!(renewed.1["held"], true);
+    assert_eq!(
+        serde_json::from_str::<Value>(&holder.body).unwrap(),
+        json!({"token": second["token"], "value": "two"})
+    );
+    assert_eq!(edge.ask("GET /-/buckets/b/locks/n").await.status, 403);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_expiry_grants_the_lock_and_a_replay_does_not_grant_a_lost_one() {
+    let edge = Edge::private(Environment::default()).await;
+    let expired = || edge.coordinate("locks/n/acquire?ttl=1&wait=60", "first", "");
+    assert_eq!(expired().await.1["held"], true);
+    let next = || edge.coordinate("locks/n/acquire?ttl=999&wait=60", "next", "");
+    let granted = next().await;
+    assert_eq!((&granted.1["held"], edge.places().await), (&json!(true), 1));
+    assert_eq!((next().await, expired().await.0), (granted, 409));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_waiting_take_gets_one_job_and_its_retry_the_same() {
+    let edge = Edge::private(Environment::default()).await;
+    assert_eq!(edge.coordinate("queues/n/take?wait=0.01", "", "").await.0, 204);
+    let take = |key| edge.coordinate("queues/n/take?wait=60", key, "");
+    let (a, b, _) = tokio::join!(take("a"), take("b"), async {
+        edge.coordinate("queues/n/push?delay=0.1", "", "\0").await;
+        edge.coordinate("queues/n/push", "", "tëxt\n").await
+    });
+    assert_eq!(take("a").await, a);
+    let (text, binary) = if a.1["payload"].is_string() { (a.1, b.1) } else { (b.1, a.1) };
+    assert_eq!([&text["payload"], &binary["payload_base64"]], ["tëxt\n", "AA=="]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn waiters_are_limited_like_watches() {
+    let edge = Edge::start(Options { watches_max: Some(1), ..Options::default() }).await;
+    edge.bucket("id=b&secret_key=s").await;
+    let _watch = edge.answer("GET /b/?watch&key=s", &[], "").await;
+    assert_eq!(
+        (edge.coordinate("locks/n/join?wait=1", "", "").await.0, edge.places().await),
+        (503, 0)
+    );
+    assert_eq!(edge.coordinate("locks/n/join", "", "").await.0, 200);
+}

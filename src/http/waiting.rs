@@ -1,0 +1,218 @@
+//! Runs the writes that wait for a lock or a job. The receiving node waits on its own state, and sends the leader only short
+//! requests, so a wait outlasts a change of leader.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::{Body, to_bytes};
+use axum::response::Response;
+use http::StatusCode;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::dispatch::dispatch;
+use super::endpoints::Route;
+use super::endpoints::model::{Endpoint, Waits};
+use super::handlers::coordination::{admit, patience};
+use super::request::body::RequestBody;
+use super::request::encoding::Encoding;
+use super::request::head::{RequestHead, placeholder};
+use super::request::query::Query;
+use super::response::{self, Outcome};
+use super::server::state::ServerState;
+use crate::api::coordination::Place;
+use crate::api::{ErrorCode, paths};
+use crate::error::{Error, Result};
+use crate::group::{Awaited, Waiter};
+use crate::script::builtin::keys;
+
+/// The default of `lock.luau`.
+const TTL_DEFAULT: f64 = 15.0;
+/// The pause before a request that has failed, or has found nothing although this node saw something, is repeated.
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// Runs a request, and waits for as long as its parameter `wait` says.
+pub(super) async fn run(
+    server: &Arc<ServerState>,
+    head: &RequestHead,
+    body: &mut RequestBody,
+    endpoint: &Endpoint,
+    waits: Waits,
+) -> Outcome {
+    let (start, wait) = (Instant::now(), patience(head)?);
+    if wait.is_zero() {
+        return dispatch(server, head, body, endpoint).await;
+    }
+    let (waiter, _permit) = admit(server, head).await?;
+    let request = Waiting {
+        server,
+        head,
+        waiter,
+        name: placeholder(&head.args.name)?,
+        deadline: start + wait,
+    };
+    let response = dispatch(server, head, body, endpoint).await?;
+    match (waits, response.status()) {
+        (Waits::Job, StatusCode::NO_CONTENT) => request.take(response, body, endpoint).await,
+        (Waits::Turn, StatusCode::OK) => request.await_turn(Placed::of(response).await?).await,
+        (Waits::Grant, StatusCode::OK) => request.await_grant(Placed::of(response).await?).await,
+        _ => Ok(response),
+    }
+}
+
+struct Waiting<'r> {
+    server: &'r Arc<ServerState>,
+    head: &'r RequestHead,
+    waiter: Waiter<'r>,
+    name: &'r str,
+    deadline: Instant,
+}
+
+/// A response with a place in a lock's line.
+struct Placed {
+    place: Place,
+    revision: u64,
+    head: http::response::Parts,
+}
+
+impl Placed {
+    async fn of(response: Response) -> Result<Self> {
+        let (revision, (head, body)) = (revision_of(&response), response.into_parts());
+        let place = to_bytes(body, usize::MAX)
+            .await
+            .ok()
+            .and_then(|body| serde_json::from_slice(&body).ok());
+        Ok(Placed {
+            place: place
+                .ok_or_else(|| Error::Unknown("the leader has sent no token".to_owned()))?,
+            revision,
+            head,
+        })
+    }
+
+    fn respond(self) -> Outcome {
+        Ok(Response::from_parts(self.head, response::json(&self.place)?.into_body()))
+    }
+}
+
+impl Waiting<'_> {
+    async fn take(
+        &self,
+        mut response: Response,
+        body: &mut RequestBody,
+        endpoint: &Endpoint,
+    ) -> Outcome {
+        let Ok(_turn) = timeout_at(self.deadline, self.waiter.turn(self.name)).await else {
+            return Ok(response);
+        };
+        while Instant::now() < self.deadline {
+            let job = self.waiter.until(revision_of(&response), |txn| {
+                let due = keys::next_due(txn, self.name)?;
+                Ok(if due.is_some_and(|due| due <= txn.now()) {
+                    Awaited::Ready(())
+                } else {
+                    Awaited::Pending(due)
+                })
+            });
+            let Ok(found) = timeout_at(self.deadline, job).await else { break };
+            found?;
+            response = dispatch(self.server, self.head, body, endpoint).await?;
+            if response.status() != StatusCode::NO_CONTENT {
+                break;
+            }
+            sleep(PAUSE).await;
+        }
+        Ok(response)
+    }
+
+    /// Returns true once the place holds the lock, and false at the deadline or if it is lost.
+    async fn is_held_by(&self, deadline: Instant, placed: &Placed) -> Result<bool> {
+        let turn = self.waiter.until(placed.revision, |txn| {
+            Ok(match keys::is_first(txn, self.name, placed.place.token)? {
+                Some(false) => Awaited::Pending(None),
+                first => Awaited::Ready(first.is_some()),
+            })
+        });
+        timeout_at(deadline, turn).await.unwrap_or(Ok(false))
+    }
+
+    async fn await_turn(&self, mut placed: Placed) -> Outcome {
+        // The write is applied, so a failure to wait is not the request's. The client's next renewal meets its cause.
+        placed.place.held =
+            placed.place.held || self.is_held_by(self.deadline, &placed).await.unwrap_or(false);
+        placed.respond()
+    }
+
+    async fn await_grant(&self, mut placed: Placed) -> Outcome {
+        let ttl =
+            self.head.query.text("ttl").map_or(TTL_DEFAULT, |text| text.parse().unwrap_or(1.0));
+        let (interval, token) =
+            (Duration::try_from_secs_f64(ttl / 3.0).unwrap_or(PAUSE), placed.place.token);
+        // A replayed response may be older than its lease.
+        let mut is_current = !placed.head.headers.contains_key(paths::REPLAYED);
+        let mut renewed = Instant::now();
+        while !(is_current && placed.place.held) {
+            let is_over = Instant::now() >= self.deadline;
+            if is_current && is_over {
+                // If this fails, the place expires.
+                _ = self.send("release", token).await;
+                return Err(Error::Conflict(
+                    "the lock is still held: try again, or `wait` for longer".to_owned(),
+                )
+                .into());
+            }
+            if is_over || self.server.node.is_stopping() || self.server.node.group().is_cut_off() {
+                let remedy = "this node cannot wait for the lock: repeat the request at another, with the same Idempotency-Key";
+                return Err(Error::Unknown(remedy.to_owned()).into());
+            }
+            if !is_current
+                || self.is_held_by(self.deadline.min(renewed + interval), &placed).await.is_err()
+            {
+                sleep(PAUSE).await;
+            }
+            renewed = Instant::now();
+            let outcome = self.send("renew", token).await;
+            match outcome
+                .as_ref()
+                .map_or_else(|failure| ErrorCode::of(&failure.error).status(), Response::status)
+            {
+                StatusCode::OK => (placed, is_current) = (Placed::of(outcome?).await?, true),
+                StatusCode::SERVICE_UNAVAILABLE => is_current = false,
+                _ => return outcome,
+            }
+        }
+        placed.respond()
+    }
+
+    /// Sends another request for the same lock, with the client's credential.
+    async fn send(&self, action: &str, token: u64) -> Outcome {
+        let mut head = self.head.clone();
+        let kept = head
+            .query
+            .pairs()
+            .filter(|(name, _)| *name == "format" || paths::CREDENTIALS.contains(name));
+        let query = kept.fold(format!("token={token}"), |query, (name, value)| {
+            format!("{query}&{name}={}", paths::encode(value))
+        });
+        (head.query, head.raw_query) = (Query::parse(query.as_bytes()), Some(query));
+        head.path = format!("{}{action}", head.path.trim_end_matches(|c| c != '/'));
+        head.headers.remove(paths::IDEMPOTENCY_KEY);
+        head.headers.remove(paths::IDEMPOTENCY_TTL);
+        let route = Route::of(&mut head)?;
+        let endpoint = route.select(&head).ok_or_else(|| route.reject(&head.method))?;
+        let mut body = RequestBody::new(
+            &head,
+            Body::empty(),
+            Encoding::Plain,
+            Arc::clone(&self.server.admission),
+        );
+        dispatch(self.server, &head, &mut body, endpoint).await
+    }
+}
+
+fn revision_of(response: &Response) -> u64 {
+    response
+        .headers()
+        .get(paths::REVISION)
+        .and_then(|revision| revision.to_str().ok()?.parse().ok())
+        .unwrap_or(0)
+}

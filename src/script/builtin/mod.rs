@@ -1,0 +1,63 @@
+//! The built-in modules `@kvdb/lock`, `@kvdb/queue` and `@kvdb/limit`, and the script that serves them over HTTP.
+//!
+//! They are ordinary scripts over ordinary keys, with their caller's permissions, and always strict. No stored script can have
+//! their names. They never wait: the node that received a request does that, by the conditions in [`keys`].
+
+pub mod keys;
+
+use std::sync::{Arc, LazyLock};
+
+use sha2::{Digest, Sha256};
+
+use crate::kv::{Script, ScriptMode, ScriptName};
+use crate::mutant::{self, Mutant};
+
+/// The modules that users may require.
+pub(super) const PUBLIC: [&str; 3] = ["@kvdb/limit", "@kvdb/lock", "@kvdb/queue"];
+
+const SOURCES: [(&str, &str); 5] = [
+    ("@kvdb/check", include_str!("check.luau")),
+    ("@kvdb/http", include_str!("http.luau")),
+    ("@kvdb/limit", include_str!("limit.luau")),
+    ("@kvdb/lock", include_str!("lock.luau")),
+    ("@kvdb/queue", include_str!("queue.luau")),
+];
+
+/// Planted bugs: a text of the sources, and its replacement.
+const PLANTED: [(Mutant, &str, &str); 4] = [
+    (Mutant::LockIgnoresLine, "return first_key(name) == key", "return true"),
+    (
+        Mutant::LockCheckAcceptsLost,
+        "if first_key(name) ~= key_of(name, token) then",
+        "if false then",
+    ),
+    (Mutant::QueueAckKeepsJob, "return remove(name, leased(name, receipt))", "return ''"),
+    (Mutant::QueueAcceptsOldReceipt, " or job.receipt ~= receipt", ""),
+];
+
+static SCRIPTS: LazyLock<[(ScriptName, Arc<Script>); 5]> = LazyLock::new(|| {
+    SOURCES.map(|(name, source)| {
+        let planted = PLANTED.iter().filter(|(bug, ..)| mutant::is(*bug));
+        let source = planted
+            .fold(source.to_owned(), |source, (_, right, wrong)| source.replace(right, wrong));
+        let script = Script {
+            version: 0,
+            sha256: Sha256::digest(&source).into(),
+            mode: ScriptMode::default(),
+            source,
+        };
+        (ScriptName::builtin(name), Arc::new(script))
+    })
+});
+
+/// Finds a built-in script.
+#[must_use]
+pub fn find(name: &str) -> Option<&'static (ScriptName, Arc<Script>)> {
+    SCRIPTS.iter().find(|(own, _)| own.as_str() == name)
+}
+
+/// The script of the endpoints. Its variable `action` is the ID of one, and `name` is the name in the path.
+#[must_use]
+pub fn http() -> ScriptName {
+    ScriptName::builtin("@kvdb/http")
+}
