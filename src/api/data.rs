@@ -267,6 +267,7 @@ pub fn keys() -> Value {
     let binary = |name| object(&[(name, TEXT)], Map::new(), &[name]);
     let (text, key) = (json!({ "type": "string" }), binary("key_base64"));
     let value = json!({ "anyOf": [{ "type": ["string", "number"] }, binary("value_base64")] });
-    let pair = json!({ "type": "array", "prefixItems": [{ "anyOf": [text, key] }, value], "items": false });
+    let pair =
+        json!({ "type": "array", "prefixItems": [{ "anyOf": [text, key] }, value], "maxItems": 2 });
     json!({ "type": "array", "items": { "anyOf": [text, key, pair] } })
 }

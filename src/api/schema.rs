@@ -32,6 +32,7 @@ pub fn fields<T: JsonSchema>() -> Vec<String> {
 fn derive<T: JsonSchema>(mut settings: SchemaSettings) -> Value {
     (settings.inline_subschemas, settings.meta_schema) = (true, None);
     let settings = settings.with_transform(RecursiveTransform(simplify));
+    let settings = settings.with_transform(RecursiveTransform(list_constants));
     settings.into_generator().into_root_schema_for::<T>().to_value()
 }
 
@@ -48,11 +49,25 @@ fn omit_null(schema: &mut Schema) {
     }
 }
 
-/// Removes Rust's names of types, which mean nothing to clients.
+/// Removes Rust's names of types, which mean nothing to clients, and a default that is no valid value.
 fn simplify(schema: &mut Schema) {
     schema.remove("title");
     schema.remove("format");
+    let values = schema.get("enum").and_then(Value::as_array);
+    if values.zip(schema.get("default")).is_some_and(|(values, default)| !values.contains(default))
+    {
+        schema.remove("default");
+    }
     if schema.get("properties").is_some() {
         schema.ensure_object().entry("required").or_insert(json!([]));
+    }
+}
+
+/// Repeats a choice of constants as an `enum`. Without it, a generated Python client accepts only the first.
+fn list_constants(schema: &mut Schema) {
+    let Some(Value::Array(choices)) = schema.get("oneOf") else { return };
+    let values: Option<Vec<Value>> = choices.iter().map(|one| one.get("const").cloned()).collect();
+    if let Some(values) = values {
+        schema.ensure_object().entry("enum").or_insert(Value::Array(values));
     }
 }

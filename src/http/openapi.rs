@@ -15,7 +15,8 @@ use crate::api::{ErrorBody, parameters};
 use crate::kv::Role;
 
 const ABOUT: &str = "A replicated key-value store with Lua scripts. Any node accepts any request. \
-    `HEAD` works like `GET`, but does not run scripts.";
+    `HEAD` works like `GET`, but does not run scripts. \
+    Send `Accept: application/json`: without it, lists and errors are plain text.";
 const ERROR: &[Media] = &[TEXT, model::json::<ErrorBody>("Error")];
 
 /// The document as JSON text.
@@ -45,7 +46,7 @@ fn build() -> Value {
     let headers = parameters::RESPONSE_HEADERS.iter().map(|(name, kind, about)| {
         (*name, json!({ "description": about, "schema": { "type": kind } }))
     });
-    json!({
+    let mut document = json!({
         "openapi": "3.1.1",
         "info": {
             "title": "KVdb",
@@ -65,7 +66,47 @@ fn build() -> Value {
             "headers": object(headers),
             "schemas": object(schemas.map(|(name, schema)| (name, schema()))),
         },
+    });
+    let components = json!({
+        "parameters": { "scriptParams": script_parameters() },
+        // Without a title, generators name its field `definition` like the schema `IndexDefinition`.
+        "schemas": { "Index": { "title": "IndexInfo" } },
+    });
+    merge(&mut document, &json!({ "components": components }));
+    widen_integers(&mut document);
+    document
+}
+
+/// Stands for the query parameters that are passed to a script. Its own name is never sent, but must not be `params`,
+/// which is a local variable in generated Python.
+fn script_parameters() -> Value {
+    json!({
+        "name": "args",
+        "in": "query",
+        "required": false,
+        "description": "The script's `kvdb.var`: each field is a query parameter of its own",
+        "style": "form",
+        "explode": true,
+        "schema": { "type": "object", "additionalProperties": true },
     })
+}
+
+/// Declares every integer as 64 bits wide. Many generators assume 32, which is too few for times and revisions.
+fn widen_integers(value: &mut Value) {
+    match value {
+        Value::Object(fields) => {
+            let is_integer = match fields.get("type") {
+                Some(Value::Array(kinds)) => kinds.contains(&json!("integer")),
+                kind => kind.and_then(Value::as_str) == Some("integer"),
+            };
+            if is_integer {
+                fields.insert("format".to_owned(), json!("int64"));
+            }
+            fields.values_mut().for_each(widen_integers);
+        }
+        Value::Array(values) => values.iter_mut().for_each(widen_integers),
+        _ => {}
+    }
 }
 
 fn merged(variants: Vec<Value>) -> Value {
@@ -98,6 +139,8 @@ fn operation(endpoint: &Endpoint) -> Value {
     let in_path =
         endpoint.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
     let parameters = in_path.chain(endpoint.all_parameters().map(|parameter| parameter.id));
+    let parameters =
+        parameters.chain((endpoint.others == Others::Passed).then_some("scriptParams"));
     let any = json!([{}, { "bearer": [] }, { "basic": [] }, { "accessToken": [] }, { "key": [] }]);
     let (needs, security) = match endpoint.needs {
         Needs::Nothing => ("nothing", json!([])),

@@ -4,7 +4,7 @@ use futures::FutureExt;
 use http::Method;
 
 use super::model::{
-    BYTES, DEFAULT, Endpoint, JSON, LINES, Media, Needs, OWNER, Runs, TEXT, json, media,
+    BINARY, BYTES, DEFAULT, Endpoint, JSON, LINES, Media, Needs, OWNER, Runs, TEXT, json, media,
 };
 use crate::api::ErrorCode::{BucketNotFound, IndexNotReady, PreconditionFailed};
 use crate::api::app::{
@@ -117,7 +117,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         id: "setSecret",
         summary: "Set a secret to the body",
         roles: Role::FOR_CODE,
-        body: &[BYTES],
+        body: &[BYTES, BINARY],
         limit: BodyLimit::fixed("a secret", SECRET_BYTES_MAX),
         audit: Some("set a secret"),
         handler: |server, head, body| secrets::change(server, head, body).boxed(),

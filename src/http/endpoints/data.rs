@@ -4,7 +4,8 @@ use futures::FutureExt;
 use http::Method;
 
 use super::model::{
-    BYTES, DEFAULT, Endpoint, FORM, JSON, LINES, Media, Needs, OWNER, Runs, TEXT, json, media,
+    BINARY, BYTES, DEFAULT, Endpoint, FORM, JSON, LINES, Media, Needs, OWNER, Runs, TEXT, json,
+    media,
 };
 use crate::api::parameters::*;
 use crate::api::{self, ErrorCode, data, schema};
@@ -33,7 +34,7 @@ const SET_KEY: Endpoint = Endpoint {
     parameters: &[TTL, IF_MATCH, IF_ABSENT, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
     others: Others::Rejected(&["email", "from", "id", "source"]),
     needs: Needs::Bucket("`write`"),
-    body: &[BYTES],
+    body: &[BYTES, BINARY],
     limit: BodyLimit::value("a value").verbatim(),
     headers: &["ETag"],
     errors: &[ErrorCode::PreconditionFailed, ErrorCode::Duplicate],
@@ -73,7 +74,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         others: Others::Ignored,
         needs: Needs::Bucket("`read`"),
         limit: SET_KEY.limit,
-        returns: &[BYTES],
+        returns: &[BYTES, BINARY],
         headers: &["ETag", "X-Kvdb-Expires-At"],
         errors: &[ErrorCode::KeyNotFound],
         metric: "key",
@@ -87,14 +88,14 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         summary: "Add to a number and return the sum; a missing key counts as 0",
         parameters: &[TTL, INITIAL_TTL, IF_MATCH, IF_ABSENT, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
         method: Method::PATCH,
-        body: &[media("text/plain", "Number", schema::of::<String>)],
+        body: &[media("text/plain", "Number", schema::of::<String>), json::<f64>("Amount")],
         limit: BodyLimit::value("a value"),
         returns: &[TEXT],
         ..SET_KEY
     },
     Endpoint {
         id: "deleteKey",
-        summary: "Delete a key, if it exists",
+        summary: "Delete a key, if it exists. With an empty key, this request deletes the bucket",
         method: Method::DELETE,
         parameters: &[IF_MATCH, IF_ABSENT, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
         others: Others::Rejected(&["email", "id", "source", "ttl"]),

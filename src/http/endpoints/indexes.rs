@@ -3,7 +3,9 @@
 use futures::FutureExt;
 use http::Method;
 
-use super::model::{BYTES, DEFAULT, Endpoint, JSON, LINES, Needs, OWNER, Runs, TEXT, json, media};
+use super::model::{
+    BINARY, BYTES, DEFAULT, Endpoint, JSON, LINES, Needs, OWNER, Runs, TEXT, json, media,
+};
 use crate::api::ErrorCode::{
     Conflict, IndexNotFound, IndexNotReady, KeyNotFound, MigrationNotFound, ScriptNotFound,
 };
@@ -113,7 +115,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         ],
         returns: &[
             TEXT,
-            media(JSON, "IndexPage", || serde_json::json!({ "type": "array" })),
+            media(JSON, "IndexPage", || serde_json::json!({ "type": "array", "items": {} })),
             LINES,
         ],
         headers: &["X-Kvdb-Cursor", "X-Kvdb-Truncated"],
@@ -125,7 +127,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         summary: "Get the first record with a value for each field",
         path: "/-/buckets/{bucket}/indexes/{index}/record",
         parameters: &[MATCH, CONSISTENCY, MIN_REVISION],
-        returns: &[BYTES],
+        returns: &[BYTES, BINARY],
         headers: &["ETag", "X-Kvdb-Key"],
         handler: |server, head, _| index_queries::run(server, head, index_queries::get).boxed(),
         ..QUERY

@@ -193,6 +193,9 @@ pub(crate) const FORM: &str = "application/x-www-form-urlencoded";
 
 pub(crate) const TEXT: Media = media("text/plain", "Text", schema::of::<String>);
 pub(crate) const BYTES: Media = media("*/*", "Bytes", || json!({ "description": "Any bytes" }));
+/// Goes with [`BYTES`], and with [`TEXT`] as a body: client generators omit calls that have only those.
+pub(crate) const BINARY: Media =
+    media("application/octet-stream", "Binary", || json!({ "type": "string", "format": "binary" }));
 pub(crate) const LINES: Media = Media { kind: JSONL, ..TEXT };
 
 pub(crate) const fn media(kind: &'static str, name: &'static str, schema: fn() -> Value) -> Media {

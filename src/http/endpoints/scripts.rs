@@ -5,7 +5,8 @@ use http::Method;
 use serde_json::json;
 
 use super::model::{
-    BYTES, DEFAULT, Endpoint, JSON, JSONL, LINES, Media, Needs, OWNER, Runs, TEXT, json, media,
+    BINARY, BYTES, DEFAULT, Endpoint, JSON, JSONL, LINES, Media, Needs, OWNER, Runs, TEXT, json,
+    media,
 };
 use crate::api::ErrorCode::{
     Duplicate, PreconditionFailed, ScriptError, ScriptLimit, ScriptNotFound, ScriptVersionNotFound,
@@ -70,7 +71,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         id: "runScriptByPost",
         summary: "Run a script, which chooses the response; it finds query and form in `kvdb.var`",
         method: Method::POST,
-        body: &[BYTES],
+        body: &[BYTES, BINARY],
         ..RUN
     },
     Endpoint {
@@ -122,7 +123,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         roles: Role::FOR_CODE,
         method: Method::PUT,
         parameters: &[READONLY, RUN_AS, IF_MATCH, IF_ABSENT, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
-        body: &[TEXT],
+        body: &[TEXT, BINARY],
         limit: SOURCE_LIMIT,
         returns: &[TEXT],
         headers: &["ETag"],
@@ -167,7 +168,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         method: Method::POST,
         selected_by: &[DRY_RUN, DRY_RUN_AS],
         others: Others::Passed,
-        body: &[TEXT],
+        body: &[TEXT, BINARY],
         limit: SOURCE_LIMIT,
         returns: &[json::<api::DryRun>("DryRun")],
         errors: &[ScriptError, ScriptLimit],

@@ -73,9 +73,16 @@ fn show_type(expression: &str) -> String {
 fn compare(path: &str, then: &Value, today: &Value, missing: &mut Vec<String>) {
     match (then, today) {
         (Value::Object(then), Value::Object(today)) => {
+            // Releases closed a tuple with `"items": false`. `maxItems` means the same.
+            let length = then.get("prefixItems").and_then(Value::as_array).map(Vec::len);
+            let is_closed =
+                length.is_some_and(|length| today.get("maxItems") == Some(&Value::from(length)));
             for (name, then) in
                 then.iter().filter(|(name, _)| !["description", "summary"].contains(&name.as_str()))
             {
+                if is_closed && name == "items" && then.as_bool() == Some(false) {
+                    continue;
+                }
                 let path = format!("{path}/{name}");
                 compare(&path, then, today.get(name).unwrap_or(&Value::Null), missing);
             }
