@@ -182,7 +182,7 @@ test-extra: build setup-nextest setup-released setup-clients ## Run the tests th
 	@$(NEXTEST) --tests --profile ci $(T)
 
 .PHONY: test-nightly
-test-nightly: build setup-nextest setup-released setup-clients ## Run the tests that check-full adds; T=console selects by name
+test-nightly: build setup-nextest setup-released setup-clients setup-generated ## Run the tests that check-full adds; T=console selects by name
 	@$(NEXTEST) --lib --test cluster --test end --profile nightly $(T)
 
 .PHONY: test-releases
@@ -259,6 +259,13 @@ setup-clients:
 	@deploy/setup.sh --clients
 	@deploy/tools.sh conda rclone 1.65 || echo 'setup: install rclone 1.65 or later, or its test will be skipped' >&2
 	@deploy/tools.sh packages cluster-tests/tests/outside || echo 'setup: the outside suites will be skipped' >&2
+
+# Only a nightly test needs these. It fails without them.
+.PHONY: setup-generated
+setup-generated:
+	@deploy/setup.sh --client-package
+	@deploy/tools.sh packages cluster-tests/tests/outside/generated
+	@deploy/tools.sh pinned go-nocgo 1.26.3 || echo 'setup: install micromamba, or the test of the Go example will fail' >&2
 
 .PHONY: smoke
 smoke: $(RUN_BUILD)

@@ -3,6 +3,7 @@
 #
 # usage: deploy/tools.sh crate NAME VERSION   a program written in Rust, unless the PATH has this version or a later one
 #        deploy/tools.sh conda NAME VERSION [PROGRAM]   the same for any other package, with PROGRAM as NAME; needs micromamba
+#        deploy/tools.sh pinned NAME VERSION  exactly this version, under its name and not on the PATH; needs micromamba
 #        deploy/tools.sh packages DIRECTORY   the requirements.txt and package.json of a directory, under its name
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -19,6 +20,14 @@ install_conda() {
     say "installing $name from conda-forge"
     micromamba create --quiet --yes --prefix "$tools/$name" --channel conda-forge "$name>=$version" \
         && ln -sf "../$name/bin/$program" "$tools/bin/$name"
+}
+
+install_pinned() {
+    local name=$1 version=$2
+    compgen -G "$tools/$name/conda-meta/$name-$version-*.json" >/dev/null && return
+    command -v micromamba >/dev/null || return 1
+    say "installing $name $version from conda-forge"
+    micromamba create --quiet --yes --prefix "$tools/$name" --channel conda-forge "$name==$version"
 }
 
 install_crate() {
@@ -49,6 +58,7 @@ install_packages() {
 case "${1:-}" in
     crate) install_crate "$2" "$3" ;;
     conda) install_conda "$2" "$3" "${4:-}" ;;
+    pinned) install_pinned "$2" "$3" ;;
     packages) install_packages "$2" ;;
-    *) sed -n '2,6s/^# \?//p' deploy/tools.sh >&2; exit 2 ;;
+    *) sed -n '2,7s/^# \?//p' deploy/tools.sh >&2; exit 2 ;;
 esac

@@ -217,6 +217,11 @@ fn web_apps_work_with_stock_clients_and_tools() {
     pytest("web");
 }
 
+#[test]
+fn generated_clients_and_the_go_example_work() {
+    pytest("generated");
+}
+
 // CI runs these few cases of each large suite instead of the whole.
 
 #[test]
