@@ -239,27 +239,11 @@ fn without_last_used(answer: &str) -> String {
     first.into_iter().chain(rest).collect()
 }
 
-/// Intended changes: a text in the recorded responses, and its replacement.
-const CORRECTED: [(&str, &str); 4] = [
-    // The ETag of a file also covers its configured headers.
-    ("2f9155a5f535768d7f0563de4609203d\\", "6333653fdd892ee91c9c02a328178461\\"),
-    ("e176855ca85b88b5af8987d7a1960f8f\\", "bc67ded34b075ca3bac2a9b61a04564b\\"),
-    ("fd99dedae7c3f7532f8a65d60f811a05\\", "0dc4eb605aa1f3d693a49753b50d4bbe\\"),
-    // That advice would apply the request twice.
-    (
-        "the Idempotency-Key was used for another request or by another caller: choose a new one",
-        "a request with this Idempotency-Key was already applied, with other values in headers that its script reads: \
-         repeat those values to get its response. Another key would apply it twice",
-    ),
-];
-
 /// Asks a node what the released version was asked, and compares the answers.
 async fn check_answers(cluster: &Cluster, id: u64, exchanges: &str) {
     let mut failures = Vec::new();
     for line in exchanges.lines() {
-        let line =
-            CORRECTED.iter().fold(line.to_owned(), |line, (old, new)| line.replace(old, new));
-        let exchange: Exchange = serde_json::from_str(&line).expect("a line is an exchange");
+        let exchange: Exchange = serde_json::from_str(line).expect("a line is an exchange");
         let Exchange { method, path, headers, send, .. } = &exchange;
         let mut call = cluster.http.call(method, cluster.at(id, path)).body(send.clone()).follow();
         for (name, value) in headers {
