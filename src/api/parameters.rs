@@ -56,7 +56,7 @@ impl Values {
             Values::OneOf(values) => json!({ "type": "string", "enum": values }),
             Values::Integer(max) => json!({ "type": "integer", "minimum": 0, "maximum": max }),
             Values::RequiredInteger(max) => {
-                json!({ "type": "integer", "format": "int64", "minimum": 1, "maximum": max })
+                json!({ "type": "integer", "minimum": 1, "maximum": max })
             }
             Values::Seconds(max) => json!({ "type": "number", "minimum": 0, "maximum": max }),
             Values::Flag | Values::StrictFlag => json!({ "type": "boolean" }),

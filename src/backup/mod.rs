@@ -43,7 +43,7 @@ mod writer;
 
 pub use catalog::{Base, Damage, Range};
 pub use encryption::Keys;
-pub use export::{Digest, EXPORT_FORMAT, End, Line, PolicyLine, export};
+pub use export::{Digest, EXPORT_FORMAT, End, Line, PolicyLine, default_rules, export};
 pub use parts::{Entries, FORMAT, Manifest, Origin, ROWS_BYTES, Rows, pack};
 pub use prune::{Pruned, Retention, prune};
 pub use restore::{Restored, export_restored, restore};

@@ -203,6 +203,9 @@ fn responses(endpoint: &Endpoint) -> Value {
     if endpoint.takes(&parameters::IF_NONE_MATCH) {
         all.extend([response(304, "Not modified", &headers, &[])]);
     }
+    if endpoint.waits == Some(model::Waits::Job) {
+        all.extend([response(204, "No job is due", &headers, &[])]);
+    }
     if matches!(endpoint.runs, Runs::Script | Runs::Batch) {
         all.extend([response(307, "Repeat the request at the leader", &["Location"], &[])]);
     }

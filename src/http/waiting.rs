@@ -148,7 +148,7 @@ impl Waiting<'_> {
         let (interval, token) =
             (Duration::try_from_secs_f64(ttl / 3.0).unwrap_or(PAUSE), placed.place.token);
         // A replayed response may be older than its lease.
-        let mut is_current = !placed.head.headers.contains_key(paths::REPLAYED);
+        let mut is_current = !placed.head.headers.contains_key(response::REPLAYED);
         let mut renewed = Instant::now();
         while !(is_current && placed.place.held) {
             let is_over = Instant::now() >= self.deadline;

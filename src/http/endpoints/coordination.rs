@@ -3,7 +3,7 @@
 use futures::FutureExt;
 use http::Method;
 
-use super::model::{BYTES, DEFAULT, Endpoint, JSON, Needs, Runs, TEXT, Waits, json, media};
+use super::model::{BINARY, BYTES, DEFAULT, Endpoint, JSON, Needs, Runs, Waits, json, media};
 use crate::api::ErrorCode::Conflict;
 use crate::api::coordination::{Allowance, Holder, Place, Pushed, Released, Taken};
 use crate::api::parameters::*;
@@ -44,7 +44,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         summary: "Acquire a lock, with the body as its value; 409 if another still holds it after `wait`",
         path: "/-/buckets/{bucket}/locks/{name}/acquire",
         parameters: &[LEASE, PATIENCE, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
-        body: &[TEXT],
+        body: &[BYTES, BINARY],
         waits: Some(Waits::Grant),
         handler: |server, head, body| coordination::acquire(server, head, body).boxed(),
         ..LOCK
@@ -54,7 +54,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         summary: "Take a place in a lock's line, with the body as its value, and wait for its turn",
         path: "/-/buckets/{bucket}/locks/{name}/join",
         parameters: &[LEASE, PATIENCE, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
-        body: &[TEXT],
+        body: &[BYTES, BINARY],
         waits: Some(Waits::Turn),
         handler: |server, head, body| coordination::run(server, head, body, "joinLock").boxed(),
         ..LOCK
@@ -83,7 +83,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         path: "/-/buckets/{bucket}/queues/{name}/push",
         parameters: &[DELAY, ATTEMPTS, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
         needs: Needs::Bucket("`write` below the name"),
-        body: &[BYTES],
+        body: &[BYTES, BINARY],
         limit: BodyLimit::fixed("a payload", 256 << 10),
         returns: &[json::<Pushed>("QueuePushed")],
         handler: |server, head, body| coordination::run(server, head, body, "pushToQueue").boxed(),

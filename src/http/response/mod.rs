@@ -31,7 +31,7 @@ pub(crate) const REVISION: HeaderName = HeaderName::from_static(paths::REVISION)
 /// `X-Kvdb-Truncated`.
 pub(crate) const TRUNCATED: HeaderName = HeaderName::from_static(paths::TRUNCATED);
 /// `Idempotency-Replayed`: `true` on the recorded answer to a repeated request.
-const REPLAYED: HeaderName = HeaderName::from_static("idempotency-replayed");
+pub(crate) const REPLAYED: HeaderName = HeaderName::from_static("idempotency-replayed");
 /// `X-Kvdb-Age-Ms`.
 pub(crate) const AGE: HeaderName = HeaderName::from_static(paths::AGE);
 /// `X-Kvdb-Cursor`.

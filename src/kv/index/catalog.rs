@@ -150,8 +150,9 @@ impl Catalog {
     }
 
     pub(in crate::kv) fn decode(row: &[u8]) -> Result<Self> {
-        let (mut catalog, rules): (Self, Option<Vec<(Rules, Option<Rules>)>>) =
-            encoding::decode_extended("catalog", WITH_RULES, row)?;
+        let (mut catalog, rules) = encoding::decode_extended::<Self, Vec<(Rules, Option<Rules>)>>(
+            "catalog", WITH_RULES, row,
+        )?;
         for (index, rules) in catalog.indexes.iter_mut().zip(rules.unwrap_or_default()) {
             (index.rules, index.definition.rules) = rules;
         }
