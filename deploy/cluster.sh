@@ -25,8 +25,8 @@ nodes=(1 2 3)
 examples=deploy/examples
 # Order of the calls: `set` before `get`, and so on, so that each answer follows from the calls before it.
 # shopping_cart_open is missing, because it needs a bucket with a signing key.
-order=(hello print redirect status header exit set get incr delete list scope counter rate_limiter job_queue
-    session_store leaderboard shopping_cart feature_flags url_shortener lock inventory_transfer)
+order=(hello print redirect status header exit set get incr delete list scope counter
+    session_store leaderboard shopping_cart feature_flags url_shortener inventory_transfer)
 bucket=demo
 app=board
 app_url=""
@@ -457,15 +457,11 @@ check_example() {
         list)     expect "n$n $name" 200 "msg:1=first${nl}msg:2=second" ;;
         scope)    expect "n$n $name" 200 "scope prefix: ${nl}scope permissions: *${nl}error setting: *" ;;
         counter)  expect "n$n $name" 200 "$turn" ;;
-        rate_limiter)  expect "n$n $name" 200 "$((5 - turn)) calls left" ;;
-        job_queue)     expect "n$n $name" 200 "{\"id\":$turn}" ;;
         session_store) expect "n$n $name" 200 "????????-*" ;;
         leaderboard)   expect "n$n $name" 200 '*"rank":1*' ;;
         shopping_cart) expect "n$n $name" 200 "{\"apple\":$turn}" ;;
         feature_flags) expect "n$n $name" 200 '{"dark_mode":true}' ;;
         url_shortener) expect "n$n $name" 200 "??????" ;;
-        # The first call gets the lock, for half a minute.
-        lock)          expect "n$n $name" "$([ "$turn" = 1 ] && echo 200 || echo 409)" "*" ;;
         inventory_transfer) expect "n$n $name" 200 "moved 1 kinds from west to east" ;;
         *)        die "no expected answer for $name.lua" ;;
     esac

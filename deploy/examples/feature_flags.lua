@@ -9,6 +9,8 @@
 -- upload: ?readonly=true
 -- try: ?user=kim
 
+kvdb.strict()
+
 local user = kvdb.var.user or ""
 if #user == 0 or #user > 100 then
   kvdb.abort(400, "user: 1 to 100 bytes")
@@ -23,10 +25,7 @@ local function is_on(name, setting)
   return tonumber(string.sub(digest, 1, 8), 16) % 100 < (tonumber(setting) or 0)
 end
 
-local entries, err = kvdb.list("flag:", {limit = 1000, values = true})
-if err then
-  kvdb.abort(403, err)
-end
+local entries = kvdb.list("flag:", {values = true})
 local flags = {}
 for _, entry in ipairs(entries) do
   local name = string.sub(entry[1], #"flag:" + 1)

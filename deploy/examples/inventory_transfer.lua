@@ -6,6 +6,8 @@
 --
 -- try: ?from=west&to=east&items=%7B%22apple%22:1%7D
 
+kvdb.strict()
+
 local ITEMS, COUNT = 100, 1000000
 
 local function named(what, text)
@@ -16,10 +18,8 @@ local function named(what, text)
 end
 
 local function add(place, item, n)
-  local err = kvdb.incr("stock:" .. place .. ":" .. item, n)
-  if err then
-    kvdb.abort(403, err)
-  end
+  -- Stock must not expire, even if the bucket has a `default_ttl`.
+  kvdb.incr("stock:" .. place .. ":" .. item, n, {ttl = 0})
 end
 
 local from, to = named("from", kvdb.var.from), named("to", kvdb.var.to)

@@ -10,6 +10,8 @@
 --
 -- try: ?action=submit&player=kim&score=42
 
+kvdb.strict()
+
 local SCORE_MAX, TOP_MAX = 999999999999, 100
 
 local scores = kvdb.index("scores")
@@ -30,25 +32,17 @@ local function player()
   return "player:" .. name
 end
 
-local function best_score()
-  local text, _, err = kvdb.get(player())
-  if err then kvdb.abort(403, err) end
-  return text and kvdb.json.decode(text)
-end
-
 local actions = {}
 
 function actions.rank()
-  local best = best_score() or kvdb.abort(404, "no such player")
+  local best = kvdb.json.get(player()) or kvdb.abort(404, "no such player")
   return {player = best.player, best = best.score, rank = scores:rank(player(), {}, {reverse = true})}
 end
 
 function actions.submit()
-  local best, score = best_score(), whole("score", 0, SCORE_MAX)
+  local best, score = kvdb.json.get(player()), whole("score", 0, SCORE_MAX)
   if not best or score > best.score then
-    local record = kvdb.json.encode({player = kvdb.var.player, score = score})
-    local err = kvdb.set(player(), record, {type = "application/json"})
-    if err then kvdb.abort(403, err) end
+    kvdb.json.set(player(), {player = kvdb.var.player, score = score}, {ttl = 0})
   end
   return actions.rank()
 end

@@ -6,13 +6,9 @@
 --
 -- try: ?action=start&user=kim
 
-local SECONDS = 30 * 60
+kvdb.strict()
 
-local function check(err)
-  if err then
-    kvdb.abort(403, err)
-  end
-end
+local SECONDS = 30 * 60
 
 local function key()
   -- Check a parameter before it becomes part of a key.
@@ -32,23 +28,22 @@ function actions.start()
   end
   -- This example believes the caller. Check a password here.
   local id = kvdb.uuid()
-  check(kvdb.set("session:" .. id, user, {ttl = SECONDS}))
+  kvdb.set("session:" .. id, user, {ttl = SECONDS})
   kvdb.print(id)
 end
 
 actions["user"] = function()
   local key = key()
-  local user, _, err = kvdb.get(key)
-  check(err)
+  local user = kvdb.get(key)
   if not user then
     kvdb.abort(404, "no such session")
   end
-  check(kvdb.set(key, user, {ttl = SECONDS}))
+  kvdb.set(key, user, {ttl = SECONDS})
   kvdb.print(user)
 end
 
 actions["end"] = function()
-  check(kvdb.delete(key()))
+  kvdb.delete(key())
   kvdb.say("ended")
 end
 

@@ -8,13 +8,9 @@
 --
 -- try: ?action=add&item=apple&n=1
 
-local prefix = kvdb.scope.prefix .. "item:"
+kvdb.strict()
 
-local function check(err)
-  if err then
-    kvdb.abort(403, err)
-  end
-end
+local prefix = kvdb.scope.prefix .. "item:"
 
 local function key()
   local item = string.match(kvdb.var.item or "", "^[%w_-]+$")
@@ -31,11 +27,11 @@ function actions.add()
   if not n or n % 1 ~= 0 or n < 1 or n > 100 then
     kvdb.abort(400, "n: a whole number from 1 to 100")
   end
-  check(kvdb.incr(key(), n))
+  kvdb.incr(key(), n, {ttl = 7 * 24 * 60 * 60})
 end
 
 function actions.remove()
-  check(kvdb.delete(key()))
+  kvdb.delete(key())
 end
 
 function actions.show()
@@ -48,8 +44,7 @@ end
 action()
 
 -- Answer the cart after the change: a script sees its own writes.
-local entries, err = kvdb.list(prefix, {limit = 1000, values = true})
-check(err)
+local entries = kvdb.list(prefix, {values = true})
 local cart = {}
 for _, entry in ipairs(entries) do
   cart[string.sub(entry[1], #prefix + 1)] = tonumber(entry[2])

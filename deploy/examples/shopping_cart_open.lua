@@ -5,14 +5,13 @@
 --
 -- upload: ?run_as=owner
 
-local token, err = kvdb.access_token({
+kvdb.strict()
+
+local token = kvdb.access_token({
   prefix = "cart:" .. kvdb.uuid() .. ":",
   -- The token is valid for keys that begin with the prefix, and for one script.
   permissions = {"read", "write", "delete", "enumerate", "execute:shopping_cart"},
   ttl = 7 * 24 * 60 * 60,
 })
-if err then
-  kvdb.abort(500, err)
-end
 -- The token is valid as soon as the caller gets this answer, because the call is committed first.
 kvdb.print(token)

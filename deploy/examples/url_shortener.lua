@@ -5,6 +5,8 @@
 --
 -- try: ?url=https://example.com/
 
+kvdb.strict()
+
 local LETTERS = "abcdefghijkmnpqrstuvwxyz23456789"
 
 local function follow(code)
@@ -13,7 +15,7 @@ local function follow(code)
     kvdb.abort(404, "no such code")
   end
   -- A redirect has a status below 400, so the count is kept.
-  kvdb.incr("hits:" .. code, 1)
+  kvdb.incr("hits:" .. code, 1, {ttl = 0})
   kvdb.redirect(url)
 end
 
@@ -31,16 +33,13 @@ local function shorten(url)
   if #url > 2000 or not string.match(url, "^https?://%w[%w%p]*$") then
     kvdb.abort(400, "url: http:// or https://, at most 2000 bytes")
   end
-  local err
-  for _ = 1, 10 do
-    local code = draw()
-    err = kvdb.set("url:" .. code, url, {if_absent = true})
-    if not err then
-      kvdb.print(code)
-      return
-    end
-  end
-  kvdb.abort(403, err)
+  local code
+  repeat
+    code = draw()
+  until not kvdb.get("url:" .. code)
+  -- An expired code could be drawn again, and old links would lead to another URL.
+  kvdb.set("url:" .. code, url, {ttl = 0})
+  kvdb.print(code)
 end
 
 if kvdb.var.code then

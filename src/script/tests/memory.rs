@@ -51,7 +51,7 @@ fn limited_to(memory_bytes: usize) -> World {
         PasswordInput::Verify("p".into(), None).compute(Default::default()).unwrap()
     });
     world.passwords.push(VERIFIED.clone());
-    add_index(&mut world);
+    add_index(&mut world, "i", UNIQUE_INDEX);
     world.store.put(Row::named(Table::Secret, "S").encode(BUCKET), "s".repeat(3000).into());
     (world.request.method, world.request.path) =
         ("POST".to_owned(), format!("/a/{}", "b/".repeat(900)));

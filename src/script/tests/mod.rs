@@ -16,6 +16,7 @@ mod memory;
 mod modules;
 mod numbers;
 mod permissions;
+mod recipes;
 mod sandbox;
 mod signatures;
 mod strict;
@@ -112,13 +113,13 @@ fn world() -> World {
     World::new(limits())
 }
 
-/// Adds the unique index `i` on `fold(e)` of the keys under `x:`.
-fn add_index(world: &mut World) {
+const UNIQUE_INDEX: &str = r#"{"prefix":"x:","fields":["fold(e)"],"unique":true}"#;
+
+fn add_index(world: &mut World, name: &str, definition: &str) {
     world.store.put(Row::cluster_version().encode(crate::kv::DIRECTORY), "4".into());
-    let definition =
-        serde_json::from_str(r#"{"prefix":"x:","fields":["fold(e)"],"unique":true}"#).unwrap();
+    let definition = serde_json::from_str(definition).unwrap();
     let mut txn = world.transaction();
-    crate::kv::index::switch(&mut txn, &[("i".to_owned(), definition)].into()).unwrap();
+    crate::kv::index::switch(&mut txn, &[(name.to_owned(), definition)].into()).unwrap();
     for write in txn.finish().writes {
         world.store.put(write.row.encode(BUCKET), write.value.unwrap());
     }

@@ -6,7 +6,7 @@ use crate::api::ErrorCode;
 /// 101 records with numbers, and one without the field.
 fn indexed() -> World {
     let mut world = world().with("k", "100");
-    add_index(&mut world);
+    add_index(&mut world, "i", UNIQUE_INDEX);
     let filled = world
         .run("for n = 1, 101 do kvdb.json.set('x:' .. n, {e = n}) end kvdb.json.set('x:none', {})");
     world.commit(&filled);

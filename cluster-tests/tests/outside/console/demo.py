@@ -54,7 +54,7 @@ def seed_shop(shop):
     shop.txn(*({"set": f"stock:{sku}", "value": count} for sku, count in {"mug": 48, "pot": 7, "tea": 130}.items()))
     shop.set("banner", "Free shipping on orders over 30 EUR.")
     shop.set("logo.png", png(), "image/png")
-    for name in ("rate_limiter", "leaderboard", "feature_flags"):
+    for name in ("session_store", "leaderboard", "feature_flags"):
         shop.put_script(name, (ROOT / f"deploy/examples/{name}.lua").read_text())
     shop.put_script("checkout", CHECKOUT.replace("< line.count", "< 1").replace("kvdb.delete(cart_key)\n", ""))
     shop.put_script("checkout", CHECKOUT, run_as="owner")

@@ -10,6 +10,12 @@ export type Handler = (member: Member, params: any) -> ...any
 
 local teams = {}
 
+-- Without a limit, a list would stop at 100 records.
+local function all(name: string, value: any): any
+	local index = kvdb.index(name)
+	return index:list(value, { limit = index:count(value) })
+end
+
 function teams.find_member(team: string, user: string): Member?
 	return input.lookup("member", team, user)
 end
@@ -42,7 +48,7 @@ end
 
 function teams.mine(): { id: string, name: string, teams: KvdbPage }
 	local user = auth.user()
-	return { id = user.id, name = user.name, teams = kvdb.index("members_by_user"):list(user.id) }
+	return { id = user.id, name = user.name, teams = all("members_by_user", user.id) }
 end
 
 function teams.create(): Member
@@ -70,7 +76,7 @@ function teams.join(): Member
 end
 
 function teams.members(member: Member): KvdbPage
-	return kvdb.index("members_by_team"):list(member.team)
+	return all("members_by_team", member.team)
 end
 
 function teams.remove(owner: Member, p: { user: string })
