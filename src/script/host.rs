@@ -39,6 +39,10 @@ pub(super) struct Host {
     pub(super) may_compile: Cell<bool>,
     /// `kvdb.req.headers`, for as long as it is empty so that its reads can be observed.
     pub(super) lazy_headers: RefCell<Option<Table>>,
+    /// Not in the session, which a function may hold while it reports an error.
+    pub(super) doubts: RefCell<Doubts>,
+    /// The same goes for what decoding JSON would lose: see `functions/json_origins.rs`.
+    pub(super) json_origins: RefCell<Option<Table>>,
     /// Empty between two calls.
     session: RefCell<Option<Box<Session>>>,
 }
@@ -70,11 +74,8 @@ pub(super) struct Session {
     pub(super) table_error: Option<String>,
     /// The error of the last write that an index rejected.
     pub(super) index_rejection: Option<Error>,
-    pub(super) doubts: Doubts,
     /// True once a string that is not UTF-8 could not be encoded as JSON.
     pub(super) met_invalid_text: bool,
-    /// What decoded JSON had that Lua values cannot hold: see `functions/json_origins.rs`.
-    pub(super) json_origins: Option<Table>,
     /// Holds `kvdb.var` and `kvdb.req` once the script has read one of them. Must be empty before the next call.
     pub(super) fields: Option<Table>,
 }
@@ -87,12 +88,15 @@ impl Host {
             cache: RefCell::default(),
             may_compile: Cell::new(true),
             lazy_headers: RefCell::default(),
+            doubts: RefCell::default(),
+            json_origins: RefCell::default(),
             session: RefCell::new(None),
         }
     }
 
     /// Begins the session of a call.
     pub(super) fn begin(&self, call: &PreparedCall, txn: Transaction) {
+        self.doubts.take();
         self.random.begin(call.seed, call.call.entropy);
         let mut secrets = Secrets::default();
         call.call
@@ -121,8 +125,6 @@ impl Host {
             table_error: None,
             index_rejection: None,
             met_invalid_text: false,
-            doubts: Doubts::default(),
-            json_origins: None,
             kind: call.call.kind.clone(),
             inputs: Inputs::default(),
             observes_headers: call.call.observes_headers,
@@ -134,6 +136,7 @@ impl Host {
     /// Ends the session and returns it.
     pub(super) fn end(&self) -> Option<Box<Session>> {
         self.lazy_headers.take();
+        self.json_origins.take();
         self.session.borrow_mut().take()
     }
 
@@ -149,11 +152,10 @@ impl Host {
     /// [`Budget::or_message`].
     fn or_message<T>(&self, lua: &Lua, result: Result<T>) -> mlua::Result<OrMessage<T>> {
         if let Err(error) = &result {
-            let (is_strict, mut session) = (self.is_strict(lua)?, self.session()?);
             if index::is_rejection(error) {
-                session.index_rejection = Some(error.clone());
-            } else if is_strict {
-                session.doubts.rejection = Some(error.clone());
+                self.session()?.index_rejection = Some(error.clone());
+            } else if self.is_strict(lua) {
+                self.doubts.borrow_mut().rejection = Some(error.clone());
             }
         }
         self.budget.or_message(result)
@@ -169,7 +171,7 @@ impl Host {
     ) -> mlua::Result<OrMessage<T>> {
         let result = self.or_message(lua, result)?;
         if let Err(message) = &result {
-            let is_strict = self.is_strict(lua)?;
+            let is_strict = self.is_strict(lua);
             let advice = if is_strict {
                 ""
             } else {
@@ -189,7 +191,7 @@ impl Host {
         result: Result<T>,
     ) -> mlua::Result<OrMessage<T>> {
         if let Err(error) = &result {
-            if self.is_strict(lua)? {
+            if self.is_strict(lua) {
                 return self.or_raise(lua, function, result).map(Ok);
             }
             self.session()?.refused_writes.note(lua, function, error);
@@ -197,13 +199,13 @@ impl Host {
         self.or_message(lua, result)
     }
 
-    fn is_strict(&self, lua: &Lua) -> mlua::Result<bool> {
-        Ok(self.session()?.doubts.is_strict || is_called_by_builtin(lua))
+    fn is_strict(&self, lua: &Lua) -> bool {
+        self.doubts.borrow().is_strict || is_called_by_builtin(lua)
     }
 
     /// Reports a [doubtful operation](super::strict): with an error in strict mode, and otherwise with a warning.
     pub(super) fn doubt(&self, lua: &Lua, message: &str) -> mlua::Result<()> {
-        if self.is_strict(lua)? { Err(raise(lua, message)) } else { self.warn(lua, message) }
+        if self.is_strict(lua) { Err(raise(lua, message)) } else { self.warn(lua, message) }
     }
 
     /// Reports a number that may be a rounded integer.

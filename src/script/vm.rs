@@ -167,13 +167,13 @@ impl Machine {
         // An overload comes from the watchdog, which stops a script as cleanly as `kvdb.exit` does.
         let is_fatal = fatal.as_ref().is_some_and(|error| !matches!(error, Error::Overloaded(_)));
         let broken = is_fatal || ended.as_ref().is_err_and(is_out_of_memory);
-        let ended =
-            ended.map(|value| session.doubts.note_returned(call.call.name.as_str(), &value));
+        let ended = ended
+            .map(|value| host.doubts.borrow_mut().note_returned(call.call.name.as_str(), &value));
         let mut result = outcome(host, lua, &mut session, fatal, ended);
         let Session { mut txn, mut answer, mut log, mut refused_writes, fields, secrets, .. } =
             *session;
         if !matches!(answer.handoff, Some(Handoff::Suspend(_))) {
-            result = result.and(session.doubts.settle(&mut log));
+            result = result.and(host.doubts.take().settle(&mut log));
         }
         let broken = broken | fields.is_some_and(|fields| fields.clear().is_err());
         let handoff = answer.handoff.take().filter(|_| result.is_ok());
@@ -250,7 +250,7 @@ fn outcome(
             } else {
                 let (sources, table) = (session.modules.sources(), session.table_error.as_deref());
                 let error = messages::script_error(lua, sources, &error, &session.secrets, table);
-                Err(with_own_status(session, error))
+                Err(with_own_status(host, session, error))
             }
         }
         _ => Ok(()),
@@ -258,10 +258,10 @@ fn outcome(
 }
 
 /// Replaces a Lua error by the rejection that has caused it: a taken name or a missing permission is no failure of the script.
-fn with_own_status(session: &mut Session, error: Error) -> Error {
+fn with_own_status(host: &Host, session: &mut Session, error: Error) -> Error {
     let message = error.to_string();
     let is_cause = |rejection: &Error| message.contains(&rejection.to_string());
-    match session.doubts.rejection.take().filter(is_cause) {
+    match host.doubts.borrow_mut().rejection.take().filter(is_cause) {
         Some(rejection) if session.modules.is_builtin() => rejection,
         // The visitors of an app learn nothing about its source.
         Some(rejection) if session.request.app.is_some() => {

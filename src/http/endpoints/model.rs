@@ -99,7 +99,7 @@ pub(crate) enum Runs {
     Batch,
 }
 
-/// What the receiving node waits for after a write has run, if the request has `wait`.
+/// The event that the receiving node waits for after a write has run, if the request has `wait`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Waits {
     /// For the turn of a place in a lock's line.

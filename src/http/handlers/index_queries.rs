@@ -132,7 +132,8 @@ pub(crate) fn count(
 pub(crate) fn rank(head: &RequestHead, reader: &Reader, txn: &mut Transaction) -> Result<Response> {
     let key =
         head.query.get("of").ok_or_else(|| Error::invalid("name the key to rank with `of`"))?;
-    let rank = reader.rank(txn, &Key::parse(key.clone())?, &query(head)?)?;
+    let rank =
+        reader.rank(txn, &Key::parse(key.clone())?, &Query { partial: false, ..query(head)? })?;
     let name =
         || format!("{} is not among the matches", String::from_utf8_lossy(key).escape_debug());
     response::json(&rank.ok_or_else(|| Error::not_found(Missing::Key, name()))?)

@@ -146,7 +146,7 @@ fn is_value(json: &Json<'_>) -> bool {
     json.scalar() != Some(&Scalar::Null)
 }
 
-/// What a path leads to: one value, unless the field takes several. `None` if a unique index would miss values.
+/// Finds the values at a path: one, unless the field takes several. `None` if a unique index would miss values.
 fn follow<'j, 'v>(
     index: &Index,
     field: &Field,

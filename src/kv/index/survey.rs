@@ -9,7 +9,7 @@ use super::path::Path;
 use super::rules::Rules;
 use crate::kv::record::Record;
 
-/// What an index has found in some records.
+/// The findings of an index in some records.
 pub struct Survey {
     index: Index,
     /// The same index under the newest rules.

@@ -14,7 +14,7 @@ pub(super) const NAME: &str = "@kvdb/host";
 pub(super) fn table(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     let reject = |kind: fn(String) -> Error| {
         function(lua, host, move |host, lua, message: String| {
-            host.session()?.doubts.rejection = Some(kind(message.clone()));
+            host.doubts.borrow_mut().rejection = Some(kind(message.clone()));
             Err::<(), _>(raise(lua, &message))
         })
     };

@@ -274,7 +274,7 @@ impl Call<'_> {
         {
             return Ok(());
         }
-        self.host.session()?.doubts.rejection = Some(Error::invalid(EMPTY_FILTER));
+        self.host.doubts.borrow_mut().rejection = Some(Error::invalid(EMPTY_FILTER));
         self.host.doubt(self.lua, EMPTY_FILTER)
     }
 

@@ -76,7 +76,7 @@ pub(super) fn to_text(
     array_mt: &Table,
     value: &Value,
 ) -> mlua::Result<OrMessage<Vec<u8>>> {
-    let origins = host.session()?.json_origins.clone();
+    let origins = host.json_origins.borrow().clone();
     let mut encoder =
         Encoder { host, origins, out: Vec::with_capacity(TEXT_BYTES), has_rounded: false };
     let (done, ()) =

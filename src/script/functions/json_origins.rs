@@ -17,12 +17,12 @@ use crate::script::numbers::may_be_rounded;
 const FLOAT_DIGITS: usize = 17;
 
 fn origins(host: &Host, lua: &Lua) -> mlua::Result<Table> {
-    if let Some(origins) = &host.session()?.json_origins {
+    if let Some(origins) = &*host.json_origins.borrow() {
         return Ok(origins.clone());
     }
     let origins = lua.create_table()?;
     origins.set_metatable(Some(lua.create_table_from([("__mode", "k")])?))?;
-    Ok(host.session()?.json_origins.insert(origins).clone())
+    Ok(host.json_origins.borrow_mut().insert(origins).clone())
 }
 
 pub(super) fn note_empty(host: &Host, lua: &Lua, object: &Value) -> mlua::Result<()> {
@@ -31,7 +31,7 @@ pub(super) fn note_empty(host: &Host, lua: &Lua, object: &Value) -> mlua::Result
 
 /// Returns true for a table that has been noted.
 pub(super) fn is_decoded(host: &Host, table: &Table) -> mlua::Result<bool> {
-    host.session()?.json_origins.as_ref().map_or(Ok(false), |origins| origins.raw_get(table))
+    host.json_origins.borrow().as_ref().map_or(Ok(false), |origins| origins.raw_get(table))
 }
 
 /// Notes the original texts of a complete table's numbers.

@@ -61,7 +61,8 @@ pub(super) fn kvdb(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     list::register(lua, host, &kvdb)?;
     kvdb.raw_set("now", function(lua, host, |host, _, ()| host.now())?)?;
     let strict = |host: &Host, _: &Lua, ()| {
-        host.session().map(|mut session| session.doubts.is_strict = true)
+        host.doubts.borrow_mut().is_strict = true;
+        Ok(())
     };
     kvdb.raw_set("strict", function(lua, host, strict)?)?;
     tokens::register(lua, host, &kvdb)?;

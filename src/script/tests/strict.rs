@@ -136,6 +136,16 @@ fn an_untouched_number_keeps_its_digits() {
 }
 
 #[test]
+fn a_jobs_arguments_keep_their_digits() {
+    let (mut world, args) = (world(), "[18446744073709551557]");
+    world.job = Some(Arc::new(crate::script::JobContext {
+        args: Some(args.to_owned()),
+        ..Default::default()
+    }));
+    assert_eq!(world.prints("kvdb.print(kvdb.json.encode(kvdb.job.args))"), args);
+}
+
+#[test]
 fn strings_are_packed_within_the_limits() {
     assert_eq!(
         world().prints("kvdb.print(string.unpack('>I2s1', string.pack('>I2s1', 258, 'ab')))"),

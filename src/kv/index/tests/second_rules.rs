@@ -72,7 +72,7 @@ fn the_second_rules_are_those_of_the_recorded_unicode_version() {
     let all: String =
         ('\0'..'\u{3100}').chain('\u{fb00}'..'\u{10000}').flat_map(|c| ['a', c]).collect();
     let words = text::Folding { rules: Rules::Second, ignores_accents: true }.words(&all);
-    assert_eq!(xxhash_rust::xxh3::xxh3_64(words.join(" ").as_bytes()), 1234);
+    assert_eq!(xxhash_rust::xxh3::xxh3_64(words.join(" ").as_bytes()), 16_262_971_514_062_301_164);
 }
 
 #[test]
