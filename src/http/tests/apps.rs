@@ -128,8 +128,8 @@ async fn a_token_with_a_role_can_keep_its_scope() {
     let edge = Edge::private(Environment::default()).await;
     let created = edge
         .send(
-            "POST /-/buckets/b/tokens?format=json",
-            &[OWNER, FORM],
+            "POST /-/buckets/b/tokens",
+            &[OWNER, FORM, ("accept", "application/json")],
             "name=ci&permissions=read,execute,logs",
         )
         .await;

@@ -26,6 +26,7 @@ const CONTEXTS: &[&str] = &[
 const ENDINGS: &[&str] = &[
     "",
     "kvdb.exit(201)",
+    "kvdb.strict() keep(pcall(function() return kvdb.get('') end))",
     "kvdb.respond(201, {#kept, kvdb.var.long})",
     "kvdb.password.hash(kvdb.var.long)",
     "kvdb.abort(409, 'no ' .. #kept)",

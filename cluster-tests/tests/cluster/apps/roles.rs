@@ -21,6 +21,10 @@ const ALLOWED: &[(&str, &str)] = &[
     ("setKey setKeyByPost count deleteKey transact runBatch", "WRITERS"),
     ("listKeys watchKeys browseKeys deletePrefix countPrefix", "OWNERS signed"),
     ("listIndexKeys getIndexRecord countIndex rankInIndex", "OWNERS signed"),
+    ("getLockHolder acquireLock joinLock releaseLock takeFromQueue takeFromLimit", "OWNERS signed"),
+    ("pushToQueue", "WRITERS"),
+    // With an outdated token or receipt, these only read.
+    ("renewLock ackInQueue extendInQueue nackInQueue", "OWNERS read signed"),
     ("deleteBucket changePolicy rotateKey", "OWNERS"),
     ("listTokens createToken createNamedToken revokeToken", "OWNERS"),
     ("showPolicy", "OWNERS ROLES"),
@@ -88,6 +92,9 @@ impl Probe {
             "deletePrefix" | "countPrefix" => "prefix=x",
             // Its history does not reach back so far, so no stream begins.
             "watchKeys" => "since=1",
+            "renewLock" | "releaseLock" => "token=1",
+            "ackInQueue" | "extendInQueue" | "nackInQueue" => "receipt=1-1.1-1",
+            "takeFromLimit" => "limit=1000&per=1",
             "rankInIndex" => "of=doc:1",
             "getIndexRecord" => "match=%5B1%5D",
             _ => "",
