@@ -37,7 +37,8 @@ function accounts.register(): { name: string }
 	if kvdb.get(kvdb.key("password", name)) then
 		kvdb.respond(409, { error = "That name is taken." })
 	end
-	kvdb.set(kvdb.key("password", name), kvdb.password.hash(password))
+	-- If the bucket's `default_ttl` applied, anybody could take the name once it has expired.
+	kvdb.set(kvdb.key("password", name), kvdb.password.hash(password), { ttl = 0 })
 	return start_session(name)
 end
 

@@ -27,9 +27,9 @@ kvdb.serve({
 		if not string.find(text, "%S") or (utf8.len(text) or math.huge) > TEXT_MAX then
 			kvdb.respond(422, { error = `A note has 1 to {TEXT_MAX} characters.` })
 		end
-		local _, id = kvdb.incr("last-note")
+		local _, id = kvdb.incr("last-note", 1, { ttl = 0 })
 		local note = { id = id, author = author, text = text, time = kvdb.now() }
-		kvdb.json.set(kvdb.key("note", id), note)
+		kvdb.json.set(kvdb.key("note", id), note, { ttl = 0 })
 		kvdb.respond(201, note)
 	end,
 
