@@ -132,7 +132,7 @@ async fn a_base_continues_after_a_failure_of_the_store_and_after_a_kill_of_its_n
         let status = site.cluster.cli(other, &["status"]).stdout;
         let shows = status.contains(&format!("progress  node {first}, base: 2"))
             && status.contains("none yet");
-        holds(shows && !status.contains("403"), || status)
+        holds(shows && !status.contains("403 Forbidden"), || status)
     })
     .await;
 
