@@ -45,8 +45,10 @@ pub struct Taken {
     /// The number of this attempt, from 1.
     pub attempt: u32,
     /// Its payload, if that is plain text.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub payload: Option<String>,
     /// Any other payload.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub payload_base64: Option<String>,
 }
 

@@ -35,6 +35,10 @@ pub enum Values {
     OneOf(&'static [&'static str]),
     /// An integer from 0 to this maximum.
     Integer(u64),
+    /// An integer from 1 to this maximum.
+    Positive(u64),
+    /// Seconds from a millisecond to this maximum. The parameter is required.
+    RequiredSeconds(u64),
     /// An integer from 1 to this maximum. The parameter is required.
     RequiredInteger(u64),
     /// Seconds from 0 to this maximum, with an optional fraction.
@@ -55,7 +59,10 @@ impl Values {
             Values::Pattern(pattern) => json!({ "type": "string", "pattern": pattern }),
             Values::OneOf(values) => json!({ "type": "string", "enum": values }),
             Values::Integer(max) => json!({ "type": "integer", "minimum": 0, "maximum": max }),
-            Values::RequiredInteger(max) => {
+            Values::RequiredSeconds(max) => {
+                json!({ "type": "number", "minimum": 0.001, "maximum": max })
+            }
+            Values::Positive(max) | Values::RequiredInteger(max) => {
                 json!({ "type": "integer", "minimum": 1, "maximum": max })
             }
             Values::Seconds(max) => json!({ "type": "number", "minimum": 0, "maximum": max }),
@@ -142,15 +149,15 @@ parameters! {
     RANKED: query "ranked" as "of", RequiredText, "The key whose position is wanted";
     PARTIAL: query "partial", Flag, "The last word of a search matches all words that begin with it";
     DEFAULT_RULES: query "default_rules", OneOf(&["1", "2"]), "For imports: the rules, unless the definition names them";
-    LEASE: query "lease" as "ttl", Integer(86_400), "Seconds until the lease ends; default: 15 for a lock, 30 for a job";
+    LEASE: query "lease" as "ttl", Positive(86_400), "Seconds until the lease ends; default: 15 for a lock, 30 for a job";
     PATIENCE: query "patience" as "wait", Seconds(WAIT_SECONDS_MAX), "Seconds to wait; default: 0";
     LOCK_TOKEN: query "lockToken" as "token", RequiredInteger(1 << 53), "The token that `acquire` or `join` has returned";
-    AFTER_TOKEN: query "after", Integer(1 << 53), "Wait until the holder has another token than this; default: 0, for no holder";
+    AFTER_TOKEN: query "after", Integer(u64::MAX), "Wait until the holder has another token than this; default: 0, for no holder";
     RECEIPT: query "receipt", RequiredText, "The receipt that `take` has returned";
     DELAY: query "delay", Seconds(366 * 86_400), "Seconds until the job is due; default: 0";
-    ATTEMPTS: query "attempts", Integer(1000), "The number of takes after which the job becomes a dead letter; default: 5";
+    ATTEMPTS: query "attempts", Positive(1000), "The number of takes after which the job becomes a dead letter; default: 5";
     RATE: query "rate" as "limit", RequiredInteger(1_000_000_000), "The amount that is allowed in each period, and at once";
-    PERIOD: query "per", Seconds(366 * 86_400), "The period in seconds; required";
+    PERIOD: query "per", RequiredSeconds(366 * 86_400), "The period in seconds";
     COST: query "cost", Integer(1_000_000_000), "The amount to take; default: 1";
     STAGED: query "staged", Flag, "Do not use the index until an app that declares it is pushed";
     LOG_SCRIPT: query "logScript" as "script", Text, "Only entries of this script";

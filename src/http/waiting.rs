@@ -156,7 +156,7 @@ impl Waiting<'_> {
                 // If this fails, the place expires.
                 _ = self.send("release", token).await;
                 return Err(Error::Conflict(
-                    "the lock is still held: try again, or `wait` for longer".to_owned(),
+                    "the lock is still held: try again, with a new Idempotency-Key if you have sent one".to_owned(),
                 )
                 .into());
             }

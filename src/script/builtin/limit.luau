@@ -1,4 +1,4 @@
--- A rate limit as a token bucket. The key `NAME@limit` has the amount in use at a time, and expires when that reaches zero.
+-- A rate limit as a token bucket. The key `NAME@limit:PERIOD` has the amount in use at a time, and expires when that reaches zero.
 local check = require("@kvdb/check")
 local host = require("@kvdb/host")
 
@@ -13,8 +13,9 @@ function limit.take(name: string, options: { [string]: number | string }): (bool
 	local own = check.options(options, { "limit", "per", "cost" })
 	local size = check.whole("limit", own.limit, 1, LIMIT_MAX)
 	local cost = check.whole("cost", own.cost or 1, 0, size)
-	local ms_each = check.milliseconds("per", own.per, 0.001) / size
-	local key, now = check.name(name) .. "@limit", host.now()
+	local period = check.milliseconds("per", own.per, 0.001)
+	-- In a shared key, a limit per second would refill a limit per hour.
+	local key, now, ms_each = `{check.name(name)}@limit:{period}`, host.now(), period / size
 
 	local last = kvdb.json.get(key) or { used = 0, time = now }
 	local used = math.clamp(last.used - math.max(now - last.time, 0) / ms_each, 0, size)

@@ -25,7 +25,8 @@ local serial = 0
 
 local function unique(): string
 	serial += 1
-	return string.format("%d-%d", host.revision(), serial)
+	-- Revisions start again in an imported bucket.
+	return string.format("%d-%d-%d", host.now(), host.revision(), serial)
 end
 
 local function key(name: string, kind: string, rest: string): string
@@ -67,8 +68,10 @@ end
 
 -- The job of a receipt. The end of the lease does not matter, as long as nobody has taken the job again.
 local function leased(name: string, receipt: any): Job
-	local id = type(receipt) == "string" and #receipt < 100 and receipt:match("^(%d+%-%d+)%.%d+%-%d+$")
-	local job = kvdb.json.get(key(name, "state", id or host.invalid("`receipt` is the text that `take` has returned")))
+	if type(receipt) ~= "string" or receipt == "" then
+		host.invalid("`receipt` is the text that `take` has returned")
+	end
+	local job = kvdb.json.get(key(name, "state", receipt:sub(1, 64):match("^[%d-]*")))
 	if not job or job.receipt ~= receipt then
 		host.conflict("the receipt is outdated: the job was acknowledged, returned, or taken again after its lease")
 	end

@@ -74,7 +74,7 @@ fn a_job_is_leased_until_it_is_acknowledged_or_dead() {
         (
             9000,
             "for _, row in kvdb.list('q', {values = true}) do p(unpack(row)) end",
-            "q@queue:dead:1-3\\x80",
+            "q@queue:dead:1795353255678-1-3\\x80",
         ),
     ]);
 }
@@ -103,6 +103,7 @@ fn a_limit_refills_evenly_and_a_denied_call_takes_nothing() {
         (0, take, "true1 0"),
         (0, take, "true0 0"),
         (0, take, "false0 3.334"),
+        (0, "p((limit.take('r', {limit = 3, per = 0.1})))", "true"),
         (3333, take, "false0 0.001"),
         (1, take, "true0 0"),
         (10_000, "p(#kvdb.list(''))", "0"),
