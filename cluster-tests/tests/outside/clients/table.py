@@ -14,6 +14,8 @@ An expected object matches one with more fields. An unknown `$name` matches anyt
 `{"$match": …}` a regular expression. `{"$unset": 1}` is the version of a listed entry: undefined or None. A batch's
 `last` is one more line, or "throw" for an input that fails there. A string also matches its UTF-8 bytes.
 A step with `index` calls that index. In its values, `{"$null": 1}` is `NULL`, and `{"$float": …}` is a float.
+A step with `queue` calls that queue. `lock` and `register` enter a block, which `as` may name, and return its `token`.
+`held` asks its lease, `lost` waits for the loss, and `leave` ends the block, with an exception if `fails` is set.
 """
 
 import json

@@ -25,6 +25,7 @@ RECORDS = {
 INDEXES = {
     "scores": {"prefix": "r:", "fields": ["org", "score"], "counted": True},
     "emails": {"prefix": "r:", "fields": ["email"], "unique": True},
+    "search": {"prefix": "r:", "fields": ["words(org)"]},
     "binary": {"prefix": "b:", "fields": ["n"]},
     "failed": {"prefix": "r:", "fields": ["org"], "unique": True},
 }
@@ -106,6 +107,15 @@ def test_a_page_has_the_cursor_of_the_next(call):
     last = call("page", [ORG], cursor=first["cursor"], **options)
     assert (contents(last["entries"]), last["cursor"]) == (expected[7:], None)
     assert call.error("page", ["other"], cursor=first["cursor"]) == (400, "invalid")
+
+
+def test_a_partial_search_completes_the_last_word(call):
+    expected, search = sorted(key for key in RECORDS if RECORDS[key].get("org") == "other"), {"index": "search"}
+    assert call("count", ["oth"], step=search) == 0
+    assert call("count", ["oth"], step=search, partial=True) == len(expected)
+    assert call("keys", ["oth"], step=search, partial=True, pageSize=4) == expected
+    assert contents(call("list", ["oth"], step=search, partial=True)) == records(expected)
+    assert contents(call("page", ["oth"], step=search, partial=True)["entries"]) == records(expected)
 
 
 def test_counts_and_ranks(call):

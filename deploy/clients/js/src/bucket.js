@@ -1,8 +1,10 @@
 import { batch } from "./batch.js";
 import { Call } from "./call.js";
+import { Queue, decodeAllowance, decodeHolder, endpointOf, followHolder } from "./coordination.js";
 import { encodeQuery, exact, parseNumber, parseWire, percentEncode, toBytes, toLatin1 } from "./encoding.js";
 import { KvdbError, nullIfMissing } from "./errors.js";
 import { Index } from "./indexes.js";
+import { holdKey, holdLock } from "./leases.js";
 import { live } from "./live.js";
 import { decodeTransaction, encodeOperation, onlyReads } from "./operations.js";
 import { checkOperations, checkOptions, checkParams } from "./options.js";
@@ -14,6 +16,7 @@ import { watch } from "./watch.js";
 /** @typedef {import("./encoding.js").Json} Json */
 /** @typedef {import("./encoding.js").Key} Key */
 /** @typedef {import("./encoding.js").Value} Value */
+/** @typedef {import("./leases.js").Lease} Lease */
 /** @typedef {import("./operations.js").Operation} Operation */
 /** @typedef {import("./values.js").VersionedEntry} VersionedEntry */
 /** @typedef {{signal?: AbortSignal}} Abortable */
@@ -85,10 +88,10 @@ export class Bucket {
   }
 
   /**
-   * Returns the sum: a bigint if it is an integer beyond 2^53.
+   * Returns the sum: a bigint if it is an integer beyond 2^53. `initialTtl` applies only to a new key.
    * @param {Key} key
    * @param {number | bigint} [by]
-   * @param {KeyOptions} [options]
+   * @param {KeyOptions & {initialTtl?: number}} [options]
    */
   async incr(key, by = 1, options = {}) {
     checkOptions("incr", options);
@@ -202,6 +205,75 @@ export class Bucket {
   }
 
   /**
+   * Runs a function under a lock, which is renewed in the background and is not reentrant. Returns the function's
+   * result. If the lock is lost, the function's `signal` aborts, and this throws `lease_lost` once it has ended.
+   * @template T
+   * @param {string} name
+   * @param {[work: (lease: Lease) => T] | [options: import("./leases.js").LockOptions, work: (lease: Lease) => T]} rest
+   */
+  async lock(name, ...rest) {
+    const [options, work] = rest.length === 1 ? [{}, rest[0]] : rest;
+    checkOptions("lock", options);
+    return holdLock(this.#endpoint("locks", name), this.#nodes.deadline, options, work);
+  }
+
+  /**
+   * Keeps an expiring key alive while a function runs, and restores it after an outage.
+   * @template T
+   * @param {Key} key
+   * @param {Value} value
+   * @param {[work: (lease: Lease) => T]
+   *   | [options: import("./leases.js").RegisterOptions, work: (lease: Lease) => T]} rest
+   */
+  async register(key, value, ...rest) {
+    const [options, work] = rest.length === 1 ? [{}, rest[0]] : rest;
+    checkOptions("register", options);
+    const [path, body] = [keyPath(key), toBytes(exact(value))];
+    /** @type {import("./coordination.js").Endpoint} */
+    const endpoint = (_, request, traits) => this.#call(path, request, traits);
+    return holdKey(endpoint, this.#nodes.deadline, body, options, work);
+  }
+
+  /**
+   * Returns the holder of a lock, or null if it is free.
+   * @param {string} name
+   * @param {Abortable} [options]
+   */
+  async holder(name, options = {}) {
+    checkOptions("holder", options);
+    return this.#endpoint("locks", name)("", { ...options, method: "GET" }).complete(decodeHolder);
+  }
+
+  /**
+   * Yields the holder of a lock, or null, and again after each change. A slow loop skips holders.
+   * @param {string} name
+   * @param {Abortable & {deadline?: number}} [options] `deadline` replaces the client's, and may be `Infinity`.
+   */
+  watchHolder(name, options = {}) {
+    checkOptions("watchHolder", options);
+    return followHolder(this.#endpoint("locks", name), options);
+  }
+
+  /**
+   * Returns a handle for a queue. It sends no request.
+   * @param {string} name
+   */
+  queue(name) {
+    return new Queue(name, this.#endpoint("queues", name));
+  }
+
+  /**
+   * Takes `cost` from an allowance of `limit` that refills over `per` seconds. A denial is a result: read `allowed`.
+   * @param {string} name
+   * @param {WriteOptions & {limit: number, per: number, cost?: number}} options
+   */
+  async rateLimit(name, options) {
+    checkOptions("rateLimit", options);
+    const { idempotencyKey, signal, ...query } = options;
+    return this.#endpoint("limits", name)("", { query, idempotencyKey, signal }).complete(decodeAllowance);
+  }
+
+  /**
    * Creates a named token and returns it. It is not retried after an unknown outcome, which could create a second one.
    * @param {string} name
    * @param {readonly string[]} permissions Permissions and roles, such as `read` or `deploy`.
@@ -240,19 +312,28 @@ export class Bucket {
   }
 
   /**
+   * @param {"locks" | "queues" | "limits"} kind
+   * @param {string} name
+   */
+  #endpoint(kind, name) {
+    return endpointOf(this.#nodes, this.name, this.#key, kind, name);
+  }
+
+  /**
    * @param {string} method
    * @param {Key} key
    * @param {Value | undefined} body
-   * @param {KeyOptions & {type?: string}} options
+   * @param {KeyOptions & {type?: string, initialTtl?: number}} options
    */
-  #write(method, key, body, { ttl, type, ifVersion, ifAbsent, ifPresent, idempotencyKey, signal }) {
+  #write(method, key, body, { ttl, initialTtl, type, ifVersion, ifAbsent, ifPresent, idempotencyKey, signal }) {
     const anyVersion = ifPresent ? "*" : undefined;
     const headers = {
       "content-type": type,
       "if-match": ifVersion === undefined ? anyVersion : `"${ifVersion}"`,
       "if-none-match": ifAbsent ? "*" : undefined,
     };
-    return this.#call(keyPath(key), { method, query: { ttl }, headers, body, idempotencyKey, signal });
+    const query = { ttl, initial_ttl: initialTtl };
+    return this.#call(keyPath(key), { method, query, headers, body, idempotencyKey, signal });
   }
 
   /**

@@ -23,8 +23,10 @@ import { KvdbResponse } from "./values.js";
 /**
  * @typedef {object} Traits
  * @property {string} [expect] A header without which a response is not from KVdb.
- * @property {number} [deadline] For a read: replaces the client's.
- * @property {boolean} [readOnly] True for a POST that writes nothing.
+ * @property {number} [deadline] Replaces the client's.
+ * @property {number} [timeout] Shortens the client's.
+ * @property {number} [wait] For how long the server may hold the request back. It adds to the timeout and the deadline.
+ * @property {boolean} [readOnly] True if the request writes nothing, or is safe to repeat without an idempotency key.
  * @property {boolean} [script] True if any status that a script sets is a result.
  * @property {"generated" | "supplied"} [lineKeys] For a batch: the origin of the idempotency keys in its body.
  */
@@ -245,7 +247,7 @@ export class Call {
     // A caller's own `fetch` may queue a probe behind the request.
     if (this.#nodes.fetch || !others.length || this.#abandoned.has(node)) return undefined;
     if (this.#writes && !this.#retention) return undefined;
-    const monitor = (this.#monitor = new Monitor(this.#nodes.probes, node, others, size));
+    const monitor = (this.#monitor = new Monitor(this.#nodes.probes, node, others, size, this.#traits.wait));
     const timer = setInterval(() => {
       const safe = this.#writes ? this.#retention * 500 - this.#sinceSent() : Infinity;
       if (!monitor.tick(exchange.isCrowded) || Math.min(this.#remaining, safe) <= BACKOFF_MAX_MS) return;
@@ -272,7 +274,8 @@ export class Call {
     const exchange = (this.#exchange = new Exchange(url, this.#request.signal));
     if (this.#writes) this.#attempt = "unknown";
     const stopMonitor = this.#startMonitor(node, exchange, size);
-    const response = await exchange.send(this.#nodes.fetch, init, this.#nodes.timeout).finally(stopMonitor);
+    const timeout = this.#timeout + (this.#traits.wait ?? 0);
+    const response = await exchange.send(this.#nodes.fetch, init, timeout).finally(stopMonitor);
     const applied = response.headers.get("x-kvdb-applied");
     if (applied === "yes" || applied === "no") this.#attempt = applied;
     return { exchange, response };
@@ -283,7 +286,7 @@ export class Call {
    * @param {Response} response
    */
   async #read(exchange, { status, headers }) {
-    return new KvdbResponse(status, headers, await exchange.bytes(this.#nodes.timeout), this.#combined(this.#attempt));
+    return new KvdbResponse(status, headers, await exchange.bytes(this.#timeout), this.#combined(this.#attempt));
   }
 
   /** @param {Response} response */
@@ -298,10 +301,15 @@ export class Call {
     return applied === "no" || this.applied === "yes" ? this.applied : applied;
   }
 
+  get #timeout() {
+    return Math.min(this.#nodes.timeout, this.#traits.timeout ?? Infinity);
+  }
+
   /** Milliseconds left for attempts. Half of the retention is a margin for requests in transit and for clock skew. */
   get #remaining() {
     const safe = this.#sinceDoubt ? this.#retention * 500 - this.#sinceDoubt() : Infinity;
-    return Math.min((this.#traits.deadline ?? this.#nodes.deadline) - this.#sinceStart(), safe);
+    const { deadline = this.#nodes.deadline, wait = 0 } = this.#traits;
+    return Math.min(deadline + wait - this.#sinceStart(), safe);
   }
 
   #checkSignal() {

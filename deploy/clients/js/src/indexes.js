@@ -20,7 +20,8 @@ export const NULL = Symbol.for("kvdb.null");
  */
 
 /** @typedef {Bounds & ReadOptions & {reverse?: boolean}} OrderOptions */
-/** @typedef {OrderOptions & Pick<import("./bucket.js").Range, "limit" | "pageSize">} ListOptions */
+/** @typedef {{partial?: boolean}} Search `partial` lets the last word match all words that begin with it. */
+/** @typedef {OrderOptions & Search & Pick<import("./bucket.js").Range, "limit" | "pageSize">} ListOptions */
 
 /** Get one from `Bucket.index`. In each query, `values` fixes the leading fields, and `[]` fixes none. */
 export class Index {
@@ -68,7 +69,7 @@ export class Index {
   /**
    * Returns one page of at most `limit` records, 100 by default. Pass its `cursor` to get the next one.
    * @param {readonly IndexValue[]} values
-   * @param {OrderOptions & {limit?: number, skip?: number, cursor?: string | null}} [options]
+   * @param {OrderOptions & Search & {limit?: number, skip?: number, cursor?: string | null}} [options]
    * @returns {Promise<IndexPage>}
    */
   async page(values, options = {}) {
@@ -95,7 +96,7 @@ export class Index {
   /**
    * Returns the number of matches.
    * @param {readonly IndexValue[]} values
-   * @param {Bounds & ReadOptions} [options]
+   * @param {Bounds & Search & ReadOptions} [options]
    */
   async count(values, options = {}) {
     checkOptions("index.count", options);

@@ -91,11 +91,12 @@ export class Monitor {
    * @param {string} url
    * @param {string[]} others
    * @param {number} size Bytes of the request's body.
+   * @param {number} [wait] Milliseconds for which the server may hold the request back.
    */
-  constructor(probes, url, others, size) {
+  constructor(probes, url, others, size, wait = 0) {
     this.#probes = probes;
     this.#urls = [url, ...others];
-    this.#ticks = -PAUSE_TICKS - Math.floor(size / BODY_BYTES_PER_TICK);
+    this.#ticks = -PAUSE_TICKS - Math.floor(size / BODY_BYTES_PER_TICK + wait / TICK_MS);
   }
 
   /**

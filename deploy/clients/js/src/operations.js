@@ -9,7 +9,7 @@ import { decodeEntry } from "./values.js";
 /**
  * @typedef {{get: Key}
  *   | {set: Key, value: Value, ttl?: number, expiresAt?: number, type?: string}
- *   | {incr: Key, by?: number | bigint, ttl?: number}
+ *   | {incr: Key, by?: number | bigint, ttl?: number, initialTtl?: number}
  *   | {delete: Key}
  *   | {check: Key, version: number | null}} Operation
  */
@@ -24,6 +24,8 @@ import { decodeEntry } from "./values.js";
  */
 
 const BYTES = ["get", "set", "incr", "delete", "check", "body"];
+/** @type {Record<string, string>} */
+const RENAMED = { expiresAt: "expires_at", initialTtl: "initial_ttl" };
 
 /**
  * Renames and encodes fields.
@@ -38,7 +40,7 @@ export function encodeOperation(operation) {
     if (name === "by") return { by: String(exact(value)) };
     // JSON would turn it into null, which means "absent" or "default".
     if (typeof value === "number" && !Number.isFinite(value)) throw new KvdbError("invalid", `\`${name}\` is ${value}`);
-    return { [name === "expiresAt" ? "expires_at" : name]: value };
+    return { [RENAMED[name] ?? name]: value };
   });
   return Object.assign({}, ...fields);
 }

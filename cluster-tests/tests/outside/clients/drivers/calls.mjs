@@ -1,9 +1,10 @@
 // Performs a step of cases.json with the JavaScript client, in Node or a browser. It has no retry code.
-import { Client, Entry, KvdbError, KvdbResponse, LiveUpdate, NULL } from "kvdb";
+import { Client, Entry, Job, KvdbError, KvdbResponse, LiveUpdate, NULL } from "kvdb";
 
 const clients = new Map();
 const HEX = Array.from({ length: 256 }, (_, n) => n.toString(16).padStart(2, "0"));
-const STREAMS = ["list", "keys", "batch", "watch", "live", "liveRoute"];
+const STREAMS = ["list", "keys", "batch", "watch", "live", "liveRoute", "watchHolder", "jobs"];
+const blocks = new Map();
 let stream, controller, queries, states;
 
 // A live query falls back to an event stream silently, so tests look at its sockets.
@@ -31,7 +32,7 @@ function encode(_, value) {
   if (value instanceof Uint8Array) return { $hex: Array.from(value, (n) => HEX[n]).join("") };
   if (value instanceof Headers) return Object.fromEntries(value);
   if (value instanceof Entry) return { ...value, bytes: undefined, value: value.bytes, ...parsed(value) };
-  if (value instanceof KvdbResponse || value instanceof LiveUpdate) return { ...value, ...parsed(value) };
+  if ([KvdbResponse, LiveUpdate, Job].some((kind) => value instanceof kind)) return { ...value, ...parsed(value) };
   if (value instanceof KvdbError) return { ...value, message: value.message, report: `${value.stack} ${value.cause}` };
   return value ?? null;
 }
@@ -92,13 +93,34 @@ function renewer(keys) {
   };
 }
 
+/** Enters the function of `lock` or `register`, which runs until the step `leave`. */
+function enter(step, bucket, options) {
+  return new Promise((resolve, reject) => {
+    const work = (lease) =>
+      new Promise((end, fail) => {
+        blocks.set(step.as, { lease, end, fail, done });
+        resolve({ token: lease.token });
+      });
+    const done = bucket[step.call](...step.args, options, work);
+    done.catch(reject);
+  });
+}
+
+async function inBlock({ call, fails }, { lease: { held, signal }, end, fail, done }) {
+  if (call === "held") return held;
+  if (call === "lost") return signal.aborted || new Promise((resolve) => (signal.onabort = () => resolve(true)));
+  if (fails) fail(new Error("boom"));
+  else end();
+  return done;
+}
+
 async function call(step, reply, fetchWith) {
   const { call, args = [] } = step;
   const name = JSON.stringify(step.client);
   if (!clients.has(name)) clients.set(name, connect(step.client, fetchWith));
   const client = clients.get(name);
   const bucket = client.bucket(step.bucket, { key: step.key });
-  const target = "index" in step ? bucket.index(step.index) : bucket;
+  const target = "index" in step ? bucket.index(step.index) : "queue" in step ? bucket.queue(step.queue) : bucket;
   const options = { ...step.options };
   if (options.idle) options.idle *= 1000;
   if (options.deadline) options.deadline *= 1000;
@@ -119,6 +141,8 @@ async function call(step, reply, fetchWith) {
   if (call === "liveMany") queries = args.map((one) => bucket.live(...one));
   if (STREAMS.includes(call) || call === "next") await take((reply.value = []), step.take);
   else if (call === "liveMany" || call === "nextOfEach") reply.value = await Promise.all(queries.map(nextValue));
+  else if (call === "lock" || call === "register") reply.value = await enter(step, bucket, options);
+  else if (["held", "lost", "leave"].includes(call)) reply.value = await inBlock(step, blocks.get(step.as));
   else if (call === "states") reply.value = states;
   else if (call === "close") await stream?.return();
   else if (call === "abort") await Promise.all([stream.next(), setTimeout(() => controller.abort())]);

@@ -1,6 +1,6 @@
 // Type-checked against the installed package, and never run.
 import { Client, KvdbError, NULL, keyText, type Applied, type Entry, type IndexPage, type WatchEvent } from "kvdb";
-import type { LiveOptions, LiveUpdate } from "kvdb";
+import type { Allowance, Holder, Job, LiveOptions, LiveUpdate } from "kvdb";
 
 const client = new Client({ urls: ["http://127.0.0.1"], fetch });
 const bucket = client.bucket("b", { key: "k" });
@@ -27,6 +27,14 @@ export const version: number | undefined = (await index.get(["a"]))?.version;
 export const numbers: [number, number | null] = [await index.count([]), await index.rank("k", [])];
 await index.page([], { cursor: page.cursor });
 
+export const fenced: number = await bucket.lock("l", async ({ token }) => token);
+export const registered: boolean = await bucket.register("k", "v", { ttl: 5 }, (lease) => lease.held);
+export const holders: AsyncIterable<Holder | null> = bucket.watchHolder("l", { deadline: Infinity });
+export const jobs: AsyncIterable<Job> = bucket.queue("q").jobs({ ttl: 60 });
+export const allowance: Allowance = await bucket.rateLimit("r", { limit: 1, per: 1 });
+
+// @ts-expect-error A lock needs a function to run.
+await bucket.lock("l", { ttl: 5 });
 // @ts-expect-error A missing value is no query.
 await index.get([new URLSearchParams().get("email")]);
 // @ts-expect-error The values are required.

@@ -18,7 +18,8 @@ import kvdb
 IS_ASYNC = sys.argv[1] == "async"
 KINDS = {"get": kvdb.Get, "set": kvdb.Set, "incr": kvdb.Incr, "delete": kvdb.Delete, "check": kvdb.Check}
 KINDS |= {"txn": lambda items, **rest: kvdb.Txn([operation(item) for item in items], **rest), "run": kvdb.Run}
-STREAMS = ("list", "keys", "batch", "watch", "live", "liveRoute")
+STREAMS = ("list", "keys", "batch", "watch", "live", "liveRoute", "watchHolder", "jobs")
+END = object()
 
 
 def decode(fields):
@@ -47,7 +48,10 @@ def encode(value):
     if not dataclasses.is_dataclass(value):
         return value
     fields = {name.replace("expires_at", "expiresAt"): item for name, item in vars(value).items()}
-    if isinstance(value, kvdb.Entry | kvdb.Response | kvdb.LiveUpdate):
+    if isinstance(value, kvdb.Allowance):
+        assert bool(value) == value.allowed
+        fields["retryAfter"] = fields.pop("retry_after") or 0
+    if isinstance(value, kvdb.Entry | kvdb.Response | kvdb.LiveUpdate | kvdb.Job):
         fields |= {"text": value.text, "json": value.json() if value.text[:1] + value.text[-1:] == "{}" else None}
     return encode(fields)
 
@@ -132,9 +136,60 @@ def renewer(keys):
     return renew
 
 
+def method_of(target, call):
+    return getattr(target, re.sub("[A-Z]", r"_\g<0>", call).lower())
+
+
+class Block:
+    """The block of `lock` or `register`, which runs until the step `leave`."""
+
+    async def enter(self, manager):
+        self.manager = manager
+        if not IS_ASYNC:
+            self.lease = manager.__enter__()
+            return {"token": self.lease.token}
+        entered, self.end, self.interrupted = asyncio.Future(), asyncio.Future(), asyncio.Event()
+        self.task = asyncio.create_task(self.run(entered))
+        try:
+            await asyncio.wait([entered, self.task], return_when=asyncio.FIRST_COMPLETED)
+        except asyncio.CancelledError:
+            self.task.cancel()
+        if not entered.done():
+            await self.task
+        return {"token": self.lease.token}
+
+    async def run(self, entered):
+        async with self.manager as self.lease:
+            entered.set_result(None)
+            try:
+                fails = await asyncio.shield(self.end)
+            except asyncio.CancelledError:
+                self.interrupted.set()
+                if not await self.end:
+                    raise
+                fails = True
+            if fails:
+                raise ValueError("boom")
+
+    async def held(self, _):
+        return self.lease.held
+
+    async def lost(self, _):
+        return await self.interrupted.wait() if IS_ASYNC else self.lease.wait_lost()
+
+    async def leave(self, fails):
+        if IS_ASYNC:
+            self.end.set_result(fails)
+            await self.task
+        elif not fails:
+            self.manager.__exit__(None, None, None)
+        elif not self.manager.__exit__(ValueError, error := ValueError("boom"), None):
+            raise error
+
+
 class Driver:
     def __init__(self):
-        self.clients, self.stream, self.states = {}, None, []
+        self.clients, self.stream, self.states, self.blocks = {}, None, [], {}
 
     async def call(self, step, reply):
         call, args, options = step["call"], step.get("args", []), arguments(step.get("options", {}))
@@ -143,6 +198,8 @@ class Driver:
         client = self.clients[name]
         bucket = client.bucket(step["bucket"], key=step.get("key"))
         target = bucket.index(step["index"]) if "index" in step else bucket
+        if "queue" in step:
+            target = bucket.queue(step["queue"])
         if "renewals" in step:
             options["renew_key"] = renewer(step["renewals"])
         if "recordStates" in step:
@@ -153,11 +210,16 @@ class Driver:
         if call in (*STREAMS, "close") and self.stream:
             await resolve(self.stream.aclose() if IS_ASYNC else self.stream.close())
         if call in STREAMS:
-            self.stream = (client.live if call == "liveRoute" else getattr(target, call))(*args, **options)
+            self.stream = (client.live if call == "liveRoute" else method_of(target, call))(*args, **options)
         if call in (*STREAMS, "next"):
             items = reply["value"] = []
-            while len(items) != step.get("take") and (item := await self.next()) is not None:
+            while len(items) != step.get("take") and (item := await self.next()) is not END:
                 items.append(item)
+        elif call in ("lock", "register"):
+            block = self.blocks[step.get("as")] = Block()
+            reply["value"] = await block.enter(getattr(bucket, call)(*args, **options))
+        elif call in ("held", "lost", "leave"):
+            reply["value"] = await getattr(self.blocks[step.get("as")], call)(step.get("fails"))
         elif call == "states":
             reply["value"] = self.states
         elif call == "abort":
@@ -167,11 +229,11 @@ class Driver:
         elif call == "createBucket":
             reply["value"] = (await resolve(client.create_bucket(**options))).name
         elif call != "close":
-            method = getattr(client if call == "request" else target, call.replace("Token", "_token"))
+            method = method_of(client if call == "request" else target, call)
             reply["value"] = await resolve(method(*args, **options))
 
     async def next(self):
-        return await anext(self.stream, None) if IS_ASYNC else next(self.stream, None)
+        return await anext(self.stream, END) if IS_ASYNC else next(self.stream, END)
 
     async def abort(self, client):
         """Closes the client from another task or thread than the one that waits for the stream."""
@@ -182,7 +244,8 @@ class Driver:
             await self.next()
 
     async def serve(self):
-        for line in sys.stdin:
+        # Leases are renewed between steps, so the event loop must keep running.
+        while line := await asyncio.to_thread(sys.stdin.readline):
             step, reply = json.loads(line, object_hook=decode), {}
             try:
                 await asyncio.wait_for(self.call(step, reply), step.get("cancelAfter"))

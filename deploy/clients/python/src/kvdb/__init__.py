@@ -1,10 +1,11 @@
 """A client for KVdb that retries writes safely across nodes."""
 
-from ._async import AsyncBucket, AsyncClient, AsyncIndex
+from ._async import AsyncBucket, AsyncClient, AsyncIndex, AsyncLease, AsyncQueue
+from ._coordination import Allowance, Holder, Job
 from ._errors import KvdbError
 from ._live import LiveState, LiveUpdate
 from ._operations import BatchResult, Check, Delete, Get, Incr, Operation, Run, Set, Txn, TxnResult
-from ._sync import Bucket, Client, Index
+from ._sync import Bucket, Client, Index, Lease, Queue
 from ._tokens import TokenInfo
 from ._values import ABSENT, NULL, Applied, Entry, IndexPage, IndexValue, Key, Response, Value, key_text
 from ._watch import Change, WatchEvent
@@ -12,10 +13,13 @@ from ._watch import Change, WatchEvent
 __all__ = [
     "ABSENT",
     "NULL",
+    "Allowance",
     "Applied",
     "AsyncBucket",
     "AsyncClient",
     "AsyncIndex",
+    "AsyncLease",
+    "AsyncQueue",
     "BatchResult",
     "Bucket",
     "Change",
@@ -24,15 +28,19 @@ __all__ = [
     "Delete",
     "Entry",
     "Get",
+    "Holder",
     "Incr",
     "Index",
     "IndexPage",
     "IndexValue",
+    "Job",
     "Key",
     "KvdbError",
+    "Lease",
     "LiveState",
     "LiveUpdate",
     "Operation",
+    "Queue",
     "Response",
     "Run",
     "Set",

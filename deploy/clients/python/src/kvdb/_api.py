@@ -126,14 +126,16 @@ def incr(
     by: int | float = 1,
     *,
     ttl: Ttl | None = None,
+    initial_ttl: Ttl | None = None,
     if_version: Version = OMITTED,
     if_absent: bool = False,
     if_present: bool = False,
     idempotency_key: str | None = None,
 ) -> Flow[int | float]:
-    """Returns the sum."""
+    """Returns the sum. `ttl` restarts the expiry, and `initial_ttl` applies only to a new key."""
     headers = conditions(if_version, if_absent, if_present)
-    options = {"query": {"ttl": to_seconds(ttl)}, "headers": headers, "idempotency_key": idempotency_key}
+    query = {"ttl": to_seconds(ttl), "initial_ttl": to_seconds(initial_ttl)}
+    options = {"query": query, "headers": headers, "idempotency_key": idempotency_key}
     call = scope.call("PATCH", key_path(key), body=to_bytes(by), **options)
     return call.complete(lambda response: parse_number(response.text))
 

@@ -5,27 +5,31 @@ import inspect
 import math
 import os
 import ssl
+import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Hashable, Iterable, Mapping
-from contextlib import suppress
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import wraps
 from typing import Any, Concatenate, ParamSpec
 
 import httpx
 
-from . import _api, _indexes, _tokens
+from . import _api, _coordination, _indexes, _tokens
 from ._effects import Effect, Emit, Flow, Invoke, Pending, Read, Send, Sleep, Stream, T, as_stream
 from ._errors import network_failure
 from ._exchange import NAP_MAX, Exchange, Kind
 from ._help import describe_methods
+from ._leases import TTL_DEFAULT, Keeper, KeyKeeper, LeaseBase, LockKeeper
 from ._liveness import TICK
 from ._nodes import Nodes
 from ._pool import ONE_CONNECTION, Connection, Pool, lost
-from ._values import OMITTED, Ttl
+from ._values import OMITTED, Key, Ttl, Value
 
 P = ParamSpec("P")
 
 # Seconds that a closed connection waits for its attempt to connect, before it resorts to cancelling it.
 CONNECT_GRACE = 1
+# Releases that may outlive their cancelled caller. An event loop refers to its tasks only weakly.
+RELEASES: set[asyncio.Task[None]] = set()
 
 
 class AsyncConnection(Connection):
@@ -254,6 +258,85 @@ async def complete(pool: Pool[AsyncConnection], flow: Flow[T]) -> T:
         exchange.release()
 
 
+class AsyncLease(LeaseBase):
+    """What `AsyncBucket.lock` and `AsyncBucket.register` give to their block."""
+
+    def __init__(self, keeper: Keeper) -> None:
+        super().__init__(keeper)
+        self._over, loop = asyncio.Event(), asyncio.get_running_loop()
+
+        def wake() -> None:
+            # A worker thread may be the first to see the deadline, when it reads `held`.
+            with suppress(RuntimeError):
+                loop.call_soon_threadsafe(self._over.set)
+
+        keeper.wake = wake
+
+    async def _wait_lost(self, seconds: float = math.inf) -> bool:
+        loop = asyncio.get_running_loop()
+        end = loop.time() + seconds
+        while not self._keeper.is_over():
+            if (left := end - loop.time()) <= 0:
+                return False
+            # Before Python 3.12, `wait_for` can swallow a cancellation.
+            over = loop.create_task(self._over.wait())
+            try:
+                await asyncio.wait([over], timeout=min(left, self._keeper.nap()))
+            finally:
+                over.cancel()
+        return True
+
+
+@asynccontextmanager
+async def hold(pool: Pool[AsyncConnection], create: Callable[[], Keeper]) -> AsyncIterator[AsyncLease]:
+    async def renew() -> None:
+        while not await lease._wait_lost(keeper.pause()):
+            await complete(pool, keeper.renew())
+
+    async def guard() -> bool:
+        await lease._wait_lost()
+        return owner is not None and keeper.loss is not None and owner.cancel()
+
+    async def leave() -> None:
+        if renewals:
+            await asyncio.wait([renewals])
+        await complete(pool, keeper.leave())
+
+    keeper, owner = create(), asyncio.current_task()
+    lease, cancellations = AsyncLease(keeper), count_cancellations(owner)
+    renewals = guarding = None
+    try:
+        await complete(pool, keeper.acquire())
+        renewals, guarding = asyncio.create_task(renew()), asyncio.create_task(guard())
+        yield lease
+    except asyncio.CancelledError:
+        # Only the guard's own cancellation becomes the error below.
+        if not has_cancelled(guarding) or count_cancellations(owner) > cancellations + 1:
+            raise
+    finally:
+        if sys.version_info >= (3, 11) and owner and has_cancelled(guarding):
+            owner.uncancel()
+        if guarding:
+            guarding.cancel()
+        if keeper.stop(renewals is not None):
+            RELEASES.add(release := asyncio.create_task(leave()))
+            release.add_done_callback(RELEASES.discard)
+            await asyncio.shield(release)
+        elif renewals:
+            renewals.cancel()
+    if keeper.loss:
+        raise keeper.loss
+
+
+def has_cancelled(guard: asyncio.Task[bool] | None) -> bool:
+    return guard is not None and guard.done() and not guard.cancelled() and guard.result()
+
+
+def count_cancellations(task: asyncio.Task[Any] | None) -> int:
+    """Python 3.10 does not count them."""
+    return task.cancelling() if sys.version_info >= (3, 11) and task else 0
+
+
 class Handle:
     _pool: Pool[AsyncConnection]
     _scope: _api.Scope
@@ -297,6 +380,21 @@ class AsyncIndex(Handle):
     rank = method(_indexes.rank)
 
 
+class AsyncQueue(Handle):
+    """Get one from `AsyncBucket.queue`."""
+
+    def __init__(self, bucket: "AsyncBucket", name: str) -> None:
+        self.name = name
+        self._pool, self._scope = bucket._pool, _coordination.NamedScope(bucket._scope, "queues", name)
+
+    push = method(_coordination.push)
+    take = method(_coordination.take)
+    jobs = iterator(_coordination.jobs, "watch")
+    ack = method(_coordination.ack)
+    extend = method(_coordination.extend)
+    nack = method(_coordination.nack)
+
+
 class AsyncBucket(Handle):
     """Get one from `AsyncClient.bucket`."""
 
@@ -318,10 +416,33 @@ class AsyncBucket(Handle):
     create_token = method(_tokens.create_token)
     list_tokens = method(_tokens.list_tokens)
     revoke_token = method(_tokens.revoke_token)
+    holder = method(_coordination.holder)
+    watch_holder = iterator(_coordination.watch_holder, "watch")
+    rate_limit = method(_coordination.rate_limit)
 
     def index(self, name: str) -> AsyncIndex:
         """Returns a handle for queries of an index. It sends no request."""
         return AsyncIndex(self, name)
+
+    def queue(self, name: str) -> AsyncQueue:
+        """Returns a handle for a queue. It sends no request."""
+        return AsyncQueue(self, name)
+
+    def lock(
+        self, name: str, *, ttl: Ttl = TTL_DEFAULT, wait: _coordination.Duration | None = None, value: str = ""
+    ) -> AbstractAsyncContextManager[AsyncLease]:
+        """Holds a lock during one `async with` block, and renews it in the background. It is not reentrant.
+
+        Raises `timeout` after `wait` seconds, if that is set. Others read `value` with `holder`.
+        If the lock is lost, the block is cancelled and raises `lease_lost`.
+        """
+        return hold(self._pool, lambda: LockKeeper(self._scope, name, ttl, wait, value))
+
+    def register(
+        self, key: Key, value: Value, *, ttl: Ttl = TTL_DEFAULT, type: str | None = None
+    ) -> AbstractAsyncContextManager[AsyncLease]:
+        """Keeps an expiring key alive during one `async with` block, and restores it after an outage."""
+        return hold(self._pool, lambda: KeyKeeper(self._scope, key, value, ttl, type))
 
 
 class AsyncClient(Handle):

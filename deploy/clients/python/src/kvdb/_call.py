@@ -35,13 +35,17 @@ class Request:
     expect: str | None = "x-kvdb-revision"
     """A header without which the response to a read is not from KVdb."""
     read_only: bool = False
-    """True for a POST that writes nothing."""
+    """True for a request that writes nothing, or is safe to repeat without an idempotency key."""
     script: bool = False
     """True if any status that a script sets is a result."""
     line_keys: Literal["generated", "supplied"] | None = None
     """For a batch: the origin of the idempotency keys in its body."""
     deadline: float | None = None
-    """For a read: replaces the client's."""
+    """Replaces the client's."""
+    timeout: float = math.inf
+    """Shortens the client's."""
+    wait: float = 0
+    """Seconds for which the server may hold the request back. They add to the timeout and the deadline."""
 
 
 class Stopwatch:
@@ -89,6 +93,7 @@ class Call:
         # Consecutive failures that only another node could avoid.
         self._streak = 0
         self._progressed = False
+        self._deadline = (request.deadline or nodes.deadline) + request.wait
         self._since_start = self._since_sent = Stopwatch()
         # Runs from the first attempt that may have been applied.
         self._since_doubt: Stopwatch | None = None
@@ -120,6 +125,10 @@ class Call:
     def progress(self) -> None:
         """Notes that a stream has advanced, so that its next failure starts a new deadline."""
         self._progressed = True
+
+    def retry_for(self, seconds: float) -> None:
+        """Replaces the deadline with one that starts now."""
+        self._since_start, self._deadline = Stopwatch(), seconds
 
     def recover(self, failure: Failure) -> Flow[None]:
         """Records a failed attempt and waits until the next one is due, or raises the final error."""
@@ -187,16 +196,17 @@ class Call:
         if spare <= CONNECT_SECONDS:
             return None
         size = len(self.request.body or b"")
-        return Monitor(self.nodes.probes, node, others, size, lambda: waited.elapsed() < spare)
+        return Monitor(self.nodes.probes, node, others, size, self.request.wait, lambda: waited.elapsed() < spare)
 
     def _send(self, node: str, url: str, headers: dict[bytes, bytes], idle: float | None) -> Flow[httpx.Response]:
         self._attempt = "no"
         if self._remaining() <= 0:
             raise Failure("timeout", "the deadline passed before the request was sent")
-        timeouts = httpx.Timeout(self.nodes.timeout).as_dict()
+        timeout = min(self.nodes.timeout, self.request.timeout)
+        timeouts = httpx.Timeout(timeout, read=timeout + self.request.wait).as_dict()
         self._monitor = self._monitor_for(node)
         if self._monitor:
-            timeouts["connect"] = min(self.nodes.timeout, CONNECT_SECONDS)
+            timeouts["connect"] = min(timeout, CONNECT_SECONDS)
         try:
             request = httpx.Request(
                 self.request.method, url, headers=headers, content=self.request.body, extensions={"timeout": timeouts}
@@ -207,7 +217,7 @@ class Call:
             self._attempt = "unknown"
         head: httpx.Response = yield Send(request, self._monitor)
         # httpcore looks the timeout up again when it starts on the body.
-        timeouts["read"] = idle or self.nodes.timeout
+        timeouts["read"] = idle or timeout
         if (applied := head.headers.get("x-kvdb-applied")) in ("yes", "no"):
             self._attempt = applied
         return head
@@ -226,7 +236,7 @@ class Call:
     def _remaining(self) -> float:
         """Seconds left for attempts. Half of the retention is a margin for requests in transit and for clock skew."""
         safe = self.retention / 2 - self._since_doubt.elapsed() if self._since_doubt else math.inf
-        return min((self.request.deadline or self.nodes.deadline) - self._since_start.elapsed(), safe)
+        return min(self._deadline - self._since_start.elapsed(), safe)
 
 
 def leader_location(origin: str, head: httpx.Response) -> str:

@@ -5,13 +5,15 @@ from collections.abc import AsyncGenerator, Generator
 from types import GenericAlias, NoneType
 from typing import Any, get_args, get_origin
 
-from . import _api, _indexes, _tokens
+from . import _api, _coordination, _indexes, _tokens
 from ._effects import Emit
+
+FLOW_MODULES = [module.__name__ for module in (_api, _coordination, _indexes, _tokens)]
 
 
 def describe_methods(owner: type, *, is_async: bool) -> None:
     for name, member in vars(owner).items():
-        if getattr(member, "__module__", None) not in (_api.__name__, _indexes.__name__, _tokens.__name__):
+        if getattr(member, "__module__", None) not in FLOW_MODULES:
             continue
         flow = inspect.signature(member)
         scope, *parameters = flow.parameters.values()

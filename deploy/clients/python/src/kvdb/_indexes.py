@@ -36,15 +36,19 @@ def entries(
     *,
     start: Bound = OMITTED,
     end: Bound = OMITTED,
+    partial: bool = False,
     reverse: bool = False,
     limit: int | None = None,
     page_size: int = 100,
     consistency: Consistency | None = None,
     min_revision: int | None = None,
 ) -> Stream[Entry]:
-    """Iterates over the matching records, in index order and without versions. Each page has its own revision."""
-    query = {**encode_match(values, start, end, consistency, min_revision), "reverse": reverse, "values": True}
-    return pages(scope, "/keys", decode_pair, query, limit, page_size)
+    """Iterates over the matching records, in index order and without versions. Each page has its own revision.
+
+    With `partial`, the last word of a search matches all words that begin with it.
+    """
+    query = {**encode_match(values, start, end, consistency, min_revision, partial), "reverse": reverse}
+    return pages(scope, "/keys", decode_pair, {**query, "values": True}, limit, page_size)
 
 
 def keys(
@@ -54,6 +58,7 @@ def keys(
     *,
     start: Bound = OMITTED,
     end: Bound = OMITTED,
+    partial: bool = False,
     reverse: bool = False,
     limit: int | None = None,
     page_size: int = 1000,
@@ -61,7 +66,7 @@ def keys(
     min_revision: int | None = None,
 ) -> Stream[Key]:
     """Like `list`, but yields only the keys."""
-    query = {**encode_match(values, start, end, consistency, min_revision), "reverse": reverse}
+    query = {**encode_match(values, start, end, consistency, min_revision, partial), "reverse": reverse}
     return pages(scope, "/keys", decode_item, query, limit, page_size)
 
 
@@ -72,6 +77,7 @@ def page(
     *,
     start: Bound = OMITTED,
     end: Bound = OMITTED,
+    partial: bool = False,
     reverse: bool = False,
     limit: int = 100,
     skip: int = 0,
@@ -80,8 +86,8 @@ def page(
     min_revision: int | None = None,
 ) -> Flow[IndexPage]:
     """Returns one page of at most `limit` records. Pass its `cursor` to get the next one."""
-    query = {**encode_match(values, start, end, consistency, min_revision), "reverse": reverse, "values": True}
-    call = scope.call("GET", "/keys", query={**query, "limit": limit, "skip": skip, "cursor": cursor})
+    query = {**encode_match(values, start, end, consistency, min_revision, partial), "reverse": reverse}
+    call = scope.call("GET", "/keys", query={**query, "values": True, "limit": limit, "skip": skip, "cursor": cursor})
     return call.complete(decode_page)
 
 
@@ -105,11 +111,12 @@ def count(
     *,
     start: Bound = OMITTED,
     end: Bound = OMITTED,
+    partial: bool = False,
     consistency: Consistency | None = None,
     min_revision: int | None = None,
 ) -> Flow[int]:
     """Returns the number of matches."""
-    query = encode_match(values, start, end, consistency, min_revision)
+    query = encode_match(values, start, end, consistency, min_revision, partial)
     return scope.call("GET", "/count", query=query).complete(decode_count)
 
 
@@ -131,14 +138,20 @@ def rank(
 
 
 def encode_match(
-    values: Sequence[IndexValue], start: Bound, end: Bound, consistency: Consistency | None, min_revision: int | None
+    values: Sequence[IndexValue],
+    start: Bound,
+    end: Bound,
+    consistency: Consistency | None,
+    min_revision: int | None,
+    partial: bool = False,
 ) -> Query:
     if not isinstance(values, Sequence) or isinstance(values, str | bytes | bytearray | memoryview):
         raise KvdbError("invalid", 'the values of a query are a list, such as ["acme"], or [] for all records')
     match = b",".join(encode_value(value, f"value {n} of the query") for n, value in enumerate(values, 1))
     bounds = {"start": start, "end": end}
     query = {name: encode_value(value, f"`{name}`") for name, value in bounds.items() if value is not OMITTED}
-    return {"match": b"[%s]" % match, **query, "consistency": consistency, "min_revision": min_revision}
+    options = {"partial": partial or None, "consistency": consistency, "min_revision": min_revision}
+    return {"match": b"[%s]" % match, **query, **options}
 
 
 def encode_value(value: object, subject: str) -> bytes:

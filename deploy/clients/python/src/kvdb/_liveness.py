@@ -65,7 +65,9 @@ class Probes:
 class Monitor:
     """Judges the node of one request. Another node must respond, to rule out a slow link at the client."""
 
-    def __init__(self, probes: Probes, url: str, others: list[str], size: int, may_retry: Callable[[], bool]) -> None:
+    def __init__(
+        self, probes: Probes, url: str, others: list[str], size: int, wait: float, may_retry: Callable[[], bool]
+    ) -> None:
         self.url = url
         # Another node that has responded to a probe.
         self.alternative: str | None = None
@@ -73,7 +75,7 @@ class Monitor:
         self._probes, self._others, self._may_retry = probes, others, may_retry
         self._round: list[Probe] = []
         # Relative to the start of the round.
-        self._ticks = -PAUSE_TICKS - size // BODY_BYTES_PER_TICK
+        self._ticks = -PAUSE_TICKS - size // BODY_BYTES_PER_TICK - round(wait / TICK)
         self._limit = SILENT_TICKS
 
     def tick(self, tls: ssl.SSLContext) -> bool:

@@ -43,6 +43,8 @@ class Incr(Line):
     by: int | float | None = None
     """Default: 1."""
     ttl: Ttl | None = None
+    initial_ttl: Ttl | None = None
+    """Applies only to a new key."""
 
 
 @dataclass(frozen=True)
@@ -105,8 +107,9 @@ def encode(line: Operation | Txn | Run) -> dict[str, Any]:
         case Set(key, value, ttl, expires_at, media_type):
             options = {"ttl": to_seconds(ttl), "expires_at": expires_at, "type": media_type}
             fields = {**encode_field("set", key), **encode_field("value", value), **options}
-        case Incr(key, by, ttl):
-            fields = {**encode_field("incr", key), "by": None if by is None else to_text(by), "ttl": to_seconds(ttl)}
+        case Incr(key, by, ttl, initial_ttl):
+            ttls = {"ttl": to_seconds(ttl), "initial_ttl": to_seconds(initial_ttl)}
+            fields = {**encode_field("incr", key), "by": None if by is None else to_text(by), **ttls}
         case Delete(key):
             fields = encode_field("delete", key)
         case Check(_, None):

@@ -1,26 +1,28 @@
 """Performs flows with blocking I/O."""
 
+import math
 import select
 import ssl
 import threading
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from concurrent.futures import Future, wait
-from contextlib import suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import wraps
 from typing import Any, Concatenate, ParamSpec
 
 import httpx
 
-from . import _api, _indexes, _tokens
+from . import _api, _coordination, _indexes, _tokens
 from ._effects import Emit, Flow, Invoke, Pending, Read, Send, Sleep, Stream, T, as_stream
 from ._errors import network_failure
 from ._exchange import Exchange, Kind
 from ._help import describe_methods
+from ._leases import TTL_DEFAULT, Keeper, KeyKeeper, LeaseBase, LockKeeper
 from ._liveness import TICK, Monitor
 from ._nodes import Nodes
 from ._pool import ONE_CONNECTION, Connection, Pool, lost
-from ._values import OMITTED, Ttl
+from ._values import OMITTED, Key, Ttl, Value
 
 P = ParamSpec("P")
 
@@ -157,6 +159,46 @@ def complete(pool: Pool[SyncConnection], flow: Flow[T]) -> T:
     return result
 
 
+class Lease(LeaseBase):
+    """What `Bucket.lock` and `Bucket.register` give to their block. Any thread may use it."""
+
+    def __init__(self, keeper: Keeper) -> None:
+        super().__init__(keeper)
+        self._over = threading.Event()
+        keeper.wake = self._over.set
+
+    def wait_lost(self, timeout: float = math.inf) -> bool:
+        """Returns True as soon as the lease is lost or its block has ended, or False after `timeout` seconds."""
+        end = time.monotonic() + timeout
+        while not self._keeper.is_over():
+            if (left := end - time.monotonic()) <= 0:
+                return False
+            self._over.wait(min(left, self._keeper.nap()))
+        return True
+
+
+@contextmanager
+def hold(pool: Pool[SyncConnection], create: Callable[[], Keeper]) -> Iterator[Lease]:
+    def renew() -> None:
+        while not lease.wait_lost(keeper.pause()):
+            complete(pool, keeper.renew())
+
+    keeper, granted = create(), False
+    lease, renewals = Lease(keeper), threading.Thread(target=renew, name="kvdb-lease", daemon=True)
+    try:
+        complete(pool, keeper.acquire())
+        renewals.start()
+        granted = True
+        yield lease
+    finally:
+        if not keeper.is_inherited() and keeper.stop(granted):
+            if granted:
+                renewals.join()
+            complete(pool, keeper.leave())
+    if keeper.loss and not keeper.is_inherited():
+        raise keeper.loss
+
+
 class Handle:
     _pool: Pool[SyncConnection]
     _scope: _api.Scope
@@ -198,6 +240,21 @@ class Index(Handle):
     rank = method(_indexes.rank)
 
 
+class Queue(Handle):
+    """Get one from `Bucket.queue`."""
+
+    def __init__(self, bucket: "Bucket", name: str) -> None:
+        self.name = name
+        self._pool, self._scope = bucket._pool, _coordination.NamedScope(bucket._scope, "queues", name)
+
+    push = method(_coordination.push)
+    take = method(_coordination.take)
+    jobs = iterator(_coordination.jobs, "watch")
+    ack = method(_coordination.ack)
+    extend = method(_coordination.extend)
+    nack = method(_coordination.nack)
+
+
 class Bucket(Handle):
     """Get one from `Client.bucket`."""
 
@@ -219,10 +276,33 @@ class Bucket(Handle):
     create_token = method(_tokens.create_token)
     list_tokens = method(_tokens.list_tokens)
     revoke_token = method(_tokens.revoke_token)
+    holder = method(_coordination.holder)
+    watch_holder = iterator(_coordination.watch_holder, "watch")
+    rate_limit = method(_coordination.rate_limit)
 
     def index(self, name: str) -> Index:
         """Returns a handle for queries of an index. It sends no request."""
         return Index(self, name)
+
+    def queue(self, name: str) -> Queue:
+        """Returns a handle for a queue. It sends no request."""
+        return Queue(self, name)
+
+    def lock(
+        self, name: str, *, ttl: Ttl = TTL_DEFAULT, wait: _coordination.Duration | None = None, value: str = ""
+    ) -> AbstractContextManager[Lease]:
+        """Holds a lock during one `with` block, and renews it in the background. It is not reentrant.
+
+        Raises `timeout` after `wait` seconds, if that is set. Others read `value` with `holder`.
+        If the lock is lost, `Lease.held` turns false, and the end of the block raises `lease_lost`.
+        """
+        return hold(self._pool, lambda: LockKeeper(self._scope, name, ttl, wait, value))
+
+    def register(
+        self, key: Key, value: Value, *, ttl: Ttl = TTL_DEFAULT, type: str | None = None
+    ) -> AbstractContextManager[Lease]:
+        """Keeps an expiring key alive during one `with` block, and restores it after an outage."""
+        return hold(self._pool, lambda: KeyKeeper(self._scope, key, value, ttl, type))
 
 
 class Client(Handle):
