@@ -12,6 +12,8 @@ MANUAL = "docs/guides/connect.md"
 EXAMPLES = [
     (MANUAL, "python"),
     (MANUAL, "js"),
+    ("docs/guides/coordination.md", "python"),
+    ("docs/guides/coordination.md", "js"),
     ("deploy/clients/python/README.md", "python"),
     ("deploy/clients/js/README.md", "js"),
 ]
