@@ -7,6 +7,7 @@ use std::time::Duration;
 use axum::body::{Body, to_bytes};
 use axum::response::Response;
 use http::StatusCode;
+use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::dispatch::dispatch;
@@ -25,10 +26,12 @@ use crate::error::{Error, Result};
 use crate::group::{Awaited, Waiter};
 use crate::script::builtin::keys;
 
-/// The default of `lock.luau`.
-const TTL_DEFAULT: f64 = 15.0;
+/// The longest TTL that `lock.luau` gives a place while a node waits at it.
+const ATTENDED_TTL_MAX: f64 = 15.0;
 /// The pause before a request that has failed, or has found nothing although this node saw something, is repeated.
 const PAUSE: Duration = Duration::from_millis(10);
+/// The pause doubles up to this while renewals fail.
+const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// Runs a request, and waits for as long as its parameter `wait` says.
 pub(super) async fn run(
@@ -101,12 +104,9 @@ impl Waiting<'_> {
         body: &mut RequestBody,
         endpoint: &Endpoint,
     ) -> Outcome {
-        let Ok(_turn) = timeout_at(self.deadline, self.waiter.turn(self.name)).await else {
-            return Ok(response);
-        };
         while Instant::now() < self.deadline {
-            let job = self.waiter.until(revision_of(&response), |txn| {
-                let due = keys::next_due(txn, self.name)?;
+            let job = self.waiter.claim(self.name, revision_of(&response), |txn, claimed| {
+                let due = keys::next_due(txn, self.name, claimed)?;
                 Ok(if due.is_some_and(|due| due <= txn.now()) {
                     Awaited::Ready(())
                 } else {
@@ -114,7 +114,7 @@ impl Waiting<'_> {
                 })
             });
             let Ok(found) = timeout_at(self.deadline, job).await else { break };
-            found?;
+            let _claim = found?;
             response = dispatch(self.server, self.head, body, endpoint).await?;
             if response.status() != StatusCode::NO_CONTENT {
                 break;
@@ -142,71 +142,99 @@ impl Waiting<'_> {
         placed.respond()
     }
 
-    async fn await_grant(&self, mut placed: Placed) -> Outcome {
-        let ttl =
-            self.head.query.text("ttl").map_or(TTL_DEFAULT, |text| text.parse().unwrap_or(1.0));
+    async fn await_grant(&self, placed: Placed) -> Outcome {
+        // With an idempotency key, a retry may continue at the place. Otherwise nobody else knows its token.
+        let is_private = !self.head.headers.contains_key(paths::IDEMPOTENCY_KEY);
+        let place =
+            is_private.then(|| (Arc::clone(self.server), self.head.clone(), placed.place.token));
+        let mut abandoned = Abandoned(place);
+        let outcome = self.keep_place(placed).await;
+        abandoned.0.take_if(|_| outcome.is_ok());
+        outcome
+    }
+
+    /// Renews a place until it holds the lock.
+    async fn keep_place(&self, mut placed: Placed) -> Outcome {
+        let ttl = self.head.query.text("ttl").and_then(|text| text.parse().ok());
+        let ttl = ttl.unwrap_or(ATTENDED_TTL_MAX).min(ATTENDED_TTL_MAX);
         let (interval, token) =
             (Duration::try_from_secs_f64(ttl / 3.0).unwrap_or(PAUSE), placed.place.token);
         // A replayed response may be older than its lease.
         let mut is_current = !placed.head.headers.contains_key(response::REPLAYED);
-        let mut renewed = Instant::now();
+        let (mut renewed, mut pause) = (Instant::now(), Duration::ZERO);
         while !(is_current && placed.place.held) {
             let is_over = Instant::now() >= self.deadline;
             if is_current && is_over {
                 // If this fails, the place expires.
-                _ = self.send("release", token).await;
+                _ = send(self.server, self.head, "release", token).await;
                 return Err(Error::Conflict(
                     "the lock is still held: try again, with a new Idempotency-Key if you have sent one".to_owned(),
-                )
-                .into());
+                ).into());
             }
-            if is_over || self.server.node.is_stopping() || self.server.node.group().is_cut_off() {
+            let has_failed = is_over && !pause.is_zero();
+            if has_failed || self.server.node.is_stopping() || self.server.node.group().is_cut_off()
+            {
                 let remedy = "this node cannot wait for the lock: repeat the request at another, with the same Idempotency-Key";
                 return Err(Error::Unknown(remedy.to_owned()).into());
             }
-            if !is_current
-                || self.is_held_by(self.deadline.min(renewed + interval), &placed).await.is_err()
+            if is_current
+                && self.is_held_by(self.deadline.min(renewed + interval), &placed).await.is_err()
             {
                 sleep(PAUSE).await;
             }
             renewed = Instant::now();
-            let outcome = self.send("renew", token).await;
+            let outcome = send(self.server, self.head, "renew", token).await;
             match outcome
                 .as_ref()
                 .map_or_else(|failure| ErrorCode::of(&failure.error).status(), Response::status)
             {
-                StatusCode::OK => (placed, is_current) = (Placed::of(outcome?).await?, true),
-                StatusCode::SERVICE_UNAVAILABLE => is_current = false,
+                StatusCode::OK => {
+                    (placed, is_current, pause) =
+                        (Placed::of(outcome?).await?, true, Duration::ZERO)
+                }
+                StatusCode::SERVICE_UNAVAILABLE => {
+                    (is_current, pause) = (false, (pause * 2).clamp(PAUSE, PAUSE_MAX));
+                    sleep(pause).await;
+                }
                 _ => return outcome,
             }
         }
         placed.respond()
     }
+}
 
-    /// Sends another request for the same lock, with the client's credential.
-    async fn send(&self, action: &str, token: u64) -> Outcome {
-        let mut head = self.head.clone();
-        let kept = head
-            .query
-            .pairs()
-            .filter(|(name, _)| *name == "format" || paths::CREDENTIALS.contains(name));
-        let query = kept.fold(format!("token={token}"), |query, (name, value)| {
-            format!("{query}&{name}={}", paths::encode(value))
-        });
-        (head.query, head.raw_query) = (Query::parse(query.as_bytes()), Some(query));
-        head.path = format!("{}{action}", head.path.trim_end_matches(|c| c != '/'));
-        head.headers.remove(paths::IDEMPOTENCY_KEY);
-        head.headers.remove(paths::IDEMPOTENCY_TTL);
-        let route = Route::of(&mut head)?;
-        let endpoint = route.select(&head).ok_or_else(|| route.reject(&head.method))?;
-        let mut body = RequestBody::new(
-            &head,
-            Body::empty(),
-            Encoding::Plain,
-            Arc::clone(&self.server.admission),
-        );
-        dispatch(self.server, &head, &mut body, endpoint).await
+/// Releases a place when its request ends without a response, so that it does not block the line until it expires.
+struct Abandoned(Option<(Arc<ServerState>, RequestHead, u64)>);
+
+impl Drop for Abandoned {
+    fn drop(&mut self) {
+        if let Some(((server, head, token), runtime)) =
+            self.0.take().zip(Handle::try_current().ok())
+        {
+            runtime.spawn(async move { _ = send(&server, &head, "release", token).await });
+        }
     }
+}
+
+/// Sends another request for the same lock, with the client's credential.
+async fn send(server: &Arc<ServerState>, head: &RequestHead, action: &str, token: u64) -> Outcome {
+    let mut head = head.clone();
+    let kept = head
+        .query
+        .pairs()
+        .filter(|(name, _)| *name == "format" || paths::CREDENTIALS.contains(name));
+    let query = kept.fold(format!("token={token}"), |query, (name, value)| {
+        format!("{query}&{name}={}", paths::encode(value))
+    });
+    (head.query, head.raw_query) = (Query::parse(query.as_bytes()), Some(query));
+    head.path = format!("{}{action}", head.path.trim_end_matches(|c| c != '/'));
+    head.headers.remove(paths::IDEMPOTENCY_KEY);
+    head.headers.remove(paths::IDEMPOTENCY_TTL);
+    let route = Route::of(&mut head)?;
+    let endpoint = route.select(&head).ok_or_else(|| route.reject(&head.method))?;
+    let mut body =
+        RequestBody::new(&head, Body::empty(), Encoding::Plain, Arc::clone(&server.admission));
+    dispatch(server, &head, &mut body, endpoint).await
 }
 
 fn revision_of(response: &Response) -> u64 {

@@ -111,7 +111,7 @@ pub(super) struct Live {
     /// Locked while one of the bucket's queries runs. The lock is fair, so they take turns.
     budgets: PerBucket<tokio::sync::Mutex<Budget>>,
     /// The lines in which [`Waiter`]s take turns, by name.
-    lines: PerBucket<tokio::sync::Mutex<()>, (BucketId, String)>,
+    lines: PerBucket<waiter::Line, (BucketId, String)>,
     unsent: Unsent,
     costs: Costs,
     /// Notifies the queries, again and again, while the state is too old.

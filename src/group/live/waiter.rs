@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::OwnedMutexGuard;
+use tokio::sync::{Mutex, watch};
 
 use crate::config::Task;
 use crate::error::{Error, Missing, Result};
@@ -19,6 +19,22 @@ pub enum Awaited<T> {
     Ready(T),
     /// It is not. It may be at this time, even without a write.
     Pending(Option<u64>),
+}
+
+/// The waiters of one node for the same kind of event. Only the first watches the bucket, so that an event wakes only one.
+#[derive(Default)]
+pub(super) struct Line {
+    first: Mutex<()>,
+    claims: watch::Sender<usize>,
+}
+
+/// An event that a waiter is about to consume. Until this is dropped, the next in line waits for a further one.
+pub struct Claim(Arc<Line>);
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        self.0.claims.send_modify(|claims| *claims -= 1);
+    }
 }
 
 /// A request that waits for something in a bucket.
@@ -41,15 +57,24 @@ impl Group {
 }
 
 impl Waiter<'_> {
-    /// Waits for this node's earlier waiters of the same line, so that an event wakes only one.
-    pub async fn turn(&self, line: &str) -> OwnedMutexGuard<()> {
-        self.group
-            .0
-            .live
-            .lines
-            .of((self.bucket, line.to_owned()), Default::default)
-            .lock_owned()
-            .await
+    /// Waits in a line until there is an event for this waiter. The condition gets the number of events that others have claimed.
+    pub async fn claim(
+        &self,
+        line: &str,
+        revision: u64,
+        condition: impl Fn(&mut Transaction, usize) -> Result<Awaited<()>>,
+    ) -> Result<Claim> {
+        let line = self.group.0.live.lines.of((self.bucket, line.to_owned()), Line::default);
+        let (_first, mut claims) = (line.first.lock().await, line.claims.subscribe());
+        loop {
+            let claimed = *claims.borrow_and_update();
+            tokio::select! {
+                found = self.until(revision, |txn| condition(txn, claimed)) => break found?,
+                _ = claims.changed() => {}
+            }
+        }
+        line.claims.send_modify(|claims| *claims += 1);
+        Ok(Claim(Arc::clone(&line)))
     }
 
     /// Waits until a state from `revision` on meets the condition. Fails if this node stops or is cut off.

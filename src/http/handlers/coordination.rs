@@ -71,7 +71,7 @@ pub(crate) async fn acquire(
     head: &RequestHead,
     body: &mut RequestBody,
 ) -> Outcome {
-    run(server, head, body, if patience(head)?.is_zero() { "acquireLock" } else { "joinLock" })
+    run(server, head, body, if patience(head)?.is_zero() { "acquireLock" } else { "awaitLock" })
         .await
 }
 

@@ -81,3 +81,56 @@ async fn waiters_are_limited_like_watches() {
     );
     assert_eq!(edge.coordinate("locks/n/join", "", "").await.0, 200);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_waiter_that_disconnects_does_not_block_the_line_for_its_ttl() {
+    let edge = Edge::private(Environment::default()).await;
+    edge.coordinate("locks/n/acquire?ttl=999", "", "").await;
+    assert_eq!(edge.coordinate("locks/n/acquire?ttl=0", "", "").await.0, 400);
+    let until = async |places| {
+        while edge.places().await != places {
+            tokio::task::yield_now().await;
+        }
+    };
+    for key in ["", "retried"] {
+        tokio::select! {
+            reply = edge.coordinate("locks/n/acquire?ttl=999&wait=60", key, "") => panic!("{reply:?}"),
+            // The second request lets the first reach its wait.
+            () = async { until(2).await; edge.as_owner("PUT /b/k", "").await; } => {}
+        }
+        tokio::time::timeout(std::time::Duration::from_secs(10), until(1 + key.len().min(1)))
+            .await
+            .unwrap();
+    }
+    edge.as_owner(
+        "PUT /b/scripts/ttl",
+        "kvdb.print(select(2, kvdb.get(kvdb.list('n@lock:')[2])).ttl <= 15)",
+    )
+    .await;
+    assert_eq!(edge.as_owner("POST /b/scripts/ttl", "").await.body, "true");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_queue_in_a_full_bucket_can_be_drained() {
+    let edge = Edge::private(Environment::default()).await;
+    edge.as_owner(
+        "PUT /b/scripts/take",
+        "kvdb.strict() kvdb.print(require('@kvdb/queue').take('n').payload)",
+    )
+    .await;
+    for payload in ["a", "b"] {
+        edge.coordinate("queues/n/push", "", payload).await;
+    }
+    edge.send("PATCH /b", &[FORM, apps::OWNER], "max_bytes=1").await;
+    assert_eq!(edge.coordinate("queues/n/push", "", "").await.0, 413);
+    assert_eq!(edge.as_owner("POST /b/scripts/take", "").await.brief(), "200 a");
+    for action in ["nack", "extend", "ack"] {
+        let job = edge.coordinate("queues/n/take", "", "").await.1;
+        let path =
+            |action| format!("queues/n/{action}?receipt={}", job["receipt"].as_str().unwrap());
+        assert_eq!(edge.coordinate(&path(action), "", "").await.0, 200, "{action}");
+        if action == "extend" {
+            edge.coordinate(&path("nack"), "", "").await;
+        }
+    }
+}

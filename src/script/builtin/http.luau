@@ -14,6 +14,11 @@ function actions.joinLock()
 	return { token = token, held = held }
 end
 
+function actions.awaitLock()
+	local token, held = require("@kvdb/lock")._attend(v.name, { ttl = v.ttl, value = kvdb.req.body })
+	return { token = token, held = held }
+end
+
 function actions.renewLock()
 	return { held = require("@kvdb/lock").renew(v.name, v.token, { ttl = v.ttl }), token = tonumber(v.token) }
 end

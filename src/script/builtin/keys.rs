@@ -23,7 +23,7 @@ pub fn holder(txn: &mut Transaction, name: &str) -> Result<Option<(u64, String)>
     struct Place {
         value: String,
     }
-    let Some((token, record)) = first(txn, lock_prefix(name))? else { return Ok(None) };
+    let Some((token, record)) = nth(txn, lock_prefix(name), 0)? else { return Ok(None) };
     let place: Place = serde_json::from_slice(&record.value).map_err(|_| foreign_key())?;
     Ok(Some((token, place.value)))
 }
@@ -41,16 +41,18 @@ pub fn is_first(txn: &mut Transaction, name: &str, token: u64) -> Result<Option<
     Ok(Some(txn.list(&ahead, 1)?.is_empty()))
 }
 
-/// The time at which a queue's next job is due.
-pub fn next_due(txn: &mut Transaction, name: &str) -> Result<Option<u64>> {
-    Ok(first(txn, format!("{name}@queue:due:"))?.map(|(due, _)| due))
+/// The time at which a queue's next job is due, apart from the first `skipped`.
+pub fn next_due(txn: &mut Transaction, name: &str, skipped: usize) -> Result<Option<u64>> {
+    Ok(nth(txn, format!("{name}@queue:due:"), skipped)?.map(|(due, _)| due))
 }
 
-/// The number that follows a prefix in its first key, and that key's record.
-fn first(txn: &mut Transaction, prefix: String) -> Result<Option<(u64, Record)>> {
+/// The number that follows a prefix in one of its keys, and that key's record.
+fn nth(txn: &mut Transaction, prefix: String, skipped: usize) -> Result<Option<(u64, Record)>> {
     let digits = prefix.len()..prefix.len() + DIGITS;
     let range = ListRange { prefix: prefix.into(), ..ListRange::default() };
-    let Some((key, record)) = txn.list(&range, 1)?.pop() else { return Ok(None) };
+    let Some((key, record)) = txn.list(&range, skipped + 1)?.into_iter().nth(skipped) else {
+        return Ok(None);
+    };
     let number = key.get(digits).and_then(|digits| str::from_utf8(digits).ok()?.parse().ok());
     Ok(Some((number.ok_or_else(foreign_key)?, record)))
 }

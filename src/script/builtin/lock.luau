@@ -1,4 +1,4 @@
--- A fair lock: a line of expiring keys `NAME@lock:TOKEN`, of which the first holds it. Each has `{"ttl", "value"}`.
+-- A fair lock: a line of expiring keys `NAME@lock:TOKEN`, of which the first holds it. Each has its `Place`.
 --
 -- A token is the revision at which its place was taken. Unlike a counter, that never expires, and rises across a restore.
 local check = require("@kvdb/check")
@@ -6,9 +6,12 @@ local host = require("@kvdb/host")
 
 local TTL_DEFAULT = 15
 local VALUE_BYTES_MAX = 4096
+-- A place that a node keeps for a waiting client expires after at most this, in case the client has gone.
+local ATTENDED_TTL_MAX = 15
 local LOST = "the token does not hold the lock: it has expired, was released, or is still waiting"
 
 type Options = { ttl: (number | string)?, value: string? }
+type Place = { ttl: number, value: string, attended: boolean? }
 
 local lock = {}
 
@@ -25,19 +28,25 @@ local function first_key(name: string): string?
 end
 
 -- Returns true if the place holds the lock.
-local function store(name: string, key: string, ttl: number | string, value: string): boolean
-	local seconds = check.ttl(ttl)
-	kvdb.json.set(key, { ttl = seconds, value = value }, { ttl = seconds })
-	return first_key(name) == key
+local function store(name: string, key: string, place: Place): boolean
+	local first = first_key(name)
+	local held = first == nil or first == key
+	kvdb.json.set(key, place, { ttl = if place.attended and not held then math.min(place.ttl, ATTENDED_TTL_MAX) else place.ttl })
+	return held
 end
 
--- Takes a place in the line. Returns its token, and true if it holds the lock.
-function lock.join(name: string, options: Options?): (number, boolean)
-	local own, token = check.options(options, { "ttl", "value" }), host.revision()
-	local key, value = key_of(name, token), own.value or ""
+local function new_place(options: Options?): Place
+	local own = check.options(options, { "ttl", "value" })
+	local value = own.value or ""
 	if type(value) ~= "string" or #value > VALUE_BYTES_MAX or not utf8.len(value) then
 		host.invalid(`the value of a lock is text of at most {VALUE_BYTES_MAX} bytes`)
 	end
+	return { ttl = check.ttl(own.ttl or TTL_DEFAULT), value = value }
+end
+
+local function join(name: string, place: Place): (number, boolean)
+	local token = host.revision()
+	local key = key_of(name, token)
 	-- Otherwise the new place would get ahead of the holder. An import gives a bucket new revisions.
 	if kvdb.list(prefix(name), { start = key, limit = 1 })[1] then
 		host.conflict("the lock has a place from this same call, or from a copied bucket: release it, or let it expire")
@@ -45,19 +54,33 @@ function lock.join(name: string, options: Options?): (number, boolean)
 	-- Fails now for a caller that could not release it.
 	kvdb.get(key)
 	kvdb.delete(key)
-	return token, store(name, key, own.ttl or TTL_DEFAULT, value)
+	return token, store(name, key, place)
+end
+
+-- Takes a place in the line. Returns its token, and true if it holds the lock.
+function lock.join(name: string, options: Options?): (number, boolean)
+	return join(name, new_place(options))
+end
+
+-- The same for a client for which a node waits. Only `http.luau` uses it.
+function lock._attend(name: string, options: Options?): (number, boolean)
+	local place = new_place(options)
+	place.attended = true
+	return join(name, place)
 end
 
 -- Returns the token, or nil if the lock is not free.
 function lock.acquire(name: string, options: Options?): number?
-	return if first_key(name) then nil else (lock.join(name, options))
+	local place = new_place(options)
+	return if first_key(name) then nil else (join(name, place))
 end
 
 -- Restarts the TTL of a place, and returns true if it holds the lock.
 function lock.renew(name: string, token: number | string, options: Options?): boolean
 	local key, ttl = key_of(name, token), check.options(options, { "ttl" }).ttl
 	local place = kvdb.json.get(key) or host.conflict("the token has expired or was released: acquire the lock again")
-	return store(name, key, ttl or place.ttl, place.value)
+	place.ttl = check.ttl(ttl or place.ttl)
+	return store(name, key, place)
 end
 
 -- Returns false if the place was already gone.

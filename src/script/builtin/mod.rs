@@ -9,6 +9,7 @@ use std::sync::{Arc, LazyLock};
 
 use sha2::{Digest, Sha256};
 
+use super::ScriptCall;
 use crate::kv::{Script, ScriptMode, ScriptName};
 use crate::mutant::{self, Mutant};
 
@@ -25,7 +26,7 @@ const SOURCES: [(&str, &str); 5] = [
 
 /// Planted bugs: a text of the sources, and its replacement.
 const PLANTED: [(Mutant, &str, &str); 4] = [
-    (Mutant::LockIgnoresLine, "return first_key(name) == key", "return true"),
+    (Mutant::LockIgnoresLine, "local held = first == nil or first == key", "local held = true"),
     (
         Mutant::LockCheckAcceptsLost,
         "if first_key(name) ~= key_of(name, token) then",
@@ -60,4 +61,12 @@ pub fn find(name: &str) -> Option<&'static (ScriptName, Arc<Script>)> {
 #[must_use]
 pub fn http() -> ScriptName {
     ScriptName::builtin("@kvdb/http")
+}
+
+/// Returns true for a request that only starts, extends or ends the lease of an existing job or lock.
+#[must_use]
+pub fn changes_lease(call: &ScriptCall) -> bool {
+    let actions = ["takeFromQueue", "extendInQueue", "nackInQueue", "renewLock"];
+    call.name.is_builtin()
+        && call.vars.get("action").is_some_and(|own| actions.iter().any(|action| own == action))
 }

@@ -13,6 +13,8 @@ local PAYLOAD_BYTES_MAX = 262144
 -- One take moves at most this many jobs, and about as many bytes, to the dead letters.
 local BURIED_MAX, BURIED_BYTES_MAX = 500, 1048576
 local FOREVER = { ttl = 0 }
+-- A new job's state is padded to the size that it can reach, so that a script can take the job from a full bucket.
+local STATE_BYTES = 240
 
 type Job = { id: string, due: string?, attempt: number, attempts: number, receipt: string? }
 type Taken = { id: string, receipt: string, attempt: number, payload: string }
@@ -50,7 +52,9 @@ local function schedule(name: string, job: Job, after: number)
 	local due = kvdb.key(host.now() + after, host.revision(), serial)
 	job.due = due
 	kvdb.set(key(name, "due", due), job.id, FOREVER)
-	kvdb.json.set(key(name, "state", job.id), job, FOREVER)
+	local state = kvdb.json.encode(job)
+	local padding = string.rep(" ", if job.attempt == 0 then STATE_BYTES - #state else 0)
+	kvdb.set(key(name, "state", job.id), state .. padding, FOREVER)
 end
 
 -- Deletes a job, and returns its payload.
