@@ -441,19 +441,44 @@ fn base64(text: &str) -> Result<Vec<u8>> {
     BASE64_STANDARD.decode(text).map_err(|error| format!("a field is not base64: {error}"))
 }
 
-/// Returns the part of a key at a dotted path. A field whose own name has the dots takes precedence.
+/// Returns the part of a key at a path, which is written as in an index. A field whose own name is the path takes precedence.
 fn key_at(fields: &BTreeMap<String, &RawValue>, path: &str) -> Result<String> {
     let names: Vec<_> = fields.keys().map(String::as_str).collect();
-    let nested = path.split_once('.').filter(|_| position(&names, path).is_none());
-    let index = find_field(&names, nested.map_or(path, |(name, _)| name), "--key-template")?;
-    let value = fields.values().nth(index).copied().unwrap_or(RawValue::NULL);
-    let Some((name, rest)) = nested else { return key_of(value) };
+    let (name, rest) = match position(&names, path) {
+        Some(_) => (path.to_owned(), None),
+        None => first_name(path),
+    };
+    let index = find_field(&names, &name, "--key-template")?;
+    key_below(&name, fields.values().nth(index).copied().unwrap_or(RawValue::NULL), rest)
+}
+
+/// Continues a path in the value of the field `name`.
+fn key_below(name: &str, value: &RawValue, path: Option<&str>) -> Result<String> {
+    let Some(path) = path else { return key_of(value) };
+    if let Ok(items) = serde_json::from_str::<Vec<&RawValue>>(value.get()) {
+        let (place, rest) = first_name(path);
+        let item = place.parse().ok().and_then(|place: usize| items.get(place));
+        let missing = || {
+            format!(
+                "the list `{name}` has no item `{place}`: choose a position from 0 with --key-template"
+            )
+        };
+        return key_below(name, item.ok_or_else(missing)?, rest);
+    }
     match serde_json::from_str::<Fields<'_>>(value.get()) {
-        Ok(Fields(inner, None)) => key_at(&inner, rest),
+        Ok(Fields(inner, None)) => key_at(&inner, path),
         Ok(_) => Err(format!("`{name}` has a field twice")),
         Err(_) => {
             Err(format!("`{name}` is not an object: choose another field with --key-template"))
         }
+    }
+}
+
+fn first_name(path: &str) -> (String, Option<&str>) {
+    match (crate::kv::index::quoted_name(path), path.split_once('.')) {
+        (Some((name, rest)), _) => (name, rest.strip_prefix('.')),
+        (None, Some((name, rest))) => (name.to_owned(), Some(rest)),
+        (None, None) => (path.to_owned(), None),
     }
 }
 

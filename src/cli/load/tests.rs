@@ -44,6 +44,7 @@ fn a_template_joins_fields_and_numbers() {
         ("{###} --value-field b", "Title,\na,b\n1,x\n\n2,y", "001 = x; 002 = y"),
         ("{{{#}}}", "a,value\n1,2", r#"{1} = {"a":"1","value":"2"}"#),
         ("{a.b}:{c.d} --value-field v", r#"[{"a":{"b":1.50},"c.d":"x","v":2}]"#, "1.50:x = 2"),
+        (r#"{"a.b".1.c} --value-field v"#, r#"[{"a.b":[0,{"c":"x"}],"v":2}]"#, "x = 2"),
     ] {
         assert_eq!(load(&format!("--key-template {options}"), text).unwrap(), expected);
     }

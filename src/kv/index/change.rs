@@ -179,7 +179,10 @@ impl Catalog {
     fn default_rules(&self, name: &str, definition: &Definition, cluster: u32) -> Rules {
         let newest = if cluster >= version::INDEX_RULES { Rules::Second } else { Rules::First };
         let mut versions = self.active(name).into_iter().chain(self.pending(name));
-        match versions.find(|index| index.satisfies(definition)) {
+        // A renamed index keeps its rules too.
+        let is_same = |index: &&Index| index.satisfies(definition);
+        let renamed = || self.indexes.iter().find(is_same).filter(|_| self.active(name).is_none());
+        match versions.find(is_same).or_else(renamed) {
             Some(same) => same.rules,
             None if definition.needs_second_rules() => Rules::Second,
             None if definition.has_quoted_name() => newest,
@@ -253,10 +256,13 @@ pub fn declared(txn: &mut Transaction, in_app: bool) -> Result<BTreeMap<String, 
 /// Activates the indexes of a pushed app, and drops those that only the previous app had. Fails unless all are complete.
 pub fn switch(txn: &mut Transaction, wanted: &BTreeMap<String, Definition>) -> Result<()> {
     Catalog::update(txn, |catalog, txn| {
+        let cluster = txn.cluster_version()?;
+        let rules: Vec<_> =
+            wanted.iter().map(|(name, own)| catalog.default_rules(name, own, cluster)).collect();
         catalog
             .remove(|index| (index.in_app || index.is_staged) && !wanted.contains_key(&index.name));
-        for (name, definition) in wanted {
-            let number = catalog.request(txn, name, definition, true, None)?;
+        for ((name, definition), rules) in wanted.iter().zip(rules) {
+            let number = catalog.request(txn, name, definition, true, Some(rules))?;
             // A rebuild of the same definition belongs to the app too.
             let versions = catalog.indexes.iter_mut().filter(|index| index.name == *name);
             versions.for_each(|index| {

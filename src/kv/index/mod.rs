@@ -44,6 +44,7 @@ pub use change::{Change, declared, switch};
 pub use definition::{Definition, Field};
 pub use maintain::is_rejection;
 pub(super) use maintain::maintain;
+pub use path::quoted_name;
 pub use query::{Page, Paging, Query, Reader};
 pub use rules::Rules;
 pub use survey::Survey;

@@ -4,6 +4,8 @@
 //! completions in the order of the index: merging them would cost a seek for each. Either way, the record decides whether
 //! an entry counts, so that each record appears once without any state in the cursor.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 
 use super::catalog::Index;
@@ -29,6 +31,19 @@ pub(super) struct PartialWord {
     pub(super) is_alone: bool,
 }
 
+/// The records that one scan has met, so that it parses each at most once.
+pub(super) struct Seen {
+    keys: BTreeSet<Bytes>,
+    /// True if the scan has begun at the first completion. The first entry that it meets of a record is then the record's first.
+    is_complete: bool,
+}
+
+impl Seen {
+    pub(super) fn new(is_complete: bool) -> Self {
+        Seen { keys: BTreeSet::new(), is_complete }
+    }
+}
+
 impl PartialWord {
     /// The part of an entry's name after the query's values; `None` if the query excludes the entry.
     pub(super) fn suffix(&self, name: &Bytes) -> Option<Bytes> {
@@ -46,11 +61,16 @@ impl PartialWord {
         index: &Index,
         name: &Bytes,
         reverse: bool,
+        seen: &mut Seen,
     ) -> Result<(bool, usize)> {
         if self.is_alone && self.suffix(name).is_none() {
             return Ok((false, 0));
         }
         let key = Parts::of(index, name)?.key;
+        let is_new = seen.keys.insert(key.clone());
+        if self.is_alone && (seen.is_complete || !is_new) {
+            return Ok((is_new, 0));
+        }
         let Some(row) = txn.current(&Row { table: Table::Key, name: key.clone() })? else {
             return Ok((false, 1));
         };

@@ -40,7 +40,9 @@ impl Path {
     }
 }
 
-fn quoted_name(text: &str) -> Option<(String, &str)> {
+/// Splits a name in quotes from the beginning of a path.
+#[must_use]
+pub fn quoted_name(text: &str) -> Option<(String, &str)> {
     let mut strings = serde_json::Deserializer::from_str(text).into_iter::<String>();
     let name = strings.next()?.ok()?;
     let (written, rest) = text.split_at_checked(strings.byte_offset())?;

@@ -211,6 +211,34 @@ impl Reader {
         count(txn, self.index()?, &self.range(query)?)
     }
 
+    /// Returns true if a bound probably has the wrong type: the range includes values of another type, or it is empty and the
+    /// field has only such values. It reads the ends of ranges, which does not count towards the limit.
+    pub fn has_wrong_bound(&self, txn: &mut Transaction, query: &Query<'_>) -> Result<bool> {
+        let (index, reads) = (self.index()?, std::mem::take(&mut txn.reads));
+        let bounds = || query.start.iter().chain(&query.end);
+        let mut differs_at_end = |query: &Query<'_>, reverse| {
+            let mut differs = None;
+            scan(txn, index, &Range { reverse, ..self.range(query)? }, |_, suffix| {
+                differs = Some(bounds().any(|bound| bound.differs_in_type(&suffix)));
+                false
+            })
+            .map(|()| differs)
+        };
+        let is_search = index.definition.fields.iter().any(|field| field.kind == Kind::Words);
+        let present = Query { start: Some(Scalar::Bool(false)), end: None, ..query.clone() };
+        let is_wrong = !is_search
+            && bounds().next().is_some()
+            && match differs_at_end(query, false)? {
+                Some(differs) => differs || differs_at_end(query, true)? == Some(true),
+                None => {
+                    differs_at_end(&present, false)? == Some(true)
+                        && differs_at_end(&present, true)? == Some(true)
+                }
+            };
+        txn.reads = reads;
+        Ok(is_wrong)
+    }
+
     /// The position of a record among the matches, from 1; `None` if it is no match.
     pub fn rank(&self, txn: &mut Transaction, key: &Key, query: &Query<'_>) -> Result<Option<u64>> {
         if query.partial {

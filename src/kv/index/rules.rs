@@ -11,7 +11,7 @@ pub enum Rules {
     /// The rules of release 0.4: a path ends at a list, and `words` leaves out numbers.
     #[default]
     First = 1,
-    /// Paths lead through lists, names can be quoted, and invisible characters do not count.
+    /// Paths lead through lists, names can be quoted, and searches ignore invisible characters.
     Second = 2,
 }
 

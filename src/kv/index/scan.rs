@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::catalog::Index;
 use super::maintain::expiry;
-use super::partial::PartialWord;
+use super::partial::{PartialWord, Seen};
 use crate::error::{Error, Result};
 use crate::kv::keyspace::{Row, Table, prefix_end, successor};
 use crate::kv::limits::TRANSACTION_READS_MAX;
@@ -88,7 +88,8 @@ pub(super) fn scan(
     range: &Range,
     mut visit: impl FnMut(&Bytes, Bytes) -> bool,
 ) -> Result<()> {
-    let mut scan = Scan { txn, index, range, reads: 0 };
+    let seen = Seen::new(range.start.is_empty() && range.end.is_none());
+    let mut scan = Scan { txn, index, range, reads: 0, seen };
     let mut candidates = scan.candidates()?;
     let mut streams: Vec<_> =
         range.prefixes.iter().map(|prefix| scan.open(prefix, range)).collect();
@@ -117,6 +118,7 @@ struct Scan<'t> {
     index: &'t Index,
     range: &'t Range,
     reads: usize,
+    seen: Seen,
 }
 
 struct Stream<'t> {
@@ -187,7 +189,7 @@ impl<'t> Scan<'t> {
         let Some(word) = &self.range.partial else { return self.next(streams) };
         while let Some(hit) = self.next(streams)? {
             let (is_match, reads) =
-                word.check(self.txn, self.index, &hit.name, self.range.reverse)?;
+                word.check(self.txn, self.index, &hit.name, self.range.reverse, &mut self.seen)?;
             self.reads += reads;
             if is_match {
                 return Ok(Some(hit));

@@ -32,7 +32,12 @@ pub(super) struct Folding {
 }
 
 impl Folding {
+    /// Under all rules, a plain `fold` field equals `kvdb.fold`: scripts use that to count by the indexed value.
     pub(super) fn fold(self, text: &str) -> String {
+        if self.ignores_accents { self.fold_visible(text) } else { fold(text) }
+    }
+
+    fn fold_visible(self, text: &str) -> String {
         if self.rules == Rules::First || text.is_ascii() {
             return fold(text);
         }
@@ -45,8 +50,8 @@ impl Folding {
     /// The folded words of a text, by Unicode's word boundaries. Each Chinese character is a word.
     pub(super) fn words(self, text: &str) -> Vec<String> {
         let folded = match self.rules == Rules::First || text.is_ascii() {
-            true => self.fold(text),
-            false => self.fold(&with_separate_symbols(text)),
+            true => fold(text),
+            false => self.fold_visible(&with_separate_symbols(text)),
         };
         // Unicode keeps `config.toml`, `user_id` and `kim's` whole, but people search for their parts.
         let is_separator = |c: char| c.is_ascii_punctuation() || c == '’';

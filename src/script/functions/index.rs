@@ -22,7 +22,7 @@ use crate::script::stack::raise;
 use crate::script::{numbers, value};
 
 const SCALAR: &str = "a string, a finite number, a boolean or kvdb.json.null";
-const OTHER_TYPE: &str = "the range of `index:list` includes values of another type than its bound: pass `start = false` to exclude \
+const OTHER_TYPE: &str = "the index has values of another type than the bound of this range: pass `start = false` to exclude \
     records without the field, and convert a parameter with `tonumber`";
 const EMPTY_FILTER: &str = "an empty list or object from the request matches all records: check its type, or pass the value as `{value}`";
 /// The fuel of a query, besides that of its results. It makes a loop of queries reach the clock check in time.
@@ -155,6 +155,8 @@ fn list(call: &mut Call<'_>) -> mlua::Result<MultiValue> {
     let page = call.read(|reader, txn| reader.list(txn, &query, &paging))?;
     if page.has_other_type {
         call.host.doubt(call.lua, OTHER_TYPE)?;
+    } else if page.keys.is_empty() {
+        call.check_bounds(&query)?;
     }
     let (lua, budget) = (call.lua, &call.host.budget);
     page.keys.iter().try_for_each(|key| budget.charge_bytes(key.len()))?;
@@ -219,6 +221,7 @@ fn get(call: &mut Call<'_>) -> mlua::Result<MultiValue> {
 fn count(call: &mut Call<'_>) -> mlua::Result<MultiValue> {
     let query = call.query(&["start", "stop", "reverse", "partial"])?.query;
     let count = call.read(|reader, txn| reader.count(txn, &query))?;
+    call.check_bounds(&query)?;
     Ok(MultiValue::from_vec(vec![Value::Number(count as f64)]))
 }
 
@@ -246,6 +249,11 @@ impl Call<'_> {
             Err(error @ Error::InvalidQuery(_)) => Err(self.host.budget.fail(error)),
             result => self.host.or_raise(self.lua, self.method, result),
         }
+    }
+
+    fn check_bounds(&self, query: &Query<'_>) -> mlua::Result<()> {
+        let is_wrong = self.read(|reader, txn| reader.has_wrong_bound(txn, query))?;
+        if is_wrong { self.host.doubt(self.lua, OTHER_TYPE) } else { Ok(()) }
     }
 
     fn record(&self, key: &Bytes) -> mlua::Result<Value> {

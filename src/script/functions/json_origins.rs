@@ -15,6 +15,17 @@ use crate::script::numbers::may_be_rounded;
 
 /// A decimal with at most this many digits can be the text of a float.
 const FLOAT_DIGITS: usize = 17;
+/// One with at most this many always is.
+const EXACT_DIGITS: usize = 15;
+
+/// The digits of a number, without its exponent and without zeros at either end.
+fn significant_digits(text: &[u8]) -> impl Iterator<Item = &u8> {
+    let mantissa = text.split(|byte| b"eE".contains(byte)).next().unwrap_or_default();
+    let is_significant = |byte: &u8| matches!(byte, b'1'..=b'9');
+    let end = mantissa.iter().rposition(is_significant).map_or(0, |last| last + 1);
+    let digits = mantissa.iter().take(end).skip_while(move |byte| !is_significant(byte));
+    digits.filter(|byte| byte.is_ascii_digit())
+}
 
 fn origins(host: &Host, lua: &Lua) -> mlua::Result<Table> {
     if let Some(origins) = &*host.json_origins.borrow() {
@@ -79,13 +90,11 @@ impl<'t> NumberTexts<'t> {
     /// Passes a number that the script gets as this float. Returns the text to write in its place, if it needs one.
     pub(super) fn original(&mut self, float: f64) -> Option<Vec<u8>> {
         let text = (0..=std::mem::take(&mut self.passed)).fold(None, |_, _| self.next_number())?;
-        let is_digit = |c: char| matches!(c, '1'..='9');
-        let mantissa = std::str::from_utf8(text).ok()?.split(['e', 'E']).next()?;
-        let digits =
-            mantissa.trim_matches(|c| !is_digit(c)).bytes().filter(u8::is_ascii_digit).count();
+        let is_rounded = significant_digits(text).count() > EXACT_DIGITS
+            && significant_digits(text).ne(significant_digits(float_text(float).as_bytes()));
         let is_long_integer =
             text.len() > FLOAT_DIGITS && !text.iter().any(|byte| b".eE".contains(byte));
-        if digits > FLOAT_DIGITS || is_long_integer {
+        if is_rounded || is_long_integer {
             return Some(text.into());
         }
         // A float such as 1e18 was not rounded by the script, so it must not be reported.

@@ -62,6 +62,12 @@ impl KeyOptions {
             };
             known.for_each_known(fields, |name, value| options.set(name, value), unknown)?;
         }
+        // `gsub` returns a count after its string, and that is a common way to make a key.
+        let is_count = table.is_integer() && known.function != "incr";
+        if !table.is_nil() && !table.is_table() && !is_count {
+            let (function, kind) = (known.function, table.type_name());
+            host.doubt(lua, &format!("`kvdb.{function}` ignores its last argument, a value of type {kind}: options are a table, and a call takes one key"))?;
+        }
         options.checked(lua)
     }
 

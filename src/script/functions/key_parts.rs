@@ -24,7 +24,9 @@ pub(super) fn register(
     let info_mt = info_mt.clone();
     let key = move |host: &Host, lua: &Lua, parts: MultiValue| {
         host.budget.charge(parts.len())?;
-        join(lua, &value::without_info(lua, parts, &info_mt)?)
+        let parts = value::without_info(lua, parts, &info_mt)?;
+        parts.iter().try_for_each(|part| host.check_exact(lua, part))?;
+        join(lua, &parts)
     };
     kvdb.raw_set("key", function(lua, host, key)?)
 }

@@ -29,6 +29,12 @@ fn a_doubtful_operation_warns_and_in_strict_mode_fails_with_its_line() {
         ("kvdb.json.get('k', {default = 1})", 500, "`default` is no option"),
         ("kvdb.incr('k', 1, {ex = 1})", 500, "`ex` is no option"),
         ("kvdb.delete('k', {version = 1})", 500, "`version` is no option"),
+        ("kvdb.incr('k', 1, 60)", 500, "options are a table"),
+        ("kvdb.delete('k', 'other')", 500, "options are a table"),
+        ("kvdb.key('k', tonumber('9007199254740993'))", 500, "lost digits"),
+        ("index:count({}, {stop = 5})", 500, "another type"),
+        ("index:count({}, {start = 99, stop = '5'})", 500, "another type"),
+        ("index:list({}, {start = '5'})", 500, "another type"),
         ("index:list({})", 500, "default limit of 100 "),
         ("index:list(kvdb.req.json.list, {limit = 1})", 400, "matches all records"),
         ("index:count(kvdb.req.json.object)", 400, "matches all records"),
@@ -83,6 +89,7 @@ fn correct_scripts_pass_in_strict_mode() {
     for code in [
         "assert(index:list({}).cursor and index:list({}, {limit = 100}))",
         "assert(#index:list({}, {start = false, stop = 5}) == 4)",
+        "assert(#index:list({}, {start = 500}) + index:count({}, {start = 500}) == 0)",
         "assert(kvdb.req.json.object and index:count({}) == 102)",
         "assert(index:get({nil}) == nil and index:get(kvdb.req.json.list) == nil)",
         "kvdb.delete(kvdb.get('k')) kvdb.incr('n', kvdb.get('k')) kvdb.get(('a'):gsub('a', 'b'))",
@@ -121,7 +128,7 @@ fn incr_and_delete_honor_their_options() {
 
 #[test]
 fn an_untouched_number_keeps_its_digits() {
-    let stored = r#"["7 \" 8 \\",-1,0.5,{"n":18446744073709551557},[18446744073709551558,-123456789012345678901234567890,0.12345678901234567890123],true]"#;
+    let stored = r#"["7 \" 8 \\",-1,0.5,{"n":18446744073709551557},[18446744073709551558,-123456789012345678901234567890,0.12345678901234567890123,9007199254740.993,0.30000000000000005],true]"#;
     let mut world = world().with("k", stored);
     let mut after = |code| {
         world

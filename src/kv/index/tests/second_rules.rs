@@ -44,7 +44,9 @@ fn a_search_finds_the_words_that_a_reader_sees() {
         assert!(finds("words(t)", &json!({ "t": text }), search), "{text}");
     }
     assert!(finds("words(t)", &json!({"t": 1776}), "1776"));
-    assert!(finds("fold(t)", &json!({"t": "admin\u{200b}"}), "Admin"));
+    assert!(finds("unaccent(t)", &json!({"t": "admin\u{200b}"}), "Admin"));
+    // As `kvdb.fold`, by which an app may count failed logins.
+    assert!(!finds("fold(t)", &json!({"t": "admin"}), "admin\u{200b}"));
     assert!(!finds("words(t)", &json!({"t": "São"}), "sao"));
 }
 
@@ -110,6 +112,26 @@ fn an_index_keeps_its_rules_until_its_owner_changes_them() {
         assert_eq!((db.infos()[0].version, db.infos()[0].rules), (version, rules), "{definition}");
         assert_eq!(db.run(|txn| declared(txn, true)).unwrap(), pushed);
     }
+}
+
+#[test]
+fn a_renamed_index_keeps_its_rules() {
+    let mut db = Db::of_version("5");
+    for (name, definition) in [("old", "r a rules=1"), ("new", "r a")] {
+        db.run(|txn| switch(txn, &[(name.to_owned(), defined(definition))].into())).unwrap();
+        assert_eq!((&*db.infos()[0].name, db.infos()[0].rules), (name, Rules::First));
+    }
+}
+
+#[test]
+fn a_partial_word_with_many_completions_in_long_records_stays_within_the_limit() {
+    let mut db = Db::of_version("5");
+    db.create("i", "r words(t)");
+    let text = (0..20).map(|n| format!("w{n} ")).collect::<String>() + &"x ".repeat(6000);
+    (0..300).for_each(|n| db.set(&format!("r{n}"), &json!({ "t": text }).to_string()).unwrap());
+    let query =
+        Query { values: vec![Scalar::Text(b"w".into())], partial: true, ..Query::default() };
+    assert_eq!(db.read("i", |reader, txn| reader.count(txn, &query)), Ok(300));
 }
 
 #[test]
