@@ -76,6 +76,7 @@ mod read_ahead;
 mod readers;
 mod request;
 mod request_runner;
+mod resigned;
 mod response_queue;
 mod space;
 mod turn;

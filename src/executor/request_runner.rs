@@ -13,14 +13,15 @@ use super::diagnostics::failures::Caller;
 use super::diagnostics::stats::Run;
 use super::prepare::prepare;
 use super::request::{BucketRequest, QueuedRequest, RequestOutput, StepResult};
+use super::resigned;
 use crate::error::{Error, Failure, Result};
-use crate::kv::idempotency::{HeaderUse, Lookup};
+use crate::kv::idempotency::{CallerUse, Lookup, Resigned};
 use crate::kv::{
     Answer, BucketId, Command, CommandId, Credential, Effect, Finished, IdempotencyKey, Operation,
     Overlay, Replaced, Transaction, grant, hosts, idempotency, token,
 };
 use crate::mutant::{self, Mutant};
-use crate::script::{Handoff, PreparedCall, Report, ScriptCall, Suspension, Vm, Watchdog};
+use crate::script::{Handoff, PreparedCall, Report, ScriptCall, Suspension, Vm, Watchdog, builtin};
 
 /// Everything that a request needs to run.
 pub(super) struct RequestRunner<'t> {
@@ -149,7 +150,7 @@ impl RequestRunner<'_> {
         &self,
         queued: &QueuedRequest,
         answer: Answer,
-        used: Option<HeaderUse>,
+        used: Option<CallerUse>,
         txn: &mut Transaction,
     ) -> Result<Answer> {
         let answer = Answer { revision: txn.revision(), ..answer };
@@ -167,7 +168,9 @@ impl RequestRunner<'_> {
                 &self.executor.settings.idempotency,
             )?;
         }
-        self.executor.check_quotas(txn)?;
+        if !is_lease(&queued.request) {
+            self.executor.check_quotas(txn)?;
+        }
         Ok(answer)
     }
 
@@ -249,13 +252,13 @@ impl RequestRunner<'_> {
         Command { bucket, prev, id, now, seed, replaced, effect }
     }
 
-    /// Runs a client's call. `recorded` is the response to its first attempt, if that had another signature.
+    /// Runs a client's call. `first` is its first attempt, if that had another signature.
     fn run_script(
         &mut self,
         call: &ScriptCall,
         credential: &Credential,
         queued: &QueuedRequest,
-        recorded: Option<&Answer>,
+        first: Option<&Resigned>,
         mut txn: Transaction,
     ) -> (Transaction, Result<Ran>) {
         let found = prepare(call, credential, queued.seed, &mut txn);
@@ -269,16 +272,16 @@ impl RequestRunner<'_> {
         }
         prepared.call.observes_headers = queued.idempotency_key.is_some();
         let mut report = vm.run(&prepared, txn, watchdog);
-        if let Some(Handoff::Suspend(work)) = report.handoff {
+        let is_sent_again =
+            |work: &Suspension| first.is_some() && matches!(work, Suspension::Fetch(_));
+        if let Some(Handoff::Suspend(work)) = report
+            .handoff
+            .take_if(|own| !matches!(own, Handoff::Suspend(work) if is_sent_again(work)))
+        {
             return (report.txn, Ok(Ran::Suspended(work)));
         }
-        if let Some(recorded) = recorded {
-            let has_written = report.txn.writes().next().is_some();
-            report.txn.discard();
-            // The first record stays.
-            report.txn.forbid_writes();
-            report.result =
-                report.result.map(|new| idempotency::acknowledge(recorded, new, has_written));
+        if let Some((first, key)) = first.zip(queued.idempotency_key.as_ref()) {
+            report.result = resigned::respond(first, key, &mut report);
         } else if needs_slow_digest(queued, call, &report) {
             return (report.txn, Ok(Ran::Suspended(Suspension::Digest)));
         }
@@ -320,7 +323,7 @@ impl RequestRunner<'_> {
         took: Duration,
     ) -> (Transaction, Result<Answer>) {
         report.write_log(call);
-        let used = queued.idempotency_key.as_ref().map(|_| report.header_use());
+        let used = queued.idempotency_key.as_ref().map(|_| report.caller_use());
         let (mut txn, cost) = (report.txn, report.cost);
         let result = report.result.and_then(|answer| match answer.idempotency_replayed {
             true => Ok(answer),
@@ -423,6 +426,11 @@ pub(super) fn recorded_answer(
 
 fn is_deletion(request: &BucketRequest) -> bool {
     matches!(request, BucketRequest::Operation(Operation::DeleteBucket, _))
+}
+
+/// A lease makes the keys of its job or lock a few bytes longer. That must work in a full bucket, or no job could leave it.
+fn is_lease(request: &BucketRequest) -> bool {
+    matches!(request, BucketRequest::Run(call, _) if builtin::changes_lease(call))
 }
 
 /// A take that waits for a job runs again under the same idempotency key.

@@ -69,6 +69,8 @@ pub struct ViewRun {
     pub(super) has_logged: bool,
     /// The headers that it has looked up, if the call observes them.
     pub(super) header_names: Vec<String>,
+    /// The cookies that it has looked up in vain.
+    pub(super) missing_cookies: Vec<String>,
 }
 
 impl ViewRun {
@@ -85,6 +87,7 @@ impl ViewRun {
             fuel: 0,
             has_logged: false,
             header_names: Vec::new(),
+            missing_cookies: Vec::new(),
         }
     }
 }
@@ -153,6 +156,7 @@ impl Group {
             Err(error) => return not_run(error),
         };
         let (is_void, stats) = (report.is_void(&call), &self.0.script_stats);
+        let missing_cookies = report.missing_cookies().map(str::to_owned).collect();
         let (has_logged, header_names) =
             (!report.log.is_empty(), report.header_names().map(str::to_owned).collect());
         let Report { txn, mut result, refused_writes, handoff, inputs, cost, .. } = report;
@@ -173,6 +177,7 @@ impl Group {
             fuel: cost.fuel,
             has_logged,
             header_names,
+            missing_cookies,
         }
     }
 

@@ -123,8 +123,11 @@ impl Group {
                 logging.map(|logging| entry_of(&run, answer, call, now, &logging)).transpose()
             }),
         };
-        let unlisted = run.header_names.iter().filter(|name| !rule.has_header(name));
-        let unlisted = unlisted.map(|name| format!("the header `{}` is always nil on this cached path: list it under `headers` in app.toml", name.escape_debug()));
+        let headers = run.header_names.iter().filter(|name| !rule.has_header(name));
+        let cookies = run.missing_cookies.iter().filter(|name| !rule.has_cookie(name));
+        let unlisted =
+            headers.map(|name| ("header", name)).chain(cookies.map(|name| ("cookie", name)));
+        let unlisted = unlisted.map(|(kind, name)| format!("the {kind} `{}` is always nil on this cached path: list it under `{kind}s` in app.toml", name.escape_debug()));
         for warning in unlisted.chain(
             entry.as_ref().err().map(|why| format!("the response was not cached, because {why}")),
         ) {

@@ -12,11 +12,12 @@ use super::header_use::HeaderReads;
 use super::kind::{CallKind, Rerun};
 use super::limits::Cost;
 use super::password::{PasswordInput, PasswordResult};
+use super::random::UuidMarks;
 use super::refused_writes::RefusedWrites;
 use crate::error::Result;
 use crate::kv::Secrets;
 use crate::kv::app::cache_rules::CacheRule;
-use crate::kv::idempotency::HeaderUse;
+use crate::kv::idempotency::{CallerUse, HeaderUse};
 use crate::kv::{Answer, BucketId, Cause, Grant, Script, ScriptName, Transaction};
 
 /// The variable with the client's address, which no parameter can set.
@@ -143,6 +144,8 @@ pub struct ScriptCall {
     pub kind: CallKind,
     /// Set if the response may be recorded or cached, so that the headers which it reads matter.
     pub observes_headers: bool,
+    /// Set for a path whose responses are cached.
+    pub is_cached: bool,
 }
 
 /// The inputs that a call has used besides rows, as far as live queries and the response cache need to know.
@@ -177,6 +180,7 @@ impl ScriptCall {
             fetched: Vec::new(),
             kind: CallKind::Request,
             observes_headers: false,
+            is_cached: false,
         }
     }
 
@@ -188,7 +192,7 @@ impl ScriptCall {
             .iter()
             .filter_map(|(name, value)| rule.filter(name, value).map(|value| (name.clone(), value)))
             .collect();
-        self.observes_headers = true;
+        (self.observes_headers, self.is_cached) = (true, true);
     }
 
     /// The same call as another kind.
@@ -260,6 +264,8 @@ pub struct Report {
     /// The called script and its modules.
     pub(super) scripts: Vec<Arc<Script>>,
     pub(super) header_reads: HeaderReads,
+    /// The UUIDs without which the call must run again.
+    pub(super) misplaced: UuidMarks,
 }
 
 impl Report {
@@ -273,6 +279,24 @@ impl Report {
     #[must_use]
     pub fn header_use(&self) -> HeaderUse {
         self.header_reads.to_use(&self.scripts)
+    }
+
+    /// The headers and the signature that identify the caller.
+    #[must_use]
+    pub fn caller_use(&self) -> CallerUse {
+        let signer = self.header_reads.signature.map(|(signer, _)| signer);
+        CallerUse { headers: self.header_use(), signer }
+    }
+
+    /// Returns true if the script has read data after it checked a signature. One that rejects a signature has no reason to.
+    #[must_use]
+    pub fn has_passed_signature(&self) -> bool {
+        self.header_reads.signature.is_some_and(|(_, reads)| self.txn.reads > reads)
+    }
+
+    /// The cookies that the script has looked up in vain, if its path is cached.
+    pub fn missing_cookies(&self) -> impl Iterator<Item = &str> {
+        self.header_reads.missing_cookies.iter().map(String::as_str)
     }
 
     /// The headers that the script has looked up by name, if the call observes them.

@@ -6,9 +6,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use memchr::memmem;
+use sha2::{Digest, Sha256};
 
 use crate::kv::Script;
-use crate::kv::idempotency::HeaderUse;
+use crate::kv::idempotency::{HeaderUse, Signer};
 
 /// Maximum length of a name in a record. With a longer one, every header counts.
 const NAME_BYTES_MAX: usize = 128;
@@ -54,9 +55,25 @@ pub(super) struct HeaderReads {
     pub(super) names: BTreeSet<String>,
     /// True if the script has enumerated, copied or changed the headers. Later reads cannot be observed.
     pub(super) has_all: bool,
+    /// The cookies that a cached call has looked up in vain.
+    pub(super) missing_cookies: BTreeSet<String>,
+    /// The keys of its signature checks, and the number of the transaction's reads at the last check.
+    pub(super) signature: Option<(Signer, usize)>,
 }
 
 impl HeaderReads {
+    pub(super) fn note_signature(&mut self, key: &[u8], reads: usize) {
+        let earlier = self.signature.unwrap_or_default().0;
+        let signer = Sha256::new_with_prefix(earlier).chain_update(key).finalize();
+        self.signature = Some((signer.into(), reads));
+    }
+
+    pub(super) fn note_missing_cookie(&mut self, name: String) {
+        if name.len() <= NAME_BYTES_MAX && self.missing_cookies.len() < NAMES_MAX {
+            self.missing_cookies.insert(name);
+        }
+    }
+
     pub(super) fn note(&mut self, name: &[u8]) {
         if name.len() > NAME_BYTES_MAX || self.names.len() >= NAMES_MAX {
             self.has_all = true;

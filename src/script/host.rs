@@ -18,7 +18,7 @@ use super::limits::Limits;
 use super::log::Log;
 use super::modules::Modules;
 use super::password::PasswordResult;
-use super::random::Random;
+use super::random::{Random, UuidMarks};
 use super::raw::Argument;
 use super::refused_writes::RefusedWrites;
 use super::scope::Scope;
@@ -55,9 +55,8 @@ pub(super) struct Session {
     pub(super) modules: Modules,
     pub(super) log: Log,
     pub(super) refused_writes: RefusedWrites,
-    /// The ids of new tokens are made from the seed of the call and the number of tokens before.
+    /// The IDs of new tokens derive from it.
     pub(super) seed: u64,
-    pub(super) tokens: u64,
     pub(super) vars: Arc<BTreeMap<String, Bytes>>,
     pub(super) request: Arc<HttpRequest>,
     pub(super) passwords: Vec<PasswordResult>,
@@ -67,6 +66,7 @@ pub(super) struct Session {
     pub(super) kind: CallKind,
     pub(super) inputs: Inputs,
     pub(super) observes_headers: bool,
+    pub(super) is_cached: bool,
     pub(super) header_reads: HeaderReads,
     /// The time that the script sees. Only a test file advances it.
     pub(super) now: u64,
@@ -94,10 +94,10 @@ impl Host {
         }
     }
 
-    /// Begins the session of a call.
-    pub(super) fn begin(&self, call: &PreparedCall, txn: Transaction) {
+    /// Begins the session of a call, which must not draw the `withdrawn` UUIDs.
+    pub(super) fn begin(&self, call: &PreparedCall, txn: Transaction, withdrawn: UuidMarks) {
         self.doubts.take();
-        self.random.begin(call.seed, call.call.entropy);
+        self.random.begin(call.seed, call.call.entropy, withdrawn);
         let mut secrets = Secrets::default();
         call.call
             .kind
@@ -117,7 +117,6 @@ impl Host {
             log: Log::default(),
             refused_writes: RefusedWrites::default(),
             seed: call.seed,
-            tokens: 0,
             vars: Arc::clone(&call.call.vars),
             request: Arc::clone(&call.call.request),
             passwords: call.call.passwords.clone(),
@@ -128,6 +127,7 @@ impl Host {
             kind: call.call.kind.clone(),
             inputs: Inputs::default(),
             observes_headers: call.call.observes_headers,
+            is_cached: call.call.is_cached,
             header_reads: HeaderReads::default(),
             fields: None,
         }));
@@ -286,6 +286,18 @@ impl Session {
     /// Returns true if the call may end this run with a suspension. A read-only one may not be on the leader.
     pub(super) fn may_suspend(&self) -> bool {
         self.kind.may_suspend() && !self.txn.is_readonly()
+    }
+
+    /// Notes a key with which the script signs or verifies a message. If that covers the request's body, the key identifies the
+    /// sender of a retry that has a fresh signature.
+    pub(super) fn note_signature(&mut self, key: &[u8], message: &[u8]) {
+        let body = &self.request.body;
+        if self.observes_headers
+            && !body.is_empty()
+            && memchr::memmem::find(message, body).is_some()
+        {
+            self.header_reads.note_signature(key, self.txn.reads);
+        }
     }
 
     /// Parses a key, and checks that the script has this permission for it.

@@ -5,9 +5,10 @@
 //!
 //! A call that runs again on changed data may skip some of its code. With one sequence, all later values would shift: a value
 //! that an earlier run has sent to a third party could become a session ID. So each place in the script has its own sequence.
+//! Values can still shift within a loop, and `fetch.rs` then withdraws them.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use sha2::{Digest, Sha256};
 
@@ -20,7 +21,14 @@ pub(super) enum Purpose {
     Job,
     Salt,
     SecretMarker,
+    Token,
 }
+
+/// UUIDs by their last 12 digits, which a script that removes the hyphens leaves together.
+pub(super) type UuidMarks = BTreeSet<u64>;
+
+/// The bits of those digits.
+pub(super) const MARK_MASK: u64 = (1 << 48) - 1;
 
 /// The random numbers of a call.
 #[derive(Default)]
@@ -31,11 +39,16 @@ pub(super) struct Random {
     entropy: Cell<Entropy>,
     /// The number of values that were derived from it, by purpose and place.
     drawn: RefCell<BTreeMap<(Purpose, u64), u64>>,
+    /// The UUIDs that this run has drawn, and those that it must skip.
+    pub(super) uuids: RefCell<UuidMarks>,
+    pub(super) withdrawn: RefCell<UuidMarks>,
 }
 
 impl Random {
     /// Starts again with the seed of a call.
-    pub(super) fn begin(&self, seed: u64, entropy: Entropy) {
+    pub(super) fn begin(&self, seed: u64, entropy: Entropy, withdrawn: UuidMarks) {
+        self.uuids.take();
+        self.withdrawn.replace(withdrawn);
         self.seed.set(seed);
         self.state.set(None);
         self.entropy.set(entropy);
@@ -103,7 +116,14 @@ impl Random {
 
     /// The next UUID for a place in the script.
     pub(super) fn uuid(&self, purpose: Purpose, place: u64) -> String {
-        Self::version_4(self.draw(purpose, place))
+        loop {
+            let bits = self.draw(purpose, place);
+            let mark = bits as u64 & MARK_MASK;
+            if !self.withdrawn.borrow().contains(&mark) {
+                self.uuids.borrow_mut().insert(mark);
+                return Self::version_4(bits);
+            }
+        }
     }
 
     /// The idempotency key of the request that the call sends after so many others.
@@ -144,7 +164,7 @@ mod tests {
     fn a_uuid_depends_only_on_entropy_and_count() {
         let uuids = |seed, entropy| {
             let random = Random::default();
-            random.begin(seed, Entropy([entropy; 32]));
+            random.begin(seed, Entropy([entropy; 32]), UuidMarks::new());
             let first = random.uuid(Purpose::Uuid, 0);
             random.reseed(7);
             random.float();

@@ -6,6 +6,7 @@
 use bytes::Bytes;
 use mlua::Value;
 
+use super::call::Handoff;
 use super::log::Log;
 use crate::error::{Error, Result};
 use crate::kv::limits::INDEX_LIMIT_DEFAULT;
@@ -67,8 +68,15 @@ impl Doubts {
     }
 
     /// Logs the doubts that are still open, or fails with the first that arose in strict mode.
-    pub(super) fn settle(self, log: &mut Log) -> Result<()> {
-        for Doubt { message, is_error, .. } in self.open {
+    pub(super) fn settle(self, handoff: Option<&Handoff>, log: &mut Log) -> Result<()> {
+        let counts = |doubt: &Doubt| match handoff {
+            // The call runs again.
+            Some(Handoff::Suspend(_)) => false,
+            // A warning about a list fails `kvdb test`, and in 0.4 a call that watches has none.
+            Some(Handoff::Watch(_)) => doubt.is_error,
+            None => true,
+        };
+        for Doubt { message, is_error, .. } in self.open.into_iter().filter(counts) {
             if is_error {
                 return Err(Error::Script { message, traceback: None });
             }

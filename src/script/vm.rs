@@ -9,10 +9,12 @@ use std::rc::Rc;
 use mlua::{Function, Lua, Value};
 
 use super::budget::is_out_of_memory;
-use super::call::{Handoff, Inputs, PreparedCall, Report};
+use super::call::{Handoff, Inputs, PreparedCall, Report, Suspension};
+use super::fetch::FETCHES_MAX;
 use super::header_use::HeaderReads;
 use super::host::{Host, Session};
 use super::limits::{Cost, Limits, Watchdog};
+use super::random::UuidMarks;
 use super::refused_writes::RefusedWrites;
 use super::sandbox::{Extension, Sandbox};
 use super::{compile, messages, strict};
@@ -70,7 +72,31 @@ impl Vm {
     pub fn run(
         &mut self,
         call: &PreparedCall,
+        mut txn: Transaction,
+        watchdog: Rc<dyn Watchdog>,
+    ) -> Report {
+        let last = call.call.fetched.last();
+        let (mut withdrawn, reads) =
+            (last.map(|last| last.0.withdrawn.clone()).unwrap_or_default(), txn.reads);
+        for _ in 0..=FETCHES_MAX {
+            let report = self.run_once(call, txn, &withdrawn, Rc::clone(&watchdog));
+            if report.misplaced.is_empty() {
+                return report;
+            }
+            withdrawn.extend(report.misplaced);
+            txn = report.txn;
+            txn.discard();
+            txn.reads = reads;
+        }
+        let why = "the data changed too much during `kvdb.fetch`; nothing was written, and a retry fetches again";
+        not_run(txn, Error::Overloaded(why.to_owned()))
+    }
+
+    fn run_once(
+        &mut self,
+        call: &PreparedCall,
         txn: Transaction,
+        withdrawn: &UuidMarks,
         watchdog: Rc<dyn Watchdog>,
     ) -> Report {
         if let Err(error) = self.prepare() {
@@ -85,7 +111,8 @@ impl Vm {
             Err(error) => return not_run(txn, error),
         };
         machine.runs += 1;
-        let (report, broken) = machine.run(&self.host, call, &function, txn, watchdog);
+        self.host.begin(call, txn, withdrawn.clone());
+        let (report, broken) = machine.run(&self.host, call, &function, watchdog);
         drop(function);
         if broken || machine.runs >= RUNS_MAX {
             self.host.cache.take();
@@ -140,6 +167,7 @@ fn not_run(mut txn: Transaction, error: Error) -> Report {
         secrets: Secrets::default(),
         scripts: Vec::new(),
         header_reads: HeaderReads::default(),
+        misplaced: UuidMarks::new(),
     }
 }
 
@@ -150,12 +178,10 @@ impl Machine {
         host: &Host,
         call: &PreparedCall,
         function: &Function,
-        txn: Transaction,
         watchdog: Rc<dyn Watchdog>,
     ) -> (Report, bool) {
         let lua = &self.sandbox.lua;
         let used = lua.used_memory();
-        host.begin(call, txn);
         host.budget.begin(watchdog, used);
         let ended = self.call(function, used + host.budget.limits().memory_bytes);
         let ended = ended.map_err(|error| host.budget.classify(lua, error));
@@ -170,11 +196,10 @@ impl Machine {
         let ended = ended
             .map(|value| host.doubts.borrow_mut().note_returned(call.call.name.as_str(), &value));
         let mut result = outcome(host, lua, &mut session, fatal, ended);
+        let misplaced = misplaced_uuids(host, &session);
         let Session { mut txn, mut answer, mut log, mut refused_writes, fields, secrets, .. } =
             *session;
-        if !matches!(answer.handoff, Some(Handoff::Suspend(_))) {
-            result = result.and(host.doubts.take().settle(&mut log));
-        }
+        result = result.and(host.doubts.take().settle(answer.handoff.as_ref(), &mut log));
         let broken = broken | fields.is_some_and(|fields| fields.clear().is_err());
         let handoff = answer.handoff.take().filter(|_| result.is_ok());
         refused_writes.first.iter_mut().for_each(|write| secrets.mask_text(write));
@@ -209,6 +234,7 @@ impl Machine {
             secrets,
             scripts,
             header_reads: session.header_reads,
+            misplaced,
         };
         (report, broken | self.collect_garbage(lua).is_err())
     }
@@ -230,6 +256,15 @@ impl Machine {
         }
         Ok(())
     }
+}
+
+fn misplaced_uuids(host: &Host, session: &Session) -> UuidMarks {
+    let next = match &session.answer.handoff {
+        Some(Handoff::Suspend(Suspension::Fetch(next))) => Some(&**next),
+        Some(_) => return UuidMarks::new(),
+        None => None,
+    };
+    session.fetches.misplaced(&host.random.uuids.borrow(), next)
 }
 
 /// The error of a call, unless its script ended well.

@@ -30,14 +30,22 @@ pub(crate) fn read_idempotency_key(
         (Some(key), None) => {
             let credential =
                 if head.site.is_some() { Credential::NONE } else { head.credential()? };
-            let keyed = |parts| {
-                IdempotencyKey::new(key.as_bytes(), digest_request(head, body, parts), &credential)
+            let keyed = |path: &str, parts| {
+                let digest = digest_request(head, path, body, parts);
+                IdempotencyKey::new(key.as_bytes(), digest, &credential)
             };
-            // A browser draws a new boundary for each attempt.
-            let key = match multipart_parts(head, body) {
-                Some(parts) => keyed(Some(parts))?.or_earlier(keyed(None)?),
-                None => keyed(None)?,
-            };
+            // A proxy may normalize the path, and a browser draws a new boundary for each attempt.
+            let path = head.site.as_ref().map(|_| normalize_path(&head.path));
+            let (path, parts) =
+                (path.as_deref().unwrap_or(&head.path), multipart_parts(head, body));
+            let mut key = keyed(path, parts.as_deref())?;
+            // 0.4 digests the path as it came, and earlier releases also the body.
+            if path != head.path {
+                key = key.or_earlier(keyed(&head.path, parts.as_deref())?);
+            }
+            if parts.is_some() {
+                key = key.or_earlier(keyed(&head.path, None)?);
+            }
             Ok(Some(key.with_retention(read_retention(head, u64::MAX)?)))
         }
     }
@@ -99,17 +107,19 @@ fn multipart_parts<'b>(head: &RequestHead, body: &'b [u8]) -> Option<Vec<&'b [u8
 
 /// A digest of everything that a request asks for. Each part is preceded by its length, so that no two
 /// requests have the same input.
-fn digest_request(head: &RequestHead, body: &[u8], parts: Option<Vec<&[u8]>>) -> [u8; 32] {
+fn digest_request(
+    head: &RequestHead,
+    path: &str,
+    body: &[u8],
+    parts: Option<&[&[u8]]>,
+) -> [u8; 32] {
     let mut hash = Sha256::new();
     let mut part = |bytes: &[u8]| {
         hash.update((bytes.len() as u64).to_le_bytes());
         hash.update(bytes);
     };
     part(head.method.as_str().as_bytes());
-    part(
-        if head.site.is_some() { normalize_path(&head.path) } else { head.path.as_str().into() }
-            .as_bytes(),
-    );
+    part(path.as_bytes());
     // The credential has a digest of its own, and a repeat may send it in the header instead of the query.
     for (name, value) in head.query.texts().filter(|(name, _)| !CREDENTIALS.contains(name)) {
         part(name.as_bytes());
@@ -131,7 +141,7 @@ fn digest_request(head: &RequestHead, body: &[u8], parts: Option<Vec<&[u8]>>) ->
     match parts {
         Some(parts) => {
             part(&parts.len().to_le_bytes());
-            parts.into_iter().for_each(&mut part);
+            parts.iter().for_each(|bytes| part(bytes));
         }
         None => part(body),
     }

@@ -91,10 +91,11 @@ async fn the_log_says_once_what_a_handler_lacks_or_why_it_is_not_cached() {
             " hit",
             "`accept` is always nil",
         ),
+        ("kvdb.live()", " miss", "a live query"),
+        ("kvdb.live() assert(not kvdb.req.cookies.id)", " miss", "cookie `id` is always nil"),
         ("kvdb.now()", " miss", "in milliseconds"),
         ("kvdb.uuid()", " miss", "a random value"),
         ("kvdb.log('x')", " miss", "logs a line"),
-        ("kvdb.live()", " miss", "a live query"),
         ("for i = 1, 3000 do kvdb.get(i) end", " miss", "too much data"),
     ] {
         edge.push_cached(source).await;
@@ -140,7 +141,7 @@ async fn a_response_ends_in_the_millisecond_in_which_a_new_run_would_differ() {
     })
     .await;
     let token =
-        "kvdb.jwt.sign({nbf = 1900000010, exp = 1900000020}, {algorithm = 'HS256', key = 'k'})";
+        "kvdb.jwt.sign({nbf = 1900000013, exp = 1900000020}, {algorithm = 'HS256', key = 'k'})";
     let verify = format!(
         "kvdb.jwt.verify({token}, {{algorithm = 'HS256', key = 'k', issuer = false, audience = false, leeway = 2}}) ~= nil"
     );
@@ -148,7 +149,8 @@ async fn a_response_ends_in_the_millisecond_in_which_a_new_run_would_differ() {
         ("os.time() % 10", 1000, "0", "1"),
         ("select(2, kvdb.get('k')).ttl", 2000, "3", "2"),
         ("#kvdb.list('k')", 5000, "1", "0"),
-        (&verify, 8000, "false", "true"),
+        ("kvdb.get('k') ~= nil", 8000, "true", "false"),
+        (&verify, 11_000, "false", "true"),
         (&verify, 22_000, "true", "false"),
     ] {
         edge.as_owner("PUT /b/k?ttl=3", "").await;

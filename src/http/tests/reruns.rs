@@ -114,3 +114,46 @@ async fn a_script_can_choose_the_key_of_a_fetch() {
     let (sent, _) = world.run("k", vec![vec![1]]).await;
     assert_eq!(sent.iter().map(|send| &send.key).collect::<Vec<_>>(), ["own", "cached"]);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_of_the_script_is_not_reused_for_a_changed_request() {
+    let fetch = |key| {
+        format!(
+            "kvdb.fetch('p', {{body = kvdb.get('total') or '', headers = {{['idempotency-key'] = {key}}}}})"
+        )
+    };
+    let (sent, reply) = World::start(&fetch("'own'")).await.run("k", vec![vec![0]]).await;
+    assert_eq!((sent.len(), reply.status), (1, 409));
+    let (sent, reply) = World::start(&fetch("kvdb.uuid()")).await.run("k", vec![vec![0]]).await;
+    assert!(reply.status == 200 && sent[0].key != sent[1].key, "{}", reply.body);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_uuid_stays_with_its_item_when_a_loop_skips_another() {
+    for uses in [
+        "kvdb.fetch('p', {path = `/{item}/{id}`})",
+        "if item == 'keys' then kvdb.fetch('p', {path = `/{item}/{id}`}) end",
+    ] {
+        let source = format!(
+            "for _, item in {{'keys', 'b', 'c'}} do if not kvdb.get(item) then
+              local id = kvdb.uuid():gsub('-', '')
+              {uses}
+              kvdb.say(`/{{item}}/{{id}}`)
+            end end"
+        );
+        let (sent, reply) = World::start(&source).await.run("k", vec![vec![1]]).await;
+        let paths: Vec<_> = sent.iter().map(|send| &*send.request.path).collect();
+        assert!(!reply.body.contains(paths[0].strip_prefix("/keys/").unwrap()), "{}", reply.body);
+        assert_eq!(reply.body.lines().count(), 2);
+        assert!(paths.len() == 1 || reply.body.lines().eq(paths[1..].iter().copied()), "{paths:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fetch_with_a_new_token_is_sent_once_in_a_busy_bucket() {
+    let mut world = World::start("local token = kvdb.access_token({permissions = {'read'}}) kvdb.fetch('p', {body = token}) kvdb.print(token)").await;
+    world.edge.send("PATCH /b", &[FORM, apps::OWNER], "signing_key=k").await;
+    let (sent, reply) = world.run("k", vec![vec![0]; 8]).await;
+    assert_eq!(sent.iter().map(|send| &send.request.body).collect::<Vec<_>>(), [&reply.body]);
+    assert_eq!(world.edge.ask(&format!("GET /b/total?key={}", reply.body)).await.brief(), "200 1");
+}

@@ -36,33 +36,55 @@ async fn a_retry_may_differ_in_any_header_that_the_call_has_not_read() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fresh_signature_is_checked_by_the_script_and_applies_nothing() {
     let edge = Edge::private(Environment::default()).await;
-    edge.push(json!({}), "local h, path = kvdb.req.headers, kvdb.req.path
-        if h['webhook-signature'] ~= h['x-user'] .. h['webhook-timestamp'] then kvdb.abort(401, 'no') end
+    let source = "local h, path = kvdb.req.headers, kvdb.req.path
+        local user, signature = h['webhook-signature']:match('(%a+),(.*)')
+        local expected = kvdb.hmac(user, h['webhook-timestamp'] .. kvdb.req.body)
+        if signature ~= expected then kvdb.abort(400, 'no') end
         if path == '/skips' and kvdb.get(path) then return kvdb.print('seen') end
+        if path == '/rejects' and kvdb.get(path) then kvdb.abort(409, 'paid') end
+        if path == '/fails' then kvdb.strict() kvdb.set('once', 1, {if_absent = true}) end
+        if path == '/fetches' and kvdb.get(path) then kvdb.fetch('p', {}) kvdb.abort(401, 'sent') end
         local _, count = kvdb.incr(path)
-        kvdb.print(if path == '/counts' then count else 'ok')").await;
-    for (path, expected) in
-        [("skips", ["200 ok", "200 seen"]), ("same", ["200 ok"; 2]), ("counts", ["200 1", "200 "])]
-    {
-        let post = async |user, time, signature| {
+        kvdb.print(if path == '/counts' then count else 'ok')";
+    edge.push(json!({"endpoints": {"p": {"url": "http://127.0.0.1:1"}}}), source).await;
+    for (path, expected) in [
+        ("skips", ["200 ok", "200 seen"]),
+        ("same", ["200 ok"; 2]),
+        ("counts", ["200 1", "200 "]),
+        ("rejects", ["200 ok", "200 "]),
+        ("fails", ["200 ok", "200 "]),
+        ("fetches", ["200 ok", "200 "]),
+    ] {
+        let post = async |user: &str, time: &str, signed: &str| {
+            let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, user.as_bytes());
+            let mac = hex::encode(ring::hmac::sign(&key, format!("{time}{signed}").as_bytes()));
+            let signature = format!("{user},{mac}");
             let headers = [
                 ("idempotency-key", path),
-                ("x-user", user),
                 ("webhook-timestamp", time),
-                ("webhook-signature", signature),
+                ("webhook-signature", &signature),
             ];
             edge.send(&format!("POST /~b/{path}"), &headers, "event").await
         };
-        let (first, retry) = (post("a", "1", "a1").await, post("a", "2", "a2").await);
-        assert_eq!([first.brief(), retry.brief()], expected);
+        let (first, retry) = (post("a", "1", "event").await, post("a", "2", "event").await);
+        assert_eq!([first.brief(), retry.brief()], expected, "{path}");
         assert_eq!(retry.header("idempotency-replayed"), "true");
         assert_eq!(
-            [post("a", "3", "forged").await.status, post("b", "3", "b3").await.status],
-            [401, 422]
+            [post("a", "3", "forged").await.status, post("b", "3", "event").await.status],
+            [400, 422]
         );
-        assert_eq!(post("a", "1", "a1").await.brief(), first.brief());
+        assert_eq!(post("a", "1", "event").await.brief(), first.brief());
         assert_eq!(edge.as_owner(&format!("GET /b/%2F{path}"), "").await.body, "1");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_signature_that_does_not_cover_the_body_identifies_a_caller() {
+    let edge = Edge::private(Environment::default()).await;
+    edge.push(json!({}), "kvdb.incr(kvdb.hmac('key', kvdb.req.headers['x-signature']))").await;
+    let post =
+        async |user| edge.send("POST /~b/", &[KEY, ("x-signature", user)], "event").await.status;
+    assert_eq!([post("kim").await, post("ann").await, post("kim").await], [200, 422, 200]);
 }
 
 /// An expression, and a request in which `@` stands for what it reads: the path, a header and the body.

@@ -152,6 +152,12 @@ pub fn mint(
     seed: u64,
     nonce: u64,
 ) -> Result<String> {
+    let id = id(txn.bucket(), txn.revision(), seed, nonce);
+    mint_as(txn, request, &id)
+}
+
+/// Does the same with a given [`id`].
+pub fn mint_as(txn: &mut Transaction, request: &TokenRequest, id: &str) -> Result<String> {
     check_limits(request)?;
     if request.permissions.is_empty() && request.execute == Execute::AllByDefault {
         return Err(Error::invalid(
@@ -162,11 +168,10 @@ pub fn mint(
     let Some(key) = &policy.signing_key else {
         return Err(Error::invalid("the bucket has no signing_key: set one, tokens need it"));
     };
-    let id = id(txn.bucket(), txn.revision(), seed, nonce);
-    insert(txn, &id, &Token::new(request.clone(), txn.now(), key.number))?;
+    insert(txn, id, &Token::new(request.clone(), txn.now(), key.number))?;
     Ok(format!(
         "{id}.{}",
-        BASE64_URL_SAFE_NO_PAD.encode(sign(key, txn.bucket(), &id).finalize().into_bytes())
+        BASE64_URL_SAFE_NO_PAD.encode(sign(key, txn.bucket(), id).finalize().into_bytes())
     ))
 }
 
@@ -201,7 +206,8 @@ fn check_limits(request: &TokenRequest) -> Result<()> {
 }
 
 /// Makes the id of a token. It is as random as the seed, and the same if the call is executed again.
-pub(in crate::kv) fn id(bucket: BucketId, revision: u64, seed: u64, nonce: u64) -> String {
+#[must_use]
+pub fn id(bucket: BucketId, revision: u64, seed: u64, nonce: u64) -> String {
     let mut hash = Sha256::new_with_prefix(b"token");
     for number in [bucket.0, revision, seed, nonce] {
         hash.update(number.to_le_bytes());

@@ -36,6 +36,13 @@ impl CacheRule {
         self.headers.iter().any(|own| own.eq_ignore_ascii_case(name))
     }
 
+    /// Returns true if it lists a cookie.
+    #[must_use]
+    pub fn has_cookie(&self, name: &str) -> bool {
+        self.has_header("cookie")
+            || self.cookies.iter().any(|own| own.trim_start_matches("__Host-") == name)
+    }
+
     /// The part of a header's value that the handler receives.
     #[must_use]
     pub fn filter(&self, name: &str, value: &str) -> Option<String> {

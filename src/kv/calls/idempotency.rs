@@ -60,8 +60,8 @@ struct Parts {
     cookie_key: [u8; 32],
     /// The headers that a script sees.
     headers: Option<Arc<[(String, String)]>>,
-    /// The key as earlier releases compute it, if that differs.
-    earlier: Option<IdempotencyKey>,
+    /// The key as earlier releases compute it, where that differs.
+    earlier: Vec<IdempotencyKey>,
 }
 
 /// The request headers on which the response of a script may depend. A caller with other values may be another user.
@@ -84,6 +84,18 @@ impl HeaderUse {
     }
 }
 
+/// A digest of the keys with which a script has checked signatures of the request's body.
+pub type Signer = [u8; 32];
+
+/// The parts of a request that a script has used to tell its callers apart.
+#[derive(Clone, Debug)]
+pub struct CallerUse {
+    /// The headers that it has read.
+    pub headers: HeaderUse,
+    /// Set if it has checked a signature.
+    pub signer: Option<Signer>,
+}
+
 /// The context is stored as a last header of the response. So the record keeps the format and the digest of 0.2, and retries
 /// are replayed across versions in both directions.
 const CONTEXT: &str = "x-kvdb-context";
@@ -91,7 +103,8 @@ const CONTEXT: &str = "x-kvdb-context";
 /// those headers, and the encrypted values of `Set-Cookie`.
 const HEADERS: &str = "x-kvdb-context-headers";
 const COOKIES: &str = "x-kvdb-context-cookies";
-/// Likewise, a digest of the used headers without those of a signature. It is absent if the request has no such header.
+/// Likewise, a digest of the used headers without those of a signature, and one of the [`Signer`]. It is absent unless the
+/// script has checked such a header.
 const UNSIGNED: &str = "x-kvdb-context-unsigned";
 /// Parts of the names of headers that a sender computes anew for each attempt.
 const SIGNATURE_WORDS: [&str; 5] = ["hmac", "nonce", "signature", "timestamp", "transmission"];
@@ -127,14 +140,14 @@ impl IdempotencyKey {
             hardened: None,
             cookie_key: Sha256::new_with_prefix(COOKIES).chain_update(request).finalize().into(),
             headers: None,
-            earlier: None,
+            earlier: Vec::new(),
         })))
     }
 
     /// Also accepts the record that an earlier release made under this form of the key.
     #[must_use]
     pub fn or_earlier(mut self, earlier: IdempotencyKey) -> Self {
-        self.0.earlier = Some(earlier);
+        self.0.earlier.push(earlier);
         self
     }
 
@@ -171,6 +184,10 @@ impl IdempotencyKey {
         })
     }
 
+    fn digest_signer(&self, signer: &Signer) -> String {
+        hex::encode(self.hash_headers(|_| false).chain_update(signer).finalize().split_at(8).0)
+    }
+
     /// Encrypts or decrypts cookies. A key has one record at a time, so its expiry is a nonce.
     fn cipher(
         &self,
@@ -202,7 +219,8 @@ impl IdempotencyKey {
     /// Makes retries differ if these inputs of a script do.
     #[must_use]
     pub fn with_context<'p>(mut self, parts: impl Iterator<Item = &'p [u8]> + Clone) -> Self {
-        self.0.earlier = self.0.earlier.take().map(|earlier| earlier.with_context(parts.clone()));
+        let earlier = self.0.earlier.drain(..).map(|earlier| earlier.with_context(parts.clone()));
+        self.0.earlier = earlier.collect();
         let mut hash = Sha256::new_with_prefix(self.0.digest);
         for part in parts {
             hash.update((part.len() as u64).to_le_bytes());
@@ -262,9 +280,8 @@ pub enum Lookup {
     Replay(Answer),
     /// The record can only be compared after [`IdempotencyKey::harden`].
     NeedsSlowDigest,
-    /// The same request was made before with another signature, and got this response. Only the script can tell if the new
-    /// signature is valid: see [`acknowledge`].
-    Resigned(Answer),
+    /// The same request was made before with another signature. Only the script can tell if the new one is valid.
+    Resigned(Box<Resigned>),
 }
 
 impl Lookup {
@@ -278,18 +295,36 @@ impl Lookup {
     }
 }
 
-/// The response to a [resigned](Lookup::Resigned) retry whose script has run again, and whose writes are discarded.
-///
-/// The signature may be another caller's, so nothing of the recorded response is revealed. If the new response describes
-/// discarded writes and differs from the recorded one, only its status is true.
-#[must_use]
-pub fn acknowledge(recorded: &Answer, new: Answer, has_written: bool) -> Answer {
-    if new.status >= 400 {
-        return Answer { committed: false, ..new };
+/// The first attempt of a request that has come again with another signature.
+#[derive(Debug, PartialEq)]
+pub struct Resigned {
+    recorded: Answer,
+    signer: String,
+}
+
+impl Resigned {
+    /// Returns true if the first attempt's signature was checked with the same keys.
+    #[must_use]
+    pub fn is_from(&self, key: &IdempotencyKey, signer: &Signer) -> bool {
+        self.signer == key.digest_signer(signer)
     }
-    let is_true = !has_written || (new.body == recorded.body && new.headers == recorded.headers);
-    let answer = if is_true { new } else { Answer { status: new.status, ..Answer::default() } };
-    Answer { revision: recorded.revision, idempotency_replayed: true, ..answer }
+
+    /// Confirms the first attempt with its status alone. The recorded body is only for a caller who repeats every header.
+    #[must_use]
+    pub fn status(&self) -> Answer {
+        self.replay(Answer { status: self.recorded.status, ..Answer::default() })
+    }
+
+    /// The response to a retry whose run has succeeded. It must not describe writes that are discarded.
+    #[must_use]
+    pub fn confirm(&self, new: Answer, has_written: bool) -> Answer {
+        let is_same = new.body == self.recorded.body && new.headers == self.recorded.headers;
+        if is_same || !has_written { self.replay(new) } else { self.status() }
+    }
+
+    fn replay(&self, answer: Answer) -> Answer {
+        Answer { revision: self.recorded.revision, idempotency_replayed: true, ..answer }
+    }
 }
 
 /// Finds the record of an earlier call with this key. Fails if that call was a different one.
@@ -328,7 +363,7 @@ fn decode_answer(
             None => return Ok(Lookup::NeedsSlowDigest),
         },
         context => {
-            let mut forms = [idempotency_key].into_iter().chain(idempotency_key.0.earlier.as_ref());
+            let mut forms = [idempotency_key].into_iter().chain(&idempotency_key.0.earlier);
             forms.any(|form| form.matches(&digest, context))
         }
     };
@@ -341,10 +376,10 @@ fn decode_answer(
     if let Some((used, digest)) = &headers
         && *digest != idempotency_key.digest_headers(|name| used.has(name))
     {
-        return match unsigned == Some(idempotency_key.digest_unsigned(used)) {
-            true => Ok(Lookup::Resigned(answer)),
-            false => Err(Error::IdempotencyHeaders),
-        };
+        let own = idempotency_key.digest_unsigned(used);
+        let signer = unsigned.and_then(|text| text.strip_prefix(&own).map(str::to_owned));
+        let signer = signer.ok_or(Error::IdempotencyHeaders)?;
+        return Ok(Lookup::Resigned(Box::new(Resigned { recorded: answer, signer })));
     }
     if let Some(cookies) = cookies {
         let used = headers.map_or(HeaderUse::NONE, |(used, _)| used);
@@ -398,13 +433,15 @@ fn bind_to_caller(
     txn: &mut Transaction,
     answer: &mut Answer,
     key: &IdempotencyKey,
-    used: &HeaderUse,
+    CallerUse { headers: used, signer }: &CallerUse,
     expires_at: u64,
 ) -> Result<()> {
     let failed = |error: &dyn std::fmt::Display| Error::Internal(format!("a record: {error}"));
     let digest = (*used != HeaderUse::NONE).then(|| key.digest_headers(|name| used.has(name)));
-    let unsigned =
-        digest.as_ref().and_then(|all| Some(key.digest_unsigned(used)).filter(|rest| rest != all));
+    let unsigned = digest.as_ref().zip(signer.as_ref()).and_then(|(all, signer)| {
+        let rest = key.digest_unsigned(used);
+        (rest != *all).then(|| rest + &key.digest_signer(signer))
+    });
     answer.headers.extend(unsigned.map(|digest| (UNSIGNED.to_owned(), digest)));
     let has_cookies = answer.headers.iter().any(|(name, _)| name == SET_COOKIE);
     if has_cookies && txn.cluster_version()? >= crate::version::HIDDEN_SECRETS {
@@ -426,7 +463,7 @@ pub fn record_answer(
     txn: &mut Transaction,
     idempotency_key: &IdempotencyKey,
     answer: &Answer,
-    used: Option<HeaderUse>,
+    used: Option<CallerUse>,
     limits: &Limits,
 ) -> Result<()> {
     let row = idempotency_key.row();
@@ -442,7 +479,7 @@ pub fn record_answer(
         txn,
         &mut answer,
         idempotency_key,
-        &used.unwrap_or(HeaderUse::NONE),
+        &used.unwrap_or(CallerUse { headers: HeaderUse::NONE, signer: None }),
         expires_at,
     )?;
     let (digest, context) = match &idempotency_key.0.hardened {

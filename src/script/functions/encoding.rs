@@ -202,6 +202,7 @@ fn hmac(host: &Host, lua: &Lua, (key, bytes, hash): (Value, Value, Value)) -> ml
     host.budget.charge_bytes(key.as_bytes().len())?;
     let mut mac = hmac::Context::with_key(&hmac::Key::new(algorithm, &key.as_bytes()));
     in_pieces(host, &bytes.as_bytes(), |piece| mac.update(piece))?;
+    host.session()?.note_signature(&key.as_bytes(), &bytes.as_bytes());
     Ok(hex::encode(mac.sign()))
 }
 

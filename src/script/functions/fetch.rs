@@ -10,12 +10,9 @@ use crate::error::{Error, Result};
 use crate::kv::jobs::{JobSpec, RequestSpec, Send, references};
 use crate::script::arguments::wrong_type;
 use crate::script::call::{Handoff, Suspension};
-use crate::script::fetch::Fetch;
+use crate::script::fetch::{FETCHES_MAX, Fetch, uuids_in};
 use crate::script::host::{Host, Session};
-use crate::script::stack::raise;
-
-/// Maximum requests of a call, over all its runs.
-const FETCHES_MAX: usize = 8;
+use crate::script::stack::{call_site, raise};
 
 pub(super) fn fetch(
     host: &Host,
@@ -46,7 +43,7 @@ pub(super) fn fetch(
              GET, read-only script, batch or dry run. In a job, use `kvdb.send` with a `reply`",
         ));
     }
-    let Session { fetches, answer, now, secrets, request, .. } = &mut *session;
+    let Session { fetches, answer, now, secrets, request, txn, .. } = &mut *session;
     if let Some(result) = fetches.take(&send, own_key.as_deref()) {
         drop(session);
         return outbound::response(host, lua, array_mt, &result.1);
@@ -55,8 +52,24 @@ pub(super) fn fetch(
         let max = format!("{FETCHES_MAX} requests");
         return Err(host.budget.fail(Error::ScriptLimit { limit: "`kvdb.fetch`", max }));
     }
-    let (masked, has_own_key) = (secrets.clone(), own_key.is_some());
-    let fetch = Fetch { send, endpoint, masked, cause: request.cause, has_own_key, now: *now };
+    let fetch = Fetch {
+        uuids: uuids_in(&send, &host.random.uuids.borrow()),
+        withdrawn: host.random.withdrawn.borrow().clone(),
+        send,
+        endpoint,
+        masked: secrets.clone(),
+        cause: request.cause,
+        has_own_key: own_key.is_some(),
+        now: *now,
+        revision: txn.revision(),
+        site: call_site(lua),
+    };
+    // With a withdrawn UUID, the request and perhaps its key will differ.
+    if fetches.reuses_key(&fetch) && fetches.misplaced(&fetch.uuids, Some(&fetch)).is_empty() {
+        return Err(host.budget.fail(Error::Conflict(
+            "the data changed during `kvdb.fetch`, and the new request has the `idempotency-key` of the old one; nothing was written. Derive that key from all that the request depends on".to_owned(),
+        )));
+    }
     answer.hand_off(Handoff::Suspend(Suspension::Fetch(Box::new(fetch))));
     Err(host.budget.stop())
 }

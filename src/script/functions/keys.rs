@@ -21,8 +21,15 @@ use crate::script::value;
 /// The metatable tells them from other tables. A script that writes `kvdb.say(kvdb.get(key))` or
 /// `kvdb.set(to, kvdb.get(from))` means only the value: functions with this metatable at hand ignore the
 /// `info`.
-pub(super) fn info_metatable(lua: &Lua) -> mlua::Result<Table> {
-    let metatable = lua.create_table()?;
+pub(super) fn info_metatable(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
+    // On a cached path, `ttl` is computed when it is read. Otherwise each read of a session would end its response in a second.
+    let late_ttl = function(lua, host, |host, _, (info, name): (Table, Value)| {
+        let is_ttl =
+            name.as_string().is_some_and(|name| name == "ttl") && host.session()?.is_cached;
+        let expires_at: Option<u64> = if is_ttl { info.raw_get("expires_at")? } else { None };
+        expires_at.map(|at| seconds_left(host, at)).transpose()
+    })?;
+    let metatable = lua.create_table_from([("__index", late_ttl)])?;
     metatable.raw_set("__metatable", false)?;
     metatable.set_readonly(true);
     Ok(metatable)
@@ -72,18 +79,23 @@ fn get(
         }
         Ok(Some(record)) => {
             host.budget.charge_bytes(record.value.len())?;
-            let now = host.expiry_time()?;
-            if let Some(expires_at) = record.expires_at {
-                // `info.ttl` counts down in whole seconds.
-                host.note_change(now + expires_at.saturating_sub(now + 1) % 1000 + 1)?;
-            }
+            let is_cached = host.session()?.is_cached;
+            let expires_at = record.expires_at.filter(|_| !is_cached);
+            let ttl = expires_at.map(|at| seconds_left(host, at)).transpose()?;
             results(lua, record.value.len(), |stack| {
                 stack.push_text(&record.value);
-                push_info(stack, info_mt, &record, now)
+                push_info(stack, info_mt, &record, ttl)
             })
         }
         Err(error) => get_error(lua, &error),
     }
+}
+
+/// The value of `info.ttl`, which counts down in whole seconds.
+fn seconds_left(host: &Host, expires_at: u64) -> mlua::Result<u64> {
+    let now = host.expiry_time()?;
+    host.note_change(now + expires_at.saturating_sub(now + 1) % 1000 + 1)?;
+    Ok(expires_at.saturating_sub(now).div_ceil(1000))
 }
 
 fn get_error(lua: &Lua, error: &str) -> mlua::Result<Results> {
@@ -99,13 +111,15 @@ fn push_info(
     stack: &mut Stack<'_>,
     info_mt: &Table,
     record: &Record,
-    now: u64,
+    ttl: Option<u64>,
 ) -> mlua::Result<()> {
     let info = stack.push_record(1);
     stack.set_number(info, "version", record.version);
     if let Some(expires_at) = record.expires_at {
         stack.set_number(info, "expires_at", expires_at);
-        stack.set_number(info, "ttl", expires_at.saturating_sub(now).div_ceil(1000));
+    }
+    if let Some(ttl) = ttl {
+        stack.set_number(info, "ttl", ttl);
     }
     if let Some(content_type) = &record.content_type {
         stack.set_text(info, "type", content_type);

@@ -56,7 +56,7 @@ use crate::error::Error;
 /// Makes `kvdb`.
 pub(super) fn kvdb(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     let kvdb = lua.create_table()?;
-    let info_mt = keys::info_metatable(lua)?;
+    let info_mt = keys::info_metatable(lua, host)?;
     keys::register(lua, host, &kvdb, &info_mt)?;
     list::register(lua, host, &kvdb)?;
     kvdb.raw_set("now", function(lua, host, |host, _, ()| host.now())?)?;

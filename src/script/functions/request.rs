@@ -6,7 +6,7 @@ use mlua::{Function, Lua, Table, Value};
 
 use super::{cookies, headers};
 use crate::mutant::{self, Mutant};
-use crate::script::arguments::lua_string;
+use crate::script::arguments::{lua_string, string_or_none};
 use crate::script::binding::function;
 use crate::script::call::REMOTE_ADDR;
 use crate::script::host::{Host, Session};
@@ -61,8 +61,14 @@ fn reading_by(lua: &Lua, read: Function) -> mlua::Result<Table> {
 /// Makes the metatable of `kvdb.req`, which makes `json` and the fields of apps when they are first read.
 pub(super) fn metatable(lua: &Lua, host: &Rc<Host>, json: &Table) -> mlua::Result<Table> {
     let decode: Function = json.raw_get("decode")?;
+    let missing_cookie = function(lua, host, |host, _, (_, name): (Value, Value)| {
+        let reads = &mut host.session()?.header_reads;
+        string_or_none(&name).into_iter().for_each(|name| reads.note_missing_cookie(name));
+        Ok(())
+    })?;
+    let cookies_mt = reading_by(lua, missing_cookie)?;
     let read = function(lua, host, move |host, lua, (request, name): (Table, Value)| {
-        if let Some(value) = lazy_field(lua, &mut *host.session()?, &name)? {
+        if let Some(value) = lazy_field(lua, &mut *host.session()?, &name, &cookies_mt)? {
             request.raw_set(name, &value)?;
             return Ok(value);
         }
@@ -83,10 +89,15 @@ pub(super) fn metatable(lua: &Lua, host: &Rc<Host>, json: &Table) -> mlua::Resul
     reading_by(lua, read)
 }
 
-fn lazy_field(lua: &Lua, session: &mut Session, name: &Value) -> mlua::Result<Option<Value>> {
+fn lazy_field(
+    lua: &Lua,
+    session: &mut Session,
+    name: &Value,
+    cookies_mt: &Table,
+) -> mlua::Result<Option<Value>> {
     let Some(name) = name.as_string() else { return Ok(None) };
     let is_tracked = session.tracks_inputs();
-    let Session { request, inputs, .. } = session;
+    let Session { request, inputs, is_cached, .. } = session;
     Ok(Some(match (&*name.as_bytes(), &request.app) {
         (b"base", Some(app)) => lua_string(lua, &app.base)?,
         (b"raw_path", Some(app)) => {
@@ -95,7 +106,9 @@ fn lazy_field(lua: &Lua, session: &mut Session, name: &Value) -> mlua::Result<Op
         (b"query", Some(app)) => lua_string(lua, &app.query)?,
         (b"cookies", Some(_)) => {
             inputs.is_personal |= !mutant::is(Mutant::LiveSharesCookies);
-            Value::Table(cookies::of_request(lua, request)?)
+            let cookies = cookies::of_request(lua, request)?;
+            cookies.set_metatable(is_cached.then(|| cookies_mt.clone()))?;
+            Value::Table(cookies)
         }
         (b"headers", _) if is_tracked => {
             inputs.is_personal = true;

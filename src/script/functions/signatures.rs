@@ -148,6 +148,7 @@ fn verify_ed25519(
     };
     host.budget.charge(SIGNATURE_STEPS)?;
     host.budget.charge_bytes(text.len())?;
+    host.session()?.note_signature(&key, &text);
     let key = UnparsedPublicKey::new(&ED25519, &*key);
     Ok(signature
         .as_string()

@@ -8,7 +8,9 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use mlua::{Lua, MultiValue, Table, Value};
+use xxhash_rust::xxh3::xxh3_64;
 
+use crate::encoding;
 use crate::error::{Error, Result};
 use crate::kv::limits::{KEY_BYTES_MAX, TOKEN_PERMISSIONS_MAX, TOKEN_TTL_DEFAULT};
 use crate::kv::{Execute, Permission, Role, TokenRequest, parse_permissions, token};
@@ -17,6 +19,7 @@ use crate::script::arguments::{
 };
 use crate::script::binding::{function, proxy};
 use crate::script::host::{Host, Session};
+use crate::script::random::Purpose;
 use crate::script::stack::raise;
 use crate::script::value;
 
@@ -109,7 +112,7 @@ fn access_token(host: &Host, lua: &Lua, options: Value) -> mlua::Result<MultiVal
     })?;
     let words = asked.permissions.as_ref().map(|words| permissions(lua, words, &[])).transpose()?;
     host.budget.charge(MINT_STEPS)?;
-    let minted = mint(&mut *host.session()?, &asked, words);
+    let minted = mint(host, &mut *host.session()?, &asked, words);
     match host.write_or_message(lua, "access_token", minted)? {
         Ok(token) => value_or_message(lua, Ok(lua_string(lua, token)?)),
         Err(error) => value_or_message(lua, Err(error)),
@@ -117,6 +120,7 @@ fn access_token(host: &Host, lua: &Lua, options: Value) -> mlua::Result<MultiVal
 }
 
 fn mint(
+    host: &Host,
     session: &mut Session,
     asked: &TokenOptions,
     words: Option<(Vec<Permission>, Execute)>,
@@ -139,7 +143,11 @@ fn mint(
         // 0 is refused by `mint`: everybody would forget a token that never expires.
         ttl: asked.ttl.map_or(TOKEN_TTL_DEFAULT, |ttl| u64::try_from(ttl).unwrap_or_default()),
     };
-    let nonce = session.tokens;
-    session.tokens += 1;
-    token::mint(&mut session.txn, &request, session.seed, nonce)
+    // A fetch may have sent the token, so each run of a call must give the same rights the same token, and no others.
+    let rights =
+        xxh3_64(&encoding::encode(&(&request.prefix, &request.permissions, &request.execute))?);
+    let nonce = host.random.draw(Purpose::Token, rights) as u64;
+    let revision = session.fetches.revision().unwrap_or(session.txn.revision());
+    let id = token::id(session.txn.bucket(), revision, session.seed, nonce);
+    token::mint_as(&mut session.txn, &request, &id)
 }

@@ -185,6 +185,7 @@ impl World {
                 fetched: self.fetched.clone(),
                 kind: self.job.clone().map_or(CallKind::Request, CallKind::Job),
                 observes_headers: true,
+                is_cached: false,
             },
             script: Arc::new(script(source)),
             grant: self.grant.clone(),
