@@ -87,7 +87,7 @@ binary: setup
 
 .PHONY: build
 build: binary
-	@cargo build $(WORKSPACE) --bin kvdb --bin jepsen --bin operations --example corrupt-row
+	@cargo build $(WORKSPACE) --bin kvdb --bin jepsen --bin operations --example corrupt-row --example client-driver
 
 # Releases, and all that is measured, take RocksDB with every optimisation, and need no library of the system's but glibc's.
 RELEASE_ENV := env -u ZSTD_SYS_USE_PKG_CONFIG ROCKSDB_STATIC=1 ROCKSDB_LIB_DIR="$$(deploy/rocksdb.sh release-dir)"

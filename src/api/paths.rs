@@ -1,13 +1,15 @@
 //! Paths, query parameters and header names.
 
+pub use kvdb_client::internal::paths::{
+    APPLIED, CURSOR, EXPIRES_AT, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL, LIVEZ, RENEW, REVISION,
+    SNAPSHOT, pair, parameter,
+};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
 use crate::error::Result;
 use crate::kv::Key;
 pub use crate::kv::REFUSED_WRITES;
 
-/// Answers 200 as long as the process runs.
-pub const LIVEZ: &str = "/livez";
 /// Answers 200 if clients may send requests to this node.
 pub const READYZ: &str = "/readyz";
 /// Metrics in Prometheus' text format.
@@ -34,10 +36,6 @@ pub const OPENAPI: &str = "/-/openapi.json";
 pub const VERSION: &str = "/-/cluster/version";
 /// Begins a check of the data on all members.
 pub const CHECK: &str = "/-/cluster/check";
-/// Gives the node a new copy of the data.
-pub const RENEW: &str = "/-/cluster/renew";
-/// Makes the node take a snapshot.
-pub const SNAPSHOT: &str = "/-/cluster/snapshot";
 /// Copies a node's state for a backup.
 pub const BACKUP_STATE: &str = "/-/backup/state";
 /// Copies a node's log for a backup.
@@ -54,24 +52,12 @@ pub use crate::kv::WARNING;
 /// The query parameters that can hold a key or a token.
 pub const CREDENTIALS: [&str; 2] = ["access_token", "key"];
 
-/// Names a request that must be applied only once, even if it is sent several times.
-pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
-/// Seconds for which the response to such a request is kept.
-pub const IDEMPOTENCY_TTL: &str = "x-kvdb-idempotency-ttl";
-/// Time at which a key expires, in milliseconds since 1970.
-pub const EXPIRES_AT: &str = "x-kvdb-expires-at";
-/// The outcome of a request that can write: `yes`, `no` or `unknown`.
-pub const APPLIED: &str = "x-kvdb-applied";
-/// The revision of the bucket that the answer shows.
-pub const REVISION: &str = "x-kvdb-revision";
 /// On the answer to a stale read: milliseconds since the node was last known to be up to date.
 pub const AGE: &str = "x-kvdb-age-ms";
 /// `true` on the response to a call that can be followed as a live query.
 pub const LIVE: &str = "x-kvdb-live";
 /// `true` on a list that the default limit cut off.
 pub const TRUNCATED: &str = "x-kvdb-truncated";
-/// On a list that a limit cut off: the value of the query parameter `cursor` for the next page.
-pub const CURSOR: &str = "x-kvdb-cursor";
 /// The key of the record that an index has found, percent-encoded.
 pub const KEY: &str = "x-kvdb-key";
 /// The parameters and fields of a request that had no effect.
@@ -212,18 +198,6 @@ pub fn scripts(bucket: &str) -> String {
 #[must_use]
 pub fn script(bucket: &str, name: &str) -> String {
     format!("{}{}", scripts(bucket), encode(name.as_bytes()))
-}
-
-/// Encodes a parameter of a query or a form as `NAME=VALUE`.
-#[must_use]
-pub fn pair(name: &str, value: &str) -> String {
-    format!("{}={}", parameter(name.as_bytes()), parameter(value.as_bytes()))
-}
-
-/// Encodes the name or the value of a parameter.
-#[must_use]
-pub fn parameter(bytes: &[u8]) -> String {
-    percent_encode(bytes, NON_ALPHANUMERIC).to_string()
 }
 
 /// Encodes bytes as a path has them, with their slashes.

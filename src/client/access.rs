@@ -1,10 +1,10 @@
 //! The calls for named tokens and key rotation.
 
 use http::Method;
+use kvdb_client::internal::transport::Request;
+use kvdb_client::{ClientError, Result};
 
 use super::Client;
-use super::error::{ClientError, Result};
-use super::transport::Request;
 use crate::api::access::{KeyRotation, NewNamedToken, Rotated};
 use crate::api::{TokenInfo, TokenMinted, paths};
 

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use http::header::{IF_MATCH, IF_NONE_MATCH};
 use http::{HeaderMap, Method};
+use kvdb_client::internal::transport::{Request, Response, text};
+use kvdb_client::{ClientError, Result};
 
-use super::error::{ClientError, Result};
-use super::transport::{Request, Response, text};
 use super::{Client, access};
 use crate::api::app::{AppInfo, AppPush, BindHost, DryRunRequest, HostInfo, PastPush, Pushed};
 use crate::api::logs::LogEntry;

@@ -1,9 +1,8 @@
 //! Reads the parts of a backup from a node.
 
 use bytes::{Buf, Bytes, BytesMut};
-
-use super::error::{ClientError, Result};
-use super::transport::describe;
+use kvdb_client::internal::transport::describe;
+use kvdb_client::{ClientError, Result};
 
 /// Maximum bytes of a part.
 const PART_BYTES_MAX: usize = 128 << 20;

@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use http::Method;
+use kvdb_client::internal::transport::{Request, Response, text};
+use kvdb_client::{ClientError, Result};
 use serde::de::DeserializeOwned;
 
 use super::Client;
-use super::error::{ClientError, Result};
-use super::transport::{Request, Response, text};
 use crate::api::indexes::{Definition, IndexInfo, Migration, Rules, Start, Verified};
 use crate::api::paths;
 

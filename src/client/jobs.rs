@@ -1,11 +1,11 @@
 //! The calls for jobs.
 
 use http::Method;
+use kvdb_client::internal::transport::{Request, Response, text};
+use kvdb_client::{ClientError, Result};
 
 use super::Client;
 use super::app::name_older_version;
-use super::error::{ClientError, Result};
-use super::transport::{Request, Response, text};
 use crate::api::jobs::{JobInfo, PutJob, SchedulerChange, SchedulerInfo};
 use crate::api::paths;
 

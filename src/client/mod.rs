@@ -1,30 +1,23 @@
 //! A typed client of the HTTP interface, for the command line and for tests.
 //!
-//! [`Client`] has a method for each call. `transport.rs` sends the requests, `retry.rs` repeats them, `watch.rs` reads the events of a
-//! watch, and `types.rs` has the options of calls and the answers that are more than a text.
-//! `liveness.rs` detects a silent node, and `failover.rs` takes a write to another one.
+//! [`Client`] has a method for each call, including those of operators. The crate `kvdb-client` sends the requests, fails over
+//! and retries. `types.rs` has the options of calls and the answers that are more than a text.
 
 mod access;
 mod app;
 mod backup;
-mod error;
-mod failover;
 mod indexes;
 mod jobs;
-mod liveness;
 mod relay;
-mod retry;
 #[cfg(test)]
 mod tests;
-mod transport;
 mod types;
-mod watch;
 
 use bytes::Bytes;
-use http::header::{CONTENT_TYPE, ETAG, IF_MATCH, IF_NONE_MATCH};
+use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use kvdb_client::internal::transport::{FOREIGN, Request, Transport, text};
 
-use self::transport::{Request, Transport, text};
 use crate::api::{
     AddMember, Applied, BucketCreated, BucketInfo, Deleted, NewBucket, NewToken, PolicyChange,
     ScriptInfo, ScriptMetrics, Status, TokenMinted, TransferLeader, Versions, paths,
@@ -33,13 +26,14 @@ use crate::tls::ClientTls;
 
 pub use self::app::LogQuery;
 pub use self::backup::{Parts, Pieces};
-pub use self::error::{ClientError, Result};
 pub use self::indexes::IndexQuery;
 pub use self::jobs::JobQuery;
-pub use self::retry::{Retry, retry};
-pub use self::transport::{Response, parse_urls};
-pub use self::types::{Condition, Entry, ListFormat, ListOptions, ScriptMode, Value, WriteOptions};
-pub use self::watch::{Event, Watch};
+pub use self::types::{Entry, ListFormat, ListOptions, ScriptMode};
+pub use kvdb_client::internal::transport::parse_urls;
+pub use kvdb_client::internal::{Event, Retry, Watch, retry};
+pub use kvdb_client::{
+    ClientError, Condition, Lease, LockOptions, Response, Result, Value, WriteOptions,
+};
 
 /// Says why a node has no path for the cluster's version.
 fn name_older_version(error: ClientError) -> ClientError {
@@ -75,7 +69,8 @@ impl Client {
         admin_key: Option<String>,
         tls: &ClientTls,
     ) -> Result<Self> {
-        let transport = Transport::new(urls, tls)?;
+        let config = tls.config(&[]).map_err(|error| ClientError::Invalid(error.to_string()))?;
+        let transport = Transport::new(urls, config)?;
         Ok(Client { transport, key, admin_key, idempotency_key: None })
     }
 
@@ -99,6 +94,16 @@ impl Client {
             key: None,
             admin_key: None,
             idempotency_key: None,
+        }
+    }
+
+    /// Returns a bucket of the client crate, with this client's nodes and key.
+    #[must_use]
+    pub fn open_bucket(&self, name: &str) -> kvdb_client::Bucket {
+        let bucket = kvdb_client::Client::over(self.transport.clone()).bucket(name);
+        match &self.key {
+            Some(key) => bucket.with_key(key),
+            None => bucket,
         }
     }
 
@@ -197,9 +202,7 @@ impl Client {
     /// Identifies the cluster: by its ID, or by its URL if a proxy blocks the admin API.
     pub async fn cluster_name(&self) -> Result<String> {
         match self.status().await {
-            Err(ClientError::Refused { code, .. }) if code == transport::FOREIGN => {
-                Ok(self.transport.url())
-            }
+            Err(ClientError::Refused { code, .. }) if code == FOREIGN => Ok(self.transport.url()),
             status => Ok(status?.cluster_id),
         }
     }
@@ -208,15 +211,7 @@ impl Client {
     pub async fn get(&self, bucket: &str, key: &[u8], stale: bool) -> Result<Value> {
         let consistency = if stale { "?consistency=stale" } else { "" };
         let path = format!("{}{consistency}", key_path(bucket, key)?);
-        let Response { headers, body, .. } =
-            self.transport.call(self.request(Method::GET, &path)).await?;
-        let number = |name| text(&headers, name)?.trim_matches('"').parse().ok();
-        Ok(Value {
-            version: number(ETAG.as_str()),
-            expires_at: number(paths::EXPIRES_AT),
-            content_type: text(&headers, CONTENT_TYPE.as_str()).map(str::to_owned),
-            bytes: body,
-        })
+        self.transport.call(self.request(Method::GET, &path)).await.map(Value::from)
     }
 
     /// Sets a key.
@@ -274,21 +269,8 @@ impl Client {
         body: Bytes,
         options: &WriteOptions,
     ) -> Result<Bytes> {
-        let ttl = options.ttl.map(|ttl| format!("?ttl={ttl}")).unwrap_or_default();
-        let mut request = self.request(method, &format!("{}{ttl}", key_path(bucket, key)?));
-        request.body = body;
-        request = match options.condition {
-            None => request,
-            Some(Condition::Absent) => request.header(IF_NONE_MATCH, "*")?,
-            Some(Condition::Present) => request.header(IF_MATCH, "*")?,
-            Some(Condition::Version(version)) => {
-                request.header(IF_MATCH, &format!("\"{version}\""))?
-            }
-        };
-        if let Some(content_type) = &options.content_type {
-            request = request.header(CONTENT_TYPE, content_type)?;
-        }
-        Ok(self.transport.call_write(request).await?.body)
+        let request = Request { body, ..self.request(method, &key_path(bucket, key)?) };
+        Ok(self.transport.call_write(options.apply(request)?).await?.body)
     }
 
     /// Lists keys, one on each line. Returns a cursor if a limit cut the list.
@@ -383,16 +365,8 @@ impl Client {
         let mut request = self.request(Method::POST, path).header(CONTENT_TYPE, content_type)?;
         request.body = body;
         // An idempotency key would send a stale read to the leader, which it must work without.
-        let mut parameters = path.split(['?', '&']).skip(1);
-        let answer = match parameters.any(|pair| pair == "consistency=stale") {
-            true => self.transport.send(&request).await?,
-            false => self.transport.send_write(&request).await?,
-        };
-        match self.transport.check(&request, &answer) {
-            // Without a code, the status is the script's own.
-            Err(ClientError::Refused { code, .. }) if code.is_empty() => Ok(answer),
-            checked => checked.map(|()| answer),
-        }
+        let is_stale = path.split(['?', '&']).skip(1).any(|pair| pair == "consistency=stale");
+        self.transport.call_script(&request, !is_stale).await
     }
 
     /// Makes many calls, one for each line of JSON, and returns a line for each answer. There are fewer answers if the

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use http::request::Parts;
 use http_body::Body;
+use kvdb_client::internal::transport::{Request, STREAM_TIME};
 
-use super::transport::{Request, STREAM_TIME};
 use super::{Client, Result};
 
 impl Client {

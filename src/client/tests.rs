@@ -1,15 +1,18 @@
 //! The client against servers that send prepared answers.
 
+mod failover;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvdb_client::internal::transport::REDIRECTS_MAX;
 use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::transport::REDIRECTS_MAX;
 use super::{Client, ClientError, Condition, ListFormat, ListOptions, WriteOptions, parse_urls};
-use crate::api::Applied;
+use crate::api::{Applied, ErrorReason};
+use crate::error::{Error, Missing};
 
 /// A server that sends prepared answers and records the requests.
 struct Server {
@@ -291,5 +294,21 @@ async fn only_a_node_can_report_success() {
         assert_eq!(matches!(read, ClientError::Unreachable { .. }), status >= 500, "{read}");
         assert!(client.run_script("proxy", "s", &[]).await.is_err(), "{status}");
         assert!(client.watch("proxy", b"", None).await.is_err(), "{status}");
+    }
+}
+
+#[test]
+fn an_unknown_route_is_told_from_a_missing_resource() {
+    let shown = |what| {
+        let (code, message) =
+            ("path_not_found".to_owned(), Error::not_found(what, "x").to_string());
+        let reason = ErrorReason::parse(None, &code, &message);
+        let error =
+            ClientError::Refused { status: 404, code, reason, message, applied: Applied::No };
+        error.if_unknown_route("upgrade").to_string()
+    };
+    assert_eq!(shown(Missing::Path), "upgrade");
+    for what in [Missing::App, Missing::File, Missing::Job, Missing::Secret, Missing::Host] {
+        assert_eq!(shown(what), format!("no such {what}: x"));
     }
 }

@@ -1,8 +1,7 @@
 //! Options of calls, and answers that are more than a text.
 
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use kvdb_client::internal::{decode, item_bytes};
 use serde::de;
 use serde_json::value::RawValue;
 
@@ -81,41 +80,6 @@ impl ListOptions {
     }
 }
 
-/// Options of a write of one key.
-#[derive(Clone, Debug, Default)]
-pub struct WriteOptions {
-    /// Seconds until the key expires; 0: never.
-    pub ttl: Option<u64>,
-    /// Write only under this condition.
-    pub condition: Option<Condition>,
-    /// Media type of the value.
-    pub content_type: Option<String>,
-}
-
-/// A condition on the key that a call writes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Condition {
-    /// There is no such key.
-    Absent,
-    /// There is such a key.
-    Present,
-    /// The key has this version.
-    Version(u64),
-}
-
-/// A value, and what is stored beside it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Value {
-    /// The value.
-    pub bytes: Bytes,
-    /// The revision of its last write.
-    pub version: Option<u64>,
-    /// Time at which it expires, in milliseconds since 1970.
-    pub expires_at: Option<u64>,
-    /// Its media type.
-    pub content_type: Option<String>,
-}
-
 /// How a script runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScriptMode {
@@ -167,23 +131,6 @@ impl Entry {
             value.map(|value| item_bytes(&value)).or(value_base64.map(|text| decode(&text)));
         Ok(Entry { key, value: value.transpose()? })
     }
-}
-
-/// The bytes of a key or a value: a string's text, a number as it is spelled, or an object's base64.
-fn item_bytes(item: &RawValue) -> serde_json::Result<Bytes> {
-    let json = item.get();
-    match json.as_bytes().first() {
-        Some(b'"') => Ok(serde_json::from_str::<String>(json)?.into()),
-        Some(b'{') => {
-            let KeyValue { key_base64, value_base64, .. } = serde_json::from_str(json)?;
-            decode(&key_base64.or(value_base64).unwrap_or_default())
-        }
-        _ => Ok(json.to_owned().into()),
-    }
-}
-
-fn decode(text: &str) -> serde_json::Result<Bytes> {
-    BASE64_STANDARD.decode(text).map(Bytes::from).map_err(de::Error::custom)
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use kvdb_client::internal::tls::unusable;
 use rustls::RootCertStore;
 use rustls::client::verify_server_name;
 use rustls::pki_types::pem::{self, PemObject};
@@ -10,7 +11,6 @@ use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
 
 use super::details::{Details, details};
-use super::explain::unusable;
 use super::provider;
 use crate::error::{Error, Result};
 

@@ -1,6 +1,6 @@
 //! TLS: certificates and keys from files, and what the two ends of a connection check of each other.
 //!
-//! Only this module names rustls and the crates that read and make certificates.
+//! Only this module names rustls and the crates that read and make certificates. The client crate explains failed handshakes.
 //!
 //! | module | job |
 //! |---|---|
@@ -9,7 +9,6 @@
 //! | [`keys`] | the certificate, key and CAs of a port; reads them again when the files change |
 //! | [`server`] | accepts connections, with and without TLS on one port |
 //! | [`client`] | the certificate that a client shows, and the CAs that it trusts |
-//! | `explain` | says what a failed handshake means, and what to do |
 //! | [`issue`] | makes a CA, and certificates of nodes and clients |
 //!
 //! **The certificate of a node binds its id.** That of node 3 is valid for the name `node-3.kvdb` ([`node_name`]), by which
@@ -22,7 +21,6 @@
 
 mod client;
 mod details;
-mod explain;
 mod files;
 mod issue;
 mod keys;
@@ -34,10 +32,10 @@ use rustls::crypto::CryptoProvider;
 
 pub use client::{ClientFiles, ClientTls, Stream, connect, peer_client, tcp, without_tls};
 pub use details::Details;
-pub use explain::{Fault, explain, fault, is_refused_certificate};
 pub use files::{Files, has_private_key, read_details};
 pub use issue::{Authority, Issued};
 pub use keys::Keys;
+pub use kvdb_client::internal::tls::{Fault, explain, fault, is_refused_certificate};
 pub use server::{Accepted, Certificate, begins_with_tls};
 
 /// The name in every node's certificate by which a node is called whose id is not known yet.

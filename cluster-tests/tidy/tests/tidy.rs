@@ -106,8 +106,12 @@ const IMPORTS: &[(&str, &[&str])] = &[
 ];
 
 /// The roots of the crates whose files must not import each other in a circle.
-const CRATES: &[&str] =
-    &["src/lib.rs", "cluster-tests/src/lib.rs", "cluster-tests/bench/src/lib.rs"];
+const CRATES: &[&str] = &[
+    "src/lib.rs",
+    "cluster-tests/src/lib.rs",
+    "cluster-tests/bench/src/lib.rs",
+    "deploy/clients/rust/src/lib.rs",
+];
 
 /// A comment must not open with one of these words: "Whether it leads" says less than "Returns true if it
 /// leads".
@@ -123,13 +127,15 @@ const ROOMS: &[(&str, &[&str])] = &[
         "rustix",
         &[
             "src/main.rs",
+            "src/cli/lock/",
             "src/failpoint.rs",
             "src/executor/pool/threads.rs",
             "src/storage/",
             "src/testing.rs",
         ],
     ),
-    ("libc", &["src/cli/crash.rs"]),
+    ("libc", &["src/cli/crash.rs", "src/cli/lock/signals.rs"]),
+    ("kvdb_client", &["src/api/", "src/client/", "src/tls/"]),
     ("bincode", &["src/encoding.rs"]),
     ("mlua", &["src/script/"]),
     ("rocksdb", &["src/storage/"]),
@@ -205,6 +211,7 @@ fn product() -> Vec<Source> {
 fn all_rust() -> Vec<Source> {
     let mut all = product();
     all.extend(tidy::read(&checkout(), "cluster-tests", &[".rs"]));
+    all.extend(tidy::read(&checkout(), "deploy/clients/rust", &[".rs"]));
     all
 }
 
@@ -433,6 +440,9 @@ fn every_file_is_compiled() {
             ]
             .iter()
             .any(|root| path == format!("cluster-tests/{root}"))
+            || ["src/lib.rs", "examples/driver.rs"]
+                .iter()
+                .any(|root| path == format!("deploy/clients/rust/{root}"))
             || (path.starts_with("cluster-tests/src/bin/") && path.matches('/').count() == 3)
             || ["src/lib.rs", "src/main.rs", "src/bin/instructions.rs", "tests/end.rs"]
                 .iter()

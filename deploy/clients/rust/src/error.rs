@@ -1,6 +1,7 @@
 //! The reasons why a call of the client fails.
 
-use crate::api::{Applied, ErrorCode, ErrorReason};
+use crate::codes::{Applied, ErrorCode};
+use crate::reason::ErrorReason;
 use crate::tls;
 
 /// The reasons why a call fails.
@@ -54,6 +55,17 @@ pub enum ClientError {
 }
 
 impl ClientError {
+    /// An error as a node would have sent it.
+    pub(crate) fn refused(code: ErrorCode, message: &str) -> Self {
+        ClientError::Refused {
+            status: code.status().as_u16(),
+            code: code.as_str().to_owned(),
+            reason: None,
+            message: message.to_owned(),
+            applied: code.applied(),
+        }
+    }
+
     /// The server's error code, if this version knows it.
     #[must_use]
     pub fn code(&self) -> Option<ErrorCode> {
@@ -88,8 +100,9 @@ impl ClientError {
     }
 
     /// For a request that changes nothing: replaces an unknown outcome with an error that invites a retry.
+    #[doc(hidden)]
     #[must_use]
-    pub(super) fn without_effect(self) -> Self {
+    pub fn without_effect(self) -> Self {
         match self {
             ClientError::Broken { url, cause } => {
                 ClientError::Unreachable { url, cause, tls: None, from_proxy: false }
@@ -114,6 +127,7 @@ impl ClientError {
     }
 
     /// Replaces the message of an unknown route with one that says which version has it.
+    #[doc(hidden)]
     #[must_use]
     pub fn if_unknown_route(self, remedy: &str) -> Self {
         match self {
@@ -138,7 +152,6 @@ pub type Result<T> = std::result::Result<T, ClientError>;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error::{Error, Missing};
 
     #[test]
     fn a_request_without_an_effect_has_no_unknown_outcome() {
@@ -154,22 +167,6 @@ mod tests {
             assert!(!error.is_retryable());
             let error = error.without_effect();
             assert!(error.is_retryable() && error.applied() == Some(Applied::No), "{error:?}");
-        }
-    }
-
-    #[test]
-    fn an_unknown_route_is_told_from_a_missing_resource() {
-        let shown = |what| {
-            let (code, message) =
-                ("path_not_found".to_owned(), Error::not_found(what, "x").to_string());
-            let reason = ErrorReason::parse(None, &code, &message);
-            let error =
-                ClientError::Refused { status: 404, code, reason, message, applied: Applied::No };
-            error.if_unknown_route("upgrade").to_string()
-        };
-        assert_eq!(shown(Missing::Path), "upgrade");
-        for what in [Missing::App, Missing::File, Missing::Job, Missing::Secret, Missing::Host] {
-            assert_eq!(shown(what), format!("no such {what}: x"));
         }
     }
 }

@@ -1,7 +1,6 @@
 //! Takes a write to another node when its outcome is unknown. An idempotency key keeps it from being applied twice.
 
-#[cfg(test)]
-mod tests;
+use std::time::Duration;
 
 use http::HeaderValue;
 
@@ -9,26 +8,55 @@ use super::error::{ClientError, Result};
 use super::liveness::Attempts;
 use super::retry::Retry;
 use super::transport::{Request, Response, Transport};
-use crate::api::{Applied, ErrorCode, ErrorReason, paths};
+use crate::codes::{Applied, ErrorCode};
+use crate::paths;
+use crate::reason::ErrorReason;
 
 /// Seconds for which the response to a generated key is kept: well beyond the end of the last retry.
 const RETENTION: &str = "120";
 
 impl Transport {
     /// Like [`Transport::call`], for a write that accepts an idempotency key.
-    pub(super) async fn call_write(&self, request: Request) -> Result<Response> {
+    pub async fn call_write(&self, request: Request) -> Result<Response> {
         let answer = self.send_write(&request).await?;
         self.check(&request, &answer).map(|()| answer)
     }
 
-    /// Like [`Transport::send`], but generates an idempotency key if there is another node to try.
-    pub(super) async fn send_write(&self, request: &Request) -> Result<Response> {
-        if self.urls.len() > 1
+    /// Calls a script. A status that the script chose is a response, and not an error.
+    pub async fn call_script(&self, request: &Request, may_write: bool) -> Result<Response> {
+        let answer = match may_write {
+            true => self.send_write(request).await?,
+            false => self.send(request).await?,
+        };
+        match self.check(request, &answer) {
+            // Without a code, the status is the script's own.
+            Err(ClientError::Refused { code, .. }) if code.is_empty() => Ok(answer),
+            checked => checked.map(|()| answer),
+        }
+    }
+
+    /// Makes one attempt, redirects included, within a time limit. After that, the next request begins with another node.
+    pub(crate) async fn call_within(&self, request: &Request, limit: Duration) -> Result<Response> {
+        let transport = self.with_time(limit);
+        let mut attempts = Attempts::default();
+        let attempt = tokio::time::timeout(limit, transport.attempt(request, &mut attempts)).await;
+        let Ok(result) = attempt else {
+            self.pass_over(&attempts);
+            return Err(ClientError::Broken {
+                url: attempts.node,
+                cause: "it took too long".to_owned(),
+            });
+        };
+        let answer = result?;
+        self.check(request, &answer).map(|()| answer)
+    }
+
+    /// Like [`Transport::send`], but generates an idempotency key if the request may be resent.
+    pub async fn send_write(&self, request: &Request) -> Result<Response> {
+        if self.may_resend()
             && request.idempotency_key.is_none()
-            && let Some(key) = random_key()
+            && let Some(keyed) = with_generated_key(request)
         {
-            let mut keyed = Request { idempotency_key: Some(key), ..request.clone() };
-            keyed.headers.insert(paths::IDEMPOTENCY_TTL, HeaderValue::from_static(RETENTION));
             let mut attempts = Attempts::default();
             let result = self.resend(&keyed, &mut attempts).await;
             if !self.error_of(&keyed, &result).is_some_and(|error| is_due_to_key(&error, &attempts))
@@ -39,7 +67,7 @@ impl Transport {
         self.send(request).await
     }
 
-    /// Sends a request with an idempotency key until its outcome is known, or the deadline has passed.
+    /// Sends a read, or a request with an idempotency key, until its outcome is known, or the deadline has passed.
     pub(super) async fn resend(
         &self,
         request: &Request,
@@ -58,7 +86,8 @@ impl Transport {
                 return result;
             } else {
                 // The target of a redirect may have been replaced since.
-                error.is_retryable() && (unknown.is_some() || (is_first && attempts.redirects > 0))
+                let was_redirected = is_first && attempts.redirects > 0;
+                error.is_retryable() && (self.is_patient || unknown.is_some() || was_redirected)
             };
             if !again || !retry.pause().await {
                 // A rejection does not prove that an earlier attempt failed.
@@ -90,16 +119,23 @@ fn is_due_to_key(error: &ClientError, attempts: &Attempts) -> bool {
     match error {
         // A key sends even a read-only script to the leader, whose URL may be internal.
         ClientError::Unreachable { .. } => attempts.redirects > 0,
-        ClientError::Refused { reason, applied: Applied::No, .. } => {
-            error.code() == Some(ErrorCode::IdempotencyFull)
-                || *reason == Some(ErrorReason::RetentionInvalid)
-        }
+        ClientError::Refused { applied: Applied::No, .. } => rejects_key(error),
         _ => false,
     }
 }
 
-fn random_key() -> Option<String> {
+/// Returns true if the node cannot record a response under a generated key.
+pub(crate) fn rejects_key(error: &ClientError) -> bool {
+    error.code() == Some(ErrorCode::IdempotencyFull)
+        || error.reason() == Some(ErrorReason::RetentionInvalid)
+}
+
+/// Returns the request with a random idempotency key; `None` if the system has no randomness.
+pub(crate) fn with_generated_key(request: &Request) -> Option<Request> {
     let mut bytes = [0_u8; 16];
     getrandom::fill(&mut bytes).ok()?;
-    Some(format!("{:032x}", u128::from_le_bytes(bytes)))
+    let key = format!("{:032x}", u128::from_le_bytes(bytes));
+    let mut keyed = Request { idempotency_key: Some(key), ..request.clone() };
+    keyed.headers.insert(paths::IDEMPOTENCY_TTL, HeaderValue::from_static(RETENTION));
+    Some(keyed)
 }

@@ -87,7 +87,8 @@ fn explain_certificate(why: &CertificateError) -> String {
 }
 
 /// Says why a certificate cannot be used. rustls has only the names of its verifier's errors for these.
-pub(super) fn unusable(error: &rustls::Error) -> String {
+#[must_use]
+pub fn unusable(error: &rustls::Error) -> String {
     let name = format!("{error:?}");
     let causes = [
         (

@@ -6,7 +6,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use tokio::time::sleep;
 
-use crate::api::paths;
+use crate::paths;
 
 /// Pause before each round of probes.
 const PAUSE: Duration = Duration::from_secs(1);

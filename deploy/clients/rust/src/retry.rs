@@ -1,14 +1,15 @@
-//! The retry policy of all commands.
+//! The retry policy of all calls and commands.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::error::{ClientError, Result};
-use crate::api::Applied;
+use crate::clock::now;
+use crate::codes::Applied;
 
 /// Maximum time without progress. An election takes less.
 const RETRY_DEADLINE: Duration = Duration::from_secs(15);
 /// Pause before a retry.
-const PAUSE: Duration = Duration::from_millis(200);
+pub(crate) const PAUSE: Duration = Duration::from_millis(200);
 
 /// Retries a request that is safe to apply twice. See [`Retry::run`].
 pub async fn retry<T>(request: impl AsyncFnMut() -> Result<T>) -> Result<T> {
@@ -17,14 +18,15 @@ pub async fn retry<T>(request: impl AsyncFnMut() -> Result<T>) -> Result<T> {
 
 /// The attempts of one request.
 pub struct Retry {
-    deadline: Instant,
+    /// It counts suspension: after a long one, a node has forgotten the idempotency key.
+    deadline: Duration,
     /// The error of an earlier attempt that may have been applied.
     unknown: Option<ClientError>,
 }
 
 impl Default for Retry {
     fn default() -> Self {
-        Retry { deadline: Instant::now() + RETRY_DEADLINE, unknown: None }
+        Retry { deadline: now() + RETRY_DEADLINE, unknown: None }
     }
 }
 
@@ -48,7 +50,7 @@ impl Retry {
 
     /// Waits before the next attempt. Returns false, at once, if the deadline has passed.
     pub async fn pause(&self) -> bool {
-        let is_in_time = Instant::now() < self.deadline;
+        let is_in_time = now() < self.deadline;
         if is_in_time {
             tokio::time::sleep(PAUSE).await;
         }
@@ -68,7 +70,7 @@ mod tests {
 
     /// Returns the code of the final error, the number of attempts, and `was_unknown`. The last response repeats.
     async fn attempts(codes: &[&str], time: Duration) -> (Option<String>, usize, bool) {
-        let (mut retry, mut count) = (Retry { deadline: Instant::now() + time, unknown: None }, 0);
+        let (mut retry, mut count) = (Retry { deadline: now() + time, unknown: None }, 0);
         let result = retry.run(async || {
             count += 1;
             match codes[count.min(codes.len()) - 1].to_owned() {

@@ -24,14 +24,16 @@ pub struct Event {
     pub data: String,
 }
 
-/// An open watch.
+/// One connection of a watch.
 pub struct Watch {
     response: reqwest::Response,
     text: Vec<u8>,
 }
 
 impl Watch {
-    pub(super) fn new(response: reqwest::Response) -> Self {
+    /// Reads the body of a response as events.
+    #[must_use]
+    pub fn new(response: reqwest::Response) -> Self {
         Watch { response, text: Vec::new() }
     }
 

@@ -20,20 +20,22 @@ use serde::de::DeserializeOwned;
 
 use super::error::{ClientError, Result};
 use super::liveness::{Attempts, silence};
-use crate::api::{Applied, ErrorBody, ErrorReason, paths};
-use crate::tls::{self, ClientTls};
+use crate::codes::Applied;
+use crate::reason::ErrorReason;
+use crate::wire::ErrorBody;
+use crate::{paths, tls};
 
 /// Maximum number of redirects in a call.
-pub(super) const REDIRECTS_MAX: usize = 5;
+pub const REDIRECTS_MAX: usize = 5;
 /// Maximum time to connect.
 const CONNECT_TIME: Duration = Duration::from_secs(3);
 /// Maximum time for a call: longer than any script and any election.
 const CALL_TIME: Duration = Duration::from_secs(30);
 /// Maximum time for an answer that has no end by itself.
-pub(super) const STREAM_TIME: Duration = Duration::from_secs(10 * 365 * 86_400);
+pub const STREAM_TIME: Duration = Duration::from_secs(10 * 365 * 86_400);
 
 /// The code of an error that no node has made.
-pub(super) const FOREIGN: &str = "foreign";
+pub const FOREIGN: &str = "foreign";
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
@@ -50,13 +52,13 @@ pub struct Response {
 
 /// A request before it is sent.
 #[derive(Clone)]
-pub(super) struct Request {
-    pub(super) method: Method,
-    pub(super) path_and_query: String,
-    pub(super) key: Option<String>,
-    pub(super) idempotency_key: Option<String>,
-    pub(super) headers: HeaderMap,
-    pub(super) body: Bytes,
+pub struct Request {
+    pub method: Method,
+    pub path_and_query: String,
+    pub key: Option<String>,
+    pub idempotency_key: Option<String>,
+    pub headers: HeaderMap,
+    pub body: Bytes,
 }
 
 impl Request {
@@ -66,14 +68,14 @@ impl Request {
     }
 
     /// Sets a header.
-    pub(super) fn header(mut self, name: HeaderName, value: &str) -> Result<Self> {
+    pub fn header(mut self, name: HeaderName, value: &str) -> Result<Self> {
         let text = header_value(name.as_str(), value)?;
         self.headers.insert(name, text);
         Ok(self)
     }
 
     /// Sets the body to a value in JSON.
-    pub(super) fn json(mut self, body: &impl Serialize) -> Result<Self> {
+    pub fn json(mut self, body: &impl Serialize) -> Result<Self> {
         let bytes =
             serde_json::to_vec(body).map_err(|error| ClientError::Invalid(error.to_string()))?;
         self.body = bytes.into();
@@ -111,19 +113,22 @@ fn parse_url(text: &str) -> Result<String> {
 
 /// Sends requests to the nodes of one cluster; cheap to clone.
 #[derive(Clone)]
-pub(super) struct Transport {
+pub struct Transport {
     http: reqwest::Client,
     /// Each node is asked if those before it cannot be reached, or have nothing to answer with.
-    pub(super) urls: Vec<String>,
+    pub urls: Vec<String>,
     /// The index of the node to begin with. It moves on when a node is silent or leaves an outcome unknown.
     start: Arc<AtomicUsize>,
+    /// Maximum time for one attempt.
+    pub(crate) time: Duration,
+    /// If true, calls outlast an election or a restart. Otherwise they fail once no node serves, as a command should.
+    pub(crate) is_patient: bool,
 }
 
 impl Transport {
     /// Creates the transport for the nodes at these base URLs, separated by commas.
-    pub(super) fn new(urls: &str, tls: &ClientTls) -> Result<Self> {
-        let config = tls.config(&[b"http/1.1"]);
-        let config = config.map_err(|error| ClientError::Invalid(error.to_string()))?;
+    pub fn new(urls: &str, mut config: rustls::ClientConfig) -> Result<Self> {
+        config.alpn_protocols = vec![b"http/1.1".to_vec()];
         let http = reqwest::Client::builder()
             .tls_backend_preconfigured(config)
             .redirect(redirect::Policy::none())
@@ -132,61 +137,82 @@ impl Transport {
             .timeout(CALL_TIME)
             .build()
             .map_err(|error| ClientError::Invalid(describe(&error)))?;
-        Ok(Transport { http, urls: parse_urls(urls)?, start: Arc::default() })
+        let urls = parse_urls(urls)?;
+        Ok(Transport { http, urls, start: Arc::default(), time: CALL_TIME, is_patient: false })
     }
 
     /// Returns the transport to another node.
-    pub(super) fn at(&self, url: &str) -> Self {
+    pub fn at(&self, url: &str) -> Self {
         self.at_any(vec![url.trim_end_matches('/').to_owned()])
     }
 
     /// Returns the transport to other nodes, which are tried in this order.
-    pub(super) fn at_any(&self, urls: Vec<String>) -> Self {
-        Transport { urls, http: self.http.clone(), start: Arc::default() }
+    pub fn at_any(&self, urls: Vec<String>) -> Self {
+        Transport { urls, start: Arc::default(), ..self.clone() }
+    }
+
+    /// Returns the transport with another time limit for each attempt.
+    pub(crate) fn with_time(&self, time: Duration) -> Self {
+        Transport { time, ..self.clone() }
+    }
+
+    /// The time for which one request may wait at a node. It leaves room for a retry.
+    pub(crate) fn longest_wait(&self) -> Duration {
+        self.time.min(CALL_TIME) / 3
+    }
+
+    pub(crate) fn may_resend(&self) -> bool {
+        self.is_patient || self.urls.len() > 1
+    }
+
+    /// Begins the next request with another node.
+    pub(crate) fn rotate(&self) {
+        let next = self.start.load(Ordering::Relaxed) + 1;
+        self.start.store(next % self.urls.len().max(1), Ordering::Relaxed);
     }
 
     /// Sends a request and parses the JSON in the answer.
-    pub(super) async fn read_json<T: DeserializeOwned>(&self, request: Request) -> Result<T> {
+    pub async fn read_json<T: DeserializeOwned>(&self, request: Request) -> Result<T> {
         let answer = self.call(request).await?;
         serde_json::from_slice(&answer.body).map_err(|error| self.malformed(error))
     }
 
     /// Sends a request. Anything but a success of a node is an error.
-    pub(super) async fn call(&self, request: Request) -> Result<Response> {
+    pub async fn call(&self, request: Request) -> Result<Response> {
         let answer = self.send(&request).await?;
         self.check(&request, &answer).map(|()| answer)
     }
 
     /// Sends a request to the leader if a node redirects it, and reads the response.
-    pub(super) async fn send(&self, request: &Request) -> Result<Response> {
+    pub async fn send(&self, request: &Request) -> Result<Response> {
         let mut attempts = Attempts::default();
-        if self.urls.len() > 1 && request.idempotency_key.is_some() {
+        let is_patient_read = self.is_patient && request.method == Method::GET;
+        if is_patient_read || (self.may_resend() && request.idempotency_key.is_some()) {
             return self.resend(request, &mut attempts).await;
         }
         self.attempt(request, &mut attempts).await
     }
 
     /// The same without retries. After an unknown outcome, the next request begins with another node.
-    pub(super) async fn attempt(
+    pub(crate) async fn attempt(
         &self,
         request: &Request,
         attempts: &mut Attempts,
     ) -> Result<Response> {
-        let result = match Box::pin(self.reach_leader(request, CALL_TIME, attempts)).await {
+        let result = match Box::pin(self.reach_leader(request, self.time, attempts)).await {
             Ok(response) => read(&request.method, response).await,
             Err(error) => Err(error),
         };
-        if self
-            .error_of(request, &result)
-            .is_some_and(|error| error.applied() == Some(Applied::Unknown))
-        {
+        if self.error_of(request, &result).is_some_and(|error| {
+            error.applied() == Some(Applied::Unknown) || (self.is_patient && error.is_retryable())
+        }) {
             self.pass_over(attempts);
         }
         result
     }
 
     /// Prefers a node that responded to a probe: after a follower, the next in the list may be its silent leader.
-    fn pass_over(&self, attempts: &Attempts) {
+    pub(crate) fn pass_over(&self, attempts: &Attempts) {
         let index = |node: &str| self.urls.iter().position(|url| url == node);
         let next = index(&attempts.node).map(|at| (at + 1) % self.urls.len());
         if let Some(start) = attempts.alternative.as_deref().and_then(index).or(next) {
@@ -195,11 +221,7 @@ impl Transport {
     }
 
     /// Sends a request, and sends it again to the node that a redirect names as the leader.
-    pub(super) async fn follow(
-        &self,
-        request: &Request,
-        time: Duration,
-    ) -> Result<reqwest::Response> {
+    pub async fn follow(&self, request: &Request, time: Duration) -> Result<reqwest::Response> {
         self.reach_leader(request, time, &mut Attempts::default()).await
     }
 
@@ -237,7 +259,7 @@ impl Transport {
     }
 
     /// The same for a response that is read as a stream.
-    pub(super) async fn open(&self, request: Request) -> Result<reqwest::Response> {
+    pub async fn open(&self, request: Request) -> Result<reqwest::Response> {
         let response = self.send_to_any(&request, STREAM_TIME, &mut Attempts::default()).await?;
         if response.status().is_success() && is_own_success(&request, response.headers()) {
             return Ok(response);
@@ -250,7 +272,7 @@ impl Transport {
     }
 
     /// Sends a request to the first node, and follows no redirect. A stream of events ends at its first `commit` or `at`.
-    pub(super) async fn send_raw(&self, request: &Request) -> Result<Response> {
+    pub async fn send_raw(&self, request: &Request) -> Result<Response> {
         let url = Url::parse(&format!("{}{}", self.first_url(), request.path_and_query));
         let url = url.map_err(|error| ClientError::Invalid(error.to_string()))?;
         let mut response = self.send_once(request, url, request.key.as_deref(), CALL_TIME).await?;
@@ -381,20 +403,20 @@ impl Transport {
         builder.send().await.map_err(|error| failed(&request.method, &node, &error))
     }
 
-    pub(super) fn first_url(&self) -> &str {
+    pub fn first_url(&self) -> &str {
         self.urls.first().map_or("", String::as_str)
     }
 
-    pub(super) fn url(&self) -> String {
+    pub fn url(&self) -> String {
         self.urls.join(", ")
     }
 
-    pub(super) fn malformed(&self, cause: impl ToString) -> ClientError {
+    pub fn malformed(&self, cause: impl ToString) -> ClientError {
         ClientError::Malformed { url: self.url(), cause: cause.to_string() }
     }
 
     /// Fails unless a response is the success of a node. A proxy or another server may have made it instead.
-    pub(super) fn check(&self, request: &Request, answer: &Response) -> Result<()> {
+    pub fn check(&self, request: &Request, answer: &Response) -> Result<()> {
         let (status, url) = (answer.status, self.url());
         if status.is_success() {
             return match is_own_success(request, &answer.headers) {
@@ -505,7 +527,7 @@ fn header_value(name: &str, value: &str) -> Result<HeaderValue> {
 }
 
 /// Returns a header of an answer as text.
-pub(super) fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+pub fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers.get(name)?.to_str().ok()
 }
 
@@ -533,7 +555,7 @@ fn leader_redirect(response: &reqwest::Response) -> Option<&str> {
 }
 
 /// Returns the innermost cause. reqwest's own text adds nothing but the URL, which may contain a ticket.
-pub(super) fn describe(error: &reqwest::Error) -> String {
+pub fn describe(error: &reqwest::Error) -> String {
     if error.is_timeout() {
         return "it took too long".to_owned();
     }

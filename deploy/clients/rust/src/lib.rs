@@ -1,0 +1,60 @@
+#![doc = include_str!("../README.md")]
+
+mod client;
+mod clock;
+mod codes;
+mod error;
+mod events;
+mod failover;
+mod keys;
+mod lease;
+mod limit;
+mod list;
+mod liveness;
+mod lock;
+mod queue;
+mod reason;
+mod retry;
+mod script;
+#[cfg(test)]
+mod tests;
+mod txn;
+mod watch;
+mod wire;
+
+#[doc(hidden)]
+pub mod paths;
+#[doc(hidden)]
+pub mod tls;
+#[doc(hidden)]
+pub mod transport;
+
+pub use bytes::Bytes;
+pub use rustls;
+
+pub use self::client::{Bucket, Client};
+pub use self::codes::{Applied, ErrorCode};
+pub use self::error::{ClientError, Result};
+pub use self::keys::{Condition, ReadOptions, Value, WriteOptions};
+pub use self::lease::{Lease, Lost, RegisterOptions};
+pub use self::limit::Allowance;
+pub use self::list::{Entry, List, ListOptions};
+pub use self::lock::{Holder, LockOptions};
+pub use self::queue::{Job, PushOptions, Queue};
+pub use self::reason::ErrorReason;
+#[doc(inline)]
+pub use self::tls::Fault;
+#[doc(inline)]
+pub use self::transport::Response;
+pub use self::txn::{Committed, Outcome, Txn};
+pub use self::watch::{Change, EventKind, Start, Watch, WatchEvent};
+
+/// The parts that the server and its command line share with this crate. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::codes::Classify;
+    pub use crate::events::{Event, Watch};
+    pub use crate::retry::{Retry, retry};
+    pub use crate::wire::{decode, item_bytes};
+    pub use crate::{paths, tls, transport};
+}

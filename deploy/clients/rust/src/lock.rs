@@ -1,0 +1,222 @@
+//! Locks: taking a place in the line, and waiting for its turn.
+
+use std::future::pending;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::Method;
+use serde::Deserialize;
+use tokio::time::sleep;
+
+use crate::client::Bucket;
+use crate::clock::now;
+use crate::codes::ErrorCode;
+use crate::error::{ClientError, Result};
+use crate::failover::{rejects_key, with_generated_key};
+use crate::lease::{Claim, Lease, Renewal, TTL_DEFAULT, Terms};
+use crate::retry::PAUSE;
+use crate::transport::{Request, Response};
+
+/// Proxies end longer requests.
+const WAIT_MAX: Duration = Duration::from_secs(20);
+
+/// Options of [`Bucket::lock`].
+#[derive(Clone, Debug)]
+pub struct LockOptions {
+    /// Seconds after which the lock of a dead holder is free; by default 15, which outlasts a failover.
+    pub ttl: u64,
+    /// Maximum time to wait for another holder; by default unlimited.
+    pub wait: Option<Duration>,
+    /// Text that [`Bucket::holder`] returns to others, such as the address of an elected leader.
+    pub value: String,
+}
+
+impl Default for LockOptions {
+    fn default() -> Self {
+        LockOptions { ttl: TTL_DEFAULT, wait: None, value: String::new() }
+    }
+}
+
+/// The holder of a lock.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Holder {
+    /// Its fencing token.
+    pub token: u64,
+    /// Its [`LockOptions::value`].
+    pub value: String,
+}
+
+#[derive(Deserialize)]
+struct MaybeHolder {
+    token: Option<u64>,
+    value: Option<String>,
+}
+
+#[derive(Clone, Copy, Deserialize)]
+struct Place {
+    token: u64,
+    held: bool,
+}
+
+impl Bucket {
+    /// Waits for a lock, in the order of arrival. After [`LockOptions::wait`], it fails with [`ErrorCode::Conflict`].
+    /// If you cancel this call, its place in the line is released in the background.
+    pub async fn lock(&self, name: &str, options: &LockOptions) -> Result<Lease> {
+        self.lock_until(name, options, pending()).await
+    }
+
+    /// Like [`Bucket::lock`], but also stops waiting once `stop` resolves, and leaves the line before it returns.
+    pub async fn lock_until(
+        &self,
+        name: &str,
+        options: &LockOptions,
+        stop: impl Future<Output = ()>,
+    ) -> Result<Lease> {
+        let terms = Terms::new(Arc::new(self.transport.clone()), options.ttl)?;
+        Line { terms, base: self.coordination("locks", name, "")? }.acquire(options, stop).await
+    }
+
+    /// Returns the holder of a lock; `None` if it is free.
+    pub async fn holder(&self, name: &str) -> Result<Option<Holder>> {
+        self.read_holder(name, "").await
+    }
+
+    /// Waits until the holder is no longer the one with this token, where `None` stands for a free lock.
+    pub async fn next_holder(&self, name: &str, token: Option<u64>) -> Result<Option<Holder>> {
+        let wait = self.transport.longest_wait().as_secs_f64();
+        let query = format!("?after={}&wait={wait}", token.unwrap_or(0));
+        loop {
+            let holder = self.read_holder(name, &query).await?;
+            if holder.as_ref().map(|holder| holder.token) != token {
+                return Ok(holder);
+            }
+        }
+    }
+
+    async fn read_holder(&self, name: &str, query: &str) -> Result<Option<Holder>> {
+        let request = Request { method: Method::GET, ..self.coordination("locks", name, query)? };
+        let MaybeHolder { token, value } = self.parse(&self.transport.call(request).await?)?;
+        Ok(token.map(|token| Holder { token, value: value.unwrap_or_default() }))
+    }
+}
+
+/// The line of one lock.
+#[derive(Clone)]
+pub(crate) struct Line {
+    pub(crate) terms: Terms,
+    /// A request for the lock's path, without an action.
+    pub(crate) base: Request,
+}
+
+impl Line {
+    pub(crate) async fn acquire(
+        &self,
+        options: &LockOptions,
+        stop: impl Future<Output = ()>,
+    ) -> Result<Lease> {
+        let action = if options.wait == Some(Duration::ZERO) { "acquire" } else { "join" };
+        let body = Bytes::from(options.value.clone());
+        let join = Request { body, ..self.request(&format!("{action}?ttl={}", options.ttl)) };
+        let mut timer = pin!(sleep(options.wait.unwrap_or(Duration::MAX)));
+        let mut stop = pin!(stop);
+        loop {
+            // In a task, so that a place which arrives after a cancellation is still released.
+            let joined = tokio::spawn(self.clone().join(join.clone())).await;
+            let (place, mut claim, since) =
+                joined.map_err(|error| ClientError::Invalid(error.to_string()))??;
+            let turn = tokio::select! {
+                biased;
+                turn = self.await_turn(place, since) => Some(turn),
+                () = &mut timer, if !place.held => None,
+                () = &mut stop => None,
+            };
+            match turn {
+                Some(Ok(since)) => {
+                    let request = self.renewal(place.token, Duration::ZERO);
+                    let renewal = Renewal { request, confirm, is_exclusive: true };
+                    return Ok(Lease::start(place.token, claim, renewal, since));
+                }
+                // The place has expired, as in an outage. Nothing has relied on it, so take another.
+                Some(Err(error)) if error.code() == Some(ErrorCode::Conflict) => {}
+                Some(Err(error)) => return Err(error),
+                None => {
+                    // If this fails, the place expires.
+                    let _ = claim.release().await;
+                    return Err(ClientError::refused(
+                        ErrorCode::Conflict,
+                        "the lock is still held",
+                    ));
+                }
+            }
+        }
+    }
+
+    /// Takes a place. Its TTL counts from the first attempt, because the response may be a replay.
+    async fn join(self, request: Request) -> Result<(Place, Claim, Duration)> {
+        let since = now();
+        let keyed = with_generated_key(&request).unwrap_or_else(|| request.clone());
+        let mut result = self.terms.persist(&keyed).await;
+        // Without a key, a retry may leave a second place behind, which only delays the line.
+        if result.as_ref().is_err_and(rejects_key) {
+            result = self.terms.persist(&request).await;
+        }
+        let place = place_in(&result?.0)?;
+        let release = self.request(&format!("release?token={}", place.token));
+        Ok((place, Claim::new(&self.terms, release), since))
+    }
+
+    /// Renews a place until it holds the lock with half of its TTL left. Returns the start of the last renewal.
+    async fn await_turn(&self, mut place: Place, mut since: Duration) -> Result<Duration> {
+        let mut age_max = self.terms.validity() - self.terms.ttl / 2;
+        while !place.held || now() >= since + age_max {
+            if place.held {
+                // On a slow link, no further renewal would be any fresher.
+                age_max = self.terms.validity();
+            }
+            let (response, start) = self.renew(place).await?;
+            (place, since) = (place_in(&response)?, start);
+        }
+        Ok(since)
+    }
+
+    async fn renew(&self, place: Place) -> Result<(Response, Duration)> {
+        if !place.held {
+            let (start, wait) = (now(), WAIT_MAX.min(self.terms.ttl / 3));
+            let (request, limit) =
+                (self.renewal(place.token, wait), wait + self.terms.attempt_time());
+            let result = self.terms.link.once(&request, limit).await;
+            if let Ok(response) = result {
+                return Ok((response, start));
+            }
+            sleep(PAUSE).await;
+        }
+        // Without a wait, a silent node is noticed sooner.
+        self.terms.persist(&self.renewal(place.token, Duration::ZERO)).await
+    }
+
+    fn renewal(&self, token: u64, wait: Duration) -> Request {
+        self.request(&format!("renew?token={token}&wait={}", wait.as_secs_f64()))
+    }
+
+    fn request(&self, action: &str) -> Request {
+        let path_and_query = format!("{}/{action}", self.base.path_and_query);
+        Request { path_and_query, ..self.base.clone() }
+    }
+}
+
+fn place_in(response: &Response) -> Result<Place> {
+    serde_json::from_slice(&response.body).map_err(|error| ClientError::Malformed {
+        url: "the lock".to_owned(),
+        cause: error.to_string(),
+    })
+}
+
+/// A restore can put an earlier holder back in front.
+fn confirm(response: &Response) -> Result<()> {
+    match place_in(response)?.held {
+        true => Ok(()),
+        false => Err(ClientError::refused(ErrorCode::Conflict, "another token holds the lock")),
+    }
+}

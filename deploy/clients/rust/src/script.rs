@@ -1,0 +1,53 @@
+//! Calls of scripts.
+
+use bytes::Bytes;
+use http::Method;
+use http::header::CONTENT_TYPE;
+
+use crate::client::Bucket;
+use crate::error::{ClientError, Result};
+use crate::paths;
+use crate::transport::{Request, Response};
+
+/// The node would act on these parameters of a query itself.
+const RESERVED: [&str; 4] = ["key", "access_token", "rollback", "format"];
+
+impl Bucket {
+    /// Runs a script with arguments. Any status that the script chooses is a response, and not an error.
+    pub async fn run(&self, script: &str, args: &[(&str, &str)]) -> Result<Response> {
+        let request = Request { body: pairs(args).into(), ..self.script_request(script, "")? };
+        let request = request.header(CONTENT_TYPE, "application/x-www-form-urlencoded")?;
+        self.transport.call_script(&request, true).await
+    }
+
+    /// Like [`Bucket::run`], with a body of a media type. The script finds it in `kvdb.req.body`.
+    pub async fn run_with_body(
+        &self,
+        script: &str,
+        args: &[(&str, &str)],
+        content_type: &str,
+        body: impl Into<Bytes>,
+    ) -> Result<Response> {
+        if let Some((name, _)) = args.iter().find(|(name, _)| RESERVED.contains(name)) {
+            let rule = format!("with a body, the parameter `{name}` is reserved: rename it");
+            return Err(ClientError::Invalid(rule));
+        }
+        let query = format!("?{}", pairs(args));
+        let request = Request { body: body.into(), ..self.script_request(script, &query)? };
+        self.transport.call_script(&request.header(CONTENT_TYPE, content_type)?, true).await
+    }
+
+    fn script_request(&self, script: &str, query: &str) -> Result<Request> {
+        // That path is the one of batches.
+        if script.is_empty() {
+            return Err(ClientError::Invalid("the name of a script cannot be empty".to_owned()));
+        }
+        let parts: Vec<_> = script.split('/').map(|part| paths::segment(part.as_bytes())).collect();
+        self.request(Method::POST, &format!("/scripts/{}{query}", parts.join("/")))
+    }
+}
+
+fn pairs(args: &[(&str, &str)]) -> String {
+    let pairs: Vec<_> = args.iter().map(|(name, value)| paths::pair(name, value)).collect();
+    pairs.join("&")
+}
