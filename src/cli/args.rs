@@ -17,6 +17,7 @@ use super::data::list::List;
 use super::data::watch::Watch;
 use super::index::Index;
 use super::load::{self, Load};
+use super::lock::{self, Lock};
 use super::manual::Manual;
 use super::migrate::{self, Migrate};
 use super::script::Script;
@@ -35,6 +36,7 @@ Examples:
   kvdb script put shop hello hello.lua        upload a script
   kvdb script run shop hello name=world       run it
   kvdb watch shop                             print changes as they happen
+  kvdb lock shop lock:deploy -- ./deploy.sh   run a command on one machine at a time
   kvdb push shop ./shop --key S               deploy a folder as the bucket's app
   kvdb console                                browse data, scripts and the cluster
   kvdb status                                 show the leader and the other nodes
@@ -73,6 +75,9 @@ pub(super) enum Command {
     Author(AuthorCommand),
     #[command(flatten)]
     Client(ClientCommand),
+    /// Run a command while holding a lock.
+    #[command(after_help = lock::EXAMPLES)]
+    Lock(Lock),
     /// Measure throughput and latency of a cluster.
     #[command(after_help = bench::EXAMPLES)]
     Bench(Box<bench::Bench>),
@@ -214,7 +219,7 @@ Examples:
   kvdb set shop apples 3
   kvdb set shop logo - --content-type image/png <logo.png
   kvdb set shop session:1 kim --ttl 30m
-  kvdb set shop lock me --if-absent --ttl 10s && echo 'the lock is mine'";
+  kvdb set shop user:kim 1 --if-absent && echo 'the name was free'";
 
 const DELETE_USAGE: &str = "\
 kvdb delete [OPTIONS] <BUCKET> <KEY>...

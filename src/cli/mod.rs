@@ -21,6 +21,7 @@ mod crash;
 mod data;
 mod index;
 mod load;
+mod lock;
 mod manual;
 mod migrate;
 mod script;
@@ -65,6 +66,7 @@ fn run(cli: Cli) -> Result<ExitCode, CliError> {
     match cli.command {
         Command::Start(start) => start::run(*start),
         Command::Bench(bench) => bench::run(&cli.connection, &bench),
+        Command::Lock(lock) => lock.run(&cli.connection),
         Command::Author(command) => command.run(),
         Command::Cert(cert) => cert.run().map(|()| ExitCode::SUCCESS),
         Command::Manual(manual) => manual.print(Cli::command()).map(|()| ExitCode::SUCCESS),

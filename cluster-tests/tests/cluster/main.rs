@@ -30,6 +30,7 @@ mod health;
 mod history;
 mod integrity;
 mod limits;
+mod lock_command;
 mod many_calls;
 mod membership;
 mod operator;

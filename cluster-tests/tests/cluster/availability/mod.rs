@@ -4,5 +4,6 @@ mod disks;
 mod distance;
 mod fixture;
 mod leadership;
+mod locks;
 mod partitions;
 mod writers;
