@@ -19,6 +19,7 @@ mod bucket;
 mod cluster;
 mod crash;
 mod data;
+mod help;
 mod index;
 mod load;
 mod lock;
@@ -31,6 +32,7 @@ mod web;
 
 use std::process::ExitCode;
 
+use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
 
 use self::args::{Cli, ClientCommand, Command};
@@ -42,7 +44,7 @@ use crate::tls::has_private_key;
 /// Runs the command line of this process.
 #[must_use]
 pub fn main() -> ExitCode {
-    let cli = match Cli::try_parse() {
+    let cli = match Cli::try_parse().map_err(with_grouped_help) {
         Err(error) if !has_private_key(&error.to_string()) => error.exit(),
         parsed => parsed.map_err(|error| CliError::Usage(error.to_string())),
     };
@@ -59,6 +61,16 @@ pub fn main() -> ExitCode {
             );
             ExitCode::from(failure.code())
         }
+    }
+}
+
+/// Parses again if the result is a help text, so that no other command pays for rendering it.
+fn with_grouped_help(error: clap::Error) -> clap::Error {
+    match error.kind() {
+        ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+            help::grouped(Cli::command()).try_get_matches().err().unwrap_or(error)
+        }
+        _ => error,
     }
 }
 

@@ -44,7 +44,7 @@ impl Help {
                 help.arguments = arguments(usage);
             } else if indent == 0 && !line.is_empty() {
                 section = line;
-            } else if section == "Commands:" && indent == 2 {
+            } else if section.to_lowercase().ends_with("commands:") && indent == 2 {
                 help.subcommands.extend(line.split_whitespace().next().map(str::to_owned));
             } else if OPTIONS.contains(&section) {
                 if indent <= OPTION_INDENT_MAX && line.trim_start().starts_with('-') {
