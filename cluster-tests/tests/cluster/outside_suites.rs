@@ -197,6 +197,54 @@ fn the_installed_client_libraries_pass_their_cases_and_survive_leader_kills() {
     pytest("clients");
 }
 
+/// The program is the example in the crate's README.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_installed_client_crate_works_in_a_new_cargo_project() {
+    let scenario = Scenario::begin_on_disk("rust-crate");
+    let (checkout, dir) = (Scenario::checkout(), scenario.dir());
+    scenario.phase("publish the working tree in a git repository");
+    let repository = dir.join("kvdb.git");
+    run(Command::new("git").args(["init", "--quiet", "--bare"]).arg(&repository));
+    for action in [
+        &["add", "--all"][..],
+        &["commit", "--quiet", "--no-verify", "--no-gpg-sign", "-m", "test"][..],
+    ] {
+        run(Command::new("git")
+            .args(["-c", "user.name=test", "-c", "user.email=test@example.com", "--work-tree=."])
+            .args(action)
+            .env("GIT_DIR", &repository)
+            .current_dir(&checkout));
+    }
+
+    scenario.phase("build a project that depends on it");
+    let readme = fs::read_to_string(checkout.join("deploy/clients/rust/README.md")).unwrap();
+    let block = |opening: &str| {
+        readme.split_once(opening).unwrap().1.split_once("```").unwrap().0.to_owned()
+    };
+    let url = format!("\"file://{}\"", repository.display());
+    let dependencies = block("```toml\n").replace("\"URL\"", &url);
+    let package = "[package]\nname = \"shop\"\nedition = \"2024\"\n[workspace]\n";
+    let project = dir.join("shop");
+    fs::create_dir_all(project.join("src")).unwrap();
+    fs::write(project.join("Cargo.toml"), format!("{package}{dependencies}")).unwrap();
+    fs::write(project.join("src/main.rs"), block("```rust,no_run\n")).unwrap();
+    // With the same versions, no new release of a dependency can fail the test.
+    fs::copy(checkout.join("Cargo.lock"), project.join("Cargo.lock")).unwrap();
+    run(limited(env!("CARGO"))
+        .args(["build", "--target-dir", "target", "--config", "profile.dev.debug=false"])
+        .current_dir(&project));
+    let locked = fs::read_to_string(project.join("Cargo.lock")).unwrap();
+    for server_only in ["rocksdb", "mlua", "openraft", "axum"] {
+        assert!(!locked.contains(&format!("name = \"{server_only}\"")), "{server_only}");
+    }
+
+    scenario.phase("run it");
+    let cluster = Launch::of(1).start(&scenario).await;
+    cluster.create_bucket(1, "shop", "").await;
+    let output = run(limited(project.join("target/debug/shop")).env("KVDB_URL", cluster.url(1)));
+    assert_eq!(output, "sold: Some(b\"1\")\nmail to b\"kim@example.com\"\n");
+}
+
 #[test]
 fn the_console_is_accessible_in_chromium() {
     pytest_part("console", CONSOLE_SCREENS);
@@ -231,7 +279,7 @@ fn proxies_sample() {
 
 #[test]
 fn clients_sample() {
-    pytest_part("clients", "test_cases.py and conditional and writes");
+    pytest_part("clients", "(test_cases.py or test_rust.py) and conditional and writes");
 }
 
 #[test]

@@ -43,7 +43,8 @@ def error_response(code, message, reason=None):
     error = {"code": code, "message": message, "retryable": retryable, "applied": applied}
     if reason is not None:
         error["reason"] = reason
-    return {"status": status, "headers": {"x-kvdb-applied": applied}, "body": json.dumps({"error": error})}
+    headers = {"x-kvdb-applied": applied, "content-type": "application/json"}
+    return {"status": status, "headers": headers, "body": json.dumps({"error": error})}
 
 
 class Handler(BaseHTTPRequestHandler):
