@@ -275,12 +275,14 @@ async fn mutants(
 }
 
 /// Workloads, each with the releases that lack its feature.
-const UNSUPPORTED: [(&str, &[&str]); 5] = [
+const UNSUPPORTED: [(&str, &[&str]); 7] = [
     ("app", &["0.1", "0.2"]),
     (campaign::JOBS, &["0.1", "0.2"]),
     (campaign::INDEXES, &["0.1", "0.2", "0.3"]),
     (campaign::LIVE, &["0.1", "0.2", "0.3"]),
     (campaign::CACHE, &["0.1", "0.2", "0.3", "0.4"]),
+    (campaign::FENCING, &["0.1", "0.2", "0.3", "0.4"]),
+    (campaign::QUEUE, &["0.1", "0.2", "0.3", "0.4"]),
 ];
 
 impl RunArgs {

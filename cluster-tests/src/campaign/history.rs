@@ -5,6 +5,7 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use super::cache::{CACHE, CachedReads};
+use super::coordination::Coordination;
 use super::indexes::{INDEXES, Indexes};
 use super::jobs::{self, JOBS, Jobs};
 use super::live::{LIVE, LiveQueries};
@@ -53,6 +54,7 @@ struct LiveHistory {
     testbed: Testbed,
     clients: Clients,
     cache: Option<CachedReads>,
+    coordination: Coordination,
     indexes: Option<Indexes>,
     queries: Option<LiveQueries>,
     jobs: Option<Jobs>,
@@ -203,6 +205,17 @@ fn places(plan: &Plan, lab: &mut Lab) -> Result<Vec<Place>, String> {
         .collect()
 }
 
+fn client_plan(plan: &Plan, workloads: Vec<String>) -> workload::Plan {
+    workload::Plan {
+        workloads,
+        clients: plan.clients,
+        rate: plan.rate,
+        seed: plan.seed,
+        ops_max: OPERATIONS_MAX,
+        timeout: REQUEST,
+    }
+}
+
 impl LiveHistory {
     async fn set_up(plan: &Plan, isolation: &Isolation, dir: &Path) -> Result<Self, String> {
         let mut lab = Lab::new(isolation.clone(), dir)?;
@@ -249,22 +262,16 @@ impl LiveHistory {
         };
         let queries =
             if has(LIVE) { Some(LiveQueries::start(&cluster, first, plan).await?) } else { None };
+        let coordination = Coordination::start(&cluster, first, plan).await;
         let began = Instant::now();
-        let clients = workload::Plan {
-            workloads,
-            clients: plan.clients,
-            rate: plan.rate,
-            seed: plan.seed,
-            ops_max: OPERATIONS_MAX,
-            timeout: REQUEST,
-        };
-        let clients = Clients::start(&clients, nodes(&cluster), began);
+        let clients = Clients::start(&client_plan(plan, workloads), nodes(&cluster), began);
         let rng = fastrand::Rng::with_seed(plan.seed ^ 0xfa17);
         let testbed = Testbed { cluster, lab, rng, last_id: plan.nodes, troubles: Vec::new() };
         Ok(LiveHistory {
             testbed,
             clients,
             cache,
+            coordination,
             indexes,
             queries,
             jobs,
@@ -400,6 +407,7 @@ impl LiveHistory {
     fn set_nodes(&self) {
         self.clients.set_nodes(nodes(&self.testbed.cluster));
         self.cache.iter().for_each(|cache| cache.set_nodes(&self.testbed.cluster));
+        self.coordination.set_nodes(&self.testbed.cluster);
         self.indexes.iter().for_each(|indexes| indexes.set_nodes(&self.testbed.cluster));
         self.queries.iter().for_each(|queries| queries.set_nodes(&self.testbed.cluster));
         self.jobs.iter().for_each(|jobs| jobs.set_nodes(&self.testbed.cluster));
@@ -446,7 +454,16 @@ fn restart_ended_nodes(Testbed { cluster, troubles, .. }: &mut Testbed) {
 /// Heals, stops the clients, reads every node, and fills the record.
 async fn finish(live: LiveHistory, run: &mut Run) {
     let LiveHistory {
-        mut testbed, clients, cache, indexes, queries, jobs, watches, faults, ..
+        mut testbed,
+        clients,
+        cache,
+        coordination,
+        indexes,
+        queries,
+        jobs,
+        watches,
+        faults,
+        ..
     } = live;
     restart_ended_nodes(&mut testbed);
     members::reconcile(&mut testbed).await;
@@ -455,6 +472,7 @@ async fn finish(live: LiveHistory, run: &mut Run) {
         drop_dead_nodes(&mut testbed);
     }
     run.operations = clients.stop().await;
+    run.verdicts.extend(coordination.finish(&testbed.cluster).await);
     if let Some(cache) = cache {
         run.verdicts.push(cache.finish(&testbed.cluster).await);
     }

@@ -6,6 +6,7 @@
 //! report of its history, which is judged all the same.
 
 mod cache;
+mod coordination;
 mod history;
 mod indexes;
 mod jobs;
@@ -23,6 +24,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 pub use cache::CACHE;
+pub use coordination::{FENCING, QUEUE};
 pub use history::run;
 pub use indexes::INDEXES;
 pub use jobs::JOBS;
@@ -41,7 +43,7 @@ use crate::report::{self, Summary, Totals};
 const HISTORIES_MAX: u64 = 100_000;
 
 /// The workloads that keep and judge a record of their own, outside the history of operations.
-pub const OWN_RECORD: [&str; 5] = [CACHE, INDEXES, JOBS, LIVE, watch::WATCH];
+pub const OWN_RECORD: [&str; 7] = [CACHE, FENCING, INDEXES, JOBS, LIVE, QUEUE, watch::WATCH];
 
 /// The options that the nodes of a campaign are started with.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
