@@ -309,7 +309,8 @@ short-campaigns: build setup-lab setup-released
 	@$(MAKE) $(TOGETHER) short-drawn-20261124 short-mixed-$(LATEST_RELEASE)
 
 nightly-campaigns: build setup-lab
-	@$(MAKE) $(TOGETHER) short-drawn-20261126 short-progress short-operations short-jobs-and-watches short-indexes
+	@$(MAKE) $(TOGETHER) short-drawn-20261126 short-progress short-operations short-jobs-and-watches short-indexes \
+		short-coordination
 
 release-campaigns: build setup-lab setup-all-released
 	@$(MAKE) $(TOGETHER) $(addprefix short-mixed-,$(filter-out $(LATEST_RELEASE),$(RELEASES)))
@@ -325,6 +326,10 @@ short-progress:
 
 short-indexes:
 	@$(SHORT) --reports $(REPORTS)-indexes --histories 1 --nodes 3 --workloads indexes,live,cache
+
+short-coordination:
+	@$(SHORT) --reports $(REPORTS)-coordination --histories 1 --nodes 3 --workloads fencing,queue \
+		--faults kill-leader,pause-leader,partition-leader,clock-jump
 
 # Seven seeds take every kind of step.
 short-operations:
