@@ -1,6 +1,7 @@
 //! Client of etcd over gRPC. Like etcd's own clients, several callers share each of a few channels.
 
 use std::cell::RefCell;
+use std::time::Duration;
 
 use kvdb::bench::Client;
 use tonic::client::Grpc;
@@ -8,8 +9,9 @@ use tonic::transport::{Channel, Endpoint};
 use tonic_prost::ProstCodec;
 
 use super::etcd_messages::{
-    KeyValue, PutRequest, PutResponse, RangeRequest, RangeResponse, TxnRequest, TxnResponse, get,
-    put, unchanged,
+    KeyValue, LeaseGrantRequest, LeaseGrantResponse, LockRequest, LockResponse, PutRequest,
+    PutResponse, RangeRequest, RangeResponse, TxnRequest, TxnResponse, UnlockRequest,
+    UnlockResponse, get, put, unchanged,
 };
 use super::input::{Operation, RandomData, VALUE_BYTES, account, key, sized_key};
 
@@ -177,6 +179,35 @@ impl Client for EtcdClient {
             Operation::PutOnce(_) => Err("etcd has no idempotency keys".to_owned()),
             Operation::Count(_) => Err("etcd runs no scripts".to_owned()),
         }
+    }
+}
+
+/// A client whose call waits for a lock, and releases it at once.
+pub struct EtcdContender {
+    etcd: EtcdChannel,
+    lease: i64,
+}
+
+impl EtcdContender {
+    /// Creates a contender with a lease of its own, which it never renews.
+    pub async fn new(mut etcd: EtcdChannel, ttl: Duration) -> Result<Self, String> {
+        let request = LeaseGrantRequest { ttl: i64::try_from(ttl.as_secs()).unwrap_or(i64::MAX) };
+        let lease: LeaseGrantResponse =
+            etcd.unary("/etcdserverpb.Lease/LeaseGrant", request).await?;
+        if lease.id == 0 {
+            return Err("etcd: a lease without an ID".to_owned());
+        }
+        Ok(EtcdContender { etcd, lease: lease.id })
+    }
+}
+
+impl Client for EtcdContender {
+    async fn call(&mut self, _serial: u64) -> Result<(), String> {
+        let request = LockRequest { name: b"contended".to_vec(), lease: self.lease };
+        let grant: LockResponse = self.etcd.unary("/v3lockpb.Lock/Lock", request).await?;
+        let request = UnlockRequest { key: grant.key };
+        let release: UnlockResponse = self.etcd.unary("/v3lockpb.Lock/Unlock", request).await?;
+        release.header.map(drop).ok_or_else(|| "etcd: an unlock without a header".to_owned())
     }
 }
 

@@ -1,7 +1,7 @@
 //! The messages of etcd's protocol that are used here.
 //!
-//! Numbers and types are those of etcd's `rpc.proto` and `kv.proto`, version 3. Reading skips all other
-//! fields, as usual in protocol buffers.
+//! Numbers and types are those of etcd's `rpc.proto`, `kv.proto` and `v3lock.proto`, version 3. Reading skips
+//! all other fields, as usual in protocol buffers.
 
 use prost::{Message, Oneof};
 
@@ -144,6 +144,57 @@ pub struct TxnResponse {
     /// Result of each operation.
     #[prost(message, repeated, tag = "3")]
     pub responses: Vec<ResponseOp>,
+}
+
+/// Creates a lease.
+#[derive(Clone, PartialEq, Message)]
+pub struct LeaseGrantRequest {
+    /// Its lifetime in seconds.
+    #[prost(int64, tag = "1")]
+    pub ttl: i64,
+}
+
+/// Answer to [`LeaseGrantRequest`].
+#[derive(Clone, PartialEq, Message)]
+pub struct LeaseGrantResponse {
+    /// The ID of the lease.
+    #[prost(int64, tag = "2")]
+    pub id: i64,
+}
+
+/// Waits for a lock.
+#[derive(Clone, PartialEq, Message)]
+pub struct LockRequest {
+    /// The name of the lock.
+    #[prost(bytes = "vec", tag = "1")]
+    pub name: Vec<u8>,
+    /// The lease that owns it. Requests with the same lease share the lock.
+    #[prost(int64, tag = "2")]
+    pub lease: i64,
+}
+
+/// Answer to [`LockRequest`].
+#[derive(Clone, PartialEq, Message)]
+pub struct LockResponse {
+    /// The key that exists while the lock is held.
+    #[prost(bytes = "vec", tag = "2")]
+    pub key: Vec<u8>,
+}
+
+/// Releases a lock.
+#[derive(Clone, PartialEq, Message)]
+pub struct UnlockRequest {
+    /// The key from the [`LockResponse`].
+    #[prost(bytes = "vec", tag = "1")]
+    pub key: Vec<u8>,
+}
+
+/// Answer to [`UnlockRequest`].
+#[derive(Clone, PartialEq, Message)]
+pub struct UnlockResponse {
+    /// The header.
+    #[prost(message, optional, tag = "1")]
+    pub header: Option<ResponseHeader>,
 }
 
 /// Creates an operation that reads a key.

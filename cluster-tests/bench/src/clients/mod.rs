@@ -5,6 +5,7 @@
 //!   discarded.
 //! - Each call writes a new random value, so a database gains nothing from compression.
 
+pub mod coordination;
 pub mod etcd_gateway;
 pub mod etcd_grpc;
 pub mod etcd_messages;

@@ -7,14 +7,24 @@ use cluster_tests::launch::{ADMIN_KEY, Launch};
 use cluster_tests::process::binary;
 
 use super::rejoin::{FullCluster, measure_puts};
-use super::row::Measured;
+use super::row::{Measured, Row};
 use crate::machine::resident_bytes;
-use crate::stats::{Round, format_figure};
+use crate::stats::{Direction, Round, format_figure};
 use crate::testbed::Testbed;
 
 const MIB: f64 = (1 << 20) as f64;
 
-pub(super) fn backup(testbed: &mut Testbed) -> Result<Measured, String> {
+pub(super) const BACKUP: Row = Row {
+    name: "backup",
+    what: "PUT on the leader while it streams a backup of 1 GiB, 64 clients",
+    peer: "KVdb: before that",
+    unit: "1/s",
+    direction: Direction::AtLeast,
+    target: 0.85,
+    measure: backup,
+};
+
+fn backup(testbed: &mut Testbed) -> Result<Measured, String> {
     let FullCluster { mut ours, leader, mebibytes } =
         FullCluster::start(testbed, "backup", &Launch::of(3))?;
     let least = testbed.settings.duration;

@@ -2,9 +2,9 @@
 
 use super::row::Measure;
 use super::{
-    Row, aged, apps, backup, conduit, disk, distance, expiry, indexes, jobs, latency, live, mixed,
-    outage, rates, rejoin, released, scripts, sizes, streams, tls, tools, watches, web, writes,
-    ycsb,
+    Row, aged, apps, backup, conduit, disk, distance, expiry, indexes, jobs, latency, live, locks,
+    mixed, outage, queue, rates, rejoin, released, scripts, sizes, streams, tls, tools, watches,
+    web, writes, ycsb,
 };
 use crate::stats::Direction::{self, AtLeast, AtMost, Reported};
 
@@ -521,6 +521,9 @@ pub const ROWS: &[Row] = &[
         (AtLeast, 0.8),
         indexes::build,
     ),
+    locks::GRANTS,
+    locks::REQUESTS,
+    queue::AGED,
     aged::ISSUES,
     aged::ISSUES_BUSY,
     aged::QUEUE,
@@ -577,14 +580,7 @@ pub const ROWS: &[Row] = &[
         (AtLeast, 0.8),
         rejoin::rejoin,
     ),
-    row(
-        "backup",
-        "PUT on the leader while it streams a backup of 1 GiB, 64 clients",
-        "KVdb: before that",
-        "1/s",
-        (AtLeast, 0.85),
-        backup::backup,
-    ),
+    backup::BACKUP,
     distance::put::<2>("put-2-ms", "median PUT, one client; 2 ms round trip"),
     distance::put::<30>("put-30-ms", "median PUT, one client; 30 ms round trip"),
     distance::put::<100>("put-100-ms", "median PUT, one client; 100 ms round trip"),
