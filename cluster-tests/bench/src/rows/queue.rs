@@ -12,8 +12,8 @@ use crate::settings::CLIENTS;
 use crate::stats::{Direction, format_figure};
 use crate::testbed::Testbed;
 
-/// Jobs that one call of [`AGE`] pushes.
-const BATCH: u64 = 250;
+/// Jobs that one call of [`AGE`] pushes. More would be slower: each take passes the rows that the call has deleted.
+const BATCH: u64 = 100;
 
 /// Moves each job one step: a row that is written and deleted in the same call would leave no tombstone.
 const AGE: &str = r#"
