@@ -378,6 +378,19 @@ tests:
           - { labels: '{alertname="KvdbDegraded", job="kvdb"}', value: 1 }
           - { labels: '{alertname="KvdbNodeDown", job="kvdb-down"}', value: 1 }
 
+  - name: a bucket that stays closed while a node restarts, and one that is closed briefly
+    interval: 1m
+    input_series:
+      - { series: 'up{job="kvdb", instance="a"}', values: "1x10" }
+      - { series: 'kvdb_bucket_closed{job="kvdb", instance="a", bucket="shop"}', values: "1 1 stale _ 1x6" }
+      - { series: 'kvdb_bucket_closed{job="kvdb", instance="b", bucket="shop"}', values: "1x10" }
+      - { series: 'kvdb_bucket_closed{job="kvdb", instance="a", bucket="brief"}', values: "_ _ 1 1 stale" }
+    promql_expr_test:
+      - expr: 'count by (alertname, bucket) (count_over_time(ALERTS{alertstate="firing"}[10m]))'
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="KvdbBucketClosed", bucket="shop"}', value: 1 }
+
   - name: a warning that lasts, one that moves to another node, and a brief one
     interval: 1m
     input_series:

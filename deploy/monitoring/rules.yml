@@ -44,6 +44,19 @@ groups:
             you stop a node.
           docs: guides/monitoring.md#health
 
+      # A cutover takes seconds at most. An in-place restore of a large bucket can take longer, and is an outage too.
+      - alert: KvdbBucketClosed
+        expr: max by (job, bucket) (kvdb_bucket_closed) == 1
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.job }}: bucket {{ $labels.bucket }} is closed, and serves no client"
+          description: >-
+            Unless its move or restore is still running, run `kvdb bucket move BUCKET --to URLS` again to complete the
+            move, or with `--abort` to undo it. For a restore, run `kvdb restore --bucket BUCKET --in-place` again with
+            the same options. `kvdb status` says which applies, and `kvdb bucket list` shows the bucket's name and state.
+          docs: guides/growing.md#interruptions
+
       - alert: KvdbNodeNotReady
         expr: kvdb_node_ready == 0
         for: 15m
