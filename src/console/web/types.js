@@ -4,7 +4,7 @@
  * @typedef {{version: string, urls: string[], key: string | null, admin_key: string | null,
  *   bucket: string | null}} Session
  * @typedef {{id: string, keys: number, bytes: number, scripts: number, tokens: number,
- *   failed_jobs?: number}} BucketSize
+ *   failed_jobs?: number, state?: string}} BucketSize
  * @typedef {BucketSize & {default_ttl: number, max_keys: number, max_bytes: number, email: string | null,
  *   has_secret_key: boolean, has_write_key: boolean, has_read_key: boolean, signing_keys: number}} Policy
  * @typedef {{id: string, prefix: string, permissions: string[], expires_at: number}} TokenInfo

@@ -80,6 +80,8 @@ function bucketTable(buckets, filtered) {
   return table(
     {
       Name: ({ id }) => h("a", { href: bucketLink(id), class: "mono" }, h("bdi", {}, id)),
+      // Only a bucket that does not serve has a state, so most lists need no column for it.
+      ...(buckets.some(({ state }) => state) && { State: ({ state = "serving" }) => state }),
       Keys: (bucket) => number(bucket.keys),
       Size: (bucket) => size(bucket.bytes),
       Scripts: (bucket) => number(bucket.scripts),
