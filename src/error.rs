@@ -231,6 +231,12 @@ pub enum Error {
     /// A bounded queue is full. Nothing was done.
     #[error("overloaded: {0}")]
     Overloaded(String),
+    /// The bucket does not serve during a move or an in-place restore. Nothing was done.
+    #[error("the bucket is unavailable, because {0}: retry")]
+    Paused(&'static str),
+    /// The bucket is in the cluster with these URLs. Nothing was done.
+    #[error("the bucket has moved to another cluster: use {0}")]
+    Moved(String),
     /// The rate limit of this node is exceeded. Nothing was done.
     #[error("too many requests {whose}: this node accepts {per_second} per second; retry later")]
     RateLimited {

@@ -5,6 +5,7 @@
 //! the name of a bucket, a key or a script, or one client could fill the memory of every Prometheus that collects
 //! them.
 
+mod moves;
 mod peers;
 mod reads;
 
@@ -20,6 +21,7 @@ use metrics::{
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use parking_lot::RwLock;
 
+pub use self::moves::{count_moved_request, render_closed_buckets};
 pub use self::peers::{FollowerFigures, render_peers};
 pub use self::reads::{observe_cache, observe_scans};
 use crate::error::{Error, Result};

@@ -36,6 +36,22 @@ macro_rules! mutants {
 }
 
 mutants! {
+    /// A delayed or repeated load of a move is applied. This and the next seven are found by the simulation in `kv::moves`.
+    LoadRepeats = "load-repeats",
+    /// A load omits the copied rows that have changed.
+    FetchOmitsChanges = "fetch-omits-changes",
+    /// The target of a move opens without comparing digests.
+    OpenUnchecked = "open-unchecked",
+    /// The target does not take over the source's revision.
+    OpenKeepsRevision = "open-keeps-revision",
+    /// A delayed step of an earlier move closes the source.
+    CloseIgnoresEpoch = "close-ignores-epoch",
+    /// Such a step deletes the rows that the source keeps for another move.
+    FinishIgnoresMove = "finish-ignores-move",
+    /// Such a step discards another move.
+    DiscardIgnoresMove = "discard-ignores-move",
+    /// Such a step reopens a source that is closed for another move.
+    ReopenIgnoresMove = "reopen-ignores-move",
     /// A leader answers reads without confirming with a quorum that it still leads. Found by register or
     /// append, leader cut off or paused, linearizable.
     LocalRead = "local-read",
@@ -209,13 +225,25 @@ mutants! {
 static ASKED: AtomicU64 = AtomicU64::new(0);
 
 /// Returns true if this process has the mutant.
-#[cfg(not(feature = "mutants"))]
+#[cfg(not(any(feature = "mutants", test)))]
 pub(crate) const fn is(_: Mutant) -> bool {
     false
 }
 
+#[cfg(test)]
+thread_local! {
+    /// The mutant with which a unit test checks itself.
+    pub(crate) static PLANTED: std::cell::Cell<Option<Mutant>> = const { std::cell::Cell::new(None) };
+}
+
+/// Returns true if this thread of a unit test has the mutant.
+#[cfg(test)]
+pub(crate) fn is(mutant: Mutant) -> bool {
+    PLANTED.get() == Some(mutant)
+}
+
 /// Returns true if this process has the mutant.
-#[cfg(feature = "mutants")]
+#[cfg(all(feature = "mutants", not(test)))]
 pub(crate) fn is(mutant: Mutant) -> bool {
     chosen().is_some_and(|(_, chosen)| chosen == mutant)
 }

@@ -30,7 +30,9 @@ impl Classify<ErrorCode> for Error {
             Error::IdempotencyFull { .. } => ErrorCode::IdempotencyFull,
             Error::Script { .. } | Error::App { is_limit: false, .. } => ErrorCode::ScriptError,
             Error::ScriptLimit { .. } | Error::App { is_limit: true, .. } => ErrorCode::ScriptLimit,
-            Error::Overloaded(_) => ErrorCode::Overloaded,
+            // The clients of every release retry this code.
+            Error::Overloaded(_) | Error::Paused(_) => ErrorCode::Overloaded,
+            Error::Moved(_) => ErrorCode::BucketMoved,
             Error::RateLimited { .. } => ErrorCode::RateLimited,
             Error::DiskFull(_) => ErrorCode::DiskFull,
             // `NotLeader` reaches a client only if the node also found no leader to send the request to.

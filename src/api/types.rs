@@ -431,6 +431,9 @@ pub struct BucketSize {
     /// Number of failed jobs; missing if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed_jobs: Option<u64>,
+    /// During and after a move or an in-place restore: `incoming`, `closed`, `moved`, `away` or `restoring`. Missing if it serves clients.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state: Option<String>,
 }
 
 /// The answer of `POST /BUCKET/tokens/` for clients that accept JSON.

@@ -197,7 +197,11 @@ pub fn export(
     };
     let missing = || Error::not_found(Missing::Bucket, bucket.0.to_string());
     let meta = store::meta(&**view, bucket)?.ok_or_else(missing)?;
-    let mut txn = transaction::read_only(view.clone(), bucket, now)?.ok_or_else(missing)?;
+    // A backup may have a bucket that was closed for a move.
+    if !meta.placement().is_complete() {
+        meta.check_serving()?;
+    }
+    let mut txn = transaction::in_any_state(view.clone(), bucket, &meta, now);
     let mut app = push::describe(&mut txn)?.map(Box::new);
     let mut last = index_lines(&mut txn)?;
     let head = Line {

@@ -7,7 +7,6 @@ use super::catalog::{ADD_FIRST, Base, Read};
 use super::parts::Rows;
 use super::store::Store;
 use super::timeline::Timeline;
-use crate::encoding;
 use crate::error::{Error, Result};
 use crate::kv::keyspace::is_meta;
 use crate::kv::{BucketMeta, BucketName, Command, Effect};
@@ -34,10 +33,14 @@ impl<'b> Sought<'b> {
         let (mut before, mut behind) = (None, None);
         let mut bases = history.bases.as_slice();
         while let Some(base) = bases.get(bases.len() / 2) {
-            let found = revision_in(from, base, bucket).await?;
+            let found = revision_in(from, base, bucket.as_str()).await?;
             let (older, newer) = bases.split_at(bases.len() / 2);
-            // No revision is higher than the index of its entry.
-            if found.map_or(base.manifest.index < revision, |found| found < revision) {
+            // No revision of a deleted bucket is higher than both the index of the base and the revision of its directory.
+            let highest = match found {
+                Some(found) => found,
+                None => revision_in(from, base, "").await?.unwrap_or(0).max(base.manifest.index),
+            };
+            if highest < revision {
                 before = Some((base, found));
                 bases = newer.get(1..).unwrap_or_default();
             } else {
@@ -62,7 +65,14 @@ impl<'b> Sought<'b> {
             return false;
         }
         let next = match &command.effect {
-            Effect::CreateBucket { name, .. } if name == self.bucket => index,
+            Effect::CreateBucket { name, .. } | Effect::Receive { name, .. }
+                if name == self.bucket =>
+            {
+                index.max(meta.revision + 1)
+            }
+            Effect::Place(placing) if meta.name == self.bucket.as_str() => {
+                placing.revision.max(meta.revision + 1)
+            }
             Effect::DeleteBucket { .. } if meta.name == self.bucket.as_str() => {
                 self.deleted = Some(meta.revision);
                 return true;
@@ -137,12 +147,12 @@ fn begins_later(
 }
 
 /// The revision of a bucket in a base; `None` if there is no such bucket.
-async fn revision_in(from: &Store, base: &Base, bucket: &BucketName) -> Read<Option<u64>> {
+async fn revision_in(from: &Store, base: &Base, bucket: &str) -> Read<Option<u64>> {
     for number in 1..=base.manifest.parts.len() {
         let Rows(rows) = base.read(from, number).await?;
         for (_, value) in rows.iter().filter(|(key, _)| is_meta(key)) {
-            let meta: BucketMeta = encoding::decode("bucket meta", value)?;
-            if meta.name == bucket.as_str() {
+            let meta = BucketMeta::decode(value)?;
+            if meta.name == bucket {
                 return Ok(Some(meta.revision));
             }
         }

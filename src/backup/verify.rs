@@ -8,7 +8,6 @@ use super::catalog::{Base, Damage, Range, Read, ReadError, blame, damaged};
 use super::parts::{Origin, Rows};
 use super::store::Store;
 use super::timeline::{Timeline, timelines};
-use crate::encoding;
 use crate::error::Result;
 use crate::kv::keyspace::{APPLIED, is_meta, meta_bucket};
 use crate::kv::{BucketId, BucketMeta, Replaced, Row};
@@ -239,7 +238,7 @@ impl Totals {
     pub(super) fn add(&mut self, Rows(rows): &Rows) -> Result<()> {
         for (key, value) in rows {
             if is_meta(key) {
-                let BucketMeta { counts, digest, .. } = encoding::decode("bucket meta", value)?;
+                let BucketMeta { counts, digest, .. } = BucketMeta::decode(value)?;
                 self.0.entry(meta_bucket(key)?).or_default().0 = Replaced { counts, digest };
             } else if key != APPLIED {
                 let (bucket, row) = Row::decode(key)?;

@@ -148,7 +148,7 @@ pub(super) fn submit(
     };
     let first = || {
         Some(Box::new(Fetching {
-            _counted: executor.settings.open_sends.begin()?,
+            _counted: executor.settings.open_sends.begin(bucket)?,
             waited: Duration::ZERO,
             claim: None,
         }))

@@ -13,7 +13,7 @@ use super::response_queue::{CallResult, Slot};
 use crate::error::{Error, Failure, Result};
 use crate::kv::{
     BucketName, Command, Counts, Credential, HostName, IdempotencyKey, NamedToken, Operation,
-    PolicyPatch, jobs,
+    PolicyPatch, jobs, moves,
 };
 use crate::script::{ScriptCall, Suspension};
 
@@ -45,6 +45,8 @@ pub enum BucketRequest {
     MigrateKey(ScriptCall, Arc<BatchTime>),
     /// A change that the database makes by itself.
     Maintenance(Maintenance),
+    /// A step of a move or an in-place restore. The admin key is checked before.
+    Place(Box<PlacingRequest>),
 }
 
 impl BucketRequest {
@@ -55,6 +57,17 @@ impl BucketRequest {
             _ => None,
         }
     }
+}
+
+/// A step for a bucket.
+#[derive(Clone, Debug)]
+pub struct PlacingRequest {
+    /// The bucket. If its name is free, the directory runs the step.
+    pub name: BucketName,
+    /// The step.
+    pub step: moves::Step,
+    /// The ID of this cluster.
+    pub cluster: String,
 }
 
 /// A change that the database makes to a bucket by itself.

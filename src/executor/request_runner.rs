@@ -65,6 +65,7 @@ impl RequestRunner<'_> {
             | BucketRequest::Step(_)
             | BucketRequest::BuildIndex(_)
             | BucketRequest::MigrateKey(..)
+            | BucketRequest::Place(_)
             | BucketRequest::ReplaceSecretKey(_) => {}
         }
         let earlier = match &queued.idempotency_key {
@@ -137,6 +138,7 @@ impl RequestRunner<'_> {
             BucketRequest::ReplaceSecretKey(patch) => token::change_policy(&mut txn, patch),
             BucketRequest::Run(..)
             | BucketRequest::CreateBucket(..)
+            | BucketRequest::Place(_)
             | BucketRequest::Maintenance(_) => {
                 Err(Error::Internal("the request has a runner of its own".to_owned()))
             }
@@ -405,6 +407,7 @@ fn answer_of_earlier_call(
         | BucketRequest::Step(_)
         | BucketRequest::BuildIndex(_)
         | BucketRequest::MigrateKey(..)
+        | BucketRequest::Place(_)
         | BucketRequest::Maintenance(_) => {
             return Ok(Lookup::New);
         }

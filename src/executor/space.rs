@@ -7,6 +7,7 @@
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use crate::error::{Error, Result};
+use crate::kv::placement::State;
 use crate::kv::{Effect, Table, Write};
 
 /// Maximum bytes that a deletion may write besides: its answer, recorded under an idempotency key.
@@ -84,7 +85,11 @@ fn is_deletion(effect: &Effect) -> bool {
             stored.clone().all(is_record) && stored.map(bytes).sum::<usize>() <= RECORD_BYTES_MAX
         }
         Effect::DeleteBucket { .. } | Effect::Sweep(_) => true,
-        Effect::CreateBucket { .. } => false,
+        Effect::CreateBucket { .. } | Effect::Receive { .. } => false,
+        // A full cluster must be able to give a bucket away, but not to begin a restore that it cannot complete.
+        Effect::Place(placing) => {
+            !matches!(placing.placement.state, State::Incoming(..) | State::Restoring(..))
+        }
     }
 }
 

@@ -26,7 +26,8 @@ use super::{Executor, backfill};
 use crate::encoding;
 use crate::error::{Error, Missing, Result};
 use crate::kv::{
-    BucketId, Command, CommandId, Counts, DIRECTORY, Effect, Overlay, Row, Transaction, Write,
+    BucketId, BucketMeta, BucketName, Command, CommandId, Counts, DIRECTORY, Effect, Overlay, Row,
+    Transaction, Write,
 };
 use crate::mutant::{self, Mutant};
 use crate::raft::{Proposal, ProposalOutcome};
@@ -112,7 +113,7 @@ impl Turn<'_> {
                     }
                     Taken::NotAccepted | Taken::Nothing => return Ended::Here,
                 };
-            if self.queue.bucket == DIRECTORY {
+            if self.queue.bucket == DIRECTORY || overlay.is_placing() {
                 // Deletions of buckets change the directory too, and do not go through its queue.
                 snapshot = None;
             }
@@ -178,6 +179,10 @@ impl Turn<'_> {
             }
         }
         let Some(TurnSnapshot { view, meta }) = snapshot else { return };
+        if let Err(error) = admit(&queued.request, meta, &overlay) {
+            self.queue.return_overlay(overlay);
+            return queued.answer(Err(error.into()));
+        }
         let now = self.executor.clock.now_ms();
         let txn = Transaction::new(Arc::clone(view), self.queue.bucket, overlay, now);
         let stopwatch = Rc::new(Stopwatch::start(&self.proposals, &self.lane));
@@ -191,7 +196,10 @@ impl Turn<'_> {
             step: StepResult::Skipped,
         };
         queued.reach(Stage::Begun);
-        let output = runner.run(&queued, txn);
+        let output = match &queued.request {
+            BucketRequest::Place(request) => runner.place(&queued, request, (view, meta), txn),
+            _ => runner.run(&queued, txn),
+        };
         queued.reach(Stage::Ran);
         queued.reply.note_run(&output.1, runner.step);
         self.note_time(&queued, &stopwatch);
@@ -247,10 +255,16 @@ impl Turn<'_> {
         };
         self.executor.expiries.note_command(&command);
         let Command { id, now, effect, .. } = command;
-        let (next_due, wakes_backfill) = (NextDue::of(&effect), backfill::is_affected_by(&effect));
+        // The leader's work in a bucket ends when a step pauses it, so each step's outcome wakes that work.
+        let resumes = matches!(effect, Effect::Place(_));
+        let next_due = NextDue::of(&effect).or_else(|| resumes.then(NextDue::default));
+        let wakes_backfill = resumes || backfill::is_affected_by(&effect);
         let answer_now =
             matches!(effect, Effect::Write(_)) && mutant::is(Mutant::AnswerBeforeApply);
         overlay.push(id, now, &overlay_writes(effect), delta);
+        if resumes {
+            overlay.note_placing();
+        }
         let revision = overlay.revision();
         if self.queue.put_in_flight((queued, answer), overlay, id, payload.len()).is_none() {
             return;
@@ -263,6 +277,9 @@ impl Turn<'_> {
             });
             if wakes_backfill {
                 executor.backfills.note(queue.bucket, |()| {});
+            }
+            if resumes {
+                executor.expiries.note(queue.bucket, 0);
             }
             settle(&executor, queue, id, outcome);
         };
@@ -292,17 +309,30 @@ impl Turn<'_> {
     }
 }
 
+/// Fails if the bucket's placement does not allow a request to run.
+fn admit(request: &BucketRequest, meta: &BucketMeta, overlay: &Overlay) -> Result<()> {
+    match request {
+        _ if overlay.is_placing() => Err(Error::Paused("it is being moved or restored")),
+        BucketRequest::Place(_) => Ok(()),
+        _ => meta.check_serving(),
+    }
+}
+
 /// The writes of a command that later requests of the same bucket see before it is applied.
 fn overlay_writes(effect: Effect) -> Vec<Write> {
+    // A new bucket's number is not known yet. It is enough to show that the name is taken.
+    let taken = |name: &BucketName| Write {
+        row: Row::bucket(name),
+        value: Some(encoding::encode(&BucketId(0)).unwrap_or_default().into()),
+    };
     match effect {
         Effect::Write(writes) | Effect::Sweep(writes) => writes,
-        // The new bucket's number is not known yet. It is enough to show that the name is taken.
         Effect::CreateBucket { name, mut directory, .. } => {
-            let taken = encoding::encode(&BucketId(0)).unwrap_or_default();
-            directory.push(Write { row: Row::bucket(&name), value: Some(taken.into()) });
+            directory.push(taken(&name));
             directory
         }
-        Effect::DeleteBucket { .. } => Vec::new(),
+        Effect::Receive { name, .. } => vec![taken(&name)],
+        Effect::DeleteBucket { .. } | Effect::Place(_) => Vec::new(),
     }
 }
 
@@ -324,6 +354,7 @@ fn script_of(queued: &QueuedRequest) -> Option<&ScriptCall> {
         | BucketRequest::RevokeClusterToken(_)
         | BucketRequest::ChangeJobs(_)
         | BucketRequest::BuildIndex(_)
+        | BucketRequest::Place(_)
         | BucketRequest::Maintenance(_) => None,
     }
 }

@@ -105,7 +105,9 @@ impl Group {
         if answer.idempotency_replayed {
             // The first revision is the bucket's number, which is known only once the creation is applied.
             let name = BucketName::parse(&String::from_utf8_lossy(&answer.body))?;
-            answer.revision = store::bucket_id(&self.0.state.latest(), &name)?.map_or(0, |id| id.0);
+            answer.revision = self
+                .local_meta(&name)?
+                .map_or(0, |(id, meta)| id.0.max(meta.placement().history_start));
         }
         Ok(answer)
     }

@@ -156,6 +156,8 @@ async fn take_steps<W: Work>(mut work: W, inbox: Arc<Inbox<W::News>>, report: im
         let (failed_before, result) = (retry_pause.take(), work.step(news).await);
         let wait = match result {
             Ok(Progress::Done) | Err(Error::NotFound { what: Missing::Bucket, .. }) => return,
+            // The step that lets the bucket serve again wakes its work.
+            Err(Error::Paused(_) | Error::Moved(_)) => return,
             Ok(Progress::More) => continue,
             Ok(Progress::Wait(time)) => time,
             Err(error) => {

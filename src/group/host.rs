@@ -16,7 +16,7 @@ use crate::raft::BeforeVersion;
 use crate::script::HashCost;
 use crate::storage::DAMAGED;
 
-/// The parts of a node that all its groups share: identity, clock, connections, and its end.
+/// The parts of a node that its group needs: identity, clock, connections, and its end.
 pub struct Host {
     /// The node's number, cluster and data directory.
     pub identity: Arc<PeerIdentity>,

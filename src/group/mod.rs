@@ -33,13 +33,7 @@
 //! may run; their commands carry that term. When it stops leading, `ready_term` becomes `None`, and calls that wait are
 //! refused. So no call runs on old state, and a call that wrote nothing is not answered by a leader that was replaced.
 //!
-//! # Several groups
-//!
-//! A node has one group, and every bucket lives in it. A second group would be a second [`Group`], with a log,
-//! a state and a leader of its own; `Node::group_for` would choose it, and `http/leader/route.rs` would ask that
-//! group for its leader. What all groups of a node share is in [`Host`]. These places assume one group: the data directory
-//! (`storage/directory.rs`), the paths between nodes (`raft/replication/server.rs`), and the directory of buckets, which
-//! changes in one command with the bucket that is created or deleted (`kv::apply`).
+//! A cluster has one group, and every bucket lives in it. To grow, buckets move to other clusters: see [`moves`].
 
 mod backfill;
 mod backup;
@@ -56,6 +50,7 @@ mod integrity;
 mod jobs;
 mod leader;
 mod live;
+mod moves;
 mod next_expiries;
 mod read;
 mod readiness;

@@ -221,6 +221,9 @@ impl Group {
         // The feed reports only the revocations after this view.
         let (judged, valid_until) = (Instant::now(), follower.judge(view.clone(), self.now_ms())?);
         let place = match since {
+            Some(since) if since < history_start(&*view, id)? => {
+                return Err(Error::RevisionGone { revision: end.revision }.into());
+            }
             Some(since) if since != end.revision => {
                 let applied = applied_entry(&*view)?;
                 let since =
@@ -313,6 +316,11 @@ fn place(view: &(dyn View + Send + Sync), bucket: BucketId) -> Result<Option<Pla
     let next = next_entry(applied_entry(view)?);
     let meta = store::meta(view, bucket)?;
     Ok(meta.map(|meta| Place { bucket, head: meta.head, revision: meta.revision, next }))
+}
+
+/// The log does not describe the changes by which a move or a restore has filled a bucket.
+fn history_start(view: &(dyn View + Send + Sync), bucket: BucketId) -> Result<u64> {
+    Ok(store::meta(view, bucket)?.map_or(0, |meta| meta.placement().history_start))
 }
 
 fn next_entry(applied: Option<LogId>) -> u64 {
@@ -482,6 +490,13 @@ impl Watch {
             self.place = after;
             return Ok(None);
         }
+        if matches!(command.effect, Effect::Place(_)) {
+            // In this order, because the bucket may open between the two. After an aborted move, the watch continues.
+            self.judge()?;
+            if self.place.revision < history_start(&*self.group.0.state.view(), command.bucket)? {
+                return Err(Cut::End(Reason::Gone));
+            }
+        }
         self.judge_before(revocations(command))?;
         self.place = after;
         if matches!(command.effect, Effect::DeleteBucket { .. }) {
@@ -508,6 +523,7 @@ impl Watch {
                 Cut::End(Reason::Revoked)
             }
             Error::NotFound { what: Missing::Bucket, .. } => Cut::End(Reason::Deleted),
+            Error::Paused(_) | Error::Moved(_) => Cut::End(Reason::Shutdown),
             error => Cut::Failed(error),
         })?;
         Ok(())

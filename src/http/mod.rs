@@ -7,7 +7,8 @@
 //! 5. One of the `handlers` reads the body and does the work.
 //! 6. `response` renders the result.
 //!
-//! A request to an `app` has no row: it leaves after step 2, and joins again at step 4.
+//! A request to an `app` has no row: it leaves after step 2, and joins again at step 4. One for a bucket that has `moved` to
+//! another cluster leaves before step 4.
 //!
 //! A request that another node forwarded enters at step 2, by [`Service::forward_target`].
 //!
@@ -27,6 +28,7 @@ mod dispatch;
 mod endpoints;
 mod handlers;
 mod leader;
+mod moved;
 mod openapi;
 mod request;
 mod response;
@@ -53,6 +55,7 @@ use self::endpoints::Route;
 use self::endpoints::model::{Endpoint, Runs};
 use self::request::cause;
 use self::request::head::{Origin, RequestHead};
+use self::request::site::Site;
 use self::response::etag;
 use self::response::failure::{error_response, large_head_response};
 use self::response::{APPLIED, ROUTE, preflight, with_applied};
@@ -64,6 +67,7 @@ use crate::api::{Applied, ErrorCode};
 use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::executor::Trace;
+use crate::kv::BucketName;
 use crate::metrics;
 use crate::node::Node;
 use crate::peer::{ForwardTarget, Forwarded};
@@ -120,50 +124,81 @@ impl Service {
     /// Answers any request.
     async fn answer(self, request: http::Request<Body>, origin: Origin) -> Response {
         let (server, began) = (&self.0, Instant::now());
-        let (parts, body) = request.into_parts();
+        let (parts, mut body) = request.into_parts();
         // A follower that sends the request's ID also removes the route from the response.
         let wants_route = origin.hops > 0 && parts.headers.contains_key(cause::REQUEST_ID);
         let mut head = RequestHead::new(parts, origin);
         head.trace = (head.headers.contains_key(TRACE) || access_log::is_on()).then(Trace::begin);
-        if let Some(site) = app::find(server, &head) {
-            use_client_address(server, &mut head);
-            let mut response = app::serve(server, &mut head, site, body).boxed().await;
-            if wants_route {
-                add_route(&head, &mut response);
+        let target = match app::find(server, &head) {
+            Some(site) => Target::App(site),
+            None => Target::Api(head.override_method().and_then(|()| Route::of(&mut head))),
+        };
+        if let Some(bucket) = target.bucket(&head)
+            && server.node.group().unserved(bucket).is_some()
+        {
+            match moved::forward(server, &head, bucket, body).boxed().await {
+                Ok(response) => {
+                    access_log::write(
+                        &head,
+                        ("moved", None),
+                        response.status().as_u16(),
+                        began.elapsed(),
+                    );
+                    return response;
+                }
+                Err(unread) => body = unread,
             }
-            return finish(server, &head, (app::READ.metric, None), response, began);
         }
         use_client_address(server, &mut head);
-        let route = head.override_method().and_then(|()| Route::of(&mut head));
+        match target {
+            Target::Api(route) => self.answer_api(&mut head, route, body, began).await,
+            Target::App(site) => {
+                let mut response = app::serve(server, &mut head, site, body).boxed().await;
+                if wants_route {
+                    add_route(&head, &mut response);
+                }
+                finish(server, &head, (app::READ.metric, None), response, began)
+            }
+        }
+    }
+
+    async fn answer_api(
+        &self,
+        head: &mut RequestHead,
+        route: Result<&'static Route>,
+        body: Body,
+        began: Instant,
+    ) -> Response {
+        let server = &self.0;
         let known_route = route.as_ref().ok().copied();
-        let endpoint = known_route.and_then(|route| route.select(&head));
+        let endpoint = known_route.and_then(|route| route.select(head));
         head.roles = endpoint.map_or(&[], |own| own.roles);
         let audited = endpoint.and_then(|own| own.audit).filter(|_| head.origin.hops == 0);
         // Before the request runs, since it may end its own credential.
-        let audited = audited.map(|action| (action, server.identify(&head)));
+        let audited = audited.map(|action| (action, server.identify(head)));
         let may_change = endpoint.is_some_and(Endpoint::may_write)
             || matches!(head.method, Method::PUT | Method::POST | Method::PATCH | Method::DELETE);
         let first = known_route.and_then(|route| route.endpoints.first());
         let is_exempt =
             head.method == Method::OPTIONS || first.is_some_and(|own| own.runs == Runs::Probe);
-        let rate = if is_exempt { None } else { server.rates.count(&head) };
+        let rate = if is_exempt { None } else { server.rates.count(head) };
         let resolved = rate.map_or(Ok(()), |rate| rate.check()).and(route).and_then(|route| {
             let endpoint = endpoint.filter(|own| head.method != Method::HEAD || !own.may_write());
             endpoint.ok_or_else(|| route.reject(&head.method))
         });
         let outcome = match head.has_large_head() {
-            true if may_change => Ok(with_applied(large_head_response(&head), Applied::No)),
-            true => Ok(large_head_response(&head)),
+            true if may_change => Ok(with_applied(large_head_response(head), Applied::No)),
+            true => Ok(large_head_response(head)),
             false if head.method == Method::OPTIONS => {
                 Ok(with_allow(preflight(), known_route, None))
             }
-            false => execute(server, &head, resolved, body).await,
+            false => execute(server, head, resolved, body).await,
         };
         let mut response = match outcome {
             Ok(response) => response,
             Err(failure) => {
                 server.node.stop_if_damaged(&failure.error);
-                let mut response = error_response(&head, &failure);
+                let mut response = error_response(head, &failure);
                 if response.status() == StatusCode::METHOD_NOT_ALLOWED {
                     let is_rejected = endpoint.is_none() || head.method == Method::HEAD;
                     response =
@@ -178,15 +213,36 @@ impl Service {
         let says_applied = response.headers().contains_key(APPLIED);
         debug_assert!(!may_change || says_applied, "the answer says whether it was applied");
         if head.reads() {
-            response = etag::unless_known(&head, response);
+            response = etag::unless_known(head, response);
         }
         response::add_common_headers(response.headers_mut());
         rate.inspect(|rate| rate.add_headers(response.headers_mut()));
         if let Some((action, caller)) = audited {
-            audit::record(server, &head, (action, caller), &response);
+            audit::record(server, head, (action, caller), &response);
         }
         let path = (first.map_or("none", |own| own.metric), first.map(|own| own.path));
-        finish(server, &head, path, response, began)
+        finish(server, head, path, response, began)
+    }
+}
+
+/// The part of the interface that a request is for.
+enum Target {
+    App(Result<Site>),
+    Api(Result<&'static Route>),
+}
+
+impl Target {
+    /// The bucket that a client's request uses.
+    fn bucket<'t>(&'t self, head: &'t RequestHead) -> Option<&'t BucketName> {
+        let is_about_move = |route: &Route| {
+            route.endpoints.iter().any(|own| own.metric == endpoints::moves::METRIC)
+        };
+        match self {
+            _ if head.origin.hops > 0 => None,
+            Target::App(site) => site.as_ref().ok().map(|site| &site.bucket),
+            Target::Api(Ok(route)) if !is_about_move(route) => head.args.bucket.as_ref(),
+            Target::Api(_) => None,
+        }
     }
 }
 

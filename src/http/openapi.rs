@@ -229,7 +229,7 @@ fn errors(endpoint: &Endpoint) -> Vec<ErrorCode> {
         ),
         only_if(endpoint.needs != Needs::Nothing, &[Unauthorized, Forbidden, NoLeader]),
         only_if(endpoint.runs.uses_data(), &[Corrupt]),
-        only_if(endpoint.path.contains("{bucket}"), &[BucketNotFound]),
+        only_if(endpoint.path.contains("{bucket}"), &[BucketNotFound, BucketMoved]),
         only_if(endpoint.may_write(), &[TooLarge, Conflict, OutcomeUnknown]),
         only_if(writes_data, &[DiskFull, IdempotencyMismatch, IdempotencyFull]),
         only_if(endpoint.takes(&parameters::FORMAT), &[Format]),

@@ -5,6 +5,7 @@ mod apps;
 mod cache;
 mod coordination;
 mod fuzz;
+mod moves;
 mod parameters;
 mod reruns;
 mod retention;

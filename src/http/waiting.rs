@@ -172,8 +172,11 @@ impl Waiting<'_> {
                 ).into());
             }
             let has_failed = is_over && !pause.is_zero();
-            if has_failed || self.server.node.is_stopping() || self.server.node.group().is_cut_off()
-            {
+            let group = self.server.node.group();
+            let is_unavailable = self.server.node.is_stopping()
+                || group.is_cut_off()
+                || group.unserved(self.head.bucket()?).is_some();
+            if has_failed || is_unavailable {
                 let remedy = "this node cannot wait for the lock: repeat the request at another, with the same Idempotency-Key";
                 return Err(Error::Unknown(remedy.to_owned()).into());
             }

@@ -13,11 +13,12 @@
 
 use bytes::Bytes;
 
-use super::command::{Command, Effect, Outcome, Replaced, Write};
+use super::command::{Command, Effect, Outcome, Placing, Replaced, Write};
 use super::id::{BucketId, DIRECTORY};
-use super::keyspace::{self, Row};
+use super::keyspace::{self, Row, Table};
 use super::meta::{BucketMeta, row_digest};
 use super::name::BucketName;
+use super::placement::Placement;
 use super::store::{self, Store};
 use crate::encoding;
 use crate::error::{Error, Result};
@@ -44,13 +45,23 @@ pub fn apply(store: &mut impl Store, term: u64, index: u64, command: &Command) -
             None => write_rows(store, command.bucket, &mut meta, writes)?,
         },
         Effect::CreateBucket { name, rows, directory } => {
-            let id = BucketId(index);
-            create_bucket(store, id, name, rows, command)?;
-            let value = encoding::encode(&id)?.into();
-            let write = Write { row: Row::bucket(name), value: Some(value) };
-            write_rows(store, command.bucket, &mut meta, &[write])?;
+            revision = create_bucket(store, (index, command), &mut meta, name, rows, None)?;
             write_rows(store, command.bucket, &mut meta, directory)?;
-            revision = index;
+        }
+        Effect::Receive { name, placement } => {
+            revision = create_bucket(
+                store,
+                (index, command),
+                &mut meta,
+                name,
+                &[],
+                Some(placement.clone()),
+            )?;
+            write_rows(store, command.bucket, &mut meta, &[unserved(name.as_str(), true)])?;
+        }
+        Effect::Place(placing) => {
+            place(store, command, &mut meta, placing)?;
+            revision = meta.revision;
         }
         Effect::DeleteBucket { directory } => {
             delete_bucket(store, command, &meta, directory)?;
@@ -85,22 +96,59 @@ pub fn forget_nodes(store: &mut impl Store, ids: &[u64]) -> Result<()> {
     store.put_meta(DIRECTORY, meta)
 }
 
+/// Returns the new bucket's revision.
 fn create_bucket(
     store: &mut impl Store,
-    id: BucketId,
+    (index, command): (u64, &Command),
+    directory: &mut BucketMeta,
     name: &BucketName,
     rows: &[Write],
-    command: &Command,
-) -> Result<()> {
+    placed: Option<Box<Placement>>,
+) -> Result<u64> {
+    // The directory is ahead of the log only after the deletion of a bucket that was, whose revisions must not repeat.
+    let (id, revision) = (BucketId(index), index.max(directory.revision));
+    let raised = || Box::new(Placement { history_start: revision, ..Placement::default() });
     let mut meta = BucketMeta {
         name: name.to_string(),
         head: command.id,
-        revision: id.0,
+        revision,
         now: command.now,
+        placed: placed.or_else(|| (revision > index).then(raised)),
         ..BucketMeta::default()
     };
     write_rows(store, id, &mut meta, rows)?;
-    store.put_meta(id, meta)
+    store.put_meta(id, meta)?;
+    let write = Write { row: Row::bucket(name), value: Some(encoding::encode(&id)?.into()) };
+    write_rows(store, DIRECTORY, directory, &[write]).map(|()| revision)
+}
+
+fn unserved(name: &str, is_listed: bool) -> Write {
+    Write { row: Row::named(Table::Unserved, name), value: is_listed.then(Bytes::new) }
+}
+
+fn place(
+    store: &mut impl Store,
+    command: &Command,
+    meta: &mut BucketMeta,
+    placing: &Placing,
+) -> Result<()> {
+    let id = command.bucket;
+    if placing.drops_rows {
+        store.delete_range(keyspace::rows_start(id), keyspace::rows_end(id));
+        (meta.counts, meta.digest) = Default::default();
+    }
+    // Reading the old values here would miss a range that the same batch has deleted.
+    write_known_rows(store, id, meta, &placing.writes, &command.replaced.unwrap_or_default());
+    meta.revision = meta.revision.max(placing.revision);
+    let is_serving = placing.placement.is_serving();
+    if meta.placement().is_serving() != is_serving {
+        // The directory's head stays: no command reads these rows.
+        let mut directory = store.meta(DIRECTORY)?.unwrap_or_default();
+        write_rows(store, DIRECTORY, &mut directory, &[unserved(&meta.name, !is_serving)])?;
+        store.put_meta(DIRECTORY, directory)?;
+    }
+    meta.placed = Some(Box::new(placing.placement.clone()));
+    Ok(())
 }
 
 fn delete_bucket(
@@ -120,6 +168,10 @@ fn delete_bucket(
     directory.head = command.id;
     directory.now = directory.now.max(command.now);
     directory.revision += 1;
+    if meta.placed.is_some() {
+        directory.revision = directory.revision.max(meta.revision);
+        write_rows(store, DIRECTORY, &mut directory, &[unserved(&meta.name, false)])?;
+    }
     let write = Write { row: Row::bucket(&name), value: None };
     write_rows(store, DIRECTORY, &mut directory, &[write])?;
     write_rows(store, DIRECTORY, &mut directory, rows)?;

@@ -7,6 +7,7 @@ use super::id::{BucketId, CommandId, DIRECTORY};
 use super::keyspace::Row;
 use super::meta::{Counts, row_digest};
 use super::name::BucketName;
+use super::placement::Placement;
 use crate::encoding;
 
 /// One transaction on one bucket. It has its effect only if `prev` is the bucket's head.
@@ -108,15 +109,40 @@ pub enum Effect {
     },
     /// Deletes expired rows. It does the same as [`Effect::Write`], but tells watchers that the keys expired.
     Sweep(Vec<Write>),
+    /// Takes a step of a move or an in-place restore. Since cluster version 5, like the next.
+    Place(Box<Placing>),
+    /// Creates a bucket that a move will fill. Only commands of the directory do this.
+    Receive {
+        /// Its name, which no other bucket has.
+        name: BucketName,
+        /// Its first placement.
+        placement: Box<Placement>,
+    },
+}
+
+/// The change of a bucket's placement, and of the rows that change with it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Placing {
+    /// The new placement.
+    pub placement: Placement,
+    /// Rows to set and delete. Watchers do not see them, and the command has the totals of their old values.
+    pub writes: Vec<Write>,
+    /// True if all rows are deleted instead.
+    pub drops_rows: bool,
+    /// The bucket's revision rises to at least this.
+    pub revision: u64,
 }
 
 impl Effect {
-    /// The rows that it writes in the command's own bucket.
+    /// The rows that a transaction has written in the command's own bucket.
     #[must_use]
     pub fn writes(&self) -> &[Write] {
         match self {
             Effect::Write(writes) | Effect::Sweep(writes) => writes,
-            Effect::CreateBucket { .. } | Effect::DeleteBucket { .. } => &[],
+            Effect::CreateBucket { .. }
+            | Effect::DeleteBucket { .. }
+            | Effect::Place(_)
+            | Effect::Receive { .. } => &[],
         }
     }
 

@@ -77,9 +77,17 @@ pub enum Table {
     Entry = 21,
     /// Script name to `Migration`.
     Migration = 22,
+    /// In the directory: the name of each bucket that does not serve clients, to nothing. Since cluster version 5.
+    Unserved = 23,
 }
 
 impl Table {
+    /// Returns true for a table that only the directory has.
+    #[must_use]
+    pub fn is_of_directory(self) -> bool {
+        matches!(self, Table::Bucket | Table::Node | Table::Host | Table::Unserved)
+    }
+
     fn from_ordinal(ordinal: u8) -> Result<Self> {
         Ok(match ordinal {
             1 => Table::Key,
@@ -104,6 +112,7 @@ impl Table {
             20 => Table::Index,
             21 => Table::Entry,
             22 => Table::Migration,
+            23 => Table::Unserved,
             other => return Err(Error::corrupt("row key", format!("table {other}"))),
         })
     }

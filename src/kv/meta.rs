@@ -1,11 +1,19 @@
 //! The meta row of a bucket: its head, revision and time, and totals over its rows.
 
+use std::sync::LazyLock;
+
 use bytes::BufMut;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 use super::id::CommandId;
 use super::keyspace::{Row, Table};
+use super::placement::Placement;
+use crate::encoding;
+use crate::error::Result;
+
+/// The layout of a meta row that has a [`Placement`] after its other fields.
+const WITH_PLACEMENT: u8 = 4;
 
 /// Length of what precedes a row's name in the input of its digest: its table, the length of the name.
 const DIGEST_HEAD_BYTES: usize = 9;
@@ -28,6 +36,34 @@ pub struct BucketMeta {
     pub counts: Counts,
     /// The sum of the digests of all rows: replicas with equal rows have equal sums.
     pub digest: u128,
+    /// Set once it takes part in a move or an in-place restore. Since cluster version 5.
+    #[serde(skip)]
+    pub placed: Option<Box<Placement>>,
+}
+
+impl BucketMeta {
+    /// Encodes the row. That of a bucket which never moved keeps the layout that every release reads.
+    pub fn encode(&self) -> Result<Vec<u8>> {
+        encoding::encode_extended(WITH_PLACEMENT, self, self.placed.as_ref())
+    }
+
+    /// Decodes the row.
+    pub fn decode(row: &[u8]) -> Result<Self> {
+        let (meta, placed) = encoding::decode_extended("bucket meta", WITH_PLACEMENT, row)?;
+        Ok(BucketMeta { placed, ..meta })
+    }
+
+    /// Its placement.
+    #[must_use]
+    pub fn placement(&self) -> &Placement {
+        static NEVER_MOVED: LazyLock<Placement> = LazyLock::new(Placement::default);
+        self.placed.as_deref().unwrap_or(&NEVER_MOVED)
+    }
+
+    /// Fails unless the bucket serves clients in this cluster.
+    pub fn check_serving(&self) -> Result<()> {
+        self.placed.as_ref().map_or(Ok(()), |placement| placement.check(&self.name))
+    }
 }
 
 /// Numbers and sizes of a bucket's rows. The difference of two is also a `Counts`, whose numbers wrap below
@@ -91,6 +127,7 @@ impl Counts {
             | Table::Queue
             | Table::Index
             | Table::Migration
+            | Table::Unserved
             | Table::Scheduler => return,
         };
         *count = op(*count, 1);

@@ -80,10 +80,10 @@
 //! # Invariants
 //!
 //! - Only [`apply()`] and [`record_nodes`] change replicated state, and both are deterministic.
-//! - A bucket's revision begins at the log index of its creation, and each applied command adds one. A bucket
-//!   never has the same revision twice. No [`CommandId`] or [`BucketId`] is used twice.
+//! - A bucket's revision begins at the log index of its creation, and each applied command adds one. A
+//!   [move](moves) can add more. A bucket never has the same revision twice. No [`CommandId`] or [`BucketId`] is used twice.
 //! - The counts and the digest in a bucket's meta row always match its rows ([`store::verify`]).
-//! - Every row belongs to one bucket, and a transaction reads and writes one. Only commands that create or
+//! - Every row belongs to one bucket, and a transaction reads and writes one. Only commands that create, move or
 //!   delete a bucket also change the directory.
 //!
 //! # What is not here
@@ -113,6 +113,7 @@ pub mod name;
 pub mod number;
 mod percent;
 pub mod permission;
+pub mod placement;
 pub mod policy;
 pub mod record;
 pub mod role;
@@ -125,6 +126,7 @@ pub mod app;
 mod calls;
 pub mod index;
 pub mod jobs;
+pub mod moves;
 
 pub use access::{authority, last_use, named_token, rotation, token};
 pub use app::{app_config, file, headers, hosts, push, push_history, retired, secrets, web};
@@ -146,7 +148,7 @@ pub use apply::{forget_nodes, record_nodes};
 pub use authority::grant;
 pub use batch::{BatchOperation, OperationResult, Results};
 pub use cause::{Cause, RequestId};
-pub use command::{Command, Effect, Outcome, Replaced, Write};
+pub use command::{Command, Effect, Outcome, Placing, Replaced, Write};
 pub use file::{File, FilePath};
 pub use hosts::HostName;
 pub use id::{BucketId, CommandId, DIRECTORY};
@@ -163,6 +165,7 @@ pub use number::Number;
 pub use operation::{Condition, Operation};
 pub use overlay::Overlay;
 pub use permission::{Execute, Grant, Permission, parse_permissions};
+pub use placement::Placement;
 pub use policy::{Credential, Policy, PolicyPatch};
 pub use prefix::{DeletePrefix, Deleted};
 pub use record::{Record, Script, ScriptMode};

@@ -58,7 +58,7 @@ pub trait Store: Get {
 
     /// Sets a bucket's meta row.
     fn put_meta(&mut self, bucket: BucketId, meta: BucketMeta) -> Result<()> {
-        self.put(keyspace::meta_key(bucket), encoding::encode(&meta)?.into());
+        self.put(keyspace::meta_key(bucket), meta.encode()?.into());
         Ok(())
     }
 }
@@ -66,7 +66,7 @@ pub trait Store: Get {
 /// Reads a bucket's meta row.
 pub fn meta(view: &(impl Get + ?Sized), bucket: BucketId) -> Result<Option<BucketMeta>> {
     match view.get(&keyspace::meta_key(bucket))? {
-        Some(bytes) => encoding::decode("bucket meta", &bytes).map(Some),
+        Some(bytes) => BucketMeta::decode(&bytes).map(Some),
         // The directory exists from the start, before its first command.
         None if bucket == DIRECTORY => Ok(Some(BucketMeta::default())),
         None => Ok(None),
@@ -98,7 +98,7 @@ pub fn each_bucket(
     let (start, end) = keyspace::meta_range();
     view.scan(&start, &end, false).map(|pair| {
         let (key, value) = pair?;
-        Ok((keyspace::meta_bucket(&key)?, encoding::decode("bucket meta", &value)?))
+        Ok((keyspace::meta_bucket(&key)?, BucketMeta::decode(&value)?))
     })
 }
 
@@ -113,6 +113,18 @@ pub fn bucket_id(view: &(impl Get + ?Sized), name: &BucketName) -> Result<Option
         Some(bytes) => encoding::decode("directory row", &bytes).map(Some),
         None => Ok(None),
     }
+}
+
+/// Reads the meta row of a bucket that does not serve clients. For any other, this costs one lookup.
+pub fn unserved(
+    view: &(impl Get + ?Sized),
+    name: &BucketName,
+) -> Result<Option<(BucketId, BucketMeta)>> {
+    if row(view, DIRECTORY, &Row::named(Table::Unserved, name.as_str()))?.is_none() {
+        return Ok(None);
+    }
+    let Some(id) = bucket_id(view, name)? else { return Ok(None) };
+    Ok(meta(view, id)?.map(|meta| (id, meta)))
 }
 
 /// The highest node id that was ever used; 0 if there is none.

@@ -310,7 +310,7 @@ impl<M: Machine> Leader<M> {
     fn buckets(&self) -> Output {
         let mut output = String::new();
         for (id, meta) in store::buckets(&*self.machine.view())? {
-            let BucketMeta { name, head, revision, now, counts, digest: _ } = meta;
+            let BucketMeta { name, head, revision, now, counts, .. } = meta;
             let Counts { keys, bytes, .. } = counts;
             let name = if id == DIRECTORY { "directory" } else { &name };
             let counts = format!("{keys} keys, {bytes} bytes");

@@ -1,6 +1,7 @@
 //! Sends the requests of jobs and of `kvdb.fetch`: once, to an allowed address, without redirects or proxies.
 
 mod address;
+mod relay;
 mod signature;
 #[cfg(test)]
 mod tests;
@@ -21,6 +22,7 @@ use reqwest::{Client, Url, redirect};
 use tokio::sync::Semaphore;
 
 pub use self::address::Allowed;
+pub use self::relay::{Relay, Relayed};
 use crate::error::{Error, Result};
 use crate::kv::cause::{Cause, REQUEST_ID, TRACEPARENT};
 use crate::kv::jobs::{Endpoint, Response, Send};

@@ -107,7 +107,8 @@ pub async fn found_alone(
         let mut batch = state.batch();
         for (bucket, meta) in buckets {
             let mut meta = meta.clone();
-            meta.revision = index;
+            // A bucket that has moved here may be ahead of the log.
+            meta.revision = if meta.placed.is_some() { index.max(meta.revision) } else { index };
             if *bucket == DIRECTORY {
                 meta.now = meta.now.max(now);
             }

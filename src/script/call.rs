@@ -5,14 +5,13 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use serde::Serialize;
-use sha2::{Digest, Sha256};
 
 use super::fetch::{Fetch, Fetched};
 use super::header_use::HeaderReads;
 use super::kind::{CallKind, Rerun};
 use super::limits::Cost;
 use super::password::{PasswordInput, PasswordResult};
-use super::random::UuidMarks;
+use super::random::{Entropy, UuidMarks};
 use super::refused_writes::RefusedWrites;
 use crate::error::Result;
 use crate::kv::Secrets;
@@ -102,26 +101,6 @@ impl HttpRequest {
     #[must_use]
     pub fn is_on_host(&self) -> bool {
         self.app.as_ref().is_some_and(|app| app.bound_to.is_some())
-    }
-}
-
-/// The random bits from which the UUIDs and salts of a call derive. Unlike its seed, they are never stored.
-#[derive(Clone, Copy, Default)]
-pub struct Entropy(pub [u8; 32]);
-
-impl Entropy {
-    /// Derives the `number`th value for a purpose. It reveals nothing about the others.
-    pub(super) fn derive(&self, purpose: &[u8], number: u64) -> u128 {
-        let hash = Sha256::new_with_prefix(self.0)
-            .chain_update(number.to_be_bytes())
-            .chain_update(purpose);
-        hash.finalize().iter().take(16).fold(0, |bits, byte| bits << 8 | u128::from(*byte))
-    }
-}
-
-impl std::fmt::Debug for Entropy {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Entropy(…)")
     }
 }
 

@@ -19,7 +19,7 @@ const IN_DIGEST: [&str; 3] = ["content-length", "content-type", "cookie"];
 const NAMES_MAX: usize = 32;
 /// Headers that tracers, retrying clients and proxies change from one attempt to the next, by the beginning of their names.
 /// A script that has taken all headers at once depends on these only if it names them.
-const PER_ATTEMPT: [&str; 26] = [
+const PER_ATTEMPT: [&str; 27] = [
     "b3",
     "baggage",
     "cf-ray",
@@ -42,6 +42,7 @@ const PER_ATTEMPT: [&str; 26] = [
     "x-correlation-id",
     "x-datadog-",
     "x-forwarded-for",
+    "x-forwarded-proto",
     "x-kvdb-",
     "x-real-ip",
     "x-request-id",

@@ -87,8 +87,8 @@ mod value;
 mod vm;
 
 pub use call::{
-    AppRequest, Entropy, Field, Handoff, HttpRequest, Inputs, PreparedCall, REMOTE_ADDR, Report,
-    ScriptCall, Suspension, Upload,
+    AppRequest, Field, Handoff, HttpRequest, Inputs, PreparedCall, REMOTE_ADDR, Report, ScriptCall,
+    Suspension, Upload,
 };
 pub use compile::check;
 pub use fetch::{Fetch, Fetched};
@@ -97,6 +97,7 @@ pub use limits::{Cost, Limits, Watchdog};
 pub use lint::{DEFINITIONS, Finding, Linter, unknown_indexes};
 pub use location::Location;
 pub use password::{HashCost, PasswordInput, PasswordResult};
+pub use random::Entropy;
 pub use refused_writes::RefusedWrites;
 pub use strict::LIST_WARNING;
 pub use test_file::{TestFiles, TestHost, TestRequest, TestResponse, TestRun};

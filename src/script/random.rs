@@ -12,7 +12,25 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sha2::{Digest, Sha256};
 
-use super::call::Entropy;
+/// The random bits from which the UUIDs and salts of a call derive. Unlike its seed, they are never stored.
+#[derive(Clone, Copy, Default)]
+pub struct Entropy(pub [u8; 32]);
+
+impl Entropy {
+    /// Derives the `number`th value for a purpose. It reveals nothing about the others.
+    pub(super) fn derive(&self, purpose: &[u8], number: u64) -> u128 {
+        let hash = Sha256::new_with_prefix(self.0)
+            .chain_update(number.to_be_bytes())
+            .chain_update(purpose);
+        hash.finalize().iter().take(16).fold(0, |bits, byte| bits << 8 | u128::from(*byte))
+    }
+}
+
+impl std::fmt::Debug for Entropy {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Entropy(…)")
+    }
+}
 
 /// Values for different purposes never coincide.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

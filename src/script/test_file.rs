@@ -11,11 +11,12 @@ use mlua::{Function, Lua, LuaString, Table};
 use sha2::{Digest, Sha256};
 
 use super::binding::function;
-use super::call::{Entropy, PreparedCall, ScriptCall};
+use super::call::{PreparedCall, ScriptCall};
 use super::globals::Globals;
 use super::host::Host;
 use super::kind::CallKind;
 use super::limits::{Limits, Watchdog};
+use super::random::Entropy;
 use super::stack::{LIBRARY, raise};
 use super::vm::Vm;
 use super::{compile, value};

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use rocksdb::WriteBatch;
 
 use super::db::Db;
-use crate::encoding;
 use crate::error::Result;
 use crate::kv::store::{self, Get, Store};
 use crate::kv::{BucketId, BucketMeta, keyspace};
@@ -38,7 +37,7 @@ impl Batch {
     /// Makes all changes at once. They are only in memory then; on disk, the Raft log has them.
     pub fn commit(mut self) -> Result<()> {
         for (bucket, meta) in self.metas {
-            self.pending.insert(keyspace::meta_key(bucket), Some(encoding::encode(&meta)?.into()));
+            self.pending.insert(keyspace::meta_key(bucket), Some(meta.encode()?.into()));
         }
         let mut batch = WriteBatch::with_capacity_bytes(write_bytes(&self.pending));
         for (start, end) in &self.deleted_ranges {
@@ -107,7 +106,7 @@ fn write_bytes(pending: &BTreeMap<Vec<u8>, Option<Bytes>>) -> usize {
 impl Get for Batch {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
         if let Some(meta) = self.kept_meta(key)? {
-            return Ok(Some(encoding::encode(meta)?.into()));
+            return Ok(Some(meta.encode()?.into()));
         }
         if let Some(value) = self.pending.get(key) {
             return Ok(value.clone());

@@ -218,8 +218,9 @@ impl Bucket {
                 continue;
             }
             let may_start = due.wake <= txn.clock() && started < limit;
-            let permit = (may_start && !is_script_lane(lane))
-                .then(|| self.group.0.jobs.admit_send(open.is_empty(), is_first_of_bucket));
+            let permit = (may_start && !is_script_lane(lane)).then(|| {
+                self.group.0.jobs.admit_send(self.id, open.is_empty(), is_first_of_bucket)
+            });
             if !may_start || matches!(permit, Some(None)) {
                 next = Some(due);
                 break;

@@ -49,7 +49,7 @@ impl Group {
 
     /// Waits for the open sends to be settled, for a limited time. No other begins while the result lives.
     pub async fn finish_sends(&self) -> Counted {
-        self.0.jobs.open_sends.finish().await
+        self.0.jobs.open_sends.finish(None).await
     }
 
     /// Runs until this node stops leading, or begins to shut down. Dropping it aborts the tasks, but not their open sends.

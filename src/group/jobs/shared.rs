@@ -58,12 +58,13 @@ impl Shared {
     /// Takes a place for a request, if one is free and no handover is in progress.
     pub(super) fn admit_send(
         &self,
+        bucket: BucketId,
         is_first_of_lane: bool,
         is_first_of_bucket: bool,
     ) -> Option<SendPlace> {
         let mut pools = self.sends.iter().zip([true, is_first_of_lane, is_first_of_bucket]);
         let permit =
             pools.find_map(|(pool, may)| may.then(|| Arc::clone(pool).try_acquire_owned().ok())?);
-        permit.zip(self.open_sends.begin())
+        permit.zip(self.open_sends.begin(bucket))
     }
 }

@@ -1,6 +1,6 @@
 //! The endpoint table: routing, limits, audit lines, metrics and the OpenAPI document all come from it.
 //!
-//! Its rows are in [`data`], [`scripts`], [`apps`], [`indexes`], [`coordination`], [`access`] and [`admin`], like the pages of the API reference. New endpoints belong under `/-/`:
+//! Its rows are in [`data`], [`scripts`], [`apps`], [`indexes`], [`coordination`], [`access`], [`admin`] and [`moves`], like the pages of the API reference. New endpoints belong under `/-/`:
 //! any other path or parameter would take away a key name or a script's argument.
 
 mod access;
@@ -10,6 +10,7 @@ mod coordination;
 mod data;
 mod indexes;
 pub(super) mod model;
+pub(super) mod moves;
 mod scripts;
 
 use std::sync::LazyLock;
@@ -32,6 +33,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static Endpoint> {
         coordination::ENDPOINTS,
         access::ENDPOINTS,
         admin::ENDPOINTS,
+        moves::ENDPOINTS,
     ]
     .into_iter()
     .flatten()

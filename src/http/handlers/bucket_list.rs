@@ -25,10 +25,11 @@ pub(crate) async fn list(server: &ServerState, head: &RequestHead) -> Outcome {
     let page = tokio::task::spawn_blocking(read).await;
     let (buckets, is_cut) = page.map_err(|e| Error::Internal(format!("buckets: {e}")))??;
     let mut response = format_rows(&buckets, format, |bucket| {
-        let BucketSize { id, revision, keys, bytes, scripts, tokens, failed_jobs } = bucket;
+        let BucketSize { id, revision, keys, bytes, scripts, tokens, failed_jobs, state } = bucket;
+        let state = state.as_ref().map(|state| format!(" state={state}")).unwrap_or_default();
         let failed = failed_jobs.map(|jobs| format!(" failed_jobs={jobs}")).unwrap_or_default();
         format!(
-            "{id} revision={revision} keys={keys} bytes={bytes} scripts={scripts} tokens={tokens}{failed}"
+            "{id} revision={revision} keys={keys} bytes={bytes} scripts={scripts} tokens={tokens}{failed}{state}"
         )
     })?;
     if is_cut && let Some(last) = buckets.last() {
@@ -64,6 +65,10 @@ fn read_page(
         let scheduler: Option<Scheduler> =
             scheduler.map(|row| encoding::decode("scheduler", &row)).transpose()?;
         buckets.push(BucketSize {
+            state: meta
+                .placed
+                .filter(|own| !own.is_serving())
+                .map(|own| own.state.name().to_owned()),
             id: meta.name,
             revision: meta.revision,
             keys: counts.keys,

@@ -101,7 +101,9 @@ pub(crate) fn render_metrics(server: &ServerState) -> Response {
     let round_trips =
         status.members.iter().filter_map(|member| Some((member.id, raft.round_trip(member.id)?)));
     let of_peers = metrics::render_peers(&followers(server), round_trips);
-    respond(StatusCode::OK, PROMETHEUS, (metrics::render() + &of_peers).into())
+    let closed = server.node.group().closed_buckets().unwrap_or_default();
+    let of_buckets = metrics::render_closed_buckets(closed.into_iter().map(|bucket| bucket.label));
+    respond(StatusCode::OK, PROMETHEUS, (metrics::render() + &of_peers + &of_buckets).into())
 }
 
 /// The other members, if this node leads.

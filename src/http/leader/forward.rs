@@ -20,7 +20,7 @@ use crate::metrics;
 use crate::peer::Forwarded;
 
 /// Headers that are about one connection, and not about the request or the answer. Bodies are passed on decoded.
-const HOP_BY_HOP: [HeaderName; 10] = [
+pub(crate) const HOP_BY_HOP: [HeaderName; 10] = [
     CONNECTION,
     CONTENT_ENCODING,
     CONTENT_LENGTH,

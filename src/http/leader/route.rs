@@ -31,8 +31,12 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 pub(crate) fn may_redirect(server: &ServerState, head: &RequestHead, body: &RequestBody) -> bool {
     server.script_routing == ScriptRouting::Redirect
         && head.origin.hops == 0
+        && !head.headers.contains_key(MOVED_HOPS)
         && (body.has_length || head.expects_continue())
 }
+
+/// Counts the clusters that have forwarded a request for a moved bucket. Its client may not reach this cluster's leader.
+pub(crate) const MOVED_HOPS: HeaderName = HeaderName::from_static("x-kvdb-moved-hops");
 
 /// Returns true if a script call may run on any node: this node's state says that the script is read-only.
 ///

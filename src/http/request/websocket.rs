@@ -46,6 +46,8 @@ pub(crate) struct Handshake {
     pub(crate) key: HeaderValue,
     /// False if the page that sent it must not read the response.
     pub(crate) is_allowed: bool,
+    /// The headers as they came, in case the bucket has moved.
+    pub(crate) headers: HeaderMap,
 }
 
 impl Handshake {
@@ -66,7 +68,7 @@ impl Handshake {
         {
             return None;
         }
-        let key = headers.get(SEC_WEBSOCKET_KEY)?.clone();
+        let (key, original) = (headers.get(SEC_WEBSOCKET_KEY)?.clone(), headers.clone());
         let has_credentials = headers.contains_key(COOKIE) || headers.contains_key(AUTHORIZATION);
         let is_allowed = !has_credentials || is_same_origin(headers);
         let authorization = offered.iter().find_map(|own| own.strip_prefix(AUTHORIZATION_PREFIX));
@@ -76,7 +78,7 @@ impl Handshake {
         }
         // A script must not see its caller's key.
         headers.remove(SEC_WEBSOCKET_PROTOCOL);
-        Some(Box::new(Handshake { upgrade, key, is_allowed }))
+        Some(Box::new(Handshake { upgrade, key, is_allowed, headers: original }))
     }
 }
 

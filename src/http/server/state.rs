@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use super::admission::Admission;
 use super::rate::Rates;
+use crate::api::moves::MoveSettings;
+use crate::config::Toggle;
 use crate::config::{Config, CreateBuckets, ScriptRouting, Task};
 use crate::error::{Error, Result};
 use crate::executor::{BucketRequest, CallResult};
@@ -15,6 +17,7 @@ use crate::http::request::head::RequestHead;
 use crate::http::request::idempotency::read_idempotency_key;
 use crate::kv::{Operation, Policy, Role, token};
 use crate::node::Node;
+use crate::outbound::Relay;
 
 /// The name of a caller's credential; `None` if it is not valid.
 pub(crate) type Identity = Result<Option<String>>;
@@ -36,8 +39,29 @@ pub(crate) struct ServerState {
     /// The interval at which the handler of an app's watch runs again.
     pub(crate) grant_interval: Duration,
     pub(crate) rates: Rates,
+    pub(crate) move_settings: MoveSettings,
+    /// Forwards the requests of buckets that have moved.
+    pub(crate) relay: Relay,
     /// Returns the OpenAPI document. Handlers cannot import it: it is made from the table that names them.
     pub(crate) openapi: fn() -> &'static str,
+}
+
+fn move_settings(config: &Config) -> MoveSettings {
+    let limits = [
+        ("--value-bytes-max", config.value_bytes_max as u64),
+        ("--bucket-keys-max", config.bucket_keys_max),
+        ("--bucket-bytes-max", config.bucket_bytes_max),
+        ("--idempotency-seconds", config.idempotency_seconds),
+        ("--idempotency-records-max", config.idempotency_records_max),
+        ("--idempotency-bytes-max", config.idempotency_bytes_max),
+    ];
+    MoveSettings {
+        limits: limits.map(|(option, limit)| (option.to_owned(), limit)).into(),
+        outbound_allow: config.outbound_allow.iter().flat_map(|list| list.0.clone()).collect(),
+        runs_jobs: config.jobs == Toggle::On,
+        trusts_proxies: !config.trusted_proxies().unwrap_or_default().is_empty(),
+        clock_skew_max_ms: config.clock_skew_max_ms,
+    }
 }
 
 impl ServerState {
@@ -63,6 +87,8 @@ impl ServerState {
             watches_max,
             grant_interval: config.intervals().unwrap_or_default().of(Task::WatchGrant),
             rates: Rates::new(config),
+            move_settings: move_settings(config),
+            relay: Relay::default(),
             openapi,
         }
     }

@@ -257,7 +257,9 @@ async fn every_parameter_is_honoured_rejected_or_harmless_on_every_endpoint() {
     };
     let known = ALL.iter().filter(|own| own.place == "query").map(|own| own.name).chain(INTENTS);
     let (mut wrong, mut cases) = (Vec::new(), 0);
-    for endpoint in crate::http::endpoints::all() {
+    // A step of a move has a binary body, and no parameters.
+    let is_text = |own: &&Endpoint| own.metric != crate::http::endpoints::moves::METRIC;
+    for endpoint in crate::http::endpoints::all().filter(is_text) {
         let (plain, _) = fixture.observe(endpoint, "").await;
         assert!(
             plain.status < 300

@@ -80,7 +80,7 @@ impl Rotation {
         let replaced = keys.iter().map(|key| key.as_str().to_owned()).collect();
         keys.iter().for_each(|key| policy.set_key(*key, new.clone()));
         let (id, request) = (
-            token::id_of_key(txn.bucket(), &old),
+            token::id_of_key(txn.first_number(), &old),
             TokenRequest { ttl: self.overlap, ..TokenRequest::default() },
         );
         let token = Token::held_by(Holder::PreviousKey { keys, secret: old }, request, txn.now())?;
@@ -92,7 +92,7 @@ impl Rotation {
 
 /// Ends the overlap of a value that becomes the same key again. As another key, it would lose the rights of its overlap.
 fn take_back(txn: &mut Transaction, value: &KeyHash, as_keys: &[AccessKey]) -> Result<()> {
-    let id = token::id_of_key(txn.bucket(), value);
+    let id = token::id_of_key(txn.first_number(), value);
     match token::find(txn, &id)?.and_then(|token| token.holder) {
         None => Ok(()),
         Some(Holder::PreviousKey { keys, .. }) if keys == as_keys => token::revoke(txn, &id),

@@ -171,7 +171,7 @@ pub fn mint_as(txn: &mut Transaction, request: &TokenRequest, id: &str) -> Resul
     insert(txn, id, &Token::new(request.clone(), txn.now(), key.number))?;
     Ok(format!(
         "{id}.{}",
-        BASE64_URL_SAFE_NO_PAD.encode(sign(key, txn.bucket(), id).finalize().into_bytes())
+        BASE64_URL_SAFE_NO_PAD.encode(sign(key, txn.first_number(), id).finalize().into_bytes())
     ))
 }
 
@@ -253,7 +253,7 @@ pub fn is_id(text: &str) -> bool {
 /// not tell which, because a key may look like a token.
 pub fn row_id(txn: &mut Transaction, credential: &Credential) -> Result<Option<String>> {
     let Some(text) = credential.secret() else { return Ok(None) };
-    Ok(by_id(txn, text)?.map(|(id, _)| id).or_else(|| credential.id_as_key(txn.bucket())))
+    Ok(by_id(txn, text)?.map(|(id, _)| id).or_else(|| credential.id_as_key(txn.first_number())))
 }
 
 impl Credential {
@@ -296,7 +296,7 @@ fn by_id(txn: &mut Transaction, text: &str) -> Result<Option<(String, Token)>> {
             let (policy, mac) = (txn.policy()?, BASE64_URL_SAFE_NO_PAD.decode(proof));
             let mut keys = policy.signing_key.iter().chain(&policy.previous_signing_key);
             mac.is_ok_and(|mac| {
-                keys.any(|key| sign(key, txn.bucket(), id).verify_slice(&mac).is_ok())
+                keys.any(|key| sign(key, txn.first_number(), id).verify_slice(&mac).is_ok())
             })
         }
     };
@@ -308,7 +308,7 @@ fn by_key(
     credential: &Credential,
     text: &str,
 ) -> Result<Option<(String, Token)>> {
-    let Some(id) = credential.id_as_key(txn.bucket()) else { return Ok(None) };
+    let Some(id) = credential.id_as_key(txn.first_number()) else { return Ok(None) };
     let is_key = |token: &Token| matches!(&token.holder, Some(Holder::PreviousKey { secret, .. }) if secret.matches(text));
     Ok(read(txn, &id)?.filter(is_key).map(|token| (id, token)))
 }

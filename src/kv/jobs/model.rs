@@ -321,6 +321,25 @@ impl Scheduler {
         txn.put_row(Scheduler::row(), Some(encoding::encode(self)?.into()))
     }
 
+    /// Rewrites a copied row. Jobs that could run in the `source` cluster can run in this one. Without a source, they are paused
+    /// like those of any restored copy.
+    pub(in crate::kv) fn after_copy(
+        row: &[u8],
+        source: Option<&str>,
+        cluster: &str,
+    ) -> Result<Bytes> {
+        let mut scheduler: Scheduler = encoding::decode("scheduler", row)?;
+        match source {
+            Some(source) if scheduler.cluster == source => {
+                cluster.clone_into(&mut scheduler.cluster)
+            }
+            // Jobs that were paused as a copy stay so, even in the cluster that they came from.
+            Some(_) if scheduler.cluster != cluster => {}
+            _ => "restored".clone_into(&mut scheduler.cluster),
+        }
+        encoding::encode(&scheduler).map(Bytes::from)
+    }
+
     /// The reason why no job runs in this cluster, if there is one.
     #[must_use]
     pub fn paused(&self, cluster: &str) -> Option<Paused> {

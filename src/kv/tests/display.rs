@@ -38,6 +38,7 @@ pub(super) fn show_name(row: &Row) -> String {
         | Table::Index
         | Table::Entry
         | Table::Migration
+        | Table::Unserved
         | Table::Scheduler => format!("{:?}:{name}", row.table).to_lowercase(),
         Table::Idempotency => format!("recorded:{name}"),
         Table::ScriptVersion => match row.name.rsplit_once_zero() {
@@ -99,6 +100,7 @@ pub(super) fn show_row(row: &Row, value: &Bytes) -> Result<String> {
         | Table::Index
         | Table::Entry
         | Table::Migration
+        | Table::Unserved
         | Table::Scheduler => {
             format!("{name}\n")
         }

@@ -31,7 +31,7 @@ use super::id::{BucketId, DIRECTORY};
 use super::index::{self, Catalog};
 use super::keyspace::{self, Row, Table};
 use super::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_READS_MAX, TRANSACTION_WRITES_MAX};
-use super::meta::Counts;
+use super::meta::{BucketMeta, Counts};
 use super::name::ScriptName;
 use super::policy::Policy;
 use super::record::Script;
@@ -187,6 +187,11 @@ impl Transaction {
     #[must_use]
     pub fn bucket(&self) -> BucketId {
         self.bucket
+    }
+
+    /// The number for which the bucket's tokens are made. It stays the same when the bucket moves.
+    pub(super) fn first_number(&self) -> BucketId {
+        self.overlay.first_number.unwrap_or(self.bucket)
     }
 
     /// The bucket's counts with this transaction's writes.
@@ -480,10 +485,23 @@ impl Transaction {
     }
 }
 
-/// Begins a transaction that only reads the view, without an overlay. Nothing is proposed afterwards.
+/// Begins a transaction that only reads the view, without an overlay. Nothing is proposed afterwards. Fails if
+/// the bucket does not serve clients.
 pub fn read_only(view: SharedView, bucket: BucketId, now: u64) -> Result<Option<Transaction>> {
     let Some(meta) = store::meta(&*view, bucket)? else { return Ok(None) };
+    meta.check_serving()?;
+    Ok(Some(in_any_state(view, bucket, &meta, now)))
+}
+
+/// Does the same without that check. It must not decide a client's permissions.
+#[must_use]
+pub fn in_any_state(
+    view: SharedView,
+    bucket: BucketId,
+    meta: &BucketMeta,
+    now: u64,
+) -> Transaction {
     let mut overlay = Overlay::default();
-    overlay.trim(&meta);
-    Ok(Some(Transaction::new(view, bucket, overlay, now)))
+    overlay.trim(meta);
+    Transaction::new(view, bucket, overlay, now)
 }

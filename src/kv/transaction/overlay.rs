@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 
 use crate::kv::command::Write;
-use crate::kv::id::CommandId;
+use crate::kv::id::{BucketId, CommandId};
 use crate::kv::keyspace::Row;
 use crate::kv::meta::{BucketMeta, Counts};
 
@@ -29,6 +29,10 @@ pub struct Overlay {
     now: u64,
     /// The bucket's counts after the newest command.
     counts: Counts,
+    /// The number that the bucket had when it was created, if it has moved since.
+    pub(super) first_number: Option<BucketId>,
+    /// The last proposed command that changes the bucket's placement. The overlay does not have its effect.
+    placing: Option<CommandId>,
 }
 
 /// A proposed command in an overlay.
@@ -59,6 +63,8 @@ impl Overlay {
             }
         }
         self.base = meta.head;
+        self.first_number =
+            meta.placed.as_ref().and_then(|placed| Some(placed.birth.as_ref()?.bucket));
         if self.commands.is_empty() {
             (self.revision, self.now) = (meta.revision, meta.now);
         }
@@ -92,6 +98,17 @@ impl Overlay {
         }
         let rows = writes.iter().map(|write| write.row.clone()).collect();
         self.commands.push_back(Proposed { id, rows, delta });
+    }
+
+    /// Notes that the newest command changes the bucket's placement.
+    pub fn note_placing(&mut self) {
+        self.placing = Some(self.head());
+    }
+
+    /// Returns true while such a command is ahead of the view. Nothing may run on top of it.
+    #[must_use]
+    pub fn is_placing(&self) -> bool {
+        self.placing.is_some() && self.placing == self.commands.back().map(|command| command.id)
     }
 
     /// The predecessor of the next command.

@@ -97,6 +97,13 @@ impl Node {
             members: self.group().raft().members().into_iter().map(member).collect(),
             writes: self.check_writes(),
             backup: self.backup(),
+            closed_buckets: self
+                .group()
+                .closed_buckets()
+                .into_iter()
+                .flatten()
+                .map(|bucket| bucket.message)
+                .collect(),
             now_seconds: self.0.host.clock.now_ms() / 1000,
         }
     }

@@ -8,7 +8,13 @@ type Trouble = fn(&mut Member);
 
 fn cluster(voters: u64) -> Facts {
     let members = (1..=voters).map(|id| Member { id, is_voter: true, ..Member::default() });
-    Facts { members: members.collect(), writes: Ok(()), backup: None, now_seconds: 1_000_000 }
+    Facts {
+        members: members.collect(),
+        writes: Ok(()),
+        backup: None,
+        closed_buckets: Vec::new(),
+        now_seconds: 1_000_000,
+    }
 }
 
 fn stoppable(facts: &Facts) -> Vec<u64> {

@@ -28,7 +28,7 @@ enum Effect {
 }
 
 /// The kinds of reasons, for the metrics.
-pub const KINDS: [&str; 19] = [
+pub const KINDS: [&str; 20] = [
     "no_quorum",
     "disks_full",
     "silent",
@@ -48,6 +48,7 @@ pub const KINDS: [&str; 19] = [
     "disk_stalled",
     "disk_slow",
     "distance",
+    "bucket_closed",
 ];
 
 struct Problem {
@@ -182,6 +183,8 @@ pub(super) struct Facts {
     /// The reason why writes fail, if they do.
     pub(super) writes: Result<(), NoWrites>,
     pub(super) backup: Option<BackupStatus>,
+    /// A message for each bucket that is closed for a move or being restored.
+    pub(super) closed_buckets: Vec<String>,
     pub(super) now_seconds: u64,
 }
 
@@ -289,6 +292,9 @@ impl Facts {
                 self.excess_distance()
                     .map(|message| of_cluster(Effect::NeedsAttention, "distance", message)),
             )
+            .chain(self.closed_buckets.iter().map(|message| {
+                of_cluster(Effect::NeedsAttention, "bucket_closed", message.clone())
+            }))
             .chain(backup.map(|message| of_cluster(Effect::NeedsAttention, "backup", message)))
             .collect();
         problems.sort_by_key(|problem| Reverse(problem.effect));

@@ -129,6 +129,10 @@ impl Feed {
 
 impl Watched {
     fn publish(&mut self, Applied { index, revision, command }: &Applied) {
+        if matches!(command.effect, Effect::Place(_)) {
+            // The watches meet it in the log, and decide there whether they can continue.
+            return self.interrupt();
+        }
         if self.last.is_some_and(|last| last.head != command.prev) {
             self.interrupt();
         }

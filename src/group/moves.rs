@@ -1,0 +1,180 @@
+//! A cluster's side of a move or an in-place restore: runs its steps, and reads rows for the target. `kv::moves` has the rules.
+
+use std::time::Duration;
+
+use super::Group;
+use super::history::reads_at;
+use crate::error::{Error, Missing, Result};
+use crate::executor::{BucketRequest, PlacingRequest};
+use crate::kv::moves::copy::{self, Load, LogExcerpt};
+use crate::kv::moves::{Site, Step};
+use crate::kv::placement::{Cursor, Move, Progress, State};
+use crate::kv::{
+    BucketId, BucketMeta, BucketName, Credential, DIRECTORY, Placement, SharedView, Table, grant,
+    store, transaction,
+};
+use crate::raft::{LogStore, LoggedCommand, applied_entry};
+
+/// Maximum reads of the log for one load. Each has about a MiB.
+const LOG_READS_MAX: usize = 16;
+/// A request waits for a cutover until this long after it began. Past that, the command has probably died.
+const CUTOVER_MS_MAX: u64 = 3000;
+
+/// A bucket that serves nobody until a command completes.
+pub struct ClosedBucket {
+    /// Its name, or `number N` if the name may be its only protection.
+    pub label: String,
+    /// Its state, and the command that resolves it.
+    pub message: String,
+}
+
+impl Group {
+    /// Runs a step; only on the leader.
+    pub async fn place(&self, name: &BucketName, step: Step) -> Result<()> {
+        self.ready().await?;
+        let bucket = match step {
+            Step::Prepare { epoch: None, .. } => DIRECTORY,
+            _ => self.bucket_id(name).await?,
+        };
+        // The other cluster would repeat a request that is still open.
+        let _sends = match step {
+            Step::Close(_) | Step::Restore { .. } => {
+                Some(self.0.jobs.open_sends.finish(Some(bucket)).await)
+            }
+            _ => None,
+        };
+        let request =
+            PlacingRequest { name: name.clone(), step, cluster: self.cluster_id().to_owned() };
+        let result = self.run(bucket, BucketRequest::Place(Box::new(request)), None).await;
+        result.map(drop).map_err(|failure| failure.error)
+    }
+
+    /// Reads the load that follows a target's progress.
+    pub async fn fetch_rows(&self, name: &BucketName, of: Move, done: Progress) -> Result<Load> {
+        let missing = || Error::not_found(Missing::Bucket, name.as_str());
+        let (view, now) = self.linearizable_view().await?;
+        let bucket = store::bucket_id(&*view, name)?.ok_or_else(missing)?;
+        let meta = store::meta(&*view, bucket)?.ok_or_else(missing)?;
+        let group = self.clone();
+        let read = move || {
+            let applied = applied_entry(&*view)?;
+            let next_index = applied.map_or(0, |entry| entry.index + 1);
+            // A snapshot or a restore may have replaced the entries that the target's position refers to.
+            let has_log = done.cursor != Cursor::Start
+                && of.source.0 == group.cluster_id()
+                && applied.map_or(Ok(false), |entry| group.0.log.holds(entry))?;
+            let logged = has_log
+                .then(|| read_log(&group.0.log, bucket, done.log.index, next_index))
+                .transpose()?
+                .flatten();
+            let log = logged.as_ref().map(|(commands, end)| LogExcerpt {
+                commands: commands
+                    .iter()
+                    .map(|own| (own.index, own.command.effect.writes()))
+                    .collect(),
+                end: *end,
+                is_current: *end >= next_index,
+            });
+            let site = Site { cluster: group.cluster_id(), bucket, meta: &meta, view: &*view, now };
+            copy::fetch(&site, (&of, &done), log, next_index)
+        };
+        tokio::task::spawn_blocking(read)
+            .await
+            .map_err(|error| Error::Internal(format!("reading rows: {error}")))?
+    }
+
+    /// A bucket's number and meta row in this node's own state.
+    pub(super) fn local_meta(&self, name: &BucketName) -> Result<Option<(BucketId, BucketMeta)>> {
+        let state = self.0.state.latest();
+        let Some(id) = store::bucket_id(&state, name)? else { return Ok(None) };
+        Ok(store::meta(&state, id)?.map(|meta| (id, meta)))
+    }
+
+    /// The placement of a bucket that does not serve clients, by this node's own state.
+    #[must_use]
+    pub fn unserved(&self, name: &BucketName) -> Option<(BucketId, Box<Placement>)> {
+        // After an error, the request meets it again on its usual way.
+        let (id, meta) = store::unserved(&self.0.state.latest(), name).ok()??;
+        Some((id, meta.placed?))
+    }
+
+    /// Waits while a bucket is closed for a cutover, so that its clients see a delay and no error.
+    pub async fn await_cutover(&self, name: &BucketName) {
+        let mut applied = self.0.raft.applied_index();
+        while let Some((_, placement)) = self.unserved(name)
+            && matches!(placement.state, State::Closed(_))
+        {
+            let left = (placement.changed_at + CUTOVER_MS_MAX).saturating_sub(self.leader_now_ms());
+            let changed = tokio::time::timeout(
+                Duration::from_millis(left.min(CUTOVER_MS_MAX)),
+                applied.changed(),
+            );
+            if left == 0 || !matches!(changed.await, Ok(Ok(()))) {
+                return;
+            }
+        }
+    }
+
+    /// The buckets that are closed for a move or being restored, by this node's own state.
+    pub fn closed_buckets(&self) -> Result<Vec<ClosedBucket>> {
+        let (view, mut closed) = (self.0.state.view(), Vec::new());
+        for row in store::rows(&*view, DIRECTORY, Table::Unserved, b"", None, false) {
+            let name = BucketName::parse(&String::from_utf8_lossy(&row?.0))?;
+            if let Some((id, meta)) = store::unserved(&*view, &name)? {
+                closed.extend(describe_closed(&view, id, &meta));
+            }
+        }
+        Ok(closed)
+    }
+}
+
+fn describe_closed(view: &SharedView, id: BucketId, meta: &BucketMeta) -> Option<ClosedBucket> {
+    let urls = match &meta.placement().state {
+        State::Closed(of) => Some(of.destination.urls.join(",")),
+        State::Restoring(..) => None,
+        _ => return None,
+    };
+    // The status and the metrics are public.
+    let anonymous =
+        grant(&mut transaction::in_any_state(view.clone(), id, meta, 0), &Credential::NONE);
+    let (label, name, hint) = match anonymous.is_ok_and(|grant| !grant.permissions.is_empty()) {
+        true => (
+            format!("number {}", id.0),
+            "NAME",
+            ". It needs no access key, so only `kvdb bucket list` shows its name",
+        ),
+        false => (meta.name.clone(), &*meta.name, ""),
+    };
+    let message = match urls {
+        Some(urls) => format!(
+            "bucket {label} is closed for a move: unless that is running, run `kvdb bucket move {name} --to {urls}` again, or add `--abort`{hint}"
+        ),
+        None => format!(
+            "bucket {label} is being restored: unless that is running, run `kvdb restore --bucket {name} --in-place` again{hint}"
+        ),
+    };
+    Some(ClosedBucket { label, message })
+}
+
+/// Reads a bucket's commands from an index on, and returns the index after them; `None` if the log lacks that index.
+fn read_log(
+    log: &LogStore,
+    bucket: BucketId,
+    mut from: u64,
+    to: u64,
+) -> Result<Option<(Vec<LoggedCommand>, u64)>> {
+    let mut commands = Vec::new();
+    for _ in 0..LOG_READS_MAX {
+        if from >= to {
+            break;
+        }
+        let range = log.read_range(from, to)?;
+        if !reads_at(&range, from) {
+            return Ok(None);
+        }
+        from = range.to;
+        commands
+            .extend(range.commands.into_iter().filter(|logged| logged.command.bucket == bucket));
+    }
+    Ok(Some((commands, from)))
+}

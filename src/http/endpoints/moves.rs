@@ -1,0 +1,62 @@
+//! The endpoints of `kvdb bucket move` and `kvdb restore --in-place`. No role may use them, because rows include credentials.
+
+use futures::FutureExt;
+use http::Method;
+
+use super::model::{BINARY, DEFAULT, Endpoint, Needs, Runs};
+use crate::api::ErrorCode::Conflict;
+use crate::api::moves::{PROBE, ROWS, STATUS, STEPS};
+use crate::http::handlers::moves;
+use crate::http::request::body::BodyLimit;
+
+/// The label of these endpoints in metrics. They reach a bucket in any state.
+pub(crate) const METRIC: &str = "moves";
+
+const POST: Endpoint = Endpoint {
+    method: Method::POST,
+    needs: Needs::Admin,
+    runs: Runs::Leader,
+    body: &[BINARY],
+    limit: BodyLimit::fixed("a request about a move", 64 << 10).verbatim(),
+    returns: &[BINARY],
+    errors: &[Conflict],
+    metric: METRIC,
+    ..DEFAULT
+};
+
+pub(super) const ENDPOINTS: &[Endpoint] = &[
+    Endpoint {
+        id: "moveStatus",
+        summary: "Read the state of a bucket's move, in a private format",
+        method: Method::GET,
+        path: STATUS,
+        runs: Runs::Replica,
+        body: &[],
+        errors: &[],
+        handler: |server, head, _| moves::status(server, head).boxed(),
+        ..POST
+    },
+    Endpoint {
+        id: "moveStep",
+        summary: "Run a step of a move or an in-place restore, in a private format",
+        path: STEPS,
+        limit: BodyLimit::fixed("a step of a move", 8 << 20).verbatim(),
+        handler: |server, head, body| moves::step(server, head, body).boxed(),
+        ..POST
+    },
+    Endpoint {
+        id: "moveRows",
+        summary: "Read the next rows of a move, in a private format",
+        path: ROWS,
+        handler: |server, head, body| moves::rows(server, head, body).boxed(),
+        ..POST
+    },
+    Endpoint {
+        id: "moveProbe",
+        summary: "Check that this node could forward a moved bucket's requests, in a private format",
+        path: PROBE,
+        runs: Runs::Node,
+        handler: |server, _, body| moves::probe(server, body).boxed(),
+        ..POST
+    },
+];

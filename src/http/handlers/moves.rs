@@ -1,0 +1,128 @@
+//! Serves `kvdb bucket move` and `kvdb restore --in-place`.
+
+use std::sync::Arc;
+
+use http::{HeaderValue, StatusCode};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::api::Applied;
+use crate::api::moves::{BucketStatus, FetchRows, MoveStatus};
+use crate::encoding;
+use crate::error::{Error, Result};
+use crate::http::request::body::RequestBody;
+use crate::http::request::head::RequestHead;
+use crate::http::response::{Outcome, respond, with_applied};
+use crate::http::server::audit;
+use crate::http::server::state::ServerState;
+use crate::kv::moves::{Site, Step};
+use crate::kv::{BucketName, View, hosts, store};
+
+/// `GET /-/moves/BUCKET`.
+pub(crate) async fn status(server: &ServerState, head: &RequestHead) -> Outcome {
+    let (view, _) = server.node.group().linearizable_view().await?;
+    encoded(&read_status(server, &*view, head.bucket()?)?)
+}
+
+/// `POST /-/moves/BUCKET/steps`.
+pub(crate) async fn step(
+    server: &Arc<ServerState>,
+    head: &RequestHead,
+    body: &mut RequestBody,
+) -> Outcome {
+    let (group, name, step) = (server.node.group(), head.bucket()?, decoded(body).await?);
+    if let Step::Open(_, source) = &step
+        && source.now > group.now_ms() + server.move_settings.clock_skew_max_ms
+    {
+        let why = "the bucket's time is ahead of this cluster's clock by more than --clock-skew-max-ms: correct the clocks";
+        return Err(Error::Conflict(why.to_owned()).into());
+    }
+    let action = audited(&step);
+    group.place(name, step).await?;
+    let response =
+        with_applied(encoded(&read_status(server, &*group.state().view(), name)?)?, Applied::Yes);
+    if let Some(action) = action {
+        audit::record(server, head, (action, server.identify(head)), &response);
+    }
+    Ok(response)
+}
+
+/// `POST /-/moves/BUCKET/rows`.
+pub(crate) async fn rows(
+    server: &ServerState,
+    head: &RequestHead,
+    body: &mut RequestBody,
+) -> Outcome {
+    let FetchRows(of, done) = decoded(body).await?;
+    let load = server.node.group().fetch_rows(head.bucket()?, of, done).await?;
+    Ok(with_applied(encoded(&Step::Load(load))?, Applied::No))
+}
+
+/// `POST /-/moves/BUCKET/probe`.
+pub(crate) async fn probe(server: &ServerState, body: &mut RequestBody) -> Outcome {
+    for url in decoded::<Vec<String>>(body).await? {
+        let failed = |why| {
+            Error::Conflict(format!("the node {} cannot forward to {url}: {why}", server.url))
+        };
+        server.relay.probe(&url).await.map_err(failed)?;
+    }
+    Ok(with_applied(encoded(&())?, Applied::No))
+}
+
+/// The action in the audit log. Loads are too many for it.
+fn audited(step: &Step) -> Option<&'static str> {
+    Some(match step {
+        Step::Load(_) => return None,
+        Step::Prepare { .. } => "begin to receive a bucket",
+        Step::Close(_) => "close a bucket for a move",
+        Step::Open(..) => "open a received bucket",
+        Step::Confirm(..) => "set the destination of a moved bucket",
+        Step::Finish(_) => "delete the rows of a moved bucket",
+        Step::Discard(_) => "discard a received bucket",
+        Step::Reopen(_) => "abort the move of a bucket",
+        Step::Forget(_) => "free the name of a moved bucket",
+        Step::Restore { .. } => "begin to restore a bucket",
+        Step::Restored { .. } => "open a restored bucket",
+    })
+}
+
+fn read_status(server: &ServerState, view: &dyn View, name: &BucketName) -> Result<MoveStatus> {
+    let (cluster, now) = (server.node.group().cluster_id(), server.node.group().now_ms());
+    let mut bucket = None;
+    if let Some(id) = store::bucket_id(view, name)?
+        && let Some(meta) = store::meta(view, id)?
+    {
+        let hosts = hosts::of_bucket(view, id)?;
+        let birth = Site { cluster, bucket: id, meta: &meta, view, now }.birth();
+        bucket = Some(BucketStatus { id, placement: meta.placement().clone(), meta, birth, hosts });
+    }
+    Ok(MoveStatus {
+        cluster: cluster.to_owned(),
+        version: store::cluster_version(view)?,
+        now,
+        // The age is rounded down.
+        backed_up_until: server.node.backup().map(|backup| match backup.restorable_until {
+            Some(_) => now.saturating_sub((backup.age_seconds + 1) * 1000),
+            None => 0,
+        }),
+        settings: server.move_settings.clone(),
+        bucket,
+    })
+}
+
+async fn decoded<T: DeserializeOwned>(body: &mut RequestBody) -> Result<T> {
+    let damaged = |error| {
+        Error::invalid(format!(
+            "the request is damaged, or not from `kvdb` of this version: {error}"
+        ))
+    };
+    encoding::decode("request", &body.read().await?).map_err(damaged)
+}
+
+fn encoded(value: &impl Serialize) -> Outcome {
+    Ok(respond(
+        StatusCode::OK,
+        HeaderValue::from_static("application/octet-stream"),
+        encoding::encode(value)?.into(),
+    ))
+}
