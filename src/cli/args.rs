@@ -264,7 +264,7 @@ docs/reference/data-api.md has all operations.";
 const RESTORE_EXAMPLES: &str = "\
 Examples:
   kvdb restore --from /backups --bucket shop --as shop-0900 --at 2026-12-22T09:00:00Z
-  kvdb restore --from /backups --bucket shop --as shop-812 --revision 812
+  kvdb restore --from /backups --bucket shop --in-place --revision 812
   kvdb restore --from /backups --data ./restored --ago 10m
   kvdb restore --from /backups --data ./restored --revision shop@812
   kvdb start --data ./restored

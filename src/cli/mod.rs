@@ -25,6 +25,7 @@ mod load;
 mod lock;
 mod manual;
 mod migrate;
+mod moves;
 mod script;
 mod start;
 mod terminal;

@@ -8,6 +8,7 @@ mod app;
 mod backup;
 mod indexes;
 mod jobs;
+mod moves;
 mod relay;
 #[cfg(test)]
 mod tests;

@@ -11,7 +11,7 @@ use clap::Args;
 use super::folder::{CONFIG, Folder, Local, SCRIPTS, TESTS};
 use super::problem::Problem;
 use crate::cli::terminal::error::CliError;
-use crate::cli::terminal::io::{note, report};
+use crate::cli::terminal::io::{count, note, report};
 use crate::kv::jobs::Endpoint;
 use crate::kv::{AppConfig, FilePath, ScriptName, web};
 use crate::script::{self, DEFINITIONS, Linter};
@@ -58,10 +58,6 @@ impl Check {
         }
         report(&format!("no problems in {CONFIG} and {}", count(paths.len() as u64, "Luau file")))
     }
-}
-
-pub(super) fn count(number: u64, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
 /// The files under `tests/` and `scripts/`, by the names under which a test requires them.

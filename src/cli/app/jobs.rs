@@ -3,7 +3,6 @@
 use clap::{Args, Subcommand};
 use futures::future::join_all;
 
-use super::check::count;
 use super::job_diagnosis::{note_job, note_queues};
 use super::logs::Logs;
 use crate::api::BucketSize;
@@ -13,7 +12,9 @@ use crate::api::jobs::{
 use crate::api::logs::one_line;
 use crate::api::time::show;
 use crate::cli::terminal::error::CliError;
-use crate::cli::terminal::io::{StatusLine, confirm, note, print_json, read, report, without_bom};
+use crate::cli::terminal::io::{
+    StatusLine, confirm, count, note, print_json, read, report, without_bom,
+};
 use crate::cli::terminal::table::{print_record, print_rows};
 use crate::client::{Client, ClientError, JobQuery, ListFormat};
 use crate::kv::jobs::{DECLARED_PREFIX, JobId};
@@ -343,7 +344,7 @@ fn standstill(bucket: &str, info: &SchedulerInfo) -> Option<String> {
     match info.paused {
         Some(Paused::Request) => Some(format!("paused: `kvdb job resume {bucket}` resumes them")),
         Some(Paused::Copy) => Some(format!(
-            "paused, because this is a restored or imported copy: once the original has stopped, run `kvdb job resume {bucket}`"
+            "paused, because this is a restored or imported copy: once no other copy runs them, run `kvdb job resume {bucket}`"
         )),
         None if !info.enabled => Some("off: the leader runs with --jobs off".to_owned()),
         None if info.disk_full => {
@@ -447,11 +448,10 @@ async fn all_buckets(client: &Client) -> Result<Vec<String>> {
         let page;
         (page, cursor) = client.buckets("", ListFormat::JsonLines, cursor.as_deref()).await?;
         for bucket in serde_json::Deserializer::from_slice(&page).into_iter::<BucketSize>() {
-            names.push(
-                bucket
-                    .map_err(|error| CliError::Other(format!("the list of buckets: {error}")))?
-                    .id,
-            );
+            let bucket =
+                bucket.map_err(|error| CliError::Other(format!("the list of buckets: {error}")))?;
+            // A bucket with a state is not served here, and has no scheduler.
+            names.extend(bucket.state.is_none().then_some(bucket.id));
         }
         if cursor.is_none() {
             return Ok(names);

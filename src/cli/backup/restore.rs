@@ -15,6 +15,7 @@ use crate::api::NewBucket;
 use crate::backup::{Restored, Until, export_restored};
 use crate::cli::bucket::export::Lines;
 use crate::cli::bucket::import::Import;
+use crate::cli::moves::in_place::{InPlace, Saved};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::note;
 use crate::client::Client;
@@ -45,6 +46,12 @@ pub(crate) struct Restore {
     /// Its new name, if the old one is taken.
     #[arg(long = "as", value_name = "NAME", requires = "bucket", value_parser = bucket_name)]
     new_name: Option<BucketName>,
+    /// Replace the existing bucket's data and app. Its hosts, access keys, tokens and secrets stay. Needs the admin key.
+    #[arg(long, requires = "bucket", conflicts_with_all = ["new_name", "data"])]
+    in_place: bool,
+    /// Do not ask for confirmation.
+    #[arg(long, requires = "in_place")]
+    yes: bool,
     /// Directory for all of the restored data, from which the bucket is taken.
     #[arg(long, value_name = "DIR", default_value_os_t = std::env::temp_dir())]
     scratch: PathBuf,
@@ -105,6 +112,9 @@ impl Restore {
         let until = self.until()?;
         match (&self.data, &self.bucket) {
             (Some(data), _) => self.new_cluster(until, data).await,
+            (None, Some(bucket)) if self.in_place => {
+                self.replace_bucket(client, until, bucket).await
+            }
             (None, Some(bucket)) => self.one_bucket(client, until, bucket).await,
             (None, None) => {
                 let text = "say what to restore: --bucket NAME, or --data DIR for everything";
@@ -177,6 +187,32 @@ impl Restore {
             self.node_id
         ));
         Ok(())
+    }
+
+    /// Restores everything aside, which verifies it, and only then touches the bucket.
+    async fn replace_bucket(
+        &self,
+        client: &Client,
+        mut until: Until<'_>,
+        bucket: &BucketName,
+    ) -> Result<()> {
+        let in_place = InPlace::prepare(client, bucket.as_str(), &self.from).await?;
+        loop {
+            let data = scratch(&self.scratch)?;
+            let restored = self.restore(until, &data, Some(client)).await?;
+            let saved = Saved::open(data.path(), bucket)?;
+            // When an interrupted restore is run again, a continuous backup already has its first steps.
+            if let Some(number) = saved.revision_before_restore() {
+                until = Until::Revision { bucket, number, alone: true };
+                continue;
+            }
+            note(&format!(
+                "the backup is verified, as of {}. Next write: {}",
+                restored.last,
+                next_write(&restored)
+            ));
+            return in_place.run(&saved, self.yes).await;
+        }
     }
 
     /// Restores everything aside, and brings one bucket into a cluster that runs.

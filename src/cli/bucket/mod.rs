@@ -12,6 +12,7 @@ use clap::{Args, Subcommand};
 
 use self::import::Import;
 use super::data::batch::read_lines;
+use super::moves;
 use super::terminal::error::CliError;
 use super::terminal::io::{confirm, note, print, print_json, print_line};
 use super::terminal::table::print_record;
@@ -81,6 +82,9 @@ Examples:
     /// Replace an access key, and keep the previous one valid for a while.
     #[command(after_help = rotate::EXAMPLES)]
     Rotate(rotate::Rotate),
+    /// Move a bucket to another cluster while it serves. Needs the admin keys of both.
+    #[command(after_help = moves::EXAMPLES)]
+    Move(moves::MoveBucket),
     /// Print a bucket as lines of JSON, with its scripts. Needs the secret key, or a token with the role `export`.
     #[command(after_help = "\
 Examples:
@@ -203,6 +207,7 @@ impl Bucket {
                 policy.check_keys()?;
                 create(client, policy.named(id), private).await
             }
+            Bucket::Move(moving) => moving.run(client).await,
             Bucket::List { prefix, json } => list(client, &prefix, json).await,
             Bucket::Show { bucket, json } => {
                 let info = client.bucket(&bucket).await?;

@@ -232,7 +232,7 @@ async fn single(bucket: &Bucket, call: &str, step: &Json) -> Result<Json> {
             let number = |name: &str| options[name].as_u64().unwrap_or(1);
             let per = duration(&options["per"])?.unwrap_or_default();
             let allowance =
-                bucket.limit(&text(&args[0]), number("limit"), per, number("cost")).await?;
+                bucket.rate_limit(&text(&args[0]), number("limit"), per, number("cost")).await?;
             let wait = allowance.retry_after.as_secs();
             json!({ "allowed": allowance.allowed, "remaining": allowance.remaining, "retryAfter": wait })
         }

@@ -81,6 +81,8 @@ enum Repeat {
 codes! {
     /// This node does not have the requested revision of the bucket yet.
     Behind = "behind", SERVICE_UNAVAILABLE, Retry, No;
+    /// The bucket has moved to another cluster, whose URLs the message names.
+    BucketMoved = "bucket_moved", MISDIRECTED_REQUEST, Never, No;
     /// There is no bucket of that name.
     BucketNotFound = "bucket_not_found", NOT_FOUND, Never, No;
     /// The thing to create exists already, or a `check` of the transaction failed.

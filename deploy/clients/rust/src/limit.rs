@@ -28,7 +28,7 @@ struct Decision {
 
 impl Bucket {
     /// Takes `cost` from a token bucket that holds `limit`, and refills evenly over the time `per`.
-    pub async fn limit(
+    pub async fn rate_limit(
         &self,
         name: &str,
         limit: u64,

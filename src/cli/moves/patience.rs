@@ -1,0 +1,63 @@
+//! Repeats a series of steps after a failure that may pass. Each attempt begins by reading the state, so none is applied twice.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::Result;
+use crate::api::ErrorCode;
+use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::note;
+
+/// Maximum time without progress.
+const STALL_MAX: Duration = Duration::from_secs(60);
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// A step whose outcome was unknown can be applied late, and make the next one conflict. More have another cause.
+const CONFLICTS_MAX: u32 = 2;
+
+/// The failures since the last progress.
+#[derive(Clone, Copy)]
+struct Failures {
+    since: Instant,
+    pause: Duration,
+    conflicts: u32,
+}
+
+/// Decides how long to keep trying.
+#[derive(Default)]
+pub(super) struct Patience(Cell<Option<Failures>>);
+
+impl Patience {
+    pub(super) fn note_progress(&self) {
+        self.0.set(None);
+    }
+
+    pub(super) async fn repeat<T>(&self, attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
+        loop {
+            let error = match attempt().await {
+                Ok(result) => return Ok(result),
+                Err(error) => error,
+            };
+            let first = Failures { since: Instant::now(), pause: PAUSE_MIN, conflicts: 0 };
+            let Failures { since, pause, conflicts } = self.0.get().unwrap_or(first);
+            let is_conflict = matches!(&error, CliError::Client(error) if error.code() == Some(ErrorCode::Conflict));
+            let may_pass = error.is_retryable()
+                || error.is_unknown()
+                || (is_conflict && conflicts < CONFLICTS_MAX);
+            if !may_pass || since.elapsed() > STALL_MAX {
+                return Err(error);
+            }
+            if pause < PAUSE_MAX && pause * 2 >= PAUSE_MAX {
+                note(&format!("retrying for up to a minute: {error}"));
+            }
+            self.0.set(Some(Failures {
+                since,
+                pause: (pause * 2).min(PAUSE_MAX),
+                conflicts: conflicts + u32::from(is_conflict),
+            }));
+            sleep(pause).await;
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! Tells from the states of both clusters how far a move has come.
+
+use super::Result;
+use crate::api::moves::{BucketStatus, MoveStatus};
+use crate::cli::terminal::error::CliError;
+use crate::kv::placement::{Move, State};
+
+/// The phase of a move.
+#[derive(Debug, PartialEq)]
+pub(super) enum Phase {
+    /// It has not begun. The target has no such bucket, or one at this epoch that has left.
+    New(Option<u64>),
+    /// The target receives rows, and the source serves or is closed.
+    Copying(Move),
+    /// The target receives rows of a move that can no longer complete.
+    Outdated(Move),
+    /// The target has opened, and the source does not know yet.
+    Opened(Move),
+    /// The target has discarded it, and the source is still closed.
+    Discarded(Move),
+    /// The source knows that the bucket has left. It has its rows until this move is finished.
+    Done(Option<Move>),
+}
+
+pub(super) fn bucket_of<'s>(status: &'s MoveStatus, name: &str) -> Result<&'s BucketStatus> {
+    status.bucket.as_ref().ok_or_else(|| CliError::Other(format!("no such bucket: {name}")))
+}
+
+impl Phase {
+    pub(super) fn of(name: &str, source: &MoveStatus, target: &MoveStatus) -> Result<Self> {
+        let fail = |text: String| Err(CliError::Other(text));
+        let own = bucket_of(source, name)?;
+        if source.cluster == target.cluster {
+            return fail("--to names the cluster that has the bucket".to_owned());
+        }
+        let copy = target.bucket.as_ref().map(|copy| (&copy.placement, copy.birth == own.birth));
+        // It was deleted there, or lost in a restore. In the second case, the source has the only copy.
+        if matches!(own.placement.state, State::Moved(_)) && !matches!(copy, Some((_, true))) {
+            return fail("the bucket has moved, but this target does not have it. Check --to. If it is gone, --finish --force deletes the source's copy, and --abort --force reopens it".to_owned());
+        }
+        if copy.is_some_and(|(_, is_same)| !is_same) {
+            return fail(format!(
+                "the target has another bucket `{name}`: delete it there, or choose another cluster"
+            ));
+        }
+        let copy = copy.map(|(placement, _)| placement);
+        let epoch = (source.cluster.clone(), own.id, own.placement.epoch);
+        Ok(match (&own.placement.state, copy.map(|copy| &copy.state)) {
+            (State::Serving, None | Some(State::Away | State::Moved(_))) => {
+                Phase::New(copy.map(|copy| copy.epoch))
+            }
+            (State::Serving, Some(State::Incoming(of, _)))
+                if of.source == epoch && of.target == target.cluster =>
+            {
+                Phase::Copying(of.clone())
+            }
+            (State::Serving, Some(State::Incoming(of, _))) => Phase::Outdated(of.clone()),
+            (State::Serving, Some(State::Closed(_))) => {
+                return fail("the move from the target to this cluster is not complete: run that command again first".to_owned());
+            }
+            (State::Serving, Some(_)) => {
+                return fail(format!(
+                    "both clusters have `{name}`, as after a restore of one: decide which is current, and delete the other"
+                ));
+            }
+            (State::Closed(of), _) if of.target != target.cluster => {
+                return fail(format!(
+                    "the bucket is closed for a move to another cluster, at {}: name that in --to. If it is lost, see --abort --force",
+                    of.destination.urls.join(",")
+                ));
+            }
+            (State::Closed(of), Some(State::Incoming(incoming, _))) if incoming == of => {
+                Phase::Copying(of.clone())
+            }
+            (State::Closed(of), _) => match copy.and_then(|copy| copy.has_opened(of)) {
+                Some(true) => Phase::Opened(of.clone()),
+                Some(false) => Phase::Discarded(of.clone()),
+                None => {
+                    return fail(
+                        "the target no longer knows this move: see --abort --force".to_owned(),
+                    );
+                }
+            },
+            (State::Moved(of), Some(_)) => Phase::Done(Some(of.clone())),
+            (State::Away, Some(State::Serving)) => Phase::Done(None),
+            (state, _) => {
+                let to = own
+                    .placement
+                    .destination
+                    .as_ref()
+                    .map(|to| format!(", and has moved to {}", to.urls.join(",")));
+                return fail(format!(
+                    "in the source cluster, the bucket has the state `{}`{}",
+                    state.name(),
+                    to.unwrap_or_default()
+                ));
+            }
+        })
+    }
+}
