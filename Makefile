@@ -294,7 +294,7 @@ REPORTS ?= .kvdb/jepsen
 comma_flag = $(if $($(1)),--$(2) $($(1)))
 
 .PHONY: jepsen
-jepsen: $(JEPSEN_BUILD) $(if $(filter mixed,$(KNOBS)),setup-released) ## Run a fault campaign, 10 minutes; MINUTES=n SEED=n FAULTS=a,b WORKLOADS=a,b NODES=n FAILPOINTS=1 KNOBS=bench|mixed PROGRESS=1
+jepsen: $(JEPSEN_BUILD) $(if $(filter mixed,$(KNOBS)),setup-released) ## Run a fault campaign, 10 minutes; MINUTES=n SEED=n FAULTS=a,b WORKLOADS=a,b NODES=n FAILPOINTS=1 KNOBS=bench|mixed|moves PROGRESS=1
 	@$(JEPSEN) run --reports $(REPORTS) --minutes $(or $(MINUTES),$(if $(LONG),240,10)) \
 		$(call comma_flag,SEED,seed) $(call comma_flag,FAULTS,faults) $(call comma_flag,NODES,nodes) \
 		$(call comma_flag,WORKLOADS,workloads) $(call comma_flag,HISTORIES,histories) $(call comma_flag,SECONDS,seconds) \
@@ -309,7 +309,7 @@ short-campaigns: build setup-lab setup-released
 	@$(MAKE) $(TOGETHER) short-drawn-20261124 short-mixed-$(LATEST_RELEASE)
 
 nightly-campaigns: build setup-lab
-	@$(MAKE) $(TOGETHER) short-drawn-20261126 short-progress short-operations short-jobs-and-watches short-indexes \
+	@$(MAKE) $(TOGETHER) short-drawn-20261126 short-progress short-operations short-jobs-and-watches short-indexes short-moves \
 		short-coordination
 
 release-campaigns: build setup-lab setup-all-released
@@ -330,6 +330,9 @@ short-indexes:
 short-coordination:
 	@$(SHORT) --reports $(REPORTS)-coordination --histories 1 --nodes 3 --workloads fencing,queue \
 		--faults kill-leader,pause-leader,partition-leader,clock-jump
+
+short-moves:
+	@$(SHORT) --reports $(REPORTS)-moves --histories 1 --nodes 3 --knobs moves --workloads idempotent,append,fencing,cache
 
 # Seven seeds take every kind of step.
 short-operations:

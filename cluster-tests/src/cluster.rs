@@ -468,7 +468,7 @@ impl Cluster {
 
     /// Freezes a node.
     pub fn pause(&mut self, id: u64) {
-        self.process(id).signal(Signal::SIGSTOP);
+        self.process(id).freeze();
     }
 
     /// Lets a frozen node go on.

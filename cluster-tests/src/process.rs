@@ -8,6 +8,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 
 use crate::place::Place;
@@ -190,6 +191,18 @@ impl Process {
         let child = child.unwrap_or_else(|| panic!("node {} does not run", self.id));
         let pid = i32::try_from(child.id()).expect("a process id is an i32");
         kill(Pid::from_raw(pid), signal).expect("a child can be signalled");
+    }
+
+    /// Sends SIGSTOP, and waits until all threads have stopped. Until then, the node can still acknowledge a write.
+    ///
+    /// # Panics
+    /// If it does not run.
+    pub fn freeze(&mut self) {
+        self.signal(Signal::SIGSTOP);
+        let pid = self.child.as_ref().and_then(|child| i32::try_from(child.id()).ok());
+        let id = Id::Pid(Pid::from_raw(pid.expect("it was signalled")));
+        let events = WaitPidFlag::WSTOPPED | WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT;
+        waitid(id, events).expect("it is a child");
     }
 
     /// Waits until a process that was killed is gone.

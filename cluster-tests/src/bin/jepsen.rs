@@ -306,6 +306,10 @@ impl RunArgs {
                 workloads.retain(|other| other != name);
             }
         }
+        if self.knobs == Knobs::Moves {
+            // These expect an unbroken history, which a move ends by design.
+            workloads.retain(|name| !["watch", campaign::LIVE].contains(&name.as_str()));
+        }
         let (kinds, progress) = if self.progress {
             if self.nodes.is_some_and(|nodes| nodes < 3) {
                 return Err("--progress needs at least three nodes".to_owned());

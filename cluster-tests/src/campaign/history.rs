@@ -9,6 +9,7 @@ use super::coordination::Coordination;
 use super::indexes::{INDEXES, Indexes};
 use super::jobs::{self, JOBS, Jobs};
 use super::live::{LIVE, LiveQueries};
+use super::moves::Moves;
 use super::observer::{self, Observer};
 use super::plan::{Plan, plant_mutant};
 use super::progress::Conditions;
@@ -59,6 +60,7 @@ struct LiveHistory {
     queries: Option<LiveQueries>,
     jobs: Option<Jobs>,
     watches: Option<Watches>,
+    moves: Option<Moves>,
     began: Instant,
     faults: Vec<FaultRecord>,
     periods: Vec<Period>,
@@ -83,6 +85,8 @@ pub async fn run(plan: &Plan, isolation: &Isolation, scratch: &Path) -> Run {
     }
     run.took = micros(began.elapsed());
     run.verdicts.extend(check::judge(&run.operations, &run.dumps, &run.faults));
+    // The certificate needs a call for every revision, and the steps of a move take revisions too.
+    run.verdicts.retain(|verdict| plan.knobs != Knobs::Moves || verdict.checker != "certificate");
     run.verdicts.extend(check::progress::judge(&run.periods));
     run.verdicts.extend(coverage(plan, &run));
     run.verdicts.extend(lost_buckets(plan, &run));
@@ -122,6 +126,7 @@ fn replay(plan: &Plan) -> String {
     let knobs = match plan.knobs {
         Knobs::Tiny => String::new(),
         Knobs::Bench => " KNOBS=bench".to_owned(),
+        Knobs::Moves => " KNOBS=moves".to_owned(),
         Knobs::Mixed => {
             format!(" KNOBS=mixed RELEASE={}", process::released_version().unwrap_or_default())
         }
@@ -263,6 +268,12 @@ impl LiveHistory {
         let queries =
             if has(LIVE) { Some(LiveQueries::start(&cluster, first, plan).await?) } else { None };
         let coordination = Coordination::start(&cluster, first, plan).await;
+        let moves = match plan.knobs {
+            Knobs::Moves => Some(
+                Moves::start(&cluster, first, (launch.flags, plan.seed), isolation, dir).await?,
+            ),
+            _ => None,
+        };
         let began = Instant::now();
         let clients = Clients::start(&client_plan(plan, workloads), nodes(&cluster), began);
         let rng = fastrand::Rng::with_seed(plan.seed ^ 0xfa17);
@@ -276,6 +287,7 @@ impl LiveHistory {
             queries,
             jobs,
             watches,
+            moves,
             began,
             faults: Vec::new(),
             periods: Vec::new(),
@@ -408,6 +420,7 @@ impl LiveHistory {
         self.clients.set_nodes(nodes(&self.testbed.cluster));
         self.cache.iter().for_each(|cache| cache.set_nodes(&self.testbed.cluster));
         self.coordination.set_nodes(&self.testbed.cluster);
+        self.moves.iter().for_each(|moves| moves.set_nodes(&self.testbed.cluster));
         self.indexes.iter().for_each(|indexes| indexes.set_nodes(&self.testbed.cluster));
         self.queries.iter().for_each(|queries| queries.set_nodes(&self.testbed.cluster));
         self.jobs.iter().for_each(|jobs| jobs.set_nodes(&self.testbed.cluster));
@@ -462,6 +475,7 @@ async fn finish(live: LiveHistory, run: &mut Run) {
         queries,
         jobs,
         watches,
+        moves,
         faults,
         ..
     } = live;
@@ -470,6 +484,9 @@ async fn finish(live: LiveHistory, run: &mut Run) {
     if let Err(why) = try_heal(&mut testbed.cluster).await {
         testbed.troubles.push(format!("the cluster did not heal: {why}"));
         drop_dead_nodes(&mut testbed);
+    }
+    if let Some(moves) = moves {
+        run.verdicts.push(moves.finish(&testbed.cluster).await);
     }
     run.operations = clients.stop().await;
     run.verdicts.extend(coordination.finish(&testbed.cluster).await);

@@ -12,6 +12,7 @@ mod indexes;
 mod jobs;
 mod live;
 mod members;
+mod moves;
 mod mutants;
 mod observer;
 mod plan;
@@ -55,6 +56,8 @@ pub enum Knobs {
     Bench,
     /// The tiny limits, and another version at each start of a node: the released one, then the present one.
     Mixed,
+    /// The tiny limits, while all buckets move to a second cluster and back.
+    Moves,
 }
 
 impl Knobs {

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use super::moves;
 use super::progress::{Conditions, Load};
 use super::{Knobs, OWN_RECORD, Settings};
 use crate::launch::Launch;
@@ -127,6 +128,7 @@ fn idle_workload(settings: &Settings, rng: &mut fastrand::Rng) -> String {
 fn flags(kind: Knobs, rng: &mut fastrand::Rng) -> Vec<String> {
     match kind {
         Knobs::Tiny | Knobs::Mixed => knobs(rng),
+        Knobs::Moves => [knobs(rng), moves::FLAGS.map(str::to_owned).into()].concat(),
         Knobs::Bench => {
             rng.choice(Launch::benchmarks()).map(|launch| launch.flags).unwrap_or_default()
         }

@@ -414,3 +414,36 @@ async fn until_disk_wait(cluster: &Cluster, id: u64, expected: bool) {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_cluster_accepts_writes_again_after_a_bucket_has_moved_away() {
+    let scenario = Scenario::begin_on_disk("disk-move");
+    let Some((cluster, _disks)) = cluster(&scenario, 96).await else { return };
+    let old = crate::moves::Side::of(cluster).await;
+    let new =
+        crate::moves::Side::of(Cluster::launch(&Launch::of(1), scenario.dir().join("new"))).await;
+    for bucket in ["large", "small"] {
+        old.cluster.create_bucket(1, bucket, "").await;
+    }
+    let put = |path: &str, serial| old.cluster.http.put(old.cluster.at(1, path), value(serial));
+    let (mut serial, mut written) = (0, Instant::now());
+    while written.elapsed() < QUIET {
+        let status =
+            put(&format!("/large/{serial}"), serial).send().await.map(|reply| reply.status);
+        if matches!(status, Ok(200)) {
+            (serial, written) = (serial + 1, Instant::now());
+        }
+        tokio::time::sleep(WRITE_PAUSE / 5).await;
+    }
+    put("/small/k", 0).expect(507).await;
+    for action in ["", " --finish"] {
+        old.ok(&format!("bucket move large --yes --to {}{action}", new.cluster.url(1)));
+    }
+    wait::until("a write", PATIENCE, async || {
+        let reply = put("/small/k", 0).send().await.map_err(|failure| failure.reason)?;
+        holds(reply.status == 200, || reply.to_string())
+    })
+    .await;
+    let last = new.cluster.http.get(new.cluster.at(1, &format!("/large/{}", serial - 1)));
+    assert_eq!(last.expect(200).await.text(), value(serial - 1));
+}

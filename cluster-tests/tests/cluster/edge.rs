@@ -6,7 +6,8 @@ use cluster_tests::launch::Launch;
 use cluster_tests::scenario::Scenario;
 
 /// Errors that no request causes by itself: they depend on a node's options, on its load, or on a failure.
-const ELSEWHERE: [&str; 9] = [
+const ELSEWHERE: [&str; 10] = [
+    "bucket_moved",
     "corrupt",
     "disk_full",
     "idempotency_full",

@@ -33,6 +33,7 @@ mod limits;
 mod lock_command;
 mod many_calls;
 mod membership;
+mod moves;
 mod operator;
 mod outside_suites;
 mod procedures;

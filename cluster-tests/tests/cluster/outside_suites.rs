@@ -194,7 +194,12 @@ fn proxies_pass_on_apps_and_streams() {
 
 #[test]
 fn the_installed_client_libraries_pass_their_cases_and_survive_leader_kills() {
-    pytest("clients");
+    pytest_part("clients", "not test_leases.py");
+}
+
+#[test]
+fn the_installed_client_libraries_keep_their_leases() {
+    pytest_part("clients", "test_leases.py");
 }
 
 /// The program is the example in the crate's README.
@@ -279,7 +284,10 @@ fn proxies_sample() {
 
 #[test]
 fn clients_sample() {
-    pytest_part("clients", "(test_cases.py or test_rust.py) and conditional and writes");
+    pytest_part(
+        "clients",
+        "(test_cases.py or test_rust.py) and conditional and writes or (test_cases.py and holder and not nginx)",
+    );
 }
 
 #[test]

@@ -46,7 +46,10 @@ const IMPORTS: &[(&str, &[&str])] = &[
             "version",
         ],
     ),
-    ("executor", &["kv", "clock", "script", "raft", "storage", "encoding", "error", "mutant"]),
+    (
+        "executor",
+        &["kv", "clock", "script", "raft", "storage", "encoding", "error", "mutant", "version"],
+    ),
     ("api", &["progress", "kv", "error"]),
     (
         "backup",
@@ -88,18 +91,18 @@ const IMPORTS: &[(&str, &[&str])] = &[
         "http",
         &[
             "node", "group", "executor", "peer", "api", "kv", "script", "encoding", "error",
-            "metrics", "config", "mutant", "tls", "backup",
+            "metrics", "config", "mutant", "tls", "backup", "outbound",
         ],
     ),
     ("server", &["http", "node", "config", "error", "metrics", "tls"]),
-    ("client", &["api", "error", "tls"]),
+    ("client", &["api", "encoding", "error", "tls"]),
     ("console", &["api", "client", "clock"]),
     (
         "cli",
         &[
             "progress", "http", "node", "client", "bench", "api", "config", "error", "kv",
             "metrics", "mutant", "tls", "backup", "clock", "storage", "server", "script",
-            "console",
+            "console", "version",
         ],
     ),
     ("main", &["cli"]),
@@ -316,7 +319,7 @@ fn the_core_of_kv_imports_no_feature() {
     let mut failures = Vec::new();
     for (file, imports) in graph("src/lib.rs", &sources) {
         for import in imports.keys() {
-            if let (Some("" | "transaction"), Some("access" | "app" | "calls" | "jobs")) =
+            if let (Some("" | "transaction"), Some("access" | "app" | "calls" | "jobs" | "moves")) =
                 (folder(file).as_deref(), folder(import).as_deref())
             {
                 failures.push(format!("{file} imports {import}"));

@@ -146,7 +146,7 @@ async fn a_fetch_never_carries_a_write_that_has_not_committed() {
     shop.request("PUT /shop/user").bearer("s").body("kim").expect(200).await;
     let leader = shop.cluster.leader().await;
     for node in shop.cluster.others(leader) {
-        shop.cluster.process(node).signal(nix::sys::signal::Signal::SIGSTOP);
+        shop.cluster.pause(node);
     }
     let (http, at) = (&shop.cluster.http, |path| shop.cluster.at(leader, path));
     let lost = http.put(at("/shop/user"), "lost").bearer("s").timeout(Duration::from_millis(150));

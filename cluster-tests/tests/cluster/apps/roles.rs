@@ -46,6 +46,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("removeMember promote transferLeader raiseVersion", "ADMINS operate"),
     ("snapshot checkData renewData", "ADMINS operate"),
     ("addMember createBucket bindHost removeHost", "ADMINS"),
+    ("moveStatus moveStep moveRows moveProbe", "ADMINS"),
     ("createClusterToken listClusterTokens revokeClusterToken", "ADMINS"),
 ];
 

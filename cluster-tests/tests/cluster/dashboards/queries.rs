@@ -9,6 +9,7 @@ use super::prometheus::Prometheus;
 /// Series that a healthy cluster does not have, and the reason. A query that names one may find nothing.
 const ABSENT: &[(&str, &str)] = &[
     ("ALERTS", "no alert fires"),
+    ("kvdb_bucket_closed", "no move or restore is interrupted"),
     ("kvdb_http_accept_errors_total", "counted from the first refused connection on"),
     (r#"route!="script",status="500""#, "no node has an internal error"),
 ];

@@ -1,0 +1,83 @@
+//! A move whose command or clusters stop half-way.
+
+use super::*;
+
+/// Starts a move, and returns while the source is closed and the target is frozen.
+async fn stuck_in_the_cutover(old: &Side, new: &mut Side, receiver: &Receiver) -> Child {
+    let command = old.spawn_until_it_closes(&move_to(new, ""), receiver).await;
+    new.cluster.pause(1);
+    receiver.release();
+    old.until_state("closed").await;
+    command
+}
+
+async fn pair(scenario: &Scenario) -> (Side, Side, Receiver) {
+    let (old, receiver) = Side::with_receiver(scenario, "old").await;
+    let launch = Launch::of(1).flag("--outbound-allow", "127.0.0.1/32");
+    (old, Side::start(scenario, "new", launch).await, receiver)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn ctrl_c_during_the_cutover_completes_the_move() {
+    let scenario = Scenario::begin("move-ctrl-c");
+    let (old, mut new, receiver) = pair(&scenario).await;
+    let command = stuck_in_the_cutover(&old, &mut new, &receiver).await;
+    signal(&command, Signal::SIGINT);
+    new.cluster.resume(1);
+    let output = command.wait_with_output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!([old.state().await, new.state().await], ["moved", "serving"]);
+    assert_eq!((new.ok("job list shop").stdout, receiver.requests("/").len()), (String::new(), 1));
+    old.fails(&move_to(&new, "--abort"), "move the bucket back");
+    old.fails(&move_to(&new, "--abort --force"), "the target is not lost");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn after_a_kill_the_status_names_the_bucket_and_the_command_resolves_it() {
+    for (action, states) in [
+        ("", ["moved", "serving"]),
+        ("--abort", ["serving", "away"]),
+        ("--abort --force", ["serving", ""]),
+    ] {
+        let scenario = Scenario::begin("move-killed");
+        let (mut old, mut new, receiver) = pair(&scenario).await;
+        let mut command = stuck_in_the_cutover(&old, &mut new, &receiver).await;
+        command.kill().unwrap();
+        command.wait().unwrap();
+        for side in [&mut old, &mut new] {
+            side.cluster.kill(1);
+            side.cluster.restart(1);
+            side.cluster.ready().await;
+        }
+        let status = CliOutput::of(&mut old.command("status")).stdout;
+        assert!(status.contains(&format!("kvdb bucket move shop --to {}", new.urls())), "{status}");
+        assert_eq!(old.cluster.metric(1, "kvdb_bucket_closed{bucket=\"shop\"}").await, Some(1));
+        assert_eq!(old.call("PUT /shop/k").expect(503).await.header("x-kvdb-applied"), Some("no"));
+        if action.ends_with("force") {
+            new.cluster.wipe(1);
+            new.cluster.restart(1);
+            new.cluster.ready().await;
+            old.fails(&move_to(&new, "--abort"), "--abort --force");
+        }
+        old.ok(&move_to(&new, action));
+        assert_eq!([old.state().await, new.state().await], states);
+        let owner = if action.is_empty() { &new } else { &old };
+        assert_eq!(owner.call("GET /shop/n").expect(200).await.text(), "1");
+        assert!(!old.ok("status").stdout.contains("bucket move"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_last_copy_of_a_bucket_is_deleted_only_with_force() {
+    let scenario = Scenario::begin("move-deleted");
+    let (old, new, _receiver) = pair(&scenario).await;
+    old.fails(&move_to(&new, "--to-admin-key wrong"), "KVDB_TO_ADMIN_KEY");
+    old.ok(&move_to(&new, ""));
+    old.ok("job pause --all");
+    old.fails(&move_to(&new, "--finish --force"), "omit --force");
+    new.ok("bucket delete shop --yes");
+    old.fails(&move_to(&new, "--finish"), "--finish --force");
+    assert_eq!(old.state().await, "moved");
+    old.ok(&move_to(&new, "--finish --force"));
+    assert_eq!(old.state().await, "away");
+}
