@@ -45,6 +45,8 @@ pub struct MoveSettings {
     pub trusts_proxies: bool,
     /// `--clock-skew-max-ms`.
     pub clock_skew_max_ms: u64,
+    /// `--backup-to`.
+    pub backup_to: Option<String>,
 }
 
 /// The state of a bucket.

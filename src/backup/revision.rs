@@ -99,7 +99,7 @@ impl<'b> Sought<'b> {
             ),
             (Some(found), None) if found > revision => {
                 format!(
-                    "the bucket `{bucket}` never had revision {revision}: it begins with {found}"
+                    "the bucket `{bucket}` never had revision {revision}: it begins with {found}, or has come back from another cluster with that"
                 )
             }
             (found, Some(last)) if found.is_none_or(|found| found <= *last) => format!(

@@ -150,7 +150,7 @@ fn describe_closed(view: &SharedView, id: BucketId, meta: &BucketMeta) -> Option
             "bucket {label} is closed for a move: unless that is running, run `kvdb bucket move {name} --to {urls}` again, or add `--abort`{hint}"
         ),
         None => format!(
-            "bucket {label} is being restored: unless that is running, run `kvdb restore --bucket {name} --in-place` again{hint}"
+            "bucket {label} is being restored: unless that is running, run `kvdb restore --bucket {name} --in-place` again, with the same restore point{hint}"
         ),
     };
     Some(ClosedBucket { label, message })

@@ -141,12 +141,13 @@ impl Restore {
         })
     }
 
+    /// Also returns the ID of the backup's cluster.
     async fn restore(
         &self,
         until: Until<'_>,
         data: &Workspace,
         running: Option<&Client>,
-    ) -> Result<Restored> {
+    ) -> Result<(Restored, String)> {
         let (store, cluster) = self.selection.open(&self.from, running).await?;
         let mut timelines = read_timelines(&store, &cluster).await?;
         let has_several = timelines.len() > 1;
@@ -167,13 +168,13 @@ impl Restore {
                 "warning: the next write's bucket was ahead of the clock, so it may precede the requested time: --index and --revision are exact",
             );
         }
-        Ok(restored)
+        Ok((restored, cluster))
     }
 
     async fn new_cluster(&self, until: Until<'_>, data: &Path) -> Result<()> {
         let workspace = Workspace::claim(data).map_err(wrong_directory)?;
         let restored = self.restore(until, &workspace, None).await;
-        let restored = restored
+        let (restored, _) = restored
             .inspect_err(|_| note(&format!("nothing was restored into {}", data.display())))?;
         found_restored(data, self.node_id, restored.end).await?;
         // In this order, a restore that has printed nothing can always be repeated.
@@ -199,12 +200,16 @@ impl Restore {
         let in_place = InPlace::prepare(client, bucket.as_str(), &self.from).await?;
         loop {
             let data = scratch(&self.scratch)?;
-            let restored = self.restore(until, &data, Some(client)).await?;
+            let (restored, cluster) = self.restore(until, &data, Some(client)).await?;
             let saved = Saved::open(data.path(), bucket)?;
             // When an interrupted restore is run again, a continuous backup already has its first steps.
             if let Some(number) = saved.revision_before_restore() {
                 until = Until::Revision { bucket, number, alone: true };
                 continue;
+            }
+            saved.check_current()?;
+            if cluster != in_place.cluster {
+                note(&format!("warning: this is the backup of another cluster, {cluster}"));
             }
             note(&format!(
                 "the backup is verified, as of {}. Next write: {}",
@@ -229,7 +234,8 @@ impl Restore {
             return Err(CliError::Other(text));
         }
         let data = scratch(&self.scratch)?;
-        let restored = self.restore(until, &data, Some(client)).await?;
+        let (restored, _) = self.restore(until, &data, Some(client)).await?;
+        Saved::open(data.path(), bucket)?.check_current()?;
         let (lines, reader) = lines_of(data.path().to_owned(), bucket.clone(), restored.time);
         let imported = import.run(lines).await;
         // It uses the directory until it has ended.

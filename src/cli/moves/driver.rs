@@ -134,7 +134,8 @@ impl Mover<'_> {
         });
         if has_rows {
             note(&format!(
-                "to free the space at the source: kvdb bucket move {bucket} --to {urls} --finish"
+                "to free the space at the source: kvdb bucket move {bucket} --url {} --to {urls} --finish",
+                self.source.urls().join(",")
             ));
         }
         Ok(())
@@ -211,7 +212,7 @@ impl Mover<'_> {
     pub(super) async fn force_abort(&self) -> Result<()> {
         let of = self.lost_move().await?;
         self.confirm("Reopen the source? Writes at the target are lost. If the target ever returns, both clusters may accept writes.")?;
-        self.at_source(Step::Reopen(of)).await?;
+        self.at_source(Step::Reclaim(of)).await?;
         note(&format!("the source serves `{}` again", self.bucket));
         Ok(())
     }
@@ -275,22 +276,33 @@ fn of_target(error: ClientError) -> CliError {
     }
 }
 
-/// Frees the name of a bucket that has left.
+/// Frees the name of a bucket that has left, or whose source will never complete its move.
 pub(super) async fn forget(client: &Client, bucket: &str, is_confirmed: bool) -> Result<()> {
     let status = client.move_status(bucket).await?;
     let placement = &bucket_of(&status, bucket)?.placement;
-    if placement.state != State::Away {
-        return Err(CliError::Other(format!(
-            "the bucket has the state `{}` here: only one whose move is finished can be forgotten",
-            placement.state.name()
-        )));
-    }
-    if !is_confirmed {
-        confirm(&format!(
+    let question = match &placement.state {
+        State::Away => format!(
             "Free the name `{bucket}`? A new bucket of that name would get the requests of old clients."
-        ))?;
+        ),
+        State::Incoming(..) => format!(
+            "Delete the partial copy of `{bucket}`? If the source still has the bucket, use --abort there instead."
+        ),
+        state => {
+            return Err(CliError::Other(format!(
+                "the bucket has the state `{}` here: only one whose move is finished can be forgotten",
+                state.name()
+            )));
+        }
+    };
+    if !is_confirmed {
+        confirm(&question)?;
     }
-    client.move_step(bucket, &Step::Forget(placement.epoch)).await?;
+    let mut epoch = placement.epoch;
+    if let State::Incoming(of, _) = &placement.state {
+        let discarded = client.move_step(bucket, &Step::Discard(of.clone())).await?;
+        epoch = bucket_of(&discarded, bucket)?.placement.epoch;
+    }
+    client.move_step(bucket, &Step::Forget(epoch)).await?;
     Ok(())
 }
 
@@ -326,6 +338,11 @@ impl Copy<'_> {
         let Mover { target, bucket, .. } = self.mover;
         for host in source.hosts.iter().filter(|host| !self.target.hosts.contains(host)) {
             target.bind_host(host, Some(bucket)).await?;
+        }
+        // A bucket that returns still has the bindings that it left with.
+        for host in self.target.hosts.iter().filter(|host| !source.hosts.contains(host)) {
+            target.bind_host(host, None).await?;
+            note(&format!("the target has unbound {host}, which the source does not bind"));
         }
         self.target.hosts.clone_from(&source.hosts);
         Ok(())

@@ -29,7 +29,7 @@ impl Saved {
         let view = storage::State::open(&DataDir::open(data)?, Tuning::default())?.view();
         let missing = || {
             CliError::Other(format!(
-                "the backup has no bucket `{name}` at that restore point: choose another"
+                "the backup has no bucket `{name}` at that restore point: if it was deleted, choose an earlier one"
             ))
         };
         let id = store::bucket_id(&*view, name)?.ok_or_else(missing)?;
@@ -43,6 +43,21 @@ impl Saved {
             _ => None,
         }
     }
+
+    /// Fails if the backup lacks rows of the bucket, or has only the outdated ones that a move has left.
+    pub(crate) fn check_current(&self) -> Result<()> {
+        let placement = self.meta.placement();
+        let problem = match (&placement.state, &placement.destination) {
+            (State::Serving | State::Closed(_), _) => return Ok(()),
+            (State::Restoring(..), _) => "was being restored: choose another".to_owned(),
+            (_, Some(to)) => format!(
+                "had moved to {}: use that cluster's backup, or a point before the move",
+                to.urls.join(",")
+            ),
+            (_, None) => "had not arrived yet: use the backup of its earlier cluster".to_owned(),
+        };
+        Err(CliError::Other(format!("at that restore point, the bucket {problem}")))
+    }
 }
 
 /// A restore into one bucket of a running cluster.
@@ -51,8 +66,10 @@ pub(crate) struct InPlace<'p> {
     bucket: &'p str,
     /// The backup's store, as the command line names it.
     store: &'p str,
-    /// True if the cluster writes its own backup.
-    is_backed_up: bool,
+    /// The store to which the cluster writes its own backup.
+    backup_to: Option<String>,
+    /// The cluster's ID.
+    pub(crate) cluster: String,
     /// The revision that an interrupted restore has begun to replace.
     replaced: Option<u64>,
 }
@@ -81,24 +98,18 @@ impl<'p> InPlace<'p> {
                 )));
             }
         };
-        Ok(InPlace {
-            client,
-            bucket,
-            store,
-            is_backed_up: status.backed_up_until.is_some(),
-            replaced,
-        })
+        let backup_to = status.settings.backup_to;
+        if backup_to.is_none() && replaced.is_none() {
+            note(&format!(
+                "warning: the cluster has no continuous backup. To be sure that you can undo this, first run `kvdb backup create {store}`"
+            ));
+        }
+        Ok(InPlace { client, bucket, store, backup_to, cluster: status.cluster, replaced })
     }
 
     /// Makes the bucket unavailable, replaces the rows that differ, and opens it again.
     pub(crate) async fn run(&self, saved: &Saved, is_confirmed: bool) -> Result<()> {
-        let (bucket, placement) = (self.bucket, saved.meta.placement());
-        if !placement.is_complete() {
-            return Err(CliError::Other(format!(
-                "at that restore point, the bucket was {} in this cluster: choose another",
-                placement.state.name()
-            )));
-        }
+        let bucket = self.bucket;
         let digest = copy::restored_digest(&*saved.view, saved.id)?;
         let (revision, keys) = (saved.meta.revision, saved.meta.counts.keys);
         if !is_confirmed {
@@ -125,14 +136,13 @@ impl<'p> InPlace<'p> {
             note("the bucket may be unavailable until you run the command again");
         }
         if let Some(replaced) = restore.replaced.get().or(self.replaced) {
-            let first = if self.is_backed_up {
-                String::new()
-            } else {
-                format!("kvdb backup create {} && ", self.store)
+            // Only this cluster's backup gets the replaced revision, whichever store was restored from.
+            let (first, store) = match &self.backup_to {
+                Some(store) => (String::new(), store.as_str()),
+                None => (format!("kvdb backup create {} && ", self.store), self.store),
             };
             note(&format!(
-                "to undo it: {first}kvdb restore --from {} --bucket {bucket} --in-place --revision {replaced}",
-                self.store
+                "to undo it: {first}kvdb restore --from {store} --bucket {bucket} --in-place --revision {replaced}"
             ));
         }
         result
@@ -164,7 +174,11 @@ impl Restoring<'_> {
                     self.replaced.set(Some(restore.replaced_revision));
                     line.show(&format!("restore: {} batches compared", done.loads));
                     match done.cursor {
-                        Cursor::End => Step::Restored { id, digest: self.digest },
+                        Cursor::End => Step::Restored {
+                            id,
+                            digest: self.digest,
+                            revision: self.saved.meta.revision,
+                        },
                         _ => Step::Load(copy::page(&*self.saved.view, self.saved.id, id, done)?),
                     }
                 }

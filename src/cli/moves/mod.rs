@@ -54,7 +54,7 @@ pub(crate) struct MoveBucket {
     /// Delete the rows that the source has kept, once the backups of both clusters have the move.
     #[arg(long, group = "action")]
     finish: bool,
-    /// After --finish: free the name at the source, and end forwarding.
+    /// After --finish: free the name at the source, and end forwarding. At a target: delete a partial copy.
     #[arg(long, group = "action")]
     forget: bool,
     /// Copy without TLS, although the rows include secrets and key hashes.

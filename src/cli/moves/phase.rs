@@ -3,7 +3,7 @@
 use super::Result;
 use crate::api::moves::{BucketStatus, MoveStatus};
 use crate::cli::terminal::error::CliError;
-use crate::kv::placement::{Move, State};
+use crate::kv::placement::{Move, Placement, State};
 
 /// The phase of a move.
 #[derive(Debug, PartialEq)]
@@ -26,24 +26,38 @@ pub(super) fn bucket_of<'s>(status: &'s MoveStatus, name: &str) -> Result<&'s Bu
     status.bucket.as_ref().ok_or_else(|| CliError::Other(format!("no such bucket: {name}")))
 }
 
+/// The bucket's placement at the target, if it has one. Fails for a target that has nothing to do with this move.
+fn copy_at_target<'t>(
+    name: &str,
+    source: &MoveStatus,
+    target: &'t MoveStatus,
+) -> Result<Option<&'t Placement>> {
+    let fail = |text: String| Err(CliError::Other(text));
+    let own = bucket_of(source, name)?;
+    if source.cluster == target.cluster {
+        return fail("--to names the cluster that has the bucket".to_owned());
+    }
+    let copy = target.bucket.as_ref().map(|copy| (&copy.placement, copy.birth == own.birth));
+    // After a restore of the target, or with the target of an earlier attempt, the source may have the only complete copy.
+    if let State::Moved(of) = &own.placement.state
+        && !matches!(copy, Some((copy, true)) if copy.is_serving() || copy.has_opened(of) == Some(true))
+    {
+        return fail("the bucket has moved, but this target does not have it. Check --to. If it is gone, --finish --force deletes the source's copy, and --abort --force reopens it".to_owned());
+    }
+    if let Some((other, false)) = copy {
+        let remedy = if other.is_serving() { "delete it" } else { "use --forget" };
+        return fail(format!(
+            "the target has another bucket `{name}`: {remedy} there, or choose another cluster"
+        ));
+    }
+    Ok(copy.map(|(placement, _)| placement))
+}
+
 impl Phase {
     pub(super) fn of(name: &str, source: &MoveStatus, target: &MoveStatus) -> Result<Self> {
         let fail = |text: String| Err(CliError::Other(text));
         let own = bucket_of(source, name)?;
-        if source.cluster == target.cluster {
-            return fail("--to names the cluster that has the bucket".to_owned());
-        }
-        let copy = target.bucket.as_ref().map(|copy| (&copy.placement, copy.birth == own.birth));
-        // It was deleted there, or lost in a restore. In the second case, the source has the only copy.
-        if matches!(own.placement.state, State::Moved(_)) && !matches!(copy, Some((_, true))) {
-            return fail("the bucket has moved, but this target does not have it. Check --to. If it is gone, --finish --force deletes the source's copy, and --abort --force reopens it".to_owned());
-        }
-        if copy.is_some_and(|(_, is_same)| !is_same) {
-            return fail(format!(
-                "the target has another bucket `{name}`: delete it there, or choose another cluster"
-            ));
-        }
-        let copy = copy.map(|(placement, _)| placement);
+        let copy = copy_at_target(name, source, target)?;
         let epoch = (source.cluster.clone(), own.id, own.placement.epoch);
         Ok(match (&own.placement.state, copy.map(|copy| &copy.state)) {
             (State::Serving, None | Some(State::Away | State::Moved(_))) => {

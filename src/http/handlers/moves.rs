@@ -82,6 +82,7 @@ fn audited(step: &Step) -> Option<&'static str> {
         Step::Reopen(_) => "abort the move of a bucket",
         Step::Forget(_) => "free the name of a moved bucket",
         Step::Restore { .. } => "begin to restore a bucket",
+        Step::Reclaim(_) => "reopen a bucket whose target is lost",
         Step::Restored { .. } => "open a restored bucket",
     })
 }

@@ -61,6 +61,7 @@ fn move_settings(config: &Config) -> MoveSettings {
         runs_jobs: config.jobs == Toggle::On,
         trusts_proxies: !config.trusted_proxies().unwrap_or_default().is_empty(),
         clock_skew_max_ms: config.clock_skew_max_ms,
+        backup_to: config.backup_to.clone(),
     }
 }
 

@@ -61,9 +61,13 @@ impl Steps {
         {
             let lines = ("content-type", "application/jsonl");
             let headers = [apps::OWNER, lines];
-            let end = if line.starts_with("POST /b/scripts/?") { 2 } else { 1 };
+            let is_batch = line.starts_with("POST /b/scripts/?");
+            let (end, body) = if is_batch { (2, "{\"get\":\"k\"}\n") } else { (1, "") };
             for headers in [&headers[..end], &headers[1..end]] {
-                let reply = self.edge.send(&line, headers, "").await;
+                let mut reply = self.edge.send(&line, headers, body).await;
+                if is_batch && reply.body.contains(&format!("\"status\":{status}")) {
+                    reply.status = status;
+                }
                 // A request that is malformed fails before its bucket is read.
                 assert!([status, 400].contains(&reply.status), "{line}: {}", reply.brief());
                 rejected += usize::from(reply.status == status);

@@ -34,6 +34,8 @@ use crate::mutant::{self, Mutant};
 
 /// The number of incoming moves and restores whose outcome a bucket remembers.
 const OUTCOMES_MAX: usize = 16;
+/// The revisions that a lost target may have given out as versions and fencing tokens.
+const LOST_REVISIONS: u64 = 1 << 40;
 
 /// One step. It is sent in [`crate::encoding`], whose checksum protects the rows on their way.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -61,6 +63,8 @@ pub enum Step {
     Discard(Move),
     /// Lets the source serve again, and keeps it from closing for this move.
     Reopen(Move),
+    /// Lets the source serve again although the target may have opened.
+    Reclaim(Move),
     /// Frees the name of a bucket that is away, at this epoch.
     Forget(u64),
     /// Begins a restore, or begins an interrupted one again.
@@ -76,6 +80,8 @@ pub enum Step {
         id: u64,
         /// The [`copy::restored_digest`] of the backup.
         digest: u128,
+        /// The backup's revision. That of another cluster's backup can be ahead of the bucket's.
+        revision: u64,
     },
 }
 
@@ -142,7 +148,8 @@ impl Step {
                 replaced = placing.open(site, revision, Some(&of.source.0))?;
                 State::Serving
             }
-            (Step::Restored { id, digest }, State::Restoring(own, done)) if *id == own.id => {
+            (Step::Restored { id, digest, revision: saved }, State::Restoring(own, done)) if *id == own.id => {
+                placing.revision = saved + 1;
                 check_copy(done, site.meta.digest.wrapping_sub(done.kept_digest) == *digest)?;
                 placing.placement.remember(*id, true);
                 replaced = placing.open(site, revision, None)?;
@@ -201,6 +208,11 @@ impl Step {
                 if of == own || mutant::is(Mutant::ReopenIgnoresMove) =>
             {
                 new.destination = None;
+                State::Serving
+            }
+            (Step::Reclaim(of), State::Closed(own) | State::Moved(own)) if of == own => {
+                placing.revision = revision + LOST_REVISIONS;
+                (new.destination, new.history_start) = (None, placing.revision);
                 State::Serving
             }
             (Step::Reopen(of), State::Serving) if site.is_source_of(of) => State::Serving,

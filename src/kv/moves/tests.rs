@@ -349,17 +349,17 @@ fn a_restore_that_is_interrupted_anywhere_takes_the_backup_and_keeps_the_credent
         let (today, revision) = (kept(&cell), cell.meta().revision);
         load(&mut cell, &backup, 1, interrupted_after);
         load(&mut cell, &backup, 2, 0);
-        assert!(cell.run(&Step::Restored { id: 2, digest }).is_err());
+        assert!(cell.run(&Step::Restored { id: 2, digest, revision: 0 }).is_err());
         load(&mut cell, &backup, 3, 99);
         assert!(
             matches!(cell.state(), Some(State::Restoring(own, _)) if own.replaced_revision == revision)
         );
         assert!(
-            [(1, digest), (3, 0)]
-                .iter()
-                .all(|&(id, digest)| cell.run(&Step::Restored { id, digest }).is_err())
+            [(1, digest), (3, 0)].iter().all(|&(id, digest)| cell
+                .run(&Step::Restored { id, digest, revision: 0 })
+                .is_err())
         );
-        cell.run(&Step::Restored { id: 3, digest }).unwrap();
+        cell.run(&Step::Restored { id: 3, digest, revision: 0 }).unwrap();
         assert!(cell.rows(Table::Key) == backup.rows(Table::Key) && kept(&cell) == today);
         assert_eq!(cell.meta().placement().history_start, cell.meta().revision);
         store::verify(&cell.store).unwrap();

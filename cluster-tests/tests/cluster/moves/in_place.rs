@@ -113,3 +113,35 @@ async fn a_killed_restore_finishes_when_run_again_and_no_client_sees_a_mixture()
     seen.dedup();
     assert_eq!(seen, [11, 22]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn after_a_move_only_the_targets_backup_is_current_and_versions_never_repeat() {
+    let scenario = Scenario::begin("in-place-moved");
+    let old = Side::start(&scenario, "old", Launch::of(1)).await;
+    let new = Side::start(&scenario, "new", Launch::of(1)).await;
+    let back_up = |side: &Side, name: &str| {
+        let store = scenario.dir().join(name);
+        side.ok(&format!("backup create {}", store.display()));
+        format!("restore --from {} --bucket shop", store.display())
+    };
+    let write = async |side: &Side| revision(&side.call("PUT /shop/k").expect(200).await);
+    old.create_shop();
+    old.ok("host add shop.test shop");
+    old.ok(&move_to(&new, ""));
+    old.fails(&format!("{} --as copy", back_up(&old, "old-store")), "had moved to");
+    new.ok("host remove shop.test");
+    new.ok(&move_to(&old, ""));
+    assert_eq!(old.ok("host list").stdout, "");
+
+    // The other cluster's bucket of that name is far ahead after this.
+    old.ok(&move_to(&new, ""));
+    let at_target = write(&new).await;
+    new.ok("bucket delete shop --yes");
+    old.ok(&move_to(&new, "--abort --force"));
+    let reclaimed = write(&old).await;
+    assert!(reclaimed > at_target + 1_000_000);
+    new.create_shop();
+    let report = new.ok(&format!("{} --in-place --yes", back_up(&old, "later-store"))).stderr;
+    assert!(report.contains("the backup of another cluster"), "{report}");
+    assert!(write(&new).await > reclaimed);
+}

@@ -81,3 +81,24 @@ async fn the_last_copy_of_a_bucket_is_deleted_only_with_force() {
     old.ok(&move_to(&new, "--finish --force"));
     assert_eq!(old.state().await, "away");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_partial_copy_of_an_earlier_attempt_is_no_target_and_can_be_deleted() {
+    let scenario = Scenario::begin("move-partial");
+    let (old, mut first, receiver) = pair(&scenario).await;
+    let mut command = stuck_in_the_cutover(&old, &mut first, &receiver).await;
+    command.kill().unwrap();
+    command.wait().unwrap();
+    first.cluster.kill(1);
+    old.ok(&move_to(&first, "--abort --force"));
+    first.cluster.restart(1);
+    first.cluster.ready().await;
+    let second = Side::start(&scenario, "second", Launch::of(1)).await;
+    old.ok(&move_to(&second, ""));
+    for action in ["", "--finish"] {
+        old.fails(&move_to(&first, action), "this target does not have it");
+    }
+    assert_eq!(first.state().await, "incoming");
+    first.ok("bucket move shop --forget --yes");
+    first.create_shop();
+}
