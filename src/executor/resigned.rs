@@ -30,11 +30,15 @@ pub(super) fn respond(
             | Error::Duplicate { .. },
         ) if has_passed => Ok(first.status()),
         Err(error) => Err(error),
+        // It has ended before its check, perhaps because of the first attempt's writes.
+        Ok(new) if is_same_sender.is_none() && !matches!(new.status, 401 | 403) => {
+            Err(Error::IdempotencyHeaders)
+        }
         Ok(new) if new.status >= 400 => Ok(match has_passed && !matches!(new.status, 401 | 403) {
             true => first.status(),
             false => Answer { committed: false, ..new },
         }),
-        Ok(_) if is_same_sender.is_none() => Err(Error::IdempotencyHeaders),
+
         Ok(_) if report.handoff.is_some() => Ok(first.status()),
         Ok(new) => Ok(first.confirm(new, has_written)),
     }

@@ -267,10 +267,10 @@ impl Report {
         CallerUse { headers: self.header_use(), signer }
     }
 
-    /// Returns true if the script has read data after it checked a signature. One that rejects a signature has no reason to.
+    /// Returns true if the script has checked a signature that is valid.
     #[must_use]
     pub fn has_passed_signature(&self) -> bool {
-        self.header_reads.signature.is_some_and(|(_, reads)| self.txn.reads > reads)
+        self.header_reads.signature.is_some_and(|(_, is_valid)| is_valid)
     }
 
     /// The cookies that the script has looked up in vain, if its path is cached.

@@ -47,8 +47,12 @@ pub(super) const FETCHES_MAX: usize = 8;
 pub(super) fn uuids_in(send: &Send, drawn: &UuidMarks) -> UuidMarks {
     let Request { method: _, path, headers, body } = &send.request;
     let texts = headers.values().chain([path, &send.key]).map(String::as_bytes);
+    marks_in(texts.chain([&body[..]]), drawn)
+}
+
+fn marks_in<'t>(texts: impl Iterator<Item = &'t [u8]>, drawn: &UuidMarks) -> UuidMarks {
     let mut found = UuidMarks::new();
-    for text in texts.chain([&body[..]]).filter(|_| !drawn.is_empty()) {
+    for text in texts.filter(|_| !drawn.is_empty()) {
         let mut mark = 0;
         for digit in text.iter().filter_map(|byte| char::from(*byte).to_digit(16)) {
             mark = (mark << 4 | u64::from(digit)) & MARK_MASK;
@@ -56,6 +60,19 @@ pub(super) fn uuids_in(send: &Send, drawn: &UuidMarks) -> UuidMarks {
         }
     }
     found
+}
+
+impl Fetch {
+    /// The UUIDs that name this request's resource or idempotency key, if `next` is for the same one. With new UUIDs, the
+    /// receiver would apply both requests.
+    fn shared_names(&self, next: &Fetch) -> UuidMarks {
+        let (own, other) = (&self.send, &next.send);
+        if (&own.endpoint, &own.request.path) != (&other.endpoint, &other.request.path) {
+            return UuidMarks::new();
+        }
+        let key = (next.has_own_key && own.key == other.key).then_some(&own.key);
+        marks_in(key.into_iter().chain([&own.request.path]).map(String::as_bytes), &self.uuids)
+    }
 }
 
 /// The responses that earlier runs of a call have asked for.
@@ -99,18 +116,25 @@ impl Replay {
             next.map_or(drawn, |next| &next.uuids).contains(mark)
                 && !self.requests(true).any(|own| own.uuids.contains(mark))
         };
-        skipped.flat_map(|own| &own.uuids).filter(is_misplaced).copied().collect()
+        let mut misplaced = UuidMarks::new();
+        for own in skipped {
+            let names = next.map(|next| own.shared_names(next)).unwrap_or_default();
+            misplaced.extend(own.uuids.difference(&names).filter(is_misplaced));
+        }
+        misplaced
     }
 
     /// Returns true if a request replaces one that was sent with the same key of the script's. Its receiver would replay the
-    /// response to the first.
-    pub(super) fn reuses_key(&self, next: &Fetch) -> bool {
+    /// response to the first. The call then fails, so all requests count as repeated: it must not run again with new UUIDs.
+    pub(super) fn reuses_key(&mut self, next: &Fetch) -> bool {
         let is_replaced = |own: &Fetch| {
             own.send.key == next.send.key
                 && own.send.endpoint == next.send.endpoint
                 && own.site == next.site
         };
-        next.has_own_key && self.requests(false).any(is_replaced)
+        let is_reused = next.has_own_key && self.requests(false).any(is_replaced);
+        self.results.iter_mut().for_each(|(_, is_taken)| *is_taken |= is_reused);
+        is_reused
     }
 
     /// Takes the response to an equal request. A script that makes one request twice gets two responses.

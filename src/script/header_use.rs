@@ -58,15 +58,15 @@ pub(super) struct HeaderReads {
     pub(super) has_all: bool,
     /// The cookies that a cached call has looked up in vain.
     pub(super) missing_cookies: BTreeSet<String>,
-    /// The keys of its signature checks, and the number of the transaction's reads at the last check.
-    pub(super) signature: Option<(Signer, usize)>,
+    /// The keys of its signature checks, and true if one of them has matched the request's signature.
+    pub(super) signature: Option<(Signer, bool)>,
 }
 
 impl HeaderReads {
-    pub(super) fn note_signature(&mut self, key: &[u8], reads: usize) {
-        let earlier = self.signature.unwrap_or_default().0;
+    pub(super) fn note_signature(&mut self, key: &[u8], is_valid: bool) {
+        let (earlier, was_valid) = self.signature.unwrap_or_default();
         let signer = Sha256::new_with_prefix(earlier).chain_update(key).finalize();
-        self.signature = Some((signer.into(), reads));
+        self.signature = Some((signer.into(), was_valid || is_valid));
     }
 
     pub(super) fn note_missing_cookie(&mut self, name: String) {

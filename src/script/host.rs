@@ -290,13 +290,18 @@ impl Session {
 
     /// Notes a key with which the script signs or verifies a message. If that covers the request's body, the key identifies the
     /// sender of a retry that has a fresh signature.
-    pub(super) fn note_signature(&mut self, key: &[u8], message: &[u8]) {
+    pub(super) fn note_signature(
+        &mut self,
+        key: &[u8],
+        message: &[u8],
+        is_valid: impl FnOnce(&HttpRequest) -> bool,
+    ) {
         let body = &self.request.body;
         if self.observes_headers
             && !body.is_empty()
             && memchr::memmem::find(message, body).is_some()
         {
-            self.header_reads.note_signature(key, self.txn.reads);
+            self.header_reads.note_signature(key, is_valid(&self.request));
         }
     }
 

@@ -123,6 +123,11 @@ async fn a_queue_in_a_full_bucket_can_be_drained() {
     }
     edge.send("PATCH /b", &[FORM, apps::OWNER], "max_bytes=1").await;
     assert_eq!(edge.coordinate("queues/n/push", "", "").await.0, 413);
+    for _ in 0..2 {
+        let job = edge.coordinate("queues/n/take", "", "").await.1;
+        let path = format!("queues/n/nack?receipt={}", job["receipt"].as_str().unwrap());
+        edge.coordinate(&path, "", "").await;
+    }
     assert_eq!(edge.as_owner("POST /b/scripts/take", "").await.brief(), "200 a");
     for action in ["nack", "extend", "ack"] {
         let job = edge.coordinate("queues/n/take", "", "").await.1;

@@ -232,11 +232,11 @@ impl Fixture {
     }
 }
 
-/// A text without revisions, times and random IDs.
+/// A text without revisions, times, random IDs, and the padding that depends on their length.
 fn masked(text: &str) -> String {
     let is_word = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
     let words = text.split_inclusive(|c| !is_word(c)).filter(|word| word.len() < 22);
-    words.flat_map(str::chars).filter(|c| !c.is_ascii_digit()).collect::<String>()
+    words.flat_map(str::chars).filter(|c| !c.is_ascii_digit() && *c != ' ').collect::<String>()
         + if text == "1" || text.contains("\"value\":\"1\"") || text.contains("\"deleted\":1") {
             " one"
         } else {

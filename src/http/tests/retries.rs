@@ -38,8 +38,10 @@ async fn a_fresh_signature_is_checked_by_the_script_and_applies_nothing() {
     let edge = Edge::private(Environment::default()).await;
     let source = "local h, path = kvdb.req.headers, kvdb.req.path
         local user, signature = h['webhook-signature']:match('(%a+),(.*)')
+        local is_known = path == '/reads-first' and kvdb.get(path)
         local expected = kvdb.hmac(user, h['webhook-timestamp'] .. kvdb.req.body)
-        if signature ~= expected then kvdb.abort(400, 'no') end
+        if signature ~= expected then kvdb.get('failures') kvdb.abort(400, 'no') end
+        if is_known then kvdb.abort(409, 'paid') end
         if path == '/skips' and kvdb.get(path) then return kvdb.print('seen') end
         if path == '/rejects' and kvdb.get(path) then kvdb.abort(409, 'paid') end
         if path == '/fails' then kvdb.strict() kvdb.set('once', 1, {if_absent = true}) end
@@ -52,6 +54,7 @@ async fn a_fresh_signature_is_checked_by_the_script_and_applies_nothing() {
         ("same", ["200 ok"; 2]),
         ("counts", ["200 1", "200 "]),
         ("rejects", ["200 ok", "200 "]),
+        ("reads-first", ["200 ok", "200 "]),
         ("fails", ["200 ok", "200 "]),
         ("fetches", ["200 ok", "200 "]),
     ] {

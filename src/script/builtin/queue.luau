@@ -13,8 +13,8 @@ local PAYLOAD_BYTES_MAX = 262144
 -- One take moves at most this many jobs, and about as many bytes, to the dead letters.
 local BURIED_MAX, BURIED_BYTES_MAX = 500, 1048576
 local FOREVER = { ttl = 0 }
--- A new job's state is padded to the size that it can reach, so that a script can take the job from a full bucket.
-local STATE_BYTES = 240
+-- A job's state is padded to the size that it can reach, so that a script can take the job from a full bucket.
+local STATE_BYTES = 280
 
 type Job = { id: string, due: string?, attempt: number, attempts: number, receipt: string? }
 type Taken = { id: string, receipt: string, attempt: number, payload: string }
@@ -22,14 +22,8 @@ type Options = { [string]: number | string }
 
 local queue = {}
 
--- Tells apart the IDs, receipts and positions that one call creates.
+-- Tells apart the positions that one call creates.
 local serial = 0
-
-local function unique(): string
-	serial += 1
-	-- Revisions start again in an imported bucket.
-	return string.format("%d-%d-%d", host.now(), host.revision(), serial)
-end
 
 local function key(name: string, kind: string, rest: string): string
 	return `{check.name(name)}@queue:{kind}:{rest}`
@@ -53,7 +47,7 @@ local function schedule(name: string, job: Job, after: number)
 	job.due = due
 	kvdb.set(key(name, "due", due), job.id, FOREVER)
 	local state = kvdb.json.encode(job)
-	local padding = string.rep(" ", if job.attempt == 0 then STATE_BYTES - #state else 0)
+	local padding = string.rep(" ", STATE_BYTES - #state)
 	kvdb.set(key(name, "state", job.id), state .. padding, FOREVER)
 end
 
@@ -86,7 +80,7 @@ end
 function queue.push(name: string, payload: string, options: Options?): string
 	local own = check.options(options, { "delay", "attempts" })
 	local attempts = check.whole("attempts", own.attempts or ATTEMPTS_DEFAULT, 1, ATTEMPTS_MAX)
-	local delay, id = delay_of(own), unique()
+	local delay, id = delay_of(own), host.unique()
 	if type(payload) ~= "string" or #payload > PAYLOAD_BYTES_MAX then
 		host.invalid(`a payload is a string of at most {PAYLOAD_BYTES_MAX} bytes`)
 	end
@@ -113,7 +107,7 @@ function queue.take(name: string, options: Options?): Taken?
 			bury(name, job)
 			buried_bytes += #payload
 		else
-			job.attempt, job.receipt = job.attempt + 1, `{job.id}.{unique()}`
+			job.attempt, job.receipt = job.attempt + 1, `{job.id}.{host.unique()}`
 			schedule(name, job, lease)
 			return { id = job.id, receipt = job.receipt, attempt = job.attempt, payload = payload }
 		end

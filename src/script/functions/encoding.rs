@@ -14,6 +14,7 @@ use subtle::ConstantTimeEq;
 
 use crate::script::arguments::{lua_string, string_or_none, value_or_message, wrong_type};
 use crate::script::binding::function;
+use crate::script::call::HttpRequest;
 use crate::script::host::Host;
 use crate::script::numbers;
 use crate::script::random::Purpose;
@@ -202,8 +203,19 @@ fn hmac(host: &Host, lua: &Lua, (key, bytes, hash): (Value, Value, Value)) -> ml
     host.budget.charge_bytes(key.as_bytes().len())?;
     let mut mac = hmac::Context::with_key(&hmac::Key::new(algorithm, &key.as_bytes()));
     in_pieces(host, &bytes.as_bytes(), |piece| mac.update(piece))?;
-    host.session()?.note_signature(&key.as_bytes(), &bytes.as_bytes());
-    Ok(hex::encode(mac.sign()))
+    let mac = mac.sign();
+    // The script's own comparison cannot be observed.
+    let is_valid = |request: &HttpRequest| has_signature(&request.headers, mac.as_ref());
+    host.session()?.note_signature(&key.as_bytes(), &bytes.as_bytes(), is_valid);
+    Ok(hex::encode(mac))
+}
+
+/// Returns true if a header contains a MAC in hex or base64.
+fn has_signature(headers: &[(String, String)], mac: &[u8]) -> bool {
+    let base64 = BASE64_URL_SAFE_NO_PAD.encode(mac);
+    let standard = base64.replace('-', "+").replace('_', "/");
+    let forms = [hex::encode(mac), hex::encode_upper(mac), base64, standard];
+    headers.iter().any(|(_, value)| forms.iter().any(|form| value.contains(form)))
 }
 
 /// Works on large data in pieces and pays for each piece first, so that limits hold between two of them.

@@ -65,7 +65,7 @@ pub(super) fn fetch(
         site: call_site(lua),
     };
     // With a withdrawn UUID, the request and perhaps its key will differ.
-    if fetches.reuses_key(&fetch) && fetches.misplaced(&fetch.uuids, Some(&fetch)).is_empty() {
+    if fetches.misplaced(&fetch.uuids, Some(&fetch)).is_empty() && fetches.reuses_key(&fetch) {
         return Err(host.budget.fail(Error::Conflict(
             "the data changed during `kvdb.fetch`, and the new request has the `idempotency-key` of the old one; nothing was written. Derive that key from all that the request depends on".to_owned(),
         )));

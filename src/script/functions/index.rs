@@ -233,6 +233,9 @@ fn rank(call: &mut Call<'_>) -> mlua::Result<MultiValue> {
         .ok()
         .map(|key| call.read(|reader, txn| reader.rank(txn, &key, &query)))
         .transpose()?;
+    if rank.flatten().is_none() {
+        call.check_bounds(&query)?;
+    }
     Ok(MultiValue::from_vec(vec![
         rank.flatten().map_or(Value::Nil, |rank| Value::Number(rank as f64)),
     ]))

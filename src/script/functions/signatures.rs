@@ -148,11 +148,12 @@ fn verify_ed25519(
     };
     host.budget.charge(SIGNATURE_STEPS)?;
     host.budget.charge_bytes(text.len())?;
-    host.session()?.note_signature(&key, &text);
-    let key = UnparsedPublicKey::new(&ED25519, &*key);
-    Ok(signature
+    let public = UnparsedPublicKey::new(&ED25519, &*key);
+    let is_valid = signature
         .as_string()
-        .is_some_and(|signature| key.verify(&text, &signature.as_bytes()).is_ok()))
+        .is_some_and(|signature| public.verify(&text, &signature.as_bytes()).is_ok());
+    host.session()?.note_signature(&key, &text, |_| is_valid);
+    Ok(is_valid)
 }
 
 fn read_algorithm(value: &Value) -> Result<jsonwebtoken::Algorithm, &'static str> {

@@ -73,8 +73,8 @@ fn a_job_is_leased_until_it_is_acknowledged_or_dead() {
         (0, "queue.ack('q', kvdb.get('r1'))", "409"),
         (
             9000,
-            "for _, row in kvdb.list('q', {values = true}) do p(unpack(row)) end",
-            "q@queue:dead:1795353255678-1-3\\x80",
+            "for _, row in kvdb.list('q', {values = true}) do p(row[1]:sub(1, -13), row[2]) end",
+            "q@queue:dead:1795353255678-1-\\x80",
         ),
     ]);
 }
