@@ -33,7 +33,7 @@ pub use self::types::{Entry, ListFormat, ListOptions, ScriptMode};
 pub use kvdb_client::internal::transport::parse_urls;
 pub use kvdb_client::internal::{Event, Retry, Watch, retry};
 pub use kvdb_client::{
-    ClientError, Condition, Lease, LockOptions, Response, Result, Value, WriteOptions,
+    ClientError, Condition, Lease, LockOptions, Lost, Response, Result, Value, WriteOptions,
 };
 
 /// Says why a node has no path for the cluster's version.

@@ -88,8 +88,13 @@ impl Input {
                     earlier = line;
                 } else if number == first.0 {
                     let key = excerpt(&key);
+                    let (unit, later, earlier) = if line == earlier {
+                        ("record", first.0, first.1)
+                    } else {
+                        ("line", line, earlier)
+                    };
                     return Ok(format!(
-                        "line {line} repeats the key of line {earlier}, {key} (repeated keys in all: {count})"
+                        "{unit} {later} repeats the key of {unit} {earlier}, {key} (repeated keys in all: {count})"
                     ));
                 }
             }
@@ -189,6 +194,9 @@ fn foreign_format(start: &[u8]) -> Option<&'static str> {
         }
         [b'P', b'K', 3, 4, ..] | [0xd0, 0xcf, 0x11, 0xe0, ..] => {
             Some("it is a workbook or an archive: save the sheet as CSV")
+        }
+        [b'P', b'A', b'R', b'1', 0x15, ..] | [b'A', b'R', b'R', b'O', b'W', b'1', 0, ..] => {
+            Some("it is a Parquet or Arrow file: convert it to CSV or JSON lines")
         }
         [_, 0, _, 0, ..] | [0, _, 0, _, ..] => {
             Some("it is UTF-16 without a byte order mark: pass --encoding utf-16le or utf-16be")

@@ -28,7 +28,7 @@ use super::terminal::error::CliError;
 use super::terminal::io::note;
 use super::terminal::time::seconds;
 use crate::api::ErrorCode;
-use crate::client::{Client, Lease, LockOptions};
+use crate::client::{Client, Lease, LockOptions, Lost};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -133,8 +133,7 @@ impl Lock {
             tree::kill_descendants(&inherited);
         }
         if matches!(ended, Ok(Ended::Lost)) {
-            let cause = timeout(POLL, lease.lost()).await.map(|lost| lost.to_string());
-            let cause = cause.unwrap_or_else(|_| "the lease was not renewed in time".to_owned());
+            let cause = Lost { cause: lease.failure() };
             note(&format!("lost the lock `{}`, and ended the command: {cause}", self.name));
             let _ = timeout(LEAVE_TIME, lease.release()).await;
         } else if let Err(error) = lease.release().await {

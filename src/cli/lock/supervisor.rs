@@ -65,6 +65,7 @@ fn spawn(program: &OsString, arguments: &[OsString]) -> io::Result<Pid> {
 
 fn supervise(channel: &Channel, child: Pid, mut plan: Plan) -> u8 {
     let (mut code, mut is_orphaned, mut is_lost) = (None, false, false);
+    let mut exited_at = None;
     loop {
         while let Some(message) = channel.receive() {
             match message {
@@ -90,7 +91,11 @@ fn supervise(channel: &Channel, child: Pid, mut plan: Plan) -> u8 {
         if !reap(child, &mut code) {
             return if is_lost { LOST } else { code.unwrap_or(1) };
         }
-        if let Some(signal) = plan.signal(now(), is_lost || is_orphaned || code.is_some()) {
+        // Processes that outlive the command, such as that of `> >(sort)`, may still be writing its output.
+        exited_at = exited_at.or(code.map(|_| now()));
+        let has_lingered =
+            exited_at.is_some_and(|time| now() >= time + plan.grace || plan.is_running_out(now()));
+        if let Some(signal) = plan.signal(now(), is_lost || is_orphaned || has_lingered) {
             tree::send(&tree::descendants(&[]), signal);
         }
         thread::sleep(POLL);

@@ -31,7 +31,7 @@ enum End {
 pub(super) struct QueueModel {
     pub(super) pushes: BTreeMap<u64, Effect>,
     pub(super) takes: Vec<Lease>,
-    /// Takes that are under way or have an unknown outcome. Each may have used up an attempt of any job.
+    /// Takes that are in progress or have an unknown outcome. Each may have used up an attempt of any job.
     pub(super) unknown_takes: u64,
     /// The leases that are known to have been returned.
     pub(super) nacks: BTreeSet<Lease>,

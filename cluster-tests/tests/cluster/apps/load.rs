@@ -242,6 +242,8 @@ async fn a_mistake_names_its_line_and_nothing_is_written() {
         ("a.csv", "key,value,note\n1,a,b", "--value-field value"),
         ("a.csv", "a,1\nkey,2\nb,3", "look like rows"),
         ("a.csv", "key,value\n", "no rows"),
+        ("a.json", r#"{"a":1,"b":2,"a":3}"#, "record 3 repeats the key of record 1"),
+        ("a.arrow", "ARROW1\0\0", "Parquet or Arrow"),
         (
             "a.json",
             "[\n{\"key\":\"a\",\"value\":1},\n{\"value\":\n1}]",

@@ -176,6 +176,12 @@ impl Lease {
         self.state.borrow().deadline.saturating_sub(now())
     }
 
+    /// The error of the latest renewal, if it has failed.
+    #[must_use]
+    pub fn failure(&self) -> Option<ClientError> {
+        self.state.borrow().failure.clone()
+    }
+
     /// Waits until the lease is lost. That is at least a tenth of the TTL before it can expire at the nodes.
     pub async fn lost(&self) -> Lost {
         let mut receiver = self.state.clone();

@@ -35,7 +35,7 @@ STALE_GRANTS_MAX = 3
 class Keeper(ABC):
     """The state of one lease."""
 
-    # Whether the lease is lost for good at its deadline.
+    # True if the lease is lost for good at its deadline.
     EXPIRES: bool
 
     def __init__(self, scope: Scope, ttl: Ttl) -> None:
