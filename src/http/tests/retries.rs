@@ -184,3 +184,14 @@ async fn viewers_that_differ_in_one_input_share_no_live_run() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_retry_that_fails_before_its_signature_check_does_not_deny_the_first_attempt() {
+    let edge = Edge::private(Environment::default()).await;
+    let source = "assert(not kvdb.get('used'))
+        kvdb.set('used', kvdb.hmac('key', kvdb.req.headers['x-timestamp'] .. kvdb.req.body))";
+    edge.push(json!({}), source).await;
+    let post =
+        async |time| edge.send("POST /~b/", &[KEY, ("x-timestamp", time)], "event").await.status;
+    assert_eq!([post("1").await, post("2").await], [200, 422]);
+}
