@@ -111,6 +111,23 @@ async fn the_log_says_once_what_a_handler_lacks_or_why_it_is_not_cached() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn repeated_reads_count_once_and_the_longest_scan_is_validated() {
+    let edge = Edge::private(Environment::default()).await;
+    for key in 1..=4 {
+        edge.as_owner(&format!("PUT /b/p{key}"), "").await;
+    }
+    let source = "for _, limit in {1, 9, 1} do
+        for i = 1, 1500 do kvdb.get(i) end
+        kvdb.print(#kvdb.list('p', {limit = limit}))
+    end";
+    edge.push_cached(source).await;
+    drop([edge.page().await, edge.page().await]);
+    assert_eq!(edge.page().await, "141 hit");
+    edge.as_owner("PUT /b/p5", "").await;
+    assert_eq!(edge.page().await, "151 miss");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_response_with_a_cookie_is_never_stored() {
     let edge = retries::on_host().await;
     edge.push_cached("kvdb.cookie('a', 'b')").await;

@@ -3,6 +3,7 @@
 //!
 //! Like a [read set](super::read_set), they are recorded below the transaction, so that none can be forgotten.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -21,21 +22,24 @@ use crate::mutant::{self, Mutant};
 const ROWS_MAX: usize = 2000;
 const ROW_BYTES_MAX: usize = 4 << 20;
 
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Read {
     Get(Box<[u8]>),
-    /// `steps` counts the visited rows, and the end of the range if that was reached.
-    Scan {
-        start: Box<[u8]>,
-        end: Box<[u8]>,
-        reverse: bool,
-        steps: usize,
-    },
+    Scan { start: Box<[u8]>, end: Box<[u8]>, reverse: bool },
+}
+
+/// The result of a read.
+#[derive(Clone, Copy, Default)]
+struct Seen {
+    hash: u128,
+    /// The visited rows. The end of a range counts as one, if it was reached.
+    rows: usize,
+    bytes: usize,
 }
 
 /// The reads of a transaction.
-#[derive(Default)]
 pub struct ReadLog {
-    reads: Vec<(Read, u128)>,
+    reads: Vec<(Read, Seen)>,
     /// A secret, so that nobody can choose a value with the hash of another.
     seed: u64,
     /// The earliest time at which a row that was read expires.
@@ -49,14 +53,14 @@ impl ReadLog {
             let hash = match read {
                 Read::Get(key) => add(self.seed.into(), txn.view.get(key)?),
                 Read::Scan { .. } if mutant::is(Mutant::CacheSkipsValidation) => continue,
-                Read::Scan { start, end, reverse, steps } => {
-                    let mut rows = txn.view.scan(start, end, *reverse).take(*steps);
+                Read::Scan { start, end, reverse } => {
+                    let mut rows = txn.view.scan(start, end, *reverse).take(expected.rows);
                     rows.try_fold(self.seed.into(), |hash, row| {
                         row.map(|(key, value)| add(hash, [key, value]))
                     })?
                 }
             };
-            if hash != *expected {
+            if hash != expected.hash {
                 return Ok(false);
             }
         }
@@ -70,7 +74,7 @@ impl ReadLog {
             Read::Get(key) => key.len(),
             Read::Scan { start, end, .. } => start.len() + end.len(),
         });
-        keys.sum::<usize>() + self.reads.capacity() * size_of::<(Read, u128)>()
+        keys.sum::<usize>() + self.reads.capacity() * size_of::<(Read, Seen)>()
     }
 }
 
@@ -87,12 +91,14 @@ pub struct LoggingView {
     bucket: BucketId,
     now: u64,
     seed: u64,
-    state: Mutex<State>,
+    /// `None` once the reads cannot be logged.
+    state: Mutex<Option<State>>,
 }
 
+#[derive(Default)]
 struct State {
-    /// `None` once the reads cannot be logged.
-    log: Option<ReadLog>,
+    reads: BTreeMap<Read, Seen>,
+    expires_at: Option<u64>,
     rows: usize,
     bytes: usize,
 }
@@ -100,11 +106,7 @@ struct State {
 impl LoggingView {
     /// Starts to log a transaction's reads.
     pub fn attach(txn: &mut Transaction, seed: u64) -> Arc<Self> {
-        let state = Mutex::new(State {
-            log: Some(ReadLog { seed, ..ReadLog::default() }),
-            rows: 0,
-            bytes: 0,
-        });
+        let state = Mutex::new(Some(State::default()));
         let view = Arc::new(LoggingView {
             view: Arc::clone(&txn.view),
             bucket: txn.bucket(),
@@ -119,36 +121,41 @@ impl LoggingView {
     /// Takes the log. There is none if the reads exceed its limits, or leave the bucket, whose revision would not cover them.
     #[must_use]
     pub fn finish(&self) -> Option<ReadLog> {
-        self.state.lock().log.take()
+        let State { reads, expires_at, .. } = self.state.lock().take()?;
+        Some(ReadLog { reads: reads.into_iter().collect(), seed: self.seed, expires_at })
     }
 
-    fn count(&self, key: &[u8], value: Option<&Bytes>) -> Result<()> {
+    fn visit(&self, key: &[u8], value: Option<&Bytes>) -> Result<()> {
         let expiry =
             value.map_or(Ok(None), |value| expiry_of(key, value))?.filter(|at| *at > self.now);
-        let State { log, rows, bytes } = &mut *self.state.lock();
-        (*rows, *bytes) = (*rows + 1, *bytes + value.map_or(0, Bytes::len));
-        log.take_if(|_| {
-            *rows > ROWS_MAX
-                || *bytes > ROW_BYTES_MAX
-                || keyspace::row_bucket(key) != Some(self.bucket)
-        });
-        log.iter_mut()
-            .for_each(|log| log.expires_at = log.expires_at.into_iter().chain(expiry).min());
+        let mut state = self.state.lock();
+        state.take_if(|_| keyspace::row_bucket(key) != Some(self.bucket));
+        if let Some(State { expires_at, .. }) = &mut *state {
+            *expires_at = expires_at.iter().copied().chain(expiry).min();
+        }
         Ok(())
     }
 
-    fn push(&self, read: Read, hash: u128) {
-        if let Some(log) = &mut self.state.lock().log {
-            log.reads.push((read, hash));
+    /// Logs a read. A call that moves to another thread runs again, so a repeated read counts once, by its longest result.
+    fn push(&self, read: Read, seen: Seen) {
+        let mut guard = self.state.lock();
+        let Some(state) = &mut *guard else { return };
+        let known = state.reads.entry(read).or_default();
+        if seen.rows > known.rows {
+            state.rows += seen.rows - known.rows;
+            state.bytes += seen.bytes.saturating_sub(known.bytes);
+            *known = seen;
         }
+        guard.take_if(|state| state.rows > ROWS_MAX || state.bytes > ROW_BYTES_MAX);
     }
 }
 
 impl Get for LoggingView {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
         let value = self.view.get(key)?;
-        self.count(key, value.as_ref())?;
-        self.push(Read::Get(key.into()), add(self.seed.into(), &value));
+        self.visit(key, value.as_ref())?;
+        let (hash, bytes) = (add(self.seed.into(), &value), value.as_ref().map_or(0, Bytes::len));
+        self.push(Read::Get(key.into()), Seen { hash, rows: 1, bytes });
         Ok(value)
     }
 }
@@ -156,7 +163,8 @@ impl Get for LoggingView {
 impl View for LoggingView {
     fn scan(&self, start: &[u8], end: &[u8], reverse: bool) -> Box<dyn Iterator<Item = Pair> + '_> {
         let (rows, bounds) = (self.view.scan(start, end, reverse), (start.into(), end.into()));
-        Box::new(Scan { view: self, rows, bounds, reverse, steps: 0, hash: self.seed.into() })
+        let seen = Seen { hash: self.seed.into(), ..Seen::default() };
+        Box::new(Scan { view: self, rows, bounds, reverse, seen })
     }
 }
 
@@ -165,21 +173,21 @@ struct Scan<'v> {
     rows: Box<dyn Iterator<Item = Pair> + 'v>,
     bounds: (Box<[u8]>, Box<[u8]>),
     reverse: bool,
-    steps: usize,
-    hash: u128,
+    seen: Seen,
 }
 
 impl Iterator for Scan<'_> {
     type Item = Pair;
 
     fn next(&mut self) -> Option<Pair> {
-        self.steps += 1;
+        self.seen.rows += 1;
         let Some(row) = self.rows.next() else {
-            return self.view.count(&self.bounds.0, None).err().map(Err);
+            return self.view.visit(&self.bounds.0, None).err().map(Err);
         };
         Some(row.and_then(|(key, value)| {
-            self.view.count(&key, Some(&value))?;
-            self.hash = add(self.hash, [&key, &value]);
+            self.view.visit(&key, Some(&value))?;
+            self.seen.hash = add(self.seen.hash, [&key, &value]);
+            self.seen.bytes += value.len();
             Ok((key, value))
         }))
     }
@@ -188,11 +196,8 @@ impl Iterator for Scan<'_> {
 impl Drop for Scan<'_> {
     fn drop(&mut self) {
         let (start, end) = std::mem::take(&mut self.bounds);
-        if self.steps > 0 {
-            self.view.push(
-                Read::Scan { start, end, reverse: self.reverse, steps: self.steps },
-                self.hash,
-            );
+        if self.seen.rows > 0 {
+            self.view.push(Read::Scan { start, end, reverse: self.reverse }, self.seen);
         }
     }
 }
