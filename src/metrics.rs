@@ -89,6 +89,7 @@ fn describe_requests() {
     describe_counter!("kvdb_http_requests", "Requests answered, by route, method and status.");
     describe_counter!("kvdb_http_streamed_calls", "Calls that came as lines of a request.");
     describe_counter!("kvdb_http_batch_lines", "Lines of batches, by route and status.");
+    describe_counter!("kvdb_log_dropped_lines", "Log lines lost to a stalled or failing stderr.");
     describe_counter!("kvdb_http_redirects", "Script calls redirected to the leader.");
     describe_counter!("kvdb_http_forwards", "Requests proxied to the leader.");
     describe_counter!(
@@ -274,10 +275,16 @@ pub fn start_at_zero(routes: impl Iterator<Item = (&'static str, &'static str)>)
         "kvdb_http_redirects",
         "kvdb_http_forwards",
         "kvdb_http_unbatched_forwards",
+        "kvdb_log_dropped_lines",
         "kvdb_raft_snapshot_sent_bytes",
     ] {
         counter!(name).increment(0);
     }
+}
+
+/// Counts a log line that could not be written.
+pub fn count_dropped_log_line() {
+    counter!("kvdb_log_dropped_lines").increment(1);
 }
 
 /// Counts an attempt of a `script` or of a `send`.

@@ -23,6 +23,7 @@ mod help;
 mod index;
 mod load;
 mod lock;
+mod log_queue;
 mod manual;
 mod migrate;
 mod moves;

@@ -7,6 +7,7 @@
 use std::io::IsTerminal;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::runtime::Handle;
@@ -15,6 +16,7 @@ use tracing_subscriber::EnvFilter;
 
 use super::args::{Start, VERSION};
 use super::crash;
+use super::log_queue::LogQueue;
 use super::terminal::error::CliError;
 use super::terminal::io;
 use super::terminal::signals::{Stop, listen};
@@ -46,7 +48,9 @@ pub(super) fn run(start: Start) -> Result<ExitCode, CliError> {
         io::print(config.reference()?.as_bytes())?;
         return Ok(ExitCode::SUCCESS);
     }
-    let set_filter = start_logging(&config);
+    let log = LogQueue::start(std::io::stderr())
+        .map_err(|error| CliError::Other(format!("cannot start the log's thread: {error}")))?;
+    let set_filter = start_logging(&config, Arc::clone(&log));
     crash::log_fatal_signals(config.log_format);
     mutant::announce();
     for caution in cautions {
@@ -60,6 +64,7 @@ pub(super) fn run(start: Start) -> Result<ExitCode, CliError> {
     let ended = Instant::now();
     edge.shutdown_timeout(LINGER);
     raft.shutdown_timeout(LINGER.saturating_sub(ended.elapsed()));
+    log.drain(LINGER);
     served.map(|()| ExitCode::SUCCESS)
 }
 
@@ -79,12 +84,12 @@ fn filter(log: &str) -> EnvFilter {
 /// Replaces the filter of log lines.
 type SetFilter = Box<dyn Fn(EnvFilter)>;
 
-/// Sends log lines to standard error.
-fn start_logging(config: &Config) -> SetFilter {
+/// Sends log lines to standard error, through its queue.
+fn start_logging(config: &Config, log: Arc<LogQueue>) -> SetFilter {
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter(&config.log))
         .with_ansi(std::io::stderr().is_terminal())
-        .with_writer(std::io::stderr);
+        .with_writer(log);
     // An error means that nothing is logged any more.
     match config.log_format {
         LogFormat::Text => {

@@ -43,5 +43,6 @@ mod redirect_matrix;
 mod released;
 mod scripts;
 mod snapshot;
+mod stalled_log;
 mod watch;
 mod workloads;
