@@ -26,13 +26,17 @@ const HEADLINE: [(&str, &str, &str); 10] = [
     ("memory", "Memory with a million keys and a 64 MiB cache", "etcd"),
 ];
 
-/// The rows in which another system is faster. Review the list after a run.
-const LOSSES: [(&str, &str, &str); 6] = [
+/// The rows in which another system may be faster. The page lists those in which it was.
+const LOSSES: [(&str, &str, &str); 10] = [
     ("rank-valkey", "Set a score and get its rank among 10,000", "Valkey"),
+    ("transfer-valkey", "Bank transfer by a script", "Valkey"),
     ("stream-valkey", "Bank transfer, pipelined", "Valkey"),
     ("put-64-kib", "Write of 64 KiB", "etcd"),
+    ("lock-etcd", "Grants of one lock to 64 contenders", "etcd"),
+    ("get-100-ms", "Linearizable read at a round trip of 100 ms", "etcd"),
     ("app-file", "Static file of 256 bytes, one node", "nginx"),
     ("get-nginx", "Read of 256 bytes, one node", "nginx"),
+    ("article-node", "One article of the RealWorld example", "Node with SQLite"),
     ("page-node", "A page of 20 articles in the RealWorld example", "Node with SQLite"),
 ];
 
@@ -59,6 +63,20 @@ const AGED: [(&str, &str, &str); 8] = [
     ("aged-sessions-busy", "The same during updates", "Fresh data"),
 ];
 
+/// The rows with a delay between the nodes.
+const DISTANCE: [(&str, &str, &str); 10] = [
+    ("put-2-ms", "Write at 2 ms", "etcd"),
+    ("put-30-ms", "Write at 30 ms", "etcd"),
+    ("put-100-ms", "Write at 100 ms", "etcd"),
+    ("writers-2-ms", "Write at 2 ms, 64 clients", "etcd"),
+    ("writers-30-ms", "Write at 30 ms, 64 clients", "etcd"),
+    ("writers-100-ms", "Write at 100 ms, 64 clients", "etcd"),
+    ("get-2-ms", "Linearizable read at 2 ms", "etcd"),
+    ("get-30-ms", "Linearizable read at 30 ms", "etcd"),
+    ("get-100-ms", "Linearizable read at 100 ms", "etcd"),
+    ("snapshot-80-ms", "Snapshot transfer at 80 ms", "No delay"),
+];
+
 /// Returns the page of the manual.
 #[must_use]
 pub fn document(results: &Results) -> String {
@@ -75,12 +93,14 @@ fn fill(template: &str, results: &Results, plots: &[Plot]) -> String {
     let mut rows = results.rows.clone();
     rows.retain(|row| row.rounds.len() != 1 || SIZE_UNITS.contains(&row.unit.as_str()));
     let ours = results.versions.iter().find(|(name, _)| name == "KVdb");
+    let lost: Vec<_> = rows.iter().filter(|row| is_lost(row)).cloned().collect();
     let parts = [
         ("version", ours.map_or_else(|| "KVdb".to_owned(), |(_, number)| format!("KVdb {number}"))),
         ("headline", selection(&HEADLINE, &rows)),
-        ("losses", selection(&LOSSES, &rows)),
+        ("losses", selection(&LOSSES, &lost)),
         ("cached", selection(&CACHED, &rows)),
         ("aged", selection(&AGED, &rows)),
+        ("distance", selection(&DISTANCE, &rows)),
         ("table", table(&rows)),
         ("notes", notes(&rows)),
         ("costs", costs::table(&results.costs)),
@@ -96,6 +116,12 @@ fn fill(template: &str, results: &Results, plots: &[Plot]) -> String {
     text
 }
 
+/// Returns true if KVdb has the lower rate, or takes more time or space.
+fn is_lost(row: &RowResult) -> bool {
+    let ratio = Summary::of(&row.rounds).ratio;
+    if row.unit.ends_with("/s") { ratio < 1.0 } else { ratio > 1.0 }
+}
+
 fn selection(selected: &[(&str, &str, &str)], rows: &[RowResult]) -> String {
     let line = |(name, what, peer): (&str, &str, &str)| {
         let [ours, theirs, ratio] = figures(rows.iter().find(|row| row.name == name)?);
@@ -109,14 +135,15 @@ fn table(rows: &[RowResult]) -> String {
     let line = |row: &RowResult| {
         let (RowResult { name, what, peer, rounds, .. }, [ours, theirs, ratio]) =
             (row, figures(row));
+        let (interval, target) = (interval(rounds), row.target_text());
+        let missed = if row.has_target() && !row.met() { ", missed" } else { "" };
         format!(
-            "| `{name}` | {what} | {ours} | {peer} | {theirs} | {ratio} | {} |\n",
-            interval(rounds)
+            "| `{name}` | {what} | {ours} | {peer} | {theirs} | {ratio} | {interval} | {target}{missed} |\n"
         )
     };
     let lines: String = rows.iter().map(line).collect();
     format!(
-        "| Row | Workload | KVdb | Compared with | Its result | Ratio | Interval |\n|---|---|---|---|---|---|---|\n{lines}"
+        "| Row | Workload | KVdb | Compared with | Its result | Ratio | Interval | Target |\n|---|---|---|---|---|---|---|---|\n{lines}"
     )
 }
 
@@ -217,16 +244,28 @@ mod tests {
         assert_eq!(first, "| Write of 256 bytes | 9,000/s | etcd: 2,000/s | **4.00** |");
         let line = text.lines().find(|line| line.starts_with("| `put-grpc`")).unwrap();
         assert!(
-            line.ends_with("| 9,000/s | etcd | 2,000/s | **4.00** | 3.00–4.50, 3 rounds |"),
+            line.ends_with("| 9,000/s | etcd | 2,000/s | **4.00** | 3.00–4.50, 3 rounds | ≥ 4 |"),
             "{line}"
         );
         let line = text.lines().find(|line| line.starts_with("| `get-leader`")).unwrap();
-        assert!(line.ends_with("| **3.00** | 1 round |"), "{line}");
+        assert!(line.ends_with("| **3.00** | 1 round | ≥ 4, missed |"), "{line}");
     }
 
     #[test]
     fn a_timing_of_one_round_is_not_published() {
         assert!(!rendered().contains("`backup`"));
+    }
+
+    #[test]
+    fn only_lower_rates_and_longer_times_are_listed_as_losses() {
+        let losses = |ours| {
+            let row = |name| example_row(name, &[(ours, 2.0); 2]);
+            let rows =
+                vec![row("put-64-kib"), RowResult { unit: "ms".into(), ..row("get-100-ms") }];
+            let table = fill("{{losses}}", &Results { rows, ..Results::default() }, &[]);
+            ["64 KiB", "100 ms"].map(|name| table.contains(name))
+        };
+        assert_eq!([losses(1.0), losses(3.0)], [[true, false], [false, true]]);
     }
 
     /// The critical ranks are those of the sign test's tables.
@@ -241,7 +280,8 @@ mod tests {
     #[test]
     fn each_headline_is_a_row() {
         let is_row = |name: &str| crate::rows::ROWS.iter().any(|row| row.name == name);
-        let mut selected = HEADLINE.iter().chain(&LOSSES).chain(&CACHED).chain(&AGED);
+        let mut selected =
+            HEADLINE.iter().chain(&LOSSES).chain(&CACHED).chain(&AGED).chain(&DISTANCE);
         assert_eq!(selected.find(|(name, ..)| !is_row(name)), None);
     }
 
