@@ -163,11 +163,11 @@ check-full: ## Run CI and the nightly checks: the whole outside suites, more cam
 	@.ci/run test-nightly nightly-campaigns docs
 
 .PHONY: release-check
-release-check: ## Run every check, with fresh seeds or SEED=n; two to three hours, as root
+release-check: ## Run every check, with fresh seeds or SEED=n; three to four hours, as root
 	@seed=$(or $(SEED),$$((SRANDOM % 1000000))); KVDB_NO_SKIPS=1 .ci/steps.sh release-check advisories check-full \
 		test-releases release-campaigns test-full bench-check \
 		"fuzz SEED=$$seed" "operations SEED=$$seed SEEDS=40" "faults FAILPOINTS=1 SEED=$$seed" \
-		"jepsen FAILPOINTS=1 MINUTES=5 SEED=$$seed" "jepsen PROGRESS=1 SEED=$$seed" "mutants SEED=$$seed" package-test
+		"jepsen FAILPOINTS=1 MINUTES=5 SEED=$$seed" "jepsen PROGRESS=1 SEED=$$seed" "mutants SEED=$$seed" package-test test-shipped
 
 .PHONY: unit
 unit: setup setup-nextest ## Run the unit tests; T=executor selects by name
@@ -192,6 +192,12 @@ test-releases: build setup-nextest setup-all-released setup-clients ## Test upgr
 .PHONY: test-full
 test-full: build setup-nextest setup-all-released setup-clients ## Run the long tests at their full size; other targets run them smaller
 	@KVDB_TEST_FULL=1 .ci/nextest.sh --workspace --exclude kvdb --cargo-profile $(PROFILE) --test cluster --profile full $(T)
+
+# Other targets test a build with assertions. The shipped one has other optimizations and a static RocksDB.
+.PHONY: test-shipped
+test-shipped: release build setup-nextest setup-tests setup-lab ## Run the HTTP contract and a short fault campaign on the binary of `make release`
+	@KVDB_BIN=$(CARGO_TARGET_DIR)/release/kvdb $(NEXTEST) --test cluster -E 'test(/^(edge|commands|scripts|released)::/)'
+	@KVDB_BIN=$(CARGO_TARGET_DIR)/release/kvdb $(SHORT) --reports $(REPORTS)-shipped --histories 3
 
 .PHONY: lint
 lint: setup-lint ## Lint and type-check shell, Python and JavaScript files, and the workflows
