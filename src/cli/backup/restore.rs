@@ -183,7 +183,7 @@ impl Restore {
         printed?;
         note(&format!(
             "start it with the options of your first node, but with `--data {} --node-id {}`, and the other nodes on empty \
-             directories with --voter. Access keys and tokens that were revoked since work again. Jobs are paused until `kvdb job resume --all`",
+             directories with --voter. Access keys and tokens that were revoked since work again. Jobs are paused until `kvdb job resume --all`, but work queues are not",
             data.display(),
             self.node_id
         ));

@@ -10,7 +10,7 @@ use clap::Subcommand;
 
 use super::bucket::tokens::ClusterToken;
 use super::terminal::error::CliError;
-use super::terminal::io::{print, print_json};
+use super::terminal::io::{note, print, print_json};
 use super::terminal::table::aligned;
 use super::terminal::time::show;
 use crate::api::{BackupStatus, Health, MemberStatus, MemberVersion, Status, Versions};
@@ -101,7 +101,15 @@ impl Cluster {
                 client.can_stop(id).await?;
                 return print(format!("node {id} can stop: writes would continue\n").as_bytes());
             }
-            Cluster::Transfer { id } => client.transfer(id).await?,
+            Cluster::Transfer { id } => {
+                let status = client.transfer(id).await?;
+                if status.members.iter().any(|member| member.id == id && member.avoids_leading) {
+                    note(&format!(
+                        "warning: node {id} has --avoid-leading, so it hands over again as soon as a voter without that option can lead"
+                    ));
+                }
+                status
+            }
             Cluster::Snapshot => client.snapshot().await?,
             Cluster::Check => return scrub::check(client).await,
             Cluster::Renew => return scrub::renew(client).await,

@@ -123,7 +123,10 @@ fn advice(error: &ClientError) -> &'static str {
                 "`kvdb script versions BUCKET NAME` lists those there are"
             }
             "token_not_found" => "`kvdb token list BUCKET` lists the valid ones",
-            "unauthorized" | "forbidden" => {
+            "forbidden" => {
+                "Use a credential that allows this, such as the bucket's secret key with --key (KVDB_KEY), or for the cluster --admin-key (KVDB_ADMIN_KEY)"
+            }
+            "unauthorized" => {
                 "A bucket opens with its own key, --key (KVDB_KEY); the cluster with --admin-key (KVDB_ADMIN_KEY)"
             }
             _ => "",

@@ -38,6 +38,8 @@ async fn a_node_that_avoids_leading_leads_only_while_no_other_can() {
     let (first, willing) = (fixture.leader, fixture.followers[1]);
     scenario.phase("all nodes have the option");
     keeps_leading(&scenario, &mut fixture, first).await;
+    let transfer = fixture.cluster.cli(first, &["cluster", "transfer", &first.to_string()]);
+    assert!(transfer.success && transfer.stderr.contains(AVOID_LEADING), "{}", transfer.stderr);
 
     scenario.phase("one restarts without it");
     fixture.cluster.stop(willing).await;
