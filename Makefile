@@ -410,7 +410,7 @@ build-bench: setup setup-release
 	@$(call profile_flags,$(BENCH_PROFILE)) $(RELEASE_CARGO) build --locked --workspace --bin kvdb --bin bench --profile $(BENCH_PROFILE)
 
 .PHONY: bench
-bench: $(if $(LIST),setup,setup-bench build-bench) ## Compare KVdb with other databases, about 75 minutes; QUICK=1: minutes, ROWS=a,b LIST=1 ROUNDS=n SECONDS=n PGO=0
+bench: $(if $(LIST),setup,setup-bench build-bench) ## Compare KVdb with other databases, about 100 minutes; QUICK=1: minutes, ROWS=a,b LIST=1 ROUNDS=n SECONDS=n PGO=0
 ifdef LIST
 	@cargo build $(WORKSPACE) --bin bench
 	@$(CARGO_TARGET_DIR)/$(PROFILE)/bench rows
