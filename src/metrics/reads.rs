@@ -7,10 +7,7 @@ pub(super) fn describe() {
         "kvdb_scan_tombstones",
         "Deleted rows that scans stepped over to find the end of a gap."
     );
-    describe_counter!(
-        "kvdb_scan_gap_seeks",
-        "Known gaps of deleted rows that scans passed with a seek."
-    );
+    describe_counter!("kvdb_scan_gap_seeks", "Known gaps of deleted rows that scans skipped.");
     describe_gauge!("kvdb_scan_gap_bytes", "Memory that remembers gaps of deleted rows.");
     describe_counter!("kvdb_cache_requests", "Requests for the cached paths of apps, by outcome.");
     describe_gauge!("kvdb_cache_bytes", "Memory of the response cache.");

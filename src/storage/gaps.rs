@@ -23,7 +23,7 @@ use crate::kv::keyspace::{prefix_end, successor};
 pub(super) struct ScanWork {
     /// Tombstones of unknown gaps that were stepped over one by one.
     pub(super) tombstones: AtomicU64,
-    /// Known gaps that were passed with a seek.
+    /// Known gaps that were skipped.
     pub(super) seeks: AtomicU64,
 }
 

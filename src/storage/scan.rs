@@ -1,7 +1,7 @@
 //! An iterator whose cost follows the rows that it returns, however many were deleted between them.
 //!
 //! RocksDB's iterator is told to give up after a few tombstones in a row. Only then does the scan look for a known
-//! [gap](super::gaps) and seek past it. If there is none, it steps through the tombstones once, and reports the gap.
+//! [gap](super::gaps) and skip it. If there is none, it steps through the tombstones once, and reports the gap.
 
 use std::sync::atomic::Ordering;
 
@@ -12,7 +12,7 @@ use super::db::storage_error;
 use super::gaps::{Gaps, Range, ScanWork};
 use crate::error::Result;
 use crate::kv::keyspace::successor;
-use crate::kv::store::Pair;
+use crate::kv::store::{Get, Pair};
 
 /// Tombstones and old versions in a row after which the iterator gives up. Tests get many gaps from few rows.
 const SKIPS_MAX: u64 = if cfg!(test) { 3 } else { 32 };
@@ -23,6 +23,8 @@ type Row = Option<(Bytes, Bytes)>;
 /// The view that a scan reads.
 pub(super) struct Source<'v> {
     pub(super) snapshot: &'v Snapshot<'v>,
+    /// Reads single rows of the snapshot.
+    pub(super) by_key: &'v dyn Get,
     /// The snapshot contains the commits up to this one, and perhaps later ones.
     pub(super) at: u64,
     pub(super) gaps: &'v Gaps,
@@ -60,6 +62,11 @@ impl<'v> Source<'v> {
 impl Scan<'_> {
     fn advance(&mut self) -> Result<Row> {
         self.expects_gap = self.expects_gap && self.next_gap().is_some_and(|gap| self.pass(gap));
+        if self.expects_gap
+            && let Some(row) = self.row_beside_gap()?
+        {
+            return Ok(Some(row));
+        }
         if let Some(row) = self.step()? {
             return Ok(row);
         }
@@ -77,6 +84,16 @@ impl Scan<'_> {
             self.source.gaps.learn(empty, self.source.at, tombstones as usize);
         }
         Ok(row)
+    }
+
+    /// Reads the next possible key, because a gap normally extends to a row. Unlike a seek, this uses the Bloom filters and
+    /// stops at the first match. That matters where a gap follows each row, as in a leaderboard.
+    fn row_beside_gap(&self) -> Result<Row> {
+        let Range { start, end } = &self.rest;
+        // Only a key that ends with a zero byte has an immediate predecessor.
+        let key = if self.reverse { end.strip_suffix(&[0]) } else { Some(&start[..]) };
+        let Some(key) = key.filter(|_| start < end) else { return Ok(None) };
+        Ok(self.source.by_key.get(key)?.map(|value| (Bytes::copy_from_slice(key), value)))
     }
 
     /// Finds the next row behind many tombstones. Also returns true if some of them were in no known gap.
@@ -190,7 +207,7 @@ fn tombstones_skipped() -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::{BTreeSet, VecDeque};
+    use std::collections::{BTreeMap, VecDeque};
 
     use proptest::prelude::Rng;
     use proptest::test_runner::{RngAlgorithm, TestRng};
@@ -203,7 +220,7 @@ mod tests {
     /// Each odd key is the successor of the one before it.
     fn key(number: u32) -> Vec<u8> {
         [
-            &keyspace::table_start(BucketId(7), Table::Entry)[..],
+            &keyspace::table_start(BucketId(7), Table::Key)[..],
             &(number / 2).to_be_bytes(),
             &[0][..number as usize % 2],
         ]
@@ -211,18 +228,25 @@ mod tests {
     }
 
     fn commit(state: &State, changes: impl IntoIterator<Item = (u32, bool)>) {
+        commit_value(state, changes, &Bytes::new());
+    }
+
+    fn commit_value(state: &State, changes: impl IntoIterator<Item = (u32, bool)>, value: &Bytes) {
         let mut batch = state.batch();
         for (number, is_put) in changes {
-            if is_put { batch.put(key(number), Bytes::new()) } else { batch.delete(key(number)) }
+            if is_put { batch.put(key(number), value.clone()) } else { batch.delete(key(number)) }
         }
         batch.commit().unwrap();
     }
 
-    fn scan(view: &SharedView, start: u32, end: u32, reverse: bool, limit: usize) -> Vec<Vec<u8>> {
-        view.scan(&key(start), &key(end), reverse)
-            .take(limit)
-            .map(|row| row.unwrap().0.to_vec())
-            .collect()
+    fn scan(
+        view: &SharedView,
+        start: u32,
+        end: u32,
+        reverse: bool,
+        limit: usize,
+    ) -> Vec<(Bytes, Bytes)> {
+        view.scan(&key(start), &key(end), reverse).take(limit).map(Result::unwrap).collect()
     }
 
     fn with_state(test: impl FnOnce(&State)) {
@@ -235,18 +259,19 @@ mod tests {
         with_state(|state| {
             let mut random = TestRng::deterministic_rng(RngAlgorithm::default());
             let mut below = |end: u32| random.next_u32() % end;
-            let (mut rows, mut views) = (BTreeSet::new(), VecDeque::new());
+            let (mut rows, mut views) = (BTreeMap::new(), VecDeque::new());
             for step in 1..6000 {
                 let changes: Vec<_> = (0..below(6)).map(|_| (below(60), below(5) == 0)).collect();
+                let value = Bytes::from(format!("{step}"));
                 changes.iter().for_each(|(n, is_put)| {
-                    _ = if *is_put { rows.insert(*n) } else { rows.remove(n) }
+                    _ = if *is_put { rows.insert(*n, value.clone()) } else { rows.remove(n) }
                 });
-                commit(state, changes);
+                commit_value(state, changes, &value);
                 if step % 300 == 0 {
                     let mut batch = state.batch();
                     batch.delete_range(key(10), key(40));
                     batch.commit().unwrap();
-                    rows.retain(|n| !(10..40).contains(n));
+                    rows.retain(|n, _| !(10..40).contains(n));
                 } else if step % 1000 == 1 {
                     state.flush().unwrap();
                 } else if step % 20 == 7 {
@@ -258,7 +283,9 @@ mod tests {
                     let (view, rows) = &views[below(views.len() as u32) as usize];
                     let (start, end, reverse, limit) =
                         (below(30), 30 + below(32), below(2) == 0, below(12) as usize);
-                    let expected = rows.range(start..end).map(|n| key(*n));
+                    let expected = rows
+                        .range(start..end)
+                        .map(|(n, value)| (Bytes::from(key(*n)), value.clone()));
                     let expected: Vec<_> = if reverse {
                         expected.rev().take(limit).collect()
                     } else {
@@ -269,6 +296,25 @@ mod tests {
             }
             assert!(state.take_scan_figures().seeks > 5000);
         });
+    }
+
+    #[test]
+    fn a_page_with_a_gap_after_each_row_needs_no_seek_per_row() {
+        for reverse in [false, true] {
+            with_state(|state| {
+                commit(state, (1..1000).map(|n| (n, n % 15 == 0)));
+                let page = |limit| {
+                    let mut counters = PerfContext::default();
+                    counters.reset();
+                    let rows = scan(&state.view(), 0, 1000, reverse, limit);
+                    (rows, counters.metric(PerfMetric::SeekOnMemtableCount))
+                };
+                let [(first, first_seeks), (second, seeks), (_, short_seeks)] =
+                    [50, 50, 2].map(page);
+                assert!(first.len() == 50 && first_seeks >= 50);
+                assert_eq!((second, seeks), (first, short_seeks));
+            });
+        }
     }
 
     #[test]

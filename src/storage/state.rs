@@ -24,7 +24,7 @@ const FILTER_SHARE: u64 = 8;
 pub struct ScanFigures {
     /// Deleted rows that were stepped over to find the end of a gap.
     pub tombstones: u64,
-    /// Known gaps that were passed with a seek.
+    /// Known gaps that were skipped.
     pub seeks: u64,
     /// The memory that remembers the gaps.
     pub bytes: u64,
