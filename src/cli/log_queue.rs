@@ -182,4 +182,16 @@ mod tests {
         queue.drain(PATIENCE);
         assert_eq!(*output.0.lock(), b"abcdeh");
     }
+
+    #[test]
+    fn the_log_reports_dropped_lines_after_a_stall() {
+        let (reader, writer) = std::os::unix::net::UnixStream::pair().unwrap();
+        reader.set_read_timeout(Some(PATIENCE)).unwrap();
+        let queue = LogQueue::start(writer).unwrap();
+        tracing_subscriber::fmt().with_ansi(false).with_writer(Arc::clone(&queue)).init();
+        let long = "x".repeat(QUEUE_BYTES_MAX) + "\n";
+        [&long, "a\n", "b\n"].into_iter().for_each(|line| queue.push(line.as_bytes()));
+        let line = io::BufRead::lines(io::BufReader::new(reader)).nth(1).unwrap().unwrap();
+        assert!(line.ends_with("log lines were dropped lines=2"), "{line}");
+    }
 }
