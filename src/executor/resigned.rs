@@ -28,14 +28,13 @@ pub(super) fn respond(
             | Error::Conflict(_)
             | Error::PreconditionFailed(_)
             | Error::Duplicate { .. },
-        ) if has_passed => Ok(first.status()),
-        Err(
-            Error::Script { .. }
-            | Error::Invalid(_)
-            | Error::Conflict(_)
-            | Error::PreconditionFailed(_)
-            | Error::Duplicate { .. },
-        ) if is_same_sender.is_none() => Err(Error::IdempotencyHeaders),
+        ) if has_passed || is_same_sender.is_none() => {
+            if has_passed {
+                Ok(first.status())
+            } else {
+                Err(Error::IdempotencyHeaders)
+            }
+        }
         Err(error) => Err(error),
         // It has ended before its check, perhaps because of the first attempt's writes.
         Ok(new) if is_same_sender.is_none() && !matches!(new.status, 401 | 403) => {
