@@ -101,7 +101,7 @@ impl<'p> InPlace<'p> {
         let backup_to = status.settings.backup_to;
         if backup_to.is_none() && replaced.is_none() {
             note(&format!(
-                "warning: the cluster has no continuous backup. To be sure that you can undo this, first run `kvdb backup create {store}`"
+                "warning: the cluster has no continuous backup. To be sure that you can undo this, first run `kvdb backup create {store}`, unless you have just done so"
             ));
         }
         Ok(InPlace { client, bucket, store, backup_to, cluster: status.cluster, replaced })

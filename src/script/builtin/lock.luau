@@ -78,7 +78,7 @@ end
 -- Restarts the TTL of a place, and returns true if it holds the lock.
 function lock.renew(name: string, token: number | string, options: Options?): boolean
 	local key, ttl = key_of(name, token), check.options(options, { "ttl" }).ttl
-	local place = kvdb.json.get(key) or host.conflict("the token has expired or was released: acquire the lock again")
+	local place = kvdb.json.get(key) or host.conflict("the token has expired or was released: acquire the lock again, without reusing an idempotency key")
 	place.ttl = check.ttl(ttl or place.ttl)
 	return store(name, key, place)
 end
