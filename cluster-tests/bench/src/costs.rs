@@ -54,7 +54,16 @@ const fn put(name: &'static str, clients: usize) -> Load {
 
 /// Measures the cost of each load.
 pub fn costs(testbed: &mut Testbed) -> Result<Vec<Cost>, String> {
-    LOADS.iter().map(|load| retry(|| cost(testbed, load))).collect()
+    LOADS.iter().map(|load| median_cost(testbed, load)).collect()
+}
+
+/// Returns the round with the median throughput, so that its figures are consistent with each other.
+fn median_cost(testbed: &mut Testbed, load: &Load) -> Result<Cost, String> {
+    let rounds = (0..testbed.settings.rounds).map(|_| retry(|| cost(testbed, load)));
+    let mut rounds = rounds.collect::<Result<Vec<_>, _>>()?;
+    rounds.sort_by(|a, b| (a.commands / a.seconds).total_cmp(&(b.commands / b.seconds)));
+    let middle = rounds.len() / 2;
+    rounds.into_iter().nth(middle).ok_or_else(|| "no round was measured".to_owned())
 }
 
 fn retry(mut measure: impl FnMut() -> Result<Cost, String>) -> Result<Cost, String> {

@@ -13,6 +13,7 @@ use crate::clients::RandomData;
 use crate::clients::valkey::ValkeyScores;
 use crate::databases::DatabaseCluster as _;
 use crate::load::run_load;
+use crate::progress::print_progress;
 use crate::settings::{CLIENTS, KEYS};
 use crate::stats::format_figure;
 use crate::testbed::Testbed;
@@ -108,7 +109,8 @@ pub(super) fn build(testbed: &mut Testbed) -> Result<Measured, String> {
         &ours,
         &["index", "create", "plain", "i", "author", "--prefix", "article:", "--counted"],
     )?;
-    let idle = records as f64 / begun.elapsed().as_secs_f64();
+    let idle = format_figure(records as f64 / begun.elapsed().as_secs_f64());
+    print_progress(&format!("   without clients, the build indexed {idle} records a second"));
     let urls = ours.leader_url()?;
     let rounds = testbed.measure_rounds(
         testbed.settings.rounds,
@@ -140,8 +142,5 @@ pub(super) fn build(testbed: &mut Testbed) -> Result<Measured, String> {
         },
         |testbed| put_rate(testbed, &urls, "plain"),
     )?;
-    Ok(Measured {
-        rounds,
-        note: format!("without clients, a build takes {} records a second", format_figure(idle)),
-    })
+    Ok(rounds.into())
 }

@@ -110,10 +110,8 @@ fn measure(testbed: &mut Testbed, workload: &Workload, is_busy: bool) -> Result<
     let (urls, settings) = (ours.leader_url()?, testbed.settings);
     // The warm-up hides what a read costs before the node has reacted to it.
     let begun = Instant::now();
-    let first = match ours.get(&(urls.concat() + &read_path("aged")), CALL_MAX) {
-        Ok(_) => format!("took {} ms", format_figure(begun.elapsed().as_secs_f64() * 1000.0)),
-        Err(reason) => format!("failed: {reason}"),
-    };
+    ours.get(&(urls.concat() + &read_path("aged")), CALL_MAX)?;
+    print_progress(&format!("   the first read took {:.1?}", begun.elapsed()));
     let mean_ms = |bucket| {
         let reads = || load_paths(&settings.closed(1), &urls, "GET", &[read_path(bucket)]);
         // Always in the aged bucket: the node is equally busy for both sides, and the fresh data stays fresh.
@@ -131,7 +129,7 @@ fn measure(testbed: &mut Testbed, workload: &Workload, is_busy: bool) -> Result<
     let rounds =
         testbed.measure_rounds(settings.rounds, |_| mean_ms("aged"), |_| mean_ms("fresh"))?;
     let updates = format_figure(updates as f64);
-    Ok(Measured { rounds, note: format!("after {updates} updates, the first read {first}") })
+    Ok(Measured { rounds, note: format!("after {updates} updates") })
 }
 
 /// A bucket for each workload, for the soak test.
