@@ -151,7 +151,7 @@ parameters! {
     DEFAULT_RULES: query "default_rules", OneOf(&["1", "2"]), "For imports: the rules, unless the definition names them";
     LEASE: query "lease" as "ttl", Positive(86_400), "Seconds until the lease ends; default: 15 for a lock, 30 for a job";
     PATIENCE: query "patience" as "wait", Seconds(WAIT_SECONDS_MAX), "Seconds to wait; default: 0";
-    LOCK_TOKEN: query "lockToken" as "token", RequiredInteger(1 << 53), "The token that `acquire` or `join` has returned";
+    LOCK_TOKEN: query "lockToken" as "token", RequiredInteger((1 << 53) - 1), "The token that `acquire` or `join` has returned";
     AFTER_TOKEN: query "after", Integer(u64::MAX), "Wait until the holder has another token than this; default: 0, for no holder";
     RECEIPT: query "receipt", RequiredText, "The receipt that `take` has returned";
     DELAY: query "delay", Seconds(366 * 86_400), "Seconds until the job is due; default: 0";

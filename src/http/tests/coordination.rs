@@ -83,6 +83,15 @@ async fn waiters_are_limited_like_watches() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_token_beyond_the_exact_integers_is_invalid() {
+    let edge = Edge::private(Environment::default()).await;
+    for (token, status) in [((1_u64 << 53) - 1, 409), (1 << 53, 400), ((1 << 53) + 1, 400)] {
+        let path = format!("locks/n/renew?token={token}");
+        assert_eq!(edge.coordinate(&path, "", "").await.0, status, "{token}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_waiter_that_disconnects_does_not_block_the_line_for_its_ttl() {
     let edge = Edge::private(Environment::default()).await;
     edge.coordinate("locks/n/acquire?ttl=999", "", "").await;

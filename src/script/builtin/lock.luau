@@ -20,7 +20,7 @@ local function prefix(name: string): string
 end
 
 local function key_of(name: string, token: number | string): string
-	return prefix(name) .. kvdb.key(check.whole("token", token, 1, 2 ^ 53))
+	return prefix(name) .. kvdb.key(check.whole("token", token, 1, 2 ^ 53 - 1))
 end
 
 local function first_key(name: string): string?
