@@ -179,8 +179,7 @@ fn pytest_part(suite: &'static str, selection: &str) {
 // The largest suites run in parts. On a slow machine, the whole of one takes longer than a tool may run.
 const PROXIED_STREAMS: &str =
     "test_apps.py or test_batches.py or test_live.py or test_reconnects.py or test_watches.py";
-const CLIENT_STREAMS: &str =
-    "test_lifetimes.py or test_live.py or test_silence.py or test_subscriptions.py";
+const CLIENT_STREAMS: &str = "test_lifetimes.py or test_live.py or test_subscriptions.py";
 const CONSOLE_SCREENS: &str = "test_accessibility.py";
 const CONSOLE_OPERATIONS: &str = "test_apps.py or test_cluster.py or test_scale.py or test_tabs.py";
 
@@ -195,8 +194,19 @@ fn proxies_pass_on_apps_and_streams() {
 }
 
 #[test]
-fn the_installed_client_libraries_pass_their_cases_and_survive_leader_kills() {
-    pytest_part("clients", &format!("not (test_leases.py or {CLIENT_STREAMS})"));
+fn the_installed_client_libraries_pass_their_cases() {
+    let others = "test_failover.py or test_leases.py or test_silence.py";
+    pytest_part("clients", &format!("not ({others} or {CLIENT_STREAMS})"));
+}
+
+#[test]
+fn the_installed_client_libraries_survive_leader_kills_timed() {
+    pytest_part("clients", "test_failover.py");
+}
+
+#[test]
+fn the_installed_client_libraries_leave_silent_nodes_timed() {
+    pytest_part("clients", "test_silence.py");
 }
 
 #[test]
