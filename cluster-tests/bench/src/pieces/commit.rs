@@ -26,7 +26,8 @@ const READY_LOOK: Duration = Duration::from_millis(10);
 const NODES: u64 = 3;
 /// Periodic tasks run on the counted thread, so a slower machine would add more of their instructions to each commit.
 const RARE_TASKS: &str = "members=1h,clocks=1h,integrity=1h,raft=1h,removal=1h,joint-membership=1h,state-age=1h,\
-    expiry=1h,idempotency-filter=1h,reclaim=1h,disk=1h,voter-disks=1h,compaction=1h";
+    expiry=1h,idempotency-filter=1h,reclaim=1h,disk=1h,voter-disks=1h,compaction=1h,\
+    address=1h,backfill=1h,live=1h,handover=1h,disk-stall=1h";
 
 struct Cluster {
     proposer: Proposer,
