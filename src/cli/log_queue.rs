@@ -134,7 +134,7 @@ mod tests {
 
     const PATIENCE: Duration = Duration::from_secs(60);
 
-    /// Records the first byte of each line, and fails for `!`. Holding its lock stalls it.
+    /// Records the first byte of each line, and fails for `!`.
     #[derive(Clone, Default)]
     struct Output(Arc<Mutex<Vec<u8>>>);
 
@@ -167,31 +167,24 @@ mod tests {
     }
 
     #[test]
-    fn a_stall_blocks_no_caller_and_drops_only_the_lines_beyond_the_limit() {
-        let (queue, output) = start();
-        let stall = output.0.lock();
-        queue.push(b"a");
-        assert!(queue.state.lock().is_stalled);
-        for byte in *b"bcdefg" {
-            queue.push(&vec![byte; QUEUE_BYTES_MAX / 4]);
-        }
-        assert_eq!(queue.state.lock().dropped, 2);
-        drop(stall);
-        queue.drain(PATIENCE);
-        queue.push(b"h");
-        queue.drain(PATIENCE);
-        assert_eq!(*output.0.lock(), b"abcdeh");
-    }
-
-    #[test]
-    fn the_log_reports_dropped_lines_after_a_stall() {
+    fn a_stall_blocks_no_caller_and_drops_and_reports_only_the_lines_beyond_the_limit() {
+        // The socket stalls until it is read.
         let (reader, writer) = std::os::unix::net::UnixStream::pair().unwrap();
         reader.set_read_timeout(Some(PATIENCE)).unwrap();
         let queue = LogQueue::start(writer).unwrap();
-        tracing_subscriber::fmt().with_ansi(false).with_writer(Arc::clone(&queue)).init();
-        let long = "x".repeat(QUEUE_BYTES_MAX) + "\n";
-        [&long, "a\n", "b\n"].into_iter().for_each(|line| queue.push(line.as_bytes()));
-        let line = io::BufRead::lines(io::BufReader::new(reader)).nth(1).unwrap().unwrap();
-        assert!(line.ends_with("log lines were dropped lines=2"), "{line}");
+        // With `cargo test`, all tests share this subscriber. Only this one logs from this module.
+        let logger = tracing_subscriber::fmt().with_env_filter("kvdb::cli::log_queue=warn");
+        logger.with_ansi(false).with_writer(Arc::clone(&queue)).init();
+        let long = ["a", "b", "c", "d", "e", "f"].map(|letter| letter.repeat(QUEUE_BYTES_MAX / 4));
+        for line in &long {
+            queue.push(format!("{line}\n").as_bytes());
+            assert!(queue.state.lock().is_stalled);
+        }
+        let mut lines = io::BufRead::lines(io::BufReader::new(reader)).map(Result::unwrap);
+        assert!(lines.by_ref().take(4).eq(long.into_iter().take(4)));
+        let report = lines.next().unwrap();
+        assert!(report.ends_with("log lines were dropped lines=2"), "{report:.200}");
+        queue.push(b"g\n");
+        assert_eq!(lines.next().unwrap(), "g");
     }
 }
