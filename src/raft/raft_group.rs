@@ -184,6 +184,8 @@ impl RaftGroup {
 
     /// Founds the cluster with these voters. One node does it, once in a cluster's life.
     pub async fn found_cluster(&self, voters: BTreeMap<NodeId, Peer>) -> Result<()> {
+        let voters: BTreeMap<_, _> =
+            voters.into_iter().map(|(id, peer)| (id, Arc::new(peer))).collect();
         let founded = self.raft.initialize(voters).await;
         founded.map_err(|e| Error::Internal(format!("cluster bootstrap: {e}")))
     }

@@ -1,6 +1,7 @@
 //! Applies entries of the log to a state that no node runs on, and founds a cluster on the result: for recovery.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use openraft::storage::{RaftLogReader, RaftLogStorage};
 
@@ -117,7 +118,8 @@ pub async fn found_alone(
         batch.commit()?;
     }
     let mut batch = state.batch();
-    let members = Membership::new(vec![BTreeSet::from([id])], BTreeMap::from([(id, peer.clone())]))
+    let nodes = BTreeMap::from([(id, Arc::new(peer.clone()))]);
+    let members = Membership::new(vec![BTreeSet::from([id])], nodes)
         .map_err(|error| Error::Internal(format!("a membership: {error}")))?;
     Position::new(Some(start), &StoredMembership::new(Some(start), members))?.write(&mut batch)?;
     batch.commit()?;

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use super::member_changes::Roles;
 use super::state_machine::StateMachine;
-use super::types::{LogId, Metrics, NodeId, Raft, Term, Vote};
+use super::types::{LogId, Metrics, NodeId, Peer, Raft, Term, Vote};
 use crate::peer::Addresses;
 
 /// The leader, as far as this node knows.
@@ -113,6 +113,13 @@ fn is_only_voter(metrics: &Metrics) -> bool {
     metrics.membership_config.voter_ids().count() < 2
 }
 
+/// Waits until Raft has stopped.
+pub(super) async fn wait_stopped(raft: &Raft<StateMachine>) {
+    // The vote rarely changes, whereas the metrics would wake the caller for every message from the leader.
+    let mut vote = raft.watch_vote_progress();
+    while vote.changed().await.is_ok() {}
+}
+
 /// Tells the addresses of each new membership to those who make connections, and logs its changes, until Raft stops.
 pub(super) async fn follow_members(raft: Raft<StateMachine>, addresses: Arc<Addresses>) {
     let mut metrics = raft.server_metrics();
@@ -122,7 +129,7 @@ pub(super) async fn follow_members(raft: Raft<StateMachine>, addresses: Arc<Addr
         let membership = Arc::clone(&metrics.borrow_watched().membership_config);
         if last != Some(*membership.log_id()) {
             last = Some(*membership.log_id());
-            let members = membership.nodes().map(|(id, peer)| (*id, peer.clone()));
+            let members = membership.nodes().map(|(id, peer)| (*id, Peer::clone(peer)));
             addresses.set_members(members.collect());
         }
         let committed = Arc::clone(&metrics.borrow_watched().committed_membership_config);

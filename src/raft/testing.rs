@@ -2,6 +2,7 @@
 
 use std::future::Future;
 use std::io;
+use std::sync::Arc;
 
 use futures::{Stream, StreamExt};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
@@ -102,7 +103,7 @@ fn unreachable() -> Unreachable<TypeConfig> {
 impl RaftNetworkFactory<TypeConfig> for NoNetwork {
     type Network = NoNetwork;
 
-    async fn new_client(&mut self, _: NodeId, _: &Peer) -> NoNetwork {
+    async fn new_client(&mut self, _: NodeId, _: &Arc<Peer>) -> NoNetwork {
         NoNetwork
     }
 }

@@ -7,6 +7,7 @@
 //! log id is `(term, index)`.
 
 use std::fmt;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use openraft::RaftTypeConfig;
@@ -28,12 +29,13 @@ impl RaftTypeConfig for TypeConfig {
     type D = Payload;
     type R = Response;
     type NodeId = NodeId;
-    type Node = Peer;
+    // Shared, because a follower's openraft clones the leader's node several times for each message.
+    type Node = Arc<Peer>;
     type Term = Term;
     type LeaderId = LeaderId;
     type Vote = Vote;
     type Membership = Membership;
-    type MembershipEdit = openraft::impls::ChangeMembers<NodeId, Peer>;
+    type MembershipEdit = openraft::impls::ChangeMembers<NodeId, Arc<Peer>>;
     type Payload = EntryPayload;
     type Entry = Entry;
     type AsyncRuntime = Runtime;
@@ -63,7 +65,7 @@ pub type Entry = openraft::Entry<CommittedLeaderId, EntryPayload>;
 /// The content of an entry.
 pub type EntryPayload = openraft::EntryPayload<Payload, Membership>;
 /// Voters and learners.
-pub type Membership = openraft::Membership<NodeId, Peer>;
+pub type Membership = openraft::Membership<NodeId, Arc<Peer>>;
 /// A membership and the log id that made it.
 pub type StoredMembership = alias::StoredMembershipOf<TypeConfig>;
 /// The position and membership of a snapshot.
@@ -146,7 +148,7 @@ mod tests {
         let raft =
             Raft::new(1, Arc::new(config), NoNetwork, log, Machine::default()).await.unwrap();
         if !raft.is_initialized().await.unwrap() {
-            raft.initialize(BTreeMap::from([(1, Peer::default())])).await.unwrap();
+            raft.initialize(BTreeMap::from([(1, Arc::new(Peer::default()))])).await.unwrap();
         }
         // Not by the metrics: they name the leader a moment before it leads.
         while raft.as_leader().is_err() {

@@ -9,6 +9,7 @@ use super::Compaction;
 use crate::error::{Error, Result};
 use crate::raft::errors::raft_failed;
 use crate::raft::state_machine::StateMachine;
+use crate::raft::status::wait_stopped;
 use crate::raft::types::{LogId, Metrics, Raft};
 
 /// Time after which a snapshot is requested again.
@@ -21,11 +22,10 @@ const HOLD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Takes snapshots when they are due, until Raft stops.
 pub(in crate::raft) async fn run(raft: Raft<StateMachine>, compaction: Arc<Compaction>) {
-    let mut stops = raft.server_metrics();
     tokio::select! {
         () = compact(&raft, &compaction) => {}
         () = advance_holds(&raft, &compaction) => {}
-        () = async { while stops.changed().await.is_ok() {} } => {}
+        () = wait_stopped(&raft) => {}
     }
 }
 

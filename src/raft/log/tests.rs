@@ -154,7 +154,7 @@ async fn acknowledged_entries_and_votes_survive_a_crash() {
 async fn every_kind_of_entry_survives_reopening() {
     let dir = dir();
     let peer = Peer { peer_addr: "a:1".into(), url: "http://a".into(), instance: "i".into() };
-    let membership = Membership::new(vec![[1].into()], BTreeMap::from([(1, peer)])).unwrap();
+    let membership = Membership::new(vec![[1].into()], BTreeMap::from([(1, peer.into())])).unwrap();
     let written = vec![
         Entry { log_id: log_id(1, 0), payload: EntryPayload::Membership(membership) },
         Entry { log_id: log_id(1, 1), payload: EntryPayload::Blank },

@@ -53,7 +53,7 @@ impl RaftGroup {
             .nodes()
             .map(|(id, peer)| MemberInfo {
                 id: *id,
-                peer: self.addresses.moved(*id).unwrap_or_else(|| peer.clone()),
+                peer: self.addresses.moved(*id).unwrap_or_else(|| Peer::clone(peer)),
                 voter: voters.contains(id),
             })
             .collect()
@@ -79,13 +79,13 @@ impl RaftGroup {
         let found = membership.nodes().find(|(other, _)| **other == id);
         let (_, peer) = found.ok_or_else(|| Error::not_found(Missing::Member, id.to_string()))?;
         let voter = membership.voter_ids().any(|voter| voter == id);
-        Ok(MemberInfo { id, peer: peer.clone(), voter })
+        Ok(MemberInfo { id, peer: Peer::clone(peer), voter })
     }
 
     /// Adds a learner. Returns once the membership is committed, before the learner has caught up.
     pub async fn add_learner(&self, id: NodeId, peer: Peer) -> Result<()> {
         let (turn, raft) = (self.begin_change().await?, self.raft.clone());
-        self.change(turn, async move { raft.add_learner(id, peer, false).await }).await
+        self.change(turn, async move { raft.add_learner(id, peer.into(), false).await }).await
     }
 
     /// Has the membership take the new addresses of a member. openraft would let this replace a member by another node:
@@ -95,7 +95,7 @@ impl RaftGroup {
             return Ok(());
         }
         let turn = self.begin_change().await?;
-        self.change_voters(turn, ChangeMembers::SetNodes([(id, peer)].into()), true).await
+        self.change_voters(turn, ChangeMembers::SetNodes([(id, peer.into())].into()), true).await
     }
 
     /// Makes a learner a voter. Waits so long for it to catch up.
@@ -136,7 +136,7 @@ impl RaftGroup {
         })
         .await?;
         // Waits for the last entries: commits would have to wait for a voter that lacks them.
-        let caught_up = self.raft.add_learner(id, self.member(id)?.peer, true);
+        let caught_up = self.raft.add_learner(id, self.member(id)?.peer.into(), true);
         let rest = wait.saturating_sub(begin.elapsed()).max(self.with_distance(PATIENCE));
         match tokio::time::timeout(rest, caught_up).await {
             Ok(caught_up) => caught_up.map(|_| ()).map_err(|error| refused(error, false))?,
@@ -226,7 +226,7 @@ impl RaftGroup {
     async fn change_voters(
         &self,
         turn: OwnedMutexGuard<()>,
-        members: ChangeMembers<NodeId, Peer>,
+        members: ChangeMembers<NodeId, Arc<Peer>>,
         keep_removed: bool,
     ) -> Result<()> {
         let raft = self.raft.clone();
@@ -318,7 +318,8 @@ pub(super) async fn append_sole_voter(log: &LogStore, id: NodeId, peer: Peer) ->
     let failed = |error: std::io::Error| Error::Io(format!("raft log: {error}"));
     let last = log.get_log_state().await.map_err(failed)?.last_log_id;
     let last = last.ok_or_else(|| Error::Conflict("the log is empty".to_owned()))?;
-    let membership = Membership::new(vec![BTreeSet::from([id])], BTreeMap::from([(id, peer)]))
+    let nodes = BTreeMap::from([(id, Arc::new(peer))]);
+    let membership = Membership::new(vec![BTreeSet::from([id])], nodes)
         .map_err(|error| Error::Internal(format!("a membership: {error}")))?;
     let entry = Entry {
         log_id: log_id(last.committed_leader_id().term, last.index() + 1),

@@ -3,6 +3,8 @@
 //! Each member gets three connections: for entries, for heartbeats and for snapshots. So a snapshot of
 //! gigabytes delays no heartbeat, and the follower does not take its leader for dead.
 
+use std::sync::Arc;
+
 use openraft::network::RaftNetworkFactory;
 
 use super::peer_client::{Context, PeerClient, Purpose};
@@ -45,15 +47,15 @@ impl Network {
 impl RaftNetworkFactory<TypeConfig> for Network {
     type Network = PeerClient;
 
-    async fn new_client(&mut self, target: NodeId, peer: &Peer) -> PeerClient {
+    async fn new_client(&mut self, target: NodeId, peer: &Arc<Peer>) -> PeerClient {
         self.client(Purpose::Entries, target, peer)
     }
 
-    async fn new_heartbeat_client(&mut self, target: NodeId, peer: &Peer) -> PeerClient {
+    async fn new_heartbeat_client(&mut self, target: NodeId, peer: &Arc<Peer>) -> PeerClient {
         self.client(Purpose::Heartbeats, target, peer)
     }
 
-    async fn new_snapshot_client(&mut self, target: NodeId, peer: &Peer) -> PeerClient {
+    async fn new_snapshot_client(&mut self, target: NodeId, peer: &Arc<Peer>) -> PeerClient {
         self.client(Purpose::Snapshots, target, peer)
     }
 }

@@ -32,7 +32,7 @@ use crate::raft::compaction::{Compaction, Transfer};
 use crate::raft::election::{Candidacy, EarlyElection, HANDOVER_TIME};
 use crate::raft::log::LogStore;
 use crate::raft::state_machine::StateMachine;
-use crate::raft::status::HeardLeader;
+use crate::raft::status::{HeardLeader, wait_stopped};
 use crate::raft::types::{Raft, Snapshot, TypeConfig, Vote};
 use crate::raft::wire;
 use crate::storage::{Checkpoint, Pace};
@@ -252,10 +252,4 @@ async fn checkpoint(State(server): State<Server>, headers: HeaderMap) -> PeerRes
         Ok(Bytes::new())
     }));
     Ok((size, Body::from_stream(parts)).into_response())
-}
-
-/// Waits until Raft has stopped.
-async fn wait_stopped(raft: &Raft<StateMachine>) {
-    let mut metrics = raft.server_metrics();
-    while metrics.changed().await.is_ok() {}
 }

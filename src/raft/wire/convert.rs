@@ -5,6 +5,8 @@
 //! that a new release adds breaks the build here, where somebody must decide what to do with it.
 
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use openraft::raft::{self, AppendError, TransferLeaderError};
 
@@ -89,7 +91,7 @@ impl From<&types::Membership> for Membership {
     fn from(membership: &types::Membership) -> Self {
         Membership {
             configs: membership.get_joint_config().clone(),
-            nodes: membership.nodes().map(|(id, peer)| (*id, peer.clone())).collect(),
+            nodes: membership.nodes().map(|(id, peer)| (*id, types::Peer::clone(peer))).collect(),
         }
     }
 }
@@ -98,7 +100,9 @@ impl TryFrom<Membership> for types::Membership {
     type Error = Error;
 
     fn try_from(membership: Membership) -> Result<Self> {
-        types::Membership::new(membership.configs, membership.nodes)
+        let nodes: BTreeMap<_, _> =
+            membership.nodes.into_iter().map(|(id, peer)| (id, Arc::new(peer))).collect();
+        types::Membership::new(membership.configs, nodes)
             .map_err(|e| Error::corrupt("membership", e))
     }
 }
