@@ -344,7 +344,7 @@ fn standstill(bucket: &str, info: &SchedulerInfo) -> Option<String> {
     match info.paused {
         Some(Paused::Request) => Some(format!("paused: `kvdb job resume {bucket}` resumes them")),
         Some(Paused::Copy) => Some(format!(
-            "paused, because this is a restored or imported copy: once no other copy runs them, run `kvdb job resume {bucket}`"
+            "paused, because this is a restored or imported copy, or was restored in place: once no other copy runs them, run `kvdb job resume {bucket}`"
         )),
         None if !info.enabled => Some("off: the leader runs with --jobs off".to_owned()),
         None if info.disk_full => {
