@@ -190,10 +190,7 @@ fn measure_all(
     } else {
         Ok(Vec::new())
     };
-    if args.writes_documents() {
-        print_progress("== the remaining figures of the plots");
-        rows::measure_by_clients(&mut testbed)?;
-    }
+    let plots_ok = !args.writes_documents() || measure_plots(&mut testbed);
     let results = Results {
         at: SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs()),
         build: build(),
@@ -216,7 +213,7 @@ fn measure_all(
     if let Err(reason) = &costs {
         print_progress(&format!("{COSTS} failed: {reason}"));
     }
-    Ok(costs.is_ok() && !results.rows.iter().any(RowResult::fails))
+    Ok(costs.is_ok() && plots_ok && !results.rows.iter().any(RowResult::fails))
 }
 
 /// Measures a row. A failure, even a panic, leaves the other rows to be measured.
@@ -235,6 +232,15 @@ fn measure(row: &Row, testbed: &mut Testbed) -> RowResult {
     result
 }
 
+/// Measures the plot that no row supplies. A failure drops only that plot, so that the rows are still saved.
+fn measure_plots(testbed: &mut Testbed) -> bool {
+    print_progress("== the remaining figures of the plots");
+    let Err(reason) = rows::measure_by_clients(testbed) else { return true };
+    print_progress(&format!("the plot of throughput against clients failed: {reason}"));
+    testbed.series.clients.0.clear();
+    false
+}
+
 fn versions() -> Vec<(String, String)> {
     let programs = [
         ("KVdb", Some(binary())),
@@ -242,9 +248,11 @@ fn versions() -> Vec<(String, String)> {
         ("Valkey", find_program("valkey-server")),
         ("PostgreSQL", postgres::programs().ok().map(|dir| dir.join("postgres"))),
         ("Node", find_program("nodejs")),
+        ("nginx", find_program("nginx")),
     ];
     let described = programs.into_iter().map(|(name, path)| {
-        let version = path.and_then(|path| machine::version(&path));
+        let flag = if name == "nginx" { "-v" } else { "--version" };
+        let version = path.and_then(|path| machine::version(&path, flag));
         (name.to_owned(), version.unwrap_or_else(|| "not installed".to_owned()))
     });
     described.collect()

@@ -193,15 +193,16 @@ pub fn in_memory(dir: &Path) -> bool {
     ["tmpfs", "ramfs"].iter().any(|kind| disk_of(dir).starts_with(kind))
 }
 
-/// Returns the version number that a program prints for `--version`.
+/// Returns the version number that a program prints for this flag.
 #[must_use]
-pub fn version(program: &Path) -> Option<String> {
-    let output = Command::new(program).arg("--version").output().ok()?;
-    version_number(&String::from_utf8_lossy(&output.stdout)).map(str::to_owned)
+pub fn version(program: &Path, flag: &str) -> Option<String> {
+    let output = Command::new(program).arg(flag).output().ok()?;
+    version_number(&String::from_utf8_lossy(&[output.stdout, output.stderr].concat()))
+        .map(str::to_owned)
 }
 
 fn version_number(text: &str) -> Option<&str> {
-    let mut words = text.split_whitespace().map(|word| word.trim_start_matches(['v', '=']));
+    let mut words = text.split([' ', '\n', '/']).map(|word| word.trim_start_matches(['v', '=']));
     words.find(|word| word.starts_with(|first: char| first.is_ascii_digit()))
 }
 
@@ -220,6 +221,7 @@ mod tests {
         let texts =
             ["Valkey server v=9.1.0 sha=0", "postgres (PostgreSQL) 15.18 (Debian)", "v26.1.0", "?"];
         assert_eq!(texts.map(version_number), [Some("9.1.0"), Some("15.18"), Some("26.1.0"), None]);
+        assert_eq!(version_number("nginx version: nginx/1.22.1\n"), Some("1.22.1"));
     }
 
     #[test]

@@ -258,6 +258,7 @@ impl Testbed {
         let mut done = Vec::new();
         let mut repeats = 0;
         while done.len() < rounds {
+            let series = self.series.clone();
             match self.measure_round(done.len() % 2 == 0, &mut ours, &mut peer) {
                 Ok(round) => {
                     print_progress(&format!("   round {}: {}", done.len() + 1, describe(&round)));
@@ -265,6 +266,8 @@ impl Testbed {
                 }
                 Err(reason) if repeats < REPEATS_MAX => {
                     repeats += 1;
+                    // A discarded round must not count in the plots.
+                    self.series = series;
                     print_progress(&format!("   the round is repeated: {reason}"));
                 }
                 Err(reason) => return Err(reason),

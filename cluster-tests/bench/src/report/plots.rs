@@ -104,7 +104,6 @@ struct Chart<'a> {
 
 /// Draws all plots for which there are points.
 pub fn plots(series: &Series) -> Result<Vec<Plot>, String> {
-    let keys = ("keys (log scale)", Scale::Log(10.0));
     let charts = [
         Chart {
             file: "throughput.svg",
@@ -131,17 +130,9 @@ pub fn plots(series: &Series) -> Result<Vec<Plot>, String> {
             dots: false,
         },
         Chart {
-            file: "size.svg",
-            title: "PUT: throughput against the number of keys, 64 clients",
-            x: keys,
-            y: ("calls per second", Scale::Even),
-            lines: &series.size,
-            dots: true,
-        },
-        Chart {
             file: "memory.svg",
             title: "Memory per node against the number of keys of 256 bytes",
-            x: keys,
+            x: ("keys (log scale)", Scale::Log(10.0)),
             y: ("MiB", Scale::Even),
             lines: &series.memory,
             dots: true,
@@ -168,8 +159,9 @@ fn paint(
     area.fill(&WHITE)?;
     area.draw(&Text::new(CAVEAT, (16, 436), font(12)))?;
     let (x, y) = (chart.x.1, chart.y.1);
-    let x_ends = x.ends(chart.lines.points().map(|point| point.0));
-    let y_ends = y.ends(chart.lines.points().map(|point| point.1));
+    let lines = chart.lines.medians();
+    let x_ends = x.ends(lines.points().map(|point| point.0));
+    let y_ends = y.ends(lines.points().map(|point| point.1));
     let mut context = ChartBuilder::on(area)
         .caption(chart.title, font(18))
         .margin(12)
@@ -190,7 +182,7 @@ fn paint(
         .light_line_style(WHITE)
         .bold_line_style(GRID)
         .draw()?;
-    for ((name, points), colour) in chart.lines.0.iter().zip(COLOURS.iter().cycle()) {
+    for ((name, points), colour) in lines.0.iter().zip(COLOURS.iter().cycle()) {
         let places: Vec<_> = points.iter().map(|(a, b)| (x.place(*a), y.place(*b))).collect();
         let style = colour.stroke_width(2);
         let line = LineSeries::new(places.iter().copied(), style);
@@ -222,7 +214,7 @@ mod tests {
             series.clients.add("KVdb, HTTP", (clients, rate));
             series.clients.add("etcd, gRPC", (clients, rate / 5.0));
         }
-        series.latency.set("KVdb, HTTP", vec![(50.0, 0.9), (99.0, 4.0), (99.9, 12.0)]);
+        series.latency.add_round("KVdb, HTTP", vec![(50.0, 0.9), (99.0, 4.0), (99.9, 12.0)]);
         series
     }
 

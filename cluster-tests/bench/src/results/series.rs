@@ -2,26 +2,38 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Several named lines, each with its points.
+use crate::stats::median;
+
+/// Several named lines, each with the points of all rounds, ordered by x.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Lines(pub Vec<(String, Vec<(f64, f64)>)>);
 
 impl Lines {
-    /// Adds a point to a line, ordered by x; replaces a point at the same x.
+    /// Adds a point to a line.
     pub fn add(&mut self, name: &str, point: (f64, f64)) {
         let Some((_, points)) = self.0.iter_mut().find(|(known, _)| known == name) else {
             self.0.push((name.to_owned(), vec![point]));
             return;
         };
-        points.retain(|(x, _)| (x - point.0).abs() > f64::EPSILON);
-        points.push(point);
-        points.sort_by(|a, b| a.0.total_cmp(&b.0));
+        points.insert(points.partition_point(|(x, _)| *x <= point.0), point);
     }
 
-    /// Replaces a line.
-    pub fn set(&mut self, name: &str, points: Vec<(f64, f64)>) {
-        self.0.retain(|(known, _)| known != name);
-        self.0.push((name.to_owned(), points));
+    /// Adds the points of one round to a line.
+    pub fn add_round(&mut self, name: &str, points: Vec<(f64, f64)>) {
+        points.into_iter().for_each(|point| self.add(name, point));
+    }
+
+    /// Returns the lines with one point for each x: the median of the rounds.
+    #[must_use]
+    pub fn medians(&self) -> Lines {
+        let mut medians = Lines::default();
+        for (name, points) in &self.0 {
+            for rounds in points.chunk_by(|a, b| a.0.total_cmp(&b.0).is_eq()) {
+                let [(x, _), ..] = rounds else { continue };
+                medians.add(name, (*x, median(rounds.iter().map(|(_, y)| *y))));
+            }
+        }
+        medians
     }
 
     /// Iterates over the points of all lines.
@@ -39,8 +51,6 @@ pub struct Series {
     pub latency: Lines,
     /// Writes per second by seconds since the leader was killed.
     pub failover: Lines,
-    /// PUTs per second by number of keys.
-    pub size: Lines,
     /// MiB per node by number of keys.
     pub memory: Lines,
 }
@@ -50,11 +60,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn points_are_sorted_and_unique_in_x() {
+    fn each_point_is_the_median_of_its_rounds() {
         let mut lines = Lines::default();
-        for point in [(5.0, 1.0), (1.0, 2.0), (5.0, 3.0)] {
-            lines.add("etcd", point);
+        for (at_five, at_one) in [(90.0, 1.0), (3.0, 2.0), (1.0, 70.0)] {
+            lines.add_round("etcd", vec![(5.0, at_five), (1.0, at_one)]);
         }
-        assert_eq!(lines.0, [("etcd".to_owned(), vec![(1.0, 2.0), (5.0, 3.0)])]);
+        assert_eq!(lines.medians().0, [("etcd".to_owned(), vec![(1.0, 2.0), (5.0, 3.0)])]);
     }
 }

@@ -65,10 +65,10 @@ fn peer_plan(plan: &Plan, peak_plan: &Plan, rate: f64, peak: f64) -> (Plan, Stri
     }
 }
 
-/// Stores the percentiles of the last round for the plot.
+/// Stores the percentiles of a round for the plot.
 fn keep(testbed: &mut Testbed, name: &str, report: &Report) {
     let points = PERCENTILES.iter().map(|p| (*p, report.quantile_ms(p / 100.0)));
-    testbed.series.latency.set(name, points.collect());
+    testbed.series.latency.add_round(name, points.collect());
 }
 
 #[cfg(test)]

@@ -37,14 +37,14 @@ pub(super) fn outage(testbed: &mut Testbed) -> Result<Measured, String> {
             let seed = testbed.seed();
             let put = |index| KvdbRequests::new(Operation::Put(KEYS), RandomData::new(seed, index));
             let times = kill_leader(testbed.kvdb()?, put)?;
-            testbed.series.failover.set("KVdb", times.timeline());
+            testbed.series.failover.add_round("KVdb", times.timeline());
             Ok(times.outage().as_secs_f64())
         },
         |testbed| {
             let seed = testbed.seed();
             let put = |index| GatewayPuts::new(KEYS, RandomData::new(seed, index));
             let times = kill_leader(testbed.etcd()?, put)?;
-            testbed.series.failover.set("etcd", times.timeline());
+            testbed.series.failover.add_round("etcd", times.timeline());
             Ok(times.outage().as_secs_f64())
         },
     )?;

@@ -161,7 +161,7 @@ pub(super) fn put_64_kib(testbed: &mut Testbed) -> Result<Measured, String> {
 
 /// Measures the throughput for several numbers of clients, for the plot: PUT on KVdb and etcd, SET on Valkey.
 pub fn measure_by_clients(testbed: &mut Testbed) -> Result<(), String> {
-    for count in [1, 4, 16, 64, 256] {
+    for count in [1, 4, 16, 64, 256].repeat(testbed.settings.rounds) {
         let plan = testbed.settings.closed(count);
         let ours = testbed.load_kvdb(&plan, PUT, Nodes::Leader)?.per_second();
         let etcd = testbed.load_etcd(&plan, PUT, Nodes::Leader)?.per_second();

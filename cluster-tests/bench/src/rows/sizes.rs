@@ -60,7 +60,7 @@ fn run_puts(testbed: &mut Testbed, ours: &mut KvdbCluster, keys: u64) -> Result<
     run_kvdb_load(&plan, &ours.leader_url()?, testbed.seed(), Operation::Put(keys))
 }
 
-/// Adds keys, and stores memory and throughput for the plot.
+/// Adds keys, and stores the memory use for the plot.
 fn add_keys<S: DatabaseCluster>(
     testbed: &mut Testbed,
     cluster: &mut S,
@@ -73,8 +73,8 @@ fn add_keys<S: DatabaseCluster>(
     cluster.insert(&Dataset::values(VALUES, keys))?;
     let count = all as f64;
     testbed.series.memory.add(name, (count, memory_per_node(cluster)));
-    let rate = put(testbed, cluster, all)?.per_second();
-    testbed.series.size.add(name, (count, rate));
+    // The rows measure a cluster that has also served clients.
+    put(testbed, cluster, all)?;
     Ok(())
 }
 
