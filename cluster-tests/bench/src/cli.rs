@@ -1,24 +1,27 @@
 //! The command line of `bench`.
 
+#![expect(clippy::print_stdout, reason = "the table is what this program is for")]
+
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use bench::costs;
-use bench::databases::postgres;
-use bench::machine::{self, Machine};
-use bench::processes::find_program;
-use bench::progress::print_progress;
-use bench::report;
-use bench::results::{Results, RowResult, RunSettings};
-use bench::rows::{self, COSTS, Measured, Row, Selection};
-use bench::settings::Settings;
-use bench::testbed::Testbed;
-use bench::{soak, supervise};
 use clap::{Args, Parser, Subcommand};
 use cluster_tests::process::binary;
 use cluster_tests::scenario::Scenario;
+
+use crate::costs;
+use crate::databases::postgres;
+use crate::machine::{self, Machine};
+use crate::processes::find_program;
+use crate::progress::print_progress;
+use crate::report;
+use crate::results::{Results, RowResult, RunSettings};
+use crate::rows::{self, COSTS, Measured, Row, Selection};
+use crate::settings::Settings;
+use crate::testbed::Testbed;
+use crate::{soak, supervise};
 
 /// Measures KVdb beside etcd, Valkey and others: the same load, on the same machine, one after the other.
 ///
@@ -103,7 +106,7 @@ impl RunArgs {
 }
 
 /// Runs the command line.
-pub(crate) fn main() -> Result<ExitCode, String> {
+pub fn main() -> Result<ExitCode, String> {
     match Cli::parse().command {
         Action::Run(args) => run(&args),
         Action::Soak { minutes } => supervised(&default_dir(), Settings::FULL, |mut testbed| {
@@ -289,6 +292,19 @@ mod tests {
         assert!(!args(&["--quick"]).writes_documents());
         assert!(!args(&["--rows", "put-grpc,restart"]).writes_documents());
         assert!(args(&["--quick", "--write-docs"]).writes_documents());
+    }
+
+    #[test]
+    fn a_failed_plot_is_dropped_and_the_others_are_kept() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut testbed = Testbed::new(Settings::QUICK, dir.path()).unwrap();
+        testbed.series.memory.add("KVdb", (1000.0, 50.0));
+        let others = testbed.series.clone();
+        testbed.series.clients.add("KVdb", (1.0, 900.0));
+        // A file in place of its data directory keeps the cluster from starting.
+        std::fs::write(dir.path().join("ours-ours"), "").unwrap();
+        assert!(!measure_plots(&mut testbed));
+        assert_eq!(testbed.series, others);
     }
 
     #[test]

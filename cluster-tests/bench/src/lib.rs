@@ -46,3 +46,6 @@ pub mod soak;
 // Instructions of the pieces of a call.
 pub mod instructions;
 pub mod pieces;
+
+// The command line. It is in the library because no suite runs the unit tests of a binary.
+pub mod cli;

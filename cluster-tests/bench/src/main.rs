@@ -1,13 +1,9 @@
 //! `bench`: measures KVdb beside other databases.
 
-#![expect(clippy::print_stdout, reason = "the table is what this program is for")]
-
-mod cli;
-
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    match cli::main() {
+    match bench::cli::main() {
         Ok(code) => code,
         Err(reason) => {
             eprintln!("bench: {reason}");

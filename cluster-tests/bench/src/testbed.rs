@@ -325,3 +325,23 @@ fn urls_of(cluster: &mut impl DatabaseCluster, nodes: Nodes) -> Result<Vec<Strin
         Nodes::All => Ok(cluster.urls()),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_round_is_repeated_and_counts_in_neither_the_row_nor_the_plot() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut testbed = Testbed::new(Settings::QUICK, dir.path()).unwrap();
+        let mut attempts = [(10.0, true), (99.0, false), (30.0, true)].into_iter();
+        let ours = |testbed: &mut Testbed| {
+            let (millis, is_valid) = attempts.next().unwrap();
+            testbed.series.latency.add("KVdb", (50.0, millis));
+            is_valid.then_some(millis).ok_or_else(|| "wrong response".to_owned())
+        };
+        let rounds = testbed.measure_rounds(2, ours, |_| Ok(1.0)).unwrap();
+        assert_eq!(rounds.iter().map(Round::ratio).collect::<Vec<_>>(), [10.0, 30.0]);
+        assert_eq!(testbed.series.latency.0[0].1, [(50.0, 10.0), (50.0, 30.0)]);
+    }
+}
