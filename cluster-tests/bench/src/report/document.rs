@@ -51,6 +51,10 @@ const CACHED: [(&str, &str, &str); 3] = [
     ("cache-miss", "One article on a cached route, if requests never repeat", "Uncached"),
 ];
 
+/// The row about more data than the cache holds.
+const LARGE: [(&str, &str, &str); 1] =
+    [("five-million", "Write of 256 bytes to one of 5 million keys", "50,000 keys")];
+
 /// The rows about aged data.
 const AGED: [(&str, &str, &str); 8] = [
     ("aged-issues", "The 20 newest open issues", "Fresh data"),
@@ -99,6 +103,7 @@ fn fill(template: &str, results: &Results, plots: &[Plot]) -> String {
         ("headline", selection(&HEADLINE, &rows)),
         ("losses", selection(&LOSSES, &lost)),
         ("cached", selection(&CACHED, &rows)),
+        ("large", selection(&LARGE, &rows)),
         ("aged", selection(&AGED, &rows)),
         ("distance", selection(&DISTANCE, &rows)),
         ("table", table(&rows)),
@@ -281,7 +286,7 @@ mod tests {
     fn each_headline_is_a_row() {
         let is_row = |name: &str| crate::rows::ROWS.iter().any(|row| row.name == name);
         let mut selected =
-            HEADLINE.iter().chain(&LOSSES).chain(&CACHED).chain(&AGED).chain(&DISTANCE);
+            [&HEADLINE[..], &LOSSES, &CACHED, &LARGE, &AGED, &DISTANCE].into_iter().flatten();
         assert_eq!(selected.find(|(name, ..)| !is_row(name)), None);
     }
 
