@@ -17,7 +17,7 @@ use crate::config::{Config, Task, available_memory};
 use crate::error::{Error, Result};
 use crate::executor::{self, Executor, Fetcher, OpenSends, Readers, Stats};
 use crate::kv::idempotency;
-use crate::peer::Connector;
+use crate::peer::{Connector, MemberInfo};
 use crate::progress::Meter;
 use crate::raft::{
     LogStore, Proposer, RaftGroup, SharedQuery, StateMachine, Timing, applied_index,
@@ -170,12 +170,15 @@ impl Group {
     async fn watch_membership(&self) -> Next {
         for member in self.0.raft.members() {
             if !self.leads() && member.id != self.0.host.identity.node_id {
-                let asked = self.0.host.peers.ask_member(&member, READ_INDEX, &()).await;
-                // A refusal is noted there; an unreachable member says nothing.
-                let _ = self.note_removal(asked);
+                self.check_removal(&member).await;
             }
         }
         Next::Interval
+    }
+
+    /// Asks a member whether this node was removed. Nothing changes unless that member is the leader.
+    pub async fn check_removal(&self, member: &MemberInfo) {
+        let _ = self.note_removal(self.0.host.peers.ask_member(member, READ_INDEX, &()).await);
     }
 
     /// Stops the executor and Raft, and writes the state out so that the next start is quick. To be called once no

@@ -189,7 +189,8 @@ fn ask_another(server: &ServerState, why: &str) -> Error {
     others.retain(|member| member.id != server.node.id());
     others.sort_by_key(|member| Some(member.id) != leader);
     let urls: Vec<_> = others.into_iter().map(|member| member.peer.url).collect();
-    Error::AskAnother(format!("{why}: ask {}", urls.join(" or ")))
+    let others = if urls.is_empty() { "another node".to_owned() } else { urls.join(" or ") };
+    Error::AskAnother(format!("{why}: ask {others}"))
 }
 
 /// A planted bug: now and then, an applied write is reported as rejected.

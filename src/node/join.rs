@@ -18,8 +18,9 @@ use super::Node;
 use super::peer_messages::{ADOPT, Hello, JOIN};
 use crate::clock::random_name;
 use crate::error::{Error, Result};
+use crate::group::Next;
 use crate::kv::{DIRECTORY, Row, store};
-use crate::peer::{HELLO, NodeId, Peer};
+use crate::peer::{HELLO, MemberInfo, NodeId, Peer};
 use crate::version::FIRST;
 
 /// Pause between two rounds of questions.
@@ -103,6 +104,30 @@ async fn ask_to_join(node: &Node, member: &Hello) -> Result<()> {
         tracing::info!(cluster_id, "joined as a learner; `kvdb cluster promote` makes it a voter");
     }
     Ok(())
+}
+
+/// Detects the removal of a learner that has received no data. It has no member list yet, so it finds the leader
+/// through `--join`.
+pub(super) async fn check_early_removal(node: &Node) -> Next {
+    if !node.group().raft().members().is_empty() {
+        return Next::NotBefore(Duration::MAX);
+    }
+    let Some(cluster_id) = node.0.host.identity.cluster_id() else { return Next::Interval };
+    let hello_of = |address: String| async move {
+        let hello: Hello = node.0.host.peers.ask(&address, HELLO, &()).await.ok()?;
+        (hello.cluster_id.as_deref() == Some(cluster_id)).then_some(hello)
+    };
+    for address in &node.0.join {
+        if let Some(leader_addr) =
+            hello_of(address.clone()).await.and_then(|hello| hello.leader_addr)
+            && let Some(leader) = hello_of(leader_addr).await
+        {
+            let leader = MemberInfo { id: leader.node_id, peer: peer(leader), voter: true };
+            node.0.host.peers.addresses().add(leader.id, &leader.peer);
+            node.group().check_removal(&leader).await;
+        }
+    }
+    Next::Interval
 }
 
 /// Founds a cluster of this node and those that introduced themselves. Continues a founding that was interrupted.

@@ -132,6 +132,7 @@ impl Node {
         });
         tasks.spawn(Task::Integrity, AnyNode, |node, due| integrity::check(node, due).boxed());
         tasks.spawn(Task::Join, AnyNode, |node, ()| node.check_join().boxed());
+        tasks.spawn(Task::Removal, AnyNode, |node, ()| join::check_early_removal(node).boxed());
         tasks.spawn(Task::BucketTimes, AnyNode, |node, ()| node.check_bucket_times().boxed());
         if config.can_be_reached() {
             tasks.spawn(Task::Address, AnyNode, |node, told| address::announce(node, told).boxed());

@@ -316,7 +316,6 @@ async fn reads_wait_for_the_revision_that_they_ask_for() {
     assert_eq!(missing.map(|_| ()), Err(Error::Behind { revision: 0, asked: 1 }));
 }
 
-/// Without its log a node would vote again where it has voted.
 #[tokio::test(flavor = "multi_thread")]
 async fn who_is_removed_is_not_ready() {
     let dir = TempDir::new().unwrap();
@@ -336,6 +335,27 @@ async fn who_is_removed_is_not_ready() {
     assert!(others.into_iter().all(Node::is_ready), "the others are");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_learner_without_data_detects_its_removal() {
+    let dir = TempDir::new().unwrap();
+    let nodes = start(&dir, 2).await;
+    let raft = leader(&nodes).group().raft();
+    let follower = raft.members().into_iter().find(|member| member.id != leader(&nodes).id());
+    // `--join` lacks the leader, which cannot reach the advertised address and so sends no data.
+    let addresses = [follower.unwrap().peer.peer_addr, free_address(), free_address()];
+    let mut config = config(&dir, 3, &addresses);
+    config.peer_advertise = Some(addresses[1].clone());
+    let learner = Node::start(&config, Handle::current()).await.unwrap();
+    eventually("it has joined", || learner.0.host.identity.cluster_id().is_some()).await;
+    join::check_early_removal(&learner).await;
+    assert!(!learner.group().is_removed());
+
+    raft.remove(3).await.unwrap();
+    eventually("it detects the removal", || learner.group().is_removed()).await;
+    assert_eq!(learner.group().raft().members().len(), 0);
+}
+
+/// Without its log a node would vote again where it has voted.
 #[tokio::test(flavor = "multi_thread")]
 async fn state_without_a_log_is_refused() {
     let dir = tempfile::tempdir().unwrap();
