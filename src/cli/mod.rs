@@ -68,12 +68,15 @@ pub fn main() -> ExitCode {
 
 /// Parses again if the result is a help text, so that no other command pays for rendering it.
 fn with_grouped_help(error: clap::Error) -> clap::Error {
-    match error.kind() {
+    let cli = match error.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
-            help::grouped(Cli::command()).try_get_matches().err().unwrap_or(error)
+            help::grouped(Cli::command())
         }
-        _ => error,
-    }
+        // clap shows help only if there is no argument, and counts a variable such as KVDB_URL as one.
+        ErrorKind::MissingSubcommand => help::grouped(Cli::command()).mut_args(|arg| arg.env(None)),
+        _ => return error,
+    };
+    cli.try_get_matches().err().unwrap_or(error)
 }
 
 fn run(cli: Cli) -> Result<ExitCode, CliError> {

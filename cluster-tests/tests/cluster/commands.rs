@@ -40,6 +40,14 @@ fn the_allocator_finds_its_options() {
     assert!(confirmed.contains("Set conf value: tcache_gc_incr_bytes:"), "{confirmed}");
 }
 
+#[test]
+fn no_command_shows_the_grouped_help_also_with_a_url_in_the_environment() {
+    let output = process::command().env("KVDB_URL", "localhost:7411").output().unwrap();
+    let help = String::from_utf8_lossy(&output.stderr);
+    assert!(help.contains("Key commands:") && help.contains("[env: KVDB_URL"), "{help}");
+    assert_eq!(output.status.code(), Some(2));
+}
+
 async fn run(name: &'static str, folder: &str, fewest: usize) {
     let scenario = Scenario::begin(name);
     scenario.phase("start a node");
