@@ -123,8 +123,9 @@ fn advice(error: &ClientError) -> &'static str {
                 "`kvdb script versions BUCKET NAME` lists those there are"
             }
             "token_not_found" => "`kvdb token list BUCKET` lists the valid ones",
+            // No credential helps with some causes, such as a read-only script.
             "forbidden" => {
-                "Use a credential that allows this, such as the bucket's secret key with --key (KVDB_KEY), or for the cluster --admin-key (KVDB_ADMIN_KEY)"
+                "If a permission is missing, use a credential that has it, such as the bucket's secret key with --key (KVDB_KEY), or for the cluster --admin-key (KVDB_ADMIN_KEY)"
             }
             "unauthorized" => {
                 "A bucket opens with its own key, --key (KVDB_KEY); the cluster with --admin-key (KVDB_ADMIN_KEY)"
