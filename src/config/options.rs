@@ -201,8 +201,9 @@ table! {
         /// Maximum number of idempotency records in a bucket. Beyond it, requests with a new key are rejected.
         /// Default: 100000000, enough for 1000 a second for a day.
         idempotency_records_max: u64 = 100_000_000, "KVDB_IDEMPOTENCY_RECORDS_MAX", "N";
-        /// Size of a bucket's idempotency records from which new keys are rejected, in bytes; at least 1024.
-        /// Each has about 100 bytes and the response. Default: 34359738368 (32 GiB).
+        /// Maximum size of a bucket's idempotency records, in bytes; at least 1024. Beyond it, requests with a
+        /// new key are rejected. A record takes about 100 bytes plus the response.
+        /// Default: 34359738368 (32 GiB).
         idempotency_bytes_max: u64 = 32 << 30, "KVDB_IDEMPOTENCY_BYTES_MAX", "N", size;
         /// How a script call that arrives at a follower gets to the leader. Default: redirect.
         script_routing: ScriptRouting = ScriptRouting::Redirect, "KVDB_SCRIPT_ROUTING", "HOW";
@@ -223,7 +224,7 @@ table! {
         script_fuel: u64 = 100_000_000, "KVDB_SCRIPT_FUEL", "N";
         /// Maximum CPU time of a script call, in milliseconds. Default: 1000.
         script_time_ms: u64 = 1000, "KVDB_SCRIPT_TIME_MS", "MS";
-        /// Duration from which a script call is logged as slow, in milliseconds. Default: 100.
+        /// Threshold for logging a script call as slow, in milliseconds. Default: 100.
         script_slow_ms: u64 = 100, "KVDB_SCRIPT_SLOW_MS", "MS";
         /// Maximum memory of a script call, in bytes. Default: 33554432 (32 MiB).
         script_memory_bytes: usize = 32 << 20, "KVDB_SCRIPT_MEMORY_BYTES", "N", size;
@@ -234,19 +235,18 @@ table! {
         executor_threads: usize = processors(), "KVDB_EXECUTOR_THREADS", "N";
         /// Time between two heartbeats of the leader, in milliseconds. Default: 100.
         heartbeat_ms: u64 = 100, "KVDB_HEARTBEAT_MS", "MS";
-        /// Time for which the nodes keep a leader that has fallen silent, in milliseconds. A node stands for
-        /// election after 1.5 to 2 times this, each node at another moment; it does so at once if the
-        /// leader's process is gone. Default: 800.
+        /// Time for which the nodes keep a silent leader, in milliseconds. Nodes start an election at staggered
+        /// times, after 1.5 to 2 times this, or at once if the leader's process is gone.
+        /// Default: 800.
         election_ms: u64 = 800, "KVDB_ELECTION_MS", "MS";
         /// Maximum difference between a leader's clock and the median of the voters' clocks, in milliseconds.
-        /// Beyond it, the leader gives writes no more timestamps and hands over leadership. Default: 5000.
+        /// Beyond it, the leader stops timestamping writes and hands over leadership. Default: 5000.
         clock_skew_max_ms: u64 = 5000, "KVDB_CLOCK_SKEW_MAX_MS", "MS";
         /// Time to drain connections in a graceful shutdown, in seconds. The node keeps serving requests, but
         /// `/readyz` is 503 meanwhile, so a load balancer sends no more. Choose more than the time that your
         /// load balancer takes to notice. Default: 0.
         drain_seconds: u64 = 0, "KVDB_DRAIN_SECONDS", "SECONDS";
-        /// Number of log entries from one snapshot to the next. Each node takes its snapshots at other
-        /// entries. Default: 200000.
+        /// Number of log entries between snapshots. The nodes stagger their snapshots. Default: 200000.
         snapshot_entries: u64 = 200_000, "KVDB_SNAPSHOT_ENTRIES", "N";
         /// Number of log entries that are kept although a snapshot contains them, for followers that were
         /// away and for watches that resume. Default: 200000.
@@ -261,7 +261,7 @@ table! {
         /// Default: 33554432 (32 MiB).
         write_buffer_bytes: usize = 32 << 20, "KVDB_WRITE_BUFFER_BYTES", "N", size;
         /// Maximum speed at which a snapshot is sent, and at which its receiver checks it, in bytes per
-        /// second. With 0 there is no limit, but a leader pauses while clients write much. Default: 0.
+        /// second. With 0 there is no limit, but a heavy write load slows the transfer. Default: 0.
         snapshot_bytes_per_second: u64 = 0, "KVDB_SNAPSHOT_BYTES_PER_SECOND", "N", size;
         /// Space that writes leave free on the disk of `data`, in bytes. With less, a node rejects writes until
         /// space is freed. Reads and deletions continue. Default: 134217728 (128 MiB).
