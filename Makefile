@@ -315,8 +315,9 @@ short-campaigns: build setup-lab setup-released
 	@$(MAKE) $(TOGETHER) short-drawn-20261124 short-mixed-$(LATEST_RELEASE)
 
 nightly-campaigns: build setup-lab
-	@$(MAKE) $(TOGETHER) short-drawn-20261126 short-progress short-operations short-jobs-and-watches short-indexes short-moves \
-		short-coordination
+	@$(MAKE) $(TOGETHER) short-drawn-20261126 short-progress short-jobs-and-watches short-indexes short-moves short-coordination
+	@# This runs several clusters at full speed, which would starve the campaigns.
+	@$(MAKE) --no-print-directory short-operations
 
 release-campaigns: build setup-lab setup-all-released
 	@$(MAKE) $(TOGETHER) $(addprefix short-mixed-,$(filter-out $(LATEST_RELEASE),$(RELEASES)))
