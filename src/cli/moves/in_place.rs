@@ -130,7 +130,7 @@ impl<'p> InPlace<'p> {
             unless_stopped(restore.patience.repeat(async || restore.attempt().await)).await;
         if result.is_ok() {
             note(&format!(
-                "`{bucket}` has the data of revision {revision}, with today's access keys, tokens and secrets. Its jobs are paused until `kvdb job resume {bucket}`. Work queues are not paused, and deliver again what was acknowledged since"
+                "`{bucket}` has the data of revision {revision}, with today's access keys, tokens and secrets. If it has an app, its jobs are paused until `kvdb job resume {bucket}`. Work queues are not paused, and deliver again what was acknowledged since"
             ));
         } else {
             note("the bucket may be unavailable until you run the command again");
