@@ -306,7 +306,7 @@ claim_target_dir() {
     local target="${CARGO_TARGET_DIR:-$cache/target}"
     mkdir -p "$target"
     if [ "$(cat "$target/checkout" 2>/dev/null || true)" != "$PWD" ]; then
-        find src cluster-tests deploy/clients/rust -name '*.rs' -exec touch {} +
+        find src cluster-tests src/clients/rust -name '*.rs' -exec touch {} +
         printf '%s' "$PWD" >"$target/checkout"
     fi
 }

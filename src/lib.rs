@@ -36,9 +36,7 @@
 //! - [`node`]: a member of the cluster, with its identity and clock. It starts, joins and stops.
 //! - [`http`]: serves clients.
 //! - [`server`]: assembles a node with its HTTP interface.
-//! - [`client`]: sends requests to a node.
-//! - [`console`]: serves the web console, and relays its requests.
-//! - [`cli`]: the command line.
+//! - [`cli`]: the command line, with its typed [`client`] and the web [`console`].
 //! - `main`: the program `kvdb`.
 
 pub mod error;
@@ -76,5 +74,4 @@ pub mod server;
 pub mod backup;
 pub mod bench;
 pub mod cli;
-pub mod client;
-pub mod console;
+pub use cli::{client, console};

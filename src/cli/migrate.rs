@@ -13,7 +13,7 @@ use super::terminal::progress::ProgressLine;
 use super::terminal::table::print_rows;
 use crate::api::app::DryRunRequest;
 use crate::api::{DryRun, KeyValue, paths, time};
-use crate::client::{Client, Entry, ListFormat, ListOptions, retry};
+use crate::cli::client::{Client, Entry, ListFormat, ListOptions, retry};
 use crate::clock::random_name;
 use crate::kv::migration::{self, Migration, MigrationState, Start};
 

@@ -16,7 +16,9 @@ mod args;
 mod backup;
 mod bench;
 mod bucket;
+pub mod client;
 mod cluster;
+pub mod console;
 mod crash;
 mod data;
 mod help;
@@ -40,7 +42,7 @@ use clap::{CommandFactory, Parser};
 use self::args::{Cli, ClientCommand, Command};
 use self::terminal::error::CliError;
 use self::terminal::io;
-use crate::client::Client;
+use crate::cli::client::Client;
 use crate::tls::has_private_key;
 
 /// Runs the command line of this process.

@@ -7,8 +7,8 @@ use clap::Args;
 use super::terminal::error::CliError;
 use super::terminal::io::{note, report};
 use super::terminal::signals::Stop;
-use crate::client::{Client, ClientError};
-use crate::console::Console;
+use crate::cli::client::{Client, ClientError};
+use crate::cli::console::Console;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:

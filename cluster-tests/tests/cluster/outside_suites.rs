@@ -239,7 +239,7 @@ async fn the_installed_client_crate_works_in_a_new_cargo_project() {
     }
 
     scenario.phase("build a project that depends on it");
-    let readme = fs::read_to_string(checkout.join("deploy/clients/rust/README.md")).unwrap();
+    let readme = fs::read_to_string(checkout.join("src/clients/rust/README.md")).unwrap();
     let block = |opening: &str| {
         readme.split_once(opening).unwrap().1.split_once("```").unwrap().0.to_owned()
     };

@@ -95,14 +95,12 @@ const IMPORTS: &[(&str, &[&str])] = &[
         ],
     ),
     ("server", &["http", "node", "config", "error", "metrics", "tls"]),
-    ("client", &["api", "encoding", "error", "tls"]),
-    ("console", &["api", "client", "clock"]),
     (
         "cli",
         &[
-            "progress", "http", "node", "client", "bench", "api", "config", "error", "kv",
+            "progress", "http", "node", "bench", "api", "config", "error", "kv",
             "metrics", "mutant", "tls", "backup", "clock", "storage", "server", "script",
-            "console", "version",
+            "encoding", "version",
         ],
     ),
     ("main", &["cli"]),
@@ -113,7 +111,7 @@ const CRATES: &[&str] = &[
     "src/lib.rs",
     "cluster-tests/src/lib.rs",
     "cluster-tests/bench/src/lib.rs",
-    "deploy/clients/rust/src/lib.rs",
+    "src/clients/rust/src/lib.rs",
 ];
 
 /// A comment must not open with one of these words: "Whether it leads" says less than "Returns true if it
@@ -138,15 +136,15 @@ const ROOMS: &[(&str, &[&str])] = &[
         ],
     ),
     ("libc", &["src/cli/crash.rs", "src/cli/lock/signals.rs"]),
-    ("kvdb_client", &["src/api/", "src/client/", "src/tls/"]),
+    ("kvdb_client", &["src/api/", "src/cli/client/", "src/tls/"]),
     ("bincode", &["src/encoding.rs"]),
     ("mlua", &["src/script/"]),
     ("rocksdb", &["src/storage/"]),
     ("openraft", &["src/raft/"]),
     ("clap", &["src/cli/", "src/config/"]),
-    ("axum", &["src/console/", "src/http/", "src/peer/", "src/raft/", "src/node/"]),
+    ("axum", &["src/cli/console/", "src/http/", "src/peer/", "src/raft/", "src/node/"]),
     ("object_store", &["src/backup/store/s3.rs"]),
-    ("reqwest", &["src/client/", "src/outbound/", "src/peer/", "src/raft/replication/"]),
+    ("reqwest", &["src/cli/client/", "src/outbound/", "src/peer/", "src/raft/replication/"]),
     ("rustls", &["src/tls/"]),
     ("tokio_rustls", &["src/tls/"]),
     ("rcgen", &["src/tls/"]),
@@ -207,14 +205,17 @@ fn checkout() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
+/// The files of the crate `kvdb`. The Rust client is a crate of its own.
 fn product() -> Vec<Source> {
-    tidy::read(&checkout(), "src", &[".rs"])
+    let mut sources = tidy::read(&checkout(), "src", &[".rs"]);
+    sources.retain(|source| !source.path.starts_with("src/clients/"));
+    sources
 }
 
 fn all_rust() -> Vec<Source> {
     let mut all = product();
     all.extend(tidy::read(&checkout(), "cluster-tests", &[".rs"]));
-    all.extend(tidy::read(&checkout(), "deploy/clients/rust", &[".rs"]));
+    all.extend(tidy::read(&checkout(), "src/clients/rust", &[".rs"]));
     all
 }
 
@@ -445,7 +446,7 @@ fn every_file_is_compiled() {
             .any(|root| path == format!("cluster-tests/{root}"))
             || ["src/lib.rs", "examples/driver.rs"]
                 .iter()
-                .any(|root| path == format!("deploy/clients/rust/{root}"))
+                .any(|root| path == format!("src/clients/rust/{root}"))
             || (path.starts_with("cluster-tests/src/bin/") && path.matches('/').count() == 3)
             || ["src/lib.rs", "src/main.rs", "src/bin/instructions.rs", "tests/end.rs"]
                 .iter()

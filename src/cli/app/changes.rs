@@ -10,7 +10,7 @@ use similar::TextDiff;
 use super::folder::{CONFIG, Folder, Local, PUBLIC, SCRIPTS, about, shown};
 use crate::api::app::{AppInfo, AppPush, PushedFile, PushedScript};
 use crate::cli::terminal::error::CliError;
-use crate::client::Client;
+use crate::cli::client::Client;
 use crate::kv::AppConfig;
 use crate::kv::file::{guess_type, is_guessed_type};
 

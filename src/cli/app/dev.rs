@@ -22,10 +22,10 @@ use crate::api::{NewBucket, PolicyChange};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, report};
 use crate::cli::terminal::signals::Stop;
-use crate::client::{Client, ClientError, LogQuery};
+use crate::cli::client::{Client, ClientError, LogQuery};
 use crate::clock::random_name;
 use crate::config::Options;
-use crate::console::Console;
+use crate::cli::console::Console;
 use crate::kv::{HostName, SecretName};
 use crate::node::Environment;
 

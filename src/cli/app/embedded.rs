@@ -9,7 +9,7 @@ use tokio::task::JoinHandle;
 
 use crate::api::NewBucket;
 use crate::cli::terminal::error::CliError;
-use crate::client::Client;
+use crate::cli::client::Client;
 use crate::clock::random_name;
 use crate::config::{Config, CreateBuckets, Options};
 use crate::node::{Environment, Node};

@@ -6,7 +6,7 @@ use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, print_json};
 use crate::cli::terminal::key_encoding::bucket_name;
 use crate::cli::terminal::table::print_rows;
-use crate::client::Client;
+use crate::cli::client::Client;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Host {

@@ -6,7 +6,7 @@ use crate::api::jobs::{JobInfo, State};
 use crate::api::logs::one_line;
 use crate::api::time::show;
 use crate::cli::terminal::io::note;
-use crate::client::{Client, ClientError, JobQuery};
+use crate::cli::client::{Client, ClientError, JobQuery};
 use crate::script::Location;
 
 /// Maximum queues that are explained.

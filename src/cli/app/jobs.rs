@@ -16,7 +16,7 @@ use crate::cli::terminal::io::{
     StatusLine, confirm, count, note, print_json, read, report, without_bom,
 };
 use crate::cli::terminal::table::{print_record, print_rows};
-use crate::client::{Client, ClientError, JobQuery, ListFormat};
+use crate::cli::client::{Client, ClientError, JobQuery, ListFormat};
 use crate::kv::jobs::{DECLARED_PREFIX, JobId};
 
 /// Requests that `cancel` has in flight, so that they share commits.

@@ -7,7 +7,7 @@ use clap::Args;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, print_json, print_line};
 use crate::cli::terminal::key_encoding::bucket_name;
-use crate::client::{Client, LogQuery};
+use crate::cli::client::{Client, LogQuery};
 
 /// The interval at which `--follow` polls.
 const POLL: Duration = Duration::from_millis(200);

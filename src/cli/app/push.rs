@@ -16,7 +16,7 @@ use crate::api::{ErrorReason, ScriptInfo};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{StatusLine, confirm, note, print_lines};
 use crate::cli::terminal::key_encoding::bucket_name;
-use crate::client::{Client, ClientError};
+use crate::cli::client::{Client, ClientError};
 use crate::kv::Callable;
 use crate::kv::app_config::{AppConfig, RunAs};
 use crate::kv::index::{IndexInfo, IndexState};

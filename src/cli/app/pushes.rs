@@ -8,7 +8,7 @@ use crate::api::time::show;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, print_json};
 use crate::cli::terminal::table::print_rows;
-use crate::client::Client;
+use crate::cli::client::Client;
 
 #[derive(Debug, Args)]
 pub(crate) struct Pushes {

@@ -7,7 +7,7 @@ use clap::Subcommand;
 
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, print_lines, read, without_bom};
-use crate::client::Client;
+use crate::cli::client::Client;
 use crate::clock::random_bytes;
 use crate::kv::SecretName;
 use crate::kv::jobs::Endpoint;

@@ -3,8 +3,8 @@
 use crate::api::app::{AppPush, PushedFile};
 use crate::cli::index::builds;
 use crate::cli::terminal::error::CliError;
-use crate::client::Client;
-use crate::client::Retry;
+use crate::cli::client::Client;
+use crate::cli::client::Retry;
 use crate::clock::random_name;
 use crate::kv::index::Rules;
 use crate::kv::limits::FILE_BYTES_MAX;

@@ -11,7 +11,7 @@ use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, unless_stopped};
 use crate::cli::terminal::progress::ProgressLine;
 use crate::cli::terminal::table::print_record;
-use crate::client::Client;
+use crate::cli::client::Client;
 use crate::clock::random_name;
 use crate::error::Error;
 use crate::progress::Progress;

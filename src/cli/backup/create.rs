@@ -14,7 +14,7 @@ use crate::api::time::{show, show_exactly};
 use crate::backup::{PartStream, Source, Writer};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{StatusLine, note, print_line};
-use crate::client::{Client, ClientError, Parts};
+use crate::cli::client::{Client, ClientError, Parts};
 use crate::clock::wall_ms;
 use crate::config::{Intervals, Task};
 use crate::error::{self, Error};

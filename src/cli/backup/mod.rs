@@ -17,7 +17,7 @@ use super::terminal::io::{StatusLine, note, print_line};
 use super::terminal::table::print_rows;
 use crate::api::time::show_exactly;
 use crate::backup::{Keys, Retention, Verifier, clusters, prune};
-use crate::client::Client;
+use crate::cli::client::Client;
 use crate::clock::wall_ms;
 use access::{KeyFile, Result, Selection, mebibytes, read_timelines};
 pub(super) use restore::Restore;

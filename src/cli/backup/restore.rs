@@ -18,7 +18,7 @@ use crate::cli::bucket::import::Import;
 use crate::cli::moves::in_place::{InPlace, Saved};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::note;
-use crate::client::Client;
+use crate::cli::client::Client;
 use crate::clock::wall_ms;
 use crate::kv::BucketName;
 use crate::node::found_restored;

@@ -14,7 +14,7 @@ use crate::bench::{Random, Report};
 use crate::cli::terminal::connection;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io;
-use crate::client::{self, Client, ClientError, ListOptions, ScriptMode};
+use crate::cli::client::{self, Client, ClientError, ListOptions, ScriptMode};
 use crate::tls::ClientTls;
 
 /// The script that moves amounts between accounts.

@@ -6,7 +6,7 @@ use crate::api::time::moment;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, print_lines};
 use crate::cli::terminal::key_encoding::push_line;
-use crate::client::{Client, ClientError, Entry};
+use crate::cli::client::{Client, ClientError, Entry};
 
 type Result<T> = std::result::Result<T, CliError>;
 

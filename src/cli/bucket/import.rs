@@ -14,8 +14,8 @@ use crate::backup::PolicyLine;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, unless_stopped};
 use crate::cli::terminal::table::print_record;
-use crate::client::retry;
-use crate::client::{Client, ClientError};
+use crate::cli::client::retry;
+use crate::cli::client::{Client, ClientError};
 use crate::clock::random_name;
 
 type Result<T> = std::result::Result<T, CliError>;

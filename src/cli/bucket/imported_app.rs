@@ -9,8 +9,8 @@ use crate::api::jobs::{JobInfo, PutJob, SchedulerChange};
 use crate::cli::app::upload::Upload;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::note;
-use crate::client::Client;
-use crate::client::retry;
+use crate::cli::client::Client;
+use crate::cli::client::retry;
 use crate::kv::AppConfig;
 use crate::kv::index::Rules;
 

@@ -18,7 +18,7 @@ use super::terminal::io::{confirm, note, print, print_json, print_line};
 use super::terminal::table::print_record;
 use super::terminal::time;
 use crate::api::{BucketInfo, NewBucket, PolicyChange};
-use crate::client::{Client, ListFormat};
+use crate::cli::client::{Client, ListFormat};
 use crate::clock::random_name;
 
 type Result<T> = std::result::Result<T, CliError>;

@@ -7,7 +7,7 @@ use crate::api::access::KeyRotation;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, print_line};
 use crate::cli::terminal::time;
-use crate::client::{Client, Retry};
+use crate::cli::client::{Client, Retry};
 use crate::clock::random_name;
 
 pub(super) const EXAMPLES: &str = "\

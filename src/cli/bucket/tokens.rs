@@ -8,7 +8,7 @@ use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, print_json, print_line};
 use crate::cli::terminal::table::print_rows;
 use crate::cli::terminal::time;
-use crate::client::{Client, ClientError};
+use crate::cli::client::{Client, ClientError};
 use crate::kv::Role;
 use crate::kv::token::is_id;
 

@@ -14,7 +14,7 @@ use super::terminal::io::{note, print, print_json};
 use super::terminal::table::aligned;
 use super::terminal::time::show;
 use crate::api::{BackupStatus, Health, MemberStatus, MemberVersion, Status, Versions};
-use crate::client::Client;
+use crate::cli::client::Client;
 
 /// Time for the leader to add what only it knows to a status.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use crate::api::{DataState, MemberStatus, Status};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{StatusLine, print};
-use crate::client::Client;
+use crate::cli::client::Client;
 use crate::progress::SCRUB;
 
 /// Time between two looks at the members.

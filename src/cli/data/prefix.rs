@@ -2,7 +2,7 @@
 
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{StatusLine, confirm, note, print_line, unless_stopped};
-use crate::client::{Client, Retry};
+use crate::cli::client::{Client, Retry};
 
 /// A deletion by prefix.
 pub(crate) struct Deletion<'d> {

@@ -12,7 +12,7 @@ use clap::Args;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, print_lines};
 use crate::cli::terminal::key_encoding::{KeyForm, push_line};
-use crate::client::{Client, ClientError, Entry, Event};
+use crate::cli::client::{Client, ClientError, Entry, Event};
 
 /// Time between two attempts to connect again.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -83,7 +83,7 @@ impl Watch {
         client: &Client,
         prefix: &[u8],
         since: Option<u64>,
-    ) -> Result<crate::client::Watch> {
+    ) -> Result<crate::cli::client::Watch> {
         loop {
             tokio::time::sleep(PAUSE).await;
             match client.watch(&self.bucket, prefix, since).await.map_err(CliError::Client) {

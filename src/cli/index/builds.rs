@@ -7,7 +7,7 @@ use super::Result;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::note;
 use crate::cli::terminal::progress::ProgressLine;
-use crate::client::{Client, retry};
+use crate::cli::client::{Client, retry};
 use crate::kv::index::{Definition, IndexInfo, IndexState, Rules};
 
 pub(crate) const POLL: Duration = Duration::from_millis(100);

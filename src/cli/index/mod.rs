@@ -13,7 +13,7 @@ use super::terminal::error::CliError;
 use super::terminal::io::{StatusLine, note, print_json, report};
 use super::terminal::key_encoding::bucket_name;
 use super::terminal::table::print_rows;
-use crate::client::{Client, retry};
+use crate::cli::client::{Client, retry};
 use crate::clock::random_name;
 use crate::error::Error;
 use crate::kv::index::{Definition, Field, IndexInfo, IndexName, Rules};

@@ -26,7 +26,7 @@ use self::target::{Present, Target};
 use super::terminal::error::CliError;
 use super::terminal::io::{StatusLine, note, report, unless_stopped};
 use super::terminal::key_encoding::bucket_name;
-use crate::client::Client;
+use crate::cli::client::Client;
 use crate::kv::index::IndexState;
 
 type Result<T> = std::result::Result<T, CliError>;

@@ -28,7 +28,7 @@ use super::terminal::error::CliError;
 use super::terminal::io::note;
 use super::terminal::time::seconds;
 use crate::api::ErrorCode;
-use crate::client::{Client, Lease, LockOptions, Lost};
+use crate::cli::client::{Client, Lease, LockOptions, Lost};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:

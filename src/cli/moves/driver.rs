@@ -11,7 +11,7 @@ use crate::api::moves::{BucketStatus, FetchRows, MoveStatus, Step};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{confirm, note};
 use crate::cli::terminal::progress::ProgressLine;
-use crate::client::{Client, ClientError};
+use crate::cli::client::{Client, ClientError};
 use crate::clock::ClockAndRandom;
 use crate::kv::placement::{Cursor, Destination, Move, Progress, State};
 

@@ -9,7 +9,7 @@ use crate::api::moves::{BucketStatus, Step};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{confirm, count, note, unless_stopped};
 use crate::cli::terminal::progress::ProgressLine;
-use crate::client::Client;
+use crate::cli::client::Client;
 use crate::clock::ClockAndRandom;
 use crate::kv::moves::copy;
 use crate::kv::placement::{Cursor, State};

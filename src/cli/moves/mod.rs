@@ -14,7 +14,7 @@ use self::driver::Mover;
 use super::terminal::error::CliError;
 use super::terminal::io::note;
 use super::terminal::signals::Stop;
-use crate::client::{Client, parse_urls};
+use crate::cli::client::{Client, parse_urls};
 use crate::config::Secret;
 
 type Result<T> = std::result::Result<T, CliError>;

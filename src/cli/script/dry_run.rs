@@ -14,7 +14,7 @@ use crate::api::paths::{self, CREDENTIALS};
 use crate::api::time::show;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{name_and_value, note, print_line, print_value, read};
-use crate::client::{Client, Entry};
+use crate::cli::client::{Client, Entry};
 use crate::kv::ScriptName;
 
 /// Maximum number of characters that a remark shows of a value.

@@ -14,7 +14,7 @@ use super::terminal::io::{note, print_json, print_line, print_lines, print_value
 use super::terminal::table::{print_record, print_rows};
 use crate::api::ScriptInfo;
 use crate::api::paths::REFUSED_WRITES;
-use crate::client::{Client, ListFormat, Response, ScriptMode};
+use crate::cli::client::{Client, ListFormat, Response, ScriptMode};
 
 type Result<T> = std::result::Result<T, CliError>;
 

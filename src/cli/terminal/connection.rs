@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Arg, Args};
 
-use crate::client::{Client, ClientError, Result};
+use crate::cli::client::{Client, ClientError, Result};
 use crate::config::Secret;
 use crate::tls::{ClientFiles, ClientTls};
 

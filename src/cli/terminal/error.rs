@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::api::{Applied, ErrorReason};
-use crate::client::ClientError;
+use crate::cli::client::ClientError;
 use crate::error::Error;
 use crate::tls::Fault;
 

@@ -8,7 +8,7 @@ use clap::Args;
 use percent_encoding::percent_decode;
 
 use crate::api::paths;
-use crate::client::Entry;
+use crate::cli::client::Entry;
 use crate::error::Error;
 use crate::kv::BucketName;
 

@@ -64,7 +64,7 @@ async fn the_relay_needs_the_token_and_a_loopback_host() {
 
     let page = console.without_token("GET", "/").expect(200).await;
     assert!(page.header("content-security-policy").unwrap().contains("script-src 'self';"));
-    console.without_token("GET", "/deploy/clients/js/src/index.js").expect(200).await;
+    console.without_token("GET", "/src/clients/js/src/index.js").expect(200).await;
     console.without_token("GET", "/Cargo.toml").expect(404).await;
     assert!(console.process.interrupt().await.success());
 

@@ -14,8 +14,8 @@ EXAMPLES = [
     (MANUAL, "js"),
     ("docs/guides/coordination.md", "python"),
     ("docs/guides/coordination.md", "js"),
-    ("deploy/clients/python/README.md", "python"),
-    ("deploy/clients/js/README.md", "js"),
+    ("src/clients/python/README.md", "python"),
+    ("src/clients/js/README.md", "js"),
 ]
 TSC = ("tsc", "--strict", "--noEmit", "--skipDefaultLibCheck", "--target", "es2022", "--module", "nodenext")
 

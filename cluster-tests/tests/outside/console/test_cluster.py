@@ -6,7 +6,7 @@ from harness import SECRET_KEY, Bucket, Console, button, expect_toast, field, po
 from playwright.sync_api import expect
 
 RATES = """async (texts) => {
-    const { parseCounters, ratesBetween } = await import("/src/console/web/cluster/metrics.js");
+    const { parseCounters, ratesBetween } = await import("/src/cli/console/web/cluster/metrics.js");
     const [before, after] = texts.map((nodes) => new Map(nodes.map((text, node) => [node, parseCounters(text)])));
     return ratesBetween(before, after, 2);
 }"""

@@ -13,7 +13,7 @@ from hosting import NODE_MODULES, write_files
 from playwright.sync_api import expect
 from servers import GUIDE, HOST, child, code_blocks, tool, wait_for
 
-CLIENTS = GUIDE.parents[2] / "deploy/clients"
+CLIENTS = GUIDE.parents[2] / "src/clients"
 # The functions that the guides leave to the reader.
 PAGE = """<output></output><script>
     const show = (text) => { document.querySelector("output").value = text; };

@@ -20,7 +20,7 @@ use crate::cli::app::problem::Problem;
 use crate::cli::app::upload::synchronize;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::note;
-use crate::client::{Client, LogQuery};
+use crate::cli::client::{Client, LogQuery};
 use crate::clock::{Clock, ClockAndRandom, ClockSource, random_name};
 use crate::config::{Options, Toggle};
 use crate::kv::jobs::{Endpoint, JobId, Response, Send};

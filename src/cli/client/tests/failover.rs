@@ -9,7 +9,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 
 use crate::api::Applied;
-use crate::client::{Client, Result, WriteOptions};
+use crate::cli::client::{Client, Result, WriteOptions};
 
 /// A delay in milliseconds that outlasts the test.
 const NEVER: u64 = 3_600_000;

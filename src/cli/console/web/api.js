@@ -1,12 +1,12 @@
 // The connection to the cluster, through the console's relay.
 
-import { Client, KvdbError } from "../../../deploy/clients/js/src/index.js";
+import { Client, KvdbError } from "../../../clients/js/src/index.js";
 import { toArray } from "./lib/bytes.js";
 import { tryStream } from "./lib/streams.js";
 import { sleep } from "./lib/tasks.js";
 import { storedToken } from "./token.js";
 
-/** @import { ClientOptions, RequestOptions } from "../../../deploy/clients/js/src/index.js" */
+/** @import { ClientOptions, RequestOptions } from "../../../clients/js/src/index.js" */
 /** @import { Bytes } from "./lib/bytes.js" */
 /** @import { Policy, Session } from "./types.js" */
 /** @typedef {RequestOptions & {json?: object, deadline?: number}} Request */

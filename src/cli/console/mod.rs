@@ -27,7 +27,7 @@ use tokio::net::TcpListener;
 
 use self::members::Members;
 use crate::api::{Applied, ErrorBody, ErrorDetail, paths};
-use crate::client::Client;
+use crate::cli::client::Client;
 use crate::clock::random_name;
 
 const TOKEN: &str = "x-kvdb-console";

@@ -8,7 +8,7 @@ use http::{HeaderMap, HeaderName, StatusCode};
 use super::error;
 use super::members::Members;
 use crate::api::Applied;
-use crate::client::ClientError;
+use crate::cli::client::ClientError;
 
 /// Selects one member, by its ID.
 const NODE: &str = "x-kvdb-console-node";

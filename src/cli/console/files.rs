@@ -5,8 +5,8 @@ use http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE};
 use include_dir::{Dir, include_dir};
 
 static FOLDERS: [(&str, Dir); 2] = [
-    ("/src/console/web/", include_dir!("$CARGO_MANIFEST_DIR/src/console/web")),
-    ("/deploy/clients/js/src/", include_dir!("$CARGO_MANIFEST_DIR/deploy/clients/js/src")),
+    ("/src/cli/console/web/", include_dir!("$CARGO_MANIFEST_DIR/src/cli/console/web")),
+    ("/src/clients/js/src/", include_dir!("$CARGO_MANIFEST_DIR/src/clients/js/src")),
 ];
 
 /// Trusted Types makes any assignment of markup fail, so users' text cannot become any.
@@ -14,7 +14,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
     connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";
 
 pub(super) fn serve(path: &str) -> Option<Response> {
-    let path = if path == "/" { "/src/console/web/index.html" } else { path };
+    let path = if path == "/" { "/src/cli/console/web/index.html" } else { path };
     let file = FOLDERS.iter().find_map(|(url, folder)| folder.get_file(path.strip_prefix(url)?))?;
     let media = format!("{}; charset=utf-8", mime_guess::from_path(path).first_raw()?);
     Some(

@@ -6,7 +6,7 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 
 use crate::api::Status;
-use crate::client::Client;
+use crate::cli::client::Client;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 const PROBE_TIME: Duration = Duration::from_secs(2);

@@ -25,7 +25,7 @@ export function sidebar() {
     h(
       "div",
       "brand",
-      h("img", { src: "/src/console/web/logo.svg", alt: "", width: 24, height: 24 }),
+      h("img", { src: "/src/cli/console/web/logo.svg", alt: "", width: 24, height: 24 }),
       "KVdb",
       h("span", "muted", "console"),
     ),
