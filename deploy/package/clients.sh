@@ -10,7 +10,7 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
 # Packing writes next to the sources, and would include types that an earlier run left there.
-tar --create --directory "$(dirname "$0")/../clients" --exclude node_modules --exclude types --exclude '*.tgz' . \
+tar --create --directory "$(dirname "$0")/../../src/clients" --exclude node_modules --exclude types --exclude '*.tgz' . \
     | tar --extract --directory "$work"
 (cd "$work/js" && npm pack --offline --loglevel error --pack-destination "$work" >&2)
 python3 -m pip wheel --quiet --disable-pip-version-check --no-index --no-deps --no-build-isolation \

@@ -121,6 +121,7 @@ fn is_test(path: &str) -> bool {
 }
 
 /// Reads the files under a directory of the checkout, or the one file, whose names end in one of `ends`.
+/// Symbolic links in a directory are left out, so that each file is read once, under its own path.
 ///
 /// # Panics
 /// When a file cannot be read.
@@ -167,7 +168,11 @@ fn declared_modules(code: &str) -> Vec<&str> {
 fn entries(dir: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(dir);
     let entries = entries.unwrap_or_else(|error| panic!("{}: {error}", dir.display()));
-    entries.filter_map(Result::ok).map(|entry| entry.path()).collect()
+    entries
+        .filter_map(Result::ok)
+        .map(|entry| entry.path())
+        .filter(|path| !path.is_symlink())
+        .collect()
 }
 
 #[cfg(test)]
