@@ -10,7 +10,7 @@ SHELL := bash
 
 # RocksDB is built once per machine, and the target directory is outside of the checkout, so a second clone
 # builds fast. `--env` only prints these paths; `make setup` does the work.
-where := $(shell KVDB_CACHE='$(KVDB_CACHE)' deploy/setup.sh --env)
+where := $(shell KVDB_CACHE='$(KVDB_CACHE)' .ci/setup/setup.sh --env)
 ifeq ($(where),)
 $(error cannot build, see the message above)
 endif
@@ -77,8 +77,12 @@ run: $(RUN_BUILD) ## Start one node on 127.0.0.1:7400, with its data in .kvdb/si
 
 .PHONY: setup
 setup: ## Install missing tools and RocksDB, and configure cargo; other targets run this
-	@deploy/setup.sh
-	@deploy/rocksdb.sh development
+	@.ci/setup/setup.sh
+	@.ci/setup/rocksdb.sh development
+
+# Installs a group of .ci/setup/tools.txt.
+setup-%:
+	@.ci/setup/setup.sh --$*
 
 .PHONY: binary
 binary: setup
@@ -90,24 +94,20 @@ build: binary
 	@cargo build $(WORKSPACE) --bin kvdb --bin jepsen --bin operations --example corrupt-row --example client-driver
 
 # Releases, and all that is measured, take RocksDB with every optimisation, and need no library of the system's but glibc's.
-RELEASE_ENV := env -u ZSTD_SYS_USE_PKG_CONFIG ROCKSDB_STATIC=1 ROCKSDB_LIB_DIR="$$(deploy/rocksdb.sh release-dir)"
+RELEASE_ENV := env -u ZSTD_SYS_USE_PKG_CONFIG ROCKSDB_STATIC=1 ROCKSDB_LIB_DIR="$$(.ci/setup/rocksdb.sh release-dir)"
 RELEASE_CARGO := $(RELEASE_ENV) cargo
 
 .PHONY: setup-release
 setup-release: setup
-	@deploy/rocksdb.sh release
+	@.ci/setup/rocksdb.sh release
 
 # The flags of a release; other profiles have none.
-profile_flags = flags=$$($(if $(filter release,$(1)),$(RELEASE_ENV) deploy/profile.sh,:)) && RUSTFLAGS="$${RUSTFLAGS:-} $$flags"
+profile_flags = flags=$$($(if $(filter release,$(1)),$(RELEASE_ENV) .ci/setup/profile.sh,:)) && RUSTFLAGS="$${RUSTFLAGS:-} $$flags"
 
 .PHONY: release
 release: setup setup-release ## Build the release binary, and print its path
 	@$(call profile_flags,release) $(RELEASE_CARGO) build --locked --workspace --bin kvdb --release
 	@echo "$(CARGO_TARGET_DIR)/release/kvdb"
-
-.PHONY: setup-package
-setup-package:
-	@deploy/setup.sh --package
 
 # Packs the release build, unless the command line names a PROFILE.
 PACKAGE_PROFILE := $(if $(filter command,$(origin PROFILE)),$(PROFILE),release)
@@ -117,17 +117,11 @@ PACKAGES_DIR := $(or $(PACKAGES),$(CARGO_TARGET_DIR)/$(PACKAGE_PROFILE)/packages
 package: setup setup-release setup-package package-clients ## Make a Debian package, a tarball, a container image and the clients' packages, with checksums; PACKAGES=dir
 	@$(call profile_flags,$(PACKAGE_PROFILE)) $(RELEASE_CARGO) build --locked --workspace --bin kvdb --profile $(PACKAGE_PROFILE)
 	@deploy/package/build.sh $(CARGO_TARGET_DIR)/$(PACKAGE_PROFILE)/kvdb
-	@$(MAKE) --no-print-directory checksums
-
-.PHONY: checksums
-checksums:
 	@cd '$(PACKAGES_DIR)' && sha256sum -- kvdb* >SHA256SUMS && echo "$$PWD/SHA256SUMS"
 
 # Needs no Rust build.
 .PHONY: package-clients
-package-clients:
-	@deploy/setup.sh --client-package
-	@deploy/tools.sh packages deploy/package
+package-clients: setup-client-package
 	@PATH=$(KVDB_TOOLS)/package/bin:$(KVDB_TOOLS)/package/node_modules/.bin:$$PATH \
 		deploy/package/clients.sh '$(PACKAGES_DIR)'
 
@@ -202,9 +196,6 @@ test-shipped: release build setup-nextest setup-tests setup-lab ## Run the HTTP 
 .PHONY: lint
 lint: setup-lint ## Lint and type-check shell, Python and JavaScript files, and the workflows
 	@.ci/lint.sh
-
-.PHONY: lint-test
-lint-test: lint
 	@.ci/lint/test.sh
 
 .PHONY: fmt
@@ -232,65 +223,30 @@ advisories: setup-deny
 tidy: ## Check the architecture: imports between modules, lengths of files, links
 	@cargo test --locked --quiet --profile $(PROFILE) --package tidy --test tidy
 
-.PHONY: setup-lint setup-deny setup-nextest setup-tests setup-released setup-all-released setup-clients
-setup-lint:
-	@deploy/setup.sh --lint
-	@deploy/tools.sh packages .ci/lint
-	@deploy/tools.sh conda actionlint 1.7 || { echo 'setup: install actionlint or micromamba, to lint the workflows' >&2; exit 1; }
-
 # For the workflows: their image has a minimal Rust, and their checkout belongs to another user.
 .PHONY: setup-runner
 setup-runner:
 	@rustup component add clippy rustfmt
 	@git config --global --add safe.directory '$(CURDIR)'
 
-setup-deny:
-	@deploy/tools.sh crate cargo-deny 0.18.9
-
-setup-nextest:
-	@deploy/tools.sh crate cargo-nextest 0.9.128
-
-# Tests report what these could not install as skipped.
-setup-tests:
-	@deploy/setup.sh --tests
-
+.PHONY: setup-released setup-all-released
 setup-released: binary
-	@deploy/released.sh tests $(RELEASE)
+	@.ci/setup/released.sh tests $(RELEASE)
 
 setup-all-released: binary
-	@deploy/released.sh tests $(RELEASES)
-
-setup-clients:
-	@deploy/setup.sh --python || echo 'setup: install Python, or the outside suites will be skipped' >&2
-	@deploy/setup.sh --clients
-	@deploy/tools.sh conda rclone 1.65 || echo 'setup: install rclone 1.65 or later, or its test will be skipped' >&2
-	@deploy/tools.sh packages cluster-tests/tests/outside || echo 'setup: the outside suites will be skipped' >&2
-
-# Only a nightly test needs these. It fails without them.
-.PHONY: setup-generated
-setup-generated:
-	@deploy/setup.sh --client-package
-	@deploy/tools.sh packages cluster-tests/tests/outside/generated
-	@deploy/tools.sh pinned go-nocgo 1.26.3 || echo 'setup: install micromamba, or the test of the Go example will fail' >&2
+	@.ci/setup/released.sh tests $(RELEASES)
 
 .PHONY: smoke
 smoke: $(RUN_BUILD)
 	@KVDB_BIN=$(RUN_BIN) $(CLUSTER) smoke
 
 .PHONY: package-test
-package-test: setup-package ## Test the packages, the image and the manifests of deploy/; as root. K=kubernetes selects, RELEASE=0.2
-	@deploy/setup.sh --deploy
-	@deploy/tools.sh conda rclone 1.65 || echo 'setup: install rclone 1.65 or later, or its test will be skipped' >&2
+package-test: setup-package setup-deploy ## Test the packages, the image and the manifests of deploy/; as root. K=kubernetes selects, RELEASE=0.2
 	@# Packages run on a bare system, so both binaries need the static RocksDB.
 	@$(MAKE) --no-print-directory setup-released ROCKSDB=source KVDB_RELEASES=$(KVDB_RELEASES)/static
 	@KVDB_RELEASED=$(KVDB_RELEASES)/static/kvdb-$(RELEASE) deploy/test/run.sh $(KVDB_BIN) $(if $(K),-k $(K))
 
 # --- Inject faults
-
-# Installs the tools of the fault campaigns: network filters, tracing, disk images.
-.PHONY: setup-lab
-setup-lab: setup
-	@deploy/setup.sh --lab
 
 # The binary with planted bugs and failpoints.
 MUTANTS_BIN := $(KVDB_BIN)-mutants
@@ -306,48 +262,38 @@ jepsen: $(JEPSEN_BUILD) $(if $(filter mixed,$(KNOBS)),setup-released) ## Run a f
 		$(call comma_flag,WORKLOADS,workloads) $(call comma_flag,HISTORIES,histories) $(call comma_flag,SECONDS,seconds) \
 		$(call comma_flag,KNOBS,knobs) $(if $(PROGRESS),--progress) $(call comma_flag,LOAD,load) $(call comma_flag,RTT,rtt)
 
-SHORT = $(JEPSEN) run --seed 20261124 --seconds 20
+SHORT_SEED := 20261124
+SHORT = $(JEPSEN) run --seed $(SHORT_SEED) --seconds 20
 
 # The campaigns of each tier, always with the same faults. Several at a time: each has its own namespaces, and limits its request rate.
 TOGETHER := --no-print-directory --jobs 4 --keep-going --output-sync
 .PHONY: short-campaigns nightly-campaigns release-campaigns
 short-campaigns: build setup-lab setup-released
-	@$(MAKE) $(TOGETHER) short-drawn-20261124 short-mixed-$(LATEST_RELEASE)
+	@$(MAKE) $(TOGETHER) campaign-ci mixed-campaign-$(LATEST_RELEASE)
 
 nightly-campaigns: build setup-lab
-	@$(MAKE) $(TOGETHER) short-drawn-20261126 short-progress short-jobs-and-watches short-indexes short-moves short-coordination
-	@# This runs several clusters at full speed, which would starve the campaigns.
-	@$(MAKE) --no-print-directory short-operations
-
-release-campaigns: build setup-lab setup-all-released
-	@$(MAKE) $(TOGETHER) $(addprefix short-mixed-,$(filter-out $(LATEST_RELEASE),$(RELEASES)))
-
-short-drawn-%:
-	@$(JEPSEN) run --seed $* --seconds 20 --reports $(REPORTS)-$* --histories 2
-
-short-jobs-and-watches:
-	@$(SHORT) --reports $(REPORTS)-jobs --histories 1 --nodes 3 --workloads jobs,watch,app,half
-
-short-progress:
-	@$(SHORT) --reports $(REPORTS)-progress --histories 1 --nodes 3 --progress --faults partition-leader --load idle --rtt 200
-
-short-indexes:
-	@$(SHORT) --reports $(REPORTS)-indexes --histories 1 --nodes 3 --workloads indexes,live,cache
-
-short-coordination:
-	@$(SHORT) --reports $(REPORTS)-coordination --histories 1 --nodes 3 --workloads fencing,queue \
-		--faults kill-leader,pause-leader,partition-leader,clock-jump
-
-short-moves:
-	@$(SHORT) --reports $(REPORTS)-moves --histories 1 --nodes 3 --knobs moves --workloads idempotent,append,fencing,cache
-
-# Seven seeds take every kind of step.
-short-operations:
+	@$(MAKE) $(TOGETHER) $(addprefix campaign-,nightly progress jobs indexes moves coordination)
+	@# This runs several clusters at full speed, which would starve the campaigns. Seven seeds take every kind of step.
 	@$(OPERATIONS) --seeds 7
 	@$(OPERATIONS) --seeds 1 --setup continuous,s3 --steps full
 
+release-campaigns: build setup-lab setup-all-released
+	@$(MAKE) $(TOGETHER) $(addprefix mixed-campaign-,$(filter-out $(LATEST_RELEASE),$(RELEASES)))
+
+ONE_HISTORY := --seed $(SHORT_SEED) --histories 1 --nodes 3
+CAMPAIGN.ci := --seed $(SHORT_SEED) --histories 2
+CAMPAIGN.nightly := --seed 20261126 --histories 2
+CAMPAIGN.progress := $(ONE_HISTORY) --progress --faults partition-leader --load idle --rtt 200
+CAMPAIGN.jobs := $(ONE_HISTORY) --workloads jobs,watch,app,half
+CAMPAIGN.indexes := $(ONE_HISTORY) --workloads indexes,live,cache
+CAMPAIGN.moves := $(ONE_HISTORY) --knobs moves --workloads idempotent,append,fencing,cache
+CAMPAIGN.coordination := $(ONE_HISTORY) --workloads fencing,queue --faults kill-leader,pause-leader,partition-leader,clock-jump
+
+campaign-%:
+	@$(JEPSEN) run --seconds 20 --reports $(REPORTS)-$* $(or $(CAMPAIGN.$*),$(error there is no campaign `$*`))
+
 # Most upgrades start from the latest release.
-short-mixed-%:
+mixed-campaign-%:
 	@KVDB_RELEASED=$(KVDB_RELEASES)/kvdb-$* $(SHORT) --reports $(REPORTS)-mixed-$* --knobs mixed --nodes 3 \
 		--histories $(if $(filter $(LATEST_RELEASE),$*),2,1)
 
@@ -400,23 +346,17 @@ BENCH_PROFILE := $(if $(filter command,$(origin PROFILE)),$(PROFILE),release)
 BENCH := $(ISOLATED) $(CARGO_TARGET_DIR)/$(BENCH_PROFILE)/bench
 KVDB_RELEASED_FAST ?= $(KVDB_RELEASES)/kvdb-$(LATEST_RELEASE)-optimised$(if $(filter 0,$(PGO)),-without-pgo)
 
-.PHONY: setup-bench
-setup-bench: setup
-	@deploy/setup.sh --bench
-	@deploy/tools.sh conda valkey-server 9.0 || echo 'setup: install Valkey 9 or micromamba, or its rows will fail' >&2
-	@deploy/tools.sh conda nodejs 24 node || echo 'setup: install Node 24 as nodejs, or micromamba, or its rows will fail' >&2
-
 .PHONY: build-bench
 build-bench: setup setup-release
 	@$(call profile_flags,$(BENCH_PROFILE)) $(RELEASE_CARGO) build --locked --workspace --bin kvdb --bin bench --profile $(BENCH_PROFILE)
 
 .PHONY: bench
-bench: $(if $(LIST),setup,setup-bench build-bench) ## Compare KVdb with other databases, about 100 minutes; QUICK=1: minutes, ROWS=a,b LIST=1 ROUNDS=n SECONDS=n PGO=0
+bench: $(if $(LIST),setup,setup setup-bench build-bench) ## Compare KVdb with other databases, about 100 minutes; QUICK=1: minutes, ROWS=a,b LIST=1 ROUNDS=n SECONDS=n PGO=0
 ifdef LIST
 	@cargo build $(WORKSPACE) --bin bench
 	@$(CARGO_TARGET_DIR)/$(PROFILE)/bench rows
 else
-	@$(if $(or $(findstring released,$(ROWS)),$(if $(ROWS),,all)),$(RELEASE_ENV) deploy/released.sh bench $(LATEST_RELEASE) $(KVDB_RELEASED_FAST))
+	@$(if $(or $(findstring released,$(ROWS)),$(if $(ROWS),,all)),$(RELEASE_ENV) .ci/setup/released.sh bench $(LATEST_RELEASE) $(KVDB_RELEASED_FAST))
 	@# make forwards signals to the process that it started: `exec` makes that the benchmark, not a shell.
 	@exec env KVDB_BIN=$(CARGO_TARGET_DIR)/$(BENCH_PROFILE)/kvdb KVDB_RELEASED=$(KVDB_RELEASED_FAST) $(BENCH) run $(if $(QUICK),--quick) \
 		$(call comma_flag,ROWS,rows) $(call comma_flag,ROUNDS,rounds) $(call comma_flag,SECONDS,seconds)
@@ -436,7 +376,7 @@ INSTRUCTIONS := $(CARGO_TARGET_DIR)/counted/instructions
 
 .PHONY: bench-check
 bench-check: setup setup-release ## Check that no stage of a call executes more instructions than before; P=script UPDATE=1 SHOW=script_transfer
-	@deploy/setup.sh --valgrind
+	@.ci/setup/setup.sh --valgrind
 	@$(RELEASE_CARGO) build --locked --package bench --bin instructions --profile counted
 ifdef SHOW
 	@mkdir -p .kvdb
@@ -468,9 +408,9 @@ screenshots: binary setup-clients ## Capture the README's picture of the console
 
 .PHONY: reference
 reference: binary ## Generate deploy/kvdb.toml and docs/reference/options.md from the table of options
-	@deploy/reference.sh >deploy/kvdb.toml.new
+	@.ci/reference.sh >deploy/kvdb.toml.new
 	@mv deploy/kvdb.toml.new deploy/kvdb.toml
-	@deploy/options.sh >docs/reference/options.md
+	@.ci/options.sh >docs/reference/options.md
 
 .PHONY: clean
 clean: stop ## Stop the cluster and delete its data; keeps builds, which other clones use

@@ -1,4 +1,4 @@
-// deploy/tools.sh copies this file next to the packages that it imports.
+// .ci/setup/tools.sh copies this file next to the packages that it imports.
 import js from "@eslint/js";
 import globals from "globals";
 import typescript from "typescript-eslint";

@@ -27,7 +27,7 @@ jobs:
       - uses: actions/cache@v4
         with:
           path: ~/.cache/kvdb
-          key: kvdb-${{ hashFiles('Cargo.lock', 'Cargo.toml', 'deploy/*.sh') }}
+          key: kvdb-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.ci/setup/*') }}
       - run: make setup-runner "$TARGET"
         env:
           TARGET: ${{ inputs.target || 'check' }}

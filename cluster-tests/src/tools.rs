@@ -38,7 +38,7 @@ pub fn has(program: &str) -> bool {
     found
 }
 
-/// Returns a tool that `deploy/tools.sh` installs; otherwise skips the test.
+/// Returns a tool that `.ci/setup/tools.sh` installs; otherwise skips the test.
 #[must_use]
 pub fn tool(path: &str) -> Option<PathBuf> {
     installed("KVDB_TOOLS", path, "make setup-clients")

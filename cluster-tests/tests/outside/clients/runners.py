@@ -22,7 +22,7 @@ class Installation:
     """A project outside the checkout that depends on both packages."""
 
     def __init__(self, directory):
-        assert os.environ.get("KVDB_TOOLS"), "set KVDB_TOOLS to the directory of deploy/tools.sh"
+        assert os.environ.get("KVDB_TOOLS"), "set KVDB_TOOLS to the directory of .ci/setup/tools.sh"
         self.directory = directory / "project"
         self.env = {
             "PATH": f"{os.environ['KVDB_TOOLS']}/outside/node_modules/.bin:{os.environ['PATH']}",

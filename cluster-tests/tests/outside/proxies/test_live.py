@@ -2,7 +2,7 @@
 
 With `-s`, the tests print their times. For a million notes, run this after `make binary setup-clients`:
 
-    export $(deploy/setup.sh --env)
+    export $(.ci/setup/setup.sh --env)
     export KVDB_TEST_FULL=1 KVDB_BIN=$CARGO_TARGET_DIR/test-release/kvdb
     "$KVDB_TOOLS/outside/bin/pytest" -s cluster-tests/tests/outside/proxies/test_live.py
 """

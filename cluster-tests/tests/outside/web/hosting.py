@@ -8,7 +8,7 @@ from harness import ADMIN_KEY, Bucket
 from servers import HOST, wait_for
 
 APPS = Path(__file__).resolve().parent / "apps"
-# deploy/tools.sh installs them into the virtual environment's folder.
+# .ci/setup/tools.sh installs them into the virtual environment's folder.
 NODE_MODULES = Path(sys.prefix) / "node_modules"
 
 

@@ -31,4 +31,4 @@ awk 'BEGIN { RS = ""; FS = "\n" }
         }
         gsub(/\|/, "\\|", text)
         printf "| `%s` |%s |\n", option[1], text
-    }' "$(dirname "$0")/kvdb.toml"
+    }' "$(dirname "$0")/../deploy/kvdb.toml"

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Builds the binaries of earlier releases from their commits, once per machine. Run it through make.
 #
-# usage: deploy/released.sh tests VERSION...     for tests, as $KVDB_RELEASES/kvdb-VERSION
-#        deploy/released.sh bench VERSION FILE   fully optimized, as it was shipped; PGO=0 omits the training run
+# usage: .ci/setup/released.sh tests VERSION...     for tests, as $KVDB_RELEASES/kvdb-VERSION
+#        .ci/setup/released.sh bench VERSION FILE   fully optimized, as it was shipped; PGO=0 omits the training run
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 declare -A commits=([0.1]=e8344d4 [0.2]=76e9548 [0.3]=2d5523e [0.4]=b68d382)
 work=${KVDB_CACHE:?run this through make}/released-build
@@ -39,6 +39,7 @@ build() (
     # The result goes elsewhere, so that it does not replace the current binary.
     export CARGO_BUILD_BUILD_DIR=$CARGO_TARGET_DIR CARGO_TARGET_DIR=$work/target CARGO_INCREMENTAL=0
     cd "$work"
+    # This is the release's own script. Up to 0.5 it has only this path, and later releases have a link there.
     [ "$profile" != release ] || flags=$(deploy/profile.sh)
     [ -z "${flags:-}" ] || export RUSTFLAGS=$flags
     cargo build --locked --workspace --bin kvdb --profile "$profile"
@@ -50,5 +51,5 @@ build() (
 case "${1:-}" in
     tests) for release in "${@:2}"; do build "$release" test-release "$KVDB_RELEASES/kvdb-$release" '3 to 6'; done ;;
     bench) build "$2" release "$3" '20 to 50' ;;
-    *) die "usage: deploy/released.sh tests VERSION... | bench VERSION FILE" ;;
+    *) die "usage: .ci/setup/released.sh tests VERSION... | bench VERSION FILE" ;;
 esac

@@ -5,14 +5,14 @@
 # Development builds link conda-forge's shared library if micromamba is installed. Otherwise, and for all packages, this
 # script compiles the crate's sources into a static library with a CMake unity build, which merges many files into one.
 #
-# usage: deploy/rocksdb.sh development   provide the library, and point cargo to it in .cargo/config.toml
-#        deploy/rocksdb.sh release       build the fully optimized static library
-#        deploy/rocksdb.sh release-dir   only print the directory of that library
+# usage: .ci/setup/rocksdb.sh development   provide the library, and point cargo to it in .cargo/config.toml
+#        .ci/setup/rocksdb.sh release       build the fully optimized static library
+#        .ci/setup/rocksdb.sh release-dir   only print the directory of that library
 #
 # environment: KVDB_CACHE       directory for the libraries; make sets it
 #              ROCKSDB=source   do not use conda-forge's library
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 cache=${KVDB_CACHE:?run this through make}
 # The crate's version ends in RocksDB's: 0.19.0+11.8.1.
@@ -53,7 +53,7 @@ follow_ninja() {
 build_rocksdb() {
     local lib_dir=$1 optimisation=$2 minutes=$3 sources build cpu ninja
     [ -f "$lib_dir/librocksdb.a" ] && return
-    deploy/setup.sh --rocksdb
+    .ci/setup/setup.sh --rocksdb
     say "fetching sources"
     sources=$(rocksdb_sources)
     [ -d "$sources" ] || die "cargo did not fetch RocksDB's sources"
@@ -143,5 +143,5 @@ case "${1:-}" in
         fi ;;
     release) build_rocksdb "$release_dir" -O3 10 ;;
     release-dir) echo "$release_dir" ;;
-    *) die "usage: deploy/rocksdb.sh development|release|release-dir" ;;
+    *) die "usage: .ci/setup/rocksdb.sh development|release|release-dir" ;;
 esac

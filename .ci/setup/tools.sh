@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # Installs tools for tests and linters into $KVDB_TOOLS, without root. Does nothing if they are there.
 #
-# usage: deploy/tools.sh crate NAME VERSION   a program written in Rust, unless the PATH has this version or a later one
-#        deploy/tools.sh conda NAME VERSION [PROGRAM]   the same for any other package, with PROGRAM as NAME; needs micromamba
-#        deploy/tools.sh pinned NAME VERSION  exactly this version, under its name and not on the PATH; needs micromamba
-#        deploy/tools.sh packages DIRECTORY   the requirements.txt and package.json of a directory, under its name
+# usage: .ci/setup/tools.sh crate NAME VERSION   a program written in Rust, unless the PATH has this version or a later one
+#        .ci/setup/tools.sh conda NAME VERSION [PROGRAM]   the same for any other package, with PROGRAM as NAME; needs micromamba
+#        .ci/setup/tools.sh pinned NAME VERSION  exactly this version, under its name and not on the PATH; needs micromamba
+#        .ci/setup/tools.sh packages DIRECTORY   the requirements.txt and package.json of a directory, under its name
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 tools=${KVDB_TOOLS:?run this by make}
 
 say() { printf 'setup: %s\n' "$*" >&2; }
@@ -60,5 +60,5 @@ case "${1:-}" in
     conda) install_conda "$2" "$3" "${4:-}" ;;
     pinned) install_pinned "$2" "$3" ;;
     packages) install_packages "$2" ;;
-    *) sed -n '2,7s/^# \?//p' deploy/tools.sh >&2; exit 2 ;;
+    *) sed -n '2,7s/^# \?//p' .ci/setup/tools.sh >&2; exit 2 ;;
 esac
