@@ -10,8 +10,8 @@ use cluster_tests::process;
 use cluster_tests::scenario::Scenario;
 use cluster_tests::transcript::{Step, Transcript};
 
-/// The variables that the README leaves in the reader's shell.
-const README_EXPORT: &str = "export KVDB_URL=localhost:7411 KVDB_KEY=S KVDB_ADMIN_KEY=admin";
+/// The variables that a guide can leave in the reader's shell.
+const GUIDE_EXPORT: &str = "export KVDB_URL=localhost:7411 KVDB_KEY=S KVDB_ADMIN_KEY=admin";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transcripts_are_true() {
@@ -21,16 +21,16 @@ async fn transcripts_are_true() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn transcripts_are_true_after_the_readme() {
-    let readme = fs::read_to_string(Scenario::checkout().join("README.md")).unwrap();
-    assert!(readme.contains(README_EXPORT), "the README exports other variables");
+async fn transcripts_are_true_after_another_guide() {
+    let guide = fs::read_to_string(Scenario::checkout().join("docs/guides/restore.md")).unwrap();
+    assert!(guide.contains(GUIDE_EXPORT), "the guide exports other variables");
     // Only `kvdb` reads the variables. The test above covers the pages that set the same key.
     let mut pages = pages_with_commands("docs");
     pages.retain(|page| page.text.contains("\n$ kvdb ") && !page.text.contains(" KVDB_KEY=S"));
     // This page uses no bucket, and shows the health of a cluster that has run for a while.
     pages.retain(|page| page.path != "docs/guides/monitoring.md");
     assert!(!pages.is_empty(), "no page is left to check");
-    run_pages(Scenario::begin("docs-after-readme"), &pages, Some(README_EXPORT)).await;
+    run_pages(Scenario::begin("docs-after-guide"), &pages, Some(GUIDE_EXPORT)).await;
 }
 
 fn pages_with_commands(under: &str) -> Vec<tidy::Source> {

@@ -13,21 +13,19 @@ const RESULTS_TEMPLATE: &str = include_str!("results.md");
 const SIZE_UNITS: [&str; 3] = ["KiB", "MiB", "ratio"];
 
 /// The rows with which the page opens. Each is described without reference to another row.
-const HEADLINE: [(&str, &str, &str); 10] = [
-    ("transfer-etcd", "Bank transfer by a script", "etcd"),
+const HEADLINE: [(&str, &str, &str); 8] = [
     ("transfer-postgres", "Bank transfer by a script", "PostgreSQL"),
-    ("transfer-valkey", "Bank transfer by a script", "Valkey"),
     ("put-grpc", "Write of 256 bytes", "etcd"),
     ("get-leader", "Linearizable read", "etcd"),
-    ("article-node", "One article of the RealWorld example", "Node with SQLite"),
-    ("page-node", "A page of 20 articles in that example", "Node with SQLite"),
-    ("put-p50", "Median latency of a write, one client", "etcd"),
     ("outage", "Pause in writes when the leader is killed", "etcd"),
+    ("transfer-etcd", "Bank transfer by a script", "etcd"),
+    ("transfer-valkey", "Bank transfer by a script", "Valkey"),
+    ("put-p50", "Median latency of a write, one client", "etcd"),
     ("memory", "Memory with a million keys and a 64 MiB cache", "etcd"),
 ];
 
-/// The rows in which another system may be faster. The page lists those in which it was.
-const LOSSES: [(&str, &str, &str); 10] = [
+/// The rows outside `APPS` in which another system may be faster. The page lists those in which it was.
+const LOSSES: [(&str, &str, &str); 8] = [
     ("rank-valkey", "Set a score and get its rank among 10,000", "Valkey"),
     ("transfer-valkey", "Bank transfer by a script", "Valkey"),
     ("stream-valkey", "Bank transfer, pipelined", "Valkey"),
@@ -36,12 +34,11 @@ const LOSSES: [(&str, &str, &str); 10] = [
     ("get-100-ms", "Linearizable read at a round trip of 100 ms", "etcd"),
     ("app-file", "Static file of 256 bytes, one node", "nginx"),
     ("get-nginx", "Read of 256 bytes, one node", "nginx"),
-    ("article-node", "One article of the RealWorld example", "Node with SQLite"),
-    ("page-node", "A page of 20 articles in the RealWorld example", "Node with SQLite"),
 ];
 
-/// The rows of the response cache, after the uncached page.
-const CACHED: [(&str, &str, &str); 3] = [
+/// The rows of the example app, without and with the response cache.
+const APPS: [(&str, &str, &str); 4] = [
+    ("article-node", "One article, uncached", "Node with SQLite"),
     ("page-node", "A page of 20 articles, uncached", "Node with SQLite"),
     (
         "page-cached",
@@ -102,7 +99,7 @@ fn fill(template: &str, results: &Results, plots: &[Plot]) -> String {
         ("version", ours.map_or_else(|| "KVdb".to_owned(), |(_, number)| format!("KVdb {number}"))),
         ("headline", selection(&HEADLINE, &rows)),
         ("losses", selection(&LOSSES, &lost)),
-        ("cached", selection(&CACHED, &rows)),
+        ("apps", selection(&APPS, &rows)),
         ("large", selection(&LARGE, &rows)),
         ("aged", selection(&AGED, &rows)),
         ("distance", selection(&DISTANCE, &rows)),
@@ -133,7 +130,7 @@ fn selection(selected: &[(&str, &str, &str)], rows: &[RowResult]) -> String {
         Some(format!("| {what} | {ours} | {peer}: {theirs} | {ratio} |\n"))
     };
     let lines: String = selected.iter().copied().filter_map(line).collect();
-    format!("| Workload | KVdb | Compared with | Ratio |\n|---|---|---|---|\n{lines}")
+    format!("| Workload | KVdb | Compared with | Median ratio |\n|---|---|---|---|\n{lines}")
 }
 
 fn table(rows: &[RowResult]) -> String {
@@ -286,16 +283,18 @@ mod tests {
     fn each_headline_is_a_row() {
         let is_row = |name: &str| crate::rows::ROWS.iter().any(|row| row.name == name);
         let mut selected =
-            [&HEADLINE[..], &LOSSES, &CACHED, &LARGE, &AGED, &DISTANCE].into_iter().flatten();
+            [&HEADLINE[..], &LOSSES, &APPS, &LARGE, &AGED, &DISTANCE].into_iter().flatten();
         assert_eq!(selected.find(|(name, ..)| !is_row(name)), None);
     }
 
     #[test]
-    fn the_readme_repeats_the_first_table_of_the_page() {
+    fn the_readme_repeats_the_first_four_rows_of_the_page() {
         let page = include_str!("../../../../docs/performance.md");
         let table = page.split("\n\n").find(|block| block.starts_with("| Workload")).unwrap();
         assert_eq!(table.lines().count(), HEADLINE.len() + 2);
-        assert!(include_str!("../../../../README.md").contains(table), "copy this:\n{table}");
+        // The blank line ends the README's table, so that it can have no unchecked row.
+        let rows = table.lines().take(2 + 4).collect::<Vec<_>>().join("\n") + "\n\n";
+        assert!(include_str!("../../../../README.md").contains(&rows), "copy this:\n{rows}");
     }
 
     #[test]
