@@ -21,6 +21,7 @@ const IDEMPOTENCY_SECONDS: u64 = 300_000_000;
 
 const VERSION_3: &str = "format-4-version-3";
 const VERSION_4: &str = "format-4-version-4";
+const VERSION_5: &str = "format-4-version-5";
 
 /// Maximum wait for a migration or for due jobs.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -59,6 +60,11 @@ async fn data_of_cluster_version_3_opens_whole() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_of_cluster_version_4_opens_whole() {
     opens_whole("0.4", VERSION_4).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn data_of_cluster_version_5_opens_whole() {
+    opens_whole("0.5", VERSION_5).await;
 }
 
 async fn opens_whole(release: &str, format: &str) {
@@ -100,8 +106,19 @@ async fn a_backup_of_cluster_version_4_restores_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_encrypted_backup_restores_whole() {
+async fn a_backup_of_cluster_version_5_restores_whole() {
+    restores_whole("0.5", VERSION_5, "backup", &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_encrypted_backup_of_cluster_version_4_restores_whole() {
     restores_whole("0.4", VERSION_4, "backup-encrypted", &["--backup-key-file", "backup.key"])
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_encrypted_backup_of_cluster_version_5_restores_whole() {
+    restores_whole("0.5", VERSION_5, "backup-encrypted", &["--backup-key-file", "backup.key"])
         .await;
 }
 
@@ -124,8 +141,10 @@ async fn restores_whole(release: &str, format: &str, archive: &str, options: &[&
     let policy: Value = serde_json::from_slice(&policy.body).unwrap();
     let revision = policy["revision"].as_u64().unwrap();
     assert!(revision > 417, "{policy}");
-    let reads = read(release, &format!("{format}/reads.jsonl"))
-        .replace(r#"revision\":417"#, &format!(r#"revision\":{revision}"#));
+    let mut reads = read(release, &format!("{format}/reads.jsonl"));
+    for label in [r#"\"revision\":"#, "and watch from "] {
+        reads = replace_numbers(&reads, label, &format!("{label}{revision}"));
+    }
     let reads = reads.lines().map(|line| {
         let mut exchange: Value = serde_json::from_str(line).unwrap();
         exchange["answer_headers"].as_object_mut().unwrap().remove("x-kvdb-revision");
@@ -133,7 +152,7 @@ async fn restores_whole(release: &str, format: &str, archive: &str, options: &[&
     });
     check_answers(&cluster, 1, &reads.collect::<String>()).await;
     // The responses to the writes of earlier releases have revisions from before the restore.
-    if format == VERSION_4 {
+    if [VERSION_4, VERSION_5].contains(&format) {
         check_answers(&cluster, 1, &read(release, &format!("{format}/writes.jsonl"))).await;
     }
 }
@@ -142,9 +161,12 @@ async fn restores_whole(release: &str, format: &str, archive: &str, options: &[&
 async fn exports_of_every_format_import_whole() {
     let scenario = Scenario::begin("released-export");
     let cluster = Launch::of(1).start(&scenario).await;
-    for (bucket, release, format) in
-        [("two", "0.2", "format-4"), ("three", "0.3", VERSION_3), ("four", "0.4", VERSION_4)]
-    {
+    for (bucket, release, format) in [
+        ("two", "0.2", "format-4"),
+        ("three", "0.3", VERSION_3),
+        ("four", "0.4", VERSION_4),
+        ("five", "0.5", VERSION_5),
+    ] {
         let file = path(release, format).join("export.jsonl");
         let (then, now) = import_and_export(&cluster, bucket, &file, &["--signing-key", "g"]);
         then.iter().zip(&now).for_each(|(then, now)| assert_eq!(then, now));
@@ -158,9 +180,15 @@ async fn exports_of_every_format_import_whole() {
     now.remove(declared.expect("the import has scheduled the declared job"));
     assert_eq!((then.len(), &then), (13, &now));
 
-    for (name, lines) in [("export-app", 14), ("export-indexes", 624)] {
-        let file = path("0.4", VERSION_4).join(format!("{name}.jsonl"));
-        let (then, now) = import_and_export_app(&cluster, name, &file);
+    for (release, format, name, lines) in [
+        ("0.4", VERSION_4, "export-app", 14),
+        ("0.4", VERSION_4, "export-indexes", 624),
+        ("0.5", VERSION_5, "export-app", 14),
+        ("0.5", VERSION_5, "export-indexes", 624),
+        ("0.5", VERSION_5, "export-cache", 237),
+    ] {
+        let file = path(release, format).join(format!("{name}.jsonl"));
+        let (then, now) = import_and_export_app(&cluster, &format!("{name}-{format}"), &file);
         then.iter().zip(&now).for_each(|(then, now)| assert_eq!(then, now));
         assert_eq!((then.len(), now.len()), (lines, lines));
     }
@@ -168,13 +196,26 @@ async fn exports_of_every_format_import_whole() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_imported_bucket_has_its_indexes_migrations_and_jobs() {
+    imports_work("0.4", VERSION_4, &[("teamcopy", "export-indexes.jsonl")]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_imported_bucket_has_its_cached_paths_locks_queues_and_limits() {
+    let exports = [("workcopy", "export-cache.jsonl"), ("teamcopy", "export-indexes.jsonl")];
+    imports_work("0.5", VERSION_5, &exports).await;
+}
+
+/// Imports each file into its bucket, and compares the responses with those that the release gave after the same imports.
+async fn imports_work(release: &str, format: &str, exports: &[(&str, &str)]) {
     let scenario = Scenario::begin("released-import");
     let cluster = Launch::of(1).start(&scenario).await;
-    let file = path("0.4", VERSION_4).join("export-indexes.jsonl");
-    let import = ["bucket", "import", "teamcopy", file.to_str().unwrap(), "--secret-key", "s"];
-    let imported = cluster.cli(1, &import);
-    assert!(imported.success, "{imported:?}");
-    check_answers(&cluster, 1, &read("0.4", &format!("{VERSION_4}/imported.jsonl"))).await;
+    for (bucket, name) in exports {
+        let file = path(release, format).join(name);
+        let import = ["bucket", "import", bucket, file.to_str().unwrap(), "--secret-key", "s"];
+        let imported = cluster.cli(1, &import);
+        assert!(imported.success, "{imported:?}");
+    }
+    check_answers(&cluster, 1, &read(release, &format!("{format}/imported.jsonl"))).await;
 }
 
 /// Like [`import_and_export`], without the fields that differ between an app and its copy.
@@ -233,10 +274,15 @@ async fn start(scenario: &Scenario) -> Cluster {
 
 /// Removes the times that a list of tokens gains when the recorded requests use them.
 fn without_last_used(answer: &str) -> String {
-    let mut parts = answer.split(r#","last_used":"#);
+    replace_numbers(answer, r#","last_used":"#, "")
+}
+
+/// Replaces each occurrence of a label, together with the number that follows it.
+fn replace_numbers(text: &str, label: &str, replacement: &str) -> String {
+    let mut parts = text.split(label);
     let first = parts.next();
     let rest = parts.map(|part| part.trim_start_matches(|c: char| c.is_ascii_digit()));
-    first.into_iter().chain(rest).collect()
+    first.into_iter().chain(rest).collect::<Vec<_>>().join(replacement)
 }
 
 /// Asks a node what the released version was asked, and compares the answers.

@@ -116,7 +116,7 @@ fn commands_and_their_options_are_still_there() {
         commands += 1;
     }
     assert_none(&missing);
-    assert_eq!(commands, 22 + 59 + 87 + 106);
+    assert_eq!(commands, 22 + 59 + 87 + 106 + 108);
 }
 
 /// A definition may gain parameters, fields and alternatives, but keeps each of its words in order.
@@ -124,6 +124,7 @@ fn commands_and_their_options_are_still_there() {
 fn lua_definitions_are_still_there() {
     check_definitions("0.3");
     check_definitions("0.4");
+    check_definitions("0.5");
 }
 
 fn check_definitions(release: &str) {
@@ -161,6 +162,7 @@ fn configuration_is_still_read_and_means_the_same() {
     check_configuration("0.2", 50);
     check_configuration("0.3", 60);
     check_configuration("0.4", 62);
+    check_configuration("0.5", 63);
 }
 
 fn check_configuration(release: &str, options: usize) {

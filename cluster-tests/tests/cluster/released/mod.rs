@@ -10,7 +10,7 @@ mod monitoring;
 use std::path::{Path, PathBuf};
 
 /// The releases, oldest first.
-const RELEASES: [&str; 4] = ["0.1", "0.2", "0.3", "0.4"];
+const RELEASES: [&str; 5] = ["0.1", "0.2", "0.3", "0.4", "0.5"];
 
 /// A file or folder of a release.
 pub(crate) fn path(release: &str, name: &str) -> PathBuf {
