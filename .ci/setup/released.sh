@@ -6,7 +6,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-declare -A commits=([0.1]=e8344d4 [0.2]=76e9548 [0.3]=2d5523e [0.4]=b68d382)
+declare -A commits=([0.1]=e8344d4 [0.2]=76e9548 [0.3]=2d5523e [0.4]=b68d382 [0.5]=789a9eb)
 work=${KVDB_CACHE:?run this through make}/released-build
 
 say() { printf 'setup: %s\n' "$*" >&2; }

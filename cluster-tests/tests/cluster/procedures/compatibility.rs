@@ -16,8 +16,6 @@ use super::wire::{
     FORMAT, Peer, append, bytes, command, frame, number, numbers, sign, value, write,
 };
 
-/// The first number that the releases have for no effect of a command.
-const UNKNOWN_EFFECT: u64 = 4;
 /// The table of keys.
 const KEYS: u64 = 0;
 /// More commands than a new node has executed.
@@ -28,6 +26,8 @@ struct Release {
     name: &'static str,
     /// The cluster version that its peers must state. Nodes of 0.1 state none.
     version: Option<&'static str>,
+    /// The first number that it has for no effect of a command.
+    unknown_effect: u64,
     /// The first number that it has for no table.
     unknown_table: u64,
     /// The first format of `IDENTITY` that it cannot read.
@@ -39,6 +39,7 @@ struct Release {
 const RELEASE_0_1: Release = Release {
     name: "0.1",
     version: None,
+    unknown_effect: 4,
     unknown_table: 10,
     unknown_identity: 4,
     unknown_option: "other-cluster-secret",
@@ -46,7 +47,16 @@ const RELEASE_0_1: Release = Release {
 const RELEASE_0_4: Release = Release {
     name: "0.4",
     version: Some("4"),
+    unknown_effect: 4,
     unknown_table: 22,
+    unknown_identity: 5,
+    unknown_option: "future-option",
+};
+const RELEASE_0_5: Release = Release {
+    name: "0.5",
+    version: Some("5"),
+    unknown_effect: 6,
+    unknown_table: 23,
     unknown_identity: 5,
     unknown_option: "future-option",
 };
@@ -76,6 +86,11 @@ async fn unknown_headers_are_ignored_and_unknown_messages_refused_by_0_1() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unknown_headers_are_ignored_and_unknown_messages_refused_by_0_4() {
     unknown_messages(&RELEASE_0_4).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unknown_headers_are_ignored_and_unknown_messages_refused_by_0_5() {
+    unknown_messages(&RELEASE_0_5).await;
 }
 
 async fn unknown_messages(old: &Release) {
@@ -126,13 +141,19 @@ async fn an_unknown_entry_is_acknowledged_and_stops_a_node_of_0_4() {
     unknown_entries(&RELEASE_0_4).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unknown_entry_is_acknowledged_and_stops_a_node_of_0_5() {
+    unknown_entries(&RELEASE_0_5).await;
+}
+
 /// The node never starts again, so nothing unknown may be proposed before every member has a binary that knows it.
 async fn unknown_entries(old: &Release) {
     let Some(released) = release(old.name) else { return };
     let scenario = Scenario::begin("unknown-entries");
-    for (name, effect) in
-        [("effect", number(UNKNOWN_EFFECT)), ("table", write(old.unknown_table, b"name", b"row"))]
-    {
+    for (name, effect) in [
+        ("effect", number(old.unknown_effect)),
+        ("table", write(old.unknown_table, b"name", b"row")),
+    ] {
         scenario.phase(&format!("an entry with an unknown {name}"));
         let mut cluster = start(&scenario, &released).await;
         let peer = old.meet(&cluster).await;
@@ -159,6 +180,11 @@ async fn a_row_with_a_new_layout_is_stored_and_cannot_be_read_by_0_1() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_row_with_a_new_layout_is_stored_and_cannot_be_read_by_0_4() {
     unknown_layout(&RELEASE_0_4).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_row_with_a_new_layout_is_stored_and_cannot_be_read_by_0_5() {
+    unknown_layout(&RELEASE_0_5).await;
 }
 
 /// So a row keeps its layout until the cluster's version is raised.
@@ -196,6 +222,11 @@ async fn newer_files_are_refused_by_name_in_0_1() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn newer_files_are_refused_by_name_in_0_4() {
     newer_files(&RELEASE_0_4).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn newer_files_are_refused_by_name_in_0_5() {
+    newer_files(&RELEASE_0_5).await;
 }
 
 /// So a directory of a newer cluster is safe from an older binary.

@@ -21,22 +21,27 @@ const VERSION: u64 = 5;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rolling_upgrade_from_0_1() {
-    rolling_upgrade("0.1", "IDENTITY: format 4").await;
+    rolling_upgrade("0.1", 1, "IDENTITY: format 4").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rolling_upgrade_from_0_2() {
-    rolling_upgrade("0.2", "install a newer one").await;
+    rolling_upgrade("0.2", 2, "install a newer one").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rolling_upgrade_from_0_3() {
-    rolling_upgrade("0.3", "install a newer one").await;
+    rolling_upgrade("0.3", 3, "install a newer one").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rolling_upgrade_from_0_4() {
-    rolling_upgrade("0.4", "install a newer one").await;
+    rolling_upgrade("0.4", 4, "install a newer one").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rolling_upgrade_from_0_5() {
+    rolling_upgrade("0.5", 5, "install a newer one").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -59,8 +64,16 @@ async fn snapshots_pass_to_and_from_0_4() {
     snapshots_pass("0.4").await;
 }
 
-/// Upgrades a cluster under load, downgrades it, and upgrades it again. The release then rejects the data with `refusal`.
-async fn rolling_upgrade(name: &str, refusal: &str) {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn snapshots_pass_to_and_from_0_5() {
+    snapshots_pass("0.5").await;
+}
+
+/// Upgrades a cluster under load, downgrades it, and upgrades it again.
+///
+/// `version` is the release's cluster version. If there is a newer one, the release rejects the data with `refusal` after the
+/// raise. Otherwise the raise changes nothing, and the release must still work.
+async fn rolling_upgrade(name: &str, version: u64, refusal: &str) {
     let Some(released) = release(name) else { return };
     let present = process::binary();
     let mut trial = Trial::begin("upgrade", Launch::of(3).binary(&released)).await;
@@ -78,7 +91,11 @@ async fn rolling_upgrade(name: &str, refusal: &str) {
     last.rotate_left(1);
     let (old, others) = last.split_last().unwrap();
     step(&mut trial, "upgrade again, the leader last", others, &present, &mut writes).await;
-    refuse_to_raise(&mut trial.cluster, *old).await;
+    let before = trial.cluster.cli(others[0], &["cluster", "version"]);
+    assert!(before.stdout.contains(&format!("works by version {version}")), "{before:?}");
+    if version < VERSION {
+        refuse_to_raise(&mut trial.cluster, *old).await;
+    }
     step(&mut trial, "the last one", &[*old], &present, &mut writes).await;
 
     trial.scenario.phase("raise the cluster's version");
@@ -95,11 +112,13 @@ async fn rolling_upgrade(name: &str, refusal: &str) {
     cluster.stop(*old).await;
     cluster.process(*old).run_binary(&released);
     cluster.restart(*old);
-    let exit = cluster.process(*old).exited(PATIENCE).await;
-    let log = cluster.log_tail(*old);
-    assert!(!exit.success() && log.contains(refusal), "{log}");
-    cluster.process(*old).run_binary(&present);
-    cluster.restart(*old);
+    if version < VERSION {
+        let exit = cluster.process(*old).exited(PATIENCE).await;
+        let log = cluster.log_tail(*old);
+        assert!(!exit.success() && log.contains(refusal), "{log}");
+        cluster.process(*old).run_binary(&present);
+        cluster.restart(*old);
+    }
     cluster.ready().await;
     cluster.agree().await;
 }

@@ -21,11 +21,7 @@ MANUAL = Path(__file__).resolve().parents[4] / "docs/reference/lua-api.md"
 
 # Intended changes since the latest release, as (pattern of the case, pattern of the place, reason).
 # Each also belongs in docs/reference/compatibility.md. Empty the list after a release.
-INTENDED = [
-    (r"/a\.(yaml|yml|toml|otf|m4[abv]|m3u8)\b", r"/headers/content-type$", "Files get their registered media types."),
-    (r"/a\.otf\b", r"/headers/(etag|vary)$", "OTF fonts are compressed, as the manual says."),
-    (r"filename\*=", r"/fields/string files/", "An upload that has only `filename*` is a file."),
-]
+INTENDED = []
 
 WITHOUT_EXAMPLE = {
     "error": "It never returns. The examples of pcall and xpcall call it.",

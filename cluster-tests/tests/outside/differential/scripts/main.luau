@@ -10,7 +10,7 @@ local function echo(parameters)
   local seen = {parameters = show(parameters), pairs = show(req), length = #req.headers, empty = not next(req.headers)}
   seen.encoded = show(kvdb.json.decode(kvdb.json.encode(req.headers) or "0"))
   seen.cloned = show(table.clone(req.headers))
-  for _, name in {"method", "path", "query", "base", "body", "cookies"} do seen["kvdb.req." .. name] = show(req[name]) end
+  for _, name in {"method", "path", "raw_path", "query", "base", "body", "cookies"} do seen["kvdb.req." .. name] = show(req[name]) end
   return seen
 end
 
