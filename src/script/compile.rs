@@ -13,6 +13,7 @@ use mlua::{Function, Lua};
 
 use super::budget::is_out_of_memory;
 use super::host::Host;
+use super::lexer::{self, Token};
 use super::{compiled, messages};
 use crate::error::{Error, Result};
 use crate::kv::Secrets;
@@ -104,16 +105,54 @@ fn optimise(source: &str) -> mlua::Result<Vec<u8>> {
     let fits = |longest: usize| {
         interpolations.saturating_mul(longest.max(FOLDED_BYTES_MAX)) <= INTERPOLATED_BYTES_MAX
     };
+    let source = &without_native_attributes(source)?;
     if !fits(source.len()) {
-        let plain = compiler(0).compile(source)?;
+        let plain = compile_at(0, source)?;
         if !longest_string(&plain).is_some_and(fits) {
             return Ok(plain);
         }
     }
     // Level 2 inlines calls within calls: the bytecode can grow exponentially with the source.
-    // The second attempt gives a syntax error its true columns.
-    let result = compiler(1).compile(format!("{NO_FAST_PCALL}{source}"));
-    result.map_err(|error| compiler(0).compile(source).err().unwrap_or(error))
+    compile_at(1, source)
+}
+
+/// Compiles at exactly this level. Luau obeys directives such as `--!optimize 2` only before the first statement.
+fn compile_at(level: u8, source: &str) -> mlua::Result<Vec<u8>> {
+    compiler(level).compile(format!("{NO_FAST_PCALL}{source}")).map_err(|error| {
+        // This attempt gives a syntax error its true columns. It has no prefix, so its directives are disabled.
+        compiler(0).compile(source.replace("--!", "--?")).err().unwrap_or(error)
+    })
+}
+
+/// Replaces `@native` and `@[native]` by spaces. They make Luau compile the whole source at level 2, and mean nothing else
+/// to an interpreter.
+fn without_native_attributes(source: &str) -> mlua::Result<String> {
+    let mut text = source.to_owned();
+    if !source.contains('@') || !source.contains("native") {
+        return Ok(text);
+    }
+    let mut tokens = lexer::tokens(source).into_iter();
+    while let Some((start, _)) = tokens.find(|(_, token)| *token == Token::Sign("@")) {
+        let end = match tokens.next() {
+            Some((at, Token::Word(word @ "native"))) => Some(at + word.len()),
+            Some((_, Token::Sign("["))) => {
+                tokens.find(|(_, token)| *token == Token::Sign("]")).map(|(at, _)| at + 1)
+            }
+            _ => None,
+        };
+        let attribute = end.and_then(|end| source.get(start..end)).unwrap_or_default();
+        let blank: String =
+            attribute.bytes().map(|byte| if byte == b'\n' { '\n' } else { ' ' }).collect();
+        text.replace_range(start..start + blank.len(), &blank);
+    }
+    // Luau's own parser confirms that our lexer has missed none: it rejects an attribute with an unknown name.
+    match compile_at(0, &text.replace("native", "nativ0")) {
+        Ok(_) => Ok(text),
+        Err(error) => Err(mlua::Error::SyntaxError {
+            message: messages::compiler_message(&error).replace("nativ0", "native"),
+            incomplete_input: false,
+        }),
+    }
 }
 
 /// Returns the length of the longest string in bytecode. The string table follows two version bytes.

@@ -1,4 +1,4 @@
-//! Splits a source into the few tokens that `lint` needs. mlua gives no access to Luau's syntax tree.
+//! Splits a source into the few tokens that the linter and the compiler's guard need. mlua gives no access to Luau's syntax tree.
 
 /// A token, with the offset of its text.
 pub(super) type Located<'s> = (usize, Token<'s>);
@@ -13,7 +13,7 @@ pub(super) enum Token<'s> {
     Sign(&'s str),
 }
 
-/// Returns the tokens of a source that compiles, including those in interpolations.
+/// Returns the tokens of a source, including those in interpolations. They are exact only if the source compiles.
 pub(super) fn tokens(source: &str) -> Vec<Located<'_>> {
     // For each open brace: true if it belongs to an interpolated string.
     let (mut tokens, mut braces, mut at) = (Vec::new(), Vec::new(), 0);
@@ -23,7 +23,8 @@ pub(super) fn tokens(source: &str) -> Vec<Located<'_>> {
         let part = |from: usize, to: usize| rest.get(from..to).unwrap_or_default();
         let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
         at += if let Some(comment) = rest.strip_prefix("--") {
-            2 + long_bracket(comment).unwrap_or_else(|| comment.find('\n').unwrap_or(comment.len()))
+            2 + long_bracket(comment)
+                .unwrap_or_else(|| comment.find(['\n', '\r']).unwrap_or(comment.len()))
         } else if let Some(length) = long_bracket(rest) {
             tokens.push((at, Token::Sign("[[")));
             length

@@ -75,3 +75,54 @@ fn a_long_script_with_many_interpolations_is_optimised() {
     );
     assert_eq!(longest_string(&compile(&source).unwrap()), Some(402));
 }
+
+/// Ways in which a source asks Luau for level 2. Each can stand before a function.
+const LEVEL_2: [&str; 11] = [
+    "--!optimize 2\n",
+    "--!native\n",
+    "\u{feff}--!native\n",
+    "#!/bin/lua\n--!optimize 2\n",
+    "@native ",
+    "@checked @native ",
+    "@[native] ",
+    "@[checked, --[[ ] ]]\n native] ",
+    "-- a comment that ends with a carriage return\r@native ",
+    "local _ = `{@native function() end}` ",
+    "local _ = {'\\'', [==[]]]==], @native function() end} ",
+];
+
+/// The ends of a source that select each path through the compiler: with and without optimization.
+fn endings() -> [String; 2] {
+    let (constant, uses) = ("x".repeat(100_000), "_ = `{s}` ".repeat(400));
+    [String::new(), format!("\nlocal function _() local s = '{constant}' {uses} end")]
+}
+
+#[test]
+fn nothing_in_a_source_raises_the_optimization_level() {
+    let calls = calls_within_calls().replace("e() e() e() e() e() e() e() e() ", "") + "e()";
+    for ending in endings() {
+        let plain = compile(&format!("{calls}{ending}")).unwrap().len();
+        for start in LEVEL_2 {
+            let size = compile(&format!("{start}{calls}{ending}")).unwrap().len();
+            assert!(size < plain + 500, "{start:?}: {size} bytes instead of {plain}");
+        }
+    }
+}
+
+#[test]
+fn no_directive_lets_pcall_catch_a_limit() {
+    let catches = "local function fill() return table.create(2^25, 0) end
+        coroutine.wrap(function() local ok = pcall(fill) ok = xpcall(fill, type) end)()";
+    for ending in endings() {
+        for start in LEVEL_2 {
+            assert_eq!(world().limited(&format!("{start}{catches}{ending}")), "memory");
+        }
+    }
+}
+
+#[test]
+fn ignoring_an_attribute_changes_no_text_and_no_line() {
+    let source =
+        "@[\nnative\n] local function native() return '@native @[native]' end\nerror(native())";
+    assert_eq!(world().fails(source), "script `test` line 4: @native @[native]");
+}
