@@ -82,7 +82,7 @@ impl Options<'_> {
         mut read: impl FnMut(&str, &Value) -> Result<(), &'static str>,
         mut unknown: impl FnMut(&str) -> mlua::Result<()>,
     ) -> mlua::Result<()> {
-        table.for_each(|name: Value, value: Value| {
+        value::unwrapped(table)?.for_each(|name: Value, value: Value| {
             let name = string_or_none(&name).unwrap_or_default();
             let problem = if self.names.contains(&name.as_str()) {
                 let Err(wanted) = read(&name, &value) else { return Ok(()) };

@@ -182,6 +182,10 @@ fn compiler(optimization_level: u8) -> Compiler {
         .add_disabled_builtin("getmetatable")
         .add_disabled_builtin("rawget")
         .add_disabled_builtin("rawset")
+        // These would see an empty proxy: see `functions/json_proxy.rs`.
+        .add_disabled_builtin("rawlen")
+        .add_disabled_builtin("unpack")
+        .add_disabled_builtin("table.unpack")
 }
 
 /// Refuses bytecode that is too large to load and keep.

@@ -18,7 +18,8 @@ use std::ffi::{CStr, c_int};
 use bytes::Bytes;
 use mlua::state::RawLua;
 use mlua::{
-    FromLua, FromLuaMulti, Function, IntoLua, IntoLuaMulti, Lua, MultiValue, Table, Value, ffi,
+    FromLua, FromLuaMulti, Function, IntoLua, IntoLuaMulti, LightUserData, Lua, MultiValue, Table,
+    Value, ffi,
 };
 
 use super::fallible::lifting_memory_limit;
@@ -215,20 +216,71 @@ pub(super) fn with_hook(
             ffi::lua_tocfunction(state, original).map_or(0, |original| original(state))
         }
     }
-    // SAFETY: the stack has the three arguments. The name lives as long as the original, which the wrapper keeps alive.
-    unsafe {
-        lua.exec_raw((original, metatable, hook), |state| {
-            let mut about: ffi::lua_Debug = std::mem::zeroed();
-            ffi::lua_getinfo(state, -3, c"nu".as_ptr(), &raw mut about);
-            assert!(
-                ffi::lua_iscfunction(state, 1) != 0 && about.nupvals <= 1,
-                "the wrapper keeps one upvalue of a C function"
-            );
-            if ffi::lua_getupvalue(state, 1, 1).is_null() {
-                ffi::lua_pushnil(state);
+    wrap(lua, (original, metatable, hook), 1, wrapper)
+}
+
+/// The key of the only field of a proxy (`functions/json_proxy.rs`). No script can make this value.
+pub(super) const PROXY_STATE: LightUserData = LightUserData(std::ptr::dangling_mut());
+
+/// Wraps a function of the standard library, so that `detour` runs instead if the table that it works on is a proxy. That is
+/// the first argument, or the fifth for `table.move`. Other calls run as in [`with_hook`].
+pub(super) fn with_detour(
+    lua: &Lua,
+    original: &Function,
+    detour: &Function,
+) -> mlua::Result<Function> {
+    unsafe extern "C-unwind" fn wrapper(state: *mut ffi::lua_State) -> c_int {
+        let [original, detour] = [5, 6].map(ffi::lua_upvalueindex);
+        // SAFETY: a C function has room for 20 values, and the upvalues are those of `with_detour`.
+        unsafe {
+            let is_proxy = |index| {
+                if ffi::lua_type(state, index) != ffi::LUA_TTABLE
+                    || ffi::lua_getreadonly(state, index) == 0
+                {
+                    return false;
+                }
+                ffi::lua_pushlightuserdata(state, PROXY_STATE.0);
+                let kind = ffi::lua_rawget(state, index);
+                ffi::lua_pop(state, 1);
+                kind != ffi::LUA_TNIL
+            };
+            if !is_proxy(1) && !is_proxy(5) {
+                return ffi::lua_tocfunction(state, original).map_or(0, |original| original(state));
             }
+            ffi::lua_pushvalue(state, detour);
             ffi::lua_insert(state, 1);
-            ffi::lua_pushcclosurek(state, wrapper, about.name, 4, None);
+            ffi::lua_call(state, ffi::lua_gettop(state) - 1, ffi::LUA_MULTRET);
+            ffi::lua_gettop(state)
+        }
+    }
+    wrap(lua, (original, detour), 4, wrapper)
+}
+
+/// Makes a C function with the name of the first of `values`, which is a C function too. The new function's upvalues are
+/// `inherited` upvalues of that original, so that the original can run in its frame, and then `values`.
+fn wrap(
+    lua: &Lua,
+    values: impl IntoLuaMulti,
+    inherited: c_int,
+    wrapper: ffi::lua_CFunction,
+) -> mlua::Result<Function> {
+    // SAFETY: the stack has the values. The name lives as long as the original, which the wrapper keeps alive.
+    unsafe {
+        lua.exec_raw(values, |state| {
+            let mut about: ffi::lua_Debug = std::mem::zeroed();
+            ffi::lua_getinfo(state, -ffi::lua_gettop(state), c"nu".as_ptr(), &raw mut about);
+            assert!(
+                ffi::lua_iscfunction(state, 1) != 0 && c_int::from(about.nupvals) <= inherited,
+                "the wrapper keeps the upvalues of a C function"
+            );
+            // Each insertion moves the original up by one slot.
+            for number in 1..=inherited {
+                if ffi::lua_getupvalue(state, number, number).is_null() {
+                    ffi::lua_pushnil(state);
+                }
+                ffi::lua_insert(state, number);
+            }
+            ffi::lua_pushcclosurek(state, wrapper, about.name, ffi::lua_gettop(state), None);
         })
     }
 }

@@ -8,6 +8,7 @@ use mlua::Value;
 
 use super::call::Handoff;
 use super::log::Log;
+use super::value::unwrapped;
 use crate::error::{Error, Result};
 use crate::kv::limits::INDEX_LIMIT_DEFAULT;
 
@@ -58,7 +59,8 @@ impl Doubts {
 
     /// Looks at the value that the script has returned. In Redis, `{err = …}` is an error response.
     pub(super) fn note_returned(&mut self, script: &str, value: &Value) {
-        let error = value.as_table().and_then(|table| table.raw_get::<Value>("err").ok());
+        let error =
+            value.as_table().and_then(|table| unwrapped(table).ok()?.raw_get::<Value>("err").ok());
         if error.is_some_and(|error| error.is_string()) {
             let message = format!(
                 "script `{script}` returns `{{err = …}}`, but a returned value is ignored: call `kvdb.abort(409, text)`"

@@ -1,10 +1,13 @@
 //! Converts values between Lua and Rust.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use mlua::{BString, Either, Lua, LuaString, MultiValue, Table, Value};
 
 use super::fallible::has_metatable;
 use super::numbers::{Int64, text, whole};
+use super::raw::PROXY_STATE;
 use crate::kv::number::{EXACT_MAX, float_text};
 
 /// Returns the bytes that `kvdb.set` stores for a value; `None` if it is neither a string nor a finite
@@ -75,4 +78,10 @@ pub(super) fn type_name(value: &Value) -> &'static str {
         Value::LightUserData(_) | Value::Error(_) => "userdata",
         value => value.type_name(),
     }
+}
+
+/// Returns the real table behind a proxy (`functions/json_proxy.rs`), and any other table as it is.
+pub(super) fn unwrapped(table: &Table) -> mlua::Result<Cow<'_, Table>> {
+    let state: Option<Table> = if table.is_readonly() { table.raw_get(PROXY_STATE)? } else { None };
+    state.map_or(Ok(Cow::Borrowed(table)), |state| state.raw_get(1).map(Cow::Owned))
 }

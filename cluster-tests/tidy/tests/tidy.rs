@@ -98,9 +98,9 @@ const IMPORTS: &[(&str, &[&str])] = &[
     (
         "cli",
         &[
-            "progress", "http", "node", "bench", "api", "config", "error", "kv",
-            "metrics", "mutant", "tls", "backup", "clock", "storage", "server", "script",
-            "encoding", "version",
+            "progress", "http", "node", "bench", "api", "config", "error", "kv", "metrics",
+            "mutant", "tls", "backup", "clock", "storage", "server", "script", "encoding",
+            "version",
         ],
     ),
     ("main", &["cli"]),

@@ -9,8 +9,8 @@ use similar::TextDiff;
 
 use super::folder::{CONFIG, Folder, Local, PUBLIC, SCRIPTS, about, shown};
 use crate::api::app::{AppInfo, AppPush, PushedFile, PushedScript};
-use crate::cli::terminal::error::CliError;
 use crate::cli::client::Client;
+use crate::cli::terminal::error::CliError;
 use crate::kv::AppConfig;
 use crate::kv::file::{guess_type, is_guessed_type};
 

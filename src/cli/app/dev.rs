@@ -19,13 +19,13 @@ use super::watcher::{ENV, Watcher};
 use super::{check, init, upload};
 use crate::api::logs::LogKind;
 use crate::api::{NewBucket, PolicyChange};
+use crate::cli::client::{Client, ClientError, LogQuery};
+use crate::cli::console::Console;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, report};
 use crate::cli::terminal::signals::Stop;
-use crate::cli::client::{Client, ClientError, LogQuery};
 use crate::clock::random_name;
 use crate::config::Options;
-use crate::cli::console::Console;
 use crate::kv::{HostName, SecretName};
 use crate::node::Environment;
 

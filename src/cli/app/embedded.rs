@@ -8,8 +8,8 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use crate::api::NewBucket;
-use crate::cli::terminal::error::CliError;
 use crate::cli::client::Client;
+use crate::cli::terminal::error::CliError;
 use crate::clock::random_name;
 use crate::config::{Config, CreateBuckets, Options};
 use crate::node::{Environment, Node};

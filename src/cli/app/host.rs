@@ -2,11 +2,11 @@
 
 use clap::Subcommand;
 
+use crate::cli::client::Client;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, print_json};
 use crate::cli::terminal::key_encoding::bucket_name;
 use crate::cli::terminal::table::print_rows;
-use crate::cli::client::Client;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Host {

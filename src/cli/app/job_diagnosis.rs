@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use crate::api::jobs::{JobInfo, State};
 use crate::api::logs::one_line;
 use crate::api::time::show;
-use crate::cli::terminal::io::note;
 use crate::cli::client::{Client, ClientError, JobQuery};
+use crate::cli::terminal::io::note;
 use crate::script::Location;
 
 /// Maximum queues that are explained.

@@ -11,12 +11,12 @@ use crate::api::jobs::{
 };
 use crate::api::logs::one_line;
 use crate::api::time::show;
+use crate::cli::client::{Client, ClientError, JobQuery, ListFormat};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{
     StatusLine, confirm, count, note, print_json, read, report, without_bom,
 };
 use crate::cli::terminal::table::{print_record, print_rows};
-use crate::cli::client::{Client, ClientError, JobQuery, ListFormat};
 use crate::kv::jobs::{DECLARED_PREFIX, JobId};
 
 /// Requests that `cancel` has in flight, so that they share commits.

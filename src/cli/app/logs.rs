@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use clap::Args;
 
+use crate::cli::client::{Client, LogQuery};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, print_json, print_line};
 use crate::cli::terminal::key_encoding::bucket_name;
-use crate::cli::client::{Client, LogQuery};
 
 /// The interval at which `--follow` polls.
 const POLL: Duration = Duration::from_millis(200);

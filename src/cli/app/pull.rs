@@ -8,10 +8,10 @@ use clap::Args;
 
 use super::changes::{Kind, compare, config_text};
 use super::folder::{CONFIG, Folder, about, shown};
+use crate::cli::client::Client;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{StatusLine, confirm, note, print_lines};
 use crate::cli::terminal::key_encoding::bucket_name;
-use crate::cli::client::Client;
 use crate::clock::random_name;
 use crate::kv::file::is_guessed_type;
 use crate::kv::{FilePath, ScriptName};

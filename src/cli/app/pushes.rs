@@ -5,10 +5,10 @@ use clap::Args;
 use crate::api::app::PastPush;
 use crate::api::logs::one_line;
 use crate::api::time::show;
+use crate::cli::client::Client;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, print_json};
 use crate::cli::terminal::table::print_rows;
-use crate::cli::client::Client;
 
 #[derive(Debug, Args)]
 pub(crate) struct Pushes {

@@ -5,9 +5,9 @@ use std::io::IsTerminal;
 use bytes::Bytes;
 use clap::Subcommand;
 
+use crate::cli::client::Client;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, print_lines, read, without_bom};
-use crate::cli::client::Client;
 use crate::clock::random_bytes;
 use crate::kv::SecretName;
 use crate::kv::jobs::Endpoint;

@@ -1,10 +1,10 @@
 //! Sends an app. Files that exceed one log entry go ahead in pushes of their own.
 
 use crate::api::app::{AppPush, PushedFile};
-use crate::cli::index::builds;
-use crate::cli::terminal::error::CliError;
 use crate::cli::client::Client;
 use crate::cli::client::Retry;
+use crate::cli::index::builds;
+use crate::cli::terminal::error::CliError;
 use crate::clock::random_name;
 use crate::kv::index::Rules;
 use crate::kv::limits::FILE_BYTES_MAX;

@@ -7,11 +7,11 @@ use clap::Args;
 use crate::backup::{
     Damage, Keys, Restored, Store, Timeline, Until, clusters, prefix_warning, restore, timelines,
 };
+use crate::cli::client::Client;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, unless_stopped};
 use crate::cli::terminal::progress::ProgressLine;
 use crate::cli::terminal::table::print_record;
-use crate::cli::client::Client;
 use crate::clock::random_name;
 use crate::error::Error;
 use crate::progress::Progress;

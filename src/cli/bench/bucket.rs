@@ -11,10 +11,10 @@ use super::options::{Bench, Nodes, Work};
 use crate::api::{NewBucket, paths};
 use crate::bench::http::{Connection, Request};
 use crate::bench::{Random, Report};
+use crate::cli::client::{self, Client, ClientError, ListOptions, ScriptMode};
 use crate::cli::terminal::connection;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io;
-use crate::cli::client::{self, Client, ClientError, ListOptions, ScriptMode};
 use crate::tls::ClientTls;
 
 /// The script that moves amounts between accounts.

@@ -3,10 +3,10 @@
 use serde::Deserialize;
 
 use crate::api::time::moment;
+use crate::cli::client::{Client, ClientError, Entry};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, print_lines};
 use crate::cli::terminal::key_encoding::push_line;
-use crate::cli::client::{Client, ClientError, Entry};
 
 type Result<T> = std::result::Result<T, CliError>;
 

@@ -11,11 +11,11 @@ use super::export::{Lines, cut, fill, read_head};
 use super::journal::Journal;
 use crate::api::{NewBucket, PolicyChange};
 use crate::backup::PolicyLine;
+use crate::cli::client::retry;
+use crate::cli::client::{Client, ClientError};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, unless_stopped};
 use crate::cli::terminal::table::print_record;
-use crate::cli::client::retry;
-use crate::cli::client::{Client, ClientError};
 use crate::clock::random_name;
 
 type Result<T> = std::result::Result<T, CliError>;

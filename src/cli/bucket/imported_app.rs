@@ -7,10 +7,10 @@ use futures::future::try_join_all;
 use crate::api::app::{AppInfo, AppPush};
 use crate::api::jobs::{JobInfo, PutJob, SchedulerChange};
 use crate::cli::app::upload::Upload;
-use crate::cli::terminal::error::CliError;
-use crate::cli::terminal::io::note;
 use crate::cli::client::Client;
 use crate::cli::client::retry;
+use crate::cli::terminal::error::CliError;
+use crate::cli::terminal::io::note;
 use crate::kv::AppConfig;
 use crate::kv::index::Rules;
 

@@ -4,10 +4,10 @@ use clap::Args;
 
 use crate::api::Applied;
 use crate::api::access::KeyRotation;
+use crate::cli::client::{Client, Retry};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, print_line};
 use crate::cli::terminal::time;
-use crate::cli::client::{Client, Retry};
 use crate::clock::random_name;
 
 pub(super) const EXAMPLES: &str = "\

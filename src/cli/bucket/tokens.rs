@@ -4,11 +4,11 @@ use clap::Subcommand;
 
 use crate::api::access::NewNamedToken;
 use crate::api::{NewToken, TokenInfo};
+use crate::cli::client::{Client, ClientError};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, print_json, print_line};
 use crate::cli::terminal::table::print_rows;
 use crate::cli::terminal::time;
-use crate::cli::client::{Client, ClientError};
 use crate::kv::Role;
 use crate::kv::token::is_id;
 

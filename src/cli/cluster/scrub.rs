@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use crate::api::{DataState, MemberStatus, Status};
+use crate::cli::client::Client;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{StatusLine, print};
-use crate::cli::client::Client;
 use crate::progress::SCRUB;
 
 /// Time between two looks at the members.

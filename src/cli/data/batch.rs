@@ -13,9 +13,9 @@ use tokio::sync::mpsc;
 
 use crate::api::data::check_one_line;
 use crate::api::{Applied, BatchResponse};
+use crate::cli::client::{Client, ClientError, Retry};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, print_lines};
-use crate::cli::client::{Client, ClientError, Retry};
 
 /// Maximum lines, and maximum bytes, that travel together; a longer line travels alone.
 const GROUP_LINES: usize = 1000;

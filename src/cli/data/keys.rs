@@ -7,12 +7,12 @@ use clap::Args;
 use serde_json::json;
 
 use super::prefix::Deletion;
+use crate::cli::client::{Client, Condition, Value, WriteOptions};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{print_json, print_line, print_value, read};
 use crate::cli::terminal::key_encoding::KeyForm;
 use crate::cli::terminal::table::print_record;
 use crate::cli::terminal::time;
-use crate::cli::client::{Client, Condition, Value, WriteOptions};
 
 type Result<T> = std::result::Result<T, CliError>;
 

@@ -5,10 +5,10 @@ use std::ffi::OsString;
 use bytes::Bytes;
 use clap::Args;
 
+use crate::cli::client::{Client, Entry, ListFormat, ListOptions};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{StatusLine, print, print_lines};
 use crate::cli::terminal::key_encoding::{KeyForm, push_line};
-use crate::cli::client::{Client, Entry, ListFormat, ListOptions};
 
 /// Maximum number of keys in a page.
 const PAGE_KEYS: usize = 10_000;

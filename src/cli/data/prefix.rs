@@ -1,8 +1,8 @@
 //! `kvdb delete --prefix`: deletes any number of keys, a transaction at a time.
 
+use crate::cli::client::{Client, Retry};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{StatusLine, confirm, note, print_line, unless_stopped};
-use crate::cli::client::{Client, Retry};
 
 /// A deletion by prefix.
 pub(crate) struct Deletion<'d> {

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use clap::Args;
 
+use crate::cli::client::{Client, ClientError, Entry, Event};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, print_lines};
 use crate::cli::terminal::key_encoding::{KeyForm, push_line};
-use crate::cli::client::{Client, ClientError, Entry, Event};
 
 /// Time between two attempts to connect again.
 const PAUSE: Duration = Duration::from_millis(200);

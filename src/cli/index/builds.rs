@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Result;
+use crate::cli::client::{Client, retry};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::note;
 use crate::cli::terminal::progress::ProgressLine;
-use crate::cli::client::{Client, retry};
 use crate::kv::index::{Definition, IndexInfo, IndexState, Rules};
 
 pub(crate) const POLL: Duration = Duration::from_millis(100);

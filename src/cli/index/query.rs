@@ -3,8 +3,8 @@
 use clap::Args;
 
 use super::{Named, Result};
-use crate::cli::terminal::io::print_lines;
 use crate::cli::client::{Client, IndexQuery};
+use crate::cli::terminal::io::print_lines;
 use crate::kv::index::Scalar;
 use crate::kv::limits::LIST_LIMIT_DEFAULT;
 

@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 
 use super::rows::{Expiry, Row, excerpt};
 use crate::api::{ErrorReason, KeyValue};
-use crate::cli::terminal::error::CliError;
 use crate::cli::client::retry;
 use crate::cli::client::{Client, ClientError, Entry};
+use crate::cli::terminal::error::CliError;
 use crate::kv::Results;
 use crate::kv::index::IndexInfo;
 

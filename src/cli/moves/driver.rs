@@ -8,10 +8,10 @@ use super::patience::Patience;
 use super::phase::{Phase, bucket_of};
 use crate::api::ErrorCode;
 use crate::api::moves::{BucketStatus, FetchRows, MoveStatus, Step};
+use crate::cli::client::{Client, ClientError};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{confirm, note};
 use crate::cli::terminal::progress::ProgressLine;
-use crate::cli::client::{Client, ClientError};
 use crate::clock::ClockAndRandom;
 use crate::kv::placement::{Cursor, Destination, Move, Progress, State};
 

@@ -12,9 +12,9 @@ use crate::api::app::DryRunRequest;
 use crate::api::jobs::target;
 use crate::api::paths::{self, CREDENTIALS};
 use crate::api::time::show;
+use crate::cli::client::{Client, Entry};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{name_and_value, note, print_line, print_value, read};
-use crate::cli::client::{Client, Entry};
 use crate::kv::ScriptName;
 
 /// Maximum number of characters that a remark shows of a value.

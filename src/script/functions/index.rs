@@ -19,6 +19,7 @@ use crate::script::fallible::has_metatable;
 use crate::script::host::Host;
 use crate::script::raw::{FIRST, Stack, with_stack};
 use crate::script::stack::raise;
+use crate::script::value::unwrapped;
 use crate::script::{numbers, value};
 
 const SCALAR: &str = "a string, a finite number, a boolean or kvdb.json.null";
@@ -271,6 +272,7 @@ impl Call<'_> {
         let Some(Value::Table(list)) = self.args.front() else {
             return Ok(self.args.front().is_some_and(Value::is_nil));
         };
+        let list = unwrapped(list)?;
         let (fields, mut present) = (self.read(|reader, _| reader.fields())?, 0);
         for position in 1..=fields {
             present += usize::from(!list.raw_get::<Value>(position)?.is_nil());
@@ -298,6 +300,7 @@ impl Call<'_> {
                 return Err(wrong("the values are nil; pass {} to match all records"));
             }
             Some(Value::Table(table)) => {
+                let table = unwrapped(&table)?;
                 let values: Vec<Value> = table
                     .sequence_values()
                     .take(INDEX_FIELDS_MAX + 1)

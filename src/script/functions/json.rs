@@ -2,7 +2,7 @@
 //!
 //! - An integer that fits in an int64 comes back as the same integer. Beyond 2^53 it is an
 //!   [`Int64`](crate::script::numbers::Int64). Larger numbers and fractions are floats, but keep
-//!   their [original text](super::json_origins) while the script leaves them alone.
+//!   their [original text](super::json_proxy) while the script leaves them alone.
 //! - JSON's `null` is the value `kvdb.json.null`, because a Lua table cannot hold nil.
 //! - A decoded array has the metatable `kvdb.json.array_mt`, so that an empty array stays an array.
 //!   `kvdb.json.empty_array` is an empty array. Any other table is an array if its keys are 1 to n, else an
@@ -20,6 +20,7 @@ use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 
 use super::headers;
 use super::json_origins::{self, NumberTexts};
+use super::json_proxy;
 use crate::kv::limits::JSON_DEPTH_MAX as DEPTH_MAX;
 use crate::kv::number::{EXACT_MAX, float_text};
 use crate::script::arguments::{lua_string, value_or_message, wrong_type};
@@ -76,9 +77,9 @@ pub(super) fn to_text(
     array_mt: &Table,
     value: &Value,
 ) -> mlua::Result<OrMessage<Vec<u8>>> {
-    let origins = host.json_origins.borrow().clone();
+    let may_meet_proxy = host.json_origins.borrow().is_some();
     let mut encoder =
-        Encoder { host, origins, out: Vec::with_capacity(TEXT_BYTES), has_rounded: false };
+        Encoder { host, may_meet_proxy, out: Vec::with_capacity(TEXT_BYTES), has_rounded: false };
     let (done, ()) =
         with_stack(lua, (array_mt, value), |stack| match encoder.value(stack, SECOND, 0) {
             Ok(()) => Ok(Ok(())),
@@ -167,11 +168,12 @@ impl Decoder<'_, '_> {
     fn close<E: serde::de::Error>(&mut self, table: Slot, texts: Option<Table>) -> Result<(), E> {
         self.depth -= 1;
         let Some(texts) = texts else { return Ok(()) };
-        let noted = self
-            .stack
-            .value(table)
-            .and_then(|table| json_origins::note_texts(self.host, self.lua, &table, &texts));
-        self.carry(noted)
+        let fields = self.stack.value(table);
+        let proxy = self.carry(
+            fields.and_then(|fields| json_proxy::wrap(self.host, self.lua, &fields, &texts)),
+        )?;
+        self.stack.remove_from(table);
+        self.push(&Value::Table(proxy))
     }
 
     /// Pushes the table for an array or object.
@@ -296,7 +298,7 @@ impl From<mlua::Error> for Failed {
 
 struct Encoder<'a> {
     host: &'a Host,
-    origins: Option<Table>,
+    may_meet_proxy: bool,
     out: Vec<u8>,
     has_rounded: bool,
 }
@@ -314,16 +316,9 @@ impl Encoder<'_> {
         }
     }
 
-    /// The original texts of a table's numbers.
-    fn texts(&self, stack: &mut Stack<'_>, table: Slot) -> mlua::Result<Option<Table>> {
-        self.origins
-            .as_ref()
-            .map_or(Ok(None), |origins| json_origins::texts(origins, &stack.value(table)?))
-    }
-
     /// Writes the original text of a field, and returns true if there is one.
     fn original(&mut self, texts: &Table, key: &Value, value: &Value) -> mlua::Result<bool> {
-        let Some(text) = json_origins::text_of(texts, key, value)? else { return Ok(false) };
+        let Some(text) = json_proxy::text_of(texts, key, value)? else { return Ok(false) };
         self.host.budget.charge_bytes(text.as_bytes().len())?;
         self.out.extend_from_slice(&text.as_bytes());
         Ok(true)
@@ -364,10 +359,17 @@ impl Encoder<'_> {
             return Err(Failed::Data(format!("more than {DEPTH_MAX} levels")));
         }
         headers::fill_slot(self.host, stack, table)?;
+        let proxy =
+            if self.may_meet_proxy { json_proxy::open(&stack.value(table)?)? } else { None };
+        let (table, texts) = match &proxy {
+            // The caller removes this slot together with the proxy's.
+            Some((fields, texts)) => (stack.push_reference(fields)?, texts.as_ref()),
+            None => (table, None),
+        };
         if self.is_array(stack, table)? {
-            self.array(stack, table, depth)
+            self.array(stack, table, texts, depth)
         } else {
-            self.object(stack, table, depth)
+            self.object(stack, table, texts, depth)
         }
     }
 
@@ -388,15 +390,20 @@ impl Encoder<'_> {
         Ok(!has_others && (is_marked || count == length))
     }
 
-    fn array(&mut self, stack: &mut Stack<'_>, table: Slot, depth: usize) -> Result<(), Failed> {
-        let texts = self.texts(stack, table)?;
+    fn array(
+        &mut self,
+        stack: &mut Stack<'_>,
+        table: Slot,
+        texts: Option<&Table>,
+        depth: usize,
+    ) -> Result<(), Failed> {
         self.raw("[");
         for index in 1..=stack.len(table) {
             if index > 1 {
                 self.raw(",");
             }
             let item = stack.push_item(table, index);
-            match &texts {
+            match texts {
                 Some(texts)
                     if self.original(
                         texts,
@@ -411,9 +418,14 @@ impl Encoder<'_> {
         Ok(())
     }
 
-    fn object(&mut self, stack: &mut Stack<'_>, table: Slot, depth: usize) -> Result<(), Failed> {
+    fn object(
+        &mut self,
+        stack: &mut Stack<'_>,
+        table: Slot,
+        texts: Option<&Table>,
+        depth: usize,
+    ) -> Result<(), Failed> {
         let (mut cursor, mut is_first) = (Cursor::default(), true);
-        let texts = self.texts(stack, table)?;
         self.raw("{");
         while let Some((key, value)) = stack.push_next(table, &mut cursor) {
             if !std::mem::take(&mut is_first) {
@@ -421,7 +433,7 @@ impl Encoder<'_> {
             }
             self.key(stack, key)?;
             self.raw(":");
-            match &texts {
+            match texts {
                 Some(texts)
                     if self.original(texts, &stack.value(key)?, &stack.value(value)?)? => {}
                 _ => self.value(stack, value, depth + 1)?,

@@ -1,13 +1,9 @@
-//! Remembers, for one call, what decoding JSON would otherwise lose.
+//! Finds what decoding JSON would otherwise lose.
 //!
-//! - A number that no float holds exactly reaches the script as the nearest float. If that is still in its place when its table is
-//!   encoded, the original text is written. So a script does not change the fields that it does not touch.
+//! - A number that no float holds exactly reaches the script as the nearest float. A [proxy](super::json_proxy) keeps its text.
 //! - An empty object of a request looks like the `{}` with which a script asks an index for all records.
-//!
-//! A Lua table with weak keys holds both, within the memory limit. It maps a decoded table to `true` if it was an empty object,
-//! or else to the original texts by key. Under the key `true`, those also have the table's length.
 
-use mlua::{Lua, LuaString, Table, Value};
+use mlua::{Lua, Table, Value};
 
 use crate::kv::number::float_text;
 use crate::script::host::Host;
@@ -27,7 +23,9 @@ fn significant_digits(text: &[u8]) -> impl Iterator<Item = &u8> {
     digits.filter(|byte| byte.is_ascii_digit())
 }
 
-fn origins(host: &Host, lua: &Lua) -> mlua::Result<Table> {
+/// Returns a table that lasts for the call, and counts towards its memory limit. It maps each decoded empty object to `true`,
+/// and the proxies note in it which long integers the script has read.
+pub(super) fn origins(host: &Host, lua: &Lua) -> mlua::Result<Table> {
     if let Some(origins) = &*host.json_origins.borrow() {
         return Ok(origins.clone());
     }
@@ -43,31 +41,6 @@ pub(super) fn note_empty(host: &Host, lua: &Lua, object: &Value) -> mlua::Result
 /// Returns true for a table that has been noted.
 pub(super) fn is_decoded(host: &Host, table: &Table) -> mlua::Result<bool> {
     host.json_origins.borrow().as_ref().map_or(Ok(false), |origins| origins.raw_get(table))
-}
-
-/// Notes the original texts of a complete table's numbers.
-pub(super) fn note_texts(host: &Host, lua: &Lua, table: &Value, texts: &Table) -> mlua::Result<()> {
-    texts.raw_set(true, table.as_table().map(Table::raw_len))?;
-    origins(host, lua)?.raw_set(table, texts)
-}
-
-/// The original texts of a table's numbers. An array with another length has none, because its items may have moved.
-pub(super) fn texts(origins: &Table, table: &Value) -> mlua::Result<Option<Table>> {
-    let Value::Table(texts) = origins.raw_get(table)? else { return Ok(None) };
-    Ok((texts.raw_get::<Option<usize>>(true)? == table.as_table().map(Table::raw_len))
-        .then_some(texts))
-}
-
-/// The original text of a field, if the field still has the nearest float.
-pub(super) fn text_of(
-    texts: &Table,
-    key: &Value,
-    value: &Value,
-) -> mlua::Result<Option<LuaString>> {
-    let Value::String(text) = texts.raw_get(key)? else { return Ok(None) };
-    let float = value.as_number().or(value.as_integer().map(|int| int as f64));
-    let is_same = text.to_str()?.parse().ok() == float;
-    Ok(is_same.then_some(text))
 }
 
 /// Finds the texts of a document's numbers, which the parser does not report.

@@ -15,6 +15,7 @@ use crate::script::host::Host;
 use crate::script::messages::{caught_message, caught_text, mask_if_cut};
 use crate::script::numbers::integer;
 use crate::script::stack::{LIBRARY, raise};
+use crate::script::value::unwrapped;
 use crate::script::{compile, compiled};
 
 /// Maximum number of bytes that one step of pattern matching may look at. A step cannot be interrupted.
@@ -93,7 +94,7 @@ fn caught_error(host: &Host, lua: &Lua, error: Value) -> mlua::Result<Value> {
 
 /// Remembers the text of a table that is raised as an error. If nothing catches it, mlua reports only its address.
 fn note_error(host: &Host, lua: &Lua, error: Table) -> mlua::Result<()> {
-    let mut text = None;
+    let (error, mut text) = (unwrapped(&error)?, None);
     for field in ["err", "error", "message", "msg"] {
         text = text.or(error.raw_get::<Value>(field)?.as_string().cloned());
     }

@@ -22,6 +22,7 @@ mod index;
 mod jobs;
 mod json;
 mod json_origins;
+mod json_proxy;
 mod key_options;
 mod key_parts;
 mod keys;
@@ -55,6 +56,8 @@ use crate::error::Error;
 
 /// Makes `kvdb`.
 pub(super) fn kvdb(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
+    let headers_mt = headers::install(lua, host, &fallible::globals(lua)?)?;
+    json_proxy::install(lua, host)?;
     let kvdb = lua.create_table()?;
     let info_mt = keys::info_metatable(lua, host)?;
     keys::register(lua, host, &kvdb, &info_mt)?;
@@ -87,7 +90,6 @@ pub(super) fn kvdb(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     signatures::register(lua, host, &kvdb, &array_mt)?;
     form::register(lua, host, &kvdb, &array_mt)?;
     let req_mt = request::metatable(lua, host, &json)?;
-    let headers_mt = headers::install(lua, host, &fallible::globals(lua)?)?;
     let var_mt = request::vars_metatable(lua, host)?;
     kvdb.raw_set("json", json)?;
     encoding::register(lua, host, &kvdb)?;

@@ -13,6 +13,7 @@ use crate::kv::limits::JOB_PAYLOAD_BYTES_MAX;
 use crate::script::arguments::{self, Options};
 use crate::script::host::{Host, Session};
 use crate::script::stack::raise;
+use crate::script::value::unwrapped;
 use crate::script::value::{self, pushed};
 
 /// Maximum nesting of a form or query.
@@ -56,7 +57,7 @@ fn field(host: &Host, lua: &Lua, value: &Value, depth: usize, room: &mut usize) 
     let (mut named, mut listed, depth) =
         (serde_json::Map::new(), BTreeMap::new(), depth.checked_sub(1)?);
     super::headers::fill(host, lua, table).ok()?;
-    for pair in table.pairs::<Value, Value>() {
+    for pair in unwrapped(table).ok()?.pairs::<Value, Value>() {
         let (name, value) = pair.ok()?;
         *room = room.checked_sub(name.as_string().map_or(0, |name| name.as_bytes().len()) + 1)?;
         let value = field(host, lua, &value, depth, room)?;

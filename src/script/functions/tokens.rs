@@ -68,6 +68,7 @@ fn permissions(
     words: &Table,
     ignored: &[Role],
 ) -> mlua::Result<(Vec<Permission>, Execute)> {
+    let words = value::unwrapped(words)?;
     if words.raw_len() > TOKEN_PERMISSIONS_MAX {
         let message = format!("a list of permissions has at most {TOKEN_PERMISSIONS_MAX} words");
         return Err(raise(lua, &message));

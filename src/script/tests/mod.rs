@@ -10,6 +10,7 @@ mod get;
 mod hashes;
 mod headers;
 mod hints;
+mod json_digits;
 mod limits;
 mod lint;
 mod memory;

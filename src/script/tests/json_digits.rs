@@ -1,0 +1,105 @@
+//! JSON numbers with more digits than a float holds.
+
+use super::*;
+
+const LONG: &str = "19.989999999999998";
+
+#[test]
+fn an_assigned_number_is_stored_and_its_neighbour_keeps_its_digits() {
+    for assignment in [
+        "r[k] = 19.99",
+        "r[k] = math.round(r[k] * 100) / 100",
+        "r[k] += 0",
+        "r[k] = 1 r[k] = 19.99",
+        "r[k] = nil r[k] = 19.99",
+        "rawset(r, k, 19.99)",
+        "for own in pairs(r) do if own == k then r[own] = 19.99 end end",
+        "for own in next, r do if own == k then r[own] = 19.99 end end",
+        "for own in r do if own == k then r[own] = 19.99 end end",
+        "kvdb.json.encode(r) table.clone(r) r[k] = 19.99",
+        "setmetatable(r, {__index = {round = function(self) self[k] = 19.99 end}}):round()",
+        "if k == 1 then table.move({19.99}, 1, 1, 1, r) else r.a = 19.99 end",
+    ] {
+        for (shape, key) in [(r#"{"a":@,"b":#}"#, "'a'"), ("[@,#]", "1")] {
+            let with = |number| format!("[{}]", shape.replace('@', number).replace('#', LONG));
+            let source = format!(
+                "kvdb.strict() local all = kvdb.json.get('k') local r, k = all[1], {key}
+                {assignment} kvdb.print(kvdb.json.encode(all))"
+            );
+            assert_eq!(world().with("k", &with(LONG)).prints(&source), with("19.99"), "{source}");
+        }
+    }
+}
+
+#[test]
+fn an_assigned_id_is_the_new_one_or_an_error() {
+    let (old, new) = (r#"{"id":18446744073709551557}"#, r#"{"id":18446744073709551001}"#);
+    let source = |code: &str| {
+        format!(
+            "local r, new = kvdb.json.get('old'), kvdb.json.get('new') {code} kvdb.print(kvdb.json.encode(r))"
+        )
+    };
+    let mut world = world().with("old", old).with("new", new);
+    for (code, lenient) in [
+        ("r.id = new.id", Some(new)),
+        ("for name, value in new do r[name] = value end", Some(new)),
+        ("r.id = r.id", Some(old)),
+        ("if r.id then r.id = new.id end", None),
+    ] {
+        assert!(
+            world.fails(&source(&format!("kvdb.strict() {code}"))).contains("digits"),
+            "{code}"
+        );
+        let outcome = world.run(&source(code));
+        assert_eq!(
+            outcome.result.ok().map(|answer| answer.body),
+            lenient.map(Bytes::from),
+            "{code}"
+        );
+        assert_eq!(outcome.log.len(), usize::from(lenient.is_some()), "{code}");
+    }
+    assert_ne!(world.prints(&source("r.id = 18446744073709551001")), old);
+}
+
+/// Each use must give the same result as with the short spelling of the same float.
+#[test]
+fn a_table_with_such_a_number_behaves_like_any_other() {
+    let library = world().prints("for name in table do kvdb.say(`table.{name}`) end");
+    let globals = "getmetatable next rawget rawlen rawset setmetatable tostring type unpack kvdb.json.array error";
+    let arguments =
+        ["r", "r, 1", "r, 1, 2", "r, {}", "r, kvdb.print", "r, 1, 2, 2", "{7}, 1, 1, 2, r"];
+    let calls = library.lines().chain(globals.split(' ')).flat_map(|function| {
+        arguments.map(|arguments| {
+            format!("local all = {{{function}({arguments})}} return all[1] == r, all")
+        })
+    });
+    let others = [
+        "return #r, r[2], r.ttl, r.none",
+        "r[#r + 1] = 4",
+        "table.insert(r, 4)",
+        "r[nil] = 1",
+        "for k, v in r do kvdb.print(k, v) end",
+        "for k, v in pairs(r) do kvdb.print(k, v) end",
+        "for k, v in ipairs(r) do kvdb.print(k, v) end",
+        "table.freeze(r) r[1] = 1",
+        "setmetatable(r, {__tostring = function() return 'own' end, __len = rawlen}) return tostring(r), #r",
+        "setmetatable(r, {__index = rawlen, __newindex = function(t) kvdb.print(t == r) end}) r.z = 1 return r.y",
+        "return kvdb.set('k', 'v', r)",
+        "return kvdb.index('i'):count(r)",
+    ];
+    let mut world = world();
+    add_index(&mut world, "i", r#"{"prefix":"x:","fields":["a","b"]}"#);
+    for code in calls.chain(others.map(str::to_owned)) {
+        for shape in ["[@,3,1]", r#"{"ttl":@,"message":"m","c":[@]}"#] {
+            let [long, short] = [LONG, "19.99"].map(|number| {
+                let text = shape.replace('@', number);
+                let source = format!(
+                    "local r = kvdb.json.decode('{text}')
+                    local function use() {code} end kvdb.print(kvdb.json.encode({{{{use()}}, r}}))"
+                );
+                golden(&world.run(&source)).replace(LONG, "19.99")
+            });
+            assert_eq!(long, short, "{code} with {shape}");
+        }
+    }
+}
