@@ -171,7 +171,7 @@ pub(super) fn submit(
             (Ok(Some(response)), BucketRequest::Run(call, _)) => {
                 let response =
                     Response { idempotency_key: pending.fetch.send.key.clone(), ..response };
-                call.fetched.push(Arc::new((pending.fetch, response)));
+                call.resumed.fetched.push(Arc::new((pending.fetch, response)));
             }
             (Ok(_), _) => {}
         }

@@ -180,7 +180,7 @@ fn compute(queued: &mut QueuedRequest, input: Option<PasswordInput>, cost: HashC
         .iter_mut()
         .try_for_each(|key| key.harden(|bytes, salt| cost.slow_hash(bytes, salt)))?;
     if let (BucketRequest::Run(call, _), Some(input)) = (&mut queued.request, input) {
-        call.passwords.push(input.compute(cost)?);
+        call.resumed.passwords.push(input.compute(cost)?);
     }
     Ok(())
 }

@@ -227,7 +227,7 @@ impl QueuedRequest {
 
     /// Returns true if a password hash was computed for this request, or a response fetched.
     pub(super) fn is_resumed(&self) -> bool {
-        matches!(&self.request, BucketRequest::Run(call, _) if call.has_results())
+        matches!(&self.request, BucketRequest::Run(call, _) if !call.resumed.is_empty())
             || self.fetching.is_some()
             || self.idempotency_key.as_ref().is_some_and(IdempotencyKey::is_hardened)
     }
@@ -235,7 +235,7 @@ impl QueuedRequest {
     /// Returns true if a request of `kvdb.fetch` may have left. The call must then finish, even without its caller: the
     /// receiver may have spent a one-time code.
     pub(super) fn has_fetched(&self) -> bool {
-        matches!(&self.request, BucketRequest::Run(call, _) if !call.fetched.is_empty())
+        matches!(&self.request, BucketRequest::Run(call, _) if !call.resumed.fetched.is_empty())
     }
 
     /// Returns true if its caller has gone, and it has had no effect.

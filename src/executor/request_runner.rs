@@ -272,7 +272,9 @@ impl RequestRunner<'_> {
         if prepared.script.mode.readonly {
             txn.forbid_writes();
         }
-        prepared.call.observes_headers = queued.idempotency_key.is_some();
+        if queued.idempotency_key.is_some() {
+            prepared.call.observe = crate::script::Observe::ForRetry;
+        }
         let mut report = vm.run(&prepared, txn, watchdog);
         let is_sent_again =
             |work: &Suspension| first.is_some() && matches!(work, Suspension::Fetch(_));
@@ -325,7 +327,7 @@ impl RequestRunner<'_> {
         took: Duration,
     ) -> (Transaction, Result<Answer>) {
         report.write_log(call);
-        let used = queued.idempotency_key.as_ref().map(|_| report.caller_use());
+        let used = queued.idempotency_key.as_ref().map(|_| report.observed.caller_use());
         let (mut txn, cost) = (report.txn, report.cost);
         let result = report.result.and_then(|answer| match answer.idempotency_replayed {
             true => Ok(answer),
@@ -365,7 +367,7 @@ fn needs_slow_digest(queued: &QueuedRequest, call: &ScriptCall, report: &Report)
     queued.idempotency_key.as_ref().is_some_and(|key| !key.is_hardened())
         && call.kind.may_suspend()
         && report.result.as_ref().is_ok_and(Answer::is_completed)
-        && report.uses_passwords()
+        && report.observed.scripts.iter().any(|script| script.source.contains("kvdb.password"))
         && (mentions_password(&call.request.body)
             || call.vars.keys().any(|name| mentions_password(name.as_bytes()))
             || call.request.headers.iter().any(is_basic))

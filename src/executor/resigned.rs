@@ -18,8 +18,9 @@ pub(super) fn respond(
     report.txn.discard();
     // The first record stays.
     report.txn.forbid_writes();
-    let is_same_sender = report.caller_use().signer.map(|signer| first.is_from(key, &signer));
-    let has_passed = is_same_sender == Some(true) && report.has_passed_signature();
+    let is_same_sender =
+        report.observed.caller_use().signer.map(|signer| first.is_from(key, &signer));
+    let has_passed = is_same_sender == Some(true) && report.observed.has_passed_signature();
     match report.result.clone() {
         _ if is_same_sender == Some(false) => Err(Error::IdempotencyHeaders),
         Err(

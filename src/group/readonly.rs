@@ -156,10 +156,10 @@ impl Group {
             Err(error) => return not_run(error),
         };
         let (is_void, stats) = (report.is_void(&call), &self.0.script_stats);
-        let missing_cookies = report.missing_cookies().map(str::to_owned).collect();
+        let missing_cookies = report.observed.missing_cookies().map(str::to_owned).collect();
         let (has_logged, header_names) =
-            (!report.log.is_empty(), report.header_names().map(str::to_owned).collect());
-        let Report { txn, mut result, refused_writes, handoff, inputs, cost, .. } = report;
+            (!report.log.is_empty(), report.observed.header_names().map(str::to_owned).collect());
+        let Report { txn, mut result, refused_writes, handoff, observed, cost, .. } = report;
         if !is_void {
             result = stats.failures.note(&stats.logs, &call, &caller, &txn, result, refused_writes);
         }
@@ -169,7 +169,7 @@ impl Group {
                 .map(|answer| Answer { revision, ..answer })
                 .map_err(|error| Failure::at(revision, error)),
             watched: if let Some(Handoff::Watch(prefix)) = handoff { Some(prefix) } else { None },
-            inputs,
+            inputs: observed.inputs,
             script: Some(call.name),
             is_void,
             saw_pending_expiry: txn.saw_pending_expiry(),

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use mlua::{Lua, MultiValue, Table, Value};
 
-use super::budget::OrMessage;
-use super::fallible::without_memory_limit;
+use super::luau::budget::OrMessage;
+use super::luau::fallible::without_memory_limit;
+use super::luau::stack::raise;
 use super::numbers;
-use super::stack::raise;
 use super::value::{self, type_name};
 use crate::kv::Number;
 

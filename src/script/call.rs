@@ -6,18 +6,16 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use serde::Serialize;
 
-use super::fetch::{Fetch, Fetched};
-use super::header_use::HeaderReads;
 use super::kind::{CallKind, Rerun};
 use super::limits::Cost;
-use super::password::{PasswordInput, PasswordResult};
-use super::random::{Entropy, UuidMarks};
+use super::observed::{Observe, Observed};
+use super::random::Entropy;
 use super::refused_writes::RefusedWrites;
+use super::suspension::{Resumed, Suspension};
+use crate::error::Error;
 use crate::error::Result;
-use crate::kv::Secrets;
 use crate::kv::app::cache_rules::CacheRule;
-use crate::kv::idempotency::{CallerUse, HeaderUse};
-use crate::kv::{Answer, BucketId, Cause, Grant, Script, ScriptName, Transaction};
+use crate::kv::{Answer, BucketId, Cause, Grant, Script, ScriptName, Secrets, Transaction};
 
 /// The variable with the client's address, which no parameter can set.
 pub const REMOTE_ADDR: &str = "remote_addr";
@@ -115,33 +113,12 @@ pub struct ScriptCall {
     pub request: Arc<HttpRequest>,
     /// Drawn by the node that runs the call, and kept when it runs again.
     pub entropy: Entropy,
-    /// The password hashes that earlier runs asked for.
-    pub passwords: Vec<PasswordResult>,
-    /// The responses that earlier runs asked for.
-    pub fetched: Vec<Fetched>,
+    /// The results that its earlier runs have waited for.
+    pub resumed: Resumed,
     /// Decides what the call may do.
     pub kind: CallKind,
-    /// Set if the response may be recorded or cached, so that the headers which it reads matter.
-    pub observes_headers: bool,
-    /// Set for a path whose responses are cached.
-    pub is_cached: bool,
-}
-
-/// The inputs that a call has used besides rows, as far as live queries and the response cache need to know.
-#[derive(Clone, Debug, Default)]
-pub struct Inputs {
-    /// True if it called `kvdb.live`.
-    pub is_live: bool,
-    /// True if it read a header, a cookie, the client's address or a random value. Only exact for a [`Rerun`].
-    pub is_personal: bool,
-    /// True if it read the clock.
-    pub reads_clock: bool,
-    /// True if it read the clock to the millisecond, so that no later run is the same.
-    pub reads_exact_time: bool,
-    /// The first time at which another of its reads of the clock would give a different result.
-    pub changes_at: Option<u64>,
-    /// True if it used a random value.
-    pub is_random: bool,
+    /// The reads of the request that must be recorded.
+    pub observe: Observe,
 }
 
 impl ScriptCall {
@@ -155,11 +132,9 @@ impl ScriptCall {
             vars,
             request,
             entropy,
-            passwords: Vec::new(),
-            fetched: Vec::new(),
+            resumed: Resumed::default(),
             kind: CallKind::Request,
-            observes_headers: false,
-            is_cached: false,
+            observe: Observe::Nothing,
         }
     }
 
@@ -171,19 +146,13 @@ impl ScriptCall {
             .iter()
             .filter_map(|(name, value)| rule.filter(name, value).map(|value| (name.clone(), value)))
             .collect();
-        (self.observes_headers, self.is_cached) = (true, true);
+        self.observe = Observe::ForCache;
     }
 
     /// The same call as another kind.
     #[must_use]
     pub fn of_kind(self, kind: CallKind) -> Self {
         ScriptCall { kind, ..self }
-    }
-
-    /// Returns true if an earlier run has asked for a hash or a response.
-    #[must_use]
-    pub fn has_results(&self) -> bool {
-        !self.fetched.is_empty() || !self.passwords.is_empty()
     }
 }
 
@@ -211,17 +180,6 @@ pub enum Handoff {
     Watch(Bytes),
 }
 
-/// The slow work that a call waits for between two runs, while its bucket serves other calls.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Suspension {
-    /// A hash of `kvdb.password`.
-    Password(PasswordInput),
-    /// The slow digest of a request that has both a password and an idempotency key.
-    Digest,
-    /// The response to a request of `kvdb.fetch`.
-    Fetch(Box<Fetch>),
-}
-
 /// The result of a call.
 pub struct Report {
     /// The transaction, with the writes to commit.
@@ -237,56 +195,32 @@ pub struct Report {
     /// The work that remains.
     pub handoff: Option<Handoff>,
     /// The inputs that it used besides rows.
-    pub inputs: Inputs,
+    pub observed: Observed,
     /// The secrets that it read. They are masked in the log and in errors already.
     pub secrets: Secrets,
-    /// The called script and its modules.
-    pub(super) scripts: Vec<Arc<Script>>,
-    pub(super) header_reads: HeaderReads,
-    /// The UUIDs without which the call must run again.
-    pub(super) misplaced: UuidMarks,
 }
 
 impl Report {
+    /// The report of a call whose script did not start.
+    pub(super) fn not_run(mut txn: Transaction, error: Error) -> Self {
+        txn.discard();
+        let (cost, log, refused_writes, observed, secrets) = Default::default();
+        Report {
+            txn,
+            result: Err(error),
+            cost,
+            log,
+            refused_writes,
+            handoff: None,
+            observed,
+            secrets,
+        }
+    }
+
     /// Returns true if this was a shared run that needed the inputs of one client. Its result means nothing.
     #[must_use]
     pub fn is_void(&self, call: &ScriptCall) -> bool {
-        self.inputs.is_personal && call.kind == CallKind::LiveRerun(Rerun::Shared)
-    }
-
-    /// The request headers on which the response may depend.
-    #[must_use]
-    pub fn header_use(&self) -> HeaderUse {
-        self.header_reads.to_use(&self.scripts)
-    }
-
-    /// The headers and the signature that identify the caller.
-    #[must_use]
-    pub fn caller_use(&self) -> CallerUse {
-        let signer = self.header_reads.signature.map(|(signer, _)| signer);
-        CallerUse { headers: self.header_use(), signer }
-    }
-
-    /// Returns true if the script has checked a signature that is valid.
-    #[must_use]
-    pub fn has_passed_signature(&self) -> bool {
-        self.header_reads.signature.is_some_and(|(_, is_valid)| is_valid)
-    }
-
-    /// The cookies that the script has looked up in vain, if its path is cached.
-    pub fn missing_cookies(&self) -> impl Iterator<Item = &str> {
-        self.header_reads.missing_cookies.iter().map(String::as_str)
-    }
-
-    /// The headers that the script has looked up by name, if the call observes them.
-    pub fn header_names(&self) -> impl Iterator<Item = &str> {
-        self.header_reads.names.iter().map(String::as_str)
-    }
-
-    /// Returns true if the scripts of the call handle passwords.
-    #[must_use]
-    pub fn uses_passwords(&self) -> bool {
-        self.scripts.iter().any(|script| script.source.contains("kvdb.password"))
+        self.observed.inputs.is_personal && call.kind == CallKind::LiveRerun(Rerun::Shared)
     }
 
     /// Writes the lines of `kvdb.log` to the node's log. Dry runs show them to the caller instead.

@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 
 use mlua::{Lua, Table, Value};
 
-use super::fallible;
+use super::luau::fallible;
 
 /// Names that scripts for other systems use, and what there is here instead.
 const ELSEWHERE: [(&str, &str); 8] = [

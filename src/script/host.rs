@@ -1,33 +1,21 @@
 //! The state that host functions share: what the thread keeps, and the session of the running call.
 
 use std::cell::{Cell, RefCell, RefMut};
-use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use bytes::Bytes;
 use mlua::{Lua, Table, Value};
 
-use super::answer::AnswerBuilder;
-use super::budget::{Budget, OrMessage};
-use super::cache::Cache;
-use super::call::{HttpRequest, Inputs, PreparedCall};
-use super::fetch::Replay;
-use super::header_use::HeaderReads;
-use super::kind::CallKind;
+use super::call::PreparedCall;
 use super::limits::Limits;
-use super::log::Log;
-use super::modules::Modules;
-use super::password::PasswordResult;
-use super::random::{Random, UuidMarks};
-use super::raw::Argument;
-use super::refused_writes::RefusedWrites;
-use super::scope::Scope;
-use super::stack::{is_called_by_builtin, raise, script_line};
+use super::luau::budget::{Budget, OrMessage};
+use super::luau::cache::Cache;
+use super::luau::raw::Argument;
+use super::luau::stack::{is_called_by_builtin, raise, script_line};
+use super::random::{History, Random};
+use super::rejection::Rejections;
+use super::session::{Session, writes};
 use super::strict::Doubts;
 use super::{arguments, numbers};
-use crate::error::{Error, Result};
-use crate::kv::Secrets;
-use crate::kv::jobs::references::Placeholders;
+use crate::error::Result;
 use crate::kv::{Key, Permission, Transaction, index};
 
 /// The state that host functions share.
@@ -41,43 +29,11 @@ pub(super) struct Host {
     pub(super) lazy_headers: RefCell<Option<Table>>,
     /// Not in the session, which a function may hold while it reports an error.
     pub(super) doubts: RefCell<Doubts>,
+    pub(super) rejections: RefCell<Rejections>,
     /// The same goes for what decoding JSON would lose: see `functions/json_origins.rs`.
     pub(super) json_origins: RefCell<Option<Table>>,
     /// Empty between two calls.
     session: RefCell<Option<Box<Session>>>,
-}
-
-/// The state of one call.
-pub(super) struct Session {
-    pub(super) txn: Transaction,
-    pub(super) scope: Scope,
-    pub(super) answer: AnswerBuilder,
-    pub(super) modules: Modules,
-    pub(super) log: Log,
-    pub(super) refused_writes: RefusedWrites,
-    /// The IDs of new tokens derive from it.
-    pub(super) seed: u64,
-    pub(super) vars: Arc<BTreeMap<String, Bytes>>,
-    pub(super) request: Arc<HttpRequest>,
-    pub(super) passwords: Vec<PasswordResult>,
-    pub(super) fetches: Replay,
-    pub(super) secrets: Secrets,
-    pub(super) placeholders: Placeholders,
-    pub(super) kind: CallKind,
-    pub(super) inputs: Inputs,
-    pub(super) observes_headers: bool,
-    pub(super) is_cached: bool,
-    pub(super) header_reads: HeaderReads,
-    /// The time that the script sees. Only a test file advances it.
-    pub(super) now: u64,
-    /// The text of the last table that was raised as an error.
-    pub(super) table_error: Option<String>,
-    /// The error of the last write that an index rejected.
-    pub(super) index_rejection: Option<Error>,
-    /// True once a string that is not UTF-8 could not be encoded as JSON.
-    pub(super) met_invalid_text: bool,
-    /// Holds `kvdb.var` and `kvdb.req` once the script has read one of them. Must be empty before the next call.
-    pub(super) fields: Option<Table>,
 }
 
 impl Host {
@@ -89,48 +45,16 @@ impl Host {
             may_compile: Cell::new(true),
             lazy_headers: RefCell::default(),
             doubts: RefCell::default(),
+            rejections: RefCell::default(),
             json_origins: RefCell::default(),
             session: RefCell::new(None),
         }
     }
 
-    /// Begins the session of a call, which must not draw the `withdrawn` UUIDs.
-    pub(super) fn begin(&self, call: &PreparedCall, txn: Transaction, withdrawn: UuidMarks) {
-        self.doubts.take();
-        self.random.begin(call.seed, call.call.entropy, withdrawn);
-        let mut secrets = Secrets::default();
-        call.call
-            .kind
-            .job()
-            .iter()
-            .flat_map(|job| &job.secrets)
-            .for_each(|value| secrets.add(value));
-        let fetches = Replay::new(&call.call.fetched);
-        *self.session.borrow_mut() = Some(Box::new(Session {
-            now: fetches.time().unwrap_or(txn.now().max(txn.clock())),
-            fetches,
-            placeholders: Placeholders::default(),
-            txn,
-            scope: Scope::new(call.grant.clone()),
-            answer: AnswerBuilder::default(),
-            modules: Modules::new(call.call.name.clone(), Arc::clone(&call.script)),
-            log: Log::default(),
-            refused_writes: RefusedWrites::default(),
-            seed: call.seed,
-            vars: Arc::clone(&call.call.vars),
-            request: Arc::clone(&call.call.request),
-            passwords: call.call.passwords.clone(),
-            secrets,
-            table_error: None,
-            index_rejection: None,
-            met_invalid_text: false,
-            kind: call.call.kind.clone(),
-            inputs: Inputs::default(),
-            observes_headers: call.call.observes_headers,
-            is_cached: call.call.is_cached,
-            header_reads: HeaderReads::default(),
-            fields: None,
-        }));
+    /// Begins a run.
+    pub(super) fn begin(&self, call: &PreparedCall, txn: Transaction, history: History) {
+        self.random.begin(call.seed, call.call.entropy, history);
+        *self.session.borrow_mut() = Some(Box::new(Session::begin(call, txn)));
     }
 
     /// Ends the session and returns it.
@@ -153,9 +77,9 @@ impl Host {
     fn or_message<T>(&self, lua: &Lua, result: Result<T>) -> mlua::Result<OrMessage<T>> {
         if let Err(error) = &result {
             if index::is_rejection(error) {
-                self.session()?.index_rejection = Some(error.clone());
+                self.rejections.borrow_mut().by_index = Some(error.clone());
             } else if self.is_strict(lua) {
-                self.doubts.borrow_mut().rejection = Some(error.clone());
+                self.rejections.borrow_mut().raised = Some(error.clone());
             }
         }
         self.budget.or_message(result)
@@ -217,7 +141,7 @@ impl Host {
     pub(super) fn warn(&self, lua: &Lua, message: &str) -> mlua::Result<()> {
         let place = script_line(lua).unwrap_or_default();
         let (mut session, mut line) = (self.session()?, format!("warning: {place}: {message}"));
-        session.secrets.mask_text(&mut line);
+        session.secrets.values.mask_text(&mut line);
         session.log.push_warning(&line);
         Ok(())
     }
@@ -225,7 +149,8 @@ impl Host {
     /// The time of the call in milliseconds since 1970. It does not change while the script runs.
     pub(super) fn now(&self) -> mlua::Result<u64> {
         let mut session = self.session()?;
-        (session.inputs.reads_clock, session.inputs.reads_exact_time) = (true, true);
+        (session.observed.inputs.reads_clock, session.observed.inputs.reads_exact_time) =
+            (true, true);
         Ok(session.now)
     }
 
@@ -237,7 +162,7 @@ impl Host {
 
     /// Notes that a result depends on the clock, and stays the same until this time.
     pub(super) fn note_change(&self, at: u64) -> mlua::Result<()> {
-        let inputs = &mut self.session()?.inputs;
+        let inputs = &mut self.session()?.observed.inputs;
         (inputs.reads_clock, inputs.changes_at) =
             (true, Some(inputs.changes_at.unwrap_or(at).min(at)));
         Ok(())
@@ -280,58 +205,4 @@ impl Host {
         self.or_message(lua, result)?
             .map_err(|message| raise(lua, &format!("`kvdb.{function}`: {message}")))
     }
-}
-
-impl Session {
-    /// Returns true if the call may end this run with a suspension. A read-only one may not be on the leader.
-    pub(super) fn may_suspend(&self) -> bool {
-        self.kind.may_suspend() && !self.txn.is_readonly()
-    }
-
-    /// Notes a key with which the script signs or verifies a message. If that covers the request's body, the key identifies the
-    /// sender of a retry that has a fresh signature.
-    pub(super) fn note_signature(
-        &mut self,
-        key: &[u8],
-        message: &[u8],
-        is_valid: impl FnOnce(&HttpRequest) -> bool,
-    ) {
-        let body = &self.request.body;
-        if self.observes_headers
-            && !body.is_empty()
-            && memchr::memmem::find(message, body).is_some()
-        {
-            self.header_reads.note_signature(key, is_valid(&self.request));
-        }
-    }
-
-    /// Parses a key, and checks that the script has this permission for it.
-    pub(super) fn key(&self, bytes: Bytes, permission: Permission) -> Result<Key> {
-        // A key that is too long is the script's to handle.
-        let key = Key::parse(bytes).map_err(|error| Error::invalid(error.to_string()))?;
-        self.check_writable(permission)?;
-        self.scope.check(permission, key.bytes())?;
-        Ok(key)
-    }
-
-    /// Fails if the permission is one to write, and the call is read-only.
-    pub(super) fn check_writable(&self, permission: Permission) -> Result<()> {
-        if writes(permission) {
-            self.txn.check_writable().map_err(|error| match self.request.app {
-                Some(_) if self.inputs.is_live => {
-                    Error::Forbidden("a live route is read-only: write in a POST route".to_owned())
-                }
-                Some(_) => Error::Forbidden(format!(
-                    "{} is read-only: use POST, or list the path under `get_writes` in app.toml",
-                    self.request.method
-                )),
-                None => error,
-            })?;
-        }
-        Ok(())
-    }
-}
-
-fn writes(permission: Permission) -> bool {
-    matches!(permission, Permission::Write | Permission::Delete)
 }

@@ -3,9 +3,9 @@
 
 use mlua::Lua;
 
-use super::budget::is_out_of_memory;
 use super::hints::explain;
-use super::stack::LIBRARY;
+use super::luau::budget::is_out_of_memory;
+use super::luau::stack::LIBRARY;
 use crate::error::Error;
 use crate::kv::{ScriptName, Secrets};
 

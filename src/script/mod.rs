@@ -13,18 +13,18 @@
 //!
 //! **Why the sandbox is an allow-list.** Luau and mlua bring functions that read files, compile code or get
 //! around frozen tables, and a new version may bring more. A list of forbidden functions would miss those
-//! that nobody thought of. So `sandbox.rs` lists the functions that scripts have, and removes all others
+//! that nobody thought of. So `luau/sandbox.rs` lists the functions that scripts have, and removes all others
 //! before the first script runs.
 //!
 //! **How a script is stopped.** Luau calls us at each function call, loop iteration and step of pattern
 //! matching. There we count steps, look at the memory in use, and every few steps ask a [`Watchdog`] for the
-//! time (`budget.rs`). This works only if little happens between two steps. Some library functions could work
+//! time (`luau/budget.rs`). This works only if little happens between two steps. Some library functions could work
 //! on megabytes in a single step: they are replaced by versions that do it in pieces, count it as many steps,
 //! or refuse it (`functions/library.luau`). The compiler cannot be stopped at all, so its work is limited by
-//! the length of the source (`compile.rs`).
+//! the length of the source (`luau/compile.rs`).
 //!
 //! **Any allocation may fail.** That is how the memory limit is enforced. Luau needs some flags to survive it
-//! (`flags.rs`), and some methods of mlua do not (`fallible.rs`). The call then ends, and its VM is replaced.
+//! (`luau/flags.rs`), and some methods of mlua do not (`luau/fallible.rs`). The call then ends, and its VM is replaced.
 //! `tests/memory.rs` moves the limit through varied scripts.
 //!
 //! **Why `pcall` cannot catch a limit.** A limit must raise a Lua error, as there is no other way out of
@@ -42,63 +42,57 @@
 //!
 //! A [`Vm`] runs one call after the other on its thread. It keeps a machine with all functions registered,
 //! and the scripts that it has loaded, so that a call needs little more than a new table of globals. The state
-//! of the running call is in one place that all host functions share (`host.rs`).
+//! of the running call is in one place that all host functions share (`session.rs`).
+//!
+//! Three concerns of a call are optional. Each has one field in the session, and begins and finishes its own state:
+//! [`suspension`] waits for a fetch or a password hash, [`observed`] records the inputs besides rows, and [`secrets`] keeps
+//! secrets out of messages. The functions that only apps need are in `functions/app/`.
 
 mod answer;
 mod arguments;
-mod binding;
-mod budget;
 pub mod builtin;
-mod cache;
 mod call;
-mod compile;
-mod compiled;
-mod fallible;
-mod fetch;
-mod flags;
 mod functions;
-mod globals;
-mod header_use;
 mod hints;
 mod host;
 mod jwt;
 mod kind;
-mod lexer;
 mod limits;
-mod lint;
-mod location;
 mod log;
+mod luau;
 mod messages;
 mod modules;
 mod numbers;
-mod password;
+mod observed;
 mod random;
-mod raw;
 mod refused_writes;
+mod rejection;
 mod routes;
-mod sandbox;
 mod scope;
-mod stack;
+mod secrets;
+mod session;
 mod strict;
-mod test_file;
+mod suspension;
 #[cfg(test)]
 mod tests;
+mod tools;
 mod value;
 mod vm;
 
 pub use call::{
-    AppRequest, Field, Handoff, HttpRequest, Inputs, PreparedCall, REMOTE_ADDR, Report, ScriptCall,
-    Suspension, Upload,
+    AppRequest, Field, Handoff, HttpRequest, PreparedCall, REMOTE_ADDR, Report, ScriptCall, Upload,
 };
-pub use compile::check;
-pub use fetch::{Fetch, Fetched};
 pub use kind::{CallKind, JobContext, Rerun};
 pub use limits::{Cost, Limits, Watchdog};
-pub use lint::{DEFINITIONS, Finding, Linter, unknown_indexes};
-pub use location::Location;
-pub use password::{HashCost, PasswordInput, PasswordResult};
+pub use luau::compile::check;
+pub use observed::{Inputs, Observe, Observed};
 pub use random::Entropy;
 pub use refused_writes::RefusedWrites;
 pub use strict::LIST_WARNING;
-pub use test_file::{TestFiles, TestHost, TestRequest, TestResponse, TestRun};
+pub use suspension::fetch::{Fetch, Fetched};
+pub use suspension::password::{HashCost, PasswordInput, PasswordResult};
+pub use suspension::{Resumed, Suspension};
+pub use tools::lint::{DEFINITIONS, Finding, Linter, unknown_indexes};
+pub use tools::location::Location;
+pub use tools::test_file::{TestFiles, TestHost, TestRequest, TestResponse, TestRun};
 pub use vm::Vm;

@@ -43,8 +43,8 @@ impl Modules {
     }
 
     /// The scripts that took part in the call.
-    pub(super) fn into_scripts(self) -> Vec<Arc<Script>> {
-        self.known.into_iter().map(|module| module.script).collect()
+    pub(super) fn into_scripts(self) -> impl Iterator<Item = Arc<Script>> {
+        self.known.into_iter().map(|module| module.script)
     }
 
     fn find(&self, name: &ScriptName) -> Option<usize> {

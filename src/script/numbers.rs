@@ -17,7 +17,7 @@ use mlua::{
     Value,
 };
 
-use super::stack::raise;
+use super::luau::stack::raise;
 use crate::kv::Number;
 use crate::kv::number::EXACT_MAX;
 

@@ -7,7 +7,7 @@ use std::fmt;
 
 use mlua::Lua;
 
-use super::stack;
+use super::luau::stack;
 use crate::error::Error;
 use crate::kv::{Answer, REFUSED_WRITES};
 

@@ -21,8 +21,6 @@ const CUT_LISTS_MAX: usize = 64;
 #[derive(Default)]
 pub(super) struct Doubts {
     pub(super) is_strict: bool,
-    /// The last error that keeps its own status if the script does not catch it.
-    pub(super) rejection: Option<Error>,
     open: Vec<Doubt>,
 }
 
@@ -85,16 +83,5 @@ impl Doubts {
             log.push_warning(&format!("warning: {message}"));
         }
         Ok(())
-    }
-}
-
-/// Gives a rejection the message of the Lua error that it has caused, which names the line.
-pub(super) fn with_message(rejection: Error, message: String) -> Error {
-    match rejection {
-        Error::Invalid(_) => Error::Invalid(message),
-        Error::Forbidden(_) => Error::Forbidden(message),
-        Error::PreconditionFailed(_) => Error::PreconditionFailed(message),
-        Error::Conflict(_) => Error::Conflict(message),
-        other => other,
     }
 }

@@ -5,9 +5,9 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use mlua::{BString, Either, Lua, LuaString, MultiValue, Table, Value};
 
-use super::fallible::has_metatable;
+use super::luau::fallible::has_metatable;
+use super::luau::raw::PROXY_STATE;
 use super::numbers::{Int64, text, whole};
-use super::raw::PROXY_STATE;
 use crate::kv::number::{EXACT_MAX, float_text};
 
 /// Returns the bytes that `kvdb.set` stores for a value; `None` if it is neither a string nor a finite

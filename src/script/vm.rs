@@ -8,20 +8,19 @@ use std::rc::Rc;
 
 use mlua::{Function, Lua, Value};
 
-use super::budget::is_out_of_memory;
-use super::call::{Handoff, Inputs, PreparedCall, Report, Suspension};
-use super::fetch::FETCHES_MAX;
-use super::header_use::HeaderReads;
-use super::host::{Host, Session};
-use super::limits::{Cost, Limits, Watchdog};
-use super::random::UuidMarks;
-use super::refused_writes::RefusedWrites;
-use super::sandbox::{Extension, Sandbox};
-use super::{compile, messages, strict};
+use super::call::{PreparedCall, Report};
+use super::host::Host;
+use super::limits::{Limits, Watchdog};
+use super::luau::budget::is_out_of_memory;
+use super::luau::compile;
+use super::luau::sandbox::{Extension, Sandbox};
+use super::messages;
+use super::random::{History, Suffixes};
+use super::rejection::{Rejection, Rejections, with_message};
+use super::session::Session;
+use super::suspension::rerun;
 use crate::error::{Error, Result};
 use crate::kv::Transaction;
-use crate::kv::{Answer, Secrets};
-use crate::mutant::{self, Mutant};
 
 /// Number of calls after which a machine is replaced, so that nothing accumulates in it.
 const RUNS_MAX: u64 = 10_000;
@@ -72,33 +71,22 @@ impl Vm {
     pub fn run(
         &mut self,
         call: &PreparedCall,
-        mut txn: Transaction,
+        txn: Transaction,
         watchdog: Rc<dyn Watchdog>,
     ) -> Report {
-        let last = call.call.fetched.last();
-        let (mut withdrawn, reads) =
-            (last.map(|last| last.0.withdrawn.clone()).unwrap_or_default(), txn.reads);
-        for _ in 0..=FETCHES_MAX {
-            let report = self.run_once(call, txn, &withdrawn, Rc::clone(&watchdog));
-            if report.misplaced.is_empty() {
-                return report;
-            }
-            withdrawn.extend(report.misplaced);
-            txn = report.txn;
-            txn.discard();
-            txn.reads = reads;
-        }
-        let why = "the data changed too much during `kvdb.fetch`; nothing was written, and a retry fetches again";
-        not_run(txn, Error::Overloaded(why.to_owned()))
+        rerun::until_settled(&call.call, txn, |txn, history| {
+            self.run_once(call, txn, history, Rc::clone(&watchdog))
+        })
     }
 
     fn run_once(
         &mut self,
         call: &PreparedCall,
         txn: Transaction,
-        withdrawn: &UuidMarks,
+        history: History,
         watchdog: Rc<dyn Watchdog>,
-    ) -> Report {
+    ) -> (Report, Suffixes) {
+        let not_run = |txn, error| (Report::not_run(txn, error), Suffixes::new());
         if let Err(error) = self.prepare() {
             return not_run(txn, error);
         }
@@ -111,14 +99,14 @@ impl Vm {
             Err(error) => return not_run(txn, error),
         };
         machine.runs += 1;
-        self.host.begin(call, txn, withdrawn.clone());
-        let (report, broken) = machine.run(&self.host, call, &function, watchdog);
+        self.host.begin(call, txn, history);
+        let (report, misplaced, broken) = machine.run(&self.host, call, &function, watchdog);
         drop(function);
         if broken || machine.runs >= RUNS_MAX {
             self.host.cache.take();
             self.machine = None;
         }
-        report
+        (report, misplaced)
     }
 
     /// Makes a machine if there is none.
@@ -153,33 +141,15 @@ impl Vm {
     }
 }
 
-/// The report of a call whose script did not start.
-fn not_run(mut txn: Transaction, error: Error) -> Report {
-    txn.discard();
-    Report {
-        txn,
-        result: Err(error),
-        cost: Cost::default(),
-        log: Vec::new(),
-        refused_writes: RefusedWrites::default(),
-        handoff: None,
-        inputs: Inputs::default(),
-        secrets: Secrets::default(),
-        scripts: Vec::new(),
-        header_reads: HeaderReads::default(),
-        misplaced: UuidMarks::new(),
-    }
-}
-
 impl Machine {
-    /// Runs the function of a script. The second result is true if the machine must be replaced.
+    /// Runs the function of a script. Also returns the random values to withdraw, and true if the machine must be replaced.
     fn run(
         &self,
         host: &Host,
         call: &PreparedCall,
         function: &Function,
         watchdog: Rc<dyn Watchdog>,
-    ) -> (Report, bool) {
+    ) -> (Report, Suffixes, bool) {
         let lua = &self.sandbox.lua;
         let used = lua.used_memory();
         host.budget.begin(watchdog, used);
@@ -195,48 +165,13 @@ impl Machine {
         let broken = is_fatal || ended.as_ref().is_err_and(is_out_of_memory);
         let ended = ended
             .map(|value| host.doubts.borrow_mut().note_returned(call.call.name.as_str(), &value));
-        let mut result = outcome(host, lua, &mut session, fatal, ended);
-        let misplaced = misplaced_uuids(host, &session);
-        let Session { mut txn, mut answer, mut log, mut refused_writes, fields, secrets, .. } =
-            *session;
-        result = result.and(host.doubts.take().settle(answer.handoff.as_ref(), &mut log));
-        let broken = broken | fields.is_some_and(|fields| fields.clear().is_err());
-        let handoff = answer.handoff.take().filter(|_| result.is_ok());
-        refused_writes.first.iter_mut().for_each(|write| secrets.mask_text(write));
-        let result = result.and_then(|()| {
-            if let Some(Handoff::Suspend(_)) = handoff {
-                txn.discard();
-                return Ok(Answer::default());
-            }
-            let (answer, keep) = answer.finish();
-            if !keep {
-                txn.discard();
-            } else if call.is_private && refused_writes.count > 0 {
-                return Err(Error::Script { message: refused_writes.summary(), traceback: None });
-            }
-            Ok(refused_writes.add_header(answer))
-        });
-        if result.is_err() && !mutant::is(Mutant::NoRollback) {
-            txn.discard();
-        }
-        let (log, scripts) = (log.finish(), session.modules.into_scripts());
-        let mut inputs = session.inputs;
-        inputs.is_random = host.random.is_used();
-        inputs.is_personal |= inputs.is_random;
-        let report = Report {
-            txn,
-            result,
-            cost,
-            log,
-            refused_writes,
-            handoff,
-            inputs,
-            secrets,
-            scripts,
-            header_reads: session.header_reads,
-            misplaced,
-        };
-        (report, broken | self.collect_garbage(lua).is_err())
+        let ended = outcome(host, lua, &mut session, fatal, ended);
+        let handoff = session.answer.handoff.as_ref();
+        let ended = ended.and(host.doubts.take().settle(handoff, &mut session.log));
+        let misplaced = rerun::misplaced(&session.earlier.fetches, &host.random, handoff);
+        let broken = broken | session.fields.take().is_some_and(|fields| fields.clear().is_err());
+        let report = session.finish(call, ended, cost, &host.random);
+        (report, misplaced, broken | self.collect_garbage(lua).is_err())
     }
 
     /// Runs the function with new globals and the memory limit.
@@ -258,15 +193,6 @@ impl Machine {
     }
 }
 
-fn misplaced_uuids(host: &Host, session: &Session) -> UuidMarks {
-    let next = match &session.answer.handoff {
-        Some(Handoff::Suspend(Suspension::Fetch(next))) => Some(&**next),
-        Some(_) => return UuidMarks::new(),
-        None => None,
-    };
-    session.fetches.misplaced(&host.random.uuids.borrow(), next)
-}
-
 /// The error of a call, unless its script ended well.
 fn outcome(
     host: &Host,
@@ -275,6 +201,7 @@ fn outcome(
     fatal: Option<Error>,
     ended: mlua::Result<()>,
 ) -> Result<()> {
+    let rejections = host.rejections.take();
     match (fatal, ended) {
         (Some(fatal), _) => Err(host.budget.with_place(fatal)),
         (None, Err(error)) if !session.answer.has_ended() => {
@@ -284,8 +211,9 @@ fn outcome(
                 Err(Error::invalid("the request has text that is not UTF-8"))
             } else {
                 let (sources, table) = (session.modules.sources(), session.table_error.as_deref());
-                let error = messages::script_error(lua, sources, &error, &session.secrets, table);
-                Err(with_own_status(host, session, error))
+                let error =
+                    messages::script_error(lua, sources, &error, &session.secrets.values, table);
+                Err(with_own_status(rejections, session, error))
             }
         }
         _ => Ok(()),
@@ -293,18 +221,18 @@ fn outcome(
 }
 
 /// Replaces a Lua error by the rejection that has caused it: a taken name or a missing permission is no failure of the script.
-fn with_own_status(host: &Host, session: &mut Session, error: Error) -> Error {
+fn with_own_status(rejections: Rejections, session: &mut Session, error: Error) -> Error {
     let message = error.to_string();
-    let is_cause = |rejection: &Error| message.contains(&rejection.to_string());
-    match host.doubts.borrow_mut().rejection.take().filter(is_cause) {
-        Some(rejection) if session.modules.is_builtin() => rejection,
+    match rejections.cause_of(&message) {
+        Some(Rejection::Raised(rejection)) if session.modules.is_builtin() => rejection,
         // The visitors of an app learn nothing about its source.
-        Some(rejection) if session.request.app.is_some() => {
+        Some(Rejection::Raised(rejection)) if session.request.app.is_some() => {
             session.log.push_warning(&message);
             rejection
         }
-        Some(rejection) => strict::with_message(rejection, message),
-        None => session.index_rejection.take().filter(is_cause).unwrap_or(error),
+        Some(Rejection::Raised(rejection)) => with_message(rejection, message),
+        Some(Rejection::ByIndex(rejection)) => rejection,
+        None => error,
     }
 }
 

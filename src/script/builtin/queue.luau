@@ -80,7 +80,7 @@ end
 function queue.push(name: string, payload: string, options: Options?): string
 	local own = check.options(options, { "delay", "attempts" })
 	local attempts = check.whole("attempts", own.attempts or ATTEMPTS_DEFAULT, 1, ATTEMPTS_MAX)
-	local delay, id = delay_of(own), host.unique()
+	local delay, id = delay_of(own), host.unique(name)
 	if type(payload) ~= "string" or #payload > PAYLOAD_BYTES_MAX then
 		host.invalid(`a payload is a string of at most {PAYLOAD_BYTES_MAX} bytes`)
 	end
@@ -107,7 +107,7 @@ function queue.take(name: string, options: Options?): Taken?
 			bury(name, job)
 			buried_bytes += #payload
 		else
-			job.attempt, job.receipt = job.attempt + 1, `{job.id}.{host.unique()}`
+			job.attempt, job.receipt = job.attempt + 1, `{job.id}.{host.unique(name)}`
 			schedule(name, job, lease)
 			return { id = job.id, receipt = job.receipt, attempt = job.attempt, payload = payload }
 		end

@@ -9,9 +9,10 @@ use mlua::{Lua, MultiValue, Table, Value};
 use crate::error::Error;
 use crate::kv::headers::{Sender, is_value};
 use crate::script::arguments::{self, lua_string, string_or_none, wrong_type};
-use crate::script::binding::{function, proxy};
-use crate::script::host::{Host, Session};
-use crate::script::stack::raise;
+use crate::script::host::Host;
+use crate::script::luau::binding::{function, proxy};
+use crate::script::luau::stack::raise;
+use crate::script::session::Session;
 use crate::script::value;
 
 /// Maximum number of headers of an answer.

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use mlua::{Lua, Table, Value};
 
 use crate::script::arguments::lua_string;
-use crate::script::binding::function;
 use crate::script::host::Host;
-use crate::script::stack::script_line;
+use crate::script::luau::binding::function;
+use crate::script::luau::stack::script_line;
 
 /// One of the two fields.
 #[derive(Clone)]

@@ -13,12 +13,13 @@ use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
 use crate::script::arguments::{lua_string, string_or_none, value_or_message, wrong_type};
-use crate::script::binding::function;
 use crate::script::call::HttpRequest;
 use crate::script::host::Host;
+use crate::script::luau::binding::function;
+use crate::script::luau::stack::raise;
 use crate::script::numbers;
+use crate::script::random;
 use crate::script::random::Purpose;
-use crate::script::stack::{call_site, raise};
 
 /// Bytes that are hashed at a time. Between two pieces, the budget is checked.
 const HASH_BYTES: usize = 64 << 10;
@@ -56,7 +57,8 @@ pub(super) fn register(lua: &Lua, host: &Rc<Host>, kvdb: &Table) -> mlua::Result
     kvdb.raw_set("equal", function(lua, host, equal)?)?;
     kvdb.raw_set("sha256", function(lua, host, sha256)?)?;
     kvdb.raw_set("hmac", function(lua, host, hmac)?)?;
-    let uuid = |host: &Host, lua: &Lua, ()| Ok(host.random.uuid(Purpose::Uuid, call_site(lua)));
+    let uuid =
+        |host: &Host, lua: &Lua, ()| Ok(host.random.draw(lua, Purpose::Uuid, 0, random::uuid));
     kvdb.raw_set("uuid", function(lua, host, uuid)?)
 }
 
@@ -81,7 +83,7 @@ pub(super) fn reject_references(
     function: &str,
     text: &[u8],
 ) -> mlua::Result<()> {
-    if host.session()?.placeholders.occur_in(text) {
+    if host.session()?.secrets.placeholders.occur_in(text) {
         let remedy = "use `kvdb.secret` instead of `kvdb.secret_reference`";
         return Err(raise(lua, &format!("`kvdb.{function}` needs a secret's value: {remedy}")));
     }

@@ -10,10 +10,11 @@ use std::sync::Arc;
 use mlua::{Function, Lua, Table, Value};
 
 use crate::script::arguments::lua_string;
-use crate::script::binding::function;
 use crate::script::call::HttpRequest;
-use crate::script::host::{Host, Session};
-use crate::script::raw::{self, FIRST, Slot, Stack, with_stack};
+use crate::script::host::Host;
+use crate::script::luau::binding::function;
+use crate::script::luau::raw::{self, FIRST, Slot, Stack, with_stack};
+use crate::script::session::Session;
 
 /// The functions that ignore or show a metatable: global ones, and those of `table`. `compile.rs` keeps Luau from inlining them.
 const RAW_GLOBALS: &[&str] = &["getmetatable", "next", "pairs", "rawget", "rawset", "setmetatable"];
@@ -50,7 +51,7 @@ pub(super) fn install(lua: &Lua, host: &Rc<Host>, globals: &Table) -> mlua::Resu
 fn look_up(host: &Host, lua: &Lua, (_, name): (Value, Value)) -> mlua::Result<Value> {
     let Some(name) = name.as_string().map(|name| name.as_bytes()) else { return Ok(Value::Nil) };
     let mut session = host.session()?;
-    session.header_reads.note(&name);
+    session.observed.headers.note(&name);
     let values: Vec<_> = session
         .request
         .headers
@@ -74,7 +75,7 @@ pub(super) fn push(
     metatable: &Table,
 ) -> mlua::Result<()> {
     let table = stack.push_table(0);
-    if session.observes_headers {
+    if session.observed.records_headers() {
         stack.push_reference(metatable)?;
         stack.pop_metatable(table);
         host.lazy_headers.replace(stack.value(table)?.as_table().cloned());
@@ -108,7 +109,7 @@ pub(super) fn fill_slot(host: &Host, stack: &mut Stack<'_>, slot: Slot) -> mlua:
     if host.lazy_headers.borrow().as_ref().is_none_or(|lazy| !stack.holds(slot, lazy)) {
         return Ok(());
     }
-    host.session()?.header_reads.has_all = true;
+    host.session()?.observed.headers.has_all = true;
     let request = Arc::clone(&host.session()?.request);
     set_all(stack, slot, &request);
     host.lazy_headers.take().map_or(Ok(()), |table| table.set_metatable(None))

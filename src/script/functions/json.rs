@@ -18,18 +18,17 @@ use std::rc::Rc;
 use mlua::{Lua, MultiValue, Table, Value};
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 
-use super::headers;
 use super::json_origins::{self, NumberTexts};
-use super::json_proxy;
+use super::{headers, json_proxy};
 use crate::kv::limits::JSON_DEPTH_MAX as DEPTH_MAX;
 use crate::kv::number::{EXACT_MAX, float_text};
 use crate::script::arguments::{lua_string, value_or_message, wrong_type};
-use crate::script::binding::function;
-use crate::script::budget::OrMessage;
-use crate::script::compile::BYTE_ORDER_MARK;
 use crate::script::host::Host;
+use crate::script::luau::binding::function;
+use crate::script::luau::budget::OrMessage;
+use crate::script::luau::compile::BYTE_ORDER_MARK;
+use crate::script::luau::raw::{Cursor, FIRST, SECOND, Slot, Stack, with_stack};
 use crate::script::numbers::{ROUNDED, integer, may_be_rounded, whole};
-use crate::script::raw::{Cursor, FIRST, SECOND, Slot, Stack, with_stack};
 use crate::script::value::type_name;
 
 /// Maximum size of a text to encode to, in bytes.

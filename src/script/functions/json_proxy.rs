@@ -12,11 +12,11 @@ use std::rc::Rc;
 use mlua::{Function, Lua, LuaString, Table, Value};
 
 use super::json_origins;
-use crate::script::binding::function;
 use crate::script::host::Host;
-use crate::script::raw::{PROXY_STATE, with_detour};
-use crate::script::stack::{LIBRARY, raise};
-use crate::script::{compile, compiled};
+use crate::script::luau::binding::function;
+use crate::script::luau::raw::{PROXY_STATE, with_detour};
+use crate::script::luau::stack::{LIBRARY, raise};
+use crate::script::luau::{compile, compiled};
 
 /// The registry key of the proxies' metatable.
 const METATABLE: &str = "JSON proxy";

@@ -7,7 +7,7 @@ use crate::kv::record::is_media_type;
 use crate::kv::{Condition, Lifetime};
 use crate::script::arguments::{self, Options};
 use crate::script::host::Host;
-use crate::script::stack::raise;
+use crate::script::luau::stack::raise;
 use crate::script::value;
 
 #[derive(Default)]

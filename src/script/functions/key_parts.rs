@@ -6,9 +6,9 @@ use mlua::{Lua, MultiValue, Table, Value};
 
 use crate::kv::limits::KEY_BYTES_MAX;
 use crate::script::arguments::{lua_string, wrong_type};
-use crate::script::binding::function;
 use crate::script::host::Host;
-use crate::script::stack::raise;
+use crate::script::luau::binding::function;
+use crate::script::luau::stack::raise;
 use crate::script::{numbers, value};
 
 /// The digits of the largest int64.

@@ -9,12 +9,11 @@ use super::key_options::KeyOptions;
 use crate::error::{Error, Result};
 use crate::kv::{Key, Lifetime, Number, Permission, Record, Transaction};
 use crate::script::arguments::{Options, lua_string, wrong_type};
-use crate::script::binding::function;
-use crate::script::budget::OrMessage;
 use crate::script::host::Host;
-use crate::script::numbers;
-use crate::script::raw::{Argument, Results, Stack, results};
-use crate::script::value;
+use crate::script::luau::binding::function;
+use crate::script::luau::budget::OrMessage;
+use crate::script::luau::raw::{Argument, Results, Stack, results};
+use crate::script::{numbers, value};
 
 /// Makes the metatable of the `info` tables that `kvdb.get` returns as its second result.
 ///
@@ -24,8 +23,8 @@ use crate::script::value;
 pub(super) fn info_metatable(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     // On a cached path, `ttl` is computed when it is read. Otherwise each read of a session would end its response in a second.
     let late_ttl = function(lua, host, |host, _, (info, name): (Table, Value)| {
-        let is_ttl =
-            name.as_string().is_some_and(|name| name == "ttl") && host.session()?.is_cached;
+        let is_ttl = name.as_string().is_some_and(|name| name == "ttl")
+            && host.session()?.observed.is_cached();
         let expires_at: Option<u64> = if is_ttl { info.raw_get("expires_at")? } else { None };
         expires_at.map(|at| seconds_left(host, at)).transpose()
     })?;
@@ -79,7 +78,7 @@ fn get(
         }
         Ok(Some(record)) => {
             host.budget.charge_bytes(record.value.len())?;
-            let is_cached = host.session()?.is_cached;
+            let is_cached = host.session()?.observed.is_cached();
             let expires_at = record.expires_at.filter(|_| !is_cached);
             let ttl = expires_at.map(|at| seconds_left(host, at)).transpose()?;
             results(lua, record.value.len(), |stack| {

@@ -9,14 +9,15 @@ use mlua::{Lua, Table, Value};
 
 use super::numbers::format_int64;
 use crate::script::arguments::{self, lua_string};
-use crate::script::binding::function;
-use crate::script::fallible::call_unlimited;
 use crate::script::host::Host;
+use crate::script::luau::binding::function;
+use crate::script::luau::fallible::call_unlimited;
+use crate::script::luau::stack::{LIBRARY, raise};
+use crate::script::luau::{compile, compiled};
 use crate::script::messages::{caught_message, caught_text, mask_if_cut};
 use crate::script::numbers::integer;
-use crate::script::stack::{LIBRARY, raise};
+use crate::script::random::{between, float};
 use crate::script::value::unwrapped;
-use crate::script::{compile, compiled};
 
 /// Maximum number of bytes that one step of pattern matching may look at. A step cannot be interrupted.
 const PATTERN_WORK_MAX: usize = 1 << 26;
@@ -81,7 +82,8 @@ fn caught_error(host: &Host, lua: &Lua, error: Value) -> mlua::Result<Value> {
         // Luau's own messages are short.
         Value::String(text) if text.as_bytes().len() <= MESSAGE_BYTES_MAX => {
             let mut message = text.to_string_lossy();
-            if !mask_if_cut(&host.session()?.secrets, &mut message) && text.to_str().is_err() {
+            if !mask_if_cut(&host.session()?.secrets.values, &mut message) && text.to_str().is_err()
+            {
                 return Ok(error);
             }
             message
@@ -165,8 +167,9 @@ fn weigh_pattern(host: &Host, lua: &Lua, text: &Value, pattern: &Value) -> mlua:
 
 /// `math.random(low, high)`.
 fn random(host: &Host, lua: &Lua, (low, high): (Value, Value)) -> mlua::Result<Value> {
+    let bits = || host.random.draw_number(lua);
     let (low, high) = match (arguments::whole(&low), arguments::whole(&high)) {
-        _ if low.is_nil() && high.is_nil() => return Ok(Value::Number(host.random.float())),
+        _ if low.is_nil() && high.is_nil() => return Ok(Value::Number(float(bits()))),
         (Some(last), None) if high.is_nil() => (1, last),
         (Some(low), Some(high)) => (low, high),
         _ => return Err(raise(lua, "`math.random` takes up to two whole numbers")),
@@ -174,7 +177,7 @@ fn random(host: &Host, lua: &Lua, (low, high): (Value, Value)) -> mlua::Result<V
     if low > high {
         return Err(raise(lua, "`math.random`: the interval is empty"));
     }
-    integer(lua, host.random.between(low, high))
+    integer(lua, between(bits(), low, high))
 }
 
 /// `math.randomseed(seed)`.

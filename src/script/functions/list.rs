@@ -10,9 +10,10 @@ use crate::error::Result;
 use crate::kv::limits::LIST_LIMIT_DEFAULT;
 use crate::kv::{ListRange, Permission, Record};
 use crate::script::arguments::{self, Options, lua_string, value_or_message};
-use crate::script::binding::function;
-use crate::script::host::{Host, Session};
-use crate::script::raw::{FIRST, with_stack};
+use crate::script::host::Host;
+use crate::script::luau::binding::function;
+use crate::script::luau::raw::{FIRST, with_stack};
+use crate::script::session::Session;
 use crate::script::value;
 
 /// Number of keys in the first batch. The size of the values decides about the following ones.

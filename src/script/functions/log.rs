@@ -5,10 +5,11 @@ use std::rc::Rc;
 use mlua::{Function, Lua, LuaString, MultiValue, Table, Value};
 
 use crate::script::arguments::wrong_type;
-use crate::script::binding::function;
 use crate::script::host::Host;
 use crate::script::log::LINE_BYTES_MAX;
-use crate::script::{fallible, value};
+use crate::script::luau::binding::function;
+use crate::script::luau::fallible;
+use crate::script::value;
 
 /// Adds `kvdb.log`, and `print` to the globals. `info_mt` is the metatable of `info` tables, which are not
 /// printed.
@@ -45,7 +46,8 @@ fn write_line<'a>(
     other: impl Fn(usize, &Value) -> mlua::Result<LuaString>,
 ) -> mlua::Result<()> {
     // The line is cut at a smaller size: the rest need not be collected.
-    let (mut line, kept) = (Vec::new(), LINE_BYTES_MAX + 1 + host.session()?.secrets.longest());
+    let (mut line, kept) =
+        (Vec::new(), LINE_BYTES_MAX + 1 + host.session()?.secrets.values.longest());
     for (index, arg) in args.enumerate() {
         let before = line.len();
         if index > 0 {
@@ -58,7 +60,7 @@ fn write_line<'a>(
         line.truncate(kept);
     }
     let session = &mut *host.session()?;
-    let secrets = &session.secrets;
+    let secrets = &session.secrets.values;
     session.log.push(&if line.len() < kept {
         secrets.mask(&line)
     } else {

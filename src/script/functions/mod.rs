@@ -13,13 +13,8 @@ mod answer;
 mod app;
 mod builtin_host;
 mod continuation;
-mod cookies;
 mod encoding;
-mod fetch;
-mod form;
 mod headers;
-mod index;
-mod jobs;
 mod json;
 mod json_origins;
 mod json_proxy;
@@ -28,16 +23,11 @@ mod key_parts;
 mod keys;
 mod library;
 mod list;
-mod live;
 mod log;
 mod numbers;
-mod outbound;
-mod password;
-mod presign;
 mod records;
 mod request;
 mod require;
-mod signatures;
 mod tokens;
 
 use std::rc::Rc;
@@ -47,11 +37,11 @@ use mlua::{Lua, Table, Value};
 pub(super) use self::library::replace_library;
 pub(super) use self::require::{relative_name, require};
 use super::arguments::string_or_none;
-use super::binding::{freeze, function};
-use super::fallible;
 use super::host::Host;
-use super::raw::{Argument, Results, Slot, Stack, results};
-use super::stack::raise;
+use super::luau::binding::{freeze, function};
+use super::luau::fallible;
+use super::luau::raw::{Argument, Results, Slot, Stack, results};
+use super::luau::stack::raise;
 use crate::error::Error;
 
 /// Makes `kvdb`.
@@ -76,19 +66,7 @@ pub(super) fn kvdb(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     json.set_readonly(true);
     key_parts::register(lua, host, &kvdb, &info_mt)?;
     app::register(lua, host, &kvdb, &array_mt)?;
-    kvdb.raw_set("live", function(lua, host, live::live)?)?;
-    kvdb.raw_set("cookie", function(lua, host, cookies::set)?)?;
-    password::register(lua, host, &kvdb)?;
-    index::register(lua, host, &kvdb, &array_mt)?;
-    jobs::register(lua, host, &kvdb, &array_mt)?;
-    let mark = array_mt.clone();
-    kvdb.raw_set(
-        "fetch",
-        function(lua, host, move |host, lua, args| fetch::fetch(host, lua, &mark, args))?,
-    )?;
-    kvdb.raw_set("presign", function(lua, host, presign::presign)?)?;
-    signatures::register(lua, host, &kvdb, &array_mt)?;
-    form::register(lua, host, &kvdb, &array_mt)?;
+
     let req_mt = request::metatable(lua, host, &json)?;
     let var_mt = request::vars_metatable(lua, host)?;
     kvdb.raw_set("json", json)?;
@@ -140,7 +118,7 @@ fn field(
             request::push_request(host, stack, session, [req_mt, headers_mt])
         }),
         (b"job", _, Some(job)) => {
-            let context = jobs::context(host, lua, array_mt, job)?;
+            let context = app::jobs::context(host, lua, array_mt, job)?;
             keep(0, &|stack| stack.push_reference(&context))
         }
         _ => return just(Value::Nil),

@@ -6,10 +6,10 @@ use std::rc::Rc;
 use mlua::{Lua, Table, Value};
 
 use crate::script::arguments::wrong_type;
-use crate::script::binding::function;
 use crate::script::host::Host;
+use crate::script::luau::binding::function;
+use crate::script::luau::stack::raise;
 use crate::script::numbers::{self, int64};
-use crate::script::stack::raise;
 
 /// Adds `kvdb.compare`.
 pub(super) fn register(lua: &Lua, host: &Rc<Host>, kvdb: &Table) -> mlua::Result<()> {

@@ -8,10 +8,10 @@ use super::key_options::KeyOptions;
 use super::{json, keys};
 use crate::kv::Permission;
 use crate::script::arguments::{self, Options, wrong_type};
-use crate::script::binding::function;
-use crate::script::fallible;
 use crate::script::host::Host;
-use crate::script::stack::raise;
+use crate::script::luau::binding::function;
+use crate::script::luau::fallible;
+use crate::script::luau::stack::raise;
 
 /// Adds the functions to `kvdb.json`.
 pub(super) fn register(

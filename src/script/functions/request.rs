@@ -4,13 +4,15 @@ use std::rc::Rc;
 
 use mlua::{Function, Lua, Table, Value};
 
-use super::{cookies, headers};
+use super::app::cookies;
+use super::headers;
 use crate::mutant::{self, Mutant};
 use crate::script::arguments::{lua_string, string_or_none};
-use crate::script::binding::function;
 use crate::script::call::REMOTE_ADDR;
-use crate::script::host::{Host, Session};
-use crate::script::raw::{Slot, Stack, with_stack};
+use crate::script::host::Host;
+use crate::script::luau::binding::function;
+use crate::script::luau::raw::{Slot, Stack, with_stack};
+use crate::script::session::Session;
 
 /// Approximate memory of a field besides its name and value, in bytes.
 const FIELD_BYTES: usize = 64;
@@ -46,7 +48,7 @@ pub(super) fn vars_metatable(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> 
             return Ok(Value::Nil);
         }
         let mut session = host.session()?;
-        session.inputs.is_personal = true;
+        session.observed.inputs.is_personal = true;
         session.vars.get(REMOTE_ADDR).map_or(Ok(Value::Nil), |address| lua_string(lua, address))
     })?;
     reading_by(lua, read)
@@ -62,7 +64,7 @@ fn reading_by(lua: &Lua, read: Function) -> mlua::Result<Table> {
 pub(super) fn metatable(lua: &Lua, host: &Rc<Host>, json: &Table) -> mlua::Result<Table> {
     let decode: Function = json.raw_get("decode")?;
     let missing_cookie = function(lua, host, |host, _, (_, name): (Value, Value)| {
-        let reads = &mut host.session()?.header_reads;
+        let reads = &mut host.session()?.observed.headers;
         string_or_none(&name).into_iter().for_each(|name| reads.note_missing_cookie(name));
         Ok(())
     })?;
@@ -97,7 +99,8 @@ fn lazy_field(
 ) -> mlua::Result<Option<Value>> {
     let Some(name) = name.as_string() else { return Ok(None) };
     let is_tracked = session.tracks_inputs();
-    let Session { request, inputs, is_cached, .. } = session;
+    let (is_cached, request, inputs) =
+        (session.observed.is_cached(), &session.request, &mut session.observed.inputs);
     Ok(Some(match (&*name.as_bytes(), &request.app) {
         (b"base", Some(app)) => lua_string(lua, &app.base)?,
         (b"raw_path", Some(app)) => {

@@ -17,12 +17,13 @@ use super::builtin_host;
 use crate::error::{Error, Missing};
 use crate::kv::{Script, ScriptName};
 use crate::script::arguments::string_or_none;
-use crate::script::binding::function;
-use crate::script::globals::Globals;
 use crate::script::host::Host;
-use crate::script::stack::{is_called_by_builtin, raise, with_caller};
+use crate::script::luau::binding::function;
+use crate::script::luau::compile;
+use crate::script::luau::globals::Globals;
+use crate::script::luau::stack::{is_called_by_builtin, raise, with_caller};
 use crate::script::value::type_name;
-use crate::script::{builtin, compile, hints};
+use crate::script::{builtin, hints};
 
 /// Bytes of source that compile in about the time of one step.
 const SOURCE_BYTES_PER_STEP: usize = 16;

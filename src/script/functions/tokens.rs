@@ -17,10 +17,11 @@ use crate::kv::{Execute, Permission, Role, TokenRequest, parse_permissions, toke
 use crate::script::arguments::{
     self, Options, lua_string, string_or_none, value_or_message, wrong_type,
 };
-use crate::script::binding::{function, proxy};
-use crate::script::host::{Host, Session};
+use crate::script::host::Host;
+use crate::script::luau::binding::{function, proxy};
+use crate::script::luau::stack::raise;
 use crate::script::random::Purpose;
-use crate::script::stack::raise;
+use crate::script::session::Session;
 use crate::script::value;
 
 /// Steps for a new token, which takes some hashes and rows.
@@ -113,7 +114,7 @@ fn access_token(host: &Host, lua: &Lua, options: Value) -> mlua::Result<MultiVal
     })?;
     let words = asked.permissions.as_ref().map(|words| permissions(lua, words, &[])).transpose()?;
     host.budget.charge(MINT_STEPS)?;
-    let minted = mint(host, &mut *host.session()?, &asked, words);
+    let minted = mint(host, lua, &mut *host.session()?, &asked, words);
     match host.write_or_message(lua, "access_token", minted)? {
         Ok(token) => value_or_message(lua, Ok(lua_string(lua, token)?)),
         Err(error) => value_or_message(lua, Err(error)),
@@ -122,6 +123,7 @@ fn access_token(host: &Host, lua: &Lua, options: Value) -> mlua::Result<MultiVal
 
 fn mint(
     host: &Host,
+    lua: &Lua,
     session: &mut Session,
     asked: &TokenOptions,
     words: Option<(Vec<Permission>, Execute)>,
@@ -144,11 +146,11 @@ fn mint(
         // 0 is refused by `mint`: everybody would forget a token that never expires.
         ttl: asked.ttl.map_or(TOKEN_TTL_DEFAULT, |ttl| u64::try_from(ttl).unwrap_or_default()),
     };
-    // A fetch may have sent the token, so each run of a call must give the same rights the same token, and no others.
+    // A fetch may have sent the token, so no later run may give it other rights.
     let rights =
         xxh3_64(&encoding::encode(&(&request.prefix, &request.permissions, &request.execute))?);
-    let nonce = host.random.draw(Purpose::Token, rights) as u64;
-    let revision = session.fetches.revision().unwrap_or(session.txn.revision());
-    let id = token::id(session.txn.bucket(), revision, session.seed, nonce);
+    let revision = session.earlier.fetches.revision().unwrap_or(session.txn.revision());
+    let render = |bits| token::id(session.txn.bucket(), revision, session.seed, bits as u64);
+    let id = host.random.draw(lua, Purpose::Token, rights, render);
     token::mint_as(&mut session.txn, &request, &id)
 }

@@ -11,7 +11,7 @@ fn observe(source: &str) -> HeaderUse {
     world.request.headers = headers.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
     let [plain, observed] = [false, true].map(|observes| {
         let mut call = world.call(&format!("local h, say = kvdb.req.headers, kvdb.say {source}"));
-        call.call.observes_headers = observes;
+        call.call.observe = if observes { Observe::ForRetry } else { Observe::Nothing };
         world.vm.run(&call, world.transaction(), Rc::new(Counting::default()))
     });
     assert_eq!(plain.result.as_ref().expect(source), observed.result.as_ref().unwrap(), "{source}");

@@ -197,8 +197,8 @@ fn library_functions_end_in_time_timed() {
 
 #[test]
 fn bytecode_and_the_cache_have_a_maximum_size() {
-    use crate::script::cache::CACHE_BYTES_MAX;
-    use crate::script::compile::{BYTECODE_BYTES_MAX, check_size};
+    use crate::script::luau::cache::CACHE_BYTES_MAX;
+    use crate::script::luau::compile::{BYTECODE_BYTES_MAX, check_size};
     assert!(check_size(vec![0; BYTECODE_BYTES_MAX]).is_ok());
     let refused = check_size(vec![0; BYTECODE_BYTES_MAX + 1]);
     assert!(matches!(refused, Err(Error::TooLarge { limit: "a compiled script", .. })));

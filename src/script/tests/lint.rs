@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::*;
-use crate::script::lint::COMPUTED;
+use crate::script::tools::lint::COMPUTED;
 use crate::script::{AppRequest, DEFINITIONS, Linter, check};
 
 /// The text and the message of each finding.

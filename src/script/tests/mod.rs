@@ -32,6 +32,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 
+use super::Observe;
 use super::{
     CallKind, Cost, Entropy, Handoff, HttpRequest, Limits, PasswordResult, PreparedCall, Report,
     ScriptCall, Suspension, Vm, Watchdog,
@@ -182,11 +183,12 @@ impl World {
                 vars: Arc::new(self.vars.clone()),
                 request: Arc::new(self.request.clone()),
                 entropy: Entropy(Sha256::digest(self.seed.to_be_bytes()).into()),
-                passwords: self.passwords.clone(),
-                fetched: self.fetched.clone(),
+                resumed: super::Resumed {
+                    passwords: self.passwords.clone(),
+                    fetched: self.fetched.clone(),
+                },
                 kind: self.job.clone().map_or(CallKind::Request, CallKind::Job),
-                observes_headers: true,
-                is_cached: false,
+                observe: Observe::ForRetry,
             },
             script: Arc::new(script(source)),
             grant: self.grant.clone(),

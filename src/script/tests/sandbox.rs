@@ -52,7 +52,7 @@ fn only_listed_names_are_reachable() {
 
 #[test]
 fn bytecode_is_refused() {
-    let bytecode = crate::script::compile::compile("kvdb.say('hi')").unwrap();
+    let bytecode = crate::script::luau::compile::compile("kvdb.say('hi')").unwrap();
     let source = String::from_utf8_lossy(&bytecode).into_owned();
     assert!(matches!(
         crate::script::check(&ScriptName::parse("b").unwrap(), &source),

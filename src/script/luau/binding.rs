@@ -1,0 +1,51 @@
+//! Makes functions and tables that scripts can use.
+
+use std::rc::Rc;
+
+use mlua::{FromLuaMulti, Function, IntoLua, IntoLuaMulti, Lua, Table};
+
+use crate::script::host::Host;
+
+/// Makes a host function: a Rust function that scripts can call. It fails once the call has ended, and ends
+/// the call if it runs out of memory.
+pub(in crate::script) fn function<A, R>(
+    lua: &Lua,
+    host: &Rc<Host>,
+    body: impl Fn(&Host, &Lua, A) -> mlua::Result<R> + 'static,
+) -> mlua::Result<Function>
+where
+    A: FromLuaMulti,
+    R: IntoLuaMulti,
+{
+    let host = Rc::clone(host);
+    lua.create_function(move |lua, args: A| {
+        host.budget.check_running()?;
+        body(&host, lua, args).map_err(|error| host.budget.check_limits(lua, error))
+    })
+}
+
+/// Makes an empty table. The host function `read` answers each read of a field, and `write` handles each
+/// write.
+pub(in crate::script) fn proxy(lua: &Lua, read: Function, write: Function) -> mlua::Result<Table> {
+    let table = lua.create_table()?;
+    freeze(lua, &table, read, write)?;
+    Ok(table)
+}
+
+/// Makes a table read-only. `read`, a function or a table, answers reads of fields that it does not have, and `write`
+/// handles writes of them.
+pub(in crate::script) fn freeze(
+    lua: &Lua,
+    table: &Table,
+    read: impl IntoLua,
+    write: Function,
+) -> mlua::Result<()> {
+    let metatable = lua.create_table()?;
+    metatable.raw_set("__index", read)?;
+    metatable.raw_set("__newindex", write)?;
+    metatable.raw_set("__metatable", false)?;
+    metatable.set_readonly(true);
+    table.set_metatable(Some(metatable))?;
+    table.set_readonly(true);
+    Ok(())
+}

@@ -1,0 +1,14 @@
+//! The Luau machine: its compiler, its sandbox and its limits. Nothing here knows what a script is used for.
+
+pub(super) mod binding;
+pub(super) mod budget;
+pub(super) mod cache;
+pub(super) mod compile;
+pub(super) mod compiled;
+pub(super) mod fallible;
+pub(super) mod flags;
+pub(super) mod globals;
+pub(super) mod lexer;
+pub(super) mod raw;
+pub(super) mod sandbox;
+pub(super) mod stack;

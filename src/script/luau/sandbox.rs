@@ -1,0 +1,196 @@
+//! The sandbox: a Luau machine in which only listed functions exist.
+//!
+//! It is an allow-list because a list of forbidden functions is never complete. Luau and mlua bring names
+//! that a stranger's code must not have: their `require` reads files, `loadstring` compiles, `getfenv` gets
+//! around frozen globals, and there are `newproxy`, `collectgarbage` and `gcinfo`. A new version may
+//! bring more. Whatever is not listed here is removed from the machine before it runs its first script.
+//!
+//! `buffer`, `vector`, `debug` and `io` are not listed because no script needs them.
+//! Coroutines are: steps and memory are counted for the whole machine, so a coroutine runs within the limits
+//! of its call.
+
+use std::rc::Rc;
+
+use mlua::{Lua, LuaOptions, StdLib, Table, Value};
+
+use super::globals::Globals;
+use super::{fallible, flags};
+use crate::script::host::Host;
+use crate::script::{functions, numbers};
+
+/// The global names of Luau that scripts have.
+const GLOBALS: &[&str] = &[
+    "_VERSION",
+    "assert",
+    "error",
+    "getmetatable",
+    "ipairs",
+    "next",
+    "pairs",
+    "pcall",
+    "print",
+    "rawequal",
+    "rawget",
+    "rawlen",
+    "rawset",
+    "select",
+    "setmetatable",
+    "tonumber",
+    "tostring",
+    "type",
+    "typeof",
+    "unpack",
+    "xpcall",
+];
+
+/// The libraries that scripts have, and the names in each.
+const LIBRARIES: &[(&str, &[&str])] = &[
+    (
+        "bit32",
+        &[
+            "arshift", "band", "bnot", "bor", "btest", "bxor", "byteswap", "countlz", "countrz",
+            "extract", "lrotate", "lshift", "replace", "rrotate", "rshift",
+        ],
+    ),
+    (
+        "coroutine",
+        &["close", "create", "isyieldable", "resume", "running", "status", "wrap", "yield"],
+    ),
+    (
+        "math",
+        &[
+            "abs",
+            "acos",
+            "asin",
+            "atan",
+            "atan2",
+            "ceil",
+            "clamp",
+            "cos",
+            "cosh",
+            "deg",
+            "e",
+            "exp",
+            "floor",
+            "fmod",
+            "frexp",
+            "huge",
+            "isfinite",
+            "isinf",
+            "isnan",
+            "ldexp",
+            "lerp",
+            "log",
+            "log10",
+            "map",
+            "max",
+            "min",
+            "modf",
+            "nan",
+            "noise",
+            "phi",
+            "pi",
+            "pow",
+            "rad",
+            "random",
+            "randomseed",
+            "round",
+            "sign",
+            "sin",
+            "sinh",
+            "sqrt",
+            "sqrt2",
+            "tan",
+            "tanh",
+            "tau",
+        ],
+    ),
+    ("os", &["clock", "date", "difftime", "time"]),
+    (
+        "string",
+        &[
+            "byte", "char", "find", "format", "gmatch", "gsub", "len", "lower", "match", "pack",
+            "packsize", "rep", "reverse", "split", "sub", "unpack", "upper",
+        ],
+    ),
+    (
+        "table",
+        &[
+            "clear", "clone", "concat", "create", "find", "foreach", "foreachi", "freeze", "getn",
+            "insert", "isfrozen", "maxn", "move", "pack", "remove", "sort", "unpack",
+        ],
+    ),
+    ("utf8", &["char", "charpattern", "codepoint", "codes", "len", "offset"]),
+];
+
+/// Changes the globals before they are frozen. Only the machine of `kvdb test` has one.
+pub(in crate::script) type Extension = Box<dyn Fn(&Lua, &Rc<Host>, &Globals) -> mlua::Result<()>>;
+
+/// A Luau machine with nothing but the listed names, `kvdb` and our own `require`.
+pub(in crate::script) struct Sandbox {
+    pub(in crate::script) lua: Lua,
+    pub(in crate::script) globals: Globals,
+}
+
+impl Sandbox {
+    pub(in crate::script) fn new(
+        host: &Rc<Host>,
+        extension: Option<&Extension>,
+    ) -> mlua::Result<Self> {
+        flags::enable();
+        let libs = StdLib::TABLE
+            | StdLib::STRING
+            | StdLib::MATH
+            | StdLib::UTF8
+            | StdLib::BIT
+            | StdLib::OS
+            | StdLib::COROUTINE;
+        // In spite of its name, `true` keeps Luau's own `pcall`: with it, a coroutine can yield inside of a
+        // `pcall`. The panics that it is about do not happen in host functions.
+        let lua = Lua::new_with(libs, LuaOptions::new().catch_rust_panics(true))?;
+        fallible::install(&lua)?;
+        let all = fallible::globals(&lua)?;
+        numbers::install(&lua)?;
+        let kvdb = functions::kvdb(&lua, host)?;
+        functions::replace_library(&lua, host, &kvdb)?;
+        remove_unlisted(&all)?;
+        all.raw_set("kvdb", &kvdb)?;
+        let metatable = lua.create_table()?;
+        metatable.raw_set("__index", &all)?;
+        metatable.raw_set("__metatable", false)?;
+        metatable.set_readonly(true);
+        let names = [lua.create_string("kvdb")?, lua.create_string("_G")?];
+        let globals = Globals { kvdb, shared: all.clone(), metatable, names };
+        all.raw_set("require", functions::require(&lua, host, &globals)?)?;
+        extension.map_or(Ok(()), |extend| extend(&lua, host, &globals))?;
+        lua.sandbox(true)?;
+        let meter = Rc::clone(host);
+        lua.set_interrupt(move |lua| meter.budget.tick(lua));
+        Ok(Sandbox { lua, globals })
+    }
+}
+
+fn remove_unlisted(globals: &Table) -> mlua::Result<()> {
+    let names: Vec<String> = names(globals)?;
+    for name in names {
+        match LIBRARIES.iter().find(|(library, _)| *library == name) {
+            Some((_, listed)) => retain(&globals.raw_get(name)?, listed)?,
+            None if GLOBALS.contains(&name.as_str()) => {}
+            None => globals.raw_set(name, Value::Nil)?,
+        }
+    }
+    Ok(())
+}
+
+fn retain(library: &Table, listed: &[&str]) -> mlua::Result<()> {
+    for name in names(library)? {
+        if !listed.contains(&name.as_str()) {
+            library.raw_set(name, Value::Nil)?;
+        }
+    }
+    Ok(())
+}
+
+fn names(table: &Table) -> mlua::Result<Vec<String>> {
+    table.pairs::<String, Value>().map(|pair| pair.map(|(name, _)| name)).collect()
+}

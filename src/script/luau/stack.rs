@@ -1,0 +1,66 @@
+//! The place in a script at which the machine is, for error messages.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use mlua::Lua;
+
+use super::raw;
+use crate::kv::ScriptName;
+
+/// The name under which Luau knows our own Lua code, `functions/library.luau`. Its lines mean nothing to an
+/// author.
+pub(in crate::script) const LIBRARY: &str = "[kvdb]";
+/// Frames to look at. Our own functions are never deeper than a few of them.
+const FRAMES_MAX: usize = 8;
+
+/// Makes a Lua error with the line of the script that called the host function.
+pub(in crate::script) fn raise(lua: &Lua, message: &str) -> mlua::Error {
+    let position = if is_called_by_builtin(lua) { innermost(lua) } else { position(lua, 1) };
+    let position = position.map(|(source, line)| format!("{source}:{line}: "));
+    mlua::Error::RuntimeError(format!("{}{message}", position.unwrap_or_default()))
+}
+
+/// The innermost line of a script that is running.
+pub(in crate::script) fn script_line(lua: &Lua) -> Option<String> {
+    innermost(lua).map(|(name, line)| format!("script `{name}` line {line}"))
+}
+
+/// The name of that script, and the number of the line.
+fn innermost(lua: &Lua) -> Option<(String, usize)> {
+    (0..FRAMES_MAX)
+        .filter_map(|level| position(lua, level))
+        .find(|(source, _)| source != LIBRARY && !source.starts_with(ScriptName::BUILTIN))
+}
+
+/// Returns true if a built-in module has called the running host function.
+pub(in crate::script) fn is_called_by_builtin(lua: &Lua) -> bool {
+    raw::with_source(lua, 1, |name| name.starts_with(ScriptName::BUILTIN)).unwrap_or(false)
+}
+
+/// Source and line of a frame; `None` for a function that is not written in Lua.
+fn position(lua: &Lua, level: usize) -> Option<(String, usize)> {
+    lua.inspect_stack(level, |frame| {
+        Some((frame.source().short_src?.into_owned(), frame.current_line()?))
+    })
+    .flatten()
+}
+
+/// Calls `read` with the name of the innermost script that has called a host function.
+pub(in crate::script) fn with_caller<T>(lua: &Lua, read: impl Fn(&str) -> T) -> T {
+    let of_script = |name: &str| (name != LIBRARY).then(|| read(name));
+    (1..FRAMES_MAX)
+        .find_map(|level| raw::with_source(lua, level, of_script)?)
+        .unwrap_or_else(|| read(""))
+}
+
+/// A hash of the lines that have led to the running host function.
+pub(in crate::script) fn call_site(lua: &Lua) -> u64 {
+    let mut hash = DefaultHasher::new();
+    let mut add = |level| {
+        lua.inspect_stack(level, |frame| {
+            (frame.source().short_src, frame.current_line()).hash(&mut hash)
+        })
+    };
+    (1..2 * FRAMES_MAX).find(|level| add(*level).is_none());
+    hash.finish()
+}

@@ -1,0 +1,5 @@
+//! The parts of `kvdb check` and `kvdb test` that need the engine.
+
+pub(super) mod lint;
+pub(super) mod location;
+pub(super) mod test_file;
