@@ -26,6 +26,7 @@
 //! - [`outbound`]: sends the requests of jobs to allowed addresses.
 //! - [`config`]: all options of a node.
 //! - [`script`]: runs Lua in a transaction, and limits what it uses.
+//! - [`eval`]: evaluates one request in one transaction, without Raft or RocksDB.
 //! - [`storage`]: keeps the data in RocksDB.
 //! - [`peer`]: connections between nodes.
 //! - [`raft`]: the replicated log, with its files, elections, snapshots and members.
@@ -60,6 +61,7 @@ pub mod storage;
 pub mod peer;
 pub mod raft;
 
+pub mod eval;
 pub mod executor;
 pub mod group;
 

@@ -13,9 +13,9 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::QUEUE_REQUESTS_MAX;
-use super::request::{BucketRequest, QueuedRequest, Unconfirmed};
-use super::response_queue::CallResult;
+use super::request::{QueuedRequest, Unconfirmed};
 use crate::error::{Error, Failure, Result};
+use crate::eval::CallResult;
 use crate::kv::{Answer, BucketId, CommandId, Overlay};
 use crate::mutant::{self, Mutant};
 use crate::raft::ProposalOutcome;
@@ -127,8 +127,7 @@ impl BucketQueue {
         if inner.removed {
             return Ok(Enqueued::Removed(queued));
         }
-        if matches!(queued.request, BucketRequest::Maintenance(_)) {
-            // Maintenance is short, and reads wait for it: it runs next.
+        if queued.request.is_urgent() {
             inner.waiting.push_front(queued);
             return Ok(Enqueued::Waits { schedule: inner.wants_turn() });
         }
@@ -396,11 +395,11 @@ impl Inner {
     ) {
         self.blocked = true;
         for mut queued in queued.into_iter().chain(readers.into_iter().map(|(queued, _)| queued)) {
-            queued.attempts += 1;
+            queued.request.attempts += 1;
             // A request that fails twice would mostly fail again at once: until this node knows that its term is over,
             // everything it proposes is refused, or conflicts in the log of the next leader.
-            self.pause |= reason.is_some() || queued.attempts > 1;
-            if queued.attempts < ATTEMPTS_MAX {
+            self.pause |= reason.is_some() || queued.request.attempts > 1;
+            if queued.request.attempts < ATTEMPTS_MAX {
                 self.failed.push(queued);
                 continue;
             }
@@ -451,7 +450,7 @@ mod tests {
     use tokio::sync::oneshot::Receiver;
 
     use super::*;
-    use crate::executor::request::Maintenance;
+    use crate::eval::{BucketRequest, Maintenance};
 
     const TERM: u64 = 7;
 
@@ -552,11 +551,11 @@ mod tests {
     #[test]
     fn a_request_that_a_thread_does_not_accept_stays_first() {
         let queue = BucketQueue::new(BucketId(1));
-        let ((queued, _answer), (next, _other)) = (queued(), queued());
-        let first = QueuedRequest { seed: 1, ..queued };
+        let ((mut first, _answer), (next, _other)) = (queued(), queued());
+        first.request.seed = 1;
         assert!(enqueue(&queue, next) && !enqueue(&queue, first));
-        assert!(matches!(queue.take(TERM, |queued| queued.seed != 1), Taken::NotAccepted));
-        assert!(matches!(queue.take(TERM, |queued| queued.seed == 1), Taken::Request(..)));
+        assert!(matches!(queue.take(TERM, |queued| queued.request.seed != 1), Taken::NotAccepted));
+        assert!(matches!(queue.take(TERM, |queued| queued.request.seed == 1), Taken::Request(..)));
     }
 
     #[test]
@@ -595,8 +594,9 @@ mod tests {
     fn failed_requests_run_again_in_their_order() {
         let queue = BucketQueue::new(BucketId(1));
         let numbered = |seed| {
-            let (queued, answer) = queued();
-            (QueuedRequest { seed, ..queued }, answer)
+            let (mut queued, answer) = queued();
+            queued.request.seed = seed;
+            (queued, answer)
         };
         let (mut requests, _answers): (VecDeque<_>, Vec<_>) = (0..3).map(numbered).unzip();
         queue.enqueue_many(&mut requests);
@@ -610,7 +610,10 @@ mod tests {
         queue.end_turn();
         for seed in 0..3 {
             assert!(
-                matches!(queue.take(TERM, |queued| queued.seed == seed), Taken::Request(..)),
+                matches!(
+                    queue.take(TERM, |queued| queued.request.seed == seed),
+                    Taken::Request(..)
+                ),
                 "{seed}"
             );
         }

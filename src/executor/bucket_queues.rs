@@ -41,7 +41,7 @@ impl BucketQueues {
 mod tests {
     use super::*;
     use crate::executor::bucket_queue::{Enqueued, Taken};
-    use crate::executor::request::{BucketRequest, Maintenance, QueuedRequest};
+    use crate::executor::request::QueuedRequest;
     use crate::kv::Overlay;
 
     #[test]

@@ -25,26 +25,20 @@
 //!
 //! # Where to look
 //!
+//! The executor only schedules. [`eval`] has the rules of each kind of request.
+//!
 //! | module | purpose |
 //! |---|---|
 //! | [`request`] | a queued request, and the way of its result to the caller |
 //! | [`response_queue`] | the responses of a caller who makes many calls at once |
 //! | [`bucket_queue`] | one bucket's requests: waiting, in flight, failed; what an outcome means for them |
 //! | [`turn`] | one turn of a bucket on a thread: run its requests, propose what they wrote |
-//! | [`request_runner`] | one request in its transaction: permissions, idempotency, limits, the script |
-//! | [`mod@prepare`] | the script of a call, and its permissions |
-//! | [`passwords`] | the threads that hash passwords between two runs of a request |
-//! | [`fetches`] | the requests of `kvdb.fetch`, likewise between two runs |
+//! | [`suspended`] | the requests that wait for a fetch or a password hash between two runs |
 //! | [`inline`] | short read-only calls, on the thread that has received them |
-//! | [`open_sends`] | the outbound requests that a planned handover waits for |
-//! | [`creation`], [`maintenance`] | the requests that create a bucket, advance its time and remove expired rows |
-//! | [`jobs`] | the steps of an app's scheduled jobs, and news of them for the scheduler |
-//! | [`expiries`] | the time of each bucket's next sweep |
 //! | [`pool`] | buckets take turns on a few threads; long scripts move to slow ones |
-//! | [`space`] | the commands that may be proposed while the disks are nearly full |
 //! | [`readers`] | scripts that do not write, on every node; they need no order |
 //! | [`read_ahead`] | the reads from disk that a call would wait for |
-//! | [`diagnostics`] | the calls of each script, their cost, and what went wrong, for its author |
+//! | [`trace`] | the times at which a call reaches each stage |
 //!
 //! # What must hold, and what would go wrong
 //!
@@ -57,32 +51,19 @@
 //! - **No bucket holds up another.** A bucket runs one request at a time, its queue is bounded, and buckets take turns. A
 //!   request that runs long gives its thread's place away.
 
-mod backfill;
 mod bucket_queue;
 mod bucket_queues;
-mod creation;
-mod diagnostics;
-mod expiries;
-mod fetches;
 mod inline;
-mod jobs;
-mod maintenance;
-mod open_sends;
-mod passwords;
-mod placing;
 mod pool;
-mod prepare;
 mod proposals;
 mod read_ahead;
 mod readers;
 mod request;
-mod request_runner;
-mod resigned;
 mod response_queue;
-mod space;
+mod suspended;
+mod trace;
 mod turn;
 mod turn_snapshot;
-mod wakeups;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -93,36 +74,31 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::clock::ClockAndRandom;
 use crate::error::{Error, Result};
-use crate::kv::{BucketId, IdempotencyKey, ScriptName, Transaction, idempotency};
+use crate::eval::{self, Agenda, Gate, Request};
+use crate::kv::{BucketId, IdempotencyKey, ScriptName};
 use crate::raft::{ConfirmLeadership, Proposer};
 use crate::script;
 use crate::storage::State;
+// These paths are released.
+pub use crate::eval::{
+    Action, Allowed, BatchTime, BucketRequest, CallResult, Caller, Expiries, FailedRun, Failures,
+    LogKind, LogPage, LogPosition, Logged, Maintenance, NextDue, PlacingRequest, Problem,
+    ScriptStats, Stats, Step, StepResult, Wakeups, prepare,
+};
 use bucket_queue::{Enqueued, EnqueuedMany};
 use bucket_queues::BucketQueues;
-pub use diagnostics::failures::{Caller, FailedRun, Failures, Problem};
-pub use diagnostics::logs::{LogKind, LogPage, LogPosition, Logged};
-pub use diagnostics::stats::{ScriptStats, Stats};
-use diagnostics::trace::Stage;
-pub use diagnostics::trace::Trace;
-pub use expiries::Expiries;
-pub use fetches::Fetcher;
-use fetches::Fetches;
-pub use jobs::step::{Action, BatchTime, Step};
-pub use jobs::wakeups::NextDue;
-pub use open_sends::{Counted, OpenSends};
-use passwords::Passwords;
 use pool::slow_scripts::SlowScripts;
 use pool::{Pool, threads};
-pub use prepare::prepare;
 use read_ahead::read_replaced_rows;
 pub use readers::Readers;
-pub use request::PlacingRequest;
-pub use request::{BucketRequest, Maintenance, StepResult};
 use request::{QueuedRequest, Reply, Unconfirmed};
-pub use response_queue::{CallResult, ResponseQueue, is_refusal};
-pub use space::Allowed;
-use space::Gate;
-pub use wakeups::Wakeups;
+pub use response_queue::{ResponseQueue, is_refusal};
+pub use suspended::fetches::Fetcher;
+use suspended::fetches::Fetches;
+pub use suspended::open_sends::{Counted, OpenSends};
+use suspended::passwords::Passwords;
+use trace::Stage;
+pub use trace::Trace;
 
 /// Requests that may wait for one bucket; more are refused.
 const QUEUE_REQUESTS_MAX: usize = 8192;
@@ -148,20 +124,12 @@ pub struct Settings {
     pub slow_max: usize,
     /// Running time from which on a request counts as long.
     pub slow_after: Duration,
-    /// Limits of one script call.
-    pub limits: script::Limits,
-    /// Keys that a bucket may hold; 0 means no limit.
-    pub bucket_keys_max: u64,
-    /// Bytes of keys and values that a bucket may hold; 0 means no limit.
-    pub bucket_bytes_max: u64,
-    /// Retention and limits of idempotency records.
-    pub idempotency: idempotency::Limits,
+    /// The limits of requests.
+    pub limits: eval::Limits,
     /// The cost of new password hashes.
     pub hash_cost: script::HashCost,
     /// Sends the requests of `kvdb.fetch`.
     pub fetcher: Fetcher,
-    /// Counts the calls that have fetched.
-    pub open_sends: Arc<OpenSends>,
 }
 
 /// A request, with the `Idempotency-Key` that its caller gave it.
@@ -178,9 +146,8 @@ pub struct Executor {
     fetches: Fetches,
     slow_scripts: SlowScripts,
     gate: Gate,
-    expiries: Expiries,
-    wakeups: Wakeups<NextDue>,
-    backfills: Wakeups<()>,
+    agenda: Agenda,
+    open_sends: OpenSends,
     state: Arc<State>,
     proposer: Proposer,
     ready: ReadyTerm,
@@ -223,9 +190,8 @@ impl Executor {
             fetches: Fetches::new(Arc::clone(&settings.fetcher)),
             slow_scripts: SlowScripts::new(settings.slow_after),
             gate: Gate::default(),
-            expiries: Expiries::default(),
-            wakeups: Wakeups::default(),
-            backfills: Wakeups::default(),
+            agenda: Agenda::default(),
+            open_sends: OpenSends::default(),
             state,
             proposer,
             ready,
@@ -240,7 +206,7 @@ impl Executor {
             runtime: tokio::runtime::Handle::current(),
             running_threads: watch::Sender::new(()),
         });
-        passwords::start(&executor)?;
+        suspended::passwords::start(&executor)?;
         executor.spawn_thread("keeper".to_owned(), |executor| {
             threads::keep_started(&executor.pool, |name, lane| {
                 executor.spawn_thread(name, move |executor| turn::run_turns(executor, lane))
@@ -268,22 +234,22 @@ impl Executor {
         tokio::spawn(answer_late_requests(Arc::clone(self)));
     }
 
-    /// The schedule of sweeps.
+    /// The work that commands have given to the leader's tasks.
     #[must_use]
-    pub fn expiries(&self) -> &Expiries {
-        &self.expiries
+    pub fn agenda(&self) -> &Agenda {
+        &self.agenda
     }
 
-    /// The changes of scheduled jobs.
+    /// The limits of requests.
     #[must_use]
-    pub fn wakeups(&self) -> &Wakeups<NextDue> {
-        &self.wakeups
+    pub fn limits(&self) -> &eval::Limits {
+        &self.settings.limits
     }
 
-    /// The buckets whose indexes or migrations have changed.
+    /// The outbound requests that a planned handover waits for.
     #[must_use]
-    pub fn backfills(&self) -> &Wakeups<()> {
-        &self.backfills
+    pub fn open_sends(&self) -> &OpenSends {
+        &self.open_sends
     }
 
     /// Returns true if a script is known to need the slow lane.
@@ -307,25 +273,6 @@ impl Executor {
     #[must_use]
     pub fn takes_writes(&self) -> bool {
         self.gate.is_open()
-    }
-
-    /// Fails if a transaction makes a bucket larger than its policy or this node allows.
-    pub fn check_quotas(&self, txn: &mut Transaction) -> Result<()> {
-        let (before, after) = (txn.counts_before(), txn.counts());
-        if after.keys <= before.keys && after.bytes <= before.bytes {
-            return Ok(());
-        }
-        let (policy, settings) = (txn.policy()?, &self.settings);
-        for (what, before, after, limits) in [
-            ("keys", before.keys, after.keys, [policy.max_keys, settings.bucket_keys_max]),
-            ("bytes", before.bytes, after.bytes, [policy.max_bytes, settings.bucket_bytes_max]),
-        ] {
-            let max = limits.into_iter().filter(|max| *max > 0).min().unwrap_or(u64::MAX);
-            if after > before && after > max {
-                return Err(Error::Quota { what, max });
-            }
-        }
-        Ok(())
     }
 
     /// Queues a request and waits for its answer. If the future is dropped, a request that has not begun never runs.
@@ -359,30 +306,13 @@ impl Executor {
 
     fn queued(
         &self,
-        (mut request, idempotency_key): Call,
+        (kind, idempotency_key): Call,
         reply: Reply,
-        _admitted: Admitted,
+        admitted: Admitted,
     ) -> QueuedRequest {
-        if let BucketRequest::Run(call, _) | BucketRequest::MigrateKey(call, _) = &mut request {
-            call.entropy = script::Entropy(self.clock.bytes());
-        } else if let BucketRequest::Step(step) = &mut request
-            && let Action::Fire(call, _) = &mut step.action
-        {
-            call.entropy = script::Entropy(self.clock.bytes());
-        }
-        let (seed, since, trace) = (self.clock.seed(), self.second(), None);
-        QueuedRequest {
-            request,
-            idempotency_key,
-            seed,
-            attempts: 0,
-            run: 0,
-            since,
-            fetching: None,
-            trace,
-            reply,
-            _admitted,
-        }
+        let entropy = || script::Entropy(self.clock.bytes());
+        let request = Request::new(kind, idempotency_key, self.clock.seed(), entropy);
+        QueuedRequest::new(request, self.second(), reply, admitted)
     }
 
     /// Puts a request into its bucket's queue. Not part of `execute`, whose future would keep the queue's memory for as

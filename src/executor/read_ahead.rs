@@ -7,7 +7,7 @@
 //! This changes no answer: a row that changes meanwhile is read again. A script's keys are not known before it runs, and
 //! the calls of one request would only wait for each other here.
 
-use super::request::BucketRequest;
+use crate::eval::BucketRequest;
 use crate::kv::{BucketId, Row, store};
 use crate::storage::State;
 

@@ -15,10 +15,10 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 
-use super::diagnostics::stats::{Run, Stats};
 use super::inline::{self, Attempt};
 use super::pool::time_limit::TimeLimit;
 use crate::error::{Error, Result};
+use crate::eval::{Run, Stats};
 use crate::kv::{BucketId, Transaction};
 use crate::script::{self, PreparedCall, Report, Vm};
 

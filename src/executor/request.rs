@@ -1,110 +1,16 @@
 //! A request on its way through the executor.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{oneshot, watch};
 
 use super::Admitted;
-use super::diagnostics::trace::{Stage, Trace};
-use super::jobs::step::{BatchTime, Step};
-use super::open_sends::Counted;
-use super::response_queue::{CallResult, Slot};
+use super::response_queue::Slot;
+use super::suspended::open_sends::Counted;
+use super::trace::{Stage, Trace};
 use crate::error::{Error, Failure, Result};
-use crate::kv::{
-    BucketName, Command, Counts, Credential, HostName, IdempotencyKey, NamedToken, Operation,
-    PolicyPatch, jobs, moves,
-};
-use crate::script::{ScriptCall, Suspension};
-
-/// A request for a bucket that may write.
-#[derive(Clone, Debug)]
-pub enum BucketRequest {
-    /// A change without a script.
-    Operation(Operation, Credential),
-    /// A script call.
-    Run(ScriptCall, Credential),
-    /// A new secret key for a bucket whose owner has lost the old one. Only the operator of the cluster may ask for it,
-    /// which is checked before.
-    ReplaceSecretKey(Box<PolicyPatch>),
-    /// A new bucket; the directory is asked for it.
-    CreateBucket(BucketName, Box<PolicyPatch>),
-    /// Binds a host to a bucket, or removes it; in the directory. The admin key is checked before.
-    BindHost(HostName, Option<BucketName>),
-    /// Creates a token of the cluster, in the directory. The admin key is checked before.
-    CreateClusterToken(Box<NamedToken>),
-    /// Revokes one, likewise.
-    RevokeClusterToken(String),
-    /// Pauses or resumes a bucket's scheduled jobs for the operator. The admin key is checked before.
-    ChangeJobs(Box<jobs::Change>),
-    /// A step of a scheduled job.
-    Step(Box<Step>),
-    /// A step of building or deleting an index.
-    BuildIndex(Arc<BatchTime>),
-    /// Runs the script of a migration for its next key.
-    MigrateKey(ScriptCall, Arc<BatchTime>),
-    /// A change that the database makes by itself.
-    Maintenance(Maintenance),
-    /// A step of a move or an in-place restore. The admin key is checked before.
-    Place(Box<PlacingRequest>),
-}
-
-impl BucketRequest {
-    /// The total to which a step of an index build or a migration adds its running time.
-    pub(super) fn backfill_time(&self) -> Option<&Arc<BatchTime>> {
-        match self {
-            BucketRequest::BuildIndex(time) | BucketRequest::MigrateKey(_, time) => Some(time),
-            _ => None,
-        }
-    }
-}
-
-/// A step for a bucket.
-#[derive(Clone, Debug)]
-pub struct PlacingRequest {
-    /// The bucket. If its name is free, the directory runs the step.
-    pub name: BucketName,
-    /// The step.
-    pub step: moves::Step,
-    /// The ID of this cluster.
-    pub cluster: String,
-}
-
-/// A change that the database makes to a bucket by itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Maintenance {
-    /// Moves the bucket's time to the clock, unless it has reached this time already. What expired before is dead
-    /// from then on.
-    Tick {
-        /// In milliseconds since 1970.
-        until: u64,
-    },
-    /// Removes expired rows; the result is [`StepResult::More`] if there are others.
-    Sweep {
-        /// Maximum number of rows.
-        rows: usize,
-    },
-    /// Sets the cluster's version, in the directory. Every member has been asked before whether it knows that version.
-    RaiseVersion(u32),
-}
-
-/// The effect of a step that the leader took by itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StepResult {
-    /// Nothing was done, as for a job that has changed since the step was planned.
-    Skipped,
-    /// The step took effect, and finished its work.
-    Done,
-    /// The step took effect, and there is more to do.
-    More,
-    /// A job's script failed, and the failure is recorded.
-    Failed,
-    /// A send is claimed.
-    Claimed {
-        /// The job's new version.
-        version: u64,
-    },
-}
+use crate::eval::{CallResult, Output, Request, StepResult};
+use crate::kv::IdempotencyKey;
 
 /// The way of an answer to its caller.
 pub(super) enum Reply {
@@ -146,13 +52,10 @@ impl Reply {
     }
 
     /// Takes note of a run: keeps the result of a step, or counts a response against the budget of its batch.
-    pub(super) fn note_run(&mut self, output: &RequestOutput, step: StepResult) {
+    pub(super) fn note_run(&mut self, output: &Output, step: StepResult) {
         match (self, output) {
             (Reply::Step(_, last), _) => *last = step,
-            (
-                Reply::InOrder(slot),
-                RequestOutput::Wrote(_, _, result) | RequestOutput::Read(result),
-            ) => {
+            (Reply::InOrder(slot), Output::Wrote(_, result) | Output::Read(result)) => {
                 slot.count(result);
             }
             _ => {}
@@ -172,15 +75,9 @@ impl Reply {
     }
 }
 
-/// A request with everything that it needs to run, and to run again.
+/// A request with its place in the queue, and the way back to its caller.
 pub(super) struct QueuedRequest {
-    pub(super) request: BucketRequest,
-    /// With a key, the request takes effect once, however often it is sent.
-    pub(super) idempotency_key: Option<IdempotencyKey>,
-    /// Stays the same when the request runs again: only a changed state may change the result.
-    pub(super) seed: u64,
-    /// Number of runs that had to be repeated.
-    pub(super) attempts: u32,
+    pub(super) request: Request,
     /// The number of its last run among those of its bucket.
     pub(super) run: u64,
     /// The second of the executor's time in which it came.
@@ -203,39 +100,29 @@ pub(super) struct Fetching {
 }
 
 impl QueuedRequest {
-    /// Makes a request, and the channel on which its answer comes.
+    pub(super) fn new(request: Request, since: u32, reply: Reply, _admitted: Admitted) -> Self {
+        QueuedRequest { request, run: 0, since, fetching: None, trace: None, reply, _admitted }
+    }
+
+    /// Makes a request, and the channel on which its response comes.
     #[cfg(test)]
-    pub(super) fn of(request: BucketRequest) -> (Self, oneshot::Receiver<CallResult>) {
+    pub(super) fn of(kind: crate::eval::BucketRequest) -> (Self, oneshot::Receiver<CallResult>) {
         let (reply, answer) = oneshot::channel();
-        let (reply, _admitted) = (Reply::Single(reply), Admitted(Arc::default()));
-        (
-            QueuedRequest {
-                request,
-                idempotency_key: None,
-                seed: 0,
-                attempts: 0,
-                run: 0,
-                since: 0,
-                fetching: None,
-                trace: None,
-                reply,
-                _admitted,
-            },
-            answer,
-        )
+        let request = Request::new(kind, None, 0, Default::default);
+        (Self::new(request, 0, Reply::Single(reply), Admitted(Default::default())), answer)
     }
 
     /// Returns true if a password hash was computed for this request, or a response fetched.
     pub(super) fn is_resumed(&self) -> bool {
-        matches!(&self.request, BucketRequest::Run(call, _) if !call.resumed.is_empty())
+        self.request.script().is_some_and(|call| !call.resumed.is_empty())
             || self.fetching.is_some()
-            || self.idempotency_key.as_ref().is_some_and(IdempotencyKey::is_hardened)
+            || self.request.idempotency_key.as_ref().is_some_and(IdempotencyKey::is_hardened)
     }
 
     /// Returns true if a request of `kvdb.fetch` may have left. The call must then finish, even without its caller: the
     /// receiver may have spent a one-time code.
     pub(super) fn has_fetched(&self) -> bool {
-        matches!(&self.request, BucketRequest::Run(call, _) if !call.resumed.fetched.is_empty())
+        self.request.script().is_some_and(|call| !call.resumed.fetched.is_empty())
     }
 
     /// Returns true if its caller has gone, and it has had no effect.
@@ -275,18 +162,6 @@ impl QueuedRequest {
     pub(super) fn refuse_not_leader(self) {
         self.answer(Err(Error::NotLeader { leader: None }.into()));
     }
-}
-
-/// The output of a run.
-pub(super) enum RequestOutput {
-    /// The request wrote, or saw that time has passed. The command is proposed, and the answer leaves once it is applied.
-    Wrote(Box<Command>, Counts, CallResult),
-    /// The request wrote nothing. The answer leaves once it is certain that the request read the newest state.
-    Read(CallResult),
-    /// The request did not run. The answer leaves at once.
-    Refused(Error),
-    /// The run is discarded, and repeated later.
-    Suspended(Suspension),
 }
 
 /// An answer that depends on applied state only, and still lacks its read index.

@@ -18,13 +18,10 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::error::{Error, Failure};
-use crate::kv::Answer;
+use crate::eval::CallResult;
 
 /// No call begins while its queue holds more bytes of responses than this.
 const BYTES_MAX: usize = 4 << 20;
-
-/// The result of a call: an answer, or an error with the revision at which it was judged.
-pub type CallResult = std::result::Result<Answer, Failure>;
 
 /// The answers that one caller waits for. Once it is dropped, its calls that have not begun never run.
 #[derive(Debug, Default)]

@@ -10,28 +10,22 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use super::Executor;
 use super::bucket_queue::{BucketQueue, NextStep, Taken};
-use super::diagnostics::trace::Stage;
-use super::jobs::step::Action;
-use super::jobs::wakeups::NextDue;
-use super::pool::Lane;
 use super::pool::stopwatch::Stopwatch;
-use super::pool::threads;
+use super::pool::{Lane, threads};
 use super::proposals::{TURN_TIME_MAX, TurnProposals};
-use super::request::{BucketRequest, QueuedRequest, RequestOutput, StepResult, Unconfirmed};
-use super::request_runner::RequestRunner;
-use super::response_queue::CallResult;
+use super::request::{QueuedRequest, Unconfirmed};
+use super::suspended::fetches;
+use super::trace::Stage;
 use super::turn_snapshot::TurnSnapshot;
-use super::{Executor, backfill};
 use crate::encoding;
 use crate::error::{Error, Missing, Result};
-use crate::kv::{
-    BucketId, BucketMeta, BucketName, Command, CommandId, Counts, DIRECTORY, Effect, Overlay, Row,
-    Transaction, Write,
-};
+use crate::eval::{self, CallResult, Context, Evaluation, Output, Wake, Written};
+use crate::kv::{Command, CommandId, DIRECTORY, Effect, Overlay};
 use crate::mutant::{self, Mutant};
 use crate::raft::{Proposal, ProposalOutcome};
-use crate::script::{ScriptCall, Suspension, Vm, Watchdog};
+use crate::script::{Suspension, Vm, Watchdog};
 
 /// Requests that a bucket may run before the next bucket has its turn, and if no other bucket waits. Requests of one turn
 /// are committed together, so a longer turn costs less for each of them.
@@ -117,10 +111,8 @@ impl Turn<'_> {
                 // Deletions of buckets change the directory too, and do not go through its queue.
                 snapshot = None;
             }
-            let batch =
-                queued.request.backfill_time().map(|time| (Arc::clone(time), Instant::now()));
+
             self.run_request(term, queued, overlay, &mut snapshot);
-            batch.into_iter().for_each(|(time, started)| time.add(started.elapsed()));
             let elapsed = begun.elapsed();
             let is_long = number >= TURN_REQUESTS_MAX || elapsed > TURN_TIME_MAX;
             let others_wait =
@@ -135,7 +127,9 @@ impl Turn<'_> {
     /// Returns true if this thread's lane runs such a request.
     fn is_for_this_lane(&self, queued: &QueuedRequest) -> bool {
         let in_the_slow_lane = self.lane.get() == Lane::Slow;
-        script_of(queued)
+        queued
+            .request
+            .script()
             .is_some_and(|call| self.executor.slow_scripts.contains(self.queue.bucket, &call.name))
             == in_the_slow_lane
     }
@@ -179,49 +173,43 @@ impl Turn<'_> {
             }
         }
         let Some(TurnSnapshot { view, meta }) = snapshot else { return };
-        if let Err(error) = admit(&queued.request, meta, &overlay) {
-            self.queue.return_overlay(overlay);
-            return queued.answer(Err(error.into()));
-        }
-        let now = self.executor.clock.now_ms();
-        let txn = Transaction::new(Arc::clone(view), self.queue.bucket, overlay, now);
+        let (executor, bucket) = (self.executor, self.queue.bucket);
         let stopwatch = Rc::new(Stopwatch::start(&self.proposals, &self.lane));
-        let mut runner = RequestRunner {
-            executor: self.executor,
+        let mut context = Context {
+            request: &queued.request,
+            bucket,
+            view,
+            meta,
+            now: executor.clock.now_ms(),
+            next_id: &|| CommandId { term, seq: executor.next_sequence() },
+            limits: &executor.settings.limits,
+            stats: &executor.stats,
             vm: self.vm,
             watchdog: Rc::clone(&stopwatch) as Rc<dyn Watchdog>,
-            bucket: self.queue.bucket,
-            bucket_name: &meta.name,
-            term,
-            step: StepResult::Skipped,
         };
         queued.reach(Stage::Begun);
-        let output = match &queued.request {
-            BucketRequest::Place(request) => runner.place(&queued, request, (view, meta), txn),
-            _ => runner.run(&queued, txn),
-        };
+        let Evaluation { overlay, output, step, wake } = eval::evaluate(&mut context, overlay);
         queued.reach(Stage::Ran);
-        queued.reply.note_run(&output.1, runner.step);
+        queued.reply.note_run(&output, step);
         self.note_time(&queued, &stopwatch);
+        wake.after_run(&executor.agenda, bucket);
         match output {
-            (overlay, RequestOutput::Wrote(command, delta, answer)) => {
-                self.propose(queued, *command, (delta, answer), overlay);
+            Output::Wrote(written, answer) => {
+                self.propose((queued, answer), written, wake, overlay)
             }
-            (overlay, RequestOutput::Read(answer)) => {
-                self.answer_read(term, queued, answer, overlay)
-            }
-            (overlay, RequestOutput::Suspended(work)) => {
+            Output::Read(answer) => self.answer_read(term, queued, answer, overlay),
+            Output::Suspended(work) => {
                 self.queue.return_overlay(overlay);
-                let (passwords, bucket) = (&self.executor.passwords, self.queue.bucket);
+                let passwords = &executor.passwords;
                 match work {
                     Suspension::Password(input) => passwords.submit(bucket, queued, Some(input)),
                     Suspension::Digest => passwords.submit(bucket, queued, None),
                     Suspension::Fetch(fetch) => {
-                        super::fetches::submit(self.executor, self.queue, queued, *fetch)
+                        fetches::submit(self.executor, self.queue, queued, *fetch)
                     }
                 }
             }
-            (overlay, RequestOutput::Refused(error)) => {
+            Output::Refused(error) => {
                 self.queue.return_overlay(overlay);
                 queued.answer(Err(error.into()));
             }
@@ -231,7 +219,7 @@ impl Turn<'_> {
     /// Notes how long a script has computed, if it took long or was known to.
     fn note_time(&self, queued: &QueuedRequest, stopwatch: &Stopwatch) {
         if self.lane.get() != Lane::Fast
-            && let Some(call) = script_of(queued)
+            && let Some(call) = queued.request.script()
         {
             let computed = stopwatch.computed();
             self.executor.slow_scripts.note(self.queue.bucket, &call.name, computed);
@@ -241,46 +229,29 @@ impl Turn<'_> {
     /// Proposes the command of a request, and lets the next request run on its writes.
     fn propose(
         &self,
-        queued: QueuedRequest,
-        command: Command,
-        (delta, answer): (Counts, CallResult),
+        (queued, answer): (QueuedRequest, CallResult),
+        written: Written,
+        wake: Wake,
         mut overlay: Overlay,
     ) {
-        let payload = match self.encode(&command) {
+        let payload = match self.encode(&written.command) {
             Ok(bytes) => bytes,
             Err(error) => {
                 self.queue.return_overlay(overlay);
                 return queued.answer(Err(error.into()));
             }
         };
-        self.executor.expiries.note_command(&command);
-        let Command { id, now, effect, .. } = command;
-        // The leader's work in a bucket ends when a step pauses it, so each step's outcome wakes that work.
-        let resumes = matches!(effect, Effect::Place(_));
-        let next_due = NextDue::of(&effect).or_else(|| resumes.then(NextDue::default));
-        let wakes_backfill = resumes || backfill::is_affected_by(&effect);
-        let answer_now =
-            matches!(effect, Effect::Write(_)) && mutant::is(Mutant::AnswerBeforeApply);
-        overlay.push(id, now, &overlay_writes(effect), delta);
-        if resumes {
-            overlay.note_placing();
-        }
+        let id = written.command.id;
+        let answer_now = mutant::is(Mutant::AnswerBeforeApply)
+            && matches!(written.command.effect, Effect::Write(_));
+        written.add_to(&mut overlay);
         let revision = overlay.revision();
         if self.queue.put_in_flight((queued, answer), overlay, id, payload.len()).is_none() {
             return;
         }
         let (executor, queue) = (Arc::clone(self.executor), Arc::clone(self.queue));
         let done = move |outcome| {
-            // The scheduler reads applied state only, so it must not look earlier.
-            next_due.into_iter().for_each(|next_due| {
-                executor.wakeups.note(queue.bucket, |all| all.merge(next_due))
-            });
-            if wakes_backfill {
-                executor.backfills.note(queue.bucket, |()| {});
-            }
-            if resumes {
-                executor.expiries.note(queue.bucket, 0);
-            }
+            wake.after_outcome(&executor.agenda, queue.bucket);
             settle(&executor, queue, id, outcome);
         };
         let payload = payload.into();
@@ -306,56 +277,6 @@ impl Turn<'_> {
         if let Some((queued, answer)) = self.queue.keep_answer(queued, answer, overlay) {
             confirm(self.executor, Unconfirmed { term, queued, answer });
         }
-    }
-}
-
-/// Fails if the bucket's placement does not allow a request to run.
-fn admit(request: &BucketRequest, meta: &BucketMeta, overlay: &Overlay) -> Result<()> {
-    match request {
-        _ if overlay.is_placing() => Err(Error::Paused("it is being moved or restored")),
-        BucketRequest::Place(_) => Ok(()),
-        _ => meta.check_serving(),
-    }
-}
-
-/// The writes of a command that later requests of the same bucket see before it is applied.
-fn overlay_writes(effect: Effect) -> Vec<Write> {
-    // A new bucket's number is not known yet. It is enough to show that the name is taken.
-    let taken = |name: &BucketName| Write {
-        row: Row::bucket(name),
-        value: Some(encoding::encode(&BucketId(0)).unwrap_or_default().into()),
-    };
-    match effect {
-        Effect::Write(writes) | Effect::Sweep(writes) => writes,
-        Effect::CreateBucket { name, mut directory, .. } => {
-            directory.push(taken(&name));
-            directory
-        }
-        Effect::Receive { name, .. } => vec![taken(&name)],
-        Effect::DeleteBucket { .. } | Effect::Place(_) => Vec::new(),
-    }
-}
-
-fn script_of(queued: &QueuedRequest) -> Option<&ScriptCall> {
-    match &queued.request {
-        BucketRequest::Run(call, _) | BucketRequest::MigrateKey(call, _) => Some(call),
-        BucketRequest::Step(step) => {
-            if let Action::Fire(call, _) = &step.action {
-                Some(call)
-            } else {
-                None
-            }
-        }
-        BucketRequest::Operation(..)
-        | BucketRequest::ReplaceSecretKey(_)
-        | BucketRequest::CreateBucket(..)
-        | BucketRequest::BindHost(..)
-        | BucketRequest::CreateClusterToken(_)
-        | BucketRequest::RevokeClusterToken(_)
-        | BucketRequest::ChangeJobs(_)
-        | BucketRequest::BuildIndex(_)
-        | BucketRequest::Place(_)
-        | BucketRequest::Maintenance(_) => None,
     }
 }
 

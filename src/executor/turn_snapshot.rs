@@ -6,8 +6,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::error::Result;
-use crate::kv::store::Pair;
-use crate::kv::{BucketId, BucketMeta, Get, SharedView, Table, View, keyspace, store};
+use crate::kv::store::{self, Pair};
+use crate::kv::{BucketId, BucketMeta, Get, SharedView, Table, View, keyspace};
 
 /// Rows that a turn caches: the policy, a few scripts, everything that all of its requests read.
 const CACHED_MAX: usize = 16;

@@ -10,7 +10,7 @@ use super::Group;
 use super::driver::{Progress, Work};
 use super::runner::Next;
 use crate::error::{Error, Missing, Result};
-use crate::executor::{BatchTime, BucketRequest};
+use crate::eval::{BatchTime, BucketRequest};
 use crate::kv::migration::{Migration, MigrationState};
 use crate::kv::{BucketId, ScriptName, SharedView, store, transaction};
 use crate::metrics;
@@ -106,7 +106,7 @@ impl Work for Backfill {
 impl Group {
     /// Runs until this node stops leading.
     pub(super) async fn backfill(&self) -> Next {
-        let wakeups = stream::repeat(()).then(|()| self.0.executor.backfills().take());
+        let wakeups = stream::repeat(()).then(|()| self.0.executor.agenda().backfills.take());
         let turns = Arc::new(Semaphore::new(BUCKETS_AT_A_TIME));
         self.drive(
             |_, view, bucket, _| Ok(!Pending::of(view, bucket)?.is_empty()),

@@ -7,10 +7,10 @@ use futures::FutureExt;
 use super::Group;
 use crate::api::{ErrorCode, ScriptFailure};
 use crate::error::{Error, Failure, Missing, Result};
-use crate::executor::{
-    BucketRequest, Call, CallResult, FailedRun, LogPage, LogPosition, Maintenance, Problem,
-    ResponseQueue, ScriptStats,
+use crate::eval::{
+    BucketRequest, CallResult, FailedRun, LogPage, LogPosition, Maintenance, Problem, ScriptStats,
 };
+use crate::executor::{Call, ResponseQueue};
 use crate::failpoint;
 use crate::kv::{
     BucketId, BucketName, DIRECTORY, HostName, IdempotencyKey, Operation, PolicyPatch, ScriptName,

@@ -2,7 +2,7 @@
 
 use super::Group;
 use crate::error::{Error, Missing, Result};
-use crate::executor::{BucketRequest, CallResult};
+use crate::eval::{BucketRequest, CallResult};
 use crate::kv::{
     BucketName, Credential, DIRECTORY, NamedToken, SharedView, Transaction, authority, store,
     transaction,

@@ -26,7 +26,7 @@ use super::Group;
 use super::runner::Next;
 use crate::config::Config;
 use crate::error::{MAKE_SPACE, Result};
-use crate::executor::Allowed;
+use crate::eval::Allowed;
 use crate::peer::{MemberInfo, NodeId};
 use crate::storage::Space;
 

@@ -71,7 +71,8 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::sync::watch::{Receiver, Sender};
 
-use crate::executor::{Executor, Readers, Stats};
+use crate::eval::Stats;
+use crate::executor::{Executor, Readers};
 use crate::kv::SharedView;
 use crate::progress::Meter;
 use crate::raft::{LogStore, RaftGroup, SharedQuery};

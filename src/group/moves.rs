@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::Group;
 use super::history::reads_at;
 use crate::error::{Error, Missing, Result};
-use crate::executor::{BucketRequest, PlacingRequest};
+use crate::eval::{BucketRequest, PlacingRequest};
 use crate::kv::moves::copy::{self, Load, LogExcerpt};
 use crate::kv::moves::{Site, Step};
 use crate::kv::placement::{Cursor, Move, Progress, State};
@@ -39,7 +39,7 @@ impl Group {
         // The other cluster would repeat a request that is still open.
         let _sends = match step {
             Step::Close(_) | Step::Restore { .. } => {
-                Some(self.0.jobs.open_sends.finish(Some(bucket)).await)
+                Some(self.0.executor.open_sends().finish(Some(bucket)).await)
             }
             _ => None,
         };

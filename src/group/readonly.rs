@@ -13,13 +13,12 @@ use sha2::{Digest, Sha256};
 use super::{Consistency, Group};
 use crate::encoding;
 use crate::error::{Error, Failure, Result};
-use crate::executor::{CallResult, Caller, LogKind, Logged, prepare};
-use crate::kv::Secrets;
+use crate::eval::{CallResult, Caller, LogKind, Logged, prepare};
 use crate::kv::app::cache_rules;
 use crate::kv::jobs::{Job, JobId, JobInfo, JobSpec, references};
 use crate::kv::{
     Answer, App, BucketId, BucketName, Credential, Grant, Record, Role, Row, Script, ScriptMode,
-    ScriptName, Table, Transaction, grant, store,
+    ScriptName, Secrets, Table, Transaction, grant, store,
 };
 use crate::script::{
     self, CallKind, Entropy, Handoff, Inputs, PreparedCall, RefusedWrites, Report, ScriptCall,
@@ -218,7 +217,7 @@ impl Group {
         let took = begun.elapsed();
         let Report { mut txn, result, cost, log, refused_writes, secrets, .. } = report;
         let result = result.and_then(|answer| {
-            self.0.executor.check_quotas(&mut txn)?;
+            self.0.executor.limits().check_quotas(&mut txn)?;
             Ok(answer)
         });
         let (reads, writes) = (txn.traced_reads(), key_writes(&txn)?);

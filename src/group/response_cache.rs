@@ -19,7 +19,7 @@ use sha2::{Digest, Sha256};
 use super::Group;
 use super::readonly::ViewRun;
 use crate::error::Result;
-use crate::executor::{LogKind, Logged};
+use crate::eval::{LogKind, Logged};
 use crate::kv::app::cache_rules::CacheRule;
 use crate::kv::read_log::{LoggingView, ReadLog};
 use crate::kv::{Answer, App, REFUSED_WRITES, ScriptName, Transaction};

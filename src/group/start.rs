@@ -15,7 +15,8 @@ use super::runner::{Next, RunOn, Runner};
 use super::{Group, Host, Inner, READ_INDEX};
 use crate::config::{Config, Task, available_memory};
 use crate::error::{Error, Result};
-use crate::executor::{self, Executor, Fetcher, OpenSends, Readers, Stats};
+use crate::eval::{self, Stats};
+use crate::executor::{self, Executor, Fetcher, OpenSends, Readers};
 use crate::kv::idempotency;
 use crate::peer::{Connector, MemberInfo};
 use crate::progress::Meter;
@@ -62,8 +63,8 @@ impl Group {
         let jobs = super::jobs::shared::Shared::new(config)?;
         let own_fetcher = || super::jobs::fetcher(&jobs, raft.clone(), Arc::clone(&host.clock));
         let fetcher = host.fetcher.clone().unwrap_or_else(own_fetcher);
-        let settings = settings(config, &host, fetcher, Arc::clone(&jobs.open_sends));
-        let (threads, limits) = (settings.threads, settings.limits.clone());
+        let settings = settings(config, &host, fetcher);
+        let (threads, limits) = (settings.threads, settings.limits.script.clone());
         let executor = Executor::start(
             settings,
             Arc::clone(&state),
@@ -248,32 +249,29 @@ fn timing(config: &Config) -> Timing {
     }
 }
 
-fn settings(
-    config: &Config,
-    host: &Host,
-    fetcher: Fetcher,
-    open_sends: Arc<OpenSends>,
-) -> executor::Settings {
+fn settings(config: &Config, host: &Host, fetcher: Fetcher) -> executor::Settings {
     executor::Settings {
         threads: config.executor_threads,
         slow_max: SLOW_SCRIPTS_MAX,
         slow_after: SLOW_AFTER,
-        limits: script::Limits {
-            fuel: config.script_fuel,
-            time_ms: config.script_time_ms,
-            memory_bytes: config.script_memory_bytes,
-            output_bytes: config.script_output_bytes,
-            value_bytes: config.value_bytes_max,
-        },
         hash_cost: host.hash_cost,
         fetcher,
-        open_sends,
-        bucket_keys_max: config.bucket_keys_max,
-        bucket_bytes_max: config.bucket_bytes_max,
-        idempotency: idempotency::Limits {
-            seconds: config.idempotency_seconds,
-            records_max: config.idempotency_records_max,
-            bytes_max: config.idempotency_bytes_max,
+        limits: eval::Limits {
+            script: script::Limits {
+                fuel: config.script_fuel,
+                time_ms: config.script_time_ms,
+                memory_bytes: config.script_memory_bytes,
+                output_bytes: config.script_output_bytes,
+                value_bytes: config.value_bytes_max,
+            },
+
+            bucket_keys_max: config.bucket_keys_max,
+            bucket_bytes_max: config.bucket_bytes_max,
+            idempotency: idempotency::Limits {
+                seconds: config.idempotency_seconds,
+                records_max: config.idempotency_records_max,
+                bytes_max: config.idempotency_bytes_max,
+            },
         },
     }
 }

@@ -14,7 +14,7 @@ use super::driver::{Progress, Work};
 use super::runner::Next;
 use crate::config::Task;
 use crate::error::Result;
-use crate::executor::{BucketRequest, Maintenance, StepResult};
+use crate::eval::{BucketRequest, Maintenance, StepResult};
 use crate::kv::limits::{SWEEP_ROWS_MAX, SWEEP_ROWS_MIN};
 use crate::kv::{BucketId, BucketMeta, BucketName, DIRECTORY, SharedView, store};
 
@@ -87,7 +87,7 @@ impl Group {
     /// Puts a bucket's first expiry into the schedule.
     fn note_expiry(&self, view: &SharedView, bucket: BucketId) -> Result<()> {
         let first = store::first_expiry(&**view, bucket)?;
-        first.into_iter().for_each(|at| self.0.executor.expiries().note(bucket, at));
+        first.into_iter().for_each(|at| self.0.executor.agenda().expiries.note(bucket, at));
         Ok(())
     }
 
@@ -96,9 +96,9 @@ impl Group {
         // The schedule misses the directory's rows that commands of other buckets write.
         if self.note_expiry(&self.0.state.view(), DIRECTORY).is_err() {
             // Its sweep reports the error.
-            self.0.executor.expiries().note(DIRECTORY, 0);
+            self.0.executor.agenda().expiries.note(DIRECTORY, 0);
         }
-        self.0.executor.expiries().take_due(self.now_ms())
+        self.0.executor.agenda().expiries.take_due(self.now_ms())
     }
 
     /// Removes up to this many rows within the time of one commit. Returns true if there are more.

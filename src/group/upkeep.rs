@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::Group;
 use super::runner::Next;
 use crate::error::Result;
-use crate::executor::{BucketRequest, Maintenance};
+use crate::eval::{BucketRequest, Maintenance};
 use crate::kv::BucketId;
 use crate::storage::{StopOnDrop, spawn_low_priority};
 

@@ -18,7 +18,7 @@ use super::*;
 use crate::clock::{Clock, ClockAndRandom, ClockSource, SystemClocks};
 use crate::config::{Config, Options, OwnId};
 use crate::error::Missing;
-use crate::executor::BucketRequest;
+use crate::eval::BucketRequest;
 use crate::group::{Consistency, refuse_lost_log, refuse_old_identity};
 use crate::kv::{BucketId, Condition, Key, Lifetime, Number, Operation, PolicyPatch, store};
 use crate::raft::LogStore;

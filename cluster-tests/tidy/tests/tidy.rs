@@ -29,6 +29,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ("outbound", &["kv", "error", "mutant", "tls"]),
     ("config", &["kv", "error", "tls", "outbound"]),
     ("script", &["kv", "encoding", "error", "mutant"]),
+    ("eval", &["kv", "clock", "script", "encoding", "error", "mutant", "version"]),
     ("storage", &["mutant", "kv", "encoding", "error", "version"]),
     ("peer", &["encoding", "error", "metrics", "tls", "version"]),
     (
@@ -48,7 +49,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ),
     (
         "executor",
-        &["kv", "clock", "script", "raft", "storage", "encoding", "error", "mutant", "version"],
+        &["kv", "clock", "script", "raft", "storage", "encoding", "error", "mutant", "eval"],
     ),
     ("api", &["progress", "kv", "error"]),
     (
@@ -63,6 +64,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
         &[
             "progress",
             "executor",
+            "eval",
             "raft",
             "peer",
             "script",
@@ -90,8 +92,8 @@ const IMPORTS: &[(&str, &[&str])] = &[
     (
         "http",
         &[
-            "node", "group", "executor", "peer", "api", "kv", "script", "encoding", "error",
-            "metrics", "config", "mutant", "tls", "backup", "outbound",
+            "node", "group", "executor", "eval", "peer", "api", "kv", "script", "encoding",
+            "error", "metrics", "config", "mutant", "tls", "backup", "outbound",
         ],
     ),
     ("server", &["http", "node", "config", "error", "metrics", "tls"]),

@@ -4,9 +4,8 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use super::Lane;
-use super::threads;
 use super::time_limit::TimeLimit;
+use super::{Lane, threads};
 use crate::error::Result;
 use crate::executor::proposals::{TURN_TIME_MAX, TurnProposals};
 use crate::script::Watchdog;
@@ -27,7 +26,7 @@ impl Stopwatch {
         let (proposals, lane) = (Rc::clone(proposals), Rc::clone(lane));
         let now = Instant::now();
         Stopwatch {
-            time: TimeLimit::start(&proposals.executor.settings.limits),
+            time: TimeLimit::start(&proposals.executor.settings.limits.script),
             proposals,
             lane,
             yielded: Cell::new(now),

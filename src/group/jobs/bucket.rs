@@ -17,7 +17,7 @@ use super::runs::Run;
 use super::send;
 use crate::config::Task;
 use crate::error::{Error, Result};
-use crate::executor::{Action, BatchTime, BucketRequest, NextDue, StepResult};
+use crate::eval::{Action, BatchTime, BucketRequest, NextDue, StepResult};
 use crate::group::Group;
 use crate::group::driver::{self, Progress};
 use crate::kv::jobs::{self, Change, Due, Endpoint, Job, Scheduler, Work, is_script_lane};
@@ -219,7 +219,12 @@ impl Bucket {
             }
             let may_start = due.wake <= txn.clock() && started < limit;
             let permit = (may_start && !is_script_lane(lane)).then(|| {
-                self.group.0.jobs.admit_send(self.id, open.is_empty(), is_first_of_bucket)
+                self.group.0.jobs.admit_send(
+                    self.group.0.executor.open_sends(),
+                    self.id,
+                    open.is_empty(),
+                    is_first_of_bucket,
+                )
             });
             if !may_start || matches!(permit, Some(None)) {
                 next = Some(due);

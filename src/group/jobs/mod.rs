@@ -18,7 +18,8 @@ pub use self::send::outcome;
 use super::Group;
 use super::runner::Next;
 use crate::error::{Error, Missing, Result};
-use crate::executor::{Action, BatchTime, BucketRequest, Counted, Step, StepResult};
+use crate::eval::{Action, BatchTime, BucketRequest, Step, StepResult};
+use crate::executor::Counted;
 use crate::kv::jobs::{self, Due, JobId, Response, Scheduler, Send, Work};
 use crate::kv::{BucketId, BucketName, SharedView, Transaction, store, transaction};
 use crate::metrics::JobFigures;
@@ -49,12 +50,12 @@ impl Group {
 
     /// Waits for the open sends to be settled, for a limited time. No other begins while the result lives.
     pub async fn finish_sends(&self) -> Counted {
-        self.0.jobs.open_sends.finish(None).await
+        self.0.executor.open_sends().finish(None).await
     }
 
     /// Runs until this node stops leading, or begins to shut down. Dropping it aborts the tasks, but not their open sends.
     pub(super) async fn schedule_jobs(&self) -> Next {
-        let wakeups = stream::repeat(()).then(|()| self.0.executor.wakeups().take());
+        let wakeups = stream::repeat(()).then(|()| self.0.executor.agenda().jobs.take());
         self.drive(
             |_, view, bucket, _| {
                 let scheduler = store::row(&**view, bucket, &Scheduler::row())?;

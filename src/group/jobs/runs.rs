@@ -1,6 +1,6 @@
 //! Records the attempts of jobs for `kvdb job runs`. An attempt is recorded once its outcome is committed.
 
-use crate::executor::{LogKind, Logged};
+use crate::eval::{LogKind, Logged};
 use crate::group::Group;
 use crate::kv::jobs::{self, Job, JobId, Work};
 use crate::kv::{BucketId, Cause};

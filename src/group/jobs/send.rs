@@ -9,18 +9,17 @@ use super::runs::Run;
 use super::shared::{SendPlace, Shared};
 use crate::clock::ClockAndRandom;
 use crate::error::{Error, Missing, Result};
-use crate::executor::{Action, Fetcher, StepResult};
-use crate::failpoint;
+use crate::eval::{Action, StepResult};
+use crate::executor::Fetcher;
 use crate::group::Group;
-use crate::kv::Secrets;
 use crate::kv::jobs::step::{CLAIM_MARGIN_MS, endpoint_pause_ms};
 use crate::kv::jobs::{self, Endpoint, Job, JobId, Response, Send, Work, references};
-use crate::kv::{BucketId, Transaction, secrets};
-use crate::metrics;
+use crate::kv::{BucketId, Secrets, Transaction, secrets};
 use crate::mutant::{self, Mutant};
 use crate::outbound::Attempt;
 use crate::raft::RaftGroup;
 use crate::script::Fetch;
+use crate::{failpoint, metrics};
 
 /// The pause after a step that was rejected.
 const PAUSE: Duration = Duration::from_millis(250);

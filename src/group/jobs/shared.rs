@@ -33,7 +33,6 @@ pub(in crate::group) struct Shared {
     pub(super) slow: Semaphore,
     /// The places for any request, for the first of an endpoint, and for the first of a bucket.
     sends: [Arc<Semaphore>; 3],
-    pub(in crate::group) open_sends: Arc<OpenSends>,
     /// The addresses at which this node listens. Behind a port mapping, they are not those that it advertises.
     pub(super) listen: [String; 2],
     /// The totals of each bucket that has a task, and the time of its first step that has not begun.
@@ -49,7 +48,6 @@ impl Shared {
             steps: Semaphore::new(STEPS_MAX),
             slow: Semaphore::new(SLOW_MAX),
             sends: std::array::from_fn(|_| Arc::new(Semaphore::new(SENDS_MAX))),
-            open_sends: Arc::default(),
             listen: [config.listen.clone(), config.peer_listen.clone()],
             figures: Mutex::default(),
         })
@@ -58,6 +56,7 @@ impl Shared {
     /// Takes a place for a request, if one is free and no handover is in progress.
     pub(super) fn admit_send(
         &self,
+        open_sends: &OpenSends,
         bucket: BucketId,
         is_first_of_lane: bool,
         is_first_of_bucket: bool,
@@ -65,6 +64,6 @@ impl Shared {
         let mut pools = self.sends.iter().zip([true, is_first_of_lane, is_first_of_bucket]);
         let permit =
             pools.find_map(|(pool, may)| may.then(|| Arc::clone(pool).try_acquire_owned().ok())?);
-        permit.zip(self.open_sends.begin(bucket))
+        permit.zip(open_sends.begin(bucket))
     }
 }

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::update::{BodyDigest, Update};
-use crate::executor::CallResult;
+use crate::eval::CallResult;
 use crate::raft::Signal;
 
 /// Streams that are woken at a time. Thousands at once would put all other requests behind them.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use crate::executor::{Logged, Stats};
+use crate::eval::{Logged, Stats};
 use crate::kv::{BucketId, ScriptName};
 
 /// A bucket's reruns may take one part in this many of one core.

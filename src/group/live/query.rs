@@ -13,7 +13,7 @@ use super::{LiveCall, SharingKey};
 use crate::api::ErrorCode;
 use crate::config::Task;
 use crate::error::{Error, Failure, Missing, Result};
-use crate::executor::prepare;
+use crate::eval::prepare;
 use crate::group::Group;
 use crate::group::readonly::ViewRun;
 use crate::kv::read_set::{ReadSet, Recorder};

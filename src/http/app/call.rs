@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::error::{Error, Missing, Result};
-use crate::executor::BucketRequest;
+use crate::eval::BucketRequest;
 use crate::http::handlers::script_call::{parse_form, script_headers};
 use crate::http::request::body::RequestBody;
 use crate::http::request::head::{RequestHead, placeholder};

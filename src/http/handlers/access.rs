@@ -13,7 +13,7 @@ use super::tokens::format_token;
 use crate::api::TokenInfo;
 use crate::api::access::{KeyRotation, NewNamedToken};
 use crate::error::{Error, Result};
-use crate::executor::{BucketRequest, CallResult};
+use crate::eval::{BucketRequest, CallResult};
 use crate::http::request::body::RequestBody;
 use crate::http::request::fields::Fields;
 use crate::http::request::head::{RequestHead, placeholder};

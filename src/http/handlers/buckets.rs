@@ -8,7 +8,7 @@ use http::{HeaderValue, StatusCode};
 use super::owner::read_as_owner;
 use crate::api::{BucketCreated, BucketInfo, NewBucket, PolicyChange, paths};
 use crate::error::{Error, Missing, Result};
-use crate::executor::BucketRequest;
+use crate::eval::BucketRequest;
 use crate::http::request::body::RequestBody;
 use crate::http::request::fields::Fields;
 use crate::http::request::head::RequestHead;

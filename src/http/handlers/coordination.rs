@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::api::coordination::Holder;
 use crate::api::parameters::WAIT_SECONDS_MAX;
 use crate::error::{Error, Result};
-use crate::executor::BucketRequest;
+use crate::eval::BucketRequest;
 use crate::group::{Awaited, Waiter};
 use crate::http::request::body::RequestBody;
 use crate::http::request::head::{RequestHead, placeholder};

@@ -16,7 +16,7 @@ use crate::api::jobs::{
 use crate::api::logs::one_line;
 use crate::api::time::show;
 use crate::error::{Error, Result};
-use crate::executor::BucketRequest;
+use crate::eval::BucketRequest;
 use crate::http::request::body::RequestBody;
 use crate::http::request::head::{RequestHead, placeholder};
 use crate::http::response::format::{Format, format_rows};

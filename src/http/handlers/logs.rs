@@ -19,7 +19,8 @@ use super::watch::{LAST_EVENT_ID, event_stream};
 use crate::api::logs::{LogEntry, LogKind, one_line};
 use crate::api::{ErrorCode, paths};
 use crate::error::{Error, Failure, Result};
-use crate::executor::{self, LogPosition, Logged};
+use crate::eval::{self, LogPosition, Logged};
+use crate::executor;
 use crate::http::request::head::RequestHead;
 use crate::http::response::format::{Format, format_rows};
 use crate::http::response::{self, Outcome, to_json};
@@ -187,9 +188,9 @@ fn describe(
     Logged { time, script, request, job, route, kind, message }: Logged,
 ) -> LogEntry {
     let (kind, traceback) = match kind {
-        executor::LogKind::Line => (LogKind::Log, None),
-        executor::LogKind::Slow => (LogKind::Slow, None),
-        executor::LogKind::Failure(traceback) => (LogKind::Error, traceback),
+        eval::LogKind::Line => (LogKind::Log, None),
+        eval::LogKind::Slow => (LogKind::Slow, None),
+        eval::LogKind::Failure(traceback) => (LogKind::Error, traceback),
     };
     let (job, route) = (one_line(&job), one_line(&route));
     let traceback = traceback.unwrap_or_default().lines().map(one_line).collect();

@@ -12,7 +12,7 @@ use http::header::{
 use super::live;
 use crate::api::paths::CREDENTIALS;
 use crate::error::{Error, Failure, Result};
-use crate::executor::BucketRequest;
+use crate::eval::BucketRequest;
 use crate::group::{Consistency, LiveCall};
 use crate::http::request::body::RequestBody;
 use crate::http::request::head::{NO_ACCEPT, OF_CLIENT, RequestHead, is_internal};

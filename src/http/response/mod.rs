@@ -18,10 +18,10 @@ use http::header::{
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use serde::Serialize;
 
+use super::request::names::Ignored;
 use crate::api::{Applied, paths};
 use crate::error::{Error, Failure, Result};
-use crate::executor::CallResult;
-use crate::http::request::names::Ignored;
+use crate::eval::CallResult;
 use crate::kv::{Answer, REFUSED_WRITES, WARNING};
 
 /// `X-Kvdb-Applied`.

@@ -10,7 +10,7 @@ use std::sync::{Arc, LazyLock};
 use sha2::{Digest, Sha256};
 
 use super::ScriptCall;
-use crate::kv::{Script, ScriptMode, ScriptName};
+use crate::kv::{Answer, Script, ScriptMode, ScriptName};
 use crate::mutant::{self, Mutant};
 
 /// The modules that users may require.
@@ -69,4 +69,11 @@ pub fn changes_lease(call: &ScriptCall) -> bool {
     let actions = ["takeFromQueue", "extendInQueue", "nackInQueue", "renewLock"];
     call.name.is_builtin()
         && call.vars.get("action").is_some_and(|own| actions.iter().any(|action| own == action))
+}
+
+/// Returns true for a take that found no item. It is not recorded, because a take that waits runs again with the same
+/// idempotency key.
+#[must_use]
+pub fn is_empty_take(call: &ScriptCall, answer: &Answer) -> bool {
+    answer.status == 204 && call.name.is_builtin()
 }

@@ -13,7 +13,8 @@ use super::response::Kind;
 use crate::api::data::RUN_FIELDS;
 use crate::api::paths;
 use crate::error::{Error, Result};
-use crate::executor::{self, BucketRequest};
+use crate::eval::BucketRequest;
+use crate::executor;
 use crate::http::handlers::script_call::{script_headers, script_vars};
 use crate::http::handlers::transaction::{
     OperationFields, parse_list, parse_step, parse_string, parse_value,

@@ -14,7 +14,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::api::{Applied, BatchResponse, ErrorCode, Headers, text_fields};
 use crate::error::{Error, Failure, Missing};
-use crate::executor::CallResult;
+use crate::eval::CallResult;
 use crate::http::response::failure::describe_error;
 use crate::http::response::{JSON_LINES, respond, with_applied};
 use crate::http::server::admission::Admission;

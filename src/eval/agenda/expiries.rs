@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use parking_lot::Mutex;
 
-use crate::kv::{BucketId, Command, Effect, Row, Table};
+use crate::kv::BucketId;
 
 /// For each bucket with expiring rows, a time that is not after the first expiry. A sweep notes the next one.
 #[derive(Default)]
@@ -14,22 +14,6 @@ impl Expiries {
     /// Notes that a row of a bucket expires at this time.
     pub fn note(&self, bucket: BucketId, at: u64) {
         self.0.lock().entry(bucket).and_modify(|first| *first = at.min(*first)).or_insert(at);
-    }
-
-    /// Notes the expiring rows of a proposed command.
-    pub(super) fn note_command(&self, command: &Command) {
-        let writes = command.effect.writes().iter();
-        let listed =
-            writes.filter(|write| write.row.table == Table::Expiry && write.value.is_some());
-        let first = match command.effect {
-            // The sweep finds no bucket, which ends its entry.
-            Effect::DeleteBucket { .. } => Some(0),
-            _ => listed
-                .filter_map(|write| Row::expiring(&write.row.name).ok())
-                .map(|(at, _)| at)
-                .min(),
-        };
-        first.into_iter().for_each(|at| self.note(command.bucket, at));
     }
 
     /// Removes and returns the buckets that are due.

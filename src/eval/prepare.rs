@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::diagnostics::failures::Caller;
 use crate::error::{Error, Missing, Result};
-use crate::kv::{App, Credential, Grant, Transaction, app, grant};
+use crate::kv::{App, Credential, Grant, Script, Transaction, app, grant};
 use crate::mutant::{self, Mutant};
 use crate::script::{PreparedCall, ScriptCall, builtin};
 
@@ -43,10 +43,37 @@ pub fn prepare<'c>(
             (grant, is_owner, is_private)
         }
     };
-    let script = txn
-        .script(&call.name)?
-        .ok_or_else(|| Error::not_found(Missing::Script, call.name.as_str()))?;
+    let script = find_script(&call, txn)?;
     let caller = Caller::new(credential, is_owner, &script, txn);
     let grant = if script.mode.as_owner { Grant::owner() } else { grant };
     Ok((PreparedCall { call, script, grant, seed, is_private }, caller))
+}
+
+/// Prepares a call that the leader makes by itself, with the owner's permissions.
+pub(super) fn prepare_unattended(
+    call: ScriptCall,
+    seed: u64,
+    txn: &mut Transaction,
+) -> Result<(PreparedCall, Caller<'static>)> {
+    static NOBODY: Credential = Credential::NONE;
+    let script = find_script(&call, txn)?;
+    let caller = Caller::new(&NOBODY, true, &script, txn);
+    Ok((PreparedCall { call, script, grant: Grant::owner(), seed, is_private: true }, caller))
+}
+
+/// Fails unless the caller may still make a call whose response is recorded. The script need not exist any more.
+pub(super) fn check_caller(
+    call: &ScriptCall,
+    credential: &Credential,
+    txn: &mut Transaction,
+) -> Result<()> {
+    match call.request.app {
+        _ if call.name.is_builtin() => grant(txn, credential).map(drop),
+        None => grant(txn, credential)?.check_execute(&call.name),
+        Some(_) => Ok(()),
+    }
+}
+
+fn find_script(call: &ScriptCall, txn: &mut Transaction) -> Result<Arc<Script>> {
+    txn.script(&call.name)?.ok_or_else(|| Error::not_found(Missing::Script, call.name.as_str()))
 }

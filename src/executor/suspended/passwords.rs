@@ -11,9 +11,10 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
-use super::Executor;
-use super::request::{BucketRequest, QueuedRequest};
 use crate::error::{Error, Result};
+use crate::eval::BucketRequest;
+use crate::executor::Executor;
+use crate::executor::request::QueuedRequest;
 use crate::kv::BucketId;
 use crate::script::{HashCost, PasswordInput};
 use crate::storage;
@@ -31,7 +32,7 @@ const SHORT_QUEUE: usize = 16;
 /// The wait after which a request in a short queue is hashed at normal priority.
 const STARVED: Duration = Duration::from_millis(750);
 
-pub(super) struct Passwords {
+pub(in crate::executor) struct Passwords {
     threads: usize,
     inner: Mutex<Inner>,
     work: Condvar,
@@ -66,13 +67,13 @@ struct Waiting {
 }
 
 impl Passwords {
-    pub(super) fn new(threads: usize) -> Self {
+    pub(in crate::executor) fn new(threads: usize) -> Self {
         let (work, first_queued) = (Condvar::new(), Condvar::new());
         Passwords { threads, inner: Mutex::default(), work, first_queued }
     }
 
     /// Queues a request, or rejects it. One that has had a hash goes first, so that no work is wasted.
-    pub(super) fn submit(
+    pub(in crate::executor) fn submit(
         &self,
         bucket: BucketId,
         queued: QueuedRequest,
@@ -106,7 +107,7 @@ impl Passwords {
     }
 
     /// Ends the threads, and rejects the requests that wait.
-    pub(super) fn stop(&self) {
+    pub(in crate::executor) fn stop(&self) {
         let stopped = std::mem::replace(
             &mut *self.inner.lock(),
             Inner { is_stopped: true, ..Inner::default() },
@@ -145,7 +146,7 @@ impl Passwords {
 }
 
 /// Starts the threads.
-pub(super) fn start(executor: &Arc<Executor>) -> Result<()> {
+pub(in crate::executor) fn start(executor: &Arc<Executor>) -> Result<()> {
     let threads = executor.passwords.threads;
     for number in 0..=threads {
         executor.spawn_thread(format!("password-{number}"), move |executor| {
@@ -176,10 +177,11 @@ fn work(executor: &Executor, next: fn(&Passwords) -> Option<(BucketId, Waiting)>
 
 fn compute(queued: &mut QueuedRequest, input: Option<PasswordInput>, cost: HashCost) -> Result<()> {
     queued
+        .request
         .idempotency_key
         .iter_mut()
         .try_for_each(|key| key.harden(|bytes, salt| cost.slow_hash(bytes, salt)))?;
-    if let (BucketRequest::Run(call, _), Some(input)) = (&mut queued.request, input) {
+    if let (Some(call), Some(input)) = (queued.request.script_mut(), input) {
         call.resumed.passwords.push(input.compute(cost)?);
     }
     Ok(())

@@ -16,10 +16,11 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::{Instant, timeout_at};
 
-use super::Executor;
-use super::bucket_queue::BucketQueue;
-use super::request::{BucketRequest, Fetching, QueuedRequest};
 use crate::error::{Error, Result};
+use crate::eval::BucketRequest;
+use crate::executor::Executor;
+use crate::executor::bucket_queue::BucketQueue;
+use crate::executor::request::{Fetching, QueuedRequest};
 use crate::kv::jobs::Response;
 use crate::kv::{BucketId, Row};
 use crate::script::Fetch;
@@ -35,7 +36,7 @@ const CALLS_MAX: usize = 512;
 /// Sends a request within a time. The response describes any failure.
 pub type Fetcher = Arc<dyn Fn(Fetch, Duration) -> BoxFuture<'static, Response> + Send + Sync>;
 
-pub(super) struct Fetches {
+pub(in crate::executor) struct Fetches {
     fetcher: Fetcher,
     /// The places for open requests, by endpoint. Each waiting call holds a reference.
     endpoints: Mutex<HashMap<(BucketId, String), Arc<Semaphore>>>,
@@ -44,7 +45,7 @@ pub(super) struct Fetches {
 }
 
 impl Fetches {
-    pub(super) fn new(fetcher: Fetcher) -> Self {
+    pub(in crate::executor) fn new(fetcher: Fetcher) -> Self {
         Fetches { fetcher, endpoints: Mutex::default(), attempts: Mutex::default() }
     }
 
@@ -135,7 +136,7 @@ impl Pending {
 }
 
 /// Sends a call's request, and queues the call again with the response. Call it within the turn of the run.
-pub(super) fn submit(
+pub(in crate::executor) fn submit(
     executor: &Arc<Executor>,
     queue: &BucketQueue,
     mut queued: QueuedRequest,
@@ -148,7 +149,7 @@ pub(super) fn submit(
     };
     let first = || {
         Some(Box::new(Fetching {
-            _counted: executor.settings.open_sends.begin(bucket)?,
+            _counted: executor.open_sends.begin(bucket)?,
             waited: Duration::ZERO,
             claim: None,
         }))
@@ -158,6 +159,7 @@ pub(super) fn submit(
         return queued.refuse_not_leader();
     };
     let earlier = queued
+        .request
         .idempotency_key
         .as_ref()
         .and_then(|key| fetches.claim((bucket, key.row()), &mut fetching));
@@ -166,9 +168,12 @@ pub(super) fn submit(
     let (runtime, executor) = (&executor.runtime, Arc::clone(executor));
     runtime.spawn(async move {
         let begun = Instant::now();
-        match (pending.send(&executor.fetches.fetcher, &mut queued).await, &mut queued.request) {
+        match (
+            pending.send(&executor.fetches.fetcher, &mut queued).await,
+            queued.request.script_mut(),
+        ) {
             (Err(error), _) => return queued.answer(Err(error.into())),
-            (Ok(Some(response)), BucketRequest::Run(call, _)) => {
+            (Ok(Some(response)), Some(call)) => {
                 let response =
                     Response { idempotency_key: pending.fetch.send.key.clone(), ..response };
                 call.resumed.fetched.push(Arc::new((pending.fetch, response)));

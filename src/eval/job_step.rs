@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::kv::jobs::{Job, JobId, Response, Work};
 use crate::script::{CallKind, HttpRequest, JobContext, ScriptCall};
@@ -62,10 +62,13 @@ pub struct BatchTime {
 }
 
 impl BatchTime {
-    pub(crate) fn add(&self, took: Duration) {
-        let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+    /// Does some work, and adds its time.
+    pub(super) fn measure<T>(&self, work: impl FnOnce() -> T) -> T {
+        let (begun, result) = (Instant::now(), work());
+        let micros = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX);
         self.total.fetch_add(micros, Ordering::Relaxed);
         self.longest.fetch_max(micros, Ordering::Relaxed);
+        result
     }
 
     pub(crate) fn total(&self) -> Duration {

@@ -26,7 +26,7 @@ pub enum Allowed {
 }
 
 /// Lets commands through, or refuses them.
-pub(super) struct Gate(AtomicU8);
+pub(crate) struct Gate(AtomicU8);
 
 impl Default for Gate {
     fn default() -> Self {
@@ -35,16 +35,16 @@ impl Default for Gate {
 }
 
 impl Gate {
-    pub(super) fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.0.load(Ordering::Relaxed) == Allowed::Everything as u8
     }
 
-    pub(super) fn set(&self, allowed: Allowed) {
+    pub(crate) fn set(&self, allowed: Allowed) {
         self.0.store(allowed as u8, Ordering::Relaxed);
     }
 
     /// Fails if a command must not be proposed now.
-    pub(super) fn check(&self, effect: &Effect) -> Result<()> {
+    pub(crate) fn check(&self, effect: &Effect) -> Result<()> {
         let allowed = self.0.load(Ordering::Relaxed);
         if allowed == Allowed::Everything as u8 || effect.is_empty() {
             return Ok(());

@@ -1,0 +1,34 @@
+//! Writes without a script.
+
+use super::context::{Context, Ran};
+use super::retry;
+use crate::error::Result;
+use crate::kv::{Answer, Credential, Operation, Transaction, grant};
+
+/// Runs an operation with the permissions of a credential.
+pub(super) fn by_client(
+    cx: &Context<'_>,
+    txn: &mut Transaction,
+    operation: &Operation,
+    credential: &Credential,
+) -> Result<Ran> {
+    // A retry gets the recorded response only if its caller is still allowed to make the call.
+    if cx.request.idempotency_key.is_some() {
+        operation.check_authority(&grant(txn, credential)?)?;
+    }
+    once(cx, txn, |txn| operation.run(txn, credential, cx.request.seed))
+}
+
+/// Makes a change, unless the request's idempotency key has a recorded response.
+pub(super) fn once(
+    cx: &Context<'_>,
+    txn: &mut Transaction,
+    change: impl FnOnce(&mut Transaction) -> Result<Answer>,
+) -> Result<Ran> {
+    if let Some(answer) = retry::look_up(cx, txn)?.replay()? {
+        return Ok(Ran::Responded(answer));
+    }
+    let answer = Answer { revision: txn.revision(), ..change(txn)? };
+    retry::record(cx, txn, &answer, None)?;
+    cx.limits.check_quotas(txn).map(|()| Ran::Responded(answer))
+}

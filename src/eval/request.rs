@@ -1,0 +1,130 @@
+//! The requests that may write.
+
+use std::sync::Arc;
+
+use super::job_step::{Action, BatchTime, Step};
+use crate::kv::{
+    BucketName, Credential, HostName, IdempotencyKey, NamedToken, Operation, PolicyPatch, jobs,
+    moves,
+};
+use crate::script::{Entropy, ScriptCall};
+
+/// A request with everything that it needs to run, and to run again.
+pub struct Request {
+    /// The work to do.
+    pub kind: BucketRequest,
+    /// With a key, a client's request takes effect once, however often it is sent.
+    pub idempotency_key: Option<IdempotencyKey>,
+    /// The seed stays the same when the request runs again: only a changed state may change the result.
+    pub seed: u64,
+    /// The number of runs whose commands were lost.
+    pub attempts: u32,
+}
+
+/// A request for a bucket that may write.
+#[derive(Clone, Debug)]
+pub enum BucketRequest {
+    /// A change without a script.
+    Operation(Operation, Credential),
+    /// A script call.
+    Run(ScriptCall, Credential),
+    /// A new secret key for a bucket whose owner has lost the old one. Only the operator of the cluster may ask for it,
+    /// which is checked before.
+    ReplaceSecretKey(Box<PolicyPatch>),
+    /// A new bucket; the directory is asked for it.
+    CreateBucket(BucketName, Box<PolicyPatch>),
+    /// Binds a host to a bucket, or removes it; in the directory. The admin key is checked before.
+    BindHost(HostName, Option<BucketName>),
+    /// Creates a token of the cluster, in the directory. The admin key is checked before.
+    CreateClusterToken(Box<NamedToken>),
+    /// Revokes one, likewise.
+    RevokeClusterToken(String),
+    /// Pauses or resumes a bucket's scheduled jobs for the operator. The admin key is checked before.
+    ChangeJobs(Box<jobs::Change>),
+    /// A step of a scheduled job.
+    Step(Box<Step>),
+    /// A step of building or deleting an index.
+    BuildIndex(Arc<BatchTime>),
+    /// Runs the script of a migration for its next key.
+    MigrateKey(ScriptCall, Arc<BatchTime>),
+    /// A change that the database makes by itself.
+    Maintenance(Maintenance),
+    /// A step of a move or an in-place restore. The admin key is checked before.
+    Place(Box<PlacingRequest>),
+}
+
+/// A step for a bucket.
+#[derive(Clone, Debug)]
+pub struct PlacingRequest {
+    /// The bucket. If its name is free, the directory runs the step.
+    pub name: BucketName,
+    /// The step.
+    pub step: moves::Step,
+    /// The ID of this cluster.
+    pub cluster: String,
+}
+
+/// A change that the database makes to a bucket by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Maintenance {
+    /// Moves the bucket's time to the clock, unless it has reached this time already. What expired before is dead
+    /// from then on.
+    Tick {
+        /// In milliseconds since 1970.
+        until: u64,
+    },
+    /// Removes expired rows; the result is [`StepResult::More`] if there are others.
+    Sweep {
+        /// Maximum number of rows.
+        rows: usize,
+    },
+    /// Sets the cluster's version, in the directory. Every member has been asked before whether it knows that version.
+    RaiseVersion(u32),
+}
+
+impl Request {
+    /// Makes a request that has not run yet. `entropy` is called only if it has a script.
+    pub fn new(
+        kind: BucketRequest,
+        idempotency_key: Option<IdempotencyKey>,
+        seed: u64,
+        entropy: impl FnOnce() -> Entropy,
+    ) -> Self {
+        let mut request = Request { kind, idempotency_key, seed, attempts: 0 };
+        if let Some(call) = request.script_mut() {
+            call.entropy = entropy();
+        }
+        request
+    }
+
+    /// The script call that it makes, if any.
+    #[must_use]
+    pub fn script(&self) -> Option<&ScriptCall> {
+        match &self.kind {
+            BucketRequest::Run(call, _) | BucketRequest::MigrateKey(call, _) => Some(call),
+            BucketRequest::Step(step) => match &step.action {
+                Action::Fire(call, _) => Some(call),
+                _ => None,
+            },
+            _ => None,
+        }
+    }
+
+    /// The same, to add the result of a suspension.
+    pub fn script_mut(&mut self) -> Option<&mut ScriptCall> {
+        match &mut self.kind {
+            BucketRequest::Run(call, _) | BucketRequest::MigrateKey(call, _) => Some(call),
+            BucketRequest::Step(step) => match &mut step.action {
+                Action::Fire(call, _) => Some(call),
+                _ => None,
+            },
+            _ => None,
+        }
+    }
+
+    /// Returns true if it should run before the requests that wait. Maintenance is short, and reads wait for it.
+    #[must_use]
+    pub fn is_urgent(&self) -> bool {
+        matches!(self.kind, BucketRequest::Maintenance(_))
+    }
+}

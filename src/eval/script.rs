@@ -1,0 +1,150 @@
+//! Runs a script, and completes its call.
+
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use super::context::{Context, Ran};
+use super::diagnostics::failures::Caller;
+use super::diagnostics::stats::Run;
+use super::prepare::{check_caller, prepare};
+use super::retry;
+use crate::error::{Error, Result};
+use crate::kv::idempotency::Lookup;
+use crate::kv::{Answer, Credential, Overlay, Transaction};
+use crate::script::{Handoff, Observe, PreparedCall, Report, ScriptCall, Suspension, Vm, builtin};
+
+/// Maximum bytes of a script's output that its failure quotes.
+const OUTPUT_QUOTED_MAX: usize = 200;
+
+/// Runs a client's call.
+pub(super) fn call(
+    cx: &mut Context<'_>,
+    txn: &mut Transaction,
+    call: &ScriptCall,
+    credential: &Credential,
+) -> Result<Ran> {
+    let key = cx.request.idempotency_key.as_ref();
+    if key.is_some() {
+        check_caller(call, credential, txn)?;
+    }
+    let signed_before = match retry::look_up(cx, txn)? {
+        Lookup::New => None,
+        Lookup::Replay(answer) => return Ok(Ran::Responded(answer)),
+        Lookup::Resigned(first) => Some(first),
+        Lookup::NeedsSlowDigest if call.kind.may_suspend() => {
+            return Ok(Ran::Suspended(Suspension::Digest));
+        }
+        Lookup::NeedsSlowDigest => return Err(Error::IdempotencyMismatch),
+    };
+    let (mut prepared, caller) = prepare(call, credential, cx.request.seed, txn)?;
+    if prepared.script.mode.readonly {
+        txn.forbid_writes();
+    }
+    if key.is_some() {
+        prepared.call.observe = Observe::ForRetry;
+    }
+    let (mut report, took) = run(cx, txn, &prepared)?;
+    // The first attempt has sent its requests already.
+    let is_repeated_fetch = |handoff: &Handoff| {
+        signed_before.is_some() && matches!(handoff, Handoff::Suspend(Suspension::Fetch(_)))
+    };
+    let suspension =
+        match (report.handoff.take_if(|own| !is_repeated_fetch(own)), key, &signed_before) {
+            (Some(Handoff::Suspend(work)), ..) => Some(work),
+            (_, Some(key), Some(first)) => {
+                report.result = retry::respond_to_signed(first, key, &mut report);
+                None
+            }
+            (_, Some(key), None) => {
+                retry::needs_slow_digest(key, call, &report).then_some(Suspension::Digest)
+            }
+            (_, None, _) => None,
+        };
+    if let Some(work) = suspension {
+        *txn = report.txn;
+        return Ok(Ran::Suspended(work));
+    }
+    finish(cx, txn, (&prepared.call, &caller), report, took).map(Ran::Responded)
+}
+
+/// Runs a call that the leader makes by itself. It has no idempotency key, and never suspends.
+pub(super) fn call_unattended(
+    cx: &mut Context<'_>,
+    txn: &mut Transaction,
+    (prepared, caller): &(PreparedCall, Caller<'_>),
+) -> Result<Answer> {
+    let (mut report, took) = run(cx, txn, prepared)?;
+    // A job's failure quotes the output.
+    if let (Some(_), Ok(answer)) = (prepared.call.kind.job(), &mut report.result) {
+        answer.body = report.secrets.mask(&answer.body).into_owned().into();
+    }
+    finish(cx, txn, (&prepared.call, caller), report, took)
+}
+
+/// Runs a script once. The transaction moves into the report, and the caller must put it back.
+fn run(
+    cx: &mut Context<'_>,
+    txn: &mut Transaction,
+    prepared: &PreparedCall,
+) -> Result<(Report, Duration)> {
+    let (begun, placeholder) = (Instant::now(), cx.begin(Overlay::default()));
+    let vm = match &mut *cx.vm {
+        Some(vm) => vm,
+        empty => empty.insert(Vm::new(cx.limits.script.clone())?),
+    };
+    let report = vm.run(prepared, std::mem::replace(txn, placeholder), Rc::clone(&cx.watchdog));
+    Ok((report, begun.elapsed()))
+}
+
+/// Completes the last run of a call: records its response, checks the quotas, and logs and counts it.
+fn finish(
+    cx: &Context<'_>,
+    txn: &mut Transaction,
+    (call, caller): (&ScriptCall, &Caller<'_>),
+    report: Report,
+    took: Duration,
+) -> Result<Answer> {
+    report.write_log(call);
+    *txn = report.txn;
+    let result = report.result.and_then(|mut answer| {
+        if !answer.idempotency_replayed {
+            answer.revision = txn.revision();
+            if !builtin::is_empty_take(call, &answer) {
+                retry::record(cx, txn, &answer, Some(&report.observed))?;
+            }
+            // A lease makes its keys a few bytes longer. That must work in a full bucket, or no item could leave its queue.
+            if !builtin::changes_lease(call) {
+                cx.limits.check_quotas(txn)?;
+            }
+        }
+        Ok(answer)
+    });
+    // A lock that is held is no failure of a user's script.
+    if call.name.is_builtin() && !matches!(result, Err(Error::Script { .. })) {
+        return result;
+    }
+    let (failed, again) = (result.is_err(), cx.request.attempts > 0);
+    let run = Run { time: txn.now(), log: &report.log, failed, again, cost: report.cost, took };
+    cx.stats.count(cx.bucket, call, &run);
+    cx.stats.failures.note(&cx.stats.logs, call, caller, txn, result, report.refused_writes)
+}
+
+/// Fails unless a script that has no caller has completed.
+pub(super) fn check_status(answer: &Answer) -> Result<()> {
+    if answer.is_completed() {
+        return Ok(());
+    }
+    let output =
+        String::from_utf8_lossy(answer.body.get(..OUTPUT_QUOTED_MAX).unwrap_or(&answer.body));
+    Err(Error::Script {
+        message: format!("the script ended with status {} {}", answer.status, output)
+            .trim_end()
+            .to_owned(),
+        traceback: None,
+    })
+}
+
+/// Returns true if an error is the node's. Such an error does not count against an unattended script.
+pub(super) fn is_node_failure(error: &Error) -> bool {
+    matches!(error, Error::Overloaded(_) | Error::Io(_) | Error::Corrupt { .. })
+}

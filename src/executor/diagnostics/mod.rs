@@ -1,6 +1,0 @@
-//! The calls of each script, their cost, their stages and their failures, for its author.
-
-pub(super) mod failures;
-pub(super) mod logs;
-pub(super) mod stats;
-pub(super) mod trace;

@@ -1,0 +1,5 @@
+//! Requests that wait for slow work between two runs, while their bucket serves others.
+
+pub(super) mod fetches;
+pub(super) mod open_sends;
+pub(super) mod passwords;
