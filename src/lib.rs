@@ -33,7 +33,8 @@
 //! - [`executor`]: runs the calls of each bucket in order, on the leader, ahead of the log.
 //! - [`api`]: paths, messages and error codes of the HTTP interface.
 //! - [`backup`]: backups, point-in-time restore and exports.
-//! - [`group`]: everything that exists once for each Raft group: log, data, executor, reads, watches.
+//! - [`group`]: everything that exists once for each Raft group: log, data, executor, reads.
+//! - [`services`]: watches, live queries, the response cache, jobs, backfills, moves and backups.
 //! - [`node`]: a member of the cluster, with its identity and clock. It starts, joins and stops.
 //! - [`http`]: serves clients.
 //! - [`server`]: assembles a node with its HTTP interface.
@@ -64,6 +65,7 @@ pub mod raft;
 pub mod eval;
 pub mod executor;
 pub mod group;
+pub mod services;
 
 pub mod config;
 pub mod node;

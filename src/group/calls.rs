@@ -13,8 +13,8 @@ use crate::eval::{
 use crate::executor::{Call, ResponseQueue};
 use crate::failpoint;
 use crate::kv::{
-    BucketId, BucketName, DIRECTORY, HostName, IdempotencyKey, Operation, PolicyPatch, ScriptName,
-    idempotency, store,
+    BucketId, BucketMeta, BucketName, DIRECTORY, HostName, IdempotencyKey, Operation, Placement,
+    PolicyPatch, ScriptName, idempotency, store,
 };
 
 /// Maximum wait of a call for a new leader to become ready.
@@ -126,7 +126,7 @@ impl Group {
     }
 
     /// Has the executor run a request, and waits for its outcome.
-    pub(super) async fn run(
+    pub(crate) async fn run(
         &self,
         bucket: BucketId,
         request: BucketRequest,
@@ -138,7 +138,7 @@ impl Group {
     }
 
     /// Waits until this node may serve as the leader; fails if it does not lead.
-    pub(super) async fn ready(&self) -> Result<()> {
+    pub(crate) async fn ready(&self) -> Result<()> {
         if self.is_ready_leader() {
             return Ok(());
         }
@@ -173,13 +173,28 @@ impl Group {
     }
 
     /// Finds a bucket's number. Only a linearizable view may say that there is none.
-    pub(super) async fn bucket_id(&self, name: &BucketName) -> Result<BucketId> {
+    pub(crate) async fn bucket_id(&self, name: &BucketName) -> Result<BucketId> {
         if let Some(id) = store::bucket_id(&self.0.state.latest(), name)? {
             return Ok(id);
         }
         let (view, _) = self.linearizable_view().await?;
         store::bucket_id(&*view, name)?
             .ok_or_else(|| Error::not_found(Missing::Bucket, name.as_str()))
+    }
+
+    /// A bucket's number and meta row in this node's own state.
+    fn local_meta(&self, name: &BucketName) -> Result<Option<(BucketId, BucketMeta)>> {
+        let state = self.0.state.latest();
+        let Some(id) = store::bucket_id(&state, name)? else { return Ok(None) };
+        Ok(store::meta(&state, id)?.map(|meta| (id, meta)))
+    }
+
+    /// The placement of a bucket that does not serve clients, by this node's own state.
+    #[must_use]
+    pub fn unserved(&self, name: &BucketName) -> Option<(BucketId, Box<Placement>)> {
+        // After an error, the request meets it again on its usual way.
+        let (id, meta) = store::unserved(&self.0.state.latest(), name).ok()??;
+        Some((id, meta.placed?))
     }
 
     /// The last failures of a script on this node, oldest first.

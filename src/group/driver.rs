@@ -26,7 +26,7 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// The state of a bucket's work after a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Progress {
+pub(crate) enum Progress {
     /// The next step follows at once.
     More,
     /// The next step follows after this time, a wakeup, or [`Work::advanced`].
@@ -36,7 +36,7 @@ pub(super) enum Progress {
 }
 
 /// One kind of work in one bucket.
-pub(super) trait Work: Send + 'static {
+pub(crate) trait Work: Send + 'static {
     /// The content of a wakeup.
     type News: Default + Send + 'static;
 
@@ -53,11 +53,11 @@ pub(super) trait Work: Send + 'static {
 }
 
 /// Returns true if a new leader must take a step in this bucket.
-pub(super) type HasWork = fn(&Group, &SharedView, BucketId, &BucketMeta) -> Result<bool>;
+pub(crate) type HasWork = fn(&Group, &SharedView, BucketId, &BucketMeta) -> Result<bool>;
 
 impl Group {
     /// Drives one kind of work until it is dropped. `wakeups` is first polled after one scan.
-    pub(super) async fn drive<W: Work>(
+    pub(crate) async fn drive<W: Work>(
         &self,
         has_work: HasWork,
         wakeups: BoxStream<'_, (BucketId, W::News)>,

@@ -1,4 +1,4 @@
-//! This node's part in one Raft group: its log, data, executor, reads and watches.
+//! This node's part in one Raft group: its log, data, executor and reads.
 //!
 //! The nodes of a group keep the same buckets. They agree on one log of commands (`raft`), and each applies it to
 //! its own state (`storage`, `kv`). One of them leads: it alone runs transactions that write, in `executor`, and
@@ -9,7 +9,7 @@
 //!               │ owns
 //!             Group ──► executor ──► raft ══ the same group on other nodes
 //!               │                     │ committed entries
-//!               └── reads, watches ◄── state
+//!               └── reads ◄─────────── state
 //! ```
 //!
 //! A caller can ask these things of a group:
@@ -19,8 +19,6 @@
 //! | write or run a script, on the leader | [`calls`] |
 //! | learn who leads, hand a request to the leader | [`leader`] |
 //! | read, on any node | [`read`], [`readonly`] |
-//! | follow the changes of a bucket | [`watch`], which reads the log by [`history`] |
-//! | follow the response of a read-only call | [`live`] |
 //!
 //! Beside Raft's own tasks, [`readiness`] decides when a new leader may serve, and [`sweep`] removes what has
 //! expired; [`disk`] refuses writes before a disk is full; [`integrity`] counts the
@@ -33,46 +31,37 @@
 //! may run; their commands carry that term. When it stops leading, `ready_term` becomes `None`, and calls that wait are
 //! refused. So no call runs on old state, and a call that wrote nothing is not answered by a leader that was replaced.
 //!
-//! A cluster has one group, and every bucket lives in it. To grow, buckets move to other clusters: see [`moves`].
+//! A cluster has one group, and every bucket lives in it. Features such as watches and jobs are [services](crate::services).
 
-mod backfill;
-mod backup;
-mod bucket_shares;
 mod calls;
 mod credentials;
 mod disk;
-mod driver;
-mod export;
-mod history;
-mod history_batches;
+pub(crate) mod driver;
+mod freshness;
 mod host;
 mod integrity;
-mod jobs;
 mod leader;
-mod live;
-mod moves;
 mod next_expiries;
 mod read;
 mod readiness;
 mod readonly;
-mod response_cache;
+mod released_paths;
 mod runner;
+mod sender;
 mod start;
 mod status;
 mod sweep;
 mod upkeep;
-mod watch;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
 use tokio::sync::watch::{Receiver, Sender};
 
 use crate::eval::Stats;
-use crate::executor::{Executor, Readers};
+use crate::executor::{Counted, Executor, Readers};
 use crate::kv::SharedView;
 use crate::progress::Meter;
 use crate::raft::{LogStore, RaftGroup, SharedQuery};
@@ -81,20 +70,19 @@ use disk::Disk;
 
 pub use crate::executor::Fetcher;
 pub use crate::raft::{Change, Commit, Kind};
-pub use bucket_shares::BucketShares;
 pub use disk::DISK;
+pub(crate) use freshness::STATE_AGE_MAX;
 pub use host::Host;
 pub use integrity::Check;
-pub use jobs::{Stepped, outcome as describe_response};
 pub use leader::Leader;
-pub use live::{Awaited, Encoding, Ending, LiveCall, LiveStream, RouteCheck, Update, Waiter};
 pub use read::{Consistency, READ_INDEX, ReadIndex};
 pub use readiness::{DISKS_FULL, NoWrites};
 pub use readonly::{DryRun, ViewRun};
+pub use released_paths::*;
 pub use runner::{Next, Round, RunOn, Runner};
+pub use sender::describe_response;
 pub use start::{refuse_lost_log, refuse_old_identity};
 pub use upkeep::TickRequest;
-pub use watch::{Event, Reason, Watch};
 
 /// A node's part in a Raft group. Cheap to clone.
 #[derive(Clone)]
@@ -109,9 +97,9 @@ struct Inner {
     /// The threads that run scripts which do not write.
     readers: Arc<Readers>,
     script_stats: Arc<Stats>,
-    jobs: jobs::shared::Shared,
-    live: live::Live,
-    responses: response_cache::ResponseCache,
+    sender: Arc<sender::Sender>,
+    /// True while the state is too old for streams. They read it for each event.
+    is_outdated: AtomicBool,
     next_expiries: next_expiries::NextExpiries,
     /// The time by which the leader's clock was last seen to be ahead of this node's, in milliseconds.
     leader_offset_ms: AtomicI64,
@@ -123,14 +111,10 @@ struct Inner {
     read_indexes: SharedQuery<ReadIndex>,
     /// Reads that wait for a linearizable view on this leader, and share it.
     views: SharedQuery<(SharedView, u64)>,
-    /// Bounds how many read the log's history at a time.
-    history_readers: Arc<Semaphore>,
-    history_batches: Arc<history_batches::HistoryBatches>,
     disk: Disk,
     /// The last check of the data.
     check: Sender<Option<Check>>,
     scrub_meter: Meter,
-    base_meter: Meter,
     /// Number of times that this node got a new copy of the data.
     renewals: AtomicU64,
     /// The reason why the data counts as damaged, if it does.
@@ -152,7 +136,48 @@ impl Group {
         &self.0.raft
     }
 
-    #[cfg(test)]
+    /// The ID of the cluster.
+    #[must_use]
+    pub fn cluster_id(&self) -> &str {
+        self.0.host.identity.cluster_id().unwrap_or_default()
+    }
+
+    /// Waits for the open sends to be settled, for a limited time. No other begins while the result lives.
+    pub async fn finish_sends(&self) -> Counted {
+        self.0.executor.open_sends().finish(None).await
+    }
+
+    pub(crate) fn host(&self) -> &Arc<Host> {
+        &self.0.host
+    }
+
+    pub(crate) fn executor(&self) -> &Executor {
+        &self.0.executor
+    }
+
+    pub(crate) fn stats(&self) -> &Stats {
+        &self.0.script_stats
+    }
+
+    pub(crate) fn sender(&self) -> &sender::Sender {
+        &self.0.sender
+    }
+
+    /// Follows the term in which this node leads and may serve.
+    pub(crate) fn ready_term(&self) -> Receiver<Option<u64>> {
+        self.0.ready_term.clone()
+    }
+
+    /// Follows the reason why this node's data counts as corrupt.
+    pub(crate) fn follow_damage(&self) -> Receiver<Option<String>> {
+        self.0.damage.subscribe()
+    }
+
+    /// The number of times that this node has received a new copy of the data.
+    pub(crate) fn renewals(&self) -> u64 {
+        self.0.renewals.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn log(&self) -> &LogStore {
         &self.0.log
     }

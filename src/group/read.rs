@@ -196,7 +196,7 @@ impl Group {
     }
 
     /// Waits until this node has a revision of a bucket.
-    pub(super) async fn wait_for_revision(
+    pub(crate) async fn wait_for_revision(
         &self,
         bucket: &BucketName,
         min_revision: Option<u64>,
@@ -313,7 +313,7 @@ impl Group {
     }
 
     /// Estimates the leader's time without a request. It errs on the early side, by the delay of a message.
-    pub(super) fn leader_now_ms(&self) -> u64 {
+    pub(crate) fn leader_now_ms(&self) -> u64 {
         let offset = if self.leads() { 0 } else { self.0.leader_offset_ms.load(Ordering::Relaxed) };
         self.now_ms().saturating_add_signed(offset)
     }

@@ -60,20 +60,20 @@ pub struct ViewRun {
     /// The inputs that it used besides rows.
     pub inputs: Inputs,
     /// The script that ran. For an app, that is its `main`.
-    pub(super) script: Option<ScriptName>,
-    pub(super) is_void: bool,
-    pub(super) saw_pending_expiry: bool,
-    pub(super) took: Duration,
-    pub(super) fuel: u64,
-    pub(super) has_logged: bool,
+    pub(crate) script: Option<ScriptName>,
+    pub(crate) is_void: bool,
+    pub(crate) saw_pending_expiry: bool,
+    pub(crate) took: Duration,
+    pub(crate) fuel: u64,
+    pub(crate) has_logged: bool,
     /// The headers that it has looked up, if the call observes them.
-    pub(super) header_names: Vec<String>,
+    pub(crate) header_names: Vec<String>,
     /// The cookies that it has looked up in vain.
-    pub(super) missing_cookies: Vec<String>,
+    pub(crate) missing_cookies: Vec<String>,
 }
 
 impl ViewRun {
-    pub(super) fn without_script(bucket: BucketId, result: CallResult) -> Self {
+    pub(crate) fn without_script(bucket: BucketId, result: CallResult) -> Self {
         ViewRun {
             bucket,
             result,
@@ -131,7 +131,7 @@ impl Group {
         call.request.id()
     }
 
-    pub(super) async fn run_on_view(
+    pub(crate) async fn run_on_view(
         &self,
         found: Result<(PreparedCall, Caller<'_>)>,
         mut txn: Transaction,

@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 
 use super::disk::Disk;
-use super::history_batches::HistoryBatches;
 use super::readiness::{RETRY, Signs, keep_ready_term};
 use super::runner::{Next, RunOn, Runner};
+use super::sender::Sender;
 use super::{Group, Host, Inner, READ_INDEX};
 use crate::config::{Config, Task, available_memory};
 use crate::error::{Error, Result};
 use crate::eval::{self, Stats};
-use crate::executor::{self, Executor, Fetcher, OpenSends, Readers};
+use crate::executor::{self, Executor, Fetcher, Readers};
 use crate::kv::idempotency;
 use crate::peer::{Connector, MemberInfo};
 use crate::progress::Meter;
@@ -32,8 +32,6 @@ const SLOW_SCRIPTS_MAX: usize = 8;
 const SLOW_AFTER: Duration = Duration::from_millis(5);
 /// Election timeouts without an answer of a quorum after which a leader takes no more calls.
 const QUORUM_AGE_MAX: u64 = 3;
-/// Readers of the log's history at the same time: each keeps a thread and the disk busy, and sometimes the log.
-const HISTORY_READERS_MAX: usize = 4;
 
 impl Group {
     /// Opens the group's log and state in a data directory and starts everything that serves it.
@@ -60,8 +58,8 @@ impl Group {
             Signs { quorum_age_max, skew: host.skew.subscribe(), damage: damage.subscribe() };
         host.clients.spawn(keep_ready_term(raft.clone(), signs, ready));
         let script_stats = Arc::new(Stats::new(Duration::from_millis(config.script_slow_ms)));
-        let jobs = super::jobs::shared::Shared::new(config)?;
-        let own_fetcher = || super::jobs::fetcher(&jobs, raft.clone(), Arc::clone(&host.clock));
+        let sender = Arc::new(Sender::new(config, raft.clone())?);
+        let own_fetcher = || Arc::clone(&sender).fetcher(Arc::clone(&host.clock));
         let fetcher = host.fetcher.clone().unwrap_or_else(own_fetcher);
         let settings = settings(config, &host, fetcher);
         let (threads, limits) = (settings.threads, settings.limits.script.clone());
@@ -82,22 +80,18 @@ impl Group {
             raft,
             executor,
             readers,
-            responses: Default::default(),
             next_expiries: super::next_expiries::NextExpiries::default(),
             script_stats,
-            jobs,
-            live: super::live::Live::default(),
+            sender,
+            is_outdated: AtomicBool::new(false),
             leader_offset_ms: 0.into(),
             ready_term,
             quorum_age_max,
             read_indexes: SharedQuery::default(),
             views: SharedQuery::default(),
-            history_readers: Arc::new(Semaphore::new(HISTORY_READERS_MAX)),
-            history_batches: Arc::new(HistoryBatches::new()),
             disk: Disk::new(config),
             check: watch::Sender::new(None),
             scrub_meter: Meter::default(),
-            base_meter: Meter::default(),
             renewals: AtomicU64::new(0),
             damage,
             never_damaged,
@@ -129,11 +123,7 @@ impl Group {
         });
         tasks.spawn(Task::StateAge, AnyNode, |group, ()| group.check_age().boxed());
         tasks.spawn(Task::Expiry, Leader, |group, ()| group.sweep().boxed());
-        tasks.spawn(Task::Backfill, Leader, |group, ()| group.backfill().boxed());
         tasks.spawn(Task::IdempotencyFilter, Leader, |group, ()| group.filter_records().boxed());
-        if self.runs_jobs() {
-            tasks.spawn(Task::Jobs, Leader, |group, ()| group.schedule_jobs().boxed());
-        }
         tasks.spawn(Task::Reclaim, AnyNode, |group, ()| group.reclaim().boxed());
         tasks.spawn(Task::Disk, AnyNode, |group, ()| group.watch_disk().boxed());
         tasks.spawn(Task::VoterDisks, AnyNodeAndElection, |group, rounds| {
@@ -141,10 +131,8 @@ impl Group {
         });
         tasks.spawn(Task::Compaction, AnyNode, |group, index| group.free_space(index).boxed());
         tokio::spawn(self.clone().check_marks());
-        tokio::spawn(self.end_watches());
         // These release clients, and must also run while Raft's thread hangs.
         let _clients = self.0.host.clients.enter();
-        tasks.spawn(Task::Live, AnyNode, |group, ()| group.supervise_live().boxed());
         self.0.executor.start_timeouts();
     }
 

@@ -7,7 +7,7 @@ use crate::api::{BucketDigest, Digest};
 use crate::error::Result;
 use crate::kv::store;
 use crate::mutant::{self, Mutant};
-use crate::progress::{Meter, Progress};
+use crate::progress::Progress;
 use crate::raft::applied_index;
 
 impl Group {
@@ -17,11 +17,10 @@ impl Group {
         self.0.removed.load(Ordering::Relaxed)
     }
 
-    /// The long tasks that are running on this node.
+    /// The progress of the scrub, if one is running.
     #[must_use]
-    pub fn progress(&self) -> Vec<Progress> {
-        let own = [&self.0.base_meter, &self.0.scrub_meter].into_iter().filter_map(Meter::read);
-        self.0.raft.snapshot_progress().chain(own).collect()
+    pub fn scrub_progress(&self) -> Option<Progress> {
+        self.0.scrub_meter.read()
     }
 
     /// Entries appended to the log since the start, and the syncs that it took.

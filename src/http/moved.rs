@@ -32,7 +32,7 @@ pub(super) async fn forward(
     bucket: &BucketName,
     body: Body,
 ) -> std::result::Result<Response, Body> {
-    server.node.group().await_cutover(bucket).await;
+    server.node.services().moves.await_cutover(bucket).await;
     let Some((id, placement)) =
         server.node.group().unserved(bucket).filter(|(_, own)| own.forwarded_to().is_some())
     else {

@@ -23,8 +23,8 @@ use super::server::state::ServerState;
 use crate::api::coordination::Place;
 use crate::api::{ErrorCode, paths};
 use crate::error::{Error, Result};
-use crate::group::{Awaited, Waiter};
 use crate::script::builtin::keys;
+use crate::services::{Awaited, Waiter};
 
 /// The longest TTL that `lock.luau` gives a place while a node waits at it.
 const ATTENDED_TTL_MAX: f64 = 15.0;

@@ -55,11 +55,11 @@ impl Node {
         let leads = self.group().leads();
         let space = self.group().disk_space();
         let check = self.group().last_check();
-        let (progress, condition) = (self.group().progress(), self.condition());
+        let (progress, condition) = (self.progress(), self.condition());
         About {
             progress,
             condition,
-            failed_jobs: leads.then(|| self.group().failed_jobs()),
+            failed_jobs: leads.then(|| self.services().jobs.failed_jobs()),
             version: Some(env!("CARGO_PKG_VERSION").to_owned()),
             last_log_index: Some(self.group().raft().status().last_log_index),
             leads: Some(leads),

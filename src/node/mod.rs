@@ -41,10 +41,13 @@ use tokio::task::JoinHandle;
 
 pub use crate::clock::{Skew, random_bucket_name, random_bytes};
 use crate::error::{Error, Failure, Result};
+pub use crate::group::describe_response;
 use crate::group::{Group, Host, Leader};
-pub use crate::group::{Stepped, describe_response};
 use crate::kv::{BucketName, Credential, grant};
 use crate::peer::{ForwardTarget, HELLO, NodeId, check_recent};
+use crate::progress::Progress;
+use crate::services::Services;
+pub use crate::services::Stepped;
 pub use crate::storage::open_files_max;
 use admin_key::AdminKeys;
 pub use admin_key::PREVIOUS_ADMIN_KEY;
@@ -63,6 +66,7 @@ pub struct Node(Arc<Inner>);
 struct Inner {
     host: Arc<Host>,
     group: Group,
+    services: Services,
     stored_identity: Arc<StoredIdentity>,
     /// Held while a node is let in, and while the cluster's version is raised: a node that comes meanwhile might not know it.
     admission: tokio::sync::Mutex<()>,
@@ -113,10 +117,20 @@ impl Node {
         &self.0.group
     }
 
-    /// The Raft group that has this bucket. There is only one so far.
+    /// The features beside the group's calls.
     #[must_use]
-    pub fn group_for(&self, _bucket: &BucketName) -> &Group {
-        self.group()
+    pub fn services(&self) -> &Services {
+        &self.0.services
+    }
+
+    /// The long tasks that are running on this node.
+    #[must_use]
+    pub fn progress(&self) -> Vec<Progress> {
+        let snapshots = self.group().raft().snapshot_progress();
+        snapshots
+            .chain(self.services().backups.progress())
+            .chain(self.group().scrub_progress())
+            .collect()
     }
 
     /// Has the leader, which may be this node, check a credential in the bucket's current policy and issue a

@@ -23,7 +23,7 @@ impl Node {
             Leader::ThisNode => self.check_commits(),
             Leader::Other(leader) => self.check_other_leader(leader.id),
             Leader::Unknown if self.group().raft().members().is_empty() => {
-                let tasks = self.group().progress().into_iter();
+                let tasks = self.progress().into_iter();
                 let tasks: String = tasks.map(|task| format!(" ({task})")).collect();
                 Err(NoWrites::Other(format!(
                     "this node has not received the cluster's data yet{tasks}: wait, or use another node"

@@ -22,6 +22,7 @@ use crate::group::{Group, Host, RunOn};
 use crate::kv::HostName;
 use crate::peer::{Connector, PeerClient, listen};
 use crate::script::HashCost;
+use crate::services::Services;
 use crate::storage::DataDir;
 
 /// The parts of a node that no option changes. `kvdb dev` and `kvdb test` replace them.
@@ -84,6 +85,7 @@ impl Node {
         let raft_routes = group.raft().routes();
         let node = Node(Arc::new(Inner {
             host,
+            services: Services::new(&group, config),
             group,
             stored_identity,
             admission: tokio::sync::Mutex::default(),
@@ -123,6 +125,7 @@ impl Node {
     fn start_tasks(&self, config: &Config) {
         use RunOn::{AnyNode, AnyNodeAndElection};
         self.group().start_tasks();
+        self.services().start_tasks(self.group());
         let tasks = self.group().runner(self.clone());
         tasks.spawn(Task::Clocks, AnyNodeAndElection, |node, rounds| {
             clock::Rounds::compare(rounds, node).boxed()

@@ -76,24 +76,45 @@ const IMPORTS: &[(&str, &[&str])] = &[
             "encoding",
             "error",
             "mutant",
-            "backup",
             "outbound",
             "metrics",
             "failpoint",
         ],
     ),
     (
+        "services",
+        &[
+            "group",
+            "executor",
+            "eval",
+            "raft",
+            "script",
+            "storage",
+            "kv",
+            "config",
+            "backup",
+            "outbound",
+            "progress",
+            "encoding",
+            "error",
+            "metrics",
+            "mutant",
+            "failpoint",
+        ],
+    ),
+    (
         "node",
         &[
-            "progress", "group", "raft", "peer", "storage", "clock", "api", "kv", "config",
-            "encoding", "error", "metrics", "tls", "version", "backup", "mutant", "script",
+            "progress", "group", "services", "raft", "peer", "storage", "clock", "api", "kv",
+            "config", "encoding", "error", "metrics", "tls", "version", "backup", "mutant",
+            "script",
         ],
     ),
     (
         "http",
         &[
-            "node", "group", "executor", "eval", "peer", "api", "kv", "script", "encoding",
-            "error", "metrics", "config", "mutant", "tls", "backup", "outbound",
+            "node", "group", "services", "executor", "eval", "peer", "api", "kv", "script",
+            "encoding", "error", "metrics", "config", "mutant", "tls", "backup", "outbound",
         ],
     ),
     ("server", &["http", "node", "config", "error", "metrics", "tls"]),
@@ -237,7 +258,8 @@ fn imports_flow_down() {
     let mut failures = Vec::new();
     for source in product() {
         let from = module(&source.path);
-        if from == "lib" {
+        // These files only export names.
+        if from == "lib" || source.path == "src/group/released_paths.rs" {
             continue;
         }
         let Some(allowed) = table.get(from) else {
@@ -327,6 +349,36 @@ fn the_core_of_kv_imports_no_feature() {
             {
                 failures.push(format!("{file} imports {import}"));
             }
+        }
+    }
+    assert_none(&failures);
+}
+
+#[test]
+fn the_path_of_a_call_imports_no_feature() {
+    // Each folder, and the beginnings of the paths that it must not import from.
+    const RULES: &[(&str, &[&str])] = &[
+        ("src/executor/", &["src/eval/job", "src/kv/app/", "src/kv/index/", "src/kv/moves/"]),
+        (
+            "src/script/luau/",
+            &[
+                "src/script/functions/app/",
+                "src/script/observed/",
+                "src/script/suspension/",
+                "src/script/tools/",
+            ],
+        ),
+        ("src/group/", &["src/services/"]),
+    ];
+    let (sources, mut failures) = (product(), Vec::new());
+    for (file, imports) in graph("src/lib.rs", &sources) {
+        let forbidden = RULES
+            .iter()
+            .filter(|(folder, _)| file.starts_with(folder))
+            .flat_map(|(_, paths)| *paths);
+        for path in forbidden {
+            let found = imports.keys().filter(|import| import.starts_with(path));
+            failures.extend(found.map(|import| format!("{file} imports {import}")));
         }
     }
     assert_none(&failures);

@@ -42,7 +42,7 @@ pub(super) async fn read_app_rows(
     site: &Site,
     rehearse: impl FnOnce(&mut Transaction) -> bool,
 ) -> Result<(App, Transaction)> {
-    let mut txn = server.node.group_for(&site.bucket).read_rows(&site.bucket, rehearse).await?;
+    let mut txn = server.node.group().read_rows(&site.bucket, rehearse).await?;
     let is_same = site.request.bound_to.is_none_or(|bucket| bucket == txn.bucket());
     let app = App::read(&mut txn)?.filter(|_| is_same);
     Ok((app.ok_or_else(|| Error::not_found(Missing::App, &site.request.base))?, txn))
@@ -81,5 +81,5 @@ pub(super) async fn write(
     let (idempotency_key, call) = (read_idempotency_key(head, &body)?, script_call(head, body)?);
     let idempotency_key = idempotency_key.map(|key| bind_to_script(key, &call.request));
     let request = BucketRequest::Run(call, Credential::NONE);
-    from_result(server.node.group_for(bucket).execute(bucket, request, idempotency_key).await)
+    from_result(server.node.group().execute(bucket, request, idempotency_key).await)
 }

@@ -65,8 +65,7 @@ impl Access {
         match Access::by_request(site, head) {
             Ok(access) => Some(access),
             Err(origin) => {
-                let (mut txn, _) =
-                    server.node.group_for(&site.bucket).read_stale(&site.bucket).ok()?;
+                let (mut txn, _) = server.node.group().read_stale(&site.bucket).ok()?;
                 Some(Access::by_list(&App::read(&mut txn).ok()??, origin))
             }
         }

@@ -13,7 +13,7 @@ use super::files::{self, Found};
 use super::watch;
 use crate::api::Applied;
 use crate::error::{Error, Missing, Result};
-use crate::group::{LiveCall, RouteCheck, ViewRun};
+use crate::group::ViewRun;
 use crate::http::handlers::live;
 use crate::http::request::body::RequestBody;
 use crate::http::request::head::RequestHead;
@@ -25,6 +25,7 @@ use crate::http::server::state::ServerState;
 use crate::kv::app::cache_rules;
 use crate::kv::{App, Credential, FilePath, Transaction, hosts};
 use crate::script::ScriptCall;
+use crate::services::{LiveCall, RouteCheck};
 
 const NOT_FOUND_PAGE: &str = "404.html";
 
@@ -95,16 +96,15 @@ async fn run_main(
     call: &mut ScriptCall,
     mut txn: Transaction,
 ) -> Result<ViewRun> {
-    let (group, rules) = (
-        server.node.group_for(head.bucket()?),
-        cache_rules::read(&mut txn)?.filter(|_| head.reads()),
-    );
+    let (group, rules) =
+        (server.node.group(), cache_rules::read(&mut txn)?.filter(|_| head.reads()));
     let rule = rules.as_ref().and_then(|rules| cache_rules::find(rules, &call.request.path));
     rule.into_iter().for_each(|rule| call.restrict(rule));
     let Some(rule) = rule.filter(|_| call.request.body.is_empty()) else {
         return Ok(group.run_app(call, txn).await);
     };
-    let (mut run, is_hit) = group.run_cached((app, rule), call, txn).boxed().await?;
+    let (mut run, is_hit) =
+        server.node.services().cache.run_cached((app, rule), call, txn).boxed().await?;
     let timing = if is_hit { r#"cache;desc="hit""# } else { r#"cache;desc="miss""# };
     run.result
         .iter_mut()

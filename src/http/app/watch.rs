@@ -9,7 +9,6 @@ use sha2::{Digest, Sha256};
 use super::call::read_app;
 use crate::api::ErrorCode;
 use crate::error::{Error, Failure, Result};
-use crate::group::Reason;
 use crate::http::handlers::watch::{LAST_EVENT_ID, format_reset, stream_events};
 use crate::http::request::head::RequestHead;
 use crate::http::request::site::Site;
@@ -17,6 +16,7 @@ use crate::http::response::Outcome;
 use crate::http::server::state::ServerState;
 use crate::kv::{BucketId, ListRange, Record, Transaction};
 use crate::script::ScriptCall;
+use crate::services::Reason;
 
 /// Maximum keys that a stream starts with, and maximum bytes of them.
 const KEYS_MAX: usize = 10_000;
@@ -55,7 +55,8 @@ pub(super) async fn watch(
     let name = &grant.site.bucket;
     let (watch, state) = server
         .node
-        .group_for(name)
+        .services()
+        .watches
         .watch_granted((grant.bucket, name), &grant.prefix, since)
         .await?;
     let opening = match state {
@@ -106,11 +107,7 @@ impl Grant {
             "`kvdb.watch` starts with at most {KEYS_MAX} keys and {} MiB: watch a longer prefix, or let keys expire",
             BYTES_MAX >> 20
         );
-        let request = server.node.group_for(&self.site.bucket).log_app_failure(
-            self.bucket,
-            &self.call,
-            remedy,
-        );
+        let request = server.node.group().log_app_failure(self.bucket, &self.call, remedy);
         Error::Oversized(format!(
             "the app has too much data for this stream; request id: {request}"
         ))
@@ -133,7 +130,7 @@ impl Grant {
 
     async fn renew(&self, server: &ServerState) -> std::result::Result<bool, Failure> {
         let (_, txn) = read_app(server, &self.site).await?;
-        let run = server.node.group_for(&self.site.bucket).run_app(&self.call, txn).await;
+        let run = server.node.group().run_app(&self.call, txn).await;
         run.result.map(|_| run.watched.as_ref() == Some(&self.prefix))
     }
 }

@@ -45,7 +45,7 @@ pub(crate) async fn create_token(
         Some(bucket) => {
             let operation = Operation::NameToken(Box::new(token));
             let request = BucketRequest::Operation(operation, head.credential()?);
-            server.node.group_for(bucket).execute(bucket, request, None).await
+            server.node.group().execute(bucket, request, None).await
         }
     };
     let created = created?;

@@ -23,14 +23,18 @@ const PARTS: HeaderValue = HeaderValue::from_static("application/octet-stream");
 /// `GET /-/backup/state`: the description of the state in JSON, then all of its rows.
 pub(crate) async fn state(server: &Arc<ServerState>, head: &RequestHead) -> Outcome {
     let permit = server.admission.admit_backup()?;
-    Ok(until_revoked(server, head, answer(server.node.group().copy_state().await?, permit)))
+    Ok(until_revoked(
+        server,
+        head,
+        answer(server.node.services().backups.copy_state().await?, permit),
+    ))
 }
 
 /// `GET /-/backup/log?from=INDEX`: the applied entries of the log from there on.
 pub(crate) async fn log(server: &Arc<ServerState>, head: &RequestHead) -> Outcome {
     let from = head.query.count("from", 0)? as u64;
     let permit = server.admission.admit_backup()?;
-    match server.node.group().copy_log(from).await? {
+    match server.node.services().backups.copy_log(from).await? {
         Some(parts) => Ok(until_revoked(server, head, answer(parts, permit))),
         None => {
             let text =
@@ -44,7 +48,7 @@ pub(crate) async fn log(server: &Arc<ServerState>, head: &RequestHead) -> Outcom
 pub(crate) async fn export(server: &Arc<ServerState>, head: &RequestHead) -> Outcome {
     let bucket = head.bucket()?;
     let permit = server.admission.admit_backup()?;
-    let parts = server.node.group_for(bucket).export(bucket, &head.credential()?).await?;
+    let parts = server.node.services().backups.export(bucket, &head.credential()?).await?;
     let pieces = stream::unfold(Some((parts, permit)), async |open| {
         let (mut parts, permit) = open?;
         match parts.recv().await {

@@ -120,8 +120,7 @@ pub(crate) async fn change_policy(
     let answer = if is_new_secret_key(&patch) && server.node.is_admin(&head.credential()?) {
         let (request, idempotency_key) =
             (BucketRequest::ReplaceSecretKey(patch.into()), read_idempotency_key(head, &body)?);
-        let answer =
-            server.node.group_for(bucket).execute(bucket, request, idempotency_key).await?;
+        let answer = server.node.group().execute(bucket, request, idempotency_key).await?;
         tracing::info!(target: "kvdb::http::buckets", bucket = bucket.as_str(), "the admin key has replaced a secret key");
         answer
     } else {

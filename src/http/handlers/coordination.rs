@@ -8,7 +8,6 @@ use crate::api::coordination::Holder;
 use crate::api::parameters::WAIT_SECONDS_MAX;
 use crate::error::{Error, Result};
 use crate::eval::BucketRequest;
-use crate::group::{Awaited, Waiter};
 use crate::http::request::body::RequestBody;
 use crate::http::request::head::{RequestHead, placeholder};
 use crate::http::request::idempotency::read_idempotency_key;
@@ -18,6 +17,7 @@ use crate::http::server::state::ServerState;
 use crate::kv::{Permission, Transaction, grant};
 use crate::script::builtin::{self, keys};
 use crate::script::{HttpRequest, ScriptCall};
+use crate::services::{Awaited, Waiter};
 
 /// The parameter `wait`.
 pub(crate) fn patience(head: &RequestHead) -> Result<Duration> {
@@ -34,7 +34,7 @@ pub(crate) async fn admit<'r>(
     head: &'r RequestHead,
 ) -> Result<(Waiter<'r>, BucketPermit)> {
     let (bucket, of_node) = (head.bucket()?, server.admission.admit_watch()?);
-    let waiter = server.node.group_for(bucket).waiter(bucket).await?;
+    let waiter = server.node.services().live.waiter(bucket).await?;
     server.admission.admit_bucket_watch(waiter.bucket, of_node).map(|permit| (waiter, permit))
 }
 
@@ -62,7 +62,7 @@ pub(crate) async fn run(
         request,
     );
     let request = BucketRequest::Run(call, head.credential()?);
-    from_result(server.node.group_for(bucket).execute(bucket, request, idempotency_key).await)
+    from_result(server.node.group().execute(bucket, request, idempotency_key).await)
 }
 
 /// With `wait`, this only takes a place: the receiving node does the rest.
@@ -89,7 +89,7 @@ pub(crate) async fn holder(server: &ServerState, head: &RequestHead) -> Outcome 
         Ok::<_, Error>((Holder { token, value }, txn.read_revision()))
     };
     let is_new = |holder: &Holder| holder.token.unwrap_or(0) != after;
-    let (mut holder, mut revision) = read(&mut server.node.group_for(bucket).read(bucket).await?)?;
+    let (mut holder, mut revision) = read(&mut server.node.group().read(bucket).await?)?;
     if !is_new(&holder) && !wait.is_zero() {
         let (waiter, _permit) = admit(server, head).await?;
         let change = waiter.until(revision, |txn| {

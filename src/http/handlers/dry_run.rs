@@ -61,7 +61,7 @@ pub(super) async fn execute(
         STRANGER => Credential::NONE,
         secret => Credential::new(secret),
     });
-    let (group, owner) = (server.node.group_for(bucket), head.credential()?);
+    let (group, owner) = (server.node.group(), head.credential()?);
     let ran = group.dry_run(bucket, script_call, source, &owner, run_as.as_ref()).await?;
     let mut response = respond(StatusCode::OK, JSON, to_json(&report(&ran))?);
     response::set_revision(response.headers_mut(), ran.revision);

@@ -90,18 +90,21 @@ pub(crate) fn render_metrics(server: &ServerState) -> Response {
             HEALTH_KINDS.map(|kind| (kind, reasons.iter().any(|reason| reason.kind == kind)));
         metrics::observe_health(level as u64, *failure_tolerance, &kinds);
     }
-    metrics::observe_progress(&server.node.group().progress());
-    metrics::observe_jobs(server.node.group().job_figures(), server.node.group().runs_jobs());
+    metrics::observe_progress(&server.node.progress());
+    metrics::observe_jobs(
+        server.node.services().jobs.job_figures(),
+        server.node.services().jobs.runs_jobs(),
+    );
     let scans = server.node.group().state().take_scan_figures();
     metrics::observe_scans(scans.tombstones, scans.seeks, scans.bytes);
-    server.node.group().observe_cache();
+    server.node.services().cache.observe_cache();
     metrics::observe_process();
     let raft = server.node.group().raft();
     metrics::observe_disk_stall(raft.stall());
     let round_trips =
         status.members.iter().filter_map(|member| Some((member.id, raft.round_trip(member.id)?)));
     let of_peers = metrics::render_peers(&followers(server), round_trips);
-    let closed = server.node.group().closed_buckets().unwrap_or_default();
+    let closed = server.node.services().moves.closed_buckets().unwrap_or_default();
     let of_buckets = metrics::render_closed_buckets(closed.into_iter().map(|bucket| bucket.label));
     respond(StatusCode::OK, PROMETHEUS, (metrics::render() + &of_peers + &of_buckets).into())
 }

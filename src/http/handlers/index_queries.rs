@@ -26,7 +26,7 @@ type Read = fn(&RequestHead, &Reader, &mut Transaction) -> Result<Response>;
 pub(crate) async fn run(server: &ServerState, head: &RequestHead, read: Read) -> Outcome {
     let (bucket, name, consistency) =
         (head.bucket()?, name(head)?, parse_consistency(&head.query)?);
-    let (mut txn, age) = match server.node.group_for(bucket).read_with(bucket, consistency).await {
+    let (mut txn, age) = match server.node.group().read_with(bucket, consistency).await {
         Ok(view) => view,
         Err(error) => {
             return with_age(

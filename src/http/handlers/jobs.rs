@@ -134,7 +134,7 @@ fn parse_job(id: JobId, body: &Bytes, cause: Cause) -> Result<Change> {
 /// `GET /-/buckets/BUCKET/scheduler`, on the leader: its `--jobs` counts.
 pub(crate) async fn status(server: &ServerState, head: &RequestHead) -> Outcome {
     let (bucket, is_admin) = (head.bucket()?, server.is_operator(head).await?);
-    let group = server.node.group_for(bucket);
+    let group = server.node.group();
     let mut txn =
         if is_admin { group.read(bucket).await? } else { check_owner(server, head).await? };
     let scheduler = Scheduler::read(&mut txn)?;
@@ -144,7 +144,7 @@ pub(crate) async fn status(server: &ServerState, head: &RequestHead) -> Outcome 
         failed,
         bytes,
         paused: scheduler.paused(group.cluster_id()),
-        enabled: group.runs_jobs(),
+        enabled: server.node.services().jobs.runs_jobs(),
         disk_full: group.rejects_writes(),
     };
     Ok(with_applied(response::json(&info)?, Applied::No))
@@ -157,7 +157,7 @@ pub(crate) async fn pause_or_resume(
     body: &mut RequestBody,
 ) -> Outcome {
     let (bucket, body) = (head.bucket()?, body.read().await?);
-    let group = server.node.group_for(bucket);
+    let group = server.node.group();
     let cluster = group.cluster_id().to_owned();
     let change = Box::new(match parse_json(&body, r#"{"paused":true}"#)? {
         SchedulerChange { paused: true, copy, overdue: None } => {

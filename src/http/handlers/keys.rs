@@ -29,7 +29,7 @@ pub(crate) async fn get(server: &ServerState, head: &RequestHead) -> Outcome {
     let rehearse = |txn: &mut Transaction| {
         matches!(read_record(txn, head, key), Ok(_) | Err(Error::NotFound { .. }))
     };
-    let read = server.node.group_for(bucket).read_rows_with(bucket, consistency, rehearse);
+    let read = server.node.group().read_rows_with(bucket, consistency, rehearse);
     let (outcome, age) = match read.await {
         Ok((txn, age)) => (answer_key(txn, head, key), age),
         Err(error) => {

@@ -48,7 +48,7 @@ const HEAD_BYTES: usize = 1 << 20;
 pub(crate) async fn list(server: &ServerState, head: &RequestHead) -> Outcome {
     let bucket = head.bucket()?;
     let (query, consistency) = (ListQuery::parse(head)?, parse_consistency(&head.query)?);
-    let (outcome, age) = match server.node.group_for(bucket).read_with(bucket, consistency).await {
+    let (outcome, age) = match server.node.group().read_with(bucket, consistency).await {
         Ok((txn, age)) => (answer_list(server, head, txn, query).await, age),
         Err(error) => {
             (Err(error.into()), consistency.stale.then(|| server.node.group().state_age()))

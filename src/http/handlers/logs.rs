@@ -20,7 +20,6 @@ use crate::api::logs::{LogEntry, LogKind, one_line};
 use crate::api::{ErrorCode, paths};
 use crate::error::{Error, Failure, Result};
 use crate::eval::{self, LogPosition, Logged};
-use crate::executor;
 use crate::http::request::head::RequestHead;
 use crate::http::response::format::{Format, format_rows};
 use crate::http::response::{self, Outcome, to_json};

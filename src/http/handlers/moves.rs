@@ -38,7 +38,7 @@ pub(crate) async fn step(
         return Err(Error::Conflict(why.to_owned()).into());
     }
     let action = audited(&step);
-    group.place(name, step).await?;
+    server.node.services().moves.place(name, step).await?;
     let response =
         with_applied(encoded(&read_status(server, &*group.state().view(), name)?)?, Applied::Yes);
     if let Some(action) = action {
@@ -54,7 +54,7 @@ pub(crate) async fn rows(
     body: &mut RequestBody,
 ) -> Outcome {
     let FetchRows(of, done) = decoded(body).await?;
-    let load = server.node.group().fetch_rows(head.bucket()?, of, done).await?;
+    let load = server.node.services().moves.fetch_rows(head.bucket()?, of, done).await?;
     Ok(with_applied(encoded(&Step::Load(load))?, Applied::No))
 }
 

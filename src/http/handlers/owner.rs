@@ -20,7 +20,7 @@ pub(crate) async fn check_owner(
     head: &RequestHead,
 ) -> std::result::Result<Transaction, Failure> {
     let (bucket, credential) = (head.bucket()?, head.credential()?);
-    let mut txn = server.node.group_for(bucket).read(bucket).await?;
+    let mut txn = server.node.group().read(bucket).await?;
     let checked = grant(&mut txn, &credential).and_then(|grant| grant.check_owner_or(head.roles));
     checked.map_err(|error| Failure::at(txn.read_revision(), error))?;
     Ok(txn)

@@ -13,7 +13,7 @@ use super::live;
 use crate::api::paths::CREDENTIALS;
 use crate::error::{Error, Failure, Result};
 use crate::eval::BucketRequest;
-use crate::group::{Consistency, LiveCall};
+use crate::group::Consistency;
 use crate::http::request::body::RequestBody;
 use crate::http::request::head::{NO_ACCEPT, OF_CLIENT, RequestHead, is_internal};
 use crate::http::request::idempotency::{bind_to_script, read_idempotency_key};
@@ -24,6 +24,7 @@ use crate::http::response::{Outcome, from_result};
 use crate::http::server::state::ServerState;
 use crate::kv::ScriptName;
 use crate::script::{HttpRequest, REMOTE_ADDR, ScriptCall};
+use crate::services::LiveCall;
 
 /// Rejects `dry_run`: ignored, it would commit what was only to be tried.
 pub(crate) fn check(head: &RequestHead) -> Result<()> {
@@ -49,7 +50,7 @@ pub(crate) async fn run(
     let idempotency_key = idempotency_key
         .map(|key| bind_to_script(key.with_context(head.cookies().into_iter()), &call.request));
     let request = BucketRequest::Run(call, head.credential()?);
-    from_result(server.node.group_for(bucket).execute(bucket, request, idempotency_key).await)
+    from_result(server.node.group().execute(bucket, request, idempotency_key).await)
 }
 
 /// Runs a script on this node's state. Returns `None` if the script turns out not to be read-only.
@@ -62,7 +63,7 @@ pub(crate) async fn run_readonly(
     let name = head.script()?;
     let body = body.read().await?;
     let (consistency, credential) = (parse_consistency(&head.query)?, head.credential()?);
-    let (call, group) = (script_call(head, name, body)?, server.node.group_for(bucket));
+    let (call, group) = (script_call(head, name, body)?, server.node.group());
     let mut ran = group.run_readonly(bucket, &call, &credential, consistency).await?;
     if ran.as_ref().is_some_and(|(run, age)| run.inputs.is_live && age.is_some())
         && live::wants_stream(head)

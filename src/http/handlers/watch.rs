@@ -37,7 +37,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::api::KeyValue;
 use crate::error::{Error, Failure, Result};
-use crate::group::{Change, Commit, Event, Kind, Reason, Watch};
+use crate::group::{Change, Commit, Kind};
 use crate::http::request::head::RequestHead;
 use crate::http::response::{self, Outcome};
 use crate::http::server::admission::BucketPermit;
@@ -45,6 +45,7 @@ use crate::http::server::state::ServerState;
 use crate::kv::Record;
 use crate::kv::json::end_line;
 use crate::metrics;
+use crate::services::{Event, Reason, Watch};
 
 /// Maximum time that a client may take no piece.
 const TAKE_TIME: Duration = Duration::from_secs(10);
@@ -73,7 +74,8 @@ pub(crate) async fn watch(server: &ServerState, head: &RequestHead) -> Outcome {
     let credential = head.credential()?;
     let watch = server
         .node
-        .group()
+        .services()
+        .watches
         .watch(bucket, prefix, since, credential)
         .await
         .map_err(with_revision)?;

@@ -45,7 +45,7 @@ pub(crate) const MOVED_HOPS: HeaderName = HeaderName::from_static("x-kvdb-moved-
 pub(crate) fn may_run_anywhere(server: &ServerState, head: &RequestHead) -> Result<bool> {
     let (bucket, name) = (head.bucket()?, head.script()?);
     Ok(!head.headers.contains_key(const { HeaderName::from_static(IDEMPOTENCY_KEY) })
-        && server.node.group_for(bucket).may_be_readonly(bucket, name)?)
+        && server.node.group().may_be_readonly(bucket, name)?)
 }
 
 /// Returns true if an error guarantees that nothing was proposed or sent, so that the request may be tried

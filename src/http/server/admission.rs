@@ -20,8 +20,8 @@ use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 
 use super::counted_body::{count_until_dropped, count_until_sent};
 use crate::error::{Error, Result};
-use crate::group::BucketShares;
 use crate::kv::BucketId;
+use crate::services::BucketShares;
 
 /// Maximum lists that are read or sent at a time; each holds about its first mebibyte.
 const LISTS_MAX: usize = 32;

@@ -102,7 +102,7 @@ impl ServerState {
     ) -> CallResult {
         let (bucket, idempotency_key) = (head.bucket()?, read_idempotency_key(head, body)?);
         let request = BucketRequest::Operation(operation, head.credential()?);
-        self.node.group_for(bucket).execute(bucket, request, idempotency_key).await
+        self.node.group().execute(bucket, request, idempotency_key).await
     }
 
     /// Names the caller's credential, by this node's own state.

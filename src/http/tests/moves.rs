@@ -34,7 +34,13 @@ impl Steps {
     }
 
     async fn run(&self, step: Step) {
-        self.edge.node.group().place(&BucketName::parse("b").unwrap(), step).await.unwrap();
+        self.edge
+            .node
+            .services()
+            .moves
+            .place(&BucketName::parse("b").unwrap(), step)
+            .await
+            .unwrap();
     }
 
     /// Sends every endpoint, as the owner and anonymously, and requests to the app.

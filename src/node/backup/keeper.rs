@@ -65,7 +65,7 @@ impl Backup {
 
 impl Source for Backup {
     async fn cluster(&self) -> Result<String> {
-        self.node.group().cluster().await
+        self.node.services().backups.cluster().await
     }
 
     async fn copy_state(&self) -> Result<PartStream> {
@@ -74,11 +74,11 @@ impl Source for Backup {
             self.hold_log(status.applied_index);
         }
         self.forget();
-        self.node.group().begin_copy(Some(self.node.base_directory())).await
+        self.node.services().backups.begin_copy(Some(self.node.base_directory())).await
     }
 
     async fn copy_log(&self, from: u64) -> Result<Option<PartStream>> {
-        self.node.group().copy_log(from).await
+        self.node.services().backups.copy_log(from).await
     }
 
     fn keeper(&self) -> Option<&dyn Keeper> {
@@ -112,7 +112,11 @@ impl Keeper for Backup {
     fn continue_rows(&self, base: &Unfinished) -> PartStream {
         let parts = base.manifest.parts.len();
         tracing::info!(index = base.manifest.index, parts, "continuing an interrupted base");
-        self.node.group().continue_copy(self.node.base_directory(), &base.last_key, parts)
+        self.node.services().backups.continue_copy(
+            self.node.base_directory(),
+            &base.last_key,
+            parts,
+        )
     }
 
     fn forget(&self) {

@@ -229,7 +229,7 @@ impl Backup {
     async fn open(&self) -> Result<(Store, String)> {
         Ok((
             Store::open(&self.place, false, self.keys.clone(), |_| ())?,
-            self.node.group().cluster().await?,
+            self.node.services().backups.cluster().await?,
         ))
     }
 

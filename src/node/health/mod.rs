@@ -98,7 +98,8 @@ impl Node {
             writes: self.check_writes(),
             backup: self.backup(),
             closed_buckets: self
-                .group()
+                .services()
+                .moves
                 .closed_buckets()
                 .into_iter()
                 .flatten()

@@ -2,9 +2,10 @@
 
 use super::*;
 use crate::encoding;
-use crate::group::{Commit, Event, Kind, Reason, Watch};
+use crate::group::{Commit, Kind};
 use crate::kv::{Command, CommandId, Effect, Row, Write};
 use crate::raft::{Proposal, ProposalOutcome, Proposer};
+use crate::services::{Event, Reason, Watch};
 
 const SOON: Duration = Duration::from_secs(20);
 
@@ -47,7 +48,7 @@ async fn commits(watch: &mut Watch, count: usize) -> Vec<(u64, String)> {
 
 async fn follow(node: &Node, prefix: &'static str, since: Option<u64>) -> Result<Watch> {
     let prefix = Bytes::from_static(prefix.as_bytes());
-    let begun = node.group().watch(&name(), prefix, since, Credential::NONE).await;
+    let begun = node.services().watches.watch(&name(), prefix, since, Credential::NONE).await;
     begun.map_err(|failure| failure.error)
 }
 
@@ -247,7 +248,8 @@ async fn who_is_shut_out_is_told_nothing_more() {
     let refused = follow(&node, "", None).await.map(drop);
     assert!(matches!(refused, Err(Error::Forbidden(_))), "{refused:?}");
     let reader = Credential::new("r");
-    let mut reader = node.group().watch(&name(), Bytes::new(), Some(first), reader).await.unwrap();
+    let mut reader =
+        node.services().watches.watch(&name(), Bytes::new(), Some(first), reader).await.unwrap();
     let told = commits(&mut reader, 2).await;
     assert_eq!(told[1], (written + 1, "secret=v".to_owned()));
     node.shutdown().await.unwrap();

@@ -333,10 +333,10 @@ impl TestNode {
     /// Settles the last send, and runs jobs until the next one or until the end of `t:advance`.
     async fn run_jobs(&self, response: Option<Response>) -> Result<Option<Send>, CliError> {
         let bucket = BucketName::parse(&self.bucket())?;
-        let (group, claimed) =
-            (self.app.node.group_for(&bucket), self.state.borrow_mut().claimed.take());
+        let (scheduler, claimed) =
+            (&self.app.node.services().jobs, self.state.borrow_mut().claimed.take());
         if let Some(((id, version, endpoint), response)) = claimed.zip(response) {
-            group
+            scheduler
                 .settle_job(
                     &bucket,
                     id,
@@ -348,12 +348,12 @@ impl TestNode {
         let (end, steps) = self.state.borrow().advancing;
         for step in steps + 1..=STEPS_MAX {
             self.state.borrow_mut().advancing.1 = step;
-            match group.step_next_job(&bucket).await? {
+            match scheduler.step_next_job(&bucket).await? {
                 Stepped::Ran => {}
                 Stepped::Idle(Some(wake)) if wake <= end => self.app.clock.set(wake),
                 Stepped::Idle(_) => {
                     self.app.clock.set(end.max(self.now()));
-                    return Ok(group.sweep_now(&bucket).await.map(|()| None)?);
+                    return Ok(self.app.node.group().sweep_now(&bucket).await.map(|()| None)?);
                 }
                 Stepped::Claimed(id, version, send) => {
                     self.state.borrow_mut().claimed = Some((id, version, send.endpoint.clone()));

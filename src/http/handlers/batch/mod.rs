@@ -62,7 +62,7 @@ pub(crate) async fn run(
     body: &mut RequestBody,
 ) -> Outcome {
     let bucket = head.bucket()?;
-    server.node.group_for(bucket).check_bucket(bucket).await?;
+    server.node.group().check_bucket(bucket).await?;
     let parser = Parser::new(server, head, bucket)?;
     let reader = Reader::open(server, head, body).await?;
     let (client, response) = streamed();
@@ -158,7 +158,7 @@ impl Batch {
             self.pending.push_back(pending.unwrap_or_else(Pending::Rejected));
         }
         if !calls.is_empty() {
-            let group = self.server.node.group_for(&self.bucket);
+            let group = self.server.node.group();
             group.execute_in_order(&self.bucket, calls, &self.results).await;
         }
         self.write_rejected();

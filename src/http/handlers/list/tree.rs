@@ -25,8 +25,7 @@ pub(crate) async fn browse(server: &ServerState, head: &RequestHead) -> Outcome 
     let limit = query.count("limit", LIMIT_DEFAULT)?.min(LIMIT_MAX);
     let start = query.get("cursor").map(|cursor| parse_cursor(cursor, &prefix)).transpose()?;
     let range = ListRange { prefix, start, ..ListRange::default() };
-    let (txn, age) =
-        server.node.group_for(bucket).read_with(bucket, parse_consistency(query)?).await?;
+    let (txn, age) = server.node.group().read_with(bucket, parse_consistency(query)?).await?;
     let txn = super::check_permission(txn, &range, true, head.credential()?).await?;
     let permit = server.admission.admit_list(txn.bucket()).await?;
     let level = on_blocking_thread(move || {

@@ -15,7 +15,6 @@ use http::{HeaderName, HeaderValue, Method};
 use super::watch::event_stream;
 use crate::api::{Applied, paths};
 use crate::error::Error;
-use crate::group::{Encoding, LiveCall, LiveStream};
 use crate::http::request::head::RequestHead;
 use crate::http::request::websocket::Handshake;
 use crate::http::response::format::accepts;
@@ -24,6 +23,7 @@ use crate::http::server::admission::BucketPermit;
 use crate::http::server::state::ServerState;
 use crate::kv::Answer;
 use crate::metrics;
+use crate::services::{Encoding, LiveCall, LiveStream};
 
 const LIVE: HeaderName = HeaderName::from_static(paths::LIVE);
 /// Time of silence after which a stream sends a heartbeat, so that proxies keep it and clients notice a dead node.
@@ -64,7 +64,7 @@ pub(crate) fn respond(
     }
     let permit =
         server.admission.admit_bucket_watch(live.bucket, server.admission.admit_watch()?)?;
-    let updates = match server.node.group_for(&live.name).follow_live(live, &first, is_personal)? {
+    let updates = match server.node.services().live.follow_live(live, &first, is_personal)? {
         Ok(updates) => updates,
         Err(instead) => return Ok(from_answer(instead)?),
     };

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use serde::Serialize;
 
 use crate::api::{ErrorBody, ErrorCode};
-use crate::group::{Encoding, Ending};
 use crate::http::response::failure::describe_error;
 use crate::node::random_bytes;
+use crate::services::{Encoding, Ending};
 
 /// Begins an event stream with the delay of a reconnection. It varies, so that the clients of a node that stops do not all
 /// reach the next at once.

@@ -95,7 +95,7 @@ impl Place {
 }
 
 /// Returns true if entries were read, from this index on.
-pub(super) fn reads_at(range: &LogRange, from: u64) -> bool {
+pub(crate) fn reads_at(range: &LogRange, from: u64) -> bool {
     range.from == from && range.to > from
 }
 

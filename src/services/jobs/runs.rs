@@ -1,7 +1,7 @@
 //! Records the attempts of jobs for `kvdb job runs`. An attempt is recorded once its outcome is committed.
 
+use super::Jobs;
 use crate::eval::{LogKind, Logged};
-use crate::group::Group;
 use crate::kv::jobs::{self, Job, JobId, Work};
 use crate::kv::{BucketId, Cause};
 
@@ -24,21 +24,23 @@ impl Run {
     }
 
     /// Records its outcome: `None` for a success, or the error.
-    pub(super) fn record(self, group: &Group, bucket: BucketId, id: &JobId, error: Option<&str>) {
+    pub(super) fn record(self, service: &Jobs, bucket: BucketId, id: &JobId, error: Option<&str>) {
         let Run { script, attempt, cause } = self;
         let (kind, message) = match error {
             None => (LogKind::Line, format!("attempt {attempt} succeeded")),
             Some(error) => (LogKind::Failure(None), format!("attempt {attempt} failed: {error}")),
         };
-        let entry =
-            Logged { script, ..Logged::of_send((id, cause), group.now_ms(), kind, message) };
-        group.0.script_stats.runs.push(bucket, entry);
+        let entry = Logged {
+            script,
+            ..Logged::of_send((id, cause), service.group.now_ms(), kind, message)
+        };
+        service.group.stats().runs.push(bucket, entry);
     }
 
     /// Records that its script has failed, with the error that the job now stores.
-    pub(super) fn record_failure(self, group: &Group, bucket: BucketId, id: &JobId) {
-        let job = group.applied(bucket).and_then(|(_, mut txn)| jobs::read(&mut txn, id));
+    pub(super) fn record_failure(self, service: &Jobs, bucket: BucketId, id: &JobId) {
+        let job = service.applied(bucket).and_then(|(_, mut txn)| jobs::read(&mut txn, id));
         let error = job.ok().flatten().and_then(|job| job.error);
-        self.record(group, bucket, id, Some(error.as_deref().unwrap_or("see `kvdb logs`")));
+        self.record(service, bucket, id, Some(error.as_deref().unwrap_or("see `kvdb logs`")));
     }
 }

@@ -16,10 +16,9 @@ use quick_cache::sync::Cache;
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 
-use super::Group;
-use super::readonly::ViewRun;
 use crate::error::Result;
 use crate::eval::{LogKind, Logged};
+use crate::group::{Group, ViewRun};
 use crate::kv::app::cache_rules::CacheRule;
 use crate::kv::read_log::{LoggingView, ReadLog};
 use crate::kv::{Answer, App, REFUSED_WRITES, ScriptName, Transaction};
@@ -37,7 +36,9 @@ const ENTRIES: usize = 1024;
 
 type Key = [u8; 32];
 
-pub(super) struct ResponseCache {
+/// The cached responses of all apps on this node.
+pub struct ResponseCache {
+    group: Group,
     /// `None` marks a key that was seen once. Requests that never repeat are then not worth a log of their reads.
     entries: Cache<Key, Option<Arc<Entry>>, BySize>,
     hits: AtomicU64,
@@ -63,16 +64,6 @@ impl Weighter<Key, Option<Arc<Entry>>> for BySize {
     }
 }
 
-impl Default for ResponseCache {
-    fn default() -> Self {
-        ResponseCache {
-            entries: Cache::with_weighter(ENTRIES, BYTES_MAX, BySize),
-            hits: 0.into(),
-            misses: 0.into(),
-        }
-    }
-}
-
 impl Entry {
     fn bytes(&self) -> usize {
         let headers = self
@@ -94,7 +85,12 @@ impl Entry {
     }
 }
 
-impl Group {
+impl ResponseCache {
+    pub(super) fn new(group: Group) -> Self {
+        let entries = Cache::with_weighter(ENTRIES, BYTES_MAX, BySize);
+        ResponseCache { group, entries, hits: 0.into(), misses: 0.into() }
+    }
+
     /// Runs an app's `main` on a view, unless a stored response is still right. Returns true for such a hit. The call must be
     /// [restricted](ScriptCall::restrict) to the rule.
     pub async fn run_cached(
@@ -103,18 +99,18 @@ impl Group {
         call: &ScriptCall,
         mut txn: Transaction,
     ) -> Result<(ViewRun, bool)> {
-        let (cache, key) = (&self.0.responses, self.cache_key(&txn, &call.request)?);
-        let (found, now) = (cache.entries.get(&key), txn.now());
+        let key = self.cache_key(&txn, &call.request)?;
+        let (found, now) = (self.entries.get(&key), txn.now());
         if let Some(Some(entry)) = &found
             && entry.holds_in(&txn)?
         {
-            cache.hits.fetch_add(1, Ordering::Relaxed);
+            self.hits.fetch_add(1, Ordering::Relaxed);
             return Ok((self.replay(entry, app.main.as_ref(), call, &txn), true));
         }
-        cache.misses.fetch_add(1, Ordering::Relaxed);
+        self.misses.fetch_add(1, Ordering::Relaxed);
         let logging =
-            found.is_some().then(|| LoggingView::attach(&mut txn, self.0.host.clock.seed()));
-        let run = self.run_app(call, txn).await;
+            found.is_some().then(|| LoggingView::attach(&mut txn, self.group.host().clock.seed()));
+        let run = self.group.run_app(call, txn).await;
         let entry = match (&run.result, logging) {
             // A failure is logged by itself, and a pending expiry passes.
             (Err(_), _) => Ok(None),
@@ -133,7 +129,7 @@ impl Group {
         ) {
             self.warn_once(app, call, &run, &warning)?;
         }
-        cache.entries.insert(key, entry.unwrap_or_default());
+        self.entries.insert(key, entry.unwrap_or_default());
         Ok((run, false))
     }
 
@@ -150,7 +146,7 @@ impl Group {
         digest(&(
             "response",
             txn.bucket(),
-            self.0.renewals.load(Ordering::Relaxed),
+            self.group.renewals(),
             method,
             path,
             headers,
@@ -170,7 +166,7 @@ impl Group {
         if let Some((app, route)) = call.request.app.as_ref().zip(entry.route.as_ref()) {
             app.route.get_or_init(|| route.clone());
         }
-        script.into_iter().for_each(|script| self.0.script_stats.count_hit(txn.bucket(), script));
+        script.into_iter().for_each(|script| self.group.stats().count_hit(txn.bucket(), script));
         ViewRun::without_script(
             txn.bucket(),
             Ok(Answer { revision: txn.read_revision(), ..entry.answer.clone() }),
@@ -181,7 +177,7 @@ impl Group {
     fn warn_once(&self, app: &App, call: &ScriptCall, run: &ViewRun, warning: &str) -> Result<()> {
         let (key, entries) = (
             digest(&("warning", run.bucket, app.version, call.request.route(), warning))?,
-            &self.0.responses.entries,
+            &self.entries,
         );
         if entries.get(&key).is_none() {
             entries.insert(key, None);
@@ -189,9 +185,14 @@ impl Group {
                 name: run.script.as_ref().unwrap_or(&call.name).clone(),
                 ..call.clone()
             };
-            self.0.script_stats.logs.push(
+            self.group.stats().logs.push(
                 run.bucket,
-                Logged::new(&call, self.now_ms(), LogKind::Line, format!("warning: {warning}")),
+                Logged::new(
+                    &call,
+                    self.group.now_ms(),
+                    LogKind::Line,
+                    format!("warning: {warning}"),
+                ),
             );
         }
         Ok(())
@@ -199,7 +200,7 @@ impl Group {
 
     /// Updates the metrics of the response cache.
     pub fn observe_cache(&self) {
-        let ResponseCache { entries, hits, misses } = &self.0.responses;
+        let ResponseCache { entries, hits, misses, .. } = self;
         metrics::observe_cache(
             hits.load(Ordering::Relaxed),
             misses.load(Ordering::Relaxed),

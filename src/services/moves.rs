@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use super::Group;
-use super::history::reads_at;
+use super::watch::history::reads_at;
 use crate::error::{Error, Missing, Result};
 use crate::eval::{BucketRequest, PlacingRequest};
+use crate::group::Group;
 use crate::kv::moves::copy::{self, Load, LogExcerpt};
 use crate::kv::moves::{Site, Step};
 use crate::kv::placement::{Cursor, Move, Progress, State};
 use crate::kv::{
-    BucketId, BucketMeta, BucketName, Credential, DIRECTORY, Placement, SharedView, Table, grant,
-    store, transaction,
+    BucketId, BucketMeta, BucketName, Credential, DIRECTORY, SharedView, Table, grant, store,
+    transaction,
 };
 use crate::raft::{LogStore, LoggedCommand, applied_entry};
 
@@ -28,43 +28,51 @@ pub struct ClosedBucket {
     pub message: String,
 }
 
-impl Group {
+/// Runs the steps of moves and in-place restores.
+pub struct Moves {
+    pub(super) group: Group,
+}
+
+impl Moves {
     /// Runs a step; only on the leader.
     pub async fn place(&self, name: &BucketName, step: Step) -> Result<()> {
-        self.ready().await?;
+        self.group.ready().await?;
         let bucket = match step {
             Step::Prepare { epoch: None, .. } => DIRECTORY,
-            _ => self.bucket_id(name).await?,
+            _ => self.group.bucket_id(name).await?,
         };
         // The other cluster would repeat a request that is still open.
         let _sends = match step {
             Step::Close(_) | Step::Restore { .. } => {
-                Some(self.0.executor.open_sends().finish(Some(bucket)).await)
+                Some(self.group.executor().open_sends().finish(Some(bucket)).await)
             }
             _ => None,
         };
-        let request =
-            PlacingRequest { name: name.clone(), step, cluster: self.cluster_id().to_owned() };
-        let result = self.run(bucket, BucketRequest::Place(Box::new(request)), None).await;
+        let request = PlacingRequest {
+            name: name.clone(),
+            step,
+            cluster: self.group.cluster_id().to_owned(),
+        };
+        let result = self.group.run(bucket, BucketRequest::Place(Box::new(request)), None).await;
         result.map(drop).map_err(|failure| failure.error)
     }
 
     /// Reads the load that follows a target's progress.
     pub async fn fetch_rows(&self, name: &BucketName, of: Move, done: Progress) -> Result<Load> {
         let missing = || Error::not_found(Missing::Bucket, name.as_str());
-        let (view, now) = self.linearizable_view().await?;
+        let (view, now) = self.group.linearizable_view().await?;
         let bucket = store::bucket_id(&*view, name)?.ok_or_else(missing)?;
         let meta = store::meta(&*view, bucket)?.ok_or_else(missing)?;
-        let group = self.clone();
+        let group = self.group.clone();
         let read = move || {
             let applied = applied_entry(&*view)?;
             let next_index = applied.map_or(0, |entry| entry.index + 1);
             // A snapshot or a restore may have replaced the entries that the target's position refers to.
             let has_log = done.cursor != Cursor::Start
                 && of.source.0 == group.cluster_id()
-                && applied.map_or(Ok(false), |entry| group.0.log.holds(entry))?;
+                && applied.map_or(Ok(false), |entry| group.log().holds(entry))?;
             let logged = has_log
-                .then(|| read_log(&group.0.log, bucket, done.log.index, next_index))
+                .then(|| read_log(group.log(), bucket, done.log.index, next_index))
                 .transpose()?
                 .flatten();
             let log = logged.as_ref().map(|(commands, end)| LogExcerpt {
@@ -83,28 +91,14 @@ impl Group {
             .map_err(|error| Error::Internal(format!("reading rows: {error}")))?
     }
 
-    /// A bucket's number and meta row in this node's own state.
-    pub(super) fn local_meta(&self, name: &BucketName) -> Result<Option<(BucketId, BucketMeta)>> {
-        let state = self.0.state.latest();
-        let Some(id) = store::bucket_id(&state, name)? else { return Ok(None) };
-        Ok(store::meta(&state, id)?.map(|meta| (id, meta)))
-    }
-
-    /// The placement of a bucket that does not serve clients, by this node's own state.
-    #[must_use]
-    pub fn unserved(&self, name: &BucketName) -> Option<(BucketId, Box<Placement>)> {
-        // After an error, the request meets it again on its usual way.
-        let (id, meta) = store::unserved(&self.0.state.latest(), name).ok()??;
-        Some((id, meta.placed?))
-    }
-
     /// Waits while a bucket is closed for a cutover, so that its clients see a delay and no error.
     pub async fn await_cutover(&self, name: &BucketName) {
-        let mut applied = self.0.raft.applied_index();
-        while let Some((_, placement)) = self.unserved(name)
+        let mut applied = self.group.raft().applied_index();
+        while let Some((_, placement)) = self.group.unserved(name)
             && matches!(placement.state, State::Closed(_))
         {
-            let left = (placement.changed_at + CUTOVER_MS_MAX).saturating_sub(self.leader_now_ms());
+            let left =
+                (placement.changed_at + CUTOVER_MS_MAX).saturating_sub(self.group.leader_now_ms());
             let changed = tokio::time::timeout(
                 Duration::from_millis(left.min(CUTOVER_MS_MAX)),
                 applied.changed(),
@@ -117,7 +111,7 @@ impl Group {
 
     /// The buckets that are closed for a move or being restored, by this node's own state.
     pub fn closed_buckets(&self) -> Result<Vec<ClosedBucket>> {
-        let (view, mut closed) = (self.0.state.view(), Vec::new());
+        let (view, mut closed) = (self.group.state().view(), Vec::new());
         for row in store::rows(&*view, DIRECTORY, Table::Unserved, b"", None, false) {
             let name = BucketName::parse(&String::from_utf8_lossy(&row?.0))?;
             if let Some((id, meta)) = store::unserved(&*view, &name)? {

@@ -9,13 +9,12 @@ use tokio::task::AbortHandle;
 use super::audience::{Audience, Close, Ending};
 use super::costs::{Budget, Cost};
 use super::update::{BodyDigest, Update};
-use super::{LiveCall, SharingKey};
+use super::{LiveCall, LiveQueries, SharingKey};
 use crate::api::ErrorCode;
 use crate::config::Task;
 use crate::error::{Error, Failure, Missing, Result};
 use crate::eval::prepare;
-use crate::group::Group;
-use crate::group::readonly::ViewRun;
+use crate::group::ViewRun;
 use crate::kv::read_set::{ReadSet, Recorder};
 use crate::kv::{Transaction, transaction};
 use crate::metrics::{self, RerunOutcome};
@@ -30,7 +29,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(10);
 /// A running query. Its streams own it, and the last one stops it.
 pub(super) struct Query {
     pub(super) audience: Arc<Audience>,
-    group: Group,
+    queries: Arc<LiveQueries>,
     key: Option<SharingKey>,
     task: AbortHandle,
     _open: metrics::Open,
@@ -38,13 +37,17 @@ pub(super) struct Query {
 
 impl Query {
     /// Starts a query, which first runs when a stream has joined.
-    pub(super) fn start(group: &Group, live: LiveCall, key: Option<SharingKey>) -> Arc<Self> {
+    pub(super) fn start(
+        queries: &Arc<LiveQueries>,
+        live: LiveCall,
+        key: Option<SharingKey>,
+    ) -> Arc<Self> {
         let audience = Arc::<Audience>::default();
         let signal = Arc::clone(&audience.signal);
         let follower = Follower {
-            dependent: group.0.raft.feed().add_dependent(live.bucket, signal),
-            budget: group.0.live.budgets.of(live.bucket, || Budget::new().into()),
-            group: group.clone(),
+            dependent: queries.group.raft().feed().add_dependent(live.bucket, signal),
+            budget: queries.budgets.of(live.bucket, || Budget::new().into()),
+            queries: queries.clone(),
             live,
             audience: Arc::clone(&audience),
             first_late: 0,
@@ -52,7 +55,7 @@ impl Query {
         };
         let task = tokio::spawn(follower.follow()).abort_handle();
         let _open = metrics::Open::live_query();
-        Arc::new(Query { audience, group: group.clone(), key, task, _open })
+        Arc::new(Query { audience, queries: queries.clone(), key, task, _open })
     }
 }
 
@@ -60,7 +63,7 @@ impl Drop for Query {
     fn drop(&mut self) {
         self.task.abort();
         let Some(key) = &self.key else { return };
-        let mut shared = self.group.0.live.shared.lock();
+        let mut shared = self.queries.shared.lock();
         // A newer query may have taken the key.
         if shared.get(key).is_some_and(|query| query.strong_count() == 0) {
             shared.remove(key);
@@ -70,7 +73,7 @@ impl Drop for Query {
 
 /// The state of a query's task.
 struct Follower {
-    group: Group,
+    queries: Arc<LiveQueries>,
     live: LiveCall,
     audience: Arc<Audience>,
     dependent: Dependent,
@@ -89,10 +92,10 @@ struct Schedule {
 
 impl Follower {
     async fn follow(mut self) {
-        let group = self.group.clone();
+        let queries = self.queries.clone();
         let close = tokio::select! {
             biased;
-            () = group.until_live_unavailable() => Close::End(Ending::Unavailable),
+            () = queries.until_live_unavailable() => Close::End(Ending::Unavailable),
             close = self.run_when_due() => close,
         };
         self.audience.close(&close, self.first_late);
@@ -146,7 +149,7 @@ impl Follower {
         };
         metrics::observe_rerun(outcome, waited, took);
         let cost = Cost { script, route, took, fuel, is_changed: outcome == RerunOutcome::Changed };
-        self.group.0.live.costs.add(self.live.bucket, cost);
+        self.queries.costs.add(self.live.bucket, cost);
         let update = update?;
         self.last = Some((update.revision, update.digest));
         self.audience.deliver(&update, self.first_late).await;
@@ -157,7 +160,7 @@ impl Follower {
     async fn run_on_current_state(&self) -> std::result::Result<(ViewRun, ReadSet), Close> {
         let LiveCall { name, bucket, .. } = &self.live;
         let missing = || Error::not_found(Missing::Bucket, name.as_str());
-        let (view, now) = (self.group.0.state.view(), self.group.leader_now_ms());
+        let (view, now) = (self.queries.group.state().view(), self.queries.group.leader_now_ms());
         let txn =
             transaction::read_only(view, *bucket, now).and_then(|txn| txn.ok_or_else(missing));
         let (run, reads) = self.run_on(txn).await?;
@@ -165,7 +168,7 @@ impl Follower {
             return Ok((run, reads));
         }
         // Only the log can make a row expire for all readers. A linearizable read sees to that.
-        let txn = self.group.read(name).await;
+        let txn = self.queries.group.read(name).await;
         let is_same = |txn: &Transaction| txn.bucket() == *bucket;
         let (again, reads) =
             self.run_on(txn.and_then(|txn| Some(txn).filter(is_same).ok_or_else(missing))).await?;
@@ -183,14 +186,14 @@ impl Follower {
         if !is_routed.map_err(|error| self.close_by(error.into()))? {
             return Err(Close::End(Ending::Changed));
         }
-        let found = prepare(call, credential, self.group.0.host.clock.seed(), &mut txn);
+        let found = prepare(call, credential, self.queries.group.host().clock.seed(), &mut txn);
         if found
             .as_ref()
             .is_ok_and(|(prepared, _)| call.request.app.is_none() && !prepared.script.mode.readonly)
         {
             return Err(Close::End(Ending::Changed));
         }
-        let run = self.group.run_on_view(found, txn).await;
+        let run = self.queries.group.run_on_view(found, txn).await;
         Ok((run, recorder.finish()))
     }
 
@@ -198,7 +201,7 @@ impl Follower {
         let answer = run.result.map_err(|failure| self.close_by(failure))?;
         // A resync can replace the state by an older one.
         let is_older = self.last.is_some_and(|(revision, _)| answer.revision < revision);
-        if is_older || !self.group.serves_watches() {
+        if is_older || !self.queries.group.serves_streams() {
             return Err(Close::End(Ending::Unavailable));
         }
         let ending = |answer| Close::End(Ending::Response(Arc::new(Ok(answer))));
@@ -208,12 +211,12 @@ impl Follower {
         if !run.inputs.is_live || run.watched.is_some() {
             return Err(Close::End(Ending::Changed));
         }
-        let update = Update::new(&answer, self.live.bucket, &self.group.0.live.unsent);
+        let update = Update::new(&answer, self.live.bucket, &self.queries.unsent);
         update.map_err(|error| self.close_by(error.into()))?.map_err(ending)
     }
 
     fn close_by(&self, failure: Failure) -> Close {
-        self.group.0.host.stop_if_damaged(&failure.error);
+        self.queries.group.host().stop_if_damaged(&failure.error);
         Close::End(match &failure.error {
             // A host does not reveal its bucket's name, which this error has.
             Error::NotFound { what: Missing::Bucket, .. } if self.live.route_check.is_some() => {
@@ -227,8 +230,9 @@ impl Follower {
     fn timeout(&self, reads: &ReadSet, reads_clock: bool) -> Option<Duration> {
         let expires_at = reads.expires_at.filter(|_| !mutant::is(Mutant::LiveIgnoresExpiry));
         // Also the limit for an expiry, because the leader's clock may jump.
-        let interval = self.group.0.host.intervals.of(Task::WatchGrant);
-        let left = |at: u64| Duration::from_millis(at.saturating_sub(self.group.leader_now_ms()));
+        let interval = self.queries.group.host().intervals.of(Task::WatchGrant);
+        let left =
+            |at: u64| Duration::from_millis(at.saturating_sub(self.queries.group.leader_now_ms()));
         expires_at.map(|at| left(at).min(interval)).or(reads_clock.then_some(interval))
     }
 }

@@ -2,18 +2,17 @@
 
 use std::sync::{Arc, Weak};
 
-use super::LiveCall;
 use super::audience::{Close, Ending, Mailbox};
 use super::query::Query;
 use super::update::{BodyDigest, Update};
+use super::{LiveCall, LiveQueries};
 use crate::error::{Error, Result};
-use crate::group::Group;
 use crate::kv::Answer;
 use crate::metrics;
 
 /// The responses of a live query, for one client.
 pub struct LiveStream {
-    group: Group,
+    queries: Arc<LiveQueries>,
     live: LiveCall,
     seat: Seat,
     first: Option<Arc<Update>>,
@@ -42,16 +41,16 @@ impl Drop for Seat {
     }
 }
 
-impl Group {
+impl LiveQueries {
     /// Follows a call whose linearizable run on this node has just given `first`. `is_personal` spares the attempt to share.
     /// Returns another response instead if `first` cannot be streamed.
     pub fn follow_live(
-        &self,
+        self: &Arc<Self>,
         live: LiveCall,
         first: &Answer,
         is_personal: bool,
     ) -> Result<std::result::Result<LiveStream, Answer>> {
-        let first = match Update::new(first, live.bucket, &self.0.live.unsent)? {
+        let first = match Update::new(first, live.bucket, &self.unsent)? {
             Ok(first) => first,
             Err(instead) => return Ok(Err(instead)),
         };
@@ -60,14 +59,14 @@ impl Group {
         let seat = seat.or_else(|| Seat::take(&Query::start(self, live.own(), None), digest));
         let seat = seat.ok_or_else(|| Error::Overloaded("the node is shutting down".to_owned()))?;
         let _open = metrics::Open::live_stream();
-        Ok(Ok(LiveStream { group: self.clone(), live, seat, first: Some(first), digest, _open }))
+        Ok(Ok(LiveStream { queries: self.clone(), live, seat, first: Some(first), digest, _open }))
     }
 
-    fn join_shared(&self, live: &LiveCall, digest: BodyDigest) -> Result<Option<Seat>> {
+    fn join_shared(self: &Arc<Self>, live: &LiveCall, digest: BodyDigest) -> Result<Option<Seat>> {
         let (key, call) = live.shared()?;
         // Declared before the guard, so dropped after it: dropping a query takes the same lock.
         let (existing, started);
-        let mut shared = self.0.live.shared.lock();
+        let mut shared = self.shared.lock();
         existing = shared.get(&key).and_then(Weak::upgrade);
         if let Some(seat) = existing.as_ref().and_then(|query| Seat::take(query, digest)) {
             return Ok(Some(seat));
@@ -94,7 +93,7 @@ impl LiveStream {
                 }
                 Err(Close::End(ending)) => return Err(ending),
                 Err(Close::Split) => {
-                    let own = Query::start(&self.group, self.live.own(), None);
+                    let own = Query::start(&self.queries, self.live.own(), None);
                     self.seat = Seat::take(&own, self.digest).ok_or(Ending::Unavailable)?;
                 }
             }

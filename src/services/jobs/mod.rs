@@ -6,26 +6,24 @@ mod bucket;
 mod pace;
 mod runs;
 mod send;
-pub(super) mod shared;
+mod shared;
 
 use std::sync::Arc;
 
 use futures::stream::{self, StreamExt};
 
 use self::bucket::Bucket;
-pub(super) use self::send::fetcher;
-pub use self::send::outcome;
-use super::Group;
-use super::runner::Next;
+use self::shared::Shared;
+use crate::config::Config;
 use crate::error::{Error, Missing, Result};
 use crate::eval::{Action, BatchTime, BucketRequest, Step, StepResult};
-use crate::executor::Counted;
+use crate::group::{Group, Next};
 use crate::kv::jobs::{self, Due, JobId, Response, Scheduler, Send, Work};
 use crate::kv::{BucketId, BucketName, SharedView, Transaction, store, transaction};
 use crate::metrics::JobFigures;
 use crate::mutant::{self, Mutant};
 
-/// The result of [`Group::step_next_job`].
+/// The result of [`Jobs::step_next_job`].
 pub enum Stepped {
     /// No job is due before this time, or at all.
     Idle(Option<u64>),
@@ -35,47 +33,47 @@ pub enum Stepped {
     Claimed(JobId, u64, Box<Send>),
 }
 
-impl Group {
-    /// The ID of the cluster.
-    #[must_use]
-    pub fn cluster_id(&self) -> &str {
-        self.0.host.identity.cluster_id().unwrap_or_default()
+/// The scheduler of all buckets' jobs.
+pub struct Jobs {
+    group: Group,
+    shared: Shared,
+}
+
+impl Jobs {
+    pub(super) fn new(group: Group, config: &Config) -> Self {
+        Jobs { group, shared: Shared::new(config) }
     }
 
     /// Returns false under `--jobs off`.
     #[must_use]
     pub fn runs_jobs(&self) -> bool {
-        self.0.jobs.is_on
-    }
-
-    /// Waits for the open sends to be settled, for a limited time. No other begins while the result lives.
-    pub async fn finish_sends(&self) -> Counted {
-        self.0.executor.open_sends().finish(None).await
+        self.shared.is_on
     }
 
     /// Runs until this node stops leading, or begins to shut down. Dropping it aborts the tasks, but not their open sends.
-    pub(super) async fn schedule_jobs(&self) -> Next {
-        let wakeups = stream::repeat(()).then(|()| self.0.executor.agenda().jobs.take());
-        self.drive(
-            |_, view, bucket, _| {
-                let scheduler = store::row(&**view, bucket, &Scheduler::row())?;
-                Ok(scheduler.is_some() && !mutant::is(Mutant::NoJobScan))
-            },
-            wakeups.flat_map(stream::iter).boxed(),
-            |bucket| Bucket::new(self.clone(), bucket),
-        )
-        .await;
+    pub(super) async fn schedule_jobs(self: &Arc<Self>) -> Next {
+        let wakeups = stream::repeat(()).then(|()| self.group.executor().agenda().jobs.take());
+        self.group
+            .drive(
+                |_, view, bucket, _| {
+                    let scheduler = store::row(&**view, bucket, &Scheduler::row())?;
+                    Ok(scheduler.is_some() && !mutant::is(Mutant::NoJobScan))
+                },
+                wakeups.flat_map(stream::iter).boxed(),
+                |bucket| Bucket::new(self.clone(), bucket),
+            )
+            .await;
         Next::Interval
     }
 
     /// The totals over all buckets; zero unless this node leads.
     #[must_use]
     pub fn job_figures(&self) -> JobFigures {
-        let (mut all, now) = (JobFigures::default(), self.now_ms());
+        let (mut all, now) = (JobFigures::default(), self.group.now_ms());
         for (scheduler, oldest) in self.schedulers(|scheduler| scheduler.jobs > 0) {
             all.jobs += scheduler.jobs;
             all.failed += scheduler.failed;
-            match scheduler.paused(self.cluster_id()) {
+            match scheduler.paused(self.group.cluster_id()) {
                 Some(_) => all.paused += scheduler.jobs,
                 None => {
                     all.lag_ms = all.lag_ms.max(oldest.map_or(0, |wake| now.saturating_sub(wake)))
@@ -96,7 +94,7 @@ impl Group {
 
     /// The counts of some buckets, each with the time of its oldest due job.
     fn schedulers(&self, is_wanted: fn(&Scheduler) -> bool) -> Vec<(Scheduler, Option<u64>)> {
-        let wanted: Vec<_> = (self.0.jobs.figures.lock().iter())
+        let wanted: Vec<_> = (self.shared.figures.lock().iter())
             .filter(|(_, (scheduler, _))| is_wanted(scheduler))
             .map(|(bucket, figures)| (*bucket, figures.clone()))
             .collect();
@@ -110,8 +108,8 @@ impl Group {
 
     /// A view of a bucket's applied state.
     fn applied(&self, bucket: BucketId) -> Result<(SharedView, Transaction)> {
-        let view = self.0.state.view();
-        let txn = transaction::read_only(Arc::clone(&view), bucket, self.now_ms())?;
+        let view = self.group.state().view();
+        let txn = transaction::read_only(Arc::clone(&view), bucket, self.group.now_ms())?;
         Ok((view, txn.ok_or_else(|| Error::not_found(Missing::Bucket, bucket.0.to_string()))?))
     }
 
@@ -122,13 +120,13 @@ impl Group {
         version: u64,
         action: Action,
     ) -> Result<StepResult> {
-        let step = Step { id, version, cluster: self.cluster_id().into(), action };
-        self.0.executor.step(bucket, BucketRequest::Step(Box::new(step))).await
+        let step = Step { id, version, cluster: self.group.cluster_id().into(), action };
+        self.group.executor().step(bucket, BucketRequest::Step(Box::new(step))).await
     }
 
     /// Takes the step that is due first. For `kvdb test`, which runs without a scheduler.
     pub async fn step_next_job(&self, name: &BucketName) -> Result<Stepped> {
-        let bucket = self.bucket_id(name).await?;
+        let bucket = self.group.bucket_id(name).await?;
         let (view, mut txn) = self.applied(bucket)?;
         let first = Due::firsts(&*view, bucket)?.into_iter().map(|(_, due)| due).min();
         let Some(due) = first.as_ref().filter(|due| due.wake <= txn.clock()) else {
@@ -157,7 +155,7 @@ impl Group {
         version: u64,
         response: Response,
     ) -> Result<()> {
-        self.step(self.bucket_id(name).await?, id, version, Action::Settle(response))
+        self.step(self.group.bucket_id(name).await?, id, version, Action::Settle(response))
             .await
             .map(drop)
     }

@@ -1,17 +1,20 @@
-//! Copies this node's state and log for a backup.
+//! Copies this node's state and log for a backup, and one bucket for an export.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
-use super::Group;
-use crate::backup::{Entries, FORMAT, Manifest, PartStream, ROWS_BYTES, Rows, Source, pack};
-use crate::error::{Error, Result};
-use crate::kv::{View, store};
-use crate::progress::{BASE, Run};
+use crate::backup::{
+    Entries, FORMAT, Manifest, PartStream, ROWS_BYTES, Rows, Source, export, pack,
+};
+use crate::error::{Error, Failure, Missing, Result};
+use crate::group::Group;
+use crate::kv::{BucketName, Credential, Role, View, grant, store, transaction};
+use crate::progress::{BASE, Meter, Progress, Run};
 use crate::raft::applied_entry;
 use crate::storage::{Checkpoint, Throttle};
 
@@ -31,24 +34,41 @@ const CATCH_UP_ATTEMPTS: usize = 20;
 /// Takes a part, and returns false if no more are wanted.
 type Sink<'s> = &'s mut dyn FnMut(Bytes) -> bool;
 
-impl Group {
+/// Makes copies of this node's data. Cheap to clone.
+#[derive(Clone)]
+pub struct Backups {
+    group: Group,
+    meter: Arc<Meter>,
+}
+
+impl Backups {
+    pub(super) fn new(group: Group) -> Self {
+        Backups { group, meter: Arc::default() }
+    }
+
+    /// The progress of the base that is being copied, if there is one.
+    #[must_use]
+    pub fn progress(&self) -> Option<Progress> {
+        self.meter.read()
+    }
+
     /// Copies the state as of this moment: its description, then its rows. With `keep_at`, the checkpoint moves to that
-    /// directory and stays, so that the copy can be [continued](Group::continue_copy).
+    /// directory and stays, so that the copy can be [continued](Backups::continue_copy).
     pub async fn begin_copy(&self, keep_at: Option<PathBuf>) -> Result<PartStream> {
         self.apply_acknowledged().await?;
-        let group = self.clone();
+        let backups = self.clone();
         Ok(self.send_parts(move |send| {
-            let checkpoint = group.0.state.checkpoint()?;
-            let description = serde_json::to_vec(&group.describe(&*checkpoint.view()?)?)
+            let checkpoint = backups.group.state().checkpoint()?;
+            let description = serde_json::to_vec(&backups.describe(&*checkpoint.view()?)?)
                 .map_err(|error| Error::Internal(format!("a manifest: {error}")))?;
             if let Some(path) = keep_at {
                 checkpoint.move_to(&path)?;
                 return send(description.into())
-                    .then(|| group.send_kept(&path, &[], 0, send))
+                    .then(|| backups.send_kept(&path, &[], 0, send))
                     .transpose();
             }
             send(description.into())
-                .then(|| group.send_rows(&*checkpoint.view()?, &[], 0, send))
+                .then(|| backups.send_rows(&*checkpoint.view()?, &[], 0, send))
                 .transpose()
         }))
     }
@@ -56,8 +76,8 @@ impl Group {
     /// Copies the rows after a key from a kept checkpoint, of which so many parts are copied already.
     #[must_use]
     pub fn continue_copy(&self, path: PathBuf, after: &[u8], parts: usize) -> PartStream {
-        let (group, start) = (self.clone(), [after, &[0]].concat());
-        self.send_parts(move |send| group.send_kept(&path, &start, parts, send))
+        let (backups, start) = (self.clone(), [after, &[0]].concat());
+        self.send_parts(move |send| backups.send_kept(&path, &start, parts, send))
     }
 
     fn send_kept(&self, path: &Path, start: &[u8], parts: usize, send: Sink<'_>) -> Result<Run> {
@@ -69,7 +89,7 @@ impl Group {
 
     /// Describes a checkpoint; the parts are not listed yet.
     fn describe(&self, view: &dyn View) -> Result<Manifest> {
-        let cluster = self.0.host.identity.cluster_id().unwrap_or_default().to_owned();
+        let cluster = self.group.host().identity.cluster_id().unwrap_or_default().to_owned();
         let last = applied_entry(view)?;
         let last = last.ok_or_else(|| Error::NoLeader("this node has no state yet".to_owned()))?;
         let newest = store::buckets(view)?.iter().map(|(_, meta)| meta.now).max();
@@ -80,7 +100,7 @@ impl Group {
             term: last.term,
             index: last.index,
             // A bucket's time can be ahead of every clock.
-            time: newest.unwrap_or_default().min(self.0.host.clock.now_ms()),
+            time: newest.unwrap_or_default().min(self.group.host().clock.now_ms()),
             ..Manifest::default()
         })
     }
@@ -93,9 +113,9 @@ impl Group {
         parts: usize,
         send: Sink<'_>,
     ) -> Result<Run> {
-        let run = self.0.base_meter.begin(BASE, Some(store::estimate_bytes(view)?));
+        let run = self.meter.begin(BASE, Some(store::estimate_bytes(view)?));
         run.skip((parts * ROWS_BYTES) as u64);
-        let (applied, begun) = (self.0.raft.applied_index(), Instant::now());
+        let (applied, begun) = (self.group.raft().applied_index(), Instant::now());
         let mut throttle = Throttle::new(PAUSE_FACTOR, *applied.borrow());
         let (mut rows, mut bytes, mut part_begun) = (Vec::new(), 0, Instant::now());
         for row in view.scan(start, END, false) {
@@ -128,7 +148,7 @@ impl Group {
     async fn apply_acknowledged(&self) -> Result<()> {
         for _ in 0..CATCH_UP_ATTEMPTS {
             let asked = Instant::now();
-            self.linearizable_view().await?;
+            self.group.linearizable_view().await?;
             if asked.elapsed() < CAUGHT_UP {
                 return Ok(());
             }
@@ -137,9 +157,9 @@ impl Group {
     }
 }
 
-impl Source for Group {
+impl Source for Backups {
     async fn cluster(&self) -> Result<String> {
-        Ok(self.0.host.identity.cluster_id().unwrap_or_default().to_owned())
+        Ok(self.group.host().identity.cluster_id().unwrap_or_default().to_owned())
     }
 
     async fn copy_state(&self) -> Result<PartStream> {
@@ -148,16 +168,18 @@ impl Source for Group {
 
     async fn copy_log(&self, from: u64) -> Result<Option<PartStream>> {
         self.apply_acknowledged().await?;
-        let until = *self.0.raft.applied_index().borrow();
-        let copied_at = self.0.host.clock.now_ms();
-        let Some((mut reached, _)) = self.0.log.copy_range(from, from)? else { return Ok(None) };
-        let group = self.clone();
+        let until = *self.group.raft().applied_index().borrow();
+        let copied_at = self.group.host().clock.now_ms();
+        let Some((mut reached, _)) = self.group.log().copy_range(from, from)? else {
+            return Ok(None);
+        };
+        let backups = self.clone();
         Ok(Some(self.send_parts(move |send| {
             let mut next = from;
             while next <= until {
                 let purged = || Error::Conflict("the log was purged meanwhile".to_owned());
                 let (before, entries) =
-                    group.0.log.copy_range(next, until + 1)?.ok_or_else(purged)?;
+                    backups.group.log().copy_range(next, until + 1)?.ok_or_else(purged)?;
                 let Some(last) = entries.last() else { break };
                 (next, reached) = (last.log_id.index + 1, Some(last.log_id));
                 if !send(pack(&Entries { before, copied_at, entries })?.into()) {
@@ -172,23 +194,40 @@ impl Source for Group {
     }
 }
 
-impl Group {
+impl Backups {
+    /// Exports a bucket for its owner, as lines of JSON.
+    pub async fn export(
+        &self,
+        name: &BucketName,
+        credential: &Credential,
+    ) -> std::result::Result<PartStream, Failure> {
+        let missing = || Error::not_found(Missing::Bucket, name.as_str());
+        let (view, now) = self.group.linearizable_view().await?;
+        let bucket = store::bucket_id(&*view, name)?.ok_or_else(missing)?;
+        let mut txn = transaction::read_only(view.clone(), bucket, now)?.ok_or_else(missing)?;
+        let revision = txn.read_revision();
+        let owned =
+            grant(&mut txn, credential).and_then(|grant| grant.check_owner_or(&[Role::Export]));
+        owned.map_err(|error| Failure::at(revision, error))?;
+        Ok(self.send_parts(move |send| export(&view, bucket, now, 0, send)))
+    }
+
     /// Runs a function on a thread of its own, which hands over parts. It may end early if they are no longer taken. They break
     /// off once this node's data counts as damaged: what was copied from it would pass for sound. The function's
     /// result is kept until all parts are taken.
-    pub(super) fn send_parts<T>(
+    fn send_parts<T>(
         &self,
         work: impl FnOnce(&mut dyn FnMut(Bytes) -> bool) -> Result<T> + Send + 'static,
     ) -> PartStream {
         let (parts, taken) = mpsc::channel(PARTS_MAX);
-        let (host, damage) = (self.0.host.clone(), self.0.damage.subscribe());
+        let (host, damage) = (self.group.host().clone(), self.group.follow_damage());
         // A new copy of the data mends nothing that was copied before.
         let is_sound = move || damage.borrow().is_none() && !damage.has_changed().unwrap_or(false);
         tokio::task::spawn_blocking(move || {
             match work(&mut |part| is_sound() && parts.blocking_send(part).is_ok()) {
                 Ok(_) if !is_sound() => {
                     tracing::warn!(
-                        "a copy for a backup broke off: the data of this node is damaged"
+                        target: "kvdb::group::backup", "a copy for a backup broke off: the data of this node is damaged"
                     );
                 }
                 Ok(_kept) => {
@@ -198,7 +237,7 @@ impl Group {
                 }
                 Err(error) => {
                     host.stop_if_damaged(&error);
-                    tracing::warn!(%error, "a copy for a backup broke off");
+                    tracing::warn!(target: "kvdb::group::backup", %error, "a copy for a backup broke off");
                 }
             }
         });

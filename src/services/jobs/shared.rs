@@ -7,11 +7,9 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::config::{Config, Toggle};
-use crate::error::Result;
 use crate::executor::{Counted, OpenSends};
 use crate::kv::BucketId;
 use crate::kv::jobs::Scheduler;
-use crate::outbound::{Outbound, system_resolver};
 
 /// Maximum steps of scripts in the executor, over all buckets: an eighth of its room.
 const STEPS_MAX: usize = 4096;
@@ -24,33 +22,28 @@ const SENDS_MAX: usize = 256;
 /// Held from before the claim of a send until it is settled.
 pub(super) type SendPlace = (OwnedSemaphorePermit, Counted);
 
-/// The limits and the client that all buckets share.
-pub(in crate::group) struct Shared {
+/// The limits that all buckets share.
+pub(super) struct Shared {
     pub(super) is_on: bool,
     pub(super) per_second: u32,
-    pub(super) outbound: Arc<Outbound>,
     pub(super) steps: Semaphore,
     pub(super) slow: Semaphore,
     /// The places for any request, for the first of an endpoint, and for the first of a bucket.
     sends: [Arc<Semaphore>; 3],
-    /// The addresses at which this node listens. Behind a port mapping, they are not those that it advertises.
-    pub(super) listen: [String; 2],
     /// The totals of each bucket that has a task, and the time of its first step that has not begun.
     pub(super) figures: Mutex<HashMap<BucketId, (Scheduler, Option<u64>)>>,
 }
 
 impl Shared {
-    pub(in crate::group) fn new(config: &Config) -> Result<Self> {
-        Ok(Shared {
+    pub(super) fn new(config: &Config) -> Self {
+        Shared {
             is_on: config.jobs == Toggle::On,
             per_second: config.bucket_jobs_per_second,
-            outbound: Arc::new(Outbound::new(config.outbound_allow()?, system_resolver())?),
             steps: Semaphore::new(STEPS_MAX),
             slow: Semaphore::new(SLOW_MAX),
             sends: std::array::from_fn(|_| Arc::new(Semaphore::new(SENDS_MAX))),
-            listen: [config.listen.clone(), config.peer_listen.clone()],
             figures: Mutex::default(),
-        })
+        }
     }
 
     /// Takes a place for a request, if one is free and no handover is in progress.

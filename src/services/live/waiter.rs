@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use tokio::sync::{Mutex, watch};
 
+use super::LiveQueries;
 use crate::config::Task;
 use crate::error::{Error, Missing, Result};
-use crate::group::Group;
 use crate::kv::read_set::{ReadSet, Recorder};
 use crate::kv::{BucketId, BucketName, Transaction, transaction};
 use crate::raft::Signal;
@@ -39,20 +39,20 @@ impl Drop for Claim {
 
 /// A request that waits for something in a bucket.
 pub struct Waiter<'g> {
-    group: &'g Group,
+    queries: &'g LiveQueries,
     name: &'g BucketName,
     /// The bucket's number.
     pub bucket: BucketId,
 }
 
-impl Group {
+impl LiveQueries {
     /// Finds a bucket to wait in.
     pub async fn waiter<'g>(&'g self, name: &'g BucketName) -> Result<Waiter<'g>> {
-        let bucket = match self.read_stale(name).map(|(txn, _)| txn.bucket()) {
+        let bucket = match self.group.read_stale(name).map(|(txn, _)| txn.bucket()) {
             Ok(bucket) => bucket,
-            Err(_) => self.read(name).await?.bucket(),
+            Err(_) => self.group.read(name).await?.bucket(),
         };
-        Ok(Waiter { group: self, name, bucket })
+        Ok(Waiter { queries: self, name, bucket })
     }
 }
 
@@ -64,7 +64,7 @@ impl Waiter<'_> {
         revision: u64,
         condition: impl Fn(&mut Transaction, usize) -> Result<Awaited<()>>,
     ) -> Result<Claim> {
-        let line = self.group.0.live.lines.of((self.bucket, line.to_owned()), Line::default);
+        let line = self.queries.lines.of((self.bucket, line.to_owned()), Line::default);
         let (_first, mut claims) = (line.first.lock().await, line.claims.subscribe());
         loop {
             let claimed = *claims.borrow_and_update();
@@ -85,7 +85,7 @@ impl Waiter<'_> {
     ) -> Result<T> {
         tokio::select! {
             biased;
-            () = self.group.until_live_unavailable() => {
+            () = self.queries.until_live_unavailable() => {
                 Err(Error::AskAnother("this node is stopping, or is cut off: use another node".to_owned()))
             }
             result = self.follow(revision, &condition) => result,
@@ -97,9 +97,10 @@ impl Waiter<'_> {
         revision: u64,
         condition: &impl Fn(&mut Transaction) -> Result<Awaited<T>>,
     ) -> Result<T> {
-        let (group, signal) = (self.group, Arc::<Signal>::default());
-        group.wait_for_revision(self.name, Some(revision)).await?;
-        let mut dependent = group.0.raft.feed().add_dependent(self.bucket, Arc::clone(&signal));
+        let (queries, signal) = (self.queries, Arc::<Signal>::default());
+        queries.group.wait_for_revision(self.name, Some(revision)).await?;
+        let mut dependent =
+            queries.group.raft().feed().add_dependent(self.bucket, Arc::clone(&signal));
         loop {
             dependent.begin_run();
             let (awaited, reads) = self.check(revision, condition).await?;
@@ -109,10 +110,10 @@ impl Waiter<'_> {
             };
             dependent.end_run(reads);
             let left = Duration::from_millis(
-                due.unwrap_or(u64::MAX).saturating_sub(group.leader_now_ms()),
+                due.unwrap_or(u64::MAX).saturating_sub(queries.group.leader_now_ms()),
             );
             // The leader's clock may jump.
-            let pause = left.min(group.0.host.intervals.of(Task::WatchGrant));
+            let pause = left.min(queries.group.host().intervals.of(Task::WatchGrant));
             _ = tokio::time::timeout(pause, signal.raised()).await;
         }
     }
@@ -127,9 +128,9 @@ impl Waiter<'_> {
             condition(txn).map(|awaited| (awaited, recorder.finish()))
         };
         let local = transaction::read_only(
-            self.group.0.state.view(),
+            self.queries.group.state().view(),
             self.bucket,
-            self.group.leader_now_ms(),
+            self.queries.group.leader_now_ms(),
         )?;
         if let Some(mut txn) = local.filter(|txn| txn.read_revision() >= revision) {
             let checked = run(&mut txn);
@@ -138,7 +139,7 @@ impl Waiter<'_> {
             }
         }
         // Only the log can make a row expire for all readers. A linearizable read sees to that.
-        let mut txn = self.group.read(self.name).await?;
+        let mut txn = self.queries.group.read(self.name).await?;
         if txn.bucket() == self.bucket {
             run(&mut txn)
         } else {

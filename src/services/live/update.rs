@@ -7,8 +7,8 @@ use sha2::{Digest, Sha256};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::error::{Error, Result};
-use crate::group::BucketShares;
 use crate::kv::{Answer, BucketId};
+use crate::services::BucketShares;
 
 /// Maximum bytes of large responses that clients have yet to receive.
 const UNSENT_BYTES_MAX: usize = 256 << 20;

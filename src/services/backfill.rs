@@ -6,11 +6,10 @@ use futures::future::join_all;
 use futures::stream::{self, StreamExt};
 use tokio::sync::Semaphore;
 
-use super::Group;
-use super::driver::{Progress, Work};
-use super::runner::Next;
 use crate::error::{Error, Missing, Result};
 use crate::eval::{BatchTime, BucketRequest};
+use crate::group::driver::{Progress, Work};
+use crate::group::{Group, Next};
 use crate::kv::migration::{Migration, MigrationState};
 use crate::kv::{BucketId, ScriptName, SharedView, store, transaction};
 use crate::metrics;
@@ -60,7 +59,7 @@ impl Work for Backfill {
     async fn step(&mut self, (): ()) -> Result<Progress> {
         let Backfill { group, bucket, .. } = &*self;
         let turn = self.turns.acquire().await;
-        let pending = Pending::of(&group.0.state.view(), *bucket)?;
+        let pending = Pending::of(&group.state().view(), *bucket)?;
         if pending.is_empty() {
             return Ok(Progress::Done);
         }
@@ -82,12 +81,12 @@ impl Work for Backfill {
         }
         let revision = || {
             Ok::<_, Error>(
-                store::meta(&group.0.state.latest(), *bucket)?.map_or(0, |meta| meta.revision),
+                store::meta(&group.state().latest(), *bucket)?.map_or(0, |meta| meta.revision),
             )
         };
         let expected = revision()? + steps.len() as u64;
         let results =
-            join_all(steps.into_iter().map(|step| group.0.executor.step(*bucket, step))).await;
+            join_all(steps.into_iter().map(|step| group.executor().step(*bucket, step))).await;
         let has_clients = revision()? > expected;
         drop(turn);
         results.into_iter().try_for_each(|result| result.map(drop))?;
@@ -103,22 +102,21 @@ impl Work for Backfill {
     }
 }
 
-impl Group {
-    /// Runs until this node stops leading.
-    pub(super) async fn backfill(&self) -> Next {
-        let wakeups = stream::repeat(()).then(|()| self.0.executor.agenda().backfills.take());
-        let turns = Arc::new(Semaphore::new(BUCKETS_AT_A_TIME));
-        self.drive(
+/// Runs until this node stops leading.
+pub(super) async fn run(group: &Group) -> Next {
+    let wakeups = stream::repeat(()).then(|()| group.executor().agenda().backfills.take());
+    let turns = Arc::new(Semaphore::new(BUCKETS_AT_A_TIME));
+    group
+        .drive(
             |_, view, bucket, _| Ok(!Pending::of(view, bucket)?.is_empty()),
             wakeups.flat_map(stream::iter).boxed(),
             |bucket| Backfill {
-                group: self.clone(),
+                group: group.clone(),
                 bucket,
                 turns: Arc::clone(&turns),
                 batch_keys: 8,
             },
         )
         .await;
-        Next::Interval
-    }
+    Next::Interval
 }

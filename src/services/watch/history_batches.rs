@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::BucketShares;
 use crate::kv::BucketId;
+use crate::services::BucketShares;
 
 /// Maximum batches, of up to a mebibyte each.
 const BATCHES_MAX: usize = 1024;

@@ -20,20 +20,18 @@ mod update;
 mod waiter;
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use tokio::sync::watch;
 
-use super::Group;
 use super::bucket_shares::PerBucket;
-use super::runner::Next;
 use crate::encoding;
 use crate::error::Result;
+use crate::group::{Group, Next, STATE_AGE_MAX};
 use crate::kv::{BucketId, BucketName, Credential, Transaction};
 use crate::script::{AppRequest, CallKind, HttpRequest, REMOTE_ADDR, Rerun, ScriptCall};
 pub use audience::Ending;
@@ -43,9 +41,6 @@ pub use stream::LiveStream;
 use update::Unsent;
 pub use update::{Encoding, Update};
 pub use waiter::{Awaited, Waiter};
-
-/// Time without proof of a current state after which a node ends its streams. An election takes less.
-const STATE_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// Returns true while a request would still lead to the same call. Its reads join the read set.
 pub type RouteCheck = Arc<dyn Fn(&mut Transaction) -> Result<bool> + Send + Sync>;
@@ -105,8 +100,8 @@ impl LiveCall {
 }
 
 /// The live queries of a group on this node.
-#[derive(Default)]
-pub(super) struct Live {
+pub struct LiveQueries {
+    group: Group,
     shared: Mutex<HashMap<SharingKey, Weak<Query>>>,
     /// Locked while one of the bucket's queries runs. The lock is fair, so they take turns.
     budgets: PerBucket<tokio::sync::Mutex<Budget>>,
@@ -116,46 +111,32 @@ pub(super) struct Live {
     costs: Costs,
     /// Notifies the queries, again and again, while the state is too old.
     outdated: watch::Sender<()>,
-    /// True meanwhile. Watches read it for each event.
-    is_outdated: AtomicBool,
 }
 
-impl Group {
+impl LiveQueries {
+    pub(super) fn new(group: Group) -> Self {
+        let (shared, budgets, lines, unsent, costs, outdated) = Default::default();
+        LiveQueries { group, shared, budgets, lines, unsent, costs, outdated }
+    }
+
     /// Logs the cost of recent reruns, and ends all streams and watches if this node cannot vouch for its state.
     pub(super) async fn supervise_live(&self) -> Next {
-        self.0.live.costs.log_if_due(&self.0.script_stats, self.now_ms());
-        let is_outdated = self.state_age() > STATE_AGE_MAX;
-        self.0.live.is_outdated.store(is_outdated, Ordering::Relaxed);
-        if is_outdated {
-            self.0.raft.feed().interrupt();
-        }
-        if is_outdated || !self.serves_watches() {
-            self.0.live.outdated.send_replace(());
+        self.costs.log_if_due(self.group.stats(), self.group.now_ms());
+        if self.group.check_outdated() || !self.group.serves_streams() {
+            self.outdated.send_replace(());
         }
         Next::Interval
-    }
-
-    /// Returns true if a watch must end because this node is cut off. Its start has proved that the state was current then.
-    pub(super) fn is_outdated_since(&self, started: Instant) -> bool {
-        self.0.live.is_outdated.load(Ordering::Relaxed) && started.elapsed() > STATE_AGE_MAX
-    }
-
-    /// Returns true if this node's state is outdated, and a lost contact or a stalled disk keeps it so.
-    #[must_use]
-    pub fn is_cut_off(&self) -> bool {
-        self.0.live.is_outdated.load(Ordering::Relaxed)
-            && self.0.raft.contact_age().max(self.0.raft.stall()) > self.0.quorum_age_max
     }
 
     /// Waits until a query that starts now must end because of its node.
     async fn until_live_unavailable(&self) {
         let (mut outdated, mut stopping) =
-            (self.0.live.outdated.subscribe(), self.0.host.shutting_down.subscribe());
+            (self.outdated.subscribe(), self.group.host().shutting_down.subscribe());
         // The request of the query's first stream has just proved that the state is current.
         let started = Instant::now();
         let is_outdated = async {
             while outdated.changed().await.is_ok()
-                && self.serves_watches()
+                && self.group.serves_streams()
                 && started.elapsed() < STATE_AGE_MAX
             {}
         };

@@ -13,18 +13,23 @@
 //!   the caller's token expires, and every [`JUDGE_EVERY`] while the watch is behind.
 //! - A watch holds at most one batch of the log. An idle one wakes only to report its revision.
 
+pub(super) mod history;
+mod history_batches;
+
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use tokio::sync::Semaphore;
 use tokio::time::Sleep;
 
-use super::Group;
-use super::history::{Place, STEP, reads_at};
-use super::history_batches::BatchPermit;
+use self::history::{Place, STEP, reads_at};
+use self::history_batches::BatchPermit;
+use self::history_batches::HistoryBatches;
 use crate::error::{Error, Failure, Missing, Result};
+use crate::group::Group;
 use crate::kv::{
     BucketId, BucketName, Credential, Effect, Permission, Row, SharedView, Table, Transaction,
     View, Write, grant, store, token, transaction,
@@ -132,7 +137,7 @@ impl Follower {
 
 /// A client that follows a bucket.
 pub struct Watch {
-    group: Group,
+    watches: Arc<Watches>,
     follower: Follower,
     started: Instant,
     /// The place behind the last command that was looked at.
@@ -160,19 +165,34 @@ pub struct Watch {
     timer: Pin<Box<Sleep>>,
 }
 
-impl Group {
+/// Readers of the log's history at the same time: each keeps a thread and the disk busy, and sometimes the log.
+const HISTORY_READERS_MAX: usize = 4;
+
+/// Starts watches, and limits what they read from the log together.
+pub struct Watches {
+    group: Group,
+    history_readers: Arc<Semaphore>,
+    history_batches: Arc<HistoryBatches>,
+}
+
+impl Watches {
+    pub(super) fn new(group: Group) -> Self {
+        let history_readers = Arc::new(Semaphore::new(HISTORY_READERS_MAX));
+        Watches { group, history_readers, history_batches: Arc::new(HistoryBatches::new()) }
+    }
+
     /// Follows a bucket on any node: from after a revision (0 stands for its beginning), or from now on. Fails with
     /// [`Error::RevisionGone`] if this node's history does not reach back to the revision. Permissions are judged before any
     /// wait.
     pub async fn watch(
-        &self,
+        self: &Arc<Self>,
         bucket: &BucketName,
         prefix: Bytes,
         since: Option<u64>,
         credential: Credential,
     ) -> std::result::Result<Watch, Failure> {
         let missing = || Error::not_found(Missing::Bucket, bucket.as_str());
-        let (view, now) = self.linearizable_view().await?;
+        let (view, now) = self.group.linearizable_view().await?;
         let id = store::bucket_id(&*view, bucket)?.ok_or_else(missing)?;
         let mut txn = transaction::read_only(view.clone(), id, now)?.ok_or_else(missing)?;
         let token = token::row_id(&mut txn, &credential)?.map(Bytes::from);
@@ -181,14 +201,14 @@ impl Group {
         let prefix = Bytes::copy_from_slice(&prefix);
         let follower = Follower { bucket: id, prefix, credential: Some(credential), token };
         follower.judge(view, now)?;
-        self.wait_for_revision(bucket, since).await?;
+        self.group.wait_for_revision(bucket, since).await?;
         Ok(self.follow(follower, bucket, since).await?.0)
     }
 
     /// Follows a prefix that an app has granted, from a revision that this node has. If there is none, or its history is
     /// gone, the watch begins now, and comes with the state at which it does.
     pub async fn watch_granted(
-        &self,
+        self: &Arc<Self>,
         (bucket, name): (BucketId, &BucketName),
         prefix: &Bytes,
         since: Option<u64>,
@@ -207,19 +227,20 @@ impl Group {
 
     /// Starts a watch, and returns it with the view at which the feed takes over.
     async fn follow(
-        &self,
+        self: &Arc<Self>,
         follower: Follower,
         name: &BucketName,
         since: Option<u64>,
     ) -> std::result::Result<(Watch, SharedView), Failure> {
         let (id, missing) = (follower.bucket, || Error::not_found(Missing::Bucket, name.as_str()));
-        let feed = self.0.raft.feed();
+        let feed = self.group.raft().feed();
         let feed = feed.subscribe(id, follower.prefix.clone(), follower.token.clone());
         // Taken after the subscription began: see `raft::Feed`.
-        let view = self.0.state.view();
+        let view = self.group.state().view();
         let end = place(&*view, id)?.ok_or_else(missing)?;
         // The feed reports only the revocations after this view.
-        let (judged, valid_until) = (Instant::now(), follower.judge(view.clone(), self.now_ms())?);
+        let (judged, valid_until) =
+            (Instant::now(), follower.judge(view.clone(), self.group.now_ms())?);
         let place = match since {
             Some(since) if since < history_start(&*view, id)? => {
                 return Err(Error::RevisionGone { revision: end.revision }.into());
@@ -234,7 +255,7 @@ impl Group {
             _ => end,
         };
         let watch = Watch {
-            group: self.clone(),
+            watches: self.clone(),
             follower,
             started: judged,
             place,
@@ -254,15 +275,11 @@ impl Group {
         Ok((watch, view))
     }
 
-    pub(super) fn serves_watches(&self) -> bool {
-        !self.0.host.is_shutting_down() && self.damage().is_none() && !self.is_removed()
-    }
-
     /// Wakes all watches when this node stops or its data is damaged, so that they end.
     pub(super) fn end_watches(&self) -> impl Future<Output = ()> + use<> {
         let (mut stopping, mut damage) =
-            (self.0.host.shutting_down.subscribe(), self.0.damage.subscribe());
-        let (feed, batches) = (self.0.raft.feed().clone(), Arc::clone(&self.0.history_batches));
+            (self.group.host().shutting_down.subscribe(), self.group.follow_damage());
+        let (feed, batches) = (self.group.raft().feed().clone(), Arc::clone(&self.history_batches));
         async move {
             let follow_damage = async {
                 while damage.changed().await.is_ok() {
@@ -285,7 +302,7 @@ impl Group {
         applied: Option<LogId>,
         since: u64,
     ) -> Result<Option<Place>> {
-        let log = self.0.log.clone();
+        let log = self.group.log().clone();
         let rewind = move || match applied {
             Some(entry) if log.holds(entry)? => end.rewind(&log, since),
             _ => Ok(None),
@@ -298,7 +315,7 @@ impl Group {
         &self,
         read: impl FnOnce() -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let turn = Arc::clone(&self.0.history_readers).acquire_owned().await;
+        let turn = Arc::clone(&self.history_readers).acquire_owned().await;
         let turn = turn.map_err(|e| Error::Internal(format!("the history: {e}")))?;
         let read = move || {
             // Held until the log is read, also if nobody waits for the result any more.
@@ -355,7 +372,9 @@ impl Watch {
 
     async fn advance(&mut self) -> std::result::Result<Event, Cut> {
         loop {
-            if !self.group.serves_watches() || self.group.is_outdated_since(self.started) {
+            if !self.watches.group.serves_streams()
+                || self.watches.group.is_outdated_since(self.started)
+            {
                 return Err(Cut::End(Reason::Shutdown));
             }
             if self.judged.elapsed() >= JUDGE_EVERY || self.token_left().is_zero() {
@@ -377,7 +396,8 @@ impl Watch {
     }
 
     fn token_left(&self) -> Duration {
-        let left = |until: u64| Duration::from_millis(until.saturating_sub(self.group.now_ms()));
+        let left =
+            |until: u64| Duration::from_millis(until.saturating_sub(self.watches.group.now_ms()));
         self.valid_until.map_or(Duration::MAX, left)
     }
 
@@ -445,16 +465,17 @@ impl Watch {
 
     /// Reads the next batch of the log.
     async fn read_on(&mut self) -> std::result::Result<(), Cut> {
-        let permit = self.group.0.history_batches.acquire(self.follower.bucket).await;
+        let permit = self.watches.history_batches.acquire(self.follower.bucket).await;
         self.read_permit = Some(permit.ok_or(Cut::End(Reason::Shutdown))?);
-        let (log, bucket, from) = (self.group.0.log.clone(), self.follower.bucket, self.place.next);
+        let (log, bucket, from) =
+            (self.watches.group.log().clone(), self.follower.bucket, self.place.next);
         let to = self.until.min(from.saturating_add(STEP));
         let read = move || -> Result<LogRange> {
             let mut range = log.read_range(from, to)?;
             range.commands.retain(|logged| logged.command.bucket == bucket);
             Ok(range)
         };
-        let range = self.group.read_history(read).await?;
+        let range = self.watches.read_history(read).await?;
         if !reads_at(&range, from) {
             let reason = if self.lapsed { Reason::Slow } else { Reason::Gone };
             return Err(Cut::End(reason));
@@ -466,17 +487,17 @@ impl Watch {
     /// Continues in the log after the feed has dropped this watch.
     async fn go_back(&mut self) -> std::result::Result<(), Cut> {
         self.feed.renew();
-        let view = self.group.0.state.view();
+        let view = self.watches.group.state().view();
         let end = place(&*view, self.follower.bucket)?;
         if let Some(end) = end.filter(|end| end.head == self.place.head) {
             (self.place, self.until) = (end, end.next);
             return Ok(());
         }
         let applied = applied_entry(&*view)?;
-        let log = self.group.0.log.clone();
+        let log = self.watches.group.log().clone();
         let holds = move || applied.map_or(Ok(false), |entry| log.holds(entry));
         // If not, a snapshot was installed, and its entries were never in this log.
-        if !self.group.read_history(holds).await? {
+        if !self.watches.read_history(holds).await? {
             return Err(Cut::End(Reason::Gone));
         }
         (self.until, self.lapsed) = (next_entry(applied), true);
@@ -493,7 +514,9 @@ impl Watch {
         if matches!(command.effect, Effect::Place(_)) {
             // In this order, because the bucket may open between the two. After an aborted move, the watch continues.
             self.judge()?;
-            if self.place.revision < history_start(&*self.group.0.state.view(), command.bucket)? {
+            if self.place.revision
+                < history_start(&*self.watches.group.state().view(), command.bucket)?
+            {
                 return Err(Cut::End(Reason::Gone));
             }
         }
@@ -517,7 +540,8 @@ impl Watch {
     /// Judges the caller's permissions in the current state.
     fn judge(&mut self) -> std::result::Result<(), Cut> {
         self.judged = Instant::now();
-        let judged = self.follower.judge(self.group.0.state.view(), self.group.now_ms());
+        let judged =
+            self.follower.judge(self.watches.group.state().view(), self.watches.group.now_ms());
         self.valid_until = judged.map_err(|failure| match failure.error {
             Error::Unauthorized(_) | Error::Forbidden(_) | Error::RoleMissing(_) => {
                 Cut::End(Reason::Revoked)

@@ -14,11 +14,10 @@ use tokio::time::Instant;
 
 use super::pace::Pace;
 use super::runs::Run;
-use super::send;
+use super::{Jobs, send};
 use crate::config::Task;
 use crate::error::{Error, Result};
 use crate::eval::{Action, BatchTime, BucketRequest, NextDue, StepResult};
-use crate::group::Group;
 use crate::group::driver::{self, Progress};
 use crate::kv::jobs::{self, Change, Due, Endpoint, Job, Scheduler, Work, is_script_lane};
 use crate::kv::limits::BUCKET_SENDS_MAX;
@@ -42,7 +41,7 @@ struct Finished {
 }
 
 pub(super) struct Bucket {
-    group: Group,
+    service: Arc<Jobs>,
     id: BucketId,
     next_due: NextDue,
     /// The first job of each running batch or send, by lane, and the place at which a scan last skipped it.
@@ -61,7 +60,7 @@ pub(super) struct Bucket {
 
 impl Drop for Bucket {
     fn drop(&mut self) {
-        self.group.0.jobs.figures.lock().remove(&self.id);
+        self.service.shared.figures.lock().remove(&self.id);
     }
 }
 
@@ -79,7 +78,7 @@ impl driver::Work for Bucket {
         let is_rescan = self.rescan <= now;
         let Some(wait) = self.start_due(is_rescan)? else { return Ok(Progress::Done) };
         if is_rescan {
-            self.rescan = now + self.group.0.host.intervals.of(Task::Jobs);
+            self.rescan = now + self.service.group.host().intervals.of(Task::Jobs);
         }
         Ok(Progress::Wait(wait.min(self.rescan - now)))
     }
@@ -93,11 +92,11 @@ impl driver::Work for Bucket {
 }
 
 impl Bucket {
-    pub(super) fn new(group: Group, id: BucketId) -> Self {
+    pub(super) fn new(service: Arc<Jobs>, id: BucketId) -> Self {
         let now = Instant::now();
         Bucket {
-            tokens: (f64::from(group.0.jobs.per_second), now),
-            group,
+            tokens: (f64::from(service.shared.per_second), now),
+            service,
             id,
             next_due: NextDue::default(),
             open: BTreeMap::new(),
@@ -111,7 +110,7 @@ impl Bucket {
 
     /// Starts what it may. Returns the time until there is more to start; `None` if the task should end.
     fn start_due(&mut self, is_rescan: bool) -> Result<Option<Duration>> {
-        let (view, mut txn) = self.group.applied(self.id)?;
+        let (view, mut txn) = self.service.applied(self.id)?;
         let scheduler = Scheduler::read(&mut txn)?;
         if is_rescan {
             if self.pace.prune(Instant::now()) && scheduler.jobs == 0 && self.running.is_empty() {
@@ -119,20 +118,20 @@ impl Bucket {
             }
             self.next_due = NextDue(Due::firsts(&*view, self.id)?.into_iter().collect());
         }
-        let wait = if scheduler.paused(self.group.cluster_id()).is_some() {
+        let wait = if scheduler.paused(self.service.group.cluster_id()).is_some() {
             Duration::MAX
-        } else if self.group.0.executor.takes_writes() {
+        } else if self.service.group.executor().takes_writes() {
             self.start_lanes(&view, &mut txn)?
         } else {
             10 * PAUSE
         };
         let oldest = self.next_due.0.values().map(|due| due.wake).filter(|wake| *wake > 0).min();
-        self.group.0.jobs.figures.lock().insert(self.id, (scheduler, oldest));
+        self.service.shared.figures.lock().insert(self.id, (scheduler, oldest));
         Ok(Some(wait))
     }
 
     fn start_lanes(&mut self, view: &SharedView, txn: &mut Transaction) -> Result<Duration> {
-        let (now, rate) = (txn.clock(), f64::from(self.group.0.jobs.per_second));
+        let (now, rate) = (txn.clock(), f64::from(self.service.shared.per_second));
         self.tokens = (
             (self.tokens.0 + self.tokens.1.elapsed().as_secs_f64() * rate).min(rate),
             Instant::now(),
@@ -219,8 +218,8 @@ impl Bucket {
             }
             let may_start = due.wake <= txn.clock() && started < limit;
             let permit = (may_start && !is_script_lane(lane)).then(|| {
-                self.group.0.jobs.admit_send(
-                    self.group.0.executor.open_sends(),
+                self.service.shared.admit_send(
+                    self.service.group.executor().open_sends(),
                     self.id,
                     open.is_empty(),
                     is_first_of_bucket,
@@ -236,7 +235,7 @@ impl Bucket {
             match permit.flatten() {
                 Some(permit) => {
                     open.insert(due.id(), None);
-                    let sent = send::start(self.group.clone(), self.id, due.id(), job, permit);
+                    let sent = send::start(self.service.clone(), self.id, due.id(), job, permit);
                     // One tenant's 429 says nothing about the URLs of the others.
                     let is_shared =
                         Endpoint::read(txn, lane)?.is_some_and(|own| own.takes_any_url());
@@ -257,7 +256,7 @@ impl Bucket {
         };
         if let Some((first, _)) = batch.first() {
             self.open.entry(lane.to_owned()).or_default().insert(first.id(), None);
-            self.running.push(fire(self.group.clone(), self.id, lane.to_owned(), batch).boxed());
+            self.running.push(fire(self.service.clone(), self.id, lane.to_owned(), batch).boxed());
         }
         Ok(started)
     }
@@ -273,10 +272,15 @@ impl Bucket {
 }
 
 /// Runs a batch of scripts, in their order.
-async fn fire(group: Group, bucket: BucketId, lane: String, batch: Vec<(Due, Job)>) -> Finished {
-    let (shared, time) = (&group.0.jobs, Arc::<BatchTime>::default());
+async fn fire(
+    service: Arc<Jobs>,
+    bucket: BucketId,
+    lane: String,
+    batch: Vec<(Due, Job)>,
+) -> Finished {
+    let (shared, time) = (&service.shared, Arc::<BatchTime>::default());
     let started = batch.first().map(|(due, _)| due.clone()).unwrap_or_default();
-    let is_slow = |(_, job): &(Due, Job)| matches!(&job.work, Work::Script { script, .. } if group.0.executor.is_slow(bucket, script));
+    let is_slow = |(_, job): &(Due, Job)| matches!(&job.work, Work::Script { script, .. } if service.group.executor().is_slow(bucket, script));
     let permits = (
         if batch.iter().any(is_slow) { Some(shared.slow.acquire().await) } else { None },
         shared.steps.acquire_many(batch.len() as u32).await,
@@ -284,14 +288,15 @@ async fn fire(group: Group, bucket: BucketId, lane: String, batch: Vec<(Due, Job
     let step = async |(due, job): (Due, Job)| {
         let (id, version, repeats) = (due.id(), job.version, job.repeats());
         let run = Run::of(&job);
-        let result = group.step(bucket, id.clone(), version, Action::of(&id, job, &time)).await;
+        let result = service.step(bucket, id.clone(), version, Action::of(&id, job, &time)).await;
         match result {
-            Ok(StepResult::Done) => run.record(&group, bucket, &id, None),
-            Ok(StepResult::Failed) => run.record_failure(&group, bucket, &id),
+            Ok(StepResult::Done) => run.record(&service, bucket, &id, None),
+            Ok(StepResult::Failed) => run.record_failure(&service, bucket, &id),
             _ => {}
         }
         if mutant::is(Mutant::JobRemovedLater) && result == Ok(StepResult::Done) {
-            let _ = group
+            let _ = service
+                .group
                 .run(bucket, BucketRequest::ChangeJobs(Box::new(Change::Cancel(id))), None)
                 .await;
         }
