@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use super::job_step::{Action, BatchTime, Step};
+use crate::error::Result;
 use crate::kv::{
     BucketName, Credential, HostName, IdempotencyKey, NamedToken, Operation, PolicyPatch, jobs,
     moves,
 };
-use crate::script::{Entropy, ScriptCall};
+use crate::script::{Entropy, Fetch, HashCost, PasswordInput, ScriptCall};
 
 /// A request with everything that it needs to run, and to run again.
 pub struct Request {
@@ -110,8 +111,7 @@ impl Request {
         }
     }
 
-    /// The same, to add the result of a suspension.
-    pub fn script_mut(&mut self) -> Option<&mut ScriptCall> {
+    fn script_mut(&mut self) -> Option<&mut ScriptCall> {
         match &mut self.kind {
             BucketRequest::Run(call, _) | BucketRequest::MigrateKey(call, _) => Some(call),
             BucketRequest::Step(step) => match &mut step.action {
@@ -120,6 +120,25 @@ impl Request {
             },
             _ => None,
         }
+    }
+
+    /// Keeps the response to a fetch for the next run.
+    pub fn add_response(&mut self, fetch: Fetch, response: jobs::Response) {
+        if let Some(call) = self.script_mut() {
+            let response = jobs::Response { idempotency_key: fetch.send.key.clone(), ..response };
+            call.resumed.fetched.push(Arc::new((fetch, response)));
+        }
+    }
+
+    /// Computes the slow digest of the idempotency key, and a password hash if the run has asked for one.
+    pub fn compute_hashes(&mut self, input: Option<PasswordInput>, cost: HashCost) -> Result<()> {
+        if let Some(key) = &mut self.idempotency_key {
+            key.harden(|bytes, salt| cost.slow_hash(bytes, salt))?;
+        }
+        if let (Some(call), Some(input)) = (self.script_mut(), input) {
+            call.resumed.passwords.push(input.compute(cost)?);
+        }
+        Ok(())
     }
 
     /// Returns true if it should run before the requests that wait. Maintenance is short, and reads wait for it.

@@ -30,8 +30,8 @@
 //! names a deleted bucket. After each change, the runner checks that counts and digests match the rows.
 //! `UPDATE_GOLDENFILES=1` rewrites the expected output: read the difference.
 
-mod arguments;
-mod display;
+pub(crate) mod arguments;
+pub(crate) mod display;
 mod fuzz;
 mod speculation;
 
@@ -89,8 +89,12 @@ fn operation_scripts() {
 
 /// Runs every script of a directory on a new machine. Panics with the names of those whose output differs.
 pub(crate) fn run_scripts<M: Machine>(directory: &str, machine: impl Fn() -> M) {
-    let directory =
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("src/kv/testscripts").join(directory);
+    run_directory(&format!("src/kv/testscripts/{directory}"), || Leader::new(machine()));
+}
+
+/// The same for any runner, and a directory of the checkout.
+pub(crate) fn run_directory<R: goldenscript::Runner>(directory: &str, runner: impl Fn() -> R) {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join(directory);
     let mut paths: Vec<_> =
         std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect();
     paths.sort();
@@ -98,7 +102,7 @@ pub(crate) fn run_scripts<M: Machine>(directory: &str, machine: impl Fn() -> M) 
     let failed: Vec<_> = paths
         .iter()
         .filter(|path| {
-            let run = || goldenscript::run(&mut Leader::new(machine()), path).unwrap();
+            let run = || goldenscript::run(&mut runner(), path).unwrap();
             std::panic::catch_unwind(std::panic::AssertUnwindSafe(run)).is_err()
         })
         .filter_map(|path| path.file_name())
@@ -107,7 +111,7 @@ pub(crate) fn run_scripts<M: Machine>(directory: &str, machine: impl Fn() -> M) 
 }
 
 /// The result of a script's command. An error is part of the expected output too.
-type ScriptResult<T> = std::result::Result<T, Box<dyn StdError>>;
+pub(crate) type ScriptResult<T> = std::result::Result<T, Box<dyn StdError>>;
 type Output = ScriptResult<String>;
 
 /// A leader that the script controls step by step.

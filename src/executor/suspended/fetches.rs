@@ -17,7 +17,6 @@ use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::{Instant, timeout_at};
 
 use crate::error::{Error, Result};
-use crate::eval::BucketRequest;
 use crate::executor::Executor;
 use crate::executor::bucket_queue::BucketQueue;
 use crate::executor::request::{Fetching, QueuedRequest};
@@ -168,17 +167,10 @@ pub(in crate::executor) fn submit(
     let (runtime, executor) = (&executor.runtime, Arc::clone(executor));
     runtime.spawn(async move {
         let begun = Instant::now();
-        match (
-            pending.send(&executor.fetches.fetcher, &mut queued).await,
-            queued.request.script_mut(),
-        ) {
-            (Err(error), _) => return queued.answer(Err(error.into())),
-            (Ok(Some(response)), Some(call)) => {
-                let response =
-                    Response { idempotency_key: pending.fetch.send.key.clone(), ..response };
-                call.resumed.fetched.push(Arc::new((pending.fetch, response)));
-            }
-            (Ok(_), _) => {}
+        match pending.send(&executor.fetches.fetcher, &mut queued).await {
+            Err(error) => return queued.answer(Err(error.into())),
+            Ok(Some(response)) => queued.request.add_response(pending.fetch, response),
+            Ok(None) => {}
         }
         // The wait for an outcome starts over: a slow endpoint must not make it unknown.
         queued.since = executor.second();

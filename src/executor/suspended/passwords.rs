@@ -12,11 +12,10 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 
 use crate::error::{Error, Result};
-use crate::eval::BucketRequest;
 use crate::executor::Executor;
 use crate::executor::request::QueuedRequest;
 use crate::kv::BucketId;
-use crate::script::{HashCost, PasswordInput};
+use crate::script::PasswordInput;
 use crate::storage;
 
 /// Requests of one bucket that may wait for each thread: about two seconds of work.
@@ -166,25 +165,13 @@ fn work(executor: &Executor, next: fn(&Passwords) -> Option<(BucketId, Waiting)>
         match if is_late {
             Err(overloaded())
         } else {
-            compute(&mut queued, input, executor.settings.hash_cost)
+            queued.request.compute_hashes(input, executor.settings.hash_cost)
         } {
             // A bucket's queue has room for every resumed request.
             Ok(()) => drop(executor.enqueue(bucket, queued)),
             Err(error) => queued.answer(Err(error.into())),
         }
     }
-}
-
-fn compute(queued: &mut QueuedRequest, input: Option<PasswordInput>, cost: HashCost) -> Result<()> {
-    queued
-        .request
-        .idempotency_key
-        .iter_mut()
-        .try_for_each(|key| key.harden(|bytes, salt| cost.slow_hash(bytes, salt)))?;
-    if let (Some(call), Some(input)) = (queued.request.script_mut(), input) {
-        call.resumed.passwords.push(input.compute(cost)?);
-    }
-    Ok(())
 }
 
 fn overloaded() -> Error {

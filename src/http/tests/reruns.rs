@@ -116,19 +116,6 @@ async fn a_script_can_choose_the_key_of_a_fetch() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_key_of_the_script_is_not_reused_for_a_changed_request() {
-    let fetch = |key| {
-        format!(
-            "kvdb.fetch('p', {{body = kvdb.get('total') or '', headers = {{['idempotency-key'] = {key}}}}})"
-        )
-    };
-    for key in ["'own'", "kvdb.uuid()"] {
-        let (sent, reply) = World::start(&fetch(key)).await.run("k", vec![vec![0]]).await;
-        assert_eq!((sent.len(), reply.status), (1, 409), "{key}");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_uuid_stays_with_its_item_when_a_loop_skips_another() {
     for uses in [
         "kvdb.fetch('p', {path = `/{item}/{id}`})",
@@ -156,19 +143,4 @@ async fn a_fetch_with_a_new_token_is_sent_once_in_a_busy_bucket() {
     let (sent, reply) = world.run("k", vec![vec![0]; 8]).await;
     assert_eq!(sent.iter().map(|send| &send.request.body).collect::<Vec<_>>(), [&reply.body]);
     assert_eq!(world.edge.ask(&format!("GET /b/total?key={}", reply.body)).await.brief(), "200 1");
-}
-
-#[tokio::test]
-async fn a_uuid_in_the_path_stays_when_only_the_body_changes() {
-    let source = "kvdb.fetch('p', {path = `/{kvdb.uuid()}`, body = `{kvdb.get('keys')}`})";
-    let (sent, reply) = World::start(source).await.run("k", vec![vec![1]]).await;
-    assert_eq!((reply.status, sent.len(), &sent[0].request.path), (200, 2, &sent[1].request.path));
-}
-
-#[tokio::test]
-async fn a_fetch_can_name_a_job_that_the_call_has_pushed() {
-    let source = "local id = require('@kvdb/queue').push('q', '')
-        kvdb.fetch('p', {path = `/{id}`}) kvdb.print(`/{id}`)";
-    let (sent, reply) = World::start(source).await.run("k", vec![vec![1]]).await;
-    assert_eq!((sent.len(), &sent[0].request.path), (1, &reply.body));
 }

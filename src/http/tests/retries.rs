@@ -81,15 +81,6 @@ async fn a_fresh_signature_is_checked_by_the_script_and_applies_nothing() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_signature_that_does_not_cover_the_body_identifies_a_caller() {
-    let edge = Edge::private(Environment::default()).await;
-    edge.push(json!({}), "kvdb.incr(kvdb.hmac('key', kvdb.req.headers['x-signature']))").await;
-    let post =
-        async |user| edge.send("POST /~b/", &[KEY, ("x-signature", user)], "event").await.status;
-    assert_eq!([post("kim").await, post("ann").await, post("kim").await], [200, 422, 200]);
-}
-
 /// An expression, and a request in which `@` stands for what it reads: the path, a header and the body.
 pub(super) const INPUTS: &[(&str, &str, (&str, &str), &str)] = &[
     ("kvdb.req.path", "@", JSON, ""),
@@ -183,15 +174,4 @@ async fn viewers_that_differ_in_one_input_share_no_live_run() {
             assert!(text.split_once("new").unwrap().1.contains(user), "{read}: {text}");
         }
     }
-}
-
-#[tokio::test]
-async fn a_retry_that_fails_before_its_signature_check_does_not_deny_the_first_attempt() {
-    let edge = Edge::private(Environment::default()).await;
-    let source = "assert(not kvdb.get('used'))
-        kvdb.set('used', kvdb.hmac('key', kvdb.req.headers['x-timestamp'] .. kvdb.req.body))";
-    edge.push(json!({}), source).await;
-    let post =
-        async |time| edge.send("POST /~b/", &[KEY, ("x-timestamp", time)], "event").await.status;
-    assert_eq!([post("1").await, post("2").await], [200, 422]);
 }

@@ -3,6 +3,10 @@
 use super::*;
 
 pub(super) fn parse_operation(args: &mut ArgumentConsumer) -> ScriptResult<Operation> {
+    operation_of(next(args)?, args)
+}
+
+pub(crate) fn operation_of(verb: &str, args: &mut ArgumentConsumer) -> ScriptResult<Operation> {
     let condition = match (args.take_key("if-match"), args.take_key("if-none-match")) {
         (Some("*"), None) => Condition::Present,
         (Some(version), None) => Condition::Version(version.parse()?),
@@ -10,7 +14,7 @@ pub(super) fn parse_operation(args: &mut ArgumentConsumer) -> ScriptResult<Opera
         (None, None) => Condition::Any,
         other => return Err(format!("no such condition: {other:?}").into()),
     };
-    let (verb, name) = (next(args)?, next(args)?);
+    let name = next(args)?;
     Ok(match verb {
         "set" => Operation::Set {
             key: parse_key(name)?,
@@ -61,7 +65,7 @@ pub(super) fn lifetime(args: &mut ArgumentConsumer) -> ScriptResult<Lifetime> {
     }
 }
 
-pub(super) fn next<'a>(args: &mut ArgumentConsumer<'a>) -> ScriptResult<&'a str> {
+pub(crate) fn next<'a>(args: &mut ArgumentConsumer<'a>) -> ScriptResult<&'a str> {
     args.next_pos().ok_or_else(|| "an argument is missing".into())
 }
 

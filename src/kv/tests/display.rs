@@ -13,7 +13,7 @@ pub(super) fn show_record(name: &[u8], record: &Record) -> String {
     format!("{} = {} @{version}{content_type}{until}\n", name.escape_ascii(), value.escape_ascii())
 }
 
-pub(super) fn show_name(row: &Row) -> String {
+pub(crate) fn show_name(row: &Row) -> String {
     let name = row.name.escape_ascii();
     match row.table {
         Table::Key => name.to_string(),
