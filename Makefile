@@ -403,7 +403,7 @@ dashboard: setup ## Generate deploy/monitoring/dashboard.json from cluster-tests
 	@UPDATE_GOLDENFILES=1 cargo test $(WORKSPACE) --test cluster -- made_from
 
 .PHONY: screenshots
-screenshots: binary setup-clients ## Capture the README's picture of the console, and every screen into .kvdb/screenshots
+screenshots: binary setup-clients ## Capture the manual's picture of the console, and every screen into .kvdb/screenshots
 	@PYTHONDONTWRITEBYTECODE=1 $(ISOLATED) $(KVDB_TOOLS)/outside/bin/python cluster-tests/tests/outside/console/screenshots.py
 
 .PHONY: reference
