@@ -30,10 +30,6 @@ pub const LENGTH_BYTES: usize = 4;
 /// Maximum size of the buffer that a thread keeps for encoding, in bytes.
 const SCRATCH_BYTES_MAX: usize = 64 << 10;
 
-/// A field shares the memory of its input only if it is at least this fraction of it: a half. Otherwise a
-/// small field would keep a large input in memory.
-const SHARED_FRACTION: usize = 2;
-
 thread_local! {
     /// The input of [`decode_shared`] while it runs.
     static INPUT: RefCell<Bytes> = const { RefCell::new(Bytes::new()) };
@@ -73,6 +69,20 @@ fn encode_between<T: Serialize>(
     value: &T,
     after: &[u8],
 ) -> Result<Vec<u8>> {
+    encode_with((before, layout), value, after, <[u8]>::to_vec)
+}
+
+/// Encodes a value whose bytes will be cloned.
+pub fn encode_shared<T: Serialize>(value: &T) -> Result<Bytes> {
+    encode_with((&[], FORMAT), value, &[], shared_copy)
+}
+
+fn encode_with<T: Serialize, B: From<Vec<u8>>>(
+    (before, layout): (&[u8], u8),
+    value: &T,
+    after: &[u8],
+    copy: fn(&[u8]) -> B,
+) -> Result<B> {
     // The buffer is taken, not borrowed, because encoding a value may encode another one inside.
     let mut bytes = SCRATCH.take();
     bytes.clear();
@@ -87,9 +97,9 @@ fn encode_between<T: Serialize>(
     let checksum = crc32fast::hash(bytes.get(before.len()..).unwrap_or_default());
     bytes.extend_from_slice(&checksum.to_le_bytes());
     if bytes.capacity() > SCRATCH_BYTES_MAX {
-        return Ok(bytes);
+        return Ok(bytes.into());
     }
-    let encoded = bytes.as_slice().to_vec();
+    let encoded = copy(&bytes);
     SCRATCH.set(bytes);
     Ok(encoded)
 }
@@ -156,8 +166,7 @@ fn decode_body<'b, T: Deserialize<'b>>(what: &'static str, body: &'b [u8]) -> Re
     Ok(value)
 }
 
-/// Decodes a value whose large byte fields share the memory of the input: those that [`shared_bytes`]
-/// deserializes.
+/// Decodes a value whose marked fields are slices of the input. Each of them keeps the whole input in memory.
 pub fn decode_shared<T: DeserializeOwned>(what: &'static str, bytes: &Bytes) -> Result<T> {
     INPUT.set(bytes.clone());
     let value = decode(what, bytes);
@@ -191,9 +200,20 @@ impl<'d> Deserialize<'d> for SharedBytes {
     }
 }
 
+/// Copies bytes that will be cloned. `Bytes` allocates a reference count at its first clone; here short ones share one
+/// allocation with theirs.
+#[must_use]
+pub fn shared_copy(bytes: &[u8]) -> Bytes {
+    let mut inline = [0; 56];
+    let Some(start) = inline.get_mut(..bytes.len()) else { return Bytes::copy_from_slice(bytes) };
+    start.copy_from_slice(bytes);
+    let mut shared = Bytes::from_owner(inline);
+    shared.truncate(bytes.len());
+    shared
+}
+
 fn share_or_copy(input: &Bytes, bytes: &[u8]) -> Bytes {
-    let is_within = input.as_ptr_range().contains(&bytes.as_ptr());
-    match is_within && bytes.len() >= input.len() / SHARED_FRACTION {
+    match input.as_ptr_range().contains(&bytes.as_ptr()) {
         true => input.slice_ref(bytes),
         false => Bytes::copy_from_slice(bytes),
     }
@@ -214,6 +234,13 @@ fn verify<'a>(what: &'static str, layout: u8, bytes: &'a [u8]) -> Result<&'a [u8
         }
         None => Err(Error::corrupt(what, "no format version")),
     }
+}
+
+/// Decodes a field that [`decode_shared`] does not copy.
+pub fn shared_name<'d, D: Deserializer<'d>>(
+    deserializer: D,
+) -> std::result::Result<Bytes, D::Error> {
+    SharedBytes::deserialize(deserializer).map(|SharedBytes(bytes)| bytes)
 }
 
 #[cfg(test)]
@@ -262,13 +289,13 @@ mod tests {
     }
 
     #[test]
-    fn large_fields_share_the_input_and_small_ones_are_copied() {
+    fn fields_share_the_input_only_when_asked_to() {
         let parts = Parts { large: Some(vec![7; 100].into()), small: Some("s".into()), none: None };
         let bytes = Bytes::from(encode(&parts).unwrap());
         let is_within = |field: &Bytes| bytes.as_ptr_range().contains(&field.as_ptr());
         let decoded: Parts = decode_shared("test", &bytes).unwrap();
         let (large, small) = (decoded.large.unwrap(), decoded.small.unwrap());
-        assert!(is_within(&large) && !is_within(&small) && decoded.none.is_none());
+        assert!(is_within(&large) && is_within(&small) && decoded.none.is_none());
         assert_eq!((&large[..], &small[..]), (&[7; 100][..], &b"s"[..]));
         let copied: Parts = decode("test", &bytes).unwrap();
         assert!(copied.large.is_some_and(|copy| copy == large && !is_within(&copy)));

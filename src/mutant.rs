@@ -66,6 +66,8 @@ mutants! {
     UnsyncedVote = "unsynced-vote",
     /// The writes of a script that failed are kept. Found by half, no fault, half or certificate.
     NoRollback = "no-rollback",
+    /// A turn keeps a script, a permission or an index that has changed or expired. Found by a unit test of `eval`.
+    SetupOutlivesChange = "setup-outlives-change",
     /// The applied index is written before the entries, in its own batch: a crash or a snapshot in between
     /// skips entries. (Written after them it would be harmless: a command applied again is a conflict.) Found
     /// by any workload, kill or lagging node with small snapshot distances, replicas.

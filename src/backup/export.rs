@@ -210,7 +210,7 @@ pub fn export(
             app.as_deref_mut(),
             &mut last,
         )),
-        bucket: Some(meta.name),
+        bucket: Some(meta.name.into()),
         revision: Some(meta.revision),
         time: Some(now),
         ..Line::default()

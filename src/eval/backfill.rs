@@ -36,7 +36,7 @@ pub(super) fn migrate_key(
     call: &ScriptCall,
 ) -> Result<StepResult> {
     let Some((before, after, key)) = next_key(call, txn)? else { return Ok(StepResult::Skipped) };
-    let vars = Arc::new(BTreeMap::from([("key".to_owned(), key.clone())]));
+    let vars = Arc::new(BTreeMap::from([("key".into(), key.clone())]));
     let found = prepare_unattended(ScriptCall { vars, ..call.clone() }, cx.request.seed, txn);
     let result = found.and_then(|found| {
         if hex::encode(found.0.script.sha256) != before.sha256 {

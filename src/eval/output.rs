@@ -75,7 +75,7 @@ impl Written {
     pub fn add_to(self, overlay: &mut Overlay) {
         let Command { id, now, effect, .. } = self.command;
         let is_placing = matches!(effect, Effect::Place(_));
-        overlay.push(id, now, &overlay_writes(effect), self.delta);
+        overlay.push(id, now, overlay_writes(effect), self.delta);
         if is_placing {
             overlay.note_placing();
         }

@@ -8,6 +8,8 @@
 //!   [`respond_to_signed`]. The header names that count as signatures are in `kv/calls/idempotency.rs`, and those that change
 //!   with each attempt in `script/observed/headers.rs`.
 
+use smol_str::SmolStr;
+
 use super::context::Context;
 use crate::error::{Error, Result};
 use crate::kv::idempotency::{self, Lookup, Resigned};
@@ -48,7 +50,7 @@ pub(super) fn needs_slow_digest(key: &IdempotencyKey, call: &ScriptCall, report:
         [&b"pass"[..], b"pwd"].iter().any(|word| memchr::memmem::find(&text, word).is_some())
     };
     let is_basic =
-        |(name, value): &(String, String)| name == "authorization" && value.starts_with("Basic");
+        |(name, value): &(SmolStr, SmolStr)| name == "authorization" && value.starts_with("Basic");
     !key.is_hardened()
         && call.kind.may_suspend()
         && report.result.as_ref().is_ok_and(Answer::is_completed)

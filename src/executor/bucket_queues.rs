@@ -40,6 +40,7 @@ impl BucketQueues {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::eval::{BucketRequest, Maintenance};
     use crate::executor::bucket_queue::{Enqueued, Taken};
     use crate::executor::request::QueuedRequest;
     use crate::kv::Overlay;

@@ -155,7 +155,10 @@ impl Turn<'_> {
         mut overlay: Overlay,
         snapshot: &mut Option<TurnSnapshot>,
     ) {
-        if snapshot.is_none() {
+        if snapshot.is_some() {
+            // Only from the second request on: a turn with one request would fill the cache in vain.
+            overlay.share_setup();
+        } else {
             match TurnSnapshot::of(self.queue.bucket, self.executor.state.view()) {
                 Ok(Some(found)) => {
                     overlay.trim(&found.meta);

@@ -40,13 +40,12 @@ impl Group {
                     .await;
             }
         };
-        match self.run(id, request, idempotency_key.clone()).await {
+        let deletion_key = idempotency_key.as_ref().filter(|_| deletes).cloned();
+        match self.run(id, request, idempotency_key).await {
             // The executor knows buckets by number.
             Err(Failure { error: Error::NotFound { what: Missing::Bucket, .. }, .. }) => {
                 let error = Error::not_found(Missing::Bucket, bucket.as_str());
-                self.deleted_before(bucket, idempotency_key.filter(|_| deletes), error)
-                    .boxed()
-                    .await
+                self.deleted_before(bucket, deletion_key, error).boxed().await
             }
             other => other,
         }

@@ -97,7 +97,7 @@ impl Group {
     pub fn may_be_readonly(&self, bucket: &BucketName, name: &ScriptName) -> Result<bool> {
         let state = self.0.state.latest();
         match store::bucket_id(&state, bucket)? {
-            Some(id) => Ok(store::row(&state, id, &Row::readonly(name))?.is_some()),
+            Some(id) => Ok(store::named(&state, id, Table::Readonly, name.as_str())?.is_some()),
             None => Ok(false),
         }
     }

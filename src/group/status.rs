@@ -48,7 +48,7 @@ impl Group {
         let buckets = metas
             .into_iter()
             .map(|(id, meta)| BucketDigest {
-                name: meta.name,
+                name: meta.name.into(),
                 id: id.0,
                 revision: meta.revision,
                 keys: meta.counts.keys,

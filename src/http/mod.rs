@@ -108,7 +108,7 @@ impl Service {
     }
 
     async fn run_forwarded(self, forwarded: Forwarded) -> Result<http::Response<Bytes>> {
-        let origin = Origin { remote_addr: forwarded.remote_addr, hops: forwarded.hops };
+        let origin = Origin { remote_addr: forwarded.remote_addr.into(), hops: forwarded.hops };
         let mut request = http::Request::new(Body::from(forwarded.body));
         *request.uri_mut() = forwarded
             .path_and_query
@@ -284,7 +284,7 @@ fn use_client_address(server: &ServerState, head: &mut RequestHead) {
             &head.headers,
         )
     {
-        head.origin.remote_addr = client.to_string();
+        head.origin.remote_addr = client.to_string().into();
     }
 }
 

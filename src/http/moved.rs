@@ -124,7 +124,7 @@ fn request_of(server: &ServerState, head: &RequestHead) -> Result<Parts> {
     headers.insert("x-forwarded-proto", HeaderValue::from_static(scheme.unwrap_or(own)));
     headers.remove("x-forwarded-for");
     let client = proxies::client_address(trusted, peer, &head.headers)
-        .map_or(peer.clone(), |client| client.to_string());
+        .map_or(peer.to_string(), |client| client.to_string());
     if let Ok(client) = HeaderValue::try_from(client) {
         headers.insert("x-forwarded-for", client);
     }

@@ -100,7 +100,7 @@ impl Edge {
             request = request.header(*name, *value);
         }
         let request = request.body(Body::from(body.to_owned())).unwrap();
-        let origin = Origin { remote_addr: "192.0.2.7".to_owned(), hops: 0 };
+        let origin = Origin { remote_addr: "192.0.2.7".into(), hops: 0 };
         self.service.clone().answer(request, origin).await
     }
 

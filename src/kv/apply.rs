@@ -109,7 +109,7 @@ fn create_bucket(
     let (id, revision) = (BucketId(index), index.max(directory.revision));
     let raised = || Box::new(Placement { history_start: revision, ..Placement::default() });
     let mut meta = BucketMeta {
-        name: name.to_string(),
+        name: name.as_str().into(),
         head: command.id,
         revision,
         now: command.now,
@@ -207,10 +207,7 @@ fn write_known_rows(
 ) {
     for write in writes {
         add_to_totals(meta, write);
-        match &write.value {
-            Some(value) => store.put(write.row.encode(bucket), value.clone()),
-            None => store.delete(write.row.encode(bucket)),
-        }
+        store.write(bucket, &write.row, write.value.clone());
     }
     subtract_from_totals(meta, replaced);
 }

@@ -124,7 +124,7 @@ pub struct Row {
     /// The table.
     pub table: Table,
     /// The name within the table.
-    #[serde(deserialize_with = "crate::encoding::copied_bytes")]
+    #[serde(deserialize_with = "crate::encoding::shared_name")]
     pub name: Bytes,
 }
 
@@ -232,7 +232,7 @@ impl Row {
     }
 
     /// The part of that key before the name.
-    pub(super) fn prefix(&self, bucket: BucketId) -> [u8; ROW_PREFIX_BYTES] {
+    pub(crate) fn prefix(&self, bucket: BucketId) -> [u8; ROW_PREFIX_BYTES] {
         let [b0, b1, b2, b3, b4, b5, b6, b7] = bucket.0.to_be_bytes();
         [ROW, b0, b1, b2, b3, b4, b5, b6, b7, self.table as u8]
     }

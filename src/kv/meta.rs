@@ -4,6 +4,7 @@ use std::sync::LazyLock;
 
 use bytes::BufMut;
 use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 use super::id::CommandId;
@@ -24,7 +25,7 @@ const DIGEST_JOINED_MAX: usize = 512;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BucketMeta {
     /// The name; empty for the directory.
-    pub name: String,
+    pub name: SmolStr,
     /// The head: the command that was applied last.
     pub head: CommandId,
     /// The number of the bucket's newest state: the log index of its creation, plus one for each command

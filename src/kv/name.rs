@@ -4,6 +4,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
 
 use super::limits::{BUCKET_NAME_MAX, KEY_BYTES_MAX, SCRIPT_NAME_MAX};
 use crate::error::{Error, Result};
@@ -15,7 +16,7 @@ const RESERVED_KEYS: [&[u8]; 2] = [b"scripts/", b"tokens/"];
 
 /// A bucket name: 1 to 64 characters of `A-Z a-z 0-9 _ -`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct BucketName(String);
+pub struct BucketName(SmolStr);
 
 impl BucketName {
     /// Parses a name; the error says what is allowed.
@@ -29,7 +30,7 @@ impl BucketName {
         if RESERVED.contains(&name) {
             return Err(Error::invalid(format!("the bucket name `{name}` is reserved")));
         }
-        Ok(BucketName(name.to_owned()))
+        Ok(BucketName(name.into()))
     }
 
     /// The name as text.
@@ -80,14 +81,14 @@ impl fmt::Debug for Key {
 
 /// A script name: 1 to 128 characters of `A-Z a-z 0-9 _ - .`, with slashes between its parts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct ScriptName(String);
+pub struct ScriptName(SmolStr);
 
 impl ScriptName {
     /// Begins the name of each built-in script. No stored one can have it.
     pub const BUILTIN: &str = "@kvdb/";
 
     pub(crate) fn builtin(name: &'static str) -> Self {
-        ScriptName(name.to_owned())
+        ScriptName(name.into())
     }
 
     /// Returns true for a script that is part of the binary.
@@ -108,7 +109,7 @@ impl ScriptName {
                  with single slashes between parts, none of them `.` or `..`"
             )));
         }
-        Ok(ScriptName(name.to_owned()))
+        Ok(ScriptName(name.into()))
     }
 
     /// The name as text.

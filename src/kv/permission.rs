@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
 
 use super::name::ScriptName;
 use super::role::Role;
@@ -55,7 +56,7 @@ pub struct Grant {
     /// The permissions cover only keys with this prefix.
     pub prefix: Bytes,
     /// Permissions in the order of [`Permission::ALL`], without duplicates.
-    pub permissions: Vec<Permission>,
+    pub permissions: SmallVec<[Permission; 4]>,
     /// The scripts that the caller may run.
     pub execute: Execute,
     /// The parts of the owner's work that a named token may do.
@@ -137,7 +138,7 @@ impl Grant {
     /// The grant of the bucket's owner.
     #[must_use]
     pub fn owner() -> Self {
-        let (permissions, execute) = (Permission::ALL.to_vec(), Execute::AllByDefault);
+        let (permissions, execute) = (Permission::ALL.into(), Execute::AllByDefault);
         Grant { owner: true, prefix: Bytes::new(), permissions, execute, roles: Vec::new() }
     }
 
@@ -199,7 +200,7 @@ mod tests {
             owner: false,
             roles: Vec::new(),
             prefix: Bytes::from_static(b"a:"),
-            permissions: vec![Permission::Read],
+            permissions: vec![Permission::Read].into(),
             execute: Execute::AllByDefault,
         };
         assert!(grant.check(Permission::Read, b"a:1").is_ok());

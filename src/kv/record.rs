@@ -21,12 +21,13 @@ pub struct Record {
 }
 
 /// A [`Record`] that borrows from the encoded row.
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize)]
 struct BorrowedRecord<'r> {
     version: u64,
     expires_at: Option<u64>,
     #[serde(borrow)]
     content_type: Option<&'r str>,
+    #[serde(serialize_with = "as_bytes")]
     value: &'r [u8],
 }
 
@@ -36,7 +37,22 @@ impl<'r> BorrowedRecord<'r> {
     }
 }
 
+/// Writes a slice at once. serde would otherwise write each byte by itself.
+fn as_bytes<S: serde::Serializer>(bytes: &[u8], to: S) -> std::result::Result<S::Ok, S::Error> {
+    to.serialize_bytes(bytes)
+}
+
 impl Record {
+    /// Encodes a record from borrowed parts.
+    pub(super) fn encode(
+        version: u64,
+        expires_at: Option<u64>,
+        content_type: Option<&str>,
+        value: &[u8],
+    ) -> Result<Bytes> {
+        encoding::encode_shared(&BorrowedRecord { version, expires_at, content_type, value })
+    }
+
     /// Decodes a key's row. The value shares the row's memory and is not copied.
     pub fn decode(row: &Bytes) -> Result<Self> {
         let BorrowedRecord { version, expires_at, content_type, value } =

@@ -41,6 +41,14 @@ pub trait Store: Get {
     /// Deletes the keys with `start <= key < end`. None of them is read again.
     fn delete_range(&mut self, start: Vec<u8>, end: Vec<u8>);
 
+    /// Sets or deletes a row of a bucket. A store can override this to spare the key's allocation.
+    fn write(&mut self, bucket: BucketId, row: &Row, value: Option<Bytes>) {
+        match value {
+            Some(value) => self.put(row.encode(bucket), value),
+            None => self.delete(row.encode(bucket)),
+        }
+    }
+
     /// Sets a row of a bucket, or deletes it if `value` is `None`; returns the old value.
     fn replace(&mut self, key: Vec<u8>, value: Option<Bytes>) -> Result<Option<Bytes>> {
         let old = self.get(&key)?;
@@ -109,7 +117,7 @@ pub fn row(view: &(impl Get + ?Sized), bucket: BucketId, row: &Row) -> Result<Op
 
 /// Looks up a bucket's number in the directory.
 pub fn bucket_id(view: &(impl Get + ?Sized), name: &BucketName) -> Result<Option<BucketId>> {
-    match row(view, DIRECTORY, &Row::bucket(name))? {
+    match named(view, DIRECTORY, Table::Bucket, name.as_str())? {
         Some(bytes) => encoding::decode("directory row", &bytes).map(Some),
         None => Ok(None),
     }
@@ -120,7 +128,7 @@ pub fn unserved(
     view: &(impl Get + ?Sized),
     name: &BucketName,
 ) -> Result<Option<(BucketId, BucketMeta)>> {
-    if row(view, DIRECTORY, &Row::named(Table::Unserved, name.as_str()))?.is_none() {
+    if named(view, DIRECTORY, Table::Unserved, name.as_str())?.is_none() {
         return Ok(None);
     }
     let Some(id) = bucket_id(view, name)? else { return Ok(None) };
@@ -227,4 +235,16 @@ pub fn verify(view: &(impl View + ?Sized)) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Reads a row by a borrowed name.
+pub fn named(
+    view: &(impl Get + ?Sized),
+    bucket: BucketId,
+    table: Table,
+    name: &str,
+) -> Result<Option<Bytes>> {
+    let mut key = Row { table, name: Bytes::new() }.encode_on_stack(bucket);
+    key.extend_from_slice(name.as_bytes());
+    view.get(&key)
 }

@@ -372,7 +372,7 @@ impl<M: Machine> Leader<M> {
         let Finished { mut overlay, writes, delta, replaced } = txn.finish();
         let changes = show_writes(&writes);
         let (prev, id) = (overlay.head(), self.next_id());
-        overlay.push(id, now, &writes, delta);
+        overlay.push(id, now, &writes[..], delta);
         let revision = overlay.revision();
         self.overlays.insert(bucket, overlay);
         let effect = Effect::Write(writes);

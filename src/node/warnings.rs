@@ -104,7 +104,7 @@ impl Node {
             });
             // The status is public, and the name of a bucket may be its only protection.
             if self.warn(WarningKind::TimeAhead, message) && is_ahead {
-                tracing::warn!(bucket = latest.name, "this bucket's time is ahead of the clock");
+                tracing::warn!(bucket = &*latest.name, "this bucket's time is ahead of the clock");
             }
         }
         Next::NotBefore(begun.elapsed() * SCAN_PAUSE)

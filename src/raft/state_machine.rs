@@ -223,6 +223,7 @@ impl StateMachine {
         let mut position = Position::read(&batch)?;
         let mut responses = Vec::with_capacity(entries.len());
         let mut applied = Vec::with_capacity(entries.len());
+        let is_watched = self.feed.is_watched();
         for entry in entries {
             let id = entry.log_id();
             responses.push(match &entry.payload {
@@ -231,7 +232,11 @@ impl StateMachine {
                     Response(Some(Outcome::Conflict))
                 }
                 EntryPayload::Normal(Payload(bytes)) => {
-                    let command: Command = encoding::decode_shared("command", bytes)?;
+                    // Watches keep parts of a command for a while, and must not keep its whole message with them.
+                    let command: Command = match is_watched {
+                        true => encoding::decode("command", bytes)?,
+                        false => encoding::decode_shared("command", bytes)?,
+                    };
                     let term = id.committed_leader_id().term;
                     let outcome = kv::apply(&mut batch, term, id.index(), &command)?;
                     if let Outcome::Applied { revision } = outcome {
@@ -316,7 +321,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + openraft::OptionalSend,
     {
         while let Some(first) = entries.next().await {
-            let (mut batch, mut responders, mut bytes) = (Vec::new(), Vec::new(), 0);
+            let expected = BATCH_ENTRIES_MAX.min(1 + entries.size_hint().0);
+            let (mut batch, mut responders, mut bytes) =
+                (Vec::with_capacity(expected), Vec::with_capacity(expected), 0);
             let mut next = Some(first);
             while let Some(item) = next {
                 let (entry, responder) = item?;

@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use serde::Serialize;
+use smol_str::SmolStr;
 
 use super::kind::{CallKind, Rerun};
 use super::limits::Cost;
@@ -24,11 +25,11 @@ pub const REMOTE_ADDR: &str = "remote_addr";
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct HttpRequest {
     /// The method.
-    pub method: String,
+    pub method: SmolStr,
     /// The path, without the query.
     pub path: String,
     /// The headers, with names in lower case and without keys or tokens.
-    pub headers: Arc<[(String, String)]>,
+    pub headers: Arc<[(SmolStr, SmolStr)]>,
     /// The body.
     pub body: Bytes,
     /// The parameters and fields that `kvdb.var` cannot hold whole: those whose name is repeated, and files.
@@ -43,7 +44,7 @@ pub struct HttpRequest {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Field {
     /// Its name.
-    pub name: String,
+    pub name: SmolStr,
     /// Its value, or a file's content.
     pub value: Bytes,
     /// Set for a file.
@@ -108,7 +109,7 @@ pub struct ScriptCall {
     /// The name of the script. For an app it is a placeholder, until the transaction finds `main`.
     pub name: ScriptName,
     /// `kvdb.var`: the parameters of the query, the fields of the form, and `remote_addr`.
-    pub vars: Arc<BTreeMap<String, Bytes>>,
+    pub vars: Arc<BTreeMap<SmolStr, Bytes>>,
     /// `kvdb.req`.
     pub request: Arc<HttpRequest>,
     /// Drawn by the node that runs the call, and kept when it runs again.
@@ -124,7 +125,7 @@ pub struct ScriptCall {
 impl ScriptCall {
     /// A request that no node has accepted yet.
     #[must_use]
-    pub fn new(name: ScriptName, vars: BTreeMap<String, Bytes>, request: HttpRequest) -> Self {
+    pub fn new(name: ScriptName, vars: BTreeMap<SmolStr, Bytes>, request: HttpRequest) -> Self {
         let (vars, request) = (Arc::new(vars), Arc::new(request));
         let entropy = Entropy::default();
         ScriptCall {
@@ -144,7 +145,9 @@ impl ScriptCall {
         let headers = &mut Arc::make_mut(&mut self.request).headers;
         *headers = headers
             .iter()
-            .filter_map(|(name, value)| rule.filter(name, value).map(|value| (name.clone(), value)))
+            .filter_map(|(name, value)| {
+                rule.filter(name, value).map(|value| (name.clone(), value.into()))
+            })
             .collect();
         self.observe = Observe::ForCache;
     }

@@ -184,7 +184,7 @@ impl Host {
         permission: Permission,
     ) -> mlua::Result<OrMessage<Key>> {
         let key = match key {
-            Argument::Text(text) => text,
+            Argument::Text(text) => self.session()?.txn.intern(&text),
             Argument::Other(value) => arguments::string(lua, function, 1, &value)?,
         };
         let key = self.session()?.key(key, permission);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use mlua::Value;
+use smallvec::{SmallVec, smallvec};
 
 use super::messages::Source;
 use crate::kv::{Script, ScriptName};
@@ -22,14 +23,14 @@ struct Module {
 /// The scripts of a call.
 pub(super) struct Modules {
     /// The called script, and then its modules in the order of their first `require`.
-    known: Vec<Module>,
+    known: SmallVec<[Module; 1]>,
     /// The running scripts as indexes into `known`, the called one first.
-    running: Vec<usize>,
+    running: SmallVec<[usize; 2]>,
 }
 
 impl Modules {
     pub(super) fn new(name: ScriptName, script: Arc<Script>) -> Self {
-        Modules { known: vec![Module { name, script, result: None }], running: vec![0] }
+        Modules { known: smallvec![Module { name, script, result: None }], running: smallvec![0] }
     }
 
     /// Name and source of all scripts that took part in the call, for error messages.

@@ -13,34 +13,34 @@ use crate::kv::{Execute, Grant, Permission};
 /// A grant, and the part of it that the script wants to use.
 pub(super) struct Scope {
     grant: Grant,
-    /// The intersection of the grant and of the three fields below.
+    /// Set once the script has assigned to its scope, which few do.
+    narrowed: Option<Box<Narrowed>>,
+}
+
+struct Narrowed {
+    wanted: Grant,
+    /// The intersection of the grant and `wanted`.
     effective: Grant,
-    wanted_prefix: Bytes,
-    wanted: Vec<Permission>,
-    wanted_execute: Execute,
 }
 
 impl Scope {
     pub(super) fn new(grant: Grant) -> Self {
-        let effective = grant.clone();
-        let (wanted_prefix, wanted) = (grant.prefix.clone(), grant.permissions.clone());
-        let wanted_execute = grant.execute.clone();
-        Scope { grant, effective, wanted_prefix, wanted, wanted_execute }
+        Scope { grant, narrowed: None }
     }
 
     /// The permissions that the script has now.
     pub(super) fn effective(&self) -> &Grant {
-        &self.effective
+        self.narrowed.as_ref().map_or(&self.grant, |narrowed| &narrowed.effective)
     }
 
     pub(super) fn check(&self, permission: Permission, key: &[u8]) -> Result<()> {
-        self.effective.check(permission, key)
+        self.effective().check(permission, key)
     }
 
     /// Narrows a prefix that the script wants to list to the keys that it may list.
     pub(super) fn list_prefix(&self, prefix: Bytes) -> Result<Bytes> {
-        let inside = if self.effective.prefix.starts_with(&prefix) {
-            self.effective.prefix.clone()
+        let inside = if self.effective().prefix.starts_with(&prefix) {
+            self.effective().prefix.clone()
         } else {
             prefix
         };
@@ -49,45 +49,42 @@ impl Scope {
     }
 
     pub(super) fn set_prefix(&mut self, prefix: Bytes) {
-        self.wanted_prefix = prefix;
-        self.narrow();
+        self.narrow(|wanted| wanted.prefix = prefix);
     }
 
     pub(super) fn set_permissions(&mut self, permissions: Vec<Permission>, execute: Execute) {
-        (self.wanted, self.wanted_execute) = (permissions, execute);
-        self.narrow();
+        self.narrow(|wanted| (wanted.permissions, wanted.execute) = (permissions.into(), execute));
     }
 
     /// The scripts that a new token may run. Fails if the script wants to permit more than it may run itself.
     /// If it names no scripts, the token permits the same ones as the scope.
     pub(super) fn execute_within(&self, asked: Execute) -> Result<Execute> {
-        match (&self.effective.execute, asked) {
+        match (&self.effective().execute, asked) {
             (own @ Execute::Only(_), Execute::AllByDefault) => Ok(own.clone()),
             (Execute::Only(_), Execute::All) => {
                 Err(Error::Forbidden("the permission `execute` is missing".to_owned()))
             }
             (_, Execute::Only(names)) => {
-                names.iter().try_for_each(|name| self.effective.check_execute(name))?;
+                names.iter().try_for_each(|name| self.effective().check_execute(name))?;
                 Ok(Execute::Only(names))
             }
             (Execute::AllByDefault | Execute::All, asked) => Ok(asked),
         }
     }
 
-    fn narrow(&mut self) {
-        let (granted, wanted) = (&self.grant.prefix, &self.wanted_prefix);
+    fn narrow(&mut self, change: impl FnOnce(&mut Grant)) {
+        let grant = &self.grant;
+        let whole = || Box::new(Narrowed { wanted: grant.clone(), effective: grant.clone() });
+        let Narrowed { wanted, effective } = &mut **self.narrowed.get_or_insert_with(whole);
+        change(wanted);
+        let is_wider = grant.prefix.starts_with(&wanted.prefix);
         // If neither prefix begins with the other, they have no key in common.
-        let disjoint = !wanted.starts_with(granted) && !granted.starts_with(wanted);
-        let inside = if granted.starts_with(wanted) { granted } else { wanted };
-        self.effective.prefix = inside.clone();
-        self.effective.permissions = self
-            .grant
-            .permissions
-            .iter()
-            .filter(|permission| !disjoint && self.wanted.contains(permission))
-            .copied()
-            .collect();
-        self.effective.execute = intersection(&self.grant.execute, &self.wanted_execute);
+        let disjoint = !is_wider && !wanted.prefix.starts_with(&grant.prefix);
+        effective.prefix = if is_wider { &grant.prefix } else { &wanted.prefix }.clone();
+        let granted = grant.permissions.iter().copied();
+        effective.permissions =
+            granted.filter(|own| !disjoint && wanted.permissions.contains(own)).collect();
+        effective.execute = intersection(&grant.execute, &wanted.execute);
     }
 }
 
@@ -126,7 +123,7 @@ mod tests {
         assert!(scope.check(Permission::Read, b"other:a").is_err());
         scope.set_prefix(Bytes::from_static(b"users:2:"));
         scope.set_permissions(vec![Permission::Read], Execute::AllByDefault);
-        assert_eq!(scope.effective().permissions, [Permission::Read]);
+        assert_eq!(scope.effective().permissions[..], [Permission::Read]);
         assert!(scope.check(Permission::Write, b"users:2:a").is_err());
     }
 

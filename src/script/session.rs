@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mlua::Table;
+use smol_str::SmolStr;
 
 use super::answer::AnswerBuilder;
 use super::call::{Handoff, HttpRequest, PreparedCall, Report};
@@ -31,7 +32,7 @@ pub(super) struct Session {
     pub(super) refused_writes: RefusedWrites,
     /// The IDs of new tokens derive from it.
     pub(super) seed: u64,
-    pub(super) vars: Arc<BTreeMap<String, Bytes>>,
+    pub(super) vars: Arc<BTreeMap<SmolStr, Bytes>>,
     pub(super) request: Arc<HttpRequest>,
     pub(super) kind: CallKind,
     pub(super) earlier: Earlier,

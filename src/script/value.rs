@@ -7,16 +7,17 @@ use mlua::{BString, Either, Lua, LuaString, MultiValue, Table, Value};
 
 use super::luau::fallible::has_metatable;
 use super::luau::raw::PROXY_STATE;
+use super::luau::raw::ShortBytes;
 use super::numbers::{Int64, text, whole};
 use crate::kv::number::{EXACT_MAX, float_text};
 
 /// Returns the bytes that `kvdb.set` stores for a value; `None` if it is neither a string nor a finite
 /// number.
-pub(super) fn stored(value: &Value) -> Option<Bytes> {
+pub(super) fn stored(value: &Value) -> Option<ShortBytes> {
     match value {
-        Value::String(text) => Some(bytes(text)),
-        Value::Number(float) if float.is_finite() => Some(float_text(*float).into()),
-        value => whole(value).map(|int| int.to_string().into()),
+        Value::String(text) => Some(ShortBytes::from_slice(&text.as_bytes())),
+        Value::Number(float) if float.is_finite() => Some(float_text(*float).into_bytes().into()),
+        value => whole(value).map(|int| itoa::Buffer::new().format(int).as_bytes().into()),
     }
 }
 
@@ -42,7 +43,7 @@ pub(super) fn print(lua: &Lua, value: &Value, out: &mut Vec<u8>) -> mlua::Result
         Value::String(text) => out.extend_from_slice(&text.as_bytes()),
         // Same digits as `text` gives, without making a Lua string.
         Value::Integer(int) if int.unsigned_abs() <= EXACT_MAX => {
-            out.extend_from_slice(int.to_string().as_bytes());
+            out.extend_from_slice(itoa::Buffer::new().format(*int).as_bytes());
         }
         value if *value == Value::NULL => out.extend_from_slice(b"null"),
         value => match text(lua, value)? {

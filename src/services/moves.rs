@@ -137,7 +137,7 @@ fn describe_closed(view: &SharedView, id: BucketId, meta: &BucketMeta) -> Option
             "NAME",
             ". It needs no access key, so only `kvdb bucket list` shows its name",
         ),
-        false => (meta.name.clone(), &*meta.name, ""),
+        false => (meta.name.to_string(), &*meta.name, ""),
     };
     let message = match urls {
         Some(urls) => format!(

@@ -105,7 +105,7 @@ fn core_scripts() {
 fn a_changed_meta_row_can_be_read_and_written_as_bytes() {
     let disk = Disk::new();
     let (bucket, mut batch) = (BucketId(7), disk.state().batch());
-    let meta = |revision| BucketMeta { name: "demo".to_owned(), revision, ..Default::default() };
+    let meta = |revision| BucketMeta { name: "demo".into(), revision, ..Default::default() };
     let bytes = |revision| Bytes::from(crate::encoding::encode(&meta(revision)).unwrap());
     let key = keyspace::meta_key(bucket);
     for revision in [1, 2] {

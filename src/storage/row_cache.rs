@@ -29,6 +29,7 @@ use parking_lot::{Mutex, MutexGuard};
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use crate::encoding::shared_copy;
 use crate::kv::{BucketId, DECODED_ROW_BYTES_MAX, Table, keyspace};
 
 /// Number of parts with a lock each. With several, threads rarely wait for one another.
@@ -140,7 +141,7 @@ impl RowCache {
 
     /// Caches a row that a view has read from RocksDB. The view contains the commits up to `at`.
     pub(super) fn insert(&self, key: &[u8], value: Option<&Bytes>, at: u64) {
-        if !is_kept(key, value) || keyspace::is_read_once(key) {
+        if !is_kept(key, value.map(AsRef::as_ref)) || keyspace::is_read_once(key) {
             return;
         }
         let hash = self.hash(key);
@@ -156,18 +157,27 @@ impl RowCache {
     /// Begins a commit: its rows replace cached ones. Rows that are not cached are left out, because nobody
     /// has read them: a leader reads each row before it writes it, and on a follower few rows are read at
     /// all. The caller then writes the rows to RocksDB and calls [`RowCache::end_commit`].
-    pub(super) fn begin_commit(&self, rows: impl IntoIterator<Item = (Vec<u8>, Option<Bytes>)>) {
+    pub(super) fn begin_commit(
+        &self,
+        rows: impl IntoIterator<Item = (impl AsRef<[u8]>, Option<impl AsRef<[u8]>>)>,
+    ) {
         let commit = self.begun.fetch_add(1, Ordering::AcqRel) + 1;
         assert_eq!(commit, self.last_commit() + 1, "a database has one writer");
-        for (key, value) in rows.into_iter().filter(|(key, _)| !keyspace::is_read_once(key)) {
-            let hash = self.hash(&key);
+        for (key, value) in rows {
+            let (key, value) = (key.as_ref(), value.as_ref().map(AsRef::as_ref));
+            if keyspace::is_read_once(key) {
+                continue;
+            }
+            let hash = self.hash(key);
             let mut shard = self.shard(hash);
             *shard.written(hash) = commit;
             if !shard.contains(hash) {
                 continue;
             }
-            if is_kept(&key, value.as_ref()) {
-                shard.put(hash, Entry { key: SmallVec::from_slice(&key), since: commit, value });
+            if is_kept(key, value) {
+                // A copy, because a slice would keep its whole log entry in memory.
+                let value = value.map(shared_copy);
+                shard.put(hash, Entry { key: SmallVec::from_slice(key), since: commit, value });
             } else {
                 shard.remove(hash);
             }
@@ -273,18 +283,18 @@ impl Entry {
     }
 
     fn cost(&self) -> usize {
-        cost(&self.key, self.value.as_ref())
+        cost(&self.key, self.value.as_deref())
     }
 }
 
-fn is_kept(key: &[u8], value: Option<&Bytes>) -> bool {
+fn is_kept(key: &[u8], value: Option<&[u8]>) -> bool {
     // Every call reads its scripts, and a cached row need not be decoded again.
     let is_script = keyspace::is_in_table(key, Table::Script);
     cost(key, value) <= if is_script { DECODED_ROW_BYTES_MAX } else { ROW_BYTES_MAX }
 }
 
-fn cost(key: &[u8], value: Option<&Bytes>) -> usize {
-    key.len() + value.map_or(0, Bytes::len) + ROW_OVERHEAD
+fn cost(key: &[u8], value: Option<&[u8]>) -> usize {
+    key.len() + value.map_or(0, <[u8]>::len) + ROW_OVERHEAD
 }
 
 #[cfg(test)]
@@ -346,7 +356,7 @@ mod tests {
         let key = |bucket| crate::kv::Row::policy().encode(bucket);
         row_cache.insert(&key(deleted), Some(&"v".into()), 0);
         row_cache.insert(&key(other), Some(&"v".into()), 0);
-        row_cache.begin_commit([]);
+        row_cache.begin_commit(None::<(Bytes, Option<Bytes>)>);
         row_cache.delete_range(&keyspace::rows_start(deleted), &keyspace::rows_end(deleted));
         row_cache.end_commit();
         assert_eq!(row_cache.get(&key(other), 1), Some(Some("v".into())));
@@ -368,7 +378,7 @@ mod tests {
     fn a_failed_commit_leaves_no_rows() {
         let row_cache = RowCache::default();
         row_cache.insert(b"a", Some(&"1".into()), 0);
-        row_cache.begin_commit([(b"a".to_vec(), Some("2".into()))]);
+        row_cache.begin_commit([(b"a".to_vec(), Some("2"))]);
         row_cache.clear();
         row_cache.end_commit();
         assert_eq!(row_cache.get(b"a", row_cache.last_commit()), None);

@@ -235,11 +235,13 @@ mod tests {
         let checkout = crate::scenario::Scenario::checkout();
         let source = std::fs::read_to_string(checkout.join("src/mutant.rs")).unwrap();
         let simulation = std::fs::read_to_string(checkout.join("src/kv/moves/tests.rs")).unwrap();
+        let unit_tests = std::fs::read_to_string(checkout.join("src/eval/tests/setup.rs")).unwrap();
         let arm = |line: &str| {
             let (variant, name) = line.trim().strip_suffix("\",")?.split_once(" = \"")?;
             // The simulation of moves lists the variants that it must catch, one per line.
             let is_simulated = simulation.lines().any(|line| line.trim() == format!("{variant},"));
-            (!is_simulated).then(|| name.to_owned())
+            let has_unit_test = unit_tests.contains(&format!("Mutant::{variant}"));
+            (!is_simulated && !has_unit_test).then(|| name.to_owned())
         };
         let mut planted: Vec<String> = source.lines().filter_map(arm).collect();
         planted.retain(|name| crate::operations::MUTANTS.iter().all(|row| row.0 != name));

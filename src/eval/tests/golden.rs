@@ -1,7 +1,6 @@
 //! Parses the lines of the golden scripts, and prints their results.
 
 use goldenscript::ArgumentConsumer;
-use sha2::{Digest, Sha256};
 
 use super::*;
 use crate::kv::jobs::{self, JobId};
@@ -79,7 +78,9 @@ impl Runner {
         Ok(match verb {
             "run" => BucketRequest::Run(call(next(args)?, http_request(args)), credential),
             "create" => {
-                BucketRequest::CreateBucket(BucketName::parse(next(args)?)?, Box::default())
+                let policy =
+                    PolicyPatch { secret_key: Some("s".to_owned()), ..PolicyPatch::default() };
+                BucketRequest::CreateBucket(BucketName::parse(next(args)?)?, policy.into())
             }
             "secret-key" => {
                 let secret_key = Some(next(args)?.to_owned());
@@ -175,8 +176,8 @@ fn http_request(args: &mut ArgumentConsumer) -> HttpRequest {
         headers.push(("x-signature".to_owned(), hex::encode(mac)));
     }
     HttpRequest {
-        method: "POST".to_owned(),
-        headers: headers.into(),
+        method: "POST".into(),
+        headers: headers.iter().map(|(name, value)| (name.into(), value.into())).collect(),
         body: body.into(),
         ..HttpRequest::default()
     }

@@ -1,7 +1,7 @@
 //! The specification of `eval`: golden scripts in `testscripts`, and a property test of reruns.
 //!
-//! Each script begins with the bucket `b`, whose secret key is `s` and whose write key is `w`. It has the endpoint `p` and the
-//! secret `S`. Each line evaluates one request, prints its command and its response, and applies the command.
+//! Each script begins with the bucket `b`, whose secret key is `s` and whose write key is `w`. It has the endpoint `p`, the
+//! secret `S`, and the script `job`, which fails if it has arguments. Each line evaluates one request, prints its command and its response, and applies the command.
 //!
 //! ```text
 //! run SCRIPT [body=] [HEADER=VALUE…] [signed=KEY]   calls a script; `signed` adds an HMAC of x-timestamp and the body
@@ -17,12 +17,15 @@
 
 mod golden;
 mod reruns;
+mod setup;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+
+use sha2::{Digest, Sha256};
 
 use super::*;
 use crate::error::Result;
@@ -34,6 +37,7 @@ use crate::kv::{
 use crate::script::{Entropy, HashCost, HttpRequest, ScriptCall, Suspension, Vm, Watchdog};
 
 const CLUSTER: &str = "cluster";
+const JOB: &str = "kvdb.set('done', kvdb.job.id) assert(not kvdb.job.args)";
 
 /// A leader without a log or threads.
 struct Leader {
@@ -86,7 +90,14 @@ impl Leader {
         leader.operate(Operation::Push(Box::new(kv::push::Push {
             config: serde_json::from_str(r#"{"endpoints": {"p": {"url": "http://127.0.0.1:1"}}}"#)
                 .unwrap(),
-            scripts: BTreeMap::new(),
+            scripts: [(
+                name("job"),
+                kv::push::Content {
+                    sha256: Sha256::digest(JOB).into(),
+                    data: Some(JOB.to_owned()),
+                },
+            )]
+            .into(),
             files: BTreeMap::new(),
             message: String::new(),
             replaces: None,
@@ -113,7 +124,11 @@ impl Leader {
         let view: SharedView = Arc::new(self.store.clone());
         let meta = store::meta(&*view, bucket).unwrap().unwrap();
         let overlay = self.overlays.entry(bucket).or_default();
-        overlay.trim(&meta);
+        // As in a turn, the view stays the same until commands are applied.
+        if self.proposed.iter().all(|command| command.bucket != bucket) {
+            overlay.trim(&meta);
+        }
+        overlay.share_setup();
         let limits = Limits {
             script: crate::script::Limits {
                 fuel: 100_000,

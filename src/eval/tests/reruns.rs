@@ -9,7 +9,7 @@ use crate::kv::{Condition, Key, Lifetime};
 const FUNCTIONS: &[(&str, &str)] = &[
     ("functions/encoding.rs", "kvdb.uuid()"),
     ("functions/tokens.rs", "kvdb.access_token({permissions = {'read'}})"),
-    ("functions/app/jobs.rs", "kvdb.schedule('main')"),
+    ("functions/app/jobs.rs", "kvdb.schedule('job')"),
     ("functions/app/jobs.rs", "kvdb.send('p', {})"),
     ("functions/app/password.rs", "kvdb.password.hash('p')"),
     ("functions/app/password.rs", MARKER),
@@ -30,7 +30,9 @@ fn the_list_has_every_function_that_draws_a_random_value() {
     for entry in walkdir::WalkDir::new(&root).into_iter().map(|entry| entry.unwrap()) {
         let file = entry.path().strip_prefix(&root).unwrap().to_str().unwrap();
         let draws: &[&str] = match file.rsplit('.').next() {
-            _ if file.starts_with("tests") || file == "random.rs" => continue,
+            _ if entry.file_type().is_dir() || file.starts_with("tests") || file == "random.rs" => {
+                continue;
+            }
             Some("rs") => &[".draw(", ".draw_number("],
             Some("luau") => &["host.unique(", "kvdb.uuid(", "math.random("],
             _ => continue,
@@ -80,7 +82,7 @@ fn run(
             );
             leader.now += 1500;
             for item in items.iter().filter(|_| rng.bool()) {
-                let (key, value) = (Key::parse(item.to_string().into()).unwrap(), "done".into());
+                let (key, value) = (Key::parse(item.to_string()).unwrap(), "done".into());
                 let (lifetime, condition) = (Lifetime::Unlimited, Condition::Any);
                 leader.operate(Operation::Set {
                     key,

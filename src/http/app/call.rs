@@ -52,15 +52,12 @@ pub(super) async fn read_app_rows(
 pub(crate) fn script_call(head: &RequestHead, body: Bytes) -> Result<ScriptCall> {
     let (site, form) = (site(head)?, parse_form(head, &body));
     let (form_error, form) = (form.as_ref().err().map(Error::to_string), form.unwrap_or_default());
-    let sent = site
-        .query
-        .pairs()
-        .chain(form.pairs())
-        .map(|(name, value)| (name.to_owned(), value.clone()));
+    let sent =
+        site.query.pairs().chain(form.pairs()).map(|(name, value)| (name.into(), value.clone()));
     let vars =
-        sent.chain([(REMOTE_ADDR.to_owned(), head.origin.remote_addr.clone().into())]).collect();
+        sent.chain([(REMOTE_ADDR.into(), head.origin.remote_addr.to_string().into())]).collect();
     let request = HttpRequest {
-        method: head.method.as_str().to_owned(),
+        method: head.method.as_str().into(),
         path: site.path.clone(),
         headers: script_headers(head, Some(&body)),
         body,

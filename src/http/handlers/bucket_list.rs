@@ -69,7 +69,7 @@ fn read_page(
                 .placed
                 .filter(|own| !own.is_serving())
                 .map(|own| own.state.name().to_owned()),
-            id: meta.name,
+            id: meta.name.into(),
             revision: meta.revision,
             keys: counts.keys,
             bytes: counts.bytes,

@@ -58,7 +58,7 @@ pub(crate) async fn run(
     };
     let call = ScriptCall::new(
         builtin::http(),
-        vars.map(|(name, value)| (name.to_owned(), value)).collect(),
+        vars.map(|(name, value)| (name.into(), value)).collect(),
         request,
     );
     let request = BucketRequest::Run(call, head.credential()?);

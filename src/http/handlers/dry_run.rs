@@ -42,7 +42,7 @@ pub(crate) async fn run(
     let source = compile(head, &name, &body).await?;
     // The script sees an empty body: that of this request is its source.
     let mut script_call = script_call(head, &name, Bytes::new())?;
-    Arc::make_mut(&mut script_call.request).method = Method::POST.as_str().to_owned();
+    Arc::make_mut(&mut script_call.request).method = Method::POST.as_str().into();
     // The script must not see its caller's key.
     Arc::make_mut(&mut script_call.vars).remove(RUN_AS);
     execute(server, head, script_call, source, head.query.text(RUN_AS).as_deref()).await

@@ -67,7 +67,7 @@ pub(super) fn peer_request(head: &RequestHead, mut path_and_query: String) -> Fo
         path_and_query,
         headers,
         body: Bytes::new(),
-        remote_addr: head.origin.remote_addr.clone(),
+        remote_addr: head.origin.remote_addr.to_string(),
         hops: 1,
     }
 }

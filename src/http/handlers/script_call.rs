@@ -8,6 +8,7 @@ use bytes::Bytes;
 use http::header::{
     ACCEPT, AUTHORIZATION, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, PROXY_AUTHORIZATION,
 };
+use smol_str::SmolStr;
 
 use super::live;
 use crate::api::paths::CREDENTIALS;
@@ -18,6 +19,7 @@ use crate::http::request::body::RequestBody;
 use crate::http::request::head::{NO_ACCEPT, OF_CLIENT, RequestHead, is_internal};
 use crate::http::request::idempotency::{bind_to_script, read_idempotency_key};
 use crate::http::request::query::Query;
+use crate::http::request::query::short_text;
 use crate::http::request::site::SITE;
 use crate::http::response::consistency::{parse_consistency, with_age};
 use crate::http::response::{Outcome, from_result};
@@ -97,7 +99,7 @@ pub(crate) fn script_call(
 ) -> Result<ScriptCall> {
     let form = parse_form(head, &body)?;
     let request = HttpRequest {
-        method: head.method.as_str().to_owned(),
+        method: head.method.as_str().into(),
         path: head.path.clone(),
         headers: script_headers(head, Some(&body)),
         body,
@@ -129,18 +131,21 @@ pub(crate) fn script_vars(
     query: &Query,
     form: &Query,
     remote_addr: &str,
-) -> BTreeMap<String, Bytes> {
+) -> BTreeMap<SmolStr, Bytes> {
     let mut vars = BTreeMap::new();
     let query = query.pairs().filter(|(name, _)| !CREDENTIALS.contains(name));
     for (name, value) in query.chain(form.pairs()) {
-        vars.insert(name.to_owned(), value.clone());
+        vars.insert(SmolStr::new(name), value.clone());
     }
-    vars.insert(REMOTE_ADDR.to_owned(), remote_addr.to_owned().into());
+    vars.insert(SmolStr::new(REMOTE_ADDR), remote_addr.to_owned().into());
     vars
 }
 
 /// The headers that a script sees: those that the client sent, whichever node received them. `body` is the decoded one.
-pub(crate) fn script_headers(head: &RequestHead, body: Option<&Bytes>) -> Arc<[(String, String)]> {
+pub(crate) fn script_headers(
+    head: &RequestHead,
+    body: Option<&Bytes>,
+) -> Arc<[(SmolStr, SmolStr)]> {
     let is_forwarded = head.origin.hops > 0;
     let lacks_accept = is_forwarded && head.headers.contains_key(NO_ACCEPT);
     let header = |(name, value): (&http::HeaderName, &http::HeaderValue)| {
@@ -157,8 +162,8 @@ pub(crate) fn script_headers(head: &RequestHead, body: Option<&Bytes>) -> Arc<[(
             _ => name.as_str(),
         };
         Some(match body.filter(|_| name == CONTENT_LENGTH) {
-            Some(body) => (name.to_owned(), body.len().to_string()),
-            None => (name.to_owned(), String::from_utf8_lossy(value.as_bytes()).into_owned()),
+            Some(body) => (SmolStr::new(name), itoa::Buffer::new().format(body.len()).into()),
+            None => (SmolStr::new(name), short_text(value.as_bytes())),
         })
     };
     let mut headers: Vec<_> = head.headers.iter().filter_map(header).collect();
@@ -172,7 +177,7 @@ mod tests {
     use super::*;
     use crate::http::request::head::Origin;
 
-    fn shown((name, value): (&String, &Bytes)) -> String {
+    fn shown((name, value): (&SmolStr, &Bytes)) -> String {
         format!("{name}={}", value.escape_ascii())
     }
 

@@ -216,7 +216,7 @@ fn metrics_request(head: &RequestHead) -> Forwarded {
         path_and_query: format!("{}&metrics", head.path_and_query()),
         headers: head.headers.clone(),
         body: Bytes::new(),
-        remote_addr: head.origin.remote_addr.clone(),
+        remote_addr: head.origin.remote_addr.to_string(),
         hops: head.origin.hops + 1,
     }
 }

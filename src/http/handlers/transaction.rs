@@ -9,6 +9,7 @@ use bytes::Bytes;
 use serde::de::{Error as _, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
+use smol_str::SmolStr;
 
 use super::keys::with_initial_ttl;
 use crate::api::data::{Field, OPERATIONS};
@@ -65,7 +66,7 @@ const BESIDE_TXN: Others = Others::Rejected(&["id", "type", "version"]);
 
 /// The operations as they were sent. The limits are checked while the body is parsed: parsed as a whole, a
 /// large body of nonsense would take many times its size in memory.
-struct Operations<'a>(Vec<BTreeMap<String, &'a RawValue>>);
+struct Operations<'a>(Vec<BTreeMap<SmolStr, &'a RawValue>>);
 
 /// Maximum fields of an operation.
 const FIELDS_MAX: usize = 6;
@@ -74,7 +75,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for Operations<'a> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> std::result::Result<Self, D::Error> {
         struct List;
         impl<'de> Visitor<'de> for List {
-            type Value = Vec<BTreeMap<String, &'de RawValue>>;
+            type Value = Vec<BTreeMap<SmolStr, &'de RawValue>>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("a list of operations")
@@ -99,13 +100,13 @@ impl<'de: 'a, 'a> Deserialize<'de> for Operations<'a> {
 }
 
 /// The fields of one operation: no name twice, and at most [`FIELDS_MAX`].
-pub(crate) struct OperationFields<'a>(pub(crate) BTreeMap<String, &'a RawValue>);
+pub(crate) struct OperationFields<'a>(pub(crate) BTreeMap<SmolStr, &'a RawValue>);
 
 impl<'de: 'a, 'a> Deserialize<'de> for OperationFields<'a> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> std::result::Result<Self, D::Error> {
         struct Fields;
         impl<'de> Visitor<'de> for Fields {
-            type Value = BTreeMap<String, &'de RawValue>;
+            type Value = BTreeMap<SmolStr, &'de RawValue>;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 f.write_str("an operation")
@@ -116,7 +117,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for OperationFields<'a> {
                 mut items: A,
             ) -> std::result::Result<Self::Value, A::Error> {
                 let mut fields = BTreeMap::new();
-                while let Some((name, value)) = items.next_entry::<String, &'de RawValue>()? {
+                while let Some((name, value)) = items.next_entry::<SmolStr, &'de RawValue>()? {
                     if fields.len() == FIELDS_MAX || fields.insert(name, value).is_some() {
                         return Err(A::Error::custom("a field twice, or too many fields"));
                     }
@@ -179,7 +180,7 @@ fn check_steps(operations: &Operations<'_>, value_bytes_max: usize) -> Result<Ve
 
 /// Parses an operation that is no part of a list.
 pub(crate) fn parse_step(
-    fields: &BTreeMap<String, &RawValue>,
+    fields: &BTreeMap<SmolStr, &RawValue>,
     value_bytes_max: usize,
 ) -> Result<BatchOperation> {
     Fields { index: None, fields }.checked_step(value_bytes_max)
@@ -189,7 +190,7 @@ pub(crate) fn parse_step(
 struct Fields<'a> {
     /// Its place in a transaction.
     index: Option<usize>,
-    fields: &'a BTreeMap<String, &'a RawValue>,
+    fields: &'a BTreeMap<SmolStr, &'a RawValue>,
 }
 
 impl Fields<'_> {

@@ -50,7 +50,7 @@ pub(crate) async fn forward(server: &ServerState, head: &RequestHead, body: Byte
         path_and_query: location("", &head.path_and_query(), ticket.as_ref()),
         headers,
         body,
-        remote_addr: head.origin.remote_addr.clone(),
+        remote_addr: head.origin.remote_addr.to_string(),
         hops: head.origin.hops + 1,
     };
     let (parts, body) = server.node.group().forward(request).await?.into_parts();

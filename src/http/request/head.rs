@@ -9,6 +9,7 @@ use http::header::{
     ACCEPT, AUTHORIZATION, CONTENT_TYPE, COOKIE, EXPECT, HOST, IF_MATCH, IF_NONE_MATCH,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Version, request};
+use smol_str::SmolStr;
 
 use super::cause::{self, REQUEST_ID};
 use super::path::PathArgs;
@@ -39,7 +40,7 @@ const HEADER_OVERHEAD: usize = 32;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Origin {
     /// The client's IP address, also if another node forwarded the request.
-    pub(crate) remote_addr: String,
+    pub(crate) remote_addr: SmolStr,
     /// Number of nodes that forwarded the request; 0 if the client sent it here.
     pub(crate) hops: u8,
 }

@@ -4,9 +4,13 @@
 //! slash, as percent-decoded *bytes*, slashes included. A path is decoded once, before reserved names are
 //! looked for, so `scripts%2Fa` and `scripts/a` name the same script.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 
+use super::query::short_text;
 use crate::api::paths;
+use crate::encoding::shared_copy;
 use crate::error::{Error, Missing, Result};
 use crate::kv::{BucketName, Key, ScriptName};
 
@@ -77,7 +81,7 @@ pub(crate) fn parse<'t>(
 fn parse_in_bucket(path: &str, args: &mut PathArgs) -> Result<&'static str> {
     let (bucket, rest) = path.split_once('/').unzip();
     args.bucket = Some(bucket_name(bucket.unwrap_or(path))?);
-    let Some(rest) = rest.map(percent_decode).transpose()? else { return Ok("/{bucket}") };
+    let Some(rest) = rest.map(decoded).transpose()? else { return Ok("/{bucket}") };
     let (script, token) =
         (rest.strip_prefix(paths::SCRIPTS.as_bytes()), rest.strip_prefix(paths::TOKENS.as_bytes()));
     Ok(match (script, token) {
@@ -85,7 +89,7 @@ fn parse_in_bucket(path: &str, args: &mut PathArgs) -> Result<&'static str> {
         (Some(b""), _) => "/{bucket}/scripts/",
         (_, Some(b"")) => "/{bucket}/tokens/",
         (Some(name), _) => {
-            args.script = Some(ScriptName::parse(&String::from_utf8_lossy(name))?);
+            args.script = Some(ScriptName::parse(&short_text(name))?);
             "/{bucket}/scripts/{script}"
         }
         (_, Some(id)) => {
@@ -93,21 +97,25 @@ fn parse_in_bucket(path: &str, args: &mut PathArgs) -> Result<&'static str> {
             "/{bucket}/tokens/{token}"
         }
         (None, None) => {
-            args.key = Some(Key::parse(rest)?);
+            args.key = Some(Key::parse(shared_copy(&rest))?);
             "/{bucket}/{key}"
         }
     })
 }
 
 pub(super) fn bucket_name(sent: &str) -> Result<BucketName> {
-    BucketName::parse(&String::from_utf8_lossy(&percent_decode(sent)?))
+    BucketName::parse(&short_text(&decoded(sent)?))
 }
 
 /// Decodes `%XX`. A `%` without two hex digits is refused: if it stood for itself, it would be a second
 /// spelling of `%25`.
 pub(crate) fn percent_decode(text: &str) -> Result<Bytes> {
+    decoded(text).map(|bytes| bytes.into_owned().into())
+}
+
+fn decoded(text: &str) -> Result<Cow<'_, [u8]>> {
     if !text.contains('%') {
-        return Ok(Bytes::copy_from_slice(text.as_bytes()));
+        return Ok(text.as_bytes().into());
     }
     let mut decoded = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();

@@ -8,9 +8,11 @@ use futures::{FutureExt, stream};
 use http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use multer::Multipart;
 use smallvec::SmallVec;
+use smol_str::SmolStr;
 
 use super::text::{is_off, parse_whole, without_bom};
 use crate::api::paths::{CREDENTIALS, TICKET};
+use crate::encoding;
 use crate::error::{Error, Result};
 use crate::kv::file::BINARY;
 use crate::kv::record::is_media_type;
@@ -26,7 +28,11 @@ pub(crate) struct Query(Vec<Field>);
 impl Query {
     /// Parses `a=1&b=2`, with `+` for a space and `%XX` for a byte. An invalid escape is kept as it is.
     pub(crate) fn parse(raw: &[u8]) -> Self {
-        Self::parse_shared(&Bytes::copy_from_slice(raw))
+        if raw.is_empty() {
+            Query::default()
+        } else {
+            Self::parse_shared(&encoding::shared_copy(raw))
+        }
     }
 
     /// Values without escapes share the memory of `raw`.
@@ -154,7 +160,7 @@ async fn read_multipart(
                     if is_media_type(&media_type) { media_type } else { BINARY.to_owned() };
                 Box::new(Upload { name: file_name(&name), media_type })
             });
-        fields.push(Field { name, value: field.bytes().await?, file });
+        fields.push(Field { name: name.into(), value: field.bytes().await?, file });
     }
     Ok(fields)
 }
@@ -198,7 +204,7 @@ fn parse_pair(raw: &Bytes, pair: &[u8]) -> Field {
         Cow::Borrowed(plain) => raw.slice_ref(plain),
         Cow::Owned(decoded) => decoded.into(),
     };
-    Field { name: String::from_utf8_lossy(&name).into_owned(), value, file: None }
+    Field { name: short_text(&name), value, file: None }
 }
 
 fn decode(text: &[u8]) -> Cow<'_, [u8]> {
@@ -207,6 +213,11 @@ fn decode(text: &[u8]) -> Cow<'_, [u8]> {
     }
     let spaced: Vec<u8> = text.iter().map(|b| if *b == b'+' { b' ' } else { *b }).collect();
     percent_encoding::percent_decode(&spaced).collect()
+}
+
+/// Converts bytes to text. The lossy conversion is several times slower, even for valid text.
+pub(crate) fn short_text(bytes: &[u8]) -> SmolStr {
+    str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes).into(), SmolStr::new)
 }
 
 #[cfg(test)]
@@ -265,7 +276,7 @@ mod tests {
         ) {
             let upload = || Box::new(Upload { name: "f".into(), media_type: BINARY.into() });
             let field = |(name, is_file): &(String, bool)| {
-                Field { name: name.clone(), value: Bytes::new(), file: is_file.then(upload) }
+                Field { name: name.into(), value: Bytes::new(), file: is_file.then(upload) }
             };
             let is_special = |(name, is_file): &&(String, bool)| {
                 *is_file || sent.iter().filter(|(other, _)| other == name).count() > 1

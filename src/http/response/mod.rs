@@ -160,7 +160,10 @@ pub(crate) fn with_ignored(mut response: Response, ignored: &Ignored) -> Respons
 
 /// Adds the revision of the bucket that the answer was made from.
 pub(crate) fn set_revision(headers: &mut HeaderMap, revision: u64) {
-    headers.insert(REVISION, HeaderValue::from(revision));
+    // `HeaderValue::from` would allocate twice.
+    if let Ok(digits) = HeaderValue::from_str(itoa::Buffer::new().format(revision)) {
+        headers.insert(REVISION, digits);
+    }
 }
 
 /// A version as an entity tag.
@@ -186,7 +189,9 @@ pub(crate) fn from_answer(answer: Answer) -> Result<Response> {
     let body = if matches!(answer.status, 204 | 205 | 304) { Bytes::new() } else { answer.body };
     let is_type = |(name, _): &&(String, String)| name == CONTENT_TYPE.as_str();
     let declared = answer.headers.iter().find(is_type);
-    let declared = declared.and_then(|(_, value)| HeaderValue::from_str(value).ok());
+    let declared = declared
+        .filter(|(_, value)| value != "text/plain")
+        .and_then(|(_, value)| HeaderValue::from_str(value).ok());
     let mut response = respond(status, declared.unwrap_or(TEXT), body);
     let headers = response.headers_mut();
     for (name, value) in answer.headers.iter().filter(|header| !is_type(header)) {

@@ -33,7 +33,7 @@ pub(crate) fn write(
         request = head.cause.request.to_string(),
         bucket = head.args.bucket.as_ref().map(BucketName::as_str),
         route = template.or_else(|| head.app_route()),
-        from = head.origin.remote_addr,
+        from = head.origin.remote_addr.as_str(),
         forwarded = (head.origin.hops > 0).then_some(true),
         trace = head.cause.trace.map(|trace| trace.trace_id()),
         client_request = client_id(head),

@@ -66,7 +66,7 @@ pub(crate) fn record(
 }
 
 fn write(head: &RequestHead, action: &str, path: &str, caller: &str, status: StatusCode) {
-    let (from, request) = (&head.origin.remote_addr, head.cause.request.to_string());
+    let (from, request) = (head.origin.remote_addr.as_str(), head.cause.request.to_string());
     if status.is_success() {
         tracing::info!(target: AUDIT, action, path, caller, from, request, "done");
     } else {

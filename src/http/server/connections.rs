@@ -32,6 +32,7 @@ use http::{HeaderValue, Version};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
+use smol_str::SmolStr;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -346,7 +347,7 @@ where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let (began, unsent) = (Arc::new(AtomicBool::new(false)), Unsent::default());
-        let remote_addr = self.peer.ip().to_canonical().to_string();
+        let remote_addr = SmolStr::from(self.peer.ip().to_canonical().to_string());
         let service = {
             let (answer, began, unsent) = (self.answer, began.clone(), unsent.clone());
             let upgradable = upgradable.cloned();

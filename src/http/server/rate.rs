@@ -49,7 +49,8 @@ impl Rates {
         if head.origin.hops > 0 {
             return None;
         }
-        let client = self.client.as_ref().map(|limiter| limiter.count(&head.origin.remote_addr));
+        let client =
+            self.client.as_ref().map(|limiter| limiter.count(&head.origin.remote_addr.to_string()));
         if client.as_ref().is_some_and(|status| status.remaining.is_none()) {
             return client;
         }
@@ -222,7 +223,7 @@ mod tests {
     fn head(line: &str, hops: u8) -> RequestHead {
         let (method, uri) = line.split_once(' ').unwrap();
         let request = http::Request::builder().method(method).uri(uri).body(()).unwrap();
-        let origin = Origin { remote_addr: "192.0.2.7".to_owned(), hops };
+        let origin = Origin { remote_addr: "192.0.2.7".into(), hops };
         RequestHead::new(request.into_parts().0, origin)
     }
 

@@ -100,7 +100,7 @@ impl Token {
             Some(Holder::Named { roles, .. }) => roles,
             None => Vec::new(),
         };
-        Grant { owner: false, prefix, permissions, execute, roles }
+        Grant { owner: false, prefix, permissions: permissions.into(), execute, roles }
     }
 
     /// Its name, if it is not signed. Only the name of a previous key has spaces.

@@ -17,6 +17,7 @@ use chacha20poly1305::aead::Aead;
 use chacha20poly1305::{ChaCha20Poly1305, KeyInit};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+use smol_str::SmolStr;
 
 use crate::encoding;
 use crate::error::{Error, Result};
@@ -59,7 +60,7 @@ struct Parts {
     /// The seed of the key that encrypts the cookies of the response. It derives from the request, and is never stored.
     cookie_key: [u8; 32],
     /// The headers that a script sees.
-    headers: Option<Arc<[(String, String)]>>,
+    headers: Option<Arc<[(SmolStr, SmolStr)]>>,
     /// The key as earlier releases compute it, where that differs.
     earlier: Vec<IdempotencyKey>,
 }
@@ -153,7 +154,7 @@ impl IdempotencyKey {
 
     /// Makes retries differ if these headers do, as far as the script reads them.
     #[must_use]
-    pub fn with_headers(mut self, headers: &Arc<[(String, String)]>) -> Self {
+    pub fn with_headers(mut self, headers: &Arc<[(SmolStr, SmolStr)]>) -> Self {
         self.0.headers = Some(Arc::clone(headers));
         self
     }
@@ -162,7 +163,7 @@ impl IdempotencyKey {
     fn hash_headers(&self, is_used: impl Fn(&str) -> bool) -> Sha256 {
         let all = self.0.headers.as_deref().unwrap_or_default().iter();
         // Clients add this `Accept` if they have none.
-        let counts = |(name, value): &&(String, String)| {
+        let counts = |(name, value): &&(SmolStr, SmolStr)| {
             is_used(name) && (name != "accept" || value != "*/*")
         };
         let mut headers: Vec<_> = all.filter(counts).collect();

@@ -57,7 +57,7 @@ fn damaged_rows_are_refused_or_decoded() {
     let token = Token {
         holder: None,
         prefix: "a".into(),
-        permissions: grant.permissions,
+        permissions: grant.permissions.to_vec(),
         execute: Execute::Only(vec![ScriptName::parse("s").unwrap()].into_iter().collect()),
         expires_at: 7,
         signing_key: 1,

@@ -220,7 +220,7 @@ impl Leader {
         let Finished { mut overlay, writes, delta, replaced } = txn.finish();
         self.seq += 1;
         let (prev, id) = (overlay.head(), CommandId { term: 1, seq: self.seq });
-        overlay.push(id, now, &writes, delta);
+        overlay.push(id, now, &writes[..], delta);
         let effect = Effect::Write(writes);
         let (bucket, seed, replaced) = (BUCKET, 0, Some(replaced));
         (Command { bucket, prev, id, now, seed, replaced, effect }, answer, overlay)

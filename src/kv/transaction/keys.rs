@@ -15,6 +15,13 @@ use crate::kv::record::Record;
 use crate::mutant::{self, Mutant};
 
 impl Transaction {
+    /// Copies a key's name, unless a recent read has a copy already.
+    #[must_use]
+    pub fn intern(&self, name: &[u8]) -> Bytes {
+        let known = self.recent.iter().find(|(row, _)| row.name == name);
+        known.map_or_else(|| encoding::shared_copy(name), |(row, _)| row.name.clone())
+    }
+
     /// Reads a key, unless it has expired.
     pub fn get(&mut self, key: &Key) -> Result<Option<Record>> {
         self.trace.iter_mut().for_each(|trace| trace.add(key.bytes()));
@@ -30,9 +37,19 @@ impl Transaction {
         content_type: Option<String>,
         lifetime: Lifetime,
     ) -> Result<()> {
+        self.set_borrowed(key, &value, content_type.as_deref(), lifetime)
+    }
+
+    /// The same for a value that the caller keeps.
+    pub fn set_borrowed(
+        &mut self,
+        key: &Key,
+        value: &[u8],
+        content_type: Option<&str>,
+        lifetime: Lifetime,
+    ) -> Result<()> {
         let expires_at = self.expires_at(lifetime)?;
-        let record = Record { version: self.revision(), expires_at, content_type, value };
-        let bytes = encoding::encode(&record)?;
+        let bytes = Record::encode(self.revision(), expires_at, content_type, value)?;
         let row = Row::key(key);
         let old = self.current(&row)?;
         let old_expires_at = match &old {
@@ -40,7 +57,7 @@ impl Transaction {
             None => None,
         };
         // The key first: an index may reject it.
-        self.replace_row(row.clone(), old.as_ref(), Some(bytes.into()))?;
+        self.replace_row(row.clone(), old.as_ref(), Some(bytes))?;
         self.move_expiry(&row, old_expires_at, expires_at)
     }
 

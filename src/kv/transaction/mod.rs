@@ -16,6 +16,8 @@ pub(super) mod decode_cache;
 mod keys;
 pub(super) mod merge;
 pub mod overlay;
+mod proposed_rows;
+mod setup;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -26,6 +28,7 @@ use self::keys::Trace;
 pub use self::keys::{Lifetime, ListRange};
 use self::merge::{Merge, RowBounds};
 use self::overlay::Overlay;
+use self::setup::Setup;
 use super::command::{Replaced, Write};
 use super::id::{BucketId, DIRECTORY};
 use super::index::{self, Catalog};
@@ -129,6 +132,7 @@ impl Transaction {
     pub(super) fn replace_view(&mut self, view: SharedView) {
         (self.view, self.policy, self.catalog) = (view, None, None);
         self.recent.clear();
+        self.overlay.setup = None;
     }
 
     /// Refuses all writes from now on.
@@ -324,6 +328,7 @@ impl Transaction {
         old: Option<&Bytes>,
         value: Option<Bytes>,
     ) -> Result<()> {
+        self.overlay.setup.take_if(|_| !Setup::survives(&row));
         old.into_iter().for_each(|old| self.delta.remove(&row, old.len()));
         value.iter().for_each(|value| self.delta.add(&row, value.len()));
         let bytes = row.name.len() + value.as_ref().map_or(0, Bytes::len);
@@ -390,7 +395,8 @@ impl Transaction {
     ) -> impl Iterator<Item = Result<(Bytes, Option<Bytes>)>> + use<'t> {
         let bounds = RowBounds::new(table, start, end);
         let own = bounds.select(&self.writes, reverse, |value| value.clone());
-        let proposed = bounds.select(&self.overlay.rows, reverse, |(_, value)| value.clone());
+        let proposed =
+            bounds.select(self.overlay.rows.sorted(), reverse, |(_, value)| value.clone());
         let stored = store::rows(&*self.view, self.bucket, table, start, end, reverse)
             .map(|pair| pair.map(|(name, value)| (name, Some(value))));
         Merge::new([own, proposed, Box::new(stored)], reverse)
@@ -398,8 +404,18 @@ impl Transaction {
 
     /// Reads a script.
     pub fn script(&mut self, name: &ScriptName) -> Result<Option<Arc<Script>>> {
-        let row = self.row(&Row::script(name))?;
-        row.map(|bytes| decode_cache::decode("script", bytes)).transpose()
+        if let Some(script) = self.setup().and_then(|setup| setup.script(name)) {
+            return self.count_read().map(|()| Some(script));
+        }
+        let Some(row) = self.row(&Row::script(name))? else { return Ok(None) };
+        let script = decode_cache::decode("script", row)?;
+        self.setup().into_iter().for_each(|setup| setup.add_script(name, &script));
+        Ok(Some(script))
+    }
+
+    /// The cache that this transaction shares with its neighbours, if there is one.
+    pub(super) fn setup(&mut self) -> Option<&mut Setup> {
+        self.overlay.setup.as_deref_mut()
     }
 
     /// Reads all scripts of the bucket.
@@ -426,10 +442,14 @@ impl Transaction {
         if let Some(policy) = &self.policy {
             return Ok(Arc::clone(policy));
         }
+        if let Some(policy) = self.setup().and_then(|setup| setup.policy.clone()) {
+            return Ok(policy);
+        }
         let policy = match self.row(&Row::policy())? {
             Some(bytes) => decode_cache::decode("policy", bytes)?,
             None => Arc::default(),
         };
+        self.setup().into_iter().for_each(|setup| setup.policy = Some(Arc::clone(&policy)));
         Ok(Arc::clone(self.policy.insert(policy)))
     }
 
@@ -441,10 +461,14 @@ impl Transaction {
 
     /// Reads the catalog of indexes.
     pub fn catalog(&mut self) -> Result<Option<Arc<Catalog>>> {
+        if let Some(catalog) = self.setup().and_then(|setup| setup.catalog.clone()) {
+            return Ok(catalog);
+        }
         if self.catalog.is_none() {
             let row = self.current(&Catalog::row())?;
             self.catalog =
                 Some(row.map(|row| decode_cache::decode_with(row, Catalog::decode)).transpose()?);
+            self.overlay.setup.iter_mut().for_each(|setup| setup.catalog.clone_from(&self.catalog));
         }
         Ok(self.catalog.clone().flatten())
     }
@@ -454,7 +478,7 @@ impl Transaction {
     }
 
     pub(super) fn is_proposed(&self, row: &Row) -> bool {
-        self.overlay.rows.contains_key(row)
+        self.overlay.rows.get(row).is_some()
     }
 
     pub(super) fn write_count(&self) -> usize {

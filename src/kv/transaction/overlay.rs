@@ -4,14 +4,12 @@
 //! of the store are older than the overlay, and each new one is a little newer: [`Overlay::trim`] then drops
 //! what that view already holds.
 
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
-use bytes::Bytes;
-
+use super::proposed_rows::ProposedRows;
+use super::setup::Setup;
 use crate::kv::command::Write;
 use crate::kv::id::{BucketId, CommandId};
-use crate::kv::keyspace::Row;
 use crate::kv::meta::{BucketMeta, Counts};
 
 /// The merged writes of a bucket's proposed commands.
@@ -22,7 +20,9 @@ pub struct Overlay {
     /// The proposed commands, oldest first.
     commands: VecDeque<Proposed>,
     /// The newest value of each written row, and the command that wrote it.
-    pub(in crate::kv) rows: BTreeMap<Row, (CommandId, Option<Bytes>)>,
+    pub(in crate::kv) rows: ProposedRows,
+    /// Set while several transactions run on one view.
+    pub(super) setup: Option<Box<Setup>>,
     /// The bucket's revision after the newest command.
     revision: u64,
     /// The bucket's time after the newest command.
@@ -39,8 +39,8 @@ pub struct Overlay {
 #[derive(Debug)]
 struct Proposed {
     id: CommandId,
-    /// The rows that it wrote.
-    rows: Vec<Row>,
+    /// The rows that it wrote, without their values.
+    writes: Vec<Write>,
     /// Its change of the bucket's counts.
     delta: Counts,
 }
@@ -62,6 +62,7 @@ impl Overlay {
                 self.clear();
             }
         }
+        self.setup = None;
         self.base = meta.head;
         self.first_number =
             meta.placed.as_ref().and_then(|placed| Some(placed.birth.as_ref()?.bucket));
@@ -72,32 +73,31 @@ impl Overlay {
         self.counts = deltas.fold(meta.counts, Counts::plus);
     }
 
+    /// Lets the next transactions share their policy, permissions and scripts, for as long as those stay the same.
+    pub fn share_setup(&mut self) {
+        self.setup.get_or_insert_default();
+    }
+
     fn clear(&mut self) {
         *self = Overlay::default();
     }
 
     fn pop_oldest(&mut self) {
-        let Some(Proposed { id, rows, .. }) = self.commands.pop_front() else { return };
+        let Some(Proposed { id, writes, .. }) = self.commands.pop_front() else { return };
         self.base = id;
-        for row in rows {
-            if let Entry::Occupied(newest) = self.rows.entry(row)
-                && newest.get().0 == id
-            {
-                newest.remove();
-            }
-        }
+        writes.into_iter().for_each(|write| self.rows.remove(write.row, id));
     }
 
     /// Adds a proposed command on top. `delta` is its change of the bucket's counts.
-    pub fn push(&mut self, id: CommandId, now: u64, writes: &[Write], delta: Counts) {
+    pub fn push(&mut self, id: CommandId, now: u64, writes: impl Into<Vec<Write>>, delta: Counts) {
+        let mut writes = writes.into();
         self.revision += 1;
         self.now = self.now.max(now);
         self.counts = self.counts.plus(delta);
-        for write in writes {
-            self.rows.insert(write.row.clone(), (id, write.value.clone()));
+        for write in &mut writes {
+            self.rows.insert(write.row.clone(), (id, write.value.take()));
         }
-        let rows = writes.iter().map(|write| write.row.clone()).collect();
-        self.commands.push_back(Proposed { id, rows, delta });
+        self.commands.push_back(Proposed { id, writes, delta });
     }
 
     /// Notes that the newest command changes the bucket's placement.

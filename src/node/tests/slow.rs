@@ -18,7 +18,7 @@ async fn run(node: &Node, bucket: &BucketName, request: BucketRequest) -> u64 {
 }
 
 fn call(name: &str) -> BucketRequest {
-    let request = HttpRequest { method: "POST".to_owned(), ..HttpRequest::default() };
+    let request = HttpRequest { method: "POST".into(), ..HttpRequest::default() };
     let call = ScriptCall::new(ScriptName::parse(name).unwrap(), BTreeMap::new(), request);
     BucketRequest::Run(call, Credential::NONE)
 }

@@ -10,6 +10,7 @@ use mlua::{Function, Lua, LuaString, MultiValue, Table, Value};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode, percent_encode};
 use ring::hmac;
 use sha2::{Digest, Sha256};
+use smol_str::SmolStr;
 use subtle::ConstantTimeEq;
 
 use crate::script::arguments::{lua_string, string_or_none, value_or_message, wrong_type};
@@ -213,7 +214,7 @@ fn hmac(host: &Host, lua: &Lua, (key, bytes, hash): (Value, Value, Value)) -> ml
 }
 
 /// Returns true if a header contains a MAC in hex or base64.
-fn has_signature(headers: &[(String, String)], mac: &[u8]) -> bool {
+fn has_signature(headers: &[(SmolStr, SmolStr)], mac: &[u8]) -> bool {
     let base64 = BASE64_URL_SAFE_NO_PAD.encode(mac);
     let standard = base64.replace('-', "+").replace('_', "/");
     let forms = [hex::encode(mac), hex::encode_upper(mac), base64, standard];

@@ -2,7 +2,6 @@
 
 use std::rc::Rc;
 
-use bytes::Bytes;
 use mlua::{FromLuaMulti, Function, IntoLuaMulti, Lua, Table, Value};
 
 use super::key_options::KeyOptions;
@@ -78,8 +77,8 @@ fn get(
         }
         Ok(Some(record)) => {
             host.budget.charge_bytes(record.value.len())?;
-            let is_cached = host.session()?.observed.is_cached();
-            let expires_at = record.expires_at.filter(|_| !is_cached);
+            let is_eager = record.expires_at.is_some() && !host.session()?.observed.is_cached();
+            let expires_at = record.expires_at.filter(|_| is_eager);
             let ttl = expires_at.map(|at| seconds_left(host, at)).transpose()?;
             results(lua, record.value.len(), |stack| {
                 stack.push_text(&record.value);
@@ -152,14 +151,14 @@ fn set(
     };
     host.budget.charge_bytes(bytes.len())?;
     let done =
-        put(&mut host.session()?.txn, &key, bytes, options, host.budget.limits().value_bytes);
+        put(&mut host.session()?.txn, &key, &bytes, options, host.budget.limits().value_bytes);
     message_or_nil(lua, host.write_or_message(lua, "set", done)?)
 }
 
 pub(super) fn put(
     txn: &mut Transaction,
     key: &Key,
-    value: Bytes,
+    value: &[u8],
     options: KeyOptions,
     bytes_max: usize,
 ) -> Result<()> {
@@ -175,7 +174,7 @@ pub(super) fn put(
     {
         lifetime = old.expires_at.map_or(Lifetime::Unlimited, Lifetime::Until);
     }
-    txn.set(key, value, options.content_type, lifetime)
+    txn.set_borrowed(key, value, options.content_type.as_deref(), lifetime)
 }
 
 fn incr(

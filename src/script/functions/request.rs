@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use mlua::{Function, Lua, Table, Value};
+use smol_str::SmolStr;
 
 use super::app::cookies;
 use super::headers;
@@ -128,7 +129,7 @@ fn lazy_field(
 
 /// The approximate size of `kvdb.req`.
 pub(super) fn request_bytes(Session { request, .. }: &Session) -> usize {
-    let header = |(name, value): &(String, String)| FIELD_BYTES + name.len() + value.len();
+    let header = |(name, value): &(SmolStr, SmolStr)| FIELD_BYTES + name.len() + value.len();
     request.path.len() + request.body.len() + request.headers.iter().map(header).sum::<usize>()
 }
 

@@ -134,7 +134,7 @@ fn mint(
     if prefix.len() > KEY_BYTES_MAX {
         return Err(Error::invalid(format!("a prefix is at most {KEY_BYTES_MAX} bytes")));
     }
-    let words = words.unwrap_or_else(|| (scope.permissions.clone(), scope.execute.clone()));
+    let words = words.unwrap_or_else(|| (scope.permissions.to_vec(), scope.execute.clone()));
     let (permissions, execute) = words;
     for permission in &permissions {
         scope.check(*permission, &prefix)?;

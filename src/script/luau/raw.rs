@@ -15,7 +15,6 @@
 
 use std::ffi::{CStr, c_int};
 
-use bytes::Bytes;
 use mlua::state::RawLua;
 use mlua::{
     FromLua, FromLuaMulti, Function, IntoLua, IntoLuaMulti, LightUserData, Lua, MultiValue, Table,
@@ -69,16 +68,19 @@ pub(in crate::script) fn with_stack<T, R: FromLuaMulti>(
     }
 }
 
+/// Bytes that need no allocation unless they are long.
+pub(in crate::script) type ShortBytes = smallvec::SmallVec<[u8; 64]>;
+
 /// An argument of a host function. A string is copied straight from the stack, without a reference to it.
 pub(in crate::script) enum Argument {
-    Text(Bytes),
+    Text(ShortBytes),
     Other(Value),
 }
 
 impl FromLua for Argument {
     fn from_lua(value: Value, _: &Lua) -> mlua::Result<Self> {
         Ok(match value {
-            Value::String(text) => Argument::Text(Bytes::copy_from_slice(&text.as_bytes())),
+            Value::String(text) => Argument::Text(ShortBytes::from_slice(&text.as_bytes())),
             other => Argument::Other(other),
         })
     }
@@ -87,7 +89,7 @@ impl FromLua for Argument {
         // SAFETY: mlua passes a valid index, and the string stays on the stack while it is copied.
         unsafe {
             match text_at(lua.state(), index) {
-                Some(text) => Ok(Argument::Text(Bytes::copy_from_slice(text))),
+                Some(text) => Ok(Argument::Text(ShortBytes::from_slice(text))),
                 None => Value::from_stack(index, lua).map(Argument::Other),
             }
         }

@@ -12,7 +12,7 @@ fn app(method: &str, path: &str) -> World {
         ..AppRequest::default()
     };
     world.request = HttpRequest {
-        method: method.to_owned(),
+        method: method.into(),
         path: path.to_owned(),
         app: Some(app),
         ..world.request
@@ -109,8 +109,7 @@ fn a_redirect_of_an_app_replaces_the_output() {
 fn cookies_are_bound_to_the_host() {
     let mut world = app("POST", "/");
     world.request.headers =
-        [("cookie".to_owned(), "sid=planted; __Host-sid=a%20b; \u{a0}__Host-x=1".to_owned())]
-            .into();
+        [("cookie".into(), "sid=planted; __Host-sid=a%20b; \u{a0}__Host-x=1".into())].into();
     assert_eq!(
         world.prints("kvdb.print(kvdb.req.cookies.sid, kvdb.req.cookies.x, kvdb.req.query)"),
         "a bnila=%20"

@@ -11,7 +11,7 @@ fn play(steps: &[(u64, &str, &str)]) {
     for (revision, (after, code, expected)) in (0..).zip(steps) {
         world.now += after;
         let meta =
-            BucketMeta { name: "b".to_owned(), revision, now: world.now, ..BucketMeta::default() };
+            BucketMeta { name: "b".into(), revision, now: world.now, ..BucketMeta::default() };
         world.store.put(keyspace::meta_key(BUCKET), encoding::encode(&meta).unwrap().into());
         let outcome = world.run(&format!("{MODULES} local p = kvdb.print\n{code}"));
         let shown = match &outcome.result {

@@ -368,7 +368,7 @@ fn a_script_has_only_the_permissions_of_its_caller() {
         owner: false,
         roles: Vec::new(),
         prefix: Bytes::from_static(b"a:"),
-        permissions: vec![Permission::Read, Permission::Enumerate],
+        permissions: vec![Permission::Read, Permission::Enumerate].into(),
         execute: Default::default(),
     };
     assert_eq!(
@@ -391,7 +391,7 @@ fn a_script_has_only_the_permissions_of_its_caller() {
         assert_eq!(outcome.result.unwrap().body, result.as_bytes(), "{call}");
         assert!(outcome.writes.is_empty(), "{call}");
     }
-    world.grant.permissions = vec![Permission::Enumerate];
+    world.grant.permissions = vec![Permission::Enumerate].into();
     assert_eq!(
         world.prints("kvdb.print(kvdb.list('', {values = true}))"),
         "nilthe permission `read` is missing"
@@ -406,7 +406,7 @@ fn the_scope_cannot_exceed_the_callers_permissions() {
     assert_eq!(world.prints(widen), "a:nil");
     let other = "kvdb.scope.prefix = 'b:' kvdb.print(#kvdb.scope.permissions, (kvdb.get('b:1')), (kvdb.get('a:1')))";
     assert_eq!(world.prints(other), "0nilnil");
-    world.grant.permissions = vec![Permission::Read];
+    world.grant.permissions = vec![Permission::Read].into();
     let more = "kvdb.scope.permissions = {'read', 'write'} kvdb.print(table.concat(kvdb.scope.permissions, ','), kvdb.set('a:1', 'z'))";
     assert_eq!(world.prints(more), "readthe permission `write` is missing");
     let insert = "table.insert(kvdb.scope.permissions, 'write') kvdb.print(kvdb.set('a:1', 'z'))";
@@ -425,8 +425,8 @@ fn the_scope_cannot_exceed_the_callers_permissions() {
 #[test]
 fn var_and_req_show_the_request() {
     let mut world = world().var("name", "ä").var("remote_addr", "10.0.0.1");
-    let headers = [("x-a".to_owned(), "1".to_owned()), ("x-a".to_owned(), "2".to_owned())].into();
-    let (method, path) = ("POST".to_owned(), "/b/scripts/test".to_owned());
+    let headers = [("x-a".into(), "1".into()), ("x-a".into(), "2".into())].into();
+    let (method, path) = ("POST".into(), "/b/scripts/test".to_owned());
     let body = Bytes::from_static(b"a\0b");
     world.request = HttpRequest { method, path, headers, body, ..HttpRequest::default() };
     assert_eq!(

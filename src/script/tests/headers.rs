@@ -8,14 +8,14 @@ fn observe(source: &str) -> HeaderUse {
     let mut world = world();
     let headers =
         [("a", "1"), ("cookie", "c=1"), ("cookie", "d=2"), ("x-b", "2"), ("x-b", "3"), ("z", "")];
-    world.request.headers = headers.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+    world.request.headers = headers.map(|(name, value)| (name.into(), value.into())).into();
     let [plain, observed] = [false, true].map(|observes| {
         let mut call = world.call(&format!("local h, say = kvdb.req.headers, kvdb.say {source}"));
         call.call.observe = if observes { Observe::ForRetry } else { Observe::Nothing };
         world.vm.run(&call, world.transaction(), Rc::new(Counting::default()))
     });
     assert_eq!(plain.result.as_ref().expect(source), observed.result.as_ref().unwrap(), "{source}");
-    observed.header_use()
+    observed.observed.header_use()
 }
 
 #[test]

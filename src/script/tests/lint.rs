@@ -125,7 +125,7 @@ fn the_definitions_have_the_names_and_functions_of_the_live_api() {
 
 #[test]
 fn the_definitions_have_the_methods_of_a_test() {
-    let harness = include_str!("../test_file.luau").lines();
+    let harness = include_str!("../tools/test_file.luau").lines();
     let methods = harness.filter_map(|line| {
         Some(format!("t.{}", line.strip_prefix("function methods.")?.split_once('(')?.0))
     });

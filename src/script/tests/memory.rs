@@ -55,8 +55,9 @@ fn limited_to(memory_bytes: usize) -> World {
     add_index(&mut world, "i", UNIQUE_INDEX);
     world.store.put(Row::named(Table::Secret, "S").encode(BUCKET), "s".repeat(3000).into());
     (world.request.method, world.request.path) =
-        ("POST".to_owned(), format!("/a/{}", "b/".repeat(900)));
-    world.request.headers = [("cookie".to_owned(), format!("__Host-a={}", "c".repeat(900)))].into();
+        ("POST".into(), format!("/a/{}", "b/".repeat(900)));
+    world.request.headers =
+        [("cookie".into(), format!("__Host-a={}", "c".repeat(900)).into())].into();
     world.request.app = Some(AppRequest { bound_to: Some(BUCKET), ..AppRequest::default() });
     world.request.body = format!("[{}1]", r#"{"a":[1,"b"]},"#.repeat(100)).into();
     world

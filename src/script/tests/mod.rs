@@ -31,6 +31,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
+use smol_str::SmolStr;
 
 use super::Observe;
 use super::{
@@ -56,7 +57,7 @@ struct World {
     vm: Vm,
     store: MemoryStore,
     grant: Grant,
-    vars: BTreeMap<String, Bytes>,
+    vars: BTreeMap<SmolStr, Bytes>,
     request: HttpRequest,
     seed: u64,
     now: u64,
@@ -131,7 +132,7 @@ impl World {
     fn new(limits: Limits) -> Self {
         let mut store = MemoryStore::default();
         let meta = BucketMeta {
-            name: "b".to_owned(),
+            name: "b".into(),
             head: CommandId { term: 1, seq: 1 },
             revision: 41,
             now: NOW,
@@ -172,7 +173,7 @@ impl World {
     }
 
     fn var(mut self, name: &str, value: &str) -> Self {
-        self.vars.insert(name.to_owned(), value.to_owned().into());
+        self.vars.insert(name.into(), value.to_owned().into());
         self
     }
 

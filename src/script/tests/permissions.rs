@@ -86,7 +86,7 @@ fn a_token_has_the_permissions_of_its_options() {
             owner: false,
             roles: Vec::new(),
             prefix: Bytes::from_static(b"a:"),
-            permissions: vec![Permission::Read],
+            permissions: vec![Permission::Read].into(),
             execute: Execute::Only(vec![ScriptName::parse("lib/x").unwrap()]),
         }
     );
@@ -105,7 +105,7 @@ fn a_token_without_options_has_the_permissions_of_the_scope() {
     world.now = NOW + DAY_MS - 1;
     let granted = grant(&mut world.transaction(), &Credential::new(text.clone())).unwrap();
     assert_eq!(granted.prefix, "a:");
-    assert_eq!(granted.permissions, [Permission::Read, Permission::Write]);
+    assert_eq!(granted.permissions[..], [Permission::Read, Permission::Write]);
     assert!(!granted.owner);
     world.now = NOW + DAY_MS;
     assert!(grant(&mut world.transaction(), &Credential::new(text)).is_err());
@@ -115,7 +115,7 @@ fn a_token_without_options_has_the_permissions_of_the_scope() {
 fn a_token_cannot_permit_more_than_the_scope() {
     let mut world = signing();
     world.grant.prefix = Bytes::from_static(b"a:");
-    world.grant.permissions = vec![Permission::Read, Permission::Write];
+    world.grant.permissions = vec![Permission::Read, Permission::Write].into();
     world.grant.execute = Execute::Only(vec![ScriptName::parse("test").unwrap()]);
     let covers = "the permission covers only keys that begin with `a:`";
     for (asked, error) in [
@@ -233,6 +233,6 @@ fn a_read_only_script_cannot_write() {
     let reads = "kvdb.print(kvdb.get('a')) kvdb.print(#kvdb.list('')) kvdb.status = 201";
     assert_eq!(world.prints(reads), "11");
     // Nor would any permission help.
-    world.grant.permissions = vec![];
+    world.grant.permissions = vec![].into();
     assert_eq!(world.prints("kvdb.print(kvdb.set('a', '2'))"), "the script is read-only");
 }

@@ -104,9 +104,10 @@ fn every_recipe_is_right_or_fails_clearly() {
         }
         let (vars, binary) = (world.vars.clone(), Bytes::from_static(b"\x80\x04\0\""));
         world.request.body = binary.clone();
-        for var in vars.keys().map(String::as_str).chain(input.starts_with('{').then_some("body")) {
+        for var in vars.keys().map(SmolStr::as_str).chain(input.starts_with('{').then_some("body"))
+        {
             world.vars = vars.clone();
-            world.vars.insert(var.to_owned(), binary.clone());
+            world.vars.insert(var.into(), binary.clone());
             let takes_any_bytes = var == "text" || name == "feature_flags";
             assert_eq!(
                 status(&world.run(&source)) / 100,

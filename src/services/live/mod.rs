@@ -155,13 +155,13 @@ mod tests {
 
     /// The key of `?doc=FIRST&doc=pub` for a client.
     fn key(first: &'static str, client: &'static str) -> SharingKey {
-        let field = |value| Field { name: "doc".to_owned(), value: Bytes::from(value), file: None };
+        let field = |value| Field { name: "doc".into(), value: Bytes::from(value), file: None };
         let request = HttpRequest {
             fields: vec![field(first), field("pub")],
-            headers: [("user-agent".to_owned(), client.to_owned())].into(),
+            headers: [("user-agent".into(), client.into())].into(),
             ..HttpRequest::default()
         };
-        let vars = [("doc".to_owned(), "pub".into()), (REMOTE_ADDR.to_owned(), client.into())];
+        let vars = [("doc".into(), "pub".into()), (REMOTE_ADDR.into(), client.into())];
         let live = LiveCall {
             name: BucketName::parse("b").unwrap(),
             bucket: BucketId(1),

@@ -41,7 +41,7 @@ impl Turn {
                 let command = fixture::command(number, overlay.head(), writes.clone());
                 black_box(encoding::encode(&command).expect("it is small"));
             }
-            overlay.push(id, NOW, &writes, delta);
+            overlay.push(id, NOW, writes, delta);
             self.overlay = overlay;
         }
         self.applied.head = self.overlay.head();

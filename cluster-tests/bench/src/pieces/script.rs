@@ -49,10 +49,10 @@ pub(super) fn json() -> Result<ReadyPiece> {
 fn running(name: &str, vars: &[(&str, &str)], body: &'static str) -> Result<ReadyPiece> {
     let vars = vars.iter().chain(&[("remote_addr", "192.0.2.7")]);
     let vars: BTreeMap<_, _> =
-        vars.map(|(name, value)| ((*name).to_owned(), value.to_string().into())).collect();
-    let header = |name: &str, value: &str| (name.to_owned(), value.to_owned());
+        vars.map(|(name, value)| ((*name).into(), value.to_string().into())).collect();
+    let header = |name: &str, value: &str| (name.into(), value.into());
     let request = HttpRequest {
-        method: "POST".to_owned(),
+        method: "POST".into(),
         path: format!("/{}/scripts/{name}", fixture::NAME),
         headers: [header("host", "localhost:7400"), header("accept", "*/*")].into(),
         body: body.into(),

@@ -8,6 +8,7 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
+use smol_str::SmolStr;
 
 use super::response::Kind;
 use crate::api::data::RUN_FIELDS;
@@ -37,8 +38,8 @@ pub(super) struct Parser {
     retention: Option<u64>,
     /// The path before a script's name.
     scripts: String,
-    headers: Arc<[(String, String)]>,
-    vars: BTreeMap<String, Bytes>,
+    headers: Arc<[(SmolStr, SmolStr)]>,
+    vars: BTreeMap<SmolStr, Bytes>,
     cookies: Vec<u8>,
     remote_addr: Bytes,
     cause: Cause,
@@ -61,7 +62,7 @@ impl Parser {
             headers: script_headers(head, None),
             vars: script_vars(&head.query, &Query::default(), remote_addr),
             cookies: head.cookies().join(&b';'),
-            remote_addr: remote_addr.clone().into(),
+            remote_addr: remote_addr.to_string().into(),
             cause: head.cause,
             value_bytes_max: server.value_bytes_max,
             wants_dry_run: head
@@ -115,7 +116,7 @@ impl Parser {
         Ok((Kind::Operations, (request, once)))
     }
 
-    fn script_call(&self, fields: &BTreeMap<String, &RawValue>) -> Result<ScriptCall> {
+    fn script_call(&self, fields: &BTreeMap<SmolStr, &RawValue>) -> Result<ScriptCall> {
         let (mut name, mut vars, mut body) = (None, self.vars.clone(), Bytes::new());
         for (field, raw) in fields {
             match field.as_str() {
@@ -134,8 +135,8 @@ impl Parser {
             return Err(Error::TooLarge { limit: "a request body", max });
         }
         let name = name.ok_or(Error::Internal("a call without a name".to_owned()))?;
-        let path = format!("{}{}", self.scripts, name.as_str());
-        let (method, headers) = ("POST".to_owned(), Arc::clone(&self.headers));
+        let path = [&self.scripts, name.as_str()].concat();
+        let (method, headers) = ("POST".into(), Arc::clone(&self.headers));
         Ok(ScriptCall::new(
             name,
             vars,
@@ -151,20 +152,20 @@ impl Parser {
     }
 
     /// Adds parameters as a form would: a number as it is spelled, a list or an object as JSON.
-    fn add_params(&self, vars: &mut BTreeMap<String, Bytes>, raw: &RawValue) -> Result<()> {
-        let params: BTreeMap<String, &RawValue> = serde_json::from_str(raw.get())
+    fn add_params(&self, vars: &mut BTreeMap<SmolStr, Bytes>, raw: &RawValue) -> Result<()> {
+        let params: BTreeMap<SmolStr, &RawValue> = serde_json::from_str(raw.get())
             .map_err(|_| Error::invalid("`params` is an object: {\"NAME\":VALUE}"))?;
         for (name, raw) in params.into_iter().filter(|(_, raw)| raw.get() != "null") {
             let value = parse_value(&name, raw.get()).map_err(Error::invalid)?;
             vars.insert(name, value);
         }
         // Nobody can fake it.
-        vars.insert(REMOTE_ADDR.to_owned(), self.remote_addr.clone());
+        vars.insert(REMOTE_ADDR.into(), self.remote_addr.clone());
         Ok(())
     }
 
     /// A digest of everything that a line asks for. The order of the fields does not matter.
-    fn digest(&self, fields: &BTreeMap<String, &RawValue>) -> [u8; 32] {
+    fn digest(&self, fields: &BTreeMap<SmolStr, &RawValue>) -> [u8; 32] {
         let mut hash = Sha256::new();
         let path = [("", self.scripts.as_str())];
         let fields = fields.iter().map(|(name, raw)| (name.as_str(), raw.get()));
@@ -181,9 +182,9 @@ fn string(name: &str, raw: &RawValue) -> Result<String> {
 }
 
 /// A misspelt field must not be ignored.
-fn unknown(fields: &BTreeMap<String, &RawValue>, beside: &str) -> Error {
-    let is_known = |name: &String| RUN_FIELDS.iter().any(|(own, _)| own == name);
+fn unknown(fields: &BTreeMap<SmolStr, &RawValue>, beside: &str) -> Error {
+    let is_known = |name: &SmolStr| RUN_FIELDS.iter().any(|(own, _)| own == name);
     let name = fields.keys().find(|name| beside == "`txn`" || !is_known(name));
-    let name = name.map_or("", String::as_str).escape_debug();
+    let name = name.map_or("", SmolStr::as_str).escape_debug();
     Error::invalid(format!("`{name}` is not known beside {beside}"))
 }

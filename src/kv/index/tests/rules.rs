@@ -229,7 +229,7 @@ fn a_query_stays_within_its_permissions_and_its_values() {
     });
     let mut open = |prefix: &'static str, permissions: &[Permission]| {
         let grant =
-            Grant { prefix: prefix.into(), permissions: permissions.to_vec(), ..Grant::owner() };
+            Grant { prefix: prefix.into(), permissions: permissions.into(), ..Grant::owner() };
         db.run(|txn| Reader::open(txn, &grant, "i").map(drop))
     };
     open("t", &[Permission::Read, Permission::Enumerate]).unwrap();

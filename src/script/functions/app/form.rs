@@ -52,7 +52,7 @@ fn fields(host: &Host, name: &str) -> mlua::Result<Vec<Field>> {
         request.fields.iter().filter(|field| field.name == name).cloned().collect();
     if fields.is_empty() && name != REMOTE_ADDR {
         let single = session.vars.get(name).cloned();
-        fields.extend(single.map(|value| Field { name: name.to_owned(), value, file: None }));
+        fields.extend(single.map(|value| Field { name: name.into(), value, file: None }));
     }
     Ok(fields)
 }

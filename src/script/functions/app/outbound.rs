@@ -25,7 +25,7 @@ pub(super) fn text(value: &Value) -> Result<String, &'static str> {
         value.as_string().is_none_or(|text| text.as_bytes().len() <= JOB_PAYLOAD_BYTES_MAX);
     let bytes = is_short.then(|| value::stored(value)).flatten();
     bytes
-        .and_then(|bytes| String::from_utf8(bytes.into()).ok())
+        .and_then(|bytes| String::from_utf8(bytes.into_vec()).ok())
         .ok_or("a text in UTF-8 of at most 64 KiB")
 }
 

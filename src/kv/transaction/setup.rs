@@ -1,0 +1,81 @@
+//! Keeps what each call of a bucket reads before its own work: the policy, its permissions, its script and the indexes.
+//!
+//! The cache belongs to an overlay, and is dropped when that gets a new view, or when any transaction writes a row on which the
+//! cache may depend. So a revoked token or a replaced script counts from the very next call on.
+
+use std::sync::Arc;
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::kv::index::Catalog;
+use crate::kv::keyspace::{Row, Table};
+use crate::kv::name::ScriptName;
+use crate::kv::permission::Grant;
+use crate::kv::policy::{Credential, Policy};
+use crate::kv::record::Script;
+use crate::mutant::{self, Mutant};
+
+/// The cache keeps this many scripts, and as many credentials. Others are read for each call.
+const ENTRIES_MAX: usize = 32;
+
+#[derive(Debug, Default)]
+pub(in crate::kv) struct Setup {
+    pub(super) policy: Option<Arc<Policy>>,
+    pub(super) catalog: Option<Option<Arc<Catalog>>>,
+    scripts: Vec<(ScriptName, Arc<Script>)>,
+    grants: Vec<KnownGrant>,
+}
+
+#[derive(Debug)]
+struct KnownGrant {
+    /// The hash is compared first, so that the time of a search reveals nothing about another caller's secret.
+    hash: u64,
+    credential: Credential,
+    expires_at: u64,
+    grant: Grant,
+}
+
+fn hash(credential: &Credential) -> u64 {
+    xxh3_64(credential.secret().unwrap_or_default().as_bytes())
+}
+
+impl Setup {
+    /// Returns true if the cache is still right after a write of this row. A new table does not need to be listed.
+    pub(super) fn survives(row: &Row) -> bool {
+        match row.table {
+            Table::Key | Table::Expiry | Table::Idempotency | Table::Entry => true,
+            Table::Index if *row != Catalog::row() => true,
+            _ => mutant::is(Mutant::SetupOutlivesChange),
+        }
+    }
+
+    pub(super) fn script(&self, name: &ScriptName) -> Option<Arc<Script>> {
+        self.scripts.iter().find(|(own, _)| own == name).map(|(_, script)| Arc::clone(script))
+    }
+
+    pub(super) fn add_script(&mut self, name: &ScriptName, script: &Arc<Script>) {
+        if self.scripts.len() < ENTRIES_MAX {
+            self.scripts.push((name.clone(), Arc::clone(script)));
+        }
+    }
+
+    pub(in crate::kv) fn grant(&self, credential: &Credential, now: u64) -> Option<Grant> {
+        let hash = hash(credential);
+        let known =
+            self.grants.iter().find(|own| own.hash == hash && own.credential == *credential)?;
+        (now < known.expires_at || mutant::is(Mutant::SetupOutlivesChange))
+            .then(|| known.grant.clone())
+    }
+
+    pub(in crate::kv) fn add_grant(
+        &mut self,
+        credential: &Credential,
+        grant: &Grant,
+        expires_at: u64,
+    ) {
+        if self.grants.len() < ENTRIES_MAX {
+            let (hash, credential, grant) = (hash(credential), credential.clone(), grant.clone());
+            self.grants.push(KnownGrant { hash, credential, expires_at, grant });
+        }
+    }
+}
