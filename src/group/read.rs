@@ -146,6 +146,7 @@ impl Group {
     /// Takes this node's own view of a bucket, and returns how long ago it was last known to be up to date.
     pub fn read_stale(&self, bucket: &BucketName) -> Result<(Transaction, Duration)> {
         let missing = || Error::not_found(Missing::Bucket, bucket.as_str());
+        self.0.raft.note_read();
         // The age comes first: an answer that arrives after the view says nothing about it.
         let (age, view) = (self.0.raft.state_age(), self.0.state.view());
         let id = store::bucket_id(&*view, bucket)?.ok_or_else(missing)?;
@@ -202,6 +203,7 @@ impl Group {
         min_revision: Option<u64>,
     ) -> Result<()> {
         let Some(asked) = min_revision else { return Ok(()) };
+        self.0.raft.note_read();
         let deadline = tokio::time::Instant::now() + REVISION_TIMEOUT;
         let mut applied_index = self.0.raft.applied_index();
         loop {
@@ -222,6 +224,7 @@ impl Group {
     /// the leader's clock. On the leader, reads that ask at the same time share one view.
     pub async fn linearizable_view(&self) -> Result<(SharedView, u64)> {
         if !self.leads() {
+            self.0.raft.note_read();
             // Not shared: one that waits here until something is applied would keep the others waiting.
             // Boxed, like the question to the leader below: a call's future has room for all that it may wait for, and it
             // is moved several times.

@@ -22,7 +22,7 @@ use super::feed::Feed;
 use super::io_timer::IoTimer;
 use super::log::LogStore;
 use super::read_index::{ConfirmLeadership, READ_TIMEOUT, read_index};
-use super::replication::{Context, Network, Receiver, Server, Traffic, routes};
+use super::replication::{Context, Network, ReadFlag, Receiver, Server, Traffic, routes};
 use super::round_trips::RoundTrips;
 use super::shared_query::SharedQuery;
 use super::state_machine::StateMachine;
@@ -65,6 +65,7 @@ pub struct RaftGroup {
     /// True while this node takes no entries.
     pub(super) pauses: watch::Sender<bool>,
     traffic: Arc<Traffic>,
+    reads: Arc<ReadFlag>,
     /// Shares read indexes: the index to read at, and the term.
     read_indexes: SharedQuery<(u64, u64)>,
     /// The last moment at which everything that was committed is known to be in this node's state.
@@ -141,6 +142,7 @@ impl RaftGroup {
             traffic,
             read_indexes: SharedQuery::default(),
             current_at: Arc::default(),
+            reads: Arc::default(),
         })
     }
 
@@ -159,6 +161,8 @@ impl RaftGroup {
             candidacy: Arc::clone(&self.candidacy),
             heard: self.heard.clone(),
             applied: self.state_machine.applied(),
+            reads: Arc::clone(&self.reads),
+            feed: self.feed().clone(),
             identity: Arc::clone(&self.identity),
             snapshots: Arc::clone(&self.snapshots),
             snapshot_pace: self.snapshot_pace,
@@ -200,6 +204,11 @@ impl RaftGroup {
     /// here, answers of scripts that wrote nothing, and reads of followers.
     pub async fn read_index(&self) -> Result<(u64, u64)> {
         self.read_indexes.ask(&self.raft, read_index).await
+    }
+
+    /// Notes that a client reads from this node, which must therefore apply each commit at once.
+    pub fn note_read(&self) {
+        self.reads.set();
     }
 
     /// Waits until this node has applied an index.

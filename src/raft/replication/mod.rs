@@ -33,6 +33,7 @@
 //!   ([`election`](super::election)).
 //! - **The types of [`wire`](super::wire) travel, never openraft's own**, which change between its releases.
 
+mod apply_delay;
 mod backlog;
 mod commit_delay;
 mod heartbeat;
@@ -44,6 +45,7 @@ mod server;
 mod snapshot;
 mod traffic;
 
+pub(super) use apply_delay::ReadFlag;
 pub(super) use network::Network;
 pub(super) use peer_client::Context;
 pub use server::CHECKPOINT;

@@ -21,6 +21,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
+use super::apply_delay::{ApplyDelay, ReadFlag};
 use super::backlog::limit_backlog;
 use super::snapshot::{Receiver, parts, size_header};
 use super::traffic::Traffic;
@@ -30,6 +31,7 @@ use crate::failpoint;
 use crate::peer::{Frames, PeerIdentity, PeerResponse, Refusal, authenticate, frame};
 use crate::raft::compaction::{Compaction, Transfer};
 use crate::raft::election::{Candidacy, EarlyElection, HANDOVER_TIME};
+use crate::raft::feed::Feed;
 use crate::raft::log::LogStore;
 use crate::raft::state_machine::StateMachine;
 use crate::raft::status::{HeardLeader, wait_stopped};
@@ -49,6 +51,8 @@ pub(in crate::raft) struct Server {
     pub(in crate::raft) candidacy: Arc<Candidacy>,
     pub(in crate::raft) heard: HeardLeader,
     pub(in crate::raft) applied: watch::Receiver<u64>,
+    pub(in crate::raft) reads: Arc<ReadFlag>,
+    pub(in crate::raft) feed: Feed,
     pub(in crate::raft) identity: Arc<PeerIdentity>,
     pub(in crate::raft) snapshots: Arc<Receiver>,
     pub(in crate::raft) snapshot_pace: Pace,
@@ -171,6 +175,13 @@ async fn stream(State(server): State<Server>, headers: HeaderMap, body: Body) ->
     let frames = Box::pin(frames.take_until(begins_pause(server.pauses.clone())));
     let heard = server.heard.clone();
     let requests = requests(frames).inspect(move |request| heard.note(request.vote));
+    let (reads, feed, mut delay) =
+        (Arc::clone(&server.reads), server.feed.clone(), ApplyDelay::default());
+    // This comes before the limit on the backlog, which would otherwise wait for a commit that is held back.
+    let requests = requests.map(move |mut request| {
+        delay.hold_back(&mut request, reads.take() || feed.is_watched());
+        request
+    });
     let requests = limit_backlog(requests, server.applied.clone());
     let answers = server.raft.stream_append(requests).inspect(move |_| {
         let _kept = &leader_stream;
