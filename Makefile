@@ -372,18 +372,26 @@ scale: setup setup-release ## Replace a node, back up, scrub and restore with mu
 	@exec env KVDB_BIN=$(CARGO_TARGET_DIR)/$(BENCH_PROFILE)/kvdb $(ISOLATED) $(CARGO_TARGET_DIR)/$(BENCH_PROFILE)/scale \
 		$(call comma_flag,GIB,gib) $(call comma_flag,MEMORY,memory-mib)
 
-INSTRUCTIONS := $(CARGO_TARGET_DIR)/counted/instructions
+OPTIMIZED := $(CARGO_TARGET_DIR)/optimized/test-release
+INSTRUCTIONS := $(OPTIMIZED)/instructions
+PAIRED := $(ISOLATED) python3 cluster-tests/bench/paired.py $(OPTIMIZED)/kvdb
+
+.PHONY: bench-loop
+bench-loop: setup ## Compare CPU time by thread and allocations with a baseline; SAVE=1 makes this build the baseline, BASE=path LOADS=a,b ROUNDS=n SECONDS=n
+	@.ci/optimized.sh --bin kvdb
+	@if [ -n '$(SAVE)' ] || [ ! -e $(OPTIMIZED)/baseline ]; then cp $(OPTIMIZED)/kvdb $(OPTIMIZED)/baseline; echo 'saved this build as the default baseline'; fi
+	@$(PAIRED) --baseline $(or $(BASE),$(OPTIMIZED)/baseline) $(call comma_flag,LOADS,loads) $(call comma_flag,ROUNDS,rounds) $(call comma_flag,SECONDS,seconds)
 
 .PHONY: bench-check
-bench-check: setup setup-release ## Check that no stage of a call executes more instructions than before; P=script UPDATE=1 SHOW=script_transfer
-	@.ci/setup/setup.sh --valgrind
-	@$(RELEASE_CARGO) build --locked --package bench --bin instructions --profile counted
+bench-check: setup setup-valgrind ## Check that calls need no more instructions and allocations than before; P=script UPDATE=1 SHOW=script_transfer
+	@.ci/optimized.sh --bin kvdb --bin instructions
 ifdef SHOW
 	@mkdir -p .kvdb
 	@$(INSTRUCTIONS) profile $(SHOW) .kvdb/profile
 	@callgrind_annotate --auto=no --inclusive=$(if $(INCLUSIVE),yes,no) .kvdb/profile
 else
 	@$(INSTRUCTIONS) $(if $(UPDATE),baseline,check $(P))
+	@$(if $(P),,$(PAIRED) --check)
 endif
 
 # --- Change the code

@@ -56,7 +56,7 @@ fn run(piece: &Piece, file: &Path) -> io::Result<()> {
     command.envs(kept.into_iter().filter_map(|(name, value)| Some((name, value?))));
     let output = command.output().map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => {
-            io::Error::other("valgrind is not installed: deploy/setup.sh --valgrind")
+            io::Error::other("valgrind is not installed: make setup-valgrind")
         }
         _ => error,
     })?;

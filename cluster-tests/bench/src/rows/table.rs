@@ -120,7 +120,7 @@ pub const ROWS: &[Row] = &[
     row(
         "put-released",
         "PUT of 256 bytes, 64 clients",
-        "KVdb 0.4",
+        "KVdb 0.5",
         "1/s",
         (AtLeast, 1.0),
         released::put,
@@ -128,7 +128,7 @@ pub const ROWS: &[Row] = &[
     row(
         "transfer-released",
         "the transfer, 64 clients",
-        "KVdb 0.4",
+        "KVdb 0.5",
         "1/s",
         (AtLeast, 1.0),
         released::transfer,
@@ -136,7 +136,7 @@ pub const ROWS: &[Row] = &[
     row(
         "get-released",
         "linearizable GET, 64 clients, on the leader",
-        "KVdb 0.4",
+        "KVdb 0.5",
         "1/s",
         (AtLeast, 1.0),
         released::get,
