@@ -19,6 +19,7 @@ use std::cell::{Ref, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
 use mlua::Lua;
+use percent_encoding::percent_decode;
 use sha2::{Digest, Sha256};
 
 use super::luau::stack::call_site;
@@ -63,21 +64,21 @@ const SUFFIX_MASK: u128 = (1 << 96) - 1;
 const PLACED_NUMBERS_MAX: usize = 256;
 
 /// Returns the suffix of each beginning of a text.
-fn suffixes(text: &[u8]) -> impl Iterator<Item = u128> {
-    text.iter().filter(|byte| byte.is_ascii_alphanumeric()).scan(0, |suffix, byte| {
+fn suffixes(text: impl Iterator<Item = u8>) -> impl Iterator<Item = u128> {
+    text.filter(u8::is_ascii_alphanumeric).scan(0, |suffix, byte| {
         *suffix = (*suffix << 8 | u128::from(byte.to_ascii_lowercase())) & SUFFIX_MASK;
         Some(*suffix)
     })
 }
 
-/// Finds those of the values that occur in the texts.
+/// Finds those of the values that occur in the texts, plainly or percent-encoded.
 pub(super) fn find_suffixes<'t>(
     texts: impl Iterator<Item = &'t [u8]>,
     values: &Suffixes,
 ) -> Suffixes {
     texts
         .filter(|_| !values.is_empty())
-        .flat_map(suffixes)
+        .flat_map(|text| suffixes(text.iter().copied().chain(percent_decode(text))))
         .filter(|own| values.contains(own))
         .collect()
 }
@@ -172,7 +173,7 @@ impl Random {
         loop {
             let number = state.count(purpose, place);
             let text = render(state.entropy.derive(&sequence, number));
-            let suffix = suffixes(text.as_bytes()).last().unwrap_or_default();
+            let suffix = suffixes(text.bytes()).last().unwrap_or_default();
             if !state.history.withdrawn.contains(&suffix) {
                 state.drawn.insert(suffix);
                 return text;
@@ -247,6 +248,14 @@ mod tests {
         assert!((0..1000).map(|_| float(random.draw_number(lua))).all(|f| (0.0..1.0).contains(&f)));
         let whole = between(random.draw_number(lua), i64::MIN, i64::MAX);
         assert_ne!(whole, between(random.draw_number(lua), i64::MIN, i64::MAX));
+    }
+
+    #[test]
+    fn a_value_is_found_in_spite_of_case_punctuation_and_percent_encoding() {
+        let values = Suffixes::from_iter(suffixes("0123+abcd/EFGH-xy".bytes()).last());
+        for text in ["v=0123ABCDEFGHXY;", "v=0123%2Babcd%2FEFGH-xy&w=1", "%0123+abcd\\/EFGH-xy"] {
+            assert_eq!(find_suffixes([text.as_bytes()].into_iter(), &values), values, "{text}");
+        }
     }
 
     #[test]

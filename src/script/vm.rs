@@ -1,7 +1,7 @@
 //! Runs calls on a Luau machine that the thread keeps.
 //!
 //! The machine is replaced after an error that the script could not catch, and after a number of calls. The
-//! bytecode of its scripts stays, in `compiled.rs`.
+//! bytecode of its scripts stays, in `luau/compiled.rs`.
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -95,7 +95,11 @@ fn decode(host: &Host, lua: &Lua, array_mt: &Table, text: &Value) -> mlua::Resul
     let Value::String(text) = text else {
         return Err(wrong_type(lua, "json.decode", 1, "string", text));
     };
-    value_or_message(lua, parse(host, lua, array_mt, &text.as_bytes(), true)?)
+    let decoded = parse(host, lua, array_mt, &text.as_bytes(), true)?;
+    if let Ok(Value::Number(float)) = decoded {
+        json_proxy::note_parsed(host, lua, (float, text.clone()))?;
+    }
+    value_or_message(lua, decoded)
 }
 
 /// Decodes a text.

@@ -2,20 +2,26 @@
 local host = ...
 local STATE, detour, bind, report_copy = host.state, host.detour, host.bind, host.report_copy
 local next, rawget, rawlen, type = next, rawget, rawlen, type
-local clear, clone = table.clear, table.clone
+local abs, clone, find, format = math.abs, table.clone, string.find, string.format
 
 -- These are the positions in a proxy's state. READ is shared by the whole call, and maps a float to the long integer
--- that the script has read as that float, or to false if it has read several.
+-- that the script has read as that float, or to false if it has read several. It maps a text to true once that has
+-- been written back to its own field, so that a loop over similar IDs sees no conflict.
 local FIELDS, TEXTS, READ, METATABLE, IS_ALL_READ = 1, 2, 4, 5, 6
 
 local function state_of(value)
 	return type(value) == "table" and rawget(value, STATE)
 end
 
+local function note_text(read, float, text)
+	local known = read[float]
+	read[float], read[text] = (known == nil or known == text or read[known] == true) and text, nil
+end
+
 local function note_read(state, key)
-	local text, float, read = state[TEXTS][key], rawget(state[FIELDS], key), state[READ]
-	if text and type(float) == "number" and math.abs(float) >= 2 ^ 63 then
-		read[float] = (read[float] == nil or read[float] == text) and text
+	local text, float = state[TEXTS][key], rawget(state[FIELDS], key)
+	if text and type(float) == "number" and abs(float) >= 2 ^ 53 then
+		note_text(state[READ], float, text)
 	end
 end
 
@@ -35,8 +41,11 @@ end
 local function note_assignment(state, key, value)
 	if state[TEXTS][key] then
 		local copied = if value == rawget(state[FIELDS], key) then state[READ][value] else nil
-		if copied ~= nil then
+		if copied == false or (copied and find(copied, "^-?%d+$") and copied ~= format("%.0f", value)) then
 			report_copy(copied)
+		end
+		if copied == state[TEXTS][key] then
+			state[READ][copied] = true
 		end
 		state[TEXTS][key] = copied
 	end
@@ -50,10 +59,12 @@ end
 local metatable = {}
 
 function metatable.__index(proxy, key)
-	local state = rawget(proxy, STATE)
-	local value = rawget(state[FIELDS], key)
+	local state = proxy[STATE]
+	local value = if state[METATABLE] then rawget(state[FIELDS], key) else state[FIELDS][key]
 	if value ~= nil then
-		note_read(state, key)
+		if type(value) == "number" and abs(value) >= 2 ^ 53 then
+			note_read(state, key)
+		end
 		return value
 	end
 	local index = own(state, "__index")
@@ -61,7 +72,7 @@ function metatable.__index(proxy, key)
 end
 
 function metatable.__newindex(proxy, key, value)
-	local state = rawget(proxy, STATE)
+	local state = proxy[STATE]
 	local assign = own(state, "__newindex")
 	if type(assign) == "function" and rawget(state[FIELDS], key) == nil then
 		assign(proxy, key, value)
@@ -72,11 +83,11 @@ function metatable.__newindex(proxy, key, value)
 end
 
 function metatable.__len(proxy)
-	return rawlen(rawget(proxy, STATE)[FIELDS])
+	return rawlen(proxy[STATE][FIELDS])
 end
 
 function metatable.__iter(proxy)
-	return next, all_fields(rawget(proxy, STATE))
+	return next, all_fields(proxy[STATE])
 end
 
 -- Each of these functions ignores metatables. If it is given a proxy, its replacement runs instead.
@@ -100,7 +111,7 @@ replace(_G, { "getmetatable", "ipairs", "next", "pairs", "rawget", "rawlen", "un
 replace(table, { "clone", "concat", "find", "foreach", "foreachi", "getn", "isfrozen", "maxn", "sort", "unpack" }, read)
 
 replace(table, { "clear", "insert", "remove" }, function(original, state, _, ...)
-	clear(state[TEXTS])
+	state[TEXTS] = {}
 	return original(state[FIELDS], ...)
 end)
 
@@ -138,4 +149,4 @@ replace(_G, { "setmetatable" }, function(original, state, proxy, ...)
 	return proxy
 end)
 
-return table.freeze(metatable)
+return table.freeze(metatable), note_text

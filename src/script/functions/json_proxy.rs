@@ -18,8 +18,9 @@ use crate::script::luau::raw::{PROXY_STATE, with_detour};
 use crate::script::luau::stack::{LIBRARY, raise};
 use crate::script::luau::{compile, compiled};
 
-/// The registry key of the proxies' metatable.
+/// The registry keys of the results of `json_proxy.luau`.
 const METATABLE: &str = "JSON proxy";
+const NOTE_TEXT: &str = "JSON digits";
 const COPIED: &str = "the assigned number has more digits than Lua keeps, so it cannot be told from similar ones: store integers from 2^63 as strings";
 
 /// Makes the metatable, and teaches the standard library to look through a proxy.
@@ -39,8 +40,29 @@ pub(super) fn install(lua: &Lua, host: &Rc<Host>) -> mlua::Result<()> {
     ])?;
     helpers.raw_set("state", PROXY_STATE)?;
     let bytecode = compiled::bytecode(SOURCE, || compile::compile(SOURCE))?;
-    let metatable: Table = compile::load_bytecode(lua, LIBRARY, &bytecode)?.call(helpers)?;
+    let (metatable, note_text): (Table, Function) =
+        compile::load_bytecode(lua, LIBRARY, &bytecode)?.call(helpers)?;
+    lua.set_named_registry_value(NOTE_TEXT, note_text)?;
     lua.set_named_registry_value(METATABLE, metatable)
+}
+
+/// Notes a text that the script has parsed by itself, if it is a long integer. The script may assign it to a proxy's field.
+pub(super) fn note_parsed(
+    host: &Host,
+    lua: &Lua,
+    (float, text): (f64, LuaString),
+) -> mlua::Result<()> {
+    let bytes = text.as_bytes();
+    let number = bytes.trim_ascii();
+    let digits = number.strip_prefix(b"-").unwrap_or(number);
+    if float.abs() < i64::MAX as f64
+        || digits.starts_with(b"0")
+        || !digits.iter().all(u8::is_ascii_digit)
+    {
+        return Ok(());
+    }
+    let note: Function = lua.named_registry_value(NOTE_TEXT)?;
+    note.call((json_origins::origins(host, lua)?, float, lua.create_string(number)?))
 }
 
 /// Sets a proxy's metatable. The proxy is frozen, because Luau's inlined `table.insert` would otherwise write into it.

@@ -133,6 +133,8 @@ function tonumber(...)
 	local number = raw_tonumber(...)
 	if number == nil and typeof((...)) == "int64" then
 		return (...)
+	elseif number and math.abs(number) >= 2 ^ 63 and type((...)) == "string" and select("#", ...) == 1 then
+		host.note_parsed(number, (...))
 	end
 	return number
 end

@@ -7,6 +7,7 @@ use std::rc::Rc;
 
 use mlua::{Lua, Table, Value};
 
+use super::json_proxy;
 use super::numbers::format_int64;
 use crate::script::arguments::{self, lua_string};
 use crate::script::host::Host;
@@ -55,6 +56,7 @@ fn helpers(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
         "charge",
         function(lua, host, |host, _, bytes: Value| host.budget.charge_bytes(size(&bytes)))?,
     )?;
+    helpers.raw_set("note_parsed", function(lua, host, json_proxy::note_parsed)?)?;
     helpers.raw_set("search", function(lua, host, search)?)?;
     helpers.raw_set(
         "weigh_pattern",

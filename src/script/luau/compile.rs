@@ -151,12 +151,13 @@ fn without_native_attributes(source: &str) -> mlua::Result<String> {
         text.replace_range(start..start + blank.len(), &blank);
     }
     // Luau's own parser confirms that our lexer has missed none: it rejects an attribute with an unknown name.
+    // Other errors are left to the real attempt, because level 0 needs more registers.
     match compile_at(0, &text.replace("native", "nativ0")) {
-        Ok(_) => Ok(text),
-        Err(error) => Err(mlua::Error::SyntaxError {
+        Err(error) if error.to_string().contains("'@nativ0'") => Err(mlua::Error::SyntaxError {
             message: messages::compiler_message(&error).replace("nativ0", "native"),
             incomplete_input: false,
         }),
+        _ => Ok(text),
     }
 }
 

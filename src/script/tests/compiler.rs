@@ -126,3 +126,9 @@ fn ignoring_an_attribute_changes_no_text_and_no_line() {
         "@[\nnative\n] local function native() return '@native @[native]' end\nerror(native())";
     assert_eq!(world().fails(source), "script `test` line 4: @native @[native]");
 }
+
+#[test]
+fn looking_for_an_attribute_rejects_no_source_that_needs_optimization() {
+    let constants: String = (0..210).map(|n| format!("local c{n} = {n}\n")).collect();
+    assert_eq!(world().prints(&format!("{constants}kvdb.print('a@b') -- alternative")), "a@b");
+}

@@ -44,6 +44,15 @@ fn an_assigned_id_is_the_new_one_or_an_error() {
         ("r.id = new.id", Some(new)),
         ("for name, value in new do r[name] = value end", Some(new)),
         ("r.id = r.id", Some(old)),
+        ("r.id = tonumber('18446744073709551001')", Some(new)),
+        ("r.id = kvdb.json.decode('18446744073709551001')", Some(new)),
+        (
+            "for _, own in {new, r} do for name, value in own do own[name] = value end end",
+            Some(old),
+        ),
+        ("local id = new.id if r.id then r.id = id end", None),
+        ("if r.id then r.id = tonumber('18446744073709551001') end", None),
+        ("if next(r) then r.id = kvdb.json.decode('18446744073709551001') end", None),
         ("if r.id then r.id = new.id end", None),
     ] {
         assert!(
@@ -56,7 +65,7 @@ fn an_assigned_id_is_the_new_one_or_an_error() {
             lenient.map(Bytes::from),
             "{code}"
         );
-        assert_eq!(outcome.log.len(), usize::from(lenient.is_some()), "{code}");
+        assert_eq!(outcome.log.is_empty(), lenient.is_none(), "{code}");
     }
     assert_ne!(world.prints(&source("r.id = 18446744073709551001")), old);
 }
@@ -101,5 +110,16 @@ fn a_table_with_such_a_number_behaves_like_any_other() {
             });
             assert_eq!(long, short, "{code} with {shape}");
         }
+    }
+}
+
+#[test]
+fn a_large_number_that_has_lost_nothing_can_be_written_back_in_strict_mode() {
+    for number in ["100000000000000000000", "1e18", "9007199254740992"] {
+        let source = format!(
+            "kvdb.strict() local r = kvdb.json.decode('[{number}]') local before = kvdb.json.encode(r)
+            r[1] = math.max(r[1], 0) kvdb.print(kvdb.json.encode(r) == before)"
+        );
+        assert_eq!(world().prints(&source), "true", "{number}");
     }
 }

@@ -139,12 +139,16 @@ impl Call<'_> {
         if let Some(Err(doubt)) = spec.cron.as_deref().map(jobs::check_steps) {
             self.host.doubt(self.lua, &doubt.to_string())?;
         }
-        let uuid = || self.host.random.draw(self.lua, Purpose::Job, 0, random::uuid);
-        let id =
-            self.host.or_raise(self.lua, self.function, JobId::parse(&id.unwrap_or_else(uuid)))?;
+        // The ID and the idempotency key have a sequence each, so that withdrawing an ID makes no key the next one.
+        let uuid = |variant| self.host.random.draw(self.lua, Purpose::Job, variant, random::uuid);
+        let id = self.host.or_raise(
+            self.lua,
+            self.function,
+            JobId::parse(&id.unwrap_or_else(|| uuid(0))),
+        )?;
         let marked = self.host.session()?.secrets.placeholders.turn_into_references(&mut spec);
         self.host.or_raise(self.lua, self.function, marked)?;
-        let created = jobs::schedule(&mut self.host.session()?.txn, &id, &spec, &uuid());
+        let created = jobs::schedule(&mut self.host.session()?.txn, &id, &spec, &uuid(1));
         self.host.or_raise(self.lua, self.function, created).map(|()| id.to_string())
     }
 

@@ -81,7 +81,9 @@ fn result_of(host: &Host, lua: &Lua, input: PasswordInput) -> mlua::Result<Optio
     if let Some(hash) = input.find(&session.earlier.passwords) {
         return Ok(hash.map(str::to_owned));
     }
-    if session.earlier.passwords.len() >= HASHES_MAX {
+    // A hash whose salt was withdrawn is computed again, which is no fault of the script.
+    let repeats = host.random.history().withdrawn.len().min(2 * HASHES_MAX);
+    if session.earlier.passwords.len() >= HASHES_MAX + repeats {
         let max = format!("{HASHES_MAX} hashes");
         return Err(host.budget.fail(Error::ScriptLimit { limit: "`kvdb.password`", max }));
     }
