@@ -1,7 +1,8 @@
 """Compares the CPU time and the allocations of two KVdb binaries. `make bench-loop` runs this.
 
-Each binary gets three nodes, and the two clusters take the same load in turns. The speed of a shared machine drifts, so only
-the ratio within a pair of rounds means something. The kernel counts the time of each thread, and jemalloc the allocations.
+Each binary gets three nodes, and the two clusters take the same load in turns. The speed of a shared machine drifts,
+so only the ratio within a pair of rounds means something. The kernel counts the time of each thread, and jemalloc
+the allocations.
 """
 
 import argparse
@@ -30,6 +31,7 @@ LOADS: dict[str, tuple[str, int]] = {
 }
 NODES = (1, 2, 3)
 TOTAL = "all nodes"
+PRINT_TOTALS = "stats_print:true,stats_print_opts:gablxeh"
 
 
 @dataclass
@@ -49,9 +51,9 @@ def wait_for_leader(port: int) -> int:
     deadline = time.monotonic() + 30
     while time.monotonic() < deadline:
         try:
-            with urllib.request.urlopen(f"http://127.0.0.1:{port}/readyz", timeout=5):
-                with urllib.request.urlopen(f"http://127.0.0.1:{port}/-/cluster", timeout=5) as response:
-                    return int(json.load(response)["leader"])
+            urllib.request.urlopen(f"http://127.0.0.1:{port}/readyz", timeout=5).close()
+            with urllib.request.urlopen(f"http://127.0.0.1:{port}/-/cluster", timeout=5) as response:
+                return int(json.load(response)["leader"])
         except OSError:
             time.sleep(0.1)
     sys.exit(f"the node at port {port} was not ready within 30 s")
@@ -62,7 +64,7 @@ def running(binary: str, folder: Path) -> Iterator[Cluster]:
     """Runs three nodes. When a node exits, jemalloc adds its statistics to the node's log."""
     ports, nodes = free_ports(2 * len(NODES)), []
     join = ",".join(f"127.0.0.1:{port}" for port in ports[len(NODES) :])
-    environment = {**os.environ, "KVDB_CLUSTER_SECRET": "paired", "MALLOC_CONF": "stats_print:true,stats_print_opts:gablxeh"}
+    environment = {**os.environ, "KVDB_CLUSTER_SECRET": "paired", "MALLOC_CONF": PRINT_TOTALS}
     folder.mkdir()
     try:
         for node, port, peer in zip(NODES, ports, join.split(","), strict=False):
@@ -151,7 +153,8 @@ def compare(binaries: list[str], load: str, rounds: int, seconds: float) -> None
         old, new = (statistics.median(pair[side][kind] for pair in pairs) for side in (0, 1))
         if old >= 0.3:
             ratios = [pair[1][kind] / pair[0][kind] for pair in pairs if pair[0][kind]]
-            say(f"{kind:<34}{old:>10.1f}{new:>10.1f}{statistics.median(ratios):>8.2f}  {min(ratios):.2f} to {max(ratios):.2f}")
+            spread = f"{min(ratios):.2f} to {max(ratios):.2f}"
+            say(f"{kind:<34}{old:>10.1f}{new:>10.1f}{statistics.median(ratios):>8.2f}  {spread}")
     counts = [allocations(generator, binary, load) for binary in binaries]
     say(f"{'allocations, all nodes':<34}" + "".join(f"{'-':>10}" if own is None else f"{own:>10.1f}" for own in counts))
 
