@@ -8,8 +8,7 @@
 //! # Modules
 //!
 //! A module imports only modules above it in this list. `cluster-tests/tidy` has the exact table.
-//! To learn the code, begin with [`kv`] and read downwards. `docs/internals/life-of-a-script.md` follows
-//! one call through the modules.
+//! To learn the code, follow one call through the modules with `docs/internals/life-of-a-script.md`.
 //!
 //! - [`error`]: the one error type.
 //! - [`version`]: the version of messages and stored data, and how to change them.

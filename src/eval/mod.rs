@@ -84,7 +84,7 @@ pub fn evaluate(cx: &mut Context<'_>, overlay: Overlay) -> Evaluation {
         BucketRequest::MigrateKey(call, time) => {
             time.measure(|| backfill::migrate_key(cx, txn, call)).map(Ran::Step)
         }
-        // The commands of these are more than the writes of their transactions.
+        // These build their own commands, so they skip `conclude`.
         BucketRequest::CreateBucket(name, policy) => {
             return directory::create_bucket(cx, own, name, policy);
         }

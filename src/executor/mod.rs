@@ -11,7 +11,7 @@
 //! The next script does not wait. It runs on top of writes that are proposed but not committed yet. These writes are the
 //! bucket's *overlay*. Its command names the last command in the overlay as its predecessor, and `kv::apply` applies a
 //! command only if its predecessor was applied last. The leader bets that earlier commands will be committed, and a lost
-//! bet does no harm: every command that was built on a lost one is refused by itself, on every node, and runs again.
+//! bet does no harm: every command that was built on a lost one conflicts by itself, on every node, and runs again.
 //!
 //! ```text
 //!  calls ──► BucketQueue ──► a turn: many requests ──► one batch of proposals ──► raft
@@ -58,6 +58,7 @@ mod pool;
 mod proposals;
 mod read_ahead;
 mod readers;
+mod released_paths;
 mod request;
 mod response_queue;
 mod suspended;
@@ -79,18 +80,13 @@ use crate::kv::{BucketId, IdempotencyKey, ScriptName};
 use crate::raft::{ConfirmLeadership, Proposer};
 use crate::script;
 use crate::storage::State;
-// These paths are released.
-pub use crate::eval::{
-    Action, Allowed, BatchTime, BucketRequest, CallResult, Caller, Expiries, FailedRun, Failures,
-    LogKind, LogPage, LogPosition, Logged, Maintenance, NextDue, PlacingRequest, Problem,
-    ScriptStats, Stats, Step, StepResult, Wakeups, prepare,
-};
 use bucket_queue::{Enqueued, EnqueuedMany};
 use bucket_queues::BucketQueues;
 use pool::slow_scripts::SlowScripts;
 use pool::{Pool, threads};
 use read_ahead::read_replaced_rows;
 pub use readers::Readers;
+pub use released_paths::*;
 use request::{QueuedRequest, Reply, Unconfirmed};
 pub use response_queue::{ResponseQueue, is_refusal};
 pub use suspended::fetches::Fetcher;

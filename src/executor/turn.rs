@@ -27,15 +27,15 @@ use crate::mutant::{self, Mutant};
 use crate::raft::{Proposal, ProposalOutcome};
 use crate::script::{Suspension, Vm, Watchdog};
 
-/// Requests that a bucket may run before the next bucket has its turn, and if no other bucket waits. Requests of one turn
-/// are committed together, so a longer turn costs less for each of them.
+/// Maximum requests of a turn while another bucket waits.
 const TURN_REQUESTS_MAX: usize = 64;
+/// The same if none waits. The requests of a turn are committed together, so a longer turn costs less for each of them.
 const TURN_REQUESTS_ALONE: usize = 512;
 /// Maximum time of a turn if no other bucket waits.
 const TURN_TIME_ALONE: Duration = Duration::from_millis(8);
 /// Pause before a refused bucket tries again. An election takes longer; a short loss of contact does not.
 const REFUSED_PAUSE: Duration = Duration::from_millis(25);
-/// At a distance, requests are held back for one to two times this.
+/// If the round trip to a quorum is long, requests wait one to two times this for a batch.
 pub(super) const HOLD_TIME: Duration = Duration::from_millis(4);
 
 /// Runs turns on an executor thread, one bucket after another.

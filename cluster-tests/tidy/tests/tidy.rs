@@ -85,6 +85,7 @@ const IMPORTS: &[(&str, &[&str])] = &[
         "services",
         &[
             "group",
+            "api",
             "executor",
             "eval",
             "raft",
@@ -128,6 +129,9 @@ const IMPORTS: &[(&str, &[&str])] = &[
     ),
     ("main", &["cli"]),
 ];
+
+/// A file of this name only re-exports types under the paths that releases gave them.
+const RELEASED_PATHS: &str = "/released_paths.rs";
 
 /// The roots of the crates whose files must not import each other in a circle.
 const CRATES: &[&str] = &[
@@ -259,7 +263,7 @@ fn imports_flow_down() {
     for source in product() {
         let from = module(&source.path);
         // These files only export names.
-        if from == "lib" || source.path == "src/group/released_paths.rs" {
+        if from == "lib" || source.path.ends_with(RELEASED_PATHS) {
             continue;
         }
         let Some(allowed) = table.get(from) else {
@@ -374,7 +378,7 @@ fn the_path_of_a_call_imports_no_feature() {
     for (file, imports) in graph("src/lib.rs", &sources) {
         let forbidden = RULES
             .iter()
-            .filter(|(folder, _)| file.starts_with(folder))
+            .filter(|(folder, _)| file.starts_with(folder) && !file.ends_with(RELEASED_PATHS))
             .flat_map(|(_, paths)| *paths);
         for path in forbidden {
             let found = imports.keys().filter(|import| import.starts_with(path));

@@ -8,11 +8,28 @@ use crate::kv::tests::arguments::{next, operation_of};
 use crate::kv::tests::display::show_name;
 use crate::kv::tests::{ScriptResult, run_directory};
 use crate::kv::{Effect, HostName, NamedToken, Record, Table, Write, index, migration};
+use crate::mutant::{Mutant, PLANTED};
 use crate::script::CallKind;
 
 #[test]
 fn scripts() {
     run_directory("src/eval/testscripts", || Runner { leader: Leader::new(), suspended: None });
+}
+
+#[test]
+fn the_scripts_catch_planted_bugs() {
+    for (mutant, script) in [
+        (Mutant::NoRollback, include_str!("../testscripts/call_rolls_back")),
+        (Mutant::NoRollback, include_str!("../testscripts/jobs")),
+        (Mutant::JobRemovedLater, include_str!("../testscripts/jobs")),
+        (Mutant::JobVersionUnchecked, include_str!("../testscripts/jobs")),
+        (Mutant::OverlayNotRead, include_str!("../testscripts/call_is_one_command")),
+    ] {
+        PLANTED.set(Some(mutant));
+        let output =
+            goldenscript::generate(&mut Runner { leader: Leader::new(), suspended: None }, script);
+        assert_ne!(output.unwrap_or_default(), script, "{mutant:?}");
+    }
 }
 
 struct Runner {

@@ -1,6 +1,6 @@
 //! Following a bucket: every command that changed keys under a prefix, in order, from a revision on.
 //!
-//! A watch reads from two places: the log, for what has happened ([`history`](super::history)), and the feed of
+//! A watch reads from two places: the log, for what has happened ([`history`]), and the feed of
 //! `raft`, for what is applied from now on. It subscribes to the feed *before* it takes the view that says up to where
 //! the log must be read. So every command is in at least one of the two, and the watch takes it once, by its index. If
 //! it reads too slowly, the feed drops it and it continues in the log; only if that was purged has it lost its place.
