@@ -74,7 +74,7 @@ pub enum Maintenance {
         /// In milliseconds since 1970.
         until: u64,
     },
-    /// Removes expired rows; the result is [`StepResult::More`] if there are others.
+    /// Removes expired rows; the result is [`More`](super::StepResult::More) if there are others.
     Sweep {
         /// Maximum number of rows.
         rows: usize,
