@@ -19,8 +19,9 @@ async fn a_handover_prefers_the_near_voter() {
         let mut fixture = Fixture::start(&scenario, Launch::of(3)).await;
         let (far, near) = (fixture.followers[far], fixture.followers[near]);
         fixture.relay.set(far, Link::delayed(Duration::from_millis(70)));
-        // The nodes can measure the link meanwhile. Without writes, both logs stay equally long.
-        tokio::time::sleep(Duration::from_secs(2)).await;
+        // A node takes its shortest ping of the last 2.5 s, so those from before the delay must expire first. Without writes,
+        // both logs stay equally long.
+        tokio::time::sleep(Duration::from_secs(3)).await;
         fixture.cluster.stop(fixture.leader).await;
         let successor = fixture.cluster.leader().await;
         fixture.until_written(successor).await;
