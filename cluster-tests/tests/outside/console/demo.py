@@ -93,7 +93,7 @@ def screens(page, console, shop):
     page.goto(console.origin)
     steps = [[("not-connected", button(page, "Try again"))]]
     steps += [bucket_screens(page, go, console), data_screens(page, go, shop), script_screens(page, go)]
-    steps += [app_screens(page, go), cluster_screens(page, go)]
+    steps += [app_screens(page, go), load_screens(page, go, shop), cluster_screens(page, go)]
     for name, landmark in (step for group in steps for step in group):
         expect(landmark.first).to_be_visible()
         expect(page.locator(".loading")).to_have_count(0)
@@ -172,6 +172,16 @@ def app_screens(page, go):
     button(page, "remind:blue").click()
     yield "job", page.get_by_role("dialog")
     confirm(page, "Close")
+
+
+def load_screens(page, go, shop):
+    for name, route in (("load", "/load"), ("bucket-load", "/buckets/shop/load")):
+        go(route)
+        expect(page.get_by_text("Measuring")).to_be_visible()
+        shop.call("POST", "/scripts/restock?sku=mug")
+        expect(page.get_by_role("table")).to_be_visible()
+        field(page, "Follow").uncheck()
+        yield name, page.get_by_role("table")
 
 
 def cluster_screens(page, go):

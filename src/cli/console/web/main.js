@@ -14,18 +14,24 @@ import { requestToken, shareToken, takeToken } from "./token.js";
 import { button } from "./ui/controls.js";
 import { clearErrors, empty, errorNotice, loading, toasts } from "./ui/feedback.js";
 import { showMessage } from "./ui/text.js";
+import { usagePage } from "./usage/page.js";
 
 /** @import { Route } from "./router.js" */
 /** @typedef {{element: HTMLElement, update?: (route: Route) => void}} Page */
 
 /** How long "Not connected" waits for another tab's token. A later one still connects. */
 const HANDOVER_MS = 300;
+const TITLES = new Map([
+  ["cluster", "Cluster"],
+  ["load", "Load"],
+]);
 
 const forever = new AbortController().signal;
 
 /** @param {Route} route @param {AbortSignal} signal @returns {Page} */
 function createPage(route, signal) {
   if (route.page === "cluster") return clusterPage(signal);
+  if (route.page === "load") return usagePage(route.bucket, signal);
   return route.bucket ? bucketPage(route, signal) : homePage(signal);
 }
 
@@ -47,7 +53,7 @@ function showShell() {
   let page;
   startRouter((route, rebuild) => {
     const id = `${route.page}/${route.bucket}`;
-    document.title = `${route.bucket || (route.page === "cluster" ? "Cluster" : "Buckets")} · KVdb`;
+    document.title = `${route.bucket || (TITLES.get(route.page) ?? "Buckets")} · KVdb`;
     side.update(route, rebuild);
     if (page?.id === id && !rebuild) return page.update?.(route);
     page = { id, ...createPage(route, nextSignal()) };

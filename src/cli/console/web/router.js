@@ -1,5 +1,5 @@
-// Routes are in the fragment: `#/`, `#/cluster`, `#/buckets/NAME/SECTION/ITEM` and `#/buckets/NAME/SECTION?QUERY`.
-// Also guards unsaved edits.
+// Routes are in the fragment: `#/`, `#/cluster`, `#/load`, `#/load/NAME`, `#/buckets/NAME/SECTION/ITEM` and
+// `#/buckets/NAME/SECTION?QUERY`. Also guards unsaved edits.
 
 import { percentDecode, percentEncode } from "./lib/bytes.js";
 import { h } from "./lib/dom.js";

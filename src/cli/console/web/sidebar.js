@@ -14,6 +14,7 @@ const SHORTCUTS_MAX = 20;
 export function sidebar() {
   const buckets = h("a", { href: "#/" }, icon("grid"), "Buckets");
   const cluster = h("a", { href: "#/cluster" }, icon("cluster"), "Cluster");
+  const load = h("a", { href: "#/load" }, icon("pulse"), "Load");
   const shortcuts = h("div", "shortcuts");
   const heading = h("div", { class: "label", hidden: true }, "Go to bucket");
   const setShortcuts = liveList(shortcuts, (/** @type {string} */ name) =>
@@ -29,7 +30,7 @@ export function sidebar() {
       "KVdb",
       h("span", "muted", "console"),
     ),
-    h("nav", { "aria-label": "Main" }, buckets, cluster, heading, shortcuts),
+    h("nav", { "aria-label": "Main" }, buckets, cluster, load, heading, shortcuts),
     h("div", "sidebar-foot", healthLight(), themeButton()),
   );
 
@@ -55,7 +56,8 @@ export function sidebar() {
     if (keys.admin && (reload || route.bucket !== current || listed.length === 0)) list().catch(() => {});
     current = route.bucket;
     cluster.ariaCurrent = route.page === "cluster" ? "page" : null;
-    buckets.ariaCurrent = route.page !== "cluster" && !current ? "page" : null;
+    load.ariaCurrent = route.page === "load" ? "page" : null;
+    buckets.ariaCurrent = !cluster.ariaCurrent && !load.ariaCurrent && !current ? "page" : null;
     draw();
   }
   return { element, update };

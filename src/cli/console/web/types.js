@@ -52,6 +52,10 @@
  * @typedef {{cluster_id: string, node_id: number, leader: number | null, term: number, committed_index: number,
  *   has_quorum: boolean | null, no_quorum_reason: string | null, backup?: Backup, warnings?: Record<string, string>,
  *   health?: Verdict, failed_jobs?: number, members: Member[]}} ClusterStatus
+ *
+ * @typedef {{node: number, kind: string, name: string, requests: number, errors: number, rejected: number,
+ *   abandoned: number, waiting_us: number, running_us: number, bytes_in: number, bytes_out: number}} UsageRow
+ * @typedef {{rows: UsageRow[], nodes: number[], partial: boolean}} Usage
  */
 
 export {};

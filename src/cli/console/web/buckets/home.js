@@ -95,7 +95,7 @@ function bucketTable(buckets, filtered) {
 const locked = (title) =>
   empty("lock", title, "Without it, you can still open a bucket by name.", button("Enter admin key", askForAdminKey));
 
-function askForAdminKey() {
+export function askForAdminKey() {
   const key = input({ type: "password", required: true });
   const body = field("Admin key", key, "It stays in this tab's memory. It lists buckets, but opens none.");
   async function run() {

@@ -17,6 +17,7 @@ import { ask } from "../ui/dialog.js";
 import { clearErrors, empty, load, toast } from "../ui/feedback.js";
 import { icon } from "../ui/icons.js";
 import { card } from "../ui/layout.js";
+import { usageSection } from "../usage/page.js";
 import { accessSection } from "./policy.js";
 
 /** @import { Bytes } from "../lib/bytes.js" */
@@ -30,6 +31,7 @@ const SECTIONS = new Map([
   ["table", ["Table", "table", tableSection]],
   ["scripts", ["Scripts", "code", scriptsSection]],
   ["logs", ["Logs", "lines", logsSection]],
+  ["load", ["Load", "pulse", usageSection]],
   ["jobs", ["Jobs", "clock", jobsSection]],
   ["app", ["App", "grid", appSection]],
   ["access", ["Access", "lock", accessSection]],

@@ -17,6 +17,7 @@ const PATHS = {
   more: "M3.5 8h.01M8 8h.01M12.5 8h.01",
   play: "M5 3v10l8-5z",
   plus: "M8 3v10M3 8h10",
+  pulse: "M1.5 8h3l2-5 3 10 2-5h3",
   table: "M2 3h12v10H2zM2 6.5h12M6 3v10",
   theme: "M13.5 9.5a5.7 5.7 0 1 1-7-7 5.2 5.2 0 0 0 7 7",
   trash: "M2.5 4.5h11M6 4.5v-2h4v2M4 4.5l.5 9h7l.5-9",
