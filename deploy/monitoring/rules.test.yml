@@ -461,3 +461,62 @@ tests:
         eval_time: 70m
         exp_samples:
           - { labels: '{alertname="KvdbJobsOff", instance="a"}', value: 1 }
+
+  - name: shedding that pauses and follows the leader, and one burst
+    interval: 1m
+    input_series:
+      - { series: 'up{job="kvdb", instance="a"}', values: "1x30" }
+      - { series: 'kvdb_warning{job="kvdb-busy", instance="a", kind="overload"}', values: "1x3 0 1x2 0x22" }
+      - { series: 'kvdb_warning{job="kvdb-busy", instance="b", kind="overload"}', values: "0x8 1x6 0x14" }
+      - { series: 'kvdb_warning{job="kvdb", instance="a", kind="overload"}', values: "0x5 1x5 0x18" }
+    promql_expr_test:
+      - expr: 'group by (alertname, job) (count_over_time(ALERTS{alertstate="firing"}[30m]))'
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="KvdbShedding", job="kvdb-busy"}', value: 1 }
+
+  - name: a share that stays exhausted, and one burst
+    interval: 1m
+    input_series:
+      - { series: 'up{job="kvdb", instance="a"}', values: "1x30" }
+      - { series: 'kvdb_http_exhausted_total{job="kvdb", instance="a", resource="bodies"}', values: "0+5x30" }
+      - { series: 'kvdb_http_exhausted_total{job="kvdb", instance="a", resource="lists"}', values: "0x5 900x24" }
+      - { series: 'kvdb_warning{job="kvdb", instance="a", kind="share_exhausted"}', values: "1x30" }
+    promql_expr_test:
+      - expr: 'group by (alertname, resource) (count_over_time(ALERTS{alertstate="firing"}[30m]))'
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="KvdbShareExhausted", resource="bodies"}', value: 1 }
+
+  - name: lookups that are slow again and again, and a single one
+    interval: 1m
+    input_series:
+      - { series: 'up{job="kvdb", instance="a"}', values: "1x30" }
+      - { series: 'kvdb_warning{job="kvdb", instance="a", kind="slow_dns"}', values: "1x6 0x2 1 0x2 1 0x15" }
+      - { series: 'kvdb_warning{job="kvdb", instance="b", kind="slow_dns"}', values: "0x5 1x1 0x22" }
+    promql_expr_test:
+      - expr: 'group by (alertname, instance) (count_over_time(ALERTS{alertstate="firing"}[30m]))'
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="KvdbSlowLookups", instance="a"}', value: 1 }
+
+  - name: callers who give up, also beside failing scripts, and workers who stop waiting
+    interval: 1m
+    input_series:
+      - { series: 'up{job="kvdb", instance="a"}', values: "1x30" }
+      - { series: 'kvdb_http_requests_total{job="kvdb-late", route="key", status="499"}', values: "0+600x30" }
+      - { series: 'kvdb_http_requests_total{job="kvdb-both", route="script", status="200"}', values: "0+540x30" }
+      - { series: 'kvdb_http_requests_total{job="kvdb-both", route="script", status="500"}', values: "0+60x30" }
+      - { series: 'kvdb_http_requests_total{job="kvdb-both", route="script", status="499"}', values: "0+6000x30" }
+      - { series: 'kvdb_http_requests_total{job="kvdb", route="key", status="200"}', values: "0+6000x30" }
+      - { series: 'kvdb_http_requests_total{job="kvdb", route="key", status="499"}', values: "0+240x30" }
+      - { series: 'kvdb_http_requests_total{job="kvdb", route="lock", status="499"}', values: "0+6000x30" }
+      - { series: 'kvdb_http_requests_total{job="kvdb", route="queue", status="499"}', values: "0+6000x30" }
+      - { series: 'kvdb_http_requests_total{job="kvdb-idle", route="key", status="499"}', values: "0+6x30" }
+    promql_expr_test:
+      - expr: 'group by (alertname, job) (count_over_time(ALERTS{alertstate="firing"}[30m]))'
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="KvdbRequestsAbandoned", job="kvdb-late"}', value: 1 }
+          - { labels: '{alertname="KvdbRequestsAbandoned", job="kvdb-both"}', value: 1 }
+          - { labels: '{alertname="KvdbScriptsFail", job="kvdb-both"}', value: 1 }

@@ -146,6 +146,18 @@ groups:
             `--election-ms` on all nodes to the value that it suggests.
           docs: guides/regions.md#timeouts
 
+      # A node looks names up only when it connects, so the warning can come and go.
+      - alert: KvdbSlowLookups
+        expr: max_over_time(kvdb_warning{kind="slow_dns"}[5m]) == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "DNS lookups on {{ $labels.instance }} take over a second"
+          description: >-
+            Time `getent hosts NAME` there for a member's name, and check the servers in /etc/resolv.conf. The node uses
+            the last good addresses but forgets them when it stops, so repair DNS before you restart or move a node.
+          docs: guides/monitoring.md#warnings
+
       - alert: KvdbClockOff
         expr: kvdb_clock_skewed == 1
         for: 5m
@@ -168,8 +180,9 @@ groups:
           docs: guides/recovery.md#data-corruption
 
       # One alert for each kind: all nodes may report the same cause, and `lost_entries` comes from the leader.
+      # The kinds that are left out have alerts of their own.
       - alert: KvdbWarning
-        expr: max by (job, kind) (kvdb_warning) == 1
+        expr: max by (job, kind) (kvdb_warning{kind!~"overload|share_exhausted|slow_dns"}) == 1
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -410,9 +423,47 @@ groups:
         annotations:
           summary: "{{ $labels.job }} turns away {{ $value | humanizePercentage }} of the requests with 503"
           description: >-
-            The code in the answers says why: `overloaded` is a full queue, by a slow disk, by long scripts or by one
-            busy bucket; `no_leader` is a lost majority; `behind` is a follower that lags.
+            The code in the answers says why: `overloaded` is a busy bucket or an exhausted share, which `kvdb top`
+            finds, or a slow disk; `no_leader` is a lost majority; `behind` is a follower that lags.
           docs: guides/troubleshooting.md#requests-fail
+
+      # KvdbOverloaded misses a small bucket in a busy cluster. The warning can end between two scrapes, hence the window.
+      - alert: KvdbShedding
+        expr: max by (job) (max_over_time(kvdb_warning{kind="overload"}[2m])) == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} keeps rejecting calls of an overloaded bucket"
+          description: >-
+            Run `kvdb top` to find the bucket, and `kvdb top BUCKET` for its script or route. Shorten that script, have
+            its callers send less, or move the bucket to another cluster.
+          docs: guides/monitoring.md#overload
+
+      - alert: KvdbShareExhausted
+        expr: rate(kvdb_http_exhausted_total[5m]) > 0
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} rejects requests at its limit on {{ $labels.resource }}"
+          description: >-
+            Run `kvdb top` to find the bucket with rejections, and spread its clients over the nodes. For `bodies` and
+            `lists`, look for slow transfers; for `connections`, raise the limit on open files; for `watches`, raise
+            `--watches-max` or `--bucket-watches-max`.
+          docs: reference/limits.md#shared-resources
+
+      # It is normal to stop waiting for a lock or for a queue's next job.
+      - alert: KvdbRequestsAbandoned
+        expr: |
+          sum by (job) (rate(kvdb_http_requests_total{status="499", route!~"health|lock|queue"}[5m]))
+          / (sum by (job) (rate(kvdb_http_requests_total{route!~"health|lock|queue"}[5m])) > 1) > 0.05
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Clients of {{ $labels.job }} abandon {{ $value | humanizePercentage }} of their requests"
+          description: >-
+            Run `kvdb top` to find the bucket. If its `waiting_ms` is high, reduce its load. Otherwise check `sync` and
+            `rtt` in `kvdb status`, and the timeouts of its clients and proxies. An abandoned write may still commit.
+          docs: guides/monitoring.md#overload
 
       - alert: KvdbInternalErrors
         expr: |
@@ -426,11 +477,12 @@ groups:
             directory, and replace it.
           docs: guides/membership.md#replace-a-node
 
+      # An abandoned call has no known result, so it must not dilute the failures.
       - alert: KvdbScriptsFail
         expr: |
           sum by (job) (rate(kvdb_http_requests_total{status="500", route="script"}[5m])
             or rate(kvdb_http_batch_lines_total{status="500", route="script"}[5m]))
-          / (sum by (job) (rate(kvdb_http_requests_total{route="script"}[5m])
+          / (sum by (job) (rate(kvdb_http_requests_total{route="script", status!="499"}[5m])
             or rate(kvdb_http_batch_lines_total{route="script"}[5m])) > 1) > 0.05
         for: 10m
         labels: { severity: warning }
