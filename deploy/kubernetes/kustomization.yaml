@@ -5,4 +5,7 @@ resources:
   - kvdb.yaml
 patches:
   - path: patches/tls.yaml
+  # - path: patches/spread-machines.yaml
+  # - path: patches/spread-zones.yaml
+  # - path: patches/ready-for-writes.yaml
   # - path: patches/client-certificates.yaml

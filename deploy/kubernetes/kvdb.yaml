@@ -1,4 +1,4 @@
-# Three nodes of KVdb on Kubernetes 1.27 or later. docs/guides/install.md says how to install, scale and repair them.
+# Three nodes of KVdb on Kubernetes 1.27 or later. docs/guides/install.md installs them, and deploy.md beside it operates them.
 # For clients: any node that is ready.
 apiVersion: v1
 kind: Service
@@ -41,6 +41,7 @@ metadata:
   name: kvdb
   labels: {app.kubernetes.io/name: kvdb}
 spec:
+  # Before you lower this, remove the pods' members, or they still count towards the quorum (docs/guides/deploy.md).
   replicas: 3
   serviceName: kvdb-peers
   # A new cluster is founded once all pods are there. One after the other, the first would wait for ever.
@@ -65,6 +66,7 @@ spec:
         fsGroup: 7400
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
+      # Only a preference, so that the pods also run on one machine. patches/spread-*.yaml make it a requirement.
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -126,6 +128,11 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /var/lib/kvdb}
+            - {name: scratch, mountPath: /tmp}
+      volumes:
+        # For `kvdb restore`, `backup verify` and `load` in a pod. On disk, because a restore unpacks all data here.
+        - name: scratch
+          emptyDir: {}
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -90,10 +90,16 @@ class Container:
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(self.enter(self.command), env=self.environment, stdout=log, stderr=log)
 
-    def execute(self, *command: str) -> subprocess.CompletedProcess[str]:
+    def execute(self, *command: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
         """Runs another program in the container, as `docker exec` does."""
         return subprocess.run(
-            self.enter(list(command)), env=self.environment, capture_output=True, text=True, check=False, timeout=60
+            self.enter(list(command)),
+            env=self.environment,
+            input=stdin,
+            capture_output=True,
+            text=True,
+            check=False,
+            timeout=60,
         )
 
     def stop(self, grace: float) -> int:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 import yaml
 
-from containers import Container, Network, answer
+from containers import Container, Network, answer, run
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -101,7 +101,11 @@ class Pod:
         context = self.cluster.template["securityContext"]
         shutil.rmtree(self.volumes["data"], ignore_errors=True)
         self.volumes["data"].mkdir(parents=True)
-        os.chown(self.volumes["data"], context["runAsUser"], context["fsGroup"])
+        # A new ext4 volume belongs to root, and the kubelet opens it to the pod's group.
+        (self.volumes["data"] / "lost+found").mkdir()
+        for path in (self.volumes["data"], self.volumes["data"] / "lost+found"):
+            os.chown(path, 0, context["fsGroup"])
+            path.chmod(0o2775)
 
     def environment(self) -> dict[str, str]:
         """Returns the variables that the manifest names."""
@@ -122,6 +126,11 @@ class Pod:
     def start(self) -> None:
         """Starts the pod with a new address, as after each restart."""
         for volume in self.cluster.template.get("volumes", []):
+            if "emptyDir" in volume:
+                shutil.rmtree(self.volumes[volume["name"]])
+                self.volumes[volume["name"]].mkdir()
+                self.volumes[volume["name"]].chmod(0o777)
+                continue
             for source in self.cluster.secrets[volume["secret"]["secretName"]]:
                 file = self.volumes[volume["name"]] / source.name
                 shutil.copyfile(source, file)
@@ -191,6 +200,20 @@ class Pod:
             assert passed < seconds, f"{self.name} is not ready after {passed:.0f} s:\n{self.container.printed()}"
             time.sleep(0.05)
         return time.monotonic() - began
+
+
+def kustomize(source: Path, directory: Path, *patches: str) -> Path:
+    """Returns a file with the manifests of `kubectl apply -k`, with only these patches uncommented."""
+    kustomization = shutil.copytree(source, directory / "kubernetes") / "kustomization.yaml"
+    text = kustomization.read_text().replace("  - path", "  # - path")
+    for patch in patches:
+        line = f"- path: patches/{patch}.yaml"
+        assert line in text
+        text = text.replace(f"# {line}", line)
+    kustomization.write_text(text)
+    manifests = directory / "manifests.yaml"
+    manifests.write_text(run("kubectl", "kustomize", kustomization.parent))
+    return manifests
 
 
 def expand(text: str, environment: dict[str, str]) -> str:

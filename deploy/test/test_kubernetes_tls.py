@@ -30,7 +30,8 @@ def cluster(
     """Returns the pods of `kubectl apply -k`, without and with the optional patch."""
     kustomization = shutil.copytree(MANIFESTS.parent, tmp_path / "kubernetes") / "kustomization.yaml"
     if request.param == "client-certificates":
-        kustomization.write_text(kustomization.read_text().replace("# - path", "- path"))
+        line = "- path: patches/client-certificates.yaml"
+        kustomization.write_text(kustomization.read_text().replace(f"# {line}", line))
     manifests = tmp_path / "manifests.yaml"
     manifests.write_text(run("kubectl", "kustomize", kustomization.parent))
     cluster = Cluster(manifests, bundle / "rootfs", network, tmp_path)
