@@ -195,7 +195,7 @@ fn proxies_pass_on_apps_and_streams() {
 
 #[test]
 fn the_installed_client_libraries_pass_their_cases() {
-    let others = "test_failover.py or test_leases.py or test_silence.py";
+    let others = "test_failover.py or test_leases.py or test_silence.py or test_workers.py";
     pytest_part("clients", &format!("not ({others} or {CLIENT_STREAMS})"));
 }
 
@@ -217,6 +217,11 @@ fn the_installed_client_libraries_resume_their_streams() {
 #[test]
 fn the_installed_client_libraries_keep_their_leases() {
     pytest_part("clients", "test_leases.py");
+}
+
+#[test]
+fn the_installed_client_libraries_run_workers() {
+    pytest_part("clients", "test_workers.py");
 }
 
 /// The program is the example in the crate's README.
@@ -303,7 +308,8 @@ fn proxies_sample() {
 fn clients_sample() {
     pytest_part(
         "clients",
-        "(test_cases.py or test_rust.py) and conditional and writes or (test_cases.py and holder and not nginx)",
+        "(test_cases.py or test_rust.py) and conditional and writes or (test_cases.py and holder and not nginx) \
+         or only_failing_jobs or recorded_job or does_not_shrink",
     );
 }
 

@@ -5,7 +5,7 @@
 | "lose"                          | The same, but closes the connection instead of responding           |
 | {"cut": N, "clean": BOOL}       | The same, but ends the body after N bytes, with or without an error |
 | "hang"                          | Never responds                                                      |
-| {"error": CODE, "message": …}   | A node's error, which may have a "reason"                           |
+| {"error": CODE, "message": …}   | A node's error, which may have a "reason" and "headers"             |
 | {"status", "headers", "body"}   | Any response. With "hang", it stays open after the body             |
 | {"suspend": SECONDS, …}         | Stops the client's process while the response is sent               |
 | {"delay": SECONDS, …}           | Waits before it responds                                            |
@@ -31,6 +31,7 @@ ERRORS = {
     "rate_limited": (429, True, "no"),
     "script_error": (500, False, "no"),
     "no_leader": (503, True, "no"),
+    "overloaded": (503, True, "no"),
     "outcome_unknown": (503, False, "unknown"),
 }
 CORS = {f"access-control-{name}": "*" for name in ("allow-origin", "expose-headers", "allow-methods")}
@@ -83,7 +84,8 @@ class Handler(BaseHTTPRequestHandler):
     def pretend(self, action):
         self.done.wait(action.get("delay", 0))
         if "error" in action:
-            action = action | error_response(action["error"], action.get("message", "rejected"), action.get("reason"))
+            error = error_response(action["error"], action.get("message", "rejected"), action.get("reason"))
+            action = action | error | {"headers": error["headers"] | action.get("headers", {})}
         if "suspend" in action:
             self.client.send_signal(signal.SIGSTOP)
             threading.Timer(action["suspend"], self.client.send_signal, [signal.SIGCONT]).start()

@@ -53,6 +53,10 @@ class Trial(ExitStack):
     def rival(self, action, **params):
         return self.http.post(f"/-/buckets/{self.bucket}/locks/l/{action}", params=params).raise_for_status().json()
 
+    def queue(self, action, body=None, **params):
+        path = f"/-/buckets/{self.bucket}/queues/q/{action}"
+        return self.http.post(path, params=params, content=body).raise_for_status()
+
     def holder(self):
         return self.http.get(f"/-/buckets/{self.bucket}/locks/l").raise_for_status().json()["token"]
 
@@ -291,6 +295,110 @@ def test_a_wait_outlasts_the_clients_timeout_and_sends_no_probes(each):
     each(check)
 
 
+def test_slow_responses_cost_no_lease(each):
+    def check(trial):
+        trial.urls = [Link(trial, trial.node.address, round_trip=3).url]
+        trial("lock", "l")
+        trial("register", "k", "v", step={"as": "key"})
+        time.sleep(TTL_DEFAULT)
+        assert trial("held") and trial("held", step={"as": "key"})
+        trial("leave", step={"as": "key"})
+        trial("leave")
+        assert trial.keys() == []
+
+    # A browser's preflight requests would double the delay.
+    each(check, only=["node", "sync", "async"])
+
+
+SETBACKS = {
+    "throttled": [{"error": "rate_limited", "headers": {"retry-after": "1"}}] * 10,
+    "put off": [{"status": 503, "headers": {"retry-after": "600"}}],
+    "unanswered": ["hang"],
+}
+
+
+@pytest.mark.parametrize("setback", SETBACKS)
+def test_a_renewal_is_repeated_in_time(each, setback):
+    def check(trial):
+        trial.urls[0], _ = trial.enter_context(faulty(["forward", *SETBACKS[setback], "forward"], trial.node))
+        trial("lock", "l", ttl=TTL)
+        time.sleep(TTL)
+        trial("leave")
+
+    each(check)
+
+
+def test_a_lock_that_is_given_up_is_released(each):
+    def check(trial):
+        trial.urls[0], _ = trial.enter_context(faulty(["forward", "lose"], trial.node))
+        trial("lock", "l", ttl=TTL)
+        trial("lost")
+        assert trial.error("leave")["code"] == "lease_lost"
+        assert trial.holder() is None
+
+    each(check)
+
+
+def test_a_place_gets_its_full_ttl_only_with_the_grant(each):
+    def check(trial):
+        def seconds_left():
+            place = trial.http.get(f"/{trial.bucket}/{trial.keys()[-1]}")
+            return int(place.headers["x-kvdb-expires-at"]) / 1000 - time.time()
+
+        first = trial.rival("acquire", ttl=600)["token"]
+        trial.start("lock", "l", ttl=600)
+        trial.wait_for_keys(2)
+        waiting = seconds_left()
+        trial.rival("release", token=first)
+        trial.result()
+        assert waiting < 16 and seconds_left() > 500
+        trial("leave")
+
+    each(check)
+
+
+@pytest.mark.parametrize("call, step", [(("lock", "l"), {}), (("take",), {"queue": "q"})], ids=["lock", "take"])
+def test_only_an_unattended_wait_outlasts_the_deadline_and_the_retention(each, call, step):
+    def check(trial):
+        short = {"error": "invalid", "message": "X-Kvdb-Idempotency-Ttl is one number of seconds, from 1 to 2"}
+        outage = {"status": 503, "headers": {"retry-after": "3"}}
+        url, _ = trial.enter_context(faulty([short, outage, outage, "forward"], trial.node))
+        own = step | {"client": {"urls": [url], "key": KEY, "deadline": 2}}
+        trial.queue("push")
+        assert trial.error(*call, step=own)["status"] == 503
+        assert trial(*call, step=own, unattended=True)
+        if not step:
+            trial("leave")
+
+    each(check)
+
+
+def test_an_extension_does_not_shrink_a_lease(each):
+    def check(trial):
+        trial.urls[0], requests = trial.enter_context(faulty(["forward"], trial.node))
+        trial.queue("push")
+        receipt = trial("take", ttl=600, step={"queue": "q"})["receipt"]
+        for options, sent in [({}, 600), ({"ttl": 90}, 90), ({}, 90), ({"ttl": 5}, 5), ({}, 30)]:
+            trial("extend", receipt, step={"queue": "q"}, **options)
+            assert f"ttl={sent}" in requests[-1]["path"]
+
+    each(check)
+
+
+def test_a_recorded_job_that_another_has_taken_is_not_returned(each):
+    def check(trial):
+        trial.urls[0], requests = trial.enter_context(faulty(actions := ["lose", {"error": "no_leader"}], trial.node))
+        trial.queue("push", "first")
+        trial.start("take", ttl=1, step={"queue": "q"})
+        wait_for("a retry", lambda: len(requests) > 1)
+        trial.queue("take", ttl=600, wait=20)
+        trial.queue("push", "second")
+        actions[1] = "forward"
+        assert trial.result()["text"] == "second"
+
+    each(check)
+
+
 @pytest.fixture
 def run(clusters, installation):
     """Returns a function that runs a program with a new bucket, and returns what it prints and the keys it leaves."""
@@ -330,6 +438,21 @@ def test_ctrl_c_leaves_the_line_and_releases(run):
             print("interrupted")
     """
     assert run("sync", source) == (["interrupted"], [])
+
+
+def test_a_blocking_worker_stops_at_an_event_restores_signals_and_rejects_coroutines(run):
+    source = """
+        queue, stop = bucket.queue("q"), threading.Event()
+        queue.push("first"), queue.push("second")
+        try:
+            queue.work(asyncio.sleep)
+        except kvdb.KvdbError as error:
+            print(error.code)
+        queue.work(lambda job: (print(signal.getsignal(signal.SIGTERM).name), stop.set()), stop=stop)
+        queue.work(lambda job: client.close())
+        print(signal.getsignal(signal.SIGTERM).name)
+    """
+    assert run("sync", source) == (["invalid", "SIG_DFL", "SIG_DFL"], [])
 
 
 def test_a_forked_child_neither_holds_nor_releases_the_lock(run):

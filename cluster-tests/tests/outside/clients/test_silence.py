@@ -151,6 +151,50 @@ def test_a_watch_resumes_past_nodes_that_are_cut_off_or_silent(each):
     each(check)
 
 
+@pytest.mark.parametrize("call", ["watch", "live"])
+def test_an_open_stream_leaves_a_silent_node(each, call):
+    def check(trial):
+        def stream(revision):
+            kind = "event: commit" if call == "watch" else f"id: {revision}"
+            headers = DONE["headers"] | {"content-type": "text/event-stream"}
+            return DONE | {"headers": headers, "body": f'{kind}\ndata: {{"revision":{revision}}}\n\n', "hang": True}
+
+        urls = [trial.node(stream(4), livez="hang")[0], trial.node(stream(5))[0]]
+        trial.callback(trial.call, urls, "close", [])
+        events = trial.call(urls, call, [] if call == "watch" else ["s", {}], within=12, take=2)
+        assert [event["revision"] for event in events] == [4, 5]
+
+    each(check, browser=call == "watch")
+
+
+def test_a_quiet_watch_stays_and_probes_only_its_node(each):
+    def check(trial):
+        own, other = [], []
+        quiet, _ = trial.node(DONE | {"body": 'event: at\ndata: {"revision":4}\n\n', "hang": True}, probes=own)
+        urls = [quiet, trial.node(DONE | {"body": 'event: commit\ndata: {"revision":5}\n\n'}, probes=other)[0]]
+        trial.callback(trial.call, urls, "close", [])
+        start = time.monotonic()
+        trial.call(urls, "watch", [], within=15, take=2, options={"idle": 8})
+        assert time.monotonic() - start >= 8 and 1 <= len(own) <= 2 and not other
+
+    each(check)
+
+
+@pytest.mark.parametrize("code", ["overloaded", "rate_limited", "no_leader"])
+def test_retry_after_is_honoured(each, code):
+    def check(trial):
+        start = time.monotonic()
+        trial.call([trial.node({"error": code, "headers": {"retry-after": "2"}}, DONE)[0]], within=60)
+        assert time.monotonic() - start >= 2
+
+    each(check)
+
+
+def test_retry_after_does_not_slow_a_failover(each):
+    failures = [{"error": code, "headers": {"retry-after": "1"}} for code in ("no_leader", "outcome_unknown")] * 2
+    each(lambda trial: trial.call([trial.node(*failures, DONE)[0]], within=2))
+
+
 @pytest.mark.parametrize("first, call", [("leader", "incr"), ("follower", "incr"), ("follower", "run")])
 def test_a_write_to_a_frozen_leader_is_applied_once(each, tmp_path, first, call):
     with ExitStack() as stack:

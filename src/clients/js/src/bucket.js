@@ -259,7 +259,7 @@ export class Bucket {
    * @param {string} name
    */
   queue(name) {
-    return new Queue(name, this.#endpoint("queues", name));
+    return new Queue(name, this.#endpoint("queues", name), this.#nodes.jobTtls);
   }
 
   /**

@@ -1,7 +1,7 @@
 import { encodeQuery, mergeHeaders, randomId, toBytes, toLatin1 } from "./encoding.js";
 import { Failure, KvdbError, errorDetail, failureOf } from "./errors.js";
 import { Exchange } from "./exchange.js";
-import { Monitor, TICK_MS } from "./liveness.js";
+import { Monitor, STREAM, TICK_MS } from "./liveness.js";
 import { sleep, stopwatch } from "./time.js";
 import { KvdbResponse } from "./values.js";
 
@@ -29,10 +29,21 @@ import { KvdbResponse } from "./values.js";
  * @property {boolean} [readOnly] True if the request writes nothing, or is safe to repeat without an idempotency key.
  * @property {boolean} [script] True if any status that a script sets is a result.
  * @property {"generated" | "supplied"} [lineKeys] For a batch: the origin of the idempotency keys in its body.
+ * @property {boolean} [unattended] Also retries after the retention, so a duplicate must be harmless, and after any
+ *   429 or status from 500.
+ * @property {() => boolean} [stopped] Once it is true, the deadline is at most `GRACE_MS`.
+ * @property {(error: KvdbError) => void} [onOutage] Called once if the failures outlast the client's deadline.
+ * @property {number} [throttledPause] Replaces the pause after `rate_limited`.
  */
 
 const REDIRECTS_MAX = 4;
 const BACKOFF_MAX_MS = 1000;
+/** Limits `Retry-After` for a call with a deadline of its own, which may be infinite. */
+const RETRY_AFTER_MAX_MS = 60_000;
+/** For how long a caller that is leaving still retries: enough for a failover. */
+export const GRACE_MS = 5000;
+/** A pause notices within this time that its deadline was shortened. */
+const PAUSE_SLICE_MS = 250;
 /** Seconds. A caller's own key is meant to outlive the process. */
 const SUPPLIED_KEY_RETENTION = 86_400;
 const RETENTION_LIMIT = /^X-Kvdb-Idempotency-Ttl .* from 1 to (\d+)/;
@@ -64,6 +75,7 @@ export class Call {
   /** True after a redirect that a browser hid: either to the leader, or the response of a script that committed. */
   #hidden = false;
   #progressed = false;
+  #reported = false;
   #sinceStart = stopwatch();
   #sinceSent = stopwatch();
   /** @type {(() => number) | undefined} Runs from the first attempt that may have been applied. */
@@ -127,9 +139,10 @@ export class Call {
    * @param {import("./encoding.js").Query} [moreQuery]
    */
   async open(body, moreQuery) {
-    const { exchange, response } = await this.#reachLeader(body, moreQuery);
-    if (this.#succeeded(response)) return exchange;
-    throw failureOf(await this.#read(exchange, response), exchange.origin);
+    const { exchange, response, node } = await this.#reachLeader(body, moreQuery);
+    if (!this.#succeeded(response)) throw failureOf(await this.#read(exchange, response), exchange.origin);
+    if (!this.#writes) exchange.monitorRead = () => this.#startMonitor(node, exchange, 0, true);
+    return exchange;
   }
 
   /**
@@ -140,7 +153,9 @@ export class Call {
     this.close();
     if (!(failure instanceof Failure)) throw failure;
     this.applied = this.#combined(this.#writes ? (failure.applied ?? this.#attempt) : "no");
-    if (this.#writes && (this.applied !== "no" || this.#hidden)) this.#sinceDoubt ??= this.#sinceSent;
+    const { unattended } = this.#traits;
+    if (unattended && (failure.status === 429 || failure.status >= 500)) failure.retry = "until-deadline";
+    if (!unattended && this.#writes && (this.applied !== "no" || this.#hidden)) this.#sinceDoubt ??= this.#sinceSent;
     if (this.#progressed) {
       [this.#sinceStart, this.#progressed] = [stopwatch(), false];
       this.#abandoned.clear();
@@ -156,15 +171,43 @@ export class Call {
     if (failure.retry === "never") throw this.#error(failure);
     // If a follower reports the failure, the next node in the list may be its silent leader.
     if (failure.code !== "rate_limited") this.#nodes.passOver(this.#url, this.#monitor?.alternative);
-    const backoff = Math.min(BACKOFF_MAX_MS, 20 * 2 ** this.#failures++) * (0.5 + Math.random() / 2);
-    const pause = Math.max(backoff, failure.wait);
+    const pause = this.#pauseAfter(failure);
     this.#streak = failure.retry === "elsewhere" ? this.#streak + 1 : 0;
     // Two rounds, because the leader may change during one.
     if (this.#streak >= 2 * this.#nodes.urls.length || pause >= this.#remaining) throw this.#error(failure);
-    await sleep(pause, this.#request.signal);
-    this.#checkSignal();
+    if (!this.#reported && this.#sinceStart() > this.#nodes.deadline) {
+      this.#reported = true;
+      this.#traits.onOutage?.(this.#error(failure));
+    }
+    for (const paused = stopwatch(); paused() < pause && this.#remaining > 0; ) {
+      await sleep(Math.max(0, Math.min(pause - paused(), PAUSE_SLICE_MS)), this.#request.signal);
+      this.#checkSignal();
+    }
     // The process may have been suspended meanwhile.
     if (this.#remaining <= 0) throw this.#error(failure);
+  }
+
+  /**
+   * Every pause has jitter, so that callers that were rejected together do not return together.
+   * @param {Failure} failure
+   */
+  #pauseAfter(failure) {
+    const [{ deadline, throttledPause }, jitter] = [this.#traits, Math.random() / 2];
+    if (failure.code === "rate_limited" && throttledPause) return throttledPause * (0.5 + jitter);
+    const backoff = Math.min(BACKOFF_MAX_MS, 20 * 2 ** this.#failures++);
+    const wait = deadline ? Math.min(failure.wait, RETRY_AFTER_MAX_MS) : failure.wait;
+    return Math.max(backoff * (0.5 + jitter), wait + Math.max(0, Math.min(wait, this.#remaining - wait)) * jitter);
+  }
+
+  /** The current attempt stays open. */
+  stopRetrying() {
+    this.#traits = { ...this.#traits, deadline: -Infinity };
+  }
+
+  /** Leaves the retries to another call, at the next node. */
+  giveWay() {
+    this.stopRetrying();
+    this.#nodes.passOver(this.#url, this.#monitor?.alternative);
   }
 
   /**
@@ -230,7 +273,7 @@ export class Call {
         [this.#url, node] = [leader ?? this.#url, leader ?? new URL(url).origin];
       } else {
         if (response.redirected) this.#url = this.#nodes.prefer(response.url) ?? this.#url;
-        return { exchange, response };
+        return { exchange, response, node };
       }
     }
     throw new Failure("no_leader", "the nodes disagree about the leader: try again", { applied: "no" });
@@ -242,18 +285,21 @@ export class Call {
    * @param {Exchange} exchange
    * @param {number} size
    */
-  #startMonitor(node, exchange, size) {
+  #startMonitor(node, exchange, size, isStream = false) {
     const others = this.#nodes.others(node);
     // A caller's own `fetch` may queue a probe behind the request.
-    if (this.#nodes.fetch || !others.length || this.#abandoned.has(node)) return undefined;
+    if (this.#nodes.fetch || !others.length || (!isStream && this.#abandoned.has(node))) return undefined;
     if (this.#writes && !this.#retention) return undefined;
-    const monitor = (this.#monitor = new Monitor(this.#nodes.probes, node, others, size, this.#traits.wait));
+    const pace = isStream ? STREAM : undefined;
+    const monitor = (this.#monitor = new Monitor(this.#nodes.probes, node, others, size, this.#traits.wait, pace));
     const timer = setInterval(() => {
       const safe = this.#writes ? this.#retention * 500 - this.#sinceSent() : Infinity;
-      if (!monitor.tick(exchange.isCrowded) || Math.min(this.#remaining, safe) <= BACKOFF_MAX_MS) return;
+      if (!monitor.tick(exchange.isCrowded)) return;
+      // A stream's deadline starts only with its failure.
+      if (!isStream && Math.min(this.#remaining, safe) <= BACKOFF_MAX_MS) return;
       this.#abandoned.add(node);
       exchange.close();
-    }, TICK_MS);
+    }, TICK_MS * monitor.pace.stride);
     return () => {
       clearInterval(timer);
       monitor.close();
@@ -308,8 +354,8 @@ export class Call {
   /** Milliseconds left for attempts. Half of the retention is a margin for requests in transit and for clock skew. */
   get #remaining() {
     const safe = this.#sinceDoubt ? this.#retention * 500 - this.#sinceDoubt() : Infinity;
-    const { deadline = this.#nodes.deadline, wait = 0 } = this.#traits;
-    return Math.min(deadline + wait - this.#sinceStart(), safe);
+    const { deadline = this.#nodes.deadline, wait = 0, stopped } = this.#traits;
+    return Math.min(Math.min(deadline, stopped?.() ? GRACE_MS : Infinity) + wait - this.#sinceStart(), safe);
   }
 
   #checkSignal() {

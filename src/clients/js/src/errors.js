@@ -1,6 +1,9 @@
 /** @typedef {"yes" | "no" | "unknown"} Applied Whether a write took effect. */
 /** @typedef {import("./values.js").KvdbResponse} KvdbResponse */
 
+/** With these, nodes ask for one second because the header cannot say less. A failover takes a fraction of that. */
+const FAILOVER = ["no_leader", "outcome_unknown", "behind"];
+
 export class KvdbError extends Error {
   name = "KvdbError";
 
@@ -77,9 +80,19 @@ export function rejection(status, detail, response) {
   // A redirect's ticket is lost when the leader restarts. Nodes before 0.5 send no reason.
   const lostTicket = reason ? reason === "ticket_invalid" : code === "unauthorized" && message.includes("kvdb_ticket");
   const retry = retryable || applied === "unknown" || lostTicket ? "until-deadline" : "never";
-  const wait = code === "rate_limited" ? 1000 : 0;
+  const asked = retryAfter(response) || (code === "rate_limited" ? 1000 : 0);
+  const wait = FAILOVER.includes(code) && asked <= 1000 ? 0 : asked;
   const text = traceback ? `${message}\n${traceback}` : message;
   return new Failure(code, text, { reason, status, applied, retry, wait, response });
+}
+
+/**
+ * In milliseconds. Ignores a date, whose meaning would depend on the local clock.
+ * @param {KvdbResponse} [response]
+ */
+function retryAfter(response) {
+  const text = response?.headers.get("retry-after") ?? "";
+  return /^\d+(\.\d+)?$/.test(text) ? 1000 * Number(text) : 0;
 }
 
 /**
@@ -99,7 +112,7 @@ export function failureOf(response, origin) {
   }
   const transient = status < 300 || status >= 500 || status === 408 || status === 429;
   const message = `${origin} returned status ${status} without a KVdb response: check the URL and any proxy`;
-  const wait = 1000 * Number(headers.get("retry-after")) || 0;
+  const wait = retryAfter(response);
   return new Failure("unexpected_response", message, {
     status,
     retry: transient ? "until-deadline" : "never",

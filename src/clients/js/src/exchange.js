@@ -30,6 +30,8 @@ export class Exchange {
   #finished = false;
   /** The response's `Content-Type`. */
   contentType = "";
+  /** @type {(() => (() => void) | undefined) | undefined} Monitors one read, and returns a function that ends this. */
+  monitorRead;
 
   /**
    * @param {string} url
@@ -67,7 +69,7 @@ export class Exchange {
   async *#chunks(timeout) {
     const reader = this.#reader;
     while (reader) {
-      const { done, value } = await this.#wait(() => reader.read(), timeout);
+      const { done, value } = await this.#wait(() => reader.read(), timeout).finally(this.monitorRead?.());
       if (done) break;
       yield value;
     }

@@ -16,6 +16,7 @@ export { Entry, KvdbResponse } from "./values.js";
 /** @typedef {import("./coordination.js").Holder} Holder */
 /** @typedef {import("./indexes.js").IndexPage} IndexPage */
 /** @typedef {import("./indexes.js").IndexValue} IndexValue */
+/** @typedef {import("./worker.js").JobHandler} JobHandler */
 /** @typedef {import("./encoding.js").Key} Key */
 /** @typedef {import("./leases.js").Lease} Lease */
 /** @typedef {import("./live.js").LiveOptions} LiveOptions */
@@ -28,3 +29,4 @@ export { Entry, KvdbResponse } from "./values.js";
 /** @typedef {import("./encoding.js").Value} Value */
 /** @typedef {import("./values.js").VersionedEntry} VersionedEntry */
 /** @typedef {import("./watch.js").WatchEvent} WatchEvent */
+/** @typedef {import("./worker.js").WorkOptions} WorkOptions */

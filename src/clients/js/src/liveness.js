@@ -7,6 +7,10 @@ const PAUSE_TICKS = 10;
 /** Enough for a new TLS connection at a round trip of 300 ms, with one lost packet. */
 const SILENT_TICKS = 20;
 const ROUND_TICKS = 50;
+/** `stride` ticks are counted at a time, and the other nodes are probed at the tick `othersAt`. */
+const CALL = { pause: PAUSE_TICKS, stride: 1, othersAt: 0 };
+/** An open stream is usually quiet. It probes the other nodes only if its own is slow to respond. */
+export const STREAM = { pause: 40, stride: 5, othersAt: 5 };
 /** On a thin link, a probe would wait behind the request's body. */
 const BODY_BYTES_PER_TICK = 3200;
 
@@ -93,25 +97,28 @@ export class Monitor {
    * @param {number} size Bytes of the request's body.
    * @param {number} [wait] Milliseconds for which the server may hold the request back.
    */
-  constructor(probes, url, others, size, wait = 0) {
+  constructor(probes, url, others, size, wait = 0, pace = CALL) {
+    this.pace = pace;
     this.#probes = probes;
     this.#urls = [url, ...others];
-    this.#ticks = -PAUSE_TICKS - Math.floor(size / BODY_BYTES_PER_TICK + wait / TICK_MS);
+    this.#ticks = -pace.pause - Math.floor(size / BODY_BYTES_PER_TICK + wait / TICK_MS);
   }
 
   /**
-   * Call it every `TICK_MS`. Returns true if the node is silent.
+   * Call it every `pace.stride` ticks. Returns true if the node is silent.
    * @param {boolean} isQueued True if a probe may be waiting for a free connection.
    */
   tick(isQueued) {
-    if (++this.#ticks === 0) {
-      this.#round = this.#urls.map((url) => this.#probes.get(url, this));
-      this.#limit = SILENT_TICKS;
+    const { pause, stride, othersAt } = this.pace;
+    this.#ticks += stride;
+    if (this.#ticks === 0) [this.#round, this.#limit] = [[this.#probes.get(this.#urls[0], this)], SILENT_TICKS];
+    if (this.#ticks === othersAt && (!othersAt || this.#round[0].isSilent)) {
+      this.#round.push(...this.#urls.slice(1).map((url) => this.#probes.get(url, this)));
     }
     const serving = this.#round.slice(1).find((probe) => probe.isServing)?.url;
     this.alternative = serving ?? this.alternative;
     if (this.#ticks <= 0) return false;
-    if (isQueued || !this.#round[0].isSilent || this.#ticks >= ROUND_TICKS) this.#ticks = -PAUSE_TICKS;
+    if (isQueued || !this.#round[0].isSilent || this.#ticks >= ROUND_TICKS) this.#ticks = -pause;
     else if (!serving) this.#limit = Math.max(SILENT_TICKS, 2 * (this.#ticks + 1));
     return this.#ticks >= this.#limit;
   }

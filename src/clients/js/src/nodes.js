@@ -18,6 +18,8 @@ export class Nodes {
   /** The server's `--idempotency-seconds`, once it has rejected a longer retention. */
   retentionMax = Infinity;
   probes = new Probes();
+  /** @type {Map<string, number>} The TTL of each receipt whose lease is longer than the default, oldest first. */
+  jobTtls = new Map();
 
   /** @param {ClientOptions} options */
   constructor({ urls = [], key, headers = {}, fetch, timeout = 10_000, deadline = 30_000 }) {

@@ -34,14 +34,15 @@ const OPTIONS = {
   "index.get": READ,
   "index.count": ["partial", "start", "end", ...READ],
   "index.rank": ORDER,
-  lock: ["ttl", "wait", "value", "signal"],
+  lock: ["ttl", "wait", "value", "unattended", "signal"],
   register: ["ttl", "type", "signal"],
   holder: ["signal"],
   watchHolder: ["deadline", "signal"],
   rateLimit: ["limit", "per", "cost", ...WRITE],
   "queue.push": ["delay", "attempts", ...WRITE],
-  "queue.take": ["ttl", "wait", "signal"],
-  "queue.jobs": ["ttl", "signal"],
+  "queue.take": ["ttl", "wait", "unattended", "signal"],
+  "queue.jobs": ["ttl", "unattended", "signal"],
+  "queue.work": ["concurrency", "ttl", "backoff", "onError", "signal"],
   "queue.ack": ["signal"],
   "queue.extend": ["ttl", "signal"],
   "queue.nack": ["delay", "signal"],
@@ -76,7 +77,7 @@ export function checkOptions(method, options) {
     if (name in fields && typeof fields[name] !== "boolean") throw invalid(`\`${name}\` must be true or false`);
   }
   if (fields.ifPresent && fields.ifAbsent) throw invalid("`ifPresent` and `ifAbsent` exclude each other");
-  for (const name of ["onState", "renewKey"]) {
+  for (const name of ["onError", "onState", "renewKey"]) {
     if (fields[name] !== undefined && typeof fields[name] !== "function") throw invalid(`\`${name}\` is a function`);
   }
   if (fields.transport !== undefined && fields.transport !== "websocket" && fields.transport !== "sse") {

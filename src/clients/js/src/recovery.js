@@ -2,9 +2,6 @@ import { Failure, KvdbError } from "./errors.js";
 
 /** @typedef {"connected" | "reconnecting"} LiveState */
 
-/** Limits a proxy's `Retry-After`, which an infinite deadline does not. */
-const WAIT_MAX_MS = 60_000;
-
 /** Decides whether a live query continues after a failure, and reports its state. */
 export class Recovery {
   #call;
@@ -45,7 +42,6 @@ export class Recovery {
     const renew = status === 401 && !this.#renewed ? renewKey : undefined;
     this.#renewed = Boolean(renew);
     if (renew || (deadline && status >= 500)) failure.retry = "until-deadline";
-    if (deadline) failure.wait = Math.min(failure.wait, WAIT_MAX_MS);
     if (failure.retry !== "never") {
       await this.#report("reconnecting", new KvdbError(code, message, { reason, status, response }));
     }

@@ -1,3 +1,12 @@
+import { KvdbError } from "./errors.js";
+
+/** Returns a function that gives the seconds for which a caller still waits. */
+export function patience(wait = Infinity) {
+  if (typeof wait !== "number" || !(wait >= 0)) throw new KvdbError("invalid", "`wait` is seconds from 0, or Infinity");
+  const end = performance.now() + wait * 1000;
+  return () => Math.max(0, Math.round(end - performance.now()) / 1000);
+}
+
 /** Uses both clocks: the monotonic one stops while the machine sleeps, and the other can be set back. */
 export function stopwatch() {
   const [monotonic, wall] = [performance.now(), Date.now()];

@@ -39,6 +39,7 @@ await bucket.lock("l", { ttl: 5 });
 await index.get([new URLSearchParams().get("email")]);
 // @ts-expect-error The values are required.
 await index.count();
+await bucket.queue("q").work({ concurrency: 2 }, async (job, { signal }) => signal.aborted || job.text());
 // @ts-expect-error The record may not be among the matches.
 (await index.rank("k", [])).toFixed();
 // @ts-expect-error A listed entry has no version.

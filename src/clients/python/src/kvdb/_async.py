@@ -6,7 +6,7 @@ import math
 import os
 import ssl
 import sys
-from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Hashable, Iterable, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Hashable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import wraps
 from typing import Any, Concatenate, ParamSpec
@@ -14,15 +14,17 @@ from typing import Any, Concatenate, ParamSpec
 import httpx
 
 from . import _api, _coordination, _indexes, _tokens
+from ._call import GRACE
 from ._effects import Effect, Emit, Flow, Invoke, Pending, Read, Send, Sleep, Stream, T, as_stream
 from ._errors import network_failure
 from ._exchange import NAP_MAX, Exchange, Kind
 from ._help import describe_methods
 from ._leases import TTL_DEFAULT, Keeper, KeyKeeper, LeaseBase, LockKeeper
-from ._liveness import TICK
+from ._liveness import TICK, Monitor
 from ._nodes import Nodes
 from ._pool import ONE_CONNECTION, Connection, Pool, lost
 from ._values import OMITTED, Key, Ttl, Value
+from ._worker import BACKOFF_DEFAULT, SIGNALS, Flag, JobKeeper, Worker
 
 P = ParamSpec("P")
 
@@ -48,6 +50,7 @@ class AsyncConnection(Connection):
         self.closing: asyncio.Task[None] | None = None
         self.closed = False
         self.is_sending = False
+        self.body_monitor: Monitor | None = None
         self.lifetime: AsyncGenerator[None, None] | None = None
         self.stream: Any = None
         self.url: httpx.URL
@@ -73,13 +76,17 @@ class AsyncConnection(Connection):
         if not self.lifetime:
             self.lifetime = self.close_with_loop()
             await anext(self.lifetime)
+        if isinstance(effect, Send):
+            self.body_monitor = effect.body_monitor
+        elif self.body_monitor and not self.pending:
+            self.body_monitor.reset()
         task = self.pending = self.pending or self.loop.create_task(self.transfer(effect))
-        monitor = effect.monitor if isinstance(effect, Send) else None
+        monitor = effect.monitor if isinstance(effect, Send) else self.body_monitor
         end = math.inf if effect.within is None else self.loop.time() + effect.within
         while not task.done():
             if (left := end - self.loop.time()) <= 0:
                 return Pending()
-            pause = min(left, TICK) if monitor else left
+            pause = min(left, TICK * monitor.STRIDE) if monitor else left
             await asyncio.wait([task], timeout=None if pause == math.inf else pause)
             # An attempt to connect has its own timeout, whose failure says that nothing was sent.
             if monitor and not task.done() and self.is_sending and monitor.tick(self.tls):
@@ -247,8 +254,8 @@ class Items(AsyncGenerator[T, None]):
         self._exchange.release()
 
 
-async def complete(pool: Pool[AsyncConnection], flow: Flow[T]) -> T:
-    exchange = AsyncExchange(pool, as_stream(flow), "call")
+async def complete(pool: Pool[AsyncConnection], flow: Flow[T], kind: Kind = "call") -> T:
+    exchange = AsyncExchange(pool, as_stream(flow), kind)
     try:
         return await exchange.next()
     except asyncio.CancelledError:
@@ -288,10 +295,14 @@ class AsyncLease(LeaseBase):
 
 
 @asynccontextmanager
-async def hold(pool: Pool[AsyncConnection], create: Callable[[], Keeper]) -> AsyncIterator[AsyncLease]:
+async def hold(
+    pool: Pool[AsyncConnection], create: Callable[[], Keeper], kind: Kind = "call"
+) -> AsyncIterator[AsyncLease]:
     async def renew() -> None:
         while not await lease._wait_lost(keeper.pause()):
-            await complete(pool, keeper.renew())
+            if renewal := keeper.renewal():
+                attempts.add(attempt := asyncio.create_task(complete(pool, renewal)))
+                attempt.add_done_callback(attempts.discard)
 
     async def guard() -> bool:
         await lease._wait_lost()
@@ -300,13 +311,18 @@ async def hold(pool: Pool[AsyncConnection], create: Callable[[], Keeper]) -> Asy
     async def leave() -> None:
         if renewals:
             await asyncio.wait([renewals])
+        if attempts and keeper.REVIVES:
+            await asyncio.wait(attempts, timeout=GRACE)
+        for attempt in attempts:
+            attempt.cancel()
         await complete(pool, keeper.leave())
 
+    attempts: set[asyncio.Task[None]] = set()
     keeper, owner = create(), asyncio.current_task()
     lease, cancellations = AsyncLease(keeper), count_cancellations(owner)
     renewals = guarding = None
     try:
-        await complete(pool, keeper.acquire())
+        await complete(pool, keeper.acquire(), kind)
         renewals, guarding = asyncio.create_task(renew()), asyncio.create_task(guard())
         yield lease
     except asyncio.CancelledError:
@@ -318,12 +334,10 @@ async def hold(pool: Pool[AsyncConnection], create: Callable[[], Keeper]) -> Asy
             owner.uncancel()
         if guarding:
             guarding.cancel()
-        if keeper.stop(renewals is not None):
-            RELEASES.add(release := asyncio.create_task(leave()))
-            release.add_done_callback(RELEASES.discard)
-            await asyncio.shield(release)
-        elif renewals:
-            renewals.cancel()
+        keeper.stop(renewals is not None)
+        RELEASES.add(release := asyncio.create_task(leave()))
+        release.add_done_callback(RELEASES.discard)
+        await asyncio.shield(release)
     if keeper.loss:
         raise keeper.loss
 
@@ -389,10 +403,59 @@ class AsyncQueue(Handle):
 
     push = method(_coordination.push)
     take = method(_coordination.take)
-    jobs = iterator(_coordination.jobs, "watch")
+    jobs = iterator(_coordination.jobs, "call")
     ack = method(_coordination.ack)
     extend = method(_coordination.extend)
     nack = method(_coordination.nack)
+
+    async def work(
+        self,
+        handler: Callable[[_coordination.Job], Awaitable[object]],
+        *,
+        concurrency: int = 1,
+        ttl: Ttl = _coordination.JOB_TTL_DEFAULT,
+        backoff: _coordination.Duration = BACKOFF_DEFAULT,
+        stop: Flag | None = None,
+    ) -> None:
+        """Like `Queue.work`, with a task for each job. A handler is cancelled if another worker has taken its job.
+
+        A cancelled worker first finishes its jobs. Cancelling it again also cancels their handlers.
+        """
+
+        async def run(keeper: JobKeeper) -> None:
+            failure = None
+            try:
+                async with hold(self._pool, lambda: keeper):
+                    if inspect.isawaitable(result := handler(keeper.job)):
+                        await result
+            except (Exception, asyncio.CancelledError, SystemExit) as error:
+                failure = error
+            await complete(self._pool, worker.settle(keeper, failure))
+
+        async def serve() -> None:
+            running: set[asyncio.Task[None]] = set()
+            try:
+                while keeper := await complete(self._pool, worker.take()):
+                    running.add(asyncio.create_task(run(keeper)))
+                    if len(running) == concurrency:
+                        _, running = await asyncio.wait(running, return_when=asyncio.FIRST_COMPLETED)
+            except asyncio.CancelledError:
+                for task in running:
+                    task.cancel()
+                raise
+            finally:
+                worker.stopping = True
+                await asyncio.gather(*running, return_exceptions=True)
+
+        worker = Worker(self._scope, handler, concurrency, ttl, backoff, stop)
+        with SIGNALS.stopping(worker, stop is None):
+            serving = asyncio.create_task(serve())
+            try:
+                await asyncio.shield(serving)
+            except asyncio.CancelledError:
+                worker.stopping = True
+                await serving
+                raise
 
 
 class AsyncBucket(Handle):
@@ -429,14 +492,22 @@ class AsyncBucket(Handle):
         return AsyncQueue(self, name)
 
     def lock(
-        self, name: str, *, ttl: Ttl = TTL_DEFAULT, wait: _coordination.Duration | None = None, value: str = ""
+        self,
+        name: str,
+        *,
+        ttl: Ttl = TTL_DEFAULT,
+        wait: _coordination.Duration | None = None,
+        value: str = "",
+        unattended: bool = False,
     ) -> AbstractAsyncContextManager[AsyncLease]:
         """Holds a lock during one `async with` block, and renews it in the background. It is not reentrant.
 
         Raises `timeout` after `wait` seconds, if that is set. Others read `value` with `holder`.
+        If `unattended`, the wait outlasts outages, and raises `aborted` when the client is closed.
         If the lock is lost, the block is cancelled and raises `lease_lost`.
         """
-        return hold(self._pool, lambda: LockKeeper(self._scope, name, ttl, wait, value))
+        kind: Kind = "watch" if unattended else "call"
+        return hold(self._pool, lambda: LockKeeper(self._scope, name, ttl, wait, value, unattended), kind)
 
     def register(
         self, key: Key, value: Value, *, ttl: Ttl = TTL_DEFAULT, type: str | None = None
@@ -481,7 +552,8 @@ class AsyncClient(Handle):
         return self.bucket(await complete(self._pool, flow), key=None if secret_key is OMITTED else secret_key)
 
     async def aclose(self) -> None:
-        """Closes the connections and ends watches and live queries, in every loop. A later call connects again."""
+        """Closes the connections and ends streams and workers, in every loop. A later call connects again."""
+        self._scope.nodes.closings += 1
         self._pool.close()
         for connection in self._pool.open.copy():
             await connection.wait_closed()

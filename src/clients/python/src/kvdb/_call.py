@@ -14,12 +14,18 @@ import httpx
 from ._effects import Flow, Send, Sleep, T, read_body
 from ._encoding import Headers, Query, encode_query, merge_headers, to_text
 from ._errors import Failure, KvdbError, error_detail, failure_of
-from ._liveness import CONNECT_SECONDS, Monitor
+from ._liveness import CONNECT_SECONDS, Monitor, StreamMonitor
 from ._nodes import DAY, Nodes, parse_url
 from ._values import Applied, Response
 
 REDIRECTS_MAX = 4
 BACKOFF_MIN, BACKOFF_MAX = 0.02, 1.0
+# Limits `Retry-After` for a call with a deadline of its own, which may be infinite.
+RETRY_AFTER_MAX = 60
+# Seconds for which a caller that is leaving still retries: enough for a failover.
+GRACE = 5
+# A pause notices within these seconds that its deadline was shortened.
+PAUSE_SLICE = 0.25
 RETENTION_LIMIT = re.compile(r"X-Kvdb-Idempotency-Ttl .* from 1 to (\d+)")
 
 
@@ -46,6 +52,14 @@ class Request:
     """Shortens the client's."""
     wait: float = 0
     """Seconds for which the server may hold the request back. They add to the timeout and the deadline."""
+    unattended: bool = False
+    """Also retries after the retention, so a duplicate must be harmless, and after any 429 or status from 500."""
+    stopped: Callable[[], bool] | None = None
+    """Once it is true, the deadline is at most `GRACE`."""
+    on_outage: Callable[[KvdbError], None] | None = None
+    """Called once if the failures outlast the client's deadline."""
+    throttled_pause: float | None = None
+    """Replaces the pause after `rate_limited`."""
 
 
 class Stopwatch:
@@ -92,7 +106,7 @@ class Call:
         self._backoff = BACKOFF_MIN
         # Consecutive failures that only another node could avoid.
         self._streak = 0
-        self._progressed = False
+        self._progressed = self._reported = False
         self._deadline = (request.deadline or nodes.deadline) + request.wait
         self._since_start = self._since_sent = Stopwatch()
         # Runs from the first attempt that may have been applied.
@@ -130,11 +144,20 @@ class Call:
         """Replaces the deadline with one that starts now."""
         self._since_start, self._deadline = Stopwatch(), seconds
 
+    def give_way(self) -> None:
+        """Leaves the retries to another call, at the next node. The current attempt stays open."""
+        self.retry_for(0)
+        monitor = self._monitor
+        self.nodes.pass_over(self._url, monitor.alternative if monitor else None)
+
     def recover(self, failure: Failure) -> Flow[None]:
         """Records a failed attempt and waits until the next one is due, or raises the final error."""
         if self.writes:
             self.applied = self._combined(failure.applied or self._attempt)
-        if self.applied != "no":
+        if self.request.unattended:
+            if failure.status == 429 or failure.status >= 500:
+                failure.retry = "until-deadline"
+        elif self.applied != "no":
             self._since_doubt = self._since_doubt or self._since_sent
         if self._progressed:
             self._since_start, self._progressed = Stopwatch(), False
@@ -154,16 +177,32 @@ class Call:
             if failure.code != "rate_limited" and failure.retry != "same-node":
                 # If a follower reports the failure, the next node in the list may be its silent leader.
                 self.nodes.pass_over(self._url, monitor.alternative if monitor else None)
-            pause = max(self._backoff * random.uniform(0.5, 1), failure.wait)
-            self._backoff = min(BACKOFF_MAX, 2 * self._backoff)
+            pause = self._pause_after(failure)
             self._streak = self._streak + 1 if failure.retry == "elsewhere" else 0
             # Two rounds, because the leader may change during one.
             if self._streak < 2 * len(self.nodes.urls) and pause < self._remaining():
-                yield Sleep(pause)
+                self._report(failure)
+                paused = Stopwatch()
+                while (left := pause - paused.elapsed()) > 0 and self._remaining() > 0:
+                    yield Sleep(min(left, PAUSE_SLICE))
                 # The process may have been suspended meanwhile.
                 if self._remaining() > 0:
                     return
         raise failure.error(self.applied) from None
+
+    def _pause_after(self, failure: Failure) -> float:
+        """Every pause has jitter, so that callers that were rejected together do not return together."""
+        if failure.code == "rate_limited" and self.request.throttled_pause:
+            return self.request.throttled_pause * random.uniform(0.5, 1)
+        backoff, self._backoff = self._backoff, min(BACKOFF_MAX, 2 * self._backoff)
+        wait = min(failure.wait, RETRY_AFTER_MAX) if self.request.deadline else failure.wait
+        spread = max(0, min(wait, self._remaining() - wait)) / 2
+        return max(backoff * random.uniform(0.5, 1), wait + random.uniform(0, spread))
+
+    def _report(self, failure: Failure) -> None:
+        if self.request.on_outage and not self._reported and self._since_start.elapsed() > self.nodes.deadline:
+            self._reported = True
+            self.request.on_outage(failure.error(self.applied))
 
     def _reach_leader(self, idle: float | None) -> Flow[httpx.Response]:
         """Sends the request, and follows redirects to the leader but no others."""
@@ -215,7 +254,11 @@ class Call:
             raise Failure("invalid", "the path is too long or not percent-encoded", retry="never") from None
         if self.writes:
             self._attempt = "unknown"
-        head: httpx.Response = yield Send(request, self._monitor)
+        others = self.nodes.others(node) if idle else None
+        body_monitor = StreamMonitor(self.nodes.probes, node, others) if others else None
+        head: httpx.Response = yield Send(request, self._monitor, body_monitor=body_monitor)
+        if body_monitor and head.is_success:
+            self._monitor = body_monitor
         # httpcore looks the timeout up again when it starts on the body.
         timeouts["read"] = idle or timeout
         if (applied := head.headers.get("x-kvdb-applied")) in ("yes", "no"):
@@ -236,7 +279,8 @@ class Call:
     def _remaining(self) -> float:
         """Seconds left for attempts. Half of the retention is a margin for requests in transit and for clock skew."""
         safe = self.retention / 2 - self._since_doubt.elapsed() if self._since_doubt else math.inf
-        return min(self._deadline - self._since_start.elapsed(), safe)
+        grace = GRACE + self.request.wait if self.request.stopped and self.request.stopped() else math.inf
+        return min(min(self._deadline, grace) - self._since_start.elapsed(), safe)
 
 
 def leader_location(origin: str, head: httpx.Response) -> str:

@@ -3,12 +3,13 @@
 import json
 import math
 import time
+from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any
 
 from ._api import Scope
-from ._call import Request
+from ._call import GRACE, Request, Stopwatch
 from ._effects import Emit, Flow, Stream
 from ._encoding import decode_field, parse_wire, percent_encode, to_bytes, to_seconds, to_text
 from ._errors import KvdbError
@@ -19,6 +20,12 @@ Duration = float | timedelta
 
 # A longer wait is split into requests, so that proxies do not cut it off and a silent node is noticed.
 WAIT_MAX = 10
+# The same for a take that a stop lets finish, because it may already have leased a job.
+STOPPABLE_WAIT_MAX = 2
+JOB_TTL_DEFAULT = 30
+# The client does not see the end of a receipt that a script acknowledges.
+JOB_TTLS_MAX = 10_000
+REPLAYED = "idempotency-replayed"
 
 
 @dataclass(frozen=True)
@@ -41,6 +48,10 @@ class Job:
 
     def json(self) -> Any:
         return json.loads(self.payload)
+
+
+# A job, and the most that can have passed of its lease.
+Delivery = tuple[Job, Stopwatch]
 
 
 @dataclass(frozen=True)
@@ -132,20 +143,76 @@ def push(
     return call.complete(lambda response: str(parse_wire(response.body)["id"]))
 
 
-def take(scope: Scope, /, *, ttl: Ttl | None = None, wait: Duration | None = None) -> Flow[Job | None]:
-    """Leases the next job for `ttl` seconds, 30 by default. Returns None after `wait` seconds, if that is set."""
-    patience = Patience(wait)
-    while True:
-        seconds = min(patience.left(), WAIT_MAX)
-        call = scope.call("POST", "/take", query={"ttl": to_seconds(ttl), "wait": seconds}, wait=seconds)
-        if (job := (yield from call.complete(decode_job))) or not patience.left():
-            return job
+def take(
+    scope: Scope, /, *, ttl: Ttl | None = None, wait: Duration | None = None, unattended: bool = False
+) -> Flow[Job | None]:
+    """Leases the next job for `ttl` seconds, 30 by default. Returns None after `wait` seconds, if that is set.
+
+    If `unattended`, the wait outlasts outages, and returns None when the client is closed.
+    """
+    stopped = scope.nodes.closed_from_now() if unattended else None
+    delivery = yield from lease_job(scope, to_seconds(ttl), Patience(wait), unattended, stopped)
+    return delivery[0] if delivery else None
 
 
-def jobs(scope: Scope, /, *, ttl: Ttl | None = None) -> Stream[Job]:
-    """Takes a job whenever the loop asks for one, until the client is closed. Acknowledge each one."""
-    while job := (yield from take(scope, ttl=ttl)):
-        yield Emit(job)
+def jobs(scope: Scope, /, *, ttl: Ttl | None = None, unattended: bool = False) -> Stream[Job]:
+    """Takes a job whenever the loop asks for one, until the client is closed. Acknowledge each one.
+
+    If `unattended`, the loop outlasts outages, and ends without the error `aborted`.
+    """
+    return follow_jobs(scope, ttl, unattended, scope.nodes.closed_from_now())
+
+
+def follow_jobs(queue: Scope, ttl: Ttl | None, unattended: bool, stopped: Callable[[], bool]) -> Stream[Job]:
+    while delivery := (yield from lease_job(queue, to_seconds(ttl), Patience(None), unattended, stopped)):
+        yield Emit(delivery[0])
+    if not unattended:
+        raise KvdbError("aborted", "the loop over jobs ended because its client was closed")
+
+
+def lease_job(
+    queue: Scope,
+    ttl: int | None,
+    patience: Patience,
+    unattended: bool,
+    stopped: Callable[[], bool] | None,
+    on_outage: Callable[[KvdbError], None] | None = None,
+) -> Flow[Delivery | None]:
+    """Returns None at the end of the patience, or after a stop."""
+    while not (stopped and stopped()):
+        wait = min(patience.left(), STOPPABLE_WAIT_MAX if stopped else WAIT_MAX)
+        deadline = patience.left() - wait + GRACE if unattended else None
+        options = {"deadline": deadline, "unattended": unattended, "stopped": stopped, "on_outage": on_outage}
+        since, job = Stopwatch(), None
+        try:
+            call = queue.call("POST", "/take", query={"ttl": ttl, "wait": wait}, wait=wait, **options)
+            job, replayed = yield from call.complete(lambda one: (decode_job(one), REPLAYED in one.headers))
+            # Another worker may have the job by now. Without an idempotency key, the answer cannot be an old one.
+            if job and (replayed or since.elapsed() > float(ttl or JOB_TTL_DEFAULT) / 2):
+                since, query = Stopwatch(), {"receipt": job.receipt, "ttl": ttl}
+                call = queue.call("POST", "/extend", query=query, read_only=True, **options)
+                yield from call.complete(lambda _: None)
+        except KvdbError as error:
+            if (job and error.code == "conflict") or (stopped and stopped()):
+                continue
+            if job:
+                error.applied = "unknown"
+            raise
+        if job:
+            remember_ttl(queue, job.receipt, ttl)
+            return job, since
+        if not patience.left():
+            break
+    return None
+
+
+def remember_ttl(queue: Scope, receipt: str, ttl: float | None) -> None:
+    ttls = queue.nodes.job_ttls
+    ttls.pop(receipt, None)
+    if ttl and float(ttl) > JOB_TTL_DEFAULT:
+        ttls[receipt] = int(ttl)
+        if len(ttls) > JOB_TTLS_MAX:
+            ttls.popitem(last=False)
 
 
 def ack(scope: Scope, /, job: Job | str) -> Flow[None]:
@@ -154,8 +221,9 @@ def ack(scope: Scope, /, job: Job | str) -> Flow[None]:
 
 
 def extend(scope: Scope, /, job: Job | str, *, ttl: Ttl | None = None) -> Flow[None]:
-    """Restarts a job's lease, with 30 seconds by default."""
-    return settle(scope, "/extend", job, ttl=to_seconds(ttl))
+    """Restarts a job's lease. The default `ttl` is the last that this client gave it, and at least 30 seconds."""
+    last = scope.nodes.job_ttls.get(receipt_of(job), JOB_TTL_DEFAULT)
+    return settle(scope, "/extend", job, ttl=last if ttl is None else to_seconds(ttl))
 
 
 def nack(scope: Scope, /, job: Job | str, *, delay: Duration = 0) -> Flow[None]:
@@ -164,8 +232,12 @@ def nack(scope: Scope, /, job: Job | str, *, delay: Duration = 0) -> Flow[None]:
 
 
 def settle(scope: Scope, path: str, job: Job | str, **query: float | None) -> Flow[None]:
-    receipt = job.receipt if isinstance(job, Job) else job
-    return scope.call("POST", path, query={"receipt": receipt, **query}).complete(lambda _: None)
+    yield from scope.call("POST", path, query={"receipt": receipt_of(job), **query}).complete(lambda _: None)
+    remember_ttl(scope, receipt_of(job), query.get("ttl"))
+
+
+def receipt_of(job: Job | str) -> str:
+    return job.receipt if isinstance(job, Job) else job
 
 
 def in_seconds(duration: Duration) -> float:

@@ -25,6 +25,7 @@ class Send:
     request: httpx.Request
     monitor: Monitor | None = None
     within: float | None = None
+    body_monitor: Monitor | None = None
 
 
 @dataclass

@@ -1,5 +1,6 @@
 """Errors, and which of them are retried."""
 
+import re
 import ssl
 from dataclasses import dataclass
 from typing import Any, Literal
@@ -7,6 +8,9 @@ from typing import Any, Literal
 import httpx
 
 from ._values import Applied, Response
+
+# With these, nodes ask for one second because the header cannot say less. A failover takes a fraction of that.
+FAILOVER = ("no_leader", "outcome_unknown", "behind")
 
 
 class KvdbError(Exception):
@@ -65,8 +69,16 @@ def rejection(status: int, detail: dict[str, Any], response: Response | None = N
     # A redirect's ticket is lost when the leader restarts. Nodes before 0.5 send no reason.
     lost_ticket = reason == "ticket_invalid" if reason else code == "unauthorized" and "kvdb_ticket" in message
     transient = detail["retryable"] or applied == "unknown" or lost_ticket
-    wait = 1 if code == "rate_limited" else 0
+    wait = retry_after(response) or (1 if code == "rate_limited" else 0)
+    if code in FAILOVER and wait <= 1:
+        wait = 0
     return Failure(code, message, status, applied, "until-deadline" if transient else "never", wait, response, reason)
+
+
+def retry_after(response: Response | None) -> float:
+    """Ignores a date, whose meaning would depend on the local clock."""
+    text = response.headers.get("retry-after", "") if response else ""
+    return float(text) if re.fullmatch(r"[0-9]+(\.[0-9]+)?", text) else 0
 
 
 def error_detail(response: Response) -> dict[str, Any] | None:
@@ -88,7 +100,7 @@ def failure_of(response: Response, url: str) -> Failure:
     status = response.status
     if detail := error_detail(response):
         return rejection(status, detail, response)
-    wait = 0
+    wait = 0.0
     if applied := response.headers.get("x-kvdb-applied"):
         # A script's own status, or an error in a format that the caller asked for.
         code, message, transient = "http_error", response.text[:1000] or f"status {status}", applied == "unknown"
@@ -96,7 +108,7 @@ def failure_of(response: Response, url: str) -> Failure:
         code = "unexpected_response"
         message = f"{url} returned status {status} without a KVdb response: check the URL and any proxy"
         transient = status < 300 or status >= 500 or status in (408, 429)
-        wait = int(after) if (after := response.headers.get("retry-after", "")).isdecimal() else 0
+        wait = retry_after(response)
     return Failure(code, message, status, None, "until-deadline" if transient else "never", wait, response)
 
 

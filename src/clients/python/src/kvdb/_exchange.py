@@ -7,7 +7,7 @@ from ._effects import Effect, Emit, Send, Sleep, Stream, T, advance
 from ._errors import KvdbError
 from ._pool import C, Pool, exhausted
 
-# A live query counts as a watch.
+# Closing the client lets a call finish, reconnects an iterator, and ends a watch. Other waits can count as watches.
 Kind = Literal["call", "iterator", "watch"]
 
 # Seconds after which a watch that is waiting to reconnect notices that its client was closed.
@@ -47,7 +47,7 @@ class Exchange(Generic[C, T]):
 
     def check_open(self) -> None:
         if self.kind == "watch" and self.generation != self.pool.generation:
-            raise KvdbError("aborted", "the watch or live query ended because its client was closed")
+            raise KvdbError("aborted", "the wait ended because its client was closed")
 
     def release(self) -> None:
         connection, self.connection = self.connection, None

@@ -19,8 +19,6 @@ from ._values import Response
 ACCEPT = "text/event-stream;kvdb=live, application/json"
 # With `latest`: the seconds of silence that end a backlog, and the most that are spent on skipping before an update.
 QUIET, SKIPPING_MAX = 0.005, 0.25
-# Limits a proxy's `Retry-After`, which an infinite deadline does not.
-WAIT_MAX = 60
 
 LiveState = Literal["connected", "reconnecting"]
 OnState = Callable[[LiveState, KvdbError | None], object]
@@ -93,8 +91,6 @@ class Recovery:
         self.renewed = renew is not None
         if renew or (deadline and failure.status >= 500):
             failure.retry = "until-deadline"
-        if deadline:
-            failure.wait = min(failure.wait, WAIT_MAX)
         if failure.retry != "never":
             yield from self.report("reconnecting", failure.error("no"))
         if renew:

@@ -19,6 +19,8 @@ PAUSE_TICKS = 10
 # Enough for a new TLS connection at a round trip of 300 ms, with one lost packet.
 SILENT_TICKS = 20
 ROUND_TICKS = 50
+# An open stream is usually quiet, so it pauses for longer, and counts several ticks at a time.
+STREAM_PAUSE_TICKS, STREAM_STRIDE = 40, 5
 # On a thin link, a probe would wait behind the request's body.
 BODY_BYTES_PER_TICK = 3200
 # A blocking attempt to connect cannot be interrupted, so it gets a timeout instead.
@@ -65,6 +67,10 @@ class Probes:
 class Monitor:
     """Judges the node of one request. Another node must respond, to rule out a slow link at the client."""
 
+    PAUSE, STRIDE = PAUSE_TICKS, 1
+    # The tick at which the other nodes are probed.
+    OTHERS_AT = 0
+
     def __init__(
         self, probes: Probes, url: str, others: list[str], size: int, wait: float, may_retry: Callable[[], bool]
     ) -> None:
@@ -75,23 +81,37 @@ class Monitor:
         self._probes, self._others, self._may_retry = probes, others, may_retry
         self._round: list[Probe] = []
         # Relative to the start of the round.
-        self._ticks = -PAUSE_TICKS - size // BODY_BYTES_PER_TICK - round(wait / TICK)
+        self._ticks = -self.PAUSE - size // BODY_BYTES_PER_TICK - round(wait / TICK)
         self._limit = SILENT_TICKS
 
+    def reset(self) -> None:
+        """Notes a sign of life."""
+        self._ticks = -self.PAUSE
+
     def tick(self, tls: ssl.SSLContext) -> bool:
-        """Call it every `TICK` seconds. Sets `failure` and returns true if the request should be abandoned."""
-        self._ticks += 1
+        """Call it every `STRIDE` ticks. Sets `failure` and returns true if the request should be abandoned."""
+        self._ticks += self.STRIDE
         if self._ticks == 0:
-            self._round = [self._probes.get(url, tls) for url in (self.url, *self._others)]
-            self._limit = SILENT_TICKS
+            self._round, self._limit = [self._probes.get(self.url, tls)], SILENT_TICKS
+        if self._ticks == self.OTHERS_AT and (not self.OTHERS_AT or self._round[0].is_silent):
+            self._round += [self._probes.get(url, tls) for url in self._others]
         serving = next((probe.url for probe in self._round[1:] if probe.is_serving), None)
         self.alternative = serving or self.alternative
         if self._ticks <= 0:
             return False
         if not self._round[0].is_silent or self._ticks >= ROUND_TICKS:
-            self._ticks = -PAUSE_TICKS
+            self.reset()
         elif not serving:
             self._limit = max(SILENT_TICKS, 2 * (self._ticks + 1))
         elif self._ticks >= self._limit and self._may_retry():
             self.failure = Failure("timeout", f"{self.url} responds neither to the request nor to a probe")
         return self.failure is not None
+
+
+class StreamMonitor(Monitor):
+    """Judges the node of an open stream. It probes the others only if that node is slow to respond."""
+
+    PAUSE, STRIDE, OTHERS_AT = STREAM_PAUSE_TICKS, STREAM_STRIDE, STREAM_STRIDE
+
+    def __init__(self, probes: Probes, url: str, others: list[str]) -> None:
+        super().__init__(probes, url, others, 0, 0, lambda: True)

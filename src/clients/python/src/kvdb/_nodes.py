@@ -1,7 +1,8 @@
 """The settings of a client, and what its calls have learned about the cluster."""
 
 import sys
-from collections.abc import Iterable, Mapping
+from collections import OrderedDict
+from collections.abc import Callable, Iterable, Mapping
 
 import httpx
 
@@ -28,6 +29,15 @@ class Nodes:
         # The server's `--idempotency-seconds`, once it has rejected a longer retention.
         self.retention_max = sys.maxsize
         self.probes = Probes()
+        # The TTL of each receipt whose lease is longer than the default, oldest first.
+        self.job_ttls: OrderedDict[str, int] = OrderedDict()
+        # How often the client has been closed.
+        self.closings = 0
+
+    def closed_from_now(self) -> Callable[[], bool]:
+        """Returns a function that tells whether the client has been closed since this call."""
+        before = self.closings
+        return lambda: self.closings != before
 
     def others(self, url: str) -> list[str]:
         """The other nodes, in the order in which they are tried after this one."""

@@ -1,28 +1,31 @@
 """Performs flows with blocking I/O."""
 
+import inspect
 import math
 import select
 import ssl
 import threading
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
-from concurrent.futures import Future, wait
+from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextlib import AbstractContextManager, contextmanager, suppress
-from functools import wraps
+from functools import partial, wraps
 from typing import Any, Concatenate, ParamSpec
 
 import httpx
 
 from . import _api, _coordination, _indexes, _tokens
+from ._call import GRACE
 from ._effects import Emit, Flow, Invoke, Pending, Read, Send, Sleep, Stream, T, as_stream
-from ._errors import network_failure
-from ._exchange import Exchange, Kind
+from ._errors import KvdbError, network_failure
+from ._exchange import NAP_MAX, Exchange, Kind
 from ._help import describe_methods
 from ._leases import TTL_DEFAULT, Keeper, KeyKeeper, LeaseBase, LockKeeper
 from ._liveness import TICK, Monitor
 from ._nodes import Nodes
 from ._pool import ONE_CONNECTION, Connection, Pool, lost
 from ._values import OMITTED, Key, Ttl, Value
+from ._worker import BACKOFF_DEFAULT, SIGNALS, Flag, JobKeeper, Worker
 
 P = ParamSpec("P")
 
@@ -36,6 +39,7 @@ class SyncConnection(Connection):
         self.http = httpx.HTTPTransport(verify=tls, limits=ONE_CONNECTION)
         self.in_use = threading.Lock()
         self.monitor: Monitor | None = None
+        self.body_monitor: Monitor | None = None
         self.monitoring: tuple[threading.Thread, threading.Event] | None = None
         self.after_handshake = False
         self.pending: Future[object] | None = None
@@ -46,7 +50,8 @@ class SyncConnection(Connection):
         if self.is_orphan():
             return lost()
         if effect.within is not None and not self.pending:
-            self.pending = in_background(lambda: self.block_on(effect))
+            # httpx closes a connection whose read times out, so a wait that can be resumed needs a thread.
+            self.pending = in_background(lambda: self.block_on(effect), "kvdb-reader")
         if self.pending and not wait([self.pending], effect.within).done:
             return Pending()
         result = self.pending.result() if self.pending else self.block_on(effect)
@@ -54,7 +59,10 @@ class SyncConnection(Connection):
         return result
 
     def block_on(self, effect: Send | Read) -> object:
-        self.monitor = effect.monitor if isinstance(effect, Send) else None
+        if isinstance(effect, Send):
+            self.monitor, self.body_monitor = effect.monitor, effect.body_monitor
+        else:
+            self.monitor = self.body_monitor
         with self.in_use:
             result = None if self.interrupted else self.transfer(effect)
         if self.interrupted:
@@ -64,9 +72,14 @@ class SyncConnection(Connection):
         return result
 
     def transfer(self, effect: Send | Read) -> object:
+        piece = None
         try:
             if isinstance(effect, Read):
-                return next(self.pieces, None)
+                if self.monitor:
+                    self.monitor.reset()
+                    if not self.monitoring:
+                        self.start_monitor(self.monitor)
+                return (piece := next(self.pieces, None))
             self.url, effect.request.extensions["trace"] = effect.request.url, self.observe
             response = self.http.handle_request(effect.request)
             self.pieces = response.iter_bytes()
@@ -74,7 +87,9 @@ class SyncConnection(Connection):
         except httpx.RequestError as error:
             return network_failure(error, self.url)
         finally:
-            self.stop_monitor()
+            # One thread serves all reads of a stream.
+            if piece is None:
+                self.stop_monitor()
 
     def observe(self, event: str, details: dict[str, Any]) -> None:
         super().observe(event, details)
@@ -95,8 +110,8 @@ class SyncConnection(Connection):
 
     def start_monitor(self, monitor: Monitor) -> None:
         def run() -> None:
-            while not self.interrupted and not done.wait(TICK):
-                if monitor.tick(self.tls):
+            while not self.interrupted and not done.wait(TICK * monitor.STRIDE):
+                if self.in_use.locked() and monitor.tick(self.tls):
                     self.close()
 
         thread, done = threading.Thread(target=run, name="kvdb-monitor", daemon=True), threading.Event()
@@ -122,8 +137,7 @@ class SyncConnection(Connection):
                 self.in_use.release()
 
 
-def in_background(function: Callable[[], object]) -> Future[object]:
-    """httpx closes a connection whose read times out, so a wait that can be resumed needs a thread."""
+def in_background(function: Callable[[], object], name: str) -> Future[object]:
     future: Future[object] = Future()
 
     def run() -> None:
@@ -132,7 +146,7 @@ def in_background(function: Callable[[], object]) -> Future[object]:
         except Exception as error:
             future.set_exception(error)
 
-    threading.Thread(target=run, name="kvdb-reader", daemon=True).start()
+    threading.Thread(target=run, name=name, daemon=True).start()
     return future
 
 
@@ -154,8 +168,8 @@ def iterate(exchange: Exchange[SyncConnection, T]) -> Generator[T, None, None]:
         exchange.release()
 
 
-def complete(pool: Pool[SyncConnection], flow: Flow[T]) -> T:
-    (result,) = iterate(Exchange(pool, as_stream(flow), "call"))
+def complete(pool: Pool[SyncConnection], flow: Flow[T], kind: Kind = "call") -> T:
+    (result,) = iterate(Exchange(pool, as_stream(flow), kind))
     return result
 
 
@@ -178,22 +192,32 @@ class Lease(LeaseBase):
 
 
 @contextmanager
-def hold(pool: Pool[SyncConnection], create: Callable[[], Keeper]) -> Iterator[Lease]:
+def hold(pool: Pool[SyncConnection], create: Callable[[], Keeper], kind: Kind = "call") -> Iterator[Lease]:
     def renew() -> None:
         while not lease.wait_lost(keeper.pause()):
-            complete(pool, keeper.renew())
+            if renewal := keeper.renewal():
+                try:
+                    attempt = in_background(partial(complete, pool, renewal), "kvdb-renewal")
+                    attempts[:] = [attempt, *(one for one in attempts if not one.done())]
+                except RuntimeError:
+                    # No thread can start, as during the interpreter's exit.
+                    complete(pool, renewal)
 
+    attempts: list[Future[object]] = []
     keeper, granted = create(), False
     lease, renewals = Lease(keeper), threading.Thread(target=renew, name="kvdb-lease", daemon=True)
     try:
-        complete(pool, keeper.acquire())
+        complete(pool, keeper.acquire(), kind)
         renewals.start()
         granted = True
         yield lease
     finally:
-        if not keeper.is_inherited() and keeper.stop(granted):
+        if not keeper.is_inherited():
+            keeper.stop(granted)
             if granted:
                 renewals.join()
+            if keeper.REVIVES:
+                wait(attempts, GRACE)
             complete(pool, keeper.leave())
     if keeper.loss and not keeper.is_inherited():
         raise keeper.loss
@@ -249,10 +273,62 @@ class Queue(Handle):
 
     push = method(_coordination.push)
     take = method(_coordination.take)
-    jobs = iterator(_coordination.jobs, "watch")
+    jobs = iterator(_coordination.jobs, "call")
     ack = method(_coordination.ack)
     extend = method(_coordination.extend)
     nack = method(_coordination.nack)
+
+    def work(
+        self,
+        handler: Callable[[_coordination.Job], object],
+        *,
+        concurrency: int = 1,
+        ttl: Ttl = _coordination.JOB_TTL_DEFAULT,
+        backoff: _coordination.Duration = BACKOFF_DEFAULT,
+        stop: Flag | None = None,
+    ) -> None:
+        """Calls `handler` with each job, in up to `concurrency` threads. It extends leases and outlasts outages.
+
+        A job is acknowledged when the handler returns. An exception goes to the logger `kvdb`, and the job is retried
+        after about `backoff` seconds, which double with each attempt. The worker finishes its jobs and returns when
+        the client is closed or the event `stop` is set. Without `stop`, SIGINT and SIGTERM have that effect.
+        """
+
+        def run(keeper: JobKeeper) -> None:
+            failure = None
+            try:
+                with hold(self._pool, lambda: keeper):
+                    if inspect.isawaitable(handler(keeper.job)):
+                        raise needs_asyncio()
+            except BaseException as error:
+                failure = error
+            if not keeper.is_inherited():
+                complete(self._pool, worker.settle(keeper, failure))
+
+        def wait_for_fewer(count: int) -> None:
+            while len(running) >= count:
+                # A signal that reaches another thread does not interrupt the wait.
+                running.difference_update(wait(running, NAP_MAX, FIRST_COMPLETED).done)
+
+        if inspect.iscoroutinefunction(handler):
+            raise needs_asyncio()
+        worker = Worker(self._scope, handler, concurrency, ttl, backoff, stop)
+        running: set[Future[object]] = set()
+        with SIGNALS.stopping(worker, stop is None):
+            try:
+                while keeper := complete(self._pool, worker.take()):
+                    running.add(in_background(partial(run, keeper), "kvdb-job"))
+                    wait_for_fewer(concurrency)
+            except KeyboardInterrupt:
+                running.clear()
+                raise
+            finally:
+                worker.stopping = True
+                wait_for_fewer(1)
+
+
+def needs_asyncio() -> KvdbError:
+    return KvdbError("invalid", "the handler is asynchronous: use `AsyncClient`")
 
 
 class Bucket(Handle):
@@ -289,14 +365,22 @@ class Bucket(Handle):
         return Queue(self, name)
 
     def lock(
-        self, name: str, *, ttl: Ttl = TTL_DEFAULT, wait: _coordination.Duration | None = None, value: str = ""
+        self,
+        name: str,
+        *,
+        ttl: Ttl = TTL_DEFAULT,
+        wait: _coordination.Duration | None = None,
+        value: str = "",
+        unattended: bool = False,
     ) -> AbstractContextManager[Lease]:
         """Holds a lock during one `with` block, and renews it in the background. It is not reentrant.
 
         Raises `timeout` after `wait` seconds, if that is set. Others read `value` with `holder`.
+        If `unattended`, the wait outlasts outages, and raises `aborted` when the client is closed.
         If the lock is lost, `Lease.held` turns false, and the end of the block raises `lease_lost`.
         """
-        return hold(self._pool, lambda: LockKeeper(self._scope, name, ttl, wait, value))
+        kind: Kind = "watch" if unattended else "call"
+        return hold(self._pool, lambda: LockKeeper(self._scope, name, ttl, wait, value, unattended), kind)
 
     def register(
         self, key: Key, value: Value, *, ttl: Ttl = TTL_DEFAULT, type: str | None = None
@@ -345,7 +429,8 @@ class Client(Handle):
         return self.bucket(complete(self._pool, flow), key=None if secret_key is OMITTED else secret_key)
 
     def close(self) -> None:
-        """Closes the connections and ends watches and live queries, in all threads. A later call connects again."""
+        """Closes the connections and ends streams and workers, in all threads. A later call connects again."""
+        self._scope.nodes.closings += 1
         self._pool.close()
 
     def __enter__(self) -> "Client":

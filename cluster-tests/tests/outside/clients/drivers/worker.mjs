@@ -1,0 +1,42 @@
+// The counterpart of worker.py. usage: worker.mjs MODE URL BUCKET KEY GATE OPTIONS
+import { existsSync } from "node:fs";
+import { setTimeout } from "node:timers/promises";
+import { Client } from "kvdb";
+
+const [mode, urls, name, key, gate, json] = process.argv.slice(2);
+const { deadline = 30, ...options } = JSON.parse(json);
+const bucket = new Client({ urls, key, deadline: deadline * 1000 }).bucket(name);
+const queue = bucket.queue("q");
+
+async function handle(job, { signal } = {}) {
+  const text = job.text();
+  console.log(`run ${text}`);
+  if (text.includes("ack")) await queue.ack(job);
+  while (text.includes("wait") && !existsSync(gate)) await setTimeout(50, null, { signal });
+  if (text.includes("fail")) throw text.includes("oddly") ? undefined : new Error("boom");
+}
+
+// Its failure must not end the worker: bbc/sqs-consumer#770.
+async function onError(error) {
+  console.log(`error ${error?.code ?? "handler"}`);
+  throw new Error("the reporter is broken");
+}
+console.error = () => {};
+process.on("warning", (warning) => console.log(warning.name));
+
+if (mode !== "work") {
+  const controller = new AbortController();
+  options.signal = controller.signal;
+  process.on("SIGTERM", () => {
+    controller.abort();
+    console.log("stopping");
+  });
+}
+try {
+  if (mode === "jobs") for await (const job of queue.jobs(options)) await handle(job);
+  else if (mode === "lock") await bucket.lock("l", options, () => console.log("leading"));
+  else await queue.work({ ...options, onError }, handle);
+  console.log("ended");
+} catch (error) {
+  console.log(`raised ${error.code ?? error}`);
+}

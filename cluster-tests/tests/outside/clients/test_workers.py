@@ -1,0 +1,273 @@
+"""Workers and standbys, as whole processes. A docstring names the reports of that fault in other products."""
+
+import json
+import signal
+import subprocess
+import sys
+import time
+from urllib.parse import parse_qs
+
+import pytest
+from faults import faulty
+from links import Link, spawn
+from servers import DEADLINE, wait_for
+from table import KEY, REFUSED
+from test_leases import Trial, side_by_side
+
+COMMANDS = {
+    "node": ("node", "worker.mjs"),
+    "sync": (sys.executable, "worker.py", "sync"),
+    "async": (sys.executable, "worker.py", "async"),
+}
+
+
+class Program:
+    def __init__(self, process):
+        self.process, self.lines = process, []
+        self.reader = spawn(self.read)
+
+    def read(self):
+        for line in self.process.stdout:
+            self.lines.append(line.strip())
+
+    def says(self, line, times=1):
+        wait_for(line, lambda: self.lines.count(line) >= times or not self.reader.is_alive())
+        assert self.lines.count(line) >= times, self.lines
+
+    def end(self):
+        assert self.process.wait(DEADLINE) == 0, self.lines
+        self.reader.join()
+        return [line for line in self.lines if line != "stopping"]
+
+    def stop(self):
+        self.process.terminate()
+        return self.end()
+
+
+class Shop(Trial):
+    """A bucket, and programs in one language."""
+
+    def __init__(self, node, installation, command, gate):
+        super().__init__(None, node)
+        self.installation, self.command, self.gate = installation, command, gate
+
+    def run(self, mode="work", key=KEY, **options):
+        arguments = (mode, self.urls[0], self.bucket, key, self.gate, json.dumps(options))
+        return Program(self.enter_context(self.installation.start(*self.command, *arguments, stderr=subprocess.STDOUT)))
+
+    def mock(self, actions):
+        self.urls[0], requests = self.enter_context(faulty(actions, self.node))
+        return requests
+
+    def push(self, *payloads, attempts=1):
+        return [self.queue("push", payload, attempts=attempts).json()["id"] for payload in payloads]
+
+
+@pytest.fixture
+def each(clusters, installation, tmp_path):
+    def each(function):
+        def run(name):
+            with Shop(clusters["default"].leader, installation, COMMANDS[name], tmp_path / name) as shop:
+                function(shop)
+
+        side_by_side(run, COMMANDS)
+
+    return each
+
+
+def test_only_failing_jobs_die(each):
+    """bbc/sqs-consumer#770, spotify/luigi#440, ask/mode#51, taskforcesh/bullmq#833."""
+
+    def check(shop):
+        dead = shop.push("fail", "fail oddly", attempts=2)
+        shop.push("good", "ack")
+        worker = shop.run(backoff=0, ttl=600)
+        worker.says("error handler", 4)
+        runs = ["run fail", "run fail oddly"] * 2 + ["run good", "run ack"]
+        assert sorted(worker.stop()) == sorted([*runs, *["error handler"] * 4, "ended"])
+        assert set(shop.keys()) == {f"q@queue:dead:{id}" for id in dead}
+
+    each(check)
+
+
+def test_delays_grow_for_each_job_and_not_for_the_worker(each):
+    """Signet-AI/signetai#259."""
+
+    def check(shop):
+        done = {"status": 200, "headers": {"x-kvdb-applied": "yes"}}
+        jobs = [{"id": "1", "receipt": "r", "attempt": attempt, "payload": "fail"} for attempt in (1, 3, 1000, 1)]
+        requests = shop.mock([*(one for job in jobs for one in (done | {"body": json.dumps(job)}, done)), "hang"])
+        shop.run(backoff=100, ttl=600).says("error handler", 4)
+        wait_for("the last nack", lambda: len(requests) >= 8)
+        delays = [float(parse_qs(one["path"].partition("?")[2])["delay"][0]) for one in requests[1:8:2]]
+        for delay, least in zip(delays, (100, 400, 3600, 100), strict=True):
+            assert least <= delay <= 1.5 * least
+        assert delays != [100, 400, 3600, 100]
+
+    each(check)
+
+
+def test_a_stop_finishes_the_running_jobs_and_no_other_was_taken(each):
+    """PUNCH-Cyber/stoq#6, Bogdanp/dramatiq_sqs#53, bbc/sqs-consumer#500, rq/rq#2135."""
+
+    def check(shop):
+        shop.push("wait", "good", *["wait"] * 11, "next")
+        worker = shop.run("embedded", concurrency=12, ttl=600)
+        worker.says("run wait", 12)
+        worker.process.terminate()
+        worker.says("stopping")
+        shop.gate.touch()
+        assert sorted(worker.end()) == ["ended", "run good", *["run wait"] * 12]
+        shop.queue("ack", receipt=shop.queue("take").json()["receipt"])
+        assert shop.keys() == []
+
+    each(check)
+
+
+@pytest.mark.parametrize(
+    "mode, options, end",
+    [("jobs", {}, "raised aborted"), ("jobs", {"unattended": True}, "ended"), ("embedded", {}, "ended")],
+)
+def test_a_stop_finishes_its_take(each, mode, options, end):
+    """bbc/sqs-consumer#234."""
+
+    def check(shop):
+        shop.push("ack")
+        (link := shop.link()).responses.clear()
+        before, worker = shop.keys(), shop.run(mode, ttl=600, **options)
+        wait_for("the lease", lambda: shop.keys() != before or worker.lines)
+        worker.process.terminate()
+        worker.says("stopping")
+        link.heal()
+        assert (worker.end(), shop.keys()) == (["run ack", end], [])
+
+    each(check)
+
+
+def test_a_second_signal_ends_a_stuck_worker(each):
+    """langfuse/langfuse#16966."""
+
+    def check(shop):
+        shop.push("wait")
+        (worker := shop.run()).says("run wait")
+        assert wait_for("the exit", lambda: worker.process.terminate() or worker.process.poll()) == -signal.SIGTERM
+
+    each(check)
+
+
+def test_a_worker_without_a_cluster_says_so_and_can_be_stopped(each):
+    """taskforcesh/bullmq#4656."""
+
+    def check(shop):
+        shop.urls = [REFUSED]
+        (worker := shop.run(deadline=1)).says("error connection")
+        assert worker.stop() == ["error connection", "ended"]
+
+    each(check)
+
+
+def test_an_outage_during_a_stop_does_not_hang_it(each):
+    """taskforcesh/bullmq#2430."""
+
+    def check(shop):
+        shop.push("good")
+        shop.mock(["forward", {"status": 503, "headers": {"retry-after": "600"}}])
+        (worker := shop.run()).says("run good")
+        assert worker.stop() == ["run good", "error unexpected_response", "ended"]
+
+    each(check)
+
+
+def test_a_permanent_error_ends_the_worker(each):
+    """bbc/sqs-consumer#178."""
+
+    def check(shop):
+        assert shop.run(key="reader").end() == ["raised forbidden"]
+        for options in ({"concurrency": 0}, {"backoff": -1}, {"ttl": 0}):
+            assert shop.run(**options).end() == ["raised invalid"]
+
+    each(check)
+
+
+def test_a_worker_outlasts_silence_and_full_nodes(each):
+    """bbc/sqs-consumer#130, bbc/sqs-consumer#151."""
+
+    def check(shop):
+        shop.push("good")
+        shop.mock(["hang", {"error": "idempotency_full"}, "lose", "forward"])
+        (worker := shop.run(deadline=2)).says("run good")
+        shop.wait_for_keys(0)
+        assert worker.stop()[-1] == "ended"
+
+    each(check)
+
+
+def test_a_job_outlasts_its_ttl_even_during_a_stop(each):
+    """aws/aws-dotnet-messaging#54, OptimalBits/bull#1521."""
+
+    def check(shop):
+        shop.push("ack wait", "wait", attempts=2)
+        (worker := shop.run(ttl=6, concurrency=2)).says("run wait")
+        worker.process.terminate()
+        assert shop.queue("take", wait=8).status_code == 204
+        shop.gate.touch()
+        assert (sorted(worker.end()), shop.keys()) == (["ended", "run ack wait", "run wait"], [])
+
+    each(check)
+
+
+def test_a_job_that_another_has_taken_is_reported_and_left_alone(each):
+    """taskforcesh/bullmq#452."""
+
+    def check(shop):
+        shop.push("wait", attempts=2)
+        link = shop.link()
+        (worker := shop.run(ttl=3)).says("run wait")
+        link.cut()
+        receipt = shop.queue("take", wait=20, ttl=600).json()["receipt"]
+        link.heal()
+        if "sync" in shop.command:
+            shop.gate.touch()
+        shop.push("good")
+        worker.says("run good")
+        assert worker.stop() == ["run wait", "error lease_lost", "run good", "ended"]
+        shop.queue("ack", receipt=receipt)
+
+    each(check)
+
+
+def test_a_stopped_standby_leaves_the_line(each):
+    def check(shop):
+        shop.rival("acquire", ttl=600)
+        standby = shop.run("lock", unattended=True)
+        wait_for("its place", lambda: len(shop.keys()) == 2 or standby.lines)
+        assert (standby.stop(), len(shop.keys())) == (["raised aborted"], 1)
+
+    each(check)
+
+
+def test_nothing_exits_through_delays_kills_and_a_long_outage(each):
+    """taskforcesh/bullmq#2466, taskforcesh/bullmq#3103."""
+
+    def check(shop):
+        token = shop.rival("acquire", ttl=600)["token"]
+        shop.push("wait", attempts=2)
+        (killed := shop.run(ttl=3)).says("run wait")
+        killed.process.kill()
+        requests = shop.mock(actions := ["forward"])
+        shop.urls = [Link(shop, shop.urls[0], round_trip=3).url]
+        worker, standby = shop.run(backoff=0), shop.run("lock", unattended=True)
+        worker.says("run wait")
+        actions[0], before = {"status": 502}, len(requests)
+        shop.gate.touch()
+        time.sleep(45)
+        assert len(requests) - before < 100
+        actions[0] = "forward"
+        dead, _ = shop.push("fail", "good")
+        shop.rival("release", token=token)
+        assert standby.end() == ["leading", "ended"]
+        worker.says("run good")
+        assert [line for line in worker.stop() if "error" not in line] == ["run wait", "run fail", "run good", "ended"]
+        assert shop.keys() == [f"q@queue:dead:{dead}"]
+
+    each(check)

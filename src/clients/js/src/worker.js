@@ -1,0 +1,110 @@
+// The loop behind `Queue.work`.
+import { KvdbError } from "./errors.js";
+import { checkTtl, holdJob } from "./leases.js";
+
+/** @typedef {import("./coordination.js").Job} Job */
+/** @typedef {import("./coordination.js").Delivery} Delivery */
+/** @typedef {(job: Job, lease: {signal: AbortSignal}) => unknown} JobHandler `signal` aborts if the job is lost. */
+
+/**
+ * @typedef {object} WorkOptions
+ * @property {number} [concurrency] Default: 1.
+ * @property {number} [ttl] Seconds after which the job of a dead worker is delivered again. Default: 30.
+ * @property {number} [backoff] Seconds before the second attempt, which double for each further one. Default: 5.
+ * @property {(error: unknown, job?: Job) => unknown} [onError] Gets failures and outages. Default: `console.error`.
+ * @property {AbortSignal} [signal] Stops the worker. Default: SIGINT or SIGTERM.
+ */
+
+const BACKOFF_DEFAULT = 5;
+const DELAY_MAX = 3600;
+const SIGNALS = ["SIGINT", "SIGTERM"];
+
+/** @type {Set<() => void>} Stops each worker that has no `signal`. */
+const STOPS = new Set();
+
+/**
+ * @param {import("./coordination.js").Endpoint} queue
+ * @param {(traits: import("./call.js").Traits) => Promise<Delivery | null>} take
+ * @param {WorkOptions & {ttl: number}} options
+ * @param {JobHandler} handler
+ */
+export async function work(queue, take, options, handler) {
+  const { concurrency = 1, ttl, backoff = BACKOFF_DEFAULT, onError = log, signal } = options;
+  checkTtl(ttl);
+  if (typeof handler !== "function") throw new KvdbError("invalid", "the last argument is the function to run");
+  if (!Number.isInteger(concurrency) || concurrency < 1) {
+    throw new KvdbError("invalid", "`concurrency` is a whole number from 1");
+  }
+  if (typeof backoff !== "number" || !(backoff >= 0 && backoff <= DELAY_MAX)) {
+    throw new KvdbError("invalid", "`backoff` is seconds, from 0 to an hour");
+  }
+
+  /** @type {(error: unknown, job?: Job) => void} */
+  const report = (error, job) => void (async () => onError(error, job))().catch(log);
+  let stopping = false;
+  const stopped = () => stopping || Boolean(signal?.aborted);
+  const traits = { deadline: Infinity, unattended: true, stopped, onOutage: report };
+
+  /** @param {Delivery} delivery */
+  async function run(delivery) {
+    const { job } = delivery;
+    const { done, settle } = holdJob(queue, ttl, delivery, ({ signal }) => handler(job, { signal }));
+    let delay;
+    try {
+      await done;
+    } catch (error) {
+      report(error, job);
+      delay = (Math.min(DELAY_MAX, backoff * 2 ** (job.attempt - 1)) * (1 + Math.random() / 2)).toFixed(3);
+    }
+    const call = queue(delay === undefined ? "/ack" : "/nack", { query: { receipt: job.receipt, delay } }, traits);
+    // If this fails, the lease expires.
+    await settle(call).catch((error) => report(error, job));
+  }
+
+  /** @type {Set<Promise<void>>} */
+  const running = new Set();
+  // With `Promise.race`, a long job would keep a reaction for each job that passes it.
+  let wake = () => {};
+  const stop = () => void (stopping = true);
+  if (!signal) listen(stop);
+  try {
+    for (let delivery; (delivery = await take(traits)); ) {
+      const task = run(delivery).finally(() => {
+        running.delete(task);
+        wake();
+      });
+      if (running.add(task).size === concurrency) await new Promise((resolve) => (wake = () => resolve(undefined)));
+    }
+  } finally {
+    stop();
+    await Promise.all(running);
+    unlisten(stop);
+  }
+}
+
+/**
+ * @param {unknown} error
+ * @param {Job} [job]
+ */
+function log(error, job) {
+  console.error(job ? `kvdb: attempt ${job.attempt} of job ${job.id} failed:` : "kvdb worker:", error);
+}
+
+/** @param {() => void} stop */
+function listen(stop) {
+  if (STOPS.add(stop).size === 1) for (const name of SIGNALS) Object(globalThis).process?.on?.(name, stopAll);
+}
+
+/** @param {() => void} stop */
+function unlisten(stop) {
+  STOPS.delete(stop);
+  if (STOPS.size === 0) for (const name of SIGNALS) Object(globalThis).process?.off?.(name, stopAll);
+}
+
+/** A second signal has its usual effect. */
+function stopAll() {
+  for (const stop of STOPS) {
+    stop();
+    unlisten(stop);
+  }
+}
