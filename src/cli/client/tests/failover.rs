@@ -166,3 +166,13 @@ async fn a_watch_opens_past_nodes_that_are_cut_off_or_silent() {
     let client = client(&[&cut_off, &silent, &sound]);
     assert!(timeout(LIMIT, client.watch("b", b"", Some(4))).await.unwrap().is_ok());
 }
+
+#[tokio::test]
+async fn a_script_that_rejects_the_retry_leaves_the_outcome_unknown() {
+    for (applied, expected) in [("no", "unknown"), ("yes", "yes")] {
+        let sold_out = (0, response(409, applied, "content-length: 0", ""));
+        let (first, second) = (node(0, vec![unknown(0)]).await, node(0, vec![sold_out]).await);
+        let answer = client(&[&first, &second]).open_bucket("b").run("buy", &[]).await.unwrap();
+        assert_eq!(answer.headers["x-kvdb-applied"], expected);
+    }
+}

@@ -79,17 +79,27 @@ impl Transport {
         loop {
             let result = self.attempt(request, attempts).await;
             let Some(error) = self.error_of(request, &result) else { return result };
+            let asked = asked_pause(&result, &error);
             let again = if error.applied() == Some(Applied::Unknown) {
                 unknown = Some(error);
                 true
             } else if is_verdict(&error) {
-                return result;
+                // The earlier attempt may still arrive, and the script may accept it then.
+                let is_open = unknown.is_some() && error.applied() != Some(Applied::Yes);
+                return result.map(|mut response| {
+                    if is_open {
+                        response
+                            .headers
+                            .insert(paths::APPLIED, HeaderValue::from_static("unknown"));
+                    }
+                    response
+                });
             } else {
                 // The target of a redirect may have been replaced since.
                 let was_redirected = is_first && attempts.redirects > 0;
                 error.is_retryable() && (self.is_patient || unknown.is_some() || was_redirected)
             };
-            if !again || !retry.pause().await {
+            if !again || !retry.pause_at_least(asked).await {
                 // A rejection does not prove that an earlier attempt failed.
                 return unknown.map_or(result, Err);
             }
@@ -107,6 +117,17 @@ impl Transport {
             Err(error) => Some(error.clone()),
         }
     }
+}
+
+/// The `Retry-After` of a node that has too much to do. An election usually ends sooner than that header says.
+fn asked_pause(result: &Result<Response>, error: &ClientError) -> Duration {
+    let is_busy = matches!(error.code(), Some(ErrorCode::Overloaded | ErrorCode::RateLimited));
+    let header = result
+        .as_ref()
+        .ok()
+        .filter(|_| is_busy)
+        .and_then(|response| response.headers.get(http::header::RETRY_AFTER));
+    Duration::from_secs(header.and_then(|seconds| seconds.to_str().ok()?.parse().ok()).unwrap_or(0))
 }
 
 /// Returns true for a script's own status, and for an error of a write that was applied.

@@ -1,5 +1,6 @@
 //! The retry policy of all calls and commands.
 
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use super::error::{ClientError, Result};
@@ -10,10 +11,18 @@ use crate::codes::Applied;
 const RETRY_DEADLINE: Duration = Duration::from_secs(15);
 /// Pause before a retry.
 pub(crate) const PAUSE: Duration = Duration::from_millis(200);
+/// The pause doubles after this many attempts, which are about one for each node, up to a maximum.
+const ATTEMPTS_PER_DOUBLING: u32 = 4;
+const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// Retries a request that is safe to apply twice. See [`Retry::run`].
 pub async fn retry<T>(request: impl AsyncFnMut() -> Result<T>) -> Result<T> {
     Retry::default().run(request).await
+}
+
+/// Returns a random time from half of this one to all of it, so that clients which failed together do not retry together.
+pub(crate) fn with_jitter(time: Duration) -> Duration {
+    time.mul_f64(1.0 - f64::from(getrandom::u32().unwrap_or(0)) / f64::from(u32::MAX) / 2.0)
 }
 
 /// The attempts of one request.
@@ -22,11 +31,12 @@ pub struct Retry {
     deadline: Duration,
     /// The error of an earlier attempt that may have been applied.
     unknown: Option<ClientError>,
+    pauses: AtomicU32,
 }
 
 impl Default for Retry {
     fn default() -> Self {
-        Retry { deadline: now() + RETRY_DEADLINE, unknown: None }
+        Retry { deadline: now() + RETRY_DEADLINE, unknown: None, pauses: 0.into() }
     }
 }
 
@@ -48,13 +58,22 @@ impl Retry {
         }
     }
 
-    /// Waits before the next attempt. Returns false, at once, if the deadline has passed.
+    /// Waits before the next attempt. Returns false if the deadline has passed.
     pub async fn pause(&self) -> bool {
-        let is_in_time = now() < self.deadline;
-        if is_in_time {
-            tokio::time::sleep(PAUSE).await;
+        self.pause_at_least(Duration::ZERO).await
+    }
+
+    /// Does the same after a node has asked for a pause.
+    pub(crate) async fn pause_at_least(&self, asked: Duration) -> bool {
+        let left = self.deadline.saturating_sub(now());
+        if asked >= left {
+            return false;
         }
-        is_in_time
+        let doublings = self.pauses.fetch_add(1, Ordering::Relaxed) / ATTEMPTS_PER_DOUBLING;
+        let backoff = PAUSE_MAX.min(PAUSE * 2u32.saturating_pow(doublings));
+        tokio::time::sleep(left.min(asked + with_jitter(backoff.max(asked)))).await;
+        // The process may have been suspended during the pause.
+        now() < self.deadline
     }
 
     /// Returns true if an attempt had an unknown outcome. A later one may then have seen its effects.
@@ -104,5 +123,28 @@ mod tests {
         let error = async |codes| attempts(codes, 3 * PAUSE).await.0.unwrap();
         assert_eq!(error(&["no_leader"]).await, "no_leader");
         assert_eq!(error(&["outcome_unknown", "no_leader"]).await, "outcome_unknown");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn no_attempt_follows_a_suspension_during_the_pause() {
+        let retry = Retry::default();
+        let (may_retry, ()) = tokio::join!(biased; retry.pause(), async { crate::clock::suspend(Duration::from_secs(123)) });
+        assert!(!may_retry);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn pauses_grow_differ_and_last_as_long_as_the_node_asks() {
+        let pauses = async |asked| {
+            let (retry, mut times) = (Retry::default(), vec![now()]);
+            while retry.pause_at_least(asked).await {
+                times.push(now());
+            }
+            times.windows(2).map(|pair| pair[1] - pair[0]).collect::<Vec<_>>()
+        };
+        let (own, second) = (pauses(Duration::ZERO).await, Duration::from_secs(1));
+        assert!(own[0] <= PAUSE && own.last() >= Some(&(PAUSE_MAX / 2)), "{own:?}");
+        assert_ne!(own, pauses(Duration::ZERO).await);
+        assert!(pauses(second).await.iter().min() >= Some(&second));
+        assert_eq!(pauses(RETRY_DEADLINE).await, []);
     }
 }

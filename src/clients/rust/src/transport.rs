@@ -235,6 +235,10 @@ impl Transport {
         for _ in 0..REDIRECTS_MAX {
             let Some(location) = leader_redirect(&response) else { return Ok(response) };
             let url = Url::parse(location).map_err(|error| self.malformed(error))?;
+            if response.url().scheme() == "https" && url.scheme() != "https" {
+                return Err(ClientError::Refused { status: response.status().as_u16(), code: "redirect".to_owned(), reason: None,
+message: "the leader's URL lacks TLS: fix --advertise, or use --script-routing forward".to_owned(), applied: Applied::No });
+            }
             // Read to its end, the connection can be reused.
             read(&request.method, response).await?;
             // The location contains a ticket instead of the key, which must not reach other hosts.

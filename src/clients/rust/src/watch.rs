@@ -12,7 +12,7 @@ use crate::events::{self, Event};
 use crate::keys::Value;
 use crate::list::Entry;
 use crate::paths;
-use crate::retry::{PAUSE, Retry};
+use crate::retry::{PAUSE, Retry, with_jitter};
 use crate::wire::Fields;
 
 /// The point at which a watch begins.
@@ -111,7 +111,7 @@ impl Watch {
             }
             self.bucket.transport.rotate();
             if self.has_started {
-                sleep(PAUSE).await;
+                sleep(with_jitter(PAUSE)).await;
             } else if !retry.pause().await {
                 return Err(error);
             }
