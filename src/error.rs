@@ -231,6 +231,9 @@ pub enum Error {
     /// A bounded queue is full. Nothing was done.
     #[error("overloaded: {0}")]
     Overloaded(String),
+    /// A read would wait for the disk on a thread that must not. The node repeats the work elsewhere, so no client sees this.
+    #[error("a row is not in memory")]
+    NotInMemory,
     /// The bucket does not serve during a move or an in-place restore. Nothing was done.
     #[error("the bucket is unavailable, because {0}: retry")]
     Paused(&'static str),

@@ -17,6 +17,7 @@
 //! - `testing`: generated input for unit tests.
 //! - [`progress`]: bytes done, rate and time left of long work.
 //! - [`metrics`]: all metrics of a node.
+//! - [`dns`]: looks up host names, and keeps their last good addresses.
 //! - [`tls`]: certificates, and encrypted connections.
 //! - [`mod@bench`]: a load generator, for `kvdb bench`.
 //! - [`encoding`]: the one binary encoding, for files and for messages between nodes.
@@ -40,6 +41,7 @@
 //! - [`cli`]: the command line, with its typed [`client`] and the web [`console`].
 //! - `main`: the program `kvdb`.
 
+pub mod dns;
 pub mod error;
 pub mod progress;
 pub mod tls;

@@ -8,6 +8,7 @@
 mod moves;
 mod peers;
 mod reads;
+mod shares;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -24,6 +25,7 @@ use parking_lot::RwLock;
 pub use self::moves::{count_moved_request, render_closed_buckets};
 pub use self::peers::{FollowerFigures, render_peers};
 pub use self::reads::{observe_cache, observe_scans};
+pub use self::shares::{Resource, count_exhausted, exhausted_within};
 use crate::error::{Error, Result};
 use crate::progress::{NODE_TASKS, Progress};
 
@@ -102,6 +104,7 @@ fn describe_requests() {
     describe_gauge!("kvdb_live_streams", "Open streams of live queries.");
     describe_gauge!("kvdb_live_queries", "Live queries; streams that share their runs have one.");
     reads::describe();
+    shares::describe();
     describe_counter!("kvdb_index_build_steps", "Steps that built or deleted a part of an index.");
     describe_counter!("kvdb_live_reruns", "Reruns of live queries, by outcome.");
     describe_histogram!("kvdb_live_rerun_seconds", "Time that the script of a rerun took.");

@@ -178,12 +178,6 @@ def test_the_job_restores_a_cluster(cluster: Cluster, *, restored_starts_last: b
         start(first)
         for pod in others:
             pod.start()
-    # The guide's remedy for a node that has joined, but does not reach the restored one.
-    wait("the pods have joined", lambda: all(pod.is_ready or "is silent" in pod.container.printed() for pod in others))
-    for pod in others:
-        if not pod.is_ready:
-            pod.stop()
-            pod.start()
     for pod in cluster.pods:
         pod.wait_ready()
         assert kvdb(pod, "get shop apples") == "3"

@@ -31,7 +31,7 @@ impl Classify<ErrorCode> for Error {
             Error::Script { .. } | Error::App { is_limit: false, .. } => ErrorCode::ScriptError,
             Error::ScriptLimit { .. } | Error::App { is_limit: true, .. } => ErrorCode::ScriptLimit,
             // The clients of every release retry this code.
-            Error::Overloaded(_) | Error::Paused(_) => ErrorCode::Overloaded,
+            Error::Overloaded(_) | Error::Paused(_) | Error::NotInMemory => ErrorCode::Overloaded,
             Error::Moved(_) => ErrorCode::BucketMoved,
             Error::RateLimited { .. } => ErrorCode::RateLimited,
             Error::DiskFull(_) => ErrorCode::DiskFull,

@@ -31,6 +31,7 @@ pub mod schema;
 pub mod time;
 pub mod tree;
 pub mod types;
+pub mod usage;
 
 pub use crate::kv::Deleted;
 pub use data::{BatchResponse, DryRun, DryRunCost, Headers, KeyValue, text_fields};

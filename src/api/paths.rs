@@ -20,6 +20,8 @@ pub const CLUSTER: &str = "/-/cluster";
 pub const DIGEST: &str = "/-/digest";
 /// Lists all buckets.
 pub const BUCKETS: &str = "/-/buckets";
+/// The load of each bucket.
+pub const USAGE: &str = "/-/usage";
 /// Lists the bound hosts.
 pub const HOSTS: &str = "/-/hosts";
 /// The tokens of the cluster.

@@ -170,12 +170,26 @@ pub enum WarningKind {
     DiskWait,
     /// The leader had to purge entries that a follower needed to catch up.
     CatchUp,
+    /// A bucket's calls are rejected because it gets more than it can run.
+    Overload,
+    /// A resource, or a bucket's share of it, is exhausted.
+    ShareExhausted,
+    /// Looking up the members' host names is slow.
+    SlowDns,
 }
 
 impl WarningKind {
     /// All kinds.
-    pub const ALL: [Self; 5] =
-        [Self::LostEntries, Self::OtherCluster, Self::TimeAhead, Self::DiskWait, Self::CatchUp];
+    pub const ALL: [Self; 8] = [
+        Self::LostEntries,
+        Self::OtherCluster,
+        Self::TimeAhead,
+        Self::DiskWait,
+        Self::CatchUp,
+        Self::Overload,
+        Self::ShareExhausted,
+        Self::SlowDns,
+    ];
 
     /// Its name in the status and in metrics.
     #[must_use]
@@ -186,6 +200,9 @@ impl WarningKind {
             Self::TimeAhead => "time_ahead",
             Self::DiskWait => "disk_wait",
             Self::CatchUp => "catch_up",
+            Self::Overload => "overload",
+            Self::ShareExhausted => "share_exhausted",
+            Self::SlowDns => "slow_dns",
         }
     }
 }

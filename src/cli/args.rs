@@ -22,6 +22,7 @@ use super::manual::Manual;
 use super::migrate::{self, Migrate};
 use super::script::Script;
 use super::terminal::connection::{Connection, no_connection};
+use super::top::{self, Top};
 use super::web::{self, Web};
 use crate::config::Options;
 
@@ -185,6 +186,9 @@ pub(super) enum ClientCommand {
     /// Show the log lines, failures and slow calls of a bucket's scripts, from all nodes.
     #[command(after_help = logs::EXAMPLES)]
     Logs(Logs),
+    /// Show which buckets, scripts or routes cause the load.
+    #[command(after_help = top::EXAMPLES)]
+    Top(Top),
     /// List, create, retry, cancel and pause the jobs of an app.
     #[command(subcommand)]
     Job(Job),

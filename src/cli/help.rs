@@ -18,7 +18,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Bucket and access commands", &["bucket", "token"]),
     (
         "Cluster commands",
-        &["start", "status", "console", "cluster", "cert", "backup", "restore", "bench"],
+        &["start", "status", "top", "console", "cluster", "cert", "backup", "restore", "bench"],
     ),
     ("Help commands", &["completions", "man", "help"]),
 ];

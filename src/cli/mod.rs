@@ -32,6 +32,7 @@ mod moves;
 mod script;
 mod start;
 mod terminal;
+mod top;
 mod web;
 
 use std::process::ExitCode;
@@ -103,6 +104,7 @@ fn run(cli: Cli) -> Result<ExitCode, CliError> {
 async fn ask(client: &Client, command: ClientCommand) -> Result<ExitCode, CliError> {
     match command {
         ClientCommand::Status { json } => cluster::print_status(client, json).await?,
+        ClientCommand::Top(top) => top.run(client).await?,
         ClientCommand::Console(web) => web.run(client).await?,
         ClientCommand::Bucket(bucket) => bucket.run(client).await?,
         ClientCommand::Get(get) => get.run(client).await?,

@@ -282,7 +282,7 @@ impl Config {
         if self.log_bytes_max > 0 {
             check("--log-bytes-max", self.log_bytes_max, LOG_BYTES_MIN, u64::MAX);
         }
-        let write_buffer = self.write_buffer_bytes as u64;
+        let write_buffer = self.write_buffer_bytes() as u64;
         check("--write-buffer-bytes", write_buffer, WRITE_BUFFER_MIN, 1 << 40);
         check("--state-memory-bytes", self.state_memory_bytes() as u64, STATE_MEMORY_MIN, 1 << 40);
         let pace = self.snapshot_bytes_per_second;

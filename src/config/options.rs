@@ -138,6 +138,10 @@ table! {
         /// file yet. The changes are written to files when they take half of it. More memory makes reads of a
         /// large state cheaper. Default: an eighth of the memory of the machine or cgroup, from 64 MiB to 8 GiB.
         state_memory_bytes: usize, "KVDB_STATE_MEMORY_BYTES", "N", size;
+        /// Size of the changes that the state collects in memory before it writes them to a file, in bytes.
+        /// For a while there may be twice as many, and more if transactions are megabytes large.
+        /// Default: 1/64 of `state-memory-bytes`, from 32 to 128 MiB.
+        write_buffer_bytes: usize, "KVDB_WRITE_BUFFER_BYTES", "N", size;
         /// Maximum number of open watches on this node. Each takes up to 32 KiB, and over HTTP/1 a connection.
         /// Default: 30000, or fewer if the limit on open files is low; the log says how many.
         watches_max: usize, "KVDB_WATCHES_MAX", "N";
@@ -256,10 +260,6 @@ table! {
         /// exceeds it while a follower catches up from a snapshot, or the backup is behind.
         /// Default: 1073741824 (1 GiB).
         log_bytes_max: u64 = 1 << 30, "KVDB_LOG_BYTES_MAX", "N", size;
-        /// Size of the changes that the state collects in memory before it writes them to a file, in bytes.
-        /// For a while there may be twice as many, and more if transactions are megabytes large.
-        /// Default: 33554432 (32 MiB).
-        write_buffer_bytes: usize = 32 << 20, "KVDB_WRITE_BUFFER_BYTES", "N", size;
         /// Maximum speed at which a snapshot is sent, and at which its receiver checks it, in bytes per
         /// second. With 0 there is no limit, but a heavy write load slows the transfer. Default: 0.
         snapshot_bytes_per_second: u64 = 0, "KVDB_SNAPSHOT_BYTES_PER_SECOND", "N", size;
@@ -321,6 +321,13 @@ impl Config {
     #[must_use]
     pub fn state_memory_bytes(&self) -> usize {
         self.state_memory_bytes.unwrap_or_else(|| state_memory(available_memory()))
+    }
+
+    /// The size of the changes in memory before they are written to a file, in bytes.
+    #[must_use]
+    pub fn write_buffer_bytes(&self) -> usize {
+        self.write_buffer_bytes
+            .unwrap_or_else(|| (self.state_memory_bytes() / 64).clamp(32 << 20, 128 << 20))
     }
 
     /// The base URL at which clients reach this node, without a slash at the end.

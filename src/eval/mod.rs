@@ -42,6 +42,7 @@ pub use self::diagnostics::failures::{Caller, FailedRun, Failures, Problem};
 pub use self::diagnostics::logs::{LogKind, LogPage, LogPosition, Logged};
 pub(crate) use self::diagnostics::stats::Run;
 pub use self::diagnostics::stats::{ScriptStats, Stats};
+pub use self::diagnostics::usage::{BucketUsage, Counters, Figure, Parts, Usage};
 pub use self::job_step::{Action, BatchTime, Step};
 pub use self::output::{CallResult, Evaluation, Output, StepResult, Written};
 pub use self::prepare::prepare;
@@ -92,4 +93,16 @@ pub fn evaluate(cx: &mut Context<'_>, overlay: Overlay) -> Evaluation {
         BucketRequest::Place(request) => return moves::place(cx, own, request),
     };
     cx.conclude(own, ran)
+}
+
+/// Runs a [routine](Request::is_routine) request only to bring its rows into memory. The real run meets any error again.
+pub fn rehearse(cx: &mut Context<'_>) {
+    let mut overlay = Overlay::default();
+    overlay.trim(cx.meta);
+    match &cx.request.kind {
+        BucketRequest::Run(call, credential) => {
+            _ = script::rehearse(cx, &mut cx.begin(overlay), call, credential)
+        }
+        _ => _ = evaluate(cx, overlay),
+    }
 }

@@ -8,9 +8,11 @@ use crate::kv::{
     BucketName, Credential, HostName, IdempotencyKey, NamedToken, Operation, PolicyPatch, jobs,
     moves,
 };
+use crate::script::builtin;
 use crate::script::{Entropy, Fetch, HashCost, PasswordInput, ScriptCall};
 
 /// A request with everything that it needs to run, and to run again.
+#[derive(Clone)]
 pub struct Request {
     /// The work to do.
     pub kind: BucketRequest,
@@ -139,6 +141,22 @@ impl Request {
             call.resumed.passwords.push(input.compute(cost)?);
         }
         Ok(())
+    }
+
+    /// Returns true for a client's script call or write of keys, as opposed to administration and the leader's own work.
+    #[must_use]
+    pub fn is_routine(&self) -> bool {
+        match &self.kind {
+            BucketRequest::Run(..) => true,
+            BucketRequest::Operation(operation, _) => operation.keys().next().is_some(),
+            _ => false,
+        }
+    }
+
+    /// Returns true if it renews or ends a lease. Rejecting that would only cause more work.
+    #[must_use]
+    pub fn keeps_lease(&self) -> bool {
+        self.script().is_some_and(builtin::continues_lease)
     }
 
     /// Returns true if it should run before the requests that wait. Maintenance is short, and reads wait for it.

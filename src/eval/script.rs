@@ -44,6 +44,11 @@ pub(super) fn call(
         prepared.call.observe = Observe::ForRetry;
     }
     let (mut report, took) = run(cx, txn, &prepared)?;
+    if report.result.as_ref().is_err_and(|error| matches!(error, Error::NotInMemory)) {
+        // The call will run again, so this run is neither logged nor counted.
+        *txn = report.txn;
+        return Err(Error::NotInMemory);
+    }
     // The first attempt has sent its requests already.
     let is_repeated_fetch = |handoff: &Handoff| {
         signed_before.is_some() && matches!(handoff, Handoff::Suspend(Suspension::Fetch(_)))
@@ -65,6 +70,20 @@ pub(super) fn call(
         return Ok(Ran::Suspended(work));
     }
     finish(cx, txn, (&prepared.call, &caller), report, took).map(Ran::Responded)
+}
+
+/// Reads the rows that a client's call would read, and leaves no trace in the logs and counts.
+pub(super) fn rehearse(
+    cx: &mut Context<'_>,
+    txn: &mut Transaction,
+    call: &ScriptCall,
+    credential: &Credential,
+) -> Result<()> {
+    let (prepared, _) = prepare(call, credential, cx.request.seed, txn)?;
+    match retry::look_up(cx, txn)? {
+        Lookup::Replay(_) => Ok(()),
+        _ => run(cx, txn, &prepared).map(drop),
+    }
 }
 
 /// Runs a call that the leader makes by itself. It has no idempotency key, and never suspends.
@@ -120,7 +139,8 @@ fn finish(
         Ok(answer)
     });
     // A lock that is held is no failure of a user's script.
-    if call.name.is_builtin() && !matches!(result, Err(Error::Script { .. })) {
+    let is_unreported = call.name.is_builtin() && !matches!(result, Err(Error::Script { .. }));
+    if is_unreported || matches!(result, Err(Error::NotInMemory)) {
         return result;
     }
     let (failed, again) = (result.is_err(), cx.request.attempts > 0);

@@ -14,14 +14,18 @@ use tokio::sync::oneshot;
 
 use super::QUEUE_REQUESTS_MAX;
 use super::request::{QueuedRequest, Unconfirmed};
+use super::shedding::{self, Shedding};
 use crate::error::{Error, Failure, Result};
 use crate::eval::CallResult;
+use crate::eval::Request;
 use crate::kv::{Answer, BucketId, CommandId, Overlay};
 use crate::mutant::{self, Mutant};
 use crate::raft::ProposalOutcome;
 
 /// Commands of one bucket that may be in flight.
 const IN_FLIGHT_MAX: usize = 2048;
+/// The same while the bucket sheds and its commits are slow. The wait would otherwise move from the queue into the log.
+const IN_FLIGHT_SHEDDING: usize = 256;
 /// Bytes of the commands in flight.
 const IN_FLIGHT_BYTES_MAX: usize = 32 << 20;
 /// With fewer commands in flight than this, a request runs at once. With more, requests wait for each other.
@@ -30,6 +34,8 @@ const UNBATCHED_MAX: usize = 8;
 const QUEUED_PER_IN_FLIGHT: usize = 3;
 /// Runs of a request before it is answered with the reason for its failures.
 const ATTEMPTS_MAX: u32 = 32;
+/// Requests of one bucket whose rows are being loaded. The others stay in the queue, where its limits apply.
+const LOADING_MAX: usize = 128;
 
 /// The requests of one bucket. The lock is held to look and to move requests, never while one runs.
 pub(super) struct BucketQueue {
@@ -44,6 +50,8 @@ struct Inner {
     in_flight_bytes: usize,
     /// Requests that run again once nothing is in flight.
     failed: Vec<QueuedRequest>,
+    /// Requests that run again once their rows are in memory.
+    loading: VecDeque<QueuedRequest>,
     /// Number of requests that were taken to run.
     runs: u64,
     overlay: Overlay,
@@ -61,6 +69,8 @@ struct Inner {
     hold_timer: Option<u64>,
     /// True if the last turn is so long ago that the next request must not wait for others.
     is_overdue: bool,
+    /// True while [`IN_FLIGHT_SHEDDING`] applies.
+    is_throttled: bool,
 }
 
 /// A proposed command without an outcome.
@@ -176,9 +186,7 @@ impl BucketQueue {
                 inner.overlay = Overlay::default();
             }
         }
-        let full =
-            inner.in_flight.len() >= IN_FLIGHT_MAX || inner.in_flight_bytes >= IN_FLIGHT_BYTES_MAX;
-        if inner.blocked || full {
+        if inner.blocked || !inner.has_room() {
             return Taken::Nothing;
         }
         let mut queued = loop {
@@ -202,15 +210,67 @@ impl BucketQueue {
         Taken::Request(queued, std::mem::take(&mut inner.overlay))
     }
 
+    /// Rejects the requests that have waited for longer than an overloaded bucket allows. Call it at the start of a turn.
+    pub(super) fn shed(&self, shedding: &Shedding) {
+        let (wait_max, mut inner) = (shedding.wait_max(self.bucket), self.inner.lock());
+        let oldest = inner.in_flight.front().map(|command| command.queued.arrived);
+        inner.is_throttled =
+            wait_max.zip(oldest).is_some_and(|(max, oldest)| oldest.elapsed() > 4 * max);
+        if wait_max.is_some() {
+            inner.shed(|queued| shedding.rejects(self.bucket, queued.arrived));
+        }
+    }
+
+    /// Rejects the requests that came before a time and have not begun. Returns true if there was one.
+    pub(super) fn shed_older(&self, before: u32) -> bool {
+        self.inner.lock().shed(|queued| queued.since < before)
+    }
+
+    /// Keeps a request whose run has missed a row, and returns the requests to rehearse. Call it within the turn.
+    pub(super) fn suspend(&self, mut queued: QueuedRequest) -> Vec<Request> {
+        let copy = |own: &mut QueuedRequest| {
+            std::mem::take(&mut own.may_rehearse).then(|| own.request.clone())
+        };
+        let (own, mut inner) = (copy(&mut queued), self.inner.lock());
+        if !queued.is_line() {
+            inner.loading.push_back(queued);
+            return Vec::from_iter(own);
+        }
+        inner.waiting.push_front(queued);
+        inner
+            .waiting
+            .iter_mut()
+            .take(LOADING_MAX)
+            .filter(|own| own.is_line())
+            .filter_map(copy)
+            .collect()
+    }
+
+    /// Lets the request of this run go first, since it has waited already. Returns true if the queue must be scheduled.
+    pub(super) fn resume(&self, run: u64) -> bool {
+        let mut inner = self.inner.lock();
+        let position = inner.loading.iter().position(|own| own.run == run);
+        if let Some(queued) = position.and_then(|position| inner.loading.remove(position)) {
+            let earlier =
+                inner.waiting.iter().take_while(|own| own.run > 0 && !own.is_line()).count();
+            inner.waiting.insert(earlier, queued);
+        }
+        inner.wants_turn()
+    }
+
     /// Answers all requests that came before a time and have no outcome yet.
     pub(super) fn give_up(&self, before: u32, why: &str) {
         let mut inner = self.inner.lock();
-        let Inner { waiting, failed, in_flight, .. } = &mut *inner;
+        let Inner { waiting, failed, in_flight, loading, .. } = &mut *inner;
         let proposed = in_flight.iter_mut().flat_map(|command| {
             let readers = command.readers.iter_mut().map(|(queued, _)| queued);
             std::iter::once(&mut command.queued).chain(readers)
         });
-        proposed.chain(failed).chain(waiting).for_each(|queued| queued.give_up(before, why));
+        proposed
+            .chain(failed)
+            .chain(loading)
+            .chain(waiting)
+            .for_each(|queued| queued.give_up(before, why));
     }
 
     /// Refuses every request of which nothing is proposed: this node does not lead.
@@ -369,19 +429,42 @@ impl Inner {
         NextStep { schedule: self.wants_turn(), pause, remove: self.is_idle() }
     }
 
+    /// Rejects the oldest requests while they are late, and returns true if one was. The newest stays, or the bucket would idle.
+    fn shed(&mut self, is_late: impl Fn(&QueuedRequest) -> bool) -> bool {
+        let (count, mut kept) = (self.waiting.len(), Vec::new());
+        while self.waiting.len() > 1
+            && self.waiting.front().is_some_and(|own| !own.may_shed() || is_late(own))
+            && let Some(queued) = self.waiting.pop_front()
+        {
+            match queued.may_shed() {
+                true => queued.answer(Err(shedding::rejection().into())),
+                false => kept.push(queued),
+            }
+        }
+        kept.into_iter().rev().for_each(|queued| self.waiting.push_front(queued));
+        self.waiting.len() < count
+    }
+
+    fn has_room(&self) -> bool {
+        let in_flight_max = if self.is_throttled { IN_FLIGHT_SHEDDING } else { IN_FLIGHT_MAX };
+        self.in_flight.len() < in_flight_max
+            && self.in_flight_bytes < IN_FLIGHT_BYTES_MAX
+            && self.loading.len() < LOADING_MAX
+    }
+
     fn is_idle(&self) -> bool {
-        let holds_nothing =
-            self.waiting.is_empty() && self.in_flight.is_empty() && self.failed.is_empty();
+        let holds_nothing = self.waiting.is_empty()
+            && self.in_flight.is_empty()
+            && self.failed.is_empty()
+            && self.loading.is_empty();
         holds_nothing && !self.scheduled && !self.blocked
     }
 
     /// Returns true if the queue must be scheduled now, and notes that it is.
     fn wants_turn(&mut self) -> bool {
-        let room =
-            self.in_flight.len() < IN_FLIGHT_MAX && self.in_flight_bytes < IN_FLIGHT_BYTES_MAX;
         let holding = if self.is_overdue { 0 } else { self.in_flight.len() };
         let worth_it = is_worth_a_turn(self.waiting.len(), holding);
-        let wants = !self.scheduled && !self.blocked && room && worth_it;
+        let wants = !self.scheduled && !self.blocked && self.has_room() && worth_it;
         self.scheduled |= wants;
         wants
     }
@@ -446,176 +529,4 @@ fn is_worth_a_turn(waiting: usize, in_flight: usize) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
-    use tokio::sync::oneshot::Receiver;
-
-    use super::*;
-    use crate::eval::{BucketRequest, Maintenance};
-
-    const TERM: u64 = 7;
-
-    fn queued() -> (QueuedRequest, Receiver<CallResult>) {
-        QueuedRequest::of(BucketRequest::Maintenance(Maintenance::Sweep { rows: 1 }))
-    }
-
-    /// Queues a request; returns true if the queue must be scheduled.
-    fn enqueue(queue: &BucketQueue, queued: QueuedRequest) -> bool {
-        match queue.enqueue(queued).unwrap() {
-            Enqueued::Waits { schedule } => schedule,
-            Enqueued::Removed(_) => panic!("removed"),
-        }
-    }
-
-    fn id(seq: u64) -> CommandId {
-        CommandId { term: TERM, seq }
-    }
-
-    /// Takes the next request and puts its command in flight.
-    fn run(queue: &BucketQueue, seq: u64) {
-        let Taken::Request(queued, overlay) = queue.take(TERM, |_| true) else {
-            panic!("no request")
-        };
-        queue.put_in_flight((queued, Ok(Answer::text(""))), overlay, id(seq), 1).unwrap();
-    }
-
-    fn settle(queue: &BucketQueue, seq: u64, outcome: ProposalOutcome) -> NextStep {
-        queue.settle(id(seq), outcome, |_| panic!("no queued only read"))
-    }
-
-    fn refused() -> ProposalOutcome {
-        ProposalOutcome::Refused(Error::NotLeader { leader: None })
-    }
-
-    /// A queue in the middle of a turn, with this many commands in flight, numbered from 0.
-    fn in_flight(commands: u64) -> (BucketQueue, Vec<Receiver<CallResult>>) {
-        let queue = BucketQueue::new(BucketId(1));
-        let (requests, answers): (Vec<_>, Vec<_>) = (0..commands).map(|_| queued()).unzip();
-        let scheduled: Vec<_> =
-            requests.into_iter().map(|queued| enqueue(&queue, queued)).collect();
-        assert_eq!(scheduled.iter().filter(|scheduled| **scheduled).count(), 1);
-        (0..commands).for_each(|seq| run(&queue, seq));
-        (queue, answers)
-    }
-
-    const AGAIN: NextStep = NextStep { schedule: true, pause: false, remove: false };
-    const AGAIN_LATER: NextStep = NextStep { pause: true, ..AGAIN };
-    const NOTHING: NextStep = NextStep { schedule: false, pause: false, remove: false };
-
-    #[test]
-    fn a_refusal_during_the_turn_leads_to_a_pause() {
-        let (queue, _answers) = in_flight(1);
-        assert_eq!(settle(&queue, 0, refused()), NOTHING);
-        assert_eq!(queue.end_turn(), AGAIN_LATER);
-        run(&queue, 1);
-        assert_eq!(queue.end_turn(), NOTHING, "the pause is over");
-    }
-
-    #[test]
-    fn a_request_without_an_outcome_is_answered_after_some_time_and_does_not_run_later() {
-        let (queue, mut answers) = in_flight(1);
-        let ((old, mut old_answer), (new, mut new_answer)) = (queued(), queued());
-        assert!(!enqueue(&queue, old) && !enqueue(&queue, QueuedRequest { since: 5, ..new }));
-        queue.give_up(5, "too long");
-        for answer in [&mut answers[0], &mut old_answer] {
-            let failure = answer.try_recv().unwrap().unwrap_err();
-            assert_eq!(failure.error, Error::Unknown("too long".to_owned()));
-        }
-        assert!(new_answer.try_recv().is_err());
-        settle(&queue, 0, ProposalOutcome::Conflict);
-        queue.end_turn();
-        assert!(matches!(queue.take(TERM, |queued| queued.since == 5), Taken::Request(..)));
-    }
-
-    #[test]
-    fn a_refusal_leads_to_a_pause_whatever_the_other_outcomes_are() {
-        let (queue, _answers) = in_flight(2);
-        assert_eq!(queue.end_turn(), NOTHING);
-        assert_eq!(settle(&queue, 0, refused()), NOTHING);
-        assert_eq!(settle(&queue, 1, ProposalOutcome::Conflict), AGAIN_LATER);
-    }
-
-    #[test]
-    fn the_second_conflict_in_a_row_leads_to_a_pause_and_the_first_does_not() {
-        let (queue, _answers) = in_flight(1);
-        assert_eq!(queue.end_turn(), NOTHING);
-        assert_eq!(settle(&queue, 0, ProposalOutcome::Conflict), AGAIN);
-        run(&queue, 1);
-        assert_eq!(queue.end_turn(), NOTHING);
-        assert_eq!(settle(&queue, 1, ProposalOutcome::Conflict), AGAIN_LATER);
-        run(&queue, 2);
-        assert_eq!(queue.end_turn(), NOTHING);
-        let remove = NextStep { remove: true, ..NOTHING };
-        assert_eq!(settle(&queue, 2, ProposalOutcome::Applied { revision: 3 }), remove);
-    }
-
-    #[test]
-    fn a_request_that_a_thread_does_not_accept_stays_first() {
-        let queue = BucketQueue::new(BucketId(1));
-        let ((mut first, _answer), (next, _other)) = (queued(), queued());
-        first.request.seed = 1;
-        assert!(enqueue(&queue, next) && !enqueue(&queue, first));
-        assert!(matches!(queue.take(TERM, |queued| queued.request.seed != 1), Taken::NotAccepted));
-        assert!(matches!(queue.take(TERM, |queued| queued.request.seed == 1), Taken::Request(..)));
-    }
-
-    #[test]
-    fn a_request_with_little_in_flight_never_waits_and_turns_grow_until_none_waits() {
-        assert!(is_worth_a_turn(1, 0));
-        assert!(!is_worth_a_turn(0, 0));
-        // Clients that each call once, during a commit that never ends.
-        let (mut waiting, mut in_flight) = (0, 0);
-        for clients in 1..=1000 {
-            waiting += 1;
-            if is_worth_a_turn(waiting, in_flight) {
-                (waiting, in_flight) = (0, in_flight + waiting);
-            }
-            assert_eq!(waiting + in_flight, clients);
-            assert!(waiting < QUEUED_PER_IN_FLIGHT * in_flight, "{waiting} wait for {in_flight}");
-            assert!(waiting == 0 || in_flight >= UNBATCHED_MAX, "{waiting} wait for {in_flight}");
-        }
-    }
-
-    #[test]
-    fn a_held_request_runs_once_the_timer_sees_no_other_run() {
-        assert!(!in_flight(7).0.needs_hold_timer());
-        let (queue, _answers) = in_flight(8);
-        assert!(queue.needs_hold_timer() && !queue.needs_hold_timer());
-        let ((first, _first), (held, _held), (next, _next)) = (queued(), queued(), queued());
-        enqueue(&queue, first);
-        run(&queue, 8);
-        assert_eq!((queue.end_turn(), enqueue(&queue, held)), (NOTHING, false));
-        assert_eq!([queue.check_hold(), queue.check_hold()], [None, Some(true)]);
-        run(&queue, 9);
-        assert_eq!((queue.end_turn(), enqueue(&queue, next)), (NOTHING, false));
-        assert!(queue.needs_hold_timer());
-    }
-
-    #[test]
-    fn failed_requests_run_again_in_their_order() {
-        let queue = BucketQueue::new(BucketId(1));
-        let numbered = |seed| {
-            let (mut queued, answer) = queued();
-            queued.request.seed = seed;
-            (queued, answer)
-        };
-        let (mut requests, _answers): (VecDeque<_>, Vec<_>) = (0..3).map(numbered).unzip();
-        queue.enqueue_many(&mut requests);
-        (0..2).for_each(|seq| run(&queue, seq));
-        let Taken::Request(last, overlay) = queue.take(TERM, |_| true) else {
-            panic!("no request")
-        };
-        settle(&queue, 0, refused());
-        assert_eq!(queue.put_in_flight((last, Ok(Answer::text(""))), overlay, id(2), 1), None);
-        settle(&queue, 1, refused());
-        queue.end_turn();
-        for seed in 0..3 {
-            assert!(
-                matches!(
-                    queue.take(TERM, |queued| queued.request.seed == seed),
-                    Taken::Request(..)
-                ),
-                "{seed}"
-            );
-        }
-    }
-}
+mod tests;

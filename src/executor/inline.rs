@@ -12,6 +12,7 @@ use super::pool::time_limit::TimeLimit;
 use crate::error::{Error, Result};
 use crate::kv::Transaction;
 use crate::script::{Limits, PreparedCall, Report, Vm, Watchdog};
+use crate::storage::memory_only;
 
 /// The CPU time of a call.
 const TIME_MAX: Duration = Duration::from_micros(300);
@@ -70,6 +71,8 @@ pub(super) enum Attempt {
     Done(Report, Duration),
     /// A reader thread must run it, on this transaction.
     Deferred(Transaction),
+    /// The call needs rows from the disk.
+    Missed(Transaction),
 }
 
 /// Tries a call on this thread. The transaction must forbid writes.
@@ -83,7 +86,12 @@ pub(super) fn attempt(limits: &Limits, call: &PreparedCall, txn: Transaction) ->
             return Attempt::Deferred(txn);
         };
         let reads = txn.reads;
-        let mut report = runner.vm.run(call, txn, Rc::new(ShortTime(TimeLimit::start(limits))));
+        let (mut report, has_missed) =
+            memory_only(|| runner.vm.run(call, txn, Rc::new(ShortTime(TimeLimit::start(limits)))));
+        if has_missed {
+            report.txn.reads = reads;
+            return Attempt::Missed(report.txn);
+        }
         if report.result.is_ok() {
             return Attempt::Done(report, begun.elapsed());
         }
@@ -92,6 +100,24 @@ pub(super) fn attempt(limits: &Limits, call: &PreparedCall, txn: Transaction) ->
         report.txn.reads = reads;
         Attempt::Deferred(report.txn)
     })
+}
+
+/// Tries a call that has missed a row on a thread of the disk pool.
+pub(super) fn attempt_from_disk(
+    vm: &mut Option<Vm>,
+    limits: &Limits,
+    call: &PreparedCall,
+    txn: Transaction,
+) -> Attempt {
+    *vm = vm.take().or_else(|| Vm::new(limits.clone()).ok());
+    let Some(vm) = vm else { return Attempt::Deferred(txn) };
+    let (reads, begun) = (txn.reads, Instant::now());
+    let mut report = vm.run(call, txn, Rc::new(TimeLimit::for_disk_thread(limits)));
+    if report.result.is_ok() {
+        return Attempt::Done(report, begun.elapsed());
+    }
+    report.txn.reads = reads;
+    Attempt::Deferred(report.txn)
 }
 
 #[cfg(test)]
@@ -124,7 +150,7 @@ mod tests {
             Attempt::Done(report, _) => {
                 Some(String::from_utf8(report.result.unwrap().body.into()).unwrap())
             }
-            Attempt::Deferred(txn) => {
+            Attempt::Deferred(txn) | Attempt::Missed(txn) => {
                 assert_eq!(txn.reads, 0);
                 None
             }

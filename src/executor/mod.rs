@@ -32,12 +32,13 @@
 //! | [`request`] | a queued request, and the way of its result to the caller |
 //! | [`response_queue`] | the responses of a caller who makes many calls at once |
 //! | [`bucket_queue`] | one bucket's requests: waiting, in flight, failed; what an outcome means for them |
+//! | [`shedding`] | early rejections, once the callers of a bucket give up |
 //! | [`turn`] | one turn of a bucket on a thread: run its requests, propose what they wrote |
-//! | [`suspended`] | the requests that wait for a fetch or a password hash between two runs |
+//! | [`suspended`] | the requests that wait for a fetch, a password hash or the disk between two runs |
 //! | [`inline`] | short read-only calls, on the thread that has received them |
 //! | [`pool`] | buckets take turns on a few threads; long scripts move to slow ones |
 //! | [`readers`] | scripts that do not write, on every node; they need no order |
-//! | [`read_ahead`] | the reads from disk that a call would wait for |
+//! | [`disk_reads`] | the threads that wait for the disk |
 //! | [`trace`] | the times at which a call reaches each stage |
 //!
 //! # What must hold, and what would go wrong
@@ -53,14 +54,15 @@
 
 mod bucket_queue;
 mod bucket_queues;
+mod disk_reads;
 mod inline;
 mod pool;
 mod proposals;
-mod read_ahead;
 mod readers;
 mod released_paths;
 mod request;
 mod response_queue;
+mod shedding;
 mod suspended;
 mod trace;
 mod turn;
@@ -82,13 +84,14 @@ use crate::script;
 use crate::storage::State;
 use bucket_queue::{Enqueued, EnqueuedMany};
 use bucket_queues::BucketQueues;
+pub use disk_reads::DiskReads;
 use pool::slow_scripts::SlowScripts;
 use pool::{Pool, threads};
-use read_ahead::read_replaced_rows;
 pub use readers::Readers;
 pub use released_paths::*;
 use request::{QueuedRequest, Reply, Unconfirmed};
 pub use response_queue::{ResponseQueue, is_refusal};
+pub use shedding::Shedding;
 pub use suspended::fetches::Fetcher;
 use suspended::fetches::Fetches;
 pub use suspended::open_sends::{Counted, OpenSends};
@@ -140,6 +143,8 @@ pub struct Executor {
     pool: Pool,
     passwords: Passwords,
     fetches: Fetches,
+    shedding: Arc<Shedding>,
+    disk_reads: Arc<DiskReads>,
     slow_scripts: SlowScripts,
     gate: Gate,
     agenda: Agenda,
@@ -186,6 +191,8 @@ impl Executor {
             fetches: Fetches::new(Arc::clone(&settings.fetcher)),
             slow_scripts: SlowScripts::new(settings.slow_after),
             gate: Gate::default(),
+            shedding: Arc::default(),
+            disk_reads: Arc::default(),
             agenda: Agenda::default(),
             open_sends: OpenSends::default(),
             state,
@@ -203,6 +210,10 @@ impl Executor {
             running_threads: watch::Sender::new(()),
         });
         suspended::passwords::start(&executor)?;
+        for number in 0..disk_reads::THREADS {
+            executor
+                .spawn_thread(format!("disk-{number}"), |executor| executor.disk_reads.serve())?;
+        }
         executor.spawn_thread("keeper".to_owned(), |executor| {
             threads::keep_started(&executor.pool, |name, lane| {
                 executor.spawn_thread(name, move |executor| turn::run_turns(executor, lane))
@@ -242,6 +253,18 @@ impl Executor {
         &self.settings.limits
     }
 
+    /// The threads that wait for the disk.
+    #[must_use]
+    pub fn disk_reads(&self) -> &Arc<DiskReads> {
+        &self.disk_reads
+    }
+
+    /// Decides which calls are rejected under overload.
+    #[must_use]
+    pub fn shedding(&self) -> &Arc<Shedding> {
+        &self.shedding
+    }
+
     /// The outbound requests that a planned handover waits for.
     #[must_use]
     pub fn open_sends(&self) -> &OpenSends {
@@ -271,25 +294,32 @@ impl Executor {
         self.gate.is_open()
     }
 
-    /// Queues a request and waits for its answer. If the future is dropped, a request that has not begun never runs.
-    pub async fn execute(
+    /// Queues a request at once, and waits for its answer. If the future is dropped, a request that has not begun never runs.
+    pub fn execute(
         self: &Arc<Self>,
         bucket: BucketId,
         request: BucketRequest,
         idempotency_key: Option<IdempotencyKey>,
-    ) -> CallResult {
-        let (reply, answer) = oneshot::channel();
-        let admitted = self.admit()?;
-        read_replaced_rows(&self.state, bucket, &request);
-        let trace = Trace::current();
+    ) -> impl Future<Output = CallResult> {
+        // The request is queued outside of the future, which would otherwise carry a copy of it.
+        let ((reply, answer), trace) = (oneshot::channel(), Trace::current());
         trace.iter().for_each(|trace| trace.reach(Stage::Queued));
-        let call = (request, idempotency_key);
-        self.enqueue(
-            bucket,
-            QueuedRequest { trace, ..self.queued(call, Reply::Single(reply), admitted) },
-        )?;
-        let stopped = |_| Err(Error::Unknown("the executor stopped".to_owned()).into());
-        answer.await.unwrap_or_else(stopped)
+        let arrived = self.admit().and_then(|admitted| {
+            let mut queued =
+                self.queued((request, idempotency_key), Reply::Single(reply), admitted);
+            let arrived = queued.arrived;
+            queued.trace = trace;
+            self.enqueue(bucket, queued).map(|()| arrived)
+        });
+        async move {
+            let caller = self
+                .shedding
+                .caller(bucket, arrived.inspect_err(|_| self.shedding.note_rejection())?);
+            let stopped = |_| Err(Error::Unknown("the executor stopped".to_owned()).into());
+            let result = answer.await.unwrap_or_else(stopped);
+            caller.serve(result.as_ref().err().map(|failure| &failure.error));
+            result
+        }
     }
 
     /// Queues a step of the leader's own work, and waits until it is committed.
@@ -386,6 +416,7 @@ impl Executor {
     pub fn stop(&self) {
         self.pool.stop();
         self.passwords.stop();
+        self.disk_reads.stop();
     }
 
     /// Waits until the stopped threads have ended, but not for a long script. The last of them could otherwise close the
@@ -443,7 +474,14 @@ async fn answer_late_requests(executor: Arc<Executor>) {
         tokio::time::sleep(Duration::from_secs(1)).await;
         let now = executor.seconds.fetch_add(1, Ordering::Relaxed) + 1;
         let before = now.saturating_sub(late);
-        executor.queues.all().iter().for_each(|queue| queue.give_up(before, &no_outcome()));
+        for queue in executor.queues.all() {
+            // Behind a proxy, this may be the only sign that callers have left.
+            if queue.shed_older(before) {
+                executor.shedding.start(queue.bucket);
+            }
+            queue.give_up(before, &no_outcome());
+        }
+        executor.shedding.forget_calm();
     }
 }
 

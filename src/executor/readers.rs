@@ -12,11 +12,14 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::FutureExt;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 
+use super::disk_reads::DiskReads;
 use super::inline::{self, Attempt};
 use super::pool::time_limit::TimeLimit;
+use super::shedding::{self, Shedding};
 use crate::error::{Error, Result};
 use crate::eval::{Run, Stats};
 use crate::kv::{BucketId, Transaction};
@@ -39,6 +42,8 @@ pub struct Readers {
     bucket_max: usize,
     limits: script::Limits,
     stats: Arc<Stats>,
+    disk_reads: Arc<DiskReads>,
+    shedding: Arc<Shedding>,
 }
 
 #[derive(Default)]
@@ -60,12 +65,19 @@ struct QueuedRead {
     txn: Transaction,
     /// True if the call is counted, and its log lines go to the node's log.
     logs: bool,
-    reply: oneshot::Sender<(Report, Duration)>,
+    arrived: Instant,
+    reply: oneshot::Sender<Result<(Report, Duration)>>,
 }
 
 impl Readers {
     /// Starts the threads.
-    pub fn start(threads: usize, limits: script::Limits, stats: Arc<Stats>) -> Result<Arc<Self>> {
+    pub fn start(
+        threads: usize,
+        limits: script::Limits,
+        stats: Arc<Stats>,
+        disk_reads: Arc<DiskReads>,
+        shedding: Arc<Shedding>,
+    ) -> Result<Arc<Self>> {
         let threads = threads.saturating_mul(THREADS_FACTOR).max(THREADS_MIN);
         let readers = Arc::new(Readers {
             inner: Mutex::default(),
@@ -73,6 +85,8 @@ impl Readers {
             bucket_max: threads / 2,
             limits,
             stats,
+            disk_reads,
+            shedding,
         });
         for number in 0..threads {
             let readers = Arc::clone(&readers);
@@ -91,17 +105,30 @@ impl Readers {
         logs: bool,
     ) -> Result<(Report, Duration)> {
         if call.call.kind.may_run_inline() {
-            match inline::attempt(&self.limits, &call, txn) {
+            let mut attempt = inline::attempt(&self.limits, &call, txn);
+            if let Attempt::Missed(txn) = attempt {
+                let (bucket, limits, call) = (txn.bucket(), self.limits.clone(), call.clone());
+                let again = move |vm: &mut _| inline::attempt_from_disk(vm, &limits, &call, txn);
+                attempt = self.disk_reads.run(bucket, again).boxed().await?;
+            }
+            match attempt {
                 Attempt::Done(report, took) => {
-                    self.record(&call, &report, took, logs);
+                    self.record(&call, &report, (Duration::ZERO, took), logs);
                     return Ok((report, took));
                 }
-                Attempt::Deferred(unchanged) => txn = unchanged,
+                Attempt::Deferred(unchanged) | Attempt::Missed(unchanged) => txn = unchanged,
             }
         }
         let (reply, report) = oneshot::channel();
-        self.enqueue(QueuedRead { call, txn, logs, reply })?;
-        report.await.map_err(|_| Error::Overloaded("the node is shutting down".to_owned()))
+        let (bucket, arrived) = (txn.bucket(), Instant::now());
+        self.enqueue(QueuedRead { call, txn, logs, arrived, reply })
+            .inspect_err(|_| self.shedding.note_rejection())?;
+        let caller = self.shedding.caller(bucket, arrived);
+        let result = report
+            .await
+            .unwrap_or_else(|_| Err(Error::Overloaded("the node is shutting down".to_owned())));
+        caller.serve(result.as_ref().err());
+        result
     }
 
     fn enqueue(&self, queued: QueuedRead) -> Result<()> {
@@ -140,15 +167,21 @@ impl Readers {
         let mut vm = None;
         while let Some(queued) = self.next() {
             let (bucket, is_rerun) = (queued.txn.bucket(), queued.is_rerun());
-            // The client may have gone meanwhile.
-            if !queued.reply.is_closed() {
+            let has_newer = || self.inner.lock().waiting.contains_key(&bucket);
+            if !is_rerun && self.shedding.rejects(bucket, queued.arrived) && has_newer() {
+                _ = queued.reply.send(Err(shedding::rejection()));
+            } else if !queued.reply.is_closed() {
                 self.answer(&mut vm, queued);
             }
             self.done(bucket, is_rerun);
         }
     }
 
-    fn answer(&self, vm: &mut Option<Vm>, QueuedRead { call, txn, logs, reply }: QueuedRead) {
+    fn answer(
+        &self,
+        vm: &mut Option<Vm>,
+        QueuedRead { call, txn, logs, arrived, reply }: QueuedRead,
+    ) {
         let vm = match vm {
             Some(vm) => vm,
             empty => match Vm::new(self.limits.clone()) {
@@ -161,18 +194,25 @@ impl Readers {
         let begun = Instant::now();
         let report = vm.run(&call, txn, watchdog);
         let took = begun.elapsed();
-        self.record(&call, &report, took, logs);
+        self.record(&call, &report, (begun - arrived, took), logs);
         // An error means that the client has gone.
-        let _ = reply.send((report, took));
+        let _ = reply.send(Ok((report, took)));
     }
 
-    fn record(&self, call: &PreparedCall, report: &Report, took: Duration, logs: bool) {
+    fn record(
+        &self,
+        call: &PreparedCall,
+        report: &Report,
+        (waited, took): (Duration, Duration),
+        logs: bool,
+    ) {
         if logs && !report.is_void(&call.call) {
             report.write_log(&call.call);
             let (time, failed) = (report.txn.now(), report.result.is_err());
             let run = Run { time, log: &report.log, failed, again: false, cost: report.cost, took };
             self.stats.count(report.txn.bucket(), &call.call, &run);
         }
+        self.stats.usage.add_run(report.txn.bucket(), Some(&call.call), waited, took);
     }
 
     /// Waits for a request whose bucket has a thread left.

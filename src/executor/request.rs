@@ -1,6 +1,6 @@
 //! A request on its way through the executor.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::sync::{oneshot, watch};
 
@@ -82,6 +82,9 @@ pub(super) struct QueuedRequest {
     pub(super) run: u64,
     /// The second of the executor's time in which it came.
     pub(super) since: u32,
+    pub(super) arrived: Instant,
+    /// True until its rows have been loaded once. Until then, its runs stop at a miss.
+    pub(super) may_rehearse: bool,
     /// Set from its first `kvdb.fetch` on.
     pub(super) fetching: Option<Box<Fetching>>,
     /// Notes when the request reaches each stage, if its caller asked for that.
@@ -101,7 +104,17 @@ pub(super) struct Fetching {
 
 impl QueuedRequest {
     pub(super) fn new(request: Request, since: u32, reply: Reply, _admitted: Admitted) -> Self {
-        QueuedRequest { request, run: 0, since, fetching: None, trace: None, reply, _admitted }
+        QueuedRequest {
+            may_rehearse: request.is_routine(),
+            request,
+            run: 0,
+            since,
+            arrived: Instant::now(),
+            fetching: None,
+            trace: None,
+            reply,
+            _admitted,
+        }
     }
 
     /// Makes a request, and the channel on which its response comes.
@@ -123,6 +136,18 @@ impl QueuedRequest {
     /// receiver may have spent a one-time code.
     pub(super) fn has_fetched(&self) -> bool {
         self.request.script().is_some_and(|call| !call.resumed.fetched.is_empty())
+    }
+
+    /// Returns true if overload may reject it. A batch is slowed down instead, and work that has begun is finished.
+    pub(super) fn may_shed(&self) -> bool {
+        self.run == 0
+            && matches!(self.reply, Reply::Single(_))
+            && self.request.is_routine()
+            && !self.request.keeps_lease()
+    }
+
+    pub(super) fn is_line(&self) -> bool {
+        matches!(self.reply, Reply::InOrder(_))
     }
 
     /// Returns true if its caller has gone, and it has had no effect.
@@ -152,7 +177,7 @@ impl QueuedRequest {
     /// Answers a request that came before a time, although its outcome is not known. If it has not begun, it never runs. A
     /// caller of many calls looks at the time itself.
     pub(super) fn give_up(&mut self, before: u32, why: &str) {
-        if self.since < before && !matches!(self.reply, Reply::InOrder(_)) {
+        if self.since < before && !self.is_line() {
             let reply = std::mem::replace(&mut self.reply, Reply::Given);
             reply.send(Err(Error::Unknown(why.to_owned()).into()));
         }

@@ -16,7 +16,7 @@ use super::pool::stopwatch::Stopwatch;
 use super::pool::{Lane, threads};
 use super::proposals::{TURN_TIME_MAX, TurnProposals};
 use super::request::{QueuedRequest, Unconfirmed};
-use super::suspended::fetches;
+use super::suspended::{fetches, rehearsals};
 use super::trace::Stage;
 use super::turn_snapshot::TurnSnapshot;
 use crate::encoding;
@@ -26,6 +26,7 @@ use crate::kv::{Command, CommandId, DIRECTORY, Effect, Overlay};
 use crate::mutant::{self, Mutant};
 use crate::raft::{Proposal, ProposalOutcome};
 use crate::script::{Suspension, Vm, Watchdog};
+use crate::storage::memory_only;
 
 /// Maximum requests of a turn while another bucket waits.
 const TURN_REQUESTS_MAX: usize = 64;
@@ -94,6 +95,7 @@ impl Turn<'_> {
             self.queue.refuse_waiting();
             return Ended::Here;
         };
+        self.queue.shed(&self.executor.shedding);
         let mut snapshot = None;
         for number in 1..=TURN_REQUESTS_ALONE {
             let (queued, overlay) =
@@ -151,7 +153,7 @@ impl Turn<'_> {
     fn run_request(
         &mut self,
         term: u64,
-        mut queued: QueuedRequest,
+        queued: QueuedRequest,
         mut overlay: Overlay,
         snapshot: &mut Option<TurnSnapshot>,
     ) {
@@ -191,10 +193,31 @@ impl Turn<'_> {
             watchdog: Rc::clone(&stopwatch) as Rc<dyn Watchdog>,
         };
         queued.reach(Stage::Begun);
-        let Evaluation { overlay, output, step, wake } = eval::evaluate(&mut context, overlay);
+        let evaluate = || eval::evaluate(&mut context, overlay);
+        let (evaluation, has_missed) =
+            if queued.may_rehearse { memory_only(evaluate) } else { (evaluate(), false) };
+        if has_missed {
+            self.queue.return_overlay(evaluation.overlay);
+            return rehearsals::submit(executor, self.queue, queued);
+        }
         queued.reach(Stage::Ran);
-        queued.reply.note_run(&output, step);
         self.note_time(&queued, &stopwatch);
+        let took = stopwatch.begun().elapsed();
+        let waited =
+            if queued.is_resumed() { Duration::ZERO } else { stopwatch.begun() - queued.arrived };
+        executor.stats.usage.add_run(bucket, queued.request.script(), waited, took);
+        self.finish_run(term, queued, evaluation);
+    }
+
+    /// Proposes a run's command, responds, or suspends its request.
+    fn finish_run(
+        &self,
+        term: u64,
+        mut queued: QueuedRequest,
+        Evaluation { overlay, output, step, wake }: Evaluation,
+    ) {
+        let (executor, bucket) = (self.executor, self.queue.bucket);
+        queued.reply.note_run(&output, step);
         wake.after_run(&executor.agenda, bucket);
         match output {
             Output::Wrote(written, answer) => {

@@ -9,7 +9,9 @@ use crate::api::{ErrorCode, ScriptFailure};
 use crate::error::{Error, Failure, Missing, Result};
 use crate::eval::{
     BucketRequest, CallResult, FailedRun, LogPage, LogPosition, Maintenance, Problem, ScriptStats,
+    Usage,
 };
+use crate::executor::Shedding;
 use crate::executor::{Call, ResponseQueue};
 use crate::failpoint;
 use crate::kv::{
@@ -124,16 +126,17 @@ impl Group {
         self.run(DIRECTORY, request, None).await.map(drop).map_err(|failure| failure.error)
     }
 
-    /// Has the executor run a request, and waits for its outcome.
-    pub(crate) async fn run(
+    /// Queues a request at once. The future waits for its outcome.
+    pub(crate) fn run(
         &self,
         bucket: BucketId,
         request: BucketRequest,
         idempotency_key: Option<IdempotencyKey>,
-    ) -> CallResult {
-        let result = self.0.executor.execute(bucket, request, idempotency_key).await;
-        failpoint::reach("before-response").await?;
-        result
+    ) -> impl Future<Output = CallResult> {
+        self.0.executor.execute(bucket, request, idempotency_key).then(async |result| {
+            failpoint::reach("before-response").await?;
+            result
+        })
     }
 
     /// Waits until this node may serve as the leader; fails if it does not lead.
@@ -176,7 +179,7 @@ impl Group {
         if let Some(id) = store::bucket_id(&self.0.state.latest(), name)? {
             return Ok(id);
         }
-        let (view, _) = self.linearizable_view().await?;
+        let (view, _) = self.linearizable_view().boxed().await?;
         store::bucket_id(&*view, name)?
             .ok_or_else(|| Error::not_found(Missing::Bucket, name.as_str()))
     }
@@ -214,6 +217,18 @@ impl Group {
     #[must_use]
     pub fn job_runs(&self, bucket: BucketId, after: Option<LogPosition>) -> LogPage {
         self.0.script_stats.runs.read(bucket, after)
+    }
+
+    /// The load of each bucket on this node.
+    #[must_use]
+    pub fn usage(&self) -> &Usage {
+        &self.0.script_stats.usage
+    }
+
+    /// Decides which calls this node rejects under overload.
+    #[must_use]
+    pub fn shedding(&self) -> &Shedding {
+        self.0.executor.shedding()
     }
 
     /// The counts of a script's calls on this node.

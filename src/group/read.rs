@@ -27,11 +27,12 @@ use super::Group;
 use super::runner::Next;
 use crate::error::{Error, Missing, Result};
 use crate::kv::{
-    BucketId, BucketName, DIRECTORY, Get, SharedView, Transaction, store, transaction,
+    BucketId, BucketName, DIRECTORY, Get, Key, Record, SharedView, Transaction, store, transaction,
 };
 use crate::mutant::{self, Mutant};
 use crate::peer::NodeId;
 use crate::raft::{READ_TIMEOUT, applied_index};
+use crate::storage::memory_only;
 
 /// The path at which the leader answers how far a read must have applied the log.
 pub const READ_INDEX: &str = "/peer/read-index";
@@ -141,6 +142,15 @@ impl Group {
             txn = self.read(bucket).await?;
         }
         Ok((at_least(txn, min_revision)?, None))
+    }
+
+    /// Reads a key, on a thread of the disk pool if that would wait for a slow disk.
+    pub async fn read_key(&self, mut txn: Transaction, key: &Key) -> Result<Option<Record>> {
+        if let (found, false) = memory_only(|| txn.get(key)) {
+            return found;
+        }
+        let key = key.clone();
+        self.0.executor.disk_reads().run(txn.bucket(), move |_| txn.get(&key)).boxed().await?
     }
 
     /// Takes this node's own view of a bucket, and returns how long ago it was last known to be up to date.

@@ -11,6 +11,7 @@ use crate::kv::jobs::Response;
 use crate::outbound::{Attempt, Outbound, system_resolver};
 use crate::raft::RaftGroup;
 use crate::script::Fetch;
+use crate::storage::open_files_max;
 
 /// Maximum bytes of a response's body that its error quotes.
 const BODY_QUOTED_MAX: usize = 200;
@@ -26,6 +27,8 @@ pub(crate) struct Sender {
 impl Sender {
     pub(super) fn new(config: &Config, raft: RaftGroup) -> Result<Self> {
         let outbound = Outbound::new(config.outbound_allow()?, system_resolver())?;
+        // Under a low limit on open files, clients get half of them, and storage and peers need the most of the rest.
+        let outbound = outbound.with_connections_max(open_files_max() / 6);
         Ok(Sender { outbound, raft, listen: [config.listen.clone(), config.peer_listen.clone()] })
     }
 

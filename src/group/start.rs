@@ -22,6 +22,7 @@ use crate::peer::{Connector, MemberInfo};
 use crate::progress::Meter;
 use crate::raft::{
     LogStore, Proposer, RaftGroup, SharedQuery, StateMachine, Timing, applied_index,
+    question_spacing,
 };
 use crate::script;
 use crate::storage::{DataDir, Identity, Pace, State, Tuning};
@@ -72,7 +73,13 @@ impl Group {
             Arc::clone(&host.clock),
             Arc::clone(&script_stats),
         )?;
-        let readers = Readers::start(threads, limits, Arc::clone(&script_stats))?;
+        let readers = Readers::start(
+            threads,
+            limits,
+            Arc::clone(&script_stats),
+            Arc::clone(executor.disk_reads()),
+            Arc::clone(executor.shedding()),
+        )?;
         Ok(Group(Arc::new(Inner {
             host,
             log,
@@ -150,7 +157,13 @@ impl Group {
             return Next::NotBefore(Duration::MAX);
         }
         self.note_commits();
-        self.0.executor.note_round_trip(self.0.raft.quorum_round_trip());
+        let (raft, to_quorum) = (&self.0.raft, self.0.raft.quorum_round_trip());
+        let leader = raft.leadership().borrow().leader;
+        let to_leader = leader.and_then(|leader| raft.round_trip(leader)).unwrap_or_default();
+        raft.note_round_trip(to_quorum);
+        self.0.executor.note_round_trip(to_quorum);
+        self.0.views.set_spacing(question_spacing(to_quorum));
+        self.0.read_indexes.set_spacing(question_spacing(to_leader.max(to_quorum)));
         Next::Interval
     }
 
@@ -222,7 +235,7 @@ fn open_state(config: &Config, data: &DataDir) -> Result<State> {
         available_memory_bytes = available_memory(),
         "opening the state"
     );
-    State::open(data, Tuning { write_buffer_bytes: config.write_buffer_bytes, memory_bytes })
+    State::open(data, Tuning { write_buffer_bytes: config.write_buffer_bytes(), memory_bytes })
 }
 
 fn timing(config: &Config) -> Timing {

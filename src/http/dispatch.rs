@@ -70,7 +70,7 @@ pub(super) async fn dispatch(
             }
             Err(failure) => failure,
         };
-        let paused = retry.pause_after(failure).await;
+        let paused = retry.pause_after(failure).boxed().await;
         if let Err(Failure { error: Error::NoLeader(_), .. }) = &paused {
             // It may lead, and find nobody to hand over to.
             check_data(server)?;
@@ -126,6 +126,7 @@ async fn attempt(
         {
             let response = script_call::run_readonly(server, head, body).boxed().await?;
             if let Some(response) = response.filter(|_| is_healthy()) {
+                server.admission.check_response(head.tenant(), &response)?;
                 return Ok(response);
             }
             if is_healthy() {
@@ -135,7 +136,11 @@ async fn attempt(
         Runs::Script | Runs::Batch | Runs::Leader | Runs::Cluster => {}
     }
     // The ways to another node are boxed: each request's future has room for the largest one that is not.
-    match (server.node.group().leader(), endpoint.runs) {
+    let leader = server.node.group().leader();
+    if matches!(leader, Leader::Other(_)) {
+        _ = head.passed_on.set(());
+    }
+    match (leader, endpoint.runs) {
         (Leader::ThisNode, runs) if runs == Runs::Cluster || is_healthy() => {
             run_here(server, head, body, endpoint).await
         }

@@ -62,6 +62,7 @@ use self::response::{APPLIED, ROUTE, preflight, with_applied};
 use self::run::{TRACE, execute};
 pub use self::server::access_log::REQUESTS;
 use self::server::state::ServerState;
+use self::server::tally::Tally;
 use self::server::{access_log, audit, connections, proxies};
 use crate::api::{Applied, ErrorCode};
 use crate::config::Config;
@@ -108,7 +109,11 @@ impl Service {
     }
 
     async fn run_forwarded(self, forwarded: Forwarded) -> Result<http::Response<Bytes>> {
-        let origin = Origin { remote_addr: forwarded.remote_addr.into(), hops: forwarded.hops };
+        let origin = Origin {
+            remote_addr: forwarded.remote_addr.into(),
+            hops: forwarded.hops,
+            connection: None,
+        };
         let mut request = http::Request::new(Body::from(forwarded.body));
         *request.uri_mut() = forwarded
             .path_and_query
@@ -123,43 +128,55 @@ impl Service {
 
     /// Answers any request.
     async fn answer(self, request: http::Request<Body>, origin: Origin) -> Response {
-        let (server, began) = (&self.0, Instant::now());
-        let (parts, mut body) = request.into_parts();
+        let (server, (parts, mut body)) = (&self.0, request.into_parts());
         // A follower that sends the request's ID also removes the route from the response.
         let wants_route = origin.hops > 0 && parts.headers.contains_key(cause::REQUEST_ID);
-        let mut head = RequestHead::new(parts, origin);
+        let mut tally = Tally::begin(
+            server,
+            RequestHead::new(parts, origin),
+            http_body::Body::size_hint(&body).lower(),
+        );
+        let (head, began) = (&mut tally.head, tally.began);
         head.trace = (head.headers.contains_key(TRACE) || access_log::is_on()).then(Trace::begin);
-        let target = match app::find(server, &head) {
+        let target = match app::find(server, head) {
             Some(site) => Target::App(site),
-            None => Target::Api(head.override_method().and_then(|()| Route::of(&mut head))),
+            None => Target::Api(head.override_method().and_then(|()| Route::of(head))),
         };
-        if let Some(bucket) = target.bucket(&head)
+        tally.labels = (target.label(), method_label(&head.method));
+        if let Err(error) = target.assign_connection(head) {
+            head.args.bucket = target.bucket(head).cloned();
+            let response = connections::reject_and_close(head, body, error).boxed().await;
+            let response = finish(server, head, (target.label(), None), response, began);
+            return tally.respond(response);
+        }
+        if let Some(bucket) = target.bucket(head)
             && server.node.group().unserved(bucket).is_some()
         {
-            match moved::forward(server, &head, bucket, body).boxed().await {
+            match moved::forward(server, head, bucket, body).boxed().await {
                 Ok(response) => {
                     access_log::write(
-                        &head,
+                        head,
                         ("moved", None),
                         response.status().as_u16(),
                         began.elapsed(),
                     );
-                    return response;
+                    return tally.respond(response);
                 }
                 Err(unread) => body = unread,
             }
         }
-        use_client_address(server, &mut head);
-        match target {
-            Target::Api(route) => self.answer_api(&mut head, route, body, began).await,
+        use_client_address(server, head);
+        let response = match target {
+            Target::Api(route) => self.answer_api(head, route, body, began).await,
             Target::App(site) => {
-                let mut response = app::serve(server, &mut head, site, body).boxed().await;
+                let mut response = app::serve(server, head, site, body).boxed().await;
                 if wants_route {
-                    add_route(&head, &mut response);
+                    add_route(head, &mut response);
                 }
-                finish(server, &head, (app::READ.metric, None), response, began)
+                finish(server, head, (app::READ.metric, None), response, began)
             }
-        }
+        };
+        tally.respond(response)
     }
 
     async fn answer_api(
@@ -232,6 +249,33 @@ enum Target {
 }
 
 impl Target {
+    /// The label `route` in metrics.
+    fn label(&self) -> &'static str {
+        match self {
+            Target::App(_) => app::READ.metric,
+            Target::Api(route) => route
+                .as_ref()
+                .ok()
+                .and_then(|own| own.endpoints.first())
+                .map_or("none", |own| own.metric),
+        }
+    }
+
+    /// Counts the client's connection for the request's bucket.
+    fn assign_connection(&self, head: &RequestHead) -> Result<()> {
+        let Some((slot, bucket)) = head.origin.connection.as_ref().zip(self.bucket(head)) else {
+            return Ok(());
+        };
+        slot.assign(bucket).or_else(|full| match self {
+            Target::Api(Ok(route))
+                if route.select(head).is_some_and(Endpoint::is_administrative) =>
+            {
+                Ok(())
+            }
+            _ => Err(full),
+        })
+    }
+
     /// The bucket that a client's request uses.
     fn bucket<'t>(&'t self, head: &'t RequestHead) -> Option<&'t BucketName> {
         let is_about_move = |route: &Route| {

@@ -2,6 +2,7 @@
 
 use axum::body::{Body, HttpBody};
 use axum::response::Response;
+use futures::StreamExt;
 use http::header::{CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH, HOST, UPGRADE};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, StatusCode};
@@ -39,7 +40,7 @@ pub(super) async fn forward(
         return Err(body);
     };
     metrics::count_moved_request(id.0);
-    Ok(relay(server, head, &placement, body).await.unwrap_or_else(|error| {
+    Ok(relay(server, head, bucket, &placement, body).await.unwrap_or_else(|error| {
         let applied = ErrorCode::of(&error).applied();
         let mut response = with_applied(error_response(head, &error.into()), applied);
         add_common_headers(response.headers_mut());
@@ -50,6 +51,7 @@ pub(super) async fn forward(
 async fn relay(
     server: &ServerState,
     head: &RequestHead,
+    bucket: &BucketName,
     placement: &Placement,
     body: Body,
 ) -> Result<Response> {
@@ -58,6 +60,7 @@ async fn relay(
         return Err(moved);
     }
     let request = request_of(server, head)?;
+    let slot = head.origin.connection.as_ref().map(|own| own.open_another(bucket)).transpose()?;
     let body = Some(body).filter(|body| !body.is_end_stream()).map(Body::into_data_stream);
     let relayed =
         server.relay.send(placement.forwarded_to().unwrap_or_default(), &request, body).await?;
@@ -69,13 +72,13 @@ async fn relay(
                 if let Ok(client) = on_upgrade.await {
                     relayed.tunnel(TokioIo::new(client)).await;
                 }
-                drop(connection);
+                drop((connection, slot));
             });
             Body::empty()
         }
         None => {
             remove_hop_by_hop(&mut headers);
-            Body::from_stream(relayed.body())
+            Body::from_stream(relayed.body().inspect(move |_| _ = slot.is_some()))
         }
     };
     let mut response = Response::new(body);

@@ -18,6 +18,7 @@ use super::{dispatch, waiting};
 use crate::api::paths;
 use crate::error::Result;
 use crate::executor::Trace;
+use crate::kv::store;
 
 pub(super) const TRACE: HeaderName = HeaderName::from_static(paths::TRACE);
 const SERVER_TIMING: HeaderName = HeaderName::from_static("server-timing");
@@ -70,7 +71,9 @@ async fn run(
         .as_ref()
         .map_or(Encoding::Plain, |own| Encoding::of(head, own.limit.is_verbatim, &body));
     let mut body = RequestBody::new(head, body, encoding, server.admission.clone());
-    let outcome = match endpoint {
+    let is_read =
+        endpoint.as_ref().is_ok_and(|own| !own.may_write()) && head.method != http::Method::HEAD;
+    let mut outcome = match endpoint.and_then(|own| check_room(server, head, own)) {
         Ok(_) if encoding == Encoding::Unknown => Ok(unknown_encoding_response(head)),
         Ok(endpoint) => {
             body.limit_to(endpoint.limit, server.value_bytes_max);
@@ -81,7 +84,43 @@ async fn run(
         }
         Err(error) => Err(error.into()),
     };
-    let outcome = outcome.map(|response| server.admission.count_answer(response));
+    if let Ok(response) = &mut outcome
+        && let Err(error) = count_response(server, head, is_read, response)
+    {
+        outcome = Err(error.into());
+    }
     body.drain().await;
     outcome
+}
+
+/// Rejects a write whose response may be large, while earlier ones of its bucket wait to be sent.
+fn check_room<'e>(
+    server: &ServerState,
+    head: &RequestHead,
+    endpoint: &'e Endpoint,
+) -> Result<&'e Endpoint> {
+    if endpoint.may_write() && head.args.key.is_none() && !endpoint.is_administrative() {
+        server.admission.check_body_bytes(head.tenant())?;
+    }
+    Ok(endpoint)
+}
+
+fn count_response(
+    server: &ServerState,
+    head: &RequestHead,
+    is_read: bool,
+    response: &mut axum::response::Response,
+) -> Result<()> {
+    let (tenant, group) = (head.tenant(), server.node.group());
+    if is_read && tenant.is_some() {
+        server.admission.check_response(tenant, response)?;
+    }
+    // The calls in the bucket's queue have passed `check_room` already.
+    if server.admission.count_response(tenant, response)
+        && let Some(Ok(Some(bucket))) =
+            tenant.map(|name| store::bucket_id(&group.state().latest(), name))
+    {
+        group.shedding().start(bucket);
+    }
+    Ok(())
 }

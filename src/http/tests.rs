@@ -3,6 +3,7 @@
 mod admission;
 mod apps;
 mod cache;
+mod cold_rows;
 mod coordination;
 mod fuzz;
 mod moves;
@@ -10,6 +11,7 @@ mod parameters;
 mod reruns;
 mod retention;
 mod retries;
+mod usage;
 mod watch;
 
 use std::sync::Arc;
@@ -100,7 +102,7 @@ impl Edge {
             request = request.header(*name, *value);
         }
         let request = request.body(Body::from(body.to_owned())).unwrap();
-        let origin = Origin { remote_addr: "192.0.2.7".into(), hops: 0 };
+        let origin = Origin { remote_addr: "192.0.2.7".into(), hops: 0, connection: None };
         self.service.clone().answer(request, origin).await
     }
 

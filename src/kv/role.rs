@@ -17,7 +17,7 @@ pub enum Role {
     Indexes,
     /// Exports the bucket, and reads its code.
     Export,
-    /// Lists buckets and hosts.
+    /// Lists buckets and hosts, and reads their load.
     Monitor,
     /// Copies all data for a backup.
     Backup,

@@ -23,6 +23,8 @@ pub(super) async fn poll(node: &Node, events: &mut Events) -> Next {
     node.warn_of_lost_entries();
     node.warn_of_space_wait();
     node.warn_of_catch_up();
+    node.warn_of_load();
+    node.warn_of_slow_dns();
     if node.check_writes().is_ok() { Next::Interval } else { Next::Within(SOON) }
 }
 

@@ -1,6 +1,6 @@
 //! Conditions that need an operator although the node keeps serving. Each shows in the status, the log and a metric.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 
@@ -11,6 +11,7 @@ use crate::api::time::show;
 use crate::error::Result;
 use crate::group::Next;
 use crate::kv::{BucketMeta, DIRECTORY, View, store};
+use crate::metrics;
 use crate::peer::{HELLO, NodeId};
 use crate::raft::HoldLimit;
 
@@ -18,6 +19,8 @@ use crate::raft::HoldLimit;
 const AHEAD_MS_MAX: u64 = 60_000;
 /// A scan of all buckets is followed by a pause of this many times its duration.
 const SCAN_PAUSE: u32 = 1000;
+/// A warning about rejected requests lasts this long after the last one.
+const REJECTION_MEMORY: Duration = Duration::from_secs(10);
 
 impl Node {
     /// Sets or clears a warning. Returns true if it has changed.
@@ -55,6 +58,40 @@ impl Node {
 
     pub(super) fn warn_of_space_wait(&self) {
         self.warn(WarningKind::DiskWait, self.group().space_wait());
+    }
+
+    /// Warns of rejected requests. The status is public, so it names no bucket.
+    pub(super) fn warn_of_load(&self) {
+        let id = self.id();
+        let shed =
+            self.group().shedding().last_rejection().filter(|at| at.elapsed() < REJECTION_MEMORY);
+        let overload = |_| {
+            format!(
+                "node {id} rejects calls of an overloaded bucket: run `kvdb top` to find the bucket and its script"
+            )
+        };
+        self.warn(WarningKind::Overload, shed.map(overload));
+        let resources = Some(metrics::exhausted_within(REJECTION_MEMORY).join(" and "))
+            .filter(|own| !own.is_empty());
+        let exhausted = |resources| {
+            format!(
+                "node {id} rejects requests at its limit on {resources}: run `kvdb top` to find the bucket"
+            )
+        };
+        self.warn(WarningKind::ShareExhausted, resources.map(exhausted));
+    }
+
+    pub(super) fn warn_of_slow_dns(&self) {
+        let message = || {
+            format!(
+                "DNS lookups on node {} take over a second, so it finds a member's new address late: check its resolvers",
+                self.id()
+            )
+        };
+        self.warn(
+            WarningKind::SlowDns,
+            self.0.host.peers.addresses().names.is_slow().then(message),
+        );
     }
 
     pub(super) fn warn_of_catch_up(&self) {

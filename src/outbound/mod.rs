@@ -13,7 +13,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::BoxFuture;
 use http::header::{ACCEPT_ENCODING, CONTENT_LENGTH};
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use parking_lot::Mutex;
@@ -23,6 +22,8 @@ use tokio::sync::Semaphore;
 
 pub use self::address::Allowed;
 pub use self::relay::{Relay, Relayed};
+use crate::dns::Names;
+pub use crate::dns::Resolver;
 use crate::error::{Error, Result};
 use crate::kv::cause::{Cause, REQUEST_ID, TRACEPARENT};
 use crate::kv::jobs::{Endpoint, Response, Send};
@@ -43,10 +44,8 @@ const HEADERS_MAX: usize = 1024;
 /// Maximum lookups at a time, and for one name. A lookup cannot be cancelled, and takes a thread that requests share.
 const LOOKUPS_MAX: usize = 128;
 const NAME_LOOKUPS_MAX: usize = 2;
-
-/// Finds the addresses of a host name. Tests inject their own.
-pub type Resolver =
-    Arc<dyn Fn(String) -> BoxFuture<'static, io::Result<Vec<IpAddr>>> + std::marker::Send + Sync>;
+/// While lookups are slow or fail, an address is used up to this age. Later it may belong to somebody else.
+const ADDRESS_AGE_MAX: Duration = Duration::from_secs(60);
 
 /// The operating system's resolver.
 #[must_use]
@@ -96,13 +95,16 @@ pub struct Outbound {
     guard: Guard,
     tls: ClientTls,
     client: Client,
+    connections: Semaphore,
 }
 
 /// Resolves names for reqwest, which then connects to the addresses that were checked and to no others.
 #[derive(Clone)]
 struct Guard {
     allowed: Arc<Allowed>,
+    /// Looks up the members, whose old addresses would not do.
     resolver: Resolver,
+    names: Arc<Names>,
     /// The members that listen on the request's port.
     members: Vec<IpAddr>,
 }
@@ -133,10 +135,11 @@ impl Resolve for Guard {
         let guard = self.clone();
         Box::pin(async move {
             let checked: Vec<_> = guard
-                .addresses(name.as_str())
+                .names
+                .resolve(name.as_str(), 0)
                 .await?
                 .into_iter()
-                .map(|address| guard.check(address))
+                .map(|address| guard.check(address.ip()))
                 .collect();
             match checked.first() {
                 Some(Err(why)) if checked.iter().all(std::result::Result::is_err) => {
@@ -158,10 +161,26 @@ impl Outbound {
     /// A client that trusts the system's CAs.
     pub fn new(allowed: Allowed, resolver: Resolver) -> Result<Self> {
         let (guard, tls) = (
-            Guard { allowed: Arc::new(allowed), resolver, members: Vec::new() },
+            Guard {
+                allowed: Arc::new(allowed),
+                names: Arc::new(Names::new(Arc::clone(&resolver), ADDRESS_AGE_MAX)),
+                resolver,
+                members: Vec::new(),
+            },
             ClientTls::default(),
         );
-        Ok(Outbound { client: client(guard.clone(), &tls)?, guard, tls })
+        Ok(Outbound {
+            client: client(guard.clone(), &tls)?,
+            guard,
+            tls,
+            connections: Semaphore::new(Semaphore::MAX_PERMITS),
+        })
+    }
+
+    /// Limits the requests in flight. The others wait, within their own time.
+    #[must_use]
+    pub fn with_connections_max(self, max: usize) -> Self {
+        Outbound { connections: Semaphore::new(max.min(Semaphore::MAX_PERMITS)), ..self }
     }
 
     /// Makes an attempt. Without a response, the status is 0.
@@ -201,6 +220,7 @@ impl Outbound {
         body: &mut Vec<u8>,
     ) -> std::result::Result<(), String> {
         self.guard.allowed.check_any()?;
+        let _connection = self.connections.acquire().await;
         let (send, url) = (attempt.send, url(attempt).map_err(|error| error.to_string())?);
         let guard =
             Guard { members: self.members_at(&url, &attempt.members).await, ..self.guard.clone() };

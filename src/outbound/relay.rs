@@ -11,35 +11,51 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use http::request::Parts;
 use parking_lot::Mutex;
+use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::{Client, redirect};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::IDLE_TIME;
+use crate::dns::Names;
 use crate::error::{Error, Result};
 use crate::tls::ClientTls;
 
-/// Maximum open requests. Each has a connection of its own, and watches keep theirs.
-const OPEN_MAX: usize = 16_384;
+/// Idle connections to one node. Open ones count against the limit on clients' connections.
+const IDLE_MAX: usize = 32;
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(2);
 /// Longer than the longest wait for a lock.
 const SILENCE_MAX: Duration = Duration::from_secs(330);
 
 /// The client of one node.
+#[derive(Default)]
 pub struct Relay {
     /// Made at the first request, because most nodes never need it.
     client: OnceLock<Result<Client>>,
-    open: Arc<Semaphore>,
+    hosts: Hosts,
     /// Counts failures, and so selects the URL to try first.
     failures: AtomicUsize,
 }
 
-impl Default for Relay {
-    fn default() -> Self {
-        Relay {
-            client: OnceLock::new(),
-            open: Arc::new(Semaphore::new(OPEN_MAX)),
-            failures: 0.into(),
+#[derive(Clone, Default)]
+struct Hosts(Arc<Names>);
+
+impl Resolve for Hosts {
+    fn resolve(&self, name: Name) -> Resolving {
+        let names = Arc::clone(&self.0);
+        Box::pin(async move {
+            Ok(Box::new(names.resolve(name.as_str(), 0).await?.into_iter()) as Addrs)
+        })
+    }
+}
+
+impl Hosts {
+    /// Waits for the first lookup of a URL's host, which would otherwise count against the time to connect.
+    async fn prepare(&self, url: &str) {
+        if let Some(host) = reqwest::Url::parse(url).ok().as_ref().and_then(reqwest::Url::domain)
+            && !self.0.knows(host)
+        {
+            // The request reports a failure.
+            _ = self.0.resolve(host, 0).await;
         }
     }
 }
@@ -47,7 +63,6 @@ impl Default for Relay {
 /// A response whose body is still to come.
 pub struct Relayed {
     response: reqwest::Response,
-    permit: OwnedSemaphorePermit,
 }
 
 /// A body that all attempts share. One that fails to connect has not read it.
@@ -80,6 +95,8 @@ impl Relay {
                 .redirect(redirect::Policy::none())
                 .retry(reqwest::retry::never())
                 .no_proxy()
+                .dns_resolver(self.hosts.clone())
+                .pool_max_idle_per_host(IDLE_MAX)
                 .connect_timeout(CONNECT_TIME_MAX)
                 .read_timeout(SILENCE_MAX)
                 .pool_idle_timeout(IDLE_TIME);
@@ -92,6 +109,7 @@ impl Relay {
 
     /// Fails with the cause unless a node responds at this URL.
     pub async fn probe(&self, url: &str) -> std::result::Result<(), String> {
+        self.hosts.prepare(url).await;
         let request = self.client().map_err(|error| error.to_string())?.get(format!("{url}/livez"));
         let response = request.timeout(2 * CONNECT_TIME_MAX).send().await;
         response
@@ -111,17 +129,12 @@ impl Relay {
         S: Stream<Item = std::result::Result<Bytes, E>> + Send + Unpin + 'static,
         E: std::error::Error + Send + Sync + 'static,
     {
-        let full = |_| {
-            Error::Overloaded(format!(
-                "this node forwards {OPEN_MAX} requests of moved buckets already"
-            ))
-        };
-        let permit = Arc::clone(&self.open).try_acquire_owned().map_err(full)?;
         let (first, body) =
             (self.failures.load(Ordering::Relaxed), body.map(|body| Arc::new(Mutex::new(body))));
         let rotated = urls.iter().cycle().skip(first % urls.len().max(1)).take(urls.len());
         let mut why = String::new();
         for (tried, url) in (first..).zip(rotated) {
+            self.hosts.prepare(url).await;
             let mut suspicion = Suspicion(Some((&self.failures, tried)));
             let mut request = self
                 .client()?
@@ -135,7 +148,7 @@ impl Relay {
                     suspicion
                         .0
                         .take_if(|_| response.status() != http::StatusCode::SERVICE_UNAVAILABLE);
-                    return Ok(Relayed { response, permit });
+                    return Ok(Relayed { response });
                 }
                 Err(error) if error.is_connect() => why = cause(&error),
                 Err(error) => {
@@ -170,14 +183,12 @@ impl Relayed {
 
     /// The body.
     pub fn body(self) -> impl Stream<Item = reqwest::Result<Bytes>> {
-        let Relayed { response, permit } = self;
-        response.bytes_stream().inspect(move |_| _ = &permit)
+        self.response.bytes_stream()
     }
 
     /// Connects the client with the other cluster after a 101, until either closes.
     pub async fn tunnel(self, mut client: impl AsyncRead + AsyncWrite + Unpin) {
-        let Relayed { response, permit: _permit } = self;
-        if let Ok(mut other) = response.upgrade().await {
+        if let Ok(mut other) = self.response.upgrade().await {
             // Either side notices a broken connection by itself.
             _ = tokio::io::copy_bidirectional(&mut client, &mut other).await;
         }

@@ -162,6 +162,7 @@ async fn an_empty_post_has_a_length_and_an_unusual_response_is_accepted() {
 fn a_member_is_recognized_behind_nat64() {
     let resolver: Resolver = Arc::new(|_| async { Ok(Vec::new()) }.boxed());
     let guard = Guard {
+        names: Arc::default(),
         allowed: allowed("192.0.2.0/24").into(),
         resolver,
         members: vec![[192, 0, 2, 7].into()],

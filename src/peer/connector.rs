@@ -13,7 +13,6 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::{Client, RequestBuilder};
-use tokio::net::TcpStream;
 
 use super::addresses::Addresses;
 use super::identity::PeerIdentity;
@@ -100,7 +99,10 @@ impl Connector {
         path: &str,
     ) -> Result<RequestBuilder> {
         let cas_removed = self.tls.as_ref().map_or(0, |keys| keys.cas_removed());
-        let (headers, host) = (self.identity.headers(to, instance)?, node_host(to, cas_removed));
+        let (headers, host) = (
+            self.identity.headers(to, instance)?,
+            node_host(to, cas_removed + self.addresses.generation(to)),
+        );
         let address = || self.addresses.peer_addr(to).unwrap_or_default();
         let scheme = self.scheme(&host, address).await;
         Ok(client.post(format!("{scheme}://{host}{path}")).headers(headers))
@@ -152,7 +154,7 @@ impl Connector {
             }
         };
         let Ok(Ok(stream)) =
-            tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await
+            tokio::time::timeout(CONNECT_TIMEOUT, self.addresses.connect(address)).await
         else {
             return name(last.unwrap_or(true));
         };
@@ -184,7 +186,7 @@ impl Resolve for Names {
         Box::pin(async move {
             let found = match node_id(name.as_str()) {
                 Some(id) => addresses.resolve(id).await?,
-                None => tokio::net::lookup_host((name.as_str(), 0)).await?.collect(),
+                None => addresses.names.resolve(name.as_str(), 0).await?,
             };
             Ok(Box::new(found.into_iter()) as Addrs)
         })

@@ -59,6 +59,7 @@
 
 mod applied;
 mod compaction;
+mod confirmation;
 mod election;
 mod errors;
 mod feed;
@@ -86,6 +87,7 @@ pub mod wire;
 
 pub use applied::{applied_entry, applied_index};
 pub use compaction::HoldLimit;
+pub use confirmation::question_spacing;
 pub use feed::{
     Change, Commit, Dependent, Feed, Kind, Notice, Progress, Received, Signal, Subscription,
     revocations,

@@ -16,6 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::compaction::{self, Compaction, Rules};
+use super::confirmation::{Confirmations, question_spacing};
 use super::election::{Candidacy, EarlyElection, LeaderContact, Quiet};
 use super::errors::raft_failed;
 use super::feed::Feed;
@@ -66,6 +67,7 @@ pub struct RaftGroup {
     pub(super) pauses: watch::Sender<bool>,
     traffic: Arc<Traffic>,
     reads: Arc<ReadFlag>,
+    confirmations: Arc<Confirmations>,
     /// Shares read indexes: the index to read at, and the term.
     read_indexes: SharedQuery<(u64, u64)>,
     /// The last moment at which everything that was committed is known to be in this node's state.
@@ -82,21 +84,9 @@ impl RaftGroup {
         incoming: PathBuf,
     ) -> Result<Self> {
         let config = Arc::new(timing.openraft_config()?);
-        let traffic = Arc::new(Traffic::default());
-        let (snapshot_pace, appended) = (timing.snapshot_pace, log.appended());
-        let keeps_state_back = Arc::new(AtomicBool::new(false));
-        let candidacy = Arc::new(Candidacy::new(Arc::clone(log.vote_timer())));
-        let context = Context {
-            quiet: Quiet::default(),
-            control: connector.client()?,
-            candidacy: Arc::clone(&candidacy),
-            connector: Arc::clone(&connector),
-            snapshot_pace,
-            compaction: Arc::clone(state_machine.compaction()),
-            keeps_state_back: Arc::clone(&keeps_state_back),
-            traffic: Arc::clone(&traffic),
-            appended,
-        };
+        let (context, snapshot_pace) =
+            (peer_context(timing, &connector, &log, &state_machine)?, timing.snapshot_pace);
+        let Context { traffic, keeps_state_back, candidacy, .. } = context.clone();
         let network = Network::new(context.clone())?;
         let identity = Arc::clone(&connector.identity);
         if let Some(applied) = state_machine.applied_log_id()? {
@@ -113,7 +103,7 @@ impl RaftGroup {
         tokio::spawn(follow_leadership(raft.clone(), heard.clone(), Arc::clone(&leadership)));
         tokio::spawn(follow_members(raft.clone(), Arc::clone(&connector.addresses)));
         tokio::spawn(context.quiet.clone().follow(raft.clone(), timing.election_timeout()));
-        tokio::spawn(Arc::clone(&round_trips).measure(raft.clone(), context));
+        tokio::spawn(Arc::clone(&round_trips).measure(raft.clone(), context.clone()));
         tokio::spawn(IoTimer::pulse(Arc::downgrade(&pulse)));
         tokio::spawn(compaction::run(raft.clone(), compaction));
         let contact = Arc::new(LeaderContact::new(timing.election_timeout()));
@@ -143,6 +133,7 @@ impl RaftGroup {
             read_indexes: SharedQuery::default(),
             current_at: Arc::default(),
             reads: Arc::default(),
+            confirmations: Arc::new(Confirmations::new(context, 2 * timing.election_timeout())),
         })
     }
 
@@ -203,7 +194,25 @@ impl RaftGroup {
     /// leader can do this. All calls that arrive while a question is under way share the next one: reads
     /// here, answers of scripts that wrote nothing, and reads of followers.
     pub async fn read_index(&self) -> Result<(u64, u64)> {
-        self.read_indexes.ask(&self.raft, read_index).await
+        self.read_indexes.ask(self, Self::ask_majority).await
+    }
+
+    async fn ask_majority(self) -> Result<(u64, u64)> {
+        // A leader whose heartbeats fail can commit nothing, so it must not appear ready.
+        if self.read_indexes.overlaps()
+            && self.quorum_age().is_some_and(|age| {
+                age < self.confirmations.timeout || mutant::is(Mutant::ConfirmationReused)
+            })
+            && let Some(confirmed) = self.confirmations.read_index(&self.raft).boxed().await
+        {
+            return Ok(confirmed);
+        }
+        read_index(self.raft).await
+    }
+
+    /// Adapts the confirmation of reads to the round trip to a quorum.
+    pub fn note_round_trip(&self, time: Duration) {
+        self.read_indexes.set_spacing(question_spacing(time));
     }
 
     /// Notes that a client reads from this node, which must therefore apply each commit at once.
@@ -344,4 +353,23 @@ async fn begin_compaction(
     // The entries that are replayed at the start could cause a purge before the backup has said what it needs.
     compaction.hold_for_backup(timing.has_backup.then_some(purged));
     Ok(())
+}
+
+fn peer_context(
+    timing: &Timing,
+    connector: &Arc<Connector>,
+    log: &LogStore,
+    state_machine: &StateMachine,
+) -> Result<Context> {
+    Ok(Context {
+        quiet: Quiet::default(),
+        control: connector.client()?,
+        candidacy: Arc::new(Candidacy::new(Arc::clone(log.vote_timer()))),
+        connector: Arc::clone(connector),
+        snapshot_pace: timing.snapshot_pace,
+        compaction: Arc::clone(state_machine.compaction()),
+        keeps_state_back: Arc::default(),
+        traffic: Arc::default(),
+        appended: log.appended(),
+    })
 }

@@ -5,6 +5,8 @@
 //! the same in its loop of linearizable reads. After a question that callers have shared, the requests that have
 //! arrived get their turn first, so that they share the next one too. A caller that is alone does not wait.
 //!
+//! Across regions, waiting for the previous answer would add up to a round trip. Questions then overlap, at a fixed spacing.
+//!
 //! A caller never gets the answer to a question that was asked before it arrived: for a read index, such an
 //! answer could miss a write that the caller knows of.
 
@@ -12,6 +14,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::FutureExt;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
@@ -28,13 +31,15 @@ pub struct SharedQuery<T>(Arc<Mutex<State<T>>>);
 struct State<T> {
     /// The time of the last question, while one is under way.
     asked: Option<Instant>,
+    /// The time after which the next question starts, even without an answer to the last.
+    spacing: Option<Duration>,
     /// The callers that wait for the next question.
     waiting: Vec<oneshot::Sender<Result<T>>>,
 }
 
 impl<T> Default for SharedQuery<T> {
     fn default() -> Self {
-        SharedQuery(Arc::new(Mutex::new(State { asked: None, waiting: Vec::new() })))
+        SharedQuery(Arc::new(Mutex::new(State { asked: None, spacing: None, waiting: Vec::new() })))
     }
 }
 
@@ -58,6 +63,15 @@ impl<T: Clone + Send + 'static> SharedQuery<T> {
             .unwrap_or_else(|_| Err(Error::NoLeader("the node is shutting down".to_owned())))
     }
 
+    /// Lets questions overlap, or with `None` makes each wait for the previous one.
+    pub fn set_spacing(&self, spacing: Option<Duration>) {
+        self.state().spacing = spacing;
+    }
+
+    pub(super) fn overlaps(&self) -> bool {
+        self.state().spacing.is_some()
+    }
+
     /// Adds a caller to the next question. Returns true if this caller must start to ask.
     fn join(&self, sender: oneshot::Sender<Result<T>>) -> bool {
         let mut state = self.state();
@@ -73,13 +87,17 @@ impl<T: Clone + Send + 'static> SharedQuery<T> {
     async fn run<F, A>(self, question: F)
     where
         F: Fn() -> A,
-        A: Future<Output = Result<T>>,
+        A: Future<Output = Result<T>> + Send + 'static,
     {
         while let Some(callers) = self.next_callers() {
-            let (answer, is_shared) = (question().await, callers.len() > 1);
-            for caller in callers {
-                // An error means that the caller has stopped waiting.
-                let _ = caller.send(answer.clone());
+            let (asked, is_shared, spacing) = (question(), callers.len() > 1, self.state().spacing);
+            // An error means that the caller has stopped waiting.
+            let answered = asked.map(|answer| {
+                callers.into_iter().for_each(|caller| _ = caller.send(answer.clone()))
+            });
+            match spacing {
+                Some(spacing) => _ = tokio::time::timeout(spacing, tokio::spawn(answered)).await,
+                None => answered.await,
             }
             if is_shared {
                 // Comes back once all tasks that are ready have run.
@@ -215,5 +233,28 @@ mod tests {
         let refused = |()| async { Err(Error::NoLeader("an election".to_owned())) };
         let all = join_all((0..9).map(|_| query.ask(&(), refused))).await;
         assert!(all.iter().all(|answer| *answer == Err(Error::NoLeader("an election".to_owned()))));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_overlapping_question_starts_soon_after_its_caller_and_never_before() {
+        let (query, ms) = (SharedQuery::default(), Duration::from_millis);
+        query.set_spacing(Some(ms(6)));
+        let question = move |()| async move {
+            (Ok(tokio::time::Instant::now()), tokio::time::sleep(ms(100)).await).0
+        };
+        let call = async |delay| {
+            tokio::time::sleep(ms(delay)).await;
+            let arrived = tokio::time::Instant::now();
+            let asked = query.ask(&(), question).await.unwrap();
+            assert!(
+                asked >= arrived && arrived.elapsed() <= ms(106),
+                "{delay}: {:?}",
+                arrived.elapsed()
+            );
+            asked
+        };
+        let mut asked = futures::future::join_all((0..300).map(call)).await;
+        asked.dedup();
+        assert!(asked.len() <= 52, "{} questions", asked.len());
     }
 }

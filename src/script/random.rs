@@ -12,6 +12,8 @@
 //! 1. Each place in the script has its own sequence.
 //! 2. Values can still shift within a loop. So the end of each value's text is remembered, and searched for in each request. If
 //!    a later run does not repeat a request, its values are *withdrawn*, and the script runs again without them.
+//! 3. A loop may also gain or lose an item that has sent nothing. If a request then has other values than an earlier one from the
+//!    same place, the two sets are *swapped* for a trial run. The swap stays only if that run repeats the earlier request.
 //!
 //! The numbers of `math.random` keep their places too, but are too short to be found in a request.
 
@@ -58,6 +60,9 @@ pub(super) enum Purpose {
 /// Values, each by its last 12 letters and digits in lower case. Those survive a change of case or of punctuation.
 pub(super) type Suffixes = BTreeSet<u128>;
 
+/// The sequence that a value comes from, and its number in that sequence.
+pub(super) type Origin = (u128, u64);
+
 /// A suffix has one byte for each of its characters.
 const SUFFIX_MASK: u128 = (1 << 96) - 1;
 /// Only this many numbers of `math.random` keep their places, because finding a place costs more than drawing a number.
@@ -88,8 +93,22 @@ pub(super) fn find_suffixes<'t>(
 pub(super) struct History {
     /// The values that no run may draw again.
     pub(super) withdrawn: Suffixes,
+
+    /// The pairs of values that take each other's positions, oldest first.
+    pub(super) swaps: Vec<(Origin, Origin)>,
     /// For each position in the sequence of `math.random`: the place that owns it, and which of that place's numbers it is.
     owners: Vec<(u64, u64)>,
+}
+
+impl History {
+    /// Returns the value that has taken this one's position.
+    fn swapped(&self, origin: Origin) -> Origin {
+        self.swaps.iter().fold(origin, |own, &(one, other)| match own {
+            _ if own == one => other,
+            _ if own == other => one,
+            _ => own,
+        })
+    }
 }
 
 /// The random values of a call.
@@ -104,6 +123,7 @@ struct State {
     /// The number of values that this run has drawn, by purpose and place.
     counts: BTreeMap<(Purpose, u64), u64>,
     drawn: Suffixes,
+    origins: Vec<(u128, Origin)>,
     /// The first state of SplitMix64, once it has been used, and the count of its numbers since.
     numbers: Option<(u64, usize)>,
     /// True after `math.randomseed`. The script then expects the plain sequence of its seed.
@@ -154,6 +174,17 @@ impl Random {
         Ref::map(self.0.borrow(), |state| &state.drawn)
     }
 
+    /// The origins of some values that this run has drawn, in the order of drawing.
+    pub(super) fn origins(&self, values: &Suffixes) -> Vec<Origin> {
+        let state = self.0.borrow();
+        state
+            .origins
+            .iter()
+            .filter(|(suffix, _)| values.contains(suffix))
+            .map(|(_, origin)| *origin)
+            .collect()
+    }
+
     /// The state for the next run.
     pub(super) fn history(&self) -> History {
         self.0.borrow().history.clone()
@@ -169,13 +200,15 @@ impl Random {
         mut render: impl FnMut(u128) -> String,
     ) -> String {
         let (state, place) = (&mut *self.0.borrow_mut(), call_site(lua) ^ variant);
-        let sequence = ((purpose as u128) << 64 | u128::from(place)).to_be_bytes();
+        let sequence = (purpose as u128) << 64 | u128::from(place);
         loop {
-            let number = state.count(purpose, place);
-            let text = render(state.entropy.derive(&sequence, number));
+            let position = state.count(purpose, place);
+            let origin @ (_, number) = state.history.swapped((sequence, position));
+            let text = render(state.entropy.derive(&sequence.to_be_bytes(), number));
             let suffix = suffixes(text.bytes()).last().unwrap_or_default();
             if !state.history.withdrawn.contains(&suffix) {
                 state.drawn.insert(suffix);
+                state.origins.push((suffix, origin));
                 return text;
             }
         }

@@ -15,10 +15,10 @@ use super::luau::budget::is_out_of_memory;
 use super::luau::compile;
 use super::luau::sandbox::{Extension, Sandbox};
 use super::messages;
-use super::random::{History, Suffixes};
+use super::random::History;
 use super::rejection::{Rejection, Rejections, with_message};
 use super::session::Session;
-use super::suspension::rerun;
+use super::suspension::rerun::{self, Review};
 use crate::error::{Error, Result};
 use crate::kv::Transaction;
 
@@ -85,8 +85,8 @@ impl Vm {
         txn: Transaction,
         history: History,
         watchdog: Rc<dyn Watchdog>,
-    ) -> (Report, Suffixes) {
-        let not_run = |txn, error| (Report::not_run(txn, error), Suffixes::new());
+    ) -> (Report, Review) {
+        let not_run = |txn, error| (Report::not_run(txn, error), Review::default());
         if let Err(error) = self.prepare() {
             return not_run(txn, error);
         }
@@ -100,13 +100,13 @@ impl Vm {
         };
         machine.runs += 1;
         self.host.begin(call, txn, history);
-        let (report, misplaced, broken) = machine.run(&self.host, call, &function, watchdog);
+        let (report, review, broken) = machine.run(&self.host, call, &function, watchdog);
         drop(function);
         if broken || machine.runs >= RUNS_MAX {
             self.host.cache.take();
             self.machine = None;
         }
-        (report, misplaced)
+        (report, review)
     }
 
     /// Makes a machine if there is none.
@@ -142,14 +142,14 @@ impl Vm {
 }
 
 impl Machine {
-    /// Runs the function of a script. Also returns the random values to withdraw, and true if the machine must be replaced.
+    /// Runs the function of a script. Also returns the review of its requests, and true if the machine must be replaced.
     fn run(
         &self,
         host: &Host,
         call: &PreparedCall,
         function: &Function,
         watchdog: Rc<dyn Watchdog>,
-    ) -> (Report, Suffixes, bool) {
+    ) -> (Report, Review, bool) {
         let lua = &self.sandbox.lua;
         let used = lua.used_memory();
         host.budget.begin(watchdog, used);
@@ -160,18 +160,20 @@ impl Machine {
         let Some(mut session) = host.end() else {
             unreachable!("the session of a running call is only taken here");
         };
-        // An overload comes from the watchdog, which stops a script as cleanly as `kvdb.exit` does.
-        let is_fatal = fatal.as_ref().is_some_and(|error| !matches!(error, Error::Overloaded(_)));
+        // The watchdog or a missing row stops a script as cleanly as `kvdb.exit` does.
+        let is_fatal = fatal
+            .as_ref()
+            .is_some_and(|error| !matches!(error, Error::Overloaded(_) | Error::NotInMemory));
         let broken = is_fatal || ended.as_ref().is_err_and(is_out_of_memory);
         let ended = ended
             .map(|value| host.doubts.borrow_mut().note_returned(call.call.name.as_str(), &value));
         let ended = outcome(host, lua, &mut session, fatal, ended);
         let handoff = session.answer.handoff.as_ref();
         let ended = ended.and(host.doubts.take().settle(handoff, &mut session.log));
-        let misplaced = rerun::misplaced(&session.earlier.fetches, &host.random, handoff);
+        let review = Review::of(&session.earlier.fetches, &host.random, handoff);
         let broken = broken | session.fields.take().is_some_and(|fields| fields.clear().is_err());
         let report = session.finish(call, ended, cost, &host.random);
-        (report, misplaced, broken | self.collect_garbage(lua).is_err())
+        (report, review, broken | self.collect_garbage(lua).is_err())
     }
 
     /// Runs the function with new globals and the memory limit.

@@ -19,7 +19,7 @@ pub(super) const LEVEL_0_FILES: u64 = 8;
 /// The same on a disk that is nearly full.
 const LEVEL_0_FILES_FEW: u64 = 2;
 /// RocksDB's usual sizes: of the first level below level 0, and of a file.
-const LEVEL_BYTES: u64 = 256 << 20;
+pub(super) const LEVEL_BYTES: u64 = 256 << 20;
 const FILE_BYTES: u64 = 64 << 20;
 /// RocksDB's usual limit for the bytes of a compaction, in files.
 const COMPACTION_FILES: u64 = 25;
@@ -32,6 +32,8 @@ const STEPS_MIN: u64 = 2;
 /// The limit on the compactions of one database.
 #[derive(Default)]
 pub(super) struct CompactionLimit {
+    /// The usual size of the base level.
+    level_bytes: u64,
     inner: Mutex<Inner>,
     /// The last result of [`CompactionLimit::must_wait`], which is cheap enough to read for each write.
     holds_writes: AtomicBool,
@@ -66,6 +68,10 @@ impl Inner {
 }
 
 impl CompactionLimit {
+    pub(super) fn new(level_bytes: u64) -> Self {
+        CompactionLimit { level_bytes, ..Self::default() }
+    }
+
     /// Makes compactions write about `bytes` at a time, or as many as usual. Decides from the disk's `free` bytes if writes
     /// must wait, even if the options cannot be changed.
     pub(super) fn set(
@@ -76,7 +82,8 @@ impl CompactionLimit {
     ) -> Result<(), rocksdb::Error> {
         let step = bytes.map_or(Step::Usual, Step::Bytes);
         let mut inner = self.inner.lock();
-        let set = if inner.step == step { Ok(()) } else { set_options(rocks, bytes) };
+        let set =
+            if inner.step == step { Ok(()) } else { set_options(rocks, bytes, self.level_bytes) };
         (inner.step, inner.free) = (if set.is_ok() { step } else { Step::Unknown }, free);
         drop(inner);
         self.must_wait(rocks);
@@ -104,10 +111,14 @@ impl CompactionLimit {
     }
 }
 
-fn set_options(rocks: &rocksdb::DB, step: Option<u64>) -> Result<(), rocksdb::Error> {
+fn set_options(
+    rocks: &rocksdb::DB,
+    step: Option<u64>,
+    level_bytes: u64,
+) -> Result<(), rocksdb::Error> {
     let (files, level, file, most) = match step {
         Some(bytes) => (LEVEL_0_FILES_FEW, bytes / 2, bytes / 4, bytes),
-        None => (LEVEL_0_FILES, LEVEL_BYTES, FILE_BYTES, COMPACTION_FILES * FILE_BYTES),
+        None => (LEVEL_0_FILES, level_bytes, FILE_BYTES, COMPACTION_FILES * FILE_BYTES),
     };
     let options = [
         ("level0_file_num_compaction_trigger", files),

@@ -12,12 +12,12 @@ use rocksdb::{
     LruCacheOptions, Options, WriteBatch, WriteBufferManager, WriteOptions,
 };
 
-use super::compaction_limit::{CompactionLimit, LEVEL_0_FILES};
+use super::compaction_limit::{CompactionLimit, LEVEL_0_FILES, LEVEL_BYTES};
 use super::full_disk::{RESUME_TIME_MAX, SpaceWaits, is_stuck};
 use super::gaps::{Gaps, ScanWork};
 use super::idempotency_filter::IdempotencyFilter;
-use super::read_time::ReadTime;
-use super::row_cache::RowCache;
+use super::read_time::{ReadTime, note_miss};
+use super::row_cache::{self, RowCache};
 use super::space::Space;
 use super::threads::{open_files_max, run_blocking, start_compaction_thread};
 use crate::error::{Error, MAKE_SPACE, Result};
@@ -38,7 +38,9 @@ const CACHE_SHARD_BITS: i32 = 2;
 /// Size of a table of rows in memory, in bytes.
 const TABLE_BYTES: usize = 4 << 20;
 /// Maximum number of such tables before they are written to a file.
-const TABLES_MAX: usize = 16;
+const TABLES_MAX: usize = 8;
+/// The row cache gets `1 / ROW_CACHE_SHARE` of the state's memory, or else its default size.
+const ROW_CACHE_SHARE: usize = 12;
 /// Size of a table's filter relative to the table: about ten bits per row, if a row has 60 bytes.
 const TABLE_FILTER_RATIO: f64 = 0.02;
 /// A deleted range is reclaimed at once if it has `1 / RECLAIM_SHARE` of the bytes that are rewritten for it.
@@ -69,19 +71,33 @@ impl Default for Tuning {
     }
 }
 
+impl Tuning {
+    /// The size of the base level. Compactions rewrite the least if it matches that of level 0.
+    fn level_bytes(self) -> u64 {
+        LEVEL_BYTES.max(LEVEL_0_FILES * self.write_buffer_bytes.min(self.memory_bytes / 2) as u64)
+    }
+}
+
 /// The memory of a database.
 pub(super) struct Memory {
     blocks: Cache,
     rows_bytes: usize,
+    row_cache_bytes: usize,
 }
 
 impl Memory {
     /// Creates memory of this size. Changes that are in no file yet may take half of it.
     pub(super) fn new(bytes: usize) -> Self {
         let mut options = LruCacheOptions::default();
-        options.set_capacity(bytes);
+        let row_cache_bytes = row_cache::BYTES_DEFAULT.max(bytes / ROW_CACHE_SHARE);
+        // The sizing guide counts the default row cache separately. The rest, which can take twice its size, is deducted here.
+        options.set_capacity(bytes - 2 * (row_cache_bytes - row_cache::BYTES_DEFAULT));
         options.set_num_shard_bits(CACHE_SHARD_BITS);
-        Memory { blocks: Cache::new_lru_cache_opts(&options), rows_bytes: bytes / 2 }
+        Memory {
+            blocks: Cache::new_lru_cache_opts(&options),
+            rows_bytes: bytes / 2,
+            row_cache_bytes,
+        }
     }
 
     /// Makes the counter of a database's changes in memory. They take memory away from the block cache, and
@@ -124,7 +140,7 @@ impl Db {
             let detail = format!("CURRENT is missing in {}", path.display());
             return Err(Error::corrupt(DAMAGED, detail));
         }
-        Db::open_with(path, &options(tuning, memory))
+        Db::open_with(path, &options(tuning, memory), tuning, memory)
     }
 
     /// Creates a database.
@@ -132,24 +148,26 @@ impl Db {
         let mut options = options(tuning, memory);
         options.create_if_missing(true);
         options.set_error_if_exists(true);
-        Db::open_with(path, &options)
+        Db::open_with(path, &options, tuning, memory)
     }
 
-    fn open_with(path: &Path, options: &Options) -> Result<Self> {
-        rocksdb::DB::open(options, path).map(|rocks| Db::new(rocks, path)).map_err(storage_error)
+    fn open_with(path: &Path, options: &Options, tuning: Tuning, memory: &Memory) -> Result<Self> {
+        rocksdb::DB::open(options, path)
+            .map(|rocks| Db::new(rocks, path, tuning, memory.row_cache_bytes))
+            .map_err(storage_error)
     }
 
-    fn new(rocks: rocksdb::DB, path: &Path) -> Self {
+    fn new(rocks: rocksdb::DB, path: &Path, tuning: Tuning, row_cache_bytes: usize) -> Self {
         Db {
             rocks: Some(rocks),
-            row_cache: RowCache::default(),
+            row_cache: RowCache::new(row_cache_bytes),
             gaps: Gaps::default(),
             scan_work: ScanWork::default(),
             idempotency_filter: IdempotencyFilter::default(),
             read_time: ReadTime::default(),
             path: path.to_owned(),
             was_waiting: AtomicBool::new(false),
-            compaction_limit: CompactionLimit::default(),
+            compaction_limit: CompactionLimit::new(tuning.level_bytes()),
             space_waits: SpaceWaits::default(),
             deletes_on_drop: AtomicBool::new(false),
             removed: Mutex::default(),
@@ -171,7 +189,7 @@ impl Db {
         options.set_paranoid_checks(is_complete);
         let rocks =
             rocksdb::DB::open_for_read_only(&options, path, false).map_err(storage_error)?;
-        Ok(Db::new(rocks, path))
+        Ok(Db::new(rocks, path, Tuning::default(), row_cache::BYTES_DEFAULT))
     }
 
     pub(super) fn rocks(&self) -> &rocksdb::DB {
@@ -358,7 +376,10 @@ fn options(tuning: Tuning, memory: &Memory) -> Options {
     table.set_cache_index_and_filter_blocks(true);
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
     // Evict the blocks of files that a compaction has replaced. They would fill a large cache, however small the state is.
-    let options = Options::default().get_options_from_string("uncache_aggressiveness=10000");
+    // With the hint, the search for each row of a sorted batch starts where the last one ended, not at the top of the skip list.
+    let options = Options::default().get_options_from_string(
+        "uncache_aggressiveness=10000;memtable_insert_with_hint_prefix_extractor=capped:1",
+    );
     let mut options = options.expect("an option of the linked RocksDB");
     options.set_block_based_table_factory(&table);
     // LZ4 on every level. Zstandard on the last level takes a fifth less disk, but a fifth more processor
@@ -377,6 +398,7 @@ fn options(tuning: Tuning, memory: &Memory) -> Options {
     options.set_memtable_prefix_bloom_ratio(TABLE_FILTER_RATIO);
     options.set_write_buffer_manager(&memory.rows());
     options.set_level_compaction_dynamic_level_bytes(true);
+    options.set_max_bytes_for_level_base(tuning.level_bytes());
     options.set_level_zero_file_num_compaction_trigger(
         i32::try_from(LEVEL_0_FILES).unwrap_or(i32::MAX),
     );
@@ -395,6 +417,7 @@ const NO_SPACE: &str = "No space left on device";
 /// Converts an error of RocksDB: to damaged data, a full disk, or else to an error of the operating system.
 pub(super) fn storage_error(error: rocksdb::Error) -> Error {
     match error.kind() {
+        _ if note_miss(&error) => Error::NotInMemory,
         ErrorKind::Corruption => Error::corrupt(DAMAGED, error),
         ErrorKind::IOError if error.as_ref().contains(NO_SPACE) => Error::DiskFull(MAKE_SPACE),
         _ => Error::Io(format!("state: {error}")),

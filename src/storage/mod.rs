@@ -56,6 +56,7 @@ pub use directory::{DataDir, Identity, write_durably};
 pub use full_disk::SpaceWaits;
 pub use kept_tables::{KeptTables, TableId, is_table};
 pub use pace::{Pace, Paced, Throttle};
+pub use read_time::memory_only;
 pub use space::Space;
 pub use state::{ScanFigures, State};
 pub use stopped::StoppedState;

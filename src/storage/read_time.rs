@@ -4,7 +4,10 @@
 //! or with more data than memory, it comes from disk and takes many times as long. Meanwhile the thread's other
 //! tasks must go on, but moving them costs more than a fast read. So reads stay on their thread while they are fast on
 //! average.
+//!
+//! While they are slow, work that runs in [`memory_only`] stops at its first miss. Its caller repeats it on a thread that may wait.
 
+use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
@@ -20,6 +23,25 @@ const FAST: Duration = Duration::from_micros(150);
 
 type Found<'db> = Result<Option<DBPinnableSlice<'db>>, rocksdb::Error>;
 
+thread_local! {
+    /// Set during [`memory_only`], to true once a read has missed.
+    static HAS_MISSED: Cell<Option<bool>> = const { Cell::new(None) };
+}
+
+/// Runs work whose reads fail instead of waiting for a slow disk. Also returns true if one has failed so. The result must then
+/// be discarded, even if the work has ignored the error.
+pub fn memory_only<T>(work: impl FnOnce() -> T) -> (T, bool) {
+    let outer = HAS_MISSED.replace(Some(false));
+    (work(), HAS_MISSED.replace(outer) == Some(true))
+}
+
+/// Returns true if an error is a miss within [`memory_only`], and notes that.
+pub(super) fn note_miss(error: &rocksdb::Error) -> bool {
+    let is_miss = error.kind() == ErrorKind::Incomplete && HAS_MISSED.get().is_some();
+    HAS_MISSED.set(HAS_MISSED.get().map(|earlier| earlier || is_miss));
+    is_miss
+}
+
 /// The average time of recent reads.
 #[derive(Default)]
 pub(super) struct ReadTime(AtomicU64);
@@ -28,6 +50,11 @@ impl ReadTime {
     /// Returns true if reads wait for the disk.
     pub(super) fn is_slow(&self) -> bool {
         u128::from(self.0.load(Ordering::Relaxed)) > FAST.as_nanos()
+    }
+
+    /// Returns true if this thread's reads must stay in memory.
+    pub(super) fn forbids_disk(&self) -> bool {
+        HAS_MISSED.get().is_some() && self.is_slow()
     }
 
     /// Reads a row with `get`, and copies it out of the cache.
@@ -44,15 +71,16 @@ impl ReadTime {
         }
         let mut in_memory = ReadOptions::default();
         in_memory.set_read_tier(ReadTier::BlockCache);
-        match self.timed(|| get(in_memory)) {
-            Err(error) if error.kind() == ErrorKind::Incomplete => {
+        match get(in_memory) {
+            Err(error) if error.kind() == ErrorKind::Incomplete && HAS_MISSED.get().is_none() => {
                 run_blocking(|| self.timed(|| get(ReadOptions::default())))
             }
+            // Hits do not count here, because the disk is no faster for them.
             found => found,
         }
     }
 
-    fn timed<T>(&self, read: impl FnOnce() -> T) -> T {
+    pub(super) fn timed<T>(&self, read: impl FnOnce() -> T) -> T {
         let begun = Instant::now();
         let found = read();
         self.note(begun.elapsed());
@@ -60,7 +88,7 @@ impl ReadTime {
     }
 
     /// Threads that do this at the same time may lose a read: the average is only approximate.
-    fn note(&self, took: Duration) {
+    pub(super) fn note(&self, took: Duration) {
         let took = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX / READS);
         let average = self.0.load(Ordering::Relaxed);
         self.0.store(average - average / READS + took / READS, Ordering::Relaxed);

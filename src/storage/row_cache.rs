@@ -39,9 +39,9 @@ const SHARDS: usize = 64;
 const HASH_GROUPS: usize = 256;
 /// Number of groups of buckets whose rows become invalid together.
 const BUCKET_GROUPS: usize = 1024;
-/// Maximum size of all rows with their overhead, in bytes. They can take up to twice as much memory: a value
+/// Default size of all rows with their overhead, in bytes. They can take up to twice as much memory: a value
 /// that is more than half of its command is a slice of it, and keeps the whole command in memory (`encoding`).
-const BYTES_MAX: usize = 32 << 20;
+pub(super) const BYTES_DEFAULT: usize = 32 << 20;
 /// Maximum size of a row to cache, in bytes. The cache saves the search for a row, and that takes as long for
 /// a small row as for a large one.
 const ROW_BYTES_MAX: usize = 4 << 10;
@@ -86,15 +86,9 @@ struct Shard {
     young: Rows,
     old: Rows,
     young_bytes: usize,
+    young_bytes_max: usize,
     /// For each group of hashes, the number of the last commit that wrote such a row.
     written: Box<[u64; HASH_GROUPS]>,
-}
-
-impl Default for Shard {
-    fn default() -> Self {
-        let (young, old) = Default::default();
-        Shard { young, old, young_bytes: 0, written: Box::new([0; HASH_GROUPS]) }
-    }
 }
 
 /// The recently read rows of one database.
@@ -110,19 +104,17 @@ pub(super) struct RowCache {
     done: AtomicU64,
 }
 
-impl Default for RowCache {
-    fn default() -> Self {
+impl RowCache {
+    pub(super) fn new(bytes: usize) -> Self {
         RowCache {
-            shards: std::array::from_fn(|_| Mutex::default()),
+            shards: std::array::from_fn(|_| Mutex::new(Shard::new(bytes / SHARDS / 2))),
             valid_from: Box::new(std::array::from_fn(|_| AtomicU64::new(0))),
             seed: RandomState::new().hash_one(0),
             begun: AtomicU64::new(0),
             done: AtomicU64::new(0),
         }
     }
-}
 
-impl RowCache {
     /// The number of the last commit that is done. A view must read it before it makes its snapshot.
     pub(super) fn last_commit(&self) -> u64 {
         self.done.load(Ordering::Acquire)
@@ -224,6 +216,11 @@ impl RowCache {
 }
 
 impl Shard {
+    fn new(young_bytes_max: usize) -> Self {
+        let (young, old) = Default::default();
+        Shard { young, old, young_bytes: 0, young_bytes_max, written: Box::new([0; HASH_GROUPS]) }
+    }
+
     /// The number of the last commit that may have written the row with this hash.
     fn written(&mut self, hash: u64) -> &mut u64 {
         #[expect(clippy::indexing_slicing, reason = "a remainder")]
@@ -260,7 +257,7 @@ impl Shard {
             self.old.remove(&hash);
             self.young.insert(hash, entry);
         }
-        if self.young_bytes > BYTES_MAX / SHARDS / 2 {
+        if self.young_bytes > self.young_bytes_max {
             std::mem::swap(&mut self.young, &mut self.old);
             self.young.clear();
             self.young_bytes = 0;
@@ -324,7 +321,7 @@ mod tests {
 
     #[test]
     fn a_view_uses_no_row_of_a_later_commit() {
-        let row_cache = RowCache::default();
+        let row_cache = RowCache::new(BYTES_DEFAULT);
         row_cache.insert(b"a", None, 0);
         row_cache.insert(b"b", Some(&"0".into()), 0);
         commit(&row_cache, &[("a", Some("1")), ("b", None), ("unread", Some("1"))]);
@@ -340,7 +337,7 @@ mod tests {
 
     #[test]
     fn a_row_that_was_read_before_a_commit_is_cached_unless_the_commit_wrote_it() {
-        let row_cache = RowCache { seed: 1, ..RowCache::default() };
+        let row_cache = RowCache { seed: 1, ..RowCache::new(BYTES_DEFAULT) };
         let at = row_cache.last_commit();
         commit(&row_cache, &[("a", Some("new"))]);
         row_cache.insert(b"a", Some(&"old".into()), at);
@@ -351,7 +348,7 @@ mod tests {
 
     #[test]
     fn a_deleted_bucket_leaves_the_rows_of_others_cached() {
-        let row_cache = RowCache::default();
+        let row_cache = RowCache::new(BYTES_DEFAULT);
         let [deleted, other] = [BucketId(7), BucketId(8)];
         let key = |bucket| crate::kv::Row::policy().encode(bucket);
         row_cache.insert(&key(deleted), Some(&"v".into()), 0);
@@ -369,14 +366,14 @@ mod tests {
     #[test]
     fn idempotency_records_are_not_cached() {
         let (row_cache, key) =
-            (RowCache::default(), crate::kv::Row::idempotency("i").encode(BucketId(1)));
+            (RowCache::new(BYTES_DEFAULT), crate::kv::Row::idempotency("i").encode(BucketId(1)));
         row_cache.insert(&key, None, 0);
         assert_eq!(row_cache.get(&key, 0), None);
     }
 
     #[test]
     fn a_failed_commit_leaves_no_rows() {
-        let row_cache = RowCache::default();
+        let row_cache = RowCache::new(BYTES_DEFAULT);
         row_cache.insert(b"a", Some(&"1".into()), 0);
         row_cache.begin_commit([(b"a".to_vec(), Some("2"))]);
         row_cache.clear();
@@ -403,7 +400,7 @@ mod tests {
 
     #[test]
     fn keys_with_the_same_hash_are_not_confused() {
-        let (mut shard, hash) = (Shard::default(), 7);
+        let (mut shard, hash) = (Shard::new(BYTES_DEFAULT / SHARDS / 2), 7);
         let entry = |key: &[u8], value: &'static str| Entry {
             key: key.into(),
             since: 1,
@@ -422,14 +419,14 @@ mod tests {
 
     #[test]
     fn large_rows_are_not_cached_and_the_cache_has_a_maximum_size() {
-        let row_cache = RowCache::default();
+        let row_cache = RowCache::new(BYTES_DEFAULT);
         row_cache.insert(b"a", Some(&"1".into()), 0);
         let large = Bytes::from(vec![0; ROW_BYTES_MAX]);
         row_cache.begin_commit([(b"a".to_vec(), Some(large))]);
         row_cache.end_commit();
         assert_eq!(row_cache.get(b"a", row_cache.last_commit()), None);
         let value = Bytes::from(vec![0; 1000]);
-        for number in 0..4 * BYTES_MAX / 1000 {
+        for number in 0..4 * BYTES_DEFAULT / 1000 {
             row_cache.insert(&number.to_le_bytes(), Some(&value), row_cache.last_commit());
         }
         let rows: usize = row_cache
@@ -438,16 +435,16 @@ mod tests {
             .map(Mutex::lock)
             .map(|shard| shard.young.len() + shard.old.len())
             .sum();
-        assert!((1..BYTES_MAX / 1000).contains(&rows), "{rows} rows");
+        assert!((1..BYTES_DEFAULT / 1000).contains(&rows), "{rows} rows");
         // The size of replaced rows counts too.
         for value in [None, Some(&value)] {
-            for number in 0..BYTES_MAX / ROW_OVERHEAD / 4 {
+            for number in 0..BYTES_DEFAULT / ROW_OVERHEAD / 4 {
                 row_cache.insert(&number.to_le_bytes(), value, row_cache.last_commit());
             }
         }
         let bytes =
             row_cache.shards.iter().map(Mutex::lock).map(|shard| shard.bytes()).max().unwrap();
-        assert!(bytes <= BYTES_MAX / SHARDS + ROW_BYTES_MAX, "{bytes} bytes in a part");
+        assert!(bytes <= BYTES_DEFAULT / SHARDS + ROW_BYTES_MAX, "{bytes} bytes in a part");
     }
 
     /// While another thread commits, a view must return the same rows as its RocksDB snapshot.

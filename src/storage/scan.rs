@@ -10,6 +10,7 @@ use rocksdb::{DBRawIterator, ErrorKind, PerfContext, PerfMetric, ReadOptions};
 
 use super::db::storage_error;
 use super::gaps::{Gaps, Range, ScanWork};
+use super::read_time::ReadTime;
 use crate::error::Result;
 use crate::kv::keyspace::successor;
 use crate::kv::store::{Get, Pair};
@@ -29,6 +30,7 @@ pub(super) struct Source<'v> {
     pub(super) at: u64,
     pub(super) gaps: &'v Gaps,
     pub(super) work: &'v ScanWork,
+    pub(super) read_time: &'v ReadTime,
 }
 
 pub(super) struct Scan<'v> {
@@ -55,6 +57,9 @@ impl<'v> Source<'v> {
         options.set_iterate_lower_bound(&*range.start);
         options.set_iterate_upper_bound(&*range.end);
         options.set_max_skippable_internal_keys(skips_max.unwrap_or(0));
+        if self.read_time.forbids_disk() {
+            options.set_read_tier(rocksdb::ReadTier::BlockCache);
+        }
         self.snapshot.raw_iterator_opt(options)
     }
 }
@@ -126,7 +131,13 @@ impl Scan<'_> {
     fn step(&mut self) -> Result<Option<Row>> {
         match (self.is_positioned, self.reverse) {
             _ if self.rest.is_empty() => return Ok(Some(None)),
-            (false, _) => seek(&mut self.rows, &self.rest, self.reverse),
+            (false, _) if self.source.read_time.forbids_disk() => {
+                seek(&mut self.rows, &self.rest, self.reverse)
+            }
+            // A load that only scans must notice a slow disk too.
+            (false, _) => {
+                self.source.read_time.timed(|| seek(&mut self.rows, &self.rest, self.reverse))
+            }
             (true, false) => self.rows.next(),
             (true, true) => self.rows.prev(),
         }

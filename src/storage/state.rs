@@ -77,10 +77,12 @@ impl State {
         Latest(self.db())
     }
 
-    /// Returns true if reads come from disk at present, and not from memory.
-    #[must_use]
-    pub fn waits_for_disk(&self) -> bool {
-        self.db().read_time.is_slow()
+    /// Moves all rows to the disk, and makes the next reads treat that as slow.
+    #[cfg(test)]
+    pub(crate) fn make_cold(&self) {
+        self.flush().unwrap();
+        self.db().row_cache.clear();
+        self.db().read_time.note(std::time::Duration::from_secs(1 << 20));
     }
 
     /// An empty batch of changes.

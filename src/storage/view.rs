@@ -80,8 +80,14 @@ impl View for SnapshotView {
             return Box::new(std::iter::empty());
         }
         let (db, snapshot) = (self.snapshot.borrow_owner(), self.snapshot.borrow_dependent());
-        let source =
-            Source { snapshot, by_key: self, at: self.at, gaps: &db.gaps, work: &db.scan_work };
+        let source = Source {
+            snapshot,
+            by_key: self,
+            at: self.at,
+            gaps: &db.gaps,
+            work: &db.scan_work,
+            read_time: &db.read_time,
+        };
         Box::new(source.scan(start.to_vec()..end.to_vec(), reverse))
     }
 }

@@ -50,13 +50,13 @@ pub fn node_name(id: u64) -> String {
     if id == ANY_NODE { "any-node.kvdb".to_owned() } else { format!("node-{id}.kvdb") }
 }
 
-/// The host by which a node calls the node with this id. Connections are kept by host. When a CA is taken away, `cas_removed`
-/// grows, and the host becomes another one: no request goes over a connection that was made before.
+/// The host by which a node calls the node with this id. Connections are kept by host. When a CA is taken away or the node moves,
+/// `generation` grows, and the host becomes another one: no request goes over a connection that was made before.
 #[must_use]
-pub fn node_host(id: u64, cas_removed: u64) -> String {
-    match cas_removed {
+pub fn node_host(id: u64, generation: u64) -> String {
+    match generation {
         0 => node_name(id),
-        _ => format!("{cas_removed}.{}", node_name(id)),
+        _ => format!("{generation}.{}", node_name(id)),
     }
 }
 

@@ -19,6 +19,7 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use kvdb_client::internal::transport::{FOREIGN, Request, Transport, text};
 
+use crate::api::usage::Usage;
 use crate::api::{
     AddMember, Applied, BucketCreated, BucketInfo, Deleted, NewBucket, NewToken, PolicyChange,
     ScriptInfo, ScriptMetrics, Status, TokenMinted, TransferLeader, Versions, paths,
@@ -517,6 +518,19 @@ impl Client {
     /// Makes the server take a snapshot and purge its log.
     pub async fn snapshot(&self) -> Result<Status> {
         self.transport.read_json(self.admin(Method::POST, paths::SNAPSHOT)).await
+    }
+
+    /// Reads the load of all buckets, or that of one bucket's scripts and routes.
+    pub async fn usage(&self, bucket: Option<&str>) -> Result<Usage> {
+        let mut request = self.admin(
+            Method::GET,
+            &bucket.map_or(paths::USAGE.to_owned(), |own| paths::in_bucket(own, "usage")),
+        );
+        request.key = request.key.or(self.key.clone());
+        let usage = self.transport.read_json(request).await;
+        usage.map_err(|error| {
+            error.if_unknown_route("this node runs a release before 0.6: upgrade it")
+        })
     }
 
     fn request(&self, method: Method, path_and_query: &str) -> Request {

@@ -234,6 +234,14 @@ fn print_answer(answer: &Response) -> Result<ExitCode> {
     print_value(&answer.body)?;
     if answer.status.as_u16() >= 400 {
         note(&format!("the script answered {}", answer.status));
+        if answer
+            .headers
+            .get(crate::api::paths::APPLIED)
+            .is_some_and(|applied| applied == "unknown")
+        {
+            note("an earlier attempt got no response, and may still be applied");
+            return Ok(ExitCode::from(4));
+        }
         return Ok(ExitCode::from(1));
     }
     if let Some(location) = answer.headers.get(http::header::LOCATION) {

@@ -3,3 +3,4 @@
 pub(super) mod failures;
 pub(super) mod logs;
 pub(super) mod stats;
+pub(super) mod usage;

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 
 use super::failures::Failures;
 use super::logs::{LogKind, Logged, Logs};
+use super::usage::Usage;
 use crate::kv::{BucketId, ScriptName};
 use crate::script::{Cost, ScriptCall};
 
@@ -51,6 +52,8 @@ pub struct Stats {
     pub logs: Logs,
     /// The recent runs of jobs. They have buffers of their own, so that busy jobs do not evict log entries.
     pub runs: Logs,
+    /// The load of each bucket.
+    pub usage: Usage,
     slow: Duration,
 }
 
@@ -70,6 +73,7 @@ impl Stats {
             failures: Failures::default(),
             logs: Logs::default(),
             runs: Logs::default(),
+            usage: Usage::default(),
             slow,
         }
     }
@@ -92,6 +96,7 @@ impl Stats {
 
     pub(crate) fn count(&self, bucket: BucketId, call: &ScriptCall, run: &Run<'_>) {
         let name = &call.name;
+        self.usage.register(bucket, call);
         for line in run.log {
             self.logs.push(bucket, Logged::new(call, run.time, LogKind::Line, line.clone()));
         }

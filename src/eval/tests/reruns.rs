@@ -102,11 +102,10 @@ fn a_random_value_stays_with_its_item_and_no_request_is_sent_twice() {
     let (items, mut rng) = (["a", "b", "c"], fastrand::Rng::with_seed(1));
     for (_, function) in FUNCTIONS {
         let mut skipped_after_sending = 0;
-        for case in 0..24 {
+        for case in 0..48 {
             let is_loop = case % 2 == 0 && *function != NUMBER;
-            // In a loop, only values that were sent can be followed. So the items that send come first there.
-            let last = rng.usize(..items.len());
-            let sends = |number| number == last || (is_loop && number < last);
+            let senders = rng.u8(1..1 << items.len());
+            let sends = |number: usize| senders & (1 << number) != 0;
             let visits = items
                 .iter()
                 .enumerate()
@@ -137,5 +136,22 @@ fn a_random_value_stays_with_its_item_and_no_request_is_sent_twice() {
             assert_eq!([owners.len(), values.len()], [pairs.len(); 2], "{pairs:?}: {source}");
         }
         assert!(skipped_after_sending > 0, "{function}");
+    }
+}
+
+#[test]
+fn an_encoded_token_is_never_issued_again_with_other_options() {
+    let mut rng = fastrand::Rng::with_seed(1);
+    for other in ["ttl = 2592000", "ttl = 60, prefix = 'u'", "ttl = 60, permissions = {'read'}"] {
+        let source = format!(
+            "for item, options in {{{{ttl = 60}}, {{{other}}}}} do if item == 2 or not kvdb.get('a') then
+              local token = kvdb.base64.encode((kvdb.access_token(options)))
+              if item == 1 then kvdb.fetch('p', {{path = '/a', body = token}}) else kvdb.print(token) end
+            end end"
+        );
+        for _ in 0..8 {
+            let (sent, output) = run(source.clone(), &["a"], &mut rng);
+            assert_ne!(sent["a"], output, "{other}");
+        }
     }
 }

@@ -24,14 +24,19 @@ pub(crate) struct Stopwatch {
 impl Stopwatch {
     pub(crate) fn start(proposals: &Rc<TurnProposals>, lane: &Rc<Cell<Lane>>) -> Self {
         let (proposals, lane) = (Rc::clone(proposals), Rc::clone(lane));
-        let now = Instant::now();
+        let time = TimeLimit::start(&proposals.executor.settings.limits.script);
+        let now = time.begun;
         Stopwatch {
-            time: TimeLimit::start(&proposals.executor.settings.limits.script),
+            time,
             proposals,
             lane,
             yielded: Cell::new(now),
             share_since: Cell::new((now, Duration::ZERO)),
         }
+    }
+
+    pub(crate) fn begun(&self) -> Instant {
+        self.time.begun
     }
 
     /// The script's time on a core.

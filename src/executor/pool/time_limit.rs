@@ -16,10 +16,13 @@ const WALL_FACTOR: u32 = 4;
 /// It is at least this, which is just within the time that a caller waits for an outcome.
 const WALL_MIN: Duration = Duration::from_secs(8);
 
+/// The CPU time of a script on a thread of the disk pool. Those threads are many, and must not take all cores.
+const DISK_THREAD_MS: u64 = 50;
+
 /// The clocks of one call, on the thread that runs it.
 pub(crate) struct TimeLimit {
     limits: Limits,
-    begun: Instant,
+    pub(super) begun: Instant,
     /// The thread's time on a core when the script was first checked. It has hardly run by then, and a script that ends
     /// before costs no system call.
     computed_before: Cell<Option<Duration>>,
@@ -32,6 +35,10 @@ impl TimeLimit {
             begun: Instant::now(),
             computed_before: Cell::new(None),
         }
+    }
+
+    pub(crate) fn for_disk_thread(limits: &Limits) -> Self {
+        Self::start(&Limits { time_ms: limits.time_ms.min(DISK_THREAD_MS), ..limits.clone() })
     }
 
     /// The time since the call began.

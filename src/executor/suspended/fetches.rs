@@ -31,6 +31,8 @@ const RESPONSE_TIME_MIN: Duration = Duration::from_secs(1);
 /// Maximum calls that wait for one endpoint, and for all. An endpoint's first call is accepted up to twice the latter.
 const ENDPOINT_CALLS_MAX: usize = 128;
 const CALLS_MAX: usize = 512;
+/// The share of one bucket, however many endpoints it has.
+const BUCKET_CALLS_MAX: usize = CALLS_MAX * 7 / 8;
 
 /// Sends a request within a time. The response describes any failure.
 pub type Fetcher = Arc<dyn Fn(Fetch, Duration) -> BoxFuture<'static, Response> + Send + Sync>;
@@ -54,13 +56,20 @@ impl Fetches {
         let calls = |places: &Arc<Semaphore>| Arc::strong_count(places) - 1;
         endpoints.retain(|_, places| calls(places) > 0);
         let all: usize = endpoints.values().map(calls).sum();
+        let of_bucket: usize = endpoints
+            .iter()
+            .filter(|((own, _), _)| *own == bucket)
+            .map(|(_, places)| calls(places))
+            .sum();
         let places = endpoints
             .entry((bucket, name.clone()))
             .or_insert_with(|| Arc::new(Semaphore::new(fetch.endpoint.concurrency())));
         match calls(places) {
             _ if has_fetched => Ok(Arc::clone(places)),
             0 if all < 2 * CALLS_MAX => Ok(Arc::clone(places)),
-            own if own < ENDPOINT_CALLS_MAX && all < CALLS_MAX => Ok(Arc::clone(places)),
+            own if own < ENDPOINT_CALLS_MAX && of_bucket < BUCKET_CALLS_MAX && all < CALLS_MAX => {
+                Ok(Arc::clone(places))
+            }
             _ => Err(Error::Overloaded(format!(
                 "too many calls wait for the endpoint `{name}`: retry later"
             ))),

@@ -120,6 +120,10 @@ impl Passwords {
             .for_each(|waiting| waiting.queued.refuse_not_leader());
     }
 
+    fn has_waiting(&self, bucket: BucketId) -> bool {
+        self.inner.lock().queues.iter().any(|(own, _)| *own == bucket)
+    }
+
     fn next(&self) -> Option<(BucketId, Waiting)> {
         let mut inner = self.inner.lock();
         self.work.wait_while(&mut inner, |inner| inner.queues.is_empty() && !inner.is_stopped);
@@ -161,7 +165,10 @@ pub(in crate::executor) fn start(executor: &Arc<Executor>) -> Result<()> {
 
 fn work(executor: &Executor, next: fn(&Passwords) -> Option<(BucketId, Waiting)>) {
     while let Some((bucket, Waiting { mut queued, input, since })) = next(&executor.passwords) {
-        let is_late = queued.is_abandoned() || (!queued.is_resumed() && since.elapsed() > WAIT_MAX);
+        let is_shed =
+            || executor.passwords.has_waiting(bucket) && executor.shedding.rejects(bucket, since);
+        let is_late = queued.is_abandoned()
+            || (!queued.is_resumed() && (since.elapsed() > WAIT_MAX || is_shed()));
         match if is_late {
             Err(overloaded())
         } else {

@@ -62,17 +62,15 @@ pub(super) async fn watch(
     let opening = match state {
         Some(mut txn) => {
             let _permit = server.admission.admit_list(grant.bucket).await?;
-            server.admission.check_body_bytes()?;
+            server.admission.check_body_bytes(Some(name))?;
             let Some(keys) = tokio::task::block_in_place(|| current_keys(&mut txn, &grant.prefix))?
             else {
                 return Err(grant.too_large(server).into());
             };
-            server.admission.count_bytes(format_reset(
-                keys,
-                txn.read_revision(),
-                txn.now(),
-                &id_suffix,
-            ))
+            server.admission.count_bytes(
+                Some(name),
+                format_reset(keys, txn.read_revision(), txn.now(), &id_suffix),
+            )
         }
         None => Bytes::new(),
     };

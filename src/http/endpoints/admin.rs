@@ -8,9 +8,9 @@ use super::model::{BYTES, DEFAULT, Endpoint, JSON, LINES, Media, Needs, Runs, TE
 use crate::api::ErrorCode::{Conflict, Corrupt, MemberNotFound, NoLeader};
 use crate::api::parameters::{CURSOR, FORMAT, FROM, LIMIT, PREFIX, RAFT, WAIT, WRITES};
 use crate::api::{self, paths};
-use crate::http::handlers::{backup, bucket_list, cluster, health, index};
+use crate::http::handlers::{backup, bucket_list, cluster, health, index, usage};
 use crate::http::request::names::Others;
-use crate::kv::Role::{Backup, Monitor, Operate};
+use crate::kv::Role::{Backup, Logs, Monitor, Operate};
 
 const STATUS: &[Media] = &[json::<api::Status>("Status")];
 const VERSIONS: &[Media] = &[json::<api::Versions>("Versions")];
@@ -29,6 +29,8 @@ const COPY: Endpoint = Endpoint {
     metric: "backup",
     ..DEFAULT
 };
+const USAGE: Endpoint =
+    Endpoint { returns: &[json::<api::usage::Usage>("Usage")], metric: "usage", ..COPY };
 const CHANGE: Endpoint = Endpoint {
     method: Method::POST,
     needs: Needs::Admin,
@@ -128,6 +130,23 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         metric: "buckets",
         handler: |server, head, _| bucket_list::list(server, head).boxed(),
         ..COPY
+    },
+    Endpoint {
+        id: "getUsage",
+        summary: "Get the load of each bucket from all nodes",
+        roles: &[Monitor],
+        path: paths::USAGE,
+        handler: |server, head, _| usage::of_buckets(server, head).boxed(),
+        ..USAGE
+    },
+    Endpoint {
+        id: "getBucketUsage",
+        summary: "Get the load of one bucket's scripts and routes",
+        roles: &[Logs, Monitor],
+        needs: Needs::OwnerOrAdmin,
+        path: "/-/buckets/{bucket}/usage",
+        handler: |server, head, _| usage::of_bucket(server, head).boxed(),
+        ..USAGE
     },
     Endpoint {
         id: "copyState",

@@ -123,6 +123,11 @@ impl Endpoint {
         self.method != Method::GET || self.runs == Runs::Script
     }
 
+    /// Returns true if an owner or an operator may need it to end an overload, so that a bucket's shares do not apply.
+    pub(crate) fn is_administrative(&self) -> bool {
+        self.audit.is_some() || matches!(self.needs, Needs::Admin | Needs::OwnerOrAdmin)
+    }
+
     /// All its query parameters and headers.
     pub(crate) fn all_parameters(&self) -> impl Iterator<Item = &'static Parameter> + use<> {
         self.selected_by.iter().chain(self.parameters)

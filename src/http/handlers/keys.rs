@@ -26,12 +26,11 @@ pub(crate) async fn get(server: &ServerState, head: &RequestHead) -> Outcome {
     let bucket = head.bucket()?;
     let key = head.key()?;
     let consistency = parse_consistency(&head.query)?;
-    let rehearse = |txn: &mut Transaction| {
-        matches!(read_record(txn, head, key), Ok(_) | Err(Error::NotFound { .. }))
-    };
+    let rehearse =
+        |txn: &mut Transaction| check_read(txn, head, key).and_then(|()| txn.get(key)).is_ok();
     let read = server.node.group().read_rows_with(bucket, consistency, rehearse);
     let (outcome, age) = match read.await {
-        Ok((txn, age)) => (answer_key(txn, head, key), age),
+        Ok((txn, age)) => (answer_key(server, txn, head, key).await, age),
         Err(error) => {
             (Err(error.into()), consistency.stale.then(|| server.node.group().state_age()))
         }
@@ -39,19 +38,26 @@ pub(crate) async fn get(server: &ServerState, head: &RequestHead) -> Outcome {
     with_age(server, head, outcome, age)
 }
 
-fn answer_key(mut txn: Transaction, head: &RequestHead, key: &Key) -> Outcome {
+async fn answer_key(
+    server: &ServerState,
+    mut txn: Transaction,
+    head: &RequestHead,
+    key: &Key,
+) -> Outcome {
     let revision = txn.read_revision();
     let at_revision = |error| Failure { error, revision: Some(revision) };
-    let record = read_record(&mut txn, head, key).map_err(at_revision)?;
+    check_read(&mut txn, head, key).map_err(at_revision)?;
+    let missing =
+        || at_revision(Error::not_found(Missing::Key, key.bytes().escape_ascii().to_string()));
+    let record =
+        server.node.group().read_key(txn, key).await.map_err(at_revision)?.ok_or_else(missing)?;
     let mut response = answer_value(record).map_err(at_revision)?;
     response::set_revision(response.headers_mut(), revision);
     Ok(response)
 }
 
-fn read_record(txn: &mut Transaction, head: &RequestHead, key: &Key) -> Result<Record> {
-    grant(txn, &head.credential()?)?.check(Permission::Read, key.bytes())?;
-    let shown = || key.bytes().escape_ascii().to_string();
-    txn.get(key)?.ok_or_else(|| Error::not_found(Missing::Key, shown()))
+fn check_read(txn: &mut Transaction, head: &RequestHead, key: &Key) -> Result<()> {
+    grant(txn, &head.credential()?)?.check(Permission::Read, key.bytes())
 }
 
 fn answer_value(record: Record) -> Result<Response> {

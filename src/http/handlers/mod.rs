@@ -30,4 +30,5 @@ pub(super) mod secrets;
 mod source;
 pub(super) mod tokens;
 pub(super) mod transaction;
+pub(super) mod usage;
 pub(super) mod watch;

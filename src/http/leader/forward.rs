@@ -41,7 +41,7 @@ pub(crate) async fn forward(server: &ServerState, head: &RequestHead, body: Byte
         None => None,
     };
     check_hops(head.origin.hops)?;
-    server.admission.check_body_bytes()?;
+
     metrics::count_forward();
     let mut headers = request_headers(head);
     set_id(&mut headers, head.cause.request);

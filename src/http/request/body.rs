@@ -6,13 +6,12 @@ use std::time::Duration;
 use axum::body::Body;
 use bytes::Bytes;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
-use tokio::sync::OwnedSemaphorePermit;
 
 use super::chunks::Chunks;
 use super::encoding::{Encoding, gunzip};
 use super::head::RequestHead;
 use crate::error::{Error, Result};
-use crate::http::server::admission::Admission;
+use crate::http::server::admission::{Admission, HeldBytes};
 
 /// Maximum time that a body may take to arrive.
 const BODY_TIME: Duration = Duration::from_secs(30);
@@ -61,7 +60,7 @@ pub(crate) struct RequestBody {
     pub(crate) has_length: bool,
     admission: Arc<Admission>,
     /// The part of the node's memory for bodies that these bytes take, until the answer is made.
-    held: Option<OwnedSemaphorePermit>,
+    held: HeldBytes,
 }
 
 impl RequestBody {
@@ -83,7 +82,7 @@ impl RequestBody {
             held_back,
             has_length,
             admission,
-            held: None,
+            held: HeldBytes::of(head.tenant()),
         }
     }
 
@@ -117,7 +116,7 @@ impl RequestBody {
             }
             Ok(Ok(bytes)) => self.bytes = bytes,
             Ok(Err(error)) => {
-                self.held = None;
+                self.held = HeldBytes::default();
                 if !matches!(error, Error::Invalid(_)) {
                     self.unread = Some(body);
                     // Some bytes have arrived, so the client does not wait for `100 Continue`.
@@ -180,7 +179,7 @@ impl RequestBody {
             while let Some(Ok(_)) = body.frame().await {}
         };
         // A client that sends more than that may lose its answer.
-        let _ = tokio::time::timeout(DRAIN_TIME, rest).await;
+        let _ = Box::pin(tokio::time::timeout(DRAIN_TIME, rest)).await;
     }
 }
 
@@ -212,13 +211,14 @@ mod tests {
         let known = body(Body::from("123456789")).read().await;
         assert!(matches!(known, Err(Error::TooLarge { .. })));
 
-        let admission = Arc::new(Admission::new(0, 8));
-        let mut first = new(chunks(2), admission.clone());
-        assert_eq!(first.read().await.unwrap(), "12341234");
-        let full = new(chunks(1), admission.clone()).read().await;
-        assert!(matches!(full, Err(Error::Overloaded(_))));
+        let admission = Arc::new(Admission::new(0, 20_000));
+        let large =
+            || RequestBody { limit: ("a body", 1 << 20), ..new(chunks(8000), admission.clone()) };
+        let mut first = large();
+        assert_eq!(first.read().await.unwrap().len(), 32_000);
+        assert!(matches!(large().read().await, Err(Error::Overloaded(_))));
         drop(first);
-        assert!(new(chunks(2), admission).read().await.is_ok());
+        assert!(large().read().await.is_ok());
     }
 
     #[tokio::test]

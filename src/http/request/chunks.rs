@@ -11,6 +11,7 @@ use http_body_util::BodyExt;
 
 use crate::error::{Error, Result};
 use crate::http::server::admission::Admission;
+use crate::kv::BucketName;
 
 /// Bytes of a compressed body that are decoded at a time. They become at most a thousand times as many.
 const COMPRESSED_BYTES: usize = 1 << 10;
@@ -63,6 +64,7 @@ impl Chunks {
         &mut self,
         bytes_max: usize,
         admission: &Admission,
+        tenant: Option<&BucketName>,
     ) -> Result<bool> {
         if http_body::Body::size_hint(&self.body).lower() > bytes_max as u64 {
             return Ok(false);
@@ -77,12 +79,12 @@ impl Chunks {
             && let Some(frame) =
                 tokio::time::timeout(SILENCE_MAX, self.frame()).await.map_err(silent)??
         {
-            admission.check_body_bytes()?;
+            admission.check_body_bytes(tenant)?;
             bytes += frame.len();
             chunk.extend_from_slice(&frame);
             if chunk.len() >= CHUNK_BYTES {
                 let full = std::mem::take(&mut chunk).into_boxed_slice();
-                self.buffered.push_back(admission.count_bytes(full.into()));
+                self.buffered.push_back(admission.count_bytes(tenant, full.into()));
             }
         }
         self.buffered.push_back(chunk.into());

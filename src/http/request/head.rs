@@ -1,7 +1,7 @@
 //! The head of a request: method, path, query, headers, and where it came from.
 
 use std::borrow::Cow;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -19,6 +19,7 @@ use super::ticket::{Ticket, split_ticket};
 use super::websocket::Handshake;
 use crate::error::{Error, Result};
 use crate::executor::Trace;
+use crate::http::server::slots::Slot;
 use crate::kv::{BucketName, Cause, Credential, Key, Role, ScriptName};
 
 /// Maximum bytes of a client's path, query and headers, counted as HTTP/2 counts them. Peers accept 16 KiB,
@@ -37,12 +38,14 @@ pub(crate) const NO_ACCEPT: HeaderName = HeaderName::from_static("x-kvdb-client-
 const HEADER_OVERHEAD: usize = 32;
 
 /// The client that a request came from, and how it got here.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Origin {
     /// The client's IP address, also if another node forwarded the request.
     pub(crate) remote_addr: SmolStr,
     /// Number of nodes that forwarded the request; 0 if the client sent it here.
     pub(crate) hops: u8,
+    /// The connection, if the client sent the request here.
+    pub(crate) connection: Option<Arc<Slot>>,
 }
 
 /// The head of a request, with the ticket removed from its query.
@@ -71,6 +74,8 @@ pub(crate) struct RequestHead {
     pub(crate) roles: &'static [Role],
     /// Times its stages, if the client or the access log wants them.
     pub(crate) trace: Option<Trace>,
+    /// Set once it has been forwarded or redirected to the leader.
+    pub(crate) passed_on: OnceLock<()>,
 }
 
 impl RequestHead {
@@ -90,6 +95,7 @@ impl RequestHead {
             cause: cause::take(&mut parts.headers, origin.hops > 0),
             roles: &[],
             trace: None,
+            passed_on: OnceLock::new(),
             method: parts.method,
             version: parts.version,
             path: parts.uri.path().to_owned(),
@@ -107,6 +113,11 @@ impl RequestHead {
     /// The bucket in the path.
     pub(crate) fn bucket(&self) -> Result<&BucketName> {
         placeholder(&self.args.bucket)
+    }
+
+    /// The bucket whose share of the node it uses, as a request to the API or to an app.
+    pub(crate) fn tenant(&self) -> Option<&BucketName> {
+        self.args.bucket.as_ref().or(self.site.as_ref().map(|site| &site.bucket))
     }
 
     /// The pattern of the app's route that has handled it.

@@ -6,10 +6,10 @@
 //! - lists that are read or sent at a time, and how many of them one bucket has. Another list waits a little.
 //! - open watches, and how many of them one bucket has.
 //! - bytes of request bodies, counted as they arrive until the answer is made, and of large answers, counted
-//!   until they are sent.
+//!   until they are sent. Each bucket has a [share](super::shares) of them, and small ones always fit.
 //!
-//! A request beyond a limit is refused as overloaded, before it has any effect. An answer is never refused,
-//! since it may report a write that was applied.
+//! A request beyond a limit is refused as overloaded, before it has any effect. So is a read whose response has no room.
+//! Any other response is sent, since it may report a write that was applied.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,8 +19,10 @@ use bytes::Bytes;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 
 use super::counted_body::{count_until_dropped, count_until_sent};
+use super::shares::{Share, Shares};
 use crate::error::{Error, Result};
-use crate::kv::BucketId;
+use crate::kv::{BucketId, BucketName};
+use crate::metrics::{Resource, count_exhausted};
 use crate::services::BucketShares;
 
 /// Maximum lists that are read or sent at a time; each holds about its first mebibyte.
@@ -34,7 +36,11 @@ const BACKUPS_MAX: usize = 4;
 /// Maximum bytes of request bodies and of large answers at a time.
 const BODY_BYTES_MAX: usize = 256 << 20;
 /// Answers up to this size are not counted.
-const ANSWER_BYTES_FREE: u64 = 64 << 10;
+const ANSWER_BYTES_FREE: usize = 64 << 10;
+/// Neither are this many bytes of a request's body. Its head can take as much.
+pub(crate) const BODY_BYTES_FREE: usize = 16 << 10;
+/// A bucket leaves this fraction of the bytes to others.
+const SPARE_DIVISOR: usize = 8;
 
 /// The limits, and what is left of them; shared by all requests of a node.
 #[derive(Debug)]
@@ -42,7 +48,7 @@ pub(crate) struct Admission {
     lists: Arc<Semaphore>,
     bucket_lists: BucketShares,
     list_wait: Duration,
-    body_bytes: Arc<Semaphore>,
+    body_bytes: Arc<Shares>,
     watches: Arc<Semaphore>,
     watches_max: usize,
     bucket_watches: BucketShares,
@@ -63,7 +69,7 @@ impl Admission {
             bucket_lists: BucketShares::new((lists / BUCKET_SHARE).max(1)),
             lists: semaphore(lists),
             list_wait: LIST_WAIT,
-            body_bytes: semaphore(body_bytes),
+            body_bytes: Shares::new(body_bytes, SPARE_DIVISOR),
             watches: semaphore(0),
             watches_max: 0,
             bucket_watches: BucketShares::new(0),
@@ -87,17 +93,20 @@ impl Admission {
         };
         match tokio::time::timeout(self.list_wait, permit).await {
             Ok(Ok(permit)) => Ok(permit),
-            _ => Err(Error::Overloaded("too many lists are in flight".to_owned())),
+            _ => Err(exhausted(Resource::Lists, "too many lists are in flight".to_owned())),
         }
     }
 
     /// Admits one more watch, at once or not at all. The watch holds the permit until it ends.
     pub(crate) fn admit_watch(&self) -> Result<OwnedSemaphorePermit> {
         self.watches.clone().try_acquire_owned().map_err(|_| {
-            Error::Overloaded(format!(
-                "{} watches are open on this node: use another node, or raise --watches-max",
-                self.watches_max
-            ))
+            exhausted(
+                Resource::Watches,
+                format!(
+                    "{} watches are open on this node: use another node, or raise --watches-max",
+                    self.watches_max
+                ),
+            )
         })
     }
 
@@ -108,8 +117,7 @@ impl Admission {
         of_node: OwnedSemaphorePermit,
     ) -> Result<BucketPermit> {
         let of_bucket = self.bucket_watches.of(bucket).try_acquire_owned().map_err(|_| {
-            Error::Overloaded(format!(
-                "{} watches of this bucket are open on this node: use another node, or raise --bucket-watches-max",
+            exhausted(Resource::Watches, format!("{} watches of this bucket are open on this node: use another node, or raise --bucket-watches-max",
                 self.bucket_watches.max
             ))
         })?;
@@ -124,45 +132,86 @@ impl Admission {
     }
 
     /// Counts more bytes of a request body, and adds them to those that it holds already.
-    pub(crate) fn add_body_bytes(
-        &self,
-        held: &mut Option<OwnedSemaphorePermit>,
-        bytes: usize,
-    ) -> Result<()> {
-        let full = || Error::Overloaded("too many bytes of bodies are in flight".to_owned());
-        let count = u32::try_from(bytes).map_err(|_| full())?;
-        let more = self.body_bytes.clone().try_acquire_many_owned(count).map_err(|_| full())?;
-        match held {
-            Some(held) => held.merge(more),
-            None => *held = Some(more),
+    pub(crate) fn add_body_bytes(&self, held: &mut HeldBytes, bytes: usize) -> Result<()> {
+        held.bytes += bytes;
+        let counted = bytes.min(held.bytes.saturating_sub(BODY_BYTES_FREE));
+        if counted == 0 {
+            return Ok(());
+        }
+        let more =
+            self.body_bytes.try_take(held.tenant.as_ref(), counted).ok_or_else(too_many_bytes)?;
+        match &mut held.share {
+            Some(share) => share.merge(more),
+            none => *none = Some(more),
         }
         Ok(())
     }
 
-    /// Fails if no byte of a body can be admitted. To be called before a request is forwarded: its answer
-    /// cannot be refused once it has arrived.
-    pub(crate) fn check_body_bytes(&self) -> Result<()> {
-        match self.body_bytes.available_permits() {
-            0 => Err(Error::Overloaded("too many bytes of bodies are in flight".to_owned())),
-            _ => Ok(()),
-        }
+    /// Fails if a bucket has overdrawn its share. To be called before work whose response may be large and cannot be rejected.
+    pub(crate) fn check_body_bytes(&self, tenant: Option<&BucketName>) -> Result<()> {
+        if self.body_bytes.is_overdrawn(tenant) { Err(too_many_bytes()) } else { Ok(()) }
     }
 
-    /// Counts bytes that cannot be rejected any more, as far as there is room, until their last slice is dropped.
-    pub(crate) fn count_bytes(&self, bytes: Bytes) -> Bytes {
-        count_until_dropped(bytes, self.body_bytes.clone())
+    /// Fails if the response to a read does not fit into its bucket's share.
+    pub(crate) fn check_response(
+        &self,
+        tenant: Option<&BucketName>,
+        response: &Response,
+    ) -> Result<()> {
+        counted_size(response).map_or(Ok(()), |bytes| {
+            self.body_bytes.try_take(tenant, bytes).map(drop).ok_or_else(too_many_bytes)
+        })
     }
 
-    /// Counts a large answer until it is sent. If the limit is reached, only the bytes that are left are
-    /// counted. Small answers, and streams of unknown length, are not counted.
-    pub(crate) fn count_answer(&self, response: Response) -> Response {
-        let bytes = http_body::Body::size_hint(response.body()).exact();
-        match bytes.filter(|bytes| *bytes > ANSWER_BYTES_FREE).map(usize::try_from) {
-            Some(Ok(bytes)) => {
-                response.map(|body| count_until_sent(body, self.body_bytes.clone(), bytes))
-            }
-            _ => response,
-        }
+    /// Counts bytes that cannot be rejected any more, until their last slice is dropped.
+    pub(crate) fn count_bytes(&self, tenant: Option<&BucketName>, bytes: Bytes) -> Bytes {
+        let share = self.body_bytes.take(tenant, bytes.len());
+        count_until_dropped(bytes, share)
+    }
+
+    /// Counts a large response until it is sent. Returns true if that leaves its bucket overdrawn.
+    pub(crate) fn count_response(
+        &self,
+        tenant: Option<&BucketName>,
+        response: &mut Response,
+    ) -> bool {
+        let Some(bytes) = counted_size(response) else { return false };
+        let body = response.body_mut();
+        *body = count_until_sent(std::mem::take(body), self.body_bytes.take(tenant, bytes));
+        self.body_bytes.is_overdrawn(tenant)
+    }
+}
+
+/// The size of a large response. Streams of unknown length have limits of their own.
+fn counted_size(response: &Response) -> Option<usize> {
+    let bytes = http_body::Body::size_hint(response.body()).exact()?;
+    usize::try_from(bytes).ok().filter(|bytes| *bytes > ANSWER_BYTES_FREE)
+}
+
+fn exhausted(resource: Resource, message: String) -> Error {
+    count_exhausted(resource);
+    Error::Overloaded(message)
+}
+
+fn too_many_bytes() -> Error {
+    exhausted(
+        Resource::Bodies,
+        "too many bytes of bodies are in flight for this bucket: retry later, or use another node"
+            .to_owned(),
+    )
+}
+
+/// The bytes of a request's body that have arrived.
+#[derive(Default)]
+pub(crate) struct HeldBytes {
+    tenant: Option<BucketName>,
+    bytes: usize,
+    share: Option<Share>,
+}
+
+impl HeldBytes {
+    pub(crate) fn of(tenant: Option<&BucketName>) -> Self {
+        HeldBytes { tenant: tenant.cloned(), ..Self::default() }
     }
 }
 
@@ -219,48 +268,40 @@ mod tests {
     }
 
     #[test]
-    fn body_bytes_are_counted_until_they_are_dropped() {
-        let admission = Admission::new(0, 10);
-        let (mut one, mut two) = (None, None);
-        admission.add_body_bytes(&mut one, 4).unwrap();
-        admission.add_body_bytes(&mut one, 4).unwrap();
-        assert!(matches!(admission.add_body_bytes(&mut two, 3), Err(Error::Overloaded(_))));
-        admission.add_body_bytes(&mut two, 2).unwrap();
-        drop(one);
-        admission.add_body_bytes(&mut two, 8).unwrap();
+    fn body_bytes_are_counted_until_they_are_dropped_and_a_small_body_always_fits() {
+        let admission = Admission::new(0, 16);
+        let add = |bytes| {
+            let mut held = HeldBytes::default();
+            [BODY_BYTES_FREE, bytes, bytes]
+                .into_iter()
+                .try_for_each(|own| admission.add_body_bytes(&mut held, own))
+                .map(|()| held)
+        };
+        let first = add(7).unwrap();
+        assert!(matches!(add(1), Err(Error::Overloaded(_))) && add(0).is_ok());
+        drop(first);
+        assert!(add(7).is_ok());
     }
 
     #[tokio::test]
-    async fn an_answer_is_counted_until_it_is_sent_and_never_refused() {
+    async fn a_large_response_is_counted_until_it_is_sent() {
         let admission = Admission::new(0, 10);
-        let mut held = None;
-        admission.add_body_bytes(&mut held, 4).unwrap();
-        let text = Bytes::from_static(b"more than fits");
-        let body = Body::from(text.clone());
-        let body = count_until_sent(body, admission.body_bytes.clone(), text.len());
-        assert_eq!(http_body::Body::size_hint(&body).exact(), Some(14));
-        assert!(matches!(admission.check_body_bytes(), Err(Error::Overloaded(_))));
-        assert!(matches!(admission.add_body_bytes(&mut None, 1), Err(Error::Overloaded(_))));
+        let [mut small, mut large] =
+            [0, 1].map(|more| Response::new(Body::from(vec![b'x'; ANSWER_BYTES_FREE + more])));
+        assert!(
+            admission.check_response(None, &small).is_ok()
+                && admission.check_response(None, &large).is_err()
+        );
+        assert!(
+            !admission.count_response(None, &mut small)
+                && admission.count_response(None, &mut large)
+        );
+        assert_eq!(counted_size(&large), Some(ANSWER_BYTES_FREE + 1));
         // The body was read to its end, but its bytes are still to be sent.
-        let mut sent = axum::body::to_bytes(body, 100).await.unwrap();
-        assert_eq!(sent, text);
+        let mut sent = axum::body::to_bytes(large.into_body(), 1 << 20).await.unwrap();
         drop(sent.split_to(10));
-        assert!(matches!(admission.check_body_bytes(), Err(Error::Overloaded(_))));
+        assert!(matches!(admission.check_body_bytes(None), Err(Error::Overloaded(_))));
         drop(sent);
-        assert!(admission.check_body_bytes().is_ok());
-        drop(held);
-        admission.add_body_bytes(&mut None, 10).unwrap();
-    }
-
-    #[test]
-    fn small_answers_are_not_counted() {
-        let admission = Admission::new(0, 1 << 20);
-        let free = usize::try_from(ANSWER_BYTES_FREE).unwrap();
-        let held = [free, free + 1].map(|bytes| {
-            let held = admission.count_answer(Response::new(Body::from(vec![b'x'; bytes])));
-            ((1 << 20) - admission.body_bytes.available_permits(), held).0
-        });
-        assert_eq!(held, [0, free + 1]);
-        assert_eq!(admission.body_bytes.available_permits(), 1 << 20);
+        assert!(admission.check_body_bytes(None).is_ok());
     }
 }

@@ -4,7 +4,7 @@
 //! `axum::serve` has none of these:
 //!
 //! - The number of connections is limited, and leaves enough files for the state, the log and other nodes. A
-//!   connection beyond the limit gets an answer that says so. Each has its own task, so a slow or broken client
+//!   connection beyond the limit may only probe or monitor the node, and makes idle ones close. Each has its own task, so a slow or broken client
 //!   never stops the accept loop.
 //! - `TCP_NODELAY` is set: without it, small answers wait for the client's acknowledgement.
 //! - A new connection is closed unless a request begins within [`FIRST_REQUEST_TIME`]. After that, the
@@ -17,10 +17,11 @@
 mod coarse_timer;
 mod unsent;
 
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -36,13 +37,15 @@ use smol_str::SmolStr;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use self::coarse_timer::CoarseTimer;
 use self::unsent::{UNSENT_TIME, Unsent};
+use super::slots::{Slot, Slots};
 use super::write_timeout::{WRITE_TIME, WriteTimeout};
 use crate::api::Applied;
+use crate::api::paths;
 use crate::error::Error;
 use crate::http::request::body::RequestBody;
 use crate::http::request::encoding::Encoding;
@@ -68,10 +71,12 @@ const OTHER_FILES_MAX: usize = 2048;
 /// Connections that may wait to be accepted. Of a burst beyond it, the kernel drops some, and their clients wait for seconds
 /// before they try again.
 const UNACCEPTED_MAX: i32 = 4096;
-/// Maximum connections at a time that are told that there are too many. More are closed at once.
-const REFUSALS_MAX: usize = 64;
-/// Maximum time for that.
-const REFUSAL_TIME: Duration = Duration::from_secs(3);
+/// Maximum connections beyond the limit. When half of them are open, each new one closes the oldest.
+const RESERVE_MAX: usize = 96;
+/// Maximum time of such a connection.
+const RESERVE_TIME: Duration = Duration::from_secs(3);
+/// While connections are scarce, one without a new request for this long is closed after its response.
+const SCARCE_IDLE_TIME: Duration = Duration::from_secs(1);
 /// Maximum time until the first request of a new connection begins.
 const FIRST_REQUEST_TIME: Duration = Duration::from_secs(15);
 /// Time for the first request of a connection that is new at shutdown.
@@ -160,23 +165,35 @@ async fn serve_within<A, F>(
         tracing::debug!(%error, "bursts of new connections may be delayed");
     }
     let builder = Arc::new(builder());
-    let permits = Arc::new(Semaphore::new(limits.connections as usize));
-    let refusals = Arc::new(Semaphore::new(REFUSALS_MAX));
+    let (slots, reserve) = (Slots::new(limits.connections as usize), Slots::new(RESERVE_MAX));
+    let mut in_reserve = VecDeque::new();
     // Connections begin to end when this is dropped.
     let open = watch::Sender::new(());
     let upkeep = tokio::spawn(metrics::upkeep());
-    let admit = |(stream, peer)| {
-        let (builder, tls) = (builder.clone(), tls.clone());
-        if let Ok(permit) = permits.clone().try_acquire_owned() {
-            let connection = Connection { builder, tls, answer: answer.clone(), peer, limits };
-            tokio::spawn(connection.run(stream, open.subscribe(), permit));
-            return;
-        }
+    let mut admit = |(stream, peer)| {
+        let (builder, tls, answer) = (builder.clone(), tls.clone(), answer.clone());
+        let full = match slots.open() {
+            Ok(slot) => {
+                return drop(tokio::spawn(
+                    Connection { builder, tls, answer, peer, limits, slot }
+                        .run(stream, open.subscribe()),
+                ));
+            }
+            Err(full) => full,
+        };
         metrics::count_accept_error();
-        if let Ok(permit) = refusals.clone().try_acquire_owned() {
-            let connection = Connection { builder, tls, answer: refuse_beyond_limit, peer, limits };
-            let refused = connection.run(stream, open.subscribe(), permit);
-            tokio::spawn(timeout(REFUSAL_TIME, refused));
+
+        let Ok(slot) = reserve.open() else { return };
+        let answer = move |request, origin| match is_monitoring(&request) {
+            true => answer(request, origin).map(with_close).boxed(),
+            false => refuse(request, origin, full.clone()).boxed(),
+        };
+        let served =
+            Connection { builder, tls, answer, peer, limits, slot }.run(stream, open.subscribe());
+        in_reserve.push_back(tokio::spawn(timeout(RESERVE_TIME, served)));
+        in_reserve.retain(|task| !task.is_finished());
+        if in_reserve.len() > RESERVE_MAX / 2 {
+            in_reserve.pop_front().inspect(|oldest| oldest.abort());
         }
     };
     tokio::pin!(shutdown);
@@ -184,13 +201,13 @@ async fn serve_within<A, F>(
         tokio::select! {
             biased;
             () = &mut shutdown => break,
-            accepted = accept(&listener) => accepted.into_iter().for_each(&admit),
+            accepted = accept(&listener) => accepted.into_iter().for_each(&mut admit),
         }
     }
     close(listener).into_iter().for_each(admit);
     drop(open);
     // Each connection returns its permit when it ends.
-    let ended = permits.acquire_many(limits.connections);
+    let ended = slots.permits.acquire_many(limits.connections);
     if timeout(limits.finish_time, ended).await.is_err() {
         tracing::warn!(target: LOG, seconds = limits.finish_time.as_secs(),
             "connections were cut that did not end"
@@ -199,10 +216,10 @@ async fn serve_within<A, F>(
     upkeep.abort();
 }
 
-/// The answer to a request on a connection beyond the limit.
-async fn refuse_beyond_limit(request: http::Request<Body>, origin: Origin) -> Response {
-    let text = "too many connections are open on this node: close idle ones, or try another";
-    refuse(request, origin, Error::Overloaded(text.to_owned())).await
+/// Returns true for a request that is served even on a connection beyond the limit.
+fn is_monitoring(request: &http::Request<Body>) -> bool {
+    let paths = [paths::LIVEZ, paths::READYZ, paths::METRICS, paths::CLUSTER, paths::USAGE];
+    request.method().is_safe() && paths.contains(&request.uri().path())
 }
 
 /// The answer to a request without TLS, if the node takes none.
@@ -214,10 +231,18 @@ async fn refuse_plain(request: http::Request<Body>, origin: Origin) -> Response 
 /// Answers the only request of a connection with an error.
 async fn refuse(request: http::Request<Body>, origin: Origin, error: Error) -> Response {
     let (parts, body) = request.into_parts();
-    let head = RequestHead::new(parts, origin);
-    RequestBody::new(&head, body, Encoding::Plain, Arc::default()).drain().await;
-    let mut response = with_applied(error_response(&head, &error.into()), Applied::No);
+    reject_and_close(&RequestHead::new(parts, origin), body, error).await
+}
+
+/// Rejects a request, and frees its connection.
+pub(crate) async fn reject_and_close(head: &RequestHead, body: Body, error: Error) -> Response {
+    RequestBody::new(head, body, Encoding::Plain, Arc::default()).drain().await;
+    let mut response = with_applied(error_response(head, &error.into()), Applied::No);
     add_common_headers(response.headers_mut());
+    with_close(response)
+}
+
+fn with_close(mut response: Response) -> Response {
     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     response
 }
@@ -283,6 +308,7 @@ struct Connection<A> {
     answer: A,
     peer: SocketAddr,
     limits: Limits,
+    slot: Arc<Slot>,
 }
 
 impl<A, F> Connection<A>
@@ -291,8 +317,8 @@ where
     F: Future<Output = Response> + Send + 'static,
 {
     /// Serves one connection to its end.
-    async fn run(self, stream: TcpStream, open: watch::Receiver<()>, permit: OwnedSemaphorePermit) {
-        let held: Held = Arc::new((permit, metrics::Open::connection()));
+    async fn run(self, stream: TcpStream, open: watch::Receiver<()>) {
+        let held: Held = Arc::new((Arc::clone(&self.slot), metrics::Open::connection()));
         set_options(&stream);
         let forever = std::future::pending();
         match self.tls.clone() {
@@ -318,8 +344,8 @@ where
             if keys.takes_plain() {
                 return self.serve(stream, open, forever, Some(held)).await;
             }
-            let Connection { builder, tls, peer, limits, .. } = self;
-            let refusal = Connection { builder, tls, answer: refuse_plain, peer, limits };
+            let Connection { builder, tls, peer, limits, slot, .. } = self;
+            let refusal = Connection { builder, tls, answer: refuse_plain, peer, limits, slot };
             return refusal.serve(stream, open, forever, None).await;
         }
         let shaken = before_end(&mut open, keys.accept(stream, HANDSHAKE_TIME)).await;
@@ -346,15 +372,19 @@ where
     ) where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let (began, unsent) = (Arc::new(AtomicBool::new(false)), Unsent::default());
+        let (requests, unsent) = (Arc::new(AtomicU64::new(0)), Unsent::default());
         let remote_addr = SmolStr::from(self.peer.ip().to_canonical().to_string());
         let service = {
-            let (answer, began, unsent) = (self.answer, began.clone(), unsent.clone());
-            let upgradable = upgradable.cloned();
+            let (answer, requests, unsent) = (self.answer, requests.clone(), unsent.clone());
+            let (upgradable, slot) = (upgradable.cloned(), Arc::clone(&self.slot));
             hyper::service::service_fn(move |mut request: http::Request<Incoming>| {
                 Upgrade::offer(&mut request, upgradable.as_ref());
-                began.store(true, Ordering::Relaxed);
-                let origin = Origin { remote_addr: remote_addr.clone(), hops: 0 };
+                requests.fetch_add(1, Ordering::Relaxed);
+                let origin = Origin {
+                    remote_addr: remote_addr.clone(),
+                    hops: 0,
+                    connection: Some(Arc::clone(&slot)),
+                };
                 let watched = (request.version() == Version::HTTP_2).then(|| unsent.clone());
                 answer(request.map(Body::new), origin).map(move |response| match watched {
                     Some(unsent) => Ok::<_, Infallible>(unsent.watch(response)),
@@ -366,12 +396,13 @@ where
         tokio::pin!(connection);
         let end = async {
             tokio::select! {
-                () = first_request_timeout(&began) => End::Silent,
+                () = first_request_timeout(&requests) => End::Silent,
                 () = unsent.stalled(self.limits.unsent_time) => {
                     tracing::debug!(peer = %self.peer, "cutting off a client that takes no answer");
                     End::CutOff
                 }
                 _ = open.changed() => End::Shutdown,
+                () = idle_while_scarce(&self.slot, &requests) => End::Shutdown,
                 () = distrusted => End::CutOff,
             }
         };
@@ -395,7 +426,7 @@ where
             }
             End::Shutdown => {
                 // The first request may be on its way.
-                let is_new = !began.load(Ordering::Relaxed);
+                let is_new = requests.load(Ordering::Relaxed) == 0;
                 if is_new && timeout(LAST_REQUEST_TIME, &mut connection).await.is_ok() {
                     return;
                 }
@@ -412,7 +443,7 @@ enum End {
     Silent,
     /// The client takes no answer, or its certificate is no longer trusted.
     CutOff,
-    /// The node stops.
+    /// The node stops, or needs the connection for another client.
     Shutdown,
 }
 
@@ -434,228 +465,27 @@ fn set_options(stream: &TcpStream) {
     }
 }
 
+/// Returns once the connection has had no new request for a while although another found no room.
+async fn idle_while_scarce(slot: &Slot, requests: &AtomicU64) {
+    loop {
+        slot.slots.scarcity.notified().await;
+        let before = requests.load(Ordering::Relaxed);
+        tokio::time::sleep(SCARCE_IDLE_TIME).await;
+        if requests.load(Ordering::Relaxed) == before {
+            return;
+        }
+    }
+}
+
 /// Returns if no request began in time; otherwise never. Each round also wakes the connection, for its [`CoarseTimer`].
-async fn first_request_timeout(began: &AtomicBool) {
+async fn first_request_timeout(requests: &AtomicU64) {
     loop {
         tokio::time::sleep(FIRST_REQUEST_TIME).await;
-        if !began.load(Ordering::Relaxed) {
+        if requests.load(Ordering::Relaxed) == 0 {
             return;
         }
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    use tokio::sync::oneshot;
-
-    use super::*;
-    use crate::tls::{self, Authority, ClientFiles, ClientTls, Files};
-
-    async fn start<A, F>(
-        answer: A,
-    ) -> (SocketAddr, oneshot::Sender<()>, tokio::task::JoinHandle<()>)
-    where
-        A: Fn(http::Request<Body>, Origin) -> F + Clone + Send + Sync + 'static,
-        F: Future<Output = Response> + Send + 'static,
-    {
-        start_within(Limits::new(1024, 0), answer).await
-    }
-
-    async fn start_within<A, F>(
-        limits: Limits,
-        answer: A,
-    ) -> (SocketAddr, oneshot::Sender<()>, tokio::task::JoinHandle<()>)
-    where
-        A: Fn(http::Request<Body>, Origin) -> F + Clone + Send + Sync + 'static,
-        F: Future<Output = Response> + Send + 'static,
-    {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let addr = listener.local_addr().unwrap();
-        let (stop, stopped) = oneshot::channel();
-        let shutdown = async {
-            let _ = stopped.await;
-        };
-        (addr, stop, tokio::spawn(serve_within(limits, listener, None, answer, shutdown)))
-    }
-
-    async fn exchange(addr: SocketAddr, text: &str) -> String {
-        let mut stream = TcpStream::connect(addr).await.unwrap();
-        stream.write_all(text.as_bytes()).await.unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.unwrap();
-        answer
-    }
-
-    async fn echo(request: http::Request<Body>, origin: Origin) -> Response {
-        Response::new(format!("{} {}", request.uri().path(), origin.remote_addr).into())
-    }
-
-    #[tokio::test]
-    async fn path_and_client_address_reach_the_handler_unchanged() {
-        let (addr, _stop, _) = start(echo).await;
-        let answer =
-            exchange(addr, "GET /b//a%2Fb/../ HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n")
-                .await;
-        assert!(answer.ends_with("/b//a%2Fb/../ 127.0.0.1"), "{answer}");
-    }
-
-    #[tokio::test]
-    async fn the_answer_to_head_has_a_length_and_no_body() {
-        let (addr, _stop, _) = start(echo).await;
-        let answer =
-            exchange(addr, "HEAD /b HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").await;
-        assert!(answer.contains("content-length: 12\r\n"), "{answer}");
-        assert!(answer.ends_with("\r\n\r\n"), "{answer}");
-    }
-
-    #[tokio::test]
-    async fn a_client_can_see_that_a_body_broke_off() {
-        let broken = async |request: http::Request<Body>, _| {
-            let begun = futures::stream::iter([Ok("begun")]);
-            // Not at once, or hyper would not even send what was begun.
-            let cut = futures::stream::once(async {
-                tokio::task::yield_now().await;
-                Err(std::io::Error::other("cut"))
-            });
-            let response = Response::new(Body::from_stream(begun.chain(cut)));
-            match *request.method() {
-                http::Method::HEAD => crate::http::response::without_body(response),
-                _ => response,
-            }
-        };
-        let (addr, _stop, _) = start(broken).await;
-        let answer =
-            exchange(addr, "GET /b HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").await;
-        assert!(answer.contains("transfer-encoding: chunked") && answer.contains("begun"));
-        assert!(!answer.contains("\r\n0\r\n"), "the chunk that ends a body: {answer}");
-        let head = exchange(addr, "HEAD /b HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").await;
-        assert!(!head.contains("content-length"), "no length that a GET's answer lacks: {head}");
-    }
-
-    #[tokio::test]
-    async fn garbage_and_silent_clients_do_not_stop_the_accept_loop() {
-        let (addr, _stop, _) = start(echo).await;
-        let _silent = TcpStream::connect(addr).await.unwrap();
-        let mut half = TcpStream::connect(addr).await.unwrap();
-        half.write_all(b"GET / HT").await.unwrap();
-        assert!(exchange(addr, "\0\0garbage\r\n\r\n").await.contains("400"));
-        let answer = exchange(addr, "GET /b HTTP/1.0\r\n\r\n").await;
-        assert!(answer.ends_with("/b 127.0.0.1"), "{answer}");
-    }
-
-    #[tokio::test]
-    async fn running_requests_are_answered_at_shutdown_timed() {
-        let slow = async |_, _| {
-            tokio::time::sleep(Duration::from_millis(300)).await;
-            Response::new("late".into())
-        };
-        let (addr, stop, served) = start(slow).await;
-        let idle = TcpStream::connect(addr).await.unwrap();
-        let head =
-            tokio::spawn(async move { exchange(addr, "GET / HTTP/1.1\r\nhost: x\r\n\r\n").await });
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        stop.send(()).unwrap();
-        assert!(head.await.unwrap().ends_with("late"));
-        tokio::time::timeout(Duration::from_secs(2), served).await.unwrap().unwrap();
-        assert!(TcpStream::connect(addr).await.is_err());
-        drop(idle);
-    }
-
-    #[tokio::test]
-    async fn connections_in_the_backlog_are_served_at_shutdown() {
-        use std::io::{Read, Write};
-
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        // Blocking calls, so that the runtime does not notice the connections before the shutdown.
-        let connect = |_| {
-            let mut client = std::net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-            client.write_all(b"GET /b HTTP/1.0\r\n\r\n").unwrap();
-            client
-        };
-        let clients: Vec<_> = (0..20).map(connect).collect();
-        serve_within(Limits::new(1024, 0), listener, None, echo, async {}).await;
-        for mut client in clients {
-            let mut response = String::new();
-            client.read_to_string(&mut response).unwrap();
-            assert!(response.ends_with("/b 127.0.0.1"), "{response}");
-        }
-    }
-
-    #[tokio::test]
-    async fn a_tls_handshake_is_finished_at_shutdown_timed() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = |name: &str| dir.path().join(name);
-        let ca = Authority::create(1).unwrap();
-        std::fs::write(path("ca.pem"), ca.cert).unwrap();
-        std::fs::write(path("ca.key"), ca.key).unwrap();
-        let ca = Authority::open(&path("ca.pem"), &path("ca.key")).unwrap();
-        let node = ca.issue_node(1, &["127.0.0.1".to_owned()], 1).unwrap();
-        std::fs::write(path("node.pem"), node.cert).unwrap();
-        std::fs::write(path("node.key"), node.key).unwrap();
-        let files = Files { cert: path("node.pem"), key: path("node.key"), ca: None };
-        let keys = Keys::for_clients(files, false).unwrap();
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let limits = Limits::new(1024, 0);
-        let served = tokio::spawn(serve_within(limits, listener, Some(keys), echo, async {}));
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        let trusting = ClientFiles { ca: Some(path("ca.pem")), ..Default::default() };
-        let config = ClientTls::load(&trusting).unwrap().config(&[b"http/1.1"]).unwrap();
-        let mut client = tls::connect(config, "127.0.0.1", client).await.unwrap();
-        client.write_all(b"GET /b HTTP/1.0\r\n\r\n").await.unwrap();
-        let mut answer = String::new();
-        client.read_to_string(&mut answer).await.unwrap();
-        assert!(answer.ends_with("/b 127.0.0.1"), "{answer}");
-        served.await.unwrap();
-    }
-
-    #[tokio::test]
-    async fn a_connection_beyond_the_limit_is_told_why() {
-        let limits = Limits { connections: 1, ..Limits::new(1024, 0) };
-        let (addr, _stop, _) = start_within(limits, echo).await;
-        let idle = TcpStream::connect(addr).await.unwrap();
-        // The server takes connections in their order.
-        let refused =
-            exchange(addr, "PUT /b HTTP/1.1\r\nhost: x\r\ncontent-length: 1\r\n\r\nv").await;
-        assert!(refused.starts_with("HTTP/1.1 503 ") && refused.contains("too many connections"));
-        assert!(refused.contains("x-kvdb-applied: no\r\n"), "{refused}");
-        drop(idle);
-        let ask = async || exchange(addr, "GET /b HTTP/1.0\r\n\r\n").await;
-        while !ask().await.ends_with("/b 127.0.0.1") {}
-    }
-
-    #[test]
-    fn connections_leave_files_for_the_rest_of_the_node() {
-        let connections = |files| Limits::new(files, 0).connections;
-        assert_eq!([1024, 5000, 65_536].map(connections), [512, 2952, 10_000]);
-    }
-
-    fn http2_frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
-        let length = u8::try_from(payload.len()).unwrap();
-        [&[0, 0, length, kind, flags, 0, 0, 0, stream], payload].concat()
-    }
-
-    /// Its window for each answer has no bytes.
-    #[tokio::test]
-    async fn an_http2_client_that_takes_nothing_is_cut_off_timed() {
-        let time = Duration::from_millis(300);
-        let limits = Limits { unsent_time: time, finish_time: time, ..Limits::new(1024, 0) };
-        let (addr, _stop, _) = start_within(limits, echo).await;
-        let mut client = TcpStream::connect(addr).await.unwrap();
-        let settings = http2_frame(4, 0, 0, &[0, 4, 0, 0, 0, 0]);
-        // GET, http, the path `/`, and the host `x`.
-        let request = http2_frame(1, 5, 1, &[0x82, 0x86, 0x84, 0x41, 1, b'x']);
-        let begin = [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".as_slice(), &settings, &request].concat();
-        client.write_all(&begin).await.unwrap();
-        let ended = tokio::time::timeout(10 * time, client.read_to_end(&mut Vec::new())).await;
-        assert!(ended.is_ok(), "the connection lasts");
-    }
-
-    #[test]
-    fn only_failures_of_this_node_pause_the_accept_loop() {
-        assert!(is_clients_fault(&std::io::ErrorKind::ConnectionAborted.into()));
-        // EMFILE: too many open files.
-        assert!(!is_clients_fault(&std::io::Error::from_raw_os_error(24)));
-    }
-}
+mod tests;

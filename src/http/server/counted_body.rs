@@ -10,42 +10,27 @@ use std::task::{Context, Poll};
 use axum::body::Body;
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
-use tokio::sync::Semaphore;
 
-/// Takes as many permits as there are, up to one for each byte, and returns them once the bytes are sent or
-/// dropped.
-pub(crate) fn count_until_sent(body: Body, permits: Arc<Semaphore>, bytes: usize) -> Body {
-    let taken = permits.forget_permits(bytes);
-    Body::new(CountedBody { body, count: Arc::new(Count { permits, taken }) })
+use super::shares::Share;
+
+/// Keeps a share until the body's bytes are sent or dropped.
+pub(crate) fn count_until_sent(body: Body, share: Share) -> Body {
+    Body::new(CountedBody { body, count: Arc::new(share) })
 }
 
 /// The same for bytes that are not a body yet.
-pub(crate) fn count_until_dropped(bytes: Bytes, permits: Arc<Semaphore>) -> Bytes {
-    let taken = permits.forget_permits(bytes.len());
-    Bytes::from_owner(CountedBytes { bytes, _count: Arc::new(Count { permits, taken }) })
-}
-
-/// Permits that are returned when this is dropped.
-#[derive(Debug)]
-struct Count {
-    permits: Arc<Semaphore>,
-    taken: usize,
-}
-
-impl Drop for Count {
-    fn drop(&mut self) {
-        self.permits.add_permits(self.taken);
-    }
+pub(crate) fn count_until_dropped(bytes: Bytes, share: Share) -> Bytes {
+    Bytes::from_owner(CountedBytes { bytes, _count: Arc::new(share) })
 }
 
 struct CountedBody {
     body: Body,
-    count: Arc<Count>,
+    count: Arc<Share>,
 }
 
 struct CountedBytes {
     bytes: Bytes,
-    _count: Arc<Count>,
+    _count: Arc<Share>,
 }
 
 impl AsRef<[u8]> for CountedBytes {

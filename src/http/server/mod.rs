@@ -7,5 +7,8 @@ pub(super) mod connections;
 mod counted_body;
 pub(super) mod proxies;
 pub(super) mod rate;
+pub(super) mod shares;
+pub(super) mod slots;
 pub(super) mod state;
+pub(super) mod tally;
 mod write_timeout;

@@ -223,7 +223,7 @@ mod tests {
     fn head(line: &str, hops: u8) -> RequestHead {
         let (method, uri) = line.split_once(' ').unwrap();
         let request = http::Request::builder().method(method).uri(uri).body(()).unwrap();
-        let origin = Origin { remote_addr: "192.0.2.7".into(), hops };
+        let origin = Origin { remote_addr: "192.0.2.7".into(), hops, connection: None };
         RequestHead::new(request.into_parts().0, origin)
     }
 

@@ -1,7 +1,7 @@
 //! Neither strangers nor the clients of one bucket can use up what all clients share.
 
 use super::*;
-use crate::http::server::admission::Admission;
+use crate::http::server::admission::{Admission, HeldBytes};
 use crate::kv::BucketName;
 
 /// An edge that admits this many lists, and this many bytes of bodies and answers.
@@ -13,9 +13,10 @@ async fn edge(lists: usize, body_bytes: usize) -> Edge {
     edge
 }
 
-/// Returns true if hardly any bytes are left: a large answer takes all that the request's body leaves.
+/// Returns true if the bucket has hardly any bytes left.
 fn is_full(edge: &Edge) -> bool {
-    edge.service.0.admission.add_body_bytes(&mut None, 1000).is_err()
+    let mut held = HeldBytes::of(Some(&BucketName::parse("b").unwrap()));
+    edge.service.0.admission.add_body_bytes(&mut held, 100_000).is_err()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -60,7 +61,7 @@ async fn one_bucket_cannot_take_all_places() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn large_answers_are_counted_until_they_are_sent() {
-    let edge = edge(1, 100_000).await;
+    let edge = edge(1, 250_000).await;
     let source = "kvdb.print(string.rep('x', 200000))";
     assert_eq!(edge.send("PUT /b/scripts/s?key=s", &[], source).await.status, 200);
     assert_eq!(edge.send("PUT /b/scripts/r?readonly&key=s", &[], source).await.status, 200);
@@ -78,4 +79,36 @@ async fn large_answers_are_counted_until_they_are_sent() {
         drop(body);
     }
     assert!(!is_full(&edge));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn slow_downloads_of_any_kind_stop_neither_other_buckets_nor_small_requests() {
+    let (edge, large) = (edge(1, 2 << 20).await, "x".repeat(100_000));
+    edge.bucket("id=c").await;
+    let source = "kvdb.print((kvdb.get('k')))";
+    edge.push(serde_json::json!({}), source).await;
+    for (path, body) in [("k?", &*large), ("scripts/s?", source), ("scripts/r?readonly&", source)] {
+        assert_eq!(edge.send(&format!("PUT /b/{path}key=s"), &[], body).await.status, 200);
+    }
+    for line in ["GET /b/k", "GET /b/scripts/r", "POST /b/scripts/s", "GET /~b/", "POST /~b/"] {
+        let mut unread = Vec::new();
+        for _ in 0..40 {
+            unread.push(edge.answer(line, &[apps::OWNER], "").await);
+        }
+        let count = |status: u16| unread.iter().filter(|own| own.status() == status).count();
+        assert!(
+            (18..=20).contains(&count(200)) && count(200) + count(503) == 40,
+            "{line}: {}",
+            count(200)
+        );
+        for (other, body) in [
+            ("PUT /c/k", &*large),
+            ("GET /c/k", ""),
+            ("PUT /b/small?key=s", "v"),
+            ("GET /b/small?key=s", ""),
+            ("PATCH /b?key=s", "default_ttl=0"),
+        ] {
+            assert!(edge.send(other, &[FORM], body).await.status < 300, "{other} beside {line}");
+        }
+    }
 }

@@ -124,7 +124,7 @@ impl Subject {
         let method = request.method().clone();
         let script = request.uri().path().contains("scripts");
         let before = self.buckets();
-        let origin = Origin { remote_addr: "192.0.2.7".into(), hops: 0 };
+        let origin = Origin { remote_addr: "192.0.2.7".into(), hops: 0, connection: None };
         let answer = self.edge.service.clone().answer(request, origin);
         let Ok(answer) = tokio::time::timeout(ANSWER_TIME, answer).await else {
             return Err(TestCaseError::fail("no answer in time"));

@@ -46,8 +46,10 @@ impl Steps {
     /// Sends every endpoint, as the owner and anonymously, and requests to the app.
     async fn expect_only(&self, status: u16) {
         let applied = self.edge.node.group().raft().status().applied_index;
+        // These two are for the operator, and show no data of the bucket.
+        let exempt = [endpoints::moves::METRIC, "usage"];
         let own = endpoints::all()
-            .filter(|own| own.path.contains("{bucket}") && own.metric != endpoints::moves::METRIC);
+            .filter(|own| own.path.contains("{bucket}") && !exempt.contains(&own.metric));
         let lines = own.map(|own| {
             let query = own
                 .selected_by

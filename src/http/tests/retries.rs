@@ -158,7 +158,7 @@ async fn viewers_that_differ_in_one_input_share_no_live_run() {
             let response = edge
                 .service
                 .clone()
-                .answer(request, Origin { remote_addr: user.into(), hops: 0 })
+                .answer(request, Origin { remote_addr: user.into(), hops: 0, connection: None })
                 .await;
             streams.push(response.into_body().into_data_stream());
         }

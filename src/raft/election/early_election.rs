@@ -31,13 +31,14 @@
 //!   pre-votes against that leader. [`LeaderContact::has_returned`] refuses them meanwhile.
 
 use std::io::ErrorKind;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::TransferLeaderRequest;
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, ToSocketAddrs};
 use tokio::sync::watch;
 
 use super::leader_contact::LeaderContact;
@@ -96,7 +97,10 @@ impl EarlyElection {
             let mut suspicions = Suspicions { ends, heartbeat_timeout, confirmed: None };
             while let Some((leader, count)) = suspicions.next(&raft, &contact).await {
                 let (silence, vote) = (Silence::since(&contact, count), current_vote(&raft));
-                let address = addresses.peer_addr(leader).unwrap_or_default();
+                // Resolved once and apart from the attempts, which a slow lookup would fail.
+                let address =
+                    tokio::time::timeout(CONNECT_TIMEOUT, addresses.resolve(leader)).await;
+                let address = address.ok().and_then(|found| found.ok()).unwrap_or_default();
                 if forget_if_ended(&raft, &silence, heartbeat_timeout, vote, (leader, &address))
                     .await
                 {
@@ -197,7 +201,7 @@ async fn forget_if_ended(
     silence: &Silence<'_>,
     heartbeat_timeout: Duration,
     vote: Vote,
-    (leader, address): (NodeId, &str),
+    (leader, address): (NodeId, &[SocketAddr]),
 ) -> bool {
     let metrics = raft.server_metrics().borrow_watched().clone();
     if leader == metrics.id || metrics.current_leader != Some(leader) {
@@ -264,7 +268,7 @@ fn turns(raft: &Raft<StateMachine>, ended: Option<NodeId>) -> (u32, u32) {
 }
 
 /// Returns true if no process listens on an address any more.
-async fn has_ended(addr: &str) -> bool {
+async fn has_ended(addr: impl ToSocketAddrs + Copy) -> bool {
     let mut refusals = 0;
     for _ in 0..ATTEMPTS_MAX {
         refusals = if refuses(addr).await { refusals + 1 } else { 0 };
@@ -277,7 +281,7 @@ async fn has_ended(addr: &str) -> bool {
 }
 
 /// Returns true if the machine refuses a connection. A timeout or another error proves nothing.
-async fn refuses(addr: &str) -> bool {
+async fn refuses(addr: impl ToSocketAddrs) -> bool {
     match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(addr)).await {
         Ok(Err(error)) => error.kind() == ErrorKind::ConnectionRefused,
         Ok(Ok(_)) | Err(_) => false,

@@ -93,6 +93,11 @@ impl LogStore {
         self.handle.shared.space_waits.is_waiting()
     }
 
+    /// The term of the last vote. It rises before any vote or entry of that term is acknowledged.
+    pub(in crate::raft) fn term(&self) -> Result<u64> {
+        self.read(|log| Ok(log.head.vote.map_or(0, |vote| vote.term)))
+    }
+
     /// Returns true if nothing was ever written: no vote, no entry. Then this node is new.
     pub fn is_empty(&self) -> Result<bool> {
         self.read(|log| {

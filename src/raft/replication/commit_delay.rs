@@ -7,7 +7,7 @@
 //!
 //! No write and no linearizable read waits for this news: the leader answers its clients itself, and a
 //! follower that asks for a read index learns from the answer how far the log is committed. Only watches and
-//! stale reads on followers are late, by the delay at most.
+//! stale reads on followers are late by this delay. `apply_delay.rs` adds more on a follower that nobody reads from.
 
 use std::future::Future;
 use std::pin::Pin;

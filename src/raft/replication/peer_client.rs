@@ -32,7 +32,7 @@ use super::commit_delay::CommitDelay;
 use super::heartbeat::{Heartbeats, heartbeats};
 use super::pipeline::{APPEND_TIMEOUT, pipeline};
 use super::rpc_error::{RpcError, check_accepted, interrupted, unreachable};
-use super::server::INVENTORY;
+use super::server::{INVENTORY, TERM};
 use super::snapshot;
 use super::traffic::Traffic;
 use crate::encoding;
@@ -76,6 +76,20 @@ pub(in crate::raft) struct Context {
 }
 
 impl Context {
+    /// Asks a member for its term. Releases before 0.6 do not respond with one.
+    pub(in crate::raft) async fn term_of(
+        self,
+        id: NodeId,
+        instance: String,
+        time: Duration,
+    ) -> Option<u64> {
+        let request = self.connector.post(&self.control, id, &instance, TERM).await.ok()?;
+        self.traffic.count(0);
+        let response = request.timeout(time).send().await.ok()?;
+        let (status, body) = (response.status(), response.bytes().await.ok()?);
+        encoding::decode("term", &body).ok().filter(|_| status.is_success())
+    }
+
     /// Makes the smallest request that every release answers, and returns the member's version.
     pub(in crate::raft) async fn ping(
         &self,

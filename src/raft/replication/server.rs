@@ -69,6 +69,8 @@ pub const CHECKPOINT: &str = "/raft/checkpoint";
 
 /// Requests the table files that the receiver of a snapshot has already.
 pub(super) const INVENTORY: &str = "/raft/inventory";
+/// Requests a voter's term, which confirms a read.
+pub(super) const TERM: &str = "/raft/term";
 
 /// The routes under `/raft/`.
 pub(in crate::raft) fn routes(server: Server) -> Router {
@@ -80,6 +82,7 @@ pub(in crate::raft) fn routes(server: Server) -> Router {
         .route("/raft/pre-vote", post(pre_vote))
         .route("/raft/transfer", post(transfer))
         .route("/raft/snapshot", post(install))
+        .route(TERM, post(term))
         .route(INVENTORY, post(inventory))
         .route(CHECKPOINT, post(checkpoint))
         .layer(DefaultBodyLimit::max(encoding::MAX_BYTES))
@@ -128,6 +131,12 @@ async fn vote(State(server): State<Server>, headers: HeaderMap, body: Bytes) -> 
     let own = server.raft.server_metrics().borrow_watched().vote;
     let response = server.raft.vote(request.for_voter(own)).await.map_err(stopped)?;
     server.encode(&wire::VoteResponse::from(response))
+}
+
+async fn term(State(server): State<Server>, headers: HeaderMap) -> PeerResponse {
+    server.identity.check_member(&headers)?;
+    server.check_pause()?;
+    server.encode(&server.log.term()?)
 }
 
 async fn pre_vote(State(server): State<Server>, headers: HeaderMap, body: Bytes) -> PeerResponse {

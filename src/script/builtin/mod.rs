@@ -66,7 +66,16 @@ pub fn http() -> ScriptName {
 /// Returns true for a request that only starts, extends or ends the lease of an existing job or lock.
 #[must_use]
 pub fn changes_lease(call: &ScriptCall) -> bool {
-    let actions = ["takeFromQueue", "extendInQueue", "nackInQueue", "renewLock"];
+    is_one_of(call, &["takeFromQueue", "extendInQueue", "nackInQueue", "renewLock"])
+}
+
+/// Returns true for a request by the holder of a lease.
+#[must_use]
+pub fn continues_lease(call: &ScriptCall) -> bool {
+    is_one_of(call, &["extendInQueue", "ackInQueue", "nackInQueue", "renewLock", "releaseLock"])
+}
+
+fn is_one_of(call: &ScriptCall, actions: &[&str]) -> bool {
     call.name.is_builtin()
         && call.vars.get("action").is_some_and(|own| actions.iter().any(|action| own == action))
 }

@@ -146,9 +146,9 @@ fn mint(
         // 0 is refused by `mint`: everybody would forget a token that never expires.
         ttl: asked.ttl.map_or(TOKEN_TTL_DEFAULT, |ttl| u64::try_from(ttl).unwrap_or_default()),
     };
-    // A fetch may have sent the token, so no later run may give it other rights.
-    let rights =
-        xxh3_64(&encoding::encode(&(&request.prefix, &request.permissions, &request.execute))?);
+    // A fetch may have sent the token, so no later run may give it other rights or another lifetime.
+    let TokenRequest { prefix, permissions, execute, ttl } = &request;
+    let rights = xxh3_64(&encoding::encode(&(prefix, permissions, execute, ttl))?);
     let revision = session.earlier.fetches.revision().unwrap_or(session.txn.revision());
     let render = |bits| token::id(session.txn.bucket(), revision, session.seed, bits as u64);
     let id = host.random.draw(lua, Purpose::Token, rights, render);

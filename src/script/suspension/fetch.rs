@@ -5,7 +5,7 @@
 
 use crate::kv::jobs::{Endpoint, Request, Response, Send};
 use crate::kv::{Cause, Secrets};
-use crate::script::random::{History, Suffixes, find_suffixes};
+use crate::script::random::{History, Origin, Suffixes, find_suffixes};
 
 /// A request that a run has asked for.
 #[derive(Clone, PartialEq)]
@@ -27,6 +27,7 @@ pub struct Fetch {
     pub(in crate::script) site: u64,
     /// The call's random values that it contains.
     pub(in crate::script) values: Suffixes,
+    pub(in crate::script) origins: Vec<Origin>,
     /// The state of the random values, which the next run continues.
     pub(in crate::script) history: History,
 }
@@ -70,11 +71,16 @@ impl Fetch {
 pub(in crate::script) struct Replay {
     /// Each with true once this run has taken it.
     results: Vec<(Fetched, bool)>,
+    /// The number of requests that this run has repeated.
+    pub(in crate::script) repeated: usize,
 }
 
 impl Replay {
     pub(in crate::script) fn new(results: &[Fetched]) -> Self {
-        Replay { results: results.iter().map(|result| (result.clone(), false)).collect() }
+        Replay {
+            results: results.iter().map(|result| (result.clone(), false)).collect(),
+            repeated: 0,
+        }
     }
 
     /// The number of requests that the call has sent.
@@ -115,6 +121,17 @@ impl Replay {
         misplaced
     }
 
+    /// For each earlier request that `next` may be with shifted values: the swaps that would shift them back.
+    pub(in crate::script) fn swaps_for(&self, next: &Fetch) -> Vec<Vec<(Origin, Origin)>> {
+        let swaps = |own: &Fetch| {
+            let pairs = own.origins.iter().copied().zip(next.origins.iter().copied());
+            let swaps: Vec<_> =
+                pairs.filter(|(sent, drawn)| sent.0 == drawn.0 && sent != drawn).collect();
+            (own.site == next.site && !swaps.is_empty()).then_some(swaps)
+        };
+        self.requests(false).filter_map(swaps).collect()
+    }
+
     /// Returns true if a request replaces one that was sent with the same key of the script's. Its receiver would replay the
     /// response to the first. The call then fails, so all requests count as repeated: it must not run again with new random values.
     pub(in crate::script) fn reuses_key(&mut self, next: &Fetch) -> bool {
@@ -142,6 +159,7 @@ impl Replay {
         let (result, is_taken) =
             self.results.iter_mut().find(|(result, is_taken)| !is_taken && is_equal(&result.0))?;
         *is_taken = true;
+        self.repeated += 1;
         Some(result.clone())
     }
 }

@@ -115,7 +115,7 @@ impl Batch {
             let has_room = self.output.len() < OUTPUT_BYTES_MAX;
             // While the node's memory for bodies is used up, a batch goes on one chunk at a time.
             let is_admitted = (self.pending.is_empty() && self.output.len() == 0)
-                || self.server.admission.check_body_bytes().is_ok();
+                || self.server.admission.check_body_bytes(Some(&self.bucket)).is_ok();
             let reads = !self.reader.is_at_end
                 && self.pending.len() < CALLS_MAX
                 && self.pending_bytes < CALLS_BYTES_MAX

@@ -78,7 +78,9 @@ impl Reader {
     /// Returns the lines that the next chunk completes. To drop the future loses nothing.
     pub(super) async fn next(&mut self) -> Vec<Line> {
         let texts = match self.chunks.next().await {
-            Ok(Some(chunk)) => self.lines.push(self.server.admission.count_bytes(chunk)),
+            Ok(Some(chunk)) => {
+                self.lines.push(self.server.admission.count_bytes(self.head.tenant(), chunk))
+            }
             Ok(None) => {
                 self.is_at_end = true;
                 self.lines.finish().map(|last| last.into_iter().collect())
@@ -142,7 +144,7 @@ async fn prepare(
         && head.version <= Version::HTTP_11
         && (has_length || head.is_proxied());
     if waits
-        && !chunks.read_ahead(BUFFERED_BYTES_MAX, &server.admission).await?
+        && !chunks.read_ahead(BUFFERED_BYTES_MAX, &server.admission, head.tenant()).await?
         && head.is_proxied()
     {
         return Err(Error::TooLarge {

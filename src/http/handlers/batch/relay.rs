@@ -124,7 +124,7 @@ impl Relay {
             Some("no_leader") => false,
             _ => done == calls.len(),
         };
-        self.client.send(self.server.admission.count_bytes(text)).await.ok()?;
+        self.client.send(self.server.admission.count_bytes(Some(&self.bucket), text)).await.ok()?;
         goes_on.then_some(done)
     }
 

@@ -77,7 +77,9 @@ impl Output {
         write_line(&mut self.last, &response);
         if self.last.len() >= CHUNK_BYTES {
             self.chunks_bytes += self.last.len();
-            self.chunks.push_back(admission.count_bytes(std::mem::take(&mut self.last).into()));
+            self.chunks.push_back(
+                admission.count_bytes(Some(bucket), std::mem::take(&mut self.last).into()),
+            );
         }
     }
 

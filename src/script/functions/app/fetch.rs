@@ -56,8 +56,10 @@ pub(super) fn fetch(
         let max = format!("{FETCHES_MAX} requests");
         return Err(host.budget.fail(Error::ScriptLimit { limit: "`kvdb.fetch`", max }));
     }
+    let values = values_in(&send, &host.random.drawn());
     let fetch = Fetch {
-        values: values_in(&send, &host.random.drawn()),
+        origins: host.random.origins(&values),
+        values,
         history: host.random.history(),
         send,
         endpoint,

@@ -1,0 +1,68 @@
+//! `GET /-/usage` and `GET /-/buckets/BUCKET/usage`: collect the counts that each node keeps of its load.
+
+use super::owner::{check_owner, peer_request};
+use crate::api::usage::{Usage, UsageRow};
+use crate::eval::{Counters, Figure};
+use crate::http::request::head::RequestHead;
+use crate::http::response::{self, Outcome};
+use crate::http::server::state::ServerState;
+use crate::kv::{DIRECTORY, store};
+
+/// Lists all buckets that have had requests.
+pub(crate) async fn of_buckets(server: &ServerState, head: &RequestHead) -> Outcome {
+    let (group, mut rows) = (server.node.group(), Vec::new());
+    for (id, usage) in group.usage().all().into_iter().filter(|(id, _)| *id != DIRECTORY) {
+        let meta = store::meta(&group.state().latest(), id)?;
+        rows.extend(meta.map(|meta| row(server, "bucket", &meta.name, &usage.total)));
+    }
+    gather(server, head, rows).await
+}
+
+/// Lists one bucket with its scripts and routes.
+pub(crate) async fn of_bucket(server: &ServerState, head: &RequestHead) -> Outcome {
+    let (group, name) = (server.node.group(), head.bucket()?);
+    let usage = group.usage().of(match server.is_operator(head).await? {
+        true => group.bucket_id(name).await?,
+        false => check_owner(server, head).await?.bucket(),
+    });
+    let mut rows = vec![row(server, "bucket", name.as_str(), &usage.total)];
+    for (kind, parts) in [("script", &usage.scripts), ("route", &usage.routes)] {
+        rows.extend(parts.map(|name, counters| row(server, kind, name, counters)));
+    }
+    gather(server, head, rows).await
+}
+
+fn row(server: &ServerState, kind: &str, name: &str, counters: &Counters) -> UsageRow {
+    UsageRow {
+        node: server.node.id(),
+        kind: kind.to_owned(),
+        name: name.to_owned(),
+        requests: counters.get(Figure::Requests),
+        errors: counters.get(Figure::Errors),
+        rejected: counters.get(Figure::Rejected),
+        abandoned: counters.get(Figure::Abandoned),
+        waiting_us: counters.get(Figure::Waiting),
+        running_us: counters.get(Figure::Running),
+        bytes_in: counters.get(Figure::BytesIn),
+        bytes_out: counters.get(Figure::BytesOut),
+    }
+}
+
+/// Adds the other nodes' rows, unless the request comes from one of them.
+async fn gather(server: &ServerState, head: &RequestHead, rows: Vec<UsageRow>) -> Outcome {
+    let mut usage = Usage { rows, nodes: vec![server.node.id()], partial: false };
+    if head.origin.hops == 0 {
+        for response in
+            server.node.group().ask_others(&peer_request(head, format!("{}?", head.path))).await
+        {
+            match response.map(|response| serde_json::from_slice::<Usage>(response.body())) {
+                Ok(Ok(other)) => {
+                    usage.rows.extend(other.rows);
+                    usage.nodes.extend(other.nodes);
+                }
+                _ => usage.partial = true,
+            }
+        }
+    }
+    Ok(response::json(&usage)?)
+}
