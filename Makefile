@@ -272,7 +272,8 @@ short-campaigns: build setup-lab setup-released
 	@$(MAKE) $(TOGETHER) campaign-ci mixed-campaign-$(LATEST_RELEASE)
 
 nightly-campaigns: build setup-lab
-	@$(MAKE) $(TOGETHER) $(addprefix campaign-,nightly progress jobs indexes moves coordination)
+	@$(MAKE) $(TOGETHER) $(addprefix campaign-,nightly progress jobs indexes moves coordination distance slow-reads resolver)
+	@$(MAKE) --no-print-directory campaign-overload
 	@# This runs several clusters at full speed, which would starve the campaigns. Seven seeds take every kind of step.
 	@$(OPERATIONS) --seeds 7
 	@$(OPERATIONS) --seeds 1 --setup continuous,s3 --steps full
@@ -284,6 +285,10 @@ ONE_HISTORY := --seed $(SHORT_SEED) --histories 1 --nodes 3
 CAMPAIGN.ci := --seed $(SHORT_SEED) --histories 2
 CAMPAIGN.nightly := --seed 20261126 --histories 2
 CAMPAIGN.progress := $(ONE_HISTORY) --progress --faults partition-leader --load idle --rtt 200
+CAMPAIGN.overload := $(ONE_HISTORY) --progress --faults overload --load idle --rtt 0
+CAMPAIGN.resolver := $(ONE_HISTORY) --progress --faults slow-resolver --load idle --rtt 0
+CAMPAIGN.distance := $(ONE_HISTORY) --workloads register,counter,append --faults distance,pause-leader,partition-leader,rolling-restart
+CAMPAIGN.slow-reads := $(ONE_HISTORY) --workloads idempotent,append,bank,set --faults slow-reads,kill-leader,rolling-restart
 CAMPAIGN.jobs := $(ONE_HISTORY) --workloads jobs,watch,app,half
 CAMPAIGN.indexes := $(ONE_HISTORY) --workloads indexes,live,cache
 CAMPAIGN.moves := $(ONE_HISTORY) --knobs moves --workloads idempotent,append,fencing,cache

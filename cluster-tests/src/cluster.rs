@@ -41,6 +41,7 @@ pub struct Cluster {
     flags: Vec<String>,
     env: Vec<(String, String)>,
     relay: Option<Relay>,
+    host_names: bool,
 }
 
 /// The output of a command of the binary.
@@ -89,7 +90,15 @@ impl Cluster {
         let mut flags = launch.flags.clone();
         flags.extend(["--admin-key".to_owned(), ADMIN_KEY.to_owned()]);
         let (http, nodes, env) = (Http::default(), Vec::new(), launch.env.clone());
-        let mut cluster = Cluster { http, nodes, dir, flags, env, relay: launch.relay.clone() };
+        let mut cluster = Cluster {
+            host_names: launch.host_names,
+            http,
+            nodes,
+            dir,
+            flags,
+            env,
+            relay: launch.relay.clone(),
+        };
         let peers: Vec<String> = if launch.nodes == 1 {
             Vec::new()
         } else {
@@ -114,6 +123,7 @@ impl Cluster {
     fn advertised(&self, place: &Place) -> String {
         match &self.relay {
             Some(relay) => relay.address(place.id, place.peer_port).to_string(),
+            None if self.host_names => format!("{}.test:{}", place.host, place.peer_port),
             None => format!("{}:{}", place.host, place.peer_port),
         }
     }
@@ -127,7 +137,7 @@ impl Cluster {
         flag("--data", place.data.display().to_string());
         flag("--listen", format!("{host}:{port}"));
         flag("--peer-listen", format!("{host}:{peer_port}"));
-        if self.relay.is_some() {
+        if self.relay.is_some() || self.host_names {
             flag("--peer-advertise", self.advertised(&place));
         }
         if !join.is_empty() {

@@ -317,6 +317,9 @@ pub struct Period {
     pub silent: Vec<u64>,
     /// The observations, which start before the period does.
     pub seen: Observations,
+    /// The results of the callers who have overloaded a bucket.
+    #[serde(default)]
+    pub goodput: Option<Goodput>,
 }
 
 /// The evidence of progress. Samples and stalls are in chronological order.
@@ -432,4 +435,15 @@ pub struct Run {
     pub troubles: Vec<String>,
     /// The command that does it again.
     pub replay: String,
+}
+
+/// The result of an offered load.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct Goodput {
+    /// The calls whose callers got a success.
+    pub useful: usize,
+    /// The attempts that committed, even if their callers had left.
+    pub committed: usize,
+    /// The attempts that were rejected without effect.
+    pub rejected: usize,
 }

@@ -27,6 +27,8 @@ pub struct Launch {
     pub binaries: Vec<PathBuf>,
     /// The relay through which the nodes reach each other.
     pub relay: Option<Relay>,
+    /// True if the nodes know each other by names, which only [`Delays`](crate::lab::Delays) resolves.
+    pub host_names: bool,
 }
 
 impl Launch {
@@ -34,7 +36,7 @@ impl Launch {
     #[must_use]
     pub fn of(nodes: u64) -> Self {
         let (flags, ca, env, binaries, relay) = Default::default();
-        Launch { nodes, flags, ca, env, binaries, relay }
+        Launch { nodes, flags, ca, env, binaries, relay, host_names: false }
     }
 
     /// Starts the nodes with another binary.

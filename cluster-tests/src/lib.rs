@@ -52,6 +52,7 @@ pub mod model;
 pub mod lab;
 pub mod nemesis;
 pub mod node_shim;
+pub mod overload;
 pub mod workload;
 
 // Campaigns, and their reports.

@@ -17,6 +17,7 @@ use crate::clients::valkey::{PipelinedValkeyClient, ValkeyClient, ValkeyCommands
 use crate::clients::{Operation, RandomData};
 use crate::databases::etcd::EtcdCluster;
 use crate::databases::kvdb::KvdbCluster;
+use crate::databases::large::LargeClusters;
 use crate::databases::valkey::ValkeyServers;
 use crate::databases::{DatabaseCluster, Dataset};
 use crate::load::{NO_CALLS, run_etcd_load, run_kvdb_load, run_load, run_stream_load};
@@ -53,6 +54,8 @@ pub struct Testbed {
     valkey: Option<ValkeyServers>,
     /// KVdb and etcd with a million keys each, while rows need them.
     pub million_keys: Option<(KvdbCluster, EtcdCluster)>,
+    /// The clusters of the rows with 5 million keys.
+    pub large: Option<LargeClusters>,
     /// The RealWorld example with few and with many articles.
     pub articles: Option<KvdbCluster>,
     /// True while KVdb and etcd have the records of YCSB.
@@ -81,6 +84,7 @@ impl Testbed {
             etcd: None,
             valkey: None,
             million_keys: None,
+            large: None,
             articles: None,
             has_records: false,
             runs: 0,
@@ -156,6 +160,7 @@ impl Testbed {
 
     /// Ends all databases: the next row begins with new ones.
     pub fn clear(&mut self) {
+        self.large = None;
         self.ours = None;
         self.released = None;
         self.articles = None;

@@ -20,7 +20,6 @@ use crate::check;
 use crate::cluster::Cluster;
 use crate::history::{Dump, FaultRecord, Finding, Period, Run, Verdict, micros};
 use crate::lab::{Isolation, Lab};
-use crate::launch::Launch;
 use crate::nemesis::{self, Fault, Kind, Testbed};
 use crate::place::Place;
 use crate::process;
@@ -225,13 +224,11 @@ impl LiveHistory {
     async fn set_up(plan: &Plan, isolation: &Isolation, dir: &Path) -> Result<Self, String> {
         let mut lab = Lab::new(isolation.clone(), dir)?;
         let places = places(plan, &mut lab)?;
-        let binaries = plan.knobs.binaries()?;
+
         let mut workloads = plan.workloads.clone();
         workloads.retain(|name| !OWN_RECORD.contains(&name.as_str()));
         let has = |workload| plan.workloads.iter().any(|name| name == workload);
-        let (has_jobs, mut flags) = (has(JOBS), plan.flags.clone());
-        flags.extend(jobs::flags(isolation).into_iter().filter(|_| has_jobs));
-        let launch = Launch { flags, binaries, ..Launch::of(plan.nodes) };
+        let launch = plan.launch(has(JOBS).then(|| jobs::flags(isolation)))?;
         let mut cluster = Cluster::launch_at(&launch, PathBuf::from(dir), places);
         cluster.try_ready(START).await?;
         if plan.progress.is_some() && plan.knobs == Knobs::Mixed {
@@ -249,7 +246,7 @@ impl LiveHistory {
         if plan.progress.is_some() {
             workload::setup(&cluster, observer::BUCKET, first).await?;
         }
-        let jobs = if has_jobs {
+        let jobs = if has(JOBS) {
             Some(Jobs::start(&cluster, first, isolation, plan.time).await?)
         } else {
             None
@@ -351,6 +348,7 @@ impl LiveHistory {
             self.record(observer, HOLD, format!("during `{fault}`"), &impaired, silent).await;
         self.undo(record, fault.as_mut()).await;
         held?;
+        self.periods.last_mut().into_iter().for_each(|period| period.goodput = fault.goodput());
         // The returning nodes stay exempt, because they may need a snapshot first.
         self.record(observe().await, REJOIN, format!("after `{fault}`"), &impaired, &impaired).await
     }
@@ -371,13 +369,22 @@ impl LiveHistory {
             impaired: impaired.to_vec(),
             silent: silent.to_vec(),
             seen: observer.finish().await?,
+            goodput: None,
         });
         Ok(())
     }
 
     /// Runs the rounds of the schedule until the time is over.
     async fn run_schedule(&mut self, plan: &Plan) {
-        let mut schedule = Schedule::new(plan.seed, &self.available_kinds(plan));
+        let (mut kinds, mut lasting) = (self.available_kinds(plan), Vec::new());
+        for kind in
+            kinds.extract_if(.., |kind| nemesis::LASTING.iter().any(|own| own.name == kind.name))
+        {
+            if let Some(fault) = (kind.draw)(&mut self.testbed) {
+                lasting.push(self.install(kind.name, fault).await);
+            }
+        }
+        let mut schedule = Schedule::new(plan.seed, &kinds);
         // Faults shall meet clients at work.
         tokio::time::sleep(FIRST).await;
         while self.began.elapsed() < plan.time {
@@ -385,6 +392,9 @@ impl LiveHistory {
                 Round::Quiet(time) => tokio::time::sleep(time).await,
                 Round::Faults(kinds, time) => self.round(&kinds, time).await,
             }
+        }
+        for (record, mut fault) in lasting {
+            self.undo(record, fault.as_mut()).await;
         }
     }
 

@@ -26,6 +26,8 @@ type MutantRow = (&'static str, &'static str, &'static str, &'static str);
 #[rustfmt::skip]
 const MUTANTS: &[MutantRow] = &[
     ("local-read", "register counter", "pause-leader partition-leader", "linearizable certificate counter"),
+    ("confirmation-reused", "register counter", "distance pause-leader partition-leader", "linearizable certificate counter"),
+    ("confirmation-ignores-vote", "register counter", "distance pause-leader partition-leader", "linearizable certificate counter"),
     ("follower-read", "register counter", "partition-minority pause-one delay", "linearizable certificate counter"),
     ("ack-before-fsync", "set append list", "power-all", "set durability append serializable certificate"),
     ("no-rollback", "half", "", "half certificate"),
@@ -197,7 +199,7 @@ fn plan(settings: &Settings, &(mutant, workloads, faults, _): &MutantRow, number
         workloads: workloads.split(' ').map(str::to_owned).collect(),
         clients: CLIENTS,
         rate: settings.rate,
-        kinds: nemesis::kinds().into_iter().filter(named).collect(),
+        kinds: nemesis::kinds().into_iter().chain(nemesis::LASTING).filter(named).collect(),
         knobs: Knobs::Tiny,
         flags: plan::knobs(&mut rng),
         mutant: Some(mutant.to_owned()),

@@ -53,6 +53,18 @@ pub struct Plan {
     pub progress: Option<Conditions>,
 }
 
+impl Plan {
+    /// The settings of its cluster.
+    pub(super) fn launch(
+        &self,
+        more_flags: Option<impl IntoIterator<Item = String>>,
+    ) -> Result<Launch, String> {
+        let flags = self.flags.iter().cloned().chain(more_flags.into_iter().flatten()).collect();
+        let host_names = self.kinds.iter().any(|kind| kind.name == crate::nemesis::SLOW_RESOLVER);
+        Ok(Launch { flags, binaries: self.knobs.binaries()?, host_names, ..Launch::of(self.nodes) })
+    }
+}
+
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Plan { name, nodes, workloads, .. } = self;

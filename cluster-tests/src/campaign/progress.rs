@@ -33,6 +33,7 @@ pub struct Progress {
     load: Option<Load>,
     round_trip_ms: Option<u64>,
     has_old_release: bool,
+    is_mixed: bool,
 }
 
 /// The conditions of one history.
@@ -56,7 +57,7 @@ impl Progress {
                 "a round trip over {OLD_ROUND_TRIP_MAX} ms needs release 0.5 or later"
             ));
         }
-        Ok(Progress { load, round_trip_ms, has_old_release })
+        Ok(Progress { load, round_trip_ms, has_old_release, is_mixed: release.is_some() })
     }
 
     /// The faults with these names, or all that the nodes must tolerate if none is named.
@@ -64,6 +65,9 @@ impl Progress {
         let mut all = nemesis::held_kinds();
         if self.has_old_release {
             all.retain(|kind| !matches!(kind.needs, Needs::Disks | Needs::Tracing));
+        }
+        if self.is_mixed && names.is_empty() {
+            all.retain(|kind| nemesis::PRESSURES.iter().all(|own| own.name != kind.name));
         }
         if names.is_empty() { Ok(all) } else { nemesis::select(&all, names) }
     }
@@ -115,6 +119,16 @@ mod tests {
     fn ordinary_campaigns_do_not_draw_the_additional_faults() {
         let mut added: Vec<_> = nemesis::held_kinds().iter().map(|kind| kind.name).collect();
         added.retain(|name| nemesis::kinds().iter().all(|kind| kind.name != *name));
-        assert_eq!(added, ["sync-hang-one", "sync-hang-leader", "disk-hang-leader", "none"]);
+        assert_eq!(
+            added,
+            [
+                "sync-hang-one",
+                "sync-hang-leader",
+                "disk-hang-leader",
+                "overload",
+                "slow-resolver",
+                "none"
+            ]
+        );
     }
 }

@@ -3,6 +3,7 @@
 //! The cluster has [`SETTLE`] to react after a fault is injected or reverted. For the rest of that period:
 //! - Every probe at a node of the majority succeeds within [`LIMIT`], including retries.
 //! - Every watcher receives each acknowledged write, or a later one, within [`LIMIT`].
+//! - In an overloaded bucket, seven of ten commits reach a caller who still waits.
 //! - The term stops rising, and attempts stop failing. An overloaded machine can cause an election, so one
 //!   disruption of up to [`LIMIT`] is tolerated.
 //!
@@ -11,7 +12,7 @@
 use std::ops::Range;
 
 use super::{Judged, Part, verdict, violated};
-use crate::history::{Micros, Period, Probe, Verdict};
+use crate::history::{Goodput, Micros, Period, Probe, Verdict};
 
 /// Time for a failover. Twice the product's target, because campaigns share their machine.
 const SETTLE: Micros = 10_000_000;
@@ -66,6 +67,11 @@ fn majority_probes(period: &Period) -> impl Iterator<Item = &Probe> {
 }
 
 fn requests(period: &Period, time: &Range<Micros>) -> Result<usize, String> {
+    if let Some(Goodput { useful, committed, .. }) = period.goodput
+        && 10 * useful <= 7 * committed
+    {
+        return Err(format!("only {useful} of {committed} commits reached their callers"));
+    }
     let mut probes: Vec<_> = majority_probes(period).filter(|p| fits(time, p.began)).collect();
     probes.sort_by_key(|probe| probe.began);
     let describe = |failed: &[&Probe], first: &Probe, what: &str| {

@@ -9,6 +9,7 @@
 //! that need more are then skipped, and the report says so.
 
 mod clock;
+mod delays;
 mod disk;
 mod namespaces;
 mod net;
@@ -20,6 +21,7 @@ use std::process::Command;
 use crate::place::Place;
 
 pub use clock::{Clock, Offset};
+pub use delays::{Delayed, Delays};
 pub use disk::{Disk, fill};
 pub use namespaces::{Isolation, enter, harness_name, thaw_disks};
 pub use net::{CLIENT_PORT, Filter, HARNESS, Network, PEER_PORT};
@@ -35,7 +37,7 @@ pub enum Needs {
     Disks,
     /// `strace` may attach.
     Tracing,
-    /// A compiler for the clock's shim.
+    /// A compiler for the shims of clocks and delays.
     Clock,
     /// A binary with the feature `mutants`.
     Failpoints,
@@ -48,6 +50,7 @@ pub struct Lab {
     network: Option<Network>,
     disks: BTreeMap<u64, Disk>,
     clock: Option<Clock>,
+    delays: Option<Delays>,
 }
 
 impl Lab {
@@ -58,9 +61,9 @@ impl Lab {
             Isolation::Namespaces => Some(Network::up()?),
             Isolation::Plain(_) => None,
         };
-        let clock = Clock::build(dir).ok();
+        let (clock, delays) = (Clock::build(dir).ok(), Delays::build(dir).ok());
         let dir = dir.to_owned();
-        Ok(Lab { isolation, dir, network, disks: BTreeMap::new(), clock })
+        Ok(Lab { isolation, dir, network, disks: BTreeMap::new(), clock, delays })
     }
 
     /// The isolation of the nodes.
@@ -93,6 +96,9 @@ impl Lab {
         if let Some(clock) = &self.clock {
             place.env = clock.environment(id)?;
         }
+        if let Some(delays) = &self.delays {
+            place.env = delays.add_to(place.env);
+        }
         let failpoints = self.failpoints(id);
         std::fs::create_dir_all(&failpoints)
             .map_err(|e| format!("{}: {e}", failpoints.display()))?;
@@ -121,6 +127,11 @@ impl Lab {
     /// The network.
     pub fn network(&self) -> Result<&Network, String> {
         self.network.as_ref().ok_or_else(|| "there are no namespaces".to_owned())
+    }
+
+    /// The delays of reads and lookups.
+    pub fn delays(&self) -> Result<&Delays, String> {
+        self.delays.as_ref().ok_or_else(|| "there is no shim for delays".to_owned())
     }
 
     /// The clocks.

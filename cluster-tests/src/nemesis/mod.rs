@@ -26,6 +26,7 @@ mod network;
 mod node;
 mod pick;
 mod power;
+mod pressure;
 mod process;
 mod restart;
 mod until;
@@ -35,12 +36,14 @@ use std::future::Future;
 use std::pin::Pin;
 
 use crate::cluster::Cluster;
+use crate::history::Goodput;
 use crate::lab::{Lab, Needs};
 
 pub(crate) use ask::leader as leader_status;
 pub use damage::outcome as damage_outcome;
 pub(crate) use delay::distance;
 pub(crate) use failpoints::{LEFT_JOINT, STALE_CONFIRMATION, UNSYNCED_ACK};
+pub(crate) use pressure::{LASTING, PRESSURES, SLOW_RESOLVER};
 
 /// The future of an async trait method.
 pub type Task<'a, T> = Pin<Box<dyn Future<Output = Result<T, String>> + Send + 'a>>;
@@ -74,6 +77,11 @@ pub trait Fault: fmt::Display + Send {
     /// The nodes that it takes out of service once it is installed. Required only of [`held_kinds`].
     fn impaired(&self) -> Vec<u64> {
         Vec::new()
+    }
+
+    /// The results of its own callers, once it is undone.
+    fn goodput(&self) -> Option<Goodput> {
+        None
     }
 }
 
@@ -134,7 +142,7 @@ pub fn held_kinds() -> Vec<&'static Kind> {
         draw: |_| None,
     };
     let shared = kinds().into_iter().filter(|kind| SHARED.contains(&kind.name));
-    shared.chain(disk::HANGS).chain([NONE]).collect()
+    shared.chain(disk::HANGS).chain(PRESSURES).chain([NONE]).collect()
 }
 
 /// The kinds with these names. If none is named: all that the binary under test supports.
@@ -144,6 +152,7 @@ pub fn named(names: &[String]) -> Result<Vec<&'static Kind>, String> {
         all.retain(|kind| kind.needs != Needs::Failpoints || crate::process::has_failpoints());
         return Ok(all);
     }
+    all.extend(LASTING);
     select(&all, names)
 }
 

@@ -71,6 +71,23 @@ impl KvdbCluster {
         Ok(())
     }
 
+    /// Stops all nodes, and starts them with a binary.
+    pub fn restart_with(&mut self, binary: &Path) -> Result<(), String> {
+        for id in self.cluster.ids() {
+            self.runtime.block_on(self.cluster.stop(id));
+            self.cluster.process(id).run_binary(binary);
+        }
+        self.start()?;
+        self.runtime.block_on(self.cluster.try_ready(READY))
+    }
+
+    /// Stores a script.
+    pub fn put_script(&mut self, bucket: &str, name: &str, source: &str) -> Result<(), String> {
+        self.leader_id().map(|leader| {
+            self.runtime.block_on(self.cluster.put_script(leader, bucket, name, source))
+        })
+    }
+
     /// Calls the HTTP interface of the leader.
     pub fn call(&mut self, method: &str, path: &str) -> Result<Reply, String> {
         let leader = self.leader_id()?;

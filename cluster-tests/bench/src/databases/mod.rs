@@ -7,6 +7,7 @@ mod cluster;
 mod dataset;
 pub mod etcd;
 pub mod kvdb;
+pub mod large;
 pub mod nginx;
 pub mod node_sqlite;
 pub mod postgres;

@@ -137,6 +137,14 @@ pub fn plots(series: &Series) -> Result<Vec<Plot>, String> {
             lines: &series.memory,
             dots: true,
         },
+        Chart {
+            file: "overload.svg",
+            title: "A slow script under overload: open loop, callers wait for 1 s",
+            x: ("offered calls ÷ capacity", Scale::Even),
+            y: ("useful calls ÷ capacity", Scale::Even),
+            lines: &series.overload,
+            dots: true,
+        },
     ];
     charts.iter().filter(|chart| chart.lines.points().next().is_some()).map(draw).collect()
 }

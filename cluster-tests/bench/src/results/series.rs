@@ -53,6 +53,9 @@ pub struct Series {
     pub failover: Lines,
     /// MiB per node by number of keys.
     pub memory: Lines,
+    /// Useful calls by offered calls, both as multiples of the capacity.
+    #[serde(default)]
+    pub overload: Lines,
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Rows with a delay between the nodes. Clients are beside the leader, and `MS` is the round trip in milliseconds.
+//! Rows with a delay between the nodes. Clients are beside their node, and `MS` is the round trip in milliseconds.
 
 use std::cell::RefCell;
 use std::time::{Duration, Instant};
@@ -13,7 +13,7 @@ use crate::clients::Operation;
 use crate::clients::kvdb_http::VALUES;
 use crate::databases::etcd::EtcdCluster;
 use crate::databases::kvdb::{KvdbCluster, place};
-use crate::databases::{DatabaseCluster as _, Dataset, READY, wait_for};
+use crate::databases::{DatabaseCluster, Dataset, READY, wait_for};
 use crate::load::{run_etcd_load, run_kvdb_load};
 use crate::settings::{CLIENTS, KEYS};
 use crate::stats::Direction::{AtLeast, AtMost, Reported};
@@ -36,17 +36,31 @@ pub(super) const SNAPSHOT: Row = Row {
 };
 
 pub(super) const fn put<const MS: u64>(name: &'static str, what: &'static str) -> Row {
-    beside_etcd(name, what, |testbed| latency(testbed, MS, 1, Operation::Put(KEYS)))
+    beside_etcd(name, what, |testbed| latency(testbed, MS, 1, Operation::Put(KEYS), 0))
 }
 
 pub(super) const fn get<const MS: u64>(name: &'static str, what: &'static str) -> Row {
-    beside_etcd(name, what, |testbed| latency(testbed, MS, 1, Operation::Get(KEYS)))
+    beside_etcd(name, what, |testbed| latency(testbed, MS, 1, Operation::Get(KEYS), 0))
 }
 
 pub(super) const fn writers<const MS: u64>(name: &'static str, what: &'static str) -> Row {
     let row =
-        beside_etcd(name, what, |testbed| latency(testbed, MS, CLIENTS, Operation::Put(KEYS)));
+        beside_etcd(name, what, |testbed| latency(testbed, MS, CLIENTS, Operation::Put(KEYS), 0));
     Row { direction: AtMost, target: WRITERS_TARGET, ..row }
+}
+
+pub(super) const READERS: Row = beside_etcd(
+    "readers-100-ms",
+    "median linearizable GET, 16 clients; 100 ms round trip",
+    |testbed| latency(testbed, 100, 16, Operation::Get(KEYS), 0),
+);
+pub(super) const FOLLOWER_READERS: Row =
+    beside_etcd("follower-100-ms", "the same at a follower", |testbed| {
+        latency(testbed, 100, 16, Operation::Get(KEYS), 1)
+    });
+
+fn url_of(cluster: &mut dyn DatabaseCluster, node: usize) -> Result<Vec<String>, String> {
+    Ok(Vec::from_iter(cluster.urls().into_iter().cycle().nth(cluster.leader()? + node)))
 }
 
 const fn beside_etcd(
@@ -57,11 +71,13 @@ const fn beside_etcd(
     Row { name, what, peer: "etcd gRPC", unit: "ms", direction: Reported, target: 0.0, measure }
 }
 
+/// `node` counts from the leader.
 fn latency(
     testbed: &mut Testbed,
     round_trip_ms: u64,
     clients: usize,
     operation: Operation,
+    node: usize,
 ) -> Result<Measured, String> {
     testbed.clear();
     let runtime = testbed.runtime.handle().clone();
@@ -79,11 +95,12 @@ fn latency(
     let rounds = testbed.measure_rounds(
         rounds,
         |testbed| {
-            let report = run_kvdb_load(&plan, &ours.leader_url()?, testbed.seed(), operation)?;
+            let report =
+                run_kvdb_load(&plan, &url_of(&mut ours, node)?, testbed.seed(), operation)?;
             Ok(report.quantile_ms(0.5))
         },
         |testbed| {
-            let report = run_etcd_load(&plan, etcd.leader_url()?, testbed.seed(), operation)?;
+            let report = run_etcd_load(&plan, url_of(&mut etcd, node)?, testbed.seed(), operation)?;
             Ok(report.quantile_ms(0.5))
         },
     )?;

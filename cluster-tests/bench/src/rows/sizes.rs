@@ -1,4 +1,4 @@
-//! Rows about the amount of data: memory, restart, throughput.
+//! Rows about the amount of data: memory and restart.
 
 use std::time::Instant;
 
@@ -21,7 +21,7 @@ use crate::testbed::Testbed;
 const RESTARTS_MAX: usize = 5;
 
 /// Returns the mean memory of a node, in MiB.
-fn memory_per_node(cluster: &dyn DatabaseCluster) -> f64 {
+pub(super) fn memory_per_node(cluster: &dyn DatabaseCluster) -> f64 {
     let pids = cluster.pids();
     let all: f64 = pids.iter().copied().map(resident_bytes).sum();
     all / pids.len() as f64 / f64::from(1 << 20)
@@ -114,25 +114,4 @@ fn restart_seconds(cluster: &mut dyn DatabaseCluster) -> Result<f64, String> {
     let seconds = begun.elapsed().as_secs_f64();
     cluster.leader()?;
     Ok(seconds)
-}
-
-/// Compares two KVdb clusters, one full and one nearly empty. Both run, and one has load.
-pub(super) fn five_million(testbed: &mut Testbed) -> Result<Measured, String> {
-    testbed.clear();
-    let (many, few) = testbed.settings.scaled((5_000_000, 50_000), (200_000, 20_000));
-    let mut small = testbed.start_kvdb("few", &Launch::of(3))?;
-    small.insert(&Dataset::values(VALUES, 0..few))?;
-    let mut full = testbed.start_kvdb("many", &Launch::of(3))?;
-    let begin = million_keys(testbed);
-    full.insert(&Dataset::values(VALUES, 0..begin))?;
-    add_keys(testbed, &mut full, begin..many, "KVdb", run_puts)?;
-    full.settle()?;
-    let rounds = testbed.settings.rounds;
-    let rounds = testbed.measure_rounds(
-        rounds,
-        |testbed| Ok(run_puts(testbed, &mut full, many)?.per_second()),
-        |testbed| Ok(run_puts(testbed, &mut small, few)?.per_second()),
-    )?;
-    let note = format!("{} against {} keys", format_figure(many as f64), format_figure(few as f64));
-    Ok(Measured { rounds, note })
 }

@@ -2,9 +2,9 @@
 
 use super::row::Measure;
 use super::{
-    Row, aged, apps, backup, conduit, disk, distance, expiry, indexes, jobs, latency, live, locks,
-    mixed, outage, queue, rates, rejoin, released, scripts, sizes, streams, tls, tools, watches,
-    web, writes, ycsb,
+    Row, aged, apps, backup, conduit, disk, distance, expiry, indexes, jobs, large, latency, live,
+    locks, mixed, outage, overload, queue, rates, rejoin, released, scripts, sizes, streams, tls,
+    tools, watches, web, writes, ycsb,
 };
 use crate::stats::Direction::{self, AtLeast, AtMost, Reported};
 
@@ -564,14 +564,15 @@ pub const ROWS: &[Row] = &[
         (AtMost, 1.0),
         disk::disk_bytes,
     ),
-    row(
-        "five-million",
-        "PUT with 5 million keys, uniform, 64 clients",
-        "KVdb: with 50,000 keys",
-        "1/s",
-        (AtLeast, 0.85),
-        sizes::five_million,
-    ),
+    overload::USEFUL,
+    overload::QUIET,
+    large::PUT,
+    large::GET,
+    large::CALL,
+    large::DELAYED_PUT,
+    large::DELAYED_GET,
+    large::DELAYED_CALL,
+    large::DELAYED_RELEASED,
     row(
         "rejoin",
         "PUT on the leader while a follower catches up from a snapshot of 1 GiB, 64 clients",
@@ -590,5 +591,7 @@ pub const ROWS: &[Row] = &[
     distance::writers::<2>("writers-2-ms", "median PUT, 64 clients; 2 ms round trip"),
     distance::writers::<30>("writers-30-ms", "median PUT, 64 clients; 30 ms round trip"),
     distance::writers::<100>("writers-100-ms", "median PUT, 64 clients; 100 ms round trip"),
+    distance::READERS,
+    distance::FOLLOWER_READERS,
     distance::SNAPSHOT,
 ];

@@ -19,6 +19,7 @@ fn healthy() -> Period {
         seen.watchers.entry(node).or_default().push(position);
     }
     Period {
+        goodput: None,
         condition: "cut".into(),
         time: 0..30 * SECOND,
         impaired: vec![3],

@@ -41,6 +41,8 @@ const ALLOWED: &[(&str, &str)] = &[
     ("getJob runJob cancelJob", "OWNERS jobs"),
     ("getScheduler", "OWNERS deploy jobs ADMINS monitor operate"),
     ("changeScheduler", "OWNERS jobs ADMINS operate"),
+    ("getUsage", "ADMINS monitor"),
+    ("getBucketUsage", "OWNERS logs ADMINS monitor"),
     ("listBuckets listHosts canStop", "ADMINS monitor operate"),
     ("copyState copyLog", "ADMINS backup"),
     ("removeMember promote transferLeader raiseVersion", "ADMINS operate"),

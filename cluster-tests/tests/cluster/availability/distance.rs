@@ -213,3 +213,36 @@ async fn expiry_of_other_keys_adds_no_round_trip_to_a_read() {
     scenario.figure("round trips", format!("{expiring:.2} with expiry, {plain:.2} without"));
     assert!(expiring < plain + 0.75);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_read_does_not_wait_for_the_round_trip_of_an_earlier_one_sample() {
+    let (scenario, trip) = (Scenario::begin("far-reads"), Duration::from_millis(100));
+    let fixture = Fixture::start_over(&scenario, Launch::of(3), Link::delayed(trip)).await;
+    for (id, clients, limit) in
+        [(fixture.leader, 1, 1.4), (fixture.leader, 16, 1.4), (fixture.followers[0], 16, 2.6)]
+    {
+        let mut readers = tokio::task::JoinSet::new();
+        for client in 0..clients {
+            let calls: Vec<_> = (0..15).map(|_| fixture.get(id, "/b/k")).collect();
+            readers.spawn(async move {
+                let mut times = Vec::new();
+                for call in calls {
+                    // Readers that kept in step would share their rounds.
+                    sleep(trip * client / 50).await;
+                    let sent = Instant::now();
+                    call.expect(200).await;
+                    times.push(sent.elapsed());
+                }
+                times
+            });
+        }
+        let mut times = readers.join_all().await.concat();
+        times.sort();
+        let trips = times[times.len() / 2].div_duration_f64(trip);
+        scenario.figure(
+            &format!("round trips with {clients} clients at node {id}"),
+            format!("{trips:.2}"),
+        );
+        assert!(times[0] >= trip && trips <= limit, "{times:?}");
+    }
+}

@@ -5,5 +5,8 @@ mod distance;
 mod fixture;
 mod leadership;
 mod locks;
+mod overload;
 mod partitions;
+mod resolver;
+mod slow_reads;
 mod writers;
