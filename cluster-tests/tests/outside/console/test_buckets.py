@@ -12,6 +12,7 @@ def test_a_new_bucket_is_private_and_its_keys_work(page, console, http):
     page.goto(console.url)
     button(page, "New bucket").click()
     field(page, "Name").fill("created")
+    field(page, "Strict").check()
     confirm(page, "Create bucket")
     expect(page.locator("dialog code")).to_have_count(4)
     secret, write, read, _ = page.locator("dialog code").all_inner_texts()
@@ -26,12 +27,27 @@ def test_a_new_bucket_is_private_and_its_keys_work(page, console, http):
 
     page.get_by_role("link", name="Access").click()
     expect(page.get_by_text("Anonymous callers may only run scripts.")).to_be_visible()
+    assert http.get("/created?policy", headers=bearer(secret)).json()["strict"]
     button(page, "Delete bucket").click()
     button(page.get_by_role("dialog"), "Delete bucket").click()
     assert http.get("/created?policy", headers=bearer(secret)).status_code == 200
     field(page, "Type its name to confirm").fill("created")
     confirm(page, "Delete bucket")
     assert http.get("/created?policy", headers=bearer(secret)).status_code == 404
+
+
+def test_strict_mode_asks_about_open_writes(page, console, bucket):
+    bucket.call("PATCH", "", json={"write_key": ""})
+    console.open(page, bucket.route("access"))
+    button(page, "Turn on strict mode").click()
+    button(page.get_by_role("dialog"), "Turn on").click()
+    assert "strict" not in bucket.call("GET", "?policy").json()
+    page.get_by_label("Let anyone write").check()
+    confirm(page, "Turn on")
+    assert bucket.call("GET", "?policy").json()["strict"]
+    button(page, "Turn off strict mode").click()
+    confirm(page, "Turn off")
+    assert "strict" not in bucket.call("GET", "?policy").json()
 
 
 def test_keys_are_asked_for_and_never_stored(page, stack, node, http):

@@ -26,7 +26,7 @@ def test_a_key_is_created_and_deleted(page, console, bucket):
     button(page, "New key").click()
     field(page, "Key").fill("taken")
     field(page, "Value").fill("mine")
-    field(page, "Expires").fill("2h")
+    field(page, "Expires").fill("7199.5")
     button(page, "Save").click()
     expect(page.get_by_role("alert")).to_contain_text("exists already")
     assert bucket.get("taken").text == "theirs"

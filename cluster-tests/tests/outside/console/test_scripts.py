@@ -33,6 +33,8 @@ def test_a_script_is_written_fixed_tried_and_rolled_back(page, console, bucket):
     expect(field(page, "Output")).to_contain_text("had 5")
     expect(field(page, "Reads").get_by_role("listitem")).to_have_text(["apples"])
     expect(field(page, "Writes").get_by_role("listitem")).to_have_text(["apples = 3", "price = 1.50"])
+    cost = field(page, "Slowest lines").get_by_role("listitem").filter(has_text="shop/buy:4")
+    expect(cost).to_contain_text("1 write")
     fixed = BROKEN.replace("> 0", "> 0 then")
     direct = bucket.call("POST", "~/dry-run", json={"source": fixed, "query": "n=2"}).json()
     expect(page.locator("dt:text('Fuel') + dd")).to_have_text(str(direct["cost"]["fuel"]))
@@ -60,6 +62,23 @@ def test_a_script_is_written_fixed_tried_and_rolled_back(page, console, bucket):
     button(page, "Delete script").click()
     confirm(page, "Delete")
     assert bucket.scripts() == {}
+
+
+def test_warnings_appear_after_a_save_and_in_the_log(page, console, bucket):
+    console.open(page, bucket.route("scripts"))
+    button(page, "New script").click()
+    field(page, "Script name").fill("typos")
+    field(page, "Source").fill('print("hello", nmae)\nlocal order = {id = kvdb.incr("ids")}')
+    button(page, "Save").click()
+    expect(page.get_by_role("alert")).to_contain_text(["nmae", "its error, and the sum"])
+    expect(button(page, "Go to line 2")).to_be_visible()
+
+    bucket.call("POST", "/scripts/typos")
+    console.open(page, bucket.route("logs"))
+    expect(page.locator(".log-line")).to_have_count(2)
+    field(page, "Level").select_option("warn")
+    expect(page.locator(".log-line")).to_have_count(1)
+    expect(page.locator(".log-line.warn")).to_contain_text("WARN script")
 
 
 def test_saving_keeps_the_mode_and_asks_before_replacing_a_newer_version(page, console, bucket):

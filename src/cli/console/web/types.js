@@ -6,7 +6,8 @@
  * @typedef {{id: string, keys: number, bytes: number, scripts: number, tokens: number,
  *   failed_jobs?: number, state?: string}} BucketSize
  * @typedef {BucketSize & {default_ttl: number, max_keys: number, max_bytes: number, email: string | null,
- *   has_secret_key: boolean, has_write_key: boolean, has_read_key: boolean, signing_keys: number}} Policy
+ *   has_secret_key: boolean, has_write_key: boolean, has_read_key: boolean, signing_keys: number,
+ *   strict?: boolean}} Policy
  * @typedef {{id: string, prefix: string, permissions: string[], expires_at: number}} TokenInfo
  *
  * @typedef {{key?: string, key_base64?: string, prefix?: string, prefix_base64?: string, size?: number,
@@ -20,9 +21,10 @@
  * @typedef {{time: number, node: number, version: number, caller: string, status: number, error: string,
  *   traceback?: string}} Failure
  * @typedef {{key?: string, key_base64?: string, value?: unknown, value_base64?: string}} Write
+ * @typedef {{script: string, line: number, micros: number, fuel: number, reads: number, writes: number}} LineCost
  * @typedef {{status: number, headers: Record<string, string>, output?: string, output_base64?: string, error?: string,
  *   reads: string[], writes: Write[], jobs?: {id: string, job?: JobSpec}[], logs: string[], refused_writes?: string[],
- *   cost: {fuel: number, micros: number, memory: number}, truncated?: boolean}} DryRun
+ *   cost: {fuel: number, micros: number, memory: number}, lines?: LineCost[], truncated?: boolean}} DryRun
  * @typedef {{time: number, node: number, kind: string, script?: string, request?: string, job?: string,
  *   route?: string, message: string, traceback?: string[]}} LogEntry
  *

@@ -5,10 +5,10 @@ import { isUnknownOutcome } from "../errors.js";
 import { randomKey } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
 import { bucketLink, show } from "../router.js";
-import { copyable, field, input } from "../ui/controls.js";
+import { checkbox, copyable, field, input } from "../ui/controls.js";
 import { ask, inform } from "../ui/dialog.js";
 import { notice } from "../ui/feedback.js";
-import { KEY_NAMES } from "./policy.js";
+import { KEY_NAMES, STRICT_EFFECT } from "./policy.js";
 
 /** @import { KeyField } from "./policy.js" */
 
@@ -41,12 +41,14 @@ export async function createBucket() {
   const generated = Object.fromEntries(PRESETS[0].fields.map((key) => [key, randomKey()]));
   const chosen = () => PRESETS[radios.findIndex((radio) => radio.checked)].fields;
   const keyList = () => chosen().map((key) => copyable(KEY_NAMES[key], generated[key]));
+  const strict = checkbox("Strict");
   const rescue = h("div", "slot stack");
 
   async function run() {
     const policy = Object.fromEntries(chosen().map((key) => [key, generated[key]]));
+    const json = { id: name.value, ...policy, strict: strict.box.checked || undefined };
     try {
-      await adminCall({ method: "POST", path: "/", json: { id: name.value, ...policy } });
+      await adminCall({ method: "POST", path: "/", json });
     } catch (error) {
       if (isUnknownOutcome(error)) fill(rescue, keyList());
       throw error;
@@ -56,6 +58,7 @@ export async function createBucket() {
   const body = [
     field("Name", name, "1 to 64 letters, digits, _ and -"),
     h("fieldset", "stack tight", h("legend", {}, "Access"), choices),
+    h("div", "field", strict.element, h("div", "hint", STRICT_EFFECT)),
     rescue,
   ];
   if (!(await ask({ title: "New bucket", body, verb: "Create bucket", run }))) return;

@@ -22,6 +22,7 @@ export const KEY_NAMES = {
   read_key: "Read key",
   signing_key: "Signing key",
 };
+export const STRICT_EFFECT = "Likely mistakes in scripts and requests are errors.";
 
 /** @param {Bucket} bucket @param {AbortSignal} signal */
 export function accessSection(bucket, signal) {
@@ -30,6 +31,7 @@ export function accessSection(bucket, signal) {
     const remove = button("Delete bucket", () => deleteBucket(bucket), { kind: "danger", symbol: "trash" });
     return [
       keysCard(bucket, policy),
+      strictCard(bucket, policy),
       tokensCard(bucket, policy, signal),
       h(
         "div",
@@ -112,6 +114,27 @@ async function setKey(bucket, name, isSet) {
 }
 
 /** @param {Bucket} bucket @param {Policy} policy */
+function strictCard(bucket, policy) {
+  const verb = policy.strict ? "Turn off" : "Turn on";
+  const toggle = button(verb, () => toggleStrict(bucket, policy, verb), { name: `${verb} strict mode` });
+  const state = policy.strict ? `On. ${STRICT_EFFECT}` : "Off. Likely mistakes in scripts are logged as warnings.";
+  return card("Strict mode", policy.has_secret_key && toggle, h("p", "pad muted", state));
+}
+
+/** @param {Bucket} bucket @param {Policy} policy @param {string} verb */
+async function toggleStrict(bucket, policy, verb) {
+  const strict = !policy.strict;
+  const open = checkbox("Let anyone write and delete keys, as there is no write key");
+  open.box.required = true;
+  const effect = strict
+    ? "Calls that work today may fail. Look for warnings in the log first."
+    : "Scripts that rely on it continue after a failed write, and commit the rest.";
+  const body = [h("p", {}, effect), strict && !policy.has_write_key && open.element];
+  const run = () => changePolicy(bucket, { strict, open_writes: open.box.checked || undefined });
+  if (await ask({ title: `${verb} strict mode?`, body, verb, danger: true, run })) rebuild();
+}
+
+/** @param {Bucket} bucket @param {Policy} policy */
 function limitsCard(bucket, policy) {
   const ttl = policy.default_ttl;
   const edit = policy.has_secret_key && button("Edit", () => editLimits(bucket, policy), { name: "Edit limits" });
@@ -150,7 +173,7 @@ async function deleteBucket(bucket) {
     h("p", {}, "All its keys, scripts and tokens are deleted for good."),
     field("Type its name to confirm", name),
   ];
-  const run = () => bucket.call({ method: "DELETE", path: `/${bucket.name}/` });
+  const run = () => bucket.call({ method: "DELETE", path: `/${bucket.name}/`, query: { confirm: bucket.name } });
   if (!(await ask({ title: `Delete ${bucket.name}?`, body, verb: "Delete bucket", danger: true, run }))) return;
   keys.forget(bucket.name);
   toast("Bucket deleted");

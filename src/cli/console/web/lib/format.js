@@ -37,11 +37,11 @@ export const dateTime = (unixMs) => `${new Date(unixMs).toLocaleString("sv")} ${
 /** @param {number} unixMs */
 export const clockTime = (unixMs) => new Date(unixMs).toLocaleTimeString("sv");
 
-/** Parses `90`, `30m` or `7d` into seconds. @param {string} text */
+/** Parses `90`, `0.5`, `30m` or `7d` into seconds. @param {string} text */
 export function parseDuration(text) {
-  const match = /^(\d{1,10}) *([smhd]?)$/.exec(text.trim());
+  const match = /^(\d{1,10}(?:\.\d{1,3})?) *([smhd]?)$/.exec(text.trim());
   if (!match) throw new Error(`“${text}” is not a duration. Enter seconds, or a number with m, h or d, such as 30m.`);
-  return Number(match[1]) * SECONDS[match[2] || "s"];
+  return (Math.round(Number(match[1]) * 1000) * SECONDS[match[2] || "s"]) / 1000;
 }
 
 /** Quotes a word for a POSIX shell. @param {string} word */

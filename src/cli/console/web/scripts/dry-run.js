@@ -4,7 +4,7 @@ import { details, explain } from "../errors.js";
 import { fromFields, fromText } from "../lib/bytes.js";
 import { fill, h } from "../lib/dom.js";
 import { isJson } from "../lib/editable.js";
-import { duration, number, size } from "../lib/format.js";
+import { count, duration, number, size } from "../lib/format.js";
 import { VERBATIM, action, field, form, input, select } from "../ui/controls.js";
 import { notice } from "../ui/feedback.js";
 import { icon } from "../ui/icons.js";
@@ -14,7 +14,7 @@ import { requestFields } from "./request-fields.js";
 
 /** @import { Bucket } from "../api.js" */
 /** @import { Child } from "../lib/dom.js" */
-/** @import { DryRun, Write } from "../types.js" */
+/** @import { DryRun, LineCost, Write } from "../types.js" */
 /**
  * @typedef {object} Subject
  * @property {() => {name?: string, source: string}} script
@@ -134,6 +134,7 @@ export function dryRunResult(run) {
     lines("Rejected writes", (run.refused_writes ?? []).map(showMessage)),
     lines("Jobs", jobs),
     lines("Log", run.logs.map(showText)),
+    lines("Slowest lines", (run.lines ?? []).map(showCost)),
     headerList(Object.entries(run.headers)),
   ];
 }
@@ -160,6 +161,12 @@ function lines(title, items, absence) {
       items.map((item) => h("li", {}, item)),
     ),
   );
+}
+
+/** @param {LineCost} cost */
+function showCost({ script, line, micros, fuel, reads, writes }) {
+  const figures = [duration(micros / 1e6), `${number(fuel)} fuel`, count(reads, "read"), count(writes, "write")];
+  return [showText(`${script}:${line}`), muted(` ${figures.join(", ")}`)];
 }
 
 /** @param {Write} write */

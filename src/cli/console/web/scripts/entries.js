@@ -10,6 +10,8 @@ import { code, showText } from "../ui/text.js";
 /** @import { Child } from "../lib/dom.js" */
 /** @import { LogEntry } from "../types.js" */
 
+/** A warning has the kind `log`, and this prefix. */
+const WARNING = "warning: ";
 const IN_MESSAGE = /script `([\w./-]+)` line (\d+)/;
 const IN_TRACEBACK = /^([\w./-]+):(\d+)/;
 
@@ -45,7 +47,9 @@ export function linkedError(bucket, text, show, pattern = IN_MESSAGE) {
 
 /** @param {string} bucket @param {LogEntry} entry @param {string} [shownJob] Needs no link. */
 export function logLine(bucket, entry, shownJob) {
-  const { time, node, kind, script, request, job, route, message, traceback = [] } = entry;
+  const { time, node, script, request, job, route, traceback = [] } = entry;
+  const isWarning = entry.kind === "log" && entry.message.startsWith(WARNING);
+  const [kind, message] = isWarning ? ["warn", entry.message.slice(WARNING.length)] : [entry.kind, entry.message];
   const text = kind === "error" ? linkedError(bucket, message, showText) : showText(message);
   const stack = traceback.map((line) => h("div", "muted", "  ", linkedError(bucket, line, showText, IN_TRACEBACK)));
   /** @type {Child[]} */

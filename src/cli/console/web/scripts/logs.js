@@ -17,7 +17,7 @@ import { logLine, logsAddress } from "./entries.js";
 
 const REFRESH_MS = 1000;
 const ENTRIES_MAX = 500;
-const LEVELS = { "": "All levels", warn: "Slow calls and errors", error: "Errors" };
+const LEVELS = { "": "All levels", warn: "Warnings and errors", error: "Errors" };
 
 /** @param {Bucket} bucket @param {AbortSignal} signal */
 export function logsSection(bucket, signal) {

@@ -211,16 +211,25 @@ export class ScriptPanel {
     return line > 0;
   }
 
+  /** @param {string} warning */
+  #warningNotice(warning) {
+    const line = Number(/^line (\d+)/.exec(warning)?.[1]);
+    const go = line > 0 && button(`Go to line ${line}`, () => this.#editor.goTo(line));
+    return notice("warning", showMessage(warning), go);
+  }
+
   async #save() {
     const [name, script] = [this.name || this.#nameInput.value, { ...this.#mode, source: this.#source }];
     if (!(await this.#mayChangePushed(name))) return;
     try {
-      const version = await this.#upload(name, script, this.version);
-      if (!version) return;
+      const uploaded = await this.#upload(name, script, this.version);
+      if (!uploaded) return;
+      const { version, warnings } = uploaded;
       const isNew = !this.name;
       this.name = name;
       this.#editor.markError(0);
       this.#rebase({ ...script, version });
+      fill(this.#errors, ...warnings.map((warning) => this.#warningNotice(warning)));
       toast(`Saved as version ${version}`);
       if (isNew && !this.#signal.aborted) this.#onCreated(name);
     } catch (error) {
@@ -237,11 +246,11 @@ export class ScriptPanel {
   }
 
   /**
-   * Replaces only a version that the user has seen. Returns the new one, or 0 if the user declines.
+   * Replaces only a version that the user has seen. Returns null if the user declines.
    * @param {string} name
    * @param {Mode & {source: string}} script
    * @param {number} replaces
-   * @returns {Promise<number>}
+   * @returns {Promise<{version: number, warnings: string[]} | null>}
    */
   async #upload(name, script, replaces) {
     try {
@@ -258,7 +267,7 @@ export class ScriptPanel {
       verb: theirs ? "Replace" : "Create again",
       danger: true,
     });
-    return agreed ? this.#upload(name, script, theirs?.version ?? 0) : 0;
+    return agreed ? this.#upload(name, script, theirs?.version ?? 0) : null;
   }
 
   async #delete() {

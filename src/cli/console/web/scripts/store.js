@@ -40,7 +40,7 @@ export async function readScript(bucket, name, signal) {
 }
 
 /**
- * Returns the new version. An upload always sets the mode.
+ * Returns the new version and the likely mistakes in the source. An upload always sets the mode.
  * @param {Bucket} bucket
  * @param {string} name
  * @param {Mode & {source: string}} script
@@ -49,5 +49,8 @@ export async function readScript(bucket, name, signal) {
 export async function uploadScript(bucket, name, { source, readonly, run_as }, replaces) {
   const headers = replaces ? { "if-match": `"${replaces}"` } : { "if-none-match": "*" };
   const request = { method: "PUT", path: scriptPath(bucket, name), query: { readonly, run_as }, headers, body: source };
-  return Number((await bucket.call(request)).text());
+  const response = await bucket.call(request);
+  // A browser joins repeated headers with commas, which the messages contain too.
+  const warnings = response.headers.get("x-kvdb-warning")?.split(/, (?=line \d+: |there are more )/) ?? [];
+  return { version: Number(response.text()), warnings };
 }
