@@ -1,6 +1,6 @@
 """Runs a case of cases.json.
 
-A case has a new bucket whose secret key is `$key`, and these fields:
+A case has a new strict bucket whose secret key is `$key`, and these fields:
 
 - `steps`: calls of the client with an `expect` or `error`, or plain `http` requests to the leader.
 - `nodes`: the client's URLs. Each is "leader", "follower", "refused" or a list of actions for faults.py.
@@ -71,7 +71,8 @@ def check(actual, expected, variables, path):
 def create_bucket(http):
     name = uuid.uuid4().hex
     policy = {"id": name, "secret_key": KEY, "write_key": "writer", "read_key": "reader", "signing_key": "signer"}
-    http.post("/", data=policy).raise_for_status()
+    # It rejects any parameter that a client should not have sent.
+    http.post("/", data=policy | {"strict": "true"}).raise_for_status()
     http.headers["authorization"] = f"Bearer {KEY}"
     return name
 

@@ -23,7 +23,7 @@ import { watch } from "./watch.js";
 /** @typedef {Abortable & {consistency?: "linearizable" | "stale", minRevision?: number}} ReadOptions */
 /** @typedef {Abortable & {idempotencyKey?: string}} WriteOptions */
 /** @typedef {{ifVersion?: number, ifAbsent?: boolean, ifPresent?: boolean}} Conditions */
-/** @typedef {WriteOptions & Conditions & {ttl?: number}} KeyOptions `ttl` is in seconds. */
+/** @typedef {WriteOptions & Conditions & {ttl?: number}} KeyOptions `ttl` is in seconds, such as 60 or 0.25. */
 
 /**
  * @typedef {object} Range
@@ -96,6 +96,17 @@ export class Bucket {
   async incr(key, by = 1, options = {}) {
     checkOptions("incr", options);
     return this.#write("PATCH", key, exact(by), options).complete((response) => parseNumber(response.text()));
+  }
+
+  /**
+   * Changes a key's expiry and keeps its value. Returns false if the key is missing.
+   * @param {Key} key
+   * @param {number} ttl Seconds from now. 0 removes the expiry.
+   * @param {WriteOptions} [options]
+   */
+  async expire(key, ttl, options = {}) {
+    checkOptions("expire", options);
+    return (await this.txn([{ expire: key, ttl }], options)).results[0];
   }
 
   /**

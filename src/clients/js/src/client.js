@@ -16,6 +16,8 @@ import { checkOptions } from "./options.js";
  * @property {number} [maxKeys]
  * @property {number} [maxBytes]
  * @property {string} [email]
+ * @property {boolean} [strict] Turns likely mistakes in scripts and requests into errors.
+ * @property {boolean} [openWrites] Confirms that anyone may write to a strict bucket without a write key.
  */
 
 export class Client {

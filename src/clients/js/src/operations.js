@@ -10,12 +10,15 @@ import { decodeEntry } from "./values.js";
  * @typedef {{get: Key}
  *   | {set: Key, value: Value, ttl?: number, expiresAt?: number, type?: string}
  *   | {incr: Key, by?: number | bigint, ttl?: number, initialTtl?: number}
+ *   | {expire: Key, ttl: number}
+ *   | {expire: Key, expiresAt: number}
  *   | {delete: Key}
  *   | {check: Key, version: number | null}} Operation
  */
 
 /**
- * The entry of `get`, the version of `set`, the sum of `incr`, whether `delete` found the key, or true for `check`.
+ * The entry of `get`, the version of `set`, the sum of `incr`, whether `delete` or `expire` found the key,
+ * or true for `check`.
  * @template {Operation} [O=Operation]
  * @typedef {O extends {get: Key} ? import("./values.js").VersionedEntry | null
  *   : O extends {set: Key} ? number
@@ -23,7 +26,7 @@ import { decodeEntry } from "./values.js";
  *   : boolean} Result
  */
 
-const BYTES = ["get", "set", "incr", "delete", "check", "body"];
+const BYTES = ["get", "set", "incr", "expire", "delete", "check", "body"];
 /** @type {Record<string, string>} */
 const RENAMED = { expiresAt: "expires_at", initialTtl: "initial_ttl" };
 

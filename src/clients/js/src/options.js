@@ -6,16 +6,19 @@ const WRITE = ["idempotencyKey", "signal"];
 const RANGE = ["prefix", "start", "end", "reverse", "limit", "pageSize", ...READ];
 const ORDER = ["start", "end", "reverse", ...READ];
 const LIVE = ["headers", "idle", "transport", "latest", "deadline", "onState", "renewKey", "signal"];
+/** An unset environment variable must not open a bucket. */
+const ACCESS_KEYS = ["secretKey", "writeKey", "readKey"];
 
 const OPTIONS = {
   Client: ["urls", "key", "headers", "fetch", "timeout", "deadline"],
   bucket: ["key"],
   createBucket: ["key", ...WRITE],
-  policy: ["id", "secretKey", "writeKey", "readKey", "signingKey", "defaultTtl", "maxKeys", "maxBytes", "email"],
+  policy: ["id", ...ACCESS_KEYS, "signingKey", "defaultTtl", "maxKeys", "maxBytes", "email", "strict", "openWrites"],
   request: ["method", "path", "query", "headers", "body", "key", ...WRITE],
   get: READ,
   set: ["ttl", "type", "ifVersion", "ifAbsent", "ifPresent", ...WRITE],
   incr: ["ttl", "initialTtl", "ifVersion", "ifAbsent", "ifPresent", ...WRITE],
+  expire: WRITE,
   delete: ["ifVersion", ...WRITE],
   list: RANGE,
   keys: RANGE,
@@ -53,14 +56,12 @@ const OPERATIONS = {
   get: [],
   set: ["value", "ttl", "expiresAt", "type"],
   incr: ["by", "ttl", "initialTtl"],
+  expire: ["ttl", "expiresAt"],
   delete: [],
   check: ["version"],
 };
 /** @type {Record<string, string[]>} */
 const LINES = { ...OPERATIONS, txn: [], run: ["params", "body"] };
-
-/** An unset environment variable must not open a bucket. */
-const ACCESS_KEYS = ["secretKey", "writeKey", "readKey"];
 
 const NO_VERSION = "entries from `list` have no version, so use `get`";
 

@@ -6,6 +6,7 @@ const client = new Client({ urls: ["http://127.0.0.1"], fetch });
 const bucket = client.bucket("b", { key: "k" });
 
 export const entry: Entry | null = await bucket.get(new Uint8Array([255]));
+export const exists: boolean = await bucket.expire("n", 0.5);
 export const sum: number | bigint = await bucket.incr("n", 1n, { ttl: 60 });
 export const results: [Entry | null, number] = (await bucket.txn([{ get: "a" }, { set: "b", value: 1 }])).results;
 export const events: AsyncIterable<WatchEvent> = bucket.watch({ prefix: "a", since: 1 });

@@ -17,6 +17,7 @@ import kvdb
 
 IS_ASYNC = sys.argv[1] == "async"
 KINDS = {"get": kvdb.Get, "set": kvdb.Set, "incr": kvdb.Incr, "delete": kvdb.Delete, "check": kvdb.Check}
+KINDS |= {"expire": kvdb.Expire}
 KINDS |= {"txn": lambda items, **rest: kvdb.Txn([operation(item) for item in items], **rest), "run": kvdb.Run}
 STREAMS = ("list", "keys", "batch", "watch", "live", "liveRoute", "watchHolder", "jobs")
 END = object()

@@ -4,7 +4,7 @@ from ._async import AsyncBucket, AsyncClient, AsyncIndex, AsyncLease, AsyncQueue
 from ._coordination import Allowance, Holder, Job
 from ._errors import KvdbError
 from ._live import LiveState, LiveUpdate
-from ._operations import BatchResult, Check, Delete, Get, Incr, Operation, Run, Set, Txn, TxnResult
+from ._operations import BatchResult, Check, Delete, Expire, Get, Incr, Operation, Run, Set, Txn, TxnResult
 from ._sync import Bucket, Client, Index, Lease, Queue
 from ._tokens import TokenInfo
 from ._values import ABSENT, NULL, Applied, Entry, IndexPage, IndexValue, Key, Response, Value, key_text
@@ -27,6 +27,7 @@ __all__ = [
     "Client",
     "Delete",
     "Entry",
+    "Expire",
     "Get",
     "Holder",
     "Incr",

@@ -20,14 +20,25 @@ from ._encoding import (
     parse_wire,
     percent_encode,
     to_bytes,
+    to_key_seconds,
     to_seconds,
     to_text,
 )
 from ._errors import KvdbError
 from ._live import LiveUpdate, OnState, RenewKey, run_live
 from ._nodes import DAY, Nodes
-from ._operations import NO_VERSION, BatchResult, Operation, Txn, TxnResult, decode_transaction, encode, only_reads
-from ._values import OMITTED, Entry, Key, Response, Sentinel, Ttl, Value
+from ._operations import (
+    NO_VERSION,
+    BatchResult,
+    Expire,
+    Operation,
+    Txn,
+    TxnResult,
+    decode_transaction,
+    encode,
+    only_reads,
+)
+from ._values import OMITTED, Entry, Key, KeyTtl, Response, Sentinel, Value
 from ._watch import WatchEvent, run_watch, with_timeout
 
 Consistency = Literal["linearizable", "stale"]
@@ -106,16 +117,16 @@ def put(
     key: Key,
     value: Value,
     *,
-    ttl: Ttl | None = None,
+    ttl: KeyTtl | None = None,
     type: str | None = None,
     if_version: Version = OMITTED,
     if_absent: bool = False,
     if_present: bool = False,
     idempotency_key: str | None = None,
 ) -> Flow[int]:
-    """Returns the new version. `ttl` is seconds or a timedelta."""
+    """Returns the new version. `ttl` is seconds, such as 60 or 0.25, or a timedelta, which is rounded up to seconds."""
     headers = {"content-type": type, **conditions(if_version, if_absent, if_present)}
-    options = {"query": {"ttl": to_seconds(ttl)}, "headers": headers, "idempotency_key": idempotency_key}
+    options = {"query": {"ttl": to_key_seconds(ttl)}, "headers": headers, "idempotency_key": idempotency_key}
     return scope.call("PUT", key_path(key), body=to_bytes(value), **options).complete(version_of)
 
 
@@ -125,8 +136,8 @@ def incr(
     key: Key,
     by: int | float = 1,
     *,
-    ttl: Ttl | None = None,
-    initial_ttl: Ttl | None = None,
+    ttl: KeyTtl | None = None,
+    initial_ttl: KeyTtl | None = None,
     if_version: Version = OMITTED,
     if_absent: bool = False,
     if_present: bool = False,
@@ -134,10 +145,16 @@ def incr(
 ) -> Flow[int | float]:
     """Returns the sum. `ttl` restarts the expiry, and `initial_ttl` applies only to a new key."""
     headers = conditions(if_version, if_absent, if_present)
-    query = {"ttl": to_seconds(ttl), "initial_ttl": to_seconds(initial_ttl)}
+    query = {"ttl": to_key_seconds(ttl), "initial_ttl": to_key_seconds(initial_ttl)}
     options = {"query": query, "headers": headers, "idempotency_key": idempotency_key}
     call = scope.call("PATCH", key_path(key), body=to_bytes(by), **options)
     return call.complete(lambda response: parse_number(response.text))
+
+
+def expire(scope: Scope, /, key: Key, ttl: KeyTtl, *, idempotency_key: str | None = None) -> Flow[bool]:
+    """Changes a key's expiry and keeps its value. A `ttl` of 0 means never. Returns False if the key is missing."""
+    done = yield from txn(scope, [Expire(key, ttl)], idempotency_key=idempotency_key)
+    return bool(done.results[0])
 
 
 def delete(

@@ -468,6 +468,7 @@ class AsyncBucket(Handle):
     get = method(_api.get)
     set = method(_api.put)
     incr = method(_api.incr)
+    expire = method(_api.expire)
     delete = method(_api.delete)
     list = iterator(_api.entries)
     keys = iterator(_api.keys)

@@ -10,7 +10,7 @@ from typing import Any
 from urllib.parse import quote
 
 from ._errors import Failure, KvdbError
-from ._values import Entry, Key, Ttl, Value
+from ._values import Entry, Key, KeyTtl, Ttl, Value
 
 Query = Mapping[str, Value | None]
 Headers = Mapping[str, str | None]
@@ -45,6 +45,13 @@ def to_seconds(ttl: Ttl | None) -> int | None:
     if ttl <= timedelta(0):
         raise KvdbError("invalid", "a timedelta for a TTL must be positive: pass 0 for no expiry")
     return math.ceil(ttl.total_seconds())
+
+
+def to_key_seconds(ttl: KeyTtl | None) -> float | None:
+    """A timedelta is rounded up here too, because released programs send it to nodes that take no fractions."""
+    if isinstance(ttl, float) and not math.isfinite(ttl):
+        raise KvdbError("invalid", f"a TTL cannot be {ttl}: pass 0 for no expiry")
+    return to_seconds(ttl) if isinstance(ttl, timedelta) else ttl
 
 
 def percent_encode(value: Value) -> str:

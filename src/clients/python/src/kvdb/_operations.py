@@ -4,9 +4,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
-from ._encoding import decode_entry, encode_field, parse_number, to_bytes, to_seconds, to_text
+from ._encoding import decode_entry, encode_field, parse_number, to_bytes, to_key_seconds, to_text
 from ._errors import KvdbError
-from ._values import ABSENT, Applied, Entry, Key, Sentinel, Ttl, Value
+from ._values import ABSENT, Applied, Entry, Key, KeyTtl, Sentinel, Value
 
 NO_VERSION = "entries from `list` have no version, so use `get`"
 
@@ -30,7 +30,7 @@ class Set(Line):
 
     key: Key
     value: Value
-    ttl: Ttl | None = None
+    ttl: KeyTtl | None = None
     expires_at: int | None = None
     type: str | None = None
 
@@ -42,9 +42,19 @@ class Incr(Line):
     key: Key
     by: int | float | None = None
     """Default: 1."""
-    ttl: Ttl | None = None
-    initial_ttl: Ttl | None = None
+    ttl: KeyTtl | None = None
+    initial_ttl: KeyTtl | None = None
     """Applies only to a new key."""
+
+
+@dataclass(frozen=True)
+class Expire(Line):
+    """Changes a key's expiry and keeps its value. Results in True if the key exists."""
+
+    key: Key
+    ttl: KeyTtl | None = None
+    """0 removes the expiry. Pass either this or `expires_at`."""
+    expires_at: int | None = None
 
 
 @dataclass(frozen=True)
@@ -63,7 +73,7 @@ class Check(Line):
     """None is rejected. The type allows it because `Entry.version` does."""
 
 
-Operation = Get | Set | Incr | Delete | Check
+Operation = Get | Set | Incr | Expire | Delete | Check
 Result = Entry | int | float | bool | None
 
 
@@ -105,11 +115,13 @@ def encode(line: Operation | Txn | Run) -> dict[str, Any]:
         case Get(key):
             fields = encode_field("get", key)
         case Set(key, value, ttl, expires_at, media_type):
-            options = {"ttl": to_seconds(ttl), "expires_at": expires_at, "type": media_type}
+            options = {"ttl": to_key_seconds(ttl), "expires_at": expires_at, "type": media_type}
             fields = {**encode_field("set", key), **encode_field("value", value), **options}
         case Incr(key, by, ttl, initial_ttl):
-            ttls = {"ttl": to_seconds(ttl), "initial_ttl": to_seconds(initial_ttl)}
+            ttls = {"ttl": to_key_seconds(ttl), "initial_ttl": to_key_seconds(initial_ttl)}
             fields = {**encode_field("incr", key), "by": None if by is None else to_text(by), **ttls}
+        case Expire(key, ttl, expires_at):
+            fields = {**encode_field("expire", key), "ttl": to_key_seconds(ttl), "expires_at": expires_at}
         case Delete(key):
             fields = encode_field("delete", key)
         case Check(_, None):

@@ -15,6 +15,8 @@ Key = str | bytes
 Value = str | bytes | int | float
 # A number is in seconds.
 Ttl = int | timedelta
+# Only the TTL of a key can have a fraction.
+KeyTtl = float | timedelta
 
 
 class Sentinel(Enum):
