@@ -107,6 +107,9 @@ fn start_logging(config: &Config, log: Arc<LogQueue>) -> SetFilter {
     }
 }
 
+/// A node that has waited this long for its cluster counts as started, so that the other nodes can be started after it.
+const CLUSTER_WAIT: std::time::Duration = std::time::Duration::from_secs(10);
+
 async fn serve(
     config: &Config,
     force: Option<Force>,
@@ -117,6 +120,10 @@ async fn serve(
     let mut stop = Stop::listen()?;
     tokio::spawn(report_hangups(listen(SignalKind::hangup())?));
     let server = Server::open(config.clone(), force).await.map_err(failed)?;
+    let waiting = tokio::spawn(async {
+        tokio::time::sleep(CLUSTER_WAIT).await;
+        notify_systemd();
+    });
     let server = tokio::select! {
         started = server.start(raft, Environment::default()) => started.map_err(failed)?,
         () = stop.received() => {
@@ -132,6 +139,8 @@ async fn serve(
         data = %config.data().display(),
         "serving"
     );
+    waiting.abort();
+    notify_systemd();
     let stopping = async {
         stop.received().await;
         tracing::info!("stopping");
@@ -179,6 +188,23 @@ async fn report_hangups(mut hangups: Signal) {
             "SIGHUP: changed certificates are reloaded within a second; other options need a restart"
         );
     }
+}
+
+/// Ends the start of a service with `Type=notify`, so that `systemctl restart` fails for a node that cannot start.
+fn notify_systemd() {
+    if let Some(socket) = std::env::var_os("NOTIFY_SOCKET")
+        && let Err(error) = send_ready(&socket)
+    {
+        tracing::warn!(%error, "could not tell systemd that the node has started");
+    }
+}
+
+fn send_ready(socket: &std::ffi::OsStr) -> std::io::Result<usize> {
+    use socket2::{Domain, SockAddr, Socket, Type};
+    let path = socket.to_string_lossy();
+    // An `@` stands for the zero byte that begins an abstract address.
+    let path = path.strip_prefix('@').map_or(path.to_string(), |name| format!("\0{name}"));
+    Socket::new(Domain::UNIX, Type::DGRAM, None)?.send_to(b"READY=1", &SockAddr::unix(path)?)
 }
 
 #[cfg(test)]
