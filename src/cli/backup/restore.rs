@@ -198,6 +198,11 @@ impl Restore {
         bucket: &BucketName,
     ) -> Result<()> {
         let in_place = InPlace::prepare(client, bucket.as_str(), &self.from).await?;
+        if in_place.is_resumed() && self.ago.is_some() {
+            return Err(CliError::Usage(
+                "an earlier restore of this bucket is unfinished, and --ago now means a later time than it did then: pass the --revision that it printed, or --at".to_owned(),
+            ));
+        }
         loop {
             let data = scratch(&self.scratch)?;
             let (restored, cluster) = self.restore(until, &data, Some(client)).await?;

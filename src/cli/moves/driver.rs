@@ -186,6 +186,13 @@ impl Mover<'_> {
                 "the source has no closed copy of the bucket: omit --force".to_owned(),
             ));
         };
+        // The silence of a mistyped URL would prove nothing about the target.
+        if !of.destination.urls.iter().all(|url| self.urls.contains(url)) {
+            return Err(CliError::Other(format!(
+                "--force must ask all nodes to which the bucket was moved: pass --to {}, and add any new URLs of that cluster",
+                of.destination.urls.join(",")
+            )));
+        }
         match self.target.move_status(self.bucket).await {
             Ok(target) if Phase::of(self.bucket, &source, &target).is_ok() => {
                 return Err(CliError::Other(

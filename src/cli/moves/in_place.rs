@@ -107,6 +107,11 @@ impl<'p> InPlace<'p> {
         Ok(InPlace { client, bucket, store, backup_to, cluster: status.cluster, replaced })
     }
 
+    /// Returns true if an earlier restore of the bucket has not finished.
+    pub(crate) fn is_resumed(&self) -> bool {
+        self.replaced.is_some()
+    }
+
     /// Makes the bucket unavailable, replaces the rows that differ, and opens it again.
     pub(crate) async fn run(&self, saved: &Saved, is_confirmed: bool) -> Result<()> {
         let bucket = self.bucket;
@@ -118,6 +123,9 @@ impl<'p> InPlace<'p> {
                 count(keys, "key")
             ))?;
         }
+        let resume =
+            format!("run the command again with --revision {revision} as its restore point");
+        note(&format!("restoring revision {revision}. If this is interrupted, {resume}"));
         let restore = Restoring {
             of: self,
             saved,
@@ -133,7 +141,7 @@ impl<'p> InPlace<'p> {
                 "`{bucket}` has the data of revision {revision}, with today's access keys, tokens and secrets. If it has an app, its jobs are paused until `kvdb job resume {bucket}`. Work queues are not paused, and deliver again what was acknowledged since"
             ));
         } else {
-            note("the bucket may be unavailable until you run the command again");
+            note(&format!("the bucket may be unavailable until you {resume}"));
         }
         if let Some(replaced) = restore.replaced.get().or(self.replaced) {
             // Only this cluster's backup gets the replaced revision, whichever store was restored from.

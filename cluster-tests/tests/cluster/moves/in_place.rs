@@ -106,6 +106,7 @@ async fn a_killed_restore_finishes_when_run_again_and_no_client_sees_a_mixture()
             .stdout
             .contains("kvdb restore --bucket shop --in-place")
     );
+    side.fails("restore --from unused --bucket shop --in-place --ago 1", "now means a later time");
     side.ok(&restore);
     let goal = readers.acked() + 2;
     wait::until("reads", TIMEOUT, async || holds(readers.acked() >= goal, String::new)).await;

@@ -30,6 +30,12 @@ async fn ctrl_c_during_the_cutover_completes_the_move() {
     assert_eq!((new.ok("job list shop").stdout, receiver.requests("/").len()), (String::new(), 1));
     old.fails(&move_to(&new, "--abort"), "move the bucket back");
     old.fails(&move_to(&new, "--abort --force"), "the target is not lost");
+    for action in ["--abort", "--finish"] {
+        old.fails(
+            &format!("bucket move shop --yes --to {} {action} --force", old.urls()),
+            &format!("--to {}", new.urls()),
+        );
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
