@@ -34,6 +34,7 @@ pub(super) fn parse(
         inner,
         delimiter: start.delimiter,
         trims,
+        comment: layout.comment,
         state: State::Between,
         after_return: false,
         line: start.lines + 1,
@@ -59,11 +60,12 @@ pub(super) fn parse(
             - memchr::memchr_iter(b'\n', record.as_slice()).count() as u64;
         let mut read = || {
             let cells = record.iter().map(std::str::from_utf8).collect::<Result<Vec<_>, _>>();
-            let cells = cells
+            let mut cells = cells
                 .map_err(|_| "it is not UTF-8: name the encoding, as in --encoding windows-1252")?;
             if cells.iter().all(|cell| cell.trim().is_empty()) {
                 return Ok(());
             }
+            cells.resize(cells.len().max(layout.columns.unwrap_or(0).into()), "");
             let is_header = table.is_none() && !layout.no_header;
             let table = match &table {
                 Some(table) => table,
@@ -83,16 +85,22 @@ fn split(line: &[u8], delimiter: u8) -> Vec<String> {
     record.iter().map(|cell| String::from_utf8_lossy(cell).into_owned()).collect()
 }
 
+fn is_comment(line: &[u8], comment: Option<u8>) -> bool {
+    comment.is_some_and(|sign| line.starts_with(&[sign]))
+}
+
 /// Splits a text at the line ends outside of quoted cells.
 fn records<'t>(
     mut text: &'t [u8],
     end: u8,
     delimiters: &'t [u8],
+    comment: Option<u8>,
 ) -> impl Iterator<Item = &'t [u8]> {
     std::iter::from_fn(move || {
-        let mut state = State::Between;
+        let mut state = if is_comment(text, comment) { State::Comment } else { State::Between };
         let ends_record = |byte: &u8| {
             state = match (state, byte) {
+                (State::Comment, _) => State::Comment,
                 (State::Quoted, b'"') => State::Closed,
                 (State::Quoted, _) | (State::Between | State::Closed, b'"') => State::Quoted,
                 (State::Between, b' ') => State::Between,
@@ -134,9 +142,13 @@ fn find_start(opening: &[u8], layout: &Layout, sink: &mut dyn Sink) -> Result<St
         split(line, delimiter).iter().filter(|cell| !cell.trim().is_empty()).count()
     };
     let end = if opening.contains(&b'\n') { b'\n' } else { b'\r' };
-    let (mut offset, mut lines, mut above) = (0, 0, Vec::<&[u8]>::new());
-    let mut rest = records(opening, end, &delimiters).take(TITLE_LINES_MAX + 2);
+    let mut above = Vec::<&[u8]>::new();
+    let mut rest = records(opening, end, &delimiters, layout.comment)
+        .filter(|line| !is_comment(line, layout.comment))
+        .take(TITLE_LINES_MAX + 2);
     while let Some(line) = rest.next() {
+        let offset = line.as_ptr().addr() - opening.as_ptr().addr();
+        let lines = memchr::memchr_iter(end, opening.split_at(offset).0).count() as u64;
         let is_hint = line.trim_ascii().len() <= 5 && line.starts_with(b"sep=");
         let fits = |delimiter: &u8| {
             let cells = split(line, *delimiter);
@@ -177,18 +189,19 @@ fn find_start(opening: &[u8], layout: &Layout, sink: &mut dyn Sink) -> Result<St
                     lines + 1
                 ));
             }
-            _ => {
-                return Err(format!(
-                    "line {}: the separator is not clear: name it with --delimiter",
-                    lines + 1
-                ));
-            }
+            _ => return Err(format!("line {}: {}", lines + 1, no_separator(line, layout))),
         }
         above.extend((!is_hint).then_some(line));
-        offset += line.len();
-        lines += memchr::memchr_iter(end, line).count() as u64;
     }
     Err(no_header(&above, layout))
+}
+
+fn no_separator(line: &[u8], layout: &Layout) -> &'static str {
+    match layout.delimiter {
+        _ if line.starts_with(b"#") => "it looks like a comment: skip those with --comment '#'",
+        Some(_) => "it has only one cell: check --delimiter, or skip such lines with --comment",
+        None => "the separator is not clear: name it with --delimiter",
+    }
 }
 
 fn no_header(above: &[&[u8]], layout: &Layout) -> String {
@@ -207,7 +220,7 @@ fn no_header(above: &[&[u8]], layout: &Layout) -> String {
         .map(|line| excerpt(line.trim_ascii()))
         .unwrap_or_default();
     format!(
-        "there is no header with the column `{}` and at least one more; the first line is {first}. Pass --key-field NAME, --no-header or --delimiter, or number the rows with --key-template '{{#}}'",
+        "there is no header with the column `{}` and at least one more; the first line is {first}. Pass --key-field NAME, --no-header, --comment or --delimiter, or number the rows with --key-template '{{#}}'",
         layout.key_field()
     )
 }
@@ -251,14 +264,18 @@ impl<'l> Table<'l> {
         let own: Option<Vec<&str>> =
             self.columns.iter().map(|(index, _)| cells.get(*index).copied()).collect();
         let own = own.ok_or_else(|| {
-            format!("it has too few cells: {} of {}", cells.len(), self.columns.len())
+            format!(
+                "it has too few cells: {} of {}. If the last ones are optional, pass --columns",
+                cells.len(),
+                self.columns.len()
+            )
         })?;
         let is_extra = |(index, cell): &(usize, &&str)| {
             !cell.trim().is_empty() && self.columns.iter().all(|(own, _)| own != index)
         };
         if let Some((index, cell)) = cells.iter().enumerate().find(is_extra) {
             return Err(format!(
-                "cell {} ({}) has no column: name one, or put quotes around a text with separators",
+                "cell {} ({}) has no column: name one, pass --columns with --no-header, or put quotes around a text with separators",
                 index + 1,
                 excerpt(cell.as_bytes())
             ));
@@ -282,7 +299,7 @@ impl<'l> Table<'l> {
         };
         let value = match self.value {
             Some(index) if self.numbers.contains(&index) => {
-                number::to_json(cell(index), &self.layout.nulls)?
+                number::to_json(cell(index), self.layout)?
             }
             Some(index) => cell(index).to_owned(),
             None => self.object(&own)?,
@@ -296,7 +313,7 @@ impl<'l> Table<'l> {
         let mut fields = Vec::with_capacity(cells.len());
         for (index, ((_, name), cell)) in self.columns.iter().zip(cells).enumerate() {
             let value = if self.numbers.contains(&index) {
-                number::to_json(cell, &self.layout.nulls)
+                number::to_json(cell, self.layout)
                     .map_err(|problem| format!("column {}: {problem}", excerpt(name.as_bytes())))?
             } else {
                 text(cell)
@@ -334,6 +351,7 @@ enum State {
     Quoted,
     /// After a quote within a quoted cell: its end, or the first of two.
     Closed,
+    Comment,
 }
 
 /// Rejects misplaced quotes, with which `csv` would silently merge rows. Also turns every line end outside of quotes into `\n`.
@@ -341,6 +359,7 @@ struct Quotes<R> {
     inner: R,
     delimiter: u8,
     trims: bool,
+    comment: Option<u8>,
     state: State,
     after_return: bool,
     line: u64,
@@ -373,6 +392,12 @@ impl<R> Quotes<R> {
                 (self.state, self.bytes) = (State::Between, 0);
                 return Ok((!is_line_feed_of_pair).then_some(b'\n'));
             }
+            (state, _)
+                if state == State::Comment || (self.bytes == 1 && Some(byte) == self.comment) =>
+            {
+                self.state = State::Comment;
+                return Ok(None);
+            }
             _ if byte == self.delimiter => State::Between,
             (State::Between | State::Closed, b' ' | b'\t') if self.trims => return Ok(None),
             (State::Plain, b' ' | b'\t') if self.trims => {
@@ -389,7 +414,7 @@ impl<R> Quotes<R> {
                     "line {opened}: text follows a quoted cell's end in line {line}: write a quote within a cell twice"
                 )));
             }
-            (State::Between | State::Plain, _) => State::Plain,
+            (State::Between | State::Plain | State::Comment, _) => State::Plain,
         };
         Ok(Some(byte))
     }

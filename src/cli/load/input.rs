@@ -177,6 +177,9 @@ pub(super) fn parse(file: File, layout: &Layout, sink: &mut dyn Sink) -> Result<
             Err("--records is for --format json".to_owned())
         }
         Format::Csv => csv::parse(&opening, text, layout, sink),
+        _ if layout.comment.is_some() || layout.columns.is_some() => {
+            Err("--comment and --columns are for --format csv".to_owned())
+        }
         _ if !layout.numbers.is_empty() => Err("--number is for --format csv".to_owned()),
         _ if is_table => Err("--delimiter, --no-header and --trim are for --format csv".to_owned()),
         Format::Etcd | Format::Consul | Format::Cloudflare if has_fields => {

@@ -72,6 +72,15 @@ pub(super) struct Layout {
     /// CSV: a text that marks a missing number, such as NA. Can be repeated.
     #[arg(long = "null", value_name = "TEXT", requires = "numbers", allow_negative_numbers = true)]
     pub(super) nulls: Vec<String>,
+    /// CSV: the numbers have a comma in place of the decimal point, as in 12,5.
+    #[arg(long, requires = "numbers")]
+    pub(super) decimal_comma: bool,
+    /// CSV: skip the lines that begin with this character, such as `#`.
+    #[arg(long, value_name = "CHAR", value_parser = delimiter)]
+    pub(super) comment: Option<u8>,
+    /// CSV: the number of columns, if rows may omit their last cells. Those count as empty.
+    #[arg(long, value_name = "N")]
+    pub(super) columns: Option<u16>,
     /// CSV: remove the spaces around each cell.
     #[arg(long)]
     pub(super) trim: bool,

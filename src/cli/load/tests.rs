@@ -78,8 +78,29 @@ fn numbers_keep_their_digits() {
 }
 
 #[test]
+fn comments_optional_cells_and_decimal_commas_are_read() {
+    let table =
+        "# codes,\t\"names\n".repeat(30) + "AD\tAndorra\n# more\r\nAE\t\"Emi\n#rates\"\tnote\n#";
+    let loaded = load(
+        "--format csv --no-header --delimiter tab --comment # --columns 3 --value-field 2",
+        &table,
+    )
+    .unwrap();
+    assert!(loaded.starts_with("AD = Andorra; AE = Emi") && loaded.ends_with("#rates"), "{loaded}");
+    assert_eq!(
+        load("--comment # --number value --decimal-comma", "#key;x\nkey;value\na;12,5\nb;-,5")
+            .unwrap(),
+        "a = 12.5; b = -0.5"
+    );
+}
+
+#[test]
 fn a_rejection_names_the_remedy() {
     for (options, text, expected) in [
+        ("--no-header --delimiter tab", "# codes\nAD\tAndorra", "--comment"),
+        ("--comment # --number n", "# a\nkey;n\n# b\na;12,5", "line 4"),
+        ("--number n", "key;n\na;12,5", "--decimal-comma"),
+        ("--number n --decimal-comma", "key;n\na;1.234", "thousands"),
         ("--number n", "key,n\na,00601", "leading zeros"), // simonw/csvs-to-sqlite#62
         ("--number n", "key,n\na,101E010031", "omit --number"), // FlatFilers/csvjson-app#84
         ("--number n", "key,n\na,NaN", "--null"),          // emer/etable#18
