@@ -78,5 +78,6 @@ pub mod server;
 
 pub mod backup;
 pub mod bench;
+mod bucket_shares;
 pub mod cli;
 pub use cli::{client, console};

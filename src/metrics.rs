@@ -268,7 +268,10 @@ pub fn start_at_zero(routes: impl Iterator<Item = (&'static str, &'static str)>)
     count_index_build_steps(0);
     const STATUSES: [u16; 2] = [500, 503];
     for (route, method) in routes {
-        STATUSES.iter().for_each(|status| request_counter((route, method, *status)).increment(0));
+        STATUSES
+            .iter()
+            .chain(&[499])
+            .for_each(|status| request_counter((route, method, *status)).increment(0));
     }
     for route in ["key", "script"] {
         STATUSES.iter().for_each(|status| count_batch_lines(route, *status, 0));

@@ -12,6 +12,7 @@
 //! | 3 | 0.3 | the tables of apps, secrets, hosts and jobs |
 //! | 4 | 0.4 | indexes and migrations; jobs that refer to secrets; encrypted cookies in idempotency records; more settings of apps and endpoints; retired files; a lane of jobs for each script; named tokens and previous keys; the history of pushes; the request that created a job |
 //! | 5 | 0.5 | the cached paths of apps; the rules of indexes; a migration without keys keeps the earlier record; moves and in-place restores |
+//! | 6 | 0.6 | strict buckets |
 //!
 //! # How to change a message or a row
 //!
@@ -28,7 +29,9 @@
 use crate::error::{Error, Result};
 
 /// The newest version that this binary knows.
-pub const VERSION: u32 = 5;
+pub const VERSION: u32 = 6;
+/// The version that adds strict buckets.
+pub const STRICT: u32 = 6;
 /// The version that adds moves and in-place restores.
 pub const MOVES: u32 = 5;
 /// The version that adds the cached paths of apps.

@@ -110,6 +110,9 @@ pub struct DryRun<'a> {
     pub refused_writes: Vec<String>,
     /// The cost.
     pub cost: DryRunCost,
+    /// The most expensive lines, the slowest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lines: Vec<crate::script::LineCost>,
     /// True if anything was left out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub truncated: bool,
@@ -185,25 +188,27 @@ impl BatchResponse<'_> {
 pub type Field = (&'static str, &'static [&'static str]);
 
 const TEXT: &[&str] = &["string"];
+const NUMBER: &[&str] = &["number"];
 const INTEGER: &[&str] = &["integer"];
 
 /// The operations of a transaction, with their further fields. A table instead of a struct, because values are parsed
 /// without losing their spelling. The key is in the field `VERB`, or in `VERB_base64`.
-pub const OPERATIONS: [(&str, &[Field]); 5] = [
+pub const OPERATIONS: [(&str, &[Field]); 6] = [
     (
         "set",
         &[
             ("value", &[]),
             ("value_base64", TEXT),
             ("type", TEXT),
-            ("ttl", INTEGER),
+            ("ttl", NUMBER),
             ("expires_at", INTEGER),
         ],
     ),
     ("delete", &[]),
-    ("incr", &[("by", &["number"]), ("ttl", &["integer", "null"]), ("initial_ttl", &["integer"])]),
+    ("incr", &[("by", &["number"]), ("ttl", &["number", "null"]), ("initial_ttl", NUMBER)]),
     ("get", &[]),
     ("check", &[("version", &["integer", "null"])]),
+    ("expire", &[("ttl", NUMBER), ("expires_at", INTEGER)]),
 ];
 
 /// The fields of a script call in a batch.
@@ -226,7 +231,8 @@ fn object(fields: &[Field], mut properties: Map<String, Value>, required: &[&str
         let schema = match kinds {
             [] => json!({ "description": "A string is stored verbatim, anything else as JSON" }),
             ["integer"] => json!({ "type": "integer", "minimum": 0 }),
-            ["integer", "null"] => json!({ "type": kinds, "minimum": 0 }),
+            ["number"] if name.ends_with("ttl") => json!({ "type": "number", "minimum": 0 }),
+            ["integer" | "number", "null"] => json!({ "type": kinds, "minimum": 0 }),
             [kind] => json!({ "type": kind }),
             kinds => json!({ "type": kinds }),
         };

@@ -104,8 +104,8 @@ parameters! {
     NAME: path "name", Pattern(r"^[\s\S]{1,128}$"), "Name of the lock, queue or rate limit, percent-encoded; its keys begin with it";
     NODE: path "node", Integer(u64::MAX), "ID of the node";
 
-    TTL: query "ttl", Integer(TTL_SECONDS_MAX), "Time to live in seconds, 0 for none; default: the bucket's `default_ttl`";
-    INITIAL_TTL: query "initial_ttl", Integer(TTL_SECONDS_MAX), "Like `ttl`, but an existing key keeps its expiry";
+    TTL: query "ttl", Seconds(TTL_SECONDS_MAX), "Time to live in seconds, 0 for none; default: the bucket's `default_ttl`";
+    INITIAL_TTL: query "initial_ttl", Seconds(TTL_SECONDS_MAX), "Like `ttl`, but an existing key keeps its expiry";
     CONSISTENCY: query "consistency", OneOf(&["linearizable", "stale"]), "Default: `linearizable`";
     MIN_REVISION: query "min_revision", Integer(u64::MAX), "Wait up to 2 s for this revision of the bucket";
     PREFIX: query "prefix", Text, "Only keys that begin with this";
@@ -124,6 +124,7 @@ parameters! {
     SINCE: query "since", Integer(u64::MAX), "With `watch`: start after this revision";
     EXPORT: query "export", Flag, "Export the whole bucket instead of listing";
     FROM: query "from", Integer(u64::MAX), "The first log entry";
+    CONFIRM: query "confirm", Text, "The name of the bucket again. A strict bucket is deleted only with it";
     POLICY: query "policy", Flag, "Return the policy";
     SOURCE: query "source", StrictFlag, "Return the source instead of running the script";
     SCRIPT_VERSION: query "scriptVersion" as "version", Integer(u64::MAX), "With `source`: that of this version; default: the current one";

@@ -342,6 +342,12 @@ pub struct NewBucket {
     /// Maximum size of all keys and values, in bytes; 0: the limit of the node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_bytes: Option<u64>,
+    /// True to turn likely mistakes in scripts and requests into errors.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub strict: Option<bool>,
+    /// Confirms that anyone may write to a strict bucket that has a secret key and no write key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub open_writes: Option<bool>,
 }
 
 // The default would print the keys.
@@ -428,6 +434,12 @@ pub struct BucketInfo {
     pub has_read_key: bool,
     /// Number of valid signing keys: two while one replaces the other.
     pub signing_keys: usize,
+    /// True if the bucket is strict.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub strict: bool,
+    /// The number of a strict bucket's rule set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub strict_rules: Option<u32>,
 }
 
 /// A bucket in the list of all buckets.

@@ -11,7 +11,7 @@
 //!
 //! Format 2 adds an app: `{"app":{…}}` before the scripts, `{"file":PATH,"value_base64":…}` after them, and
 //! `{"job":{…}}` after the keys. Format 3 adds `{"indexes":{…}}` and `{"migration":{…}}` after those. Format 4 adds
-//! the settings of cluster version 5.
+//! the settings of cluster version 5. Format 5 is that of a strict bucket, which older releases must not import as an ordinary one.
 //!
 //! A value is a text or base64, never a number: tools would write `1.10` as `1.1`. The versions of a script come oldest
 //! first. The last line has the number of those before it and their digest, so a file that was cut shows.
@@ -33,12 +33,12 @@ use crate::kv::jobs::{self, JobInfo, references};
 use crate::kv::migration::Migration;
 use crate::kv::push::{self, AppInfo};
 use crate::kv::{
-    BucketId, File, Policy, Record, Row, Script, SharedView, Table, Transaction, secrets, store,
+    BucketId, File, Policy, Record, Script, SharedView, Table, Transaction, secrets, store,
     transaction,
 };
 
 /// The newest format. A bucket is exported in the oldest format that holds it, so that older releases can import it.
-pub const EXPORT_FORMAT: u32 = 4;
+pub const EXPORT_FORMAT: u32 = 5;
 
 /// One line. Each has only the fields of its kind.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -122,6 +122,9 @@ pub struct PolicyLine {
     /// E-mail address of the owner.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub email: Option<String>,
+    /// The rule set of a strict bucket.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub strict: Option<u32>,
     /// The names of the keys that it had.
     pub keys: Vec<String>,
     /// The names of the secrets that it had.
@@ -203,9 +206,10 @@ pub fn export(
     }
     let mut txn = transaction::in_any_state(view.clone(), bucket, &meta, now);
     let mut app = push::describe(&mut txn)?.map(Box::new);
-    let mut last = index_lines(&mut txn)?;
+    let (mut last, policy) = (index_lines(&mut txn)?, txn.policy()?);
     let head = Line {
         export: Some(choose_format(
+            &policy,
             &txn.catalog()?.unwrap_or_default(),
             app.as_deref_mut(),
             &mut last,
@@ -216,10 +220,7 @@ pub fn export(
         ..Line::default()
     };
     write(Some(head))?;
-    let policy = match store::row(&**view, bucket, &Row::policy())? {
-        Some(bytes) => encoding::decode("policy", &bytes)?,
-        None => Policy::default(),
-    };
+
     let mut policy = PolicyLine { secrets: secrets::names(&mut txn)?, ..PolicyLine::of(&policy) };
     let scripts = script_lines(view, bucket, &mut policy)?;
     write(Some(Line { policy: Some(policy), ..Line::default() }))?;
@@ -254,8 +255,13 @@ pub fn default_rules(format: u32) -> Rules {
 }
 
 /// Returns the oldest format that can hold the bucket, and names the rules of each index that has others than its default.
-fn choose_format(catalog: &Catalog, app: Option<&mut AppInfo>, index_lines: &mut [Line]) -> u32 {
-    let oldest = format_of(app.as_deref(), index_lines);
+fn choose_format(
+    policy: &Policy,
+    catalog: &Catalog,
+    app: Option<&mut AppInfo>,
+    index_lines: &mut [Line],
+) -> u32 {
+    let oldest = if policy.strict.is_some() { 5 } else { format_of(app.as_deref(), index_lines) };
     let declared = app.into_iter().flat_map(|app| &mut app.config.indexes);
     let indexes =
         declared.chain(index_lines.iter_mut().flat_map(|line| &mut line.indexes).flatten());
@@ -263,7 +269,7 @@ fn choose_format(catalog: &Catalog, app: Option<&mut AppInfo>, index_lines: &mut
         indexes.map(|(name, index)| (catalog.rules_of(name), &mut index.rules)).collect();
     let has_rules =
         indexes.iter().any(|(rules, named)| *rules != Some(Rules::First) || named.is_some());
-    let format = if has_rules { 4 } else { oldest };
+    let format = if has_rules { oldest.max(4) } else { oldest };
     for (rules, named) in
         indexes.into_iter().filter(|(rules, _)| *rules != Some(default_rules(format)))
     {
@@ -394,6 +400,7 @@ impl PolicyLine {
             max_keys: policy.max_keys,
             max_bytes: policy.max_bytes,
             email: policy.email.clone(),
+            strict: policy.strict,
             keys: keys.map(|(name, _)| name.to_owned()).collect(),
             secrets: Vec::new(),
             rolled_back: BTreeMap::new(),

@@ -61,7 +61,7 @@ impl Top {
             return Err(CliError::Usage("--interval is at least 1s".to_owned()));
         }
         let sample = async || {
-            Ok::<_, CliError>((Instant::now(), client.usage(self.bucket.as_deref()).await?))
+            client.usage(self.bucket.as_deref()).await.map(|usage| (Instant::now(), usage))
         };
         let mut before = sample().await?;
         loop {

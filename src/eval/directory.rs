@@ -3,7 +3,7 @@
 use super::context::{Context, Ran};
 use super::output::{Evaluation, Output, Written};
 use super::retry;
-use crate::encoding;
+
 use crate::error::{Error, Failure, Result};
 use crate::kv::{
     Answer, BucketName, Credential, Effect, Finished, Operation, PolicyPatch, Row, Transaction,
@@ -58,8 +58,8 @@ fn creation(
     if txn.row(&Row::bucket(name))?.is_some() {
         return Err(Error::Conflict(format!("the bucket `{name}` exists already")));
     }
-    let policy = encoding::encode(&patch.create()?)?;
-    let rows = vec![Write { row: Row::policy(), value: Some(policy.into()) }];
+    let policy = txn.encode_policy(&patch.create()?)?;
+    let rows = vec![Write { row: Row::policy(), value: Some(policy) }];
     let answer = Answer { status: 201, ..Answer::text(name.to_string()) };
     retry::record(cx, txn, &answer, None)?;
     Ok(Created::Now(rows, answer))

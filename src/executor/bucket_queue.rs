@@ -32,6 +32,8 @@ const IN_FLIGHT_BYTES_MAX: usize = 32 << 20;
 const UNBATCHED_MAX: usize = 8;
 /// Requests that must wait for each command in flight before they run together.
 const QUEUED_PER_IN_FLIGHT: usize = 3;
+/// Further places in a full queue, for administration and for leases.
+const QUEUE_RESERVE: usize = 256;
 /// Runs of a request before it is answered with the reason for its failures.
 const ATTEMPTS_MAX: u32 = 32;
 /// Requests of one bucket whose rows are being loaded. The others stay in the queue, where its limits apply.
@@ -147,7 +149,10 @@ impl BucketQueue {
             inner.waiting = open;
             closed.into_iter().for_each(QueuedRequest::refuse_not_leader);
         }
-        if inner.waiting.len() >= QUEUE_REQUESTS_MAX && !queued.is_resumed() {
+        let has_reserve = !queued.request.is_routine() || queued.request.keeps_lease();
+        if inner.waiting.len() >= QUEUE_REQUESTS_MAX + usize::from(has_reserve) * QUEUE_RESERVE
+            && !queued.is_resumed()
+        {
             return Err(Error::Overloaded(format!(
                 "{QUEUE_REQUESTS_MAX} calls wait for this bucket"
             )));
@@ -165,6 +170,12 @@ impl BucketQueue {
         let room = QUEUE_REQUESTS_MAX.saturating_sub(inner.waiting.len()).min(requests.len());
         inner.waiting.extend(requests.drain(..room));
         EnqueuedMany::Waits { schedule: inner.wants_turn() }
+    }
+
+    /// The number of requests that wait or are in flight.
+    pub(super) fn load(&self) -> usize {
+        let inner = self.inner.lock();
+        inner.waiting.len() + inner.in_flight.len()
     }
 
     /// Marks a queue that holds nothing as removed, and returns true if it is marked. A task that still holds the queue

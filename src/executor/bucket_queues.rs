@@ -14,6 +14,12 @@ use crate::kv::BucketId;
 pub(super) struct BucketQueues(Mutex<HashMap<BucketId, Arc<BucketQueue>>>);
 
 impl BucketQueues {
+    /// The number of requests in a bucket's queue.
+    pub(super) fn load(&self, bucket: BucketId) -> usize {
+        let queue = self.0.lock().get(&bucket).cloned();
+        queue.map_or(0, |queue| queue.load())
+    }
+
     /// Finds the queue of a bucket, and makes one if there is none. A caller that puts no request into it must call
     /// [`BucketQueues::remove_idle`], or the queue stays for ever.
     pub(super) fn of(&self, bucket: BucketId) -> Arc<BucketQueue> {

@@ -103,6 +103,9 @@ pub use trace::Trace;
 const QUEUE_REQUESTS_MAX: usize = 8192;
 /// Requests that may wait or be in flight on the whole node.
 const NODE_REQUESTS_MAX: usize = 32_768;
+/// Further places, for the buckets that have fewer than [`QUIET_REQUESTS`].
+const NODE_RESERVE: usize = 4096;
+const QUIET_REQUESTS: usize = 64;
 /// Pause of a caller with many calls before it asks again whether there is room for the next one.
 const ROOM_PAUSE: Duration = Duration::from_millis(5);
 /// Maximum time for a call's outcome. An election takes less.
@@ -304,7 +307,7 @@ impl Executor {
         // The request is queued outside of the future, which would otherwise carry a copy of it.
         let ((reply, answer), trace) = (oneshot::channel(), Trace::current());
         trace.iter().for_each(|trace| trace.reach(Stage::Queued));
-        let arrived = self.admit().and_then(|admitted| {
+        let arrived = self.admit(bucket).and_then(|admitted| {
             let mut queued =
                 self.queued((request, idempotency_key), Reply::Single(reply), admitted);
             let arrived = queued.arrived;
@@ -326,7 +329,7 @@ impl Executor {
     pub async fn step(&self, bucket: BucketId, request: BucketRequest) -> Result<StepResult> {
         let (caller, result) = oneshot::channel();
         let reply = Reply::Step(caller, StepResult::Skipped);
-        self.enqueue(bucket, self.queued((request, None), reply, self.admit()?))?;
+        self.enqueue(bucket, self.queued((request, None), reply, self.admit(bucket)?))?;
         result.await.unwrap_or_else(|_| Err(Error::Unknown("the executor stopped".to_owned())))
     }
 
@@ -375,7 +378,7 @@ impl Executor {
         let mut calls = calls.into_iter().map(|call| (call, answers.add())).peekable();
         let mut requests = VecDeque::new();
         while calls.peek().is_some() || !requests.is_empty() {
-            while let Some(admitted) = calls.peek().and_then(|_| self.admit().ok()) {
+            while let Some(admitted) = calls.peek().and_then(|_| self.admit(bucket).ok()) {
                 let Some((call, slot)) = calls.next() else { break };
                 requests.push_back(self.queued(call, Reply::InOrder(slot), admitted));
             }
@@ -425,9 +428,12 @@ impl Executor {
         let _ = tokio::time::timeout(STOP_TIME, self.running_threads.closed()).await;
     }
 
-    fn admit(&self) -> Result<Admitted> {
+    fn admit(&self, bucket: BucketId) -> Result<Admitted> {
         let admitted = Admitted(Arc::clone(&self.requests));
-        if self.requests.fetch_add(1, Ordering::Relaxed) >= NODE_REQUESTS_MAX {
+        let beyond = self.requests.fetch_add(1, Ordering::Relaxed).checked_sub(NODE_REQUESTS_MAX);
+        if beyond.is_some_and(|beyond| {
+            beyond >= NODE_RESERVE || self.queues.load(bucket) >= QUIET_REQUESTS
+        }) {
             return Err(Error::Overloaded(format!("{NODE_REQUESTS_MAX} calls wait on this node")));
         }
         Ok(admitted)

@@ -212,7 +212,7 @@ impl Readers {
             let run = Run { time, log: &report.log, failed, again: false, cost: report.cost, took };
             self.stats.count(report.txn.bucket(), &call.call, &run);
         }
-        self.stats.usage.add_run(report.txn.bucket(), Some(&call.call), waited, took);
+        self.stats.usage.add_run(report.txn.bucket(), Some(&call.call), waited, took, false);
     }
 
     /// Waits for a request whose bucket has a thread left.

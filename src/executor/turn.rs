@@ -205,7 +205,13 @@ impl Turn<'_> {
         let took = stopwatch.begun().elapsed();
         let waited =
             if queued.is_resumed() { Duration::ZERO } else { stopwatch.begun() - queued.arrived };
-        executor.stats.usage.add_run(bucket, queued.request.script(), waited, took);
+        executor.stats.usage.add_run(
+            bucket,
+            queued.request.script(),
+            waited,
+            took,
+            queued.is_line(),
+        );
         self.finish_run(term, queued, evaluation);
     }
 

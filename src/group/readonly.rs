@@ -14,6 +14,7 @@ use super::{Consistency, Group};
 use crate::encoding;
 use crate::error::{Error, Failure, Result};
 use crate::eval::{CallResult, Caller, LogKind, Logged, prepare};
+use crate::kv::Policy;
 use crate::kv::app::cache_rules;
 use crate::kv::jobs::{Job, JobId, JobInfo, JobSpec, references};
 use crate::kv::{
@@ -45,6 +46,8 @@ pub struct DryRun {
     pub refused_writes: RefusedWrites,
     /// Its cost.
     pub cost: script::Cost,
+    /// Its most expensive lines.
+    pub lines: Vec<script::LineCost>,
     /// Its running time.
     pub took: Duration,
 }
@@ -102,6 +105,14 @@ impl Group {
         }
     }
 
+    /// Returns true if a bucket is strict in this node's state.
+    pub fn is_strict(&self, bucket: &BucketName) -> Result<bool> {
+        let state = self.0.state.latest();
+        let Some(id) = store::bucket_id(&state, bucket)? else { return Ok(false) };
+        store::named(&state, id, Table::Policy, "")?
+            .map_or(Ok(false), |row| Ok(Policy::decode(&row)?.strict.is_some()))
+    }
+
     /// Runs a read-only script on a view. Returns `None` if the script is not read-only there, and the view's age if it
     /// may be stale.
     pub async fn run_readonly(
@@ -157,7 +168,7 @@ impl Group {
         let (is_void, stats) = (report.is_void(&call), &self.0.script_stats);
         let missing_cookies = report.observed.missing_cookies().map(str::to_owned).collect();
         let (has_logged, header_names) =
-            (!report.log.is_empty(), report.observed.header_names().map(str::to_owned).collect());
+            (report.has_logged, report.observed.header_names().map(str::to_owned).collect());
         let Report { txn, mut result, refused_writes, handoff, observed, cost, .. } = report;
         if !is_void {
             result = stats.failures.note(&stats.logs, &call, &caller, &txn, result, refused_writes);
@@ -215,7 +226,7 @@ impl Group {
         let prepared = PreparedCall { call, script, grant, seed: clock.seed(), is_private };
         let (report, _) = self.0.readers.run(prepared, txn, false).await?;
         let took = begun.elapsed();
-        let Report { mut txn, result, cost, log, refused_writes, secrets, .. } = report;
+        let Report { mut txn, result, cost, log, refused_writes, secrets, lines, .. } = report;
         let result = result.and_then(|answer| {
             self.0.executor.limits().check_quotas(&mut txn)?;
             Ok(answer)
@@ -233,6 +244,7 @@ impl Group {
             log,
             refused_writes,
             cost,
+            lines,
             took,
         }
         .masked(&secrets))

@@ -34,11 +34,18 @@ impl Sender {
 
     /// Returns the function with which the executor sends the requests of `kvdb.fetch`.
     pub(super) fn fetcher(self: Arc<Self>, clock: Arc<ClockAndRandom>) -> Fetcher {
-        Arc::new(move |Fetch { send, endpoint, masked, cause, .. }, timeout| {
+        Arc::new(move |bucket, Fetch { send, endpoint, masked, cause, .. }, timeout| {
             let (sender, now, members) = (Arc::clone(&self), clock.now_ms(), self.members());
             Box::pin(async move {
-                let attempt =
-                    Attempt { send: &send, endpoint: &endpoint, now, timeout, members, cause };
+                let attempt = Attempt {
+                    bucket,
+                    send: &send,
+                    endpoint: &endpoint,
+                    now,
+                    timeout,
+                    members,
+                    cause,
+                };
                 describe_response(&send.endpoint, sender.outbound.fetch(&attempt).await, &masked)
             })
         })

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures::FutureExt;
 
 use super::endpoints::model::{Endpoint, Needs, Runs};
+use super::handlers::buckets;
 use super::handlers::{batch, live, script_call};
 use super::leader::forward::forward;
 use super::leader::redirect::{redeem_ticket, redirect};
@@ -21,6 +22,7 @@ use crate::config::CreateBuckets;
 use crate::error::{Error, Failure, Result};
 use crate::group::Leader;
 use crate::mutant::{self, Mutant};
+use crate::version;
 
 /// Runs a request. Without a leader, it is retried for a limited time. A node with corrupt data serves no reads, and passes
 /// writes on to the leader.
@@ -36,7 +38,11 @@ pub(super) async fn dispatch(
     let ignored = endpoint.check_query(head)?;
     check_head(server, head, endpoint)?;
     if endpoint.body.is_empty() && endpoint.may_write() && endpoint.others != Others::Passed {
-        endpoint.check_unused_body(head, &body.read().boxed().await?)?;
+        let in_body = endpoint.check_unused_body(head, &body.read().boxed().await?)?;
+        server.check_ignored(head, &in_body)?;
+    }
+    if endpoint.may_write() {
+        server.check_ignored(head, &ignored)?;
     }
     if endpoint.needs_apps && !server.node.has_apps() {
         // An older leader would respond that there is no such path.
@@ -155,6 +161,12 @@ async fn attempt(
                 server.node.check_leader_version(2).boxed().await?;
             }
             let body = body.read().boxed().await?;
+            if server.node.cluster_version() < version::STRICT
+                && buckets::asks_for_strict(endpoint.id, head, &body)
+            {
+                // An older leader would ignore the field, and report success.
+                server.node.check_leader_version(version::STRICT).boxed().await?;
+            }
             forward(server, head, body).boxed().await
         }
     }

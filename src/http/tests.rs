@@ -11,6 +11,8 @@ mod parameters;
 mod reruns;
 mod retention;
 mod retries;
+mod rust_client;
+mod strict;
 mod usage;
 mod watch;
 

@@ -14,7 +14,13 @@ use subtle::ConstantTimeEq;
 
 use super::limits::{POLICY_EMAIL_BYTES_MAX, POLICY_KEY_BYTES_MAX, TTL_SECONDS_MAX};
 use super::permission::{Execute, Grant, Permission};
+use crate::encoding;
 use crate::error::{Error, Result};
+
+/// The rule set that a bucket gets when it becomes strict. It keeps that one, even if a later release has more rules.
+pub const STRICT_RULES: u32 = 1;
+/// The layout of a policy that has a rule set.
+const STRICT_LAYOUT: u8 = 6;
 
 /// The SHA-256 of a key. It is stored in place of the key.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,6 +101,9 @@ pub struct Policy {
     pub max_bytes: u64,
     /// Email address of the bucket's owner.
     pub email: Option<String>,
+    /// The rule set, if the bucket is strict. [`Policy::encode`] appends it.
+    #[serde(skip)]
+    pub strict: Option<u32>,
 }
 
 /// A key that tokens are signed with. It has a number, so that setting an old key again does not make its old
@@ -130,6 +139,10 @@ pub struct PolicyPatch {
     pub max_bytes: Option<u64>,
     /// Email address of the bucket's owner.
     pub email: Option<String>,
+    /// True to make the bucket strict.
+    pub strict: Option<bool>,
+    /// Confirms that anyone may write to a strict bucket that has a secret key.
+    pub open_writes: bool,
 }
 
 // It holds keys, so it must not appear in logs.
@@ -168,7 +181,17 @@ impl PolicyPatch {
 
     /// Changes everything but the secret key.
     fn apply_to(&self, policy: &mut Policy) -> Result<()> {
+        let was_confirmed = policy.needs_open_writes();
         policy.write_key = changed_key(&policy.write_key, self.write_key.as_deref())?;
+        if let Some(is_strict) = self.strict {
+            policy.strict = is_strict.then_some(policy.strict.unwrap_or(STRICT_RULES));
+        }
+        if policy.needs_open_writes() && !was_confirmed && !self.open_writes {
+            return Err(Error::invalid(
+                "a secret key alone lets anyone write and delete keys, and a strict bucket must say so: set a write key, or send \
+                 `strict=true&open_writes=true` (`--strict --open-writes` for `kvdb bucket`)",
+            ));
+        }
         policy.read_key = changed_key(&policy.read_key, self.read_key.as_deref())?;
         if let Some(new) = self.signing_key.as_deref() {
             let old = policy.signing_key.take();
@@ -248,6 +271,21 @@ impl fmt::Debug for Credential {
 }
 
 impl Policy {
+    /// Encodes the policy's row. Releases before 0.6 can read it unless the bucket is strict.
+    pub fn encode(&self) -> Result<Vec<u8>> {
+        encoding::encode_extended(STRICT_LAYOUT, self, self.strict)
+    }
+
+    /// Decodes the policy's row.
+    pub fn decode(row: &[u8]) -> Result<Self> {
+        let (policy, strict) = encoding::decode_extended("policy", STRICT_LAYOUT, row)?;
+        Ok(Policy { strict, ..policy })
+    }
+
+    fn needs_open_writes(&self) -> bool {
+        self.strict.is_some() && self.secret_key.is_some() && self.write_key.is_none()
+    }
+
     /// The rights of a caller with one of the bucket's keys, or with none. Fails if the credential is no key
     /// of it.
     pub fn grant(&self, credential: &Credential) -> Result<Grant> {

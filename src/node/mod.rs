@@ -165,7 +165,7 @@ impl Node {
         let mut txn = self.group().read(bucket).await?;
         let revision = txn.read_revision();
         grant(&mut txn, credential).map_err(|error| Failure::at(revision, error))?;
-        Ok(self.0.tickets.issue(method, path_and_query, credential)?)
+        Ok(self.0.tickets.issue(txn.bucket(), method, path_and_query, credential)?)
     }
 
     /// Takes a ticket that this node issued. Returns `None` if it is unknown, used, too old or for another request.

@@ -10,14 +10,16 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use sha2::{Digest as _, Sha256};
+use tokio::sync::OwnedSemaphorePermit;
 
+use crate::bucket_shares::BucketShares;
 use crate::clock::random_name;
 use crate::error::{Error, Result};
-use crate::kv::Credential;
+use crate::kv::{BucketId, Credential};
 
 /// Time for which a ticket is valid.
 const TICKET_TIME: Duration = Duration::from_secs(10);
-/// Tickets that may be out at a time.
+/// Tickets that may be out at a time. One bucket gets three quarters of them.
 const TICKETS_MAX: usize = 100_000;
 /// Time between two removals of expired tickets.
 const SWEEP_EVERY: Duration = Duration::from_secs(1);
@@ -26,6 +28,7 @@ struct Ticket {
     credential: Credential,
     request: Digest,
     issued: Instant,
+    _share: OwnedSemaphorePermit,
 }
 
 /// Identifies a ticket's request. A digest, because paths can be long and hold data that must not stay in memory.
@@ -42,8 +45,13 @@ fn digest(method: &str, path_and_query: &str) -> Digest {
 }
 
 /// The valid tickets of this process.
-#[derive(Default)]
-pub(super) struct Tickets(Mutex<Issued>);
+pub(super) struct Tickets(Mutex<Issued>, BucketShares);
+
+impl Default for Tickets {
+    fn default() -> Self {
+        Tickets(Mutex::default(), BucketShares::new(TICKETS_MAX / 4 * 3))
+    }
+}
 
 #[derive(Default)]
 struct Issued {
@@ -65,6 +73,7 @@ impl Tickets {
     /// Issues a ticket for one request.
     pub(super) fn issue(
         &self,
+        bucket: BucketId,
         method: &str,
         path_and_query: &str,
         credential: &Credential,
@@ -76,8 +85,11 @@ impl Tickets {
         if issued_tickets.tickets.len() >= TICKETS_MAX {
             return Err(Error::Overloaded(format!("{TICKETS_MAX} redirects are in flight")));
         }
+        let _share = self.1.of(bucket).try_acquire_owned().map_err(|_| {
+            Error::Overloaded("too many redirects of this bucket were not followed".to_owned())
+        })?;
         let nonce = random_name();
-        let ticket = Ticket { credential: credential.clone(), request, issued };
+        let ticket = Ticket { credential: credential.clone(), request, issued, _share };
         issued_tickets.tickets.insert(nonce.clone(), ticket);
         Ok(nonce)
     }
@@ -106,11 +118,11 @@ mod tests {
     fn a_ticket_is_good_once_and_for_one_request() {
         let tickets = Tickets::default();
         let key = Credential::new("k");
-        let nonce = tickets.issue("GET", "/b/scripts/s?a=1", &key).unwrap();
+        let nonce = tickets.issue(BucketId(1), "GET", "/b/scripts/s?a=1", &key).unwrap();
         assert_eq!(tickets.take(&nonce, "GET", "/b/scripts/s?a=1"), Some(key.clone()));
         assert_eq!(tickets.take(&nonce, "GET", "/b/scripts/s?a=1"), None);
         for (method, path) in [("POST", "/b/scripts/s"), ("GET", "/b/scripts/t")] {
-            let nonce = tickets.issue("GET", "/b/scripts/s", &key).unwrap();
+            let nonce = tickets.issue(BucketId(1), "GET", "/b/scripts/s", &key).unwrap();
             assert_eq!(tickets.take(&nonce, method, path), None);
             assert_eq!(tickets.take(&nonce, "GET", "/b/scripts/s"), None, "spent by the attempt");
         }
@@ -120,7 +132,7 @@ mod tests {
     #[test]
     fn expired_tickets_are_removed_now_and_then() {
         let tickets = Tickets::default();
-        tickets.issue("GET", "/b/scripts/s", &Credential::new("k")).unwrap();
+        tickets.issue(BucketId(1), "GET", "/b/scripts/s", &Credential::new("k")).unwrap();
         let mut issued_tickets = tickets.0.lock();
         let swept = issued_tickets.swept.unwrap();
         // Not yet: the last removal was just now.

@@ -22,9 +22,11 @@ use tokio::sync::Semaphore;
 
 pub use self::address::Allowed;
 pub use self::relay::{Relay, Relayed};
+use crate::bucket_shares::BucketShares;
 use crate::dns::Names;
 pub use crate::dns::Resolver;
 use crate::error::{Error, Result};
+use crate::kv::BucketId;
 use crate::kv::cause::{Cause, REQUEST_ID, TRACEPARENT};
 use crate::kv::jobs::{Endpoint, Response, Send};
 use crate::kv::limits::JOB_PAYLOAD_BYTES_MAX;
@@ -76,6 +78,8 @@ fn limited_resolver(
 
 /// One attempt to send.
 pub struct Attempt<'a> {
+    /// The bucket that sends it.
+    pub bucket: BucketId,
     /// The request.
     pub send: &'a Send,
     /// Its endpoint, with the values of the secrets.
@@ -96,6 +100,7 @@ pub struct Outbound {
     tls: ClientTls,
     client: Client,
     connections: Semaphore,
+    shares: BucketShares,
 }
 
 /// Resolves names for reqwest, which then connects to the addresses that were checked and to no others.
@@ -174,13 +179,19 @@ impl Outbound {
             guard,
             tls,
             connections: Semaphore::new(Semaphore::MAX_PERMITS),
+            shares: BucketShares::new(Semaphore::MAX_PERMITS),
         })
     }
 
-    /// Limits the requests in flight. The others wait, within their own time.
+    /// Limits the requests in flight, of which one bucket gets three quarters. The others wait, within their own time.
     #[must_use]
     pub fn with_connections_max(self, max: usize) -> Self {
-        Outbound { connections: Semaphore::new(max.min(Semaphore::MAX_PERMITS)), ..self }
+        let max = max.min(Semaphore::MAX_PERMITS);
+        Outbound {
+            connections: Semaphore::new(max),
+            shares: BucketShares::new(max - max / 4),
+            ..self
+        }
     }
 
     /// Makes an attempt. Without a response, the status is 0.
@@ -220,6 +231,7 @@ impl Outbound {
         body: &mut Vec<u8>,
     ) -> std::result::Result<(), String> {
         self.guard.allowed.check_any()?;
+        let _share = self.shares.of(attempt.bucket).acquire_owned().await;
         let _connection = self.connections.acquire().await;
         let (send, url) = (attempt.send, url(attempt).map_err(|error| error.to_string())?);
         let guard =

@@ -81,6 +81,7 @@ async fn attempt_by(
     )
     .unwrap();
     let attempt = Attempt {
+        bucket: BucketId(1),
         cause: None,
         send: &send,
         endpoint: &endpoint.into(),

@@ -34,7 +34,7 @@ pub(super) struct AnswerBuilder {
     status: Option<u16>,
     headers: Vec<(String, String)>,
     pub(super) body: Vec<u8>,
-    commit: bool,
+    pub(super) commit: bool,
     ending: Option<Ending>,
     pub(super) handoff: Option<Handoff>,
 }

@@ -50,6 +50,18 @@ pub(super) fn whole(value: &Value) -> Option<i64> {
     }
 }
 
+/// Reads a finite number, or its text.
+pub(super) fn finite(value: &Value) -> Option<f64> {
+    let number = match value {
+        Value::String(text) => Number::parse(&text.as_bytes()).ok()?,
+        value => numbers::as_number(value)?,
+    };
+    Some(match number {
+        Number::Int(int) => int as f64,
+        Number::Float(float) => float,
+    })
+}
+
 /// The options of a function, which are the fields of its last argument.
 pub(super) struct Options<'a> {
     pub(super) lua: &'a Lua,

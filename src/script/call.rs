@@ -10,6 +10,7 @@ use smol_str::SmolStr;
 use super::kind::{CallKind, Rerun};
 use super::limits::Cost;
 use super::observed::{Observe, Observed};
+use super::profile::LineCost;
 use super::random::Entropy;
 use super::refused_writes::RefusedWrites;
 use super::suspension::{Resumed, Suspension};
@@ -193,6 +194,10 @@ pub struct Report {
     pub cost: Cost,
     /// The lines of `kvdb.log`, even if the script failed.
     pub log: Vec<String>,
+    /// True if it has logged a line that a cached response must not suppress.
+    pub has_logged: bool,
+    /// The most expensive lines, if the call was profiled.
+    pub lines: Vec<LineCost>,
     /// The writes that the script was refused.
     pub refused_writes: RefusedWrites,
     /// The work that remains.
@@ -215,6 +220,8 @@ impl Report {
             log,
             refused_writes,
             handoff: None,
+            has_logged: false,
+            lines: Vec::new(),
             observed,
             secrets,
         }

@@ -7,26 +7,46 @@ use std::cmp::Reverse;
 
 use mlua::{Lua, Table, Value};
 
+use super::luau::calls::KEYWORDS;
 use super::luau::fallible;
+use super::luau::lexer::{Token, line_finder, tokens};
+use super::luau::sandbox::is_library;
 
 /// Names that scripts for other systems use, and what there is here instead.
-const ELSEWHERE: [(&str, &str); 8] = [
+const ELSEWHERE: [(&str, &str); 7] = [
     ("bit", "bit32"),
     ("cjson", "kvdb.json"),
     ("dofile", "require"),
     ("json", "kvdb.json"),
-    ("load", "require"),
-    ("loadstring", "require"),
     ("ngx", "kvdb"),
     ("redis", "kvdb"),
+    ("struct", "string"),
 ];
+/// Globals and modules of other Lua runtimes that have no replacement, with the reason.
+const ABSENT: [(&str, &str); 9] = [
+    (
+        "load loadstring loadfile",
+        "scripts cannot compile code, so upload it as a script and use `require`",
+    ),
+    (
+        "package module",
+        "modules are scripts of the bucket that return their value, and there are no search paths",
+    ),
+    ("io lfs", "scripts have no files, so use keys, `kvdb.say` or `kvdb.log`"),
+    ("debug", "scripts cannot inspect the stack, and an error has a traceback already"),
+    ("setfenv getfenv _ENV", "a function's globals cannot be replaced, so pass a table"),
+    ("collectgarbage gcinfo newproxy", "the node manages the memory of a call"),
+    ("ffi jit lpeg cmsgpack", "scripts cannot use C code, so choose a library in pure Lua"),
+    (
+        "socket",
+        "scripts open no connections, so use `kvdb.fetch` or `kvdb.send`, and `kvdb.now` for the time",
+    ),
+    ("KEYS ARGV arg", "the arguments of a call are in `kvdb.var`"),
+];
+/// Other globals by which libraries detect their runtime.
+const PROBED: [&str; 2] = ["love", "vim"];
 /// Fields of `kvdb` that differ from call to call, and so are not in the table itself.
 const OF_CALLS: [&str; 4] = ["job", "req", "status", "var"];
-/// Words that look like calls if a parenthesis follows.
-const KEYWORDS: [&str; 13] = [
-    "and", "do", "else", "elseif", "function", "if", "in", "not", "or", "return", "then", "until",
-    "while",
-];
 /// Number of letters that two names must have in common at their beginning to be taken for each other.
 const ALIKE: usize = 3;
 
@@ -47,7 +67,13 @@ fn hint(lua: &Lua, message: &str, code: &str) -> Option<String> {
     let missing_method = message.starts_with("attempt to call missing method '");
     if message == "attempt to call a nil value" || missing_method && message.ends_with(" of table")
     {
-        nil(lua, called(code))
+        // Portable libraries call `load` by other names, as in `(loadstring or load)(text)`.
+        let is_load = |name: &&str| {
+            matches!(name.rsplit('.').next(), Some("load" | "loadstring"))
+                && !name.starts_with("kvdb.")
+        };
+        let load = names(code).map(|(name, _)| name).find(is_load).zip(why_absent("load"));
+        load.map(|(name, why)| format!("`{name}` is nil; {why}")).or_else(|| nil(lua, called(code)))
     } else if message.starts_with("attempt to call a ") {
         let is_field = |name: &String| {
             name.starts_with("kvdb.") && !matches!(lookup(lua, name), Some(Value::Function(_)))
@@ -63,6 +89,17 @@ fn hint(lua: &Lua, message: &str, code: &str) -> Option<String> {
             .any(|about| message.contains(about))
     {
         Some(format!("`{name}` is nil, use `kvdb.var.NAME` for the arguments of a call"))
+    } else if message == "attempt to modify a readonly table" {
+        let mut tables = names(code).filter_map(|(name, _)| name.split(['.', ':']).next());
+        let library = tables.find(|name| is_library(name) || *name == "kvdb")?;
+        Some(format!("`{library}` is frozen, because all calls share it; use a local function"))
+    } else if message.contains("got nil") && code.contains("tostring(") && code.contains("match") {
+        Some(
+            "`tostring` shows no address of a table; use a counter or `kvdb.uuid` for an identity"
+                .to_owned(),
+        )
+    } else if message == "table index is NaN" {
+        Some("a library that indexes all values of `math` must skip `math.nan`".to_owned())
     } else if message.contains("int64") {
         int64(message).map(str::to_owned)
     } else if message.contains("expected, got table") {
@@ -80,6 +117,58 @@ pub(super) fn built_in(module: &str) -> Option<&'static str> {
         module.split('.').next() == Some(other) && *here != "require"
     };
     ELSEWHERE.iter().find(is_named).map(|(_, here)| *here)
+}
+
+/// Says why a global or a module of other Lua runtimes does not exist.
+pub(super) fn why_absent(name: &str) -> Option<&'static str> {
+    let first = name.trim_start_matches("_G.").split('.').next()?;
+    ABSENT.iter().find(|(names, _)| names.split(' ').any(|own| own == first)).map(|(_, why)| *why)
+}
+
+/// Returns true for a global that portable libraries test for, so that reading it is no mistake.
+pub(super) fn is_foreign(name: &str) -> bool {
+    let is_switch = name.starts_with('_') && !name.contains(char::is_lowercase);
+    is_switch
+        || PROBED.contains(&name)
+        || why_absent(name).is_some()
+        || ELSEWHERE.iter().any(|(own, _)| *own == name)
+}
+
+/// The finding about a global that a script reads and never assigns.
+pub(super) fn undefined(name: &str) -> String {
+    match (built_in(name), why_absent(name)) {
+        (Some(library), _) => format!("`{name}` is not defined: use `{library}`"),
+        (_, Some(why)) => format!("`{name}` is not defined, because {why}"),
+        _ => format!(
+            "`{name}` is not defined: check its spelling. A module has its own globals, so it must return what others need"
+        ),
+    }
+}
+
+/// The hint for a syntax error, as `:LINE: text`, whose line has syntax of another version of Lua.
+pub(super) fn for_syntax(source: &str, message: &str) -> Option<&'static str> {
+    use Token::{Sign, Word};
+    let (line, line_of): (usize, _) =
+        (message.split(':').nth(1)?.parse().ok()?, line_finder(source));
+    let tokens: Vec<_> = tokens(source)
+        .into_iter()
+        .filter(|(at, _)| line_of(*at) == line)
+        .map(|(_, token)| token)
+        .collect();
+    (0..tokens.len()).find_map(|at| match tokens.get(at..)? {
+        [Word("goto"), Word(_), ..] | [Sign("::"), Word(_), Sign("::"), ..] => {
+            Some("Luau has no `goto`; use `continue` or `break`")
+        }
+        [Sign("<"), Word("const" | "close"), Sign(">"), ..] => {
+            Some("Luau has no attributes for variables; remove it")
+        }
+        [Sign("&"), Sign("&"), ..] | [Sign("|"), Sign("|"), ..] => Some("write `and` and `or`"),
+        [Sign("~"), Sign("="), ..] => None,
+        [Sign("<"), Sign("<"), ..] | [Sign(">"), Sign(">"), ..] | [Sign("&" | "|" | "~"), ..] => {
+            Some("Luau has no bitwise operators; use `bit32.band`, `bor`, `bxor`, `bnot`, `lshift` and `rshift`")
+        }
+        _ => None,
+    })
 }
 
 /// The hint for an error about an integer beyond 2^53.
@@ -149,6 +238,9 @@ fn instead(lua: &Lua, name: &str, whole: &str) -> Option<String> {
     }
     if whole == "ngx.now" {
         return Some("use `kvdb.now`, which returns milliseconds instead of seconds".to_owned());
+    }
+    if let Some(why) = why_absent(name) {
+        return Some(format!("because {why}"));
     }
     let elsewhere = ELSEWHERE.iter().find(|(other, _)| *other == name);
     let wanted = match elsewhere {

@@ -6,10 +6,13 @@ use mlua::{Lua, Table, Value};
 
 use super::call::PreparedCall;
 use super::limits::Limits;
+use super::log::WARNING_PREFIX;
 use super::luau::budget::{Budget, OrMessage};
 use super::luau::cache::Cache;
 use super::luau::raw::Argument;
-use super::luau::stack::{is_called_by_builtin, raise, script_line};
+use super::luau::stack::{innermost, is_called_by_builtin, raise, script_line};
+use super::outline::Place;
+use super::profile::Profile;
 use super::random::{History, Random};
 use super::rejection::Rejections;
 use super::session::{Session, writes};
@@ -17,6 +20,9 @@ use super::strict::Doubts;
 use super::{arguments, numbers};
 use crate::error::Result;
 use crate::kv::{Key, Permission, Transaction, index};
+
+/// Maximum calls of [`Host::advise`] that make a warning, repeated ones included.
+const ADVICE_MAX: u32 = 256;
 
 /// The state that host functions share.
 pub(super) struct Host {
@@ -32,6 +38,7 @@ pub(super) struct Host {
     pub(super) rejections: RefCell<Rejections>,
     /// The same goes for what decoding JSON would lose: see `functions/json_origins.rs`.
     pub(super) json_origins: RefCell<Option<Table>>,
+    pub(super) profile: RefCell<Option<Profile>>,
     /// Empty between two calls.
     session: RefCell<Option<Box<Session>>>,
 }
@@ -47,6 +54,7 @@ impl Host {
             doubts: RefCell::default(),
             rejections: RefCell::default(),
             json_origins: RefCell::default(),
+            profile: RefCell::default(),
             session: RefCell::new(None),
         }
     }
@@ -132,6 +140,48 @@ impl Host {
         if self.is_strict(lua) { Err(raise(lua, message)) } else { self.warn(lua, message) }
     }
 
+    /// Reports a doubtful operation that `kvdb.strict()` allows: with an error in a strict bucket, and otherwise with a warning.
+    pub(super) fn advise(&self, lua: &Lua, message: &str) -> mlua::Result<()> {
+        if self.is_strict_bucket() {
+            return Err(raise(lua, message));
+        }
+        if !self.wants_advice() {
+            return Ok(());
+        }
+        self.doubts.borrow_mut().advised += 1;
+        self.warning(lua, message)
+            .and_then(|line| self.session().map(|mut session| session.log.push_advice(&line)))
+    }
+
+    /// Does the same for an argument that a function ignores, unless it is only a further result of another call.
+    pub(super) fn advise_ignored(
+        &self,
+        lua: &Lua,
+        function: &str,
+        message: impl FnOnce() -> String,
+    ) -> mlua::Result<()> {
+        match Place::running(self, lua)? {
+            Some(place) if !place.expands_into(function) => self.advise(lua, &message()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns false once a loop has caused so many warnings that making more would slow it down.
+    pub(super) fn wants_advice(&self) -> bool {
+        self.doubts.borrow().advised < ADVICE_MAX
+    }
+
+    pub(super) fn is_strict_bucket(&self) -> bool {
+        self.doubts.borrow().is_strict_bucket
+    }
+
+    /// Adds a sample to the call's profile.
+    pub(super) fn sample(&self, lua: &Lua) {
+        let Ok(session) = self.session() else { return };
+        let totals = [self.budget.fuel_used(), session.txn.reads as u64, session.txn.key_writes];
+        self.profile.borrow_mut().get_or_insert_default().sample(innermost(lua), totals);
+    }
+
     /// Reports a number that may be a rounded integer.
     pub(super) fn check_exact(&self, lua: &Lua, value: &Value) -> mlua::Result<()> {
         if numbers::may_be_rounded(value) { self.doubt(lua, numbers::ROUNDED) } else { Ok(()) }
@@ -139,11 +189,15 @@ impl Host {
 
     /// Logs a warning about the running line.
     pub(super) fn warn(&self, lua: &Lua, message: &str) -> mlua::Result<()> {
-        let place = script_line(lua).unwrap_or_default();
-        let (mut session, mut line) = (self.session()?, format!("warning: {place}: {message}"));
-        session.secrets.values.mask_text(&mut line);
-        session.log.push_warning(&line);
-        Ok(())
+        self.warning(lua, message)
+            .and_then(|line| self.session().map(|mut session| session.log.push_warning(&line)))
+    }
+
+    fn warning(&self, lua: &Lua, message: &str) -> mlua::Result<String> {
+        let mut line =
+            format!("{WARNING_PREFIX}{}: {message}", script_line(lua).unwrap_or_default());
+        self.session()?.secrets.values.mask_text(&mut line);
+        Ok(line)
     }
 
     /// The time of the call in milliseconds since 1970. It does not change while the script runs.

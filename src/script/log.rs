@@ -7,6 +7,8 @@
 const LINES_MAX: usize = 32;
 /// Maximum size of a line, in bytes.
 pub(super) const LINE_BYTES_MAX: usize = 1024;
+/// Begins each line that has the level `warn`.
+pub const WARNING_PREFIX: &str = "warning: ";
 /// Marks the end of a line that was cut.
 const CUT: char = '…';
 
@@ -15,12 +17,14 @@ const CUT: char = '…';
 pub(super) struct Log {
     lines: Vec<String>,
     dropped: usize,
+    /// The number of lines that [`Log::push_advice`] has added.
+    advice: usize,
 }
 
 impl Log {
     /// Adds a line, or only counts it if there are too many.
     pub(super) fn push(&mut self, text: &[u8]) {
-        if self.lines.len() < LINES_MAX {
+        if self.lines.len() - self.advice < LINES_MAX {
             self.lines.push(line(text));
         } else {
             self.dropped += 1;
@@ -30,9 +34,23 @@ impl Log {
     /// Adds a line of the node's own, which is kept however many the script has written. A loop adds it only once.
     pub(super) fn push_warning(&mut self, text: &str) {
         let line = line(text.as_bytes());
-        if self.lines.len() < 2 * LINES_MAX && !self.lines.contains(&line) {
+        if self.lines.len() - self.advice < 2 * LINES_MAX && !self.lines.contains(&line) {
             self.lines.push(line);
         }
+    }
+
+    /// Adds a warning that has no other effect: it displaces no line, and the response may still be cached.
+    pub(super) fn push_advice(&mut self, text: &str) {
+        let before = self.lines.len();
+        if self.advice < LINES_MAX {
+            self.push_warning(text);
+        }
+        self.advice += self.lines.len() - before;
+    }
+
+    /// Returns true if there are other lines than those.
+    pub(super) fn has_own_lines(&self) -> bool {
+        self.lines.len() > self.advice
     }
 
     /// Returns the lines. If some were dropped, a last line says how many.

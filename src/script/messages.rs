@@ -112,6 +112,12 @@ pub(super) fn caught_message(error: &mlua::Error) -> String {
     without_address(without_library_position(&split_traceback(error).0))
 }
 
+/// The text of an error that has ended a call, with its secrets. `table_error` is that of the last table that was raised.
+pub(super) fn uncaught_text(error: &mlua::Error, table_error: Option<&str>) -> String {
+    let (text, _) = split_traceback(error);
+    table_error.filter(|_| text.starts_with("table: ")).map_or(text, str::to_owned)
+}
+
 /// Adds a hint to a message that a script has caught, and removes a position in our own Lua code.
 pub(super) fn caught_text<'s>(
     lua: &Lua,

@@ -38,6 +38,14 @@ impl Modules {
         self.known.iter().map(|module| (module.name.as_str(), module.script.source.as_str()))
     }
 
+    /// Finds one of those scripts.
+    pub(super) fn script(&self, name: &str) -> Option<Arc<Script>> {
+        self.known
+            .iter()
+            .find(|module| module.name.as_str() == name)
+            .map(|module| Arc::clone(&module.script))
+    }
+
     /// Returns true if the called script is a built-in one.
     pub(super) fn is_builtin(&self) -> bool {
         self.known.first().is_some_and(|called| called.name.is_builtin())

@@ -2,6 +2,7 @@
 //! the script.
 
 use crate::error::Error;
+use crate::kv::Secrets;
 
 /// The last rejection of each kind that a run has met.
 #[derive(Default)]
@@ -16,6 +17,22 @@ pub(super) struct Rejections {
 pub(super) enum Rejection {
     Raised(Error),
     ByIndex(Error),
+}
+
+impl Rejection {
+    /// Removes secrets from the message, and keeps the status.
+    pub(super) fn masked(mut self, secrets: &Secrets) -> Self {
+        let (Rejection::Raised(error) | Rejection::ByIndex(error)) = &mut self;
+        match error {
+            Error::Invalid(text)
+            | Error::Forbidden(text)
+            | Error::PreconditionFailed(text)
+            | Error::Conflict(text)
+            | Error::IndexRejected { why: text, .. } => secrets.mask_text(text),
+            _ => {}
+        }
+        self
+    }
 }
 
 impl Rejections {

@@ -2,14 +2,18 @@
 //!
 //! After `kvdb.strict()` they are errors. Otherwise they keep their results, and log a warning. Most are decided at once, by
 //! [`Host::doubt`](super::host::Host::doubt). This file has those that only the end of the call can decide.
+//!
+//! In a strict bucket every call is strict, and the operations of [`Host::advise`](super::host::Host::advise) are errors too.
+//! Released programs rely on both sets, so a further error needs a new [rule set](crate::kv::policy::STRICT_RULES).
 
 use bytes::Bytes;
 use mlua::Value;
 
 use super::call::Handoff;
-use super::log::Log;
+use super::log::{Log, WARNING_PREFIX};
 use super::value::unwrapped;
 use crate::error::{Error, Result};
+use crate::kv::ScriptName;
 use crate::kv::limits::INDEX_LIMIT_DEFAULT;
 
 /// Begins the log line about a list that was cut although its script set no limit, and never looked at `more`.
@@ -21,6 +25,10 @@ const CUT_LISTS_MAX: usize = 64;
 #[derive(Default)]
 pub(super) struct Doubts {
     pub(super) is_strict: bool,
+    pub(super) is_strict_bucket: bool,
+    pub(super) advised: u32,
+    /// The finding about a result of the script that nobody receives.
+    dropped_result: Option<String>,
     open: Vec<Doubt>,
 }
 
@@ -32,6 +40,10 @@ struct Doubt {
 }
 
 impl Doubts {
+    pub(super) fn begin(is_strict_bucket: bool) -> Self {
+        Doubts { is_strict: is_strict_bucket, is_strict_bucket, ..Doubts::default() }
+    }
+
     /// Notes that a default limit has cut a list. `field` is `more` or `cursor`.
     pub(super) fn note_cut_list(&mut self, field: &str, continuation: Bytes, place: &str) {
         let message = match field {
@@ -56,7 +68,7 @@ impl Doubts {
     }
 
     /// Looks at the value that the script has returned. In Redis, `{err = …}` is an error response.
-    pub(super) fn note_returned(&mut self, script: &str, value: &Value) {
+    pub(super) fn note_returned(&mut self, script: &ScriptName, (value, second): &(Value, Value)) {
         let error =
             value.as_table().and_then(|table| unwrapped(table).ok()?.raw_get::<Value>("err").ok());
         if error.is_some_and(|error| error.is_string()) {
@@ -64,6 +76,10 @@ impl Doubts {
                 "script `{script}` returns `{{err = …}}`, but a returned value is ignored: call `kvdb.abort(409, text)`"
             );
             self.open.push(Doubt { continuation: None, message, is_error: self.is_strict });
+        } else if !(script.is_builtin() || value.is_nil() && second.is_nil()) {
+            self.dropped_result = Some(format!(
+                "script `{script}` returns a value, which is dropped: call `kvdb.respond(200, value)` to send it, or `kvdb.abort(409, text)` to refuse the request"
+            ));
         }
     }
 
@@ -80,7 +96,14 @@ impl Doubts {
             if is_error {
                 return Err(Error::Script { message, traceback: None });
             }
-            log.push_warning(&format!("warning: {message}"));
+            log.push_warning(&format!("{WARNING_PREFIX}{message}"));
+        }
+        match self.dropped_result {
+            Some(message) if self.is_strict_bucket => {
+                return Err(Error::Script { message, traceback: None });
+            }
+            Some(message) => log.push_advice(&format!("{WARNING_PREFIX}{message}")),
+            None => {}
         }
         Ok(())
     }

@@ -10,14 +10,16 @@ use mlua::{Function, Lua, Value};
 
 use super::call::{PreparedCall, Report};
 use super::host::Host;
+use super::kind::CallKind;
 use super::limits::{Limits, Watchdog};
 use super::luau::budget::is_out_of_memory;
 use super::luau::compile;
 use super::luau::sandbox::{Extension, Sandbox};
 use super::messages;
 use super::random::History;
-use super::rejection::{Rejection, Rejections, with_message};
+use super::rejection::{Rejection, with_message};
 use super::session::Session;
+use super::strict::Doubts;
 use super::suspension::rerun::{self, Review};
 use crate::error::{Error, Result};
 use crate::kv::Transaction;
@@ -82,7 +84,7 @@ impl Vm {
     fn run_once(
         &mut self,
         call: &PreparedCall,
-        txn: Transaction,
+        mut txn: Transaction,
         history: History,
         watchdog: Rc<dyn Watchdog>,
     ) -> (Report, Review) {
@@ -98,6 +100,10 @@ impl Vm {
             Ok(function) => function,
             Err(error) => return not_run(txn, error),
         };
+        match txn.is_strict() {
+            Ok(is_strict) => *self.host.doubts.borrow_mut() = Doubts::begin(is_strict),
+            Err(error) => return not_run(txn, error),
+        }
         machine.runs += 1;
         self.host.begin(call, txn, history);
         let (report, review, broken) = machine.run(&self.host, call, &function, watchdog);
@@ -153,6 +159,10 @@ impl Machine {
         let lua = &self.sandbox.lua;
         let used = lua.used_memory();
         host.budget.begin(watchdog, used);
+        if matches!(call.call.kind, CallKind::DryRun(_)) {
+            host.budget.is_profiled.set(true);
+            host.sample(lua);
+        }
         let ended = self.call(function, used + host.budget.limits().memory_bytes);
         let ended = ended.map_err(|error| host.budget.classify(lua, error));
         let cost = host.budget.cost(lua.used_memory());
@@ -165,22 +175,25 @@ impl Machine {
             .as_ref()
             .is_some_and(|error| !matches!(error, Error::Overloaded(_) | Error::NotInMemory));
         let broken = is_fatal || ended.as_ref().is_err_and(is_out_of_memory);
-        let ended = ended
-            .map(|value| host.doubts.borrow_mut().note_returned(call.call.name.as_str(), &value));
+        let ended =
+            ended.map(|value| host.doubts.borrow_mut().note_returned(&call.call.name, &value));
         let ended = outcome(host, lua, &mut session, fatal, ended);
         let handoff = session.answer.handoff.as_ref();
         let ended = ended.and(host.doubts.take().settle(handoff, &mut session.log));
         let review = Review::of(&session.earlier.fetches, &host.random, handoff);
         let broken = broken | session.fields.take().is_some_and(|fields| fields.clear().is_err());
-        let report = session.finish(call, ended, cost, &host.random);
+        let mut report = session.finish(call, ended, cost, &host.random);
+        if let Some(profile) = host.profile.take() {
+            report.lines = profile.finish(report.result.as_mut().err());
+        }
         (report, review, broken | self.collect_garbage(lua).is_err())
     }
 
     /// Runs the function with new globals and the memory limit.
-    fn call(&self, function: &Function, memory_limit: usize) -> mlua::Result<Value> {
+    fn call(&self, function: &Function, memory_limit: usize) -> mlua::Result<(Value, Value)> {
         let lua = &self.sandbox.lua;
         lua.set_memory_limit(memory_limit)?;
-        let ended = self.sandbox.globals.run(lua, function);
+        let ended = self.sandbox.globals.run(lua, function, ());
         lua.set_memory_limit(0)?;
         ended
     }
@@ -213,9 +226,11 @@ fn outcome(
                 Err(Error::invalid("the request has text that is not UTF-8"))
             } else {
                 let (sources, table) = (session.modules.sources(), session.table_error.as_deref());
+                // A secret may be a part of any word, so the masked message cannot tell the cause.
+                let cause = rejections.cause_of(&messages::uncaught_text(&error, table));
                 let error =
                     messages::script_error(lua, sources, &error, &session.secrets.values, table);
-                Err(with_own_status(rejections, session, error))
+                Err(with_own_status(cause, session, error))
             }
         }
         _ => Ok(()),
@@ -223,9 +238,9 @@ fn outcome(
 }
 
 /// Replaces a Lua error by the rejection that has caused it: a taken name or a missing permission is no failure of the script.
-fn with_own_status(rejections: Rejections, session: &mut Session, error: Error) -> Error {
+fn with_own_status(cause: Option<Rejection>, session: &mut Session, error: Error) -> Error {
     let message = error.to_string();
-    match rejections.cause_of(&message) {
+    match cause.map(|cause| cause.masked(&session.secrets.values)) {
         Some(Rejection::Raised(rejection)) if session.modules.is_builtin() => rejection,
         // The visitors of an app learn nothing about its source.
         Some(Rejection::Raised(rejection)) if session.request.app.is_some() => {

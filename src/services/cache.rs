@@ -19,7 +19,7 @@ use sha2::{Digest, Sha256};
 use crate::error::Result;
 use crate::eval::{LogKind, Logged};
 use crate::group::{Group, ViewRun};
-use crate::kv::app::cache_rules::CacheRule;
+use crate::kv::app::cache_rules::{self, CacheRule};
 use crate::kv::read_log::{LoggingView, ReadLog};
 use crate::kv::{Answer, App, REFUSED_WRITES, ScriptName, Transaction};
 use crate::mutant::{self, Mutant};
@@ -123,7 +123,7 @@ impl ResponseCache {
         let cookies = run.missing_cookies.iter().filter(|name| !rule.has_cookie(name));
         let unlisted =
             headers.map(|name| ("header", name)).chain(cookies.map(|name| ("cookie", name)));
-        let unlisted = unlisted.map(|(kind, name)| format!("the {kind} `{}` is always nil on this cached path: list it under `{kind}s` in app.toml", name.escape_debug()));
+        let unlisted = unlisted.map(|(kind, name)| cache_rules::unlisted(kind, name));
         for warning in unlisted.chain(
             entry.as_ref().err().map(|why| format!("the response was not cached, because {why}")),
         ) {

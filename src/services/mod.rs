@@ -2,7 +2,6 @@
 
 mod backfill;
 mod backup;
-mod bucket_shares;
 mod cache;
 mod jobs;
 mod live;
@@ -14,7 +13,6 @@ use std::sync::Arc;
 use futures::FutureExt;
 
 pub use self::backup::Backups;
-pub use self::bucket_shares::BucketShares;
 pub use self::cache::ResponseCache;
 pub use self::jobs::{Jobs, Stepped};
 pub use self::live::{
@@ -22,6 +20,7 @@ pub use self::live::{
 };
 pub use self::moves::Moves;
 pub use self::watch::{Event, Reason, Watch, Watches};
+pub use crate::bucket_shares::BucketShares;
 use crate::config::{Config, Task};
 use crate::group::{Group, RunOn};
 

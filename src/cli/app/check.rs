@@ -24,6 +24,7 @@ Examples:
   kvdb check ./shop --no-types
 
 It compiles scripts and tests, and checks app.toml, the names below `kvdb`, routes, and each literal index and `require`. \
+Misspelled globals and misplaced results are warnings, or errors with `strict = true` in app.toml. \
 If luau-lsp is installed, that checks the types.";
 
 #[derive(Debug, Args)]
@@ -50,13 +51,24 @@ impl Check {
         problems.extend(lint_schedules(&folder));
         problems.extend(compile(&tests)?);
         problems.extend(lint(&tests, &modules.into_keys().collect())?);
+        let mistakes =
+            [likely_mistakes(&folder.scripts, &[]), likely_mistakes(&tests, &["test"])].concat();
+        let verdict = if mistakes.is_empty() { "problems" } else { "errors" };
+        match folder.config.strict {
+            true => problems.extend(
+                mistakes
+                    .into_iter()
+                    .map(|own| own.with_note("a line `--!nolint` exempts a library")),
+            ),
+            false => mistakes.iter().for_each(|problem| problem.print(Level::WARNING)),
+        }
         fail_on(&problems)?;
         let paths: Vec<_> =
             folder.scripts.values().chain(tests.values()).map(|local| &*local.path).collect();
         if !self.no_types && !paths.is_empty() {
             check_types(&self.dir, &paths)?;
         }
-        report(&format!("no problems in {CONFIG} and {}", count(paths.len() as u64, "Luau file")))
+        report(&format!("no {verdict} in {CONFIG} and {}", count(paths.len() as u64, "Luau file")))
     }
 }
 
@@ -181,6 +193,24 @@ pub(super) fn lint(
             .collect::<Vec<_>>()
     };
     Ok(scripts.iter().flat_map(of_script).collect())
+}
+
+fn likely_mistakes(scripts: &BTreeMap<String, Local>, provided: &[&str]) -> Vec<Problem> {
+    let findings = scripts.values().flat_map(|local| {
+        script::likely_mistakes(local.source(), provided)
+            .into_iter()
+            .map(move |found| (local, found))
+    });
+    findings
+        .map(|(local, found)| {
+            Problem::new(&found.message).at(&local.path, local.source(), found.span)
+        })
+        .collect()
+}
+
+/// Prints the likely mistakes in an app's scripts. They stop nothing, because such a script may work.
+pub(super) fn warn_of_mistakes(folder: &Folder) {
+    likely_mistakes(&folder.scripts, &[]).iter().for_each(|problem| problem.print(Level::WARNING));
 }
 
 /// Prints problems, and fails if there are any.

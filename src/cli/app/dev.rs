@@ -248,6 +248,7 @@ impl Session<'_> {
         if !problems.is_empty() {
             return Ok((Vec::new(), problems));
         }
+        check::warn_of_mistakes(&folder);
         let mut paths = Vec::new();
         if self.secrets.as_ref() != Some(&secrets) {
             for name in self

@@ -55,6 +55,7 @@ impl Push {
         let folder = Folder::of_app(&self.dir)?;
         folder.skipped.iter().for_each(|remark| note(remark));
         check::fail_on(&check::errors(&folder)?)?;
+        check::warn_of_mistakes(&folder);
         check::lint_schedules(&folder).iter().for_each(|problem| problem.print(Level::WARNING));
         let stored = client.app(&self.bucket).await.map_err(|error| match error {
             // More roles may read an app than push one.
@@ -191,6 +192,11 @@ impl Push {
     ) -> Result<()> {
         let mut risks = Vec::new();
         let bucket = client.bucket(&self.bucket).await?;
+        if bucket.strict && !folder.config.strict && !stored.config.strict {
+            note(
+                "warning: the bucket is strict, but `kvdb dev` and `kvdb test` are not: add `strict = true` to app.toml",
+            );
+        }
         // Without a secret key, the node rejects the push and says why.
         if bucket.has_secret_key && !(bucket.has_read_key && bucket.has_write_key) {
             risks.push(format!(

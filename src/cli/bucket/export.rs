@@ -232,7 +232,7 @@ async fn add_script(
         run_as: line.run_as.unwrap_or_else(|| "caller".to_owned()),
     };
     let source = (line.source.unwrap_or_default().into(), EXPORTED_SOURCE);
-    let version = client.put_source(bucket, &name, source, &mode).await?;
+    let (version, _) = client.put_source(bucket, &name, source, &mode).await?;
     versions.push(
         version
             .trim()

@@ -183,6 +183,7 @@ impl<'i> Import<'i> {
 
     fn final_policy(&self, attempt: &Attempt, exported: PolicyLine) -> NewBucket {
         let (chosen, secret) = (self.policy.clone(), self.final_key(attempt));
+        let strict = chosen.strict.or(exported.strict.map(|_| true));
         let guard = || Some(if self.open { "" } else { secret }.to_owned());
         NewBucket {
             id: None,
@@ -194,6 +195,8 @@ impl<'i> Import<'i> {
             max_keys: chosen.max_keys.or(Some(exported.max_keys)),
             max_bytes: chosen.max_bytes.or(Some(exported.max_bytes)),
             email: chosen.email.or(exported.email),
+            strict,
+            open_writes: (self.open && strict == Some(true)).then_some(true),
         }
     }
 

@@ -29,7 +29,7 @@ pub(super) enum Bucket {
     #[command(after_help = "\
 Examples:
   kvdb bucket create
-  kvdb bucket create --id shop --private                   generate all keys, and print them
+  kvdb bucket create --id shop --strict --private          generate all keys, and print them
   kvdb bucket create --id shop --secret-key S --write-key W
   kvdb bucket create --id sessions --default-ttl 30m --max-bytes 100000000")]
     Create {
@@ -165,6 +165,12 @@ pub(super) struct Policy {
     /// Address of the owner, kept with the policy.
     #[arg(long, value_name = "ADDRESS")]
     email: Option<String>,
+    /// Turn likely mistakes in scripts and requests into errors; --strict=false ends that.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    strict: Option<bool>,
+    /// Confirm that anyone may write to a strict bucket that has a secret key and no write key.
+    #[arg(long)]
+    open_writes: bool,
 }
 
 impl Policy {
@@ -196,6 +202,8 @@ impl Policy {
             max_keys: self.max_keys,
             max_bytes: self.max_bytes,
             email: self.email,
+            strict: self.strict,
+            open_writes: self.open_writes.then_some(true),
         }
     }
 }
@@ -336,7 +344,7 @@ fn print_info(info: &BucketInfo) -> Result<()> {
     let owner = if info.has_secret_key { "with a key" } else { "no secret key" };
     let ttl =
         if info.default_ttl == 0 { "never".to_owned() } else { format!("{} s", info.default_ttl) };
-    print_record(&[
+    let mut fields = vec![
         ("bucket", info.id.clone()),
         ("revision", info.revision.to_string()),
         ("keys", format!("{}{}", info.keys, limit(info.max_keys))),
@@ -356,5 +364,7 @@ fn print_info(info: &BucketInfo) -> Result<()> {
         ),
         ("signing", format!("{} keys", info.signing_keys)),
         ("email", info.email.clone().unwrap_or_default()),
-    ])
+    ];
+    fields.extend(info.strict_rules.map(|rules| ("strict", format!("rule set {rules}"))));
+    print_record(&fields)
 }

@@ -25,6 +25,7 @@ use crate::api::{
     ScriptInfo, ScriptMetrics, Status, TokenMinted, TransferLeader, Versions, paths,
 };
 use crate::tls::ClientTls;
+use crate::version;
 
 pub use self::app::LogQuery;
 pub use self::backup::{Parts, Pieces};
@@ -134,6 +135,7 @@ impl Client {
 
     /// Creates a bucket and returns its name.
     pub async fn create_bucket(&self, new: &NewBucket) -> Result<String> {
+        self.check_strict(new).await?;
         let request = self.admin(Method::POST, "/").json(new)?;
         let created: BucketCreated = self.transport.read_json(request).await?;
         Ok(created.id)
@@ -173,14 +175,8 @@ impl Client {
     /// secret key.
     /// Returns the node's warnings.
     pub async fn change_bucket(&self, bucket: &str, change: &PolicyChange) -> Result<Vec<String>> {
-        let warnings = |response: Response| {
-            response
-                .headers
-                .get_all(paths::WARNING)
-                .iter()
-                .flat_map(|text| text.to_str().map(str::to_owned))
-                .collect()
-        };
+        self.check_strict(&change.policy).await?;
+        let warnings = |response: Response| warnings(&response);
         let request = self.request(Method::PATCH, &bucket_path(bucket)).json(change)?;
         let as_admin = Request { key: self.admin_key.clone(), ..request.clone() };
         if request.key.is_none() {
@@ -196,9 +192,21 @@ impl Client {
         }
     }
 
+    /// Fails if a node of an older release would ignore `strict`.
+    async fn check_strict(&self, policy: &NewBucket) -> Result<()> {
+        if policy.strict == Some(true)
+            && let Ok(versions) = self.versions().await
+        {
+            version::require(version::STRICT, versions.version)
+                .map_err(|error| ClientError::Invalid(error.to_string()))?;
+        }
+        Ok(())
+    }
+
     /// Deletes a bucket with all its contents.
     pub async fn delete_bucket(&self, bucket: &str) -> Result<()> {
-        self.transport.call(self.request(Method::DELETE, &paths::keys(bucket))).await.map(drop)
+        let path = format!("{}?{}", paths::keys(bucket), paths::pair("confirm", bucket));
+        self.transport.call(self.request(Method::DELETE, &path)).await.map(drop)
     }
 
     /// Identifies the cluster: by its ID, or by its URL if a proxy blocks the admin API.
@@ -301,7 +309,10 @@ impl Client {
         if let Some(since) = since {
             path += &format!("&since={since}");
         }
-        self.transport.open(self.request(Method::GET, &path)).await.map(Watch::new)
+        self.transport
+            .open(self.request(Method::GET, &path))
+            .await
+            .map(|response| Watch::new(response, &self.transport))
     }
 
     /// Creates a token.
@@ -312,13 +323,14 @@ impl Client {
     }
 
     /// Uploads a script and returns its version.
+    /// The node's warnings about the source come with that.
     pub async fn put_script(
         &self,
         bucket: &str,
         name: &str,
         source: Bytes,
         mode: &ScriptMode,
-    ) -> Result<String> {
+    ) -> Result<(String, Vec<String>)> {
         self.put_source(bucket, name, (source, SOURCE), mode).await
     }
 
@@ -329,14 +341,14 @@ impl Client {
         name: &str,
         (source, media_type): (Bytes, &'static str),
         mode: &ScriptMode,
-    ) -> Result<String> {
+    ) -> Result<(String, Vec<String>)> {
         let ScriptMode { readonly, run_as } = mode;
         let query = format!("?readonly={readonly}&{}", paths::pair("run_as", run_as));
         let path = format!("{}{query}", paths::script(bucket, name));
         let mut request = self.request(Method::PUT, &path).header(CONTENT_TYPE, media_type)?;
         request.body = source;
         let answer = self.transport.call(request).await?;
-        Ok(String::from_utf8_lossy(&answer.body).into_owned())
+        Ok((String::from_utf8_lossy(&answer.body).into_owned(), warnings(&answer)))
     }
 
     /// Runs a script with arguments, and returns its answer with any status that the script chose. An error
@@ -567,4 +579,13 @@ fn tokens_path(bucket: &str) -> String {
 fn pairs(parameters: &[(String, String)]) -> String {
     let pairs: Vec<_> = parameters.iter().map(|(name, value)| paths::pair(name, value)).collect();
     pairs.join("&")
+}
+
+fn warnings(response: &Response) -> Vec<String> {
+    response
+        .headers
+        .get_all(paths::WARNING)
+        .iter()
+        .flat_map(|text| text.to_str().map(str::to_owned))
+        .collect()
 }

@@ -70,6 +70,9 @@ pub(super) struct Lock {
     /// Text that others see as the lock's value, such as this host's name.
     #[arg(long, value_name = "TEXT")]
     value: Option<String>,
+    /// Keep waiting through an outage of the cluster. Without it, the command exits with 3 after about 15 s.
+    #[arg(long)]
+    unattended: bool,
     /// Be the supervisor of another `kvdb lock`, which has passed this socket.
     #[arg(long, hide = true, value_name = "FD")]
     supervise: Option<i32>,
@@ -98,6 +101,7 @@ impl Lock {
             value: self.value.clone().unwrap_or_default(),
         };
         let (bucket, stop) = (client.open_bucket(&self.bucket), Notify::new());
+        let bucket = if self.unattended { bucket.unattended() } else { bucket };
         let mut locking = pin!(bucket.lock_until(&self.name, &options, stop.notified()));
         let locked = tokio::select! {
             biased;

@@ -19,6 +19,10 @@ use crate::kv::ScriptName;
 
 /// Maximum number of characters that a remark shows of a value.
 const SHOWN_MAX: usize = 200;
+/// The most expensive lines are shown for a run of this many steps or microseconds.
+const SLOW_STEPS: u64 = 100;
+const SLOW_MICROS: u64 = 50_000;
+const LINES_SHOWN: usize = 5;
 
 pub(crate) const EXAMPLES: &str = "\
 Examples:
@@ -212,6 +216,13 @@ fn remarks(ran: &DryRun, writes: &[Entry]) -> Vec<String> {
     if ran.truncated {
         remarks.push("there is more than a node reports".to_owned());
     }
+    let is_slow = ran.cost.fuel >= SLOW_STEPS || ran.cost.micros >= SLOW_MICROS;
+    remarks.extend(ran.lines.iter().take(if is_slow { LINES_SHOWN } else { 0 }).map(|own| {
+        format!(
+            "{}:{} took {} µs: {} steps, {} reads, {} writes",
+            own.script, own.line, own.micros, own.fuel, own.reads, own.writes
+        )
+    }));
     let cost = ran.cost;
     remarks.push(format!(
         "status {}, {} keys read, {} steps, {} µs, {} KiB of memory; nothing was kept",

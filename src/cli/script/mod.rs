@@ -185,7 +185,8 @@ impl Put {
             readonly: self.readonly.unwrap_or(kept.readonly),
             run_as: run_as.unwrap_or(kept.run_as),
         };
-        let version = client.put_script(bucket, name, source, &mode).await?;
+        let (version, warnings) = client.put_script(bucket, name, source, &mode).await?;
+        warnings.iter().for_each(|warning| note(&format!("warning: {warning}")));
         if let Some(before) = present.filter(|before| *before != mode) {
             note(&format!("{name} was {}, and is {}", describe(&before), describe(&mode)));
         }

@@ -143,15 +143,21 @@ impl Usage {
     }
 
     /// Counts the times of a run.
+    /// A line of a batch counts as a request here, because the HTTP server sees only the whole batch.
     pub fn add_run(
         &self,
         bucket: BucketId,
         call: Option<&ScriptCall>,
         waited: Duration,
         took: Duration,
+        is_line: bool,
     ) {
         let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or_default();
-        let times = [(Figure::Waiting, micros(waited)), (Figure::Running, micros(took))];
+        let times = [
+            (Figure::Waiting, micros(waited)),
+            (Figure::Running, micros(took)),
+            (Figure::Requests, is_line.into()),
+        ];
         self.of(bucket).add(
             call.map(|own| own.name.as_str()),
             call.and_then(|own| own.request.route()),

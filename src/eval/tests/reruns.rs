@@ -143,12 +143,10 @@ fn a_random_value_stays_with_its_item_and_no_request_is_sent_twice() {
 fn an_encoded_token_is_never_issued_again_with_other_options() {
     let mut rng = fastrand::Rng::with_seed(1);
     for other in ["ttl = 2592000", "ttl = 60, prefix = 'u'", "ttl = 60, permissions = {'read'}"] {
-        let source = format!(
-            "for item, options in {{{{ttl = 60}}, {{{other}}}}} do if item == 2 or not kvdb.get('a') then
+        let source = format!("for item, options in {{{{ttl = 60}}, {{{other}}}}} do if item == 2 or not kvdb.get('a') then
               local token = kvdb.base64.encode((kvdb.access_token(options)))
               if item == 1 then kvdb.fetch('p', {{path = '/a', body = token}}) else kvdb.print(token) end
-            end end"
-        );
+            end end");
         for _ in 0..8 {
             let (sent, output) = run(source.clone(), &["a"], &mut rng);
             assert_ne!(sent["a"], output, "{other}");

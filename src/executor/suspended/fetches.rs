@@ -35,7 +35,8 @@ const CALLS_MAX: usize = 512;
 const BUCKET_CALLS_MAX: usize = CALLS_MAX * 7 / 8;
 
 /// Sends a request within a time. The response describes any failure.
-pub type Fetcher = Arc<dyn Fn(Fetch, Duration) -> BoxFuture<'static, Response> + Send + Sync>;
+pub type Fetcher =
+    Arc<dyn Fn(BucketId, Fetch, Duration) -> BoxFuture<'static, Response> + Send + Sync>;
 
 pub(in crate::executor) struct Fetches {
     fetcher: Fetcher,
@@ -103,6 +104,7 @@ impl Pending {
     async fn send(
         &mut self,
         fetcher: &Fetcher,
+        bucket: BucketId,
         queued: &mut QueuedRequest,
     ) -> Result<Option<Response>> {
         let (end, is_first) = (Instant::now() + self.time, !queued.has_fetched());
@@ -133,7 +135,7 @@ impl Pending {
         };
         Ok(Some(match place {
             Ok(_place) if is_committed.is_ok() && Instant::now() < deadline => {
-                fetcher(self.fetch.clone(), deadline - Instant::now()).await
+                fetcher(bucket, self.fetch.clone(), deadline - Instant::now()).await
             }
             _ => Response::failed(format!(
                 "endpoint `{}`: the request was not sent, because earlier ones took all of its time",
@@ -176,7 +178,7 @@ pub(in crate::executor) fn submit(
     let (runtime, executor) = (&executor.runtime, Arc::clone(executor));
     runtime.spawn(async move {
         let begun = Instant::now();
-        match pending.send(&executor.fetches.fetcher, &mut queued).await {
+        match pending.send(&executor.fetches.fetcher, bucket, &mut queued).await {
             Err(error) => return queued.answer(Err(error.into())),
             Ok(Some(response)) => queued.request.add_response(pending.fetch, response),
             Ok(None) => {}

@@ -106,9 +106,10 @@ async fn run_main(
     let (mut run, is_hit) =
         server.node.services().cache.run_cached((app, rule), call, txn).boxed().await?;
     let timing = if is_hit { r#"cache;desc="hit""# } else { r#"cache;desc="miss""# };
-    run.result
-        .iter_mut()
-        .for_each(|answer| answer.headers.push(("server-timing".to_owned(), timing.to_owned())));
+    if let Ok(answer) = &mut run.result {
+        answer.headers.push(("server-timing".to_owned(), timing.to_owned()));
+        answer.headers.extend(rule.vary().map(|names| (VARY.to_string(), names)));
+    }
     Ok(run)
 }
 

@@ -134,7 +134,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "getUsage",
         summary: "Get the load of each bucket from all nodes",
-        roles: &[Monitor],
+        roles: &[Monitor, Operate],
         path: paths::USAGE,
         handler: |server, head, _| usage::of_buckets(server, head).boxed(),
         ..USAGE
@@ -142,7 +142,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
     Endpoint {
         id: "getBucketUsage",
         summary: "Get the load of one bucket's scripts and routes",
-        roles: &[Logs, Monitor],
+        roles: &[Logs, Monitor, Operate],
         needs: Needs::OwnerOrAdmin,
         path: "/-/buckets/{bucket}/usage",
         handler: |server, head, _| usage::of_bucket(server, head).boxed(),

@@ -151,6 +151,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         summary: "Delete the bucket with everything in it",
         method: Method::DELETE,
         path: KEYS.path,
+        parameters: &[CONFIRM, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL],
         others: Others::RejectedOrBare,
         advice: buckets::DELETION_ADVICE,
         audit: Some("delete a bucket"),

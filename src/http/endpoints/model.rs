@@ -166,10 +166,10 @@ impl Endpoint {
     }
 
     /// Checks a body that it has no use for: `curl -d` puts parameters there.
-    pub(crate) fn check_unused_body(&self, head: &RequestHead, body: &Bytes) -> Result<()> {
-        let Ok(fields) = Fields::parse(head, body) else { return Ok(()) };
+    pub(crate) fn check_unused_body(&self, head: &RequestHead, body: &Bytes) -> Result<Ignored> {
+        let Ok(fields) = Fields::parse(head, body) else { return Ok(Ignored::default()) };
         let in_body = |error| self.with_advice(Error::invalid(format!("in the body, {error}")));
-        fields.check_names(&[], self.others).map(drop).map_err(in_body)
+        fields.check_names(&[], self.others).map_err(in_body)
     }
 
     fn with_advice(&self, error: Error) -> Error {

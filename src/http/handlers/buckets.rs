@@ -6,6 +6,7 @@ use http::header::LOCATION;
 use http::{HeaderValue, StatusCode};
 
 use super::owner::read_as_owner;
+use crate::api::schema;
 use crate::api::{BucketCreated, BucketInfo, NewBucket, PolicyChange, paths};
 use crate::error::{Error, Missing, Result};
 use crate::eval::BucketRequest;
@@ -13,7 +14,7 @@ use crate::http::request::body::RequestBody;
 use crate::http::request::fields::Fields;
 use crate::http::request::head::RequestHead;
 use crate::http::request::idempotency::read_idempotency_key;
-use crate::http::request::names::Others;
+use crate::http::request::names::{Ignored, Others};
 use crate::http::response::format::Format;
 use crate::http::response::{self, JSON, Outcome, from_answer, from_result, to_json, with_ignored};
 use crate::http::server::state::ServerState;
@@ -55,6 +56,14 @@ pub(crate) async fn create(
         None => server.node.random_bucket_name(),
     };
     let mut policy = parse_policy(&fields)?;
+    if policy.strict == Some(true) {
+        if policy.secret_key.as_deref() == Some("") {
+            return Err(
+                Error::invalid("`secret_key` is empty: leave it out, or give it a value").into()
+            );
+        }
+        check_all_known(&ignored)?;
+    }
     // Forms send their empty fields, so it is not rejected.
     if policy.secret_key.as_deref() == Some("") {
         ignored.add("secret_key", b"", &[], Others::Ignored)?;
@@ -117,6 +126,9 @@ pub(crate) async fn change_policy(
         .into());
     }
     let patch = parse_policy(&fields)?;
+    if patch.strict == Some(true) || server.node.group().is_strict(bucket)? {
+        check_all_known(&ignored)?;
+    }
     let answer = if is_new_secret_key(&patch) && server.node.is_admin(&head.credential()?) {
         let (request, idempotency_key) =
             (BucketRequest::ReplaceSecretKey(patch.into()), read_idempotency_key(head, &body)?);
@@ -127,6 +139,17 @@ pub(crate) async fn change_policy(
         server.execute(head, &body, Operation::ChangePolicy(patch.into())).await?
     };
     Ok(with_ignored(from_result(Ok(answer))?, &ignored))
+}
+
+/// Fails if the policy of a strict bucket has an unknown field. Clients send back the fields that they have read.
+fn check_all_known(ignored: &Ignored) -> Result<()> {
+    ignored.rejection(&schema::fields::<BucketInfo>()).map_or(Ok(()), Err)
+}
+
+/// Returns true if a request to this endpoint makes a bucket strict.
+pub(crate) fn asks_for_strict(endpoint: &str, head: &RequestHead, body: &Bytes) -> bool {
+    matches!(endpoint, "createBucket" | "changePolicy")
+        && Fields::parse(head, body).is_ok_and(|fields| fields.flag("strict"))
 }
 
 /// Returns true if nothing else is to change. That much the admin key may do, for an owner who has lost the old key.
@@ -148,6 +171,21 @@ pub(crate) async fn delete(
             "`key` is a credential, and names no key to delete. {DELETION_ADVICE}"
         ))
         .into());
+    }
+    let bucket = head.bucket()?;
+    if head.query.text("confirm").as_deref() != Some(bucket.as_str()) {
+        // The read makes this node's state current. Other errors than these are left to the deletion, which may be a retry.
+        if let Err(error @ (Error::NoLeader(_) | Error::NotLeader { .. })) =
+            server.node.group().read(bucket).await
+        {
+            return Err(error.into());
+        }
+        if server.node.group().is_strict(bucket)? {
+            return Err(Error::invalid(format!(
+                "the bucket is strict, so nothing was deleted: add `?confirm={bucket}`, or use a `kvdb` command of 0.6 or later. {DELETION_ADVICE}"
+            ))
+            .into());
+        }
     }
     from_result(server.execute(head, &body, Operation::DeleteBucket).await)
 }
@@ -177,6 +215,8 @@ fn describe(bucket: &BucketName, txn: &mut Transaction) -> Result<BucketInfo> {
         max_keys: policy.max_keys,
         max_bytes: policy.max_bytes,
         email: policy.email.clone(),
+        strict: policy.strict.is_some(),
+        strict_rules: policy.strict,
         has_secret_key: policy.secret_key.is_some(),
         has_write_key: policy.write_key.is_some(),
         has_read_key: policy.read_key.is_some(),
@@ -202,6 +242,8 @@ fn parse_policy(fields: &Fields) -> Result<PolicyPatch> {
         max_keys: fields.limit("max_keys")?,
         max_bytes: fields.limit("max_bytes")?,
         email: text("email"),
+        strict: fields.switch("strict")?,
+        open_writes: fields.switch("open_writes")? == Some(true),
     })
 }
 

@@ -113,6 +113,7 @@ fn report(ran: &DryRun) -> api::DryRun<'_> {
             .map(|(id, info)| JobWrite { id: id.clone(), job: info.clone().map(|info| info.job) })
             .collect(),
         logs: logs.to_vec(),
+        lines: ran.lines.clone(),
         refused_writes: ran.refused_writes.first.clone(),
         cost: DryRunCost { fuel: ran.cost.fuel, micros, memory: ran.cost.memory_bytes as u64 },
     }
@@ -173,6 +174,7 @@ mod tests {
     fn reported(result: Result<Answer>) -> serde_json::Value {
         let text = |text: &'static str| Bytes::from_static(text.as_bytes());
         let ran = DryRun {
+            lines: Vec::new(),
             revision: 7,
             jobs: Vec::new(),
             result,
@@ -217,6 +219,7 @@ mod tests {
         let key = |i: usize| Bytes::from(format!("{i:0>100}"));
         let value = controls(1 << 20);
         let ran = DryRun {
+            lines: Vec::new(),
             revision: 7,
             jobs: Vec::new(),
             result: Ok(Answer { body: controls(8 << 20), ..Answer::text("") }),

@@ -9,7 +9,6 @@ use crate::api::paths;
 use crate::error::{Error, Failure, Missing, Result};
 use crate::http::request::body::RequestBody;
 use crate::http::request::head::RequestHead;
-use crate::http::request::text::parse_whole;
 use crate::http::response::consistency::{parse_consistency, with_age};
 use crate::http::response::etag::parse_version;
 use crate::http::response::{self, Outcome, TEXT, etag, from_result, respond};
@@ -108,24 +107,31 @@ fn content_type(head: &RequestHead) -> Result<Option<String>> {
     Ok(Some(text.to_owned()))
 }
 
+/// The error for a `ttl` that is not a number.
+pub(super) const TTL_FORM: &str = "`ttl` is a number of seconds; 0 is for ever";
+
+/// Parses seconds with an optional fraction. Returns `None` for any other text.
+pub(super) fn parse_ttl(text: &str) -> Option<Result<Lifetime>> {
+    text.parse()
+        .ok()
+        .filter(|seconds: &f64| seconds.is_finite() && seconds.is_sign_positive())
+        .map(Lifetime::of_fraction)
+}
+
 /// The time to live that `?ttl` sets.
 fn parse_lifetime(head: &RequestHead) -> Result<Lifetime> {
     match head.query.text("ttl") {
         None => Ok(Lifetime::Default),
-        Some(text) => {
-            let seconds = parse_whole(&text);
-            let wrong = || Error::invalid("`ttl` is a whole number of seconds; 0 is for ever");
-            Lifetime::of_seconds(seconds.ok_or_else(wrong)?)
-        }
+        Some(text) => parse_ttl(&text).ok_or_else(|| Error::invalid(TTL_FORM))?,
     }
 }
 
 /// Combines the `ttl` of an increment with the text of its `initial_ttl`.
 pub(super) fn with_initial_ttl(lifetime: Lifetime, initial: Option<&str>) -> Result<Lifetime> {
-    match (initial.map(parse_whole), lifetime) {
+    match (initial.map(parse_ttl), lifetime) {
         (None, _) => Ok(lifetime),
-        (Some(Some(seconds)), Lifetime::Default) => Lifetime::initially(seconds),
-        _ => Err(Error::invalid("`initial_ttl` is a whole number of seconds, and excludes `ttl`")),
+        (Some(Some(initial)), Lifetime::Default) => initial.map(Lifetime::initially),
+        _ => Err(Error::invalid("`initial_ttl` is a number of seconds, and excludes `ttl`")),
     }
 }
 
@@ -212,13 +218,14 @@ mod tests {
     }
 
     #[test]
-    fn a_ttl_is_a_whole_number_of_seconds() {
+    fn a_ttl_is_a_number_of_seconds() {
         let ttl = |uri: &str| parse_lifetime(&head("PUT", uri, &[])).ok();
         assert_eq!(ttl("/b/k"), Some(Lifetime::Default));
         assert_eq!(ttl("/b/k?ttl=0"), Some(Lifetime::Unlimited));
         assert_eq!(ttl("/b/k?ttl=60"), Some(Lifetime::Seconds(60)));
         assert_eq!(ttl("/b/k?ttl=60.0"), Some(Lifetime::Seconds(60)));
-        for bad in ["", "x", "-1", "1.5", "18446744073709551616", "999999999999"] {
+        assert_eq!(ttl("/b/k?ttl=1.5"), Some(Lifetime::Millis(1500)));
+        for bad in ["", "x", "-1", "-0.5", "NaN", "inf", "18446744073709551616", "999999999999"] {
             assert_eq!(ttl(&format!("/b/k?ttl={bad}")), None, "{bad}");
         }
     }

@@ -25,6 +25,7 @@ use crate::http::response::format::{Format, format_rows};
 use crate::http::response::{self, Outcome, to_json};
 use crate::http::server::state::ServerState;
 use crate::kv::BucketId;
+use crate::script::WARNING_PREFIX;
 
 const LIMIT_DEFAULT: usize = 100;
 /// The interval at which a stream polls the nodes.
@@ -140,9 +141,11 @@ fn filter(head: &RequestHead) -> Result<impl Fn(&LogEntry) -> bool> {
         let has = |wanted: &String| {
             [&entry.message, &entry.route].iter().any(|text| text.to_lowercase().contains(wanted))
         };
+        // A warning is a line of the kind `log`, because released commands know no other kind for it.
+        let is_warning = entry.kind == LogKind::Log && entry.message.starts_with(WARNING_PREFIX);
+        let level = if is_warning { LogKind::Slow } else { entry.kind };
         // The dropped entries may have matched.
-        entry.kind == LogKind::Gap
-            || (kinds.contains(&entry.kind) && wanted.as_ref().is_none_or(has))
+        entry.kind == LogKind::Gap || (kinds.contains(&level) && wanted.as_ref().is_none_or(has))
     })
 }
 

@@ -16,9 +16,14 @@ use crate::http::request::head::RequestHead;
 use crate::http::response::format::{Format, format_rows};
 use crate::http::response::{self, Outcome, TRUNCATED, from_result, text};
 use crate::http::server::state::ServerState;
+use crate::kv::WARNING;
 use crate::kv::{Operation, Script, ScriptMode, ScriptName, Transaction, script_versions};
 use crate::peer::Forwarded;
 use crate::script;
+
+/// Maximum warnings about an upload, and maximum characters of each.
+const WARNINGS_MAX: usize = 8;
+const WARNING_CHARS_MAX: usize = 240;
 
 /// Limits concurrent compilations: a hostile source can make the compiler
 /// allocate several hundred megabytes.
@@ -36,8 +41,23 @@ pub(crate) async fn upload(
     // Compiling is expensive, so not everybody may cause it.
     check_owner(server, head).await?;
     let source = compile(head, name, &body).await?;
+    let (warnings, source) = with_compiler(move || Ok((warnings(&source), source))).await?;
     let operation = Operation::PutScript { name: name.clone(), source, mode, condition };
-    from_result(server.execute(head, &body, operation).await)
+    let mut answer = server.execute(head, &body, operation).await?;
+    answer.headers.extend(warnings.into_iter().map(|text| (WARNING.to_owned(), text)));
+    from_result(Ok(answer))
+}
+
+/// Describes the first likely mistakes in a source. They fit into the 4 KiB of headers that proxies commonly allow.
+fn warnings(source: &str) -> Vec<String> {
+    let findings = script::likely_mistakes(source, &[]);
+    let describe = |found: &script::Finding| {
+        let line = source.get(..found.span.start).unwrap_or_default().matches('\n').count() + 1;
+        format!("line {line}: {:.WARNING_CHARS_MAX$}", found.message)
+    };
+    let rest = (findings.len() > WARNINGS_MAX)
+        .then(|| "there are more warnings: `kvdb check` shows them".to_owned());
+    findings.iter().take(WARNINGS_MAX).map(describe).chain(rest).collect()
 }
 
 /// The mode of an uploaded script, by `?readonly` and `?run_as`.

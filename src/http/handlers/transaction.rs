@@ -11,7 +11,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use smol_str::SmolStr;
 
-use super::keys::with_initial_ttl;
+use super::keys::{TTL_FORM, parse_ttl, with_initial_ttl};
 use crate::api::data::{Field, OPERATIONS};
 use crate::error::{Error, Result};
 use crate::http::request::body::RequestBody;
@@ -140,6 +140,7 @@ pub(crate) async fn run(
 ) -> Outcome {
     let body = body.read().await?;
     let (steps, ignored) = parse_steps(&body, server.value_bytes_max)?;
+    server.check_ignored(head, &ignored)?;
     let response = from_result(server.execute(head, &body, Operation::Batch(steps)).await)?;
     Ok(with_ignored(response, &ignored))
 }
@@ -200,7 +201,7 @@ impl Fields<'_> {
             OPERATIONS.iter().find(|(own, _)| *own == verb).map(|operation| (name, operation))
         });
         let (Some((name, (verb, known))), None) = (named.next(), named.next()) else {
-            return Err(self.wrong("name one of set, delete, incr, get, check with a key"));
+            return Err(self.wrong("name one of set, delete, incr, expire, get, check with a key"));
         };
         let key = if name == verb { self.string(name)?.into() } else { self.base64(name)? };
         let step = self.step(verb, Key::parse(key)?, value_bytes_max)?;
@@ -225,6 +226,13 @@ impl Fields<'_> {
                 lifetime: with_initial_ttl(self.lifetime()?, self.raw("initial_ttl"))?,
             },
             "get" => BatchOperation::Get { key },
+            "expire" => match self.expiry()? {
+                Lifetime::Default => {
+                    return Err(self
+                        .wrong("`expire` takes a `ttl` or an `expires_at`; 0 removes the expiry"));
+                }
+                lifetime => BatchOperation::Expire { key, lifetime },
+            },
             _ => BatchOperation::Check { key, version: self.version()? },
         })
     }
@@ -270,10 +278,7 @@ impl Fields<'_> {
     fn lifetime(&self) -> Result<Lifetime> {
         match self.raw("ttl") {
             None | Some("null") => Ok(Lifetime::Default),
-            Some(raw) => {
-                let wrong = || self.wrong("`ttl` is a whole number of seconds; 0 is for ever");
-                Lifetime::of_seconds(parse_whole(raw).ok_or_else(wrong)?)
-            }
+            Some(raw) => parse_ttl(raw).ok_or_else(|| self.wrong(TTL_FORM))?,
         }
     }
 
@@ -437,7 +442,7 @@ mod tests {
             (r#"{"txn":[{"put":"a"}]}"#, "name one of set"),
             (r#"{"txn":[{"get":7}]}"#, "`get` is a string"),
             (r#"{"txn":[{"set":"a","value":1,"tll":2}]}"#, "`tll` is not known"),
-            (r#"{"txn":[{"set":"a","value":1,"ttl":-2}]}"#, "`ttl` is a whole number"),
+            (r#"{"txn":[{"set":"a","value":1,"ttl":-2}]}"#, "`ttl` is a number"),
             (r#"{"txn":[{"incr":"a","by":"x"}]}"#, "not a number"),
             (r#"{"txn":[{"set":"a","set":"b","value":1}]}"#, "send {\"txn\":[…]}"),
             (r#"{"txn":[{"a":1,"b":1,"c":1,"d":1,"e":1,"f":1,"g":1}]}"#, "send {\"txn\":[…]}"),

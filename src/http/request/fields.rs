@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::head::RequestHead;
 use super::names::{Ignored, Others};
 use super::query::Query;
-use super::text::{is_off, parse_whole, without_bom};
+use super::text::{is_off, is_on, parse_whole, without_bom};
 use crate::api::paths::CREDENTIALS;
 use crate::api::schema;
 use crate::error::{Error, Result};
@@ -90,6 +90,15 @@ impl Fields {
     /// Returns true if a field is present, not empty, and not off.
     pub(crate) fn flag(&self, name: &str) -> bool {
         self.text(name).is_some_and(|text| !text.is_empty() && !is_off(text.as_bytes()))
+    }
+
+    /// A field that is on or off; `None` if it is absent or empty. Unlike a flag, it rejects a misspelled value.
+    pub(crate) fn switch(&self, name: &str) -> Result<Option<bool>> {
+        match self.text(name).unwrap_or_default().as_bytes() {
+            b"" => Ok(None),
+            text if is_on(text) || is_off(text) => Ok(Some(is_on(text))),
+            _ => Err(Error::invalid(format!("`{name}` is true or false"))),
+        }
     }
 
     /// A field's number; `None` if the field is absent or empty.

@@ -2,7 +2,9 @@
 //!
 //! An unrelated name, such as a cache buster, is ignored and listed in `X-Kvdb-Ignored`. A name that KVdb or a similar store
 //! knows, or a misspelling of one, states an intent: ignoring it would give a wrong result, so it is rejected.
+//! Released programs may send any other name, so these lists must not grow. A strict bucket rejects all unknown names on writes.
 
+use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use http::{HeaderMap, HeaderValue};
@@ -67,9 +69,10 @@ const FOREIGN: [(&[&str], &str); 8] = [
     (&paths::CREDENTIALS, "send the credential in the header Authorization"),
 ];
 /// Parameters of newer endpoints. Clients of a release may send these names anywhere, so other endpoints keep ignoring them.
-const UNRESERVED: [&str; 20] = [
+const UNRESERVED: [&str; 21] = [
     "after",
     "attempts",
+    "confirm",
     "contains",
     "cost",
     "default_rules",
@@ -89,6 +92,8 @@ const UNRESERVED: [&str; 20] = [
     "token",
     "version",
 ];
+/// The same for fields of request bodies.
+const UNRESERVED_FIELDS: [&str; 2] = ["open_writes", "strict"];
 /// The shortest names in which a typo is recognised. Shorter ones are too close to unrelated words.
 const OWN_TYPO_BYTES_MIN: usize = 5;
 const OTHER_TYPO_BYTES_MIN: usize = 6;
@@ -121,7 +126,11 @@ static KNOWN: LazyLock<Vec<Known>> = LazyLock::new(|| {
     .concat();
     let of_operations =
         OPERATIONS.iter().flat_map(|(_, fields)| fields.iter().map(|(name, _)| *name));
-    let fields = fields.iter().map(String::as_str).chain(of_operations);
+    let fields = fields
+        .iter()
+        .map(String::as_str)
+        .filter(|name| !UNRESERVED_FIELDS.contains(name))
+        .chain(of_operations);
     query
         .chain(foreign)
         .chain(fields.map(|name| known(name, false, "it is a field of a request body")))
@@ -145,7 +154,12 @@ pub(crate) enum Others {
 
 /// The names that a request had to no effect.
 #[derive(Debug, Default)]
-pub(crate) struct Ignored(Vec<String>);
+pub(crate) struct Ignored {
+    /// The names as `X-Kvdb-Ignored` lists them.
+    listed: Vec<String>,
+    /// Those that a strict bucket rejects.
+    unknown: BTreeSet<String>,
+}
 
 impl Ignored {
     /// Adds a name that is not among `own`, or fails if it must not be ignored.
@@ -206,20 +220,40 @@ impl Ignored {
                 )));
             }
         }
-        if self.0.len() < LISTED_MAX && !shown.is_empty() {
-            self.0.push(paths::encode(shown.as_bytes()).replace(',', "%2C"));
-        }
+        self.note(shown, value);
         Ok(())
     }
 
+    fn note(&mut self, name: String, value: &[u8]) {
+        if name.is_empty() {
+            return;
+        }
+        if self.listed.len() < LISTED_MAX {
+            self.listed.push(paths::encode(name.as_bytes()).replace(',', "%2C"));
+        }
+        let is_off_flag =
+            is_off(value) && KNOWN.iter().any(|known| known.is_flag && known.name == name);
+        if self.unknown.len() < LISTED_MAX && !HARMLESS.contains(&name.as_str()) && !is_off_flag {
+            self.unknown.insert(name);
+        }
+    }
+
+    /// The error by which a strict bucket rejects a write with these names, unless they are all harmless or `allowed`.
+    pub(crate) fn rejection(&self, allowed: &[String]) -> Option<Error> {
+        let name = self.unknown.iter().find(|name| !allowed.contains(name))?.escape_debug();
+        Some(Error::invalid(format!(
+            "`{name}` is not known here, and the bucket is strict, so nothing was done. Conditional writes use the headers If-Match and If-None-Match, and keys expire by `ttl`"
+        )))
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.listed.is_empty()
     }
 
     /// Lists the names in a response.
     pub(crate) fn report(&self, headers: &mut HeaderMap) {
-        if !self.0.is_empty()
-            && let Ok(names) = HeaderValue::try_from(self.0.join(", "))
+        if !self.listed.is_empty()
+            && let Ok(names) = HeaderValue::try_from(self.listed.join(", "))
         {
             headers.append(paths::IGNORED, names);
         }

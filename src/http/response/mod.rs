@@ -129,8 +129,12 @@ pub(crate) fn with_cookies_of(replaced: &Response, mut response: Response) -> Re
 
 /// Gives a stream the headers of the script's response, except those that describe a body or that the stream has itself.
 pub(crate) fn with_headers_of(script: &Response, mut stream: Response) -> Response {
-    const LEFT_OUT: [&str; 9] = [
+    const LEFT_OUT: [&str; 13] = [
         OWN_PREFIX,
+        "cache-control",
+        "cdn-cache-control",
+        "expires",
+        "surrogate-control",
         "content-disposition",
         "content-encoding",
         "content-length",

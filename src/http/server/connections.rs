@@ -218,8 +218,14 @@ async fn serve_within<A, F>(
 
 /// Returns true for a request that is served even on a connection beyond the limit.
 fn is_monitoring(request: &http::Request<Body>) -> bool {
-    let paths = [paths::LIVEZ, paths::READYZ, paths::METRICS, paths::CLUSTER, paths::USAGE];
-    request.method().is_safe() && paths.contains(&request.uri().path())
+    let paths = [paths::LIVEZ, paths::READYZ, paths::METRICS, paths::USAGE];
+    let path = request.uri().path();
+    let is_usage = path
+        .strip_prefix("/-/buckets/")
+        .and_then(|rest| rest.split_once('/'))
+        .is_some_and(|(_, rest)| rest == "usage");
+    path.starts_with(paths::CLUSTER)
+        || (request.method().is_safe() && (is_usage || paths.contains(&path)))
 }
 
 /// The answer to a request without TLS, if the node takes none.

@@ -14,6 +14,7 @@ use crate::error::{Error, Result};
 use crate::eval::{BucketRequest, CallResult};
 use crate::http::request::head::RequestHead;
 use crate::http::request::idempotency::read_idempotency_key;
+use crate::http::request::names::Ignored;
 use crate::kv::{Operation, Policy, Role, token};
 use crate::node::Node;
 use crate::outbound::Relay;
@@ -103,6 +104,16 @@ impl ServerState {
         let (bucket, idempotency_key) = (head.bucket()?, read_idempotency_key(head, body)?);
         let request = BucketRequest::Operation(operation, head.credential()?);
         self.node.group().execute(bucket, request, idempotency_key).await
+    }
+
+    /// Rejects a write to a strict bucket that has unknown parameters or fields. Each node's own state decides, so that other
+    /// buckets pay no round trip for a cache buster.
+    pub(crate) fn check_ignored(&self, head: &RequestHead, ignored: &Ignored) -> Result<()> {
+        let Some(rejection) = ignored.rejection(&[]) else { return Ok(()) };
+        match head.bucket() {
+            Ok(bucket) if self.node.group().is_strict(bucket)? => Err(rejection),
+            _ => Ok(()),
+        }
     }
 
     /// Names the caller's credential, by this node's own state.

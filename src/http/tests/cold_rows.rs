@@ -7,6 +7,8 @@ use futures::future::join_all;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::kv::{BucketName, Table, store};
+use crate::storage::memory_only;
 
 /// Each key has a block of its own. `pcall` must not hide a miss.
 const READ: &str = "local key = `k{kvdb.var.i}`
@@ -19,7 +21,7 @@ const COUNT: &str = "kvdb.print(select(2, kvdb.incr('n')))";
 #[tokio::test(flavor = "multi_thread")]
 async fn each_kind_of_request_takes_effect_once_and_a_batch_keeps_its_order() {
     static FETCHES: AtomicUsize = AtomicUsize::new(0);
-    let fetcher = |_, _| {
+    let fetcher = |_, _, _| {
         FETCHES.fetch_add(1, Ordering::Relaxed);
         async { Default::default() }.boxed()
     };
@@ -39,19 +41,8 @@ async fn each_kind_of_request_takes_effect_once_and_a_batch_keeps_its_order() {
     edge.as_owner("POST /b/scripts/fill", "").await;
     let state = edge.node.group().state();
     state.make_cold();
-    let (id, key) = (
-        edge.node.group().bucket_id(&crate::kv::BucketName::parse("b").unwrap()).await.unwrap(),
-        "k399",
-    );
-    assert!(
-        crate::storage::memory_only(|| crate::kv::store::named(
-            &state.latest(),
-            id,
-            crate::kv::Table::Key,
-            key
-        ))
-        .1
-    );
+    let id = edge.node.group().bucket_id(&BucketName::parse("b").unwrap()).await.unwrap();
+    assert!(memory_only(|| store::named(&state.latest(), id, Table::Key, "k399")).1);
 
     // Every other line finds its row in memory, and could overtake.
     let lines = (0..40).map(|line| {

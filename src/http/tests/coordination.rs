@@ -148,3 +148,17 @@ async fn a_queue_in_a_full_bucket_can_be_drained() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_denial_is_not_recorded() {
+    let edge = Edge::private(Environment::default()).await;
+    let take = async |key| {
+        edge.coordinate("limits/n?limit=1&per=3600", key, "").await.1["allowed"].clone()
+    };
+    assert_eq!(
+        [take("first").await, take("first").await, take("second").await],
+        [true, true, false]
+    );
+    edge.as_owner("DELETE /b/n@limit:3600000", "").await;
+    assert_eq!(take("second").await, true);
+}

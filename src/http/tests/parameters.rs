@@ -24,7 +24,8 @@ const INTENTS: [&str; 9] = [
     "dryRun",
     "prefx",
 ];
-const UNRELATED: [&str; 23] = [
+const UNRELATED: [&str; 24] = [
+    "confirm",
     "_",
     "t",
     "v",
@@ -52,8 +53,9 @@ const UNRELATED: [&str; 23] = [
 /// The unrelated names that even the deletion of a prefix ignores.
 const ALWAYS_IGNORED: [&str; 4] = ["_", "t", "v", "utm_source"];
 
-/// These act only on later changes, on an unhealthy cluster, or on jobs that have run.
-const NO_EFFECT_HERE: [(&str, &str); 6] = [
+/// These act only on later changes, on an unhealthy cluster, on a strict bucket, or on jobs that have run.
+const NO_EFFECT_HERE: [(&str, &str); 7] = [
+    ("deleteBucket", "confirm"),
     ("watchKeys", "prefix"),
     ("ready", "writes"),
     ("live", "raft"),

@@ -23,7 +23,7 @@ struct World {
 impl World {
     async fn start(source: &str) -> Self {
         let (requests, sent) = mpsc::unbounded_channel();
-        let fetcher = move |Fetch { send, .. }, _| {
+        let fetcher = move |_, Fetch { send, .. }, _| {
             let ((release, released), body) =
                 (oneshot::channel(), send.request.path.clone().into());
             requests.send((send, release)).unwrap();

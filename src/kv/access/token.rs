@@ -20,6 +20,7 @@ use super::last_use;
 use crate::encoding;
 use crate::error::{Error, Missing, Result};
 use crate::kv::answer::{Answer, WARNING};
+use crate::kv::app::strict;
 use crate::kv::id::BucketId;
 use crate::kv::keyspace::{Row, Table};
 use crate::kv::limits::{
@@ -383,6 +384,9 @@ pub fn change_policy(txn: &mut Transaction, patch: &PolicyPatch) -> Result<Answe
         }
     }
     txn.set_policy(&new)?;
+    if patch.strict == Some(true) {
+        strict::note_owners_choice(txn)?;
+    }
     Ok(Answer {
         headers: warnings.into_iter().map(|text| (WARNING.to_owned(), text)).collect(),
         ..Answer::text("")

@@ -21,6 +21,9 @@ const ENTRY_BYTES_MAX: usize = 256;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct AppConfig {
+    /// True if a push makes the bucket strict.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub strict: bool,
     /// The private script that handles requests.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub main: Option<String>,

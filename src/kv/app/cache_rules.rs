@@ -43,6 +43,18 @@ impl CacheRule {
             || self.cookies.iter().any(|own| own.trim_start_matches("__Host-") == name)
     }
 
+    /// The value of `Vary` by which other caches keep the same requests apart; `None` if the rule lists nothing.
+    #[must_use]
+    pub fn vary(&self) -> Option<String> {
+        let names: Vec<_> = self
+            .headers
+            .iter()
+            .map(String::as_str)
+            .chain(self.cookies.first().map(|_| "Cookie"))
+            .collect();
+        (!names.is_empty()).then(|| names.join(", "))
+    }
+
     /// The part of a header's value that the handler receives.
     #[must_use]
     pub fn filter(&self, name: &str, value: &str) -> Option<String> {
@@ -78,6 +90,15 @@ impl CacheRule {
             })
         }
     }
+}
+
+/// The finding about a header or a cookie that a handler reads although its rule does not list it.
+#[must_use]
+pub fn unlisted(kind: &str, name: &str) -> String {
+    format!(
+        "the {kind} `{}` is always nil on this cached path: list it under `{kind}s` in app.toml",
+        name.escape_debug()
+    )
 }
 
 /// The rule for a normalized path: the longest one that covers it.

@@ -10,6 +10,7 @@ pub mod push;
 pub mod push_history;
 pub mod retired;
 pub mod secrets;
+pub(super) mod strict;
 pub mod web;
 
 use std::borrow::Cow;

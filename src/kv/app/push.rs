@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::app_config::AppConfig;
 use super::file::{File, FilePath};
+use super::strict;
 use super::web::Web;
 use super::{cache_rules, retired};
 use crate::encoding;
@@ -128,6 +129,7 @@ pub fn describe(txn: &mut Transaction) -> Result<Option<AppInfo>> {
     let indexes = index::declared(txn, true)?;
     let Web { cross_site_posts, keep_immutable, headers } = Web::read(txn)?;
     let config = AppConfig {
+        strict: strict::read(txn)?,
         cache: cache_rules::read(txn)?.as_deref().cloned().unwrap_or_default(),
         cross_site_posts,
         keep_immutable,
@@ -169,6 +171,7 @@ impl Push {
         let AppConfig { cross_site_posts, keep_immutable, headers, .. } = self.config.clone();
         Web { cross_site_posts, keep_immutable, headers }.write(txn)?;
         cache_rules::write(txn, &self.config.cache)?;
+        strict::write(txn, self.config.strict)?;
         if txn.writes().next().is_some()
             || old.files != new.files
             || old_app.as_ref() != Some(&app)

@@ -46,6 +46,13 @@ pub enum BatchOperation {
         /// The time to live.
         lifetime: Lifetime,
     },
+    /// Changes only the expiry of a key.
+    Expire {
+        /// The key.
+        key: Key,
+        /// The new time to live.
+        lifetime: Lifetime,
+    },
     /// Reads a key.
     Get {
         /// The key.
@@ -66,6 +73,7 @@ impl BatchOperation {
             BatchOperation::Set { key, .. }
             | BatchOperation::Delete { key }
             | BatchOperation::Increment { key, .. }
+            | BatchOperation::Expire { key, .. }
             | BatchOperation::Get { key }
             | BatchOperation::Check { key, .. } => key,
         }
@@ -73,7 +81,9 @@ impl BatchOperation {
 
     fn permission(&self) -> Permission {
         match self {
-            BatchOperation::Set { .. } | BatchOperation::Increment { .. } => Permission::Write,
+            BatchOperation::Set { .. }
+            | BatchOperation::Expire { .. }
+            | BatchOperation::Increment { .. } => Permission::Write,
             BatchOperation::Delete { .. } => Permission::Delete,
             BatchOperation::Get { .. } | BatchOperation::Check { .. } => Permission::Read,
         }
@@ -114,7 +124,7 @@ pub struct OperationResult {
     /// Of `delete`: true if the key existed.
     #[serde(skip_serializing_if = "Option::is_none")]
     deleted: Option<bool>,
-    /// Of `check`: always true.
+    /// Of `check`: always true. Of `expire`: true if the key exists.
     #[serde(skip_serializing_if = "Option::is_none")]
     ok: Option<bool>,
 }
@@ -156,6 +166,11 @@ impl BatchOperation {
                 let sum = txn.increment(key, *by, *lifetime)?;
                 (result.value, _) = json::value_fields(sum.to_string().as_bytes());
                 result.version = Some(txn.revision());
+            }
+            BatchOperation::Expire { key, lifetime } => {
+                check_expiry(*lifetime, txn.now())?;
+                let exists = txn.expire(key, *lifetime)?;
+                (result.ok, result.version) = (Some(exists), exists.then(|| txn.revision()));
             }
             BatchOperation::Get { key } => match txn.get(key)? {
                 Some(record) => {

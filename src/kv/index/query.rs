@@ -16,6 +16,7 @@ use super::tree::Tree;
 use super::tuple::Scalar;
 use crate::encoding;
 use crate::error::{Error, Missing, Result};
+use crate::kv::Number;
 use crate::kv::limits::QUERY_WORDS_MAX;
 use crate::kv::name::Key;
 use crate::kv::permission::{Grant, Permission};
@@ -237,6 +238,30 @@ impl Reader {
             };
         txn.reads = reads;
         Ok(is_wrong)
+    }
+
+    /// Returns true if a field has only values of another type than the query, such as numbers for the text "5". Other texts are
+    /// not examined, so most lookups that find nothing read no more.
+    pub fn has_wrong_value(&self, txn: &mut Transaction, values: &[Scalar<'_>]) -> Result<bool> {
+        for (position, value) in values.iter().enumerate() {
+            let is_convertible = match value {
+                Scalar::Text(text) => {
+                    matches!(&**text, b"true" | b"false") || Number::parse(text).is_ok()
+                }
+                Scalar::Int(_) | Scalar::Float(_) => true,
+                Scalar::Null | Scalar::Bool(_) => false,
+            };
+            let empty_range = || Query {
+                values: values.iter().take(position).cloned().collect(),
+                start: Some(value.clone()),
+                end: Some(value.clone()),
+                ..Query::default()
+            };
+            if is_convertible && self.has_wrong_bound(txn, &empty_range())? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// The position of a record among the matches, from 1; `None` if it is no match.

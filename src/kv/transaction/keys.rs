@@ -63,14 +63,20 @@ impl Transaction {
 
     /// The expiry time of a key that is written now with this time to live.
     fn expires_at(&mut self, lifetime: Lifetime) -> Result<Option<u64>> {
-        let seconds = match lifetime {
-            Lifetime::Default => self.policy()?.default_ttl,
+        let millis = match lifetime {
+            Lifetime::Default => self.policy()?.default_ttl.saturating_mul(1000),
             Lifetime::Unlimited => 0,
-            Lifetime::Seconds(seconds) | Lifetime::Initial(seconds) => seconds,
+            Lifetime::Seconds(seconds) => seconds.saturating_mul(1000),
+            Lifetime::Millis(millis) | Lifetime::Initial(millis) => millis,
             Lifetime::Until(expires_at) => return Ok(Some(expires_at)),
         };
-        let expires_at = self.now.saturating_add(seconds.saturating_mul(1000));
-        Ok((seconds > 0).then_some(expires_at))
+        Ok((millis > 0).then_some(self.now.saturating_add(millis)))
+    }
+
+    /// Gives a key another lifetime, and returns false if there is no such key. Like any write, it changes the key's version.
+    pub fn expire(&mut self, key: &Key, lifetime: Lifetime) -> Result<bool> {
+        let Some(old) = self.get(key)? else { return Ok(false) };
+        self.set(key, old.value, old.content_type, lifetime).map(|()| true)
     }
 
     /// Deletes a key. Returns true if it existed and had not expired.
@@ -173,16 +179,37 @@ pub enum Lifetime {
     Unlimited,
     /// The key expires after this many seconds.
     Seconds(u64),
+    /// The key expires after this many milliseconds.
+    Millis(u64),
     /// The key expires at this time, in milliseconds since 1970.
     Until(u64),
-    /// For an increment: a new key expires after this many seconds, or never for 0. An existing one keeps its expiry.
+    /// For an increment: a new key expires after this many milliseconds, or never for 0. An existing one keeps its expiry.
     Initial(u64),
 }
 
 impl Lifetime {
-    /// As [`Lifetime::of_seconds`], but only for a new key.
-    pub fn initially(seconds: u64) -> Result<Self> {
-        Lifetime::of_seconds(seconds).map(|_| Lifetime::Initial(seconds))
+    /// The same time to live, but only for a new key.
+    #[must_use]
+    pub fn initially(self) -> Self {
+        match self {
+            Lifetime::Unlimited => Lifetime::Initial(0),
+            Lifetime::Seconds(seconds) => Lifetime::Initial(seconds.saturating_mul(1000)),
+            Lifetime::Millis(millis) => Lifetime::Initial(millis),
+            other => other,
+        }
+    }
+
+    /// As [`Lifetime::of_seconds`], to the nearest millisecond. A tiny fraction is one millisecond, because 0 means for ever.
+    pub fn of_fraction(seconds: f64) -> Result<Self> {
+        if seconds < 0.0 || seconds.is_nan() {
+            return Err(Error::invalid("a ttl is not negative: 0 is for ever"));
+        }
+        let whole = Lifetime::of_seconds(seconds.ceil() as u64)?;
+        Ok(if seconds.fract() == 0.0 {
+            whole
+        } else {
+            Lifetime::Millis(((seconds * 1000.0).round() as u64).max(1))
+        })
     }
 
     /// Converts a time to live as callers give it: in seconds, where 0 means for ever.

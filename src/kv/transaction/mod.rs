@@ -71,6 +71,8 @@ pub struct Transaction {
     replaced: Replaced,
     /// The reads that count towards the limit.
     pub(crate) reads: usize,
+    /// The writes and deletions of keys so far, for the profile of a script.
+    pub(crate) key_writes: u64,
     /// The keys that were read last, as they were before this transaction. Most scripts write what they have just read, and
     /// a write needs the row that it replaces.
     recent: VecDeque<(Row, Option<Bytes>)>,
@@ -101,6 +103,7 @@ impl Transaction {
             delta: Counts::default(),
             replaced: Replaced::default(),
             reads: 0,
+            key_writes: 0,
             recent: VecDeque::new(),
             now,
             saw_pending_expiry: false,
@@ -317,6 +320,7 @@ impl Transaction {
         self.check_writable()?;
         if row.table == Table::Key {
             index::maintain(self, &row.name, old, value.as_ref())?;
+            self.key_writes += 1;
         }
         self.write_row(row, old, value)
     }
@@ -446,7 +450,7 @@ impl Transaction {
             return Ok(policy);
         }
         let policy = match self.row(&Row::policy())? {
-            Some(bytes) => decode_cache::decode("policy", bytes)?,
+            Some(bytes) => decode_cache::decode_with(bytes, Policy::decode)?,
             None => Arc::default(),
         };
         self.setup().into_iter().for_each(|setup| setup.policy = Some(Arc::clone(&policy)));
@@ -456,7 +460,23 @@ impl Transaction {
     /// Replaces the bucket's policy.
     pub fn set_policy(&mut self, policy: &Policy) -> Result<()> {
         self.policy = None;
-        self.put_row(Row::policy(), Some(encoding::encode(policy)?.into()))
+        let row = self.encode_policy(policy)?;
+        self.put_row(Row::policy(), Some(row))
+    }
+
+    /// Encodes a policy, if all members of the cluster can read it.
+    pub fn encode_policy(&mut self, policy: &Policy) -> Result<Bytes> {
+        if policy.strict.is_some() {
+            version::require(version::STRICT, self.cluster_version()?)?;
+        }
+        policy.encode().map(Into::into)
+    }
+
+    /// Returns true if the bucket is strict. This does not count towards the limit on reads.
+    pub fn is_strict(&mut self) -> Result<bool> {
+        let (reads, policy) = (self.reads, self.policy()?);
+        self.reads = reads;
+        Ok(policy.strict.is_some())
     }
 
     /// Reads the catalog of indexes.

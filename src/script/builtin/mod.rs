@@ -80,9 +80,11 @@ fn is_one_of(call: &ScriptCall, actions: &[&str]) -> bool {
         && call.vars.get("action").is_some_and(|own| actions.iter().any(|action| own == action))
 }
 
-/// Returns true for a take that found no item. It is not recorded, because a take that waits runs again with the same
-/// idempotency key.
+/// Returns true for a take that found no job, or that a rate limit has denied. It is not recorded: it has changed nothing, and a
+/// later attempt with the same idempotency key may succeed.
 #[must_use]
 pub fn is_empty_take(call: &ScriptCall, answer: &Answer) -> bool {
-    answer.status == 204 && call.name.is_builtin()
+    let is_denial = || memchr::memmem::find(&answer.body, br#""allowed":false"#).is_some();
+    call.name.is_builtin()
+        && (answer.status == 204 || is_one_of(call, &["takeFromLimit"]) && is_denial())
 }

@@ -24,6 +24,8 @@ local queue = {}
 
 -- Tells apart the positions that one call creates.
 local serial = 0
+-- The last position that this call has taken from each queue. A list from the start would step over all that it has deleted.
+local passed: { [string]: string } = {}
 
 local function key(name: string, kind: string, rest: string): string
 	return `{check.name(name)}@queue:{kind}:{rest}`
@@ -92,7 +94,7 @@ end
 -- Leases the next job that is due, if there is one.
 function queue.take(name: string, options: Options?): Taken?
 	local lease, buried_bytes = lease_of(options), 0
-	local range = { stop = key(name, "due", kvdb.key(host.now() + 1)), limit = 1, values = true }
+	local range = { after = passed[name], stop = key(name, "due", kvdb.key(host.now() + 1)), limit = 1, values = true }
 	for _ = 1, BURIED_MAX do
 		local first = kvdb.list(key(name, "due", ""), range)[1]
 		if not first or buried_bytes > BURIED_BYTES_MAX then
@@ -109,6 +111,7 @@ function queue.take(name: string, options: Options?): Taken?
 		else
 			job.attempt, job.receipt = job.attempt + 1, `{job.id}.{host.unique(name)}`
 			schedule(name, job, lease)
+			passed[name] = range.after
 			return { id = job.id, receipt = job.receipt, attempt = job.attempt, payload = payload }
 		end
 	end

@@ -8,6 +8,7 @@ use mlua::{Lua, MultiValue, Table, Value};
 
 use crate::error::Error;
 use crate::kv::headers::{Sender, is_value};
+use crate::script::answer::AnswerBuilder;
 use crate::script::arguments::{self, lua_string, string_or_none, wrong_type};
 use crate::script::host::Host;
 use crate::script::luau::binding::{function, proxy};
@@ -77,6 +78,22 @@ pub(super) fn output_error(max: usize) -> Error {
     Error::TooLarge { limit: "output of a script", max: max as u64 }
 }
 
+/// Reports a change of the response's head that has no effect, because something was printed.
+fn check_in_time(
+    host: &Host,
+    lua: &Lua,
+    what: &str,
+    is_change: impl FnOnce(&AnswerBuilder) -> bool,
+) -> mlua::Result<()> {
+    let is_late = host
+        .session()
+        .map(|session| !session.answer.body.is_empty() && is_change(&session.answer))?;
+    if !is_late {
+        return Ok(());
+    }
+    host.advise(lua, &format!("{what} has no effect after output: set it before printing, or call `kvdb.abort(status, text)` to refuse the request"))
+}
+
 fn redirect(host: &Host, lua: &Lua, (url, code): (Value, Value)) -> mlua::Result<()> {
     let url = header_value(lua, "redirect", 1, &url)?;
     let code = match &code {
@@ -85,6 +102,7 @@ fn redirect(host: &Host, lua: &Lua, (url, code): (Value, Value)) -> mlua::Result
             .ok_or_else(|| raise(lua, "a redirect's code is 301, 302, 303, 307 or 308"))?,
     };
     let is_app = host.session()?.request.app.is_some();
+    check_in_time(host, lua, "a redirect", |_| !is_app)?;
     let answer = &mut host.session()?.answer;
     // Released scripts rely on a redirect after output having no effect.
     if is_app {
@@ -101,6 +119,9 @@ fn exit(host: &Host, lua: &Lua, code: Value) -> mlua::Result<()> {
         Value::Nil => None,
         code => Some(status(lua, code)?),
     };
+    check_in_time(host, lua, "a status", |answer| {
+        code.is_some_and(|code| code != answer.status())
+    })?;
     let answer = &mut host.session()?.answer;
     if let Some(code) = code {
         answer.set_status(code);
@@ -129,6 +150,9 @@ fn abort(host: &Host, lua: &Lua, (code, message): (Value, Value)) -> mlua::Resul
     if message.len() > max {
         return Err(host.budget.fail(output_error(max)));
     }
+    if host.session()?.answer.commit {
+        host.advise(lua, "`kvdb.abort` discards the writes in spite of `kvdb.commit()`: end with `kvdb.exit` or `kvdb.respond` to keep them")?;
+    }
     host.session()?.answer.abort(status, message);
     Err(host.budget.stop())
 }
@@ -141,6 +165,7 @@ pub(super) fn read_status(session: &Session) -> Value {
 /// Handles `kvdb.status = value`.
 pub(super) fn write_status(host: &Host, lua: &Lua, value: &Value) -> mlua::Result<()> {
     let status = status(lua, value)?;
+    check_in_time(host, lua, "a status", |answer| status != answer.status())?;
     host.session()?.answer.set_status(status);
     Ok(())
 }
@@ -173,6 +198,7 @@ fn headers(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
             Value::Nil => None,
             value => Some(header_value(lua, "header", 2, value)?),
         };
+        check_in_time(host, lua, "a header", |answer| value.as_deref() != answer.header(&name))?;
         let answer = &mut host.session()?.answer;
         if answer.header_count() >= HEADERS_MAX {
             return Err(raise(lua, &format!("an answer has at most {HEADERS_MAX} headers")));

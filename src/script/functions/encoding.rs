@@ -198,8 +198,13 @@ fn hmac(host: &Host, lua: &Lua, (key, bytes, hash): (Value, Value, Value)) -> ml
             host.doubt(lua, &format!("`kvdb.hmac` has no {name}, and uses SHA-256: pass \"sha1\", \"sha256\" or \"sha512\""))?;
             hmac::HMAC_SHA256
         }
-        // Released scripts may pass a further result of another function here.
-        _ => hmac::HMAC_SHA256,
+        name if name == "sha256" || hash.is_nil() => hmac::HMAC_SHA256,
+        _ => {
+            host.advise_ignored(lua, "hmac", || {
+                "the hash of `kvdb.hmac` is \"sha1\", \"sha256\" or \"sha512\"".to_owned()
+            })?;
+            hmac::HMAC_SHA256
+        }
     };
     let key = text(host, lua, "hmac", 1, &key)?;
     let bytes = text(host, lua, "hmac", 2, &bytes)?;

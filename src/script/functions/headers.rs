@@ -2,14 +2,15 @@
 //!
 //! Luau reports only reads of fields that a table lacks. So in a call whose response is recorded, the table starts empty, and
 //! its metatable looks up each name. Everything that could notice the difference, such as `pairs` or the JSON encoder, first
-//! turns it into the plain table that other calls get.
+//! fills it. Other calls get a full table, whose metatable only reports names that are not in lower case.
 
 use std::rc::Rc;
 use std::sync::Arc;
 
 use mlua::{Function, Lua, Table, Value};
 
-use crate::script::arguments::lua_string;
+use super::cached;
+use crate::script::arguments::{lua_string, string_or_none};
 use crate::script::call::HttpRequest;
 use crate::script::host::Host;
 use crate::script::luau::binding::function;
@@ -36,19 +37,30 @@ pub(super) fn install(lua: &Lua, host: &Rc<Host>, globals: &Table) -> mlua::Resu
         ("__newindex", function(lua, host, assign)?),
     ])?;
     metatable.set_readonly(true);
-    let hook = function(lua, host, |host, lua, table: Table| fill(host, lua, &table))?;
+    let filling = function(lua, host, |host, lua, table: Table| fill(host, lua, &table))?;
+    let removing = function(lua, host, |host, lua, table: Table| {
+        fill(host, lua, &table).and_then(|()| table.set_metatable(None))
+    })?;
     for (library, names) in [(globals, RAW_GLOBALS), (&globals.raw_get("table")?, RAW_OF_TABLE)] {
         for name in names {
-            library.raw_set(
-                *name,
-                raw::with_hook(lua, &library.raw_get(*name)?, &metatable, &hook)?,
-            )?;
+            // A script must not see the metatable, and it could not be removed from a frozen table.
+            let hook =
+                if name.ends_with("metatable") || *name == "freeze" { &removing } else { &filling };
+            library
+                .raw_set(*name, raw::with_hook(lua, &library.raw_get(*name)?, &metatable, hook)?)?;
         }
     }
     Ok(metatable)
 }
 
-fn look_up(host: &Host, lua: &Lua, (_, name): (Value, Value)) -> mlua::Result<Value> {
+fn look_up(host: &Host, lua: &Lua, (table, name): (Table, Value)) -> mlua::Result<Value> {
+    if let Some(name) = string_or_none(&name) {
+        check_case(host, lua, &name)?;
+        cached::check_listed(host, lua, "header", &name)?;
+    }
+    if host.lazy_headers.borrow().as_ref() != Some(&table) {
+        return Ok(Value::Nil);
+    }
     let Some(name) = name.as_string().map(|name| name.as_bytes()) else { return Ok(Value::Nil) };
     let mut session = host.session()?;
     session.observed.headers.note(&name);
@@ -60,6 +72,20 @@ fn look_up(host: &Host, lua: &Lua, (_, name): (Value, Value)) -> mlua::Result<Va
         .map(|(_, value)| value.as_bytes())
         .collect();
     if values.is_empty() { Ok(Value::Nil) } else { lua_string(lua, values.join(separator(&name))) }
+}
+
+/// Reports a name that no table of headers has.
+fn check_case(host: &Host, lua: &Lua, name: &str) -> mlua::Result<()> {
+    if !name.bytes().any(|byte| byte.is_ascii_uppercase()) {
+        return Ok(());
+    }
+    host.advise(
+        lua,
+        &format!(
+            "the header {name:?} is always nil, because names are in lower case: write {:?}",
+            name.to_ascii_lowercase()
+        ),
+    )
 }
 
 /// HTTP allows a header to come several times; its values then are one list.
@@ -75,9 +101,9 @@ pub(super) fn push(
     metatable: &Table,
 ) -> mlua::Result<()> {
     let table = stack.push_table(0);
+    stack.push_reference(metatable)?;
+    stack.pop_metatable(table);
     if session.observed.records_headers() {
-        stack.push_reference(metatable)?;
-        stack.pop_metatable(table);
         host.lazy_headers.replace(stack.value(table)?.as_table().cloned());
     } else {
         set_all(stack, table, &session.request);
@@ -112,5 +138,6 @@ pub(super) fn fill_slot(host: &Host, stack: &mut Stack<'_>, slot: Slot) -> mlua:
     host.session()?.observed.headers.has_all = true;
     let request = Arc::clone(&host.session()?.request);
     set_all(stack, slot, &request);
-    host.lazy_headers.take().map_or(Ok(()), |table| table.set_metatable(None))
+    host.lazy_headers.take();
+    Ok(())
 }

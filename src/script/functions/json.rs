@@ -12,32 +12,28 @@
 //! without the memory limit of the machine noticing it.
 
 use std::fmt;
-use std::io::Write;
+
 use std::rc::Rc;
 
 use mlua::{Lua, MultiValue, Table, Value};
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 
+use super::json_encoder::BEFORE_PATH;
+pub(super) use super::json_encoder::to_text;
 use super::json_origins::{self, NumberTexts};
-use super::{headers, json_proxy};
+use super::json_proxy;
 use crate::kv::limits::JSON_DEPTH_MAX as DEPTH_MAX;
-use crate::kv::number::{EXACT_MAX, float_text};
+use crate::kv::number::EXACT_MAX;
 use crate::script::arguments::{lua_string, value_or_message, wrong_type};
 use crate::script::host::Host;
 use crate::script::luau::binding::function;
 use crate::script::luau::budget::OrMessage;
 use crate::script::luau::compile::BYTE_ORDER_MARK;
-use crate::script::luau::raw::{Cursor, FIRST, SECOND, Slot, Stack, with_stack};
-use crate::script::numbers::{ROUNDED, integer, may_be_rounded, whole};
-use crate::script::value::type_name;
-
-/// Maximum size of a text to encode to, in bytes.
-const TEXT_BYTES_MAX: usize = 8 << 20;
+use crate::script::luau::raw::{FIRST, Slot, Stack, with_stack};
+use crate::script::numbers::integer;
 
 /// The slot of `array_mt` while a value is encoded or decoded.
-const ARRAY_MT: Slot = FIRST;
-/// The capacity with which a text begins. Most records fit.
-const TEXT_BYTES: usize = 512;
+pub(super) const ARRAY_MT: Slot = FIRST;
 
 /// A field in the metatable of an index's page. It makes an empty page encode as an array.
 pub(super) const PAGE_MARK: &str = "__page";
@@ -52,6 +48,9 @@ pub(super) fn table(lua: &Lua, host: &Rc<Host>, array_mt: Table) -> mlua::Result
     json.raw_set("null", Value::NULL)?;
     json.raw_set("array_mt", &array_mt)?;
     json.raw_set("empty_array", empty)?;
+    let or_nil =
+        |_: &Host, _: &Lua, value: Value| Ok(if value.is_null() { Value::Nil } else { value });
+    json.raw_set("or_nil", function(lua, host, or_nil)?)?;
     let mark = array_mt.clone();
     json.raw_set(
         "decode",
@@ -62,33 +61,15 @@ pub(super) fn table(lua: &Lua, host: &Rc<Host>, array_mt: Table) -> mlua::Result
         function(lua, host, move |host, lua, value| {
             match to_text(host, lua, &array_mt, &value)? {
                 Ok(text) => value_or_message(lua, Ok(lua_string(lua, text)?)),
-                Err(message) => value_or_message(lua, Err(message)),
+                Err(message) => {
+                    host.advise(lua, &format!("`kvdb.json.encode`: {message}"))?;
+                    // Released scripts may compare the returned message, so it has no path.
+                    value_or_message(lua, Err(message.split(BEFORE_PATH).take(1).collect()))
+                }
             }
         })?,
     )?;
     Ok(json)
-}
-
-/// Encodes a value.
-pub(super) fn to_text(
-    host: &Host,
-    lua: &Lua,
-    array_mt: &Table,
-    value: &Value,
-) -> mlua::Result<OrMessage<Vec<u8>>> {
-    let may_meet_proxy = host.json_origins.borrow().is_some();
-    let mut encoder =
-        Encoder { host, may_meet_proxy, out: Vec::with_capacity(TEXT_BYTES), has_rounded: false };
-    let (done, ()) =
-        with_stack(lua, (array_mt, value), |stack| match encoder.value(stack, SECOND, 0) {
-            Ok(()) => Ok(Ok(())),
-            Err(Failed::Data(message)) => Ok(Err(message)),
-            Err(Failed::Stop(error)) => Err(error),
-        })?;
-    if encoder.has_rounded {
-        host.doubt(lua, ROUNDED)?;
-    }
-    Ok(done.map(|()| encoder.out))
 }
 
 fn decode(host: &Host, lua: &Lua, array_mt: &Table, text: &Value) -> mlua::Result<MultiValue> {
@@ -283,189 +264,4 @@ impl<'de> Visitor<'de> for &mut Decoder<'_, '_> {
         }
         self.close(table, texts)
     }
-}
-
-/// The reason why a value was not encoded.
-enum Failed {
-    /// It has no JSON. The script gets this message.
-    Data(String),
-    /// A Lua error, such as a limit.
-    Stop(mlua::Error),
-}
-
-impl From<mlua::Error> for Failed {
-    fn from(error: mlua::Error) -> Self {
-        Failed::Stop(error)
-    }
-}
-
-struct Encoder<'a> {
-    host: &'a Host,
-    may_meet_proxy: bool,
-    out: Vec<u8>,
-    has_rounded: bool,
-}
-
-impl Encoder<'_> {
-    fn value(&mut self, stack: &mut Stack<'_>, slot: Slot, depth: usize) -> Result<(), Failed> {
-        self.host.budget.charge(1)?;
-        if self.out.len() > TEXT_BYTES_MAX {
-            return Err(Failed::Data(format!("the text is longer than {TEXT_BYTES_MAX} bytes")));
-        }
-        match stack.text(slot) {
-            Some(text) => self.string(text),
-            None if stack.is_table(slot) => self.table(stack, slot, depth),
-            None => self.scalar(&stack.value(slot)?),
-        }
-    }
-
-    /// Writes the original text of a field, and returns true if there is one.
-    fn original(&mut self, texts: &Table, key: &Value, value: &Value) -> mlua::Result<bool> {
-        let Some(text) = json_proxy::text_of(texts, key, value)? else { return Ok(false) };
-        self.host.budget.charge_bytes(text.as_bytes().len())?;
-        self.out.extend_from_slice(&text.as_bytes());
-        Ok(true)
-    }
-
-    fn scalar(&mut self, value: &Value) -> Result<(), Failed> {
-        self.has_rounded |= may_be_rounded(value);
-        match value {
-            Value::Nil => self.raw("null"),
-            value if value.is_null() => self.raw("null"),
-            Value::Boolean(true) => self.raw("true"),
-            Value::Boolean(false) => self.raw("false"),
-            Value::Number(float) if float.is_finite() => self.raw(&float_text(*float)),
-            Value::Number(_) => return Err(Failed::Data("a number is not finite".to_owned())),
-            value => match whole(value) {
-                Some(int) => write!(self.out, "{int}").map_err(|e| Failed::Data(e.to_string()))?,
-                None => return Err(Failed::Data(format!("a {} has no JSON", type_name(value)))),
-            },
-        }
-        Ok(())
-    }
-
-    fn raw(&mut self, text: &str) {
-        self.out.extend_from_slice(text.as_bytes());
-    }
-
-    fn string(&mut self, bytes: &[u8]) -> Result<(), Failed> {
-        self.host.budget.charge_bytes(bytes.len())?;
-        let Ok(text) = std::str::from_utf8(bytes) else {
-            self.host.session()?.met_invalid_text = true;
-            return Err(Failed::Data("a string is not UTF-8".to_owned()));
-        };
-        serde_json::to_writer(&mut self.out, text).map_err(|e| Failed::Data(e.to_string()))
-    }
-
-    fn table(&mut self, stack: &mut Stack<'_>, table: Slot, depth: usize) -> Result<(), Failed> {
-        if depth >= DEPTH_MAX {
-            return Err(Failed::Data(format!("more than {DEPTH_MAX} levels")));
-        }
-        headers::fill_slot(self.host, stack, table)?;
-        let proxy =
-            if self.may_meet_proxy { json_proxy::open(&stack.value(table)?)? } else { None };
-        let (table, texts) = match &proxy {
-            // The caller removes this slot together with the proxy's.
-            Some((fields, texts)) => (stack.push_reference(fields)?, texts.as_ref()),
-            None => (table, None),
-        };
-        if self.is_array(stack, table)? {
-            self.array(stack, table, texts, depth)
-        } else {
-            self.object(stack, table, texts, depth)
-        }
-    }
-
-    /// Returns true if the keys are 1 to n, and n is at least 1. A marked table may be empty, or have gaps.
-    fn is_array(&self, stack: &mut Stack<'_>, table: Slot) -> Result<bool, Failed> {
-        let (length, is_marked) = (i64::from(stack.len(table)), is_marked(stack, table)?);
-        if length == 0 && !is_marked {
-            return Ok(false);
-        }
-        let (mut cursor, mut count, mut has_others) = (Cursor::default(), 0, false);
-        while let Some((key, _)) = stack.push_next(table, &mut cursor) {
-            let index = stack.value(key)?.as_integer();
-            count += 1;
-            has_others |= !index.is_some_and(|index| (1..=length).contains(&index));
-            stack.remove_from(key);
-            self.host.budget.charge(1)?;
-        }
-        Ok(!has_others && (is_marked || count == length))
-    }
-
-    fn array(
-        &mut self,
-        stack: &mut Stack<'_>,
-        table: Slot,
-        texts: Option<&Table>,
-        depth: usize,
-    ) -> Result<(), Failed> {
-        self.raw("[");
-        for index in 1..=stack.len(table) {
-            if index > 1 {
-                self.raw(",");
-            }
-            let item = stack.push_item(table, index);
-            match texts {
-                Some(texts)
-                    if self.original(
-                        texts,
-                        &Value::Integer(index.into()),
-                        &stack.value(item)?,
-                    )? => {}
-                _ => self.value(stack, item, depth + 1)?,
-            }
-            stack.remove_from(item);
-        }
-        self.raw("]");
-        Ok(())
-    }
-
-    fn object(
-        &mut self,
-        stack: &mut Stack<'_>,
-        table: Slot,
-        texts: Option<&Table>,
-        depth: usize,
-    ) -> Result<(), Failed> {
-        let (mut cursor, mut is_first) = (Cursor::default(), true);
-        self.raw("{");
-        while let Some((key, value)) = stack.push_next(table, &mut cursor) {
-            if !std::mem::take(&mut is_first) {
-                self.raw(",");
-            }
-            self.key(stack, key)?;
-            self.raw(":");
-            match texts {
-                Some(texts)
-                    if self.original(texts, &stack.value(key)?, &stack.value(value)?)? => {}
-                _ => self.value(stack, value, depth + 1)?,
-            }
-            stack.remove_from(key);
-        }
-        self.raw("}");
-        Ok(())
-    }
-
-    fn key(&mut self, stack: &mut Stack<'_>, slot: Slot) -> Result<(), Failed> {
-        if let Some(text) = stack.text(slot) {
-            return self.string(text);
-        }
-        let key = stack.value(slot)?;
-        let wrong = || Failed::Data(format!("a {} cannot be a key", type_name(&key)));
-        self.raw(&format!("\"{}\"", whole(&key).ok_or_else(wrong)?));
-        Ok(())
-    }
-}
-
-/// Returns true for a table with `array_mt`, and for an empty page of an index.
-fn is_marked(stack: &mut Stack<'_>, table: Slot) -> mlua::Result<bool> {
-    let Some(metatable) = stack.push_metatable(table) else { return Ok(false) };
-    let mut is_marked = stack.is_same_table(metatable, ARRAY_MT);
-    if !is_marked && stack.len(table) == 0 {
-        let mark = stack.push_field(metatable, PAGE_MARK);
-        is_marked = !matches!(stack.value(mark)?, Value::Nil | Value::Boolean(false));
-    }
-    stack.remove_from(metatable);
-    Ok(is_marked)
 }

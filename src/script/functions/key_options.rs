@@ -2,7 +2,7 @@
 
 use mlua::{Lua, Table, Value};
 
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::kv::record::is_media_type;
 use crate::kv::{Condition, Lifetime};
 use crate::script::arguments::{self, Options};
@@ -15,9 +15,9 @@ pub(super) struct KeyOptions {
     if_absent: bool,
     if_version: Option<u64>,
     /// Time to live in seconds.
-    ttl: Option<i64>,
+    ttl: Option<f64>,
     /// The same, only for a new key.
-    initial_ttl: Option<i64>,
+    initial_ttl: Option<f64>,
     /// The key keeps the time at which it expires.
     pub(super) keep_ttl: bool,
     pub(super) content_type: Option<String>,
@@ -64,16 +64,23 @@ impl KeyOptions {
         }
         // `gsub` returns a count after its string, and that is a common way to make a key.
         let is_count = table.is_integer() && known.function != "incr";
-        if !table.is_nil() && !table.is_table() && !is_count {
-            let (function, kind) = (known.function, table.type_name());
-            host.doubt(lua, &format!("`kvdb.{function}` ignores its last argument, a value of type {kind}: options are a table, and a call takes one key"))?;
+        let (function, kind) = (known.function, table.type_name());
+        let ignored = || {
+            format!(
+                "`kvdb.{function}` ignores its last argument, a value of type {kind}: options are a table, and a call takes one key"
+            )
+        };
+        if is_count {
+            host.advise_ignored(lua, function, ignored)?;
+        } else if !table.is_nil() && !table.is_table() {
+            host.doubt(lua, &ignored())?;
         }
         options.checked(lua)
     }
 
     /// Fails with the type that the option wants.
     fn set(&mut self, name: &str, value: &Value) -> std::result::Result<(), &'static str> {
-        let seconds = || arguments::whole(value).ok_or("a whole number of seconds").map(Some);
+        let seconds = || arguments::finite(value).ok_or("a number of seconds").map(Some);
         match (name, value) {
             ("keep_ttl", Value::Boolean(wanted)) => self.keep_ttl = *wanted,
             ("if_absent", Value::Boolean(wanted)) => self.if_absent = *wanted,
@@ -113,12 +120,7 @@ impl KeyOptions {
 
     pub(super) fn lifetime(&self) -> Result<Lifetime> {
         let Some(ttl) = self.ttl.or(self.initial_ttl) else { return Ok(Lifetime::Default) };
-        let seconds = u64::try_from(ttl)
-            .map_err(|_| Error::invalid("a ttl is not negative: 0 is for ever"))?;
-        if self.ttl.is_some() {
-            Lifetime::of_seconds(seconds)
-        } else {
-            Lifetime::initially(seconds)
-        }
+        let lifetime = Lifetime::of_fraction(ttl)?;
+        Ok(if self.ttl.is_some() { lifetime } else { lifetime.initially() })
     }
 }

@@ -1,4 +1,4 @@
-//! Functions for keys: `kvdb.get`, `kvdb.set`, `kvdb.incr` and `kvdb.delete`.
+//! Functions for keys: `kvdb.get`, `kvdb.set`, `kvdb.incr`, `kvdb.expire` and `kvdb.delete`.
 
 use std::rc::Rc;
 
@@ -7,7 +7,7 @@ use mlua::{FromLuaMulti, Function, IntoLuaMulti, Lua, Table, Value};
 use super::key_options::KeyOptions;
 use crate::error::{Error, Result};
 use crate::kv::{Key, Lifetime, Number, Permission, Record, Transaction};
-use crate::script::arguments::{Options, lua_string, wrong_type};
+use crate::script::arguments::{self, Options, lua_string, wrong_type};
 use crate::script::host::Host;
 use crate::script::luau::binding::function;
 use crate::script::luau::budget::OrMessage;
@@ -43,6 +43,7 @@ pub(super) fn register(
     kvdb.raw_set("get", with_info(lua, host, info_mt, get)?)?;
     kvdb.raw_set("set", with_info(lua, host, info_mt, set)?)?;
     kvdb.raw_set("incr", with_info(lua, host, info_mt, incr)?)?;
+    kvdb.raw_set("expire", function(lua, host, expire)?)?;
     kvdb.raw_set("delete", with_info(lua, host, info_mt, delete)?)
 }
 
@@ -214,6 +215,21 @@ fn incr(
         Ok(sum) => Ok((Value::Nil, numbers::number(lua, sum)?)),
         Err(error) => Ok((lua_string(lua, error)?, Value::Nil)),
     }
+}
+
+/// Changes only the expiry of a key, and returns false if there is no such key. It raises its errors.
+fn expire(host: &Host, lua: &Lua, (key, ttl): (Value, Value)) -> mlua::Result<bool> {
+    let name = arguments::string(lua, "expire", 1, &key)?;
+    let ttl = arguments::finite(&ttl)
+        .ok_or_else(|| wrong_type(lua, "expire", 2, "number of seconds (0 for no expiry)", &ttl))?;
+    let found = {
+        let session = &mut *host.session()?;
+        session
+            .key(name, Permission::Write)
+            .and_then(|key| session.txn.expire(&key, Lifetime::of_fraction(ttl)?))
+    };
+    host.budget.charge(1)?;
+    host.or_raise(lua, "expire", found)
 }
 
 fn delete(

@@ -204,6 +204,30 @@ do
 	end
 end
 
+-- These are the functions of Lua 5.3 for integers. The limits are those of plain numbers, which an int64 cannot be compared with.
+math.maxinteger, math.mininteger = 2 ^ 53 - 1, -(2 ^ 53 - 1)
+
+function math.type(value)
+	if type(value) == "number" then
+		return if value % 1 == 0 and math.abs(value) <= 2 ^ 53 then "integer" else "float"
+	end
+	return if typeof(value) == "int64" then "integer" else nil
+end
+
+function math.tointeger(value)
+	local number = tonumber(value)
+	local is_rounded = type(value) == "string" and number and math.abs(number) >= 2 ^ 53
+	return if math.type(number) == "integer" and not is_rounded then number else nil
+end
+
+function math.ult(a, b)
+	if math.type(a) ~= "integer" or math.type(b) ~= "integer" then
+		error("`math.ult` takes two integers", 2)
+	end
+	local is_a_high, is_b_high = compare(a, 0) < 0, compare(b, 0) < 0
+	return if is_a_high == is_b_high then compare(a, b) < 0 else is_b_high
+end
+
 local PLAIN = { number = true, string = true, boolean = true, ["nil"] = true }
 
 local function format_texts(format, ...)
@@ -304,6 +328,83 @@ function string.split(text, separator)
 		charge(#text)
 	end
 	return raw_split(text, separator)
+end
+
+local raw_pack, raw_unpack, reverse = string.pack, string.unpack, string.reverse
+local INTEGER_SIZES = { b = 1, h = 2, i = 4, j = 4, l = 8, t = 4 }
+
+-- Calls `is_replaced` for each integer in a format, with its position among the values, its size, and whether it is signed and
+-- big-endian. Returns a format that has strings of the same size and alignment in place of the chosen ones.
+local function replace_integers(format, is_replaced)
+	local position, is_big = 0, false
+	local replaced = raw_gsub(format, "(X?)(.)(%d*)", function(alignment, option, digits)
+		if option == "<" or option == ">" or option == "=" then
+			is_big = option == ">"
+		elseif alignment == "" and option ~= "x" and option ~= " " and option ~= "!" then
+			position += 1
+			local lower = string.lower(option)
+			local size = INTEGER_SIZES[lower] and (raw_tonumber(digits) or INTEGER_SIZES[lower])
+			if size and size <= 16 and is_replaced(position, size, option == lower, is_big) then
+				return "X" .. option .. digits .. "c" .. size
+			end
+		end
+		return nil
+	end)
+	return replaced
+end
+
+local function pack_exactly(format, ...)
+	local values = table.pack(...)
+	local replaced = replace_integers(format, function(position, size, is_signed, is_big)
+		local bytes = host.pack_integer(values[position], size, is_signed)
+		if bytes then
+			values[position] = if is_big then reverse(bytes) else bytes
+		end
+		return bytes
+	end)
+	return raw_pack(replaced, unpack(values, 1, values.n))
+end
+
+local function unpack_exactly(format, text, start, ...)
+	local values, large = { ... }, {}
+	local replaced = replace_integers(format, function(position, _, is_signed, is_big)
+		large[position] = math.abs(values[position] or 0) >= 2 ^ 53 and { is_signed, is_big }
+		return large[position]
+	end)
+	for position, bytes in { raw_unpack(replaced, text, start) } do
+		local form = large[position]
+		values[position] = form and host.unpack_integer(if form[2] then reverse(bytes) else bytes, form[1]) or values[position]
+	end
+	return unpack(values)
+end
+
+-- Most calls have only small integers, and need not parse their format twice.
+function string.pack(format, ...)
+	for i = 1, select("#", ...) do
+		local value = (select(i, ...))
+		local number = if type(value) == "string" and #value <= 64 then raw_tonumber(value) else value
+		if type(number) == "userdata" or type(number) == "number" and (number % 1 ~= 0 or math.abs(number) >= 2 ^ 53) then
+			if raw_find(format, "[bBhHiIjJlLT]") then
+				return pack_exactly(format, ...)
+			end
+			break
+		end
+	end
+	return raw_pack(format, ...)
+end
+
+local function unpacked(format, text, start, ...)
+	for i = 1, select("#", ...) - 1 do
+		local value = (select(i, ...))
+		if type(value) == "number" and math.abs(value) >= 2 ^ 53 then
+			return unpack_exactly(format, text, start, ...)
+		end
+	end
+	return ...
+end
+
+function string.unpack(format, text, start)
+	return unpacked(format, text, start, raw_unpack(format, text, start))
 end
 
 -- A format is read without a check of the limits. The memory limit bounds the strings that it makes.

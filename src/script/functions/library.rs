@@ -7,8 +7,8 @@ use std::rc::Rc;
 
 use mlua::{Lua, Table, Value};
 
-use super::json_proxy;
 use super::numbers::format_int64;
+use super::{json_proxy, packing};
 use crate::script::arguments::{self, lua_string};
 use crate::script::host::Host;
 use crate::script::luau::binding::function;
@@ -17,6 +17,7 @@ use crate::script::luau::stack::{LIBRARY, raise};
 use crate::script::luau::{compile, compiled};
 use crate::script::messages::{caught_message, caught_text, mask_if_cut};
 use crate::script::numbers::integer;
+use crate::script::outline::Place;
 use crate::script::random::{between, float};
 use crate::script::value::unwrapped;
 
@@ -57,6 +58,12 @@ fn helpers(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
         function(lua, host, |host, _, bytes: Value| host.budget.charge_bytes(size(&bytes)))?,
     )?;
     helpers.raw_set("note_parsed", function(lua, host, json_proxy::note_parsed)?)?;
+    helpers.raw_set("pack_integer", function(lua, host, packing::pack_integer)?)?;
+    helpers.raw_set("unpack_integer", function(lua, host, packing::unpack_integer)?)?;
+    helpers.raw_set(
+        "advise",
+        function(lua, host, |host, lua, message: String| host.advise(lua, &message))?,
+    )?;
     helpers.raw_set("search", function(lua, host, search)?)?;
     helpers.raw_set(
         "weigh_pattern",
@@ -184,10 +191,27 @@ fn random(host: &Host, lua: &Lua, (low, high): (Value, Value)) -> mlua::Result<V
 
 /// `math.randomseed(seed)`.
 fn randomseed(host: &Host, lua: &Lua, seed: Value) -> mlua::Result<()> {
+    if is_from_clock(host, lua, arguments::finite(&seed).unwrap_or_default())? {
+        host.advise(lua, "a seed from the clock gives the same numbers to all calls at that time: remove `math.randomseed`, because each call is seeded already")?;
+    }
     match seed {
         Value::Integer(seed) => host.random.reseed(seed.cast_unsigned()),
         Value::Number(seed) => host.random.reseed(seed.to_bits()),
         _ => return Err(raise(lua, "`math.randomseed` takes a number")),
     }
     Ok(())
+}
+
+/// Returns true if a seed seems to be the current time. A constant or a day's number is meant to repeat.
+fn is_from_clock(host: &Host, lua: &Lua, seed: f64) -> mlua::Result<bool> {
+    if !host.session()?.observed.inputs.reads_clock {
+        return Ok(false);
+    }
+    let now = (host.session()?.now / 1000) as f64;
+    let is_time = (0..10).any(|digits| (now..=now + 1.0).contains(&(seed / 10f64.powi(digits))));
+    let mixes_time = |line: Place| {
+        ["time", "clock", "now"].iter().any(|name| line.calls(name))
+            && ((seed >= now && seed % 60_000.0 != 0.0) || line.calls("reverse"))
+    };
+    Ok(is_time || Place::running(host, lua)?.is_some_and(mixes_time))
 }

@@ -12,10 +12,13 @@
 mod answer;
 mod app;
 mod builtin_host;
+mod cached;
+mod checks;
 mod continuation;
 mod encoding;
 mod headers;
 mod json;
+mod json_encoder;
 mod json_origins;
 mod json_proxy;
 mod key_options;
@@ -25,6 +28,7 @@ mod library;
 mod list;
 mod log;
 mod numbers;
+mod packing;
 mod records;
 mod request;
 mod require;
@@ -34,6 +38,7 @@ use std::rc::Rc;
 
 use mlua::{Lua, Table, Value};
 
+pub(super) use self::checks::globals_metatable;
 pub(super) use self::library::replace_library;
 pub(super) use self::require::{relative_name, require};
 use super::arguments::string_or_none;
@@ -67,12 +72,13 @@ pub(super) fn kvdb(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     key_parts::register(lua, host, &kvdb, &info_mt)?;
     app::register(lua, host, &kvdb, &array_mt)?;
 
-    let req_mt = request::metatable(lua, host, &json)?;
+    let req_mt = request::metatable(lua, host, &json, headers_mt.clone())?;
     let var_mt = request::vars_metatable(lua, host)?;
     kvdb.raw_set("json", json)?;
     encoding::register(lua, host, &kvdb)?;
     answer::register(lua, host, &kvdb, &info_mt)?;
     log::register(lua, host, &kvdb, &info_mt)?;
+    checks::install(lua, host, &kvdb, info_mt)?;
     let read = function(lua, host, move |host, lua, (fields, name): (Table, Argument)| {
         field(host, lua, fields, &name, [&req_mt, &headers_mt, &var_mt, &array_mt])
     })?;

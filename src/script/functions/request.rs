@@ -6,7 +6,7 @@ use mlua::{Function, Lua, Table, Value};
 use smol_str::SmolStr;
 
 use super::app::cookies;
-use super::headers;
+use super::{cached, headers};
 use crate::mutant::{self, Mutant};
 use crate::script::arguments::{lua_string, string_or_none};
 use crate::script::call::REMOTE_ADDR;
@@ -35,19 +35,20 @@ pub(super) fn push_vars(
             stack.set_text(table, name, value);
         }
     }
-    if is_tracked {
+    if is_tracked || session.observed.is_cached() {
         stack.push_reference(metatable)?;
         stack.pop_metatable(table);
     }
     Ok(table)
 }
 
-/// Makes the metatable of a live call's `kvdb.var`, which notices a read of the client's address.
+/// Makes the metatable of a live or cached call's `kvdb.var`, which notices a read of the client's address.
 pub(super) fn vars_metatable(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     let read = function(lua, host, |host, lua, (_, name): (Value, Value)| {
         if name.as_string().is_none_or(|name| name != REMOTE_ADDR) {
             return Ok(Value::Nil);
         }
+        cached::check_address(host, lua)?;
         let mut session = host.session()?;
         session.observed.inputs.is_personal = true;
         session.vars.get(REMOTE_ADDR).map_or(Ok(Value::Nil), |address| lua_string(lua, address))
@@ -62,16 +63,24 @@ fn reading_by(lua: &Lua, read: Function) -> mlua::Result<Table> {
 }
 
 /// Makes the metatable of `kvdb.req`, which makes `json` and the fields of apps when they are first read.
-pub(super) fn metatable(lua: &Lua, host: &Rc<Host>, json: &Table) -> mlua::Result<Table> {
+pub(super) fn metatable(
+    lua: &Lua,
+    host: &Rc<Host>,
+    json: &Table,
+    headers_mt: Table,
+) -> mlua::Result<Table> {
     let decode: Function = json.raw_get("decode")?;
-    let missing_cookie = function(lua, host, |host, _, (_, name): (Value, Value)| {
-        let reads = &mut host.session()?.observed.headers;
-        string_or_none(&name).into_iter().for_each(|name| reads.note_missing_cookie(name));
+    let missing_cookie = function(lua, host, |host, lua, (_, name): (Value, Value)| {
+        let Some(name) = string_or_none(&name) else { return Ok(()) };
+        cached::check_listed(host, lua, "cookie", &name)?;
+        host.session()?.observed.headers.note_missing_cookie(name);
         Ok(())
     })?;
     let cookies_mt = reading_by(lua, missing_cookie)?;
     let read = function(lua, host, move |host, lua, (request, name): (Table, Value)| {
-        if let Some(value) = lazy_field(lua, &mut *host.session()?, &name, &cookies_mt)? {
+        if let Some(value) =
+            lazy_field(lua, &mut *host.session()?, &name, [&cookies_mt, &headers_mt])?
+        {
             request.raw_set(name, &value)?;
             return Ok(value);
         }
@@ -96,7 +105,7 @@ fn lazy_field(
     lua: &Lua,
     session: &mut Session,
     name: &Value,
-    cookies_mt: &Table,
+    [cookies_mt, headers_mt]: [&Table; 2],
 ) -> mlua::Result<Option<Value>> {
     let Some(name) = name.as_string() else { return Ok(None) };
     let is_tracked = session.tracks_inputs();
@@ -119,6 +128,8 @@ fn lazy_field(
             with_stack(lua, (), |stack| {
                 let table = stack.push_table(0);
                 headers::set_all(stack, table, request);
+                stack.push_reference(headers_mt)?;
+                stack.pop_metatable(table);
                 Ok(())
             })?
             .1

@@ -16,11 +16,12 @@ use mlua::{Function, Lua, Value};
 use super::builtin_host;
 use crate::error::{Error, Missing};
 use crate::kv::{Script, ScriptName};
-use crate::script::arguments::string_or_none;
+use crate::script::arguments::{lua_string, string_or_none};
 use crate::script::host::Host;
 use crate::script::luau::binding::function;
 use crate::script::luau::compile;
 use crate::script::luau::globals::Globals;
+use crate::script::luau::sandbox::is_library;
 use crate::script::luau::stack::{is_called_by_builtin, raise, with_caller};
 use crate::script::value::type_name;
 use crate::script::{builtin, hints};
@@ -36,21 +37,40 @@ pub(in crate::script) fn require(
 ) -> mlua::Result<Function> {
     let globals = globals.clone();
     let builtin_host = builtin_host::table(lua, host)?;
-    function(lua, host, move |host, lua, name: Value| {
-        if name.as_string().is_some_and(|name| name == builtin_host::NAME)
+    function(lua, host, move |host, lua, given: Value| {
+        if given.as_string().is_some_and(|name| name == builtin_host::NAME)
             && is_called_by_builtin(lua)
         {
             return Ok(Value::Table(builtin_host.clone()));
         }
-        let name = module_name(host, lua, &name)?;
+        let mut name = module_name(host, lua, &given)?;
         host.budget.charge(1)?;
-        let known = host.session()?.modules.result(&name);
-        if let Some(result) = known.map_err(|error| raise(lua, &error))? {
+        let known = |name: &ScriptName| {
+            host.session()?.modules.result(name).map_err(|error| raise(lua, &error))
+        };
+        if let Some(result) = known(&name)? {
             return Ok(result);
         }
-        let (function, script) = load(host, lua, &name)?;
+        // A module may append to its name to require a part of itself, so a relative path would not do.
+        let is_relative = given.as_string().is_some_and(|text| text.as_bytes().starts_with(b"."));
+        let given = if is_relative { lua_string(lua, name.as_str())? } else { given };
+        let mut script = find(host, &name)?;
+        if script.is_none()
+            && let Some(init) = init_of(host, &name)?
+        {
+            if let Some(result) = known(&init)? {
+                return Ok(result);
+            }
+            (script, name) = (find(host, &init)?, init);
+        }
+        let script = match script {
+            Some(script) => script,
+            None if is_library(name.as_str()) => return globals.shared.raw_get(name.as_str()),
+            None => return Err(missing(lua, &name)),
+        };
+        let function = load(host, lua, &name, &script)?;
         host.session()?.modules.begin(&name, script);
-        let result = globals.run(lua, &function).map(|result| match result {
+        let result = globals.run(lua, &function, given).map(|result| match result {
             Value::Nil => Value::Boolean(true),
             result => result,
         });
@@ -81,19 +101,10 @@ fn module_name(host: &Host, lua: &Lua, name: &Value) -> mlua::Result<ScriptName>
     if !is_relative
         && text.contains('.')
         && let Ok(nested) = ScriptName::parse(&text.replace('.', "/"))
+        && find(host, &name)?.is_none()
+        && (find(host, &nested)?.is_some() || init_of(host, &nested)?.is_some())
     {
-        let exists = |name| {
-            Ok::<_, mlua::Error>(
-                host.session()?
-                    .txn
-                    .script(name)
-                    .map_err(|error| host.budget.fail(error))?
-                    .is_some(),
-            )
-        };
-        if !exists(&name)? && exists(&nested)? {
-            return Ok(nested);
-        }
+        return Ok(nested);
     }
     Ok(name)
 }
@@ -119,27 +130,37 @@ pub(in crate::script) fn relative_name(script: &str, path: &str) -> Option<Strin
     Some(name)
 }
 
-/// Reads a module from the bucket and makes a function of it.
-fn load(host: &Host, lua: &Lua, name: &ScriptName) -> mlua::Result<(Function, Arc<Script>)> {
-    let found = match builtin::find(name.as_str()) {
-        Some((_, script)) => Some(Arc::clone(script)),
-        None => host.session()?.txn.script(name).map_err(|error| host.budget.fail(error))?,
+/// Reads a module.
+fn find(host: &Host, name: &ScriptName) -> mlua::Result<Option<Arc<Script>>> {
+    match builtin::find(name.as_str()) {
+        Some((_, script)) => Ok(Some(Arc::clone(script))),
+        None => host.session()?.txn.script(name).map_err(|error| host.budget.fail(error)),
+    }
+}
+
+/// Returns `NAME/init`, if there is such a script.
+fn init_of(host: &Host, name: &ScriptName) -> mlua::Result<Option<ScriptName>> {
+    let Ok(init) = ScriptName::parse(&format!("{name}/init")) else { return Ok(None) };
+    Ok(find(host, &init)?.map(|_| init))
+}
+
+fn missing(lua: &Lua, name: &ScriptName) -> mlua::Error {
+    let missing = Error::not_found(Missing::Script, name.as_str());
+    let has_extension =
+        [".lua", ".luau"].iter().any(|extension| name.as_str().ends_with(extension));
+    let hint = match hints::built_in(name.as_str()) {
+        _ if has_extension => "; leave out the extension".to_owned(),
+        Some(library) => format!("; use `{library}`, which needs no `require`"),
+        None => hints::why_absent(name.as_str()).map(|why| format!("; {why}")).unwrap_or_default(),
     };
-    let Some(script) = found else {
-        let missing = Error::not_found(Missing::Script, name.as_str());
-        let has_extension =
-            [".lua", ".luau"].iter().any(|extension| name.as_str().ends_with(extension));
-        let hint = match hints::built_in(name.as_str()) {
-            _ if has_extension => "; leave out the extension".to_owned(),
-            Some(library) => format!("; use `{library}`, which needs no `require`"),
-            None => String::new(),
-        };
-        return Err(raise(lua, &format!("{missing}{hint}")));
-    };
+    raise(lua, &format!("{missing}{hint}"))
+}
+
+/// Makes a function of a module.
+fn load(host: &Host, lua: &Lua, name: &ScriptName, script: &Script) -> mlua::Result<Function> {
     host.budget.charge(script.source.len() / SOURCE_BYTES_PER_STEP)?;
-    let function = compile::load(host, lua, name, &script).map_err(|error| match error {
+    compile::load(host, lua, name, script).map_err(|error| match error {
         Error::Script { message, .. } => raise(lua, &message),
         error => host.budget.fail(error),
-    })?;
-    Ok((function, script))
+    })
 }

@@ -52,7 +52,7 @@ fn scope(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
                 Ok(())
             }
             (Some("permissions"), Value::Table(words)) => {
-                let (permissions, execute) = permissions(lua, words, Role::OF_BUCKET)?;
+                let (permissions, execute) = permissions(lua, words)?;
                 host.session()?.scope.set_permissions(permissions, execute);
                 Ok(())
             }
@@ -64,11 +64,7 @@ fn scope(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     proxy(lua, read, write)
 }
 
-fn permissions(
-    lua: &Lua,
-    words: &Table,
-    ignored: &[Role],
-) -> mlua::Result<(Vec<Permission>, Execute)> {
+fn permissions(lua: &Lua, words: &Table) -> mlua::Result<(Vec<Permission>, Execute)> {
     let words = value::unwrapped(words)?;
     if words.raw_len() > TOKEN_PERMISSIONS_MAX {
         let message = format!("a list of permissions has at most {TOKEN_PERMISSIONS_MAX} words");
@@ -78,7 +74,7 @@ fn permissions(
     for index in 1..=words.raw_len() {
         match string_or_none(&words.raw_get(index)?) {
             // `kvdb.scope.permissions` lists the caller's roles too. They allow nothing in a script.
-            Some(word) if ignored.iter().any(|role| role.as_str() == word) => {}
+            Some(word) if Role::OF_BUCKET.iter().any(|role| role.as_str() == word) => {}
             Some(word) => list.push(word),
             None => return Err(raise(lua, "a permission is a string")),
         }
@@ -112,7 +108,7 @@ fn access_token(host: &Host, lua: &Lua, options: Value) -> mlua::Result<MultiVal
         }
         Ok(())
     })?;
-    let words = asked.permissions.as_ref().map(|words| permissions(lua, words, &[])).transpose()?;
+    let words = asked.permissions.as_ref().map(|words| permissions(lua, words)).transpose()?;
     host.budget.charge(MINT_STEPS)?;
     let minted = mint(host, lua, &mut *host.session()?, &asked, words);
     match host.write_or_message(lua, "access_token", minted)? {

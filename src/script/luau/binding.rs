@@ -20,7 +20,11 @@ where
     let host = Rc::clone(host);
     lua.create_function(move |lua, args: A| {
         host.budget.check_running()?;
-        body(&host, lua, args).map_err(|error| host.budget.check_limits(lua, error))
+        let results = body(&host, lua, args);
+        if host.budget.is_profiled.get() {
+            host.sample(lua);
+        }
+        results.map_err(|error| host.budget.check_limits(lua, error))
     })
 }
 

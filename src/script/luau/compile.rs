@@ -8,15 +8,19 @@
 //! The compiler recurses over the syntax tree, whose depth only the length of the source bounds. So it runs on a
 //! thread with a stack in proportion to that length.
 
+use std::sync::Arc;
+
 use mlua::chunk::{ChunkMode, Compiler};
 use mlua::{Function, Lua};
 
 use super::budget::is_out_of_memory;
+use super::bytecode::longest_string;
 use super::compiled;
 use super::lexer::{self, Token};
 use crate::error::{Error, Result};
 use crate::kv::limits::SCRIPT_SOURCE_BYTES_MAX;
 use crate::kv::{Script, ScriptName, Secrets};
+use crate::script::hints;
 use crate::script::host::Host;
 use crate::script::messages;
 
@@ -45,13 +49,20 @@ pub(in crate::script) const BYTE_ORDER_MARK: &str = "\u{feff}";
 
 /// Checks that a source compiles, without running it. The error names the line.
 pub fn check(name: &ScriptName, source: &str) -> Result<()> {
+    checked(name.as_str(), source).map(drop)
+}
+
+/// Does the same, and returns the bytecode.
+pub(in crate::script) fn checked(name: &str, source: &str) -> Result<Arc<[u8]>> {
     if source.len() > SCRIPT_SOURCE_BYTES_MAX {
         return Err(Error::TooLarge { limit: "a script", max: SCRIPT_SOURCE_BYTES_MAX as u64 });
     }
     let invalid = |error| {
-        Error::Invalid(messages::with_line(name.as_str(), &messages::compiler_message(&error)))
+        let message = messages::compiler_message(&error);
+        let hint = hints::for_syntax(source, &message).map(|hint| format!(": {hint}"));
+        Error::Invalid(messages::with_line(name, &message) + &hint.unwrap_or_default())
     };
-    compiled::bytecode(source, || check_size(compile(source).map_err(invalid)?)).map(drop)
+    compiled::bytecode(source, || check_size(compile(source).map_err(invalid)?))
 }
 
 /// Returns the function of a script. It is compiled and loaded only if the cache does not have it.
@@ -159,20 +170,6 @@ fn without_native_attributes(source: &str) -> mlua::Result<String> {
         }),
         _ => Ok(text),
     }
-}
-
-/// Returns the length of the longest string in bytecode. The string table follows two version bytes.
-pub(in crate::script) fn longest_string(bytecode: &[u8]) -> Option<usize> {
-    fn varint(bytes: &mut &[u8]) -> Option<usize> {
-        let digits = bytes.split_off(..=bytes.iter().position(|byte| *byte < 0x80)?)?;
-        Some(digits.iter().rfold(0, |value, byte| value << 7 | usize::from(byte & 0x7f)))
-    }
-    let mut rest = bytecode.get(2..)?;
-    (0..varint(&mut rest)?).try_fold(0, |longest, _| {
-        let length = varint(&mut rest)?;
-        rest = rest.get(length..)?;
-        Some(length.max(longest))
-    })
 }
 
 fn compiler(optimization_level: u8) -> Compiler {

@@ -4,7 +4,7 @@
 //! with the call. A name that the table does not have is looked up in the machine's own globals, which are
 //! frozen and the same for all.
 
-use mlua::{Function, Lua, LuaString, Table, Value};
+use mlua::{FromLuaMulti, Function, IntoLuaMulti, Lua, LuaString, Table};
 
 use super::raw::{Stack, briefly};
 
@@ -22,9 +22,14 @@ pub(in crate::script) struct Globals {
 
 impl Globals {
     /// Runs the function of a script with new globals.
-    pub(in crate::script) fn run(&self, lua: &Lua, function: &Function) -> mlua::Result<Value> {
+    pub(in crate::script) fn run<R: FromLuaMulti>(
+        &self,
+        lua: &Lua,
+        function: &Function,
+        arguments: impl IntoLuaMulti,
+    ) -> mlua::Result<R> {
         briefly(lua, |stack| self.renew(stack, function))?;
-        let result = function.call(());
+        let result = function.call(arguments);
         // The function stays in the cache, and would keep its last globals alive.
         function.set_environment(self.shared.clone())?;
         result

@@ -75,3 +75,9 @@ fn quoted(text: &str, ends: &[char]) -> usize {
     }
     text.len()
 }
+
+/// Returns a function that gives the line of an offset, from 1.
+pub(in crate::script) fn line_finder(source: &str) -> impl Fn(usize) -> usize + use<> {
+    let ends: Vec<_> = memchr::memchr_iter(b'\n', source.as_bytes()).collect();
+    move |offset| ends.partition_point(|end| *end < offset) + 1
+}

@@ -2,7 +2,9 @@
 
 pub(super) mod binding;
 pub(super) mod budget;
+pub(super) mod bytecode;
 pub(super) mod cache;
+pub(super) mod calls;
 pub(super) mod compile;
 pub(super) mod compiled;
 pub(super) mod fallible;

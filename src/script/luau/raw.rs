@@ -22,6 +22,7 @@ use mlua::{
 };
 
 use super::fallible::lifting_memory_limit;
+use crate::kv::number::EXACT_MAX;
 
 /// The stack of a protected call, or of a host function.
 pub(in crate::script) struct Stack<'l> {
@@ -223,6 +224,35 @@ pub(in crate::script) fn with_hook(
         }
     }
     wrap(lua, (original, metatable, hook), 1, wrapper)
+}
+
+/// Wraps a C function. `check` first gets a copy of its arguments if there are more than `count`, or if one of them is nil,
+/// or is a number that is not below 2^53. Other calls run as in [`with_hook`].
+pub(in crate::script) fn with_check(
+    lua: &Lua,
+    original: &Function,
+    count: usize,
+    check: &Function,
+) -> mlua::Result<Function> {
+    unsafe extern "C-unwind" fn wrapper(state: *mut ffi::lua_State) -> c_int {
+        let [original, count, check] = [7, 8, 9].map(ffi::lua_upvalueindex);
+        // SAFETY: a C function has room for 20 values, of which at most 9 are pushed. The upvalues are those of `with_check`.
+        unsafe {
+            let top = ffi::lua_gettop(state);
+            let is_usual = |index| match ffi::lua_type(state, index) {
+                ffi::LUA_TNUMBER => ffi::lua_tonumber(state, index).abs() < EXACT_MAX as f64,
+                kind => kind != ffi::LUA_TNIL,
+            };
+            if f64::from(top) > ffi::lua_tonumber(state, count) || !(1..=top).all(is_usual) {
+                let copied = top.min(8);
+                ffi::lua_pushvalue(state, check);
+                (1..=copied).for_each(|index| ffi::lua_pushvalue(state, index));
+                ffi::lua_call(state, copied, 0);
+            }
+            ffi::lua_tocfunction(state, original).map_or(0, |original| original(state))
+        }
+    }
+    wrap(lua, (original, count, check), 6, wrapper)
 }
 
 /// The key of the only field of a proxy (`functions/json_proxy.rs`). No script can make this value.

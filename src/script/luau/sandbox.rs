@@ -84,7 +84,9 @@ const LIBRARIES: &[(&str, &[&str])] = &[
             "log10",
             "map",
             "max",
+            "maxinteger",
             "min",
+            "mininteger",
             "modf",
             "nan",
             "noise",
@@ -103,6 +105,9 @@ const LIBRARIES: &[(&str, &[&str])] = &[
             "tan",
             "tanh",
             "tau",
+            "tointeger",
+            "type",
+            "ult",
         ],
     ),
     ("os", &["clock", "date", "difftime", "time"]),
@@ -122,6 +127,17 @@ const LIBRARIES: &[(&str, &[&str])] = &[
     ),
     ("utf8", &["char", "charpattern", "codepoint", "codes", "len", "offset"]),
 ];
+
+/// Returns true for the name of one of those libraries.
+pub(in crate::script) fn is_library(name: &str) -> bool {
+    LIBRARIES.iter().any(|(library, _)| *library == name)
+}
+
+/// The names of all globals that a script starts with.
+pub(in crate::script) fn global_names() -> impl Iterator<Item = &'static str> {
+    let libraries = LIBRARIES.iter().map(|(name, _)| *name);
+    GLOBALS.iter().copied().chain(libraries).chain(["_G", "kvdb", "require"])
+}
 
 /// Changes the globals before they are frozen. Only the machine of `kvdb test` has one.
 pub(in crate::script) type Extension = Box<dyn Fn(&Lua, &Rc<Host>, &Globals) -> mlua::Result<()>>;
@@ -156,16 +172,27 @@ impl Sandbox {
         remove_unlisted(&all)?;
         all.raw_set("kvdb", &kvdb)?;
         let metatable = lua.create_table()?;
-        metatable.raw_set("__index", &all)?;
+        // Luau looks up names in `all` while it loads a script, so only a copy may report those that are missing.
+        let visible = lua.create_table()?;
+        visible.set_metatable(Some(functions::globals_metatable(&lua, host)?))?;
+        metatable.raw_set("__index", &visible)?;
         metatable.raw_set("__metatable", false)?;
         metatable.set_readonly(true);
         let names = [lua.create_string("kvdb")?, lua.create_string("_G")?];
         let globals = Globals { kvdb, shared: all.clone(), metatable, names };
         all.raw_set("require", functions::require(&lua, host, &globals)?)?;
         extension.map_or(Ok(()), |extend| extend(&lua, host, &globals))?;
+        all.for_each(|name: Value, value: Value| visible.raw_set(name, value))?;
+        visible.set_readonly(true);
         lua.sandbox(true)?;
         let meter = Rc::clone(host);
-        lua.set_interrupt(move |lua| meter.budget.tick(lua));
+        lua.set_interrupt(move |lua| {
+            let state = meter.budget.tick(lua);
+            if meter.budget.is_sample_due() {
+                meter.sample(lua);
+            }
+            state
+        });
         Ok(Sandbox { lua, globals })
     }
 }

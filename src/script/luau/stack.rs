@@ -3,6 +3,7 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use mlua::Lua;
+use smol_str::SmolStr;
 
 use super::raw;
 use crate::kv::ScriptName;
@@ -26,7 +27,7 @@ pub(in crate::script) fn script_line(lua: &Lua) -> Option<String> {
 }
 
 /// The name of that script, and the number of the line.
-fn innermost(lua: &Lua) -> Option<(String, usize)> {
+pub(in crate::script) fn innermost(lua: &Lua) -> Option<(SmolStr, usize)> {
     (0..FRAMES_MAX)
         .filter_map(|level| position(lua, level))
         .find(|(source, _)| source != LIBRARY && !source.starts_with(ScriptName::BUILTIN))
@@ -38,9 +39,9 @@ pub(in crate::script) fn is_called_by_builtin(lua: &Lua) -> bool {
 }
 
 /// Source and line of a frame; `None` for a function that is not written in Lua.
-fn position(lua: &Lua, level: usize) -> Option<(String, usize)> {
+fn position(lua: &Lua, level: usize) -> Option<(SmolStr, usize)> {
     lua.inspect_stack(level, |frame| {
-        Some((frame.source().short_src?.into_owned(), frame.current_line()?))
+        Some((frame.source().short_src.map(SmolStr::new)?, frame.current_line()?))
     })
     .flatten()
 }

@@ -129,3 +129,12 @@ fn wrong_arguments_and_missing_permissions_fail_without_strict_mode() {
         (0, "require('@kvdb/host')", "500"),
     ]);
 }
+
+#[test]
+fn one_call_takes_many_jobs_in_order() {
+    let (mut world, start) = (world(), "local queue = require('@kvdb/queue') for n = 1, 1000 do");
+    let pushed = world.run(&format!("{start} queue.push('q', tostring(n)) end"));
+    world.commit(&pushed);
+    let drain = "assert(queue.ack('q', queue.take('q').receipt) == tostring(n)) end kvdb.print(queue.take('q'))";
+    assert_eq!(world.prints(&format!("{start} {drain}")), "nil");
+}

@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::kv::limits::SCRIPT_SOURCE_BYTES_MAX;
-use crate::script::luau::compile::{compile, longest_string};
+use crate::script::luau::bytecode::longest_string;
+use crate::script::luau::compile::compile;
 use crate::testing::process_cpu_time;
 
 /// Functions that each call the previous one many times. Inlined, they would grow exponentially.

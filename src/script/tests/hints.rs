@@ -16,7 +16,10 @@ fn what_does_not_exist_is_named_with_what_there_is() {
         ("kvdb.say(#ARGV)", "`ARGV` is nil, use `kvdb.var.NAME`"),
         ("ngx.say('x')", "`ngx` is nil, use `kvdb.say`"),
         ("local t = {} t.a = cjson.encode(t)", "`cjson` is nil, use `kvdb.json.encode`"),
-        ("loadstring('x')()", "`loadstring` is nil, use `require`"),
+        (
+            "loadstring('x')()",
+            "`loadstring` is nil; scripts cannot compile code, so upload it as a script and use `require`",
+        ),
         ("os.getenv 'HOME'", "`os.getenv` is nil, `os` has clock, date, "),
         ("if (helper(1)) then end", "attempt to call a nil value: `helper` is nil"),
         ("local user = kvdb.json.decode('x') kvdb.say(user.name)", "`user` is nil"),
@@ -49,8 +52,8 @@ fn what_does_not_exist_is_named_with_what_there_is() {
 #[test]
 fn an_option_says_what_it_wants() {
     for (call, message) in [
-        ("set('a', 'b', {ttl = 1.5})", "`ttl` of `kvdb.set` is a whole number of seconds, not 1.5"),
-        ("set('a', 'b', {ttl = 'soon'})", "is a whole number of seconds, not \"soon\""),
+        ("set('a', 'b', {ttl = 1/0})", "`ttl` of `kvdb.set` is a number of seconds, not inf"),
+        ("set('a', 'b', {ttl = 'soon'})", "is a number of seconds, not \"soon\""),
         ("set('a', 'b', {if_absent = 1})", "`if_absent` of `kvdb.set` is true or false, not 1"),
         (
             "set('a', 'b', {tll = 1})",
@@ -86,7 +89,8 @@ fn a_limit_says_where_it_was_reached() {
         "\ntable.sort({3, 2, 1}, function() while true do end end)",
     ] {
         let error = tight().run(source).result.unwrap_err().to_string();
-        assert!(error.ends_with(", reached in script `test` line 2"), "{source}: {error}");
+        let cause = error.split("; the most expensive lines: ").next().unwrap();
+        assert!(cause.ends_with(", reached in script `test` line 2"), "{source}: {error}");
     }
 }
 

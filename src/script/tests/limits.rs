@@ -298,6 +298,9 @@ impl crate::kv::Get for Broken {
         if key == keyspace::meta_key(BUCKET) {
             return encoding::encode(&BucketMeta::default()).map(|bytes| Some(bytes.into()));
         }
+        if key == &Row::policy().encode(BUCKET)[..] {
+            return Ok(None);
+        }
         Err(Error::Io("disk".to_owned()))
     }
 }

@@ -1,6 +1,7 @@
 //! Tests of everything that scripts can and cannot do. Each test runs scripts on a real machine.
 
 mod apps;
+mod arguments;
 mod builtin;
 mod compiler;
 mod examples;
@@ -14,13 +15,16 @@ mod json_digits;
 mod limits;
 mod lint;
 mod memory;
+mod mistakes;
 mod modules;
 mod numbers;
+mod ordinary_lua;
 mod permissions;
 mod recipes;
 mod sandbox;
 mod signatures;
 mod strict;
+mod strict_bucket;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -209,9 +213,13 @@ impl World {
     }
 
     fn policy(mut self, patch: PolicyPatch) -> Self {
-        let policy = encoding::encode(&patch.create().unwrap()).unwrap();
+        let policy = patch.create().unwrap().encode().unwrap();
         self.store.put(Row::policy().encode(BUCKET), policy.into());
         self
+    }
+
+    fn strict(self) -> Self {
+        self.policy(PolicyPatch { strict: Some(true), ..PolicyPatch::default() })
     }
 
     /// Applies the writes of a call.

@@ -49,7 +49,7 @@ fn an_expired_key_does_not_exist() {
 }
 
 #[test]
-fn a_ttl_is_a_whole_number_of_seconds_up_to_ten_years() {
+fn a_ttl_is_a_number_of_seconds_up_to_ten_years() {
     for (ttl, error) in [
         ("-1", "a ttl is not negative: 0 is for ever"),
         ("315360001", "a ttl is at most 315360000 seconds"),
@@ -58,12 +58,9 @@ fn a_ttl_is_a_whole_number_of_seconds_up_to_ten_years() {
         assert_eq!(outcome.result.unwrap().body, error, "{ttl}");
         assert!(outcome.rows.is_empty());
     }
-    for bad in ["'soon'", "1.5", "1/0", "true", "{}"] {
+    for bad in ["'soon'", "0/0", "1/0", "true", "{}"] {
         let message = world().fails(&format!("kvdb.set('k', 'v', {{ttl = {bad}}})"));
-        assert!(
-            message.contains("`ttl` of `kvdb.set` is a whole number of seconds"),
-            "{bad}: {message}"
-        );
+        assert!(message.contains("`ttl` of `kvdb.set` is a number of seconds"), "{bad}: {message}");
     }
 }
 

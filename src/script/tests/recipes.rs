@@ -45,6 +45,7 @@ fn bucket(default_ttl: u64, input: &'static str) -> World {
         read_key,
         signing_key,
         default_ttl: Some(default_ttl),
+        strict: Some(true),
         ..PolicyPatch::default()
     });
     for key in [

@@ -47,7 +47,7 @@ fn only_listed_names_are_reachable() {
         end
         kvdb.print(table.concat(base, ', '))",
     );
-    assert_eq!(names, "bit32 15, coroutine 8, math 44, os 4, string 17, table 17, utf8 6");
+    assert_eq!(names, "bit32 15, coroutine 8, math 49, os 4, string 17, table 17, utf8 6");
 }
 
 #[test]

@@ -4,7 +4,7 @@ use super::*;
 use crate::api::ErrorCode;
 
 /// 101 records with numbers, and one without the field.
-fn indexed() -> World {
+pub(super) fn indexed() -> World {
     let mut world = world().with("k", "100");
     add_index(&mut world, "i", UNIQUE_INDEX);
     let filled = world

@@ -13,7 +13,7 @@ use crate::script::functions::relative_name;
 use crate::script::host::Host;
 use crate::script::limits::Limits;
 use crate::script::luau::lexer::{Located, Token, tokens};
-use crate::script::luau::sandbox::Sandbox;
+use crate::script::luau::sandbox::{Sandbox, is_library};
 use crate::script::routes::{self, Route};
 
 /// The definitions of `kvdb` and `test` for editors.
@@ -240,16 +240,17 @@ fn check_module(
         | [(at, Token::Text(text)), ..] => (*at, *text),
         _ => return None,
     };
+    let exists = |name: &str| scripts.contains(name) || scripts.contains(&format!("{name}/init"));
     let finding = |message| Some(Finding { span: at..at + text.len(), message });
     let name = match text.starts_with("./") || text.starts_with("../") {
         true => match relative_name(script, text) {
             Some(name) => name,
             None => return finding(format!("`{text}` is outside of scripts/")),
         },
-        false if scripts.contains(&text.replace('.', "/")) => return None,
+        false if is_library(text) || exists(&text.replace('.', "/")) => return None,
         false => text.to_owned(),
     };
-    if scripts.contains(&name) || builtin::PUBLIC.contains(&text) {
+    if exists(&name) || builtin::PUBLIC.contains(&text) {
         return None;
     }
     let remedy =
@@ -263,7 +264,7 @@ fn check_module(
     finding(format!("there is no module `{name}`: {remedy}"))
 }
 
-fn nearest<'n>(name: &str, known: impl Iterator<Item = &'n str>) -> Option<&'n str> {
+pub(super) fn nearest<'n>(name: &str, known: impl Iterator<Item = &'n str>) -> Option<&'n str> {
     let name = name.to_ascii_lowercase();
     let similar = known.map(|other| (strsim::jaro_winkler(&name, other), other));
     similar

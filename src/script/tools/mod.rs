@@ -2,4 +2,5 @@
 
 pub(super) mod lint;
 pub(super) mod location;
+pub(super) mod mistakes;
 pub(super) mod test_file;

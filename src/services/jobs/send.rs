@@ -121,7 +121,7 @@ async fn request(
                 service.group.sender().members(),
             );
             let attempt =
-                Attempt { send: &send, endpoint: &endpoint, now, timeout, members, cause };
+                Attempt { bucket, send: &send, endpoint: &endpoint, now, timeout, members, cause };
             service.group.sender().outbound.send(&attempt).await
         }
         Err(Error::Invalid(why)) => Response::failed(why),

@@ -28,7 +28,7 @@ use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use tokio::sync::watch;
 
-use super::bucket_shares::PerBucket;
+use crate::bucket_shares::PerBucket;
 use crate::encoding;
 use crate::error::Result;
 use crate::group::{Group, Next, STATE_AGE_MAX};

@@ -41,8 +41,8 @@ const ALLOWED: &[(&str, &str)] = &[
     ("getJob runJob cancelJob", "OWNERS jobs"),
     ("getScheduler", "OWNERS deploy jobs ADMINS monitor operate"),
     ("changeScheduler", "OWNERS jobs ADMINS operate"),
-    ("getUsage", "ADMINS monitor"),
-    ("getBucketUsage", "OWNERS logs ADMINS monitor"),
+    ("getUsage", "ADMINS monitor operate"),
+    ("getBucketUsage", "OWNERS logs ADMINS monitor operate"),
     ("listBuckets listHosts canStop", "ADMINS monitor operate"),
     ("copyState copyLog", "ADMINS backup"),
     ("removeMember promote transferLeader raiseVersion", "ADMINS operate"),
@@ -294,7 +294,7 @@ async fn each_role_completes_its_commands_and_is_named_in_the_logs() {
     let source = "kvdb.say(kvdb.access_token{permissions = {'deploy'}})";
     let tried = shop.request("POST /shop/scripts/?dry_run").bearer(&ci).body(source);
     let tried = tried.send().await.unwrap().text();
-    assert!(tried.contains("no permission `deploy`"), "{tried}");
+    assert!(tried.contains("nilname the token's permissions"), "{tried}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

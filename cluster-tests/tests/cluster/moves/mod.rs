@@ -4,6 +4,7 @@ mod contents;
 mod in_place;
 mod interruptions;
 mod load;
+mod strict;
 
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;

@@ -17,7 +17,7 @@ use cluster_tests::watcher::Watcher;
 use super::{PATIENCE, Trial, calls};
 
 /// The newest cluster version.
-const VERSION: u64 = 5;
+const VERSION: u64 = 6;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rolling_upgrade_from_0_1() {
@@ -166,6 +166,16 @@ async fn refuse_to_raise(cluster: &mut Cluster, old: u64) {
         let is_0_1_itself = id == old && raised.stderr.contains("this node runs version 0.1");
         let named = is_0_1_itself || raised.stderr.contains(&format!("node {old} "));
         assert!(!raised.success && named, "{}{}", raised.stdout, raised.stderr);
+        if id != old {
+            let form = ("content-type", "application/x-www-form-urlencoded");
+            cluster
+                .http
+                .call("POST", cluster.at(id, "/"))
+                .header(form.0, form.1)
+                .body("strict=true")
+                .expect(409)
+                .await;
+        }
     }
 }
 

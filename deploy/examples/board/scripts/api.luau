@@ -1,6 +1,4 @@
 -- A shared board of notes, which every signed-in page follows live.
-kvdb.strict()
-
 local accounts = require("./accounts")
 
 local NOTES_SHOWN = 50

@@ -103,7 +103,7 @@ impl Fetches {
     /// Makes a node hand them over instead of sending them. A test waits for each, so they cannot pile up.
     pub(super) fn intercept(environment: &mut Environment) -> Self {
         let (sender, receiver) = mpsc::unbounded_channel();
-        environment.fetcher = Some(Arc::new(move |fetch, _| {
+        environment.fetcher = Some(Arc::new(move |_, fetch, _| {
             let (reply, response) = oneshot::channel();
             // If the test has ended, `reply` is dropped.
             let _ = sender.send((fetch.send.clone(), reply));

@@ -81,6 +81,7 @@ impl Test {
         let mut folder = Folder::of_app(&self.dir)?;
         let modules = check::test_modules(&mut folder, &self.dir)?;
         check::fail_on(&check::all_problems(&folder)?)?;
+        check::warn_of_mistakes(&folder);
         check_none_left_out(&self.dir, &folder)?;
         let files = test_files(&modules)?;
         let data = tempfile::Builder::new()

@@ -86,6 +86,13 @@ impl ClientError {
             || self.code().is_some_and(ErrorCode::is_retryable)
     }
 
+    /// Returns true if the error may pass, as in an outage. The request may have been applied.
+    pub(crate) fn is_temporary(&self) -> bool {
+        self.is_retryable()
+            || self.applied() == Some(Applied::Unknown)
+            || matches!(self, ClientError::Refused { status: 429 | 502..=504, .. })
+    }
+
     /// Says if the request took effect; `None` if the response is not that of a KVdb node.
     #[must_use]
     pub fn applied(&self) -> Option<Applied> {

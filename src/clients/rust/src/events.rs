@@ -7,6 +7,7 @@ use memchr::memmem;
 
 use super::error::{ClientError, Result};
 use super::transport::describe;
+use crate::transport::Transport;
 
 /// Maximum time without a byte. The server sends something every 10 s.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
@@ -28,13 +29,14 @@ pub struct Event {
 pub struct Watch {
     response: reqwest::Response,
     text: Vec<u8>,
+    transport: Transport,
 }
 
 impl Watch {
     /// Reads the body of a response as events.
     #[must_use]
-    pub fn new(response: reqwest::Response) -> Self {
-        Watch { response, text: Vec::new() }
+    pub fn new(response: reqwest::Response, transport: &Transport) -> Self {
+        Watch { response, transport: transport.clone(), text: Vec::new() }
     }
 
     /// Returns the next event; `None` at the end.
@@ -60,11 +62,15 @@ impl Watch {
     }
 
     async fn next_piece(&mut self) -> Result<Option<Bytes>> {
-        match tokio::time::timeout(SILENCE_MAX, self.response.chunk()).await {
-            Ok(Ok(piece)) => Ok(piece),
-            Ok(Err(error)) => Err(self.broken(&describe(&error))),
-            Err(_) => Err(self.broken("it is silent")),
-        }
+        let url = self.response.url().to_string();
+        let piece = tokio::select! {
+            biased;
+            piece = self.response.chunk() => Some(piece),
+            _ = tokio::time::timeout(SILENCE_MAX, self.transport.until_silent(&url)) => None,
+        };
+        piece
+            .ok_or_else(|| self.broken("it is silent"))?
+            .map_err(|error| self.broken(&describe(&error)))
     }
 
     fn broken(&self, cause: &str) -> ClientError {

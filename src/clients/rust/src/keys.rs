@@ -1,5 +1,7 @@
 //! Reads and writes of single keys.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use http::Method;
 use http::header::{CONTENT_TYPE, ETAG, IF_MATCH, IF_NONE_MATCH};
@@ -126,6 +128,20 @@ impl Bucket {
         self.revision(&self.transport.call_write(request).await?)
     }
 
+    /// Like [`Bucket::set_with`], for a time to live with a fraction of a second. It replaces the `ttl` of the options.
+    pub async fn set_expiring(
+        &self,
+        key: impl AsRef<[u8]>,
+        value: impl Into<Bytes>,
+        ttl: Duration,
+        options: &WriteOptions,
+    ) -> Result<u64> {
+        let options = WriteOptions { ttl: None, ..options.clone() };
+        let mut request = self.write_request(Method::PUT, key.as_ref(), value.into(), &options)?;
+        request.path_and_query += &format!("?ttl={}", ttl_seconds(ttl));
+        self.revision(&self.transport.call_write(request).await?)
+    }
+
     /// Adds to an integer, and returns the sum. A missing key counts as 0.
     pub async fn incr(&self, key: impl AsRef<[u8]>, by: i64) -> Result<i64> {
         self.incr_with(key, by, &WriteOptions::default()).await
@@ -174,4 +190,9 @@ impl Bucket {
         }
         self.request(method, &format!("/{}", paths::segment(key)))
     }
+}
+
+/// Converts a time to live. A duration of zero ends at once, although the server takes 0 for no expiry.
+pub(crate) fn ttl_seconds(ttl: Duration) -> f64 {
+    ttl.max(Duration::from_millis(1)).as_secs_f64()
 }

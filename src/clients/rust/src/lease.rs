@@ -8,17 +8,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::StreamExt;
 use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
 use http::header::IF_MATCH;
 use http::{HeaderValue, Method};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::client::Bucket;
 use crate::clock::{now, sleep_until};
-use crate::codes::{Applied, ErrorCode};
+use crate::codes::ErrorCode;
 use crate::error::{ClientError, Result};
 use crate::keys::WriteOptions;
 use crate::paths;
@@ -33,6 +35,9 @@ const TTL_MAX: u64 = 86_400;
 pub(crate) trait Link: Send + Sync {
     fn once<'a>(&'a self, request: &'a Request, limit: Duration)
     -> BoxFuture<'a, Result<Response>>;
+
+    /// Begins the next attempt with another node.
+    fn next_node(&self) {}
 }
 
 impl Link for Transport {
@@ -42,6 +47,10 @@ impl Link for Transport {
         limit: Duration,
     ) -> BoxFuture<'a, Result<Response>> {
         Box::pin(self.call_within(request, limit))
+    }
+
+    fn next_node(&self) {
+        self.rotate();
     }
 }
 
@@ -67,9 +76,14 @@ impl Terms {
         self.ttl - self.ttl / 10
     }
 
-    /// Leaves time for two silent nodes between a renewal and the deadline. The minimum lets a short lease work at a distance.
-    pub(crate) fn attempt_time(&self) -> Duration {
+    /// The time after which a renewal is also sent to the next node. It allows for two silent nodes before the deadline.
+    fn hedge_time(&self) -> Duration {
         (self.ttl / 6).clamp(Duration::from_secs(1), Duration::from_secs(5))
+    }
+
+    /// The time limit of one attempt. The minimum lets a short lease work at a distance.
+    pub(crate) fn attempt_time(&self) -> Duration {
+        (self.ttl / 2).clamp(Duration::from_secs(1), Duration::from_secs(30))
     }
 
     /// Retries a request that is safe to repeat. Also returns the start of the attempt that succeeded.
@@ -81,8 +95,7 @@ impl Terms {
                 Ok(response) => return Ok((response, start)),
                 Err(error) => error,
             };
-            let is_temporary = error.is_retryable() || error.applied() == Some(Applied::Unknown);
-            if !is_temporary || !retry.pause().await {
+            if !error.is_temporary() || !retry.pause().await {
                 return Err(error);
             }
         }
@@ -99,7 +112,7 @@ impl Terms {
 
 /// A key or a place in a lock's line. If it is dropped, it is released in the background.
 pub(crate) struct Claim {
-    terms: Terms,
+    pub(crate) terms: Terms,
     release: Option<Request>,
 }
 
@@ -245,43 +258,64 @@ impl fmt::Display for Lost {
 
 impl std::error::Error for Lost {}
 
-/// Renews without an idempotency key: a replayed response would not restart the TTL.
+/// Renews without an idempotency key: a replayed response would not restart the TTL. A slow attempt stays open while the next
+/// one starts, and any success before the deadline counts.
 async fn keep(terms: Terms, renewal: Renewal, mut since: Duration, state: watch::Sender<State>) {
     let is_over = |state: &State| renewal.is_exclusive && state.deadline <= now();
+    let (mut open, mut next, mut is_overdue) =
+        (FuturesUnordered::new(), since + terms.ttl / 3, false);
     loop {
-        sleep_until(since + terms.ttl / 3).await;
-        if is_over(&state.borrow()) {
-            return;
-        }
-        let start = now();
-        let response = terms.link.once(&renewal.request, terms.attempt_time()).await;
-        let revision = response
-            .as_ref()
-            .ok()
-            .and_then(|response| text(&response.headers, paths::REVISION)?.parse::<u64>().ok());
-        let failure = response.and_then(|response| (renewal.confirm)(&response)).err();
-        let has_failed = failure.is_some();
+        let (start, response) = tokio::select! {
+            biased;
+            Some(ended) = open.next() => ended,
+            () = sleep_until(next) => {
+                if is_over(&state.borrow()) {
+                    return;
+                }
+                if std::mem::replace(&mut is_overdue, true) {
+                    terms.link.next_node();
+                }
+                let start = now();
+                let attempt = terms.link.once(&renewal.request, terms.attempt_time());
+                open.push(async move { (start, attempt.await) });
+                next = start + terms.hedge_time();
+                continue;
+            }
+        };
+        let confirmed = confirmed_revision(&renewal, response);
+        (is_overdue, next) = match &confirmed {
+            // A later attempt has succeeded already.
+            _ if start < since => continue,
+            Ok(_) => {
+                since = start;
+                (false, start + terms.ttl / 3)
+            }
+            Err(_) => (false, next.min(now() + PAUSE.max(terms.ttl / 100))),
+        };
         state.send_modify(|state| {
             // The holder may have seen the loss already.
             if is_over(state) {
                 return;
             }
-            match failure.as_ref().map(ClientError::code) {
-                None => state.deadline = start + terms.validity(),
-                Some(Some(ErrorCode::Conflict | ErrorCode::BucketNotFound)) => {
+            match confirmed.as_ref().map_err(ClientError::code) {
+                Ok(revision) => {
+                    state.deadline = start + terms.validity();
+                    state.version = state.version.map(|earlier| revision.unwrap_or(earlier));
+                }
+                Err(Some(ErrorCode::Conflict | ErrorCode::BucketNotFound)) => {
                     state.deadline = Duration::ZERO
                 }
-                Some(_) => {}
+                Err(_) => {}
             }
-            state.failure = failure;
-            state.version = state.version.map(|earlier| revision.unwrap_or(earlier));
+            state.failure = confirmed.err();
         });
-        if has_failed {
-            sleep(PAUSE.max(terms.ttl / 100)).await;
-        } else {
-            since = start;
-        }
     }
+}
+
+fn confirmed_revision(renewal: &Renewal, response: Result<Response>) -> Result<Option<u64>> {
+    let response = response?;
+    (renewal.confirm)(&response)?;
+    Ok(text(&response.headers, paths::REVISION).and_then(|revision| revision.parse().ok()))
 }
 
 /// Options of [`Bucket::register`].

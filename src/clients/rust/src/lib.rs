@@ -21,6 +21,7 @@ mod tests;
 mod txn;
 mod watch;
 mod wire;
+mod worker;
 
 #[doc(hidden)]
 pub mod paths;
@@ -48,6 +49,7 @@ pub use self::tls::Fault;
 pub use self::transport::Response;
 pub use self::txn::{Committed, Outcome, Txn};
 pub use self::watch::{Change, EventKind, Start, Watch, WatchEvent};
+pub use self::worker::WorkOptions;
 
 /// The parts that the server and its command line share with this crate. They may change in any release.
 #[doc(hidden)]

@@ -10,6 +10,8 @@ use crate::paths;
 
 /// Pause before each round of probes.
 const PAUSE: Duration = Duration::from_secs(1);
+/// The same for a stream without data.
+const STREAM_PAUSE: Duration = Duration::from_secs(4);
 /// Enough for a new TLS connection at a round trip of 300 ms, with one lost packet.
 const SILENT_AFTER: Duration = Duration::from_secs(2);
 /// On a thin link, a probe would wait behind the request's body.
@@ -83,4 +85,20 @@ async fn if_serving(http: reqwest::Client, node: String) -> Option<String> {
 async fn probe(http: &reqwest::Client, node: &str) -> reqwest::Result<reqwest::Response> {
     let url = format!("{node}{}", paths::LIVEZ);
     http.get(url).send().await
+}
+
+/// Returns once the node of a quiet stream is silent. The others are probed only if it is slow, because most streams are just idle.
+pub(super) async fn stream_silence(http: &reqwest::Client, node: &str, others: &[String]) {
+    loop {
+        sleep(STREAM_PAUSE).await;
+        let overdue = async {
+            sleep(PAUSE / 2).await;
+            tokio::join!(first_serving(http, others), sleep(SILENT_AFTER))
+        };
+        tokio::select! {
+            biased;
+            () = sign_of_life(http, node) => {}
+            _ = overdue => return,
+        }
+    }
 }

@@ -17,10 +17,11 @@ use crate::error::{ClientError, Result};
 use crate::failover::{rejects_key, with_generated_key};
 use crate::lease::{Claim, Lease, Renewal, TTL_DEFAULT, Terms};
 use crate::retry::PAUSE;
+use crate::retry::pause_in_outage;
 use crate::transport::{Request, Response};
 
-/// Proxies end longer requests.
-const WAIT_MAX: Duration = Duration::from_secs(20);
+/// The longest TTL of a place that waits, so that a dead waiter does not get the lock for a long one.
+const WAITING_TTL_MAX: Duration = Duration::from_secs(15);
 
 /// Options of [`Bucket::lock`].
 #[derive(Clone, Debug)]
@@ -61,6 +62,13 @@ struct Place {
 }
 
 impl Bucket {
+    /// Returns a handle whose waits for locks and jobs outlast outages of any length, so that only their own `wait` limits them.
+    #[must_use]
+    pub fn unattended(mut self) -> Self {
+        self.transport.is_unattended = true;
+        self
+    }
+
     /// Waits for a lock, in the order of arrival. After [`LockOptions::wait`], it fails with [`ErrorCode::Conflict`].
     /// If you cancel this call, its place in the line is released in the background.
     pub async fn lock(&self, name: &str, options: &LockOptions) -> Result<Lease> {
@@ -75,7 +83,13 @@ impl Bucket {
         stop: impl Future<Output = ()>,
     ) -> Result<Lease> {
         let terms = Terms::new(Arc::new(self.transport.clone()), options.ttl)?;
-        Line { terms, base: self.coordination("locks", name, "")? }.acquire(options, stop).await
+        Line {
+            terms,
+            is_unattended: self.transport.is_unattended,
+            base: self.coordination("locks", name, "")?,
+        }
+        .acquire(options, stop)
+        .await
     }
 
     /// Returns the holder of a lock; `None` if it is free.
@@ -106,6 +120,7 @@ impl Bucket {
 #[derive(Clone)]
 pub(crate) struct Line {
     pub(crate) terms: Terms,
+    pub(crate) is_unattended: bool,
     /// A request for the lock's path, without an action.
     pub(crate) base: Request,
 }
@@ -116,19 +131,43 @@ impl Line {
         options: &LockOptions,
         stop: impl Future<Output = ()>,
     ) -> Result<Lease> {
+        let mut waiting = self.clone();
+        if options.wait != Some(Duration::ZERO) {
+            waiting.terms.ttl = self.terms.ttl.min(WAITING_TTL_MAX);
+        }
         let action = if options.wait == Some(Duration::ZERO) { "acquire" } else { "join" };
         let body = Bytes::from(options.value.clone());
-        let join = Request { body, ..self.request(&format!("{action}?ttl={}", options.ttl)) };
+        let join = Request {
+            body,
+            ..self.request(&format!("{action}?ttl={}", waiting.terms.ttl.as_secs()))
+        };
         let mut timer = pin!(sleep(options.wait.unwrap_or(Duration::MAX)));
         let mut stop = pin!(stop);
+        let mut failure: Option<ClientError> = None;
         loop {
+            if let Some(error) = failure.take() {
+                if !(self.is_unattended && error.is_temporary()) {
+                    return Err(error);
+                }
+                tokio::select! {
+                    () = pause_in_outage() => {}
+                    () = &mut timer => return Err(error),
+                    () = &mut stop => return Err(error),
+                }
+            }
             // In a task, so that a place which arrives after a cancellation is still released.
-            let joined = tokio::spawn(self.clone().join(join.clone())).await;
+            let joined = tokio::spawn(waiting.clone().join(join.clone())).await;
             let (place, mut claim, since) =
-                joined.map_err(|error| ClientError::Invalid(error.to_string()))??;
+                match joined.map_err(|error| ClientError::Invalid(error.to_string()))? {
+                    Ok(joined) => joined,
+                    Err(error) => {
+                        failure = Some(error);
+                        continue;
+                    }
+                };
             let turn = tokio::select! {
                 biased;
-                turn = self.await_turn(place, since) => Some(turn),
+                turn = self.await_grant(&waiting, place, since) => Some(turn),
                 () = &mut timer, if !place.held => None,
                 () = &mut stop => None,
             };
@@ -136,11 +175,12 @@ impl Line {
                 Some(Ok(since)) => {
                     let request = self.renewal(place.token, Duration::ZERO);
                     let renewal = Renewal { request, confirm, is_exclusive: true };
+                    claim.terms = self.terms.clone();
                     return Ok(Lease::start(place.token, claim, renewal, since));
                 }
                 // The place has expired, as in an outage. Nothing has relied on it, so take another.
                 Some(Err(error)) if error.code() == Some(ErrorCode::Conflict) => {}
-                Some(Err(error)) => return Err(error),
+                Some(Err(error)) => failure = Some(error),
                 None => {
                     // If this fails, the place expires.
                     let _ = claim.release().await;
@@ -167,6 +207,18 @@ impl Line {
         Ok((place, Claim::new(&self.terms, release), since))
     }
 
+    /// Waits with the TTL of `waiting`, and then gives the place its full one.
+    async fn await_grant(&self, waiting: &Line, place: Place, since: Duration) -> Result<Duration> {
+        let since = waiting.await_turn(place, since).await?;
+        if waiting.terms.ttl == self.terms.ttl {
+            return Ok(since);
+        }
+        let full =
+            self.request(&format!("renew?token={}&ttl={}", place.token, self.terms.ttl.as_secs()));
+        let (response, since) = waiting.terms.persist(&full).await?;
+        confirm(&response).map(|()| since)
+    }
+
     /// Renews a place until it holds the lock with half of its TTL left. Returns the start of the last renewal.
     async fn await_turn(&self, mut place: Place, mut since: Duration) -> Result<Duration> {
         let mut age_max = self.terms.validity() - self.terms.ttl / 2;
@@ -183,7 +235,7 @@ impl Line {
 
     async fn renew(&self, place: Place) -> Result<(Response, Duration)> {
         if !place.held {
-            let (start, wait) = (now(), WAIT_MAX.min(self.terms.ttl / 3));
+            let (start, wait) = (now(), self.terms.ttl / 3);
             let (request, limit) =
                 (self.renewal(place.token, wait), wait + self.terms.attempt_time());
             let result = self.terms.link.once(&request, limit).await;

@@ -8,10 +8,14 @@ use serde::Deserialize;
 
 use crate::client::Bucket;
 use crate::clock::now;
+use crate::codes::ErrorCode;
 use crate::error::Result;
 use crate::paths;
+use crate::retry::pause_in_outage;
 use crate::transport::{Request, Response};
 use crate::wire::decode;
+
+const REPLAYED: &str = "idempotency-replayed";
 
 /// A queue of jobs. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -88,13 +92,40 @@ impl Queue {
         let end = now().saturating_add(wait);
         loop {
             let wait = self.bucket.transport.longest_wait().min(end.saturating_sub(now()));
-            let action = format!("/take?ttl={ttl}&wait={}", wait.as_secs_f64());
-            let response = self.call(&action, Bytes::new()).await?;
-            if response.status != StatusCode::NO_CONTENT {
-                return self.job(&response).map(Some);
+            match self.take_once(ttl, wait).await {
+                Ok(None) => {}
+                Err(error)
+                    if self.bucket.transport.is_unattended
+                        && error.is_temporary()
+                        && now() < end =>
+                {
+                    pause_in_outage().await
+                }
+                result => return result,
             }
             if now() >= end {
                 return Ok(None);
+            }
+        }
+    }
+
+    /// Sends one take. A late or replayed response may be older than its lease, so an extension confirms that.
+    pub(crate) async fn take_once(&self, ttl: u64, mut wait: Duration) -> Result<Option<Job>> {
+        loop {
+            let (start, action) = (now(), format!("/take?ttl={ttl}&wait={}", wait.as_secs_f64()));
+            let response = self.call(&action, Bytes::new()).await?;
+            if response.status == StatusCode::NO_CONTENT {
+                return Ok(None);
+            }
+            let job = self.job(&response)?;
+            let is_fresh = now() - start < Duration::from_secs(ttl) / 2
+                && !response.headers.contains_key(REPLAYED);
+            if is_fresh {
+                return Ok(Some(job));
+            }
+            match self.extend(&job.receipt, ttl).await {
+                Err(error) if error.code() == Some(ErrorCode::Conflict) => wait = Duration::ZERO,
+                confirmed => return confirmed.map(|()| Some(job)),
             }
         }
     }

@@ -83,13 +83,18 @@ impl Retry {
     }
 }
 
+/// Waits before an unattended call begins again after an outage.
+pub(crate) async fn pause_in_outage() {
+    tokio::time::sleep(with_jitter(PAUSE_MAX)).await;
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     /// Returns the code of the final error, the number of attempts, and `was_unknown`. The last response repeats.
     async fn attempts(codes: &[&str], time: Duration) -> (Option<String>, usize, bool) {
-        let (mut retry, mut count) = (Retry { deadline: now() + time, unknown: None }, 0);
+        let (mut retry, mut count) = (Retry { deadline: now() + time, ..Retry::default() }, 0);
         let result = retry.run(async || {
             count += 1;
             match codes[count.min(codes.len()) - 1].to_owned() {

@@ -49,7 +49,12 @@ impl Nodes {
     fn reply_to(&self, request: &Request) -> Reply {
         let mut seen = self.seen.lock().unwrap();
         let action = request.path_and_query.split(['/', '?']).nth(1).unwrap_or_default();
-        seen.push((now().as_millis(), action.to_owned()));
+        let ttl = request
+            .path_and_query
+            .split_once("ttl=")
+            .filter(|(_, ttl)| *ttl != "15")
+            .map(|(_, ttl)| format!(" for {ttl}"));
+        seen.push((now().as_millis(), action.to_owned() + &ttl.unwrap_or_default()));
         self.replies[seen.len().min(self.replies.len()) - 1]
     }
 }
@@ -60,7 +65,10 @@ impl Link for Nodes {
         request: &'a Request,
         limit: Duration,
     ) -> BoxFuture<'a, Result<Response>> {
-        let reply = self.reply_to(request);
+        let reply = match self.reply_to(request) {
+            Held(delay) | Waiting(delay) if ms(delay) > limit => Silent,
+            reply => reply,
+        };
         Box::pin(async move {
             let (delay, held) = match reply {
                 Held(delay) => (delay, true),
@@ -95,7 +103,11 @@ fn request(path: &str) -> Request {
 
 async fn lock(nodes: &Arc<Nodes>, wait: Option<Duration>) -> Result<Lease> {
     let options = LockOptions { wait, ..LockOptions::default() };
-    let line = Line { terms: Terms::new(nodes.clone(), options.ttl)?, base: request("") };
+    let line = Line {
+        terms: Terms::new(nodes.clone(), options.ttl)?,
+        base: request(""),
+        is_unattended: false,
+    };
     line.acquire(&options, pending()).await
 }
 
@@ -124,7 +136,7 @@ async fn a_holder_outlasts_two_silent_nodes() {
 #[tokio::test(start_paused = true)]
 async fn a_loss_is_signalled_at_the_deadline_and_is_final() {
     // The last renewal succeeds, but only after the deadline.
-    let nodes = Nodes::new(&[Held(0), Silent, Silent, Silent, Held(1000)]);
+    let nodes = Nodes::new(&[Held(0), Silent, Silent, Silent, Held(1100)]);
     let lease = lock(&nodes, None).await.unwrap();
     assert!(lease.lost().await.cause.is_some());
     assert_eq!(now(), ms(13_500));
@@ -157,11 +169,11 @@ async fn a_suspension_counts_against_the_lease() {
 
 #[tokio::test(start_paused = true)]
 async fn a_replayed_grant_is_renewed_before_it_is_returned() {
-    let nodes = Nodes::new(&[Silent, Silent, Silent, Held(0)]);
+    let nodes = Nodes::new(&[Silent, Held(0)]);
     let lease = lock(&nodes, None).await.unwrap();
-    // The three pauses have jitter.
+    // The pause has jitter.
     assert!(
-        (7800..=8103).any(|at| nodes.seen()[3..] == [format!("{at} join"), format!("{at} renew")]),
+        (7600..=7701).any(|at| nodes.seen()[1..] == [format!("{at} join"), format!("{at} renew")]),
         "{:?}",
         nodes.seen()
     );
@@ -219,6 +231,41 @@ async fn a_registration_comes_back_after_an_outage() {
     assert!(!lease.remaining().is_zero());
 }
 
+#[tokio::test(start_paused = true)]
+async fn slow_responses_cost_no_lock() {
+    for delay in [3000, 6000] {
+        let lease = lock(&Nodes::new(&[Held(delay)]), None).await.unwrap();
+        assert!(timeout(ms(120_000), lease.lost()).await.is_err(), "{delay}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_place_gets_a_long_ttl_only_with_the_lock() {
+    let nodes = Nodes::new(&[Waiting(0), Waiting(5000), Held(0)]);
+    let line = Line {
+        terms: Terms::new(nodes.clone(), 100).unwrap(),
+        base: request(""),
+        is_unattended: false,
+    };
+    let lease = line.acquire(&LockOptions::default(), pending()).await.unwrap();
+    assert_eq!(nodes.seen(), ["0 join", "0 renew", "5000 renew", "5000 renew for 100"]);
+    assert_eq!(lease.remaining(), ms(90_000));
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_an_unattended_wait_outlasts_a_long_outage() {
+    for (is_unattended, wait, is_granted) in
+        [(false, None, false), (true, None, true), (true, Some(ms(20_000)), false)]
+    {
+        let nodes = Nodes::new(
+            &[&[Waiting(0)][..], &[Fails(ErrorCode::NoLeader); 100], &[Held(0)]].concat(),
+        );
+        let line = Line { terms: Terms::new(nodes, 15).unwrap(), base: request(""), is_unattended };
+        let options = LockOptions { wait, ..LockOptions::default() };
+        assert_eq!(line.acquire(&options, pending()).await.is_ok(), is_granted);
+    }
+}
+
 /// Only its compilation matters: none of the futures is polled.
 #[test]
 fn calls_can_be_spawned() {
@@ -233,4 +280,7 @@ fn calls_can_be_spawned() {
     is_send(bucket.lock("l", &LockOptions::default()));
     is_send(bucket.register("k", "v", &RegisterOptions::default()));
     is_send(bucket.queue("q").take(1, Duration::ZERO));
+    is_send(
+        bucket.queue("q").work(&Default::default(), pending::<()>(), |_| async { Result::Ok(()) }),
+    );
 }

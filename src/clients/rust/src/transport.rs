@@ -123,6 +123,8 @@ pub struct Transport {
     pub(crate) time: Duration,
     /// If true, calls outlast an election or a restart. Otherwise they fail once no node serves, as a command should.
     pub(crate) is_patient: bool,
+    /// If true, waits for locks and jobs outlast any outage.
+    pub(crate) is_unattended: bool,
 }
 
 impl Transport {
@@ -138,7 +140,14 @@ impl Transport {
             .build()
             .map_err(|error| ClientError::Invalid(describe(&error)))?;
         let urls = parse_urls(urls)?;
-        Ok(Transport { http, urls, start: Arc::default(), time: CALL_TIME, is_patient: false })
+        Ok(Transport {
+            http,
+            urls,
+            start: Arc::default(),
+            time: CALL_TIME,
+            is_patient: false,
+            is_unattended: false,
+        })
     }
 
     /// Returns the transport to another node.
@@ -163,6 +172,16 @@ impl Transport {
 
     pub(crate) fn may_resend(&self) -> bool {
         self.is_patient || self.urls.len() > 1
+    }
+
+    /// Returns once the node that streams from this URL is silent while another one serves.
+    pub(crate) async fn until_silent(&self, url: &str) {
+        let (own, others): (Vec<_>, Vec<_>) =
+            self.urls.iter().cloned().partition(|base| url.starts_with(&format!("{base}/")));
+        match own.first().filter(|_| !others.is_empty()) {
+            Some(node) => crate::liveness::stream_silence(&self.http, node, &others).await,
+            None => std::future::pending().await,
+        }
     }
 
     /// Begins the next request with another node.
@@ -236,8 +255,13 @@ impl Transport {
             let Some(location) = leader_redirect(&response) else { return Ok(response) };
             let url = Url::parse(location).map_err(|error| self.malformed(error))?;
             if response.url().scheme() == "https" && url.scheme() != "https" {
-                return Err(ClientError::Refused { status: response.status().as_u16(), code: "redirect".to_owned(), reason: None,
-message: "the leader's URL lacks TLS: fix --advertise, or use --script-routing forward".to_owned(), applied: Applied::No });
+                return Err(ClientError::Refused {
+                    status: response.status().as_u16(),
+                    code: "redirect".to_owned(),
+                    reason: None,
+                    message: "the leader's URL lacks TLS: fix --advertise, or use --script-routing forward".to_owned(),
+                    applied: Applied::No,
+                });
             }
             // Read to its end, the connection can be reused.
             read(&request.method, response).await?;

@@ -1,5 +1,7 @@
 //! Transactions.
 
+use std::time::Duration;
+
 use http::Method;
 use serde::{Deserialize, de};
 use serde_json::{Map, Number, Value as Json, json};
@@ -7,6 +9,7 @@ use serde_json::{Map, Number, Value as Json, json};
 use crate::client::Bucket;
 use crate::error::Result;
 use crate::keys::Value;
+use crate::keys::ttl_seconds;
 use crate::wire::{Fields, field};
 
 /// Operations that run in order, and commit together or not at all.
@@ -93,6 +96,15 @@ struct Results {
 }
 
 impl Bucket {
+    /// Changes only a key's time to live, or for `None`, removes it. Returns false if there is no such key.
+    pub async fn expire(&self, key: impl AsRef<[u8]>, ttl: Option<Duration>) -> Result<bool> {
+        let ttl = ("ttl".to_owned(), json!(ttl.map_or(0.0, ttl_seconds)));
+        let txn = Txn::new().with("expire", key.as_ref(), vec![ttl]);
+        let request = self.request(Method::POST, "")?.json(&json!({ "txn": txn.operations }))?;
+        let Results { results, .. } = self.parse(&self.transport.call_write(request).await?)?;
+        Ok(results.iter().any(|result| result.version.is_some()))
+    }
+
     /// Runs a transaction. A failed check is [`ErrorCode::Conflict`](crate::ErrorCode::Conflict).
     pub async fn txn(&self, txn: Txn) -> Result<Committed> {
         let request = self.request(Method::POST, "")?.json(&json!({ "txn": txn.operations }))?;

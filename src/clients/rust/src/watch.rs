@@ -166,7 +166,9 @@ impl Watch {
 async fn connect(bucket: &Bucket, path: &str) -> Result<events::Watch> {
     let opening = bucket.transport.open(bucket.request(Method::GET, path)?);
     let opened = timeout(bucket.transport.time, opening).await;
-    opened.map_err(|_| interrupted(bucket, "it took too long"))?.map(events::Watch::new)
+    opened
+        .map_err(|_| interrupted(bucket, "it took too long"))?
+        .map(|response| events::Watch::new(response, &bucket.transport))
 }
 
 /// Reads all keys in one response, because each page of a list has its own revision.

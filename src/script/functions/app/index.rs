@@ -13,7 +13,7 @@ use crate::kv::{Key, Transaction};
 use crate::script::arguments::{self, Options, lua_string, string_or_none, wrong_type};
 use crate::script::functions::continuation::Continuation;
 use crate::script::functions::json::{self, PAGE_MARK};
-use crate::script::functions::json_origins;
+use crate::script::functions::{checks, json_origins};
 use crate::script::host::Host;
 use crate::script::luau::binding::function;
 use crate::script::luau::fallible::has_metatable;
@@ -25,6 +25,7 @@ use crate::script::value::{self, unwrapped};
 const SCALAR: &str = "a string, a finite number, a boolean or kvdb.json.null";
 const OTHER_TYPE: &str = "the index has values of another type than the bound of this range: pass `start = false` to exclude \
     records without the field, and convert a parameter with `tonumber`";
+const VALUE_TYPE: &str = "the index has values of another type than this query, so nothing can match: convert the value with `tonumber` or `tostring`, or to a boolean";
 const EMPTY_FILTER: &str = "an empty list or object from the request matches all records: check its type, or pass the value as `{value}`";
 /// The fuel of a query, besides that of its results. It makes a loop of queries reach the clock check in time.
 const QUERY_FUEL: usize = 200;
@@ -73,6 +74,7 @@ pub(super) fn register(
             run(&mut Call { host, lua, array_mt: &array_mt, cursor: &cursor, method, reader, args })
         };
         methods.raw_set(name, function(lua, host, call)?)?;
+        checks::guard(lua, host, &methods, method, if name == "rank" { 4 } else { 3 })?;
     }
     let metatable = lua.create_table_from([("__index", &methods)])?;
     metatable.raw_set("__metatable", false)?;
@@ -158,6 +160,7 @@ fn list(call: &mut Call<'_>) -> mlua::Result<MultiValue> {
         call.host.doubt(call.lua, OTHER_TYPE)?;
     } else if page.keys.is_empty() {
         call.check_bounds(&query)?;
+        call.check_values(&query.values)?;
     }
     let (lua, budget) = (call.lua, &call.host.budget);
     page.keys.iter().try_for_each(|key| budget.charge_bytes(key.len()))?;
@@ -213,9 +216,9 @@ fn get(call: &mut Call<'_>) -> mlua::Result<MultiValue> {
             "`index:get` takes one argument: put several values in a table",
         ));
     }
-    match call.read(|reader, txn| reader.get(txn, values))? {
+    match call.read(|reader, txn| reader.get(txn, values.clone()))? {
         Some(key) => Ok(MultiValue::from_vec(vec![call.record(&key)?, lua_string(call.lua, key)?])),
-        None => Ok(none),
+        None => call.check_values(&values).map(|()| none),
     }
 }
 
@@ -223,6 +226,9 @@ fn count(call: &mut Call<'_>) -> mlua::Result<MultiValue> {
     let query = call.query(&["start", "stop", "reverse", "partial"])?.query;
     let count = call.read(|reader, txn| reader.count(txn, &query))?;
     call.check_bounds(&query)?;
+    if count == 0 {
+        call.check_values(&query.values)?;
+    }
     Ok(MultiValue::from_vec(vec![Value::Number(count as f64)]))
 }
 
@@ -236,6 +242,7 @@ fn rank(call: &mut Call<'_>) -> mlua::Result<MultiValue> {
         .transpose()?;
     if rank.flatten().is_none() {
         call.check_bounds(&query)?;
+        call.check_values(&query.values)?;
     }
     Ok(MultiValue::from_vec(vec![
         rank.flatten().map_or(Value::Nil, |rank| Value::Number(rank as f64)),
@@ -251,6 +258,10 @@ impl Call<'_> {
         match result {
             // Cursors and search texts come from clients.
             Err(error @ Error::InvalidQuery(_)) => Err(self.host.budget.fail(error)),
+            // The form of a query is the author's mistake, and a visitor must not learn the names of indexes.
+            Err(Error::Invalid(why)) if self.host.session()?.request.app.is_some() => {
+                Err(raise(self.lua, &format!("`kvdb.{}`: {why}", self.method)))
+            }
             result => self.host.or_raise(self.lua, self.method, result),
         }
     }
@@ -258,6 +269,12 @@ impl Call<'_> {
     fn check_bounds(&self, query: &Query<'_>) -> mlua::Result<()> {
         let is_wrong = self.read(|reader, txn| reader.has_wrong_bound(txn, query))?;
         if is_wrong { self.host.doubt(self.lua, OTHER_TYPE) } else { Ok(()) }
+    }
+
+    /// Reports a value that has matched nothing because of its type.
+    fn check_values(&self, values: &[Scalar<'_>]) -> mlua::Result<()> {
+        let is_wrong = self.read(|reader, txn| reader.has_wrong_value(txn, values))?;
+        if is_wrong { self.host.advise(self.lua, VALUE_TYPE) } else { Ok(()) }
     }
 
     fn record(&self, key: &Bytes) -> mlua::Result<Value> {

@@ -100,7 +100,18 @@ fn serve(host: &Host, lua: &Lua, array_mt: &Table, routes: &Value) -> mlua::Resu
             .try_for_each(|(name, value)| table.raw_set(pushed(name), pushed(&value)))?;
         Ok(table)
     })?;
-    match handler.call(parameters)? {
+    let (value, second): (Value, Value) = handler.call(parameters)?;
+    // A record and its key are the results of `index:get`.
+    if !(second.is_nil() || value.is_table() && second.is_string()) {
+        host.advise(
+            lua,
+            &format!(
+                "the handler of {:?} returns a second value, which is dropped: call `kvdb.respond(status, value)`, or `kvdb.abort(409, text)` to refuse the request",
+                text.to_string_lossy()
+            ),
+        )?;
+    }
+    match value {
         Value::Nil => Ok(()),
         value @ Value::Table(_) => {
             let status = host.session()?.answer.status();

@@ -11,7 +11,7 @@ use crate::kv::BucketId;
 
 /// A value for each bucket, or each part of one, that has a user of it.
 #[derive(Debug)]
-pub(super) struct PerBucket<T, K = BucketId>(Mutex<HashMap<K, Weak<T>>>);
+pub(crate) struct PerBucket<T, K = BucketId>(Mutex<HashMap<K, Weak<T>>>);
 
 impl<T, K> Default for PerBucket<T, K> {
     fn default() -> Self {
@@ -21,7 +21,7 @@ impl<T, K> Default for PerBucket<T, K> {
 
 impl<T, K: Eq + Hash> PerBucket<T, K> {
     /// The value of a bucket, which is made if nobody holds it.
-    pub(super) fn of(&self, bucket: K, make: impl FnOnce() -> T) -> Arc<T> {
+    pub(crate) fn of(&self, bucket: K, make: impl FnOnce() -> T) -> Arc<T> {
         let mut values = self.0.lock();
         values.get(&bucket).and_then(Weak::upgrade).unwrap_or_else(|| {
             // Only before the map grows, which keeps the cost constant on average.
@@ -57,7 +57,7 @@ impl BucketShares {
     }
 
     /// Ends all current waits.
-    pub(super) fn close(&self) {
+    pub(crate) fn close(&self) {
         self.shares.0.lock().values().filter_map(Weak::upgrade).for_each(|share| share.close());
     }
 }

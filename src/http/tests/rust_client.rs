@@ -1,0 +1,100 @@
+//! The calls of the Rust client that the shared table of cases cannot express.
+
+use std::time::Duration;
+
+use kvdb_client::{Bucket, Client, ErrorCode, Job, Start, WorkOptions, WriteOptions};
+use parking_lot::Mutex;
+use tokio::net::TcpListener;
+use tokio::sync::{Notify, watch};
+
+use super::*;
+use crate::http::server::connections::serve;
+
+/// Serves the node at a new URL, which accepts no further request while the returned flag is set.
+async fn listen(edge: &Edge) -> (String, watch::Sender<bool>) {
+    let (listener, is_silent) =
+        (TcpListener::bind("127.0.0.1:0").await.unwrap(), watch::Sender::new(false));
+    let (url, service, flag) = (
+        format!("http://{}", listener.local_addr().unwrap()),
+        edge.service.clone(),
+        is_silent.clone(),
+    );
+    let answer = move |request, origin| {
+        let (service, mut flag) = (service.clone(), flag.subscribe());
+        async move {
+            drop(flag.wait_for(|is_silent| !is_silent).await);
+            service.answer(request, origin).await
+        }
+    };
+    tokio::spawn(serve(listener, None, 0, answer, std::future::pending()));
+    (url, is_silent)
+}
+
+async fn strict_bucket() -> (Edge, Bucket) {
+    let edge = Edge::start(Options::default()).await;
+    edge.bucket("id=b&strict=true").await;
+    let bucket = Client::new(&listen(&edge).await.0).unwrap().bucket("b");
+    (edge, bucket)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_extends_retries_and_finishes_its_jobs_at_a_stop_timed() {
+    let (edge, bucket) = strict_bucket().await;
+    let (queue, runs, stop) = (bucket.queue("q"), Mutex::new(Vec::new()), Arc::new(Notify::new()));
+    for payload in ["slow", "poison", "good"] {
+        queue.push(payload).await.unwrap();
+    }
+    let handler = |Job { payload, .. }| {
+        runs.lock().push(payload.clone());
+        let stop = Arc::clone(&stop);
+        async move {
+            if payload == "slow" {
+                tokio::time::sleep(Duration::from_secs(3)).await;
+                stop.notify_one();
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+            if payload == "poison" { Err(()) } else { Ok(()) }
+        }
+    };
+    let options = WorkOptions { concurrency: 2, ttl: 2, backoff: Duration::from_millis(10) };
+    queue.work(&options, stop.notified(), handler).await.unwrap();
+    assert_eq!(
+        ["slow", "poison", "good"].map(|name| runs
+            .lock()
+            .iter()
+            .filter(|own| *own == name)
+            .count()),
+        [1, 5, 1]
+    );
+    let left = edge.ask("GET /b/").await.body;
+    assert!(left.starts_with("q@queue:dead:") && left.lines().count() == 1, "{left}");
+    let denied = bucket.with_key("wrong").queue("q").work(&options, stop.notified(), handler).await;
+    assert_eq!(denied.unwrap_err().code(), Some(ErrorCode::Unauthorized));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_watch_leaves_a_node_that_answers_no_probe_timed() {
+    let ((first, _), (second, other)) = (strict_bucket().await, strict_bucket().await);
+    let ((url, is_silent), (next, _)) = (listen(&first).await, listen(&second).await);
+    let mut watch =
+        Client::new(&format!("{url},{next}")).unwrap().bucket("b").watch("", Start::Now);
+    watch.next().await.unwrap();
+    is_silent.send_replace(true);
+    other.set("k", "v").await.unwrap();
+    let event = tokio::time::timeout(Duration::from_secs(9), watch.next()).await.unwrap();
+    assert_eq!(event.unwrap().changes.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_expiry_is_set_and_removed() {
+    let (_edge, bucket) = strict_bucket().await;
+    let expiry = async || bucket.get("k").await.unwrap().unwrap().expires_at;
+    assert!(!bucket.expire("k", None).await.unwrap());
+    bucket
+        .set_expiring("k", "v", Duration::from_millis(600_500), &WriteOptions::default())
+        .await
+        .unwrap();
+    assert!(expiry().await.is_some());
+    assert!(bucket.expire("k", None).await.unwrap());
+    assert_eq!(expiry().await, None);
+}

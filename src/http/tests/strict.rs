@@ -1,0 +1,186 @@
+//! The rules of a strict bucket for requests and policies.
+
+use serde_json::json;
+
+use super::*;
+
+const OWNER: (&str, &str) = ("authorization", "Bearer s");
+
+impl Edge {
+    async fn change_policy(&self, form: &str) -> u16 {
+        self.send("PATCH /b", &[OWNER, FORM], form).await.status
+    }
+
+    async fn is_strict(&self) -> bool {
+        self.as_owner("GET /b?policy", "").await.body.contains(r#""strict":true,"strict_rules":1"#)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_strict_bucket_rejects_unknown_names_on_writes() {
+    let edge = Edge::private(Environment::default()).await;
+    for (line, body) in [
+        ("PUT /b/k?not_exists", "1"),
+        ("PUT /b/k?pxat=1900000000000", "1"),
+        ("PUT /b/k?strict=1&confirm=1", "1"),
+        ("PATCH /b/k?max=5", "1"),
+        ("DELETE /b/k?ifeq=other", ""),
+        ("DELETE /b/k", "ifeq=other"),
+        ("POST /b", r#"{"txn":[{"delete":"k"}],"compare":[]}"#),
+        ("PATCH /b", "quota=5"),
+        ("PUT /b/scripts/s?owner", "kvdb.say(1)"),
+        ("POST /-/buckets/b/queues/q/push?priority=1", "job"),
+        ("DELETE /b/", ""),
+    ] {
+        assert_eq!(edge.change_policy("strict=true").await, 200);
+        let rejected = edge.send(line, &[OWNER, FORM], body).await;
+        assert!(
+            rejected.status == 400 && rejected.body.contains("strict"),
+            "{line}: {}",
+            rejected.brief()
+        );
+        assert_eq!(rejected.header("x-kvdb-applied"), "no");
+        edge.as_owner("GET /b/?_=1", "").await;
+        edge.as_owner("DELETE /-/buckets/b/keys?prefix=x&dry_run=false", "").await;
+        assert_eq!(edge.change_policy("strict=false&revision=1").await, 200);
+        let accepted = edge.send(line, &[OWNER, FORM], body).await;
+        assert!(accepted.status < 300, "{line}: {}", accepted.brief());
+    }
+    edge.bucket("id=b&strict=true").await;
+    assert_eq!(edge.ask("DELETE /b/?confirm=c").await.status, 400);
+    assert_eq!(edge.ask("DELETE /b/?confirm=b").await.status, 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn open_writes_must_be_confirmed() {
+    let edge = Edge::private(Environment::default()).await;
+    for form in [
+        "strict=true&secret_key=s",
+        "strict=true&secret_key=",
+        "strict=ture",
+        "strict=true&owner=s",
+    ] {
+        assert_eq!(edge.send("POST /", &[FORM], form).await.status, 400, "{form}");
+    }
+    for (form, status) in [
+        ("strict=true", 200),
+        ("write_key=", 400),
+        ("write_key=&open_writes=true", 200),
+        ("max_keys=5", 200),
+        ("strict=false", 200),
+        ("strict=true", 400),
+    ] {
+        assert_eq!(edge.change_policy(form).await, status, "{form}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_push_undoes_only_its_own_setting() {
+    let edge = Edge::private(Environment::default()).await;
+    for by_owner in [false, true] {
+        assert_eq!(edge.change_policy(&format!("strict={by_owner}")).await, 200);
+        for by_app in [false, true, true, false] {
+            edge.push(json!({"strict": by_app}), "").await;
+            assert_eq!(edge.is_strict().await, by_owner || by_app);
+            assert_eq!(
+                edge.as_owner("GET /-/buckets/b/app", "").await.body.contains("strict"),
+                by_app
+            );
+        }
+    }
+    assert_eq!(edge.change_policy("strict=false").await, 200);
+    edge.push(json!({"strict": true}), "").await;
+    assert_eq!(edge.change_policy("strict=true").await, 200);
+    edge.push(json!({}), "").await;
+    assert!(edge.is_strict().await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cached_path_reports_each_input_that_it_lacks() {
+    let edge = Edge::private(Environment::default()).await;
+    let cache = json!({"/": {"headers": ["x-lang"], "cookies": ["sid"]}});
+    for (read, name) in [
+        ("var.remote_addr", "remote_addr"),
+        ("req.headers['x-tenant']", "x-tenant"),
+        ("req.cookies.theme", "theme"),
+    ] {
+        assert_eq!(edge.change_policy("strict=false").await, 200);
+        edge.push(json!({"cache": cache}), &format!("kvdb.print(kvdb.{read})")).await;
+        for outcome in ["miss", "miss", "hit"] {
+            let reply = edge.ask(&format!("GET /~b/{name}")).await;
+            assert!(reply.header("server-timing").contains(outcome), "{read}");
+            assert_eq!(reply.header("vary"), "x-lang, Cookie");
+        }
+        assert!(edge.as_owner("GET /-/buckets/b/logs?level=warn", "").await.body.contains(name));
+        assert_eq!(edge.change_policy("strict=true").await, 200);
+        assert_eq!(edge.ask(&format!("GET /~b/{name}")).await.status, 500, "{read}");
+    }
+    edge.push(
+        json!({"cache": cache}),
+        "kvdb.print(kvdb.req.headers['x-lang'], kvdb.req.cookies.sid)",
+    )
+    .await;
+    assert_eq!(edge.ask("GET /~b/").await.body, "nilnil");
+    edge.push(
+        json!({"cache": cache}),
+        "local h = kvdb.req.headers pairs(h) kvdb.json.encode(h) kvdb.print(h.tenant)",
+    )
+    .await;
+    assert_eq!(edge.ask("GET /~b/").await.status, 500);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn masking_a_secret_keeps_the_status() {
+    let edge = Edge::private(Environment::default()).await;
+    edge.as_owner("PUT /-/buckets/b/secrets/S", "on").await;
+    edge.push(
+        json!({"strict": true}),
+        "kvdb.secret('S') kvdb.set('k', 1) kvdb.set('k', 2, {if_absent = true})",
+    )
+    .await;
+    for line in ["POST /~b/", "POST /b/scripts/api"] {
+        let reply = edge.send(line, &[OWNER], "").await;
+        assert!(reply.status == 412 && !reply.body.contains("version"), "{}", reply.brief());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upload_warns_and_a_stream_is_never_cacheable() {
+    let edge = Edge::private(Environment::default()).await;
+    let uploaded = edge.as_owner("PUT /b/scripts/s", "local memo = 1\nkvdb.say(mem)").await;
+    assert_eq!(
+        uploaded.header("x-kvdb-warning"),
+        "line 2: `mem` is not defined: did you mean `memo`?"
+    );
+    for stream in ["kvdb.live()", "kvdb.watch('k')"] {
+        edge.push(
+            json!({}),
+            &format!("kvdb.header['cache-control'] = 'public, max-age=600' {stream}"),
+        )
+        .await;
+        let response = edge.answer("GET /~b/", &[("accept", "text/event-stream")], "").await;
+        assert_eq!(response.headers()["cache-control"], "no-store", "{stream}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_expiry_changes_without_its_value() {
+    let edge = Edge::private(Environment::default()).await;
+    let expire = async |fields: &str| {
+        edge.send("POST /b", &[OWNER], &format!(r#"{{"txn":[{{"expire":"k"{fields}}}]}}"#)).await
+    };
+    assert!(expire(r#","ttl":5"#).await.body.contains(r#"{"ok":false}"#));
+    edge.send("PUT /b/k?ttl=600.5", &[OWNER, ("content-type", "image/png")], "v").await;
+    assert_eq!(expire("").await.status, 400);
+    let at = (crate::clock::wall_ms() + 3_600_000).to_string();
+    for (fields, expiry) in
+        [(format!(r#","expires_at":{at}"#), &*at), (r#","ttl":0"#.to_owned(), "")]
+    {
+        assert!(expire(&fields).await.body.contains(r#""ok":true"#));
+        let read = edge.as_owner("GET /b/k", "").await;
+        assert_eq!(
+            (&*read.body, read.header("content-type"), read.header("x-kvdb-expires-at")),
+            ("v", "image/png", expiry)
+        );
+    }
+}
