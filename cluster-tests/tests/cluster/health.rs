@@ -193,6 +193,11 @@ async fn every_node_reports_the_same_verdict_and_can_stop_agrees() {
 
     scenario.phase("writes do fail without that node");
     cluster.kill(others[0]);
+    // The full node may win the election and then hand over. A new leader assumes for a while that silent voters have space.
+    wait::until("the node with space leads", KNOWN, async || {
+        holds(cluster.status(others[1]).await.leader == Some(others[1]), String::new)
+    })
+    .await;
     until_status(&cluster, &[first, others[1]], "health    unavailable\nreason    the disks").await;
     cluster.http.put(cluster.at(others[1], "/b/k"), "v").expect(507).await;
 }
