@@ -112,7 +112,7 @@ pub struct DryRun<'a> {
     pub cost: DryRunCost,
     /// The most expensive lines, the slowest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub lines: Vec<crate::script::LineCost>,
+    pub lines: Vec<crate::kv::LineCost>,
     /// True if anything was left out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub truncated: bool,

@@ -108,7 +108,10 @@ impl Top {
             print_rows(&[&["name", "kind"][..], &COLUMNS.map(|(name, _)| name)].concat(), &rows)?;
         }
         match load.len() {
-            0 => note(&format!("no requests within {} s", self.interval)),
+            0 => note(&format!(
+                "no requests within {} s; `GET /-/usage` has the totals of earlier ones",
+                self.interval
+            )),
             all if all > self.limit => {
                 note(&format!("{} of {all} rows; --limit shows more", self.limit))
             }

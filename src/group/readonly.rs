@@ -14,12 +14,11 @@ use super::{Consistency, Group};
 use crate::encoding;
 use crate::error::{Error, Failure, Result};
 use crate::eval::{CallResult, Caller, LogKind, Logged, prepare};
-use crate::kv::Policy;
 use crate::kv::app::cache_rules;
 use crate::kv::jobs::{Job, JobId, JobInfo, JobSpec, references};
 use crate::kv::{
-    Answer, App, BucketId, BucketName, Credential, Grant, Record, Role, Row, Script, ScriptMode,
-    ScriptName, Secrets, Table, Transaction, grant, store,
+    Answer, App, BucketId, BucketName, Credential, Grant, LineCost, Policy, Record, Role, Row,
+    Script, ScriptMode, ScriptName, Secrets, Table, Transaction, grant, store,
 };
 use crate::script::{
     self, CallKind, Entropy, Handoff, Inputs, PreparedCall, RefusedWrites, Report, ScriptCall,
@@ -47,7 +46,7 @@ pub struct DryRun {
     /// Its cost.
     pub cost: script::Cost,
     /// Its most expensive lines.
-    pub lines: Vec<script::LineCost>,
+    pub lines: Vec<LineCost>,
     /// Its running time.
     pub took: Duration,
 }

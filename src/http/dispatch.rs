@@ -5,8 +5,7 @@ use std::sync::Arc;
 use futures::FutureExt;
 
 use super::endpoints::model::{Endpoint, Needs, Runs};
-use super::handlers::buckets;
-use super::handlers::{batch, live, script_call};
+use super::handlers::{batch, buckets, live, script_call};
 use super::leader::forward::forward;
 use super::leader::redirect::{redeem_ticket, redirect};
 use super::leader::route::{LeaderRetry, may_redirect, may_run_anywhere};

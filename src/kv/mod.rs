@@ -105,6 +105,7 @@ pub mod id;
 pub mod json;
 pub mod keyspace;
 pub mod limits;
+mod line_cost;
 pub mod memory;
 pub mod meta;
 #[cfg(feature = "mutants")]
@@ -154,6 +155,7 @@ pub use hosts::HostName;
 pub use id::{BucketId, CommandId, DIRECTORY};
 pub use idempotency::IdempotencyKey;
 pub use keyspace::{Row, Table};
+pub use line_cost::LineCost;
 pub use meta::{BucketMeta, Counts};
 #[cfg(feature = "mutants")]
 pub use mutant_store::apply;

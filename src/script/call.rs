@@ -10,14 +10,14 @@ use smol_str::SmolStr;
 use super::kind::{CallKind, Rerun};
 use super::limits::Cost;
 use super::observed::{Observe, Observed};
-use super::profile::LineCost;
 use super::random::Entropy;
 use super::refused_writes::RefusedWrites;
 use super::suspension::{Resumed, Suspension};
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::kv::app::cache_rules::CacheRule;
-use crate::kv::{Answer, BucketId, Cause, Grant, Script, ScriptName, Secrets, Transaction};
+use crate::kv::{
+    Answer, BucketId, Cause, Grant, LineCost, Script, ScriptName, Secrets, Transaction,
+};
 
 /// The variable with the client's address, which no parameter can set.
 pub const REMOTE_ADDR: &str = "remote_addr";

@@ -7,10 +7,10 @@ use std::cmp::Reverse;
 
 use mlua::{Lua, Table, Value};
 
+use super::luau::allowed::is_library;
 use super::luau::calls::KEYWORDS;
 use super::luau::fallible;
 use super::luau::lexer::{Token, line_finder, tokens};
-use super::luau::sandbox::is_library;
 
 /// Names that scripts for other systems use, and what there is here instead.
 const ELSEWHERE: [(&str, &str); 7] = [

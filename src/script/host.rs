@@ -11,7 +11,7 @@ use super::luau::budget::{Budget, OrMessage};
 use super::luau::cache::Cache;
 use super::luau::raw::Argument;
 use super::luau::stack::{innermost, is_called_by_builtin, raise, script_line};
-use super::outline::Place;
+
 use super::profile::Profile;
 use super::random::{History, Random};
 use super::rejection::Rejections;
@@ -151,19 +151,6 @@ impl Host {
         self.doubts.borrow_mut().advised += 1;
         self.warning(lua, message)
             .and_then(|line| self.session().map(|mut session| session.log.push_advice(&line)))
-    }
-
-    /// Does the same for an argument that a function ignores, unless it is only a further result of another call.
-    pub(super) fn advise_ignored(
-        &self,
-        lua: &Lua,
-        function: &str,
-        message: impl FnOnce() -> String,
-    ) -> mlua::Result<()> {
-        match Place::running(self, lua)? {
-            Some(place) if !place.expands_into(function) => self.advise(lua, &message()),
-            _ => Ok(()),
-        }
     }
 
     /// Returns false once a loop has caused so many warnings that making more would slow it down.

@@ -13,7 +13,7 @@
 //!
 //! **Why the sandbox is an allow-list.** Luau and mlua bring functions that read files, compile code or get
 //! around frozen tables, and a new version may bring more. A list of forbidden functions would miss those
-//! that nobody thought of. So `luau/sandbox.rs` lists the functions that scripts have, and removes all others
+//! that nobody thought of. So `luau/allowed.rs` lists the functions that scripts have, and the sandbox removes all others
 //! before the first script runs.
 //!
 //! **How a script is stopped.** Luau calls us at each function call, loop iteration and step of pattern
@@ -89,7 +89,7 @@ pub use limits::{Cost, Limits, Watchdog};
 pub use log::WARNING_PREFIX;
 pub use luau::compile::check;
 pub use observed::{Inputs, Observe, Observed};
-pub use profile::LineCost;
+
 pub use random::Entropy;
 pub use refused_writes::RefusedWrites;
 pub use strict::LIST_WARNING;
@@ -98,6 +98,6 @@ pub use suspension::password::{HashCost, PasswordInput, PasswordResult};
 pub use suspension::{Resumed, Suspension};
 pub use tools::lint::{DEFINITIONS, Finding, Linter, unknown_indexes};
 pub use tools::location::Location;
-pub use tools::mistakes::likely_mistakes;
+pub use tools::mistakes::{describe_mistakes, likely_mistakes};
 pub use tools::test_file::{TestFiles, TestHost, TestRequest, TestResponse, TestRun};
 pub use vm::Vm;

@@ -115,3 +115,16 @@ impl Place {
         }
     }
 }
+
+/// Reports an argument that a function ignores, unless it is only a further result of another call.
+pub(super) fn advise_ignored(
+    host: &Host,
+    lua: &Lua,
+    function: &str,
+    message: impl FnOnce() -> String,
+) -> mlua::Result<()> {
+    match Place::running(host, lua)? {
+        Some(place) if !place.expands_into(function) => host.advise(lua, &message()),
+        _ => Ok(()),
+    }
+}

@@ -7,32 +7,16 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use crate::error::Error;
+use crate::kv::LineCost;
 
 /// The number of lines in a dry run's report, and in the message of a limit.
 const REPORTED: usize = 10;
 const IN_MESSAGE: usize = 3;
-
-/// The cost of one line of a script. It includes built-in functions, but not the script's own functions that the line calls.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct LineCost {
-    /// The name of the script or module.
-    pub script: String,
-    /// The line, from 1.
-    pub line: usize,
-    /// Steps.
-    pub fuel: u64,
-    /// Microseconds.
-    pub micros: u64,
-    /// Keys, index entries and modules that it read.
-    pub reads: u64,
-    /// Writes and deletions of keys.
-    pub writes: u64,
-}
+/// A line with a single step is left out if it took less than this.
+const TRIVIAL_MICROS: u64 = 100;
 
 /// Steps, reads and writes.
 type Counts = [u64; 3];
@@ -77,6 +61,10 @@ impl Profile {
         let is_by_fuel = matches!(error, Some(Error::ScriptLimit { limit: "fuel", .. }));
         lines
             .sort_by_key(|own| (Reverse(if is_by_fuel { own.fuel } else { own.micros }), own.line));
+        // The end of a source has the step of its implicit `return`.
+        lines.retain(|own| {
+            own.fuel > 1 || own.micros >= TRIVIAL_MICROS || own.reads + own.writes > 0
+        });
         lines.truncate(REPORTED);
         if let Some(Error::ScriptLimit { limit: "fuel" | "time", max }) = error
             && !lines.is_empty()

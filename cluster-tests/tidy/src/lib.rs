@@ -6,6 +6,7 @@
 use std::path::{Path, PathBuf};
 
 pub mod imports;
+pub mod layers;
 mod paths;
 mod text;
 

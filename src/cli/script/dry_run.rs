@@ -16,6 +16,7 @@ use crate::cli::client::{Client, Entry};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{name_and_value, note, print_line, print_value, read};
 use crate::kv::ScriptName;
+use crate::script;
 
 /// Maximum number of characters that a remark shows of a value.
 const SHOWN_MAX: usize = 200;
@@ -96,6 +97,9 @@ impl Try {
             ));
         }
         let source = read(&self.file)?;
+        for warning in script::describe_mistakes(&String::from_utf8_lossy(&source)) {
+            note(&format!("warning: {warning}"));
+        }
         let report = match (&self.method, &self.path, &self.header[..], &self.body) {
             // Nodes of older versions know only this request.
             (None, None, [], None) if self.job.is_none() => {
@@ -113,9 +117,12 @@ impl Try {
             print_value(
                 binary.as_deref().unwrap_or(ran.output.as_deref().unwrap_or_default().as_bytes()),
             )?;
+            let expiries: Vec<_> = ran.writes.iter().map(|write| write.expires_at).collect();
             let writes: serde_json::Result<Vec<_>> =
                 ran.writes.drain(..).map(Entry::decode).collect();
-            remarks(&ran, &writes.map_err(failed)?).iter().for_each(|remark| note(remark));
+            remarks(&ran, &writes.map_err(failed)?, &expiries)
+                .iter()
+                .for_each(|remark| note(remark));
         }
         Ok(ExitCode::from(u8::from(ran.status >= 400)))
     }
@@ -185,7 +192,7 @@ impl Try {
 }
 
 /// Describes what a script would do.
-fn remarks(ran: &DryRun, writes: &[Entry]) -> Vec<String> {
+fn remarks(ran: &DryRun, writes: &[Entry], expiries: &[Option<u64>]) -> Vec<String> {
     let shown = |bytes: &[u8]| {
         let text = String::from_utf8_lossy(bytes);
         let cut: String = text.chars().take(SHOWN_MAX).collect();
@@ -197,6 +204,12 @@ fn remarks(ran: &DryRun, writes: &[Entry]) -> Vec<String> {
         Some(value) => format!("it would set {} to {}", shown(&entry.key), shown(value)),
         None => format!("it would delete {}", shown(&entry.key)),
     });
+    let writes = writes
+        .zip(expiries)
+        .flat_map(|(write, expiry)| {
+            [Some(write), expiry.map(|at| format!("that key would expire at {}", show(at)))]
+        })
+        .flatten();
     let is_new = |write: &&String| ran.error.as_ref().is_none_or(|error| !error.contains(*write));
     let refused = ran
         .refused_writes

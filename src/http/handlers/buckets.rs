@@ -6,8 +6,7 @@ use http::header::LOCATION;
 use http::{HeaderValue, StatusCode};
 
 use super::owner::read_as_owner;
-use crate::api::schema;
-use crate::api::{BucketCreated, BucketInfo, NewBucket, PolicyChange, paths};
+use crate::api::{BucketCreated, BucketInfo, NewBucket, PolicyChange, paths, schema};
 use crate::error::{Error, Missing, Result};
 use crate::eval::BucketRequest;
 use crate::http::request::body::RequestBody;
@@ -37,7 +36,7 @@ pub(crate) async fn create(
     body: &mut RequestBody,
 ) -> Outcome {
     let body = body.read().await?;
-    let fields = Fields::parse(head, &body)?;
+    let fields = policy_fields(head, &body)?;
     let mut ignored = fields.check::<NewBucket>(&[
         "keep_signing_key",
         "previous_signing_key",
@@ -117,7 +116,7 @@ pub(crate) async fn change_policy(
 ) -> Outcome {
     let bucket = head.bucket()?;
     let body = body.read().await?;
-    let fields = Fields::parse(head, &body)?;
+    let fields = policy_fields(head, &body)?;
     let ignored = fields.check::<PolicyChange>(READ_ONLY)?;
     if fields.text("id").is_some_and(|id| !id.is_empty() && id != bucket.as_str()) {
         return Err(Error::invalid(
@@ -139,6 +138,16 @@ pub(crate) async fn change_policy(
         server.execute(head, &body, Operation::ChangePolicy(patch.into())).await?
     };
     Ok(with_ignored(from_result(Ok(answer))?, &ignored))
+}
+
+/// Parses the body. Other endpoints ignore `strict` in a query, but here that would silently leave the bucket lenient.
+fn policy_fields(head: &RequestHead, body: &Bytes) -> Result<Fields> {
+    if head.query.flag("strict") {
+        return Err(Error::invalid(
+            "`strict` is a field of the body, so nothing was done: send it as in `curl -d strict=true`",
+        ));
+    }
+    Fields::parse(head, body)
 }
 
 /// Fails if the policy of a strict bucket has an unknown field. Clients send back the fields that they have read.

@@ -16,8 +16,7 @@ use crate::http::request::head::RequestHead;
 use crate::http::response::format::{Format, format_rows};
 use crate::http::response::{self, Outcome, TRUNCATED, from_result, text};
 use crate::http::server::state::ServerState;
-use crate::kv::WARNING;
-use crate::kv::{Operation, Script, ScriptMode, ScriptName, Transaction, script_versions};
+use crate::kv::{Operation, Script, ScriptMode, ScriptName, Transaction, WARNING, script_versions};
 use crate::peer::Forwarded;
 use crate::script;
 
@@ -50,14 +49,11 @@ pub(crate) async fn upload(
 
 /// Describes the first likely mistakes in a source. They fit into the 4 KiB of headers that proxies commonly allow.
 fn warnings(source: &str) -> Vec<String> {
-    let findings = script::likely_mistakes(source, &[]);
-    let describe = |found: &script::Finding| {
-        let line = source.get(..found.span.start).unwrap_or_default().matches('\n').count() + 1;
-        format!("line {line}: {:.WARNING_CHARS_MAX$}", found.message)
-    };
-    let rest = (findings.len() > WARNINGS_MAX)
-        .then(|| "there are more warnings: `kvdb check` shows them".to_owned());
-    findings.iter().take(WARNINGS_MAX).map(describe).chain(rest).collect()
+    let mut all = script::describe_mistakes(source);
+    let mut first: Vec<_> =
+        all.by_ref().take(WARNINGS_MAX).map(|text| format!("{text:.WARNING_CHARS_MAX$}")).collect();
+    first.extend(all.next().map(|_| "there are more warnings: `kvdb check` shows them".to_owned()));
+    first
 }
 
 /// The mode of an uploaded script, by `?readonly` and `?run_as`.

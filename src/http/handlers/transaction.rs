@@ -201,7 +201,10 @@ impl Fields<'_> {
             OPERATIONS.iter().find(|(own, _)| *own == verb).map(|operation| (name, operation))
         });
         let (Some((name, (verb, known))), None) = (named.next(), named.next()) else {
-            return Err(self.wrong("name one of set, delete, incr, expire, get, check with a key"));
+            let or_run = if self.index.is_none() { ", or run with a script" } else { "" };
+            return Err(self.wrong(&format!(
+                "name one of set, delete, incr, expire, get, check with a key{or_run}"
+            )));
         };
         let key = if name == verb { self.string(name)?.into() } else { self.base64(name)? };
         let step = self.step(verb, Key::parse(key)?, value_bytes_max)?;

@@ -62,6 +62,9 @@ async fn open_writes_must_be_confirmed() {
     ] {
         assert_eq!(edge.send("POST /", &[FORM], form).await.status, 400, "{form}");
     }
+    for line in ["POST /?strict=true", "PATCH /b?strict"] {
+        assert_eq!(edge.send(line, &[OWNER], "").await.status, 400, "{line}");
+    }
     for (form, status) in [
         ("strict=true", 200),
         ("write_key=", 400),

@@ -10,7 +10,7 @@ use crate::script::arguments::string_or_none;
 use crate::script::host::Host;
 use crate::script::luau::binding::function;
 use crate::script::luau::{fallible, raw};
-use crate::script::outline::Place;
+use crate::script::outline::{Place, advise_ignored};
 use crate::script::{hints, numbers, value};
 
 /// The functions below `kvdb`, by their maximum number of arguments. `key`, `log`, `print` and `say` take any number.
@@ -105,7 +105,7 @@ fn check(host: &Host, lua: &Lua, name: &str, count: usize, args: &MultiValue) ->
         return Ok(());
     }
     let taken = count - usize::from(name.contains(':'));
-    host.advise_ignored(lua, name, || {
+    advise_ignored(host, lua, name, || {
         format!("`kvdb.{name}` has too many arguments: it takes at most {taken}")
     })
 }

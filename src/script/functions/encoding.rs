@@ -19,8 +19,8 @@ use crate::script::host::Host;
 use crate::script::luau::binding::function;
 use crate::script::luau::stack::raise;
 use crate::script::numbers;
-use crate::script::random;
-use crate::script::random::Purpose;
+use crate::script::outline::advise_ignored;
+use crate::script::random::{self, Purpose};
 
 /// Bytes that are hashed at a time. Between two pieces, the budget is checked.
 const HASH_BYTES: usize = 64 << 10;
@@ -200,7 +200,7 @@ fn hmac(host: &Host, lua: &Lua, (key, bytes, hash): (Value, Value, Value)) -> ml
         }
         name if name == "sha256" || hash.is_nil() => hmac::HMAC_SHA256,
         _ => {
-            host.advise_ignored(lua, "hmac", || {
+            advise_ignored(host, lua, "hmac", || {
                 "the hash of `kvdb.hmac` is \"sha1\", \"sha256\" or \"sha512\"".to_owned()
             })?;
             hmac::HMAC_SHA256

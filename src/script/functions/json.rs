@@ -18,8 +18,8 @@ use std::rc::Rc;
 use mlua::{Lua, MultiValue, Table, Value};
 use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
 
-use super::json_encoder::BEFORE_PATH;
-pub(super) use super::json_encoder::to_text;
+use super::json_encoder::{ARRAY_MT, BEFORE_PATH};
+pub(super) use super::json_encoder::{PAGE_MARK, to_text};
 use super::json_origins::{self, NumberTexts};
 use super::json_proxy;
 use crate::kv::limits::JSON_DEPTH_MAX as DEPTH_MAX;
@@ -29,14 +29,8 @@ use crate::script::host::Host;
 use crate::script::luau::binding::function;
 use crate::script::luau::budget::OrMessage;
 use crate::script::luau::compile::BYTE_ORDER_MARK;
-use crate::script::luau::raw::{FIRST, Slot, Stack, with_stack};
+use crate::script::luau::raw::{Slot, Stack, with_stack};
 use crate::script::numbers::integer;
-
-/// The slot of `array_mt` while a value is encoded or decoded.
-pub(super) const ARRAY_MT: Slot = FIRST;
-
-/// A field in the metatable of an index's page. It makes an empty page encode as an array.
-pub(super) const PAGE_MARK: &str = "__page";
 
 /// Builds `kvdb.json`.
 pub(super) fn table(lua: &Lua, host: &Rc<Host>, array_mt: Table) -> mlua::Result<Table> {

@@ -6,13 +6,12 @@ use std::io::Write;
 use mlua::{Lua, Table, Value};
 use serde_json::value::RawValue;
 
-use super::json::{ARRAY_MT, PAGE_MARK};
 use super::{headers, json_proxy};
 use crate::kv::limits::JSON_DEPTH_MAX as DEPTH_MAX;
 use crate::kv::number::{EXACT_MAX, float_text};
 use crate::script::host::Host;
 use crate::script::luau::budget::OrMessage;
-use crate::script::luau::raw::{Cursor, SECOND, Slot, Stack, with_stack};
+use crate::script::luau::raw::{Cursor, FIRST, SECOND, Slot, Stack, with_stack};
 use crate::script::numbers::{ROUNDED, may_be_rounded, whole};
 use crate::script::value::type_name;
 
@@ -20,6 +19,10 @@ use crate::script::value::type_name;
 const TEXT_BYTES_MAX: usize = 8 << 20;
 /// The capacity with which a text begins. Most records fit.
 const TEXT_BYTES: usize = 512;
+/// The slot of `array_mt` while a value is encoded or decoded.
+pub(super) const ARRAY_MT: Slot = FIRST;
+/// A field in the metatable of an index's page. It makes an empty page encode as an array.
+pub(super) const PAGE_MARK: &str = "__page";
 /// Separates the cause of an error from its path.
 pub(super) const BEFORE_PATH: &str = ", at ";
 /// Maximum size of the path in an error, in bytes.

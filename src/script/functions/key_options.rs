@@ -8,6 +8,7 @@ use crate::kv::{Condition, Lifetime};
 use crate::script::arguments::{self, Options};
 use crate::script::host::Host;
 use crate::script::luau::stack::raise;
+use crate::script::outline::advise_ignored;
 use crate::script::value;
 
 #[derive(Default)]
@@ -71,7 +72,7 @@ impl KeyOptions {
             )
         };
         if is_count {
-            host.advise_ignored(lua, function, ignored)?;
+            advise_ignored(host, lua, function, ignored)?;
         } else if !table.is_nil() && !table.is_table() {
             host.doubt(lua, &ignored())?;
         }

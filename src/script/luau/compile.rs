@@ -20,9 +20,8 @@ use super::lexer::{self, Token};
 use crate::error::{Error, Result};
 use crate::kv::limits::SCRIPT_SOURCE_BYTES_MAX;
 use crate::kv::{Script, ScriptName, Secrets};
-use crate::script::hints;
 use crate::script::host::Host;
-use crate::script::messages;
+use crate::script::{hints, messages};
 
 /// Maximum size of the bytecode of one script, in bytes. Ordinary programs take a small multiple of their
 /// source.

@@ -1,5 +1,6 @@
 //! The Luau machine: its compiler, its sandbox and its limits. Nothing here knows what a script is used for.
 
+pub(super) mod allowed;
 pub(super) mod binding;
 pub(super) mod budget;
 pub(super) mod bytecode;

@@ -3,7 +3,7 @@
 //! It is an allow-list because a list of forbidden functions is never complete. Luau and mlua bring names
 //! that a stranger's code must not have: their `require` reads files, `loadstring` compiles, `getfenv` gets
 //! around frozen globals, and there are `newproxy`, `collectgarbage` and `gcinfo`. A new version may
-//! bring more. Whatever is not listed here is removed from the machine before it runs its first script.
+//! bring more. Whatever is not listed in `allowed.rs` is removed from the machine before it runs its first script.
 //!
 //! `buffer`, `vector`, `debug` and `io` are not listed because no script needs them.
 //! Coroutines are: steps and memory are counted for the whole machine, so a coroutine runs within the limits
@@ -13,131 +13,11 @@ use std::rc::Rc;
 
 use mlua::{Lua, LuaOptions, StdLib, Table, Value};
 
+use super::allowed::{GLOBALS, LIBRARIES};
 use super::globals::Globals;
 use super::{fallible, flags};
 use crate::script::host::Host;
 use crate::script::{functions, numbers};
-
-/// The global names of Luau that scripts have.
-const GLOBALS: &[&str] = &[
-    "_VERSION",
-    "assert",
-    "error",
-    "getmetatable",
-    "ipairs",
-    "next",
-    "pairs",
-    "pcall",
-    "print",
-    "rawequal",
-    "rawget",
-    "rawlen",
-    "rawset",
-    "select",
-    "setmetatable",
-    "tonumber",
-    "tostring",
-    "type",
-    "typeof",
-    "unpack",
-    "xpcall",
-];
-
-/// The libraries that scripts have, and the names in each.
-const LIBRARIES: &[(&str, &[&str])] = &[
-    (
-        "bit32",
-        &[
-            "arshift", "band", "bnot", "bor", "btest", "bxor", "byteswap", "countlz", "countrz",
-            "extract", "lrotate", "lshift", "replace", "rrotate", "rshift",
-        ],
-    ),
-    (
-        "coroutine",
-        &["close", "create", "isyieldable", "resume", "running", "status", "wrap", "yield"],
-    ),
-    (
-        "math",
-        &[
-            "abs",
-            "acos",
-            "asin",
-            "atan",
-            "atan2",
-            "ceil",
-            "clamp",
-            "cos",
-            "cosh",
-            "deg",
-            "e",
-            "exp",
-            "floor",
-            "fmod",
-            "frexp",
-            "huge",
-            "isfinite",
-            "isinf",
-            "isnan",
-            "ldexp",
-            "lerp",
-            "log",
-            "log10",
-            "map",
-            "max",
-            "maxinteger",
-            "min",
-            "mininteger",
-            "modf",
-            "nan",
-            "noise",
-            "phi",
-            "pi",
-            "pow",
-            "rad",
-            "random",
-            "randomseed",
-            "round",
-            "sign",
-            "sin",
-            "sinh",
-            "sqrt",
-            "sqrt2",
-            "tan",
-            "tanh",
-            "tau",
-            "tointeger",
-            "type",
-            "ult",
-        ],
-    ),
-    ("os", &["clock", "date", "difftime", "time"]),
-    (
-        "string",
-        &[
-            "byte", "char", "find", "format", "gmatch", "gsub", "len", "lower", "match", "pack",
-            "packsize", "rep", "reverse", "split", "sub", "unpack", "upper",
-        ],
-    ),
-    (
-        "table",
-        &[
-            "clear", "clone", "concat", "create", "find", "foreach", "foreachi", "freeze", "getn",
-            "insert", "isfrozen", "maxn", "move", "pack", "remove", "sort", "unpack",
-        ],
-    ),
-    ("utf8", &["char", "charpattern", "codepoint", "codes", "len", "offset"]),
-];
-
-/// Returns true for the name of one of those libraries.
-pub(in crate::script) fn is_library(name: &str) -> bool {
-    LIBRARIES.iter().any(|(library, _)| *library == name)
-}
-
-/// The names of all globals that a script starts with.
-pub(in crate::script) fn global_names() -> impl Iterator<Item = &'static str> {
-    let libraries = LIBRARIES.iter().map(|(name, _)| *name);
-    GLOBALS.iter().copied().chain(libraries).chain(["_G", "kvdb", "require"])
-}
 
 /// Changes the globals before they are frozen. Only the machine of `kvdb test` has one.
 pub(in crate::script) type Extension = Box<dyn Fn(&Lua, &Rc<Host>, &Globals) -> mlua::Result<()>>;

@@ -1,4 +1,4 @@
-//! What libraries for other Lua runtimes expect, and the messages where they cannot have it.
+//! The features that libraries for other Lua runtimes expect, and the messages about those that are missing.
 
 use super::*;
 
@@ -18,7 +18,7 @@ fn modules_are_found_as_elsewhere() {
         "require('pkg').name == 'pkg' and require('pkg').part == 'pkg.part'",
         "require('pkg') == require('pkg.init') and require('./pkg') == require('pkg')",
         // Each spelling gives the same instance: luau-lang/playground#37.
-        "require('pkg/init') == require('pkg')",
+        "require('pkg') == require('pkg/init')",
         "require('both') == 'file' and require('os') == 'own'",
         "require('string') == string and require('bit32') == bit32 and table.isfrozen(require('table'))",
         "math.type(1) == 'integer' and math.type(1.5) == 'float' and math.type('1') == nil",

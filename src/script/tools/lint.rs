@@ -12,8 +12,9 @@ use crate::script::builtin;
 use crate::script::functions::relative_name;
 use crate::script::host::Host;
 use crate::script::limits::Limits;
+use crate::script::luau::allowed::is_library;
 use crate::script::luau::lexer::{Located, Token, tokens};
-use crate::script::luau::sandbox::{Sandbox, is_library};
+use crate::script::luau::sandbox::Sandbox;
 use crate::script::routes::{self, Route};
 
 /// The definitions of `kvdb` and `test` for editors.

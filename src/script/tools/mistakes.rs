@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::lint::{Finding, nearest};
 use crate::script::hints;
+use crate::script::luau::allowed::global_names;
 use crate::script::luau::bytecode::{GlobalUse, global_uses};
 use crate::script::luau::calls::{Call, callee, calls};
 use crate::script::luau::compile;
 use crate::script::luau::lexer::Token::{Sign, Word};
 use crate::script::luau::lexer::{Located, line_finder, tokens};
-use crate::script::luau::sandbox::global_names;
 
 /// Maximum globals of a source that are reported. Each costs a search for a similar name.
 const GLOBALS_MAX: usize = 50;
@@ -100,7 +100,7 @@ fn check_globals(
     reported.take(GLOBALS_MAX).filter_map(describe).collect()
 }
 
-/// What a source does with its names, regardless of their scopes.
+/// The uses of the names in a source, regardless of their scopes.
 #[derive(Default)]
 struct Names<'s> {
     /// The variables and fields that a condition or an `assert` tests.
@@ -262,4 +262,12 @@ fn has_optional_filter(names: &Names<'_>, arguments: &[Located<'_>]) -> bool {
     };
     let is_input = field.is_some_and(|field| !names.tested.contains(field));
     is_input && !last.iter().any(|(_, token)| matches!(token, Word("or") | Sign(".." | "=")))
+}
+
+/// Describes each likely mistake in a source with its line.
+pub fn describe_mistakes(source: &str) -> impl Iterator<Item = String> + use<> {
+    let line_of = line_finder(source);
+    likely_mistakes(source, &[])
+        .into_iter()
+        .map(move |found| format!("line {}: {}", line_of(found.span.start), found.message))
 }

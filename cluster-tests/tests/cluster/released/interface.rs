@@ -11,7 +11,7 @@ use super::help::Help;
 use super::{RELEASES, path, read, read_all};
 
 /// Options of the configuration whose defaults depend on the machine. They change speed and memory use, but no result.
-const OF_THE_MACHINE: [&str; 2] = ["executor-threads", "state-memory-bytes"];
+const OF_THE_MACHINE: [&str; 3] = ["write-buffer-bytes", "executor-threads", "state-memory-bytes"];
 
 /// Runs the binary, and returns what it printed.
 fn run(args: &[&str]) -> String {
@@ -71,6 +71,11 @@ fn show_type(expression: &str) -> String {
 
 /// Finds the parts of an OpenAPI document that today's lacks. Texts for people may change.
 fn compare(path: &str, then: &Value, today: &Value, missing: &mut Vec<String>) {
+    // A TTL that also takes fractions accepts every released request.
+    let is_ttl = path.ends_with("ttl/type") || path.ends_with("ttl/schema/type");
+    if is_ttl && then.to_string().replace("integer", "number") == format!("{today}") {
+        return;
+    }
     match (then, today) {
         (Value::Object(then), Value::Object(today)) => {
             // Releases closed a tuple with `"items": false`. `maxItems` means the same.
