@@ -102,6 +102,15 @@ fn widen_integers(value: &mut Value) {
             if is_integer {
                 fields.insert("format".to_owned(), json!("int64"));
             }
+            // A float of 32 bits, which generators choose by default, would round a TTL of a year.
+            for (_, ttl) in fields.iter_mut().filter(|(name, _)| name.ends_with("ttl")) {
+                let path = if ttl.get("schema").is_some() { "/schema" } else { "" };
+                if let Some(Value::Object(schema)) = ttl.pointer_mut(path)
+                    && schema.get("type").is_some_and(|kind| kind.to_string().contains("number"))
+                {
+                    schema.insert("format".to_owned(), json!("double"));
+                }
+            }
             fields.values_mut().for_each(widen_integers);
         }
         Value::Array(values) => values.iter_mut().for_each(widen_integers),

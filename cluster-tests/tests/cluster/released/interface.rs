@@ -72,8 +72,13 @@ fn show_type(expression: &str) -> String {
 /// Finds the parts of an OpenAPI document that today's lacks. Texts for people may change.
 fn compare(path: &str, then: &Value, today: &Value, missing: &mut Vec<String>) {
     // A TTL that also takes fractions accepts every released request.
-    let is_ttl = path.ends_with("ttl/type") || path.ends_with("ttl/schema/type");
-    if is_ttl && then.to_string().replace("integer", "number") == format!("{today}") {
+    let is_ttl = ["ttl/type", "ttl/format", "ttl/schema/type", "ttl/schema/format"]
+        .iter()
+        .any(|end| path.ends_with(end));
+    if is_ttl
+        && then.to_string().replace("integer", "number").replace("int64", "double")
+            == format!("{today}")
+    {
         return;
     }
     match (then, today) {
