@@ -35,6 +35,12 @@
  * @typedef {{jobs: number, failed: number, paused?: "request" | "copy", enabled: boolean,
  *   disk_full?: boolean}} Scheduler
  *
+ * @typedef {{due: number, delayed: number, leased: number, dead: number, oldest_due_age: number | null}} QueueCounts
+ * @typedef {{id: string, payload?: string, payload_base64?: string, error: string | null, failed_at: number | null,
+ *   attempts: number | null}} DeadLetter
+ * @typedef {{token: number, value: string, client: string | null, expires_in: number}} Place
+ * @typedef {{places: Place[], cursor?: string}} Line
+ *
  * @typedef {{main?: string, fallback?: string, immutable?: string[], get_writes?: string[], origins?: string[],
  *   callable?: Record<string, Mode>, jobs?: Record<string, JobSpec>,
  *   endpoints?: Record<string, {url: string}>}} AppConfig

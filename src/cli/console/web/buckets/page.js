@@ -3,6 +3,8 @@
 import { Bucket, keys, session } from "../api.js";
 import { appSection } from "../app/section.js";
 import { jobsSection } from "../app/jobs.js";
+import { locksSection } from "../coordination/locks.js";
+import { queuesSection } from "../coordination/queues.js";
 import { dataSection } from "../data/section.js";
 import { KEY_ERRORS, details, needsKey } from "../errors.js";
 import { fill, h } from "../lib/dom.js";
@@ -33,6 +35,8 @@ const SECTIONS = new Map([
   ["logs", ["Logs", "lines", logsSection]],
   ["load", ["Load", "pulse", usageSection]],
   ["jobs", ["Jobs", "clock", jobsSection]],
+  ["queues", ["Queues", "inbox", queuesSection]],
+  ["locks", ["Locks", "flag", locksSection]],
   ["app", ["App", "grid", appSection]],
   ["access", ["Access", "lock", accessSection]],
 ]);
