@@ -14,6 +14,7 @@ mod input;
 pub mod kvdb_http;
 pub mod resp;
 pub mod valkey;
+pub mod valkey_queue;
 pub mod viewers;
 pub mod watchers;
 pub mod ycsb;

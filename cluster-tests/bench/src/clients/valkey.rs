@@ -21,7 +21,7 @@ server.call('SET', KEYS[2], there + amount) \
 return 1";
 
 /// Waits until the primary and one replica have synced the connection's writes.
-const WAIT: [&str; 4] = ["WAITAOF", "1", "1", "0"];
+pub(super) const WAIT: [&str; 4] = ["WAITAOF", "1", "1", "0"];
 
 /// A connection, and the commands to send over it.
 pub struct ValkeyCommands {
@@ -97,14 +97,14 @@ impl ValkeyCommands {
     }
 }
 
-async fn connected(address: &str) -> Result<BufReader<TcpStream>, String> {
+pub(super) async fn connected(address: &str) -> Result<BufReader<TcpStream>, String> {
     let stream = TcpStream::connect(address).await.map_err(|e| format!("{address}: {e}"))?;
     stream.set_nodelay(true).map_err(|e| e.to_string())?;
     Ok(BufReader::new(stream))
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "it maps errors")]
-fn broken(error: io::Error) -> String {
+pub(super) fn broken(error: io::Error) -> String {
     format!("valkey: {error}")
 }
 

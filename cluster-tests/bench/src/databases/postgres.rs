@@ -13,6 +13,7 @@ use nix::unistd::Uid;
 use super::cluster::READY;
 use super::wait::wait_for;
 use crate::clients::BALANCE;
+use crate::clients::coordination::PAYLOAD;
 use crate::processes::{Process, find_program, require_program};
 use crate::settings::KEYS;
 
@@ -36,6 +37,35 @@ begin
   update accounts set balance = balance + amount where id = payee;
   return 1;
 end $$";
+
+/// A queue with leases and attempts. `take` loops, because other workers may lock all the jobs that its snapshot has.
+///
+/// The table is nearly empty, so statistics would lead the planner to scan it with all its dead rows. Instead of a vacuum,
+/// each round gets a new table.
+const QUEUE_SCHEMA: &str = "
+drop table if exists jobs cascade;
+create table jobs (
+  id bigserial primary key, due timestamptz not null default now(), attempt int not null default 0, payload text not null
+) with (autovacuum_enabled = false);
+create index on jobs (due);
+create function take() returns jobs language plpgsql as $$
+declare job jobs; moment timestamptz;
+begin
+  loop
+    moment := clock_timestamp();
+    update jobs set due = moment + interval '30 s', attempt = attempt + 1
+      where id = (select id from jobs where due <= moment order by due limit 1 for update skip locked)
+      returning * into job;
+    if found then return job; end if;
+  end loop;
+end $$";
+
+/// Each statement is a transaction. `\gset` fails unless its statement returns exactly one row.
+const JOB: &str = r"
+insert into jobs (payload) values ('PAYLOAD');
+select id, attempt, payload from take() \gset
+delete from jobs where id = :id and attempt = 1 returning id \gset
+";
 
 /// The three servers.
 pub struct PostgresServers {
@@ -72,14 +102,27 @@ impl PostgresServers {
         Ok(own)
     }
 
-    /// Runs transfers with prepared statements, and returns their number per second. `pgbench` counts whole seconds.
+    /// Runs transfers, and returns their number per second.
     pub fn transfers(&self, plan: &Plan) -> Result<f64, String> {
+        self.rate(plan, "transfer.sql")
+    }
+
+    /// Passes jobs through a new queue, checks that none is left, and returns their number per second.
+    pub fn jobs(&self, plan: &Plan) -> Result<f64, String> {
+        self.query(QUEUE_SCHEMA)?;
+        fs::write(self.dir.join("job.sql"), JOB.replace("PAYLOAD", PAYLOAD))
+            .map_err(|error| error.to_string())?;
+        let rate = self.rate(plan, "job.sql")?;
+        let left = self.query("select count(*) from jobs")?;
+        holds(left == "0", || format!("PostgreSQL has {left} unfinished jobs"))?;
+        Ok(rate)
+    }
+
+    /// Returns the runs of a script per second, with prepared statements. `pgbench` counts whole seconds.
+    fn rate(&self, plan: &Plan, script: &str) -> Result<f64, String> {
         let run = |time: Duration| {
             let (clients, seconds) = (plan.clients.to_string(), time.as_secs().max(1).to_string());
-            self.run(
-                "pgbench",
-                &["-n", "-Mprepared", "-ftransfer.sql", "-c", &clients, "-T", &seconds],
-            )
+            self.run("pgbench", &["-n", "-Mprepared", "-f", script, "-c", &clients, "-T", &seconds])
         };
         run(plan.warmup)?;
         let report = run(plan.duration)?;

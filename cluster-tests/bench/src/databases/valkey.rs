@@ -13,6 +13,7 @@ use super::dataset::Dataset;
 use super::wait::wait_for;
 use crate::clients::resp::{self, Reply};
 use crate::clients::valkey::TRANSFER;
+use crate::clients::valkey_queue::{GROUP, STREAM};
 use crate::processes::{Process, require_program};
 
 /// Commands that are sent before their replies are read.
@@ -96,6 +97,20 @@ impl ValkeyServers {
             .map_err(|_| "the prompts ended early")?
             .map_err(|e| format!("valkey: {e}"))?;
         result
+    }
+
+    /// Runs a load on a new stream with a consumer group, and checks that it leaves no job behind.
+    pub fn with_queue<T>(&self, load: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+        let expect = |words: &[&str], expected: Reply| match ask(&self.address, words)? {
+            reply if reply == expected => Ok(()),
+            reply => Err(format!("valkey: {reply:?} in reply to {}", words.join(" "))),
+        };
+        ask(&self.address, &["DEL", STREAM])?;
+        expect(&["XGROUP", "CREATE", STREAM, GROUP, "$", "MKSTREAM"], Reply::Simple("OK".into()))?;
+        let result = load()?;
+        expect(&["XLEN", STREAM], Reply::Integer(0))?;
+        expect(&["XPENDING", STREAM, GROUP, "-", "+", "1"], Reply::Array(0))?;
+        Ok(result)
     }
 
     /// Sets keys.

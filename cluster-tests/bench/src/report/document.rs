@@ -25,11 +25,13 @@ const HEADLINE: [(&str, &str, &str); 8] = [
 ];
 
 /// The rows outside `APPS` in which another system may be faster. The page lists those in which it was.
-const LOSSES: [(&str, &str, &str); 8] = [
+const LOSSES: [(&str, &str, &str); 10] = [
     ("rank-valkey", "Set a score and get its rank among 10,000", "Valkey"),
     ("transfer-valkey", "Bank transfer by a script", "Valkey"),
     ("stream-valkey", "Bank transfer, pipelined", "Valkey"),
     ("put-64-kib", "Write of 64 KiB", "etcd"),
+    ("queue-valkey", "Push, take and acknowledge a job", "Valkey"),
+    ("queue-postgres", "Push, take and acknowledge a job", "PostgreSQL"),
     ("lock-etcd", "Grants of one lock to 64 contenders", "etcd"),
     ("get-100-ms", "Linearizable read at a round trip of 100 ms", "etcd"),
     ("app-file", "Static file of 256 bytes, one node", "nginx"),

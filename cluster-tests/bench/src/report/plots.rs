@@ -248,6 +248,17 @@ mod tests {
     }
 
     #[test]
+    fn overload_plot_labels_fractions_of_the_capacity() {
+        let mut series = Series::default();
+        series.overload.add_round("KVdb", vec![(0.5, 0.5), (1.0, 0.97), (5.0, 0.9)]);
+        let plot = plots(&series).unwrap().remove(0);
+        assert_eq!((plot.file, plot.svg.matches("<circle").count()), ("overload.svg", 3));
+        for label in ["0.6", "5"] {
+            assert!(plot.svg.lines().any(|line| line == label), "{label}");
+        }
+    }
+
+    #[test]
     fn labels_are_the_values_at_their_positions() {
         for percentile in [90.0, 99.0, 99.9] {
             let place = Scale::Percentile.place(percentile);

@@ -24,7 +24,7 @@ pub(super) const GRANTS: Row = Row {
     peer: "etcd gRPC: its Lock service, with one lease for each contender",
     unit: "1/s",
     direction: Direction::AtLeast,
-    target: 1.5,
+    target: 2.5,
     measure: grants,
 };
 

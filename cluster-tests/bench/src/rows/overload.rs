@@ -1,6 +1,6 @@
 //! A bucket that gets more calls than it can run, from callers who wait for a second.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cluster_tests::overload::Overload;
 use tokio::sync::oneshot;
@@ -38,29 +38,44 @@ pub(super) const QUIET: Row = Row {
 };
 
 fn prepare(testbed: &mut Testbed) -> Result<Overload, String> {
+    // The compactions of earlier rows would lower the first estimate of the capacity.
+    testbed.clear();
     let (runtime, ours) = (testbed.runtime.handle().clone(), testbed.kvdb()?);
-    ours.leader_id().map(|leader| runtime.block_on(Overload::prepare(&ours.cluster, leader)))
+    let leader = ours.leader_id()?;
+    let mut load = runtime.block_on(Overload::prepare(&ours.cluster, leader));
+    load.capacity = capacity(testbed, &load);
+    Ok(load)
 }
 
-/// Returns the useful calls per second.
+/// Returns the best rate of three bursts, because a disturbance can only slow a burst down.
+fn capacity(testbed: &Testbed, load: &Overload) -> f64 {
+    (0..3).map(|_| testbed.runtime.block_on(load.burst(40))).fold(0.0, f64::max)
+}
+
+/// Returns the useful calls per second. Calls still succeed after the last has arrived, so that time counts too.
 fn offer(testbed: &Testbed, load: &Overload, factor: f64, attempts: u32) -> Result<f64, String> {
+    let began = Instant::now();
     let goodput = testbed
         .runtime
         .block_on(load.offer(factor, attempts, async { tokio::time::sleep(TIME).await }))?;
+    let rate = goodput.useful as f64 / began.elapsed().as_secs_f64();
     std::thread::sleep(REST);
-    Ok(goodput.useful as f64 / TIME.as_secs_f64())
+    Ok(rate)
 }
 
 fn useful(testbed: &mut Testbed) -> Result<Measured, String> {
-    let load = prepare(testbed)?;
+    let mut load = prepare(testbed)?;
     for factor in FACTORS {
-        let rate = offer(testbed, &load, factor, 1)?;
-        testbed.series.overload.add("KVdb", (factor, rate / load.capacity));
+        // The machine's speed drifts, so the capacity is measured before and after each point.
+        let (before, rate) = (load.capacity, offer(testbed, &load, factor, 1)?);
+        load.capacity = capacity(testbed, &load);
+        let best = before.max(load.capacity);
+        testbed.series.overload.add("KVdb", (factor * before / best, rate / best));
     }
     let rounds = testbed.measure_rounds(
         testbed.settings.rounds,
         |testbed| offer(testbed, &load, FACTOR, 3),
-        |testbed| Ok(testbed.runtime.block_on(load.burst(120))),
+        |testbed| Ok(capacity(testbed, &load)),
     )?;
     Ok(rounds.into())
 }
@@ -76,7 +91,9 @@ fn quiet(testbed: &mut Testbed) -> Result<Measured, String> {
         std::thread::sleep(REST);
         let measured = latency(testbed);
         drop(stop);
-        testbed.runtime.block_on(callers).map_err(|error| error.to_string())?.and(measured)
+        let offered = testbed.runtime.block_on(callers).map_err(|error| error.to_string())?;
+        std::thread::sleep(REST);
+        offered.and(measured)
     };
     testbed.measure_rounds(testbed.settings.rounds, beside, latency).map(Measured::from)
 }

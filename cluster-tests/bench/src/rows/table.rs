@@ -523,6 +523,8 @@ pub const ROWS: &[Row] = &[
     ),
     locks::GRANTS,
     locks::REQUESTS,
+    queue::POSTGRES,
+    queue::VALKEY,
     queue::AGED,
     aged::ISSUES,
     aged::ISSUES_BUSY,
