@@ -6,8 +6,10 @@ the allocations.
 """
 
 import argparse
+import itertools
 import json
 import os
+import random
 import re
 import socket
 import statistics
@@ -16,11 +18,13 @@ import sys
 import tempfile
 import time
 import urllib.request
-from collections import defaultdict
+import uuid
+from collections import defaultdict, deque
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
+from typing import BinaryIO
 
 # The arguments of `kvdb bench` for each load, and the allocations per operation above which --check fails.
 LOADS: dict[str, tuple[str, int]] = {
@@ -32,14 +36,47 @@ LOADS: dict[str, tuple[str, int]] = {
 NODES = (1, 2, 3)
 TOTAL = "all nodes"
 PRINT_TOTALS = "stats_print:true,stats_print_opts:gablxeh"
+CLIENTS = 64
+ACCOUNTS = 10_000
+TRANSFER = Path(__file__).resolve().parents[2] / "src/cli/bench/transfer.lua"
+
+
+@dataclass(frozen=True)
+class Variation:
+    """Transfers that differ from one call to the next, which `kvdb bench` cannot send."""
+
+    buckets: int = 1
+    scripts: int = 1
+    has_tokens: bool = False
+    has_idempotency_keys: bool = False
+
+
+# These loads come from a slower generator, so `uniform` is the one to compare them with.
+VARIATIONS = {
+    "uniform": Variation(),
+    "buckets": Variation(buckets=100),
+    "scripts": Variation(scripts=10, has_tokens=True),
+    "idempotent": Variation(has_idempotency_keys=True),
+}
 
 
 @dataclass
 class Cluster:
     """Three running nodes, the leader first."""
 
-    url: str
+    port: int
     pids: list[int]
+    # A variation sends these request lines and headers in turn.
+    heads: list[str] = field(default_factory=list)
+
+    @property
+    def url(self) -> str:
+        return f"http://127.0.0.1:{self.port}"
+
+    def call(self, method: str, path: str, body: str, headers: dict[str, str]) -> str:
+        request = urllib.request.Request(self.url + path, body.encode(), headers, method=method)
+        with urllib.request.urlopen(request, timeout=30) as response:
+            return str(response.read().decode().strip())
 
 
 def free_ports(count: int) -> list[int]:
@@ -60,8 +97,8 @@ def wait_for_leader(port: int) -> int:
 
 
 @contextmanager
-def running(binary: str, folder: Path) -> Iterator[Cluster]:
-    """Runs three nodes. When a node exits, jemalloc adds its statistics to the node's log."""
+def running(binary: str, folder: Path, load: str) -> Iterator[Cluster]:
+    """Runs three nodes for a load. When a node exits, jemalloc adds its statistics to the node's log."""
     ports, nodes = free_ports(2 * len(NODES)), []
     join = ",".join(f"127.0.0.1:{port}" for port in ports[len(NODES) :])
     environment = {**os.environ, "KVDB_CLUSTER_SECRET": "paired", "MALLOC_CONF": PRINT_TOTALS}
@@ -73,7 +110,10 @@ def running(binary: str, folder: Path) -> Iterator[Cluster]:
                 command = [binary, *options, "--data", str(folder / str(node))]
                 nodes.append(subprocess.Popen(command, env=environment, stdout=log, stderr=log))
         leader = [wait_for_leader(port) for port in ports[: len(NODES)]][-1] - 1
-        yield Cluster(f"http://127.0.0.1:{ports[leader]}", [own.pid for own in nodes[leader:] + nodes[:leader]])
+        cluster = Cluster(ports[leader], [own.pid for own in nodes[leader:] + nodes[:leader]])
+        if variation := VARIATIONS.get(load):
+            cluster.heads = [head for _ in range(variation.buckets) for head in create_bank(cluster, variation)]
+        yield cluster
     finally:
         for process in nodes:
             process.terminate()
@@ -81,8 +121,69 @@ def running(binary: str, folder: Path) -> Iterator[Cluster]:
             process.wait()
 
 
+def create_bank(cluster: Cluster, variation: Variation) -> Iterator[str]:
+    """Creates a bucket with its share of the accounts, and yields the head of a request for each of its scripts."""
+    policy = "secret_key=owner&write_key=writer&read_key=reader&signing_key=signer" if variation.has_tokens else ""
+    owner = {"authorization": "Bearer owner"} if variation.has_tokens else {}
+    bucket = cluster.call("POST", "/", policy, {})
+    for first in range(0, ACCOUNTS // variation.buckets, 100):
+        sets = [{"set": f"a{account}", "value": "1000000"} for account in range(first, first + 100)]
+        cluster.call("POST", f"/{bucket}", json.dumps({"txn": sets}), owner)
+    for name in (f"transfer{number}" for number in range(variation.scripts)):
+        path = f"/{bucket}/scripts/{name}"
+        # The comment keeps the scripts from sharing their compiled code.
+        cluster.call("PUT", path, f"-- {path}\n{TRANSFER.read_text()}", owner)
+        head = f"POST {path} HTTP/1.1\r\nhost: 127.0.0.1\r\ncontent-type: application/x-www-form-urlencoded\r\n"
+        if variation.has_tokens:
+            scope = f"prefix=a&permissions=read,write,execute:{name}&ttl=86400"
+            token = cluster.call("POST", f"/{bucket}/tokens/", scope, {**owner, "accept": "application/json"})
+            head += f"authorization: Bearer {json.loads(token)['access_token']}\r\n"
+        yield head
+
+
+def transfers(heads: list[str], variation: Variation, client: int) -> Iterator[bytes]:
+    """Yields a client's requests. Each differs from that client's last one, and from its neighbour's."""
+    accounts = range(ACCOUNTS // variation.buckets)
+    for head in itertools.islice(itertools.cycle(heads), client, None):
+        payer, payee = random.sample(accounts, 2)
+        body = f"from=a{payer}&to=a{payee}&n=1"
+        key = f"idempotency-key: {uuid.uuid4()}\r\n" if variation.has_idempotency_keys else ""
+        yield f"{head}{key}content-length: {len(body)}\r\n\r\n{body}".encode()
+
+
+def read_commit(responses: BinaryIO) -> None:
+    """Reads a response, and exits unless its call has committed."""
+    head = b"".join(itertools.takewhile(lambda line: line != b"\r\n", responses))
+    length = re.search(rb"content-length: (\d+)", head)
+    body = responses.read(int(length[1])) if length else b""
+    if not head.startswith(b"HTTP/1.1 200") or b"x-kvdb-applied: yes" not in head:
+        sys.exit(f"the load failed: {(head + body).decode() or 'the node closed a connection'}")
+
+
+def run_variation(cluster: Cluster, variation: Variation, seconds: float) -> int:
+    """Serves blocking connections in turn, with one call in flight on each. Returns the number of calls."""
+    with ExitStack() as stack:
+        clients: deque[tuple[socket.socket, Iterator[bytes], BinaryIO]] = deque()
+        done, end = 0, time.monotonic() + seconds
+        for number in range(CLIENTS):
+            connection = stack.enter_context(socket.create_connection(("127.0.0.1", cluster.port), timeout=30))
+            requests = transfers(cluster.heads, variation, number)
+            connection.sendall(next(requests))
+            clients.append((connection, requests, stack.enter_context(connection.makefile("rb"))))
+        while clients:
+            connection, requests, responses = client = clients.popleft()
+            read_commit(responses)
+            done += 1
+            if time.monotonic() < end:
+                connection.sendall(next(requests))
+                clients.append(client)
+    return done
+
+
 def run_load(generator: str, cluster: Cluster, load: str, seconds: float) -> int:
     """Returns the number of operations."""
+    if load in VARIATIONS:
+        return run_variation(cluster, VARIATIONS[load], seconds)
     options = f"bench --url {cluster.url} --json --warmup 0 --duration {seconds} {LOADS[load][0]}".split()
     result = subprocess.run([generator, *options], capture_output=True, text=True, check=False)
     if result.returncode != 0:
@@ -131,7 +232,7 @@ def allocations(generator: str, binary: str, load: str) -> float | None:
     for seconds in (0.5, 3.5):
         with tempfile.TemporaryDirectory() as temporary:
             folder = Path(temporary) / "nodes"
-            with running(binary, folder) as cluster:
+            with running(binary, folder, load) as cluster:
                 operations = run_load(generator, cluster, load, seconds)
             rows = [re.search(r"^total:(.*)", log.read_text(), re.MULTILINE) for log in folder.glob("*.log")]
         if not all(rows):
@@ -144,7 +245,7 @@ def allocations(generator: str, binary: str, load: str) -> float | None:
 def compare(binaries: list[str], load: str, rounds: int, seconds: float) -> None:
     generator, pairs = binaries[0], []
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
-        clusters = [stack.enter_context(running(own, Path(folder) / str(at))) for at, own in enumerate(binaries)]
+        clusters = [stack.enter_context(running(own, Path(folder) / str(at), load)) for at, own in enumerate(binaries)]
         for number in range(rounds):
             order = 1 if number % 2 == 0 else -1
             pairs.append([measure(generator, cluster, load, seconds) for cluster in clusters[::order]][::order])
@@ -178,13 +279,14 @@ def main() -> None:
     mode = parser.add_mutually_exclusive_group(required=True)
     mode.add_argument("--baseline", help="the binary to compare with; it also generates the load")
     mode.add_argument("--check", action="store_true", help="only compare the allocations with their limits")
-    parser.add_argument("--loads", help=f"some of {','.join(LOADS)}")
+    parser.add_argument("--loads", help=f"some of {','.join(LOADS)}; with --baseline also {','.join(VARIATIONS)}")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=3)
     options = parser.parse_args()
     loads = options.loads.split(",") if options.loads else list(LOADS)[: None if options.check else 2]
-    if not set(loads) <= set(LOADS) or options.rounds < 1:
-        parser.error(f"--loads takes some of {','.join(LOADS)}, and --rounds at least 1")
+    known = [*LOADS] if options.check else [*LOADS, *VARIATIONS]
+    if not set(loads) <= set(known) or options.rounds < 1:
+        parser.error(f"--loads takes some of {','.join(known)}, and --rounds at least 1")
     for binary in filter(None, [options.binary, options.baseline]):
         if not os.access(binary, os.X_OK):
             parser.error(f"{binary} is not an executable file")
