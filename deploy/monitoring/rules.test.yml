@@ -520,3 +520,29 @@ tests:
           - { labels: '{alertname="KvdbRequestsAbandoned", job="kvdb-late"}', value: 1 }
           - { labels: '{alertname="KvdbRequestsAbandoned", job="kvdb-both"}', value: 1 }
           - { labels: '{alertname="KvdbScriptsFail", job="kvdb-both"}', value: 1 }
+
+  - name: dead letters that stay while a node restarts, and some that are sent back soon
+    interval: 1m
+    input_series:
+      - { series: 'up{job="kvdb", instance="a"}', values: "1x30" }
+      - { series: 'kvdb_queue_dead_letters{job="kvdb", instance="a", bucket_number="7"}', values: "1x10 stale _x2 1x16" }
+      - { series: 'kvdb_queue_dead_letters{job="kvdb", instance="b", bucket_number="7"}', values: "1x30" }
+      - { series: 'kvdb_queue_dead_letters{job="kvdb", instance="b", bucket_number="8"}', values: "90x12 stale" }
+    promql_expr_test:
+      - expr: 'count by (alertname, bucket_number) (count_over_time(ALERTS{alertstate="firing"}[30m]))'
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="KvdbDeadLetters", bucket_number="7"}', value: 1 }
+
+  - name: forwarding that keeps failing on one node, and a restart of the target
+    interval: 1m
+    input_series:
+      - { series: 'up{job="kvdb", instance="a"}', values: "1x30" }
+      - { series: 'kvdb_moved_failures_total{job="kvdb-cut", instance="a"}', values: "0+1x30" }
+      - { series: 'kvdb_moved_failures_total{job="kvdb-cut", instance="b"}', values: "0x30" }
+      - { series: 'kvdb_moved_failures_total{job="kvdb", instance="a"}', values: "0x5 300 600 900x22" }
+    promql_expr_test:
+      - expr: 'group by (alertname, job) (count_over_time(ALERTS{alertstate="firing"}[30m]))'
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="KvdbForwardingFails", job="kvdb-cut"}', value: 1 }

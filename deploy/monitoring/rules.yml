@@ -409,6 +409,19 @@ groups:
             or remove this alert if the cluster is meant to run no jobs.
           docs: guides/jobs.md#operate
 
+      # Every node counts the dead letters, so a sum would multiply them.
+      - alert: KvdbDeadLetters
+        expr: max by (job, bucket_number) (kvdb_queue_dead_letters) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }}: bucket number {{ $labels.bucket_number }} has {{ $value | humanize }} dead letters"
+          description: >-
+            Jobs of a work queue have no attempt left. With the admin key, `GET /-/digest` gives the bucket's name.
+            `kvdb queue list BUCKET` finds the queue, and `kvdb queue dead BUCKET QUEUE` shows the errors. Fix their
+            cause and run `kvdb queue redrive BUCKET QUEUE`, or delete the dead letters in the console.
+          docs: reference/coordination.md#queues
+
   - name: kvdb-requests
     rules:
       # `health` answers 503 on purpose. Below a request a second, a share says little.
@@ -464,6 +477,18 @@ groups:
             Run `kvdb top` to find the bucket. If its `waiting_ms` is high, reduce its load. Otherwise check `sync` and
             `rtt` in `kvdb status`, and the timeouts of its clients and proxies. An abandoned write may still commit.
           docs: guides/monitoring.md#overload
+
+      # KvdbOverloaded misses a moved bucket that has a small share of the requests.
+      - alert: KvdbForwardingFails
+        expr: sum by (job) (rate(kvdb_moved_failures_total[5m])) > 0
+        for: 10m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.job }} keeps failing to forward the requests of a moved bucket"
+          description: >-
+            Check that the bucket's new cluster runs, and that this cluster's nodes reach it and trust its certificate.
+            If its URLs have changed, run `kvdb bucket move BUCKET --to URLS --forward` again.
+          docs: guides/growing.md#forwarding
 
       - alert: KvdbInternalErrors
         expr: |

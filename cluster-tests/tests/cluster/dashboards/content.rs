@@ -17,6 +17,7 @@ pub(super) fn kvdb() -> Value {
         clients(),
         jobs(),
         live_queries(),
+        queues_and_moves(),
     ];
     dashboard("KVdb", "Nodes and clusters of KVdb; see docs/reference/metrics.md.", rows)
 }
@@ -355,4 +356,24 @@ fn live_queries() -> Row {
             .query(&seconds("kvdb_live_wait_seconds_bucket{@}"), "{{instance}}"),
     ];
     Row { title: "Live queries", panels }
+}
+
+fn queues_and_moves() -> Row {
+    let panels = vec![
+        Panel::lines("Dead letters", "short", "`kvdb queue dead BUCKET QUEUE` shows their errors.")
+            .query(
+                "max by (job, bucket_number) (kvdb_queue_dead_letters{@})",
+                "{{job}} bucket {{bucket_number}}",
+            ),
+        Panel::lines(
+            "Waiting requests",
+            "short",
+            "They wait for a lock or for a queue's next job.",
+        )
+        .query("kvdb_http_waiting_requests{@}", "{{instance}}"),
+        Panel::lines("Failed forwards", "reqps", "A moved bucket's new cluster did not respond.")
+            .query("rate(kvdb_moved_failures_total{@}[@])", "{{instance}}"),
+    ];
+    let panels = panels.into_iter().map(|panel| panel.size(8, 8)).collect();
+    Row { title: "Queues, locks and moved buckets", panels }
 }

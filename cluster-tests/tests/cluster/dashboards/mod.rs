@@ -97,6 +97,7 @@ async fn prometheus_queries_find_what_nodes_export() {
     cluster.create_bucket(leader, "b", "").await;
     cluster.put_script(leader, "b", "works", "kvdb.print(1)").await;
     cluster.put_script(leader, "b", "fails", "error('as it should')").await;
+    make_dead_letter(&cluster, leader).await;
     let prometheus = Prometheus::start(&scenario, &cluster, &certificates).await;
 
     scenario.phase("evaluate the queries under load");
@@ -125,6 +126,14 @@ async fn prometheus_queries_find_what_nodes_export() {
         holds(has("KvdbNoQuorum") && has("KvdbNodeDown"), || format!("{alerting:?}"))
     })
     .await;
+}
+
+/// Only a bucket with a dead letter has the series that counts them.
+async fn make_dead_letter(cluster: &Cluster, leader: u64) {
+    let source = "local queue = require('@kvdb/queue') \
+                  queue.push('q', '', {attempts = 1}) queue.nack('q', queue.take('q').receipt)";
+    cluster.put_script(leader, "b", "dies", source).await;
+    cluster.http.get(cluster.at(leader, "/b/scripts/dies")).expect(200).await;
 }
 
 /// The alerts about the cluster whose conditions hold, for however short a time.
