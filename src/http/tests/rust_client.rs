@@ -53,10 +53,15 @@ async fn a_worker_extends_retries_and_finishes_its_jobs_at_a_stop_timed() {
                 stop.notify_one();
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
-            if payload == "poison" { Err(()) } else { Ok(()) }
+            if payload == "poison" { Err("boom") } else { Ok(()) }
         }
     };
-    let options = WorkOptions { concurrency: 2, ttl: 2, backoff: Duration::from_millis(10) };
+    let options = WorkOptions {
+        concurrency: 2,
+        ttl: 2,
+        backoff: Duration::from_millis(10),
+        ..WorkOptions::default()
+    };
     queue.work(&options, stop.notified(), handler).await.unwrap();
     assert_eq!(
         ["slow", "poison", "good"].map(|name| runs

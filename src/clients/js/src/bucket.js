@@ -285,6 +285,18 @@ export class Bucket {
   }
 
   /**
+   * Refills the rate limit with this name and period. Returns false if there was nothing to reset.
+   * @param {string} name
+   * @param {WriteOptions & {per: number}} options
+   */
+  async resetLimit(name, options) {
+    checkOptions("resetLimit", options);
+    const { per, ...rest } = options;
+    const call = this.#endpoint("limits", name)("/reset", { ...rest, query: { per } });
+    return call.complete((response) => Boolean(parseWire(response.text()).reset));
+  }
+
+  /**
    * Creates a named token and returns it. It is not retried after an unknown outcome, which could create a second one.
    * @param {string} name
    * @param {readonly string[]} permissions Permissions and roles, such as `read` or `deploy`.

@@ -1,17 +1,25 @@
 // Queues, rate limits and the holders of locks.
 import { Call, GRACE_MS } from "./call.js";
-import { decodeField, parseJson, parseWire, percentEncode, toBytes, toText } from "./encoding.js";
+import { decodeField, errorText, parseJson, parseWire, percentEncode, toBytes, toText } from "./encoding.js";
 import { KvdbError } from "./errors.js";
 import { checkOptions } from "./options.js";
 import { patience, stopwatch } from "./time.js";
 import { work } from "./worker.js";
 
 /** @typedef {import("./bucket.js").Abortable} Abortable */
+/** @typedef {import("./bucket.js").WriteOptions} WriteOptions */
 /** @typedef {import("./values.js").KvdbResponse} KvdbResponse */
 /** @typedef {{token: number, value: string}} Holder */
 /** @typedef {import("./worker.js").JobHandler} JobHandler */
 /** @typedef {{job: Job, since: () => number}} Delivery `since` gives the most that can have passed of the lease. */
 /** @typedef {{allowed: boolean, remaining: number, retryAfter: number}} Allowance `retryAfter` is in seconds. */
+/** @typedef {{due: number, delayed: number, leased: number, dead: number, oldestDueAge: number | null}} QueueCounts */
+
+/**
+ * While a job with the same `id` waits or runs, no other is added. `backoff` is the least delay after the first
+ * failure, and doubles with each further one.
+ * @typedef {WriteOptions & {id?: string, delay?: number, attempts?: number, backoff?: number}} PushOptions
+ */
 
 /**
  * Creates a call whose path is below one lock, queue, limit or key.
@@ -86,13 +94,10 @@ export function decodeAllowance(response) {
   return { allowed: fields.allowed, remaining: Number(fields.remaining), retryAfter: Number(fields.retry_after) };
 }
 
-export class Job {
+class Message {
   /** @param {import("./encoding.js").Json} fields */
   constructor(fields) {
     this.id = String(fields.id);
-    this.receipt = String(fields.receipt);
-    /** From 1. */
-    this.attempt = Number(fields.attempt);
     this.payload = toBytes(decodeField(fields, "payload") ?? "");
   }
 
@@ -104,6 +109,45 @@ export class Job {
   json() {
     return parseJson(this.text());
   }
+}
+
+export class Job extends Message {
+  /** @param {import("./encoding.js").Json} fields */
+  constructor(fields) {
+    super(fields);
+    this.receipt = String(fields.receipt);
+    /** From 1. */
+    this.attempt = Number(fields.attempt);
+  }
+}
+
+/** A job that has used up its attempts. KVdb 0.5 stored only its ID and payload. */
+export class DeadLetter extends Message {
+  /** @param {import("./encoding.js").Json} fields */
+  constructor(fields) {
+    super(fields);
+    /** @type {string | null} */
+    this.error = fields.error ?? null;
+    /** In milliseconds since 1970. */
+    this.failedAt = numberOrNull(fields.failed_at);
+    this.attempts = numberOrNull(fields.attempts);
+  }
+}
+
+/** @param {string | null} [text] */
+function numberOrNull(text = null) {
+  return text === null ? null : Number(text);
+}
+
+/** @param {string} id */
+function checkId(id) {
+  if (typeof id !== "string" || !id) throw new KvdbError("invalid", "a job's ID is a string, and cannot be empty");
+  return id;
+}
+
+/** @param {KvdbResponse} response */
+function fieldsOf(response) {
+  return parseWire(response.text());
 }
 
 /** @param {KvdbResponse} response */
@@ -132,18 +176,100 @@ export class Queue {
   /**
    * Returns the job's ID. After `attempts` deliveries, 5 by default, it becomes a dead letter.
    * @param {import("./encoding.js").Value} payload
-   * @param {import("./bucket.js").WriteOptions & {delay?: number, attempts?: number}} [options]
+   * @param {PushOptions} [options]
    */
   async push(payload, options = {}) {
+    return (await this.pushJob(payload, options)).id;
+  }
+
+  /**
+   * Like `push`, but also tells if nothing was added, because a job with this `id` waits or runs.
+   * @param {import("./encoding.js").Value} payload
+   * @param {PushOptions} [options]
+   */
+  async pushJob(payload, options = {}) {
     checkOptions("queue.push", options);
     const { idempotencyKey, signal, ...query } = options;
+    if (query.id !== undefined) checkId(query.id);
     const call = this.#call("/push", { query, body: toBytes(payload), idempotencyKey, signal });
-    return call.complete((response) => String(parseWire(response.text()).id));
+    const { id, duplicate } = await call.complete(fieldsOf);
+    return { id: String(id), duplicate: Boolean(duplicate) };
+  }
+
+  /**
+   * Deletes a job that waits. Returns false if it is running, done, dead or unknown.
+   * @param {string} id
+   * @param {WriteOptions} [options]
+   */
+  async cancel(id, options = {}) {
+    checkOptions("queue.cancel", options);
+    const call = this.#call("/cancel", { ...options, query: { id: checkId(id) } });
+    return Boolean((await call.complete(fieldsOf)).cancelled);
+  }
+
+  /**
+   * Counts the jobs. One whose lease has ended is due.
+   * @param {Abortable} [options]
+   * @returns {Promise<QueueCounts>}
+   */
+  async counts(options = {}) {
+    checkOptions("queue.counts", options);
+    const fields = await this.#call("", { ...options, method: "GET" }).complete(fieldsOf);
+    const [due, delayed, leased, dead] = [fields.due, fields.delayed, fields.leased, fields.dead].map(Number);
+    return { due, delayed, leased, dead, oldestDueAge: numberOrNull(fields.oldest_due_age) };
+  }
+
+  /**
+   * Yields the jobs that have used up their attempts.
+   * @param {Abortable} [options]
+   * @returns {AsyncGenerator<DeadLetter, void>}
+   */
+  async *deadLetters(options = {}) {
+    checkOptions("queue.deadLetters", options);
+    for await (const { jobs } of this.#pages("/dead", { ...options, method: "GET" })) {
+      for (const fields of jobs) yield new DeadLetter(fields);
+    }
+  }
+
+  /**
+   * Sends a dead letter back with fresh attempts. Returns false if none was sent.
+   * @param {string} id
+   * @param {WriteOptions} [options]
+   */
+  async redrive(id, options = {}) {
+    checkOptions("queue.redrive", options);
+    const call = this.#call("/redrive", { ...options, query: { id: checkId(id) } });
+    return Number((await call.complete(fieldsOf)).redriven) > 0;
+  }
+
+  /**
+   * Sends all dead letters back, and returns their number. After an error, some may have been sent.
+   * @param {Abortable} [options]
+   */
+  async redriveAll(options = {}) {
+    checkOptions("queue.redriveAll", options);
+    let total = 0;
+    for await (const { redriven } of this.#pages("/redrive", options)) total += Number(redriven);
+    return total;
+  }
+
+  /**
+   * @param {string} path
+   * @param {Abortable & {method?: string}} request
+   */
+  async *#pages(path, request) {
+    /** @type {import("./encoding.js").Json} */
+    let page = {};
+    do {
+      const call = this.#call(path, { ...request, query: { cursor: page.cursor } }, { expect: undefined });
+      yield (page = await call.complete(fieldsOf));
+    } while (page.cursor);
   }
 
   /**
    * Leases the next job for `ttl`, 30 by default. Returns null after `wait`, if that is set.
    * If `unattended`, the wait outlasts outages, and returns null when the signal aborts.
+   * Otherwise, an abort defers a job that the call has leased.
    * @param {Abortable & {ttl?: number, wait?: number, unattended?: boolean}} [options]
    */
   async take(options = {}) {
@@ -193,8 +319,8 @@ export class Queue {
       const deadline = unattended ? (left() - wait) * 1000 + GRACE_MS : undefined;
       let since = stopwatch();
       let job, replayed;
+      const call = this.#call("/take", { query: { ttl, wait }, signal }, { ...traits, deadline, wait: wait * 1000 });
       try {
-        const call = this.#call("/take", { query: { ttl, wait }, signal }, { ...traits, deadline, wait: wait * 1000 });
         ({ job, replayed } = await call.complete(decodeTake));
         // Another worker may have the job by now. Without an idempotency key, the answer cannot be an old one.
         if (job && (replayed || since() > (ttl ?? JOB_TTL_DEFAULT) * 500)) {
@@ -204,7 +330,12 @@ export class Queue {
         }
       } catch (error) {
         if (!(error instanceof KvdbError)) throw error;
-        if ((job && error.code === "conflict") || stopped?.()) continue;
+        if (job && error.code === "conflict") continue;
+        if ((error.code === "aborted" || stopped?.()) && (job || call.applied !== "no")) {
+          // If this fails, the lease expires.
+          await this.#giveBack(call, { ttl, wait }, job).catch(() => {});
+        }
+        if (stopped?.()) break;
         if (job) error.applied = "unknown";
         throw error;
       }
@@ -215,6 +346,24 @@ export class Queue {
       if (!left()) break;
     }
     return null;
+  }
+
+  /**
+   * Defers the job of an interrupted take. Repeating a take that has leased nothing would wait, and lease a job. So a
+   * deferral of no job first tries its key, which is rejected only if the node can defer, and has recorded a job.
+   * @param {Call} take
+   * @param {import("./encoding.js").Query} query
+   * @param {Job | null} [job]
+   */
+  async #giveBack(take, query, job) {
+    const traits = { timeout: GRACE_MS, stopped: () => true };
+    if (!job) {
+      const idempotencyKey = take.headers.get("idempotency-key");
+      const trial = this.#call("/defer", { query: { receipt: "none" }, idempotencyKey }, traits);
+      if ((await trial.complete(() => {}).catch((error) => error.code)) !== "idempotency_mismatch") return;
+      ({ job } = await this.#call("/take", { query, idempotencyKey }, traits).complete(decodeTake));
+    }
+    if (job) await this.#call("/defer", { query: { receipt: job.receipt } }, traits).complete(() => {});
   }
 
   /** @param {string} receipt */
@@ -245,25 +394,35 @@ export class Queue {
   }
 
   /**
-   * Returns a job to the queue.
+   * Returns a failed job to the queue. If it becomes a dead letter, that keeps the first 1000 bytes of `error`.
    * @param {Job | string} job
-   * @param {Abortable & {delay?: number}} [options]
+   * @param {Abortable & {delay?: number, error?: unknown}} [options]
    */
   async nack(job, options = {}) {
     await this.#settle("nack", job, options);
   }
 
   /**
-   * @param {"ack" | "extend" | "nack"} action
+   * Returns a job to the queue without using an attempt.
    * @param {Job | string} job
-   * @param {Abortable & {ttl?: number, delay?: number}} options
+   * @param {Abortable & {delay?: number}} [options]
+   */
+  async defer(job, options = {}) {
+    await this.#settle("defer", job, options);
+  }
+
+  /**
+   * @param {"ack" | "extend" | "nack" | "defer"} action
+   * @param {Job | string} job
+   * @param {Abortable & {ttl?: number, delay?: number, error?: unknown}} options
    */
   async #settle(action, job, options) {
     checkOptions(`queue.${action}`, options);
-    const { signal, ...query } = options;
+    const { signal, error, ...query } = options;
+    const text = error === undefined ? undefined : errorText(error);
     const receipt = job instanceof Job ? job.receipt : job;
     if (action === "extend") query.ttl ??= this.#ttls.get(receipt) ?? JOB_TTL_DEFAULT;
-    await this.#call(`/${action}`, { query: { ...query, receipt }, signal }).complete(() => {});
+    await this.#call(`/${action}`, { query: { ...query, receipt, error: text }, signal }).complete(() => {});
     this.#rememberTtl(receipt, query.ttl);
   }
 }

@@ -7,6 +7,8 @@ import { Failure, KvdbError } from "./errors.js";
 
 const encoder = new TextEncoder();
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
+/** A node keeps no more of a job's error. */
+const ERROR_BYTES_MAX = 1000;
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
 
 /** @param {Value} value */
@@ -37,6 +39,20 @@ export function exact(value) {
  */
 export function keyText(key) {
   return typeof key === "string" ? key : toText(key);
+}
+
+/**
+ * Describes anything that can be thrown, in valid UTF-8 that fits into a URL.
+ * @param {unknown} error
+ */
+export function errorText(error) {
+  const bytes = new Uint8Array(ERROR_BYTES_MAX);
+  try {
+    const text = String(error instanceof Error ? error : (Object(error).message ?? error));
+    return toText(bytes.subarray(0, encoder.encodeInto(text, bytes).written));
+  } catch {
+    return "an error without text";
+  }
 }
 
 /** @param {Uint8Array} bytes */

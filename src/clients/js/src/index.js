@@ -1,11 +1,12 @@
 export { Bucket } from "./bucket.js";
 export { Client } from "./client.js";
-export { Job, Queue } from "./coordination.js";
+export { DeadLetter, Job, Queue } from "./coordination.js";
 export { keyText } from "./encoding.js";
 export { KvdbError } from "./errors.js";
 export { Index, NULL } from "./indexes.js";
 export { LiveUpdate } from "./live.js";
 export { Entry, KvdbResponse } from "./values.js";
+export { Defer } from "./worker.js";
 
 /** @typedef {import("./coordination.js").Allowance} Allowance */
 /** @typedef {import("./errors.js").Applied} Applied */
@@ -23,6 +24,8 @@ export { Entry, KvdbResponse } from "./values.js";
 /** @typedef {import("./recovery.js").LiveState} LiveState */
 /** @typedef {import("./leases.js").LockOptions} LockOptions */
 /** @typedef {import("./operations.js").Operation} Operation */
+/** @typedef {import("./coordination.js").PushOptions} PushOptions */
+/** @typedef {import("./coordination.js").QueueCounts} QueueCounts */
 /** @typedef {import("./leases.js").RegisterOptions} RegisterOptions */
 /** @typedef {import("./call.js").RequestOptions} RequestOptions */
 /** @typedef {import("./tokens.js").TokenInfo} TokenInfo */

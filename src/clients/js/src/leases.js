@@ -63,6 +63,20 @@ export function checkTtl(ttl) {
   }
 }
 
+/** Returns `HOST:PID`, by which an operator finds the owner of a place. A browser has neither. */
+function processName() {
+  const { process } = Object(globalThis);
+  if (!process?.pid) return undefined;
+  try {
+    // An import of `node:os` would break bundlers.
+    const host = process.getBuiltinModule?.("node:os").hostname() ?? process.env.HOSTNAME ?? "";
+    return `${host.slice(0, 64)}:${process.pid}`;
+  } catch {
+    // The runtime may deny access to the name.
+    return `:${process.pid}`;
+  }
+}
+
 /** The state of one lease. */
 class Keeper {
   token = 0;
@@ -130,7 +144,8 @@ class Keeper {
    * @param {unknown} [cause]
    */
   lose(why, cause) {
-    this.#loss ??= Object.assign(new KvdbError("lease_lost", `the lease is lost: ${why}`), { cause });
+    const { reason } = Object(cause);
+    this.#loss ??= Object.assign(new KvdbError("lease_lost", `the lease is lost: ${why}`, { reason }), { cause });
     this.#over.abort();
     this.#patient.abort();
     this.#work.abort(this.#loss);
@@ -287,7 +302,7 @@ export function holdLock(endpoint, deadline, options, work) {
   async function join() {
     const seconds = left();
     [keeper.since, placeTtl] = [stopwatch(), seconds ? Math.min(ttl, PLACE_TTL_MAX) : ttl];
-    const request = { query: { ttl: placeTtl }, body, signal: keeper.patientSignal };
+    const request = { query: { client: processName(), ttl: placeTtl }, body, signal: keeper.patientSignal };
     const call = keeper.call(seconds ? "/join" : "/acquire", request, waiting());
     return seconds ? call.complete(accept) : call.complete(accept).catch(dropPlace);
   }

@@ -42,13 +42,20 @@ const OPTIONS = {
   holder: ["signal"],
   watchHolder: ["deadline", "signal"],
   rateLimit: ["limit", "per", "cost", ...WRITE],
-  "queue.push": ["delay", "attempts", ...WRITE],
+  resetLimit: ["per", ...WRITE],
+  "queue.push": ["id", "delay", "attempts", "backoff", ...WRITE],
+  "queue.cancel": WRITE,
+  "queue.counts": ["signal"],
+  "queue.deadLetters": ["signal"],
+  "queue.redrive": WRITE,
+  "queue.redriveAll": ["signal"],
   "queue.take": ["ttl", "wait", "unattended", "signal"],
   "queue.jobs": ["ttl", "unattended", "signal"],
   "queue.work": ["concurrency", "ttl", "backoff", "onError", "signal"],
   "queue.ack": ["signal"],
   "queue.extend": ["ttl", "signal"],
-  "queue.nack": ["delay", "signal"],
+  "queue.nack": ["delay", "error", "signal"],
+  "queue.defer": ["delay", "signal"],
 };
 
 /** @type {Record<string, string[]>} */

@@ -1,4 +1,5 @@
 // The loop behind `Queue.work`.
+import { errorText } from "./encoding.js";
 import { KvdbError } from "./errors.js";
 import { checkTtl, holdJob } from "./leases.js";
 
@@ -21,6 +22,18 @@ const SIGNALS = ["SIGINT", "SIGTERM"];
 
 /** @type {Set<() => void>} Stops each worker that has no `signal`. */
 const STOPS = new Set();
+
+/** A handler throws this to run its job again later, without using an attempt. With KVdb 0.5, it does use one. */
+export class Defer extends Error {
+  name = "Defer";
+
+  /** @param {number} [delay] In seconds. */
+  constructor(delay = 0) {
+    if (!Number.isFinite(delay) || delay < 0) throw new KvdbError("invalid", "`delay` is seconds from 0");
+    super(`the job is deferred for ${delay} s`);
+    this.delay = delay;
+  }
+}
 
 /**
  * @param {import("./coordination.js").Endpoint} queue
@@ -49,16 +62,25 @@ export async function work(queue, take, options, handler) {
   async function run(delivery) {
     const { job } = delivery;
     const { done, settle } = holdJob(queue, ttl, delivery, ({ signal }) => handler(job, { signal }));
-    let delay;
-    try {
-      await done;
-    } catch (error) {
+    /** @type {(path: string, query?: import("./encoding.js").Query) => Promise<void>} */
+    const send = (path, query) => settle(queue(path, { query: { receipt: job.receipt, ...query } }, traits));
+
+    /** @param {unknown} error */
+    function giveBack(error) {
+      if (error instanceof Defer) {
+        const query = { delay: error.delay.toFixed(3) };
+        return send("/defer", query).catch((failure) => {
+          if (failure.reason !== "unknown_route") throw failure;
+          return send("/nack", query);
+        });
+      }
       report(error, job);
-      delay = (Math.min(DELAY_MAX, backoff * 2 ** (job.attempt - 1)) * (1 + Math.random() / 2)).toFixed(3);
+      const delay = Math.min(DELAY_MAX, backoff * 2 ** (job.attempt - 1)) * (1 + Math.random() / 2);
+      return send("/nack", { delay: delay.toFixed(3), error: errorText(error) });
     }
-    const call = queue(delay === undefined ? "/ack" : "/nack", { query: { receipt: job.receipt, delay } }, traits);
+
     // If this fails, the lease expires.
-    await settle(call).catch((error) => report(error, job));
+    await done.then(() => send("/ack"), giveBack).catch((error) => report(error, job));
   }
 
   /** @type {Set<Promise<void>>} */

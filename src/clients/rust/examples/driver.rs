@@ -1,22 +1,32 @@
 //! Performs steps of the clients' table of cases: reads one from each line of stdin, and writes a reply to stdout.
 //!
 //! It has no retry code. A step that the crate's types cannot express is reported as `invalid`.
+//! With arguments, it runs a worker or a standby instead.
 
 #![allow(clippy::indexing_slicing, reason = "a missing field of JSON is null")]
+
+#[path = "driver/program.rs"]
+mod program;
 
 use std::collections::{HashMap, VecDeque};
 use std::io::{self, Write};
 use std::time::Duration;
 
 use kvdb_client::{
-    Applied, Bucket, Bytes, Change, Client, ClientError, Condition, ErrorCode, EventKind, Holder,
-    Job, Lease, ListOptions, LockOptions, Outcome, PushOptions, Queue, ReadOptions,
-    RegisterOptions, Result, Start, Txn, Value, Watch, WriteOptions,
+    Applied, Bucket, Bytes, Change, Client, ClientError, Condition, ErrorCode, ErrorReason,
+    EventKind, Holder, Job, JobOptions, Lease, ListOptions, LockOptions, Outcome, PushOptions,
+    Queue, QueueCounts, ReadOptions, RegisterOptions, Result, Start, Txn, Value, Watch,
+    WriteOptions,
 };
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
 use serde_json::{Map, Value as Json, json};
 
 #[tokio::main(worker_threads = 1)]
 async fn main() -> io::Result<()> {
+    if let Ok(arguments) = std::env::args().skip(1).collect::<Vec<_>>().try_into() {
+        return program::run(arguments).await;
+    }
     let mut driver = Driver::default();
     loop {
         // Leases are renewed on the worker thread meanwhile.
@@ -26,14 +36,23 @@ async fn main() -> io::Result<()> {
         }
         let mut reply = json!({});
         let result = match serde_json::from_str::<Json>(&line) {
-            Ok(step) => driver.perform(&step, &mut reply["value"]).await,
+            Ok(step) => {
+                let limit =
+                    step["cancelAfter"].as_f64().map_or(Duration::MAX, Duration::from_secs_f64);
+                let timed =
+                    tokio::time::timeout(limit, driver.perform(&step, &mut reply["value"])).await;
+                timed.unwrap_or_else(|_| {
+                    reply["error"] = json!({ "code": "aborted" });
+                    Ok(())
+                })
+            }
             Err(_) => Err(inexpressible()),
         };
         if let Err(error) = result {
             reply["error"] = show_error(&error);
             // The other clients have a code of their own for this.
             if line.contains(r#""call": "lock""#) && error.code() == Some(ErrorCode::Conflict) {
-                reply["error"] = json!({ "code": "timeout", "reason": "lock_held" });
+                reply["error"]["code"] = json!("timeout");
             }
         }
         writeln!(io::stdout(), "{}", with_exact_integers(reply))?;
@@ -65,12 +84,19 @@ impl Driver {
         let options = &step["client"];
         let urls: Vec<String> = items(&options["urls"]).iter().map(text).collect();
         let timeout = duration(&options["timeout"])?.unwrap_or(Duration::from_secs(30));
-        let client = Client::new(&urls.join(","))?.with_timeout(timeout);
+        let client = match options["tls"]["ca"].as_str() {
+            Some(path) => {
+                Client::with_tls(&urls.join(","), trusting(path).ok_or_else(inexpressible)?)
+            }
+            None => Client::new(&urls.join(",")),
+        };
         let bucket = self
             .clients
             .entry(options.to_string())
-            .or_insert(client)
+            .or_insert(client?.with_timeout(timeout))
             .bucket(&text(&step["bucket"]));
+        let bucket =
+            if step["options"]["unattended"] == true { bucket.unattended() } else { bucket };
         Ok(bucket.with_key(&text(step.get("key").unwrap_or(&options["key"]))))
     }
 
@@ -88,12 +114,10 @@ impl Driver {
                 *value = Json::Array(taken);
                 result?;
             }
-            "lock" | "register" | "held" | "leave" => {
+            "lock" | "register" | "held" | "lost" | "leave" => {
                 *value = self.lease(&bucket, &call, step).await?
             }
-            "push" | "take" | "ack" | "extend" | "nack" => {
-                *value = queue(&bucket, &call, step).await?
-            }
+            _ if step["queue"].is_string() => *value = queue(&bucket, &call, step).await?,
             "txn" => *value = txn(&bucket, items(&step["args"][0])).await?,
             "run" => *value = run(&bucket, step).await?,
             _ => *value = single(&bucket, &call, step).await?,
@@ -120,6 +144,10 @@ impl Driver {
                 };
                 bucket.register(bytes(&args[0])?, bytes(&args[1])?, &options).await?
             }
+            "lost" => {
+                self.leases.get(&name).ok_or_else(inexpressible)?.lost().await;
+                return Ok(json!(true));
+            }
             "held" => {
                 let remaining = self.leases.get(&name).map(Lease::remaining);
                 return Ok(json!(remaining > Some(Duration::ZERO)));
@@ -133,6 +161,21 @@ impl Driver {
         self.leases.insert(name, lease);
         Ok(json!({ "token": token }))
     }
+}
+
+fn trusting(path: &str) -> Option<rustls::ClientConfig> {
+    let mut roots = rustls::RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(path).ok()?).ok()?;
+    let builder = rustls::ClientConfig::builder_with_provider(
+        rustls::crypto::ring::default_provider().into(),
+    );
+    Some(
+        builder
+            .with_safe_default_protocol_versions()
+            .ok()?
+            .with_root_certificates(roots)
+            .with_no_client_auth(),
+    )
 }
 
 async fn open(bucket: Bucket, call: &str, step: &Json) -> Result<Stream> {
@@ -228,6 +271,10 @@ async fn single(bucket: &Bucket, call: &str, step: &Json) -> Result<Json> {
         }
         "delete" => bucket.delete_with(key, &write_options(options)?).await.map(|()| Json::Null)?,
         "holder" => show_holder(bucket.holder(&text(&args[0])).await?),
+        "resetLimit" => {
+            let per = duration(&options["per"])?.unwrap_or_default();
+            Json::Bool(bucket.reset_limit(&text(&args[0]), per).await?)
+        }
         "rateLimit" => {
             let number = |name: &str| options[name].as_u64().unwrap_or(1);
             let per = duration(&options["per"])?.unwrap_or_default();
@@ -314,9 +361,16 @@ async fn queue(bucket: &Bucket, call: &str, step: &Json) -> Result<Json> {
         (bucket.queue(&text(&step["queue"])), &step["args"][0], &step["options"]);
     let (ttl, delay) =
         (options["ttl"].as_u64().unwrap_or(30), duration(&options["delay"])?.unwrap_or_default());
+    let attempts = options["attempts"].as_u64().map(|number| number as u32);
     match call {
+        "pushJob" => {
+            let (id, backoff) =
+                (options["id"].as_str().map(str::to_owned), duration(&options["backoff"])?);
+            let pushed =
+                queue.push_job(bytes(first)?, &JobOptions { id, delay, attempts, backoff }).await?;
+            Ok(json!({ "id": pushed.id, "duplicate": pushed.duplicate }))
+        }
         "push" => {
-            let attempts = options["attempts"].as_u64().map(|number| number as u32);
             queue.push_with(bytes(first)?, &PushOptions { delay, attempts }).await.map(Json::String)
         }
         "take" => {
@@ -325,7 +379,31 @@ async fn queue(bucket: &Bucket, call: &str, step: &Json) -> Result<Json> {
         }
         "ack" => queue.ack(&text(first)).await.map(|()| Json::Null),
         "extend" => queue.extend(&text(first), ttl).await.map(|()| Json::Null),
-        _ => queue.nack(&text(first), delay).await.map(|()| Json::Null),
+        "nack" => match options["error"].as_str() {
+            Some(error) => queue.nack_with(&text(first), delay, error).await.map(|()| Json::Null),
+            None => queue.nack(&text(first), delay).await.map(|()| Json::Null),
+        },
+        "defer" => queue.defer(&text(first), delay).await.map(|()| Json::Null),
+        "cancel" => queue.cancel(&text(first)).await.map(Json::Bool),
+        "redrive" => queue.redrive(&text(first)).await.map(Json::Bool),
+        "redriveAll" => queue.redrive_all().await.map(Json::from),
+        "counts" => {
+            let QueueCounts { due, delayed, leased, dead, oldest_due_age, .. } =
+                queue.counts().await?;
+            let age = oldest_due_age.map(|age| age.as_secs_f64());
+            Ok(
+                json!({ "due": due, "delayed": delayed, "leased": leased, "dead": dead, "oldestDueAge": age }),
+            )
+        }
+        "deadLetters" => {
+            let (mut letters, mut shown) = (queue.dead_letters(), Vec::new());
+            while let Some(one) = letters.next().await? {
+                let fields = json!({ "id": one.id, "error": one.error, "failedAt": one.failed_at, "attempts": one.attempts });
+                shown.push(show_content(fields, "payload", &one.payload));
+            }
+            Ok(Json::Array(shown))
+        }
+        _ => Err(inexpressible()),
     }
 }
 
@@ -399,12 +477,17 @@ fn show_job(Job { id, receipt, attempt, payload }: Job) -> Json {
 
 fn show_error(error: &ClientError) -> Json {
     let (status, code) = match error {
+        ClientError::Refused { status, code, .. } if code == "foreign" => {
+            (*status, "unexpected_response")
+        }
+        ClientError::Unreachable { tls: Some(_), .. } => (0, "tls"),
         ClientError::Refused { status, code, .. } => (*status, code.as_str()),
         ClientError::Invalid(_) => (0, "invalid"),
         _ => (0, "connection"),
     };
-    let applied = error.applied().map(Applied::as_str);
-    json!({ "status": status, "code": code, "applied": applied, "message": error.to_string() })
+    let applied = error.applied().unwrap_or(Applied::Unknown).as_str();
+    let reason = error.reason().map(ErrorReason::as_str);
+    json!({ "status": status, "code": code, "reason": reason, "applied": applied, "message": error.to_string() })
 }
 
 /// The table marks the integers that a double cannot hold.

@@ -3,6 +3,7 @@
 use crate::codes::{Applied, ErrorCode};
 use crate::reason::ErrorReason;
 use crate::tls;
+use crate::transport::REDIRECT;
 
 /// The reasons why a call fails.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -66,6 +67,15 @@ impl ClientError {
         }
     }
 
+    /// A conflict with the reason of this name, as a node would have sent it.
+    pub(crate) fn conflict(name: &str, message: &str) -> Self {
+        let mut error = Self::refused(ErrorCode::Conflict, message);
+        if let ClientError::Refused { reason, code, .. } = &mut error {
+            *reason = ErrorReason::parse(Some(name), code, message);
+        }
+        error
+    }
+
     /// The server's error code, if this version knows it.
     #[must_use]
     pub fn code(&self) -> Option<ErrorCode> {
@@ -86,11 +96,32 @@ impl ClientError {
             || self.code().is_some_and(ErrorCode::is_retryable)
     }
 
+    /// Returns true for an untrusted certificate or a redirect out of TLS. Another node may avoid it, but waiting does not.
+    pub(crate) fn is_insecure(&self) -> bool {
+        matches!(self, ClientError::Unreachable { tls: Some(tls::Fault::UnknownCa), .. })
+            || matches!(self, ClientError::Refused { code, .. } if code == REDIRECT)
+    }
+
+    /// Returns true if a call is worth retrying. A proxy may serve its own page in an outage, and a restart voids a ticket.
+    pub(crate) fn is_transient(&self) -> bool {
+        (self.is_retryable() && !self.is_insecure())
+            || self.reason() == Some(ErrorReason::TicketInvalid)
+            || matches!(
+                self,
+                ClientError::Malformed { .. } | ClientError::Refused { status: 408, .. }
+            )
+    }
+
     /// Returns true if the error may pass, as in an outage. The request may have been applied.
     pub(crate) fn is_temporary(&self) -> bool {
-        self.is_retryable()
+        self.is_transient()
             || self.applied() == Some(Applied::Unknown)
             || matches!(self, ClientError::Refused { status: 429 | 502..=504, .. })
+    }
+
+    /// Returns true if an unattended call waits for the error to pass. That includes a full disk and a failing node.
+    pub(crate) fn is_outage(&self) -> bool {
+        self.is_temporary() || matches!(self, ClientError::Refused { status: 500.., .. })
     }
 
     /// Says if the request took effect; `None` if the response is not that of a KVdb node.
@@ -99,7 +130,9 @@ impl ClientError {
         match self {
             ClientError::Invalid(_) | ClientError::Unreachable { .. } => Some(Applied::No),
             ClientError::Broken { .. } => Some(Applied::Unknown),
-            ClientError::Refused { code, applied, .. } if code.is_empty() => Some(*applied),
+            ClientError::Refused { code, applied, .. } if code.is_empty() || code == REDIRECT => {
+                Some(*applied)
+            }
             ClientError::Refused { .. } | ClientError::Malformed { .. } => {
                 self.code().map(ErrorCode::applied)
             }

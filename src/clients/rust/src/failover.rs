@@ -1,5 +1,6 @@
 //! Takes a write to another node when its outcome is unknown. An idempotency key keeps it from being applied twice.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use http::HeaderValue;
@@ -7,13 +8,14 @@ use http::HeaderValue;
 use super::error::{ClientError, Result};
 use super::liveness::Attempts;
 use super::retry::Retry;
-use super::transport::{Request, Response, Transport};
+use super::transport::{Request, Response, Transport, text};
+use crate::clock::now;
 use crate::codes::{Applied, ErrorCode};
 use crate::paths;
 use crate::reason::ErrorReason;
 
 /// Seconds for which the response to a generated key is kept: well beyond the end of the last retry.
-const RETENTION: &str = "120";
+const RETENTION: u64 = 120;
 
 impl Transport {
     /// Like [`Transport::call`], for a write that accepts an idempotency key.
@@ -57,47 +59,77 @@ impl Transport {
             && request.idempotency_key.is_none()
             && let Some(keyed) = with_generated_key(request)
         {
-            let mut attempts = Attempts::default();
-            let result = self.resend(&keyed, &mut attempts).await;
-            if !self.error_of(&keyed, &result).is_some_and(|error| is_due_to_key(&error, &attempts))
-            {
-                return result;
-            }
+            return self.send_keyed(&keyed, request).await;
         }
         self.send(request).await
     }
 
+    /// Sends a request with a generated key, or its `plain` form if the key is the obstacle.
+    pub(crate) async fn send_keyed(&self, keyed: &Request, plain: &Request) -> Result<Response> {
+        let mut attempts = Attempts::default();
+        let result = self.resend(keyed, Some(plain), &mut attempts).await;
+        match self.error_of(keyed, &result) {
+            Some(error) if is_due_to_key(&error, &attempts) => self.send(plain).await,
+            _ => result,
+        }
+    }
+
     /// Sends a read, or a request with an idempotency key, until its outcome is known, or the deadline has passed.
+    /// If the key is a generated one, `plain` is the request without it.
     pub(super) async fn resend(
         &self,
         request: &Request,
+        plain: Option<&Request>,
         attempts: &mut Attempts,
     ) -> Result<Response> {
-        let retry = Retry::default();
+        let (mut retry, mut request) = (Retry::after_wait(self.wait), request.clone());
         let mut unknown: Option<ClientError> = None;
-        let mut is_first = true;
+        let mut untried = plain.filter(|_| self.is_patient);
+        let (mut is_first, mut insecure) = (true, 0);
         loop {
-            let result = self.attempt(request, attempts).await;
-            let Some(error) = self.error_of(request, &result) else { return result };
+            let (start, retention) = (now(), plain.map(|_| self.set_retention(&mut request)));
+            let result = self.attempt(&request, attempts).await;
+            let Some(error) = self.error_of(&request, &result) else { return result };
             let asked = asked_pause(&result, &error);
-            let again = if error.applied() == Some(Applied::Unknown) {
+            insecure = if error.is_insecure() { insecure + 1 } else { 0 };
+            let is_foreign_success = matches!(error, ClientError::Malformed { .. });
+            let again = if error.applied() == Some(Applied::Unknown)
+                || (self.is_patient && is_foreign_success && request.idempotency_key.is_some())
+            {
+                if let Some(seconds) = retention {
+                    // The other half is a margin for requests in transit and for clock skew.
+                    retry.end_by(start + Duration::from_secs(seconds) / 2);
+                }
                 unknown = Some(error);
                 true
             } else if is_verdict(&error) {
                 // The earlier attempt may still arrive, and the script may accept it then.
                 let is_open = unknown.is_some() && error.applied() != Some(Applied::Yes);
-                return result.map(|mut response| {
-                    if is_open {
-                        response
-                            .headers
-                            .insert(paths::APPLIED, HeaderValue::from_static("unknown"));
-                    }
-                    response
-                });
+                return if is_open { result.map(with_unknown_outcome) } else { result };
+            } else if let Some(limit) =
+                retention_limit(&error).filter(|limit| Some(*limit) < retention)
+            {
+                self.retention_max.fetch_min(limit, Ordering::Relaxed);
+                true
+            } else if insecure > 0 {
+                // The leader may change during the first round.
+                insecure < 2 * self.urls.len()
             } else {
+                let is_leader_hidden = matches!(error, ClientError::Unreachable { .. })
+                    && !self.urls.contains(&attempts.node);
+                if let Some(plain) = untried.take_if(|_| is_leader_hidden && unknown.is_none()) {
+                    // Without a key, a follower runs a read-only script itself.
+                    let result = self.attempt(plain, attempts).await;
+                    if !self.error_of(plain, &result).is_some_and(|error| error.is_retryable()) {
+                        return result;
+                    }
+                }
                 // The target of a redirect may have been replaced since.
                 let was_redirected = is_first && attempts.redirects > 0;
-                error.is_retryable() && (self.is_patient || unknown.is_some() || was_redirected)
+                error.is_transient()
+                    && (self.is_patient
+                        || unknown.is_some()
+                        || (was_redirected && !is_foreign_success))
             };
             if !again || !retry.pause_at_least(asked).await {
                 // A rejection does not prove that an earlier attempt failed.
@@ -105,6 +137,13 @@ impl Transport {
             }
             is_first = false;
         }
+    }
+
+    /// Asks for a retention that the cluster allows, as far as that is known, and returns its seconds.
+    pub(crate) fn set_retention(&self, request: &mut Request) -> u64 {
+        let seconds = RETENTION.min(self.retention_max.load(Ordering::Relaxed));
+        request.headers.insert(paths::IDEMPOTENCY_TTL, seconds.into());
+        seconds
     }
 
     pub(super) fn error_of(
@@ -119,15 +158,31 @@ impl Transport {
     }
 }
 
-/// The `Retry-After` of a node that has too much to do. An election usually ends sooner than that header says.
+fn with_unknown_outcome(mut response: Response) -> Response {
+    response.headers.insert(paths::APPLIED, HeaderValue::from_static("unknown"));
+    response
+}
+
+/// Reads `Retry-After`. In a failover, nodes ask for one second only because the header cannot say less.
 fn asked_pause(result: &Result<Response>, error: &ClientError) -> Duration {
-    let is_busy = matches!(error.code(), Some(ErrorCode::Overloaded | ErrorCode::RateLimited));
-    let header = result
-        .as_ref()
-        .ok()
-        .filter(|_| is_busy)
-        .and_then(|response| response.headers.get(http::header::RETRY_AFTER));
-    Duration::from_secs(header.and_then(|seconds| seconds.to_str().ok()?.parse().ok()).unwrap_or(0))
+    let header = result.as_ref().ok().and_then(|response| text(&response.headers, "retry-after"));
+    Duration::from_secs(
+        match (header.and_then(|text| text.parse().ok()).unwrap_or(0), error.code()) {
+            (0, Some(ErrorCode::RateLimited)) => 1,
+            (1, Some(ErrorCode::NoLeader | ErrorCode::OutcomeUnknown | ErrorCode::Behind)) => 0,
+            (seconds, _) => seconds,
+        },
+    )
+}
+
+/// Reads the longest retention from the rejection of a longer one.
+fn retention_limit(error: &ClientError) -> Option<u64> {
+    let ClientError::Refused { reason: Some(ErrorReason::RetentionInvalid), message, .. } = error
+    else {
+        return None;
+    };
+    let (_, rest) = message.split_once("from 1 to ")?;
+    rest.split(|letter: char| !letter.is_ascii_digit()).next()?.parse().ok()
 }
 
 /// Returns true for a script's own status, and for an error of a write that was applied.
@@ -157,6 +212,6 @@ pub(crate) fn with_generated_key(request: &Request) -> Option<Request> {
     getrandom::fill(&mut bytes).ok()?;
     let key = format!("{:032x}", u128::from_le_bytes(bytes));
     let mut keyed = Request { idempotency_key: Some(key), ..request.clone() };
-    keyed.headers.insert(paths::IDEMPOTENCY_TTL, HeaderValue::from_static(RETENTION));
+    keyed.headers.insert(paths::IDEMPOTENCY_TTL, RETENTION.into());
     Some(keyed)
 }

@@ -312,6 +312,22 @@ async fn keep(terms: Terms, renewal: Renewal, mut since: Duration, state: watch:
     }
 }
 
+/// Extends a job's lease until its receipt is outdated. Returns true if the lease had not run out by then.
+pub(crate) async fn keep_job(terms: Terms, request: Request, since: Duration) -> bool {
+    let mut deadline = since + terms.validity();
+    let (sender, mut state) = watch::channel(State { deadline, failure: None, version: None });
+    let renewal = Renewal { request, confirm: |_| Ok(()), is_exclusive: false };
+    let outdated = state.wait_for(|state| {
+        deadline = deadline.max(state.deadline);
+        state.deadline.is_zero()
+    });
+    tokio::select! {
+        () = keep(terms, renewal, since, sender) => {}
+        _ = outdated => {}
+    }
+    now() < deadline
+}
+
 fn confirmed_revision(renewal: &Renewal, response: Result<Response>) -> Result<Option<u64>> {
     let response = response?;
     (renewal.confirm)(&response)?;

@@ -3,6 +3,7 @@
 mod client;
 mod clock;
 mod codes;
+mod dead;
 mod error;
 mod events;
 mod failover;
@@ -16,9 +17,11 @@ mod queue;
 mod reason;
 mod retry;
 mod script;
+mod take;
 #[cfg(test)]
 mod tests;
 mod txn;
+mod urls;
 mod watch;
 mod wire;
 mod worker;
@@ -35,13 +38,14 @@ pub use rustls;
 
 pub use self::client::{Bucket, Client};
 pub use self::codes::{Applied, ErrorCode};
+pub use self::dead::{DeadLetter, DeadLetters};
 pub use self::error::{ClientError, Result};
 pub use self::keys::{Condition, ReadOptions, Value, WriteOptions};
 pub use self::lease::{Lease, Lost, RegisterOptions};
 pub use self::limit::Allowance;
 pub use self::list::{Entry, List, ListOptions};
 pub use self::lock::{Holder, LockOptions};
-pub use self::queue::{Job, PushOptions, Queue};
+pub use self::queue::{Job, JobOptions, PushOptions, Pushed, Queue, QueueCounts};
 pub use self::reason::ErrorReason;
 #[doc(inline)]
 pub use self::tls::Fault;
@@ -49,7 +53,7 @@ pub use self::tls::Fault;
 pub use self::transport::Response;
 pub use self::txn::{Committed, Outcome, Txn};
 pub use self::watch::{Change, EventKind, Start, Watch, WatchEvent};
-pub use self::worker::WorkOptions;
+pub use self::worker::{JobError, WorkOptions};
 
 /// The parts that the server and its command line share with this crate. They may change in any release.
 #[doc(hidden)]

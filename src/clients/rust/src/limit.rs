@@ -26,7 +26,19 @@ struct Decision {
     retry_after: f64,
 }
 
+#[derive(Deserialize)]
+struct Reset {
+    reset: bool,
+}
+
 impl Bucket {
+    /// Refills the rate limit with this name and period. Returns false if there was nothing to reset.
+    pub async fn reset_limit(&self, name: &str, per: Duration) -> Result<bool> {
+        let request =
+            self.coordination("limits", name, &format!("/reset?per={}", per.as_secs_f64()))?;
+        Ok(self.parse::<Reset>(&self.transport.call_write(request).await?)?.reset)
+    }
+
     /// Takes `cost` from a token bucket that holds `limit`, and refills evenly over the time `per`.
     pub async fn rate_limit(
         &self,

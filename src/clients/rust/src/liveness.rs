@@ -37,10 +37,11 @@ pub(super) async fn silence(
     node: &str,
     others: &[String],
     body_bytes: usize,
+    wait: Duration,
     alternative: &mut Option<String>,
 ) {
     sleep(Duration::from_millis(body_bytes as u64 / BODY_BYTES_PER_MS)).await;
-    sleep(PAUSE).await;
+    sleep(wait + PAUSE).await;
     loop {
         let start = Instant::now();
         let mut overdue = Box::pin(async {

@@ -16,8 +16,8 @@ use crate::codes::ErrorCode;
 use crate::error::{ClientError, Result};
 use crate::failover::{rejects_key, with_generated_key};
 use crate::lease::{Claim, Lease, Renewal, TTL_DEFAULT, Terms};
-use crate::retry::PAUSE;
-use crate::retry::pause_in_outage;
+use crate::paths;
+use crate::retry::{PAUSE, pause_in_outage};
 use crate::transport::{Request, Response};
 
 /// The longest TTL of a place that waits, so that a dead waiter does not get the lock for a long one.
@@ -94,24 +94,28 @@ impl Bucket {
 
     /// Returns the holder of a lock; `None` if it is free.
     pub async fn holder(&self, name: &str) -> Result<Option<Holder>> {
-        self.read_holder(name, "").await
+        self.read_holder(name, "", Duration::ZERO).await
     }
 
     /// Waits until the holder is no longer the one with this token, where `None` stands for a free lock.
     pub async fn next_holder(&self, name: &str, token: Option<u64>) -> Result<Option<Holder>> {
-        let wait = self.transport.longest_wait().as_secs_f64();
-        let query = format!("?after={}&wait={wait}", token.unwrap_or(0));
+        let wait = self.transport.longest_wait();
+        let query = format!("?after={}&wait={}", token.unwrap_or(0), wait.as_secs_f64());
         loop {
-            let holder = self.read_holder(name, &query).await?;
-            if holder.as_ref().map(|holder| holder.token) != token {
-                return Ok(holder);
+            match self.read_holder(name, &query, wait).await {
+                Ok(holder) if holder.as_ref().map(|holder| holder.token) == token => {}
+                Err(error) if self.transport.is_unattended && error.is_outage() => {
+                    pause_in_outage().await
+                }
+                result => return result,
             }
         }
     }
 
-    async fn read_holder(&self, name: &str, query: &str) -> Result<Option<Holder>> {
+    async fn read_holder(&self, name: &str, query: &str, wait: Duration) -> Result<Option<Holder>> {
         let request = Request { method: Method::GET, ..self.coordination("locks", name, query)? };
-        let MaybeHolder { token, value } = self.parse(&self.transport.call(request).await?)?;
+        let MaybeHolder { token, value } =
+            self.parse(&self.transport.with_wait(wait).call(request).await?)?;
         Ok(token.map(|token| Holder { token, value: value.unwrap_or_default() }))
     }
 }
@@ -137,16 +141,17 @@ impl Line {
         }
         let action = if options.wait == Some(Duration::ZERO) { "acquire" } else { "join" };
         let body = Bytes::from(options.value.clone());
+        let client = paths::pair("client", &process_name());
         let join = Request {
             body,
-            ..self.request(&format!("{action}?ttl={}", waiting.terms.ttl.as_secs()))
+            ..self.request(&format!("{action}?{client}&ttl={}", waiting.terms.ttl.as_secs()))
         };
         let mut timer = pin!(sleep(options.wait.unwrap_or(Duration::MAX)));
         let mut stop = pin!(stop);
         let mut failure: Option<ClientError> = None;
         loop {
             if let Some(error) = failure.take() {
-                if !(self.is_unattended && error.is_temporary()) {
+                if !(self.is_unattended && error.is_outage()) {
                     return Err(error);
                 }
                 tokio::select! {
@@ -184,10 +189,7 @@ impl Line {
                 None => {
                     // If this fails, the place expires.
                     let _ = claim.release().await;
-                    return Err(ClientError::refused(
-                        ErrorCode::Conflict,
-                        "the lock is still held",
-                    ));
+                    return Err(ClientError::conflict("lock_held", "the lock is still held"));
                 }
             }
         }
@@ -258,6 +260,15 @@ impl Line {
     }
 }
 
+/// Returns `HOST:PID`, by which an operator finds the owner of a place.
+fn process_name() -> String {
+    #[cfg(unix)]
+    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    #[cfg(not(unix))]
+    let host = std::env::var("COMPUTERNAME").unwrap_or_default();
+    format!("{host:.64}:{}", std::process::id())
+}
+
 fn place_in(response: &Response) -> Result<Place> {
     serde_json::from_slice(&response.body).map_err(|error| ClientError::Malformed {
         url: "the lock".to_owned(),
@@ -269,6 +280,6 @@ fn place_in(response: &Response) -> Result<Place> {
 fn confirm(response: &Response) -> Result<()> {
     match place_in(response)?.held {
         true => Ok(()),
-        false => Err(ClientError::refused(ErrorCode::Conflict, "another token holds the lock")),
+        false => Err(ClientError::conflict("lock_lost", "another token holds the lock")),
     }
 }

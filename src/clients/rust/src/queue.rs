@@ -3,24 +3,23 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::StatusCode;
+use http::Method;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 use crate::client::Bucket;
-use crate::clock::now;
-use crate::codes::ErrorCode;
-use crate::error::Result;
+use crate::error::{ClientError, Result};
 use crate::paths;
-use crate::retry::pause_in_outage;
-use crate::transport::{Request, Response};
+use crate::transport::Request;
 use crate::wire::decode;
 
-const REPLAYED: &str = "idempotency-replayed";
+/// A node keeps no more of an error, and a much longer one would not fit into a URL.
+const ERROR_BYTES_MAX: usize = 1000;
 
 /// A queue of jobs. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Queue {
-    bucket: Bucket,
+    pub(crate) bucket: Bucket,
     name: String,
 }
 
@@ -46,19 +45,57 @@ pub struct Job {
     pub payload: Bytes,
 }
 
-#[derive(Deserialize)]
-struct Pushed {
-    id: String,
+/// Options of [`Queue::push_job`].
+#[derive(Clone, Debug, Default)]
+pub struct JobOptions {
+    /// Your own ID, of up to 128 bytes. While a job with this ID waits or runs, no other is added.
+    pub id: Option<String>,
+    /// The time until the job is due.
+    pub delay: Duration,
+    /// The number of attempts after which it becomes a dead letter; by default 5.
+    pub attempts: Option<u32>,
+    /// The least delay after its first failure, which doubles with each further one.
+    pub backoff: Option<Duration>,
+}
+
+/// The result of [`Queue::push_job`].
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct Pushed {
+    /// The job's ID.
+    pub id: String,
+    /// True if nothing was added, because a job with this ID waits or runs.
+    #[serde(default)]
+    pub duplicate: bool,
+}
+
+/// The numbers of a queue's jobs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct QueueCounts {
+    /// Jobs that wait for a worker, including those whose lease has ended.
+    pub due: u64,
+    /// Jobs that are due later.
+    pub delayed: u64,
+    /// Jobs that a worker has.
+    pub leased: u64,
+    /// Dead letters.
+    pub dead: u64,
+    /// The time for which the oldest due job has been due.
+    #[serde(default, deserialize_with = "seconds")]
+    pub oldest_due_age: Option<Duration>,
+}
+
+fn seconds<'de, D: serde::Deserializer<'de>>(
+    input: D,
+) -> std::result::Result<Option<Duration>, D::Error> {
+    Ok(Option::deserialize(input)?
+        .map(|seconds| Duration::try_from_secs_f64(seconds).unwrap_or_default()))
 }
 
 #[derive(Deserialize)]
-struct Taken {
-    id: String,
-    receipt: String,
-    attempt: u32,
-    #[serde(default)]
-    payload: String,
-    payload_base64: Option<String>,
+struct Cancelled {
+    cancelled: bool,
 }
 
 impl Bucket {
@@ -81,53 +118,37 @@ impl Queue {
         payload: impl Into<Bytes>,
         options: &PushOptions,
     ) -> Result<String> {
+        let PushOptions { delay, attempts } = *options;
+        Ok(self
+            .push_job(payload, &JobOptions { delay, attempts, ..JobOptions::default() })
+            .await?
+            .id)
+    }
+
+    /// Like [`Queue::push_with`], with your own ID or a backoff. Both need KVdb 0.6.
+    pub async fn push_job(
+        &self,
+        payload: impl Into<Bytes>,
+        options: &JobOptions,
+    ) -> Result<Pushed> {
         let mut action = format!("/push?delay={}", options.delay.as_secs_f64());
         action.extend(options.attempts.map(|attempts| format!("&attempts={attempts}")));
-        let response = self.call(&action, payload.into()).await?;
-        self.bucket.parse::<Pushed>(&response).map(|pushed| pushed.id)
+        action.extend(options.backoff.map(|time| format!("&backoff={}", time.as_secs_f64())));
+        if let Some(id) = &options.id {
+            action += &format!("&{}", id_pair(id)?);
+        }
+        self.write(&action, payload.into()).await
     }
 
-    /// Leases the next job for `ttl` seconds; `None` if none became due within `wait`.
-    pub async fn take(&self, ttl: u64, wait: Duration) -> Result<Option<Job>> {
-        let end = now().saturating_add(wait);
-        loop {
-            let wait = self.bucket.transport.longest_wait().min(end.saturating_sub(now()));
-            match self.take_once(ttl, wait).await {
-                Ok(None) => {}
-                Err(error)
-                    if self.bucket.transport.is_unattended
-                        && error.is_temporary()
-                        && now() < end =>
-                {
-                    pause_in_outage().await
-                }
-                result => return result,
-            }
-            if now() >= end {
-                return Ok(None);
-            }
-        }
+    /// Deletes a job that waits. Returns false if it is running, done, dead or unknown.
+    pub async fn cancel(&self, id: &str) -> Result<bool> {
+        let action = format!("/cancel?{}", id_pair(id)?);
+        Ok(self.write::<Cancelled>(&action, Bytes::new()).await?.cancelled)
     }
 
-    /// Sends one take. A late or replayed response may be older than its lease, so an extension confirms that.
-    pub(crate) async fn take_once(&self, ttl: u64, mut wait: Duration) -> Result<Option<Job>> {
-        loop {
-            let (start, action) = (now(), format!("/take?ttl={ttl}&wait={}", wait.as_secs_f64()));
-            let response = self.call(&action, Bytes::new()).await?;
-            if response.status == StatusCode::NO_CONTENT {
-                return Ok(None);
-            }
-            let job = self.job(&response)?;
-            let is_fresh = now() - start < Duration::from_secs(ttl) / 2
-                && !response.headers.contains_key(REPLAYED);
-            if is_fresh {
-                return Ok(Some(job));
-            }
-            match self.extend(&job.receipt, ttl).await {
-                Err(error) if error.code() == Some(ErrorCode::Conflict) => wait = Duration::ZERO,
-                confirmed => return confirmed.map(|()| Some(job)),
-            }
-        }
+    /// Counts the jobs.
+    pub async fn counts(&self) -> Result<QueueCounts> {
+        self.read("").await
     }
 
     /// Deletes a finished job. Fails with a conflict if another worker has taken it since.
@@ -137,7 +158,7 @@ impl Queue {
 
     /// Restarts the lease of a job, with `ttl` seconds.
     pub async fn extend(&self, receipt: &str, ttl: u64) -> Result<()> {
-        self.settle("extend", receipt, &format!("&ttl={ttl}")).await
+        self.bucket.transport.call_write(self.extension(receipt, ttl)?).await.map(drop)
     }
 
     /// Returns a failed job to the queue, where it is due after `delay`.
@@ -145,23 +166,55 @@ impl Queue {
         self.settle("nack", receipt, &format!("&delay={}", delay.as_secs_f64())).await
     }
 
+    /// Like [`Queue::nack`]. If the job becomes a dead letter, that keeps the first 1000 bytes of `error`.
+    pub async fn nack_with(&self, receipt: &str, delay: Duration, error: &str) -> Result<()> {
+        let kept = (0..=ERROR_BYTES_MAX).rev().find_map(|end| error.get(..end)).unwrap_or_default();
+        let rest = format!("&delay={}&{}", delay.as_secs_f64(), paths::pair("error", kept));
+        self.settle("nack", receipt, &rest).await
+    }
+
+    /// Returns a job to the queue without using an attempt. It needs KVdb 0.6.
+    pub async fn defer(&self, receipt: &str, delay: Duration) -> Result<()> {
+        self.settle("defer", receipt, &format!("&delay={}", delay.as_secs_f64())).await
+    }
+
     async fn settle(&self, action: &str, receipt: &str, rest: &str) -> Result<()> {
-        let action = format!("/{action}?{}{rest}", paths::pair("receipt", receipt));
-        self.call(&action, Bytes::new()).await.map(drop)
+        let request =
+            self.request(&format!("/{action}?{}{rest}", paths::pair("receipt", receipt)))?;
+        self.bucket.transport.call_write(request).await.map(drop)
     }
 
-    async fn call(&self, action: &str, body: Bytes) -> Result<Response> {
-        let request = Request { body, ..self.bucket.coordination("queues", &self.name, action)? };
-        self.bucket.transport.call_write(request).await
+    pub(crate) fn extension(&self, receipt: &str, ttl: u64) -> Result<Request> {
+        self.request(&format!("/extend?{}&ttl={ttl}", paths::pair("receipt", receipt)))
     }
 
-    fn job(&self, response: &Response) -> Result<Job> {
-        let Taken { id, receipt, attempt, payload, payload_base64 } =
-            self.bucket.parse(response)?;
-        let payload = match payload_base64 {
-            Some(text) => decode(&text).map_err(|error| self.bucket.transport.malformed(error))?,
-            None => Bytes::from(payload),
-        };
-        Ok(Job { id, receipt, attempt, payload })
+    pub(crate) fn request(&self, action: &str) -> Result<Request> {
+        self.bucket.coordination("queues", &self.name, action)
     }
+
+    pub(crate) async fn read<T: DeserializeOwned>(&self, rest: &str) -> Result<T> {
+        self.bucket
+            .transport
+            .read_json(Request { method: Method::GET, ..self.request(rest)? })
+            .await
+    }
+
+    pub(crate) async fn write<T: DeserializeOwned>(&self, action: &str, body: Bytes) -> Result<T> {
+        let request = Request { body, ..self.request(action)? };
+        self.bucket.parse(&self.bucket.transport.call_write(request).await?)
+    }
+
+    pub(crate) fn payload(&self, text: String, base64: Option<String>) -> Result<Bytes> {
+        match base64 {
+            Some(text) => decode(&text).map_err(|error| self.bucket.transport.malformed(error)),
+            None => Ok(Bytes::from(text)),
+        }
+    }
+}
+
+pub(crate) fn id_pair(id: &str) -> Result<String> {
+    if id.is_empty() {
+        return Err(ClientError::Invalid("a job's ID cannot be empty".to_owned()));
+    }
+    Ok(paths::pair("id", id))
 }

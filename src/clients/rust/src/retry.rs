@@ -41,6 +41,16 @@ impl Default for Retry {
 }
 
 impl Retry {
+    /// Adds the time for which a node may hold the request back.
+    pub(crate) fn after_wait(wait: Duration) -> Self {
+        Retry { deadline: now() + wait + RETRY_DEADLINE, ..Retry::default() }
+    }
+
+    /// Allows no attempt after this time.
+    pub(crate) fn end_by(&mut self, time: Duration) {
+        self.deadline = self.deadline.min(time);
+    }
+
     /// Retries a request while its error is temporary or its outcome is unknown, until the deadline.
     pub async fn run<T>(&mut self, mut request: impl AsyncFnMut() -> Result<T>) -> Result<T> {
         loop {

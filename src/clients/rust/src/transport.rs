@@ -6,7 +6,7 @@
 //! answer with: all mean that the first node did nothing. The exceptions are reads and writes with an idempotency key.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,8 +20,10 @@ use serde::de::DeserializeOwned;
 
 use super::error::{ClientError, Result};
 use super::liveness::{Attempts, silence};
-use crate::codes::Applied;
+use crate::codes::{Applied, ErrorCode};
 use crate::reason::ErrorReason;
+pub use crate::urls::parse_urls;
+use crate::urls::{address, node};
 use crate::wire::ErrorBody;
 use crate::{paths, tls};
 
@@ -36,6 +38,8 @@ pub const STREAM_TIME: Duration = Duration::from_secs(10 * 365 * 86_400);
 
 /// The code of an error that no node has made.
 pub const FOREIGN: &str = "foreign";
+/// The code of a redirect that would leave TLS.
+pub(crate) const REDIRECT: &str = "redirect";
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 
@@ -84,33 +88,6 @@ impl Request {
     }
 }
 
-/// Reads the base URLs of one or more nodes, separated by commas. `http://` may be left out.
-pub fn parse_urls(text: &str) -> Result<Vec<String>> {
-    text.split(',').map(|url| parse_url(url.trim())).collect()
-}
-
-fn parse_url(text: &str) -> Result<String> {
-    let invalid = |cause: &str| {
-        ClientError::Invalid(format!("`{text}` is no URL of a node: {cause}; write HOST:PORT"))
-    };
-    if text.is_empty() {
-        return Err(invalid("it is empty"));
-    }
-    // A URL takes a lone number for an IP address.
-    if text.bytes().all(|byte| byte.is_ascii_digit()) {
-        return Err(invalid("it has no host"));
-    }
-    let full = if text.contains("://") { text.to_owned() } else { format!("http://{text}") };
-    let url = Url::parse(&full).map_err(|error| invalid(&error.to_string()))?;
-    if !matches!(url.scheme(), "http" | "https") {
-        return Err(invalid(&format!("nodes speak http and https, not {}", url.scheme())));
-    }
-    if url.query().is_some() || url.fragment().is_some() {
-        return Err(invalid("it has a query"));
-    }
-    Ok(url.as_str().trim_end_matches('/').to_owned())
-}
-
 /// Sends requests to the nodes of one cluster; cheap to clone.
 #[derive(Clone)]
 pub struct Transport {
@@ -121,6 +98,10 @@ pub struct Transport {
     start: Arc<AtomicUsize>,
     /// Maximum time for one attempt.
     pub(crate) time: Duration,
+    /// The time for which a node may hold the request back. It counts neither as silence nor towards the deadline.
+    pub(crate) wait: Duration,
+    /// The cluster's `--idempotency-seconds`, once it has rejected a longer retention.
+    pub(crate) retention_max: Arc<AtomicU64>,
     /// If true, calls outlast an election or a restart. Otherwise they fail once no node serves, as a command should.
     pub(crate) is_patient: bool,
     /// If true, waits for locks and jobs outlast any outage.
@@ -145,6 +126,8 @@ impl Transport {
             urls,
             start: Arc::default(),
             time: CALL_TIME,
+            wait: Duration::ZERO,
+            retention_max: Arc::new(u64::MAX.into()),
             is_patient: false,
             is_unattended: false,
         })
@@ -163,6 +146,11 @@ impl Transport {
     /// Returns the transport with another time limit for each attempt.
     pub(crate) fn with_time(&self, time: Duration) -> Self {
         Transport { time, ..self.clone() }
+    }
+
+    /// Returns the transport for a request that may wait at a node.
+    pub(crate) fn with_wait(&self, wait: Duration) -> Self {
+        Transport { wait, ..self.clone() }
     }
 
     /// The time for which one request may wait at a node. It leaves room for a retry.
@@ -207,7 +195,7 @@ impl Transport {
         let mut attempts = Attempts::default();
         let is_patient_read = self.is_patient && request.method == Method::GET;
         if is_patient_read || (self.may_resend() && request.idempotency_key.is_some()) {
-            return self.resend(request, &mut attempts).await;
+            return self.resend(request, None, &mut attempts).await;
         }
         self.attempt(request, &mut attempts).await
     }
@@ -223,7 +211,10 @@ impl Transport {
             Err(error) => Err(error),
         };
         if self.error_of(request, &result).is_some_and(|error| {
-            error.applied() == Some(Applied::Unknown) || (self.is_patient && error.is_retryable())
+            let is_throttled = error.code() == Some(ErrorCode::RateLimited);
+            error.applied() == Some(Applied::Unknown)
+                || error.is_insecure()
+                || (self.is_patient && error.is_transient() && !is_throttled)
         }) {
             self.pass_over(attempts);
         }
@@ -257,7 +248,7 @@ impl Transport {
             if response.url().scheme() == "https" && url.scheme() != "https" {
                 return Err(ClientError::Refused {
                     status: response.status().as_u16(),
-                    code: "redirect".to_owned(),
+                    code: REDIRECT.to_owned(),
                     reason: None,
                     message: "the leader's URL lacks TLS: fix --advertise, or use --script-routing forward".to_owned(),
                     applied: Applied::No,
@@ -268,9 +259,15 @@ impl Transport {
             // The location contains a ticket instead of the key, which must not reach other hosts.
             let mut request = request.clone();
             request.headers.remove(AUTHORIZATION);
-            let listed =
-                self.urls.iter().find(|base| url.as_str().starts_with(&format!("{base}/")));
-            attempts.node = listed.cloned().unwrap_or_else(|| node(&url));
+            let listed = self
+                .urls
+                .iter()
+                .enumerate()
+                .find(|(_, base)| url.as_str().starts_with(&format!("{base}/")));
+            if let Some((leader, _)) = listed.filter(|_| self.is_patient) {
+                self.start.store(leader, Ordering::Relaxed);
+            }
+            attempts.node = listed.map_or_else(|| node(&url), |(_, base)| base.clone());
             attempts.redirects += 1;
             response = self.send_monitored(&request, url, None, time, attempts).await?;
         }
@@ -356,6 +353,11 @@ impl Transport {
                 Ok(response) if passes_by(request, &response) => last = Ok(response),
                 // A refusal says more.
                 Err(ClientError::Unreachable { .. }) if last.is_ok() => {}
+                // One node's bad certificate must not end the wait for the others.
+                Err(error)
+                    if self.is_patient
+                        && error.is_insecure()
+                        && last.as_ref().is_err_and(ClientError::is_transient) => {}
                 Err(error @ ClientError::Unreachable { .. }) => last = Err(error),
                 answered => return answered,
             }
@@ -388,7 +390,8 @@ impl Transport {
         let mut others = self.urls.clone();
         others.retain(|other| *other != base);
         let size = request.body.len();
-        let silent = silence(&self.http, &base, &others, size, &mut attempts.alternative).boxed();
+        let silent =
+            silence(&self.http, &base, &others, size, self.wait, &mut attempts.alternative).boxed();
         tokio::select! {
             biased;
             result = sending => return result,
@@ -520,11 +523,6 @@ async fn read(method: &Method, response: reqwest::Response) -> Result<Response> 
     Ok(Response { status, headers, body })
 }
 
-/// The base URL of the node that a URL names. The rest of the URL may contain a ticket.
-fn node(url: &Url) -> String {
-    url.origin().ascii_serialization()
-}
-
 /// A read that got no answer has done nothing, like a request that was never sent.
 fn failed(method: &Method, node: &str, error: &reqwest::Error) -> ClientError {
     let (url, cause) = (node.to_owned(), describe(error));
@@ -532,18 +530,6 @@ fn failed(method: &Method, node: &str, error: &reqwest::Error) -> ClientError {
         return ClientError::Unreachable { url, cause, tls: tls::fault(error), from_proxy: false };
     }
     ClientError::Broken { url, cause }
-}
-
-/// Returns the URL of a path; fails if a URL cannot express it.
-fn address(base: &str, path_and_query: &str) -> Result<Url> {
-    let text = format!("{base}{path_and_query}");
-    let url = Url::parse(&text).map_err(|error| ClientError::Invalid(error.to_string()))?;
-    // Every URL library resolves `.` and `..` between slashes, also when they are encoded.
-    if url.as_str() != text {
-        let message = "a key or name with `.` or `..` between slashes has no URL".to_owned();
-        return Err(ClientError::Invalid(message));
-    }
-    Ok(url)
 }
 
 fn header_value(name: &str, value: &str) -> Result<HeaderValue> {

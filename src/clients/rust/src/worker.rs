@@ -1,22 +1,46 @@
 //! A worker that takes, extends and settles the jobs of a queue.
 
+use std::any::Any;
+use std::fmt::Display;
+use std::future::pending;
+use std::io::{Write, stderr};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
+use futures::future::{BoxFuture, ready};
+use futures::{FutureExt, TryFutureExt};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::clock::now;
 use crate::codes::ErrorCode;
 use crate::error::{ClientError, Result};
+use crate::lease::{Terms, keep_job};
 use crate::queue::{Job, Queue};
 use crate::retry::{pause_in_outage, with_jitter};
+use crate::take::{Custody, Delivery, GRACE, Trace};
 
-/// A stop lets the running take finish, so this is its usual delay.
-const TAKE_WAIT: Duration = Duration::from_secs(2);
 const BACKOFF_MAX: Duration = Duration::from_secs(3600);
+
+type Handled = std::result::Result<(), JobError>;
+
+/// The reason why a handler has not finished its job. Any error converts to it, as with `?`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum JobError {
+    /// The attempt has failed with this text, which a dead letter keeps.
+    Failed(String),
+    /// The job runs again after this time, and uses no attempt. With KVdb 0.5, it does use one.
+    Defer(Duration),
+}
+
+impl<E: Display> From<E> for JobError {
+    fn from(error: E) -> Self {
+        JobError::Failed(format!("{error:#}"))
+    }
+}
 
 /// Options of [`Queue::work`].
 #[derive(Clone, Copy, Debug)]
@@ -27,11 +51,13 @@ pub struct WorkOptions {
     pub ttl: u64,
     /// The delay after a job's first failure; by default 5 s. It doubles with each further one, up to an hour.
     pub backoff: Duration,
+    /// Gets the text of each failure with its job, and of a long outage. The default writes to stderr.
+    pub on_error: fn(&str, Option<&Job>),
 }
 
 impl Default for WorkOptions {
     fn default() -> Self {
-        WorkOptions { concurrency: 1, ttl: 30, backoff: Duration::from_secs(5) }
+        WorkOptions { concurrency: 1, ttl: 30, backoff: Duration::from_secs(5), on_error: log }
     }
 }
 
@@ -40,7 +66,7 @@ impl Queue {
     /// handler succeeds, and retried later if it fails or panics. The handler is cancelled if another worker has got its job.
     ///
     /// The worker outlasts outages. Once `stop` resolves, as `tokio::signal::ctrl_c()` does, or after a permanent error, it finishes
-    /// its jobs and returns.
+    /// its jobs and returns. If you cancel this call, its handlers are cancelled, and their jobs are deferred in the background.
     pub async fn work<F, E>(
         &self,
         options: &WorkOptions,
@@ -49,90 +75,163 @@ impl Queue {
     ) -> Result<()>
     where
         F: Future<Output = std::result::Result<(), E>> + Send + 'static,
+        E: Into<JobError> + 'static,
     {
         if options.concurrency == 0 {
             return Err(ClientError::Invalid("the concurrency is at least 1".to_owned()));
         }
+        if options.backoff > BACKOFF_MAX {
+            return Err(ClientError::Invalid("the backoff is at most an hour".to_owned()));
+        }
+        let terms = Terms::new(Arc::new(self.bucket.transport.clone()), options.ttl)?;
         let stopping = watch::Sender::new(false);
+        let worker = Arc::new(Worker { queue: self.clone(), options: *options, terms, stopping });
         let mut working = pin!(async {
-            let (mut running, mut result) = (JoinSet::new(), Ok(()));
-            loop {
-                let is_ending = *stopping.borrow() || result.is_err();
-                let must_wait = is_ending || running.len() >= options.concurrency;
-                match if must_wait { running.join_next().await } else { running.try_join_next() } {
-                    Some(ended) => result = result.and(ended.unwrap_or(Ok(()))),
-                    None if is_ending => return result,
-                    None => match self.take_once(options.ttl, TAKE_WAIT).await {
-                        Ok(Some(job)) => {
-                            let handling =
-                                handler(job.clone()).map(|result| result.is_ok()).boxed();
-                            running.spawn(self.clone().run(
-                                job,
-                                *options,
-                                handling,
-                                stopping.subscribe(),
-                            ));
-                        }
-                        Ok(None) => {}
-                        Err(error) if error.is_temporary() => pause_in_outage().await,
-                        Err(error) => result = Err(error),
-                    },
+            let mut running = JoinSet::new();
+            let result = loop {
+                let delivery = match worker.take().await {
+                    Ok(Some(delivery)) => delivery,
+                    end => break end.map(drop),
+                };
+                let handling = match catch_unwind(AssertUnwindSafe(|| handler(delivery.0.clone())))
+                {
+                    Ok(handling) => handling.err_into().boxed(),
+                    Err(panic) => ready(Err(panicked(&*panic))).boxed(),
+                };
+                let trace = Some(Trace::Receipt(delivery.0.receipt.clone()));
+                let custody = Custody { queue: self.clone(), trace };
+                running.spawn(Arc::clone(&worker).run(delivery, custody, handling));
+                if running.len() == options.concurrency {
+                    running.join_next().await;
                 }
-            }
+                while running.try_join_next().is_some() {}
+            };
+            worker.stopping.send_replace(true);
+            while running.join_next().await.is_some() {}
+            result
         });
         tokio::select! {
             biased;
-            () = stop.map(drop) => stopping.send_modify(|is_stopping| *is_stopping = true),
+            () = stop.map(drop) => worker.stopping.send_replace(true),
             result = &mut working => return result,
-        }
+        };
         working.await
+    }
+}
+
+struct Worker {
+    queue: Queue,
+    options: WorkOptions,
+    terms: Terms,
+    stopping: watch::Sender<bool>,
+}
+
+impl Worker {
+    async fn stopped(&self) {
+        drop(self.stopping.subscribe().wait_for(|is_stopping| *is_stopping).await);
+    }
+
+    /// Returns `None` once the worker is stopped.
+    async fn take(&self) -> Result<Option<Delivery>> {
+        let mut is_reported = false;
+        let mut persists = |error: &ClientError| {
+            self.report_outage(error, &mut is_reported);
+            true
+        };
+        self.queue.deliver(self.options.ttl, self.stopped(), &mut persists).await
     }
 
     async fn run(
-        self,
-        job: Job,
-        options: WorkOptions,
-        handling: futures::future::BoxFuture<'static, bool>,
-        stopping: watch::Receiver<bool>,
-    ) -> Result<()> {
-        let mut task = JoinSet::from_iter([handling]);
-        let has_succeeded = tokio::select! {
-            ended = task.join_next() => matches!(ended, Some(Ok(true))),
-            () = self.extend_until_lost(&job.receipt, options.ttl) => return Ok(()),
+        self: Arc<Self>,
+        (job, since): Delivery,
+        mut custody: Custody,
+        handling: BoxFuture<'static, Handled>,
+    ) {
+        // In its own task, a handler that blocks a thread does not hold up the extensions.
+        let mut task = JoinSet::from_iter([AssertUnwindSafe(handling).catch_unwind()]);
+        let handled = tokio::select! {
+            Some(Ok(ended)) = task.join_next() => Some(ended.unwrap_or_else(|panic| Err(panicked(&*panic)))),
+            () = self.extend_until_lost(&job, since) => None,
         };
-        let delay = options
-            .backoff
-            .saturating_mul(2u32.saturating_pow(job.attempt.saturating_sub(1)))
-            .min(BACKOFF_MAX);
-        loop {
-            let settled = match has_succeeded {
-                true => self.ack(&job.receipt).await,
-                false => self.nack(&job.receipt, delay / 2 + with_jitter(delay)).await,
-            };
-            let is_stopping = *stopping.borrow();
-            match settled {
-                Err(error) if error.is_temporary() && !is_stopping => pause_in_outage().await,
-                // The handler has used the receipt itself, or another worker has the job.
-                Err(error) if error.code() == Some(ErrorCode::Conflict) => return Ok(()),
-                settled => return settled,
-            }
+        custody.trace = None;
+        let Some(handled) = handled else {
+            return self.report("the lease is lost: another worker has taken the job", Some(&job));
+        };
+        if let Err(JobError::Failed(text)) = &handled {
+            self.report(text, Some(&job));
+        }
+        // If this fails, the lease expires.
+        let failure = tokio::select! {
+            settled = self.settle(&job, &handled) => settled.err().map(|error| error.to_string()),
+            () = self.stopped().then(|()| sleep(GRACE)) => Some("the worker was stopped".to_owned()),
+        };
+        if let Some(cause) = failure {
+            self.report(&format!("the result may not be recorded: {cause}"), Some(&job));
         }
     }
 
-    async fn extend_until_lost(&self, receipt: &str, ttl: u64) {
-        let lease = Duration::from_secs(ttl);
-        // A take returns with at least half of its lease.
-        let mut deadline = now() + lease / 2;
-        loop {
-            sleep(lease / 4).await;
-            let start = now();
-            match self.extend(receipt, ttl).await.map_err(|error| error.code()) {
-                Ok(()) => deadline = start + lease,
-                // Within the lease, only the handler can have used the receipt.
-                Err(Some(ErrorCode::Conflict)) if now() < deadline => std::future::pending().await,
-                Err(Some(ErrorCode::Conflict)) => return,
-                Err(_) => {}
-            }
+    async fn extend_until_lost(&self, job: &Job, since: Duration) {
+        let Ok(request) = self.queue.extension(&job.receipt, self.options.ttl) else { return };
+        // Within the lease, only the handler can have used the receipt.
+        if keep_job(self.terms.clone(), request, since).await {
+            pending().await
         }
     }
+
+    async fn settle(&self, job: &Job, handled: &Handled) -> Result<()> {
+        let (queue, receipt, mut is_reported) = (&self.queue, &job.receipt, false);
+        loop {
+            let settled = match handled {
+                Ok(()) => queue.ack(receipt).await,
+                Err(JobError::Failed(text)) => {
+                    queue.nack_with(receipt, self.delay(job), text).await
+                }
+                Err(JobError::Defer(delay)) => match queue.defer(receipt, *delay).await {
+                    Err(error) if error.is_unknown_route() => queue.nack(receipt, *delay).await,
+                    deferred => deferred,
+                },
+            };
+            match settled {
+                Err(error) if error.is_outage() => self.report_outage(&error, &mut is_reported),
+                // The handler or an earlier call has used the receipt, or another worker has the job.
+                Err(error) if error.code() == Some(ErrorCode::Conflict) => return Ok(()),
+                settled => return settled,
+            }
+            pause_in_outage().await;
+        }
+    }
+
+    fn delay(&self, job: &Job) -> Duration {
+        let factor = 2u32.saturating_pow(job.attempt.saturating_sub(1));
+        let least = self.options.backoff.saturating_mul(factor).min(BACKOFF_MAX);
+        least / 2 + with_jitter(least)
+    }
+
+    fn report_outage(&self, error: &ClientError, is_reported: &mut bool) {
+        if !std::mem::replace(is_reported, true) {
+            self.report(&format!("waiting for the cluster: {error}"), None);
+        }
+    }
+
+    /// A broken reporter must not end the worker.
+    fn report(&self, text: &str, job: Option<&Job>) {
+        drop(catch_unwind(AssertUnwindSafe(|| (self.options.on_error)(text, job))));
+    }
+}
+
+fn panicked(panic: &(dyn Any + Send)) -> JobError {
+    let text = panic
+        .downcast_ref::<String>()
+        .map(String::as_str)
+        .or(panic.downcast_ref::<&str>().copied());
+    JobError::Failed(format!("panic: {}", text.unwrap_or("no message")))
+}
+
+fn log(text: &str, job: Option<&Job>) {
+    let _ = match job {
+        Some(Job { id, attempt, .. }) => {
+            writeln!(stderr(), "kvdb: attempt {attempt} of job {id} failed: {text}")
+        }
+        None => writeln!(stderr(), "kvdb worker: {text}"),
+    };
 }

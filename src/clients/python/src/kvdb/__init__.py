@@ -1,7 +1,7 @@
 """A client for KVdb that retries writes safely across nodes."""
 
 from ._async import AsyncBucket, AsyncClient, AsyncIndex, AsyncLease, AsyncQueue
-from ._coordination import Allowance, Holder, Job
+from ._coordination import Allowance, DeadLetter, Holder, Job, Pushed, QueueCounts
 from ._errors import KvdbError
 from ._live import LiveState, LiveUpdate
 from ._operations import BatchResult, Check, Delete, Expire, Get, Incr, Operation, Run, Set, Txn, TxnResult
@@ -9,6 +9,7 @@ from ._sync import Bucket, Client, Index, Lease, Queue
 from ._tokens import TokenInfo
 from ._values import ABSENT, NULL, Applied, Entry, IndexPage, IndexValue, Key, Response, Value, key_text
 from ._watch import Change, WatchEvent
+from ._worker import Defer
 
 __all__ = [
     "ABSENT",
@@ -25,6 +26,8 @@ __all__ = [
     "Change",
     "Check",
     "Client",
+    "DeadLetter",
+    "Defer",
     "Delete",
     "Entry",
     "Expire",
@@ -41,7 +44,9 @@ __all__ = [
     "LiveState",
     "LiveUpdate",
     "Operation",
+    "Pushed",
     "Queue",
+    "QueueCounts",
     "Response",
     "Run",
     "Set",

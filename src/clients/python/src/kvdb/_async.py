@@ -3,163 +3,29 @@
 import asyncio
 import inspect
 import math
-import os
 import ssl
 import sys
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Hashable, Iterable, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import wraps
 from typing import Any, Concatenate, ParamSpec
 
-import httpx
-
 from . import _api, _coordination, _indexes, _tokens
+from ._async_connection import AsyncConnection
 from ._call import GRACE
-from ._effects import Effect, Emit, Flow, Invoke, Pending, Read, Send, Sleep, Stream, T, as_stream
-from ._errors import network_failure
+from ._effects import Effect, Emit, Flow, Invoke, Sleep, Stream, T, Undo, as_stream
 from ._exchange import NAP_MAX, Exchange, Kind
 from ._help import describe_methods
 from ._leases import TTL_DEFAULT, Keeper, KeyKeeper, LeaseBase, LockKeeper
-from ._liveness import TICK, Monitor
 from ._nodes import Nodes
-from ._pool import ONE_CONNECTION, Connection, Pool, lost
+from ._pool import Pool
 from ._values import OMITTED, Key, Ttl, Value
-from ._worker import BACKOFF_DEFAULT, SIGNALS, Flag, JobKeeper, Worker
+from ._worker import BACKOFF_DEFAULT, SIGNALS, Defer, Flag, JobKeeper, Worker
 
 P = ParamSpec("P")
 
-# Seconds that a closed connection waits for its attempt to connect, before it resorts to cancelling it.
-CONNECT_GRACE = 1
 # Releases that may outlive their cancelled caller. An event loop refers to its tasks only weakly.
 RELEASES: set[asyncio.Task[None]] = set()
-
-
-class AsyncConnection(Connection):
-    """Does its I/O in tasks of its own, which a caller's cancellation does not reach.
-
-    httpx can lose a socket when it is cancelled, so the I/O is stopped by shutting the socket down instead.
-    """
-
-    LAZY_IMPORTS = (*Connection.LAZY_IMPORTS, "anyio._backends._asyncio")
-
-    def __init__(self, tls: ssl.SSLContext) -> None:
-        super().__init__(tls)
-        self.http = httpx.AsyncHTTPTransport(verify=tls, limits=ONE_CONNECTION)
-        self.loop = asyncio.get_running_loop()
-        self.pending: asyncio.Task[object] | None = None
-        self.closing: asyncio.Task[None] | None = None
-        self.closed = False
-        self.is_sending = False
-        self.body_monitor: Monitor | None = None
-        self.lifetime: AsyncGenerator[None, None] | None = None
-        self.stream: Any = None
-        self.url: httpx.URL
-        self.pieces: AsyncIterator[bytes]
-
-    @staticmethod
-    def context() -> Hashable:
-        return os.getpid(), asyncio.get_running_loop()
-
-    def is_orphan(self) -> bool:
-        return super().is_orphan() or self.loop.is_closed()
-
-    def is_here(self) -> bool:
-        try:
-            return self.loop is asyncio.get_running_loop() and not self.is_orphan()
-        except RuntimeError:
-            return False
-
-    async def perform(self, effect: Send | Read) -> object:
-        """After a cancellation, the next call continues the same effect."""
-        if self.interrupted or not self.is_here():
-            return lost()
-        if not self.lifetime:
-            self.lifetime = self.close_with_loop()
-            await anext(self.lifetime)
-        if isinstance(effect, Send):
-            self.body_monitor = effect.body_monitor
-        elif self.body_monitor and not self.pending:
-            self.body_monitor.reset()
-        task = self.pending = self.pending or self.loop.create_task(self.transfer(effect))
-        monitor = effect.monitor if isinstance(effect, Send) else self.body_monitor
-        end = math.inf if effect.within is None else self.loop.time() + effect.within
-        while not task.done():
-            if (left := end - self.loop.time()) <= 0:
-                return Pending()
-            pause = min(left, TICK * monitor.STRIDE) if monitor else left
-            await asyncio.wait([task], timeout=None if pause == math.inf else pause)
-            # An attempt to connect has its own timeout, whose failure says that nothing was sent.
-            if monitor and not task.done() and self.is_sending and monitor.tick(self.tls):
-                self.close()
-                return monitor.failure
-        self.pending = None
-        # Whatever was read: a shutdown can look like the end of a body.
-        if self.interrupted or task.cancelled():
-            return lost()
-        self.reusable = task.result() is None
-        return task.result()
-
-    async def transfer(self, effect: Send | Read) -> object:
-        if self.interrupted:
-            return lost()
-        try:
-            if isinstance(effect, Read):
-                return await anext(self.pieces, None)
-            self.url, effect.request.extensions["trace"] = effect.request.url, self.trace
-            response = await self.http.handle_async_request(effect.request)
-            self.pieces = response.aiter_bytes()
-            return response
-        # httpx passes a TLS alert on unwrapped.
-        except (httpx.RequestError, ssl.SSLError) as error:
-            return network_failure(error, self.url)
-
-    async def trace(self, event: str, details: dict[str, Any]) -> None:
-        if event == "connection.connect_tcp.complete":
-            self.stream = details["return_value"]
-        self.is_sending = not event.startswith("connection.")
-        self.observe(event, details)
-
-    async def close_with_loop(self) -> AsyncGenerator[None, None]:
-        """A loop has no other hook for its end than that it closes asynchronous generators."""
-        try:
-            yield
-        finally:
-            if not self.closed:
-                # Or `close_transport` would close this generator while it runs.
-                self.lifetime = None
-                self.close()
-                await self.wait_closed()
-
-    def dispose(self) -> None:
-        if self.is_here():
-            # The end of `asyncio.run` cancels every task.
-            if not self.closing or self.closing.cancelled():
-                self.closing = self.loop.create_task(self.close_transport())
-            return
-        try:
-            self.loop.call_soon_threadsafe(self.dispose)
-        except RuntimeError:
-            # The loop was closed without its shutdown steps. Only the garbage collector can free the socket.
-            self.forget()
-
-    async def close_transport(self) -> None:
-        if (task := self.pending) and not task.done():
-            await asyncio.wait([task], timeout=CONNECT_GRACE)
-            task.cancel()
-            await asyncio.wait([task])
-        await self.http.aclose()
-        if self.stream:
-            # The transport does not know a stream whose TLS handshake was cancelled.
-            with suppress(OSError):
-                await self.stream.aclose()
-        self.closed = True
-        self.forget()
-        if self.lifetime:
-            await self.lifetime.aclose()
-
-    async def wait_closed(self) -> None:
-        if self.closing and self.is_here():
-            await asyncio.wait([self.closing])
 
 
 class AsyncExchange(Exchange[AsyncConnection, T]):
@@ -218,10 +84,30 @@ class AsyncExchange(Exchange[AsyncConnection, T]):
             with suppress(RuntimeError):
                 self.invoked.get_loop().call_soon_threadsafe(self.invoked.cancel)
 
+    def start_undo(self) -> asyncio.Task[None] | None:
+        async def run(undo: Undo) -> None:
+            try:
+                await complete(self.pool, undo.flow())
+            except asyncio.CancelledError:
+                # The end of `asyncio.run` cancels each task once, and then waits for it.
+                await complete(self.pool, undo.flow())
+                raise
+
+        undo, self.undo = self.undo, None
+        if undo:
+            # The garbage collector may call this outside a loop.
+            with suppress(RuntimeError):
+                RELEASES.add(task := asyncio.get_running_loop().create_task(run(undo)))
+                task.add_done_callback(RELEASES.discard)
+                return task
+        return None
+
     async def aclose(self) -> None:
         connection, self.finished, self.step = self.connection, True, None
         self.release()
         self.flow.close()
+        if undoing := self.start_undo():
+            await asyncio.shield(undoing)
         # An attempt to connect cannot be shut down, and must not delay the caller.
         if connection and (connection.socket or not connection.pending):
             await connection.wait_closed()
@@ -252,6 +138,7 @@ class Items(AsyncGenerator[T, None]):
 
     def __del__(self) -> None:
         self._exchange.release()
+        self._exchange.start_undo()
 
 
 async def complete(pool: Pool[AsyncConnection], flow: Flow[T], kind: Kind = "call") -> T:
@@ -402,11 +289,18 @@ class AsyncQueue(Handle):
         self._pool, self._scope = bucket._pool, _coordination.NamedScope(bucket._scope, "queues", name)
 
     push = method(_coordination.push)
+    push_job = method(_coordination.push_job)
+    cancel = method(_coordination.cancel)
     take = method(_coordination.take)
     jobs = iterator(_coordination.jobs, "call")
     ack = method(_coordination.ack)
     extend = method(_coordination.extend)
     nack = method(_coordination.nack)
+    defer = method(_coordination.defer)
+    counts = method(_coordination.counts)
+    dead_letters = iterator(_coordination.dead_letters)
+    redrive = method(_coordination.redrive)
+    redrive_all = method(_coordination.redrive_all)
 
     async def work(
         self,
@@ -419,7 +313,7 @@ class AsyncQueue(Handle):
     ) -> None:
         """Like `Queue.work`, with a task for each job. A handler is cancelled if another worker has taken its job.
 
-        A cancelled worker first finishes its jobs. Cancelling it again also cancels their handlers.
+        A cancelled worker first finishes its jobs. Cancelling it again cancels their handlers, and defers the jobs.
         """
 
         async def run(keeper: JobKeeper) -> None:
@@ -429,7 +323,7 @@ class AsyncQueue(Handle):
                     if inspect.isawaitable(result := handler(keeper.job)):
                         await result
             except (Exception, asyncio.CancelledError, SystemExit) as error:
-                failure = error
+                failure = Defer() if worker.stopping and isinstance(error, asyncio.CancelledError) else error
             await complete(self._pool, worker.settle(keeper, failure))
 
         async def serve() -> None:
@@ -483,6 +377,7 @@ class AsyncBucket(Handle):
     holder = method(_coordination.holder)
     watch_holder = iterator(_coordination.watch_holder, "watch")
     rate_limit = method(_coordination.rate_limit)
+    reset_limit = method(_coordination.reset_limit)
 
     def index(self, name: str) -> AsyncIndex:
         """Returns a handle for queries of an index. It sends no request."""

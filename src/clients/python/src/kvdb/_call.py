@@ -136,6 +136,10 @@ class Call:
         """Replaces the credential of later attempts."""
         self.headers = merge_headers(self.headers, {"authorization": "Bearer " + to_text(key)})
 
+    def may_be_applied(self) -> bool:
+        """Unlike `applied`, this counts the current attempt."""
+        return self._combined(self._attempt) != "no"
+
     def progress(self) -> None:
         """Notes that a stream has advanced, so that its next failure starts a new deadline."""
         self._progressed = True

@@ -3,14 +3,17 @@
 import json
 import math
 import time
+import traceback
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import timedelta
+from functools import partial
 from typing import Any
 
 from ._api import Scope
-from ._call import GRACE, Request, Stopwatch
-from ._effects import Emit, Flow, Stream
+from ._call import GRACE, Call, Request, Stopwatch
+from ._effects import Emit, Flow, Stream, T, Undo
 from ._encoding import decode_field, parse_wire, percent_encode, to_bytes, to_seconds, to_text
 from ._errors import KvdbError
 from ._values import Response, Ttl, Value
@@ -25,6 +28,8 @@ STOPPABLE_WAIT_MAX = 2
 JOB_TTL_DEFAULT = 30
 # The client does not see the end of a receipt that a script acknowledges.
 JOB_TTLS_MAX = 10_000
+# A node keeps no more of an error, and a much longer one would not fit into a URL.
+ERROR_BYTES_MAX = 1000
 REPLAYED = "idempotency-replayed"
 
 
@@ -34,12 +39,7 @@ class Holder:
     value: str
 
 
-@dataclass(frozen=True)
-class Job:
-    id: str
-    receipt: str
-    attempt: int
-    """From 1."""
+class Message:
     payload: bytes
 
     @property
@@ -48,6 +48,44 @@ class Job:
 
     def json(self) -> Any:
         return json.loads(self.payload)
+
+
+@dataclass(frozen=True)
+class Job(Message):
+    id: str
+    receipt: str
+    attempt: int
+    """From 1."""
+    payload: bytes
+
+
+@dataclass(frozen=True)
+class DeadLetter(Message):
+    """A job that has used up its attempts. KVdb 0.5 stored only its ID and payload."""
+
+    id: str
+    payload: bytes
+    error: str | None
+    failed_at: int | None
+    """In milliseconds since 1970."""
+    attempts: int | None
+
+
+@dataclass(frozen=True)
+class Pushed:
+    id: str
+    duplicate: bool
+    """True if nothing was added, because a job with this ID waits or runs."""
+
+
+@dataclass(frozen=True)
+class QueueCounts:
+    due: int
+    delayed: int
+    leased: int
+    dead: int
+    oldest_due_age: float | None
+    """In seconds."""
 
 
 # A job, and the most that can have passed of its lease.
@@ -128,19 +166,97 @@ def rate_limit(
     return call.complete(decode_allowance)
 
 
+def reset_limit(scope: Scope, /, name: str, *, per: Duration, idempotency_key: str | None = None) -> Flow[bool]:
+    """Refills the rate limit with this name and period. Returns False if there was nothing to reset."""
+    query = {"per": in_seconds(per)}
+    call = NamedScope(scope, "limits", name).call("POST", "/reset", query=query, idempotency_key=idempotency_key)
+    return call.complete(lambda response: bool(fields_of(response)["reset"]))
+
+
 def push(
     scope: Scope,
     /,
     payload: Value,
     *,
+    id: str | None = None,
     delay: Duration = 0,
     attempts: int | None = None,
+    backoff: Duration | None = None,
     idempotency_key: str | None = None,
 ) -> Flow[str]:
-    """Returns the job's ID. After `attempts` deliveries, 5 by default, it becomes a dead letter."""
-    query = {"delay": in_seconds(delay), "attempts": attempts}
+    """Returns the job's ID. After `attempts` deliveries, 5 by default, it becomes a dead letter.
+
+    While a job with the same `id` waits or runs, no other is added. `backoff` is the least delay after the first
+    failure, and doubles with each further one.
+    """
+    pushed = yield from push_job(
+        scope, payload, id=id, delay=delay, attempts=attempts, backoff=backoff, idempotency_key=idempotency_key
+    )
+    return pushed.id
+
+
+def push_job(
+    scope: Scope,
+    /,
+    payload: Value,
+    *,
+    id: str | None = None,
+    delay: Duration = 0,
+    attempts: int | None = None,
+    backoff: Duration | None = None,
+    idempotency_key: str | None = None,
+) -> Flow[Pushed]:
+    """Like `push`, but also tells if the job was a duplicate."""
+    query = {
+        "id": optional(check_id, id),
+        "delay": in_seconds(delay),
+        "attempts": attempts,
+        "backoff": optional(in_seconds, backoff),
+    }
     call = scope.call("POST", "/push", query=query, body=to_bytes(payload), idempotency_key=idempotency_key)
-    return call.complete(lambda response: str(parse_wire(response.body)["id"]))
+    fields = yield from call.complete(fields_of)
+    return Pushed(fields["id"], fields.get("duplicate", False))
+
+
+def cancel(scope: Scope, /, id: str, *, idempotency_key: str | None = None) -> Flow[bool]:
+    """Deletes a job that waits. Returns False if it is running, done, dead or unknown."""
+    call = scope.call("POST", "/cancel", query={"id": check_id(id)}, idempotency_key=idempotency_key)
+    return call.complete(lambda response: bool(fields_of(response)["cancelled"]))
+
+
+def counts(scope: Scope, /) -> Flow[QueueCounts]:
+    """Counts the jobs. One whose lease has ended is due."""
+    fields = yield from scope.call("GET", "").complete(fields_of)
+    due, delayed, leased, dead = (int(fields[name]) for name in ("due", "delayed", "leased", "dead"))
+    return QueueCounts(due, delayed, leased, dead, optional(float, fields.get("oldest_due_age")))
+
+
+def dead_letters(scope: Scope, /) -> Stream[DeadLetter]:
+    """Yields the jobs that have used up their attempts."""
+    cursor = None
+    while True:
+        page = yield from scope.call("GET", "/dead", query={"cursor": cursor}, expect=None).complete(fields_of)
+        for fields in page["jobs"]:
+            failed_at, attempts = optional(int, fields.get("failed_at")), optional(int, fields.get("attempts"))
+            yield Emit(DeadLetter(fields["id"], payload_of(fields), fields.get("error"), failed_at, attempts))
+        if not (cursor := page.get("cursor")):
+            return
+
+
+def redrive(scope: Scope, /, id: str, *, idempotency_key: str | None = None) -> Flow[bool]:
+    """Sends a dead letter back with fresh attempts. Returns False if none was sent."""
+    call = scope.call("POST", "/redrive", query={"id": check_id(id)}, idempotency_key=idempotency_key)
+    return call.complete(lambda response: int(fields_of(response)["redriven"]) > 0)
+
+
+def redrive_all(scope: Scope, /) -> Flow[int]:
+    """Sends all dead letters back, and returns their number. After an error, some may have been sent."""
+    total, cursor = 0, None
+    while True:
+        page = yield from scope.call("POST", "/redrive", query={"cursor": cursor}).complete(fields_of)
+        total += int(page["redriven"])
+        if not (cursor := page.get("cursor")):
+            return total
 
 
 def take(
@@ -149,6 +265,7 @@ def take(
     """Leases the next job for `ttl` seconds, 30 by default. Returns None after `wait` seconds, if that is set.
 
     If `unattended`, the wait outlasts outages, and returns None when the client is closed.
+    If the call is cancelled or interrupted, it defers a job that it has leased.
     """
     stopped = scope.nodes.closed_from_now() if unattended else None
     delivery = yield from lease_job(scope, to_seconds(ttl), Patience(wait), unattended, stopped)
@@ -184,17 +301,21 @@ def lease_job(
         deadline = patience.left() - wait + GRACE if unattended else None
         options = {"deadline": deadline, "unattended": unattended, "stopped": stopped, "on_outage": on_outage}
         since, job = Stopwatch(), None
+        taking = queue.call("POST", "/take", query={"ttl": ttl, "wait": wait}, wait=wait, **options)
+        yield Undo(partial(give_back, queue, taking))
         try:
-            call = queue.call("POST", "/take", query={"ttl": ttl, "wait": wait}, wait=wait, **options)
-            job, replayed = yield from call.complete(lambda one: (decode_job(one), REPLAYED in one.headers))
+            job, replayed = yield from taking.complete(lambda one: (decode_job(one), REPLAYED in one.headers))
             # Another worker may have the job by now. Without an idempotency key, the answer cannot be an old one.
             if job and (replayed or since.elapsed() > float(ttl or JOB_TTL_DEFAULT) / 2):
                 since, query = Stopwatch(), {"receipt": job.receipt, "ttl": ttl}
                 call = queue.call("POST", "/extend", query=query, read_only=True, **options)
                 yield from call.complete(lambda _: None)
         except KvdbError as error:
-            if (job and error.code == "conflict") or (stopped and stopped()):
+            if job and error.code == "conflict":
                 continue
+            if stopped and stopped():
+                yield from give_back(queue, taking)
+                break
             if job:
                 error.applied = "unknown"
             raise
@@ -204,6 +325,25 @@ def lease_job(
         if not patience.left():
             break
     return None
+
+
+def give_back(queue: Scope, taking: Call) -> Flow[None]:
+    """Defers the job of an interrupted take. If this fails, the lease expires.
+
+    Repeating a take that has leased nothing would wait, and lease a job. So a deferral of no job first tries its key,
+    which is rejected only if the node can defer, and has recorded a job.
+    """
+    if not taking.may_be_applied():
+        return
+    post, key = partial(queue.call, "POST", timeout=GRACE, stopped=lambda: True), taking.headers["idempotency-key"]
+    try:
+        yield from post("/defer", query={"receipt": "none"}, idempotency_key=key).complete(lambda _: None)
+    except KvdbError as error:
+        if error.code != "idempotency_mismatch":
+            return
+    with suppress(KvdbError):
+        if job := (yield from post("/take", query=taking.request.query, idempotency_key=key).complete(decode_job)):
+            yield from post("/defer", query={"receipt": job.receipt}).complete(lambda _: None)
 
 
 def remember_ttl(queue: Scope, receipt: str, ttl: float | None) -> None:
@@ -226,12 +366,19 @@ def extend(scope: Scope, /, job: Job | str, *, ttl: Ttl | None = None) -> Flow[N
     return settle(scope, "/extend", job, ttl=last if ttl is None else to_seconds(ttl))
 
 
-def nack(scope: Scope, /, job: Job | str, *, delay: Duration = 0) -> Flow[None]:
-    """Returns a job to the queue."""
-    return settle(scope, "/nack", job, delay=in_seconds(delay))
+def nack(
+    scope: Scope, /, job: Job | str, *, delay: Duration = 0, error: str | BaseException | None = None
+) -> Flow[None]:
+    """Returns a failed job to the queue. If it becomes a dead letter, that keeps the first 1000 bytes of `error`."""
+    return settle(scope, "/nack", job, delay=in_seconds(delay), error=optional(error_text, error))
 
 
-def settle(scope: Scope, path: str, job: Job | str, **query: float | None) -> Flow[None]:
+def defer(scope: Scope, /, job: Job | str, *, delay: Duration = 0) -> Flow[None]:
+    """Returns a job to the queue without using an attempt."""
+    return settle(scope, "/defer", job, delay=in_seconds(delay))
+
+
+def settle(scope: Scope, path: str, job: Job | str, **query: Any) -> Flow[None]:
     yield from scope.call("POST", path, query={"receipt": receipt_of(job), **query}).complete(lambda _: None)
     remember_ttl(scope, receipt_of(job), query.get("ttl"))
 
@@ -240,8 +387,31 @@ def receipt_of(job: Job | str) -> str:
     return job.receipt if isinstance(job, Job) else job
 
 
+def check_id(id: str) -> str:
+    if not isinstance(id, str) or not id:
+        raise KvdbError("invalid", "a job's ID is a string, and cannot be empty")
+    return id
+
+
+def error_text(error: object) -> str:
+    text = "".join(traceback.format_exception_only(error)).strip() if isinstance(error, BaseException) else str(error)
+    return text.encode(errors="replace")[:ERROR_BYTES_MAX].decode(errors="ignore")
+
+
+def optional(convert: Callable[[Any], T], value: object) -> T | None:
+    return None if value is None else convert(value)
+
+
 def in_seconds(duration: Duration) -> float:
     return duration.total_seconds() if isinstance(duration, timedelta) else duration
+
+
+def fields_of(response: Response) -> Any:
+    return parse_wire(response.body)
+
+
+def payload_of(fields: dict[str, Any]) -> bytes:
+    return to_bytes(decode_field(fields, "payload") or "")
 
 
 def decode_holder(response: Response) -> Holder | None:
@@ -253,7 +423,7 @@ def decode_job(response: Response) -> Job | None:
     if response.status == 204:
         return None
     fields = parse_wire(response.body)
-    return Job(fields["id"], fields["receipt"], int(fields["attempt"]), to_bytes(decode_field(fields, "payload") or ""))
+    return Job(fields["id"], fields["receipt"], int(fields["attempt"]), payload_of(fields))
 
 
 def decode_allowance(response: Response) -> Allowance:

@@ -57,6 +57,13 @@ class Sleep:
 
 
 @dataclass
+class Undo:
+    """Names a flow to run if the caller is interrupted before it gets the next item or result."""
+
+    flow: "Callable[[], Flow[None]]"
+
+
+@dataclass
 class Emit(Generic[T]):
     """Hands an item to the caller's loop."""
 
@@ -64,11 +71,11 @@ class Emit(Generic[T]):
 
 
 Effect = Send | Read | Sleep | Invoke
-Flow = Generator[Effect, Any, T]
-Stream = Generator[Effect | Emit[T], Any, None]
+Flow = Generator[Effect | Undo, Any, T]
+Stream = Generator[Effect | Undo | Emit[T], Any, None]
 
 
-def advance(flow: Stream[T], result: object) -> Effect | Emit[T] | None:
+def advance(flow: Stream[T], result: object) -> Effect | Undo | Emit[T] | None:
     """Resumes a flow with the result or failure of its last effect. Returns its next step, or None at its end."""
     try:
         return flow.throw(result) if isinstance(result, Failure) else flow.send(result)

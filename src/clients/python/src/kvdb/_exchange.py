@@ -3,7 +3,7 @@
 import time
 from typing import Generic, Literal
 
-from ._effects import Effect, Emit, Send, Sleep, Stream, T, advance
+from ._effects import Effect, Emit, Send, Sleep, Stream, T, Undo, advance
 from ._errors import KvdbError
 from ._pool import C, Pool, exhausted
 
@@ -20,14 +20,22 @@ class Exchange(Generic[C, T]):
         self.generation = pool.generation
         self.connection: C | None = None
         self.wake_at = 0.0
+        self.undo: Undo | None = None
 
     def advance(self, result: object) -> Effect | Emit[T] | None:
         """Returns the flow's next step. For a `Send`, `connection` is ready."""
         self.check_open()
         if self.connection and self.connection.reusable:
             self.release()
-        step = advance(self.flow, result)
-        if isinstance(step, Sleep):
+        try:
+            while isinstance(step := advance(self.flow, result), Undo):
+                self.undo, result = step, None
+        except KvdbError:
+            self.undo = None
+            raise
+        if step is None or isinstance(step, Emit):
+            self.undo = None
+        elif isinstance(step, Sleep):
             self.release()
             self.wake_at = time.monotonic() + step.seconds
         elif isinstance(step, Send):

@@ -6,6 +6,7 @@ response. Whether it is still valid depends only on the local clock, so a silent
 
 import math
 import os
+import socket
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from contextlib import suppress
@@ -174,7 +175,7 @@ class Keeper(ABC):
 
     def _lose(self, why: str, cause: KvdbError | None = None) -> None:
         if not self.loss:
-            loss = KvdbError("lease_lost", f"the lease is lost: {why}")
+            loss = KvdbError("lease_lost", f"the lease is lost: {why}", reason=cause.reason if cause else None)
             loss.__cause__, self.loss = cause, loss
             self._end_renewals()
 
@@ -223,7 +224,9 @@ class LockKeeper(Keeper):
         """Never waits on the server, because a caller that gives up needs the token to leave the line."""
         left = self._patience.left()
         path, self._place_ttl = ("/join", min(self.ttl, PLACE_TTL_MAX)) if left else ("/acquire", self.ttl)
-        claim = self._complete_claim(self._waiting_call(path, query={"ttl": self._place_ttl}, body=self._value))
+        # An operator finds the owner of a place by this name.
+        query = {"client": os.fsencode(f"{socket.gethostname()[:64]}:{os.getpid()}"), "ttl": self._place_ttl}
+        claim = self._complete_claim(self._waiting_call(path, query=query, body=self._value))
         return claim if left else unless_conflict(claim)
 
     def _await_turn(self, ttl: int | None = None) -> Flow[bool]:

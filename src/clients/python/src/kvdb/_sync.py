@@ -166,6 +166,8 @@ def iterate(exchange: Exchange[SyncConnection, T]) -> Generator[T, None, None]:
                 result = exchange.connection.perform(step)
     finally:
         exchange.release()
+        if exchange.undo:
+            complete(exchange.pool, exchange.undo.flow())
 
 
 def complete(pool: Pool[SyncConnection], flow: Flow[T], kind: Kind = "call") -> T:
@@ -272,11 +274,18 @@ class Queue(Handle):
         self._pool, self._scope = bucket._pool, _coordination.NamedScope(bucket._scope, "queues", name)
 
     push = method(_coordination.push)
+    push_job = method(_coordination.push_job)
+    cancel = method(_coordination.cancel)
     take = method(_coordination.take)
     jobs = iterator(_coordination.jobs, "call")
     ack = method(_coordination.ack)
     extend = method(_coordination.extend)
     nack = method(_coordination.nack)
+    defer = method(_coordination.defer)
+    counts = method(_coordination.counts)
+    dead_letters = iterator(_coordination.dead_letters)
+    redrive = method(_coordination.redrive)
+    redrive_all = method(_coordination.redrive_all)
 
     def work(
         self,
@@ -292,6 +301,7 @@ class Queue(Handle):
         A job is acknowledged when the handler returns. An exception goes to the logger `kvdb`, and the job is retried
         after about `backoff` seconds, which double with each attempt. The worker finishes its jobs and returns when
         the client is closed or the event `stop` is set. Without `stop`, SIGINT and SIGTERM have that effect.
+        A handler raises `Defer` to run its job later without using an attempt.
         """
 
         def run(keeper: JobKeeper) -> None:
@@ -356,6 +366,7 @@ class Bucket(Handle):
     holder = method(_coordination.holder)
     watch_holder = iterator(_coordination.watch_holder, "watch")
     rate_limit = method(_coordination.rate_limit)
+    reset_limit = method(_coordination.reset_limit)
 
     def index(self, name: str) -> Index:
         """Returns a handle for queries of an index. It sends no request."""

@@ -12,7 +12,7 @@ from typing import Any, Protocol
 
 from ._api import Scope
 from ._call import Call
-from ._coordination import Delivery, Duration, Patience, in_seconds, lease_job
+from ._coordination import Delivery, Duration, Job, Patience, error_text, in_seconds, lease_job
 from ._effects import Flow
 from ._errors import KvdbError
 from ._leases import Keeper, check_ttl
@@ -21,6 +21,16 @@ from ._values import Response, Ttl
 BACKOFF_DEFAULT, DELAY_MAX = 5, 3600
 DEFAULT_HANDLERS = (signal.SIG_DFL, signal.default_int_handler)
 LOG = logging.getLogger("kvdb")
+
+
+class Defer(Exception):
+    """A handler raises this to run its job again later, without using an attempt. With KVdb 0.5, it does use one."""
+
+    def __init__(self, delay: Duration = 0) -> None:
+        super().__init__(delay)
+        self.delay = in_seconds(delay)
+        if not isinstance(self.delay, int | float) or not 0 <= self.delay < math.inf:
+            raise KvdbError("invalid", "`delay` is seconds from 0")
 
 
 class Flag(Protocol):
@@ -86,27 +96,36 @@ class Worker:
         """Acknowledges a job, or returns it after a failure. If that fails too, its lease expires."""
         job = keeper.job
         subject = f"attempt {job.attempt} of job {job.id} in {self._queue.request('POST', '').path}"
-        if failure is not None:
+        if failure is not None and not isinstance(failure, Defer):
             LOG.error("%s failed", subject, exc_info=failure)
         if keeper.is_settled or keeper.loss:
             return
-        delay = min(DELAY_MAX, self._backoff * 2 ** (job.attempt - 1)) * random.uniform(1, 1.5)
-        call = self._queue.call(
-            "POST",
-            "/ack" if failure is None else "/nack",
-            query={"receipt": job.receipt, "delay": None if failure is None else round(delay, 3)},
-            deadline=math.inf,
-            unattended=True,
-            stopped=self.is_stopped,
-            on_outage=self._warn,
-        )
         try:
-            yield from call.complete(lambda _: None)
+            if failure is None:
+                yield from self._send("/ack", job)
+            elif isinstance(failure, Defer):
+                yield from self._defer(job, round(failure.delay, 3))
+            else:
+                delay = min(DELAY_MAX, self._backoff * 2 ** (job.attempt - 1)) * random.uniform(1, 1.5)
+                yield from self._send("/nack", job, delay=round(delay, 3), error=error_text(failure))
         except KvdbError as error:
             if error.code == "conflict":
                 keeper.reject(error)
             if not keeper.is_settled:
                 LOG.error("the result of %s may not be recorded", subject, exc_info=keeper.loss or error)
+
+    def _defer(self, job: Job, delay: float) -> Flow[None]:
+        try:
+            yield from self._send("/defer", job, delay=delay)
+        except KvdbError as error:
+            if error.reason != "unknown_route":
+                raise
+            yield from self._send("/nack", job, delay=delay)
+
+    def _send(self, path: str, job: Job, **query: float | str) -> Flow[None]:
+        options = {"deadline": math.inf, "unattended": True, "stopped": self.is_stopped, "on_outage": self._warn}
+        call = self._queue.call("POST", path, query={"receipt": job.receipt, **query}, **options)
+        return call.complete(lambda _: None)
 
     def _warn(self, error: KvdbError) -> None:
         LOG.warning("a worker is waiting for the cluster", exc_info=error)
