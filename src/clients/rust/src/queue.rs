@@ -181,7 +181,8 @@ impl Queue {
     async fn settle(&self, action: &str, receipt: &str, rest: &str) -> Result<()> {
         let request =
             self.request(&format!("/{action}?{}{rest}", paths::pair("receipt", receipt)))?;
-        self.bucket.transport.call_write(request).await.map(drop)
+        // The whole timeout would leave no time for a retry within the lease.
+        self.bucket.transport.with_wait(Duration::ZERO).call_write(request).await.map(drop)
     }
 
     pub(crate) fn extension(&self, receipt: &str, ttl: u64) -> Result<Request> {

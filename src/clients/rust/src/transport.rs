@@ -148,9 +148,10 @@ impl Transport {
         Transport { time, ..self.clone() }
     }
 
-    /// Returns the transport for a request that may wait at a node.
+    /// Returns the transport for a request that may wait at a node, and otherwise has little to do.
     pub(crate) fn with_wait(&self, wait: Duration) -> Self {
-        Transport { wait, ..self.clone() }
+        let time = self.time.min(wait + self.time.max(CALL_TIME) / 3);
+        Transport { time, wait, ..self.clone() }
     }
 
     /// The time for which one request may wait at a node. It leaves room for a retry.
