@@ -195,7 +195,8 @@ fn proxies_pass_on_apps_and_streams() {
 
 #[test]
 fn the_installed_client_libraries_pass_their_cases() {
-    let others = "test_failover.py or test_leases.py or test_silence.py or test_workers.py";
+    let others = "test_failover.py or test_leases.py or test_silence.py or test_workers.py \
+        or test_rules.py or test_unattended.py";
     pytest_part("clients", &format!("not ({others} or {CLIENT_STREAMS})"));
 }
 
@@ -222,6 +223,16 @@ fn the_installed_client_libraries_keep_their_leases() {
 #[test]
 fn the_installed_client_libraries_run_workers() {
     pytest_part("clients", "test_workers.py");
+}
+
+#[test]
+fn the_installed_client_libraries_follow_the_same_rules_timed() {
+    pytest_part("clients", "test_rules.py");
+}
+
+#[test]
+fn the_installed_client_libraries_run_unattended() {
+    pytest_part("clients", "test_unattended.py");
 }
 
 /// The program is the example in the crate's README.

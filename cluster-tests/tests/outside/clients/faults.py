@@ -4,6 +4,7 @@
 | "forward"                       | Passes the request to a real node                                   |
 | "lose"                          | The same, but closes the connection instead of responding           |
 | {"cut": N, "clean": BOOL}       | The same, but ends the body after N bytes, with or without an error |
+| {"late": SECONDS}               | The same, but holds the response back                               |
 | "hang"                          | Never responds                                                      |
 | {"error": CODE, "message": …}   | A node's error, which may have a "reason" and "headers"             |
 | {"status", "headers", "body"}   | Any response. With "hang", it stays open after the body             |
@@ -29,6 +30,8 @@ ERRORS = {
     "revision_gone": (410, False, "no"),
     "idempotency_full": (429, False, "no"),
     "rate_limited": (429, True, "no"),
+    "path_not_found": (404, False, "no"),
+    "internal": (500, False, "no"),
     "script_error": (500, False, "no"),
     "no_leader": (503, True, "no"),
     "overloaded": (503, True, "no"),
@@ -74,7 +77,7 @@ class Handler(BaseHTTPRequestHandler):
         with suppress(ConnectionError, httpx.TransportError):
             if action == "hang":
                 self.done.wait()
-            elif action in ("forward", "lose") or "cut" in action:
+            elif action in ("forward", "lose") or "cut" in action or "late" in action:
                 self.forward(action, headers, body)
             else:
                 self.pretend(action)
@@ -100,7 +103,8 @@ class Handler(BaseHTTPRequestHandler):
         with self.node.client() as http, http.stream(self.command, path, headers=headers, content=body) as response:
             if action == "lose":
                 response.read()
-            elif action == "forward":
+            elif "cut" not in action:
+                self.done.wait(0 if action == "forward" else action["late"])
                 self.respond(response.status_code, response.headers, response.iter_raw())
             else:
                 pieces = first_bytes(response.iter_raw(), action["cut"])

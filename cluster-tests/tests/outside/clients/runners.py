@@ -2,15 +2,16 @@
 
 import json
 import os
+import re
 import select
 import shutil
 import subprocess
 import sys
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from http.server import SimpleHTTPRequestHandler
 from pathlib import Path
 
-from servers import child, mock, tool
+from servers import child, kvdb, mock, tool
 
 CHECKOUT = Path(__file__).resolve().parents[4]
 RUNNERS = ["node", "chromium", "sync", "async"]
@@ -80,7 +81,7 @@ class Runner:
         print(json.dumps(step), file=self.process.stdin, flush=True)
 
     def has_replied(self, within=0):
-        return bool(select.select([self.process.stdout], [], [], within)[0])
+        return is_readable(self.process.stdout, within)
 
     def receive(self):
         assert self.has_replied(STEP_DEADLINE), f"{self.name} did not reply"
@@ -102,3 +103,75 @@ def start_runner(name, installation, page):
     }.get(name, (sys.executable, "python.py", name))
     with installation.start(*command, stdin=subprocess.PIPE) as process:
         yield Runner(name, process)
+
+
+def rust_driver():
+    """`make build` builds it."""
+    return kvdb().parent / "examples/client-driver"
+
+
+@contextmanager
+def start_rust():
+    with child(rust_driver(), stdin=subprocess.PIPE, stdout=subprocess.PIPE, encoding="utf-8") as process:
+        yield Runner("rust", process)
+
+
+class Command(ExitStack):
+    """Performs steps with the `kvdb` command. It stands for its latest process when a mock sends a signal."""
+
+    name = "command"
+
+    def __init__(self):
+        super().__init__()
+        self.process, self.latest = self, None
+
+    def send_signal(self, number):
+        self.latest.send_signal(number)
+
+    def start(self, client, *arguments):
+        # With a single URL, most commands make one attempt.
+        urls = client["urls"] * (2 if len(client["urls"]) == 1 else 1)
+        env = {"PATH": os.environ["PATH"], "KVDB_URL": ",".join(urls), "KVDB_KEY": client["key"]}
+        env |= {"KVDB_CA": client["tls"]["ca"]} if client.get("tls") else {}
+        pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
+        self.latest = self.enter_context(child(kvdb(), *arguments, env=env, text=True, **pipes))
+
+    def finish(self):
+        stdout, stderr = self.latest.communicate(timeout=STEP_DEADLINE)
+        if self.latest.returncode == 0:
+            return {"value": json.loads(stdout or "null")}
+        applied = {1: "no", 3: "no", 4: "unknown"}.get(self.latest.returncode)
+        assert applied, stderr
+        if status := re.search(r"script.* (\d{3})\b", stderr):
+            return {"value": {"status": int(status[1]), "applied": applied}}
+        return {"error": {"applied": applied, "message": stderr}}
+
+    def perform(self, step):
+        client, bucket, options = step["client"], step["bucket"], step.get("options", {})
+        match [step["call"], *step.get("args", [])]:
+            case ["incr", key, 1]:
+                self.start(client, "incr", bucket, key)
+            case ["run", name, _]:
+                self.start(client, "script", "run", bucket, name)
+            case ["lock", name]:
+                flags = ["--ttl", f"{options.get('ttl', 15)}s", *(["--unattended"] if "unattended" in options else [])]
+                self.start(client, "lock", bucket, name, *flags, "--", "sh", "-c", "echo $KVDB_LOCK_TOKEN $$; exec cat")
+                assert is_readable(self.latest.stdout, STEP_DEADLINE)
+                if line := self.latest.stdout.readline():
+                    token, pid = map(int, line.split())
+                    self.block = os.pidfd_open(pid)
+                    self.callback(os.close, self.block)
+                    return {"value": {"token": token}}
+            case ["held"]:
+                return {"value": not is_readable(self.block, 0)}
+            case ["lost"]:
+                return {"value": is_readable(self.block, STEP_DEADLINE)}
+            case ["close"]:
+                return self.close()
+            case call:
+                assert call == ["leave"], f"the command cannot perform {call}"
+        return self.finish()
+
+
+def is_readable(file, within):
+    return bool(select.select([file], [], [], within)[0])

@@ -12,13 +12,13 @@ def each(cases):
     return pytest.mark.parametrize("case", cases, ids=[case["name"] for case in cases])
 
 
-def run_everywhere(case, runners, cluster, options):
+def run_everywhere(case, runners, cluster, options, certificates=None):
     """Runs the clients side by side, so that their timeouts overlap."""
-    with ThreadPoolExecutor() as pool:
+    with ThreadPoolExecutor(len(runners)) as pool:
         names = case.get("runners", RUNNERS)
-        runs = {name: pool.submit(run_case, case, runners[name], cluster, options) for name in names}
+        runs = {name: pool.submit(run_case, case, runners[name], cluster, options, certificates) for name in names}
     if errors := {name: error for name, run in runs.items() if (error := run.exception())}:
-        raise AssertionError(f"failed with {', '.join(errors)}") from next(iter(errors.values()))
+        raise AssertionError(f"failed with {errors}") from next(iter(errors.values()))
 
 
 @pytest.fixture(scope="module")

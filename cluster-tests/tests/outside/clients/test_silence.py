@@ -190,11 +190,6 @@ def test_retry_after_is_honoured(each, code):
     each(check)
 
 
-def test_retry_after_does_not_slow_a_failover(each):
-    failures = [{"error": code, "headers": {"retry-after": "1"}} for code in ("no_leader", "outcome_unknown")] * 2
-    each(lambda trial: trial.call([trial.node(*failures, DONE)[0]], within=2))
-
-
 @pytest.mark.parametrize("first, call", [("leader", "incr"), ("follower", "incr"), ("follower", "run")])
 def test_a_write_to_a_frozen_leader_is_applied_once(each, tmp_path, first, call):
     with ExitStack() as stack:

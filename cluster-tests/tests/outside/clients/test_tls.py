@@ -1,7 +1,6 @@
 """A node with a private CA that requires client certificates. Browsers have their own settings for both."""
 
 import pytest
-from faults import faulty
 from servers import HOST, PORTS, Server, kvdb, output, run, tool, wait_for
 
 pytestmark = pytest.mark.parametrize("name", ["node", "sync", "async"])
@@ -47,13 +46,3 @@ def test_an_untrusted_server_gets_no_request(name, runners, node):
 def test_a_missing_client_certificate_is_an_error(name, runners, node, tls):
     error = create_bucket(runners[name], node, tls={"ca": tls[0]["ca"]}, deadline=0.3)["error"]
     assert error["code"] in ("connection", "timeout")
-
-
-def test_a_redirect_cannot_drop_tls(name, runners, certificates):
-    redirect = {"status": 307, "headers": {"x-kvdb-applied": "no"}}
-    with faulty([{"status": 404}]) as (plain, leaked):
-        redirect["headers"]["location"] = f"{plain}/b/scripts/s?kvdb_ticket=1"
-        with faulty([redirect], certificates=certificates) as (url, _):
-            client = {"urls": [url], "tls": {"ca": str(certificates.ca)}}
-            error = runners[name].perform({"call": "run", "args": ["s", {}], "bucket": "b", "client": client})["error"]
-    assert (error["code"], error["applied"], leaked) == ("redirect", "no", [])

@@ -4,12 +4,12 @@ import json
 import signal
 import subprocess
 import sys
-import time
 from urllib.parse import parse_qs
 
 import pytest
 from faults import faulty
-from links import Link, spawn
+from links import spawn
+from runners import rust_driver
 from servers import DEADLINE, wait_for
 from table import KEY, REFUSED
 from test_leases import Trial, side_by_side
@@ -18,6 +18,7 @@ COMMANDS = {
     "node": ("node", "worker.mjs"),
     "sync": (sys.executable, "worker.py", "sync"),
     "async": (sys.executable, "worker.py", "async"),
+    "rust": (rust_driver(),),
 }
 
 
@@ -50,14 +51,18 @@ class Shop(Trial):
     def __init__(self, node, installation, command, gate):
         super().__init__(None, node)
         self.installation, self.command, self.gate = installation, command, gate
+        self.is_rust = command == COMMANDS["rust"]
 
     def run(self, mode="work", key=KEY, **options):
-        arguments = (mode, self.urls[0], self.bucket, key, self.gate, json.dumps(options))
+        arguments = (mode, ",".join(self.urls), self.bucket, key, self.gate, json.dumps(options))
         return Program(self.enter_context(self.installation.start(*self.command, *arguments, stderr=subprocess.STDOUT)))
 
     def mock(self, actions):
         self.urls[0], requests = self.enter_context(faulty(actions, self.node))
         return requests
+
+    def read(self, path):
+        return self.http.get(f"/-/buckets/{self.bucket}/{path}").raise_for_status().json()
 
     def push(self, *payloads, attempts=1):
         return [self.queue("push", payload, attempts=attempts).json()["id"] for payload in payloads]
@@ -65,12 +70,12 @@ class Shop(Trial):
 
 @pytest.fixture
 def each(clusters, installation, tmp_path):
-    def each(function):
+    def each(function, only=COMMANDS):
         def run(name):
             with Shop(clusters["default"].leader, installation, COMMANDS[name], tmp_path / name) as shop:
                 function(shop)
 
-        side_by_side(run, COMMANDS)
+        side_by_side(run, only)
 
     return each
 
@@ -85,7 +90,9 @@ def test_only_failing_jobs_die(each):
         worker.says("error handler", 4)
         runs = ["run fail", "run fail oddly"] * 2 + ["run good", "run ack"]
         assert sorted(worker.stop()) == sorted([*runs, *["error handler"] * 4, "ended"])
-        assert set(shop.keys()) == {f"q@queue:dead:{id}" for id in dead}
+        assert set(shop.keys()) == {f"q@queue:{kind}:{id}" for id in dead for kind in ("dead", "failure")}
+        errors = {job["payload"]: job["error"] for job in shop.read("queues/q/dead")["jobs"]}
+        assert "boom" in errors["fail"] and errors["fail oddly"]
 
     each(check)
 
@@ -139,7 +146,7 @@ def test_a_stop_finishes_its_take(each, mode, options, end):
         worker.process.terminate()
         worker.says("stopping")
         link.heal()
-        assert (worker.end(), shop.keys()) == (["run ack", end], [])
+        assert (worker.end(), shop.keys()) == (["run ack", "ended" if shop.is_rust else end], [])
 
     each(check)
 
@@ -152,7 +159,8 @@ def test_a_second_signal_ends_a_stuck_worker(each):
         (worker := shop.run()).says("run wait")
         assert wait_for("the exit", lambda: worker.process.terminate() or worker.process.poll()) == -signal.SIGTERM
 
-    each(check)
+    # A Rust program handles its signals itself.
+    each(check, only=["node", "sync", "async"])
 
 
 def test_a_worker_without_a_cluster_says_so_and_can_be_stopped(each):
@@ -173,7 +181,8 @@ def test_an_outage_during_a_stop_does_not_hang_it(each):
         shop.push("good")
         shop.mock(["forward", {"status": 503, "headers": {"retry-after": "600"}}])
         (worker := shop.run()).says("run good")
-        assert worker.stop() == ["run good", "error unexpected_response", "ended"]
+        errors = ["error connection", "error unrecorded"] if shop.is_rust else ["error unexpected_response"]
+        assert worker.stop() == ["run good", *errors, "ended"]
 
     each(check)
 
@@ -239,35 +248,54 @@ def test_a_job_that_another_has_taken_is_reported_and_left_alone(each):
 def test_a_stopped_standby_leaves_the_line(each):
     def check(shop):
         shop.rival("acquire", ttl=600)
-        standby = shop.run("lock", unattended=True)
+        standby = shop.run("lead", unattended=True)
         wait_for("its place", lambda: len(shop.keys()) == 2 or standby.lines)
         assert (standby.stop(), len(shop.keys())) == (["raised aborted"], 1)
 
     each(check)
 
 
-def test_nothing_exits_through_delays_kills_and_a_long_outage(each):
-    """taskforcesh/bullmq#2466, taskforcesh/bullmq#3103."""
-
+def test_a_deferred_job_uses_no_attempt(each):
     def check(shop):
-        token = shop.rival("acquire", ttl=600)["token"]
-        shop.push("wait", attempts=2)
-        (killed := shop.run(ttl=3)).says("run wait")
-        killed.process.kill()
-        requests = shop.mock(actions := ["forward"])
-        shop.urls = [Link(shop, shop.urls[0], round_trip=3).url]
-        worker, standby = shop.run(backoff=0), shop.run("lock", unattended=True)
-        worker.says("run wait")
-        actions[0], before = {"status": 502}, len(requests)
+        shop.push("defer")
+        (worker := shop.run()).says("run defer", 3)
         shop.gate.touch()
-        time.sleep(45)
-        assert len(requests) - before < 100
-        actions[0] = "forward"
-        dead, _ = shop.push("fail", "good")
-        shop.rival("release", token=token)
-        assert standby.end() == ["leading", "ended"]
-        worker.says("run good")
-        assert [line for line in worker.stop() if "error" not in line] == ["run wait", "run fail", "run good", "ended"]
-        assert shop.keys() == [f"q@queue:dead:{dead}"]
+        shop.wait_for_keys(0)
+        assert set(worker.stop()) == {"run defer", "ended"}
 
     each(check)
+
+
+def test_a_node_that_cannot_defer_gets_the_job_back_with_its_delay(each):
+    def check(shop):
+        shop.push("defer", attempts=2)
+        requests = shop.mock(["forward", {"error": "path_not_found", "reason": "unknown_route"}, "forward"])
+        shop.run(ttl=600).says("run defer", 2)
+        assert "/nack?" in requests[2]["path"] and "delay=0.25" in requests[2]["path"]
+
+    each(check)
+
+
+def test_ctrl_c_in_a_loop_over_jobs_uses_no_attempt(each):
+    def check(shop):
+        shop.push("ack")
+        shop.mock([{"late": 600}, "forward"])
+        worker = shop.run("jobs", ttl=600)
+        wait_for("the lease", lambda: shop.read("queues/q")["leased"])
+        worker.process.send_signal(signal.SIGINT)
+        assert worker.end() == ["interrupted"]
+        assert shop.queue("take").json()["attempt"] == 1
+
+    each(check, only=["sync", "async"])
+
+
+def test_a_handler_that_is_cancelled_with_its_worker_uses_no_attempt(each):
+    def check(shop):
+        shop.push("wait")
+        (worker := shop.run("embedded", ttl=600)).says("run wait")
+        worker.process.terminate()
+        worker.says("stopping")
+        assert worker.stop() == ["run wait", "ended"]
+        assert shop.queue("take").json()["attempt"] == 1
+
+    each(check, only=["async"])

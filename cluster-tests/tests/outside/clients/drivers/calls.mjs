@@ -1,9 +1,9 @@
 // Performs a step of cases.json with the JavaScript client, in Node or a browser. It has no retry code.
-import { Client, Entry, Job, KvdbError, KvdbResponse, LiveUpdate, NULL } from "kvdb";
+import { Client, DeadLetter, Entry, Job, KvdbError, KvdbResponse, LiveUpdate, NULL } from "kvdb";
 
 const clients = new Map();
 const HEX = Array.from({ length: 256 }, (_, n) => n.toString(16).padStart(2, "0"));
-const STREAMS = ["list", "keys", "batch", "watch", "live", "liveRoute", "watchHolder", "jobs"];
+const STREAMS = ["list", "keys", "batch", "watch", "live", "liveRoute", "watchHolder", "jobs", "deadLetters"];
 const blocks = new Map();
 let stream, controller, queries, states;
 
@@ -32,7 +32,9 @@ function encode(_, value) {
   if (value instanceof Uint8Array) return { $hex: Array.from(value, (n) => HEX[n]).join("") };
   if (value instanceof Headers) return Object.fromEntries(value);
   if (value instanceof Entry) return { ...value, bytes: undefined, value: value.bytes, ...parsed(value) };
-  if ([KvdbResponse, LiveUpdate, Job].some((kind) => value instanceof kind)) return { ...value, ...parsed(value) };
+  if ([KvdbResponse, LiveUpdate, Job, DeadLetter].some((kind) => value instanceof kind)) {
+    return { ...value, ...parsed(value) };
+  }
   if (value instanceof KvdbError) return { ...value, message: value.message, report: `${value.stack} ${value.cause}` };
   return value ?? null;
 }
@@ -80,7 +82,7 @@ async function count(bucket, key, times, workers, last, since) {
 }
 
 function connect({ timeout, deadline, tls, ...options }, fetchWith) {
-  const fetch = tls && fetchWith?.(tls);
+  const fetch = tls ? fetchWith?.(tls) : undefined;
   return new Client({ ...options, fetch, timeout: timeout && timeout * 1000, deadline: deadline && deadline * 1000 });
 }
 

@@ -6,6 +6,7 @@ import inspect
 import itertools
 import json
 import re
+import signal
 import ssl
 import sys
 import threading
@@ -19,7 +20,7 @@ IS_ASYNC = sys.argv[1] == "async"
 KINDS = {"get": kvdb.Get, "set": kvdb.Set, "incr": kvdb.Incr, "delete": kvdb.Delete, "check": kvdb.Check}
 KINDS |= {"expire": kvdb.Expire}
 KINDS |= {"txn": lambda items, **rest: kvdb.Txn([operation(item) for item in items], **rest), "run": kvdb.Run}
-STREAMS = ("list", "keys", "batch", "watch", "live", "liveRoute", "watchHolder", "jobs")
+STREAMS = ("list", "keys", "batch", "watch", "live", "liveRoute", "watchHolder", "jobs", "deadLetters")
 END = object()
 
 
@@ -48,11 +49,11 @@ def encode(value):
             return {**vars(value), "response": None, "report": report}
     if not dataclasses.is_dataclass(value):
         return value
-    fields = {name.replace("expires_at", "expiresAt"): item for name, item in vars(value).items()}
+    fields = {re.sub("_(.)", lambda match: match[1].upper(), name): item for name, item in vars(value).items()}
     if isinstance(value, kvdb.Allowance):
         assert bool(value) == value.allowed
-        fields["retryAfter"] = fields.pop("retry_after") or 0
-    if isinstance(value, kvdb.Entry | kvdb.Response | kvdb.LiveUpdate | kvdb.Job):
+        fields["retryAfter"] = value.retry_after or 0
+    if isinstance(value, kvdb.Entry | kvdb.Response | kvdb.LiveUpdate | kvdb.Job | kvdb.DeadLetter):
         fields |= {"text": value.text, "json": value.json() if value.text[:1] + value.text[-1:] == "{}" else None}
     return encode(fields)
 
@@ -139,6 +140,14 @@ def renewer(keys):
 
 def method_of(target, call):
     return getattr(target, re.sub("[A-Z]", r"_\g<0>", call).lower())
+
+
+class Interrupt(BaseException):
+    """Cancels a blocking call, as Ctrl-C does."""
+
+
+def interrupt(*_):
+    raise Interrupt
 
 
 class Block:
@@ -249,14 +258,17 @@ class Driver:
         while line := await asyncio.to_thread(sys.stdin.readline):
             step, reply = json.loads(line, object_hook=decode), {}
             try:
+                signal.setitimer(signal.ITIMER_REAL, 0 if IS_ASYNC else step.get("cancelAfter", 0))
                 await asyncio.wait_for(self.call(step, reply), step.get("cancelAfter"))
             except kvdb.KvdbError as error:
                 reply["error"] = error
-            except TimeoutError:
+            except (TimeoutError, Interrupt):
                 reply["error"] = {"code": "aborted"}
             except Exception:
                 reply["error"] = {"crash": traceback.format_exc()}
+            signal.setitimer(signal.ITIMER_REAL, 0)
             print(json.dumps(encode(reply)), flush=True)
 
 
+signal.signal(signal.SIGALRM, interrupt)
 asyncio.run(Driver().serve())

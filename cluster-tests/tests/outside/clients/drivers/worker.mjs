@@ -1,19 +1,34 @@
-// The counterpart of worker.py. usage: worker.mjs MODE URL BUCKET KEY GATE OPTIONS
+// The counterpart of worker.py. usage: worker.mjs MODE URLS BUCKET KEY GATE OPTIONS
 import { existsSync } from "node:fs";
 import { setTimeout } from "node:timers/promises";
-import { Client } from "kvdb";
+import { Client, Defer } from "kvdb";
 
 const [mode, urls, name, key, gate, json] = process.argv.slice(2);
 const { deadline = 30, ...options } = JSON.parse(json);
-const bucket = new Client({ urls, key, deadline: deadline * 1000 }).bucket(name);
+const bucket = new Client({ urls: urls.split(","), key, deadline: deadline * 1000 }).bucket(name);
 const queue = bucket.queue("q");
 
 async function handle(job, { signal } = {}) {
   const text = job.text();
   console.log(`run ${text}`);
   if (text.includes("ack")) await queue.ack(job);
+  if (text.includes("defer") && !existsSync(gate)) throw new Defer(0.25);
   while (text.includes("wait") && !existsSync(gate)) await setTimeout(50, null, { signal });
-  if (text.includes("fail")) throw text.includes("oddly") ? undefined : new Error("boom");
+  if (text.includes("fail")) throw text.includes("oddly") ? undefined : new Error(`boom \ud800${"é".repeat(9000)}`);
+}
+
+async function lead() {
+  while (!options.signal.aborted) {
+    try {
+      await bucket.lock("l", options, async ({ signal }) => {
+        console.log("leading");
+        while (!signal.aborted) await setTimeout(50);
+      });
+    } catch (error) {
+      if (error.code !== "lease_lost") throw error;
+      console.log("lost");
+    }
+  }
 }
 
 // Its failure must not end the worker: bbc/sqs-consumer#770.
@@ -34,7 +49,7 @@ if (mode !== "work") {
 }
 try {
   if (mode === "jobs") for await (const job of queue.jobs(options)) await handle(job);
-  else if (mode === "lock") await bucket.lock("l", options, () => console.log("leading"));
+  else if (mode === "lead") await lead();
   else await queue.work({ ...options, onError }, handle);
   console.log("ended");
 } catch (error) {

@@ -1,6 +1,6 @@
-"""Runs until it is stopped, and prints what it does. usage: worker.py sync|async MODE URL BUCKET KEY GATE OPTIONS
+"""Runs until it is stopped, and prints what it does. usage: worker.py sync|async MODE URLS BUCKET KEY GATE OPTIONS
 
-The words of a job's payload say what the handler does. `wait` lasts until the file GATE exists.
+The words of a job's payload say what the handler does. `wait` and `defer` last until the file GATE exists.
 """
 
 import asyncio
@@ -11,13 +11,17 @@ import signal
 import sys
 import threading
 import time
+from contextlib import contextmanager
 from pathlib import Path
 
 import kvdb
 
-flavor, mode, url, name, key, gate, options = sys.argv[1:]
+BOOM = "boom \ud800" + "é" * 9000
+
+flavor, mode, urls, name, key, gate, options = sys.argv[1:]
 options, is_open = json.loads(options), Path(gate).exists
-client = (kvdb.AsyncClient if flavor == "async" else kvdb.Client)(url, key=key, deadline=options.pop("deadline", 30))
+urls, stopped = urls.split(","), threading.Event()
+client = (kvdb.AsyncClient if flavor == "async" else kvdb.Client)(urls, key=key, deadline=options.pop("deadline", 30))
 bucket = client.bucket(name)
 queue = bucket.queue("q")
 
@@ -36,25 +40,39 @@ def handle(job):
     say(f"run {job.text}")
     if "ack" in job.text:
         queue.ack(job)
+    if "defer" in job.text and not is_open():
+        raise kvdb.Defer(0.25)
     while "wait" in job.text and not is_open():
         time.sleep(0.05)
     if "fail" in job.text:
-        raise SystemExit if "oddly" in job.text else ValueError
+        raise SystemExit if "oddly" in job.text else ValueError(BOOM)
 
 
 async def handle_async(job):
     say(f"run {job.text}")
     if "ack" in job.text:
         await queue.ack(job)
+    if "defer" in job.text and not is_open():
+        raise kvdb.Defer(0.25)
     while "wait" in job.text and not is_open():  # noqa: ASYNC110
         await asyncio.sleep(0.05)
     if "fail" in job.text:
-        raise asyncio.CancelledError if "oddly" in job.text else ValueError
+        raise asyncio.CancelledError if "oddly" in job.text else ValueError(BOOM)
+
+
+@contextmanager
+def surviving_a_loss():
+    try:
+        yield
+    except kvdb.KvdbError as error:
+        if error.code != "lease_lost":
+            raise
+        say("lost")
 
 
 def main():
     if mode != "work":
-        signal.signal(signal.SIGTERM, lambda *_: (client.close(), say("stopping")))
+        signal.signal(signal.SIGTERM, lambda *_: (stopped.set(), client.close(), say("stopping")))
     if mode == "work":
         queue.work(handle, **options)
     elif mode == "embedded":
@@ -64,12 +82,16 @@ def main():
         for job in queue.jobs(**options):
             handle(job)
     else:
-        with bucket.lock("l", **options):
-            say("leading")
+        while not stopped.is_set():
+            with surviving_a_loss(), bucket.lock("l", **options) as lease:
+                say("leading")
+                while lease.held and not stopped.is_set():
+                    time.sleep(0.05)
 
 
 async def main_async():
     async def stop():
+        stopped.set()
         task.cancel() if mode == "embedded" else await client.aclose()
         say("stopping")
 
@@ -84,13 +106,21 @@ async def main_async():
         async for job in queue.jobs(**options):
             await handle_async(job)
     else:
-        async with bucket.lock("l", **options):
-            say("leading")
+        while not stopped.is_set():
+            with surviving_a_loss():
+                async with bucket.lock("l", **options):
+                    say("leading")
+                    while not stopped.is_set():  # noqa: ASYNC110
+                        await asyncio.sleep(0.05)
 
 
+# A shell ignores this signal in its background jobs.
+signal.signal(signal.SIGINT, signal.default_int_handler)
 logging.getLogger("kvdb").addHandler(Reports())
 try:
     asyncio.run(main_async()) if flavor == "async" else main()
     say("ended")
 except kvdb.KvdbError as error:
     say(f"raised {error.code}")
+except KeyboardInterrupt:
+    say("interrupted")
