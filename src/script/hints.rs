@@ -73,7 +73,12 @@ fn hint(lua: &Lua, message: &str, code: &str) -> Option<String> {
                 && !name.starts_with("kvdb.")
         };
         let load = names(code).map(|(name, _)| name).find(is_load).zip(why_absent("load"));
-        load.map(|(name, why)| format!("`{name}` is nil; {why}")).or_else(|| nil(lua, called(code)))
+        let hint =
+            |(name, why): (&str, &str)| match name.trim_start_matches("_G.").ends_with(".load") {
+                true => format!("`{name}` is nil. If it stands for Lua's `load`: {why}"),
+                false => format!("`{name}` is nil; {why}"),
+            };
+        load.map(hint).or_else(|| nil(lua, called(code)))
     } else if message.starts_with("attempt to call a ") {
         let is_field = |name: &String| {
             name.starts_with("kvdb.") && !matches!(lookup(lua, name), Some(Value::Function(_)))

@@ -8,9 +8,10 @@ use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use smol_str::SmolStr;
 
+use super::hints;
 use super::host::Host;
 use super::luau::bytecode::global_uses;
-use super::luau::calls::{Call, callee, calls};
+use super::luau::calls::{Call, callee, calls, probed_names};
 use super::luau::lexer::{Token, line_finder, tokens};
 use super::luau::{compile, compiled, stack};
 use crate::error::Error;
@@ -23,10 +24,11 @@ const OVERHEAD: usize = 32;
 const QUICK_SOURCE_BYTES_MAX: usize = 8 << 10;
 
 pub(super) struct Outline {
-    /// The globals that the script reads by name, and never assigns.
+    /// The globals that the script reads by name, and neither assigns nor tests for.
     unassigned: BTreeSet<SmolStr>,
-    /// The line and the name of each call, with true if its last argument may expand to several values.
-    calls: BTreeSet<(usize, SmolStr, bool)>,
+    /// The line and the name of each call, with the position of its last argument if that may expand to several values,
+    /// and `usize::MAX` otherwise.
+    calls: BTreeSet<(usize, SmolStr, usize)>,
     /// The lines that have such an argument.
     expanding: BTreeSet<usize>,
 }
@@ -49,9 +51,11 @@ impl Outline {
         let uses = global_uses(bytecode).unwrap_or_default();
         let assigned: BTreeSet<_> =
             uses.iter().filter(|own| own.is_assignment).map(|own| own.name).collect();
-        let unassigned =
-            uses.iter().filter(|own| !assigned.contains(own.name)).map(|own| own.name.into());
         let (tokens, line_of) = (tokens(source), line_finder(source));
+        let probed = probed_names(&tokens);
+        let is_meant =
+            |name| assigned.contains(name) || (hints::is_foreign(name) && probed.contains(name));
+        let unassigned = uses.iter().filter(|own| !is_meant(own.name)).map(|own| own.name.into());
         let describe = |call: Call| {
             let expands = matches!(
                 tokens.get(..call.close)?,
@@ -61,12 +65,12 @@ impl Outline {
             Some((
                 line_of(tokens.get(call.open)?.0),
                 SmolStr::from(callee(&tokens, call.open)?),
-                expands,
+                if expands { call.arguments } else { usize::MAX },
             ))
         };
         let calls: BTreeSet<_> = calls(&tokens).into_iter().filter_map(describe).collect();
         let expanding =
-            calls.iter().filter(|(.., expands)| *expands).map(|(line, ..)| *line).collect();
+            calls.iter().filter(|(.., last)| *last < usize::MAX).map(|(line, ..)| *line).collect();
         Outline { unassigned: unassigned.collect(), calls, expanding }
     }
 }
@@ -100,18 +104,24 @@ impl Place {
 
     /// Returns true if the line calls a function with this name.
     pub(super) fn calls(&self, name: &str) -> bool {
-        [false, true]
-            .into_iter()
-            .any(|expands| self.0.calls.contains(&(self.1, name.into(), expands)))
+        self.first_expansion(name).is_some()
     }
 
-    /// Returns true if the last arguments of a function may be further results of another, such as the count from `gsub`.
-    pub(super) fn expands_into(&self, function: &str) -> bool {
+    fn first_expansion(&self, name: &str) -> Option<usize> {
+        self.0
+            .calls
+            .range((self.1, name.into(), 0)..=(self.1, name.into(), usize::MAX))
+            .next()
+            .map(|(.., last)| *last)
+    }
+
+    /// Returns true if the argument at a position may be a further result of another, such as the count from `gsub`.
+    pub(super) fn expands_into(&self, function: &str, position: usize) -> bool {
         let name = function.rsplit(['.', ':']).next().unwrap_or(function);
-        match self.calls(name) {
-            true => self.0.calls.contains(&(self.1, name.into(), true)),
+        match self.first_expansion(name) {
+            Some(last) => last < position,
             // The script calls it by another name.
-            false => self.0.expanding.contains(&self.1),
+            None => self.0.expanding.contains(&self.1),
         }
     }
 }
@@ -121,10 +131,11 @@ pub(super) fn advise_ignored(
     host: &Host,
     lua: &Lua,
     function: &str,
+    position: usize,
     message: impl FnOnce() -> String,
 ) -> mlua::Result<()> {
     match Place::running(host, lua)? {
-        Some(place) if !place.expands_into(function) => host.advise(lua, &message()),
+        Some(place) if !place.expands_into(function, position) => host.advise(lua, &message()),
         _ => Ok(()),
     }
 }

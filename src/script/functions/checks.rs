@@ -5,7 +5,6 @@ use std::rc::Rc;
 
 use mlua::{Lua, MultiValue, Table, Value};
 
-use crate::kv::ScriptName;
 use crate::script::arguments::string_or_none;
 use crate::script::host::Host;
 use crate::script::luau::binding::function;
@@ -80,10 +79,6 @@ pub(super) fn guard(
 }
 
 fn check(host: &Host, lua: &Lua, name: &str, count: usize, args: &MultiValue) -> mlua::Result<()> {
-    // The wrapped function has a frame between this one and its caller.
-    if raw::with_source(lua, 2, |script| script.starts_with(ScriptName::BUILTIN)) == Some(true) {
-        return Ok(());
-    }
     for (position, value) in (1..=count).zip(args) {
         let not_nil = NOT_NIL.iter().find(|(own, at, _)| *at == position && *own == name);
         let problem = match (value, not_nil) {
@@ -105,7 +100,7 @@ fn check(host: &Host, lua: &Lua, name: &str, count: usize, args: &MultiValue) ->
         return Ok(());
     }
     let taken = count - usize::from(name.contains(':'));
-    advise_ignored(host, lua, name, || {
+    advise_ignored(host, lua, name, taken + 1, || {
         format!("`kvdb.{name}` has too many arguments: it takes at most {taken}")
     })
 }
@@ -113,9 +108,7 @@ fn check(host: &Host, lua: &Lua, name: &str, count: usize, args: &MultiValue) ->
 /// Makes the metatable that reports the read of a missing global.
 pub(in crate::script) fn globals_metatable(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
     let read = function(lua, host, |host, lua, (_, name): (Value, Value)| {
-        let Some(name) =
-            string_or_none(&name).filter(|name| host.wants_advice() && !hints::is_foreign(name))
-        else {
+        let Some(name) = string_or_none(&name).filter(|_| host.wants_advice()) else {
             return Ok(());
         };
         match Place::running(host, lua)? {

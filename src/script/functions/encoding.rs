@@ -200,7 +200,7 @@ fn hmac(host: &Host, lua: &Lua, (key, bytes, hash): (Value, Value, Value)) -> ml
         }
         name if name == "sha256" || hash.is_nil() => hmac::HMAC_SHA256,
         _ => {
-            advise_ignored(host, lua, "hmac", || {
+            advise_ignored(host, lua, "hmac", 3, || {
                 "the hash of `kvdb.hmac` is \"sha1\", \"sha256\" or \"sha512\"".to_owned()
             })?;
             hmac::HMAC_SHA256

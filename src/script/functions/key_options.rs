@@ -72,7 +72,13 @@ impl KeyOptions {
             )
         };
         if is_count {
-            advise_ignored(host, lua, function, ignored)?;
+            advise_ignored(
+                host,
+                lua,
+                function,
+                if matches!(function, "set" | "incr" | "json.set") { 3 } else { 2 },
+                ignored,
+            )?;
         } else if !table.is_nil() && !table.is_table() {
             host.doubt(lua, &ignored())?;
         }

@@ -237,6 +237,9 @@ local function format_texts(format, ...)
 	if type(format) == "string" then
 		format = raw_gsub(format, "%%([-+ #0]*%d*%.?%d*)([%a%%*])", function(how, kind)
 			at += if kind == "%" then 0 else 1
+			if type(args[at]) == "string" and raw_find("diuxXof", kind, 1, true) then
+				args[at] = host.formatted_digits(args[at])
+			end
 			if kind == "%" or typeof(args[at]) ~= "int64" or not raw_find("diuxXof", kind, 1, true) then
 				return nil
 			end
@@ -254,7 +257,8 @@ end
 
 function string.format(format, ...)
 	for i = 1, select("#", ...) do
-		if not PLAIN[type((select(i, ...)))] then
+		local value = select(i, ...)
+		if not PLAIN[type(value)] or (type(value) == "string" and #value >= 16 and #value <= 40 and raw_tonumber(value)) then
 			return format_texts(format, ...)
 		end
 	end

@@ -58,6 +58,7 @@ fn helpers(lua: &Lua, host: &Rc<Host>) -> mlua::Result<Table> {
         function(lua, host, |host, _, bytes: Value| host.budget.charge_bytes(size(&bytes)))?,
     )?;
     helpers.raw_set("note_parsed", function(lua, host, json_proxy::note_parsed)?)?;
+    helpers.raw_set("formatted_digits", function(lua, host, packing::formatted_digits)?)?;
     helpers.raw_set("pack_integer", function(lua, host, packing::pack_integer)?)?;
     helpers.raw_set("unpack_integer", function(lua, host, packing::unpack_integer)?)?;
     helpers.raw_set(

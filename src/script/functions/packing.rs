@@ -1,4 +1,4 @@
-//! Integers beyond 2^53 for `string.pack` and `string.unpack`, which Luau converts through a float.
+//! Integers beyond 2^53 for `string.format`, `string.pack` and `string.unpack`, which Luau converts through a float.
 
 use mlua::{Lua, LuaString, Value};
 
@@ -59,4 +59,16 @@ pub(super) fn unpack_integer(
         }
     };
     host.advise(lua, problem).map(|()| Value::Nil)
+}
+
+/// Returns the value that `string.format` should write as a number, given a string.
+pub(super) fn formatted_digits(host: &Host, lua: &Lua, text: Value) -> mlua::Result<Value> {
+    let exact = string_or_none(&text).and_then(|text| text.trim().parse::<i128>().ok());
+    match exact.filter(|int| int.unsigned_abs() > EXACT_MAX.into()).map(i64::try_from) {
+        None => Ok(text),
+        Some(Ok(int)) if host.is_strict_bucket() => numbers::integer(lua, int),
+        Some(_) => host
+            .advise(lua, "`string.format` rounds a string of digits beyond 2^53: use `%s`")
+            .map(|()| text),
+    }
 }

@@ -1,4 +1,6 @@
-//! Finds the calls among the tokens of a source.
+//! Finds the calls, and the tests for globals, among the tokens of a source.
+
+use std::collections::BTreeSet;
 
 use super::lexer::{Located, Token};
 
@@ -15,6 +17,8 @@ pub(in crate::script) struct Call {
     pub(in crate::script) close: usize,
     /// The innermost bracket that contains the call.
     pub(in crate::script) around: Option<usize>,
+    /// The number of its written arguments, or 1 without any. After a function among them, the count stops.
+    pub(in crate::script) arguments: usize,
 }
 
 /// Returns the name of the function whose arguments begin at this bracket.
@@ -32,17 +36,63 @@ pub(in crate::script) fn calls(tokens: &[Located<'_>]) -> Vec<Call> {
     let (mut calls, mut brackets) = (Vec::new(), Vec::new());
     for (at, (_, token)) in tokens.iter().enumerate() {
         match token {
-            Token::Sign("(" | "{" | "[") => brackets.push(at),
+            Token::Sign("(" | "{" | "[") => brackets.push((at, 1, *token == Token::Sign("("))),
+            Token::Sign(",") => brackets
+                .last_mut()
+                .into_iter()
+                .for_each(|(_, count, counts)| *count += usize::from(*counts)),
+            // The statements of a function, and types, have commas of their own.
+            Token::Word("function") | Token::Sign("::") => {
+                brackets.last_mut().into_iter().for_each(|(.., counts)| *counts = false)
+            }
             Token::Sign(")" | "}" | "]") => {
-                let open = brackets.pop().filter(|open| callee(tokens, *open).is_some());
-                calls.extend(open.map(|open| Call {
+                let open = brackets.pop().filter(|(open, ..)| callee(tokens, *open).is_some());
+                let around = brackets.last().map(|(around, ..)| *around);
+                calls.extend(open.map(|(open, arguments, _)| Call {
                     open,
                     close: at,
-                    around: brackets.last().copied(),
+                    around,
+                    arguments,
                 }));
             }
             _ => {}
         }
     }
     calls
+}
+
+/// Returns the names that a source may only be testing for, as portable libraries do with the globals of other runtimes. A name
+/// is not among them if it is always called, indexed, or passed on as a value.
+pub(in crate::script) fn probed_names<'s>(tokens: &[Located<'s>]) -> BTreeSet<&'s str> {
+    use Token::{Sign, Word};
+    let locals: BTreeSet<_> = tokens
+        .windows(3)
+        .filter_map(|own| match own {
+            [(_, Word("local") | Sign(",")), (_, Word(name)), (_, Sign("," | "="))] => Some(*name),
+            _ => None,
+        })
+        .collect();
+    let probed = |at| {
+        let (before, [(_, Word(name)), after @ ..]) = tokens.split_at(at) else { return None };
+        let is_probe = match (before, after) {
+            (_, [(_, Sign("." | "(" | "[" | ":")), ..]) => false,
+            ([.., (_, Word("if" | "elseif" | "while" | "not" | "and" | "or"))], _)
+            | ([.., (_, Word("type" | "typeof" | "pcall")), (_, Sign("("))], _)
+            | ([.., (_, Sign("=" | "~")), (_, Sign("="))], _)
+            | (
+                _,
+                [(_, Word("and" | "or") | Sign("~")), ..] | [(_, Sign("=")), (_, Sign("=")), ..],
+            ) => true,
+            // These keep a global for later, as in `local load = load` and `compat.load = load`.
+            ([.., (_, Word(alias)), (_, Sign("="))], _)
+                if alias.contains(name) || name.contains(alias) && alias.len() > 3 =>
+            {
+                true
+            }
+            ([.., (_, Sign("," | "="))], _) => locals.contains(name),
+            _ => false,
+        };
+        is_probe.then_some(*name)
+    };
+    (0..tokens.len()).filter_map(probed).collect()
 }

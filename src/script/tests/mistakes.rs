@@ -44,6 +44,8 @@ fn each_mistake_is_found_once_at_its_place() {
             "local tasks = {} kvdb.respond(200, {items = task})",
             "task: `task` is not defined: did you mean `tasks`?",
         ),
+        ("local args = {} print({a = arg})", "arg: `arg` is not defined"),
+        ("local function add(a, b, c) end add(1, kvdb.get('n'))", "kvdb.get('n'): `kvdb.get` also"),
         ("foo = 3", "foo: the global `foo` is never read"), // stipsan/ioredis-mock#1047
         ("local id = kvdb.incr('ids')", "kvdb.incr('ids'): the first result"),
         ("if kvdb.incr('n') > 5 then end", "kvdb.incr('n'): the first result"),
@@ -67,6 +69,7 @@ fn idioms_are_no_mistakes() {
     for source in [
         "local s, e, t = `a{1}` kvdb.incr('c') e, t.a.n = kvdb.incr('c')",
         "local function must(e, n) end local function num(text) end must(kvdb.incr('c')) num(kvdb.get('k'))",
+        "local function add(a, b) end add(1, kvdb.get('n')) local io, load, _debug = io, load, debug and 1",
         "if not kvdb.var.org then return end kvdb.index('i'):list({kvdb.var.org})",
         "function twice(n: number): Missing return 2 * n end count = twice(count or 1)",
         "local t = {} function t:name() return self end for k, v in t do print(k, v) end",

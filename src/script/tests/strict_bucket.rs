@@ -33,6 +33,12 @@ fn a_mistake_fails_in_a_strict_bucket_and_only_warns_after_kvdb_strict() {
         ("kvdb.get(0/0)", "not a finite number"),
         ("kvdb.sha256('a', 'b')", "too many arguments"),
         ("kvdb.hmac('a', 'b', 'sha3')", "sha512"),
+        ("kvdb.sha256('a', tostring(1))", "too many arguments"),
+        ("kvdb.hmac('a', 'b', tostring('sha3'))", "sha512"),
+        ("kvdb.get('k', tonumber(0))", "ignores its last argument"),
+        ("local args = {} kvdb.json.set('k', {a = arg})", "`arg` is not defined"),
+        ("kvdb.say(json)", "`json` is not defined"),
+        ("string.format('%d', '9223372036854775809')", "`string.format`"),
         ("index:count(kvdb.var.five)", "another type"),
         ("index:get(kvdb.var.five)", "another type"),
         ("index:list({kvdb.var.five})", "another type"),
@@ -188,4 +194,13 @@ fn only_a_dry_run_or_a_long_call_is_profiled() {
         [counts("module", 2), counts("test", 3), counts("test", 4)],
         [(300, 0), (0, 0), (0, 300)].map(Some)
     );
+}
+
+#[test]
+fn only_a_strict_bucket_formats_long_digits_exactly() {
+    let (mut ordinary, mut strict) = worlds();
+    let source = "local id = '702740689846272002' kvdb.print(string.format('%s %d %019d %x %.0f', id, id, id, id, id))";
+    let shown = |id: i64| format!("702740689846272002 {id} {id:019} {id:x} {id}");
+    assert_eq!(strict.prints(source), shown(702_740_689_846_272_002));
+    assert_eq!(ordinary.prints(source), shown(702_740_689_846_272_000));
 }

@@ -6,7 +6,7 @@ use super::lint::{Finding, nearest};
 use crate::script::hints;
 use crate::script::luau::allowed::global_names;
 use crate::script::luau::bytecode::{GlobalUse, global_uses};
-use crate::script::luau::calls::{Call, callee, calls};
+use crate::script::luau::calls::{Call, callee, calls, probed_names};
 use crate::script::luau::compile;
 use crate::script::luau::lexer::Token::{Sign, Word};
 use crate::script::luau::lexer::{Located, line_finder, tokens};
@@ -52,19 +52,17 @@ fn check_globals(
     provided: &[&str],
 ) -> Vec<Finding> {
     let line_of = line_finder(source);
-    let (mut places, mut tested, mut known) =
-        (BTreeMap::new(), BTreeSet::new(), BTreeSet::from(["_"]));
+    let (mut places, tested, mut known) =
+        (BTreeMap::new(), probed_names(tokens), BTreeSet::from(["_"]));
     known.extend(provided);
     global_names().for_each(|name| _ = known.insert(name));
     for (position, (at, token)) in tokens.iter().enumerate() {
-        let (Word(name), (before, after)) = (*token, tokens.split_at(position)) else { continue };
+        let (Word(name), (before, _)) = (*token, tokens.split_at(position)) else { continue };
         match before {
             [.., (_, Word("_G")), (_, Sign("."))] => _ = known.insert(name),
             [.., (_, Sign("." | ":"))] => {}
             _ => _ = places.entry((name, line_of(*at))).or_insert(*at),
         }
-        tested
-            .extend((!matches!(after, [_, (_, Sign("." | "(" | "[" | ":")), ..])).then_some(name));
     }
     let kinds: BTreeSet<_> = uses.iter().map(|own| (own.name, own.is_assignment)).collect();
     let is_single = |name, is_assignment: bool| !kinds.contains(&(name, !is_assignment));
@@ -82,7 +80,8 @@ fn check_globals(
     let describe = |&GlobalUse { name, line, is_assignment }| {
         let others =
             names.iter().copied().filter(|other| *other != name && name.len() <= NAME_BYTES_MAX);
-        let meant = nearest(name, others).filter(|_| !hints::is_foreign(name));
+        let meant = nearest(name, others)
+            .filter(|meant| !hints::is_foreign(name) || meant.strip_suffix('s') == Some(name));
         let message = match (is_assignment, meant) {
             (false, Some(meant)) => format!("`{name}` is not defined: did you mean `{meant}`?"),
             (false, None) => hints::undefined(name),
@@ -107,13 +106,22 @@ struct Names<'s> {
     tested: BTreeSet<&'s str>,
     /// The variables that get a field of the request, with the name of that field.
     inputs: BTreeMap<&'s str, &'s str>,
-    /// The functions that the source defines with several parameters, with true if those begin with `...`.
-    functions: BTreeMap<&'s str, bool>,
+    /// The functions that the source defines, with the number of their parameters.
+    functions: BTreeMap<&'s str, usize>,
+    /// The number of arguments after each opening bracket.
+    arguments: BTreeMap<usize, usize>,
 }
 
 impl<'s> Names<'s> {
     fn of(tokens: &[Located<'s>]) -> Self {
         let mut names = Names::default();
+        for Call { open, close, arguments, .. } in calls(tokens) {
+            names.arguments.insert(open, arguments);
+            if let [.., (_, Word("function")), (_, Word(name))] = tokens.split_at(open).0 {
+                let takes_all = matches!(tokens.split_at(close).0, [.., (_, Sign("."))]);
+                names.functions.insert(name, if takes_all { usize::MAX } else { arguments });
+            }
+        }
         for at in 0..tokens.len() {
             match tokens.split_at(at).1 {
                 [(_, Word("assert" | "type")), (_, Sign("(")), rest @ ..] => {
@@ -126,14 +134,7 @@ impl<'s> Names<'s> {
                 [(_, Word(name)), (_, Sign("=")), rest @ ..] => {
                     names.inputs.extend(input(rest).map(|field| (*name, field)))
                 }
-                [
-                    (_, Word("function")),
-                    (_, Word(name)),
-                    _,
-                    (_, first),
-                    (_, Sign("," | ".")),
-                    ..,
-                ] => _ = names.functions.insert(name, *first == Sign("..")),
+
                 _ => {}
             }
         }
@@ -200,10 +201,10 @@ fn spills_info(
     else {
         return false;
     };
-    let is_first = before.len() == around + 1;
+    let written = names.arguments.get(&around).copied().unwrap_or(usize::MAX);
     let takes_more = |name| {
         TAKE_MORE.contains(&name)
-            || names.functions.get(name).is_some_and(|takes_all| *takes_all || is_first)
+            || names.functions.get(name).is_some_and(|parameters| *parameters > written)
     };
     match after {
         [(_, Sign("}")), ..] | [(_, Sign("," | ";")), (_, Sign("}")), ..] => true,
