@@ -143,4 +143,14 @@ mod tests {
         issued_tickets.sweep(swept + TICKET_TIME + SWEEP_EVERY);
         assert_eq!(issued_tickets.tickets.len(), 0);
     }
+
+    #[test]
+    fn one_bucket_leaves_tickets_for_others() {
+        let tickets = Tickets(Mutex::default(), BucketShares::new(1));
+        let issue = |bucket| tickets.issue(BucketId(bucket), "GET", "/", &Credential::NONE);
+        let first = issue(1).unwrap();
+        assert!(issue(1).is_err() && issue(2).is_ok());
+        tickets.take(&first, "GET", "/").unwrap();
+        assert!(issue(1).is_ok());
+    }
 }

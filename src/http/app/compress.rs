@@ -9,10 +9,11 @@ use flate2::write::GzEncoder;
 use http::header::ACCEPT_ENCODING;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
-use tokio::sync::Semaphore;
 
 use crate::http::request::head::RequestHead;
 use crate::http::response::format::accepts;
+use crate::http::server::shares::Shares;
+use crate::http::server::threads::Threads;
 use crate::kv::File;
 
 /// A smaller file fits into one packet anyway.
@@ -47,9 +48,9 @@ impl Weighter<[u8; 32], Bytes> for BySize {
 /// By the hash of the content, so that a push invalidates nothing.
 static CACHE: LazyLock<Cache<[u8; 32], Bytes, BySize>> =
     LazyLock::new(|| Cache::with_weighter(256, CACHE_BYTES_MAX, BySize));
-static WAITING: Semaphore = Semaphore::const_new(WAITING_MAX);
+static WAITING: LazyLock<Arc<Shares>> = LazyLock::new(|| Shares::new(WAITING_MAX, 4));
 /// One thread, so that compression cannot take all cores.
-static THREAD: LazyLock<Arc<Semaphore>> = LazyLock::new(|| Arc::new(Semaphore::new(1)));
+static THREAD: LazyLock<Threads> = LazyLock::new(|| Threads::new(1, 1));
 
 /// Returns true if the response for a file depends on `Accept-Encoding`.
 pub(super) fn is_worthwhile(media_type: &str, file: &File) -> bool {
@@ -62,11 +63,10 @@ pub(super) fn is_worthwhile(media_type: &str, file: &File) -> bool {
 pub(super) async fn gzip(head: &RequestHead, file: &File) -> Option<Bytes> {
     head.header(&ACCEPT_ENCODING).filter(|listed| accepts(listed, "gzip"))?;
     let compress = async {
-        let _place = WAITING.try_acquire().map_err(drop)?;
-        let (thread, content) = (Arc::clone(&THREAD).acquire_owned().await, file.content.clone());
-        let compressed = tokio::task::spawn_blocking(move || {
-            let (_thread, mut encoder) =
-                (thread, GzEncoder::new(Vec::new(), Compression::default()));
+        let (_place, content) =
+            (WAITING.try_take(head.tenant(), 1).ok_or(())?, file.content.clone());
+        let compressed = THREAD.run(head.tenant(), move || {
+            let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
             encoder.write_all(&content).and_then(|()| encoder.finish())
         });
         compressed.await.map_err(drop)?.map(|bytes| bytes.into_boxed_slice().into()).map_err(drop)

@@ -50,7 +50,8 @@ pub(crate) async fn run(
         }
     };
     let source = request.source;
-    let source = with_compiler(move || script::check(&name, &source).map(|()| source)).await?;
+    let source =
+        with_compiler(head, move || script::check(&name, &source).map(|()| source)).await?;
     dry_run::execute(server, head, call, source, request.caller.as_deref()).await
 }
 

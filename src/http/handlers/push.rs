@@ -41,7 +41,7 @@ pub(crate) async fn push(
     check_owner(server, head).await?;
     let body = body.read().await?;
     let (text, cluster) = (body.clone(), server.node.group().cluster_id().to_owned());
-    let push = with_compiler(move || parse(&text, replaces, cluster)).await?;
+    let push = with_compiler(head, move || parse(&text, replaces, cluster)).await?;
     if mutant::is(Mutant::PushInTwoEntries)
         && let Some((name, Content { data: Some(source), .. })) = push.scripts.last_key_value()
     {

@@ -1,10 +1,11 @@
 //! Uploads, removes and describes scripts. `script_call` runs them.
 
+use std::sync::LazyLock;
+
 use axum::response::Response;
 use bytes::Bytes;
 use http::{HeaderValue, Method};
 use serde::Deserialize;
-use tokio::sync::Semaphore;
 
 use super::keys::parse_condition;
 use super::owner::{check_owner, read_as_owner};
@@ -16,6 +17,7 @@ use crate::http::request::head::RequestHead;
 use crate::http::response::format::{Format, format_rows};
 use crate::http::response::{self, Outcome, TRUNCATED, from_result, text};
 use crate::http::server::state::ServerState;
+use crate::http::server::threads::Threads;
 use crate::kv::{Operation, Script, ScriptMode, ScriptName, Transaction, WARNING, script_versions};
 use crate::peer::Forwarded;
 use crate::script;
@@ -26,7 +28,7 @@ const WARNING_CHARS_MAX: usize = 240;
 
 /// Limits concurrent compilations: a hostile source can make the compiler
 /// allocate several hundred megabytes.
-static COMPILERS: Semaphore = Semaphore::const_new(4);
+static COMPILERS: LazyLock<Threads> = LazyLock::new(|| Threads::new(4, 3));
 
 /// `PUT`: uploads a script, if it compiles.
 pub(crate) async fn upload(
@@ -40,7 +42,7 @@ pub(crate) async fn upload(
     // Compiling is expensive, so not everybody may cause it.
     check_owner(server, head).await?;
     let source = compile(head, name, &body).await?;
-    let (warnings, source) = with_compiler(move || Ok((warnings(&source), source))).await?;
+    let (warnings, source) = with_compiler(head, move || Ok((warnings(&source), source))).await?;
     let operation = Operation::PutScript { name: name.clone(), source, mode, condition };
     let mut answer = server.execute(head, &body, operation).await?;
     answer.headers.extend(warnings.into_iter().map(|text| (WARNING.to_owned(), text)));
@@ -85,20 +87,15 @@ pub(crate) async fn roll_back(
 pub(crate) async fn compile(head: &RequestHead, name: &ScriptName, body: &Bytes) -> Result<String> {
     let source = parse_source(head, body)?;
     let name = name.clone();
-    with_compiler(move || script::check(&name, &source).map(|()| source)).await
+    with_compiler(head, move || script::check(&name, &source).map(|()| source)).await
 }
 
 /// Runs work that compiles. It takes long, so it is done on a blocking thread.
 pub(super) async fn with_compiler<T: Send + 'static>(
+    head: &RequestHead,
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    let permit = COMPILERS.acquire().await;
-    let check = move || {
-        let _permit = permit;
-        work()
-    };
-    let checked = tokio::task::spawn_blocking(check).await;
-    checked.map_err(|e| Error::Internal(format!("compiling: {e}")))?
+    COMPILERS.run(head.args.bucket.as_ref(), work).await?
 }
 
 /// `DELETE`: removes a script.

@@ -42,6 +42,7 @@ pub(crate) async fn forward(server: &ServerState, head: &RequestHead, body: Byte
     };
     check_hops(head.origin.hops)?;
 
+    let _share = server.admission.admit_forward(head.tenant())?;
     metrics::count_forward();
     let mut headers = request_headers(head);
     set_id(&mut headers, head.cause.request);

@@ -33,6 +33,10 @@ const BUCKET_SHARE: usize = 4;
 const LIST_WAIT: Duration = Duration::from_secs(2);
 /// Maximum copies at a time: a base and its log, for one backup and for one that was just given up.
 const BACKUPS_MAX: usize = 4;
+/// Exports have their own places, so that no tenant can block a backup. A bucket gets half of those that are free.
+const EXPORTS_MAX: usize = 8;
+/// Maximum requests that wait for the leader's response.
+const FORWARDS_MAX: usize = 16_384;
 /// Maximum bytes of request bodies and of large answers at a time.
 const BODY_BYTES_MAX: usize = 256 << 20;
 /// Answers up to this size are not counted.
@@ -53,6 +57,10 @@ pub(crate) struct Admission {
     watches_max: usize,
     bucket_watches: BucketShares,
     backups: Arc<Semaphore>,
+    exports: Arc<Shares>,
+    forwards: Arc<Shares>,
+    /// These further permits are only for the first list of a bucket.
+    list_reserve: Arc<Semaphore>,
 }
 
 impl Default for Admission {
@@ -74,6 +82,9 @@ impl Admission {
             watches_max: 0,
             bucket_watches: BucketShares::new(0),
             backups: semaphore(BACKUPS_MAX),
+            exports: Shares::new(EXPORTS_MAX, 2),
+            forwards: Shares::new(FORWARDS_MAX, SPARE_DIVISOR),
+            list_reserve: semaphore(lists / BUCKET_SHARE),
         }
     }
 
@@ -88,7 +99,12 @@ impl Admission {
     pub(crate) async fn admit_list(&self, bucket: BucketId) -> Result<BucketPermit> {
         let permit = async {
             let of_bucket = self.bucket_lists.of(bucket).acquire_owned().await?;
-            let of_node = self.lists.clone().acquire_owned().await?;
+            let is_first = of_bucket.semaphore().available_permits() + 1 == self.bucket_lists.max;
+            let of_node = tokio::select! {
+                biased;
+                permit = self.lists.clone().acquire_owned() => permit?,
+                permit = self.list_reserve.clone().acquire_owned(), if is_first => permit?,
+            };
             Ok::<_, AcquireError>(BucketPermit { _permits: [of_node, of_bucket] })
         };
         match tokio::time::timeout(self.list_wait, permit).await {
@@ -129,6 +145,22 @@ impl Admission {
         self.backups.clone().try_acquire_owned().map_err(|_| {
             Error::Overloaded("backups are running on this node: ask another, or later".to_owned())
         })
+    }
+
+    /// Admits one more export of a bucket, at once or not at all.
+    pub(crate) fn admit_export(&self, bucket: &BucketName) -> Result<Share> {
+        let message = "too many exports are running on this node: ask another, or later";
+        self.exports
+            .try_take(Some(bucket), 1)
+            .ok_or_else(|| exhausted(Resource::Lists, message.to_owned()))
+    }
+
+    /// Admits one more request on its way to the leader.
+    pub(crate) fn admit_forward(&self, tenant: Option<&BucketName>) -> Result<Share> {
+        let message = "too many requests of this bucket wait for the leader";
+        self.forwards
+            .try_take(tenant, 1)
+            .ok_or_else(|| exhausted(Resource::Connections, message.to_owned()))
     }
 
     /// Counts more bytes of a request body, and adds them to those that it holds already.
@@ -303,5 +335,24 @@ mod tests {
         assert!(matches!(admission.check_body_bytes(None), Err(Error::Overloaded(_))));
         drop(sent);
         assert!(admission.check_body_bytes(None).is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn busy_buckets_leave_room_for_another_and_for_backups() {
+        let admission = Admission::default();
+        let [busy, quiet] = ["busy", "quiet"].map(|name| BucketName::parse(name).unwrap());
+        let exports = Vec::from_iter(std::iter::from_fn(|| admission.admit_export(&busy).ok()));
+        let forwards =
+            Vec::from_iter(std::iter::from_fn(|| admission.admit_forward(Some(&busy)).ok()));
+        assert_eq!((exports.len(), forwards.len()), (4, FORWARDS_MAX / 8 * 7));
+        assert!(admission.admit_export(&quiet).is_ok() && admission.admit_backup().is_ok());
+        assert!(
+            admission.admit_forward(Some(&quiet)).is_ok() && admission.admit_forward(None).is_ok()
+        );
+        let mut lists = Vec::new();
+        for bucket in (0..LISTS_MAX as u64).map(|number| number % 4).chain([9]) {
+            lists.push(admission.admit_list(BucketId(bucket)).await.unwrap());
+        }
+        assert!(admission.admit_list(BucketId(9)).await.is_err());
     }
 }

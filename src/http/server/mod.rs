@@ -11,4 +11,5 @@ pub(super) mod shares;
 pub(super) mod slots;
 pub(super) mod state;
 pub(super) mod tally;
+pub(super) mod threads;
 mod write_timeout;

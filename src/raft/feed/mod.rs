@@ -49,6 +49,8 @@ struct Shared {
 #[derive(Default)]
 struct Watched {
     topics: BTreeMap<Bytes, Arc<Topic>>,
+    /// Bytes in those topics.
+    bytes: Arc<AtomicUsize>,
     /// The prefix of each subscription that has a token, by the IDs of both.
     tokens: BTreeMap<(Bytes, u64), Bytes>,
     /// The position after the last published command.
@@ -82,7 +84,7 @@ impl Feed {
         let mut buckets = self.0.buckets.lock();
         let watched = buckets.entry(bucket).or_default();
         watched.tokens.extend(token.clone().map(|token| ((token, id), prefix.clone())));
-        let new = || Arc::new(Topic::new(Arc::clone(&self.0.bytes)));
+        let new = || Arc::new(Topic::new(Arc::clone(&self.0.bytes), Arc::clone(&watched.bytes)));
         let topic = Arc::clone(watched.topics.entry(prefix.clone()).or_insert_with(new));
         let cursor = topic.join();
         self.0.subscriptions.fetch_add(1, Ordering::SeqCst);

@@ -192,3 +192,12 @@ proptest! {
         prop_assert_eq!(prefixes_of(&map, &key).collect::<Vec<_>>(), expected);
     }
 }
+
+#[test]
+fn the_short_queues_of_one_bucket_leave_room_for_others() {
+    let (feed, key) = (Feed::default(), &*"k".repeat(700).leak());
+    let _slow = Vec::from_iter((0..700).map(|end| subscribe(&feed, &key[..end])));
+    (1..=5).for_each(|index| publish(&feed, index, vec![set(key, 45_000)]));
+    let held = feed.0.bytes.load(Ordering::Relaxed);
+    assert!((ALL_BYTES_MAX / 2..=topic::BUCKET_BYTES_MAX).contains(&held), "{held}");
+}

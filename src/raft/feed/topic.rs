@@ -18,6 +18,8 @@ pub(super) const BYTES_MAX: usize = 8 << 20;
 pub(super) const ALL_BYTES_MAX: usize = 128 << 20;
 /// The part of that which only short queues may use, so that slow readers do not make others lag.
 const RESERVED_BYTES: usize = 32 << 20;
+/// One bucket leaves half of that to the others.
+pub(super) const BUCKET_BYTES_MAX: usize = ALL_BYTES_MAX - RESERVED_BYTES / 2;
 /// Maximum bytes of a short queue.
 const SHORT_BYTES_MAX: usize = 256 << 10;
 /// Readers that are woken at a time. Thousands at once would put all other requests behind them.
@@ -46,6 +48,8 @@ pub(super) struct Topic {
     runtime: Option<Handle>,
     /// Bytes in all queues.
     all_bytes: Arc<AtomicUsize>,
+    /// Bytes in those of its bucket.
+    bucket_bytes: Arc<AtomicUsize>,
 }
 
 #[derive(Default)]
@@ -88,8 +92,13 @@ impl Queue {
 }
 
 impl Topic {
-    pub(super) fn new(all_bytes: Arc<AtomicUsize>) -> Self {
-        Topic { queue: Mutex::default(), runtime: Handle::try_current().ok(), all_bytes }
+    pub(super) fn new(all_bytes: Arc<AtomicUsize>, bucket_bytes: Arc<AtomicUsize>) -> Self {
+        Topic {
+            queue: Mutex::default(),
+            runtime: Handle::try_current().ok(),
+            all_bytes,
+            bucket_bytes,
+        }
     }
 
     /// Adds a reader, and returns its cursor.
@@ -120,6 +129,7 @@ impl Topic {
         queue.slots.push_back(Slot { notice, bytes, unread });
         queue.bytes += bytes;
         self.all_bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.bucket_bytes.fetch_add(bytes, Ordering::Relaxed);
         queue.last_due = queue.last_ticket;
         match &self.runtime {
             _ if queue.is_waking => {}
@@ -155,7 +165,10 @@ impl Topic {
     fn has_room(&self, queue: &Queue, bytes: usize) -> bool {
         let (own, all) = (queue.bytes + bytes, self.all_bytes.load(Ordering::Relaxed) + bytes);
         let reserved = if own > SHORT_BYTES_MAX { RESERVED_BYTES } else { 0 };
-        queue.slots.len() < NOTICES_MAX && own <= BYTES_MAX && all + reserved <= ALL_BYTES_MAX
+        queue.slots.len() < NOTICES_MAX
+            && own <= BYTES_MAX
+            && all + reserved <= ALL_BYTES_MAX
+            && self.bucket_bytes.load(Ordering::Relaxed) + bytes <= BUCKET_BYTES_MAX
     }
 
     /// Takes a reader's next notice, and advances its cursor.
@@ -207,6 +220,7 @@ impl Topic {
             queue.first += 1;
             queue.bytes -= slot.bytes;
             self.all_bytes.fetch_sub(slot.bytes, Ordering::Relaxed);
+            self.bucket_bytes.fetch_sub(slot.bytes, Ordering::Relaxed);
         }
     }
 }
