@@ -145,7 +145,9 @@ impl Catalog {
     pub(super) fn encode(&self) -> Result<Vec<u8>> {
         let rules: Vec<_> =
             self.indexes.iter().map(|index| (index.rules, index.definition.rules)).collect();
-        let is_needed = rules.iter().any(|rules| *rules != (Rules::First, None));
+        let is_needed = self.indexes.iter().zip(&rules).any(|(index, rules)| {
+            *rules != (Rules::First, None) && !index.definition.ignores_rules()
+        });
         encoding::encode_extended(WITH_RULES, self, is_needed.then_some(rules))
     }
 
@@ -159,10 +161,10 @@ impl Catalog {
         Ok(catalog)
     }
 
-    /// The rules of the active index with this name.
+    /// The rules of the active index with this name, unless they make no difference to it.
     #[must_use]
     pub fn rules_of(&self, name: &str) -> Option<Rules> {
-        self.active(name).map(|index| index.rules)
+        self.active(name).filter(|index| !index.definition.ignores_rules()).map(|index| index.rules)
     }
 
     /// Returns true if an index is being built or deleted.

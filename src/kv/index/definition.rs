@@ -62,6 +62,22 @@ impl Definition {
             .any(|field| field.ignores_accents || !field.paths.iter().all(Path::is_bare))
     }
 
+    /// Returns true if it names no rules, and all rules give it the same entries. Release 0.4 can then read it.
+    #[must_use]
+    pub fn ignores_rules(&self) -> bool {
+        let is_simple = |field: &Field| {
+            // The second rules differ where a path leads through a list.
+            let mut inner = field.paths.iter().flat_map(|path| path.names.iter().skip(1));
+            field.kind != Kind::Words
+                && !inner
+                    .any(|name| self.unique || field.is_multiple() || name.parse::<usize>().is_ok())
+        };
+        self.rules.is_none()
+            && !self.needs_second_rules()
+            && !self.has_quoted_name()
+            && self.fields.iter().all(is_simple)
+    }
+
     pub(super) fn has_quoted_name(&self) -> bool {
         self.fields.iter().flat_map(|field| &field.paths).any(Path::has_quoted_name)
     }
