@@ -15,6 +15,13 @@ pub const ROWS: &str = "/-/moves/{bucket}/rows";
 /// Takes a list of URLs, and fails unless this node reaches them.
 pub const PROBE: &str = "/-/moves/{bucket}/probe";
 
+/// The header with a cluster's ID. A probe has that of its target, and the response to a forwarded `/livez` that of its node.
+pub const CLUSTER: &str = "x-kvdb-cluster";
+/// The header of that response with the address that the node takes for the client's.
+pub const SEEN_CLIENT: &str = "x-kvdb-seen-client";
+/// Reads the bytes that a copy may still take on the cluster's disks.
+pub const ROOM: &str = "/-/moves/{bucket}/room";
+
 /// A bucket in one cluster, and the settings that matter to a move.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct MoveStatus {

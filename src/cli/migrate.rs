@@ -31,7 +31,7 @@ Examples:
   kvdb migrate shop --key S        list the migrations and their progress
 
 The script must be in the bucket. It runs as the owner, and finds each key in kvdb.var.key. \
-The leader runs it, even if this command is interrupted. After a failure, the same command resumes at the failing key. \
+The leader runs it, even if this command is interrupted. After a failure, the command without --again resumes at the failing key. \
 Once the migration is done, the command changes nothing.";
 
 #[derive(Debug, Args)]
@@ -78,9 +78,17 @@ impl Migrate {
             (Some(script), Some(prefix)) => (script, prefix.clone()),
         };
         let earlier = retry(async || client.migrations(bucket).await).await?;
-        let earlier = earlier
-            .into_iter()
-            .find(|own| !self.again && own.script == *script && own.prefix == prefix);
+        let earlier = earlier.into_iter().find(|own| own.script == *script && own.prefix == prefix);
+        if let Some(own) = earlier
+            .as_ref()
+            .filter(|own| self.again && own.state != MigrationState::Done && own.migrated > 0)
+        {
+            note(&format!(
+                "warning: --again also repeats the {} keys of an unfinished run",
+                own.migrated
+            ));
+        }
+        let earlier = earlier.filter(|_| !self.again);
         if let Some(Migration { migrated, .. }) =
             earlier.as_ref().filter(|own| own.state == MigrationState::Done)
         {

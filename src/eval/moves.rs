@@ -2,14 +2,15 @@
 //!
 //! The overlay cannot show the effect of such a step. So until it is applied, the bucket's other requests are rejected as retryable.
 
-use super::context::Context;
+use super::context::{Context, Ran};
 use super::output::{Evaluation, Output, Written};
 use super::request::{BucketRequest, PlacingRequest};
 use crate::error::{Error, Result};
 use crate::kv::moves::{Change, Site, Step};
-use crate::kv::placement::BEING_MOVED;
+use crate::kv::placement::{BEING_MOVED, State};
 use crate::kv::{
-    Answer, BucketMeta, Counts, DIRECTORY, Effect, Overlay, Replaced, Row, Transaction, store,
+    Answer, BucketMeta, Counts, Credential, DIRECTORY, Effect, Operation, Overlay, Placement,
+    Placing, Replaced, Row, Transaction, grant, store,
 };
 use crate::version;
 
@@ -63,6 +64,29 @@ pub(super) fn admit(request: &BucketRequest, meta: &BucketMeta, overlay: &Overla
     match request {
         _ if overlay.is_placing() => Err(Error::Paused("it is being moved or restored")),
         BucketRequest::Place(_) => Ok(()),
+        // A restore keeps the policy, so the owner can still be told from others.
+        BucketRequest::Operation(Operation::DeleteBucket, _)
+            if matches!(meta.placement().state, State::Restoring(..)) =>
+        {
+            Ok(())
+        }
         _ => meta.check_serving(),
     }
+}
+
+pub(super) fn raise_revision(
+    cx: &Context<'_>,
+    txn: &mut Transaction,
+    above: u64,
+    credential: &Credential,
+) -> Result<Ran> {
+    Operation::DeleteBucket.check_authority(&grant(txn, credential)?)?;
+    if txn.read_revision() > above {
+        return Ok(Ran::Responded(Answer::text("")));
+    }
+    version::require(version::MOVES, txn.cluster_version()?)?;
+    let revision = above + 1;
+    let placement = Placement { history_start: revision, ..cx.meta.placement().clone() };
+    let placing = Placing { placement, revision, ..Placing::default() };
+    Ok(Ran::WithEffect(Answer::text(""), Effect::Place(Box::new(placing))))
 }

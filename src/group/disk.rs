@@ -7,6 +7,7 @@
 //! | disks | what happens |
 //! |---|---|
 //! | the leader's alone has less than the reserve | it hands leadership to a voter with space, and goes on until then |
+//! | a voter has less than [`COPIES`] percent of the reserve | moves and restores stop growing |
 //! | no majority of the voters has the reserve | only deletions are taken: they need entries in the log, too |
 //! | no majority has [`DELETIONS`] percent of it | not even deletions |
 //! | a follower's alone is full to the last byte | its log waits for space (`storage/full_disk.rs`); the others go on |
@@ -40,6 +41,8 @@ const AGAIN: u64 = 150;
 const ALONE: u64 = 50;
 /// The share down to which deletions are taken.
 const DELETIONS: u64 = 25;
+/// The share below which a move or a restore stops, long before other writes fail.
+const COPIES: u64 = 175;
 /// The share below which a node saves space.
 const LOW: u64 = 200;
 /// Time between two looks at the disk while it is nearly full. The reserve must hold what is written meanwhile.
@@ -168,6 +171,30 @@ impl Group {
     #[must_use]
     pub fn disk_share(&self) -> u64 {
         self.0.disk.share()
+    }
+
+    /// The bytes that a copy may still take on the fullest disk of the voters. They are assumed to have the same reserve.
+    pub async fn room_for_copies(&self) -> u64 {
+        let voters = self.other_voters();
+        let others = join_all(voters.iter().map(|voter| self.space_of(voter))).await;
+        self.room_beside(others.into_iter().flatten().map(|(_, share)| share))
+    }
+
+    /// The same by the answers that this leader has already.
+    #[must_use]
+    pub fn known_room_for_copies(&self) -> u64 {
+        self.room_beside(self.others_shares().into_iter())
+    }
+
+    fn room_beside(&self, others: impl Iterator<Item = u64>) -> u64 {
+        let percent = self.0.disk.reserve / 100;
+        let own = self.disk_space().map_or(u64::MAX, |space| space.free);
+        // Exactly this share stands for a voter that has not said its own.
+        let others = others.filter(|share| *share != ENOUGH && percent > 0);
+        others
+            .map(|share| share.saturating_mul(percent))
+            .fold(own, u64::min)
+            .saturating_sub(COPIES * percent)
     }
 
     /// Measures the free space.

@@ -1,16 +1,20 @@
 //! Forwards the requests of a bucket that has moved, as a reverse proxy. A redirect would lose cookies and `Authorization`.
 
-use axum::body::{Body, HttpBody};
+use std::task::Poll;
+
+use axum::body::Body;
 use axum::response::Response;
-use futures::StreamExt;
-use http::header::{CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH, HOST, UPGRADE};
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt, stream};
+use http::header::{CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HOST, UPGRADE};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use hyper_util::rt::TokioIo;
 
 use super::leader::forward::HOP_BY_HOP;
-use super::leader::route::MOVED_HOPS;
-use super::request::head::RequestHead;
+
+use super::request::head::{MOVED_HOPS, RequestHead};
 use super::request::websocket::Upgrade;
 use super::response::failure::error_response;
 use super::response::{add_common_headers, with_applied};
@@ -21,9 +25,12 @@ use crate::error::{Error, Result};
 use crate::kv::placement::BEING_MOVED;
 use crate::kv::{BucketName, Placement};
 use crate::metrics;
+use crate::outbound::Relayed;
 
 /// Clusters that a request may pass. While a bucket returns, two of them can point at each other for a moment.
 const HOPS_MAX: u32 = 3;
+const TOO_MANY_HOPS: &str = "it is being moved, or is forwarded more than three times (then repeat `kvdb bucket move` at its old \
+    address, with its current one in --to)";
 
 /// Takes a client's request for a bucket that does not serve here. Gives the body back if the request should take its usual
 /// way, which fails with the reason or finds that the bucket serves again.
@@ -32,15 +39,19 @@ pub(super) async fn forward(
     head: &RequestHead,
     bucket: &BucketName,
     body: Body,
+    is_read: bool,
 ) -> std::result::Result<Response, Body> {
     server.node.services().moves.await_cutover(bucket).await;
-    let Some((id, placement)) =
-        server.node.group().unserved(bucket).filter(|(_, own)| own.forwarded_to().is_some())
+    let Some((id, placement)) = server
+        .node
+        .group()
+        .unserved(bucket)
+        .filter(|(_, own)| own.forwarded_to().is_some() && !head.has_large_head())
     else {
         return Err(body);
     };
     metrics::count_moved_request(id.0);
-    Ok(relay(server, head, bucket, &placement, body).await.unwrap_or_else(|error| {
+    Ok(relay(server, head, bucket, &placement, body, is_read).await.unwrap_or_else(|error| {
         let applied = ErrorCode::of(&error).applied();
         let mut response = with_applied(error_response(head, &error.into()), applied);
         add_common_headers(response.headers_mut());
@@ -54,6 +65,7 @@ async fn relay(
     bucket: &BucketName,
     placement: &Placement,
     body: Body,
+    is_read: bool,
 ) -> Result<Response> {
     // The other cluster may have another operator.
     if let Some(moved) = placement.moved_error().filter(|_| has_operator_credential(server, head)) {
@@ -61,29 +73,71 @@ async fn relay(
     }
     let request = request_of(server, head)?;
     let slot = head.origin.connection.as_ref().map(|own| own.open_another(bucket)).transpose()?;
-    let body = Some(body).filter(|body| !body.is_end_stream()).map(Body::into_data_stream);
-    let relayed =
-        server.relay.send(placement.forwarded_to().unwrap_or_default(), &request, body).await?;
-    let (status, mut headers) = relayed.head();
+    let node = server.node.clone();
+    let mut stopping = async move { node.stopping().await }.boxed();
+    let sending =
+        server.relay.send(placement.forwarded_to().unwrap_or_default(), &request, body, is_read);
+    let Relayed { mut response, silence } = tokio::select! {
+        sent = sending => sent.inspect_err(|_| metrics::count_moved_failures(1))?,
+        () = &mut stopping, if head.path.starts_with("/-/") && head.query.get("wait").is_some() => {
+            return Err(Error::Unknown("this node is stopping: use another".to_owned()));
+        }
+    };
+    let (status, mut headers) = (response.status(), std::mem::take(response.headers_mut()));
     let body = match head.websocket.as_ref().filter(|_| status == StatusCode::SWITCHING_PROTOCOLS) {
         Some(handshake) => {
             let Upgrade { on_upgrade, connection } = handshake.upgrade.clone();
-            tokio::spawn(async move {
-                if let Ok(client) = on_upgrade.await {
-                    relayed.tunnel(TokioIo::new(client)).await;
+            let tunnel = async move {
+                if let Ok((client, target)) =
+                    tokio::try_join!(on_upgrade, hyper::upgrade::on(response))
+                {
+                    // Either side notices a broken connection by itself.
+                    _ = tokio::io::copy_bidirectional(
+                        &mut TokioIo::new(client),
+                        &mut TokioIo::new(target),
+                    )
+                    .await;
                 }
                 drop((connection, slot));
-            });
+            };
+            tokio::spawn(
+                futures::future::select_all([tunnel.boxed(), silence, stopping]).map(drop),
+            );
             Body::empty()
         }
         None => {
             remove_hop_by_hop(&mut headers);
-            Body::from_stream(relayed.body().inspect(move |_| _ = slot.is_some()))
+            // The client of such a stream resumes it at another node. Any other body would look complete if it ended early.
+            let is_endless = headers
+                .get(CONTENT_TYPE)
+                .is_some_and(|own| own.as_bytes().starts_with(b"text/event-stream"))
+                || (is_read
+                    && !headers.contains_key(CONTENT_LENGTH)
+                    && ["watch", "follow"].iter().any(|own| head.query.flag(own)));
+            let end = if is_endless { stopping } else { std::future::pending().boxed() };
+            let pieces = until_silent(Body::new(response.into_body()), silence).take_until(end);
+            Body::from_stream(pieces.inspect(move |_| _ = slot.is_some()))
         }
     };
     let mut response = Response::new(body);
     (*response.status_mut(), *response.headers_mut()) = (status, headers);
     Ok(response)
+}
+
+/// Breaks a body off once its node is silent.
+fn until_silent(
+    body: Body,
+    silence: BoxFuture<'static, ()>,
+) -> impl futures::Stream<Item = std::result::Result<Bytes, axum::Error>> {
+    // A task does the probes, because the other requests share them, and nobody polls the body of a slow client.
+    let (mut pieces, mut probing) =
+        (body.into_data_stream(), tokio::task::JoinSet::from_iter([silence]));
+    stream::poll_fn(move |context| match pieces.poll_next_unpin(context) {
+        Poll::Pending => probing
+            .poll_join_next(context)
+            .map(|_| Some(Err(axum::Error::new("the other cluster is silent")))),
+        ready => ready,
+    })
 }
 
 fn has_operator_credential(server: &ServerState, head: &RequestHead) -> bool {
@@ -97,19 +151,15 @@ fn has_operator_credential(server: &ServerState, head: &RequestHead) -> bool {
 /// The request as its client has sent it, with the headers of a proxy.
 fn request_of(server: &ServerState, head: &RequestHead) -> Result<Parts> {
     let hops = head.header(&MOVED_HOPS).and_then(|hops| hops.parse().ok()).unwrap_or(0);
+    if hops >= HOPS_MAX {
+        return Err(Error::Paused(TOO_MANY_HOPS));
+    }
     // A ticket stands for a credential that only this cluster knows.
-    if hops >= HOPS_MAX || head.ticket.is_some() {
+    if head.ticket.is_some() {
         return Err(Error::Paused(BEING_MOVED));
     }
     let target = head.path_and_query();
-    // The HTTP client would resolve these, and so address another key.
-    let is_dots =
-        |segment: &str| matches!(&*segment.to_ascii_lowercase().replace("%2e", "."), "." | "..");
-    if head.path.split('/').any(is_dots) || head.path.contains('\\') {
-        return Err(Error::invalid(
-            "the bucket has moved, and a path with `.`, `..` or a backslash cannot be forwarded: percent-encode its slashes and backslashes",
-        ));
-    }
+
     let request = http::Request::builder().method(&head.method).uri(&*target).body(());
     let (mut request, ()) =
         request.map_err(|error| Error::invalid(format!("the path: {error}")))?.into_parts();
@@ -137,6 +187,17 @@ fn request_of(server: &ServerState, head: &RequestHead) -> Result<Parts> {
 
 /// Bodies pass unchanged, so their length and encoding stay. So does the host, which selects an app.
 fn remove_hop_by_hop(headers: &mut HeaderMap) {
+    let listed = Vec::from_iter(headers.get_all(CONNECTION).iter().cloned());
+    let listed = listed
+        .iter()
+        .flat_map(|names| names.to_str().unwrap_or_default().split(','))
+        .map(str::trim);
+    for name in listed
+        .chain(["keep-alive", "proxy-connection"])
+        .filter(|name| !name.eq_ignore_ascii_case("host"))
+    {
+        headers.remove(name);
+    }
     for name in
         HOP_BY_HOP.iter().filter(|name| ![CONTENT_ENCODING, CONTENT_LENGTH, HOST].contains(name))
     {

@@ -137,6 +137,12 @@ impl Counts {
         }
     }
 
+    /// The bytes of all counted rows.
+    #[must_use]
+    pub fn all_bytes(self) -> u64 {
+        self.bytes + self.scripts_bytes + self.idempotency_bytes
+    }
+
     /// The sum of both.
     #[must_use]
     pub fn plus(self, other: Counts) -> Counts {

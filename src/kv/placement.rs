@@ -92,7 +92,7 @@ pub struct Progress {
     pub loads: u64,
     /// The rows up to here are copied.
     pub cursor: Cursor,
-    /// The first change in the source's log that is not copied.
+    /// The first change in the source's log that is not copied. A restore has its [`Point`] here.
     pub log: LogPosition,
     /// The sum of the digests of the rows up to the cursor that a restore leaves as they are.
     pub kept_digest: u128,
@@ -119,7 +119,36 @@ pub struct LogPosition {
     pub write: u64,
 }
 
+/// The state to which a bucket is being restored. It is stored in place of a [`LogPosition`], so that the commands of release 0.5
+/// can still read the placement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Point {
+    /// The bucket's revision in the backup.
+    pub revision: u64,
+    /// A part of the digest of its rows, which tells apart stores and timelines.
+    pub digest: u64,
+}
+
+impl From<LogPosition> for Point {
+    fn from(LogPosition { index, write }: LogPosition) -> Self {
+        Point { revision: index, digest: write }
+    }
+}
+
+impl From<Point> for LogPosition {
+    fn from(Point { revision, digest }: Point) -> Self {
+        LogPosition { index: revision, write: digest }
+    }
+}
+
 impl Placement {
+    /// The point of an unfinished restore, unless release 0.5 has begun it.
+    #[must_use]
+    pub fn restore_point(&self) -> Option<Point> {
+        let State::Restoring(_, done) = &self.state else { return None };
+        Some(Point::from(done.log)).filter(|point| point.revision > 0)
+    }
+
     /// Returns true if clients may use the bucket in this cluster.
     #[must_use]
     pub fn is_serving(&self) -> bool {

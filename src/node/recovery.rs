@@ -63,6 +63,14 @@ pub async fn prepare_data(config: &Config, force: Option<Force>) -> Result<()> {
 async fn refuse_majority(config: &Config, identity: &Identity) -> Result<()> {
     let tls = config.load_peer_tls(identity.node_id)?;
     let Some(peers) = own_id::stranger(config, identity.node_id, tls)? else { return Ok(()) };
+    for address in config.join().iter().filter(|address| *address != config.peer_advertise()) {
+        if let Some(why) = peers.rejection(address).await {
+            let remedy = "check --cluster-secret and the certificates, or stop that node";
+            return Err(Error::Conflict(format!(
+                "the majority may not be lost, because {address} responds with {why}: {remedy}"
+            )));
+        }
+    }
     let others = own_id::introductions(&peers, config).await;
     let led = others.into_iter().find(|other| {
         let leader = other.leader_addr.as_deref();
@@ -81,8 +89,8 @@ async fn refuse_majority(config: &Config, identity: &Identity) -> Result<()> {
 /// Fails if the backup has entries after this node's last. An unreadable store does not prevent the recovery.
 async fn refuse_newer_backup(config: &Config, cluster: &str, last: u64) -> Result<()> {
     let Some(place) = &config.backup_to else { return Ok(()) };
+    let keys = Keys::load(config.backup_key_file.as_deref())?;
     let end = async {
-        let keys = Keys::load(config.backup_key_file.as_deref())?;
         let store = Store::open(place, false, keys.into(), |_| ())?;
         Ok::<_, Error>(timelines(&store, cluster).await?.last().and_then(Timeline::end))
     };

@@ -63,6 +63,12 @@ impl Node {
             } else {
                 self.group().raft().round_trip(id).map(millis)
             },
+            round_trip_us: self
+                .group()
+                .raft()
+                .round_trip(id)
+                .filter(|_| !is_own)
+                .map(|own| own.as_micros() as u64),
             sync_ms: about
                 .sync_ms
                 .max(about.condition.disk_is_stalled.then_some(about.condition.stall_ms)),

@@ -21,6 +21,7 @@ const AHEAD_MS_MAX: u64 = 60_000;
 const SCAN_PAUSE: u32 = 1000;
 /// A warning about rejected requests lasts this long after the last one.
 const REJECTION_MEMORY: Duration = Duration::from_secs(10);
+const FORWARDING_MEMORY: Duration = Duration::from_secs(30);
 
 impl Node {
     /// Sets or clears a warning. Returns true if it has changed.
@@ -79,6 +80,13 @@ impl Node {
             )
         };
         self.warn(WarningKind::ShareExhausted, resources.map(exhausted));
+        let remedy = "check that cluster, and its URLs with `kvdb bucket move`";
+        let unreachable =
+            || format!("node {id} fails to forward requests of a moved bucket: {remedy}");
+        self.warn(
+            WarningKind::Forwarding,
+            metrics::forwarding_failed_within(FORWARDING_MEMORY).then(unreachable),
+        );
     }
 
     pub(super) fn warn_of_slow_dns(&self) {

@@ -1,19 +1,29 @@
 //! Passes requests on to the cluster to which their bucket has moved. The admin has chosen its URLs, so `--outbound-allow` does
 //! not apply.
+//!
+//! It uses hyper directly, because reqwest would normalize the path and the query.
 
-use std::pin::Pin;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
+use std::{io, vec};
 
-use bytes::Bytes;
-use futures::{Stream, StreamExt};
+use axum::body::{Body, BodyDataStream, HttpBody};
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt, stream};
+use http::header::EXPECT;
 use http::request::Parts;
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
+use hyper::body::Incoming;
+use hyper_rustls::HttpsConnector;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::dns::Name;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
 use parking_lot::Mutex;
-use reqwest::dns::{Addrs, Name, Resolve, Resolving};
-use reqwest::{Client, redirect};
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::IDLE_TIME;
 use crate::dns::Names;
@@ -23,140 +33,156 @@ use crate::tls::ClientTls;
 /// Idle connections to one node. Open ones count against the limit on clients' connections.
 const IDLE_MAX: usize = 32;
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(2);
-/// Longer than the longest wait for a lock.
-const SILENCE_MAX: Duration = Duration::from_secs(330);
+/// A node is probed this often while it has open requests, and is silent if a probe takes too long.
+const PROBE_EVERY: Duration = Duration::from_secs(1);
+const PROBE_TIME_MAX: Duration = Duration::from_millis(2500);
+/// This is longer than the longest wait for a lock.
+const RESPONSE_TIME_MAX: Duration = Duration::from_secs(330);
+/// A larger body waits up to a second for `100 Continue`. Otherwise a failed write could hide the target's 413.
+const EAGER_BYTES_MAX: u64 = 1 << 20;
+const CONTINUE_TIME_MAX: Duration = Duration::from_secs(1);
+/// The rest of a rejected body is read for this long, so that its client gets to read the response.
+const DRAIN_TIME_MAX: Duration = Duration::from_secs(5);
+
+type Client = hyper_util::client::legacy::Client<HttpsConnector<HttpConnector<Hosts>>, Body>;
+/// All attempts share a body. One that fails to connect has not read it.
+type SharedBody = Arc<Mutex<BodyDataStream>>;
 
 /// The client of one node.
 #[derive(Default)]
 pub struct Relay {
-    /// Made at the first request, because most nodes never need it.
+    /// It is made at the first request, because most nodes never need it.
     client: OnceLock<Result<Client>>,
     hosts: Hosts,
-    /// Counts failures, and so selects the URL to try first.
-    failures: AtomicUsize,
+    targets: Mutex<HashMap<String, Arc<Target>>>,
 }
 
 #[derive(Clone, Default)]
 struct Hosts(Arc<Names>);
 
-impl Resolve for Hosts {
-    fn resolve(&self, name: Name) -> Resolving {
+impl tower::Service<Name> for Hosts {
+    type Response = vec::IntoIter<SocketAddr>;
+    type Error = io::Error;
+    type Future = BoxFuture<'static, io::Result<Self::Response>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, name: Name) -> Self::Future {
         let names = Arc::clone(&self.0);
-        Box::pin(async move {
-            Ok(Box::new(names.resolve(name.as_str(), 0).await?.into_iter()) as Addrs)
-        })
+        async move { Ok(names.resolve(name.as_str(), 0).await?.into_iter()) }.boxed()
     }
 }
 
-impl Hosts {
-    /// Waits for the first lookup of a URL's host, which would otherwise count against the time to connect.
-    async fn prepare(&self, url: &str) {
-        if let Some(host) = reqwest::Url::parse(url).ok().as_ref().and_then(reqwest::Url::domain)
-            && !self.0.knows(host)
-        {
-            // The request reports a failure.
-            _ = self.0.resolve(host, 0).await;
-        }
-    }
+/// A node of another cluster.
+struct Target {
+    url: String,
+    client: Client,
+    /// Requests go to the node whose last failure is the oldest.
+    failed_at: Mutex<Option<Instant>>,
+    /// The end of the last probe, and true if the node has responded. All open requests share it.
+    probed: tokio::sync::Mutex<Option<(Instant, bool)>>,
 }
 
 /// A response whose body is still to come.
 pub struct Relayed {
-    response: reqwest::Response,
+    /// The response.
+    pub response: Response<Incoming>,
+    /// Resolves once its node is silent.
+    pub silence: BoxFuture<'static, ()>,
 }
 
-/// A body that all attempts share. One that fails to connect has not read it.
-struct Shared<S>(Arc<Mutex<S>>);
-
-impl<S: Stream + Unpin> Stream for Shared<S> {
-    type Item = S::Item;
-
-    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<S::Item>> {
-        self.0.lock().poll_next_unpin(context)
-    }
-}
-
-/// Selects the next URL when it is dropped: after an error, or after the client has given up on a node that hangs.
-struct Suspicion<'r>(Option<(&'r AtomicUsize, usize)>);
+/// Notes a failure when it is dropped: after an error, or after the client has given up on a node that hangs.
+struct Suspicion<'t>(Option<&'t Target>);
 
 impl Drop for Suspicion<'_> {
     fn drop(&mut self) {
-        if let Some((failures, tried)) = self.0 {
-            failures.fetch_max(tried + 1, Ordering::Relaxed);
-        }
+        self.0.inspect(|target| *target.failed_at.lock() = Some(Instant::now()));
     }
 }
 
 impl Relay {
-    fn client(&self) -> Result<&Client> {
-        let build = || {
-            let builder = Client::builder()
-                .tls_backend_preconfigured(ClientTls::default().config(&[b"http/1.1"])?)
-                .redirect(redirect::Policy::none())
-                .retry(reqwest::retry::never())
-                .no_proxy()
-                .dns_resolver(self.hosts.clone())
-                .pool_max_idle_per_host(IDLE_MAX)
-                .connect_timeout(CONNECT_TIME_MAX)
-                .read_timeout(SILENCE_MAX)
-                .pool_idle_timeout(IDLE_TIME);
-            builder
-                .build()
-                .map_err(|error| Error::Internal(format!("the client that forwards: {error}")))
+    /// Also waits for the first lookup of the host, which would otherwise count as the node's silence.
+    async fn target(&self, url: &str) -> Result<Arc<Target>> {
+        if let Some(host) = url::Url::parse(url).ok().as_ref().and_then(url::Url::domain)
+            && !self.hosts.0.knows(host)
+        {
+            // The request reports a failure.
+            _ = self.hosts.0.resolve(host, 0).await;
+        }
+        let client = self
+            .client
+            .get_or_init(|| client(self.hosts.clone()))
+            .as_ref()
+            .map_err(Error::clone)?;
+        let new = || {
+            Arc::new(Target {
+                url: url.to_owned(),
+                client: client.clone(),
+                failed_at: None.into(),
+                probed: None.into(),
+            })
         };
-        self.client.get_or_init(build).as_ref().map_err(Error::clone)
+        Ok(Arc::clone(self.targets.lock().entry(url.to_owned()).or_insert_with(new)))
     }
 
-    /// Fails with the cause unless a node responds at this URL.
-    pub async fn probe(&self, url: &str) -> std::result::Result<(), String> {
-        self.hosts.prepare(url).await;
-        let request = self.client().map_err(|error| error.to_string())?.get(format!("{url}/livez"));
-        let response = request.timeout(2 * CONNECT_TIME_MAX).send().await;
-        response
-            .and_then(reqwest::Response::error_for_status)
-            .map(drop)
-            .map_err(|error| cause(&error))
+    /// Sends these headers to `/livez` at a URL. Returns those of the response, or the cause of a failure.
+    pub async fn probe(
+        &self,
+        url: &str,
+        headers: HeaderMap,
+    ) -> std::result::Result<HeaderMap, String> {
+        let target = self.target(url).await.map_err(|error| error.to_string())?;
+        match target.probe(headers).await? {
+            Some(response) if response.status().is_success() => Ok(response.into_parts().0.headers),
+            Some(response) => Err(format!("status {}", response.status())),
+            None => Err("no response".to_owned()),
+        }
     }
 
-    /// Sends a request once. Only a failure to connect leads to the next URL. The error says whether it may have arrived.
-    pub async fn send<S, E>(
+    /// Sends a request. Only a read goes to another URL after it may have arrived, and the error says whether it has.
+    pub async fn send(
         &self,
         urls: &[String],
         head: &Parts,
-        body: Option<S>,
-    ) -> Result<Relayed>
-    where
-        S: Stream<Item = std::result::Result<Bytes, E>> + Send + Unpin + 'static,
-        E: std::error::Error + Send + Sync + 'static,
-    {
-        let (first, body) =
-            (self.failures.load(Ordering::Relaxed), body.map(|body| Arc::new(Mutex::new(body))));
-        let rotated = urls.iter().cycle().skip(first % urls.len().max(1)).take(urls.len());
-        let mut why = String::new();
-        for (tried, url) in (first..).zip(rotated) {
-            self.hosts.prepare(url).await;
-            let mut suspicion = Suspicion(Some((&self.failures, tried)));
-            let mut request = self
-                .client()?
-                .request(head.method.clone(), format!("{url}{}", head.uri))
-                .headers(head.headers.clone());
-            if let Some(body) = &body {
-                request = request.body(reqwest::Body::wrap_stream(Shared(Arc::clone(body))));
-            }
-            match request.send().await {
-                Ok(response) => {
-                    suspicion
-                        .0
-                        .take_if(|_| response.status() != http::StatusCode::SERVICE_UNAVAILABLE);
-                    return Ok(Relayed { response });
+        body: Body,
+        is_read: bool,
+    ) -> Result<Relayed> {
+        let is_large = body.size_hint().lower() > EAGER_BYTES_MAX;
+        let body = (!body.is_end_stream()).then(|| Arc::new(Mutex::new(body.into_data_stream())));
+        let (mut urls, mut why) = (Vec::from_iter(urls), String::new());
+        urls.sort_by_cached_key(|url| *self.targets.lock().get(*url)?.failed_at.lock());
+        for url in urls {
+            let target = self.target(url).await?;
+            let (mut suspicion, mut silence) =
+                (Suspicion(Some(&target)), Arc::clone(&target).silence().boxed());
+            let sending = target.client.request(request(url, head, body.clone(), is_large)?);
+            let sent = tokio::select! {
+                sent = timeout(RESPONSE_TIME_MAX, sending) => sent.ok(),
+                () = &mut silence => None,
+            };
+            let is_unsent = matches!(&sent, Some(Err(error)) if error.is_connect());
+            why = match sent {
+                Some(Ok(response)) => {
+                    suspicion.0.take_if(|_| response.status() != StatusCode::SERVICE_UNAVAILABLE);
+                    if let Some(body) =
+                        body.filter(|_| is_large && response.status().is_client_error())
+                    {
+                        tokio::spawn(timeout(
+                            DRAIN_TIME_MAX,
+                            pieces(body).all(|piece| async move { piece.is_ok() }),
+                        ));
+                    }
+                    return Ok(Relayed { response, silence });
                 }
-                Err(error) if error.is_connect() => why = cause(&error),
-                Err(error) => {
-                    return Err(Error::Unknown(format!(
-                        "the bucket has moved, and its new cluster did not respond: {}",
-                        cause(&error)
-                    )));
-                }
+                Some(Err(error)) => cause(&error),
+                None => "a node is silent".to_owned(),
+            };
+            if !(is_unsent || (is_read && body.is_none())) {
+                return Err(Error::Unknown(format!(
+                    "the bucket has moved, and its new cluster did not respond: {why}"
+                )));
             }
         }
         Err(Error::AskAnother(format!(
@@ -165,32 +191,100 @@ impl Relay {
     }
 }
 
-/// The innermost error. Unlike the outer ones, it does not quote the URL, whose query may have a credential.
-fn cause(error: &reqwest::Error) -> String {
-    let causes = std::iter::successors(std::error::Error::source(error), |cause| cause.source());
-    causes.last().map_or_else(
-        || format!("status {}", error.status().unwrap_or_default()),
-        ToString::to_string,
-    )
-}
-
-impl Relayed {
-    /// The status and the headers.
-    #[must_use]
-    pub fn head(&self) -> (http::StatusCode, http::HeaderMap) {
-        (self.response.status(), self.response.headers().clone())
-    }
-
-    /// The body.
-    pub fn body(self) -> impl Stream<Item = reqwest::Result<Bytes>> {
-        self.response.bytes_stream()
-    }
-
-    /// Connects the client with the other cluster after a 101, until either closes.
-    pub async fn tunnel(self, mut client: impl AsyncRead + AsyncWrite + Unpin) {
-        if let Ok(mut other) = self.response.upgrade().await {
-            // Either side notices a broken connection by itself.
-            _ = tokio::io::copy_bidirectional(&mut client, &mut other).await;
+impl Target {
+    /// Returns `None` if the node takes too long.
+    async fn probe(
+        &self,
+        headers: HeaderMap,
+    ) -> std::result::Result<Option<Response<Incoming>>, String> {
+        let request = Request::head(format!("{}/livez", self.url)).body(Body::empty());
+        let mut request = request.map_err(|error| error.to_string())?;
+        *request.headers_mut() = headers;
+        match timeout(PROBE_TIME_MAX, self.client.request(request)).await.ok().transpose() {
+            Err(error) if is_timeout(&error) => Ok(None),
+            result => result.map_err(|error| cause(&error)),
         }
     }
+
+    /// A refused probe is no silence: a node that is stopping still finishes its requests.
+    async fn silence(self: Arc<Self>) {
+        loop {
+            sleep(PROBE_EVERY).await;
+            let mut probed = self.probed.lock().await;
+            if probed.is_none_or(|(at, _)| at.elapsed() >= PROBE_EVERY) {
+                let has_responded = !matches!(self.probe(HeaderMap::new()).await, Ok(None));
+                *probed = Some((Instant::now(), has_responded));
+            }
+            if let Some((at, false)) = *probed {
+                *self.failed_at.lock() = Some(at);
+                return;
+            }
+        }
+    }
+}
+
+fn client(hosts: Hosts) -> Result<Client> {
+    let mut tcp = HttpConnector::new_with_resolver(hosts);
+    tcp.enforce_http(false);
+    tcp.set_nodelay(true);
+    tcp.set_keepalive(Some(IDLE_TIME));
+    tcp.set_connect_timeout(Some(CONNECT_TIME_MAX));
+    let connector = HttpsConnector::from((tcp, ClientTls::default().config(&[b"http/1.1"])?));
+    let mut builder = hyper_util::client::legacy::Client::builder(TokioExecutor::new());
+    builder
+        .pool_timer(TokioTimer::new())
+        .pool_idle_timeout(IDLE_TIME)
+        .pool_max_idle_per_host(IDLE_MAX);
+    Ok(builder.build(connector))
+}
+
+fn request(
+    url: &str,
+    head: &Parts,
+    body: Option<SharedBody>,
+    is_large: bool,
+) -> Result<Request<Body>> {
+    let request = Request::builder()
+        .method(&head.method)
+        .uri(format!("{url}{}", head.uri))
+        .body(Body::empty());
+    let mut request = request.map_err(|error| Error::invalid(format!("the path: {error}")))?;
+    *request.headers_mut() = head.headers.clone();
+    let Some(body) = body else { return Ok(request) };
+    let go_ahead = Arc::new(Notify::new());
+    if is_large {
+        let go_ahead = Arc::clone(&go_ahead);
+        request.headers_mut().insert(EXPECT, HeaderValue::from_static("100-continue"));
+        hyper::ext::on_informational(&mut request, move |_| go_ahead.notify_one());
+    } else {
+        go_ahead.notify_one();
+    }
+    let start = async move {
+        _ = timeout(CONTINUE_TIME_MAX, go_ahead.notified()).await;
+        pieces(body)
+    };
+    *request.body_mut() = Body::from_stream(start.flatten_stream());
+    Ok(request)
+}
+
+fn pieces(
+    body: SharedBody,
+) -> impl futures::Stream<Item = std::result::Result<bytes::Bytes, axum::Error>> {
+    stream::poll_fn(move |context| body.lock().poll_next_unpin(context))
+}
+
+type AnyError = dyn std::error::Error + 'static;
+
+fn causes(error: &AnyError) -> impl Iterator<Item = &AnyError> {
+    std::iter::successors(Some(error), |cause| (*cause).source())
+}
+
+fn is_timeout(error: &AnyError) -> bool {
+    causes(error).any(|cause| {
+        cause.downcast_ref::<io::Error>().is_some_and(|own| own.kind() == io::ErrorKind::TimedOut)
+    })
+}
+
+fn cause(error: &AnyError) -> String {
+    causes(error).last().unwrap_or(error).to_string()
 }

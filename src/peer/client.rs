@@ -66,6 +66,16 @@ impl PeerClient {
         call(address, request, question).await
     }
 
+    /// Returns the cause if a node runs at an address, but rejects this one's secret or certificate.
+    pub async fn rejection(&self, address: &str) -> Option<String> {
+        let request = self.connector.introduce(&self.introductions, address, HELLO).await.ok()?;
+        match request.timeout(CALL_TIMEOUT).body(encoding::encode(&()).ok()?).send().await {
+            Ok(response) => matches!(response.status().as_u16(), 401 | 403)
+                .then(|| response.status().to_string()),
+            Err(error) => tls::explain(&error),
+        }
+    }
+
     /// Asks a member of this node's cluster.
     pub async fn ask_member<Q: Serialize, A: DeserializeOwned>(
         &self,

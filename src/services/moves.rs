@@ -8,7 +8,7 @@ use crate::eval::{BucketRequest, PlacingRequest};
 use crate::group::Group;
 use crate::kv::moves::copy::{self, Load, LogExcerpt};
 use crate::kv::moves::{Site, Step};
-use crate::kv::placement::{Cursor, Move, Progress, State};
+use crate::kv::placement::{Cursor, Move, Point, Progress, State};
 use crate::kv::{
     BucketId, BucketMeta, BucketName, Credential, DIRECTORY, SharedView, Table, grant, store,
     transaction,
@@ -19,6 +19,11 @@ use crate::raft::{LogStore, LoggedCommand, applied_entry};
 const LOG_READS_MAX: usize = 16;
 /// A request waits for a cutover until this long after it began. Past that, the command has probably died.
 const CUTOVER_MS_MAX: u64 = 3000;
+
+/// A load that adds no more than this counts as an ordinary write.
+const SMALL_LOAD_BYTES: u64 = 256 << 10;
+const NO_ROOM: &str = "the cluster that receives the rows has too little, so the copy has stopped to protect its other buckets. \
+    Enlarge its disks and repeat the command, or undo it";
 
 /// A bucket that serves nobody until a command completes.
 pub struct ClosedBucket {
@@ -41,9 +46,10 @@ impl Moves {
             Step::Prepare { epoch: None, .. } => DIRECTORY,
             _ => self.group.bucket_id(name).await?,
         };
+        let step = self.check_room(bucket, step).await?;
         // The other cluster would repeat a request that is still open.
         let _sends = match step {
-            Step::Close(_) | Step::Restore { .. } => {
+            Step::Close(_) | Step::Restore { .. } | Step::RestoreTo { .. } => {
                 Some(self.group.executor().open_sends().finish(Some(bucket)).await)
             }
             _ => None,
@@ -57,6 +63,39 @@ impl Moves {
         result.map(drop).map_err(|failure| failure.error)
     }
 
+    /// Rejects a step that would take space from other buckets. The rollback of a restore may use the reserve.
+    async fn check_room(&self, bucket: BucketId, step: Step) -> Result<Step> {
+        let (group, is_full) = (self.group.clone(), self.group.rejects_writes());
+        let room = if is_full { 0 } else { group.known_room_for_copies().max(SMALL_LOAD_BYTES) };
+        let check = move || {
+            let view = group.state().view();
+            let meta = store::meta(&*view, bucket)?.unwrap_or_default();
+            let fits = match (&step, &meta.placement().state) {
+                (Step::Restore { .. } | Step::RestoreTo { .. }, State::Serving) => !is_full,
+                (Step::Load(load), State::Restoring(restore, _))
+                    if Point::from(load.log).revision == restore.replaced_revision =>
+                {
+                    true
+                }
+                (Step::Load(load), _) if load.bytes() as u64 > room => {
+                    let site = Site {
+                        cluster: group.cluster_id(),
+                        bucket,
+                        meta: &meta,
+                        view: &*view,
+                        now: 0,
+                    };
+                    step.run(&site, meta.revision)?.growth() <= room
+                }
+                _ => true,
+            };
+            fits.then_some(step).ok_or(Error::DiskFull(NO_ROOM))
+        };
+        tokio::task::spawn_blocking(check)
+            .await
+            .map_err(|error| Error::Internal(format!("checking for room: {error}")))?
+    }
+
     /// Reads the load that follows a target's progress.
     pub async fn fetch_rows(&self, name: &BucketName, of: Move, done: Progress) -> Result<Load> {
         let missing = || Error::not_found(Missing::Bucket, name.as_str());
@@ -68,9 +107,11 @@ impl Moves {
             let applied = applied_entry(&*view)?;
             let next_index = applied.map_or(0, |entry| entry.index + 1);
             // A snapshot or a restore may have replaced the entries that the target's position refers to.
+            // An idle source needs none of them.
             let has_log = done.cursor != Cursor::Start
                 && of.source.0 == group.cluster_id()
-                && applied.map_or(Ok(false), |entry| group.log().holds(entry))?;
+                && (done.log.index == next_index
+                    || applied.map_or(Ok(false), |entry| group.log().holds(entry))?);
             let logged = has_log
                 .then(|| read_log(group.log(), bucket, done.log.index, next_index))
                 .transpose()?
@@ -123,6 +164,10 @@ impl Moves {
 }
 
 fn describe_closed(view: &SharedView, id: BucketId, meta: &BucketMeta) -> Option<ClosedBucket> {
+    let point = match meta.placement().restore_point() {
+        Some(point) => format!(" --revision {}`", point.revision),
+        None => "` again, with the same restore point".to_owned(),
+    };
     let urls = match &meta.placement().state {
         State::Closed(of) => Some(of.destination.urls.join(",")),
         State::Restoring(..) => None,
@@ -144,7 +189,7 @@ fn describe_closed(view: &SharedView, id: BucketId, meta: &BucketMeta) -> Option
             "bucket {label} is closed for a move: unless that is running, run `kvdb bucket move {name} --to {urls}` again, or add `--abort`{hint}"
         ),
         None => format!(
-            "bucket {label} is being restored: unless that is running, run `kvdb restore --bucket {name} --in-place` again, with the same restore point{hint}"
+            "bucket {label} is being restored: unless that is running, run `kvdb restore --from STORE --bucket {name} --in-place{point}{hint}"
         ),
     };
     Some(ClosedBucket { label, message })

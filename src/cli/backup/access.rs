@@ -8,6 +8,7 @@ use crate::backup::{
     Damage, Keys, Restored, Store, Timeline, Until, clusters, prefix_warning, restore, timelines,
 };
 use crate::cli::client::Client;
+use crate::cli::moves::in_place::quoted;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, unless_stopped};
 use crate::cli::terminal::progress::ProgressLine;
@@ -48,6 +49,16 @@ pub(crate) struct Selection {
 }
 
 impl Selection {
+    /// The options that repeat it, each after a space.
+    pub(super) fn options(&self) -> String {
+        let key_file = self
+            .key_file
+            .backup_key_file
+            .iter()
+            .map(|path| format!(" --backup-key-file {}", quoted(&path.to_string_lossy())));
+        self.cluster.iter().map(|id| format!(" --cluster {}", quoted(id))).chain(key_file).collect()
+    }
+
     /// Opens a store and selects the named cluster, the only one, or that of a running node.
     pub(super) async fn open(
         &self,

@@ -17,7 +17,7 @@ use super::terminal::io::{StatusLine, note, print_line};
 use super::terminal::table::print_rows;
 use crate::api::time::show_exactly;
 use crate::backup::{Keys, Retention, Verifier, clusters, prune};
-use crate::cli::client::Client;
+use crate::cli::client::{Client, ClientError};
 use crate::clock::wall_ms;
 use access::{KeyFile, Result, Selection, mebibytes, read_timelines};
 pub(super) use restore::Restore;
@@ -146,10 +146,22 @@ async fn apply_retention(
     keep: Retention,
 ) -> Result<()> {
     let (store, cluster) = selection.open(place, None).await?;
-    if keep.retired && client.status().await.is_ok_and(|status| status.cluster_id == cluster) {
-        return Err(CliError::Usage(format!(
-            "the cluster {cluster} is running: --retired is for former ones"
-        )));
+    if keep.retired {
+        match client.status().await {
+            Ok(status) if status.cluster_id == cluster => {
+                return Err(CliError::Usage(format!(
+                    "the cluster {cluster} is running: --retired is for former ones"
+                )));
+            }
+            Ok(_) => {}
+            Err(error @ ClientError::Unreachable { tls: None, .. }) => {
+                note(&format!("warning: could not check that the cluster has stopped: {error}"))
+            }
+            // A server has responded, so the mistake may be in --url or --ca.
+            Err(error) => {
+                return Err(CliError::Other(format!("the cluster may still be running: {error}")));
+            }
+        }
     }
     let line = StatusLine::alone();
     let progress = |bytes| line.show(&format!("{} verified", mebibytes(bytes)));

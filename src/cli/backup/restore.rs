@@ -49,6 +49,12 @@ pub(crate) struct Restore {
     /// Replace the existing bucket's data and app. Its hosts, access keys, tokens and secrets stay. Needs the admin key.
     #[arg(long, requires = "bucket", conflicts_with_all = ["new_name", "data"])]
     in_place: bool,
+    /// Allow the data of another bucket that had the same name, perhaps with another owner.
+    #[arg(long, requires = "in_place")]
+    other_origin: bool,
+    /// Begin although the uncompressed rows would not fit. The copy still stops before the disks are full.
+    #[arg(long, requires = "in_place")]
+    skip_space_check: bool,
     /// Do not ask for confirmation.
     #[arg(long, requires = "in_place")]
     yes: bool,
@@ -110,6 +116,10 @@ impl Restore {
             return Err(CliError::Usage("--at is in the future".to_owned()));
         }
         let until = self.until()?;
+        if let (Some(_), Until::Time(time), false) = (self.ago, until, self.in_place) {
+            let time = humantime::format_rfc3339_millis(crate::api::time::moment(time));
+            note(&format!("to repeat this restore, replace --ago with --at {time}"));
+        }
         match (&self.data, &self.bucket) {
             (Some(data), _) => self.new_cluster(until, data).await,
             (None, Some(bucket)) if self.in_place => {
@@ -197,11 +207,23 @@ impl Restore {
         mut until: Until<'_>,
         bucket: &BucketName,
     ) -> Result<()> {
-        let in_place = InPlace::prepare(client, bucket.as_str(), &self.from).await?;
+        let mut options = self.selection.options();
+        options.extend(self.timeline.map(|number| format!(" --timeline {number}")));
+        options.extend(self.other_origin.then_some(" --other-origin"));
+        let in_place = InPlace::prepare(client, bucket.as_str(), &self.from, options).await?;
         if in_place.is_resumed() && self.ago.is_some() {
-            return Err(CliError::Usage(
-                "an earlier restore of this bucket is unfinished, and --ago now means a later time than it did then: pass the --revision that it printed, or --at".to_owned(),
-            ));
+            let remedy = in_place
+                .unfinished()
+                .map(|point| format!("to finish it, run `{}`", in_place.command(point.revision)));
+            let remedy = remedy.as_deref().unwrap_or("pass --revision or --at");
+            let cause =
+                "an earlier restore of this bucket is unfinished, and --ago now means a later time";
+            return Err(CliError::Usage(format!("{cause}: {remedy}")));
+        }
+        let resumed = in_place.unfinished().filter(|_| matches!(until, Until::End));
+        if let Some(point) = resumed {
+            note(&format!("resuming the unfinished restore of revision {}", point.revision));
+            until = Until::Revision { bucket, number: point.revision, alone: true };
         }
         loop {
             let data = scratch(&self.scratch)?;
@@ -213,6 +235,19 @@ impl Restore {
                 continue;
             }
             saved.check_current()?;
+            if resumed.is_some_and(|point| point != saved.point()) {
+                let remedy =
+                    "pass its --from, --cluster and --timeline, or choose a point with --revision";
+                return Err(CliError::Other(format!(
+                    "the unfinished restore was from another backup: {remedy}"
+                )));
+            }
+            if !self.other_origin && in_place.unfinished() != Some(saved.point()) {
+                in_place.check_origin(&saved, &cluster)?;
+            }
+            if !self.skip_space_check {
+                in_place.check_room(&saved).await?;
+            }
             if cluster != in_place.cluster {
                 note(&format!("warning: this is the backup of another cluster, {cluster}"));
             }

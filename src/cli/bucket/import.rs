@@ -161,6 +161,7 @@ impl<'i> Import<'i> {
         self.client.create_bucket(&closed).await?;
         attempt.is_created = true;
         let own = self.client.with_key(&attempt.temporary_key);
+        self.pass_revision(&own, attempt.source.1.unwrap_or(0)).await?;
         let (exported, keys) = fill(&own, self.bucket, first, lines).await?;
         attempt.keys = Some(keys);
         self.record(attempt);
@@ -175,6 +176,25 @@ impl<'i> Import<'i> {
             ));
         }
         Ok(())
+    }
+
+    /// Otherwise the copy would give out versions and fencing tokens that its source has used.
+    async fn pass_revision(&self, own: &Client, source: u64) -> Result<()> {
+        if retry(async || own.bucket(self.bucket).await).await?.revision >= source {
+            return Ok(());
+        }
+        match retry(async || own.raise_revision(self.bucket, source).await)
+            .await
+            .map_err(CliError::from)
+        {
+            Err(CliError::Client(error @ ClientError::Refused { status: 400 | 404 | 409, .. })) => {
+                note(&format!(
+                    "warning: the copy's versions and lock tokens start below its source's: {error}"
+                ));
+                Ok(())
+            }
+            raised => raised,
+        }
     }
 
     fn final_key<'k>(&'k self, attempt: &'k Attempt) -> &'k str {

@@ -253,8 +253,17 @@ impl Bucket {
             }
             Bucket::Delete { bucket, yes } => {
                 if !yes {
-                    let BucketInfo { keys, scripts, .. } = client.bucket(&bucket).await?;
-                    confirm(&format!("Delete {bucket} with {keys} keys and {scripts} scripts?"))?;
+                    let contents = match client.bucket(&bucket).await {
+                        Ok(BucketInfo { keys, scripts, .. }) => {
+                            format!("{keys} keys and {scripts} scripts")
+                        }
+                        // A bucket that is being restored cannot be read, but it can be deleted.
+                        Err(error) if error.code() == Some(crate::api::ErrorCode::Overloaded) => {
+                            "all its keys".to_owned()
+                        }
+                        Err(error) => return Err(error.into()),
+                    };
+                    confirm(&format!("Delete {bucket} with {contents}?"))?;
                 }
                 Ok(client.delete_bucket(&bucket).await?)
             }

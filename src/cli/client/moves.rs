@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::Client;
-use crate::api::moves::{FetchRows, MoveStatus, PROBE, ROWS, STATUS, STEPS, Step};
+use crate::api::moves::{CLUSTER, FetchRows, MoveStatus, PROBE, ROOM, ROWS, STATUS, STEPS, Step};
 use crate::api::paths;
 use crate::encoding;
 
@@ -39,9 +39,39 @@ impl Client {
         self.call_move(Method::POST, ROWS, bucket, encoded(next)?).await
     }
 
-    /// Fails unless a node reaches these URLs.
-    pub async fn probe_forwarding(&self, bucket: &str, urls: &[String]) -> Result<()> {
-        self.call_move(Method::POST, PROBE, bucket, encoded(&urls)?).await
+    /// Fails unless a node reaches these URLs, and could forward to this cluster there.
+    pub async fn probe_forwarding(
+        &self,
+        bucket: &str,
+        urls: &[String],
+        cluster: Option<&str>,
+    ) -> Result<()> {
+        let mut request =
+            Request { body: encoded(&urls)?, ..self.admin(Method::POST, &path(PROBE, bucket)) };
+        if let Some(cluster) = cluster {
+            request = request.header(http::HeaderName::from_static(CLUSTER), cluster)?;
+        }
+        self.transport.call(request).await.map(drop)
+    }
+
+    /// Reads the bytes that a copy may take; `None` from a node of 0.5.
+    pub async fn room(&self, bucket: &str) -> Result<Option<u64>> {
+        match self.transport.call(self.admin(Method::GET, &path(ROOM, bucket))).await {
+            Err(error) if error.is_unknown_route() => Ok(None),
+            response => Ok(encoding::decode("response", &response?.body).ok()),
+        }
+    }
+
+    /// Makes a bucket's revision exceed this one. It needs the secret key.
+    pub async fn raise_revision(&self, bucket: &str, above: u64) -> Result<()> {
+        let path = format!("{}?above={above}", path("/-/buckets/{bucket}/revision", bucket));
+        let response = self
+            .transport
+            .call(Request { idempotency_key: None, ..self.request(Method::POST, &path) })
+            .await;
+        response
+            .map(drop)
+            .map_err(|error| error.if_unknown_route("a node is older than 0.6").without_effect())
     }
 
     async fn call_move<T: DeserializeOwned>(
@@ -51,7 +81,7 @@ impl Client {
         bucket: &str,
         body: Bytes,
     ) -> Result<T> {
-        let path = template.replace("{bucket}", &paths::encode(bucket.as_bytes()));
+        let path = path(template, bucket);
         let request = Request { body, idempotency_key: None, ..self.admin(method, &path) };
         let response = self.transport.call(request).await;
         let response = response.map_err(|error| {
@@ -66,4 +96,8 @@ fn encoded(value: &impl Serialize) -> Result<Bytes> {
     encoding::encode(value)
         .map(Bytes::from)
         .map_err(|error| ClientError::Invalid(error.to_string()))
+}
+
+fn path(template: &str, bucket: &str) -> String {
+    template.replace("{bucket}", &paths::encode(bucket.as_bytes()))
 }

@@ -276,8 +276,12 @@ fn health(member: &MemberStatus) -> [String; 7] {
 const SPEED: [&str; 2] = ["rtt", "sync"];
 
 fn speed(member: &MemberStatus) -> [String; 2] {
-    [member.round_trip_ms, member.sync_ms]
-        .map(|ms| ms.map_or("-".to_owned(), |ms| format!("{ms}ms")))
+    let whole = |ms: Option<u64>| ms.map_or("-".to_owned(), |ms| format!("{ms}ms"));
+    let short = member
+        .round_trip_us
+        .filter(|us| *us < 10_000)
+        .map(|us| format!("{:.1}ms", us.div_ceil(100) as f64 / 10.0));
+    [short.unwrap_or_else(|| whole(member.round_trip_ms)), whole(member.sync_ms)]
 }
 
 /// Shows a number of bytes, rounded down.
@@ -339,7 +343,8 @@ mod tests {
             alive: Some(false),
             silent_ms: Some(75_999),
             lag_entries: Some(7),
-            round_trip_ms: Some(30),
+            round_trip_ms: Some(0),
+            round_trip_us: Some(260),
             sync_ms: Some(2),
             version: Some("0.2.0".to_owned()),
             disk_free_bytes: Some(700 << 20),
@@ -400,7 +405,7 @@ id  role   leads  state   heard  lag  disk    version  certificate  data   peers
         let expected = "\
 id    role     leads   peers                   clients
 1     voter    -       127.0.0.1:7411          http://127.0.0.1:7410 state=silent heard=75s lag=7 \
-disk=700MiB version=0.2.0 certificate=2001-09-09 data=sound rtt=30ms sync=2ms
+disk=700MiB version=0.2.0 certificate=2001-09-09 data=sound rtt=0.3ms sync=2ms
 2     voter    yes     127.0.0.1:7421          http://127.0.0.1:7420 state=- heard=- lag=- \
 disk=- version=- certificate=- data=- rtt=- sync=-
 ";

@@ -1,17 +1,29 @@
 //! Checks the target before a move changes anything.
 
 use std::net::IpAddr;
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::timeout;
 
 use super::Result;
 use super::driver::Mover;
 use super::patience::Patience;
 use super::phase::{Phase, bucket_of};
+use crate::api::ErrorCode;
 use crate::api::moves::{BucketStatus, MoveStatus};
+use crate::cli::client::Client;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{count, note};
 use crate::version;
 
-pub(super) async fn before_move(mover: &Mover<'_>, allows_http: bool) -> Result<()> {
+const PROBE_TIME_MAX: Duration = Duration::from_secs(5);
+
+pub(super) async fn before_move(
+    mover: &Mover<'_>,
+    allows_http: bool,
+    checks_space: bool,
+) -> Result<()> {
     let (phase, source, target) = Patience::default().repeat(async || mover.read().await).await?;
     let (bucket, is_new) =
         (bucket_of(&source, mover.bucket)?, matches!(phase, Phase::New(_) | Phase::Outdated(_)));
@@ -26,12 +38,25 @@ pub(super) async fn before_move(mover: &Mover<'_>, allows_http: bool) -> Result<
             let why = "--forward needs --trusted-proxies at the target, with the addresses of the source's nodes: otherwise all clients seem to be one";
             return Err(CliError::Other(why.to_owned()));
         }
-        mover.source.probe_forwarding(mover.bucket, &mover.urls).await?;
+        check_forwarding(mover, &target.cluster).await?;
     }
     if !is_new {
         return Ok(());
     }
     check_target(bucket, &source, &target)?;
+    if checks_space {
+        let kept = target
+            .bucket
+            .as_ref()
+            .filter(|_| matches!(phase, Phase::New(_)))
+            .map_or(0, |own| own.meta.counts.all_bytes());
+        check_room(
+            &mover.target,
+            mover.bucket,
+            bucket.meta.counts.all_bytes().saturating_sub(kept),
+        )
+        .await?;
+    }
     for host in Patience::default().repeat(async || Ok(mover.target.hosts().await?)).await? {
         if let Some(other) =
             host.bucket.filter(|other| other != mover.bucket && bucket.hosts.contains(&host.host))
@@ -54,6 +79,38 @@ pub(super) async fn before_move(mover: &Mover<'_>, allows_http: bool) -> Result<
         counts.bytes >> 20,
         mover.urls.join(",")
     ))
+}
+
+/// Each node of the source has its own address, and perhaps its own view of the network. One that is down cannot be asked.
+async fn check_forwarding(
+    Mover { source, bucket, urls, .. }: &Mover<'_>,
+    target: &str,
+) -> Result<()> {
+    source.probe_forwarding(bucket, urls, Some(target)).await?;
+    let probe = async |url: &String| {
+        timeout(PROBE_TIME_MAX, source.at(url).probe_forwarding(bucket, urls, Some(target))).await
+    };
+    let mut errors = join_all(source.urls().iter().map(probe))
+        .await
+        .into_iter()
+        .filter_map(|probed| probed.ok()?.err());
+    errors
+        .find(|error| error.code() == Some(ErrorCode::Conflict))
+        .map_or(Ok(()), |error| Err(error.into()))
+}
+
+/// Fails unless a cluster's disks have room for this many more bytes.
+pub(super) async fn check_room(target: &Client, bucket: &str, bytes: u64) -> Result<()> {
+    let room = Patience::default().repeat(async || Ok(target.room(bucket).await?)).await?;
+    let (room, needed, url) =
+        (room.unwrap_or(u64::MAX) >> 20, bytes >> 20, target.urls().join(","));
+    if needed <= room {
+        return Ok(());
+    }
+    let remedy = "enlarge its disks, or pass --skip-space-check if the data compresses well";
+    Err(CliError::Other(format!(
+        "the copy needs {needed} MiB, and the target {url} has space for {room} MiB: {remedy}"
+    )))
 }
 
 fn is_exposed(url: &str) -> bool {

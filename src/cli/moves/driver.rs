@@ -3,6 +3,8 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use futures::future::try_join_all;
+
 use super::Result;
 use super::patience::Patience;
 use super::phase::{Phase, bucket_of};
@@ -20,6 +22,8 @@ const CUTOVER_BYTES_MAX: usize = 256 << 10;
 const CATCH_UPS_MAX: u32 = 10;
 /// Maximum loads in a row that have only changes and do not catch up.
 const LAGGING_LOADS_MAX: u32 = 500;
+/// A copy starts again if the source has purged the log that it needs.
+const RESTARTS_MAX: u32 = 5;
 const BACKUP_POLL: Duration = Duration::from_secs(1);
 
 /// One run of `kvdb bucket move`.
@@ -187,22 +191,50 @@ impl Mover<'_> {
             ));
         };
         // The silence of a mistyped URL would prove nothing about the target.
-        if !of.destination.urls.iter().all(|url| self.urls.contains(url)) {
+        let recorded = &bucket_of(&source, self.bucket)?
+            .placement
+            .destination
+            .as_ref()
+            .unwrap_or(&of.destination)
+            .urls;
+        if !recorded.iter().all(|url| self.urls.contains(url)) {
             return Err(CliError::Other(format!(
                 "--force must ask all nodes to which the bucket was moved: pass --to {}, and add any new URLs of that cluster",
-                of.destination.urls.join(",")
+                recorded.join(",")
             )));
         }
-        match self.target.move_status(self.bucket).await {
-            Ok(target) if Phase::of(self.bucket, &source, &target).is_ok() => {
+        try_join_all(self.urls.iter().map(|url| self.check_lost(url, &source))).await?;
+        Ok(of.clone())
+    }
+
+    /// Fails if a URL leads to the target, or if the failure to reach it may be this command's own.
+    async fn check_lost(&self, url: &String, source: &MoveStatus) -> Result<()> {
+        let doubt = match self.target.at(url).move_status(self.bucket).await {
+            Ok(target) if target.cluster == source.cluster => {
+                "leads to the source from here".to_owned()
+            }
+            Ok(target) if Phase::of(self.bucket, source, &target).is_ok() => {
                 return Err(CliError::Other(
                     "the target is not lost, and knows the move: omit --force".to_owned(),
                 ));
             }
             Err(error) if rejects_key(&error) => return Err(of_target(error)),
-            _ => {}
-        }
-        Ok(of.clone())
+            Ok(_) => return Ok(()),
+            Err(ClientError::Unreachable { tls: None, .. }) => {
+                match self
+                    .source
+                    .probe_forwarding(self.bucket, std::slice::from_ref(url), None)
+                    .await
+                {
+                    Err(error) if error.code() == Some(ErrorCode::Conflict) => return Ok(()),
+                    probed => probed
+                        .map(|()| "responds to the source, but not to this machine".to_owned())?,
+                }
+            }
+            Err(error) => format!("responds ({error})"),
+        };
+        let remedy = "check the connection and --ca, or stop that node for good";
+        Err(CliError::Other(format!("the target may not be lost, because {url} {doubt}: {remedy}")))
     }
 
     /// Deletes the source's rows although the target does not have the bucket.
@@ -365,7 +397,7 @@ impl Copy<'_> {
     /// Loads until the target has a state of the source. Returns the size of the last load.
     async fn catch_up(&mut self, source: &BucketStatus) -> Result<usize> {
         let Mover { source: client, bucket, .. } = self.mover;
-        let mut lagging = 0;
+        let (mut lagging, mut restarts) = (0, 0);
         while lagging < LAGGING_LOADS_MAX {
             let step = client
                 .move_rows(bucket, &FetchRows(self.of.clone(), self.progress()?.clone()))
@@ -373,6 +405,16 @@ impl Copy<'_> {
             let Step::Load(load) = &step else {
                 return Err(CliError::Other("the source has sent no rows".to_owned()));
             };
+            if load.range.0 == Cursor::Start && self.progress()?.cursor != Cursor::Start {
+                let cause = "the source has purged the log that the copy needs";
+                restarts += 1;
+                if restarts > RESTARTS_MAX {
+                    return Err(CliError::Other(format!(
+                        "{cause}, {restarts} times: check its disk space, or move at a quieter time"
+                    )));
+                }
+                note(&format!("{cause}, so all rows are compared again"));
+            }
             let (bytes, is_last) = (load.bytes(), load.is_last);
             lagging =
                 if load.page.is_empty() && !load.changes.is_empty() { lagging + 1 } else { 0 };

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use super::Result;
+use super::checks::check_room;
 use super::patience::Patience;
 use super::phase::bucket_of;
 use crate::api::moves::{BucketStatus, Step};
@@ -11,8 +12,8 @@ use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{confirm, count, note, unless_stopped};
 use crate::cli::terminal::progress::ProgressLine;
 use crate::clock::ClockAndRandom;
-use crate::kv::moves::copy;
-use crate::kv::placement::{Cursor, State};
+use crate::kv::moves::copy::{self, Load};
+use crate::kv::placement::{Birth, Cursor, Point, State};
 use crate::kv::{BucketId, BucketMeta, BucketName, SharedView, store};
 use crate::storage::{self, DataDir, Tuning};
 use crate::version;
@@ -34,6 +35,10 @@ impl Saved {
         };
         let id = store::bucket_id(&*view, name)?.ok_or_else(missing)?;
         Ok(Saved { meta: store::meta(&*view, id)?.ok_or_else(missing)?, view, id })
+    }
+
+    pub(crate) fn point(&self) -> Point {
+        Point { revision: self.meta.revision, digest: self.meta.digest as u64 }
     }
 
     /// If the backup has the bucket in the middle of a restore, the last revision that clients saw before that.
@@ -66,12 +71,17 @@ pub(crate) struct InPlace<'p> {
     bucket: &'p str,
     /// The backup's store, as the command line names it.
     store: &'p str,
+    /// The further options that select the same backup, each after a space.
+    options: String,
     /// The store to which the cluster writes its own backup.
     backup_to: Option<String>,
     /// The cluster's ID.
     pub(crate) cluster: String,
     /// The revision that an interrupted restore has begun to replace.
     replaced: Option<u64>,
+    /// The bucket before this command.
+    own: BucketStatus,
+    version: u32,
 }
 
 impl<'p> InPlace<'p> {
@@ -80,6 +90,7 @@ impl<'p> InPlace<'p> {
         client: &'p Client,
         bucket: &'p str,
         store: &'p str,
+        options: String,
     ) -> Result<Self> {
         let status = client.move_status(bucket).await?;
         version::require(version::MOVES, status.version)?;
@@ -99,12 +110,18 @@ impl<'p> InPlace<'p> {
             }
         };
         let backup_to = status.settings.backup_to;
-        if backup_to.is_none() && replaced.is_none() {
-            note(&format!(
-                "warning: the cluster has no continuous backup. To be sure that you can undo this, first run `kvdb backup create {store}`, unless you have just done so"
-            ));
-        }
-        Ok(InPlace { client, bucket, store, backup_to, cluster: status.cluster, replaced })
+
+        Ok(InPlace {
+            client,
+            bucket,
+            store,
+            options,
+            backup_to,
+            cluster: status.cluster,
+            replaced,
+            own,
+            version: status.version,
+        })
     }
 
     /// Returns true if an earlier restore of the bucket has not finished.
@@ -112,19 +129,73 @@ impl<'p> InPlace<'p> {
         self.replaced.is_some()
     }
 
+    /// The point of that restore, if it has recorded one.
+    pub(crate) fn unfinished(&self) -> Option<Point> {
+        self.own.placement.restore_point()
+    }
+
+    /// The command that restores a revision from the same store.
+    pub(crate) fn command(&self, revision: u64) -> String {
+        format!(
+            "kvdb restore --from {} --bucket {} --in-place --revision {revision}{}",
+            quoted(self.store),
+            self.bucket,
+            self.options
+        )
+    }
+
+    /// Fails if the backup has an earlier bucket of the same name. Restoring from an unrelated cluster only gets a warning.
+    pub(crate) fn check_origin(&self, saved: &Saved, cluster: &str) -> Result<()> {
+        let here = || Birth { cluster: cluster.to_owned(), bucket: saved.id };
+        let (birth, own) =
+            (saved.meta.placement().birth.clone().unwrap_or_else(here), &self.own.birth);
+        if birth == *own || (cluster != self.cluster && birth.cluster != own.cluster) {
+            return Ok(());
+        }
+        let remedy =
+            "today's access keys would open its data. Restore it with --as, or pass --other-origin";
+        Err(CliError::Other(format!(
+            "at that restore point, `{}` was another bucket of the same name: {remedy}",
+            self.bucket
+        )))
+    }
+
+    /// Fails unless the disks have room for the bucket's growth. A restore that has begun must be able to end.
+    pub(crate) async fn check_room(&self, saved: &Saved) -> Result<()> {
+        let growth = saved.meta.counts.all_bytes().saturating_sub(self.own.meta.counts.all_bytes());
+        if self.is_resumed() { Ok(()) } else { check_room(self.client, self.bucket, growth).await }
+    }
+
     /// Makes the bucket unavailable, replaces the rows that differ, and opens it again.
     pub(crate) async fn run(&self, saved: &Saved, is_confirmed: bool) -> Result<()> {
         let bucket = self.bucket;
         let digest = copy::restored_digest(&*saved.view, saved.id)?;
         let (revision, keys) = (saved.meta.revision, saved.meta.counts.keys);
+        if self.backup_to.is_none()
+            && !self.is_resumed()
+            && saved.meta.digest != self.own.meta.digest
+        {
+            let remedy = format!(
+                "first run `kvdb backup create {}`, unless you have just done so",
+                quoted(self.store)
+            );
+            note(&format!(
+                "warning: the cluster has no continuous backup. To be sure that you can undo this, {remedy}"
+            ));
+        }
+        if let Some(other) = self.unfinished().filter(|point| *point != saved.point()) {
+            note(&format!(
+                "warning: this replaces an unfinished restore of revision {}",
+                other.revision
+            ));
+        }
         if !is_confirmed {
             confirm(&format!(
                 "Replace the data and the app of `{bucket}` by revision {revision}, with {}? The bucket is unavailable meanwhile.",
                 count(keys, "key")
             ))?;
         }
-        let resume =
-            format!("run the command again with --revision {revision} as its restore point");
+        let resume = format!("run `{}`", self.command(revision));
         note(&format!("restoring revision {revision}. If this is interrupted, {resume}"));
         let restore = Restoring {
             of: self,
@@ -138,7 +209,7 @@ impl<'p> InPlace<'p> {
             unless_stopped(restore.patience.repeat(async || restore.attempt().await)).await;
         if result.is_ok() {
             note(&format!(
-                "`{bucket}` has the data of revision {revision}, with today's access keys, tokens and secrets. If it has an app, its jobs are paused until `kvdb job resume {bucket}`. Work queues are not paused, and deliver again what was acknowledged since"
+                "`{bucket}` has the data of revision {revision}, with today's access keys, tokens and secrets. If it has an app, its jobs are paused until `kvdb job resume {bucket}`. Work queues are not paused, and deliver again what was acknowledged since. Logins that an app stores as keys are valid again"
             ));
         } else {
             note(&format!("the bucket may be unavailable until you {resume}"));
@@ -146,8 +217,10 @@ impl<'p> InPlace<'p> {
         if let Some(replaced) = restore.replaced.get().or(self.replaced) {
             // Only this cluster's backup gets the replaced revision, whichever store was restored from.
             let (first, store) = match &self.backup_to {
-                Some(store) => (String::new(), store.as_str()),
-                None => (format!("kvdb backup create {} && ", self.store), self.store),
+                Some(store) => (String::new(), quoted(store)),
+                None => {
+                    (format!("kvdb backup create {} && ", quoted(self.store)), quoted(self.store))
+                }
             };
             note(&format!(
                 "to undo it: {first}kvdb restore --from {store} --bucket {bucket} --in-place --revision {replaced}"
@@ -176,6 +249,12 @@ impl Restoring<'_> {
     async fn attempt(&self) -> Result<()> {
         let (InPlace { client, bucket, .. }, id, line) = (self.of, self.id, ProgressLine::new());
         let mut status = bucket_of(&client.move_status(bucket).await?, bucket)?.clone();
+        if status.id != self.of.own.id {
+            return Err(CliError::Other(format!(
+                "`{bucket}` was deleted meanwhile, and is now another bucket"
+            )));
+        }
+        let point = self.saved.point();
         loop {
             let step = match &status.placement.state {
                 State::Restoring(restore, done) if restore.id == id => {
@@ -187,10 +266,18 @@ impl Restoring<'_> {
                             digest: self.digest,
                             revision: self.saved.meta.revision,
                         },
-                        _ => Step::Load(copy::page(&*self.saved.view, self.saved.id, id, done)?),
+                        _ => Step::Load(Load {
+                            log: point.into(),
+                            ..copy::page(&*self.saved.view, self.saved.id, id, done)?
+                        }),
                     }
                 }
                 _ if status.placement.outcomes.contains(&(id, true)) => return Ok(()),
+                _ if self.replaced.get().is_none()
+                    && self.of.version >= version::RESTORE_POINTS =>
+                {
+                    Step::RestoreTo { id, epoch: status.placement.epoch, point }
+                }
                 _ if self.replaced.get().is_none() => {
                     Step::Restore { id, epoch: status.placement.epoch }
                 }
@@ -203,5 +290,13 @@ impl Restoring<'_> {
             status = self.step(step).await?;
             self.patience.note_progress();
         }
+    }
+}
+
+/// Quotes a word for a shell, if it needs that.
+pub(crate) fn quoted(word: &str) -> String {
+    match word.chars().all(|c| c.is_alphanumeric() || "/:._-".contains(c)) {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', r"'\''")),
     }
 }

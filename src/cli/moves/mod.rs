@@ -60,6 +60,9 @@ pub(crate) struct MoveBucket {
     /// Copy without TLS, although the rows include secrets and key hashes.
     #[arg(long)]
     allow_http: bool,
+    /// Begin although the uncompressed rows would not fit. The copy still stops before the disks are full.
+    #[arg(long)]
+    skip_space_check: bool,
     /// Do not ask for confirmation.
     #[arg(long)]
     yes: bool,
@@ -92,7 +95,7 @@ impl MoveBucket {
             MoveBucket { abort: true, .. } => mover.abort().await,
             MoveBucket { finish: true, .. } => mover.finish().await,
             _ => {
-                checks::before_move(&mover, self.allow_http).await?;
+                checks::before_move(&mover, self.allow_http, !self.skip_space_check).await?;
                 run_to_an_end(&mover).await
             }
         }

@@ -7,11 +7,14 @@ use tokio::time::{Instant, sleep};
 
 use super::Result;
 use crate::api::ErrorCode;
+use crate::cli::client::ClientError;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::note;
 
 /// Maximum time without progress.
 const STALL_MAX: Duration = Duration::from_secs(60);
+/// A node that is short of space shortens its log within this time.
+const ROOM_WAIT: Duration = Duration::from_secs(5);
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// A step whose outcome was unknown can be applied late, and make the next one conflict. More have another cause.
@@ -43,13 +46,17 @@ impl Patience {
             let first = Failures { since: Instant::now(), pause: PAUSE_MIN, conflicts: 0 };
             let Failures { since, pause, conflicts } = self.0.get().unwrap_or(first);
             let is_conflict = matches!(&error, CliError::Client(error) if error.code() == Some(ErrorCode::Conflict));
-            let may_pass = error.is_retryable()
+            let lacks_room = matches!(&error, CliError::Client(error) if error.code() == Some(ErrorCode::DiskFull));
+            let fails_tls =
+                matches!(&error, CliError::Client(ClientError::Unreachable { tls: Some(_), .. }));
+            let may_pass = (error.is_retryable() && !fails_tls)
+                || (lacks_room && since.elapsed() < ROOM_WAIT)
                 || error.is_unknown()
                 || (is_conflict && conflicts < CONFLICTS_MAX);
             if !may_pass || since.elapsed() > STALL_MAX {
                 return Err(error);
             }
-            if pause < PAUSE_MAX && pause * 2 >= PAUSE_MAX {
+            if !lacks_room && pause < PAUSE_MAX && pause * 2 >= PAUSE_MAX {
                 note(&format!("retrying for up to a minute: {error}"));
             }
             self.0.set(Some(Failures {

@@ -8,6 +8,7 @@ use super::model::{BYTES, DEFAULT, Endpoint, JSON, LINES, Media, Needs, Runs, TE
 use crate::api::ErrorCode::{Conflict, Corrupt, MemberNotFound, NoLeader};
 use crate::api::parameters::{CURSOR, FORMAT, FROM, LIMIT, PREFIX, RAFT, WAIT, WRITES};
 use crate::api::{self, paths};
+use crate::http::handlers::moves::with_identity;
 use crate::http::handlers::{backup, bucket_list, cluster, health, index, usage};
 use crate::http::request::names::Others;
 use crate::kv::Role::{Backup, Logs, Monitor, Operate};
@@ -68,7 +69,8 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         parameters: &[RAFT],
         errors: &[NoLeader],
         handler: |server, head, _| {
-            ready(Ok(health::livez(server, head.query.flag("raft")))).boxed()
+            let response = health::livez(server, head.query.flag("raft"));
+            ready(Ok(with_identity(server, head, response))).boxed()
         },
         ..PROBE
     },

@@ -3,14 +3,19 @@
 use futures::FutureExt;
 use http::Method;
 
-use super::model::{BINARY, DEFAULT, Endpoint, Needs, Runs};
+use super::model::{BINARY, DEFAULT, Endpoint, Needs, OWNER, Runs, TEXT};
 use crate::api::ErrorCode::Conflict;
-use crate::api::moves::{PROBE, ROWS, STATUS, STEPS};
+use crate::api::moves::{PROBE, ROOM, ROWS, STATUS, STEPS};
+use crate::api::parameters::ABOVE;
 use crate::http::handlers::moves;
 use crate::http::request::body::BodyLimit;
+use crate::kv::limits::TRANSACTION_BYTES_MAX;
 
 /// The label of these endpoints in metrics. They reach a bucket in any state.
 pub(crate) const METRIC: &str = "moves";
+
+/// A step may have the largest row that a transaction can write, and two cursors.
+const STEP_BYTES_MAX: usize = TRANSACTION_BYTES_MAX + (64 << 10);
 
 const POST: Endpoint = Endpoint {
     method: Method::POST,
@@ -40,7 +45,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         id: "moveStep",
         summary: "Run a step of a move or an in-place restore, in a private format",
         path: STEPS,
-        limit: BodyLimit::fixed("a step of a move", 8 << 20).verbatim(),
+        limit: BodyLimit::fixed("a step of a move", STEP_BYTES_MAX).verbatim(),
         handler: |server, head, body| moves::step(server, head, body).boxed(),
         ..POST
     },
@@ -56,7 +61,32 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         summary: "Check that this node could forward a moved bucket's requests, in a private format",
         path: PROBE,
         runs: Runs::Node,
-        handler: |server, _, body| moves::probe(server, body).boxed(),
+        handler: |server, head, body| moves::probe(server, head, body).boxed(),
         ..POST
+    },
+    Endpoint {
+        id: "moveRoom",
+        summary: "Read how many bytes a copy may take on the disks, in a private format",
+        method: Method::GET,
+        path: ROOM,
+        runs: Runs::Replica,
+        body: &[],
+        errors: &[],
+        handler: |server, _, _| moves::room(server).boxed(),
+        ..POST
+    },
+    Endpoint {
+        id: "raiseRevision",
+        summary: "Make a copy's versions and lock tokens exceed those of its source",
+        method: Method::POST,
+        path: "/-/buckets/{bucket}/revision",
+        parameters: &[ABOVE],
+        needs: OWNER,
+        runs: Runs::Leader,
+        returns: &[TEXT],
+        errors: &[Conflict],
+        metric: "bucket",
+        handler: |server, head, _| moves::raise_revision(server, head).boxed(),
+        ..DEFAULT
     },
 ];

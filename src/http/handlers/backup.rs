@@ -9,6 +9,7 @@ use axum::body::Body;
 use axum::response::Response;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
+use http::header::{ACCEPT, USER_AGENT};
 use http::{HeaderValue, StatusCode};
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -47,8 +48,17 @@ pub(crate) async fn log(server: &Arc<ServerState>, head: &RequestHead) -> Outcom
 /// `GET /BUCKET/?export`: a bucket as lines of JSON, for its owner.
 pub(crate) async fn export(server: &Arc<ServerState>, head: &RequestHead) -> Outcome {
     let bucket = head.bucket()?;
-    let permit = server.admission.admit_backup()?;
+    let permit = server.admission.admit_export(bucket)?;
     let parts = server.node.services().backups.export(bucket, &head.credential()?).await?;
+    // The commands up to 0.5 send just these headers. They would report a newer format as no export at all.
+    let is_old_command =
+        !head.headers.contains_key(USER_AGENT) && head.header(&ACCEPT) == Some("application/json");
+    if is_old_command && server.node.group().is_strict(bucket)? {
+        let remedy = "upgrade the `kvdb` command to 0.6, or accept application/jsonl";
+        return Err(
+            Error::NotAcceptable(format!("a strict bucket has export format 5: {remedy}")).into()
+        );
+    }
     let pieces = stream::unfold(Some((parts, permit)), async |open| {
         let (mut parts, permit) = open?;
         match parts.recv().await {

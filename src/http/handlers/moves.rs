@@ -2,21 +2,27 @@
 
 use std::sync::Arc;
 
-use http::{HeaderValue, StatusCode};
+use axum::response::Response;
+use http::{HeaderName, HeaderValue, StatusCode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::api::Applied;
-use crate::api::moves::{BucketStatus, FetchRows, MoveStatus};
+use crate::api::moves::{BucketStatus, CLUSTER, FetchRows, MoveStatus, SEEN_CLIENT};
+use crate::api::parameters::RAISED_REVISION_MAX;
 use crate::encoding;
 use crate::error::{Error, Result};
+use crate::eval::BucketRequest;
 use crate::http::request::body::RequestBody;
-use crate::http::request::head::RequestHead;
-use crate::http::response::{Outcome, respond, with_applied};
+use crate::http::request::head::{MOVED_HOPS, RequestHead};
+use crate::http::response::{Outcome, from_result, respond, with_applied};
 use crate::http::server::audit;
 use crate::http::server::state::ServerState;
 use crate::kv::moves::{Site, Step};
 use crate::kv::{BucketName, View, hosts, store};
+
+/// A probe names this address, which is reserved for examples, as its client.
+const EXAMPLE_CLIENT: &str = "192.0.2.1";
 
 /// `GET /-/moves/BUCKET`.
 pub(crate) async fn status(server: &ServerState, head: &RequestHead) -> Outcome {
@@ -59,14 +65,85 @@ pub(crate) async fn rows(
 }
 
 /// `POST /-/moves/BUCKET/probe`.
-pub(crate) async fn probe(server: &ServerState, body: &mut RequestBody) -> Outcome {
+pub(crate) async fn probe(
+    server: &ServerState,
+    head: &RequestHead,
+    body: &mut RequestBody,
+) -> Outcome {
     for url in decoded::<Vec<String>>(body).await? {
         let failed = |why| {
             Error::Conflict(format!("the node {} cannot forward to {url}: {why}", server.url))
         };
-        server.relay.probe(&url).await.map_err(failed)?;
+        check_target(server, &url, head.headers.get(CLUSTER)).await.map_err(failed)?;
     }
     Ok(with_applied(encoded(&())?, Applied::No))
+}
+
+/// Checks that a URL leads to the expected cluster, and that this trusts us as a proxy. A node of 0.5 says neither.
+async fn check_target(
+    server: &ServerState,
+    url: &str,
+    expected: Option<&HeaderValue>,
+) -> std::result::Result<(), String> {
+    let sent = [(MOVED_HOPS, "1"), (HeaderName::from_static("x-forwarded-for"), EXAMPLE_CLIENT)];
+    let seen = server
+        .relay
+        .probe(
+            url,
+            sent.map(|(name, value)| (name, HeaderValue::from_static(value))).into_iter().collect(),
+        )
+        .await?;
+    let Some((cluster, client)) = seen.get(CLUSTER).zip(seen.get(SEEN_CLIENT)) else {
+        return Ok(());
+    };
+    if cluster == server.node.group().cluster_id() || expected.is_some_and(|own| own != cluster) {
+        let remedy = "pass URLs in --to at which the source's nodes reach the target";
+        return Err(format!(
+            "from there, that URL leads to another cluster than the target: {remedy}"
+        ));
+    }
+    match client.to_str() {
+        Ok(client) if expected.is_some() && client != EXAMPLE_CLIENT => Err(format!(
+            "all clients would seem to be one: add {client} to the target's --trusted-proxies"
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Adds the facts for that check to the response to `/livez`.
+pub(crate) fn with_identity(
+    server: &ServerState,
+    head: &RequestHead,
+    mut response: Response,
+) -> Response {
+    let facts =
+        [(CLUSTER, server.node.group().cluster_id()), (SEEN_CLIENT, &*head.origin.remote_addr)];
+    for (name, value) in facts.into_iter().filter(|_| head.headers.contains_key(MOVED_HOPS)) {
+        response.headers_mut().extend(
+            HeaderValue::from_str(value).map(|value| (HeaderName::from_static(name), value)),
+        );
+    }
+    response
+}
+
+/// `GET /-/moves/BUCKET/room`.
+pub(crate) async fn room(server: &ServerState) -> Outcome {
+    encoded(&server.node.group().room_for_copies().await)
+}
+
+/// `POST /-/buckets/BUCKET/revision`.
+pub(crate) async fn raise_revision(server: &ServerState, head: &RequestHead) -> Outcome {
+    let above = head.query.count("above", 0)? as u64;
+    // A recovered cluster begins at the time in microseconds, and must be ahead of all its buckets.
+    let max = RAISED_REVISION_MAX.min(server.node.group().now_ms() * 1000);
+    if !(1..=max).contains(&above) {
+        return Err(Error::invalid(
+            "`above` is a revision from 1 to the Unix time in microseconds",
+        )
+        .into());
+    }
+    let request = BucketRequest::RaiseRevision(above, head.credential()?);
+    from_result(server.node.group().execute(head.bucket()?, request, None).await)
 }
 
 /// The action in the audit log. Loads are too many for it.
@@ -81,7 +158,7 @@ fn audited(step: &Step) -> Option<&'static str> {
         Step::Discard(_) => "discard a received bucket",
         Step::Reopen(_) => "abort the move of a bucket",
         Step::Forget(_) => "free the name of a moved bucket",
-        Step::Restore { .. } => "begin to restore a bucket",
+        Step::Restore { .. } | Step::RestoreTo { .. } => "begin to restore a bucket",
         Step::Reclaim(_) => "reopen a bucket whose target is lost",
         Step::Restored { .. } => "open a restored bucket",
     })

@@ -14,6 +14,7 @@ use crate::api::paths::IDEMPOTENCY_KEY;
 use crate::config::ScriptRouting;
 use crate::error::{Error, Failure, Result};
 use crate::http::request::body::RequestBody;
+use crate::http::request::head::MOVED_HOPS;
 use crate::http::request::head::RequestHead;
 use crate::http::server::state::ServerState;
 use crate::mutant::{self, Mutant};
@@ -34,9 +35,6 @@ pub(crate) fn may_redirect(server: &ServerState, head: &RequestHead, body: &Requ
         && !head.headers.contains_key(MOVED_HOPS)
         && (body.has_length || head.expects_continue())
 }
-
-/// Counts the clusters that have forwarded a request for a moved bucket. Its client may not reach this cluster's leader.
-pub(crate) const MOVED_HOPS: HeaderName = HeaderName::from_static("x-kvdb-moved-hops");
 
 /// Returns true if a script call may run on any node: this node's state says that the script is read-only.
 ///

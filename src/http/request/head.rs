@@ -26,6 +26,10 @@ use crate::kv::{BucketName, Cause, Credential, Key, Role, ScriptName};
 /// and a follower that forwards a request adds headers of its own. With this limit, leader and followers
 /// refuse the same requests.
 pub(crate) const HEAD_BYTES_MAX: usize = 12 << 10;
+/// Counts the clusters that have forwarded a request for a moved bucket. Its client may not reach this cluster's leader.
+pub(crate) const MOVED_HOPS: HeaderName = HeaderName::from_static("x-kvdb-moved-hops");
+/// The headers that such a cluster adds do not count towards that limit.
+const MOVED_BYTES: usize = 512;
 /// Clients that cannot send every method name it in this header of a POST.
 const METHOD_OVERRIDE: HeaderName = HeaderName::from_static("x-http-method-override");
 /// Carries `Host` from a follower to the leader.
@@ -174,7 +178,10 @@ impl RequestHead {
         let headers = self.headers.iter().map(|(name, value)| name.as_str().len() + value.len());
         let headers: usize = headers.map(|bytes| bytes + HEADER_OVERHEAD).sum();
         let query = self.raw_query.as_ref().map_or(0, String::len);
-        self.origin.hops == 0 && self.path.len() + query + headers > HEAD_BYTES_MAX
+        let excess = (self.path.len() + query + headers).saturating_sub(HEAD_BYTES_MAX);
+        self.origin.hops == 0
+            && excess > 0
+            && (excess > MOVED_BYTES || !self.headers.contains_key(MOVED_HOPS))
     }
 
     /// All values of a header, as texts. Fails if one is not ASCII: to ignore a condition, for example, could

@@ -26,8 +26,10 @@ use self::copy::Load;
 use super::command::{Placing, Replaced, Write};
 use super::id::BucketId;
 use super::jobs::Scheduler;
-use super::meta::BucketMeta;
-use super::placement::{Birth, Cursor, Destination, Move, Placement, Progress, Restore, State};
+use super::meta::{BucketMeta, Counts};
+use super::placement::{
+    Birth, Cursor, Destination, Move, Placement, Point, Progress, Restore, State,
+};
 use super::store::{self, View};
 use crate::error::{Error, Result};
 use crate::mutant::{self, Mutant};
@@ -83,6 +85,15 @@ pub enum Step {
         /// The backup's revision. That of another cluster's backup can be ahead of the bucket's.
         revision: u64,
     },
+    /// The same as `Restore`, but it records the point at once. Since cluster version 6.
+    RestoreTo {
+        /// A random number.
+        id: u64,
+        /// The bucket's epoch.
+        epoch: u64,
+        /// The state to restore.
+        point: Point,
+    },
 }
 
 /// A bucket in the state on which a step runs.
@@ -108,6 +119,19 @@ pub enum Change {
     Delete,
 }
 
+impl Change {
+    /// The bytes by which it enlarges the bucket.
+    #[must_use]
+    pub fn growth(&self) -> u64 {
+        let Change::Place(placing, replaced) = self else { return 0 };
+        let mut written = Counts::default();
+        placing.writes.iter().for_each(|Write { row, value }| {
+            value.iter().for_each(|value| written.add(row, value.len()))
+        });
+        written.all_bytes().saturating_sub(replaced.counts.all_bytes())
+    }
+}
+
 impl Step {
     /// The first placement of a bucket that is prepared under a free name.
     pub fn first_placement(&self, cluster: &str, now: u64) -> Result<Placement> {
@@ -125,7 +149,10 @@ impl Step {
     /// Returns true for a step that ends the service. It depends on no row, so it may follow writes that are not applied yet.
     #[must_use]
     pub fn follows_writes(&self) -> bool {
-        matches!(self, Step::Close(_) | Step::Reopen(_) | Step::Restore { .. })
+        matches!(
+            self,
+            Step::Close(_) | Step::Reopen(_) | Step::Restore { .. } | Step::RestoreTo { .. }
+        )
     }
 
     /// Checks the step's condition, and returns its change. `revision` is that of the command before it.
@@ -166,6 +193,15 @@ impl Step {
         placing.drops_rows = state == State::Away && old.state != State::Away;
         (new.state, new.changed_at) = (state, site.now);
         Ok(Change::Place(Box::new(placing), replaced))
+    }
+
+    fn first_progress(&self) -> Progress {
+        match self {
+            Step::RestoreTo { point, .. } => {
+                Progress { log: (*point).into(), ..Progress::default() }
+            }
+            _ => Progress::default(),
+        }
     }
 
     /// The state after a step that writes no row; `None` if its condition is not met.
@@ -216,14 +252,15 @@ impl Step {
                 State::Serving
             }
             (Step::Reopen(of), State::Serving) if site.is_source_of(of) => State::Serving,
-            (Step::Restore { id, epoch }, State::Serving | State::Restoring(..))
-                if *epoch == old.epoch =>
-            {
+            (
+                Step::Restore { id, epoch } | Step::RestoreTo { id, epoch, .. },
+                State::Serving | State::Restoring(..),
+            ) if *epoch == old.epoch => {
                 let replaced_revision = match &old.state {
                     State::Restoring(interrupted, _) => interrupted.replaced_revision,
                     _ => revision,
                 };
-                State::Restoring(Restore { id: *id, replaced_revision }, Progress::default())
+                State::Restoring(Restore { id: *id, replaced_revision }, self.first_progress())
             }
             _ => return None,
         })
