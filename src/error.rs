@@ -65,6 +65,17 @@ impl fmt::Display for Missing {
     }
 }
 
+/// The reason why a lock or a job is not the caller's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaseConflict {
+    /// Another caller holds the lock.
+    LockHeld,
+    /// The token does not hold the lock.
+    LockLost,
+    /// The attempt of the receipt has ended.
+    ReceiptOutdated,
+}
+
 /// An error, with the revision of the bucket at which it was found.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Failure {
@@ -144,6 +155,9 @@ pub enum Error {
     /// The thing to create exists already, or a check failed.
     #[error("{0}")]
     Conflict(String),
+    /// A lock or a job is not the caller's.
+    #[error("{1}")]
+    Lease(LeaseConflict, String),
     /// Another record has the same values in a unique index.
     #[error("{DUPLICATE}{index}`: {} has the same values", other_key(other, *names_other))]
     Duplicate {

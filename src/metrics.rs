@@ -22,7 +22,9 @@ use metrics::{
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use parking_lot::RwLock;
 
-pub use self::moves::{count_moved_request, render_closed_buckets};
+pub use self::moves::{
+    count_moved_failures, count_moved_request, forwarding_failed_within, render_buckets,
+};
 pub use self::peers::{FollowerFigures, render_peers};
 pub use self::reads::{observe_cache, observe_scans};
 pub use self::shares::{Resource, count_exhausted, exhausted_within};
@@ -101,6 +103,7 @@ fn describe_requests() {
     describe_counter!("kvdb_http_accept_errors", "Client connections that could not be accepted.");
     describe_gauge!("kvdb_http_connections", "Open client connections.");
     describe_gauge!("kvdb_http_watches", "Open watches, and streams of live queries.");
+    describe_gauge!("kvdb_http_waiting_requests", "Requests that wait for a lock or a job.");
     describe_gauge!("kvdb_live_streams", "Open streams of live queries.");
     describe_gauge!("kvdb_live_queries", "Live queries; streams that share their runs have one.");
     reads::describe();
@@ -260,7 +263,8 @@ pub fn count_batch_lines(route: &'static str, status: u16, lines: u64) {
 
 /// Starts the counters of failures at zero. Prometheus sees no increase in a series that begins with its first failures.
 pub fn start_at_zero(routes: impl Iterator<Item = (&'static str, &'static str)>) {
-    drop([Open::watch(), Open::live_stream(), Open::live_query()]);
+    count_moved_failures(0);
+    drop([Open::watch(), Open::waiting(), Open::live_stream(), Open::live_query()]);
     for outcome in [RerunOutcome::Changed, RerunOutcome::Unchanged, RerunOutcome::Ended] {
         rerun_counter(outcome).increment(0);
     }
@@ -369,6 +373,11 @@ impl Open {
     /// Counts a stream against the limit on watches.
     pub fn watch() -> Self {
         Open::count("kvdb_http_watches")
+    }
+
+    /// Counts a request that waits for a lock or a job.
+    pub fn waiting() -> Self {
+        Open::count("kvdb_http_waiting_requests")
     }
 
     /// Counts the stream of a live query.

@@ -216,6 +216,10 @@ mutants! {
     QueueAckKeepsJob = "queue-ack-keeps-job",
     /// The receipt of an earlier take stays valid.
     QueueAcceptsOldReceipt = "queue-accepts-old-receipt",
+    /// A job that is deferred has used an attempt.
+    QueueDeferUsesAttempt = "queue-defer-uses-attempt",
+    /// A job that has left its queue is still counted.
+    QueueCountKeepsJob = "queue-count-keeps-job",
     /// A live query does not depend on a key that was missing when it read it.
     LiveSkipsMissingKey = "live-skips-missing-key",
     /// A live query does not depend on the last row of a scan that it stopped.

@@ -12,7 +12,7 @@
 //! | 3 | 0.3 | the tables of apps, secrets, hosts and jobs |
 //! | 4 | 0.4 | indexes and migrations; jobs that refer to secrets; encrypted cookies in idempotency records; more settings of apps and endpoints; retired files; a lane of jobs for each script; named tokens and previous keys; the history of pushes; the request that created a job |
 //! | 5 | 0.5 | the cached paths of apps; the rules of indexes; a migration without keys keeps the earlier record; moves and in-place restores |
-//! | 6 | 0.6 | strict buckets |
+//! | 6 | 0.6 | strict buckets; counts of work queues, small jobs in one key, and callers' job IDs |
 //!
 //! # How to change a message or a row
 //!
@@ -32,6 +32,10 @@ use crate::error::{Error, Result};
 pub const VERSION: u32 = 6;
 /// The version that adds strict buckets.
 pub const STRICT: u32 = 6;
+/// The version that adds the counts of work queues, small jobs in one key, and callers' job IDs.
+pub const QUEUES: u32 = 6;
+/// The version in which an in-place restore records its point with its first step.
+pub const RESTORE_POINTS: u32 = 6;
 /// The version that adds moves and in-place restores.
 pub const MOVES: u32 = 5;
 /// The version that adds the cached paths of apps.

@@ -33,6 +33,9 @@ pub struct Released {
 pub struct Pushed {
     /// Its ID.
     pub id: String,
+    /// Only with `id`: true if that job was already in the queue, so that nothing was added.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub duplicate: Option<bool>,
 }
 
 /// A leased job of a queue.
@@ -61,4 +64,28 @@ pub struct Allowance {
     pub remaining: u64,
     /// Seconds until a denied call would be allowed.
     pub retry_after: f64,
+}
+
+/// The result of a cancellation.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Cancelled {
+    /// False if the job is leased, done, dead or unknown.
+    pub cancelled: bool,
+}
+
+/// The result of a redrive.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Redriven {
+    /// The number of dead letters that are jobs again.
+    pub redriven: u64,
+    /// Present if more may follow: send it as `cursor`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cursor: Option<String>,
+}
+
+/// The result of a reset.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Reset {
+    /// False if nothing of the limit was in use.
+    pub reset: bool,
 }

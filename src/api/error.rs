@@ -17,7 +17,7 @@ impl Classify<ErrorCode> for Error {
             Error::NotFound { what, .. } => of_missing(*what),
             Error::MethodNotAllowed(_) => ErrorCode::MethodNotAllowed,
             Error::NotAcceptable(_) => ErrorCode::Format,
-            Error::Conflict(_) | Error::CopiedNode(_) => ErrorCode::Conflict,
+            Error::Conflict(_) | Error::Lease(..) | Error::CopiedNode(_) => ErrorCode::Conflict,
             Error::Duplicate { .. } => ErrorCode::Duplicate,
             Error::IndexNotReady(_) => ErrorCode::IndexNotReady,
             Error::PreconditionFailed(_) => ErrorCode::PreconditionFailed,

@@ -29,3 +29,57 @@ impl Health {
     /// The states, from good to bad.
     pub const STATES: [&str; 4] = ["healthy", "attention", "degraded", "unavailable"];
 }
+
+/// A condition that needs an operator although the node keeps serving.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WarningKind {
+    /// A member has lost entries that it acknowledged.
+    LostEntries,
+    /// `--join` leads to another cluster.
+    OtherCluster,
+    /// A bucket's time is ahead of the clock.
+    TimeAhead,
+    /// The log or the state is waiting for space on a full disk.
+    DiskWait,
+    /// The leader had to purge entries that a follower needed to catch up.
+    CatchUp,
+    /// A bucket's calls are rejected because it gets more than it can run.
+    Overload,
+    /// A resource, or a bucket's share of it, is exhausted.
+    ShareExhausted,
+    /// Looking up the members' host names is slow.
+    SlowDns,
+    /// The cluster to which a bucket has moved does not respond.
+    Forwarding,
+}
+
+impl WarningKind {
+    /// All kinds.
+    pub const ALL: [Self; 9] = [
+        Self::LostEntries,
+        Self::OtherCluster,
+        Self::TimeAhead,
+        Self::DiskWait,
+        Self::CatchUp,
+        Self::Overload,
+        Self::ShareExhausted,
+        Self::SlowDns,
+        Self::Forwarding,
+    ];
+
+    /// Its name in the status and in metrics.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::LostEntries => "lost_entries",
+            Self::OtherCluster => "other_cluster",
+            Self::TimeAhead => "time_ahead",
+            Self::DiskWait => "disk_wait",
+            Self::CatchUp => "catch_up",
+            Self::Overload => "overload",
+            Self::ShareExhausted => "share_exhausted",
+            Self::SlowDns => "slow_dns",
+            Self::Forwarding => "forwarding",
+        }
+    }
+}

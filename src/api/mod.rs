@@ -36,13 +36,13 @@ pub mod usage;
 pub use crate::kv::Deleted;
 pub use data::{BatchResponse, DryRun, DryRunCost, Headers, KeyValue, text_fields};
 pub use error::{Applied, ErrorCode};
-pub use health::{Health, HealthReason};
+pub use health::{Health, HealthReason, WarningKind};
 pub use reason::ErrorReason;
 pub use types::{
     AddMember, BackupStatus, BucketCreated, BucketDigest, BucketInfo, BucketSize, DataState,
     Digest, ErrorBody, ErrorDetail, Member, MemberStatus, MemberVersion, NewBucket, NewToken,
     PolicyChange, ScriptFailure, ScriptInfo, ScriptMetrics, Status, TokenInfo, TokenMinted,
-    TransferLeader, Versions, WarningKind,
+    TransferLeader, Versions,
 };
 
 /// The media type of a script's source that comes from an export. The node does not check it for mistakes of uploading.

@@ -71,6 +71,9 @@ impl Values {
     }
 }
 
+/// This leaves room below 2^53, up to which scripts and JSON readers keep a revision exact.
+pub const RAISED_REVISION_MAX: u64 = 1 << 52;
+
 /// Declares a constant for each row, and [`ALL`].
 macro_rules! parameters {
     ($( $constant:ident: $place:ident $id:literal $(as $name:literal)?, $values:expr, $about:literal; )*) => {
@@ -157,6 +160,15 @@ parameters! {
     RECEIPT: query "receipt", RequiredText, "The receipt that `take` has returned";
     DELAY: query "delay", Seconds(366 * 86_400), "Seconds until the job is due; default: 0";
     ATTEMPTS: query "attempts", Positive(1000), "The number of takes after which the job becomes a dead letter; default: 5";
+    OWN_ID: query "ownId" as "id", Pattern(r"^[^\x00-\x1f\x7f]{1,128}$"), "The job's ID; nothing is added while the queue has such a job";
+    CANCELLED_ID: query "cancelledId" as "id", RequiredText, "The ID of the job";
+    DEAD_ID: query "deadId" as "id", Pattern(r"^[^\x00-\x1f\x7f]{1,128}$"), "Only the dead letter with this ID";
+    BACKOFF: query "backoff", Seconds(366 * 86_400), "Seconds that the job waits after its first failure, doubled after each further one; default: 0";
+    ERROR: query "error", Text, "The cause of the failure; a dead letter keeps its first 1000 bytes";
+    CLIENT: query "client", Pattern(r"^[\s\S]{0,256}$"), "The caller's host and process, for the lock's line";
+    PAGE_CURSOR: query "pageCursor" as "cursor", Pattern("^[A-Za-z0-9_-]+$"), "`cursor` of the previous response";
+    PAGE_LIMIT: query "pageLimit" as "limit", Integer(u64::MAX), "Maximum number of entries; default: 100, and at most 1000";
+    ABOVE: query "above", RequiredInteger(RAISED_REVISION_MAX), "The revision that the bucket must exceed";
     RATE: query "rate" as "limit", RequiredInteger(1_000_000_000), "The amount that is allowed in each period, and at once";
     PERIOD: query "per", RequiredSeconds(366 * 86_400), "The period in seconds";
     COST: query "cost", Integer(1_000_000_000), "The amount to take; default: 1";

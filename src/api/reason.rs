@@ -3,7 +3,7 @@
 pub use kvdb_client::ErrorReason;
 use kvdb_client::internal::Classify;
 
-use crate::error::{Error, Missing, TRANSACTION_WRITES};
+use crate::error::{Error, LeaseConflict, Missing, TRANSACTION_WRITES};
 
 impl Classify<Option<ErrorReason>> for Error {
     fn classify(&self) -> Option<ErrorReason> {
@@ -13,6 +13,9 @@ impl Classify<Option<ErrorReason>> for Error {
             Error::IndexRejected { .. } => ErrorReason::IndexRejected,
             Error::InvalidRetention(_) => ErrorReason::RetentionInvalid,
             Error::RoleMissing(_) => ErrorReason::RoleMissing,
+            Error::Lease(LeaseConflict::LockHeld, _) => ErrorReason::LockHeld,
+            Error::Lease(LeaseConflict::LockLost, _) => ErrorReason::LockLost,
+            Error::Lease(LeaseConflict::ReceiptOutdated, _) => ErrorReason::ReceiptOutdated,
             Error::InvalidTicket => ErrorReason::TicketInvalid,
             Error::TooLarge { limit: TRANSACTION_WRITES, .. }
             | Error::ScriptLimit { limit: TRANSACTION_WRITES, .. } => {

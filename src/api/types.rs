@@ -45,6 +45,9 @@ pub struct MemberStatus {
     /// The round trip to it from the node that responds, in milliseconds.
     #[serde(default)]
     pub round_trip_ms: Option<u64>,
+    /// The same in microseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub round_trip_us: Option<u64>,
     /// The median time of the last five syncs of its log, or the duration of a current stall, in milliseconds.
     #[serde(default)]
     pub sync_ms: Option<u64>,
@@ -155,56 +158,6 @@ pub struct Status {
     pub renewal_failure: Option<String>,
     /// All members.
     pub members: Vec<MemberStatus>,
-}
-
-/// A condition that needs an operator although the node keeps serving.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WarningKind {
-    /// A member has lost entries that it acknowledged.
-    LostEntries,
-    /// `--join` leads to another cluster.
-    OtherCluster,
-    /// A bucket's time is ahead of the clock.
-    TimeAhead,
-    /// The log or the state is waiting for space on a full disk.
-    DiskWait,
-    /// The leader had to purge entries that a follower needed to catch up.
-    CatchUp,
-    /// A bucket's calls are rejected because it gets more than it can run.
-    Overload,
-    /// A resource, or a bucket's share of it, is exhausted.
-    ShareExhausted,
-    /// Looking up the members' host names is slow.
-    SlowDns,
-}
-
-impl WarningKind {
-    /// All kinds.
-    pub const ALL: [Self; 8] = [
-        Self::LostEntries,
-        Self::OtherCluster,
-        Self::TimeAhead,
-        Self::DiskWait,
-        Self::CatchUp,
-        Self::Overload,
-        Self::ShareExhausted,
-        Self::SlowDns,
-    ];
-
-    /// Its name in the status and in metrics.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::LostEntries => "lost_entries",
-            Self::OtherCluster => "other_cluster",
-            Self::TimeAhead => "time_ahead",
-            Self::DiskWait => "disk_wait",
-            Self::CatchUp => "catch_up",
-            Self::Overload => "overload",
-            Self::ShareExhausted => "share_exhausted",
-            Self::SlowDns => "slow_dns",
-        }
-    }
 }
 
 /// The state of the continuous backup.
@@ -460,6 +413,9 @@ pub struct BucketSize {
     /// Number of failed jobs; missing if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed_jobs: Option<u64>,
+    /// Number of dead letters in its work queues; missing if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dead_letters: Option<u64>,
     /// During and after a move or an in-place restore: `incoming`, `closed`, `moved`, `away` or `restoring`. Missing if it serves clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<String>,

@@ -28,6 +28,7 @@ use super::parts::ROWS_BYTES;
 use crate::clock::random_name;
 use crate::encoding;
 use crate::error::{Error, Missing, Result};
+use crate::kv::coordination::jobs::expand;
 use crate::kv::index::{self, Catalog, Definition, Rules};
 use crate::kv::jobs::{self, JobInfo, references};
 use crate::kv::migration::Migration;
@@ -235,9 +236,10 @@ pub fn export(
     for row in store::rows(&**view, bucket, Table::Key, &[], None, false) {
         let (key, bytes) = row?;
         let record: Record = encoding::decode("record", &bytes)?;
-        let is_over = record.expires_at.is_some_and(|at| at <= now);
-        if !is_over && !write(Some(Line::of_key(&key, record, later)))? {
-            return Ok(());
+        for line in Line::of_row(&key, record, now, later) {
+            if !write(Some(line))? {
+                return Ok(());
+            }
         }
     }
     for line in job_lines(&mut txn)?.chain(last.into_iter().map(Ok)) {
@@ -265,8 +267,10 @@ fn choose_format(
     let declared = app.into_iter().flat_map(|app| &mut app.config.indexes);
     let indexes =
         declared.chain(index_lines.iter_mut().flat_map(|line| &mut line.indexes).flatten());
-    let indexes: Vec<_> =
-        indexes.map(|(name, index)| (catalog.rules_of(name), &mut index.rules)).collect();
+    let indexes: Vec<_> = indexes
+        .filter(|(_, index)| !index.ignores_rules())
+        .map(|(name, index)| (catalog.rules_of(name), &mut index.rules))
+        .collect();
     let has_rules =
         indexes.iter().any(|(rules, named)| *rules != Some(Rules::First) || named.is_some());
     let format = if has_rules { oldest.max(4) } else { oldest };
@@ -369,6 +373,19 @@ impl Line {
             value_base64: Some(BASE64_STANDARD.encode(file.content)),
             ..Line::default()
         })
+    }
+
+    /// An expired key has no line, and a compact job has three.
+    fn of_row(key: &[u8], record: Record, now: u64, later: u64) -> Vec<Self> {
+        match expand(key, &record.value) {
+            _ if record.expires_at.is_some_and(|at| at <= now) => Vec::new(),
+            Some(keys) => keys
+                .map(|(key, value)| {
+                    Line::of_key(key.as_bytes(), Record { value, ..record.clone() }, later)
+                })
+                .into(),
+            None => vec![Line::of_key(key, record, later)],
+        }
     }
 
     fn of_key(key: &[u8], record: Record, later: u64) -> Self {

@@ -11,6 +11,7 @@ use super::bucket::Bucket;
 use super::bucket::tokens::Token;
 use super::cluster::Cluster;
 use super::cluster::cert::Cert;
+use super::coordination;
 use super::data::batch::Calls;
 use super::data::keys::{Delete, Get, Incr, Set, Txn};
 use super::data::list::List;
@@ -189,6 +190,12 @@ pub(super) enum ClientCommand {
     /// Show which buckets, scripts or routes cause the load.
     #[command(after_help = top::EXAMPLES)]
     Top(Top),
+    /// Show work queues, and repair their dead letters.
+    #[command(subcommand)]
+    Queue(coordination::Queue),
+    /// Show who holds each lock, and who waits for it.
+    #[command(after_help = coordination::LOCKS_EXAMPLES)]
+    Locks(coordination::Selection),
     /// List, create, retry, cancel and pause the jobs of an app.
     #[command(subcommand)]
     Job(Job),

@@ -5,7 +5,10 @@ use clap::Command;
 const GROUPS: [(&str, &[&str]); 6] = [
     (
         "Key commands",
-        &["get", "set", "incr", "delete", "list", "watch", "txn", "calls", "load", "lock"],
+        &[
+            "get", "set", "incr", "delete", "list", "watch", "txn", "calls", "load", "lock",
+            "locks", "queue",
+        ],
     ),
     ("Script and index commands", &["script", "logs", "index", "migrate"]),
     (

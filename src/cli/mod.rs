@@ -19,6 +19,7 @@ mod bucket;
 pub mod client;
 mod cluster;
 pub mod console;
+mod coordination;
 mod crash;
 mod data;
 mod help;
@@ -105,6 +106,8 @@ async fn ask(client: &Client, command: ClientCommand) -> Result<ExitCode, CliErr
     match command {
         ClientCommand::Status { json } => cluster::print_status(client, json).await?,
         ClientCommand::Top(top) => top.run(client).await?,
+        ClientCommand::Queue(queue) => queue.run(client).await?,
+        ClientCommand::Locks(locks) => locks.print_locks(client).await?,
         ClientCommand::Console(web) => web.run(client).await?,
         ClientCommand::Bucket(bucket) => bucket.run(client).await?,
         ClientCommand::Get(get) => get.run(client).await?,

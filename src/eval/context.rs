@@ -7,12 +7,17 @@ use super::diagnostics::stats::Stats;
 use super::output::{Evaluation, Output, StepResult, Written};
 use super::request::Request;
 use crate::error::{Error, Failure, Result};
+use crate::kv::coordination::queue;
 use crate::kv::{
     Answer, BucketId, BucketMeta, Command, CommandId, Effect, Finished, Overlay, Replaced,
     SharedView, Transaction, idempotency,
 };
 use crate::mutant::{self, Mutant};
 use crate::script::{self, Suspension, Vm, Watchdog};
+
+/// Locks, leases and rate limits may exceed a bucket's quotas by this much, so that a consumer can drain a full bucket.
+const LEASE_KEYS_MAX: u64 = 100;
+const LEASE_BYTES_MAX: u64 = 64 << 10;
 
 /// The limits that a leader enforces.
 #[derive(Clone)]
@@ -35,12 +40,26 @@ impl Limits {
             return Ok(());
         }
         let policy = txn.policy()?;
-        for (what, before, after, limits) in [
-            ("keys", before.keys, after.keys, [policy.max_keys, self.bucket_keys_max]),
-            ("bytes", before.bytes, after.bytes, [policy.max_bytes, self.bucket_bytes_max]),
+        let [keys, bytes] = txn.coordinated.as_ref().map_or([0; 2], |notes| notes.growth);
+        for (what, before, after, limits, (leases, allowance)) in [
+            (
+                "keys",
+                before.keys,
+                after.keys,
+                [policy.max_keys, self.bucket_keys_max],
+                (keys, LEASE_KEYS_MAX),
+            ),
+            (
+                "bytes",
+                before.bytes,
+                after.bytes,
+                [policy.max_bytes, self.bucket_bytes_max],
+                (bytes, LEASE_BYTES_MAX),
+            ),
         ] {
             let max = limits.into_iter().filter(|max| *max > 0).min().unwrap_or(u64::MAX);
-            if after > before && after > max {
+            let exempt = if after <= max.saturating_add(allowance) { leases } else { 0 };
+            if after.saturating_sub(exempt) > before.max(max) {
                 return Err(Error::Quota { what, max });
             }
         }
@@ -100,7 +119,7 @@ impl Context<'_> {
 
     /// Ends a transaction. There is a command if anything was written, or if the request has treated a row as expired.
     pub(super) fn conclude(&self, mut txn: Transaction, ran: Result<Ran>) -> Evaluation {
-        let (result, effect, step) = match ran {
+        let (mut result, effect, step) = match ran {
             Ok(Ran::Responded(answer)) => (Ok(answer), None, StepResult::Skipped),
             Ok(Ran::WithEffect(answer, effect)) => (Ok(answer), Some(effect), StepResult::Skipped),
             Ok(Ran::Step(step)) => (Ok(Answer::text("")), None, step),
@@ -120,6 +139,11 @@ impl Context<'_> {
                 (Err(Failure::at(txn.read_revision(), error)), None, StepResult::Skipped)
             }
         };
+        let has_own_writes = effect.is_some() || txn.writes().next().is_some();
+        if !has_own_writes && let Err(error) = queue::count_failure(&mut txn) {
+            txn.discard();
+            result = Err(Failure::at(txn.read_revision(), error));
+        }
         let (now, saw_expiry) = (txn.now(), txn.saw_pending_expiry());
         let (revision, read_revision) = (txn.revision(), txn.read_revision());
         let Finished { overlay, writes, delta, replaced } = txn.finish();
@@ -128,7 +152,7 @@ impl Context<'_> {
             Some(effect) => {
                 let result = result.map(|answer| Answer {
                     revision,
-                    committed: answer.committed || (answer.status >= 400 && !effect.is_empty()),
+                    committed: answer.committed || (answer.status >= 400 && has_own_writes),
                     ..answer
                 });
                 let command = self.command(&overlay, now, Some(replaced), effect);

@@ -65,6 +65,9 @@ pub fn evaluate(cx: &mut Context<'_>, overlay: Overlay) -> Evaluation {
             directory::delete_bucket(cx, txn, credential)
         }
         BucketRequest::Operation(own, credential) => operation::by_client(cx, txn, own, credential),
+        BucketRequest::Coordinate(call, credential) => {
+            operation::coordinate(cx, txn, call, credential)
+        }
         BucketRequest::ReplaceSecretKey(patch) => {
             operation::once(cx, txn, |txn| token::change_policy(txn, patch))
         }
@@ -78,6 +81,9 @@ pub fn evaluate(cx: &mut Context<'_>, overlay: Overlay) -> Evaluation {
             operation::once(cx, txn, |txn| token::revoke(txn, id).map(|()| Answer::text("")))
         }
         BucketRequest::ChangeJobs(change) => operation::once(cx, txn, |txn| change.run(txn, *seed)),
+        BucketRequest::RaiseRevision(above, credential) => {
+            moves::raise_revision(cx, txn, *above, credential)
+        }
         BucketRequest::Step(step) => jobs::step(cx, txn, step).map(Ran::Step),
         BucketRequest::BuildIndex(time) => {
             time.measure(|| backfill::build_index(cx, txn)).map(Ran::Step)

@@ -3,6 +3,8 @@
 use super::context::{Context, Ran};
 use super::retry;
 use crate::error::Result;
+use crate::kv::coordination::call::stamp;
+use crate::kv::coordination::{self, Action, Call, Caller};
 use crate::kv::{Answer, Credential, Operation, Transaction, grant};
 
 /// Runs an operation with the permissions of a credential.
@@ -31,4 +33,34 @@ pub(super) fn once(
     let answer = Answer { revision: txn.revision(), ..change(txn)? };
     retry::record(cx, txn, &answer, None)?;
     cx.limits.check_quotas(txn).map(|()| Ran::Responded(answer))
+}
+
+/// Runs a request for a lock, a queue or a rate limit.
+pub(super) fn coordinate(
+    cx: &Context<'_>,
+    txn: &mut Transaction,
+    call: &Call,
+    credential: &Credential,
+) -> Result<Ran> {
+    let (grant, revision) = (&grant(txn, credential)?, txn.revision());
+    if let Some(answer) = retry::look_up(cx, txn)?.replay()? {
+        return Ok(Ran::Responded(answer));
+    }
+    let caller = Caller {
+        grant,
+        now: txn.now(),
+        value_bytes_max: cx.limits.script.value_bytes,
+        stamp: &|time| stamp(time, revision, cx.request.seed),
+    };
+    let reply = coordination::run(txn, call, &caller)?;
+    let is_denial = reply.is_denial();
+    let answer = Answer { revision, ..reply.into_answer(call.action)? };
+    if !is_denial {
+        retry::record(cx, txn, &answer, None)?;
+    }
+    // The others add no job, and must work however full the bucket is, or no job could leave it.
+    if !(call.action.continues_lease() || matches!(call.action, Action::Take | Action::Redrive)) {
+        cx.limits.check_quotas(txn)?;
+    }
+    Ok(Ran::Responded(answer))
 }

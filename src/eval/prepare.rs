@@ -6,7 +6,7 @@ use super::diagnostics::failures::Caller;
 use crate::error::{Error, Missing, Result};
 use crate::kv::{App, Credential, Grant, Script, Transaction, app, grant};
 use crate::mutant::{self, Mutant};
-use crate::script::{PreparedCall, ScriptCall, builtin};
+use crate::script::{PreparedCall, ScriptCall};
 
 /// Prepares a call of a script, or of an app's `main`.
 pub fn prepare<'c>(
@@ -16,12 +16,7 @@ pub fn prepare<'c>(
     txn: &mut Transaction,
 ) -> Result<(PreparedCall, Caller<'c>)> {
     let mut call = call.clone();
-    if let Some((_, script)) = builtin::find(call.name.as_str()) {
-        // It needs no `execute`: it does only what the caller could do with keys.
-        let (grant, script) = (grant(txn, credential)?, Arc::clone(script));
-        let caller = Caller::new(credential, grant.owner, &script, txn);
-        return Ok((PreparedCall { call, script, grant, seed, is_private: false }, caller));
-    }
+
     let (grant, is_owner, is_private) = match &call.request.app {
         Some(request) => {
             // The name may belong to a new bucket by now.
@@ -68,7 +63,6 @@ pub(super) fn check_caller(
     txn: &mut Transaction,
 ) -> Result<()> {
     match call.request.app {
-        _ if call.name.is_builtin() => grant(txn, credential).map(drop),
         None => grant(txn, credential)?.check_execute(&call.name),
         Some(_) => Ok(()),
     }

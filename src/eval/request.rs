@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use super::job_step::{Action, BatchTime, Step};
 use crate::error::Result;
+use crate::kv::coordination::Call;
 use crate::kv::{
     BucketName, Credential, HostName, IdempotencyKey, NamedToken, Operation, PolicyPatch, jobs,
     moves,
 };
-use crate::script::builtin;
 use crate::script::{Entropy, Fetch, HashCost, PasswordInput, ScriptCall};
 
 /// A request with everything that it needs to run, and to run again.
@@ -31,6 +31,8 @@ pub enum BucketRequest {
     Operation(Operation, Credential),
     /// A script call.
     Run(ScriptCall, Credential),
+    /// A request for a lock, a queue or a rate limit.
+    Coordinate(Call, Credential),
     /// A new secret key for a bucket whose owner has lost the old one. Only the operator of the cluster may ask for it,
     /// which is checked before.
     ReplaceSecretKey(Box<PolicyPatch>),
@@ -54,6 +56,8 @@ pub enum BucketRequest {
     Maintenance(Maintenance),
     /// A step of a move or an in-place restore. The admin key is checked before.
     Place(Box<PlacingRequest>),
+    /// Makes the bucket's revision exceed this one, for its owner.
+    RaiseRevision(u64, Credential),
 }
 
 /// A step for a bucket.
@@ -147,7 +151,7 @@ impl Request {
     #[must_use]
     pub fn is_routine(&self) -> bool {
         match &self.kind {
-            BucketRequest::Run(..) => true,
+            BucketRequest::Run(..) | BucketRequest::Coordinate(..) => true,
             BucketRequest::Operation(operation, _) => operation.keys().next().is_some(),
             _ => false,
         }
@@ -156,7 +160,7 @@ impl Request {
     /// Returns true if it renews or ends a lease. Rejecting that would only cause more work.
     #[must_use]
     pub fn keeps_lease(&self) -> bool {
-        self.script().is_some_and(builtin::continues_lease)
+        matches!(&self.kind, BucketRequest::Coordinate(call, _) if call.action.continues_lease())
     }
 
     /// Returns true if it should run before the requests that wait. Maintenance is short, and reads wait for it.

@@ -82,6 +82,7 @@ pub(super) fn respond_to_signed(
             Error::Script { .. }
             | Error::Invalid(_)
             | Error::Conflict(_)
+            | Error::Lease(..)
             | Error::PreconditionFailed(_)
             | Error::Duplicate { .. },
         ) if has_passed || is_same_sender.is_none() => {

@@ -8,10 +8,12 @@ use super::diagnostics::failures::Caller;
 use super::diagnostics::stats::Run;
 use super::prepare::{check_caller, prepare};
 use super::retry;
-use crate::error::{Error, Result};
+use crate::error::{Error, LeaseConflict, Result};
 use crate::kv::idempotency::Lookup;
 use crate::kv::{Answer, Credential, Overlay, Transaction};
-use crate::script::{Handoff, Observe, PreparedCall, Report, ScriptCall, Suspension, Vm, builtin};
+use crate::script::{
+    Handoff, Observe, PreparedCall, Report, ScriptCall, Suspension, Vm, WARNING_PREFIX,
+};
 
 /// Maximum bytes of a script's output that its failure quotes.
 const OUTPUT_QUOTED_MAX: usize = 200;
@@ -120,33 +122,64 @@ fn finish(
     cx: &Context<'_>,
     txn: &mut Transaction,
     (call, caller): (&ScriptCall, &Caller<'_>),
-    report: Report,
+    mut report: Report,
     took: Duration,
 ) -> Result<Answer> {
+    if let Err(error) = note_failed_takes(call, &mut report) {
+        report.result = Err(error);
+    }
     report.write_log(call);
     *txn = report.txn;
     let result = report.result.and_then(|mut answer| {
         if !answer.idempotency_replayed {
             answer.revision = txn.revision();
-            if !builtin::is_empty_take(call, &answer) {
-                retry::record(cx, txn, &answer, Some(&report.observed))?;
-            }
-            // A lease makes its keys a few bytes longer. That must work in a full bucket, or no item could leave its queue.
-            if !builtin::changes_lease(call) {
-                cx.limits.check_quotas(txn)?;
-            }
+            retry::record(cx, txn, &answer, Some(&report.observed))?;
+            cx.limits.check_quotas(txn)?;
         }
         Ok(answer)
     });
-    // A lock that is held is no failure of a user's script.
-    let is_unreported = call.name.is_builtin() && !matches!(result, Err(Error::Script { .. }));
-    if is_unreported || matches!(result, Err(Error::NotInMemory)) {
+    if matches!(result, Err(Error::NotInMemory)) {
         return result;
     }
     let (failed, again) = (result.is_err(), cx.request.attempts > 0);
     let run = Run { time: txn.now(), log: &report.log, failed, again, cost: report.cost, took };
     cx.stats.count(cx.bucket, call, &run);
     cx.stats.failures.note(&cx.stats.logs, call, caller, txn, result, report.refused_writes)
+}
+
+/// Decides if the end of a call counts against the jobs that it has taken from work queues.
+fn note_failed_takes(call: &ScriptCall, report: &mut Report) -> Result<()> {
+    if !report
+        .txn
+        .coordinated
+        .as_ref()
+        .is_some_and(|notes| notes.takes.values().any(|own| !own.jobs.is_empty()))
+    {
+        return Ok(());
+    }
+    let error = match &report.result {
+        Ok(answer) if answer.is_completed() => None,
+        // Released scripts may put a job back by rejecting the call.
+        Ok(Answer { status: ..500 | 503, .. }) if !report.txn.is_strict()? => {
+            let advice =
+                "it is first in its queue again: call `queue.nack` or `queue.defer`, and commit";
+            report.log.push(format!(
+                "{WARNING_PREFIX}script `{}` has rolled back the take of a job, so {advice}",
+                call.name
+            ));
+            None
+        }
+        Ok(answer) => {
+            let body = report.secrets.mask(&answer.body).into_owned().into();
+            check_status(&Answer { status: answer.status, body, ..Answer::default() }).err()
+        }
+        Err(
+            Error::NotInMemory | Error::Quota { .. } | Error::Lease(LeaseConflict::LockLost, _),
+        ) => None,
+        Err(error) => Some(error.clone()).filter(|error| !is_node_failure(error)),
+    };
+    report.txn.coordinated.get_or_insert_default().failure = error.map(|error| error.to_string());
+    Ok(())
 }
 
 /// Fails unless a script that has no caller has completed.

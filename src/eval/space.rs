@@ -7,6 +7,7 @@
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use crate::error::{Error, Result};
+use crate::kv::coordination::call::LOCK;
 use crate::kv::placement::State;
 use crate::kv::{Effect, Table, Write};
 
@@ -76,20 +77,26 @@ fn is_deletion(effect: &Effect) -> bool {
                     || (cancels && matches!(table, Table::Job | Table::Due | Table::Queue))
                     || (sets_policy && table == Table::Token)
             };
+            // Releasing a lock restarts the TTL of the next place.
+            let is_place = |write: &Write| {
+                write.row.table == Table::Key
+                    && memchr::memmem::find(&write.row.name, LOCK.as_bytes()).is_some()
+            };
+            let releases = writes.iter().any(|write| write.value.is_none() && is_place(write));
             let stored = writes
                 .iter()
                 .filter(|write| write.value.is_some() && !is_bookkeeping(write.row.table));
-            let is_record =
-                |write: &Write| matches!(write.row.table, Table::Idempotency | Table::Expiry);
+            let is_record = |write: &Write| {
+                matches!(write.row.table, Table::Idempotency | Table::Expiry)
+                    || (releases && is_place(write))
+            };
             let bytes = |write: &Write| write.value.as_ref().map_or(0, bytes::Bytes::len);
             stored.clone().all(is_record) && stored.map(bytes).sum::<usize>() <= RECORD_BYTES_MAX
         }
         Effect::DeleteBucket { .. } | Effect::Sweep(_) => true,
         Effect::CreateBucket { .. } | Effect::Receive { .. } => false,
-        // A full cluster must be able to give a bucket away, but not to begin a restore that it cannot complete.
-        Effect::Place(placing) => {
-            !matches!(placing.placement.state, State::Incoming(..) | State::Restoring(..))
-        }
+        // A full cluster must be able to give a bucket away, and to roll a restore back. `services/moves.rs` limits the latter.
+        Effect::Place(placing) => !matches!(placing.placement.state, State::Incoming(..)),
     }
 }
 

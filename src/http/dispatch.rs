@@ -34,11 +34,13 @@ pub(super) async fn dispatch(
     if endpoint.runs.uses_data() && server.node.group().is_removed() {
         return Err(ask_another(server, "this node was removed from its cluster").into());
     }
-    let ignored = endpoint.check_query(head)?;
+    let mut ignored = endpoint.check_query(head)?;
     check_head(server, head, endpoint)?;
     if endpoint.body.is_empty() && endpoint.may_write() && endpoint.others != Others::Passed {
         let in_body = endpoint.check_unused_body(head, &body.read().boxed().await?)?;
         server.check_ignored(head, &in_body)?;
+        ignored
+            .add_misplaced(in_body, |name| endpoint.all_parameters().any(|own| own.name == name));
     }
     if endpoint.may_write() {
         server.check_ignored(head, &ignored)?;

@@ -61,6 +61,7 @@ use self::response::failure::{error_response, large_head_response};
 use self::response::{APPLIED, ROUTE, preflight, with_applied};
 use self::run::{TRACE, execute};
 pub use self::server::access_log::REQUESTS;
+use self::server::rate::RateStatus;
 use self::server::state::ServerState;
 use self::server::tally::Tally;
 use self::server::{access_log, audit, connections, proxies};
@@ -152,7 +153,8 @@ impl Service {
         if let Some(bucket) = target.bucket(head)
             && server.node.group().unserved(bucket).is_some()
         {
-            match moved::forward(server, head, bucket, body).boxed().await {
+            match moved::forward(server, head, bucket, body, target.only_reads(head)).boxed().await
+            {
                 Ok(response) => {
                     access_log::write(
                         head,
@@ -198,7 +200,7 @@ impl Service {
         let first = known_route.and_then(|route| route.endpoints.first());
         let is_exempt =
             head.method == Method::OPTIONS || first.is_some_and(|own| own.runs == Runs::Probe);
-        let rate = if is_exempt { None } else { server.rates.count(head) };
+        let rate = if is_exempt { None } else { count_rate(server, head, endpoint) };
         let resolved = rate.map_or(Ok(()), |rate| rate.check()).and(route).and_then(|route| {
             let endpoint = endpoint.filter(|own| head.method != Method::HEAD || !own.may_write());
             endpoint.ok_or_else(|| route.reject(&head.method))
@@ -261,6 +263,11 @@ impl Target {
         }
     }
 
+    /// Returns false also for the GET of a script or an app, which may write.
+    fn only_reads(&self, head: &RequestHead) -> bool {
+        matches!(self, Target::Api(Ok(route)) if route.select(head).is_some_and(|own| !own.may_write()))
+    }
+
     /// Counts the client's connection for the request's bucket.
     fn assign_connection(&self, head: &RequestHead) -> Result<()> {
         let Some((slot, bucket)) = head.origin.connection.as_ref().zip(self.bucket(head)) else {
@@ -312,6 +319,20 @@ fn finish(
     // the client called removes it.
     let omits_body = head.method == Method::HEAD && head.origin.hops == 0;
     if omits_body { response::without_body(response) } else { response }
+}
+
+/// Counts a request. One that keeps a lease has a further allowance, so that other traffic cannot cost its caller the lease.
+fn count_rate(
+    server: &ServerState,
+    head: &RequestHead,
+    endpoint: Option<&Endpoint>,
+) -> Option<RateStatus> {
+    match server.rates.count(head)? {
+        status if status.check().is_err() && endpoint.is_some_and(Endpoint::continues_lease) => {
+            server.lease_rates.count(head)
+        }
+        status => Some(status),
+    }
 }
 
 fn add_route(head: &RequestHead, response: &mut Response) {

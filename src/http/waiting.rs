@@ -22,12 +22,12 @@ use super::response::{self, Outcome};
 use super::server::state::ServerState;
 use crate::api::coordination::Place;
 use crate::api::{ErrorCode, paths};
-use crate::error::{Error, Result};
-use crate::script::builtin::keys;
+use crate::error::{Error, LeaseConflict, Result};
+use crate::kv::coordination::jobs::next_due;
+use crate::kv::coordination::lock::{self, Turn};
 use crate::services::{Awaited, Waiter};
 
-/// The longest TTL that `lock.luau` gives a place while a node waits at it.
-const ATTENDED_TTL_MAX: f64 = 15.0;
+const ATTENDED_TTL_MAX: f64 = lock::ATTENDED_TTL_MAX as f64;
 /// The pause before a request that has failed, or has found nothing although this node saw something, is repeated.
 const PAUSE: Duration = Duration::from_millis(10);
 /// The pause doubles up to this while renewals fail.
@@ -106,7 +106,7 @@ impl Waiting<'_> {
     ) -> Outcome {
         while Instant::now() < self.deadline {
             let job = self.waiter.claim(self.name, revision_of(&response), |txn, claimed| {
-                let due = keys::next_due(txn, self.name, claimed)?;
+                let due = next_due(txn, self.name, claimed)?;
                 Ok(if due.is_some_and(|due| due <= txn.now()) {
                     Awaited::Ready(())
                 } else {
@@ -124,21 +124,24 @@ impl Waiting<'_> {
         Ok(response)
     }
 
-    /// Returns true once the place holds the lock, and false at the deadline or if it is lost.
-    async fn is_held_by(&self, deadline: Instant, placed: &Placed) -> Result<bool> {
+    /// Waits until the place holds the lock or is lost, or until the deadline. Also returns the revision at which it saw that.
+    async fn turn_by(&self, deadline: Instant, placed: &Placed) -> Result<(Turn, u64)> {
         let turn = self.waiter.until(placed.revision, |txn| {
-            Ok(match keys::is_first(txn, self.name, placed.place.token)? {
-                Some(false) => Awaited::Pending(None),
-                first => Awaited::Ready(first.is_some()),
+            Ok(match lock::turn(txn, self.name, placed.place.token)? {
+                Turn::Waiting => Awaited::Pending(None),
+                turn => Awaited::Ready((turn, txn.read_revision())),
             })
         });
-        timeout_at(deadline, turn).await.unwrap_or(Ok(false))
+        timeout_at(deadline, turn).await.unwrap_or(Ok((Turn::Waiting, placed.revision)))
     }
 
     async fn await_turn(&self, mut placed: Placed) -> Outcome {
         // The write is applied, so a failure to wait is not the request's. The client's next renewal meets its cause.
-        placed.place.held =
-            placed.place.held || self.is_held_by(self.deadline, &placed).await.unwrap_or(false);
+        placed.place.held = placed.place.held
+            || matches!(
+                self.turn_by(self.deadline, &placed).await,
+                Ok((Turn::Held | Turn::Fresh, _))
+            );
         placed.respond()
     }
 
@@ -167,9 +170,12 @@ impl Waiting<'_> {
             if is_current && is_over {
                 // If this fails, the place expires.
                 _ = send(self.server, self.head, "release", token).await;
-                return Err(Error::Conflict(
-                    "the lock is still held: try again, with a new Idempotency-Key if you have sent one".to_owned(),
-                ).into());
+                let remedy = "try again, with a new Idempotency-Key if you have sent one";
+                return Err(Error::Lease(
+                    LeaseConflict::LockHeld,
+                    format!("the lock is still held: {remedy}"),
+                )
+                .into());
             }
             let has_failed = is_over && !pause.is_zero();
             let group = self.server.node.group();
@@ -180,10 +186,17 @@ impl Waiting<'_> {
                 let remedy = "this node cannot wait for the lock: repeat the request at another, with the same Idempotency-Key";
                 return Err(Error::Unknown(remedy.to_owned()).into());
             }
-            if is_current
-                && self.is_held_by(self.deadline.min(renewed + interval), &placed).await.is_err()
-            {
-                sleep(PAUSE).await;
+            if is_current {
+                match self.turn_by(self.deadline.min(renewed + interval), &placed).await {
+                    // The release has restarted the TTL.
+                    Ok((Turn::Fresh, revision)) => {
+                        placed.place.held = true;
+                        response::set_revision(&mut placed.head.headers, revision);
+                        break;
+                    }
+                    Ok(_) => {}
+                    Err(_) => sleep(PAUSE).await,
+                }
             }
             renewed = Instant::now();
             let outcome = send(self.server, self.head, "renew", token).await;

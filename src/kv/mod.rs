@@ -125,6 +125,7 @@ pub mod transaction;
 mod access;
 pub mod app;
 mod calls;
+pub mod coordination;
 pub mod index;
 pub mod jobs;
 pub mod moves;

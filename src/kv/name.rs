@@ -84,18 +84,8 @@ impl fmt::Debug for Key {
 pub struct ScriptName(SmolStr);
 
 impl ScriptName {
-    /// Begins the name of each built-in script. No stored one can have it.
+    /// Begins the name of each built-in module. No script can have it.
     pub const BUILTIN: &str = "@kvdb/";
-
-    pub(crate) fn builtin(name: &'static str) -> Self {
-        ScriptName(name.into())
-    }
-
-    /// Returns true for a script that is part of the binary.
-    #[must_use]
-    pub fn is_builtin(&self) -> bool {
-        self.0.starts_with(Self::BUILTIN)
-    }
 
     /// Parses a name; the error says what is allowed.
     pub fn parse(name: &str) -> Result<Self> {

@@ -1,7 +1,12 @@
-//! The metrics about buckets that move or are restored.
+//! The metrics about single buckets: those that move, are restored, or have dead letters.
+
+use std::time::{Duration, Instant};
 
 use metrics::{counter, describe_counter, describe_gauge, gauge};
 use metrics_exporter_prometheus::PrometheusBuilder;
+use parking_lot::Mutex;
+
+static LAST_FAILURE: Mutex<Option<Instant>> = Mutex::new(None);
 
 /// Counts a request for a bucket that has moved, and that this cluster forwards.
 pub fn count_moved_request(bucket: u64) {
@@ -12,9 +17,12 @@ pub fn count_moved_request(bucket: u64) {
     counter!("kvdb_moved_requests", "bucket_number" => bucket.to_string()).increment(1);
 }
 
-/// One series for each bucket that is closed, as text. They are recorded nowhere, so that none stays behind.
+/// One series for each bucket that is closed or has dead letters, as text. They are recorded nowhere, so that none stays behind.
 #[must_use]
-pub fn render_closed_buckets(labels: impl IntoIterator<Item = String>) -> String {
+pub fn render_buckets(
+    labels: impl IntoIterator<Item = String>,
+    dead_letters: &[(u64, u64)],
+) -> String {
     let recorder = PrometheusBuilder::new().build_recorder();
     metrics::with_local_recorder(&recorder, || {
         describe_gauge!(
@@ -22,6 +30,26 @@ pub fn render_closed_buckets(labels: impl IntoIterator<Item = String>) -> String
             "1 for each bucket that is closed for a move, or being restored."
         );
         labels.into_iter().for_each(|label| gauge!("kvdb_bucket_closed", "bucket" => label).set(1));
+        describe_gauge!("kvdb_queue_dead_letters", "Dead letters in the work queues of a bucket.");
+        for (bucket, count) in dead_letters {
+            gauge!("kvdb_queue_dead_letters", "bucket_number" => bucket.to_string())
+                .set(*count as f64);
+        }
     });
     recorder.handle().render()
+}
+
+/// Counts forwarded requests that got no response from the other cluster.
+pub fn count_moved_failures(count: u64) {
+    describe_counter!("kvdb_moved_failures", "Forwarded requests that got no response.");
+    counter!("kvdb_moved_failures").increment(count);
+    if count > 0 {
+        *LAST_FAILURE.lock() = Some(Instant::now());
+    }
+}
+
+/// Returns true if that has happened within the given time.
+#[must_use]
+pub fn forwarding_failed_within(time: Duration) -> bool {
+    LAST_FAILURE.lock().is_some_and(|at| at.elapsed() < time)
 }

@@ -10,7 +10,7 @@ use super::log::WARNING_PREFIX;
 use super::luau::budget::{Budget, OrMessage};
 use super::luau::cache::Cache;
 use super::luau::raw::Argument;
-use super::luau::stack::{innermost, is_called_by_builtin, raise, script_line};
+use super::luau::stack::{innermost, raise, script_line};
 
 use super::profile::Profile;
 use super::random::{History, Random};
@@ -82,11 +82,11 @@ impl Host {
 
     /// Turns an error of the database into a message for the script, or ends the call: see
     /// [`Budget::or_message`].
-    fn or_message<T>(&self, lua: &Lua, result: Result<T>) -> mlua::Result<OrMessage<T>> {
+    fn or_message<T>(&self, result: Result<T>) -> mlua::Result<OrMessage<T>> {
         if let Err(error) = &result {
             if index::is_rejection(error) {
                 self.rejections.borrow_mut().by_index = Some(error.clone());
-            } else if self.is_strict(lua) {
+            } else if self.is_strict() {
                 self.rejections.borrow_mut().raised = Some(error.clone());
             }
         }
@@ -101,9 +101,9 @@ impl Host {
         function: &str,
         result: Result<T>,
     ) -> mlua::Result<OrMessage<T>> {
-        let result = self.or_message(lua, result)?;
+        let result = self.or_message(result)?;
         if let Err(message) = &result {
-            let is_strict = self.is_strict(lua);
+            let is_strict = self.is_strict();
             let advice = if is_strict {
                 ""
             } else {
@@ -123,21 +123,21 @@ impl Host {
         result: Result<T>,
     ) -> mlua::Result<OrMessage<T>> {
         if let Err(error) = &result {
-            if self.is_strict(lua) {
+            if self.is_strict() {
                 return self.or_raise(lua, function, result).map(Ok);
             }
             self.session()?.refused_writes.note(lua, function, error);
         }
-        self.or_message(lua, result)
+        self.or_message(result)
     }
 
-    fn is_strict(&self, lua: &Lua) -> bool {
-        self.doubts.borrow().is_strict || is_called_by_builtin(lua)
+    fn is_strict(&self) -> bool {
+        self.doubts.borrow().is_strict
     }
 
     /// Reports a [doubtful operation](super::strict): with an error in strict mode, and otherwise with a warning.
     pub(super) fn doubt(&self, lua: &Lua, message: &str) -> mlua::Result<()> {
-        if self.is_strict(lua) { Err(raise(lua, message)) } else { self.warn(lua, message) }
+        if self.is_strict() { Err(raise(lua, message)) } else { self.warn(lua, message) }
     }
 
     /// Reports a doubtful operation that `kvdb.strict()` allows: with an error in a strict bucket, and otherwise with a warning.
@@ -243,7 +243,7 @@ impl Host {
         function: &str,
         result: Result<T>,
     ) -> mlua::Result<T> {
-        self.or_message(lua, result)?
+        self.or_message(result)?
             .map_err(|message| raise(lua, &format!("`kvdb.{function}`: {message}")))
     }
 }

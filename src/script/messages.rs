@@ -7,7 +7,7 @@ use super::hints::explain;
 use super::luau::budget::is_out_of_memory;
 use super::luau::stack::LIBRARY;
 use crate::error::Error;
-use crate::kv::{ScriptName, Secrets};
+use crate::kv::Secrets;
 
 /// The text that mlua puts between a message and the stack.
 const TRACEBACK: &str = "\nstack traceback:";
@@ -191,9 +191,7 @@ fn without_address(text: &str) -> String {
 
 /// Removes lines of host functions and of our own Lua code from a traceback.
 fn lines_of_scripts(traceback: &str) -> String {
-    let of_script = |line: &&str| {
-        !["[C]", LIBRARY, ScriptName::BUILTIN].iter().any(|own| line.starts_with(own))
-    };
+    let of_script = |line: &&str| !["[C]", LIBRARY].iter().any(|own| line.starts_with(own));
     let lines: Vec<&str> =
         traceback.lines().map(str::trim).filter(|l| !l.is_empty()).filter(of_script).collect();
     lines.join("\n")

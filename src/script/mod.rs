@@ -50,7 +50,6 @@
 
 mod answer;
 mod arguments;
-pub mod builtin;
 mod call;
 mod functions;
 mod hints;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use mlua::Value;
+use mlua::{Table, Value};
 use smallvec::{SmallVec, smallvec};
 
 use super::messages::Source;
@@ -26,11 +26,17 @@ pub(super) struct Modules {
     known: SmallVec<[Module; 1]>,
     /// The running scripts as indexes into `known`, the called one first.
     running: SmallVec<[usize; 2]>,
+    /// The built-in modules that the call has required.
+    pub(super) builtin: Vec<(&'static str, Table)>,
 }
 
 impl Modules {
     pub(super) fn new(name: ScriptName, script: Arc<Script>) -> Self {
-        Modules { known: smallvec![Module { name, script, result: None }], running: smallvec![0] }
+        Modules {
+            known: smallvec![Module { name, script, result: None }],
+            running: smallvec![0],
+            builtin: Vec::new(),
+        }
     }
 
     /// Name and source of all scripts that took part in the call, for error messages.
@@ -44,11 +50,6 @@ impl Modules {
             .iter()
             .find(|module| module.name.as_str() == name)
             .map(|module| Arc::clone(&module.script))
-    }
-
-    /// Returns true if the called script is a built-in one.
-    pub(super) fn is_builtin(&self) -> bool {
-        self.known.first().is_some_and(|called| called.name.is_builtin())
     }
 
     /// The scripts that took part in the call.

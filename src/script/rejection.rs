@@ -51,6 +51,7 @@ pub(super) fn with_message(rejection: Error, message: String) -> Error {
         Error::Invalid(_) => Error::Invalid(message),
         Error::Forbidden(_) => Error::Forbidden(message),
         Error::PreconditionFailed(_) => Error::PreconditionFailed(message),
+        Error::Lease(reason, _) => Error::Lease(reason, message),
         Error::Conflict(_) => Error::Conflict(message),
         other => other,
     }

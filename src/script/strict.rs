@@ -76,7 +76,7 @@ impl Doubts {
                 "script `{script}` returns `{{err = …}}`, but a returned value is ignored: call `kvdb.abort(409, text)`"
             );
             self.open.push(Doubt { continuation: None, message, is_error: self.is_strict });
-        } else if !(script.is_builtin() || value.is_nil() && second.is_nil()) {
+        } else if !(value.is_nil() && second.is_nil()) {
             self.dropped_result = Some(format!(
                 "script `{script}` returns a value, which is dropped: call `kvdb.respond(200, value)` to send it, or `kvdb.abort(409, text)` to refuse the request"
             ));

@@ -88,6 +88,7 @@ impl Vm {
         history: History,
         watchdog: Rc<dyn Watchdog>,
     ) -> (Report, Review) {
+        txn.coordinated = None;
         let not_run = |txn, error| (Report::not_run(txn, error), Review::default());
         if let Err(error) = self.prepare() {
             return not_run(txn, error);
@@ -241,7 +242,6 @@ fn outcome(
 fn with_own_status(cause: Option<Rejection>, session: &mut Session, error: Error) -> Error {
     let message = error.to_string();
     match cause.map(|cause| cause.masked(&session.secrets.values)) {
-        Some(Rejection::Raised(rejection)) if session.modules.is_builtin() => rejection,
         // The visitors of an app learn nothing about its source.
         Some(Rejection::Raised(rejection)) if session.request.app.is_some() => {
             session.log.push_warning(&message);

@@ -264,3 +264,18 @@ async fn the_command_ends_if_the_lock_is_deleted() {
     assert_eq!(locker.code().await, Some(76));
     assert!(!any_runs(&processes));
 }
+
+// go-co-op/gocron#841, hashicorp/consul#2864
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_command_succeeds_once_per_period() {
+    let scenario = Scenario::begin("lock-once");
+    let cluster = node(&scenario).await;
+    let run = async |period, script| {
+        Locker::start(&scenario, cluster.url(1), &["--once-per", period], script).code().await
+    };
+    for (script, code) in [("exit 7", 7), ("exit 8", 8), ("true", 0), ("exit 9", 0)] {
+        assert_eq!(run("366d", script).await, Some(code));
+    }
+    assert_eq!(run("1s", "sleep 1").await, Some(0));
+    assert_eq!(run("1s", "exit 9").await, Some(9));
+}

@@ -228,8 +228,10 @@ fn the_core_of_kv_imports_no_feature() {
     let mut failures = Vec::new();
     for (file, imports) in graph("src/lib.rs", &sources) {
         for import in imports.keys() {
-            if let (Some("" | "transaction"), Some("access" | "app" | "calls" | "jobs" | "moves")) =
-                (folder(file).as_deref(), folder(import).as_deref())
+            if let (
+                Some("" | "transaction"),
+                Some("access" | "app" | "calls" | "coordination" | "jobs" | "moves"),
+            ) = (folder(file).as_deref(), folder(import).as_deref())
             {
                 failures.push(format!("{file} imports {import}"));
             }

@@ -216,6 +216,7 @@ impl Job {
                     ("failed", failed.to_string()),
                     ("bytes", bytes.to_string()),
                 ])?;
+                note(&format!("this omits work queues: see `kvdb queue list {bucket}`"));
                 note_queues(client, &bucket).await;
                 Ok(())
             }

@@ -6,6 +6,7 @@
 mod access;
 mod app;
 mod backup;
+mod coordination;
 mod indexes;
 mod jobs;
 mod moves;
@@ -168,7 +169,9 @@ impl Client {
     /// Exports a bucket, as lines of JSON that lose nothing.
     pub async fn export(&self, bucket: &str) -> Result<Pieces> {
         let path = format!("{}?export", paths::keys(bucket));
-        self.transport.open(self.request(Method::GET, &path)).await.map(Pieces)
+        let agent = concat!("kvdb/", env!("CARGO_PKG_VERSION"));
+        let request = self.request(Method::GET, &path).header(http::header::USER_AGENT, agent)?;
+        self.transport.open(request).await.map(Pieces)
     }
 
     /// Changes the policy of a bucket. Without a key that the bucket accepts, the admin key is sent: it can replace a lost

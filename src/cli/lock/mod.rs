@@ -5,6 +5,7 @@
 //! process group, so it can read the terminal and takes part in job control.
 
 mod channel;
+mod period;
 mod signals;
 mod supervisor;
 mod tree;
@@ -22,6 +23,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use self::channel::{Channel, Message, POLL, now};
+use self::period::Period;
 use self::supervisor::{LOST, exit_code};
 use super::terminal::connection::Connection;
 use super::terminal::error::CliError;
@@ -34,6 +36,7 @@ pub(super) const EXAMPLES: &str = "\
 Examples:
   kvdb lock shop lock:deploy -- ./deploy.sh              wait for the lock, then run
   kvdb lock shop lock:report --wait 0 -- ./report.sh     run only if nobody else does
+  kvdb lock shop lock:cron --once-per 1h -- ./job.sh     from cron on several hosts
   kvdb lock shop lock:db -- sh -c 'migrate --fence $KVDB_LOCK_TOKEN'
 
 The command gets the fencing token in KVDB_LOCK_TOKEN. If the lock cannot be renewed, the command and its children get \
@@ -73,6 +76,9 @@ pub(super) struct Lock {
     /// Keep waiting through an outage of the cluster. Without it, the command exits with 3 after about 15 s.
     #[arg(long)]
     unattended: bool,
+    /// Skip the command if it has already succeeded in this period, on any host. Periods follow the UTC clock: 1h begins on the hour.
+    #[arg(long, value_name = "DURATION", value_parser = period::length)]
+    once_per: Option<u64>,
     /// Be the supervisor of another `kvdb lock`, which has passed this socket.
     #[arg(long, hide = true, value_name = "FD")]
     supervise: Option<i32>,
@@ -102,6 +108,7 @@ impl Lock {
         };
         let (bucket, stop) = (client.open_bucket(&self.bucket), Notify::new());
         let bucket = if self.unattended { bucket.unattended() } else { bucket };
+        let period = self.once_per.map(|length| Period::current(&bucket, &self.name, length));
         let mut locking = pin!(bucket.lock_until(&self.name, &options, stop.notified()));
         let locked = tokio::select! {
             biased;
@@ -115,7 +122,7 @@ impl Lock {
             locked = &mut locking => locked,
         };
         match locked {
-            Ok(lease) => self.run_under(lease).await,
+            Ok(lease) => self.run_under(lease, period).await,
             Err(error) if self.wait.is_some() && error.code() == Some(ErrorCode::Conflict) => {
                 note(&format!(
                     "the lock `{}` is held: try again later, or wait longer with --wait",
@@ -129,12 +136,22 @@ impl Lock {
         }
     }
 
-    async fn run_under(&self, lease: Lease) -> Result<u8, CliError> {
+    async fn run_under(&self, lease: Lease, period: Option<Period<'_>>) -> Result<u8, CliError> {
+        if let Some(period) = &period {
+            let is_done = period.is_done().await;
+            if !matches!(is_done, Ok(false)) {
+                let _ = timeout(LEAVE_TIME, lease.release()).await;
+                return is_done.map(|_| 0);
+            }
+        }
         // A shell that has become this process may have left it children, such as those of `> >(tee log)`.
         let inherited = tree::descendants(&[]);
         let ended = self.follow_supervisor(&lease).await;
         if !matches!(ended, Ok(Ended::Exited(_))) {
             tree::kill_descendants(&inherited);
+        }
+        if let (Some(period), Ok(Ended::Exited(0))) = (period, &ended) {
+            period.mark_done().await;
         }
         if matches!(ended, Ok(Ended::Lost)) {
             let cause = Lost { cause: lease.failure() };

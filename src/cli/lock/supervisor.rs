@@ -65,7 +65,7 @@ fn spawn(program: &OsString, arguments: &[OsString]) -> io::Result<Pid> {
 
 fn supervise(channel: &Channel, child: Pid, mut plan: Plan) -> u8 {
     let (mut code, mut is_orphaned, mut is_lost) = (None, false, false);
-    let mut exited_at = None;
+    let (mut exited_at, mut ended) = (None, None);
     loop {
         while let Some(message) = channel.receive() {
             match message {
@@ -89,6 +89,10 @@ fn supervise(channel: &Channel, child: Pid, mut plan: Plan) -> u8 {
             channel.send(Message::Lost);
         }
         if !reap(child, &mut code) {
+            // This comes last, because a write to the terminal may block.
+            ended.inspect(|names| {
+                note(&format!("ended processes that outlived the command: {names}"))
+            });
             return if is_lost { LOST } else { code.unwrap_or(1) };
         }
         // Processes that outlive the command, such as that of `> >(sort)`, may still be writing its output.
@@ -96,7 +100,11 @@ fn supervise(channel: &Channel, child: Pid, mut plan: Plan) -> u8 {
         let has_lingered =
             exited_at.is_some_and(|time| now() >= time + plan.grace || plan.is_running_out(now()));
         if let Some(signal) = plan.signal(now(), is_lost || is_orphaned || has_lingered) {
-            tree::send(&tree::descendants(&[]), signal);
+            let left = tree::descendants(&[]);
+            if has_lingered && signal == Signal::TERM && !left.is_empty() {
+                ended = Some(tree::describe(&left));
+            }
+            tree::send(&left, signal);
         }
         thread::sleep(POLL);
     }

@@ -60,6 +60,13 @@ pub(super) fn kill_descendants(spared: &[i32]) {
     }
 }
 
+/// Names processes for a message.
+pub(super) fn describe(pids: &[i32]) -> String {
+    let name = |pid| fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default();
+    Vec::from_iter(pids.iter().map(|pid| format!("{} ({pid})", name(pid).trim().escape_debug())))
+        .join(", ")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -15,6 +15,7 @@
 //! A request takes `as=KEY` (default `s`), `key=IDEMPOTENCY-KEY`, and `apply=no` to leave its command in the overlay.
 //! `make golden` rewrites the expected output: read the difference.
 
+mod coordination;
 mod golden;
 mod reruns;
 mod setup;

@@ -13,9 +13,9 @@ const FUNCTIONS: &[(&str, &str)] = &[
     ("functions/app/jobs.rs", "kvdb.send('p', {})"),
     ("functions/app/password.rs", "kvdb.password.hash('p')"),
     ("functions/app/password.rs", MARKER),
-    ("functions/builtin_host.rs", "queue.push('q', '')"),
-    ("builtin/queue.luau", "queue.push('q', '', {delay = 1})"),
-    ("builtin/queue.luau", "(queue.push('q', '') and queue.take('q').receipt:sub(-12))"),
+    ("functions/coordination.rs", "queue.push('q', '')"),
+    ("functions/coordination.rs", "queue.push('q', '', {delay = 1})"),
+    ("functions/coordination.rs", "(queue.push('q', '') and queue.take('q').receipt:sub(-12))"),
     ("functions/library.rs", NUMBER),
 ];
 /// A call has one marker, which never leaves the node: a request has the secret in its place.
@@ -34,7 +34,7 @@ fn the_list_has_every_function_that_draws_a_random_value() {
                 continue;
             }
             Some("rs") => &[".draw(", ".draw_number("],
-            Some("luau") => &["host.unique(", "kvdb.uuid(", "math.random("],
+            Some("luau") => &["kvdb.uuid(", "math.random("],
             _ => continue,
         };
         let text = std::fs::read_to_string(entry.path()).unwrap();
@@ -42,6 +42,8 @@ fn the_list_has_every_function_that_draws_a_random_value() {
     }
     // `kvdb.schedule` and `kvdb.send` share one draw.
     found.push("functions/app/jobs.rs".to_owned());
+    // So do the IDs and the receipts of work queues.
+    found.extend(["functions/coordination.rs"; 2].map(str::to_owned));
     let mut listed: Vec<_> = FUNCTIONS.iter().map(|(file, _)| *file).collect();
     found.sort();
     listed.sort_unstable();

@@ -163,3 +163,23 @@ fn failed_requests_run_again_in_their_order() {
         );
     }
 }
+
+#[test]
+fn a_full_queue_keeps_a_reserve_for_leases() {
+    use crate::kv::coordination::{Action, Call};
+    let queue = BucketQueue::new(BucketId(1));
+    let fill = |action| {
+        let request = BucketRequest::Coordinate(
+            Call { action, arguments: Vec::new() },
+            crate::kv::Credential::NONE,
+        );
+        let requests = std::iter::repeat(request).map(QueuedRequest::of);
+        Vec::from_iter(
+            requests.map_while(|(queued, caller)| queue.enqueue(queued).ok().map(|_| caller)),
+        )
+    };
+    assert_eq!(
+        [Action::Push, Action::Renew].map(fill).map(|own| own.len()),
+        [QUEUE_REQUESTS_MAX, QUEUE_RESERVE]
+    );
+}

@@ -8,7 +8,7 @@ use http::Method;
 use schemars::JsonSchema;
 use serde_json::{Value, json};
 
-use crate::api::parameters::{Parameter, Values};
+use crate::api::parameters::{LOCK_TOKEN, Parameter, RECEIPT, Values};
 use crate::api::paths::CREDENTIALS;
 use crate::api::{ErrorCode, schema};
 use crate::error::{Error, Result};
@@ -126,6 +126,11 @@ impl Endpoint {
     /// Returns true if an owner or an operator may need it to end an overload, so that a bucket's shares do not apply.
     pub(crate) fn is_administrative(&self) -> bool {
         self.audit.is_some() || matches!(self.needs, Needs::Admin | Needs::OwnerOrAdmin)
+    }
+
+    /// Returns true if it renews or ends a lease.
+    pub(crate) fn continues_lease(&self) -> bool {
+        matches!(self.metric, "lock" | "queue") && (self.takes(&LOCK_TOKEN) || self.takes(&RECEIPT))
     }
 
     /// All its query parameters and headers.

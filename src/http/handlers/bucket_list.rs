@@ -12,6 +12,7 @@ use crate::http::response::{CURSOR, Outcome, TRUNCATED};
 use crate::http::server::state::ServerState;
 use crate::kv::jobs::Scheduler;
 use crate::kv::limits::LIST_LIMIT_DEFAULT;
+use crate::kv::transaction::queue_counts;
 use crate::kv::{BucketId, DIRECTORY, Table, View, keyspace, store};
 
 /// Lists buckets by name. The cursor of a page is the name of its last bucket.
@@ -25,11 +26,22 @@ pub(crate) async fn list(server: &ServerState, head: &RequestHead) -> Outcome {
     let page = tokio::task::spawn_blocking(read).await;
     let (buckets, is_cut) = page.map_err(|e| Error::Internal(format!("buckets: {e}")))??;
     let mut response = format_rows(&buckets, format, |bucket| {
-        let BucketSize { id, revision, keys, bytes, scripts, tokens, failed_jobs, state } = bucket;
+        let BucketSize {
+            id,
+            revision,
+            keys,
+            bytes,
+            scripts,
+            tokens,
+            failed_jobs,
+            dead_letters,
+            state,
+        } = bucket;
+        let dead = dead_letters.map(|jobs| format!(" dead_letters={jobs}")).unwrap_or_default();
         let state = state.as_ref().map(|state| format!(" state={state}")).unwrap_or_default();
         let failed = failed_jobs.map(|jobs| format!(" failed_jobs={jobs}")).unwrap_or_default();
         format!(
-            "{id} revision={revision} keys={keys} bytes={bytes} scripts={scripts} tokens={tokens}{failed}{state}"
+            "{id} revision={revision} keys={keys} bytes={bytes} scripts={scripts} tokens={tokens}{failed}{state}{dead}"
         )
     })?;
     if is_cut && let Some(last) = buckets.last() {
@@ -75,6 +87,7 @@ fn read_page(
             bytes: counts.bytes,
             scripts: counts.scripts,
             tokens: counts.tokens,
+            dead_letters: Some(queue_counts::dead_letters(view, id)?).filter(|dead| *dead > 0),
             failed_jobs: scheduler.map(|own| own.failed).filter(|failed| *failed > 0),
         });
     }

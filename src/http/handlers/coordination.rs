@@ -1,8 +1,9 @@
-//! Runs the built-in locks, queues and rate limits on the leader, and reads a lock's holder on any node.
+//! Runs the built-in locks, queues and rate limits on the leader, and reads them on any node.
 
 use std::time::Duration;
 
 use bytes::Bytes;
+use serde::Serialize;
 
 use crate::api::coordination::Holder;
 use crate::api::parameters::WAIT_SECONDS_MAX;
@@ -14,10 +15,15 @@ use crate::http::request::idempotency::read_idempotency_key;
 use crate::http::response::{self, Outcome, from_result};
 use crate::http::server::admission::BucketPermit;
 use crate::http::server::state::ServerState;
-use crate::kv::{Permission, Transaction, grant};
-use crate::script::builtin::{self, keys};
-use crate::script::{HttpRequest, ScriptCall};
+use crate::kv::coordination::call::checked_name;
+use crate::kv::coordination::inspect::Page;
+use crate::kv::coordination::{Action, Argument, Call, lock};
+use crate::kv::{Transaction, grant};
+use crate::metrics::Open;
 use crate::services::{Awaited, Waiter};
+
+const PAGE_DEFAULT: usize = 100;
+const PAGE_MAX: usize = 1000;
 
 /// The parameter `wait`.
 pub(crate) fn patience(head: &RequestHead) -> Result<Duration> {
@@ -32,36 +38,34 @@ pub(crate) fn patience(head: &RequestHead) -> Result<Duration> {
 pub(crate) async fn admit<'r>(
     server: &'r ServerState,
     head: &'r RequestHead,
-) -> Result<(Waiter<'r>, BucketPermit)> {
+) -> Result<(Waiter<'r>, (BucketPermit, Open))> {
     let (bucket, of_node) = (head.bucket()?, server.admission.admit_watch()?);
     let waiter = server.node.services().live.waiter(bucket).await?;
-    server.admission.admit_bucket_watch(waiter.bucket, of_node).map(|permit| (waiter, permit))
+    server
+        .admission
+        .admit_bucket_watch(waiter.bucket, of_node)
+        .map(|permit| (waiter, (permit, Open::waiting())))
 }
 
-/// Runs an action of `http.luau` as one transaction.
+/// Runs an action as one transaction.
 pub(crate) async fn run(
     server: &ServerState,
     head: &RequestHead,
     body: &mut RequestBody,
-    action: &'static str,
+    action: Action,
 ) -> Outcome {
     let (bucket, body) = (head.bucket()?, body.read().await?);
     let idempotency_key = read_idempotency_key(head, &body)?;
-    let own =
-        [("action", Bytes::from(action)), ("name", placeholder(&head.args.name)?.clone().into())];
-    let vars = head.query.pairs().map(|(name, value)| (name, value.clone())).chain(own);
-    let request = HttpRequest {
-        body,
-        path: head.path.clone(),
-        cause: Some(head.cause),
-        ..HttpRequest::default()
-    };
-    let call = ScriptCall::new(
-        builtin::http(),
-        vars.map(|(name, value)| (name.into(), value)).collect(),
-        request,
-    );
-    let request = BucketRequest::Run(call, head.credential()?);
+    let own = [
+        (if action == Action::Push { "payload" } else { "value" }, body),
+        ("name", name_of(head)?),
+    ];
+    // The other endpoints ignore `delay`, whatever its value is.
+    let has_delay = matches!(action, Action::Push | Action::Nack | Action::Defer);
+    let sent = head.query.pairs().filter(|(name, _)| has_delay || *name != "delay");
+    let pairs = sent.map(|(name, value)| (name, value.clone())).chain(own);
+    let arguments = pairs.map(|(name, value)| (name.into(), Argument::Text(value))).collect();
+    let request = BucketRequest::Coordinate(Call { action, arguments }, head.credential()?);
     from_result(server.node.group().execute(bucket, request, idempotency_key).await)
 }
 
@@ -71,8 +75,13 @@ pub(crate) async fn acquire(
     head: &RequestHead,
     body: &mut RequestBody,
 ) -> Outcome {
-    run(server, head, body, if patience(head)?.is_zero() { "acquireLock" } else { "awaitLock" })
-        .await
+    run(
+        server,
+        head,
+        body,
+        if patience(head)?.is_zero() { Action::Acquire } else { Action::Attend },
+    )
+    .await
 }
 
 /// `GET /-/buckets/BUCKET/locks/NAME`.
@@ -81,11 +90,8 @@ pub(crate) async fn holder(server: &ServerState, head: &RequestHead) -> Outcome 
         (head.bucket()?, placeholder(&head.args.name)?, head.credential()?);
     let (after, wait) = (head.query.count("after", 0)? as u64, patience(head)?);
     let read = |txn: &mut Transaction| {
-        let (grant, prefix) = (grant(txn, &credential)?, keys::lock_prefix(name));
-        [Permission::Enumerate, Permission::Read]
-            .into_iter()
-            .try_for_each(|needed| grant.check(needed, prefix.as_bytes()))?;
-        let (token, value) = keys::holder(txn, name)?.unzip();
+        let grant = grant(txn, &credential)?;
+        let (token, value) = lock::holder(txn, checked_name(name.as_bytes())?, &grant)?.unzip();
         Ok::<_, Error>((Holder { token, value }, txn.read_revision()))
     };
     let is_new = |holder: &Holder| holder.token.unwrap_or(0) != after;
@@ -102,6 +108,36 @@ pub(crate) async fn holder(server: &ServerState, head: &RequestHead) -> Outcome 
         }
     }
     let mut response = response::json(&holder)?;
+    response::set_revision(response.headers_mut(), revision);
+    Ok(response)
+}
+
+fn name_of(head: &RequestHead) -> Result<Bytes> {
+    Ok(placeholder(&head.args.name)?.clone().into())
+}
+
+/// Serves a read of an operator. It counts as a list, because it may scan keys.
+pub(crate) async fn inspect<T: Serialize + Send + 'static>(
+    server: &ServerState,
+    head: &RequestHead,
+    read: fn(&mut Transaction, &Page) -> Result<T>,
+) -> Outcome {
+    let name =
+        name_of(head).unwrap_or_else(|_| head.query.get("prefix").cloned().unwrap_or_default());
+    let (cursor, limit) =
+        (head.query.get("cursor").cloned(), head.query.count("limit", PAGE_DEFAULT)?);
+    let mut txn = server.node.group().read(head.bucket()?).await?;
+    let page = Page {
+        grant: grant(&mut txn, &head.credential()?)?,
+        name,
+        cursor,
+        limit: limit.clamp(1, PAGE_MAX),
+    };
+    let (revision, permit) =
+        (txn.read_revision(), server.admission.admit_list(txn.bucket()).await?);
+    let reading = tokio::task::spawn_blocking(move || (read(&mut txn, &page), permit));
+    let (found, _) = reading.await.map_err(|error| Error::Internal(format!("a list: {error}")))?;
+    let mut response = response::json(&found?)?;
     response::set_revision(response.headers_mut(), revision);
     Ok(response)
 }

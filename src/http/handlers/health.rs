@@ -6,6 +6,8 @@ use http::{HeaderValue, StatusCode};
 use crate::api::{DataState, Health, WarningKind};
 use crate::http::response::{JSON, TEXT, respond, text};
 use crate::http::server::state::ServerState;
+use crate::kv::store;
+use crate::kv::transaction::queue_counts;
 use crate::metrics::{self, FollowerFigures, NodeFigures};
 use crate::node::HEALTH_KINDS;
 
@@ -105,8 +107,21 @@ pub(crate) fn render_metrics(server: &ServerState) -> Response {
         status.members.iter().filter_map(|member| Some((member.id, raft.round_trip(member.id)?)));
     let of_peers = metrics::render_peers(&followers(server), round_trips);
     let closed = server.node.services().moves.closed_buckets().unwrap_or_default();
-    let of_buckets = metrics::render_closed_buckets(closed.into_iter().map(|bucket| bucket.label));
+    let of_buckets = metrics::render_buckets(
+        closed.into_iter().map(|bucket| bucket.label),
+        &dead_letters(server),
+    );
     respond(StatusCode::OK, PROMETHEUS, (metrics::render() + &of_peers + &of_buckets).into())
+}
+
+/// The numbers of the buckets that have dead letters, with their counts.
+fn dead_letters(server: &ServerState) -> Vec<(u64, u64)> {
+    let view = server.node.group().state().view();
+    let buckets = store::each_bucket(&*view).map_while(Result::ok);
+    let served = buckets.filter(|(_, meta)| meta.counts.keys > 0 && meta.placement().is_serving());
+    let counts =
+        served.filter_map(|(id, _)| Some((id.0, queue_counts::dead_letters(&*view, id).ok()?)));
+    counts.filter(|(_, count)| *count > 0).collect()
 }
 
 /// The other members, if this node leads.

@@ -69,16 +69,21 @@ const FOREIGN: [(&[&str], &str); 8] = [
     (&paths::CREDENTIALS, "send the credential in the header Authorization"),
 ];
 /// Parameters of newer endpoints. Clients of a release may send these names anywhere, so other endpoints keep ignoring them.
-const UNRESERVED: [&str; 21] = [
+const UNRESERVED: [&str; 26] = [
+    "above",
     "after",
     "attempts",
+    "backoff",
+    "client",
     "confirm",
     "contains",
     "cost",
     "default_rules",
     "delay",
     "delimiter",
+    "error",
     "follow",
+    "id",
     "level",
     "match",
     "of",
@@ -242,8 +247,13 @@ impl Ignored {
     pub(crate) fn rejection(&self, allowed: &[String]) -> Option<Error> {
         let name = self.unknown.iter().find(|name| !allowed.contains(name))?.escape_debug();
         Some(Error::invalid(format!(
-            "`{name}` is not known here, and the bucket is strict, so nothing was done. Conditional writes use the headers If-Match and If-None-Match, and keys expire by `ttl`"
+            "`{name}` is not known here, and the bucket is strict, so nothing was done. Parameters go in the query, conditional writes use the headers If-Match and If-None-Match, and keys expire by `ttl`"
         )))
+    }
+
+    /// Adds those names of a body that would have had an effect in the query.
+    pub(crate) fn add_misplaced(&mut self, in_body: Ignored, is_own: impl Fn(&str) -> bool) {
+        self.listed.extend(in_body.listed.into_iter().filter(|name| is_own(name)));
     }
 
     pub(crate) fn is_empty(&self) -> bool {

@@ -39,6 +39,8 @@ pub(crate) struct ServerState {
     /// The interval at which the handler of an app's watch runs again.
     pub(crate) grant_interval: Duration,
     pub(crate) rates: Rates,
+    /// The same limits once more, for requests that renew or end a lease.
+    pub(crate) lease_rates: Rates,
     pub(crate) move_settings: MoveSettings,
     /// Forwards the requests of buckets that have moved.
     pub(crate) relay: Relay,
@@ -88,6 +90,7 @@ impl ServerState {
             watches_max,
             grant_interval: config.intervals().unwrap_or_default().of(Task::WatchGrant),
             rates: Rates::new(config),
+            lease_rates: Rates::new(config),
             move_settings: move_settings(config),
             relay: Relay::default(),
             openapi,

@@ -162,3 +162,45 @@ async fn a_denial_is_not_recorded() {
     edge.as_owner("DELETE /b/n@limit:3600000", "").await;
     assert_eq!(take("second").await, true);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mistakes_are_reported_with_their_reasons() {
+    let edge = Edge::private(Environment::default()).await;
+    edge.coordinate("locks/n/acquire?ttl=999", "", "").await;
+    for (path, reason) in [
+        ("locks/n/acquire?", "lock_held"),
+        ("locks/n/acquire?wait=0.01", "lock_held"),
+        ("locks/n/renew?token=1", "lock_lost"),
+        ("queues/n/ack?receipt=1.1", "receipt_outdated"),
+    ] {
+        let (status, body) = edge.coordinate(&format!("{path}&format=json"), "", "").await;
+        assert!(
+            status == 409 && body.to_string().contains(&format!(r#""reason":"{reason}""#)),
+            "{body}"
+        );
+    }
+    for path in ["locks/NAME", "locks/NAME/line", "queues/NAME", "queues/NAME/dead"] {
+        let request = format!("GET /-/buckets/b/{}", path.replace("NAME", &"n".repeat(129)));
+        assert_eq!(edge.as_owner(&request, "").await.status, 400, "{path}");
+    }
+    let reply = edge
+        .send("POST /-/buckets/b/limits/n?limit=9&per=9", &[FORM, apps::OWNER], "cost=9&x")
+        .await;
+    assert_eq!(reply.headers["x-kvdb-ignored"], "cost");
+    assert_eq!(edge.coordinate("limits/n/reset?per=9", "", "").await.1, json!({"reset": true}));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn other_traffic_does_not_throttle_a_renewal() {
+    let edge =
+        Edge::start(Options { bucket_requests_per_second: Some(2), ..Options::default() }).await;
+    edge.bucket("id=b&secret_key=s").await;
+    let token = edge.coordinate("locks/n/acquire?ttl=999", "", "").await.1["token"].clone();
+    while edge.as_owner("GET /b/k", "").await.status != 429 {}
+    for action in ["renew", "release"] {
+        assert_eq!(
+            edge.coordinate(&format!("locks/n/{action}?token={token}"), "", "").await.0,
+            200
+        );
+    }
+}

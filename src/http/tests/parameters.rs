@@ -24,7 +24,11 @@ const INTENTS: [&str; 9] = [
     "dryRun",
     "prefx",
 ];
-const UNRELATED: [&str; 24] = [
+const UNRELATED: [&str; 28] = [
+    "above",
+    "backoff",
+    "client",
+    "error",
     "confirm",
     "_",
     "t",
@@ -54,7 +58,8 @@ const UNRELATED: [&str; 24] = [
 const ALWAYS_IGNORED: [&str; 4] = ["_", "t", "v", "utm_source"];
 
 /// These act only on later changes, on an unhealthy cluster, on a strict bucket, or on jobs that have run.
-const NO_EFFECT_HERE: [(&str, &str); 7] = [
+const NO_EFFECT_HERE: [(&str, &str); 8] = [
+    ("nackInQueue", "error"),
     ("deleteBucket", "confirm"),
     ("watchKeys", "prefix"),
     ("ready", "writes"),
@@ -82,6 +87,7 @@ fn probe(endpoint: &str, name: &str) -> &'static str {
         ("policy", _) if endpoint == "showPolicy" => "false",
         ("prefix" | "start" | "end", _) => "kb",
         ("delimiter", _) => "k",
+        ("id", _) => "%00",
         (_, Some(Values::Flag | Values::StrictFlag)) => "true",
         _ => "x!",
     }
@@ -160,10 +166,52 @@ impl Fixture {
             + &lines.collect::<String>()
     }
 
+    fn valid_request(&self, endpoint: &Endpoint, extra: &str) -> (String, &'static str) {
+        match endpoint.id {
+            "setKey" | "setKeyByPost" | "count" => (String::new(), "7"),
+            "transact" => (String::new(), r#"{"txn":[{"incr":"ka"}]}"#),
+            "runBatch" => (String::new(), r#"{"run":"s"}"#),
+            "pushApp" => (String::new(), r#"{"scripts":{},"files":{}}"#),
+            "tryRequest" => (String::new(), r#"{"source":"return"}"#),
+            "setSecret" => (String::new(), "w"),
+            "createIndex" => (String::new(), r#"{"prefix":"r","fields":["b"]}"#),
+            "startMigration" => (String::new(), r#"{"prefix":""}"#),
+            "getIndexRecord" if !extra.starts_with("match=") => ("match=%5B1%5D".to_owned(), ""),
+            "rankInIndex" if !extra.starts_with("of=") => ("of=ra".to_owned(), ""),
+            "renewLock" | "releaseLock" => (self.leases[0].clone(), ""),
+            "ackInQueue" | "extendInQueue" | "nackInQueue" | "deferInQueue" => {
+                (self.leases[1].clone(), "")
+            }
+            "takeFromLimit" => ("limit=1&per=999&cost=0".to_owned(), ""),
+            "resetLimit" => ("per=9".to_owned(), ""),
+            "cancelInQueue" => ("id=j".to_owned(), ""),
+            "raiseRevision" => ("above=1".to_owned(), ""),
+            "putJob" => (String::new(), JOB),
+            "changeScheduler" => (String::new(), PAUSE),
+            "bindHost" => (String::new(), r#"{"bucket":"b"}"#),
+            "putScript" => (String::new(), "return 1"),
+            "tryScript" => ("dry_run".to_owned(), "kvdb.print(kvdb.json.encode(kvdb.var))"),
+            "changePolicy" => (String::new(), "max_keys=9"),
+            "createToken" => (String::new(), "permissions=read"),
+            "createNamedToken" => (String::new(), "name=n&permissions=logs"),
+            "createClusterToken" => (String::new(), "name=n&permissions=monitor"),
+            "rotateKey" => (String::new(), "replace=secret&with=s&overlap=9"),
+            "rollBackScript" => (format!("rollback={}", self.version), ""),
+            "showPolicy" => ("policy".to_owned(), ""),
+            "deletePrefix" if extra.starts_with("prefix=") => (String::new(), ""),
+            "countPrefix" if extra.starts_with("prefix=") => ("dry_run".to_owned(), ""),
+            "deletePrefix" => ("prefix=k".to_owned(), ""),
+            "countPrefix" => ("prefix=k&dry_run".to_owned(), ""),
+            _ => (endpoint.selected_by.first().map_or("", |own| own.name).to_owned(), ""),
+        }
+    }
+
     /// Sends a valid request with one more parameter. Also returns the names that were ignored.
     async fn observe(&mut self, endpoint: &Endpoint, extra: &str) -> (Observed, String) {
-        self.reset(endpoint.all_parameters().any(|own| ["token", "receipt"].contains(&own.name)))
-            .await;
+        self.reset(
+            endpoint.continues_lease() || ["listQueues", "listLocks"].contains(&endpoint.id),
+        )
+        .await;
         let token = self.token.trim_start_matches("access_token=").split('.').next().unwrap();
         let names = [
             ("{bucket}", "b"),
@@ -182,38 +230,7 @@ impl Fixture {
         let path = names
             .iter()
             .fold(endpoint.path.to_owned(), |path, (name, value)| path.replace(name, value));
-        let (query, body) = match endpoint.id {
-            "setKey" | "setKeyByPost" | "count" => (String::new(), "7"),
-            "transact" => (String::new(), r#"{"txn":[{"incr":"ka"}]}"#),
-            "runBatch" => (String::new(), r#"{"run":"s"}"#),
-            "pushApp" => (String::new(), r#"{"scripts":{},"files":{}}"#),
-            "tryRequest" => (String::new(), r#"{"source":"return"}"#),
-            "setSecret" => (String::new(), "w"),
-            "createIndex" => (String::new(), r#"{"prefix":"r","fields":["b"]}"#),
-            "startMigration" => (String::new(), r#"{"prefix":""}"#),
-            "getIndexRecord" if !extra.starts_with("match=") => ("match=%5B1%5D".to_owned(), ""),
-            "rankInIndex" if !extra.starts_with("of=") => ("of=ra".to_owned(), ""),
-            "renewLock" | "releaseLock" => (self.leases[0].clone(), ""),
-            "ackInQueue" | "extendInQueue" | "nackInQueue" => (self.leases[1].clone(), ""),
-            "takeFromLimit" => ("limit=1&per=999&cost=0".to_owned(), ""),
-            "putJob" => (String::new(), JOB),
-            "changeScheduler" => (String::new(), PAUSE),
-            "bindHost" => (String::new(), r#"{"bucket":"b"}"#),
-            "putScript" => (String::new(), "return 1"),
-            "tryScript" => ("dry_run".to_owned(), "kvdb.print(kvdb.json.encode(kvdb.var))"),
-            "changePolicy" => (String::new(), "max_keys=9"),
-            "createToken" => (String::new(), "permissions=read"),
-            "createNamedToken" => (String::new(), "name=n&permissions=logs"),
-            "createClusterToken" => (String::new(), "name=n&permissions=monitor"),
-            "rotateKey" => (String::new(), "replace=secret&with=s&overlap=9"),
-            "rollBackScript" => (format!("rollback={}", self.version), ""),
-            "showPolicy" => ("policy".to_owned(), ""),
-            "deletePrefix" if extra.starts_with("prefix=") => (String::new(), ""),
-            "countPrefix" if extra.starts_with("prefix=") => ("dry_run".to_owned(), ""),
-            "deletePrefix" => ("prefix=k".to_owned(), ""),
-            "countPrefix" => ("prefix=k&dry_run".to_owned(), ""),
-            _ => (endpoint.selected_by.first().map_or("", |own| own.name).to_owned(), ""),
-        };
+        let (query, body) = self.valid_request(endpoint, extra);
         let applied = || self.edge.node.group().raft().status().applied_index;
         let before = applied();
         let response = self

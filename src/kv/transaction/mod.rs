@@ -12,11 +12,13 @@
 //! transaction that saw a pending expiry ([`Transaction::saw_pending_expiry`]) must be applied even if it
 //! writes nothing. Otherwise another reader could see the row again.
 
+pub(crate) mod coordinated;
 pub(super) mod decode_cache;
 mod keys;
 pub(super) mod merge;
 pub mod overlay;
 mod proposed_rows;
+pub mod queue_counts;
 mod setup;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -24,6 +26,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use self::coordinated::Coordinated;
 use self::keys::Trace;
 pub use self::keys::{Lifetime, ListRange};
 use self::merge::{Merge, RowBounds};
@@ -86,6 +89,8 @@ pub struct Transaction {
     catalog: Option<Option<Arc<Catalog>>>,
     /// The keys read so far, if the caller asked for them.
     trace: Option<Trace>,
+    /// Set once the call uses a lock, a queue or a rate limit.
+    pub(crate) coordinated: Option<Box<Coordinated>>,
 }
 
 impl Transaction {
@@ -111,6 +116,7 @@ impl Transaction {
             policy: None,
             catalog: None,
             trace: None,
+            coordinated: None,
         }
     }
 
@@ -321,6 +327,10 @@ impl Transaction {
         if row.table == Table::Key {
             index::maintain(self, &row.name, old, value.as_ref())?;
             self.key_writes += 1;
+            if old.is_some() != value.is_some() && queue_counts::is_counted(&row.name) {
+                self.write_row(row.clone(), old, value.clone())?;
+                return self.count_queue_key(&row.name, value.as_ref());
+            }
         }
         self.write_row(row, old, value)
     }

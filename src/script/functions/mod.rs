@@ -11,10 +11,10 @@
 
 mod answer;
 mod app;
-mod builtin_host;
 mod cached;
 mod checks;
 mod continuation;
+mod coordination;
 mod encoding;
 mod headers;
 mod json;
@@ -39,6 +39,7 @@ use std::rc::Rc;
 use mlua::{Lua, Table, Value};
 
 pub(super) use self::checks::globals_metatable;
+pub(super) use self::coordination::BUILTIN_MODULES;
 pub(super) use self::library::replace_library;
 pub(super) use self::require::{relative_name, require};
 use super::arguments::string_or_none;

@@ -11,20 +11,20 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use mlua::{Function, Lua, Value};
+use mlua::{Function, Lua, Table, Value};
 
-use super::builtin_host;
+use super::coordination::{self, BUILTIN_MODULES};
 use crate::error::{Error, Missing};
 use crate::kv::{Script, ScriptName};
 use crate::script::arguments::{lua_string, string_or_none};
+use crate::script::hints;
 use crate::script::host::Host;
 use crate::script::luau::allowed::is_library;
 use crate::script::luau::binding::function;
 use crate::script::luau::compile;
 use crate::script::luau::globals::Globals;
-use crate::script::luau::stack::{is_called_by_builtin, raise, with_caller};
+use crate::script::luau::stack::{raise, with_caller};
 use crate::script::value::type_name;
-use crate::script::{builtin, hints};
 
 /// Bytes of source that compile in about the time of one step.
 const SOURCE_BYTES_PER_STEP: usize = 16;
@@ -36,12 +36,13 @@ pub(in crate::script) fn require(
     globals: &Globals,
 ) -> mlua::Result<Function> {
     let globals = globals.clone();
-    let builtin_host = builtin_host::table(lua, host)?;
+    let builtin = coordination::modules(lua, host)?;
     function(lua, host, move |host, lua, given: Value| {
-        if given.as_string().is_some_and(|name| name == builtin_host::NAME)
-            && is_called_by_builtin(lua)
+        if let Some(name) = given
+            .as_string()
+            .filter(|name| name.as_bytes().starts_with(ScriptName::BUILTIN.as_bytes()))
         {
-            return Ok(Value::Table(builtin_host.clone()));
+            return builtin_module(host, lua, &builtin, &name.as_bytes()).map(Value::Table);
         }
         let mut name = module_name(host, lua, &given)?;
         host.budget.charge(1)?;
@@ -79,6 +80,25 @@ pub(in crate::script) fn require(
     })
 }
 
+/// Returns the call's own copy of a built-in module.
+fn builtin_module(host: &Host, lua: &Lua, modules: &[Table], name: &[u8]) -> mlua::Result<Table> {
+    let missing =
+        || raise(lua, &format!("the built-in modules are {}", BUILTIN_MODULES.join(", ")));
+    let (name, original) = BUILTIN_MODULES
+        .into_iter()
+        .zip(modules)
+        .find(|(own, _)| own.as_bytes() == name)
+        .ok_or_else(missing)?;
+    let copies = &mut host.session()?.modules.builtin;
+    if let Some((_, copy)) = copies.iter().find(|(own, _)| *own == name) {
+        return Ok(copy.clone());
+    }
+    let copy = lua.create_table()?;
+    original.for_each(|name: Value, function: Value| copy.raw_set(name, function))?;
+    copies.push((name, copy.clone()));
+    Ok(copy)
+}
+
 /// Resolves `./x` and `../x`, and takes `a.b` for `a/b` unless a script has that name.
 fn module_name(host: &Host, lua: &Lua, name: &Value) -> mlua::Result<ScriptName> {
     let Some(text) = string_or_none(name) else {
@@ -86,15 +106,7 @@ fn module_name(host: &Host, lua: &Lua, name: &Value) -> mlua::Result<ScriptName>
         let expected = "the name of a script of this bucket";
         return Err(raise(lua, &format!("`require` takes {expected}, not a {got}")));
     };
-    if text.starts_with(ScriptName::BUILTIN) {
-        let is_visible = builtin::PUBLIC.contains(&text.as_str()) || is_called_by_builtin(lua);
-        let missing =
-            || raise(lua, &format!("the built-in modules are {}", builtin::PUBLIC.join(", ")));
-        return builtin::find(&text)
-            .filter(|_| is_visible)
-            .map(|(name, _)| name.clone())
-            .ok_or_else(missing);
-    }
+
     let is_relative = text.starts_with("./") || text.starts_with("../");
     let text = if is_relative { resolve(lua, &text)? } else { text };
     let name = ScriptName::parse(&text).map_err(|error| raise(lua, &error.to_string()))?;
@@ -132,10 +144,7 @@ pub(in crate::script) fn relative_name(script: &str, path: &str) -> Option<Strin
 
 /// Reads a module.
 fn find(host: &Host, name: &ScriptName) -> mlua::Result<Option<Arc<Script>>> {
-    match builtin::find(name.as_str()) {
-        Some((_, script)) => Ok(Some(Arc::clone(script))),
-        None => host.session()?.txn.script(name).map_err(|error| host.budget.fail(error)),
-    }
+    host.session()?.txn.script(name).map_err(|error| host.budget.fail(error))
 }
 
 /// Returns `NAME/init`, if there is such a script.

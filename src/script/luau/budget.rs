@@ -310,6 +310,7 @@ impl Budget {
                 | Error::Forbidden(_)
                 | Error::PreconditionFailed(_)
                 | Error::Conflict(_)
+                | Error::Lease(..)
                 | Error::Duplicate { .. }
                 | Error::Quota { .. }),
             ) => Ok(Err(error.to_string())),

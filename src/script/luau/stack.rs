@@ -6,7 +6,6 @@ use mlua::Lua;
 use smol_str::SmolStr;
 
 use super::raw;
-use crate::kv::ScriptName;
 
 /// The name under which Luau knows our own Lua code, `functions/library.luau`. Its lines mean nothing to an
 /// author.
@@ -16,8 +15,7 @@ const FRAMES_MAX: usize = 8;
 
 /// Makes a Lua error with the line of the script that called the host function.
 pub(in crate::script) fn raise(lua: &Lua, message: &str) -> mlua::Error {
-    let position = if is_called_by_builtin(lua) { innermost(lua) } else { position(lua, 1) };
-    let position = position.map(|(source, line)| format!("{source}:{line}: "));
+    let position = position(lua, 1).map(|(source, line)| format!("{source}:{line}: "));
     mlua::Error::RuntimeError(format!("{}{message}", position.unwrap_or_default()))
 }
 
@@ -28,14 +26,7 @@ pub(in crate::script) fn script_line(lua: &Lua) -> Option<String> {
 
 /// The name of that script, and the number of the line.
 pub(in crate::script) fn innermost(lua: &Lua) -> Option<(SmolStr, usize)> {
-    (0..FRAMES_MAX)
-        .filter_map(|level| position(lua, level))
-        .find(|(source, _)| source != LIBRARY && !source.starts_with(ScriptName::BUILTIN))
-}
-
-/// Returns true if a built-in module has called the running host function.
-pub(in crate::script) fn is_called_by_builtin(lua: &Lua) -> bool {
-    raw::with_source(lua, 1, |name| name.starts_with(ScriptName::BUILTIN)).unwrap_or(false)
+    (0..FRAMES_MAX).filter_map(|level| position(lua, level)).find(|(source, _)| source != LIBRARY)
 }
 
 /// Source and line of a frame; `None` for a function that is not written in Lua.

@@ -8,7 +8,8 @@ use std::rc::Rc;
 use mlua::{Table, Value};
 
 use crate::error::{Error, Result};
-use crate::script::builtin;
+use crate::script::functions::BUILTIN_MODULES;
+
 use crate::script::functions::relative_name;
 use crate::script::host::Host;
 use crate::script::limits::Limits;
@@ -251,7 +252,7 @@ fn check_module(
         false if is_library(text) || exists(&text.replace('.', "/")) => return None,
         false => text.to_owned(),
     };
-    if exists(&name) || builtin::PUBLIC.contains(&text) {
+    if exists(&name) || BUILTIN_MODULES.contains(&text) {
         return None;
     }
     let remedy =

@@ -22,10 +22,11 @@ const ALLOWED: &[(&str, &str)] = &[
     ("listKeys watchKeys browseKeys deletePrefix countPrefix", "OWNERS signed"),
     ("listIndexKeys getIndexRecord countIndex rankInIndex", "OWNERS signed"),
     ("getLockHolder acquireLock joinLock releaseLock takeFromQueue takeFromLimit", "OWNERS signed"),
+    ("listQueues getQueue listDeadLetters listLocks getLockLine", "OWNERS signed"),
+    ("deferInQueue cancelInQueue redriveQueue resetLimit", "OWNERS signed"),
     ("pushToQueue", "WRITERS"),
-    // With an outdated token or receipt, these only read.
-    ("renewLock ackInQueue extendInQueue nackInQueue", "OWNERS read signed"),
-    ("deleteBucket changePolicy rotateKey", "OWNERS"),
+    ("renewLock ackInQueue extendInQueue nackInQueue", "OWNERS signed"),
+    ("deleteBucket changePolicy rotateKey raiseRevision", "OWNERS"),
     ("listTokens createToken createNamedToken revokeToken", "OWNERS"),
     ("showPolicy", "OWNERS ROLES"),
     ("exportBucket", "OWNERS export"),
@@ -48,7 +49,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("removeMember promote transferLeader raiseVersion", "ADMINS operate"),
     ("snapshot checkData renewData", "ADMINS operate"),
     ("addMember createBucket bindHost removeHost", "ADMINS"),
-    ("moveStatus moveStep moveRows moveProbe", "ADMINS"),
+    ("moveStatus moveStep moveRows moveProbe moveRoom", "ADMINS"),
     ("createClusterToken listClusterTokens revokeClusterToken", "ADMINS"),
 ];
 
@@ -96,7 +97,10 @@ impl Probe {
             // Its history does not reach back so far, so no stream begins.
             "watchKeys" => "since=1",
             "renewLock" | "releaseLock" => "token=1",
-            "ackInQueue" | "extendInQueue" | "nackInQueue" => "receipt=1-1.1-1",
+            "ackInQueue" | "extendInQueue" | "nackInQueue" | "deferInQueue" => "receipt=1-1.1-1",
+            "cancelInQueue" => "id=j",
+            "resetLimit" => "per=1",
+            "raiseRevision" => "above=1",
             "takeFromLimit" => "limit=1000&per=1",
             "rankInIndex" => "of=doc:1",
             "getIndexRecord" => "match=%5B1%5D",

@@ -22,9 +22,15 @@ pub enum ErrorReason {
     TransactionTooLarge,
     /// The node has no such route, as opposed to a missing resource.
     UnknownRoute,
+    /// Another caller holds the lock.
+    LockHeld,
+    /// The token has expired, was released, or does not hold the lock yet.
+    LockLost,
+    /// The job was acknowledged, returned, or taken again.
+    ReceiptOutdated,
 }
 
-/// Each reason with its name, and with the code and the beginning of the message by which releases up to 0.4 report it.
+/// Each reason with its name, and with the code and the beginning of the message by which earlier releases report it.
 /// Their clients match these phrases too, so the messages must keep them.
 const REASONS: &[(ErrorReason, &str, ErrorCode, &[&str])] = &[
     (ErrorReason::Election, "election", ErrorCode::NoLeader, &["no leader: "]),
@@ -58,6 +64,19 @@ const REASONS: &[(ErrorReason, &str, ErrorCode, &[&str])] = &[
         &["the writes of a transaction"],
     ),
     (ErrorReason::UnknownRoute, "unknown_route", ErrorCode::PathNotFound, &["no such path"]),
+    (
+        ErrorReason::LockHeld,
+        "lock_held",
+        ErrorCode::Conflict,
+        &["the lock is held", "the lock is still held"],
+    ),
+    (ErrorReason::LockLost, "lock_lost", ErrorCode::Conflict, &["the token has expired"]),
+    (
+        ErrorReason::ReceiptOutdated,
+        "receipt_outdated",
+        ErrorCode::Conflict,
+        &["the receipt is outdated"],
+    ),
 ];
 
 impl ErrorReason {

@@ -1,0 +1,32 @@
+//! The calls with which an operator looks at locks and work queues.
+
+use http::Method;
+use kvdb_client::Result;
+use kvdb_client::internal::transport::Request;
+use serde::de::DeserializeOwned;
+
+use super::Client;
+use crate::api::paths;
+use crate::clock::random_name;
+
+impl Client {
+    /// Sends a request to a path below `/-/buckets/BUCKET/`, with those parameters that have a value.
+    pub(crate) async fn call_below<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &[&str],
+        query: &[(&str, Option<&str>)],
+    ) -> Result<T> {
+        let path = Vec::from_iter(
+            path.iter().map(|part| paths::encode(part.as_bytes()).replace('/', "%2F")),
+        );
+        let query = Vec::from_iter(
+            query.iter().filter_map(|(name, value)| Some(paths::pair(name, (*value)?))),
+        );
+        let idempotency_key = (method == Method::POST).then(random_name);
+        let request =
+            self.request(method, &format!("/-/buckets/{}?{}", path.join("/"), query.join("&")));
+        let response = self.transport.read_json(Request { idempotency_key, ..request }).await;
+        response.map_err(|error| error.if_unknown_route("this needs 0.6: upgrade all nodes"))
+    }
+}

@@ -1,0 +1,49 @@
+//! Locks, work queues and rate limits, for HTTP requests and for scripts alike.
+//!
+//! They are stored as ordinary keys, and need their caller's permissions for those. Nothing here waits: the node that has
+//! received a request does that.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | [`call`] | the actions, their arguments and their results |
+//! | [`lock`], [`queue`], [`limit`] | the rules |
+//! | [`jobs`] | the keys of a queue |
+//! | [`inspect`] | the reads of an operator |
+
+pub mod call;
+pub mod inspect;
+pub mod jobs;
+mod limit;
+pub mod lock;
+pub mod queue;
+
+pub use self::call::{Action, Argument, Call, Caller, Reply};
+use super::transaction::Transaction;
+use crate::error::Result;
+
+/// Runs a call.
+pub fn run(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> Result<Reply> {
+    let before = txn.counts();
+    let reply = match call.action {
+        Action::Acquire | Action::Join | Action::Attend => lock::join(txn, call, caller),
+        Action::Renew => lock::renew(txn, call, caller),
+        Action::Release => lock::release(txn, call, caller),
+        Action::Check => lock::check(txn, call, caller),
+        Action::Holder => lock::holder(txn, call.name()?, caller.grant).map(Reply::Holder),
+        Action::Push => return queue::push(txn, call, caller),
+        Action::Take => queue::take(txn, call, caller),
+        Action::Ack | Action::Extend | Action::Nack | Action::Defer => {
+            queue::settle(txn, call, caller)
+        }
+        Action::Cancel => queue::cancel(txn, call, caller),
+        Action::Redrive => queue::redrive(txn, call, caller),
+        Action::Consume => limit::consume(txn, call, caller),
+        Action::Reset => limit::reset(txn, call, caller),
+    };
+    // This growth may exceed a quota, because otherwise no consumer could drain a full bucket.
+    let after = txn.counts();
+    let [keys, bytes] = &mut txn.coordinated.get_or_insert_default().growth;
+    *keys += after.keys.saturating_sub(before.keys);
+    *bytes += after.bytes.saturating_sub(before.bytes);
+    reply
+}

@@ -1,0 +1,260 @@
+//! The rules of a work queue: leases, attempts and dead letters.
+
+use super::call::{Action, Argument, Call, Caller, Reply, cursor_at, parse_cursor, require};
+use super::jobs::{ID_BYTES_MAX, Job, Jobs};
+use crate::error::{Error, LeaseConflict, Result};
+use crate::kv::keyspace::successor;
+use crate::kv::permission::Permission::{self, Delete, Enumerate, Read, Write};
+use crate::kv::transaction::coordinated::Takes;
+use crate::kv::transaction::queue_counts::DIGITS;
+use crate::kv::transaction::{ListRange, Transaction};
+use crate::mutant::{self, Mutant};
+use crate::version;
+
+const TTL_DEFAULT: u64 = 30;
+const ATTEMPTS_DEFAULT: u64 = 5;
+const ATTEMPTS_MAX: u64 = 1000;
+const PAYLOAD_BYTES_MAX: usize = 256 << 10;
+const BACKOFF_MS_MAX: u64 = 3_600_000;
+/// One call moves at most this many jobs, and about this many bytes, to or from the dead letters.
+const MOVED_MAX: usize = 500;
+const MOVED_BYTES_MAX: usize = 1 << 20;
+/// A take looks at no more jobs than this, which keeps it within the limit on reads.
+const VISITED_MAX: usize = 50_000;
+
+const OUTDATED: &str =
+    "the receipt is outdated: the job was acknowledged, returned, or taken again after its lease";
+const LEASE_ENDED: &str = "the lease ended: the worker has died, or did not extend it in time";
+
+fn open<'j>(
+    txn: &'j mut Transaction,
+    call: &'j Call,
+    caller: &Caller<'_>,
+    needed: &[Permission],
+) -> Result<Jobs<'j>> {
+    let jobs = Jobs { txn, name: call.name()? };
+    require(caller.grant, needed, jobs.prefix()).map(|()| jobs)
+}
+
+fn takes<'t>(jobs: &'t mut Jobs<'_>) -> &'t mut Takes {
+    jobs.txn.coordinated.get_or_insert_default().takes.entry(jobs.name.to_owned()).or_default()
+}
+
+fn id_of(call: &Call) -> Result<String> {
+    let id = match call.get("id") {
+        Some(Argument::Text(id)) => str::from_utf8(id).ok().map(str::to_owned),
+        Some(Argument::Number(_)) => {
+            call.whole("id", None, 0..=(1 << 53) - 1).ok().map(|id| id.to_string())
+        }
+        _ => None,
+    };
+    id.filter(|id| {
+        (1..=ID_BYTES_MAX).contains(&id.len()) && !id.contains(|c: char| c.is_ascii_control())
+    })
+    .ok_or_else(|| {
+        Error::invalid(format!(
+            "`id` is text of 1 to {ID_BYTES_MAX} bytes, without control characters"
+        ))
+    })
+}
+
+pub(super) fn push(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> Result<Reply> {
+    let attempts = call.whole("attempts", Some(ATTEMPTS_DEFAULT), 1..=ATTEMPTS_MAX)?;
+    let (delay, backoff) = (call.milliseconds("delay", 0.0)?, call.milliseconds("backoff", 0.0)?);
+    let max = PAYLOAD_BYTES_MAX.min(caller.value_bytes_max);
+    let Some(payload) = call.bytes("payload").filter(|payload| payload.len() <= max) else {
+        return Err(Error::invalid(format!("a payload is a string of at most {max} bytes")));
+    };
+    let mut jobs = open(txn, call, caller, &[Write])?;
+    let (id, is_duplicate) = match call.get("id") {
+        None => ((caller.stamp)(caller.now), None),
+        Some(_) => {
+            let id = id_of(call)?;
+            version::require(version::QUEUES, jobs.txn.cluster_version()?)?;
+            let is_duplicate = jobs.by_id(&id)?.is_some();
+            (id, Some(is_duplicate))
+        }
+    };
+    if is_duplicate != Some(true) {
+        let (backoff, payload) = ((backoff > 0).then_some(backoff), Some(payload.clone()));
+        jobs.schedule(
+            Job { id: id.clone(), attempts, backoff, payload, ..Job::default() },
+            caller.now + delay,
+        )?;
+    }
+    Ok(Reply::Pushed(id, is_duplicate))
+}
+
+pub(super) fn take(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> Result<Reply> {
+    let ttl = call.ttl(TTL_DEFAULT)?;
+    let mut jobs = open(txn, call, caller, &[Enumerate, Read, Delete, Write])?;
+    let end = jobs.range("due", &format!("{:0DIGITS$}", caller.now + 1)).prefix;
+    let mut range = ListRange { end: Some(end), ..jobs.range("due", "") };
+    let mut buried_bytes = 0;
+    for visited in 0..VISITED_MAX {
+        range.start = takes(&mut jobs).next.clone();
+        let Some((key, record)) = jobs.txn.list(&range, 1)?.pop() else { break };
+        let job = jobs.at(jobs.rest_of("due", &key)?, &record.value)?;
+        let earlier = takes(&mut jobs);
+        if earlier.is_closed
+            || (job.as_ref().is_some_and(|job| job.alone) && !earlier.jobs.is_empty())
+        {
+            break;
+        }
+        earlier.next = Some(successor(&key).into());
+        match job {
+            Some(mut job) if job.attempt < job.attempts => match jobs.payload(&job)? {
+                Some(payload) => {
+                    let earlier = takes(&mut jobs);
+                    earlier.is_closed = job.alone;
+                    earlier.jobs.entry(job.id.clone()).or_insert((key, true)).1 = true;
+                    let (id, attempt, end) =
+                        (job.id.clone(), job.attempt + 1, caller.now + ttl * 1000);
+                    let receipt = format!("{id}.{}", (caller.stamp)(end));
+                    (job.attempt, job.receipt) = (attempt, Some(receipt.clone()));
+                    lease(&mut jobs, job, ttl, caller.now)?;
+                    return Ok(Reply::Taken { id, payload, attempt, receipt });
+                }
+                // Somebody has deleted the payload. The rest must not block the queue.
+                None => _ = jobs.remove(&job)?,
+            },
+            Some(job) if visited < MOVED_MAX && buried_bytes < MOVED_BYTES_MAX => {
+                buried_bytes += jobs.bury(&job, Some(LEASE_ENDED), caller.now)?;
+            }
+            // A later take buries it. This one still has to find the jobs behind it.
+            _ => {}
+        }
+        if visited > MOVED_MAX && jobs.txn.is_half_full() {
+            break;
+        }
+    }
+    Ok(Reply::Nothing)
+}
+
+fn lease(jobs: &mut Jobs<'_>, job: Job, ttl: u64, now: u64) -> Result<()> {
+    jobs.schedule(Job { ttl: (ttl > TTL_DEFAULT).then_some(ttl), ..job }, now + ttl * 1000)
+}
+
+/// Runs an action with a receipt. The end of the lease does not matter, as long as nobody has taken the job again.
+pub(super) fn settle(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> Result<Reply> {
+    let (delay, now) = (call.milliseconds("delay", 0.0)?, caller.now);
+    let invalid = || Error::invalid("`receipt` is the text that `take` has returned");
+    let receipt = call.bytes("receipt").filter(|own| !own.is_empty()).ok_or_else(invalid)?;
+    let receipt = String::from_utf8_lossy(receipt);
+    let error = call
+        .get("error")
+        .map(|_| call.bytes("error").ok_or_else(|| Error::invalid("`error` is text")));
+    let error = error.transpose()?.map(|error| String::from_utf8_lossy(error));
+    let needed: &[_] =
+        if call.action == Action::Ack { &[Read, Delete] } else { &[Read, Delete, Write] };
+    let mut jobs = open(txn, call, caller, needed)?;
+    let is_current = |job: &Job| {
+        job.receipt.as_deref() == Some(&receipt) || mutant::is(Mutant::QueueAcceptsOldReceipt)
+    };
+    let outdated = || Error::Lease(LeaseConflict::ReceiptOutdated, OUTDATED.to_owned());
+    let job = jobs.by_receipt(&receipt)?.filter(is_current).ok_or_else(outdated)?;
+    if let Some((_, is_open)) = takes(&mut jobs).jobs.get_mut(&job.id) {
+        *is_open = call.action == Action::Extend;
+    }
+    match call.action {
+        Action::Ack if mutant::is(Mutant::QueueAckKeepsJob) => {
+            return Ok(Reply::Acknowledged("".into()));
+        }
+        Action::Ack => return jobs.remove(&job).map(Reply::Acknowledged),
+        Action::Extend => {
+            let ttl = call.ttl(job.ttl.unwrap_or(TTL_DEFAULT))?;
+            lease(&mut jobs, job, ttl, now)?;
+        }
+        Action::Defer => {
+            let attempt =
+                job.attempt.saturating_sub(u64::from(!mutant::is(Mutant::QueueDeferUsesAttempt)));
+            jobs.schedule(Job { attempt, receipt: None, ..job }, now + delay)?;
+        }
+        _ => fail(&mut jobs, job, error.as_deref(), now, delay)?,
+    }
+    Ok(Reply::Done)
+}
+
+fn fail(jobs: &mut Jobs<'_>, job: Job, error: Option<&str>, now: u64, delay: u64) -> Result<()> {
+    if job.attempt >= job.attempts {
+        return jobs.bury(&job, error, now).map(drop);
+    }
+    let first = job.backoff.unwrap_or(0);
+    let backoff = first
+        .saturating_mul(1 << job.attempt.saturating_sub(1).min(32))
+        .min(BACKOFF_MS_MAX.max(first));
+    jobs.schedule(Job { receipt: None, ..job }, now.saturating_add(delay.max(backoff)))
+}
+
+/// Counts the failure of a script against the job that it has taken, once its writes are discarded.
+///
+/// The suspects are the jobs that it has not settled, or else all. If a queue has several, none uses an attempt, and each then
+/// runs alone. Otherwise one bad job would take its whole batch to the dead letters.
+pub fn count_failure(txn: &mut Transaction) -> Result<()> {
+    let Some(notes) =
+        txn.coordinated.take().filter(|notes| notes.failure.is_some() && !txn.is_readonly())
+    else {
+        return Ok(());
+    };
+    let has_open =
+        notes.takes.values().flat_map(|takes| takes.jobs.values()).any(|(_, is_open)| *is_open);
+    // The script may have failed at the limit on reads.
+    txn.reads = 0;
+    let now = txn.now();
+    for (name, takes) in &notes.takes {
+        let mut suspects =
+            Vec::from_iter(takes.jobs.values().filter(|(_, is_open)| *is_open == has_open));
+        suspects.sort();
+        let mut jobs = Jobs { txn, name };
+        for (key, _) in suspects.iter().take(MOVED_MAX) {
+            let position = jobs.rest_of("due", key)?;
+            let Some(value) = jobs.get("due", position)?.filter(|_| !jobs.txn.is_half_full())
+            else {
+                continue;
+            };
+            match jobs.at(position, &value)? {
+                Some(job) if suspects.len() > 1 => jobs.store(Job { alone: true, ..job }, true)?,
+                Some(job) => fail(
+                    &mut jobs,
+                    Job { attempt: job.attempt + 1, ..job },
+                    notes.failure.as_deref(),
+                    now,
+                    0,
+                )?,
+                None => {}
+            }
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn cancel(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> Result<Reply> {
+    let (id, mut jobs) = (id_of(call)?, open(txn, call, caller, &[Read, Delete])?);
+    let waiting = jobs.by_id(&id)?.filter(|job| job.receipt.is_none());
+    Ok(Reply::Removed("cancelled", waiting.map(|job| jobs.remove(&job)).transpose()?.is_some()))
+}
+
+pub(super) fn redrive(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> Result<Reply> {
+    let mut jobs = open(txn, call, caller, &[Enumerate, Read, Delete, Write])?;
+    let only = call.get("id").map(|_| id_of(call)).transpose()?;
+    let mut range = jobs.range("dead", only.as_deref().unwrap_or_default());
+    range.end = only.map(|_| successor(&range.prefix).into());
+    range.start = parse_cursor(call.bytes("cursor"), &range.prefix)?;
+    let (mut count, mut bytes) = (0, 0);
+    while let Some((key, record)) = jobs.txn.list(&range, 1)?.pop() {
+        if count >= MOVED_MAX || bytes >= MOVED_BYTES_MAX {
+            return Ok(Reply::Redriven(count, Some(cursor_at(&key))));
+        }
+        (count, bytes, range.start) =
+            (count + 1, bytes + record.value.len(), Some(successor(&key).into()));
+        let dead = jobs.rest_of("dead", &key)?;
+        let (failure, id) = (jobs.failure(dead)?, jobs.unused_id("state", dead)?);
+        let (attempts, backoff) = (failure.attempts.unwrap_or(ATTEMPTS_DEFAULT), failure.backoff);
+        jobs.schedule(
+            Job { id, attempts, backoff, payload: Some(record.value), ..Job::default() },
+            caller.now,
+        )?;
+        jobs.delete("dead", dead)?;
+    }
+    Ok(Reply::Redriven(count, None))
+}
