@@ -540,6 +540,7 @@ tests:
       - { series: 'up{job="kvdb", instance="a"}', values: "1x30" }
       - { series: 'kvdb_moved_failures_total{job="kvdb-cut", instance="a"}', values: "0+1x30" }
       - { series: 'kvdb_moved_failures_total{job="kvdb-cut", instance="b"}', values: "0x30" }
+      - { series: 'kvdb_warning{job="kvdb-cut", instance="a", kind="forwarding"}', values: "1x30" }
       - { series: 'kvdb_moved_failures_total{job="kvdb", instance="a"}', values: "0x5 300 600 900x22" }
     promql_expr_test:
       - expr: 'group by (alertname, job) (count_over_time(ALERTS{alertstate="firing"}[30m]))'

@@ -182,7 +182,7 @@ groups:
       # One alert for each kind: all nodes may report the same cause, and `lost_entries` comes from the leader.
       # The kinds that are left out have alerts of their own.
       - alert: KvdbWarning
-        expr: max by (job, kind) (kvdb_warning{kind!~"overload|share_exhausted|slow_dns"}) == 1
+        expr: max by (job, kind) (kvdb_warning{kind!~"overload|share_exhausted|slow_dns|forwarding"}) == 1
         for: 5m
         labels: { severity: warning }
         annotations:
