@@ -74,10 +74,22 @@ def seed_rooms(rooms):
     wait_for("a failed job", lambda: rooms.call("GET", "~/scheduler").json()["failed"])
 
 
+def seed_workers(bucket):
+    for order, error in ((1017, "SMTP 550: no such mailbox"), (1022, "TimeoutError: no response within 30 s")):
+        bucket.call("POST", f"~/queues/mail/push?id=order:{order}&attempts=1", json={"order": order})
+        receipt = bucket.call("POST", "~/queues/mail/take").json()["receipt"]
+        bucket.call("POST", "~/queues/mail/nack", params={"receipt": receipt, "error": error})
+    for path in ("mail/push", "mail/push?delay=3600", "thumbnails/push"):
+        bucket.call("POST", f"~/queues/{path}")
+    for client in ("web-1:4711", "web-2:802"):
+        bucket.call("POST", "~/locks/report/join", params={"client": client, "ttl": 3600})
+
+
 def seed(node, http):
     """Returns the bucket `shop`."""
     shop = Bucket(node, http, "shop")
     seed_shop(shop)
+    seed_workers(shop)
     seed_rooms(Bucket(node, http, "rooms"))
     Bucket(node, http, "sandbox")
     Bucket(node, http, "billing", secret_key="another")
@@ -93,7 +105,7 @@ def screens(page, console, shop):
     page.goto(console.origin)
     steps = [[("not-connected", button(page, "Try again"))]]
     steps += [bucket_screens(page, go, console), data_screens(page, go, shop), script_screens(page, go)]
-    steps += [app_screens(page, go), load_screens(page, go, shop), cluster_screens(page, go)]
+    steps += [app_screens(page, go), worker_screens(page, go), load_screens(page, go, shop), cluster_screens(page, go)]
     for name, landmark in (step for group in steps for step in group):
         expect(landmark.first).to_be_visible()
         expect(page.locator(".loading")).to_have_count(0)
@@ -172,6 +184,20 @@ def app_screens(page, go):
     button(page, "remind:blue").click()
     yield "job", page.get_by_role("dialog")
     confirm(page, "Close")
+
+
+def worker_screens(page, go):
+    go("/buckets/shop/queues")
+    yield "queues", page.get_by_role("link", name="thumbnails")
+    go("/buckets/shop/queues/mail")
+    yield "queue", button(page, "Redrive order:1017")
+    button(page, "order:1017").click()
+    yield "dead-letter", page.get_by_role("dialog")
+    confirm(page, "Close")
+    go("/buckets/shop/locks")
+    yield "locks", page.get_by_text("web-1:4711")
+    go("/buckets/shop/locks/report")
+    yield "lock", page.get_by_text("web-2:802")
 
 
 def load_screens(page, go, shop):

@@ -86,7 +86,7 @@ async function redrive(bucket, name, query) {
 /** @param {Bucket} bucket @param {string} name @param {string} id */
 async function redriveOne(bucket, name, id) {
   const { redriven } = await redrive(bucket, name, { id });
-  if (redriven === 0) throw new Error("Nothing was sent back: the dead letter is gone, or another job has its ID.");
+  if (redriven === 0) throw new Error("Nothing was sent back: the dead letter was already redriven or deleted.");
   toast("Sent 1 job back");
 }
 
