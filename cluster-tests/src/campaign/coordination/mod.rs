@@ -1,13 +1,14 @@
 //! The workloads of the built-in lock and queue: `fencing` and `queue`.
 //!
 //! In both, clients call a script that uses the module and appends to a [journal]. At the end, one list of the bucket is compared
-//! with the clients' record. No rule depends on a clock, so all of them apply under clock faults.
+//! with the clients' record. No rule needs an accurate clock, so all of them apply under clock faults.
 
 mod checker;
 mod client;
 mod contenders;
 mod journal;
 mod lock_model;
+mod queue_counts;
 mod queue_model;
 mod workers;
 
@@ -15,8 +16,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
+use serde_json::Value;
 use tokio::task::JoinSet;
 
+use super::Knobs;
 use super::indexes::succeed;
 use super::live::lock;
 use super::plan::Plan;
@@ -52,7 +55,8 @@ impl Coordination {
             fencing = Some(Workload { client, tasks });
         }
         if has(QUEUE) {
-            let client = set_up(cluster, node, QUEUE, workers::SCRIPT).await;
+            let client = set_up::<QueueModel>(cluster, node, QUEUE, workers::SCRIPT).await;
+            lock(&client.model).is_mixed = plan.knobs == Knobs::Mixed;
             let tasks = workers::spawn(&client, &mut rng);
             queue = Some(Workload { client, tasks });
         }
@@ -114,8 +118,12 @@ impl<M: Checker> Workload<M> {
 
 async fn read_rows(cluster: &Cluster, bucket: &str) -> Result<Rows, String> {
     let node = *cluster.ids().first().ok_or("no node is left")?;
-    let list = cluster.http.get(cluster.at(node, &format!("/{bucket}/?values&limit={ROWS_MAX}")));
+    let list = cluster
+        .http
+        .get(cluster.at(node, &format!("/{bucket}/?format=json&values&limit={ROWS_MAX}")));
     let text = succeed(list).await.map_err(|why| format!("the bucket was not read: {why}"))?.text();
-    let rows = text.lines().filter_map(|line| line.split_once('='));
-    Ok(rows.map(|(key, value)| (key.to_owned(), value.to_owned())).collect())
+    let rows: Vec<(String, Value)> =
+        serde_json::from_str(&text).map_err(|error| format!("the list is invalid: {error}"))?;
+    let plain = |value: Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    Ok(rows.into_iter().map(|(key, value)| (key, plain(value))).collect())
 }

@@ -1,4 +1,5 @@
-//! The checker of `queue`: each job ends in exactly one place, and only its current receipt can acknowledge it.
+//! The checker of `queue`: each job ends in exactly one place, loses attempts only by failing, and only its current receipt can
+//! acknowledge it.
 //!
 //! A job may end in the queue. Draining it could take an hour, because leases do not expire while a bucket's time stands still.
 
@@ -6,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::checker::{Checker, Effect, Rows};
 use super::journal::Journal;
+use super::queue_counts::{End, Timeline};
 use crate::wait::holds;
 
 /// The attempts of each job.
@@ -18,24 +20,23 @@ const PREFIX: &str = "tasks@queue:";
 pub(super) struct Lease {
     pub(super) job: u64,
     pub(super) attempt: u64,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum End {
-    Acknowledged,
-    Dead,
-    Queued,
+    /// Tells apart the deliveries of an attempt that was deferred.
+    repeat: usize,
 }
 
 #[derive(Default)]
 pub(super) struct QueueModel {
     pub(super) pushes: BTreeMap<u64, Effect>,
-    pub(super) takes: Vec<Lease>,
+    takes: BTreeSet<Lease>,
     /// Takes that are in progress or have an unknown outcome. Each may have used up an attempt of any job.
     pub(super) unknown_takes: u64,
     /// The leases that are known to have been returned.
     pub(super) nacks: BTreeSet<Lease>,
+    pub(super) defers: BTreeMap<Lease, Effect>,
     pub(super) acks: Journal<Lease>,
+    pub(super) timeline: Timeline,
+    /// True if some nodes run an older release, which may reject every deferral and every read of the counts.
+    pub(super) is_mixed: bool,
 }
 
 impl QueueModel {
@@ -46,14 +47,57 @@ impl QueueModel {
         job
     }
 
-    /// The leases that workers have received. Each is delivered only once.
-    fn leases(&self) -> Result<BTreeSet<Lease>, String> {
-        let mut leases = BTreeSet::new();
-        for &lease in &self.takes {
-            holds(leases.insert(lease), || format!("{lease:?} was delivered twice"))?;
-            holds(lease.attempt <= ATTEMPTS, || format!("{lease:?} exceeds the attempts"))?;
+    /// Records a delivery, and returns its lease.
+    pub(super) fn deliver(&mut self, job: u64, attempt: u64) -> Lease {
+        let repeat = self.deliveries(job, attempt).count();
+        let lease = Lease { job, attempt, repeat };
+        self.takes.insert(lease);
+        lease
+    }
+
+    fn deliveries(&self, job: u64, attempt: u64) -> impl Iterator<Item = &Lease> {
+        let first = Lease { job, attempt, repeat: 0 };
+        self.takes.range(first..=Lease { repeat: usize::MAX, ..first })
+    }
+
+    fn is_deferred(&self, lease: &Lease) -> bool {
+        self.defers.get(lease) == Some(&Effect::Committed)
+    }
+
+    /// Checks that an attempt is delivered again only after a deferral.
+    fn check_deliveries(&self, acknowledged: &BTreeSet<Lease>) -> Result<(), String> {
+        let mut used = BTreeSet::new();
+        for lease in &self.takes {
+            holds((1..=ATTEMPTS).contains(&lease.attempt), || {
+                format!("{lease:?} exceeds the attempts")
+            })?;
+            let may_be_deferred = !acknowledged.contains(lease)
+                && self.defers.get(lease).is_some_and(|effect| effect.may_commit());
+            holds(may_be_deferred || used.insert((lease.job, lease.attempt)), || {
+                format!("{lease:?} was delivered twice")
+            })?;
         }
-        Ok(leases)
+        Ok(())
+    }
+
+    /// Checks that each used attempt has a delivery that was not deferred, or else an unknown take.
+    fn check_attempts(&self, ends: &[(u64, End)]) -> Result<(), String> {
+        let mut unexplained = Vec::new();
+        for &(job, end) in ends {
+            let last =
+                (1..=ATTEMPTS).rfind(|attempt| self.deliveries(job, *attempt).next().is_some());
+            let used = if end == End::Dead { ATTEMPTS } else { last.map_or(0, |last| last - 1) };
+            let is_unexplained =
+                |attempt: &u64| self.deliveries(job, *attempt).all(|lease| self.is_deferred(lease));
+            unexplained.extend((1..=used).filter(is_unexplained).map(|_| job));
+            let unknown = self.unknown_takes;
+            holds(unexplained.len() as u64 <= unknown, || {
+                format!(
+                    "jobs {unexplained:?} lost attempts without failing; only {unknown} takes are unknown"
+                )
+            })?;
+        }
+        Ok(())
     }
 
     /// Checks that the jobs that exist are those that were pushed, once each.
@@ -72,13 +116,21 @@ impl QueueModel {
     }
 }
 
+/// The value of a `due` key is a small job's state and payload, or the ID of a job with three keys.
+fn payload_of<'a>(rows: &'a Rows, due: &'a str) -> Option<&'a str> {
+    match due.split_once('\n') {
+        Some((_, payload)) => Some(payload),
+        None => rows.get(&format!("{PREFIX}job:{due}")).map(String::as_str),
+    }
+}
+
 /// The dead letters, and the jobs that a take can still reach.
 fn stored_jobs(rows: &Rows) -> Vec<(u64, End)> {
     let mut jobs = Vec::new();
     for (key, value) in rows {
         let (payload, end) = match key.strip_prefix(PREFIX).and_then(|rest| rest.split_once(':')) {
-            Some(("dead", _)) => (Some(value), End::Dead),
-            Some(("due", _)) => (rows.get(&format!("{PREFIX}job:{value}")), End::Queued),
+            Some(("dead", _)) => (Some(value.as_str()), End::Dead),
+            Some(("due", _)) => (payload_of(rows, value), End::Queued),
             _ => continue,
         };
         jobs.extend(payload.map(|payload| (payload.parse::<u64>().unwrap_or(0), end)));
@@ -88,26 +140,22 @@ fn stored_jobs(rows: &Rows) -> Vec<(u64, End)> {
 
 impl Checker for QueueModel {
     fn judge(&self, rows: &Rows) -> Result<usize, String> {
-        let (leases, commits) = (self.leases()?, self.acks.commits(rows)?);
+        let commits = self.acks.commits(rows)?;
+        self.check_deliveries(&commits.iter().map(|(lease, _)| *lease).collect())?;
         let mut ends = stored_jobs(rows);
         ends.extend(commits.iter().map(|(lease, _)| (lease.job, End::Acknowledged)));
         self.account_for(&ends)?;
         for &(lease, payload) in &commits {
             holds(payload == lease.job, || format!("{lease:?} acknowledged job {payload}"))?;
             let is_taken_again = (lease.attempt + 1..=ATTEMPTS)
-                .any(|attempt| leases.contains(&Lease { attempt, ..lease }));
-            holds(!is_taken_again && !self.nacks.contains(&lease), || {
-                format!("{lease:?} was acknowledged with an outdated receipt")
-            })?;
+                .any(|attempt| self.deliveries(lease.job, attempt).next().is_some());
+            holds(
+                !is_taken_again && !self.nacks.contains(&lease) && !self.is_deferred(&lease),
+                || format!("{lease:?} was acknowledged with an outdated receipt"),
+            )?;
         }
-        let mut unseen = 0;
-        for &(job, _) in ends.iter().filter(|(_, end)| *end == End::Dead) {
-            let is_unseen = |attempt: &u64| !leases.contains(&Lease { job, attempt: *attempt });
-            unseen += (1..=ATTEMPTS).filter(is_unseen).count() as u64;
-            holds(unseen <= self.unknown_takes, || {
-                format!("job {job} or an earlier dead letter had attempts left")
-            })?;
-        }
+        self.check_attempts(&ends)?;
+        self.timeline.check(&ends, self.unknown_takes)?;
         Ok(commits.len())
     }
 
@@ -117,6 +165,12 @@ impl Checker for QueueModel {
         }
         if self.acks.with(Effect::Conflict).is_empty() {
             return Some("no receipt was rejected");
+        }
+        if !self.is_mixed && self.takes.iter().all(|lease| lease.repeat == 0) {
+            return Some("no deferred job was taken again");
+        }
+        if !self.is_mixed && !self.timeline.has_counted_dead_letters() {
+            return Some("the counts never showed a dead letter");
         }
         let has_dead_letter = self.nacks.iter().any(|lease| lease.attempt == ATTEMPTS);
         (!has_dead_letter).then_some("no job has used up its attempts")
@@ -128,15 +182,16 @@ mod tests {
     use super::*;
     use crate::campaign::coordination::checker::assert_violated;
     use crate::campaign::coordination::journal::rows_of;
+    use crate::campaign::coordination::queue_counts::{Counts, DEAD};
     use crate::history::Finding;
 
     const fn lease(job: u64, attempt: u64) -> Lease {
-        Lease { job, attempt }
+        Lease { job, attempt, repeat: 0 }
     }
 
     /// Job 1 is acknowledged by call 0, job 2 is dead, and job 3 is queued. The push of job 4 is unknown.
     fn history() -> (QueueModel, Rows) {
-        let mut model = QueueModel::default();
+        let mut model = QueueModel { is_mixed: true, ..QueueModel::default() };
         for effect in [Effect::Committed, Effect::Committed, Effect::Committed, Effect::Unknown] {
             let job = model.begin_push();
             model.pushes.insert(job, effect);
@@ -155,8 +210,7 @@ mod tests {
     }
 
     fn enqueue(rows: &mut Rows, job: u64) {
-        rows.insert(format!("{PREFIX}due:8"), "d".to_owned());
-        rows.insert(format!("{PREFIX}job:d"), job.to_string());
+        rows.insert(format!("{PREFIX}due:8"), format!("{{\"id\":\"d\",\"attempt\":0}}\n{job}"));
     }
 
     #[test]
@@ -183,7 +237,7 @@ mod tests {
             assert_violated(&model, &rows, "is lost");
         }
         let (mut model, rows) = history();
-        model.takes.push(lease(4, 1));
+        model.deliver(4, 1);
         assert_violated(&model, &rows, "job 4 is lost");
     }
 
@@ -201,7 +255,7 @@ mod tests {
     #[test]
     fn only_the_current_receipt_acknowledges() {
         let (mut model, rows) = history();
-        model.takes.push(lease(1, 3));
+        model.deliver(1, 3);
         assert_violated(&model, &rows, "outdated receipt");
         let (mut model, rows) = history();
         model.nacks.insert(lease(1, 2));
@@ -215,16 +269,67 @@ mod tests {
     fn each_attempt_is_delivered_once() {
         for (attempt, words) in [(3, "delivered twice"), (4, "exceeds the attempts")] {
             let (mut model, rows) = history();
-            model.takes.push(lease(2, attempt));
+            model.deliver(2, attempt);
             assert_violated(&model, &rows, words);
         }
+    }
+
+    /// Job 3 is deferred with this effect, and then delivered with this attempt.
+    fn deferred(effect: Effect, attempt: u64) -> (QueueModel, Rows) {
+        let (mut model, rows) = history();
+        let first = model.deliver(3, 1);
+        model.defers.insert(first, effect);
+        model.deliver(3, attempt);
+        (model, rows)
+    }
+
+    #[test]
+    fn only_a_deferral_keeps_the_attempt() {
+        use Effect::{Committed, Refused, Unknown};
+        for (effect, attempt) in [(Committed, 1), (Unknown, 1), (Unknown, 2), (Refused, 2)] {
+            let (model, rows) = deferred(effect, attempt);
+            assert_eq!(model.finding(&rows), (1, Finding::Holds), "{effect:?} {attempt}");
+        }
+        for (effect, attempt, words) in
+            [(Committed, 2, "lost attempts"), (Unknown, 3, "lost attempts"), (Refused, 1, "twice")]
+        {
+            let (model, rows) = deferred(effect, attempt);
+            assert_violated(&model, &rows, words);
+        }
+    }
+
+    #[test]
+    fn a_deferral_ends_its_receipt() {
+        let (mut model, rows) = history();
+        model.defers.insert(lease(1, 2), Effect::Committed);
+        assert_violated(&model, &rows, "outdated receipt");
+        model.defers.insert(lease(1, 2), Effect::Unknown);
+        assert_eq!(model.finding(&rows), (1, Finding::Holds));
+        model.deliver(1, 2);
+        assert_violated(&model, &rows, "delivered twice");
+    }
+
+    #[test]
+    fn current_nodes_must_defer_and_count() {
+        let (mut model, rows) = deferred(Effect::Unknown, 2);
+        model.is_mixed = false;
+        assert_eq!(model.missing(), Some("no deferred job was taken again"));
+        model.deliver(3, 1);
+        assert_eq!(model.missing(), Some("the counts never showed a dead letter"));
+        let (sent, counts) =
+            (model.timeline.now(), Counts { due: 0, delayed: 0, leased: 0, dead: 1 });
+        model.timeline.begin(2, sent, DEAD);
+        model.timeline.read(sent, counts);
+        assert_eq!(model.finding(&rows), (1, Finding::Holds));
+        model.timeline.read(sent, Counts { dead: 2, ..counts });
+        assert_violated(&model, &rows, "dead must be in 0..=1");
     }
 
     #[test]
     fn only_an_unknown_take_explains_an_early_dead_letter() {
         let (mut model, rows) = history();
         model.takes.retain(|take| *take != lease(2, 2));
-        assert_violated(&model, &rows, "attempts left");
+        assert_violated(&model, &rows, "lost attempts");
         model.unknown_takes = 1;
         assert_eq!(model.finding(&rows), (1, Finding::Holds));
     }
