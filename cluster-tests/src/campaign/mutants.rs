@@ -26,8 +26,8 @@ type MutantRow = (&'static str, &'static str, &'static str, &'static str);
 #[rustfmt::skip]
 const MUTANTS: &[MutantRow] = &[
     ("local-read", "register counter", "pause-leader partition-leader", "linearizable certificate counter"),
-    ("confirmation-reused", "register counter", "distance pause-leader partition-leader", "linearizable certificate counter"),
-    ("confirmation-ignores-vote", "register counter", "distance pause-leader partition-leader", "linearizable certificate counter"),
+    ("confirmation-reused", "register counter", "distance unseen-successor", "confirmations linearizable certificate counter"),
+    ("confirmation-ignores-vote", "register counter", "distance unseen-successor", "confirmations linearizable certificate counter"),
     ("follower-read", "register counter", "partition-minority pause-one delay", "linearizable certificate counter"),
     ("ack-before-fsync", "set append list", "power-all", "set durability append serializable certificate"),
     ("no-rollback", "half", "", "half certificate"),
@@ -74,6 +74,8 @@ const MUTANTS: &[MutantRow] = &[
     ("lock-check-accepts-lost", "fencing counter", "", "fencing"),
     ("queue-ack-keeps-job", "queue counter", "", "queue"),
     ("queue-accepts-old-receipt", "queue counter", "", "queue"),
+    ("queue-defer-uses-attempt", "queue counter", "", "queue"),
+    ("queue-count-keeps-job", "queue counter", "", "queue"),
     ("joint-left", "counter", "abort-joint", "members"),
     ("watch-skips-event", "watch counter", "", "watch"),
     ("watch-repeats-event", "watch counter", "", "watch"),

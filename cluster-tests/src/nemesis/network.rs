@@ -20,6 +20,11 @@ pub(super) fn isolate(id: u64, others: Vec<u64>) -> Box<dyn Fault> {
     Box::new(Cut::new(Shape::Sides(vec![id], others)))
 }
 
+/// Drops the others' calls to one node. Its own calls still get responses.
+pub(super) fn deafen(id: u64) -> Box<dyn Fault> {
+    Box::new(Cut::new(Shape::Deaf(Target::Nodes(vec![id]), Extent::Calls)))
+}
+
 /// The kinds.
 pub(super) const KINDS: &[Kind] = &[
     kind("partition-leader", "the leader in the minority", |testbed| {

@@ -12,7 +12,7 @@ use crate::wait::holds;
 
 /// The attempts of each job.
 pub(super) const ATTEMPTS: u64 = 3;
-/// The beginning of the queue's keys, which the product's `queue.luau` describes.
+/// The beginning of the queue's keys.
 const PREFIX: &str = "tasks@queue:";
 
 /// One delivery of a job. A job's number is its payload.

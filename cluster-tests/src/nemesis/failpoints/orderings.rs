@@ -1,4 +1,4 @@
-//! Schedules of several failpoints. Each forces the ordering that a bug of this project once needed.
+//! Schedules of several failpoints. Each forces the ordering that one bug needs.
 
 use std::fmt;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use tokio::time::sleep;
 use super::armed::Armed;
 use super::{LOAD, follower};
 use crate::lab::Needs;
+use crate::launch::ADMIN_KEY;
 use crate::nemesis::until::until;
 use crate::nemesis::{Evidence, Fault, Kind, Task, Testbed, ask, membership, network, node, pick};
 use crate::wait::holds;
@@ -39,6 +40,14 @@ pub(in crate::nemesis) const ORDERINGS: &[Kind] = &[
         },
     ),
     kind(
+        "unseen-successor",
+        "a leader hands over, and does not learn that it has succeeded",
+        |testbed| {
+            testbed.lab.has(Needs::Namespaces).ok()?;
+            Ordering::draw(testbed, Schedule::UnseenSuccessor)
+        },
+    ),
+    kind(
         "unsynced-snapshot",
         "a follower gets a snapshot of entries that it has not written yet",
         |testbed| Ordering::draw(testbed, Schedule::UnsyncedSnapshot),
@@ -59,6 +68,7 @@ const fn kind(name: &'static str, about: &'static str, draw: Draw) -> Kind {
 #[derive(Clone, Copy, Debug)]
 enum Schedule {
     OldResponses,
+    UnseenSuccessor,
     UnsyncedSnapshot,
     AbortJoint,
 }
@@ -126,6 +136,35 @@ impl Ordering {
             testbed.troubles.push(format!("node {old} {trouble}, while node {new} led"));
         }
         Ok(format!("node {old} handled them while node {new} led"))
+    }
+
+    /// The old leader can still ask its voters for their terms, and only those tell it that it must not serve reads.
+    /// An election would be too slow: a leader stops asking when its heartbeats have failed for about that long.
+    async fn unseen_successor(&mut self, testbed: &mut Testbed) -> Result<Evidence, String> {
+        let old = pick::leader(testbed).await?;
+        let (new, term) = (follower(testbed, old)?, testbed.cluster.try_status(old).await?.term);
+        self.cut.insert(network::deafen(old)).install(testbed).await?;
+        self.armed.arm(testbed, old, "before-proposal", "pause")?;
+        sleep(SETTLE).await;
+        caught_up(testbed, old, new).await?;
+        self.armed.arm(testbed, old, "append-response", "pause")?;
+        let cluster = &testbed.cluster;
+        let transfer =
+            cluster.http.post(cluster.at(old, "/-/cluster/leader"), format!(r#"{{"to":{new}}}"#));
+        // The old leader cannot respond to this while the fault lasts.
+        let _transfer = JoinSet::from_iter([transfer.bearer(ADMIN_KEY).send()]);
+        let new = until!(membership::LEADER, {
+            let new = ask::leader(testbed).await?.node_id;
+            holds(new != old, || format!("node {old} still leads")).map(|()| new)
+        })?;
+        let read = testbed.cluster.http.get(testbed.cluster.at(old, "/no-such-bucket/key"));
+        let is_served = read.timeout(READ_TIME).send().await.is_ok_and(|reply| reply.status == 404);
+        let known = testbed.cluster.try_status(old).await?.term;
+        holds(known == term, || format!("node {old} has learned of term {known}"))?;
+        if is_served {
+            testbed.troubles.push(format!("node {old} {STALE_CONFIRMATION}, while node {new} led"));
+        }
+        Ok(format!("node {old} stayed in term {term} while node {new} led"))
     }
 
     /// The follower holds committed entries in memory only, and the leader purges them and sends a snapshot instead.
@@ -222,6 +261,7 @@ impl Fault for Ordering {
     fn install<'a>(&'a mut self, testbed: &'a mut Testbed) -> Task<'a, Evidence> {
         match self.schedule {
             Schedule::OldResponses => Box::pin(self.old_responses(testbed)),
+            Schedule::UnseenSuccessor => Box::pin(self.unseen_successor(testbed)),
             Schedule::UnsyncedSnapshot => Box::pin(self.unsynced_snapshot(testbed)),
             Schedule::AbortJoint => Box::pin(self.abort_joint(testbed)),
         }
