@@ -307,11 +307,16 @@ faults: $(JEPSEN_BUILD) ## Check that each kind of fault can be injected and rem
 	@$(JEPSEN) faults $(call comma_flag,FAULTS,only) $(call comma_flag,NODES,nodes) $(call comma_flag,SEED,seed)
 
 OPERATIONS := $(ISOLATED) $(CARGO_TARGET_DIR)/$(PROFILE)/operations
+OPERATIONS_SEEDS := $(or $(SEEDS),$(if $(SEED),1,200))
 
 .PHONY: operations
-operations: build ## Test backups, restores and recovery under faults; SEEDS=200 SEED=n SETUP=a,b STEPS=a,b
-	@$(OPERATIONS) --seeds $(or $(SEEDS),$(if $(SEED),1,200)) \
+operations: build setup-nextest ## Test backups, restores, moves and recovery under faults and mistakes; SEEDS=200 SEED=n SETUP=a,b STEPS=a,b
+	@$(OPERATIONS) --seeds $(OPERATIONS_SEEDS) \
 		$(call comma_flag,SEED,seed) $(call comma_flag,SETUP,setup) $(call comma_flag,STEPS,steps)
+ifeq ($(SETUP)$(STEPS),)
+	@# Each seed of the mistakes runs every command many times, so a tenth as many are enough.
+	@KVDB_TEST_SIZE=$$((($(OPERATIONS_SEEDS) + 9) / 10)) $(NEXTEST) --test cluster --profile fuzz moves::mistakes
+endif
 
 .PHONY: build-mutants
 build-mutants: build

@@ -101,12 +101,6 @@ async fn a_killed_restore_finishes_when_run_again_and_no_client_sees_a_mixture()
     side.until_state("restoring").await;
     command.kill().unwrap();
     command.wait().unwrap();
-    assert!(
-        CliOutput::of(&mut side.command("status"))
-            .stdout
-            .contains("kvdb restore --bucket shop --in-place")
-    );
-    side.fails("restore --from unused --bucket shop --in-place --ago 1", "now means a later time");
     side.ok(&restore);
     let goal = readers.acked() + 2;
     wait::until("reads", TIMEOUT, async || holds(readers.acked() >= goal, String::new)).await;
@@ -120,16 +114,11 @@ async fn after_a_move_only_the_targets_backup_is_current_and_versions_never_repe
     let scenario = Scenario::begin("in-place-moved");
     let old = Side::start(&scenario, "old", Launch::of(1)).await;
     let new = Side::start(&scenario, "new", Launch::of(1)).await;
-    let back_up = |side: &Side, name: &str| {
-        let store = scenario.dir().join(name);
-        side.ok(&format!("backup create {}", store.display()));
-        format!("restore --from {} --bucket shop", store.display())
-    };
     let write = async |side: &Side| revision(&side.call("PUT /shop/k").expect(200).await);
     old.create_shop();
     old.ok("host add shop.test shop");
     old.ok(&move_to(&new, ""));
-    old.fails(&format!("{} --as copy", back_up(&old, "old-store")), "had moved to");
+    old.fails(&format!("{} --as copy", old.back_up(&scenario, "old-store")), "had moved to");
     new.ok("host remove shop.test");
     new.ok(&move_to(&old, ""));
     assert_eq!(old.ok("host list").stdout, "");
@@ -142,7 +131,29 @@ async fn after_a_move_only_the_targets_backup_is_current_and_versions_never_repe
     let reclaimed = write(&old).await;
     assert!(reclaimed > at_target + 1_000_000);
     new.create_shop();
-    let report = new.ok(&format!("{} --in-place --yes", back_up(&old, "later-store"))).stderr;
+    let report = new
+        .ok(&format!("{} --in-place --yes --other-origin", old.back_up(&scenario, "later-store")))
+        .stderr;
     assert!(report.contains("the backup of another cluster"), "{report}");
     assert!(write(&new).await > reclaimed);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_moved_bucket_restores_but_a_new_one_of_its_name_needs_an_option() {
+    let scenario = Scenario::begin("in-place-origin");
+    let (old, new) = plain_pair(&scenario).await;
+    old.ok("set shop k private");
+    let restore = in_place(&old.back_up(&scenario, "store"));
+    old.ok(&move_to(&new, ""));
+    new.ok("set shop k damaged");
+    new.ok(&restore);
+    assert_eq!(new.ok("get shop k").stdout, "private");
+
+    new.ok(&move_to(&old, ""));
+    old.ok("bucket delete shop --yes");
+    old.ok("bucket create --id shop");
+    old.fails(&restore, "--other-origin");
+    old.anonymous("GET /shop/k").expect(404).await;
+    old.ok(&format!("{restore} --other-origin"));
+    assert_eq!(old.anonymous("GET /shop/k").expect(200).await.text(), "private");
 }

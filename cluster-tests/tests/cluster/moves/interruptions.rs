@@ -1,5 +1,8 @@
 //! A move whose command or clusters stop half-way.
 
+use std::sync::Arc;
+
+use super::gate::Gate;
 use super::*;
 
 /// Starts a move, and returns while the source is closed and the target is frozen.
@@ -50,11 +53,8 @@ async fn after_a_kill_the_status_names_the_bucket_and_the_command_resolves_it() 
         let mut command = stuck_in_the_cutover(&old, &mut new, &receiver).await;
         command.kill().unwrap();
         command.wait().unwrap();
-        for side in [&mut old, &mut new] {
-            side.cluster.kill(1);
-            side.cluster.restart(1);
-            side.cluster.ready().await;
-        }
+        old.restart().await;
+        new.restart().await;
         let status = CliOutput::of(&mut old.command("status")).stdout;
         assert!(status.contains(&format!("kvdb bucket move shop --to {}", new.urls())), "{status}");
         assert_eq!(old.cluster.metric(1, "kvdb_bucket_closed{bucket=\"shop\"}").await, Some(1));
@@ -107,4 +107,26 @@ async fn the_partial_copy_of_an_earlier_attempt_is_no_target_and_can_be_deleted(
     assert_eq!(first.state().await, "incoming");
     first.ok("bucket move shop --forget --yes");
     first.create_shop();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wrong_key_or_ca_does_not_prove_that_the_target_is_lost() {
+    let scenario = Scenario::begin("move-force-mistyped");
+    let (old, new) = tls_pair(&scenario).await;
+    old.ok(&move_to(&new, ""));
+    let abort = move_to(&new, "--abort --force");
+    old.fails(&format!("{abort} --ca {}", old.ca()), "certificate");
+    old.fails(&format!("{abort} --to-admin-key wrong"), "KVDB_TO_ADMIN_KEY");
+    assert_eq!(old.state().await, "moved");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_target_that_only_the_source_reaches_is_not_lost() {
+    let scenario = Scenario::begin("move-force-firewall");
+    let ((old, mut new), gate) = (plain_pair(&scenario).await, Arc::<Gate>::default());
+    gate.put_before(&mut new).await;
+    old.ok(&move_to(&new, ""));
+    gate.block_admin();
+    old.fails(&move_to(&new, "--abort --force"), "source");
+    assert_eq!(old.state().await, "moved");
 }

@@ -14,10 +14,10 @@ async fn an_export_a_restore_and_a_move_keep_a_bucket_strict() {
     std::fs::write(&file, old.ok("bucket export shop").stdout).unwrap();
     new.ok(&format!("bucket import imported {file} --secret-key s --open"));
     old.ok(&format!("backup create {store}"));
-    let restored = old.ok(&format!("restore --from {store} --bucket shop --as restored")).stdout;
+    let restored = old.ok(&format!("restore --from {store} --bucket shop --as restored"));
     old.ok(&format!("restore --from {store} --bucket shop --in-place --yes"));
     old.ok(&move_to(&new, ""));
-    let generated = restored.split_whitespace().next_back().unwrap();
+    let generated = generated_key(&restored);
     for (side, bucket, key) in
         [(&new, "imported", "s"), (&old, "restored", generated), (&new, "shop", "s")]
     {
