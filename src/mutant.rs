@@ -220,6 +220,8 @@ mutants! {
     QueueDeferUsesAttempt = "queue-defer-uses-attempt",
     /// A job that has left its queue is still counted.
     QueueCountKeepsJob = "queue-count-keeps-job",
+    /// A rank counts cached entries of a command that was lost.
+    LeavesOutliveCommand = "leaves-outlive-command",
     /// A live query does not depend on a key that was missing when it read it.
     LiveSkipsMissingKey = "live-skips-missing-key",
     /// A live query does not depend on the last row of a scan that it stopped.

@@ -78,6 +78,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::clock::ClockAndRandom;
 use crate::error::{Error, Result};
 use crate::eval::{self, Agenda, Gate, Request};
+use crate::kv::transaction::leaves::Leaves;
 use crate::kv::{BucketId, IdempotencyKey, ScriptName};
 use crate::raft::{ConfirmLeadership, Proposer};
 use crate::script;
@@ -106,6 +107,8 @@ const NODE_REQUESTS_MAX: usize = 32_768;
 /// Further places, for the buckets that have fewer than [`QUIET_REQUESTS`].
 const NODE_RESERVE: usize = 4096;
 const QUIET_REQUESTS: usize = 64;
+/// Buckets that have a cache of index entries, of up to 4 MiB each.
+const RANKING_BUCKETS_MAX: usize = 8;
 /// Pause of a caller with many calls before it asks again whether there is room for the next one.
 const ROOM_PAUSE: Duration = Duration::from_millis(5);
 /// Maximum time for a call's outcome. An election takes less.
@@ -150,6 +153,8 @@ pub struct Executor {
     disk_reads: Arc<DiskReads>,
     slow_scripts: SlowScripts,
     gate: Gate,
+    /// The cached index entries of the buckets that compute ranks, by bucket and term.
+    leaves: quick_cache::sync::Cache<(BucketId, u64), Leaves>,
     agenda: Agenda,
     open_sends: OpenSends,
     state: Arc<State>,
@@ -194,6 +199,7 @@ impl Executor {
             fetches: Fetches::new(Arc::clone(&settings.fetcher)),
             slow_scripts: SlowScripts::new(settings.slow_after),
             gate: Gate::default(),
+            leaves: quick_cache::sync::Cache::new(RANKING_BUCKETS_MAX),
             shedding: Arc::default(),
             disk_reads: Arc::default(),
             agenda: Agenda::default(),

@@ -164,6 +164,7 @@ impl Turn<'_> {
             match TurnSnapshot::of(self.queue.bucket, self.executor.state.view()) {
                 Ok(Some(found)) => {
                     overlay.trim(&found.meta);
+                    overlay.leaves = self.executor.leaves.get(&(self.queue.bucket, term));
                     *snapshot = Some(found);
                 }
                 Ok(None) => {
@@ -220,11 +221,14 @@ impl Turn<'_> {
         &self,
         term: u64,
         mut queued: QueuedRequest,
-        Evaluation { overlay, output, step, wake }: Evaluation,
+        Evaluation { mut overlay, output, step, wake }: Evaluation,
     ) {
         let (executor, bucket) = (self.executor, self.queue.bucket);
         queued.reply.note_run(&output, step);
         wake.after_run(&executor.agenda, bucket);
+        if std::mem::take(&mut overlay.wants_leaves) {
+            executor.leaves.insert((bucket, term), overlay.leaves.get_or_insert_default().clone());
+        }
         match output {
             Output::Wrote(written, answer) => {
                 self.propose((queued, answer), written, wake, overlay)

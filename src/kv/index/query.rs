@@ -401,9 +401,9 @@ fn positions(
     // Each position costs a scan of a leaf, but the ends of the whole index are known.
     let ((start, end), is_whole, tree) =
         (range.bounds(prefix), prefix.len() == NUMBER_BYTES, Tree(index));
-    let first = if is_whole && range.start.is_empty() { 0 } else { tree.position(txn, &start)? };
+    let first = if is_whole && range.start.is_empty() { 0 } else { position(txn, tree, &start)? };
     let end =
-        if is_whole && range.end.is_none() { tree.total(txn)? } else { tree.position(txn, &end)? };
+        if is_whole && range.end.is_none() { tree.total(txn)? } else { position(txn, tree, &end)? };
     Ok((first, end.max(first)))
 }
 
@@ -418,4 +418,10 @@ fn count(txn: &mut Transaction, index: &Index, range: &Range) -> Result<u64> {
         true
     })?;
     Ok(count)
+}
+
+/// The number of entries below a name. Unlike [`Tree::position`], which verification uses, it may use cached entries.
+fn position(txn: &mut Transaction, tree: Tree<'_>, name: &[u8]) -> Result<u64> {
+    let leaf = tree.leaf_of(txn, name)?;
+    Ok(leaf.before + txn.count_entries(&leaf.start, name)?)
 }

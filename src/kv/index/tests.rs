@@ -23,6 +23,7 @@ const BUCKET: BucketId = BucketId(2);
 struct Db {
     store: Arc<MemoryStore>,
     overlay: Overlay,
+    leaves: crate::kv::transaction::leaves::Leaves,
     proposed: Vec<Command>,
     sequence: u64,
     now: u64,
@@ -37,6 +38,7 @@ impl Db {
         let mut db = Db {
             store: Arc::default(),
             overlay: Overlay::default(),
+            leaves: Default::default(),
             proposed: Vec::new(),
             sequence: 0,
             now: 1,
@@ -68,6 +70,8 @@ impl Db {
 
     /// Runs a transaction, and keeps its writes unless it fails.
     fn run<T>(&mut self, work: impl FnOnce(&mut Transaction) -> Result<T>) -> Result<T> {
+        // Now and then, a transaction runs without the cache, as a read-only one does.
+        self.overlay.leaves = (!self.sequence.is_multiple_of(50)).then(|| self.leaves.clone());
         let mut txn = Transaction::new(
             Arc::<MemoryStore>::clone(&self.store),
             BUCKET,

@@ -14,7 +14,9 @@
 
 pub(crate) mod coordinated;
 pub(super) mod decode_cache;
+mod entries;
 mod keys;
+pub mod leaves;
 pub(super) mod merge;
 pub mod overlay;
 mod proposed_rows;
@@ -141,7 +143,7 @@ impl Transaction {
     pub(super) fn replace_view(&mut self, view: SharedView) {
         (self.view, self.policy, self.catalog) = (view, None, None);
         self.recent.clear();
-        self.overlay.setup = None;
+        (self.overlay.setup, self.overlay.leaves) = (None, None);
     }
 
     /// Refuses all writes from now on.
@@ -407,8 +409,18 @@ impl Transaction {
         end: Option<&[u8]>,
         reverse: bool,
     ) -> impl Iterator<Item = Result<(Bytes, Option<Bytes>)>> + use<'t> {
+        self.merged_with(&self.writes, table, (start, end), reverse)
+    }
+
+    fn merged_with<'t>(
+        &'t self,
+        writes: &'t BTreeMap<Row, Option<Bytes>>,
+        table: Table,
+        (start, end): (&[u8], Option<&[u8]>),
+        reverse: bool,
+    ) -> Merge<'t> {
         let bounds = RowBounds::new(table, start, end);
-        let own = bounds.select(&self.writes, reverse, |value| value.clone());
+        let own = bounds.select(writes, reverse, |value| value.clone());
         let proposed =
             bounds.select(self.overlay.rows.sorted(), reverse, |(_, value)| value.clone());
         let stored = store::rows(&*self.view, self.bucket, table, start, end, reverse)

@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 
+use super::leaves::Leaves;
 use super::proposed_rows::ProposedRows;
 use super::setup::Setup;
 use crate::kv::command::Write;
@@ -23,6 +24,10 @@ pub struct Overlay {
     pub(in crate::kv) rows: ProposedRows,
     /// Set while several transactions run on one view.
     pub(super) setup: Option<Box<Setup>>,
+    /// Set if its owner keeps such a cache for the bucket.
+    pub leaves: Option<Leaves>,
+    /// True once a rank has missed that cache.
+    pub wants_leaves: bool,
     /// The bucket's revision after the newest command.
     revision: u64,
     /// The bucket's time after the newest command.
@@ -91,6 +96,7 @@ impl Overlay {
     /// Adds a proposed command on top. `delta` is its change of the bucket's counts.
     pub fn push(&mut self, id: CommandId, now: u64, writes: impl Into<Vec<Write>>, delta: Counts) {
         let mut writes = writes.into();
+        self.leaves.iter().for_each(|leaves| leaves.advance(self.head(), id, &writes));
         self.revision += 1;
         self.now = self.now.max(now);
         self.counts = self.counts.plus(delta);
@@ -103,6 +109,7 @@ impl Overlay {
     /// Notes that the newest command changes the bucket's placement.
     pub fn note_placing(&mut self) {
         self.placing = Some(self.head());
+        self.leaves.iter().for_each(Leaves::clear);
     }
 
     /// Returns true while such a command is ahead of the view. Nothing may run on top of it.

@@ -1,0 +1,40 @@
+//! Counts the index entries in a part of a leaf.
+
+use std::collections::BTreeMap;
+
+use super::Transaction;
+use super::merge::RowBounds;
+use crate::error::Result;
+use crate::kv::keyspace::Table;
+
+impl Transaction {
+    /// Counts the entries from the start of a leaf up to a name.
+    pub(in crate::kv) fn count_entries(&mut self, start: &[u8], end: &[u8]) -> Result<u64> {
+        if start >= end {
+            return Ok(0);
+        }
+        let Some(leaves) = &self.overlay.leaves else {
+            self.overlay.wants_leaves = true;
+            let entries = self.merged(Table::Entry, start, Some(end), false);
+            return entries.map(|entry| Ok(u64::from(entry?.1.is_some()))).sum();
+        };
+        // This transaction may still fail, so its own writes stay out of the cache.
+        let no_writes = BTreeMap::new();
+        let scan = |from: &[u8]| {
+            let entries = self.merged_with(&no_writes, Table::Entry, (from, Some(end)), false);
+            entries
+                .filter_map(|entry| entry.map(|(name, value)| value.map(|_| name)).transpose())
+                .collect()
+        };
+        leaves.read(self.overlay.head(), (start, end), scan, |names| {
+            let own = RowBounds::new(Table::Entry, start, Some(end)).select(
+                &self.writes,
+                false,
+                Clone::clone,
+            );
+            own.flatten().fold(names.len() as u64, |count, (name, value)| {
+                count + u64::from(value.is_some()) - u64::from(names.binary_search(&name).is_ok())
+            })
+        })
+    }
+}
