@@ -417,7 +417,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: bucket number {{ $labels.bucket_number }} has {{ $value | humanize }} dead letters"
           description: >-
-            Jobs of a work queue have no attempt left. With the admin key, `GET /-/digest` gives the bucket's name.
+            Jobs of a work queue have no attempt left. `kvdb bucket list` shows the buckets with `dead_letters`.
             `kvdb queue list BUCKET` finds the queue, and `kvdb queue dead BUCKET QUEUE` shows the errors. Fix their
             cause and run `kvdb queue redrive BUCKET QUEUE`, or delete the dead letters in the console.
           docs: reference/coordination.md#queues

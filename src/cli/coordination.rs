@@ -129,6 +129,9 @@ fn print_dead_letters(
     DeadLetters { jobs, cursor }: DeadLetters,
     json: bool,
 ) -> Result<Option<String>> {
+    if jobs.is_empty() {
+        note("no dead letters: `kvdb queue list` shows the names of the queues");
+    }
     if json {
         return jobs.iter().try_for_each(print_json).map(|()| cursor);
     }

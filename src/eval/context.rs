@@ -102,7 +102,9 @@ pub(super) enum Ran {
 
 impl Context<'_> {
     pub(super) fn begin(&self, overlay: Overlay) -> Transaction {
-        Transaction::new(Arc::clone(self.view), self.bucket, overlay, self.now)
+        let mut txn = Transaction::new(Arc::clone(self.view), self.bucket, overlay, self.now);
+        txn.has_node_quota = (self.limits.bucket_keys_max, self.limits.bucket_bytes_max) != (0, 0);
+        txn
     }
 
     /// Makes the command that follows those of the overlay.

@@ -160,7 +160,10 @@ fn note_failed_takes(call: &ScriptCall, report: &mut Report) -> Result<()> {
     let error = match &report.result {
         Ok(answer) if answer.is_completed() => None,
         // Released scripts may put a job back by rejecting the call.
-        Ok(Answer { status: ..500 | 503, .. }) if !report.txn.is_strict()? => {
+        Ok(Answer { status: ..500 | 503, .. })
+        | Err(Error::Conflict(_) | Error::PreconditionFailed(_) | Error::Forbidden(_))
+            if !report.txn.is_strict()? =>
+        {
             let advice =
                 "it is first in its queue again: call `queue.nack` or `queue.defer`, and commit";
             report.log.push(format!(

@@ -188,13 +188,15 @@ impl Group {
 
     fn room_beside(&self, others: impl Iterator<Item = u64>) -> u64 {
         let percent = self.0.disk.reserve / 100;
+        // These rows will take space before the log gives any back.
+        let unflushed = self.0.state.unflushed_bytes();
         let own = self.disk_space().map_or(u64::MAX, |space| space.free);
         // Exactly this share stands for a voter that has not said its own.
         let others = others.filter(|share| *share != ENOUGH && percent > 0);
         others
             .map(|share| share.saturating_mul(percent))
             .fold(own, u64::min)
-            .saturating_sub(COPIES * percent)
+            .saturating_sub(COPIES * percent + unflushed)
     }
 
     /// Measures the free space.

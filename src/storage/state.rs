@@ -161,6 +161,17 @@ impl State {
         self.db().space_waits.is_waiting()
     }
 
+    /// The size of the rows that are in no file yet.
+    #[must_use]
+    pub fn unflushed_bytes(&self) -> u64 {
+        self.db()
+            .rocks()
+            .property_int_value(rocksdb::properties::CUR_SIZE_ALL_MEM_TABLES)
+            .ok()
+            .flatten()
+            .unwrap_or(0)
+    }
+
     /// Reclaims the disk space of one deleted range. Returns false if there is none. This can take seconds;
     /// the state can change meanwhile.
     #[must_use]

@@ -222,7 +222,10 @@ impl Restore {
         }
         let resumed = in_place.unfinished().filter(|_| matches!(until, Until::End));
         if let Some(point) = resumed {
-            note(&format!("resuming the unfinished restore of revision {}", point.revision));
+            note(&format!(
+                "resuming the unfinished restore of revision {}, which needs the same --from and --cluster",
+                point.revision
+            ));
             until = Until::Revision { bucket, number: point.revision, alone: true };
         }
         loop {

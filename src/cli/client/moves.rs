@@ -24,6 +24,11 @@ impl Client {
         }
     }
 
+    /// Returns a client that sends the admin key to one node only.
+    pub(crate) fn only_at(&self, url: &str) -> Self {
+        self.of_cluster(vec![url.to_owned()], self.admin_key.clone())
+    }
+
     /// Reads the state of a bucket's move.
     pub async fn move_status(&self, bucket: &str) -> Result<MoveStatus> {
         self.call_move(Method::GET, STATUS, bucket, Bytes::new()).await

@@ -15,7 +15,10 @@ const DAY: u64 = 86_400;
 pub(super) fn length(text: &str) -> Result<u64, String> {
     Some(seconds(text)?)
         .filter(|own| (1..=366 * DAY).contains(own))
-        .ok_or_else(|| "a period is from 1s to 366d".to_owned())
+        .filter(|own| *own < DAY || own % DAY == 0)
+        .ok_or_else(|| {
+            "a period is 1s to 24h, or up to 366 whole days; for a monthly job, use 1d".to_owned()
+        })
 }
 
 pub(super) struct Period<'p> {

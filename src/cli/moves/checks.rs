@@ -24,6 +24,13 @@ pub(super) async fn before_move(
     allows_http: bool,
     checks_space: bool,
 ) -> Result<()> {
+    if let Err(error) = mover.target.move_status(mover.bucket).await
+        && !matches!(error.code(), Some(ErrorCode::Unauthorized | ErrorCode::Forbidden))
+    {
+        note(
+            "the target does not respond as expected: check that --to has its client URLs, without a path",
+        );
+    }
     let (phase, source, target) = Patience::default().repeat(async || mover.read().await).await?;
     let (bucket, is_new) =
         (bucket_of(&source, mover.bucket)?, matches!(phase, Phase::New(_) | Phase::Outdated(_)));
@@ -88,7 +95,8 @@ async fn check_forwarding(
 ) -> Result<()> {
     source.probe_forwarding(bucket, urls, Some(target)).await?;
     let probe = async |url: &String| {
-        timeout(PROBE_TIME_MAX, source.at(url).probe_forwarding(bucket, urls, Some(target))).await
+        timeout(PROBE_TIME_MAX, source.only_at(url).probe_forwarding(bucket, urls, Some(target)))
+            .await
     };
     let mut errors = join_all(source.urls().iter().map(probe))
         .await

@@ -209,7 +209,7 @@ impl Mover<'_> {
 
     /// Fails if a URL leads to the target, or if the failure to reach it may be this command's own.
     async fn check_lost(&self, url: &String, source: &MoveStatus) -> Result<()> {
-        let doubt = match self.target.at(url).move_status(self.bucket).await {
+        let doubt = match self.target.only_at(url).move_status(self.bucket).await {
             Ok(target) if target.cluster == source.cluster => {
                 "leads to the source from here".to_owned()
             }

@@ -137,11 +137,17 @@ impl<'p> InPlace<'p> {
     /// The command that restores a revision from the same store.
     pub(crate) fn command(&self, revision: u64) -> String {
         format!(
-            "kvdb restore --from {} --bucket {} --in-place --revision {revision}{}",
+            "kvdb restore --from {} --bucket {} --in-place --revision {revision}{}{}",
             quoted(self.store),
             self.bucket,
-            self.options
+            self.options,
+            self.url()
         )
+    }
+
+    /// Without this option, a printed command could reach another cluster.
+    fn url(&self) -> String {
+        format!(" --url {}", quoted(&self.client.urls().join(",")))
     }
 
     /// Fails if the backup has an earlier bucket of the same name. Restoring from an unrelated cluster only gets a warning.
@@ -215,15 +221,17 @@ impl<'p> InPlace<'p> {
             note(&format!("the bucket may be unavailable until you {resume}"));
         }
         if let Some(replaced) = restore.replaced.get().or(self.replaced) {
+            let url = self.url();
             // Only this cluster's backup gets the replaced revision, whichever store was restored from.
             let (first, store) = match &self.backup_to {
                 Some(store) => (String::new(), quoted(store)),
-                None => {
-                    (format!("kvdb backup create {} && ", quoted(self.store)), quoted(self.store))
-                }
+                None => (
+                    format!("kvdb backup create {}{url} && ", quoted(self.store)),
+                    quoted(self.store),
+                ),
             };
             note(&format!(
-                "to undo it: {first}kvdb restore --from {store} --bucket {bucket} --in-place --revision {replaced}"
+                "to undo it: {first}kvdb restore --from {store} --bucket {bucket} --in-place --revision {replaced}{url}"
             ));
         }
         result
@@ -295,7 +303,7 @@ impl Restoring<'_> {
 
 /// Quotes a word for a shell, if it needs that.
 pub(crate) fn quoted(word: &str) -> String {
-    match word.chars().all(|c| c.is_alphanumeric() || "/:._-".contains(c)) {
+    match word.chars().all(|c| c.is_alphanumeric() || "/:._-,".contains(c)) {
         true => word.to_owned(),
         false => format!("'{}'", word.replace('\'', r"'\''")),
     }

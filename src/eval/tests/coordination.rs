@@ -154,6 +154,7 @@ fn a_small_job_has_one_key_and_keeps_its_receipt_and_its_ttl() {
         ["a\nb", "c"].map(|own| leader.ask(Push, &format!("payload={own}"))["id"].clone());
     let job = leader.ask(Take, "ttl=600");
     assert_eq!((&job["payload"], leader.read().counts().keys), (&json!("a\nb"), 2));
+    assert_eq!(leader.ask(Push, &format!("id={}", first.as_str().unwrap()))["duplicate"], true);
     let cancelled = [first, second]
         .map(|id| leader.ask(Cancel, &format!("id={}", id.as_str().unwrap()))["cancelled"].clone());
     assert_eq!(cancelled, [false, true]);
@@ -339,4 +340,18 @@ fn names_are_found_among_other_keys_in_bounded_pages() {
         }
         assert!(names == expected && pages > 2, "{names:?} in {pages}");
     }
+}
+
+#[test]
+fn a_failed_batch_is_halved_and_spares_the_jobs_of_other_queues() {
+    let mut leader = leader();
+    leader.lua("for _ = 1, 50 do queue.push('q', '', {attempts = 1}) end");
+    let drain = "local n = 0 for job in function() return queue.take('q') end do n += 1 queue.ack('q', job.receipt) end";
+    let ends = ["kvdb.abort(502)", "kvdb.print(n)", "kvdb.print(n)"];
+    assert_eq!(ends.map(|end| leader.lua(&format!("{drain} {end}"))), [502, 25, 25]);
+    leader.lua("queue.push('other', '') for _ = 1, 9 do queue.push('q', '', {attempts = 1}) end");
+    let both =
+        "local good = queue.take('q') assert(not queue.take('other')) queue.ack('q', good.receipt)";
+    assert_eq!([both; 8].map(|both| leader.lua(both)), [500, 200, 500, 500, 500, 500, 500, 200]);
+    assert_eq!(leader.counts(), [7, 0, 0, 0]);
 }

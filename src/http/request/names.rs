@@ -211,7 +211,8 @@ impl Ignored {
                     || (*is_flag && is_off(value)))
             {
                 let remedy = match (*remedy, own) {
-                    ("", []) => String::new(),
+                    // Following that advice would delete the bucket.
+                    ("", [] | ["confirm"]) => String::new(),
                     ("", own) => format!(": use {}", own.join(", ")),
                     (remedy, _) => format!(": {remedy}"),
                 };

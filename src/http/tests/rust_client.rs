@@ -72,7 +72,7 @@ async fn a_worker_extends_retries_and_finishes_its_jobs_at_a_stop_timed() {
         [1, 5, 1]
     );
     let left = edge.ask("GET /b/").await.body;
-    assert!(left.starts_with("q@queue:dead:") && left.lines().count() == 1, "{left}");
+    assert!(left.starts_with("q@queue:dead:") && left.lines().count() == 2, "{left}");
     let denied = bucket.with_key("wrong").queue("q").work(&options, stop.notified(), handler).await;
     assert_eq!(denied.unwrap_err().code(), Some(ErrorCode::Unauthorized));
 }

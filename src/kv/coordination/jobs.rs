@@ -48,9 +48,9 @@ pub(super) struct Job {
     /// The milliseconds for which it waits after its first failure.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) backoff: Option<u64>,
-    /// True if a script has failed with this job and others, so that each now gets a call of its own.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) alone: bool,
+    /// Set if a script has failed with this job and others: the most jobs that its next call may take.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) batch: Option<usize>,
     /// Its payload, unless that has its own key.
     #[serde(skip)]
     pub(super) payload: Option<Bytes>,
@@ -190,6 +190,27 @@ impl Jobs<'_> {
         Ok(None)
     }
 
+    /// Returns true if the queue has a job with this ID. A caller may also push with one that the queue has generated.
+    pub(super) fn contains(&mut self, id: &str) -> Result<bool> {
+        if self.by_id(id)?.is_some() {
+            return Ok(true);
+        }
+        let is_generated =
+            positions_of(id).is_some() && id.split('-').nth(2).is_some_and(|own| own.len() == 12);
+        for position in
+            if is_generated { self.txn.leased_positions(&self.prefix())? } else { Vec::new() }
+        {
+            if self
+                .get("due", &position)?
+                .and_then(|own| Job::of_compact(&position, &own))
+                .is_some_and(|job| job.id == id)
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Finds the job for which a receipt was made. The receipt may be outdated.
     pub(super) fn by_receipt(&mut self, receipt: &str) -> Result<Option<Job>> {
         let id = receipt.rsplit_once('.').map_or(receipt, |(id, _)| id);
@@ -230,6 +251,7 @@ impl Jobs<'_> {
     fn may_begin_compact(&mut self, job: &Job) -> Result<bool> {
         let policy = self.txn.policy()?;
         Ok(job.payload.as_ref().is_some_and(|payload| payload.len() <= COMPACT_BYTES_MAX)
+            && !self.txn.has_node_quota
             && (policy.max_keys, policy.max_bytes) == (0, 0)
             && self.txn.cluster_version()? >= version::QUEUES)
     }

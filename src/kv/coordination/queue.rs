@@ -5,7 +5,7 @@ use super::jobs::{ID_BYTES_MAX, Job, Jobs};
 use crate::error::{Error, LeaseConflict, Result};
 use crate::kv::keyspace::successor;
 use crate::kv::permission::Permission::{self, Delete, Enumerate, Read, Write};
-use crate::kv::transaction::coordinated::Takes;
+use crate::kv::transaction::coordinated::{Take, Takes};
 use crate::kv::transaction::queue_counts::DIGITS;
 use crate::kv::transaction::{ListRange, Transaction};
 use crate::mutant::{self, Mutant};
@@ -71,7 +71,7 @@ pub(super) fn push(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> R
         Some(_) => {
             let id = id_of(call)?;
             version::require(version::QUEUES, jobs.txn.cluster_version()?)?;
-            let is_duplicate = jobs.by_id(&id)?.is_some();
+            let is_duplicate = jobs.contains(&id)?;
             (id, Some(is_duplicate))
         }
     };
@@ -95,19 +95,18 @@ pub(super) fn take(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> R
         range.start = takes(&mut jobs).next.clone();
         let Some((key, record)) = jobs.txn.list(&range, 1)?.pop() else { break };
         let job = jobs.at(jobs.rest_of("due", &key)?, &record.value)?;
-        let earlier = takes(&mut jobs);
-        if earlier.is_closed
-            || (job.as_ref().is_some_and(|job| job.alone) && !earlier.jobs.is_empty())
-        {
+        if !joins_batch(&mut jobs, job.as_ref().and_then(|job| job.batch)) {
             break;
         }
-        earlier.next = Some(successor(&key).into());
+        takes(&mut jobs).next = Some(successor(&key).into());
         match job {
             Some(mut job) if job.attempt < job.attempts => match jobs.payload(&job)? {
                 Some(payload) => {
-                    let earlier = takes(&mut jobs);
-                    earlier.is_closed = job.alone;
-                    earlier.jobs.entry(job.id.clone()).or_insert((key, true)).1 = true;
+                    takes(&mut jobs)
+                        .jobs
+                        .entry(job.id.clone())
+                        .or_insert(Take { key, is_open: true })
+                        .is_open = true;
                     let (id, attempt, end) =
                         (job.id.clone(), job.attempt + 1, caller.now + ttl * 1000);
                     let receipt = format!("{id}.{}", (caller.stamp)(end));
@@ -129,6 +128,20 @@ pub(super) fn take(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> R
         }
     }
     Ok(Reply::Nothing)
+}
+
+/// Returns false if the call has as many jobs as an earlier failure allows.
+fn joins_batch(jobs: &mut Jobs<'_>, batch: Option<usize>) -> bool {
+    let notes = jobs.txn.coordinated.get_or_insert_default();
+    let takes = notes.takes.entry(jobs.name.to_owned()).or_default();
+    let smallest = takes.batch.into_iter().chain(batch).min();
+    // Only suspects count in the call's other queues, or a busy queue would starve this one.
+    let fits = smallest.is_none_or(|max| takes.jobs.len() < max)
+        && batch.is_none_or(|max| notes.suspects < max);
+    if fits {
+        (takes.batch, notes.suspects) = (smallest, notes.suspects + usize::from(batch.is_some()));
+    }
+    fits
 }
 
 fn lease(jobs: &mut Jobs<'_>, job: Job, ttl: u64, now: u64) -> Result<()> {
@@ -153,7 +166,7 @@ pub(super) fn settle(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) ->
     };
     let outdated = || Error::Lease(LeaseConflict::ReceiptOutdated, OUTDATED.to_owned());
     let job = jobs.by_receipt(&receipt)?.filter(is_current).ok_or_else(outdated)?;
-    if let Some((_, is_open)) = takes(&mut jobs).jobs.get_mut(&job.id) {
+    if let Some(Take { is_open, .. }) = takes(&mut jobs).jobs.get_mut(&job.id) {
         *is_open = call.action == Action::Extend;
     }
     match call.action {
@@ -188,41 +201,40 @@ fn fail(jobs: &mut Jobs<'_>, job: Job, error: Option<&str>, now: u64, delay: u64
 
 /// Counts the failure of a script against the job that it has taken, once its writes are discarded.
 ///
-/// The suspects are the jobs that it has not settled, or else all. If a queue has several, none uses an attempt, and each then
-/// runs alone. Otherwise one bad job would take its whole batch to the dead letters.
+/// The suspects are the jobs that it has not settled, or else all. If there are several, none uses an attempt, and they
+/// run in batches of half the size. Otherwise one bad job would take its whole batch to the dead letters.
 pub fn count_failure(txn: &mut Transaction) -> Result<()> {
     let Some(notes) =
         txn.coordinated.take().filter(|notes| notes.failure.is_some() && !txn.is_readonly())
     else {
         return Ok(());
     };
-    let has_open =
-        notes.takes.values().flat_map(|takes| takes.jobs.values()).any(|(_, is_open)| *is_open);
+    let all = notes.takes.iter().flat_map(|(name, takes)| {
+        takes
+            .jobs
+            .values()
+            .map(move |take| ((take.is_open, takes.batch == Some(1)), &take.key, name))
+    });
+    let most = all.clone().map(|(suspicion, ..)| suspicion).max();
+    let mut suspects = Vec::from_iter(all.filter(|(suspicion, ..)| Some(*suspicion) == most));
+    suspects.sort();
     // The script may have failed at the limit on reads.
     txn.reads = 0;
-    let now = txn.now();
-    for (name, takes) in &notes.takes {
-        let mut suspects =
-            Vec::from_iter(takes.jobs.values().filter(|(_, is_open)| *is_open == has_open));
-        suspects.sort();
+    let (now, half) = (txn.now(), suspects.len() / 2);
+    for (_, key, name) in suspects.into_iter().take(MOVED_MAX) {
         let mut jobs = Jobs { txn, name };
-        for (key, _) in suspects.iter().take(MOVED_MAX) {
-            let position = jobs.rest_of("due", key)?;
-            let Some(value) = jobs.get("due", position)?.filter(|_| !jobs.txn.is_half_full())
-            else {
-                continue;
-            };
-            match jobs.at(position, &value)? {
-                Some(job) if suspects.len() > 1 => jobs.store(Job { alone: true, ..job }, true)?,
-                Some(job) => fail(
-                    &mut jobs,
-                    Job { attempt: job.attempt + 1, ..job },
-                    notes.failure.as_deref(),
-                    now,
-                    0,
-                )?,
-                None => {}
-            }
+        let position = jobs.rest_of("due", key)?;
+        let Some(value) = jobs.get("due", position)? else { continue };
+        match jobs.at(position, &value)? {
+            Some(job) if half > 0 => jobs.store(Job { batch: Some(half), ..job }, true)?,
+            Some(job) => fail(
+                &mut jobs,
+                Job { attempt: job.attempt + 1, ..job },
+                notes.failure.as_deref(),
+                now,
+                0,
+            )?,
+            None => {}
         }
     }
     Ok(())

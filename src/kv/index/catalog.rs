@@ -142,11 +142,12 @@ impl Catalog {
         Row { table: Table::Index, name: Bytes::new() }
     }
 
-    pub(super) fn encode(&self) -> Result<Vec<u8>> {
+    pub(super) fn encode(&self, cluster: u32) -> Result<Vec<u8>> {
         let rules: Vec<_> =
             self.indexes.iter().map(|index| (index.rules, index.definition.rules)).collect();
         let is_needed = self.indexes.iter().zip(&rules).any(|(index, rules)| {
-            *rules != (Rules::First, None) && !index.definition.ignores_rules()
+            *rules != (Rules::First, None)
+                && (cluster < crate::version::IMPLIED_RULES || !index.definition.ignores_rules())
         });
         encoding::encode_extended(WITH_RULES, self, is_needed.then_some(rules))
     }

@@ -11,6 +11,8 @@ pub(crate) struct Coordinated {
     pub(crate) positions: u64,
     /// Its takes, by the name of their queue.
     pub(crate) takes: BTreeMap<String, Takes>,
+    /// The number of its jobs that were in a failed batch before.
+    pub(crate) suspects: usize,
     /// The keys and the bytes by which leases and limits have enlarged the bucket.
     pub(crate) growth: [u64; 2],
     /// The error of the call, if it counts against the jobs that it has taken.
@@ -22,8 +24,16 @@ pub(crate) struct Coordinated {
 pub(crate) struct Takes {
     /// The next take begins here. A list from the start would step over all keys that the call has deleted.
     pub(crate) next: Option<Bytes>,
-    /// True once the call has taken a job that must run alone.
-    pub(crate) is_closed: bool,
-    /// For each job's ID, its key before the call, and true until the call acknowledges or returns it.
-    pub(crate) jobs: BTreeMap<String, (Bytes, bool)>,
+    /// The smallest `batch` of its jobs.
+    pub(crate) batch: Option<usize>,
+    /// The jobs by their IDs.
+    pub(crate) jobs: BTreeMap<String, Take>,
+}
+
+/// A job that the call has taken.
+pub(crate) struct Take {
+    /// Its key before the call.
+    pub(crate) key: Bytes,
+    /// True until the call acknowledges or returns it.
+    pub(crate) is_open: bool,
 }

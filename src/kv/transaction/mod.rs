@@ -70,6 +70,10 @@ pub struct Transaction {
     overlay: Overlay,
     writes: BTreeMap<Row, Option<Bytes>>,
     write_bytes: usize,
+    /// The written counts of work queues. The limit on rows does not apply to them.
+    count_rows: usize,
+    /// True if the node limits the size of buckets.
+    pub(crate) has_node_quota: bool,
     /// The change of the bucket's counts by the writes.
     delta: Counts,
     /// Totals over the old values of the written rows.
@@ -107,6 +111,8 @@ impl Transaction {
             overlay,
             writes: BTreeMap::new(),
             write_bytes: 0,
+            count_rows: 0,
+            has_node_quota: false,
             delta: Counts::default(),
             replaced: Replaced::default(),
             reads: 0,
@@ -133,7 +139,7 @@ impl Transaction {
     /// Drops all writes made so far.
     pub fn discard(&mut self) {
         self.writes.clear();
-        self.write_bytes = 0;
+        (self.write_bytes, self.count_rows) = (0, 0);
         self.delta = Counts::default();
         self.replaced = Replaced::default();
         (self.policy, self.catalog) = (None, None);
@@ -353,7 +359,8 @@ impl Transaction {
             && (if is_written { self.before(&row)?.is_none() } else { old.is_none() })
         {
             // This transaction created the row and deletes it again: watchers must not hear of it.
-            self.writes.remove(&row);
+            self.count_rows -=
+                usize::from(self.writes.remove(&row).is_some() && queue_counts::is_count(&row));
             return Ok(());
         }
         if let Some(old) = old
@@ -366,6 +373,7 @@ impl Transaction {
             self.write_bytes =
                 self.write_bytes.saturating_sub(row.name.len() + old.map_or(0, Bytes::len));
         }
+        self.count_rows += usize::from(!is_written && queue_counts::is_count(&row));
         let old = self.writes.insert(row, value);
         // Writing a row again counts again: the limit bounds the work that a script causes.
         self.write_bytes += bytes;
@@ -373,7 +381,7 @@ impl Transaction {
             let max = TRANSACTION_BYTES_MAX as u64;
             return Err(Error::TooLarge { limit: TRANSACTION_WRITES, max });
         }
-        if old.is_none() && self.writes.len() > TRANSACTION_WRITES_MAX {
+        if old.is_none() && self.writes.len() > TRANSACTION_WRITES_MAX + self.count_rows {
             let max = format!("{TRANSACTION_WRITES_MAX} rows");
             return Err(Error::ScriptLimit { limit: TRANSACTION_WRITES, max });
         }

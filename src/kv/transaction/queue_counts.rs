@@ -81,6 +81,10 @@ pub(super) fn is_counted(key: &[u8]) -> bool {
     parse(key).is_some()
 }
 
+pub(super) fn is_count(row: &Row) -> bool {
+    row.table == Table::Index && row.name.starts_with(&[0; 4])
+}
+
 /// The number with which a part of a key begins.
 pub(crate) fn leading_number(text: &[u8]) -> Option<u64> {
     str::from_utf8(text.get(..DIGITS)?).ok()?.parse().ok()
@@ -214,6 +218,15 @@ impl Transaction {
                 pair.and_then(|(_, own)| if own.is_empty() { Ok(1) } else { number_in(Some(own)) })
             })
             .sum()
+    }
+
+    /// The positions of the jobs that were leased when they were written.
+    pub(crate) fn leased_positions(&mut self, queue: &str) -> Result<Vec<String>> {
+        let prefix = row(LEASED, queue.as_bytes(), b"").name;
+        let rows = self.rows(Table::Index, &prefix)?.into_iter();
+        Ok(rows
+            .map(|(name, _)| String::from_utf8_lossy(&name.slice(prefix.len()..)).into_owned())
+            .collect())
     }
 
     /// Counts the jobs of a queue, given the prefix of its keys.

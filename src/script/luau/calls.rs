@@ -72,12 +72,13 @@ pub(in crate::script) fn probed_names<'s>(tokens: &[Located<'s>]) -> BTreeSet<&'
             _ => None,
         })
         .collect();
-    let probed = |at| {
+    let probed = |at, aliases: &BTreeSet<&str>| {
         let (before, [(_, Word(name)), after @ ..]) = tokens.split_at(at) else { return None };
         let is_probe = match (before, after) {
             (_, [(_, Sign("." | "(" | "[" | ":")), ..]) => false,
             ([.., (_, Word("if" | "elseif" | "while" | "not" | "and" | "or"))], _)
             | ([.., (_, Word("type" | "typeof" | "pcall")), (_, Sign("("))], _)
+            | ([.., (_, Word("if" | "elseif" | "not" | "and" | "or")), (_, Sign("("))], _)
             | ([.., (_, Sign("=" | "~")), (_, Sign("="))], _)
             | (
                 _,
@@ -85,7 +86,9 @@ pub(in crate::script) fn probed_names<'s>(tokens: &[Located<'s>]) -> BTreeSet<&'
             ) => true,
             // These keep a global for later, as in `local load = load` and `compat.load = load`.
             ([.., (_, Word(alias)), (_, Sign("="))], _)
-                if alias.contains(name) || name.contains(alias) && alias.len() > 3 =>
+                if aliases.contains(alias)
+                    || alias.contains(name)
+                    || name.contains(alias) && alias.len() > 3 =>
             {
                 true
             }
@@ -94,5 +97,8 @@ pub(in crate::script) fn probed_names<'s>(tokens: &[Located<'s>]) -> BTreeSet<&'
         };
         is_probe.then_some(*name)
     };
-    (0..tokens.len()).filter_map(probed).collect()
+    // The second pass finds a global whose alias is tested.
+    (0..2).fold(BTreeSet::new(), |found, _| {
+        (0..tokens.len()).filter_map(|at| probed(at, &found)).collect()
+    })
 }

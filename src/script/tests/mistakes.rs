@@ -70,6 +70,7 @@ fn idioms_are_no_mistakes() {
         "local s, e, t = `a{1}` kvdb.incr('c') e, t.a.n = kvdb.incr('c')",
         "local function must(e, n) end local function num(text) end must(kvdb.incr('c')) num(kvdb.get('k'))",
         "local function add(a, b) end add(1, kvdb.get('n')) local io, load, _debug = io, load, debug and 1",
+        "if (jit) then end local gc = collectgarbage if gc then gc() end local dbg = debug print(dbg and dbg.traceback)",
         "if not kvdb.var.org then return end kvdb.index('i'):list({kvdb.var.org})",
         "function twice(n: number): Missing return 2 * n end count = twice(count or 1)",
         "local t = {} function t:name() return self end for k, v in t do print(k, v) end",
