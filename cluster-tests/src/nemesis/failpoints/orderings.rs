@@ -159,12 +159,11 @@ impl Ordering {
         })?;
         let read = testbed.cluster.http.get(testbed.cluster.at(old, "/no-such-bucket/key"));
         let is_served = read.timeout(READ_TIME).send().await.is_ok_and(|reply| reply.status == 404);
-        let known = testbed.cluster.try_status(old).await?.term;
-        holds(known == term, || format!("node {old} has learned of term {known}"))?;
-        if is_served {
+        // A node that has learned the new term meanwhile may have served the read as a follower.
+        if is_served && testbed.cluster.try_status(old).await?.term == term {
             testbed.troubles.push(format!("node {old} {STALE_CONFIRMATION}, while node {new} led"));
         }
-        Ok(format!("node {old} stayed in term {term} while node {new} led"))
+        Ok(format!("node {old} handed over to node {new}, whose calls do not reach it"))
     }
 
     /// The follower holds committed entries in memory only, and the leader purges them and sends a snapshot instead.
