@@ -13,7 +13,7 @@ use std::{io, vec};
 use axum::body::{Body, BodyDataStream, HttpBody};
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
-use http::header::EXPECT;
+use http::header::{CONTENT_LENGTH, EXPECT, TRANSFER_ENCODING};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -251,6 +251,10 @@ fn request(
     let mut request = request.map_err(|error| Error::invalid(format!("the path: {error}")))?;
     *request.headers_mut() = head.headers.clone();
     let Some(body) = body else { return Ok(request) };
+    if !head.headers.contains_key(CONTENT_LENGTH) {
+        // Otherwise hyper assumes that a GET has no body.
+        request.headers_mut().insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+    }
     let go_ahead = Arc::new(Notify::new());
     if is_large {
         let go_ahead = Arc::clone(&go_ahead);
