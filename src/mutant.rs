@@ -55,10 +55,9 @@ mutants! {
     /// A leader answers reads without confirming with a quorum that it still leads. Found by register or
     /// append, leader cut off or paused, linearizable.
     LocalRead = "local-read",
-    /// A distant leader serves reads by a confirmation from before they arrived. Found by register with a round trip,
-    /// leader cut off, linearizable.
+    /// A distant leader serves reads by a confirmation from before they arrived. Found by the fault `unseen-successor`.
     ConfirmationReused = "confirmation-reused",
-    /// A distant leader counts a voter that has a newer term. Found by a unit test of `raft`.
+    /// A distant leader counts a voter that has a newer term. Found likewise.
     ConfirmationIgnoresVote = "confirmation-ignores-vote",
     /// A follower answers reads from its own state without asking the leader. Found by register, no fault,
     /// linearizable.

@@ -34,8 +34,8 @@ pub const VERSION: u32 = 6;
 pub const STRICT: u32 = 6;
 /// The version that adds the counts of work queues, small jobs in one key, and callers' job IDs.
 pub const QUEUES: u32 = 6;
-/// The version in which an index stores its rules only if they make a difference.
-pub const IMPLIED_RULES: u32 = 6;
+/// The version in which a catalog keeps its old layout unless an entry depends on the rules.
+pub const MARKED_RULES: u32 = 6;
 /// The version in which an in-place restore records its point with its first step.
 pub const RESTORE_POINTS: u32 = 6;
 /// The version that adds moves and in-place restores.

@@ -177,12 +177,13 @@ impl Digest {
 }
 
 /// Hands over the lines of a bucket, many at a time, until `send` returns false. Keys that have expired are left out; of
-/// the others, the time of expiry is moved by `later` milliseconds.
+/// the others, the time of expiry is moved by `later` milliseconds. An export for an old command omits index rules on which no entry depends.
 pub fn export(
     view: &SharedView,
     bucket: BucketId,
     now: u64,
     later: u64,
+    for_old_command: bool,
     send: &mut dyn FnMut(Bytes) -> bool,
 ) -> Result<()> {
     let (mut text, mut digest, mut goes_on) = (Vec::new(), Digest::default(), true);
@@ -214,6 +215,7 @@ pub fn export(
             &txn.catalog()?.unwrap_or_default(),
             app.as_deref_mut(),
             &mut last,
+            for_old_command,
         )),
         bucket: Some(meta.name.into()),
         revision: Some(meta.revision),
@@ -262,13 +264,14 @@ fn choose_format(
     catalog: &Catalog,
     app: Option<&mut AppInfo>,
     index_lines: &mut [Line],
+    for_old_command: bool,
 ) -> u32 {
     let oldest = if policy.strict.is_some() { 5 } else { format_of(app.as_deref(), index_lines) };
     let declared = app.into_iter().flat_map(|app| &mut app.config.indexes);
     let indexes =
         declared.chain(index_lines.iter_mut().flat_map(|line| &mut line.indexes).flatten());
     let indexes: Vec<_> = indexes
-        .filter(|(_, index)| !index.ignores_rules())
+        .filter(|(_, index)| !(for_old_command && index.ignores_rules()))
         .map(|(name, index)| (catalog.rules_of(name), &mut index.rules))
         .collect();
     let has_rules =

@@ -55,6 +55,10 @@ pub(super) async fn forward(
         let applied = ErrorCode::of(&error).applied();
         let mut response = with_applied(error_response(head, &error.into()), applied);
         add_common_headers(response.headers_mut());
+        // The first cluster learns from this how far the request has come.
+        response
+            .headers_mut()
+            .extend(head.headers.get(MOVED_HOPS).map(|hops| (MOVED_HOPS, hops.clone())));
         response
     }))
 }
@@ -84,6 +88,12 @@ async fn relay(
         }
     };
     let (status, mut headers) = (response.status(), std::mem::take(response.headers_mut()));
+    if !head.headers.contains_key(MOVED_HOPS)
+        && headers.remove(MOVED_HOPS) == Some(HOPS_MAX.into())
+        && status == StatusCode::SERVICE_UNAVAILABLE
+    {
+        return Err(Error::Paused(TOO_MANY_HOPS));
+    }
     let body = match head.websocket.as_ref().filter(|_| status == StatusCode::SWITCHING_PROTOCOLS) {
         Some(handshake) => {
             let Upgrade { on_upgrade, connection } = handshake.upgrade.clone();
@@ -151,11 +161,9 @@ fn has_operator_credential(server: &ServerState, head: &RequestHead) -> bool {
 /// The request as its client has sent it, with the headers of a proxy.
 fn request_of(server: &ServerState, head: &RequestHead) -> Result<Parts> {
     let hops = head.header(&MOVED_HOPS).and_then(|hops| hops.parse().ok()).unwrap_or(0);
-    if hops >= HOPS_MAX {
-        return Err(Error::Paused(TOO_MANY_HOPS));
-    }
+
     // A ticket stands for a credential that only this cluster knows.
-    if head.ticket.is_some() {
+    if hops >= HOPS_MAX || head.ticket.is_some() {
         return Err(Error::Paused(BEING_MOVED));
     }
     let target = head.path_and_query();

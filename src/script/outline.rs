@@ -52,7 +52,12 @@ impl Outline {
         let assigned: BTreeSet<_> =
             uses.iter().filter(|own| own.is_assignment).map(|own| own.name).collect();
         let (tokens, line_of) = (tokens(source), line_finder(source));
-        let probed = probed_names(&tokens);
+        let mut probed = probed_names(&tokens);
+        // Calling or indexing nil fails anyway, with a more exact hint.
+        probed.extend(tokens.windows(2).filter_map(|pair| match pair {
+            [(_, Token::Word(name)), (_, Token::Sign("." | "(" | "[" | ":"))] => Some(*name),
+            _ => None,
+        }));
         let is_meant =
             |name| assigned.contains(name) || (hints::is_foreign(name) && probed.contains(name));
         let unassigned = uses.iter().filter(|own| !is_meant(own.name)).map(|own| own.name.into());

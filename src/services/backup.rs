@@ -200,6 +200,7 @@ impl Backups {
         &self,
         name: &BucketName,
         credential: &Credential,
+        for_old_command: bool,
     ) -> std::result::Result<PartStream, Failure> {
         let missing = || Error::not_found(Missing::Bucket, name.as_str());
         let (view, now) = self.group.linearizable_view().await?;
@@ -209,7 +210,7 @@ impl Backups {
         let owned =
             grant(&mut txn, credential).and_then(|grant| grant.check_owner_or(&[Role::Export]));
         owned.map_err(|error| Failure::at(revision, error))?;
-        Ok(self.send_parts(move |send| export(&view, bucket, now, 0, send)))
+        Ok(self.send_parts(move |send| export(&view, bucket, now, 0, for_old_command, send)))
     }
 
     /// Runs a function on a thread of its own, which hands over parts. It may end early if they are no longer taken. They break

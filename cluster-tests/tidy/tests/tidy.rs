@@ -49,7 +49,17 @@ const ROOMS: &[(&str, &[&str])] = &[
     ("rocksdb", &["src/storage/"]),
     ("openraft", &["src/raft/"]),
     ("clap", &["src/cli/", "src/config/"]),
-    ("axum", &["src/cli/console/", "src/http/", "src/peer/", "src/raft/", "src/node/"]),
+    (
+        "axum",
+        &[
+            "src/cli/console/",
+            "src/http/",
+            "src/peer/",
+            "src/raft/",
+            "src/node/",
+            "src/outbound/relay.rs",
+        ],
+    ),
     ("object_store", &["src/backup/store/s3.rs"]),
     ("reqwest", &["src/cli/client/", "src/outbound/", "src/peer/", "src/raft/replication/"]),
     ("rustls", &["src/tls/"]),
@@ -384,7 +394,7 @@ fn every_file_is_compiled() {
             ]
             .iter()
             .any(|root| path == format!("cluster-tests/{root}"))
-            || ["src/lib.rs", "examples/driver.rs"]
+            || ["src/lib.rs", "examples/driver/main.rs"]
                 .iter()
                 .any(|root| path == format!("src/clients/rust/{root}"))
             || (path.starts_with("cluster-tests/src/bin/") && path.matches('/').count() == 3)

@@ -36,7 +36,7 @@ pub use self::types::{Entry, ListFormat, ListOptions, ScriptMode};
 pub use kvdb_client::internal::transport::parse_urls;
 pub use kvdb_client::internal::{Event, Retry, Watch, retry};
 pub use kvdb_client::{
-    ClientError, Condition, Lease, LockOptions, Lost, Response, Result, Value, WriteOptions,
+    Bucket, ClientError, Condition, Lease, LockOptions, Lost, Response, Result, Value, WriteOptions,
 };
 
 /// Says why a node has no path for the cluster's version.
@@ -103,7 +103,7 @@ impl Client {
 
     /// Returns a bucket of the client crate, with this client's nodes and key.
     #[must_use]
-    pub fn open_bucket(&self, name: &str) -> kvdb_client::Bucket {
+    pub fn open_bucket(&self, name: &str) -> Bucket {
         let bucket = kvdb_client::Client::over(self.transport.clone()).bucket(name);
         match &self.key {
             Some(key) => bucket.with_key(key),

@@ -385,9 +385,9 @@ term      3
 applied   11 of 12
 snapshot  0 (log purged to 0)
 cluster   c
-id  role   leads  state   heard  lag  disk    version  certificate  data   peers           clients                rtt   sync
-1   voter  -      silent  75s    7    700MiB  0.2.0    2001-09-09   sound  127.0.0.1:7411  http://127.0.0.1:7410  30ms  2ms
-2   voter  yes    -       -      -    -       -        -            -      127.0.0.1:7421  http://127.0.0.1:7420  -     -
+id  role   leads  state   heard  lag  disk    version  certificate  data   peers           clients                rtt    sync
+1   voter  -      silent  75s    7    700MiB  0.2.0    2001-09-09   sound  127.0.0.1:7411  http://127.0.0.1:7410  0.3ms  2ms
+2   voter  yes    -       -      -    -       -        -            -      127.0.0.1:7421  http://127.0.0.1:7420  -      -
 ";
         assert_eq!(status_text(&status(), true), expected);
     }

@@ -3,8 +3,7 @@
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use kvdb_client::{Bucket, WriteOptions};
-
+use crate::cli::client::{Bucket, WriteOptions};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::note;
 use crate::cli::terminal::time::seconds;

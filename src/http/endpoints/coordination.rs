@@ -40,7 +40,7 @@ const READ: Endpoint = Endpoint {
 const NAMES: Endpoint = Endpoint {
     parameters: &[PREFIX, PAGE_CURSOR, PAGE_LIMIT],
     needs: Needs::Bucket("`enumerate`"),
-    returns: &[json::<Names>("Names")],
+    returns: &[json::<Names>("NamePage")],
     ..READ
 };
 

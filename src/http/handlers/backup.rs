@@ -49,10 +49,12 @@ pub(crate) async fn log(server: &Arc<ServerState>, head: &RequestHead) -> Outcom
 pub(crate) async fn export(server: &Arc<ServerState>, head: &RequestHead) -> Outcome {
     let bucket = head.bucket()?;
     let permit = server.admission.admit_export(bucket)?;
-    let parts = server.node.services().backups.export(bucket, &head.credential()?).await?;
+
     // The commands up to 0.5 send just these headers. They would report a newer format as no export at all.
     let is_old_command =
         !head.headers.contains_key(USER_AGENT) && head.header(&ACCEPT) == Some("application/json");
+    let parts =
+        server.node.services().backups.export(bucket, &head.credential()?, is_old_command).await?;
     if is_old_command && server.node.group().is_strict(bucket)? {
         let remedy = "upgrade the `kvdb` command to 0.6, or accept application/jsonl";
         return Err(

@@ -181,7 +181,7 @@ async fn mistakes_are_reported_with_their_reasons() {
     }
     for path in ["locks/NAME", "locks/NAME/line", "queues/NAME", "queues/NAME/dead"] {
         let request = format!("GET /-/buckets/b/{}", path.replace("NAME", &"n".repeat(129)));
-        assert_eq!(edge.as_owner(&request, "").await.status, 400, "{path}");
+        assert_eq!(edge.send(&request, &[apps::OWNER], "").await.status, 400, "{path}");
     }
     let reply = edge
         .send("POST /-/buckets/b/limits/n?limit=9&per=9", &[FORM, apps::OWNER], "cost=9&x")
@@ -196,7 +196,7 @@ async fn other_traffic_does_not_throttle_a_renewal() {
         Edge::start(Options { bucket_requests_per_second: Some(2), ..Options::default() }).await;
     edge.bucket("id=b&secret_key=s").await;
     let token = edge.coordinate("locks/n/acquire?ttl=999", "", "").await.1["token"].clone();
-    while edge.as_owner("GET /b/k", "").await.status != 429 {}
+    while edge.ask("GET /b/k").await.status != 429 {}
     for action in ["renew", "release"] {
         assert_eq!(
             edge.coordinate(&format!("locks/n/{action}?token={token}"), "", "").await.0,

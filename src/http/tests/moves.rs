@@ -128,7 +128,7 @@ async fn the_public_status_names_only_a_bucket_that_needs_a_key() {
     steps.run(Step::Reopen(steps.of.clone())).await;
     steps.edge.send("PATCH /b", &[FORM, apps::OWNER], "read_key=r&write_key=w").await;
     steps.run(Step::Restore { id: 1, epoch: 1 }).await;
-    assert!(status().await.contains("kvdb restore --bucket b --in-place"));
+    assert!(status().await.contains("kvdb restore --from STORE --bucket b --in-place"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -74,8 +74,8 @@ fn is_harmless(endpoint: &str, name: &str) -> bool {
     match endpoint {
         _ if ["consistency", "min_revision", "format", "values"].contains(&name) => true,
         "getKey" | "index" | "live" | "ready" | "metrics" => true,
-        "setKey" | "setKeyByPost" | "count" => ["source", "from"].contains(&name),
-        "deleteKey" => ["source", "ttl", "TTL"].contains(&name),
+        "setKey" | "setKeyByPost" | "count" => ["source", "from", "id"].contains(&name),
+        "deleteKey" => ["source", "ttl", "TTL", "id"].contains(&name),
         "scriptMetrics" => name == "failures",
         _ => false,
     }

@@ -15,10 +15,13 @@ use super::text::{Folding, UNICODE};
 use crate::encoding;
 use crate::error::{Error, Result};
 use crate::kv::keyspace::{Row, Table};
+use crate::version;
 
 const NAME_BYTES_MAX: usize = 64;
 /// The layout of a catalog that is followed by the rules of each index: those in effect, and those in its definition.
 const WITH_RULES: u8 = 5;
+/// The commands of 0.4 cannot read that layout. So if no entry depends on the rules, this suffix of `unicode` records them.
+const SECOND_RULES: &str = " rules 2";
 
 /// A valid name of an index.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -145,11 +148,17 @@ impl Catalog {
     pub(super) fn encode(&self, cluster: u32) -> Result<Vec<u8>> {
         let rules: Vec<_> =
             self.indexes.iter().map(|index| (index.rules, index.definition.rules)).collect();
-        let is_needed = self.indexes.iter().zip(&rules).any(|(index, rules)| {
-            *rules != (Rules::First, None)
-                && (cluster < crate::version::IMPLIED_RULES || !index.definition.ignores_rules())
-        });
-        encoding::encode_extended(WITH_RULES, self, is_needed.then_some(rules))
+        let is_needed = |index: &Index| {
+            let may_mark = cluster >= version::MARKED_RULES && index.definition.ignores_rules();
+            (index.rules, index.definition.rules) != (Rules::First, None) && !may_mark
+        };
+        if self.indexes.iter().any(is_needed) {
+            return encoding::encode_extended(WITH_RULES, self, Some(rules));
+        }
+        let mut marked = self.clone();
+        let second = marked.indexes.iter_mut().filter(|index| index.rules == Rules::Second);
+        second.for_each(|index| index.unicode.push_str(SECOND_RULES));
+        encoding::encode(&marked)
     }
 
     pub(in crate::kv) fn decode(row: &[u8]) -> Result<Self> {
@@ -159,13 +168,19 @@ impl Catalog {
         for (index, rules) in catalog.indexes.iter_mut().zip(rules.unwrap_or_default()) {
             (index.rules, index.definition.rules) = rules;
         }
+        for index in
+            catalog.indexes.iter_mut().filter(|index| index.unicode.ends_with(SECOND_RULES))
+        {
+            index.unicode.truncate(index.unicode.len() - SECOND_RULES.len());
+            index.rules = Rules::Second;
+        }
         Ok(catalog)
     }
 
-    /// The rules of the active index with this name, unless they make no difference to it.
+    /// The rules of the active index with this name.
     #[must_use]
     pub fn rules_of(&self, name: &str) -> Option<Rules> {
-        self.active(name).filter(|index| !index.definition.ignores_rules()).map(|index| index.rules)
+        self.active(name).map(|index| index.rules)
     }
 
     /// Returns true if an index is being built or deleted.

@@ -227,8 +227,6 @@ fn describe(txn: &Transaction, index: &Index) -> Result<IndexInfo> {
         State::Active => (IndexState::Ready, None, None),
         State::Failed(why) => (IndexState::Failed, None, Some(why.clone())),
     };
-    let has_newest_rules = index.definition.ignores_rules()
-        && crate::kv::store::cluster_version(&*txn.view)? >= version::INDEX_RULES;
     Ok(IndexInfo {
         name: index.name.clone(),
         version: index.number,
@@ -242,7 +240,7 @@ fn describe(txn: &Transaction, index: &Index) -> Result<IndexInfo> {
         skipped: if error.is_none() { index.skipped(txn)? } else { 0 },
         error,
         unicode: index.unicode.clone(),
-        rules: if has_newest_rules { Rules::Second } else { index.rules },
+        rules: index.rules,
         warnings: Vec::new(),
     })
 }

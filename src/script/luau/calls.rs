@@ -92,8 +92,9 @@ pub(in crate::script) fn probed_names<'s>(tokens: &[Located<'s>]) -> BTreeSet<&'
             {
                 true
             }
-            ([.., (_, Sign("," | "="))], _) => locals.contains(name),
-            _ => false,
+            ([.., (_, Sign("," | "="))], _) if locals.contains(name) => true,
+            // Such a name is a switch, as in `_DEBUG`.
+            _ => name.starts_with('_'),
         };
         is_probe.then_some(*name)
     };

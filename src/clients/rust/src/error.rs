@@ -3,7 +3,9 @@
 use crate::codes::{Applied, ErrorCode};
 use crate::reason::ErrorReason;
 use crate::tls;
-use crate::transport::REDIRECT;
+
+/// The code of a redirect that would leave TLS.
+pub(crate) const REDIRECT: &str = "redirect";
 
 /// The reasons why a call fails.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

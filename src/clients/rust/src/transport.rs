@@ -18,7 +18,7 @@ use reqwest::{Url, redirect};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::error::{ClientError, Result};
+use super::error::{ClientError, REDIRECT, Result};
 use super::liveness::{Attempts, silence};
 use crate::codes::{Applied, ErrorCode};
 use crate::reason::ErrorReason;
@@ -38,8 +38,6 @@ pub const STREAM_TIME: Duration = Duration::from_secs(10 * 365 * 86_400);
 
 /// The code of an error that no node has made.
 pub const FOREIGN: &str = "foreign";
-/// The code of a redirect that would leave TLS.
-pub(crate) const REDIRECT: &str = "redirect";
 
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 

@@ -5,7 +5,6 @@
 
 #![allow(clippy::indexing_slicing, reason = "a missing field of JSON is null")]
 
-#[path = "driver/program.rs"]
 mod program;
 
 use std::collections::{HashMap, VecDeque};
