@@ -219,3 +219,24 @@ async fn a_name_whose_lookups_hang_takes_two_threads_and_blocks_no_other() {
     drop(release);
     waiting.await.unwrap();
 }
+
+#[tokio::test]
+async fn a_bucket_at_its_share_of_connections_does_not_delay_another() {
+    let (port, _requests) = receiver("HTTP/1.1 204 No Content\r\n\r\n".to_owned());
+    let send = async |_: &Outbound, attempt: &Attempt<'_>| {
+        let resolver: Resolver = Arc::new(|_| async { Ok(Vec::new()) }.boxed());
+        let outbound =
+            Outbound::new(allowed("127.0.0.1"), resolver).unwrap().with_connections_max(4);
+        let other = Attempt { bucket: BucketId(2), members: Vec::new(), ..*attempt };
+        // These are polled only once, so they keep their places.
+        let mut stuck = [(); 9].map(|()| Box::pin(outbound.send(attempt)));
+        assert!(stuck.iter_mut().all(|sending| sending.now_or_never().is_none()));
+        assert_eq!(outbound.connections.available_permits(), 1);
+        let mut sending = Box::pin(outbound.send(&other));
+        assert!((&mut sending).now_or_never().is_none());
+        assert_eq!(outbound.connections.available_permits(), 0);
+        drop(stuck);
+        sending.await
+    };
+    assert_eq!(attempt_by(send, "", &format!("http://127.0.0.1:{port}"), &[]).await.status, 204);
+}

@@ -99,6 +99,11 @@ async fn a_survivor_becomes_a_cluster_of_its_own() {
     let exit = cluster.process(3).exited(PATIENCE).await;
     let said = cluster.log_tail(3);
     assert!(!exit.success() && said.contains("the majority is there"), "{exit}: {said}");
+    cluster.process(3).set_flag("--cluster-secret", "a-mistyped-cluster-secret");
+    cluster.restart(3);
+    assert!(!cluster.process(3).exited(PATIENCE).await.success());
+    assert!(cluster.log_tail(3).contains("the majority may not be lost"));
+    cluster.process(3).set_flag("--cluster-secret", cluster_tests::launch::CLUSTER_SECRET);
     cluster.kill_all(&[1, 2]);
 
     scenario.phase("now it makes a new cluster; a second start with the option does nothing");

@@ -49,9 +49,14 @@ pub(crate) fn parse<'t>(
         )
     };
     let segments = |template: &'t str| template.split('/').zip(sent(template));
+    let slashes = |text: &str| memchr::memchr_iter(b'/', text.as_bytes()).count();
+    let depth = slashes(path);
     let matches = |template: &&'t str| {
+        // Splitting is slow, so the last byte and the depth rule out most templates first.
         template.starts_with("/-/")
-            && template.split('/').count() == sent(template).count()
+            && (template.ends_with('}') || template.as_bytes().last() == path.as_bytes().last())
+            && (slashes(template) == depth
+                || (template.ends_with("{file}") && slashes(template) < depth))
             && segments(template).all(|(own, sent)| own == sent || own.starts_with('{'))
     };
     let template = templates.find(matches).ok_or_else(no_path)?;

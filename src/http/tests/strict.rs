@@ -187,3 +187,17 @@ async fn an_expiry_changes_without_its_value() {
         );
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_command_is_told_to_upgrade_for_a_strict_export() {
+    let edge = Edge::private(Environment::default()).await;
+    assert_eq!(edge.change_policy("strict=true&write_key=w").await, 200);
+    let headers = [OWNER, ("accept", "application/json"), ("user-agent", "kvdb/0.6.0")];
+    assert!(
+        edge.send("GET /b/?export", &headers[..2], "")
+            .await
+            .body
+            .contains("upgrade the `kvdb` command")
+    );
+    assert!(edge.send("GET /b/?export", &headers, "").await.body.starts_with(r#"{"export":5"#));
+}

@@ -131,7 +131,7 @@ pub(super) fn release(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -
         && first == key.bytes()
         && let Some(place) =
             Place::of(record).ok().filter(|own| own.attended && own.ttl <= ATTENDED_TTL_MAX)
-// A node renews its places every third of their TTL, so nobody waits at an older one.
+        // A node renews its places every third of their TTL, so nobody waits at an older one.
 && record.expires_at > Some(txn.now() + place.ttl * 600)
     {
         place.store(txn, &Key::parse(next.clone())?, false)?;
