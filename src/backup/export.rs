@@ -209,14 +209,10 @@ pub fn export(
     let mut txn = transaction::in_any_state(view.clone(), bucket, &meta, now);
     let mut app = push::describe(&mut txn)?.map(Box::new);
     let (mut last, policy) = (index_lines(&mut txn)?, txn.policy()?);
+    let catalog = txn.catalog()?.unwrap_or_default();
+    let format = choose_format(&policy, &catalog, app.as_deref_mut(), &mut last, for_old_command);
     let head = Line {
-        export: Some(choose_format(
-            &policy,
-            &txn.catalog()?.unwrap_or_default(),
-            app.as_deref_mut(),
-            &mut last,
-            for_old_command,
-        )),
+        export: Some(format),
         bucket: Some(meta.name.into()),
         revision: Some(meta.revision),
         time: Some(now),

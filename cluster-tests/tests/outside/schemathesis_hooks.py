@@ -16,6 +16,7 @@ WITH_FIELDS = {
     "POST /-/buckets/{bucket}/rotate",
 }
 NUMBERS = {"default_ttl", "max_keys", "max_bytes", "ttl", "overlap"}
+FLAGS = {"keep_signing_key", "strict", "open_writes"}
 
 
 @schemathesis.hook
@@ -34,7 +35,7 @@ def as_declared(name, value):
     text = value if isinstance(value, str) else "" if value is None else json.dumps(value)
     if name in NUMBERS:
         return int(text) if re.fullmatch("[0-9]+", text) else 1 if text == "" else value
-    return bool(text) if name == "keep_signing_key" else text
+    return bool(text) if name in FLAGS else text
 
 
 @schemathesis.hook

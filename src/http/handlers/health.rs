@@ -1,5 +1,7 @@
 //! `/livez`, `/readyz` and `/metrics`, for monitoring, and the description of the API.
 
+use std::time::Instant;
+
 use axum::response::Response;
 use http::{HeaderValue, StatusCode};
 
@@ -13,6 +15,9 @@ use crate::node::HEALTH_KINDS;
 
 /// The media type of Prometheus' text format.
 const PROMETHEUS: HeaderValue = HeaderValue::from_static("text/plain; version=0.0.4");
+
+/// The result of a scan of all buckets is reused for this many times its duration, because anyone may ask for the metrics.
+const SCAN_PAUSE: u32 = 200;
 
 /// `/livez`: the process responds to requests. With `?raft`, Raft's thread also runs.
 pub(crate) fn livez(server: &ServerState, raft: bool) -> Response {
@@ -116,12 +121,19 @@ pub(crate) fn render_metrics(server: &ServerState) -> Response {
 
 /// The numbers of the buckets that have dead letters, with their counts.
 fn dead_letters(server: &ServerState) -> Vec<(u64, u64)> {
+    let (valid_until, last) = &mut *server.dead_letters.lock();
+    let begun = Instant::now();
+    if begun < *valid_until {
+        return last.clone();
+    }
     let view = server.node.group().state().view();
     let buckets = store::each_bucket(&*view).map_while(Result::ok);
     let served = buckets.filter(|(_, meta)| meta.counts.keys > 0 && meta.placement().is_serving());
     let counts =
         served.filter_map(|(id, _)| Some((id.0, queue_counts::dead_letters(&*view, id).ok()?)));
-    counts.filter(|(_, count)| *count > 0).collect()
+    *last = counts.filter(|(_, count)| *count > 0).collect();
+    *valid_until = begun + begun.elapsed() * SCAN_PAUSE;
+    last.clone()
 }
 
 /// The other members, if this node leads.

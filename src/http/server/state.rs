@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use ipnet::IpNet;
+use parking_lot::Mutex;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::admission::Admission;
 use super::rate::Rates;
@@ -44,6 +45,8 @@ pub(crate) struct ServerState {
     pub(crate) move_settings: MoveSettings,
     /// Forwards the requests of buckets that have moved.
     pub(crate) relay: Relay,
+    /// The counts of dead letters by bucket number, and the time until which the metrics may use them.
+    pub(crate) dead_letters: Mutex<(Instant, Vec<(u64, u64)>)>,
     /// Returns the OpenAPI document. Handlers cannot import it: it is made from the table that names them.
     pub(crate) openapi: fn() -> &'static str,
 }
@@ -93,6 +96,7 @@ impl ServerState {
             lease_rates: Rates::new(config),
             move_settings: move_settings(config),
             relay: Relay::default(),
+            dead_letters: Mutex::new((Instant::now(), Vec::new())),
             openapi,
         }
     }

@@ -204,3 +204,20 @@ async fn other_traffic_does_not_throttle_a_renewal() {
         );
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dead_letters_show_in_the_metrics_and_the_list_of_buckets() {
+    let edge = Edge::start(Options { admin_key: "s".parse().ok(), ..Options::default() }).await;
+    edge.bucket("id=b&secret_key=s").await;
+    edge.coordinate("queues/n/push?attempts=1", "", "").await;
+    let job = edge.coordinate("queues/n/take", "", "").await.1;
+    edge.coordinate(&format!("queues/n/nack?receipt={}", job["receipt"].as_str().unwrap()), "", "")
+        .await;
+    let metrics = edge.ask("GET /metrics").await.body;
+    assert!(
+        metrics
+            .lines()
+            .any(|line| line.starts_with("kvdb_queue_dead_letters{") && line.ends_with("} 1"))
+    );
+    assert!(edge.as_owner("GET /-/buckets", "").await.body.contains(" dead_letters=1"));
+}

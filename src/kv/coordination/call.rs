@@ -307,7 +307,10 @@ pub(super) fn cursor_at(key: &[u8]) -> String {
 
 pub(super) fn parse_cursor(cursor: Option<&Bytes>, prefix: &[u8]) -> Result<Option<Bytes>> {
     let decode = |cursor| {
-        let key = BASE64_URL_SAFE_NO_PAD.decode(cursor).ok().filter(|key| key.starts_with(prefix));
+        let key = BASE64_URL_SAFE_NO_PAD
+            .decode(cursor)
+            .ok()
+            .filter(|key| !key.is_empty() && key.starts_with(prefix));
         key.map(Bytes::from)
             .ok_or_else(|| Error::invalid("`cursor` is not from a response to this request"))
     };

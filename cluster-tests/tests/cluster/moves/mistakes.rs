@@ -35,7 +35,7 @@ struct Operator<'s> {
     home: Side,
     other: Side,
     /// This server is not a node.
-    stranger: Receiver,
+    web_server: Receiver,
     /// Nothing listens at this URL.
     silent: String,
     /// The value of the key `n`; `None` while a restore may replace it.
@@ -82,9 +82,9 @@ impl<'s> Operator<'s> {
         // A copy of this size takes more than one step.
         home.fill(5).await;
         home.ok("set shop n 0");
-        let stranger = Receiver::start("127.0.0.1", |_| Some(404)).await;
+        let web_server = Receiver::start("127.0.0.1", |_| Some(404)).await;
         let (random, silent) = (Rng::with_seed(seed), format!("https://127.0.0.1:{}", free_port()));
-        Operator { scenario, random, gate, home, other, stranger, silent, count: Some(0) }
+        Operator { scenario, random, gate, home, other, web_server, silent, count: Some(0) }
     }
 
     async fn perform(&mut self, task: Task) {
@@ -171,9 +171,9 @@ impl<'s> Operator<'s> {
 
     /// Runs a command with a wrong URL, key or CA, which must be rejected with a message and change nothing.
     async fn make_mistake(&mut self, line: &str) {
-        let Operator { home, other, stranger, silent, random, .. } = self;
+        let Operator { home, other, web_server, silent, random, .. } = self;
         let mut lines =
-            vec![format!("{line} --url {}", stranger.url), format!("{line} --ca {}", other.ca())];
+            vec![format!("{line} --url {}", web_server.url), format!("{line} --ca {}", other.ca())];
         if line.contains("--yes") {
             lines.push(format!("{line} --admin-key wrong"));
         }
@@ -183,7 +183,7 @@ impl<'s> Operator<'s> {
             lines.push(forced.replace(&other.urls(), silent));
             for line in [line, &forced] {
                 lines.extend([
-                    line.replace(&other.urls(), &stranger.url),
+                    line.replace(&other.urls(), &web_server.url),
                     line.replace(&other.urls(), &home.urls()),
                     format!("{line} --to-admin-key wrong"),
                     format!("{line} --ca {}", home.ca()),
