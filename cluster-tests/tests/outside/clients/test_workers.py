@@ -97,6 +97,18 @@ def test_only_failing_jobs_die(each):
     each(check)
 
 
+def test_a_returned_error_or_generator_is_no_success(each):
+    def check(shop):
+        shop.push("a Defer", "an error", "a generator", "good")
+        worker = shop.run(backoff=0, ttl=600)
+        worker.says("run good")
+        worker.stop()
+        counts = shop.read("queues/q")
+        assert [counts[state] for state in ("due", "delayed", "leased", "dead")] == [0, 1, 0, 2]
+
+    each(check, ("node", "sync", "async"))
+
+
 def test_delays_grow_for_each_job_and_not_for_the_worker(each):
     """Signet-AI/signetai#259."""
 

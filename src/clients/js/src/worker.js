@@ -80,7 +80,8 @@ export async function work(queue, take, options, handler) {
     }
 
     // If this fails, the lease expires.
-    await done.then(() => send("/ack"), giveBack).catch((error) => report(error, job));
+    const checked = done.then(checkResult);
+    await checked.then(() => send("/ack"), giveBack).catch((error) => report(error, job));
   }
 
   /** @type {Set<Promise<void>>} */
@@ -128,5 +129,16 @@ function stopAll() {
   for (const stop of STOPS) {
     stop();
     unlisten(stop);
+  }
+}
+
+/**
+ * Throws if a handler's result shows that its job is not done.
+ * @param {unknown} result
+ */
+function checkResult(result) {
+  if (result instanceof Error) throw result;
+  if (Object.prototype.toString.call(result).endsWith("Generator]")) {
+    throw new KvdbError("invalid", "the handler is a generator, so it has not run: remove its `yield`");
   }
 }

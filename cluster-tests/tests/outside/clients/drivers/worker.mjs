@@ -15,6 +15,7 @@ async function handle(job, { signal } = {}) {
   if (text.includes("defer") && !existsSync(gate)) throw new Defer(0.25);
   while (text.includes("wait") && !existsSync(gate)) await setTimeout(50, null, { signal });
   if (text.includes("fail")) throw text.includes("oddly") ? undefined : new Error(`boom \ud800${"é".repeat(9000)}`);
+  return { "a Defer": new Defer(600), "an error": new Error("boom"), "a generator": (function* () {})() }[text];
 }
 
 async function lead() {

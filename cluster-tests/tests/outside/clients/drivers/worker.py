@@ -17,6 +17,7 @@ from pathlib import Path
 import kvdb
 
 BOOM = "boom \ud800" + "é" * 9000
+RETURNED = {"a Defer": kvdb.Defer(600), "an error": ValueError(BOOM), "a generator": (one for one in ())}
 
 flavor, mode, urls, name, key, gate, options = sys.argv[1:]
 options, is_open = json.loads(options), Path(gate).exists
@@ -46,6 +47,7 @@ def handle(job):
         time.sleep(0.05)
     if "fail" in job.text:
         raise SystemExit if "oddly" in job.text else ValueError(BOOM)
+    return RETURNED.get(job.text)
 
 
 async def handle_async(job):
@@ -58,6 +60,7 @@ async def handle_async(job):
         await asyncio.sleep(0.05)
     if "fail" in job.text:
         raise asyncio.CancelledError if "oddly" in job.text else ValueError(BOOM)
+    return RETURNED.get(job.text)
 
 
 @contextmanager

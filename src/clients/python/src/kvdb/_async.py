@@ -20,7 +20,7 @@ from ._leases import TTL_DEFAULT, Keeper, KeyKeeper, LeaseBase, LockKeeper
 from ._nodes import Nodes
 from ._pool import Pool
 from ._values import OMITTED, Key, Ttl, Value
-from ._worker import BACKOFF_DEFAULT, SIGNALS, Defer, Flag, JobKeeper, Worker
+from ._worker import BACKOFF_DEFAULT, SIGNALS, Defer, Flag, JobKeeper, Worker, check_result
 
 P = ParamSpec("P")
 
@@ -320,8 +320,8 @@ class AsyncQueue(Handle):
             failure = None
             try:
                 async with hold(self._pool, lambda: keeper):
-                    if inspect.isawaitable(result := handler(keeper.job)):
-                        await result
+                    result = handler(keeper.job)
+                    check_result(await result if inspect.isawaitable(result) else result)
             except (Exception, asyncio.CancelledError, SystemExit) as error:
                 failure = Defer() if worker.stopping and isinstance(error, asyncio.CancelledError) else error
             await complete(self._pool, worker.settle(keeper, failure))

@@ -25,7 +25,7 @@ from ._liveness import TICK, Monitor
 from ._nodes import Nodes
 from ._pool import ONE_CONNECTION, Connection, Pool, lost
 from ._values import OMITTED, Key, Ttl, Value
-from ._worker import BACKOFF_DEFAULT, SIGNALS, Flag, JobKeeper, Worker
+from ._worker import BACKOFF_DEFAULT, SIGNALS, Flag, JobKeeper, Worker, check_result
 
 P = ParamSpec("P")
 
@@ -308,8 +308,9 @@ class Queue(Handle):
             failure = None
             try:
                 with hold(self._pool, lambda: keeper):
-                    if inspect.isawaitable(handler(keeper.job)):
+                    if inspect.isawaitable(result := handler(keeper.job)):
                         raise needs_asyncio()
+                    check_result(result)
             except BaseException as error:
                 failure = error
             if not keeper.is_inherited():

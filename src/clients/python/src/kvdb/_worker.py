@@ -1,5 +1,6 @@
 """The rules of `Queue.work`, as flows. `_sync` runs its handlers in threads, and `_async` in tasks."""
 
+import inspect
 import logging
 import math
 import os
@@ -31,6 +32,16 @@ class Defer(Exception):
         self.delay = in_seconds(delay)
         if not isinstance(self.delay, int | float) or not 0 <= self.delay < math.inf:
             raise KvdbError("invalid", "`delay` is seconds from 0")
+
+
+def check_result(result: object) -> None:
+    """Raises if a handler's result shows that its job is not done."""
+    if isinstance(result, BaseException):
+        raise result
+    if result is Defer:
+        raise Defer
+    if inspect.isgenerator(result) or inspect.isasyncgen(result):
+        raise KvdbError("invalid", "the handler is a generator, so it has not run: remove its `yield`")
 
 
 class Flag(Protocol):
