@@ -355,3 +355,14 @@ fn a_failed_batch_is_halved_and_spares_the_jobs_of_other_queues() {
     assert_eq!([both; 8].map(|both| leader.lua(both)), [500, 200, 500, 500, 500, 500, 500, 200]);
     assert_eq!(leader.counts(), [7, 0, 0, 0]);
 }
+
+#[test]
+fn an_exhausted_job_of_a_failed_batch_does_not_hide_the_next() {
+    let mut leader = leader();
+    leader.lua("queue.push('q', 'a', {attempts = 1}) queue.push('q', 'b')");
+    assert_eq!(leader.lua("queue.take('q') queue.take('q') error('failed')"), 500);
+    let [_, second] = ["ttl=1", "ttl=2"].map(|ttl| leader.ask(Take, ttl));
+    leader.now += 3000;
+    let again = leader.ask(Take, "");
+    assert_eq!((&again["id"], &again["attempt"]), (&second["id"], &json!(2)));
+}

@@ -95,7 +95,9 @@ pub(super) fn take(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> R
         range.start = takes(&mut jobs).next.clone();
         let Some((key, record)) = jobs.txn.list(&range, 1)?.pop() else { break };
         let job = jobs.at(jobs.rest_of("due", &key)?, &record.value)?;
-        if !joins_batch(&mut jobs, job.as_ref().and_then(|job| job.batch)) {
+        // An exhausted job is only buried, so it must not use a place in the batch.
+        let batch = job.as_ref().filter(|job| job.attempt < job.attempts).and_then(|job| job.batch);
+        if !joins_batch(&mut jobs, batch) {
             break;
         }
         takes(&mut jobs).next = Some(successor(&key).into());
