@@ -14,6 +14,9 @@ use crate::kv::{Effect, Table, Write};
 /// Maximum bytes that a deletion may write besides: its answer, recorded under an idempotency key.
 const RECORD_BYTES_MAX: usize = 4 << 10;
 
+/// The same limit for the release of a lock, which rewrites the next waiter's value of up to 4 KiB. A script may release several.
+const RELEASE_BYTES_MAX: usize = 64 << 10;
+
 /// The commands that the space on the disks allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
@@ -91,7 +94,8 @@ fn is_deletion(effect: &Effect) -> bool {
                     || (releases && is_place(write))
             };
             let bytes = |write: &Write| write.value.as_ref().map_or(0, bytes::Bytes::len);
-            stored.clone().all(is_record) && stored.map(bytes).sum::<usize>() <= RECORD_BYTES_MAX
+            let max = if releases { RELEASE_BYTES_MAX } else { RECORD_BYTES_MAX };
+            stored.clone().all(is_record) && stored.map(bytes).sum::<usize>() <= max
         }
         Effect::DeleteBucket { .. } | Effect::Sweep(_) => true,
         Effect::CreateBucket { .. } | Effect::Receive { .. } => false,
@@ -119,6 +123,9 @@ mod tests {
     fn a_nearly_full_disk_takes_deletions_with_their_records() {
         let record = |bytes| write(Row::idempotency("i"), Some(bytes));
         let token = || write(Row::token("t"), Some(100));
+        let place =
+            |name, value| write(Row::key(&Key::parse(format!("{LOCK}l:{name}")).unwrap()), value);
+        let release = |bytes| vec![place("a", None), place("b", Some(bytes)), record(100)];
         let create = Effect::CreateBucket {
             name: BucketName::parse("b").unwrap(),
             rows: Vec::new(),
@@ -134,6 +141,9 @@ mod tests {
             (Effect::Write(vec![token()]), false, false),
             (Effect::Sweep(vec![key(None)]), true, false),
             (Effect::DeleteBucket { directory: Vec::new() }, true, false),
+            (Effect::Write(release(4200)), true, false),
+            (Effect::Write(release(1 << 20)), false, false),
+            (Effect::Write(vec![place("b", Some(1))]), false, false),
             (create, false, false),
         ] {
             let gate = Gate::default();
