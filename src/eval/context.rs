@@ -15,7 +15,7 @@ use crate::kv::{
 use crate::mutant::{self, Mutant};
 use crate::script::{self, Suspension, Vm, Watchdog};
 
-/// Locks, leases and rate limits may exceed a bucket's quotas by this much, so that a consumer can drain a full bucket.
+/// Locks and rate limits may exceed a bucket's quotas by this much, so that a consumer can drain a full bucket.
 const LEASE_KEYS_MAX: u64 = 100;
 const LEASE_BYTES_MAX: u64 = 64 << 10;
 
@@ -40,19 +40,20 @@ impl Limits {
             return Ok(());
         }
         let policy = txn.policy()?;
-        let [keys, bytes] = txn.coordinated.as_ref().map_or([0; 2], |notes| notes.growth);
+        let [[keys, bytes], [job_keys, job_bytes]] =
+            txn.coordinated.as_ref().map_or([[0; 2]; 2], |notes| [notes.growth, notes.job_growth]);
         for (what, before, after, limits, (leases, allowance)) in [
             (
                 "keys",
                 before.keys,
-                after.keys,
+                after.keys.saturating_sub(job_keys),
                 [policy.max_keys, self.bucket_keys_max],
                 (keys, LEASE_KEYS_MAX),
             ),
             (
                 "bytes",
                 before.bytes,
-                after.bytes,
+                after.bytes.saturating_sub(job_bytes),
                 [policy.max_bytes, self.bucket_bytes_max],
                 (bytes, LEASE_BYTES_MAX),
             ),

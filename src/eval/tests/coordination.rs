@@ -366,3 +366,61 @@ fn an_exhausted_job_of_a_failed_batch_does_not_hide_the_next() {
     let again = leader.ask(Take, "");
     assert_eq!((&again["id"], &again["attempt"]), (&second["id"], &json!(2)));
 }
+
+#[test]
+fn a_backlog_far_above_any_quota_can_be_drained() {
+    for [max_keys, max_bytes, node_keys, node_bytes] in
+        [[1, 0, 0, 0], [0, 1, 0, 0], [0, 0, 1, 0], [0, 0, 0, 1]]
+    {
+        let mut leader = leader();
+        leader.lua("for _ = 1, 150 do queue.push('q', string.rep('x', 900), { attempts = 2 }) end");
+        let policy = PolicyPatch {
+            max_keys: Some(max_keys),
+            max_bytes: Some(max_bytes),
+            ..Default::default()
+        };
+        leader.operate(Operation::ChangePolicy(policy.into()));
+        leader.quotas = [node_keys, node_bytes];
+        assert_eq!(leader.ask(Push, ""), 413);
+        for action in [Extend, Defer, Nack] {
+            let job = leader.ask(Take, "");
+            assert!(job.is_object() && leader.settle(action, &job, "").is_object(), "{job}");
+        }
+        assert_eq!(leader.lua("queue.take('q') kvdb.set('k', 1)"), 413);
+        assert_eq!(leader.lua("queue.nack('q', queue.take('q').receipt)"), 200);
+        while leader.counts()[0] > 0 {
+            leader.fail_next(&format!("error={}", "e".repeat(999)));
+        }
+        assert_eq!(leader.counts(), [0, 0, 1, 149]);
+    }
+}
+
+#[test]
+fn an_import_has_the_same_counts_in_either_order_of_its_keys() {
+    let mut source = leader();
+    for query in ["id=leased", "", "id=due", "id=delayed&delay=9", "delay=9"] {
+        source.ask(Push, query);
+    }
+    source.lua("queue.take('q') queue.take('q')");
+    let mut keys = Vec::from_iter(source.exported());
+    for _ in 0..2 {
+        let mut copy = leader();
+        for (key, value) in &keys {
+            copy.lua(&format!("kvdb.set('{key}', '{}')", String::from_utf8_lossy(value)));
+        }
+        assert_eq!(copy.counts(), [1, 2, 2, 0]);
+        keys.reverse();
+    }
+}
+
+#[test]
+fn a_migration_that_fails_after_a_take_uses_an_attempt() {
+    let mut leader = leader();
+    leader.lua("kvdb.set('k', 1) if queue.take('q') then error('boom') end");
+    leader.ask(Push, "attempts=1");
+    let start = kv::migration::Start { prefix: "k".to_owned(), ..Default::default() };
+    leader.operate(Operation::Migrate(name("s"), Some(Box::new(start))));
+    let call = call("s", HttpRequest::default()).of_kind(crate::script::CallKind::Migration);
+    leader.commit(BucketRequest::MigrateKey(call, Arc::default()));
+    assert_eq!(leader.counts(), [0, 0, 0, 1]);
+}

@@ -50,6 +50,8 @@ struct Leader {
     now: u64,
     stats: Stats,
     vm: Option<Vm>,
+    /// The node's limits on the keys and the bytes of a bucket.
+    quotas: [u64; 2],
 }
 
 struct NoTimeLimit;
@@ -79,6 +81,7 @@ impl Leader {
             now: 1_000_000,
             stats: Stats::new(Duration::MAX),
             vm: None,
+            quotas: [0; 2],
         };
         let [secret_key, write_key, signing_key] = ["s", "w", "g"].map(|key| Some(key.to_owned()));
         let policy = PolicyPatch { secret_key, write_key, signing_key, ..PolicyPatch::default() };
@@ -138,8 +141,8 @@ impl Leader {
                 output_bytes: 1 << 20,
                 value_bytes: 1 << 20,
             },
-            bucket_keys_max: 0,
-            bucket_bytes_max: 0,
+            bucket_keys_max: self.quotas[0],
+            bucket_bytes_max: self.quotas[1],
             idempotency: idempotency::Limits { seconds: 60, records_max: 20, bytes_max: 1 << 20 },
         };
         let mut context = Context {

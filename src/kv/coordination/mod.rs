@@ -42,7 +42,10 @@ pub fn run(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> Result<Re
     };
     // This growth may exceed a quota, because otherwise no consumer could drain a full bucket.
     let after = txn.counts();
-    let [keys, bytes] = &mut txn.coordinated.get_or_insert_default().growth;
+    let notes = txn.coordinated.get_or_insert_default();
+    let is_bounded =
+        call.action.continues_lease() || matches!(call.action, Action::Take | Action::Redrive);
+    let [keys, bytes] = if is_bounded { &mut notes.job_growth } else { &mut notes.growth };
     *keys += after.keys.saturating_sub(before.keys);
     *bytes += after.bytes.saturating_sub(before.bytes);
     reply

@@ -13,8 +13,10 @@ pub(crate) struct Coordinated {
     pub(crate) takes: BTreeMap<String, Takes>,
     /// The number of its jobs that were in a failed batch before.
     pub(crate) suspects: usize,
-    /// The keys and the bytes by which leases and limits have enlarged the bucket.
+    /// The keys and the bytes by which new locks and limits have enlarged the bucket.
     pub(crate) growth: [u64; 2],
+    /// The same for changes to existing jobs and leases. No quota applies to those, or no job could leave a full bucket.
+    pub(crate) job_growth: [u64; 2],
     /// The error of the call, if it counts against the jobs that it has taken.
     pub(crate) failure: Option<String>,
 }

@@ -65,6 +65,8 @@ pub struct QueueCounts {
 enum Counted<'k> {
     Job(&'k [u8]),
     Dead(&'k [u8]),
+    /// The state of a job only decides how its position is counted.
+    State,
 }
 
 /// Splits a key into the prefix of its queue and the rest.
@@ -73,7 +75,8 @@ fn parse(key: &[u8]) -> Option<(&[u8], Counted<'_>)> {
         |at: &usize| key.get(*at..).is_some_and(|rest| rest.starts_with(QUEUE.as_bytes()));
     let (queue, rest) =
         key.split_at(memchr::memchr_iter(b'@', key).find(is_separator)? + QUEUE.len());
-    let job = rest.strip_prefix(b"due:").map(Counted::Job);
+    let state = || rest.starts_with(b"state:").then_some(Counted::State);
+    let job = rest.strip_prefix(b"due:").map(Counted::Job).or_else(state);
     Some((queue, job.or_else(|| rest.strip_prefix(b"dead:").map(Counted::Dead))?))
 }
 
@@ -107,6 +110,9 @@ impl Transaction {
     /// Counts a key that has just been created with this row, or deleted.
     pub(super) fn count_queue_key(&mut self, key: &[u8], new: Option<&Bytes>) -> Result<()> {
         let Some((queue, counted)) = parse(key) else { return Ok(()) };
+        if let Counted::State = counted {
+            return new.map_or(Ok(()), |state| self.recount_lease(queue, state));
+        }
         let mut tally = self.tally(queue)?;
         if tally.uncounted.is_some() && store::cluster_version(&*self.view)? < version::QUEUES {
             return Ok(());
@@ -136,6 +142,26 @@ impl Transaction {
         self.put_row(row(TALLY, queue, b""), value.transpose()?)
     }
 
+    /// An import writes a job's position before its state, so a leased job is first counted as delayed.
+    fn recount_lease(&mut self, queue: &[u8], state: &Bytes) -> Result<()> {
+        #[derive(Deserialize)]
+        struct State {
+            due: String,
+            receipt: Option<String>,
+        }
+        if let Ok(State { due, receipt: Some(_) }) =
+            serde_json::from_slice(&Record::decode(state)?.value)
+            && self.current(&row(DELAYED, queue, due.as_bytes()))?.is_some()
+        {
+            let key =
+                Row { table: Table::Key, name: [queue, b"due:", due.as_bytes()].concat().into() };
+            for new in [None, self.current(&key)?] {
+                self.count_one(&mut Tally::default(), &key.name, new.as_ref())?;
+            }
+        }
+        Ok(())
+    }
+
     fn count_one(&mut self, tally: &mut Tally, key: &[u8], new: Option<&Bytes>) -> Result<()> {
         let change = if new.is_some() { 1 } else { -1 };
         let (queue, position) = match parse(key) {
@@ -144,7 +170,7 @@ impl Transaction {
                 tally.dead = tally.dead.saturating_add_signed(change);
                 return self.add_to_count(row(ALL_DEAD, b"", b""), change);
             }
-            None => return Ok(()),
+            Some((_, Counted::State)) | None => return Ok(()),
         };
         if new.is_some() || !mutant::strikes(Mutant::QueueCountKeepsJob, 10) {
             tally.jobs = tally.jobs.saturating_add_signed(change);
