@@ -268,15 +268,19 @@ fn choose_format(
         declared.chain(index_lines.iter_mut().flat_map(|line| &mut line.indexes).flatten());
     let indexes: Vec<_> = indexes
         .filter(|(_, index)| !(for_old_command && index.ignores_rules()))
-        .map(|(name, index)| (catalog.rules_of(name), &mut index.rules))
+        .map(|(name, index)| (catalog.rules_of(name), index))
         .collect();
-    let has_rules =
-        indexes.iter().any(|(rules, named)| *rules != Some(Rules::First) || named.is_some());
+    // The command of 0.4 saves no export of format 4, so it gets one only if somebody has asked for a newer feature.
+    let has_rules = indexes.iter().any(|(rules, index)| {
+        index.rules.is_some()
+            || index.needs_second_rules()
+            || (*rules != Some(Rules::First) && !for_old_command)
+    });
     let format = if has_rules { oldest.max(4) } else { oldest };
-    for (rules, named) in
+    for (rules, index) in
         indexes.into_iter().filter(|(rules, _)| *rules != Some(default_rules(format)))
     {
-        *named = rules;
+        index.rules = rules;
     }
     format
 }

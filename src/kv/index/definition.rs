@@ -56,7 +56,7 @@ impl Definition {
     }
 
     /// Returns true if the first rules cannot express it.
-    pub(super) fn needs_second_rules(&self) -> bool {
+    pub(crate) fn needs_second_rules(&self) -> bool {
         self.fields
             .iter()
             .any(|field| field.ignores_accents || !field.paths.iter().all(Path::is_bare))
