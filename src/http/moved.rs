@@ -82,7 +82,7 @@ async fn relay(
     let sending =
         server.relay.send(placement.forwarded_to().unwrap_or_default(), &request, body, is_read);
     let Relayed { mut response, silence } = tokio::select! {
-        sent = sending => sent.inspect_err(|_| metrics::count_moved_failures(1))?,
+        sent = sending => sent?,
         () = &mut stopping, if head.path.starts_with("/-/") && head.query.get("wait").is_some() => {
             return Err(Error::Unknown("this node is stopping: use another".to_owned()));
         }

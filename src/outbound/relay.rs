@@ -28,6 +28,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::IDLE_TIME;
 use crate::dns::Names;
 use crate::error::{Error, Result};
+use crate::metrics;
 use crate::tls::ClientTls;
 
 /// Idle connections to one node. Open ones count against the limit on clients' connections.
@@ -154,7 +155,8 @@ impl Relay {
         let (mut urls, mut why) = (Vec::from_iter(urls), String::new());
         urls.sort_by_cached_key(|url| *self.targets.lock().get(*url)?.failed_at.lock());
         for url in urls {
-            let target = self.target(url).await?;
+            let target =
+                self.target(url).await.inspect_err(|_| metrics::count_moved_failures(1))?;
             let (mut suspicion, mut silence) =
                 (Suspicion(Some(&target)), Arc::clone(&target).silence().boxed());
             let sending = target.client.request(request(url, head, body.clone(), is_large)?);
@@ -176,15 +178,25 @@ impl Relay {
                     }
                     return Ok(Relayed { response, silence });
                 }
+                // Only the client's body yields this type, so the target has done nothing wrong.
+                Some(Err(error)) if causes(&error).any(AnyError::is::<axum::Error>) => {
+                    suspicion.0 = None;
+                    return Err(Error::Unknown(format!(
+                        "the request's body broke off: {}",
+                        cause(&error)
+                    )));
+                }
                 Some(Err(error)) => cause(&error),
                 None => "a node is silent".to_owned(),
             };
             if !(is_unsent || (is_read && body.is_none())) {
+                metrics::count_moved_failures(1);
                 return Err(Error::Unknown(format!(
                     "the bucket has moved, and its new cluster did not respond: {why}"
                 )));
             }
         }
+        metrics::count_moved_failures(1);
         Err(Error::AskAnother(format!(
             "the bucket has moved, and this node cannot reach its new cluster: {why}"
         )))

@@ -67,6 +67,17 @@ async fn a_stopped_target_shows_in_the_metrics_and_the_status_of_the_source() {
     let (old, mut new) = forwarding_pair(&scenario).await;
     let failures = async || old.cluster.metric(1, "kvdb_moved_failures_total").await.unwrap_or(0);
     let warns = || old.ok("status").stdout.contains("forward");
+    // A client that abandons its upload or garbles it says nothing about the target.
+    for rest in
+        ["Content-Length: 9\r\n\r\nabc", "Transfer-Encoding: chunked\r\n\r\n1\r\na\r\nzz\r\n"]
+    {
+        let mut socket = old.connect().await;
+        socket.write_all((head("PUT /shop/k", "kvdb.test") + rest).as_bytes()).await.unwrap();
+        if rest.starts_with("Content") {
+            socket.shutdown().await.unwrap();
+        }
+        _ = socket.read(&mut [0; 99]).await;
+    }
     old.call("GET /shop/k").expect(404).await;
     assert_eq!((failures().await, warns()), (0, false));
     new.cluster.stop(1).await;
