@@ -1,12 +1,11 @@
 //! Sends the steps of a move to the two clusters.
 
 use std::cell::Cell;
-use std::time::Duration;
 
 use futures::future::try_join_all;
 
 use super::Result;
-use super::patience::Patience;
+use super::patience::{Patience, wait_for_backup};
 use super::phase::{Phase, bucket_of};
 use crate::api::ErrorCode;
 use crate::api::moves::{BucketStatus, FetchRows, MoveStatus, Step};
@@ -24,7 +23,6 @@ const CATCH_UPS_MAX: u32 = 10;
 const LAGGING_LOADS_MAX: u32 = 500;
 /// A copy starts again if the source has purged the log that it needs.
 const RESTARTS_MAX: u32 = 5;
-const BACKUP_POLL: Duration = Duration::from_secs(1);
 
 /// One run of `kvdb bucket move`.
 pub(super) struct Mover<'m> {
@@ -279,12 +277,10 @@ impl Mover<'_> {
             let lacks_move =
                 |status: &MoveStatus| status.backed_up_until.is_some_and(|until| until <= moved_at);
             if lacks_move(&status) {
-                note(&format!(
-                    "waiting until the {name}'s backup has the move; `kvdb status` shows its state"
-                ));
-                while lacks_move(&client.move_status(self.bucket).await?) {
-                    tokio::time::sleep(BACKUP_POLL).await;
-                }
+                wait_for_backup(name, async || {
+                    Ok(lacks_move(&client.move_status(self.bucket).await?))
+                })
+                .await?;
             }
         }
         let finish = async || match self.read().await?.0 {

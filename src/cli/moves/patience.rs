@@ -19,6 +19,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// A step whose outcome was unknown can be applied late, and make the next one conflict. More have another cause.
 const CONFLICTS_MAX: u32 = 2;
+const BACKUP_MINUTES_MAX: u64 = 30;
 
 /// The failures since the last progress.
 #[derive(Clone, Copy)]
@@ -65,6 +66,38 @@ impl Patience {
                 conflicts: conflicts + u32::from(is_conflict),
             }));
             sleep(pause).await;
+        }
+    }
+}
+
+/// Waits while the backup of the source or the target lacks a move.
+pub(super) async fn wait_for_backup(
+    side: &str,
+    lacks_move: impl AsyncFn() -> Result<bool>,
+) -> Result<()> {
+    note(&format!("waiting until the {side}'s backup has the move; `kvdb status` shows its state"));
+    let deadline = Instant::now() + Duration::from_mins(BACKUP_MINUTES_MAX);
+    while Patience::default().repeat(&lacks_move).await? {
+        if Instant::now() >= deadline {
+            return Err(CliError::Other(format!(
+                "the {side}'s backup lacks the move after {BACKUP_MINUTES_MAX} minutes, so nothing was deleted: check `kvdb status` there, and run this command again"
+            )));
+        }
+        sleep(PAUSE_MAX).await;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_wait_for_a_backup_ends() {
+        for (minutes, succeeds) in [(29, true), (31, false)] {
+            let done = Instant::now() + Duration::from_mins(minutes);
+            let waited = wait_for_backup("source", async || Ok(Instant::now() < done)).await;
+            assert_eq!((waited.is_ok(), Instant::now() >= done), (succeeds, succeeds));
         }
     }
 }
