@@ -110,6 +110,21 @@ def test_a_large_javascript_number_is_exact(run):
     assert run("js", source) == [str(2**60)] * 5
 
 
+def test_any_javascript_value_is_a_readable_error_of_a_job(run):
+    source = """
+        const queue = bucket.queue("q");
+        const bare = Object.assign(Object.create(null), { id: 1n });
+        for (const error of [{ code: 7 }, bare, [{ a: 1 }], { message: { a: 1 } }, { message: "m" }, "text"]) {
+          await queue.push("", { attempts: 1 });
+          await queue.nack(await queue.take(), { error });
+        }
+        for await (const entry of bucket.list({ prefix: "q@queue:failure:" })) {
+          console.log(JSON.parse(entry.text()).error);
+        }
+    """
+    assert set(run("js", source)) == {'{"code":7}', '{"id":"1"}', '[{"a":1}]', '{"a":1}', "m", "text"}
+
+
 def test_a_javascript_query_rejects_holes_and_rounded_integers(run):
     source = """
         const index = bucket.index("absent");

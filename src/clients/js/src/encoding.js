@@ -48,7 +48,10 @@ export function keyText(key) {
 export function errorText(error) {
   const bytes = new Uint8Array(ERROR_BYTES_MAX);
   try {
-    const text = String(error instanceof Error ? error : (Object(error).message ?? error));
+    const subject = error instanceof Error ? String(error) : (Object(error).message ?? error);
+    const isData = [undefined, Object.prototype.toString, Array.prototype.toString].includes(subject?.toString);
+    const json = isData && JSON.stringify(subject, (_, value) => (typeof value === "bigint" ? String(value) : value));
+    const text = json || String(subject);
     return toText(bytes.subarray(0, encoder.encodeInto(text, bytes).written));
   } catch {
     return "an error without text";
