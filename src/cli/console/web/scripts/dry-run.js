@@ -117,6 +117,8 @@ export const statusBadge = (status) =>
 /** @param {DryRun} run */
 export function dryRunResult(run) {
   const { fuel, micros, memory } = run.cost;
+  // A small call fits into memory that the VM has already, so it reports 0.
+  const figures = { Time: duration(micros / 1e6), Fuel: number(fuel), ...(memory > 0 && { Memory: size(memory) }) };
   const output = fromFields(run.output, run.output_base64);
   const jobs = (run.jobs ?? []).map(({ id, job }) =>
     job
@@ -127,7 +129,7 @@ export function dryRunResult(run) {
     h("div", "row", statusBadge(run.status), h("span", "hint", "Nothing was committed")),
     run.error && notice("danger", showMessage(run.error)),
     run.truncated && notice("warning", "The result was too large, and is truncated."),
-    h("div", "figures small", facts({ Time: duration(micros / 1e6), Fuel: number(fuel), Memory: size(memory) })),
+    h("div", "figures small", facts(figures)),
     output && part("Output", showBody(output)),
     lines("Reads", run.reads.map(showText), "No keys"),
     lines("Writes", run.writes.map(showWrite), "No keys"),
