@@ -93,6 +93,9 @@ async fn a_failing_key_stops_a_migration_which_resumes_there_even_in_a_copy() {
     assert!(remarks.contains("`session:1` would no longer expire"), "{remarks}");
     shop.fails("migrate shop endless --prefix session: --dry-run", "creates the key");
     shop.fails("migrate shop endless --prefix order:", "creates the key `order:00000:copy`");
+    shop.ok("set shop poison:120 1");
+    shop.fails(&format!("{MIGRATE} --again"), "has failed after 120 keys");
+    shop.fails(&format!("{MIGRATE} --again"), "also repeats the 120 keys of an unfinished run");
     shop.fails("migrate shop api --prefix order:", "is `main`");
     shop.fails("migrate shop api --prefix order: --dry-run", "is `main`");
     assert!(shop.ok("migrate shop endless --prefix none: --dry-run").stderr.contains("no key"));

@@ -160,6 +160,8 @@ async fn pruning_has_a_dry_run_and_keeps_the_latest_point_unless_retired() {
         site.cluster.status(1).await.cluster_id
     );
     site.fails(&format!("{retire} --keep 0"), "is running");
+    let wrong_url = site.cluster.url(1).replace("http:", "https:");
+    site.fails(&format!("{retire} --keep 0 --url {wrong_url}"), "may still be running");
     assert_eq!(count(), 6);
     site.ok("backup prune store --keep 0");
     assert_eq!((count(), site.restored("store").as_str()), (3, "4"));
