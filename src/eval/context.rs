@@ -7,10 +7,11 @@ use super::diagnostics::stats::Stats;
 use super::output::{Evaluation, Output, StepResult, Written};
 use super::request::Request;
 use crate::error::{Error, Failure, Result};
+use crate::kv::coordination::call::ONCE;
 use crate::kv::coordination::queue;
 use crate::kv::{
     Answer, BucketId, BucketMeta, Command, CommandId, Effect, Finished, Overlay, Replaced,
-    SharedView, Transaction, idempotency,
+    SharedView, Table, Transaction, idempotency,
 };
 use crate::mutant::{self, Mutant};
 use crate::script::{self, Suspension, Vm, Watchdog};
@@ -18,6 +19,9 @@ use crate::script::{self, Suspension, Vm, Watchdog};
 /// Locks and rate limits may exceed a bucket's quotas by this much, so that a consumer can drain a full bucket.
 const LEASE_KEYS_MAX: u64 = 100;
 const LEASE_BYTES_MAX: u64 = 64 << 10;
+/// Jobs grow when they are taken or fail. That may bring a bucket to twice the node's quotas, and this much more.
+const JOB_KEYS_MAX: u64 = 10_000;
+const JOB_BYTES_MAX: u64 = 16 << 20;
 
 /// The limits that a leader enforces.
 #[derive(Clone)]
@@ -33,12 +37,36 @@ pub struct Limits {
 }
 
 impl Limits {
+    /// Bounds the growth that quotas exempt, which a tenant could otherwise repeat for ever.
+    fn check_ceiling(&self, txn: &Transaction) -> Result<()> {
+        let (before, after) = (txn.counts_before(), txn.counts());
+        for (what, before, after, max, allowance) in [
+            ("keys", before.keys, after.keys, self.bucket_keys_max, JOB_KEYS_MAX),
+            ("bytes", before.bytes, after.bytes, self.bucket_bytes_max, JOB_BYTES_MAX),
+        ] {
+            if max > 0 && after > before.max(max.saturating_mul(2).saturating_add(allowance)) {
+                return Err(Error::Quota { what, max });
+            }
+        }
+        Ok(())
+    }
+
+    /// Counts a script's failure against the jobs that it has taken, if there is room. Its own writes must be discarded.
+    pub(super) fn count_failure(&self, txn: &mut Transaction) -> Result<()> {
+        queue::count_failure(txn)?;
+        if self.check_ceiling(txn).is_err() {
+            txn.discard();
+        }
+        Ok(())
+    }
+
     /// Fails if a transaction makes a bucket larger than its policy or this node allows.
     pub fn check_quotas(&self, txn: &mut Transaction) -> Result<()> {
         let (before, after) = (txn.counts_before(), txn.counts());
         if after.keys <= before.keys && after.bytes <= before.bytes {
             return Ok(());
         }
+        self.check_ceiling(txn)?;
         let policy = txn.policy()?;
         let [[keys, bytes], [job_keys, job_bytes]] =
             txn.coordinated.as_ref().map_or([[0; 2]; 2], |notes| [notes.growth, notes.job_growth]);
@@ -60,12 +88,21 @@ impl Limits {
         ] {
             let max = limits.into_iter().filter(|max| *max > 0).min().unwrap_or(u64::MAX);
             let exempt = if after <= max.saturating_add(allowance) { leases } else { 0 };
-            if after.saturating_sub(exempt) > before.max(max) {
+            let is_mark = || after <= max.saturating_add(allowance) && only_marks_periods(txn);
+            if after.saturating_sub(exempt) > before.max(max) && !is_mark() {
                 return Err(Error::Quota { what, max });
             }
         }
         Ok(())
     }
+}
+
+/// Returns true for the write with which `kvdb lock --once-per` records a success. It shares the allowance of locks.
+fn only_marks_periods(txn: &Transaction) -> bool {
+    txn.writes().all(|(row, _)| match row.table {
+        Table::Key => memchr::memmem::find(&row.name, ONCE.as_bytes()).is_some(),
+        other => matches!(other, Table::Expiry | Table::Idempotency),
+    })
 }
 
 /// A request, and everything that it needs to run.
@@ -143,7 +180,7 @@ impl Context<'_> {
             }
         };
         let has_own_writes = effect.is_some() || txn.writes().next().is_some();
-        if !has_own_writes && let Err(error) = queue::count_failure(&mut txn) {
+        if !has_own_writes && let Err(error) = self.limits.count_failure(&mut txn) {
             txn.discard();
             result = Err(Failure::at(txn.read_revision(), error));
         }

@@ -8,6 +8,7 @@ use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::note;
 use crate::cli::terminal::time::seconds;
 use crate::clock::wall_ms;
+use crate::kv::coordination::call::ONCE;
 
 const DAY: u64 = 86_400;
 
@@ -30,7 +31,7 @@ impl<'p> Period<'p> {
     /// This uses the host's own clock, as cron does. So the hosts agree on the period even if their clocks differ.
     pub(super) fn current(bucket: &'p Bucket, name: &str, length: u64) -> Self {
         let start = wall_ms() / 1000 / length * length;
-        Period { bucket, key: format!("{name}@once:{length}:{start}"), length }
+        Period { bucket, key: format!("{name}{ONCE}{length}:{start}"), length }
     }
 
     pub(super) async fn is_done(&self) -> Result<bool, CliError> {

@@ -296,12 +296,14 @@ fn a_full_bucket_has_a_bounded_allowance_for_locks_and_limits() {
     assert_eq!([Push, Push].map(|push| leader.ask(push, "").is_object()), [true, false]);
     assert_eq!(leader.lua("lock.acquire('l') kvdb.set('k', 1)"), 413);
     assert_eq!(leader.lua("lock.acquire('l') queue.take('q')"), 200);
+    assert_eq!(leader.lua("kvdb.set('l@once:9:0', '', { ttl = 9 })"), 200);
     let fits = |number: &usize| {
         leader
             .ask([Acquire, Consume][number % 2], &format!("name={number}&limit=1&per=9"))
             .is_object()
     };
-    assert_eq!((0..200).take_while(fits).count(), 99);
+    assert_eq!((0..200).take_while(fits).count(), 98);
+    assert_eq!(leader.lua("kvdb.set('l@once:9:9', '', { ttl = 9 })"), 413);
 }
 
 #[test]
@@ -423,4 +425,37 @@ fn a_migration_that_fails_after_a_take_uses_an_attempt() {
     let call = call("s", HttpRequest::default()).of_kind(crate::script::CallKind::Migration);
     leader.commit(BucketRequest::MigrateKey(call, Arc::default()));
     assert_eq!(leader.counts(), [0, 0, 0, 1]);
+}
+
+#[test]
+fn the_growth_of_jobs_pays_for_no_other_write() {
+    let mut leader = leader();
+    leader.quotas = [0, 2000];
+    let bury = "queue.nack('q', job.receipt, { error = string.rep('e', 999) })";
+    for undo in
+        ["kvdb.delete('q@queue:dead:' .. job.id)", "kvdb.set('q@queue:failure:' .. job.id, '')"]
+    {
+        let cycle = format!(
+            "queue.push('q', '', {{ attempts = 1 }}) local job = queue.take('q') {bury} {undo}"
+        );
+        assert_eq!(
+            leader
+                .lua(&format!("for _ = 1, 9 do {cycle} end kvdb.set('k', string.rep('x', 3000))")),
+            413
+        );
+    }
+}
+
+#[test]
+fn jobs_stop_growing_far_above_the_quota_of_a_node() {
+    let mut leader = leader();
+    leader.ask(Push, "");
+    for key in 0..17 {
+        assert_eq!(leader.lua(&format!("kvdb.set('{key}', string.rep('x', 2^20))")), 200);
+    }
+    leader.quotas = [0, 1];
+    assert_eq!(leader.ask(Take, ""), 413);
+    let before = leader.read().counts().bytes;
+    assert_eq!(leader.lua("queue.take('q') error('boom')"), 500);
+    assert_eq!(leader.read().counts().bytes, before);
 }

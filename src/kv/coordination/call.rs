@@ -18,6 +18,8 @@ use crate::kv::transaction::{Lifetime, Transaction};
 
 /// Separates the name of a lock from the tokens in its keys.
 pub const LOCK: &str = "@lock:";
+/// Separates the name of a lock from a period in which its command has succeeded.
+pub const ONCE: &str = "@once:";
 const NAME_BYTES_MAX: usize = 128;
 const TTL_MAX: u64 = 86_400;
 const YEAR_SECONDS: f64 = 366.0 * 86_400.0;

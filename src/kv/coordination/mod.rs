@@ -24,6 +24,7 @@ use crate::error::Result;
 /// Runs a call.
 pub fn run(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> Result<Reply> {
     let before = txn.counts();
+    let [job_keys, job_bytes] = txn.coordinated.get_or_insert_default().job_growth;
     let reply = match call.action {
         Action::Acquire | Action::Join | Action::Attend => lock::join(txn, call, caller),
         Action::Renew => lock::renew(txn, call, caller),
@@ -43,10 +44,15 @@ pub fn run(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> Result<Re
     // This growth may exceed a quota, because otherwise no consumer could drain a full bucket.
     let after = txn.counts();
     let notes = txn.coordinated.get_or_insert_default();
-    let is_bounded =
-        call.action.continues_lease() || matches!(call.action, Action::Take | Action::Redrive);
-    let [keys, bytes] = if is_bounded { &mut notes.job_growth } else { &mut notes.growth };
-    *keys += after.keys.saturating_sub(before.keys);
-    *bytes += after.bytes.saturating_sub(before.bytes);
+    if call.action.continues_lease() || matches!(call.action, Action::Take | Action::Redrive) {
+        notes.job_growth = [
+            (job_keys + after.keys).saturating_sub(before.keys),
+            (job_bytes + after.bytes).saturating_sub(before.bytes),
+        ];
+    } else {
+        let [keys, bytes] = &mut notes.growth;
+        *keys += after.keys.saturating_sub(before.keys);
+        *bytes += after.bytes.saturating_sub(before.bytes);
+    }
     reply
 }

@@ -24,7 +24,7 @@ const VISITED_MAX: usize = 50_000;
 
 const OUTDATED: &str =
     "the receipt is outdated: the job was acknowledged, returned, or taken again after its lease";
-const LEASE_ENDED: &str = "the lease ended: the worker has died, or did not extend it in time";
+const LEASE_ENDED: &str = "the lease ended: the worker has died, could not reach the cluster, or did not extend it in time";
 
 fn open<'j>(
     txn: &'j mut Transaction,

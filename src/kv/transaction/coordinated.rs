@@ -21,6 +21,16 @@ pub(crate) struct Coordinated {
     pub(crate) failure: Option<String>,
 }
 
+impl Coordinated {
+    /// Notes that the call changes a key that it has written. Exempt growth that it undoes must not pay for other writes.
+    pub(super) fn note_rewrite(&mut self, key: &[u8], old: &Bytes, new: Option<&Bytes>) {
+        let [keys, bytes] = &mut self.job_growth;
+        let freed = new.map_or(key.len() + old.len(), |new| old.len().saturating_sub(new.len()));
+        (*keys, *bytes) =
+            (keys.saturating_sub(new.is_none().into()), bytes.saturating_sub(freed as u64));
+    }
+}
+
 /// The takes from one queue.
 #[derive(Default)]
 pub(crate) struct Takes {

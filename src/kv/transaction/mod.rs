@@ -335,6 +335,11 @@ impl Transaction {
         if row.table == Table::Key {
             index::maintain(self, &row.name, old, value.as_ref())?;
             self.key_writes += 1;
+            if let (Some(notes), Some(old)) = (&mut self.coordinated, old)
+                && self.writes.contains_key(&row)
+            {
+                notes.note_rewrite(&row.name, old, value.as_ref());
+            }
             if old.is_some() != value.is_some() && queue_counts::is_counted(&row.name) {
                 self.write_row(row.clone(), old, value.clone())?;
                 return self.count_queue_key(&row.name, value.as_ref());
