@@ -196,6 +196,7 @@ parameters! {
     CREATION_KEY: header "CreationKey" as "Idempotency-Key", Pattern("^[!-~]{16,255}$"),
         "A retry with the same key gets the recorded response; must be unguessable, such as a UUID";
     RESUMABLE: header "Resumable" as "X-Kvdb-Resumable", Flag, "End a batch at its first rate-limited line";
+    BULK: header "Bulk" as "X-Kvdb-Bulk", Flag, "Fail with 507 well before other writes run out of disk space";
     LAST_EVENT_ID: header "LastEventId" as "Last-Event-ID", Pattern("^[0-9]{1,18}$"), "With `watch`: resume after this revision";
     LOG_EVENT_ID: header "LogEventId" as "Last-Event-ID", Text, "With `follow`: overrides `cursor`";
 }

@@ -66,6 +66,8 @@ pub const KEY: &str = "x-kvdb-key";
 pub const IGNORED: &str = "x-kvdb-ignored";
 /// On a batch: stop at the first line that a limit rejects, so that the client can resume there and keep the order.
 pub const RESUMABLE: &str = "x-kvdb-resumable";
+/// On a transaction: it is part of a bulk copy, and must leave disk space for other writes.
+pub const BULK: &str = "x-kvdb-bulk";
 /// Asks for the times of the stages of a call, which come in `Server-Timing`.
 pub const TRACE: &str = "x-kvdb-trace";
 /// Maximum number of requests per second from this client, or for this bucket.

@@ -108,6 +108,7 @@ impl<'a> ImportedApp<'a> {
                 self.referring
             ));
         }
+        let rules = super::export::as_default_rules(&mut self.info.config.indexes, rules);
         self.upload.finish(&AppPush::from(&self.info), Some(rules)).await.map(drop)
     }
 }

@@ -151,7 +151,7 @@ impl Target<'_> {
 
     async fn transact(&self, operations: impl Iterator<Item = Value>) -> Result<Bytes> {
         let body = Bytes::from(json!({"txn": operations.collect::<Value>()}).to_string());
-        Ok(retry(async || self.client.transaction(self.bucket, body.clone()).await).await?)
+        Ok(retry(async || self.client.bulk_transaction(self.bucket, body.clone()).await).await?)
     }
 }
 

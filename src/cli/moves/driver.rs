@@ -172,8 +172,9 @@ impl Mover<'_> {
             return Err(CliError::Other("the target has opened, and may have writes: to undo the move, move the bucket back".to_owned()));
         }
         note(&format!(
-            "the source serves `{0}`, and the target has none of its rows. If the name is still reserved there, `kvdb bucket move {0} --forget` frees it",
-            self.bucket
+            "the source serves `{0}`, and {1} has none of its rows. If the name is still reserved there, `kvdb bucket move {0} --forget` frees it",
+            self.bucket,
+            self.urls.join(",")
         ));
         Ok(())
     }
@@ -217,7 +218,12 @@ impl Mover<'_> {
                 ));
             }
             Err(error) if rejects_key(&error) => return Err(of_target(error)),
-            Ok(_) => return Ok(()),
+            Ok(_) => {
+                note(&format!(
+                    "warning: {url} responds, but does not know the move. If the bucket has moved on from there, another cluster still serves it"
+                ));
+                return Ok(());
+            }
             Err(ClientError::Unreachable { tls: None, .. }) => {
                 match self
                     .source

@@ -7,14 +7,12 @@ use tokio::time::{Instant, sleep};
 
 use super::Result;
 use crate::api::ErrorCode;
-use crate::cli::client::ClientError;
+use crate::cli::client::{ClientError, ROOM_WAIT};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::note;
 
 /// Maximum time without progress.
 const STALL_MAX: Duration = Duration::from_secs(60);
-/// A node that is short of space shortens its log within this time.
-const ROOM_WAIT: Duration = Duration::from_secs(5);
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// A step whose outcome was unknown can be applied late, and make the next one conflict. More have another cause.

@@ -42,7 +42,7 @@ fn copy_at_target<'t>(
     if let State::Moved(of) = &own.placement.state
         && !matches!(copy, Some((copy, true)) if copy.is_serving() || copy.has_opened(of) == Some(true))
     {
-        return fail("the bucket has moved, but this target does not have it. Check --to. If it is gone, --finish --force deletes the source's copy, and --abort --force reopens it".to_owned());
+        return fail("the bucket has moved, but this target does not have it. Check --to. If it has moved on, pass its current cluster. If it no longer exists in any cluster, --finish --force deletes the source's copy, and --abort --force reopens it".to_owned());
     }
     if let Some((other, false)) = copy {
         let remedy = if other.is_serving() { "delete it" } else { "use --forget" };

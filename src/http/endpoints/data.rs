@@ -184,6 +184,7 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[
         summary: "Run up to 1000 operations atomically",
         path: "/{bucket}",
         needs: Needs::Bucket("the permissions of its operations"),
+        parameters: &[IDEMPOTENCY_KEY, IDEMPOTENCY_TTL, BULK],
         body: &[media(JSON, "Transaction", data::transaction)],
         limit: BodyLimit::fixed("a transaction", TRANSACTION_BYTES_MAX),
         returns: &[json::<Results>("Results")],

@@ -39,6 +39,15 @@ async fn a_bucket_that_does_not_fit_never_stops_the_targets_other_buckets_nightl
     old.ok(&move_to(&new, "--abort"));
     assert_eq!([old.state().await, new.state().await], ["serving", "away"]);
     write().await;
+
+    let file = scenario.dir().join("export");
+    std::fs::write(&file, old.ok("bucket export shop").stdout).unwrap();
+    let output = tokio::select! {
+        output = finished(new.spawn(&format!("bucket import copy {}", file.display()))) => output,
+        never = async { loop { write().await } } => never,
+    };
+    assert!(!output.success && output.stderr.contains("other buckets"), "{output:?}");
+    write().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -130,12 +130,15 @@ async fn those_of_0_4_work() {
     // The entries of this index depend on rules that 0.4 lacks, so only a later command can import it.
     shell.ok("index create shop words words(name) --prefix u:");
     fs::write(shell.scenario.dir().join("export"), shell.ok("bucket export shop")).unwrap();
-    for (number, later) in released_binary().into_iter().chain([binary()]).enumerate() {
+    for (number, later) in [binary()].into_iter().chain(released_binary()).enumerate() {
         shell.released = later;
         shell.ok(&format!("bucket import copy{number} export --secret-key s"));
         shell.ok(&format!(r#"set copy{number} u:2 {{"name":42}}"#));
         assert_eq!(shell.ok(&format!("index query copy{number} words 42")), "u:2\n");
     }
+    shell.released = released;
+    shell.ok("index list copy0");
+    shell.ok("bucket export copy0");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
