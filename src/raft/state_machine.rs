@@ -62,7 +62,7 @@ use crate::mutant::{self, Mutant};
 use crate::storage::{Batch, Checkpoint, State, run_blocking};
 
 /// Maximum number of entries in one batch.
-const BATCH_ENTRIES_MAX: usize = 1024;
+const BATCH_ENTRIES_MAX: usize = 4096;
 /// Maximum bytes of commands in one batch; the last command may exceed it.
 const BATCH_BYTES_MAX: usize = 4 << 20;
 /// A batch of up to so many entries and bytes is applied on the thread that Raft runs on.

@@ -15,7 +15,7 @@ use crate::raft::types::{LogId, TypeConfig};
 const DELAY: Duration = Duration::from_millis(50);
 /// After a read, nothing is held back for this long.
 const READ_MEMORY: Duration = Duration::from_secs(5);
-/// A message with fewer entries shows that the cluster is not busy.
+/// The cluster counts as busy for [`DELAY`] after a message with this many entries. Small ones come in between.
 const BUSY_ENTRIES: usize = 8;
 
 /// Tells replication that a client has read from this node.
@@ -41,6 +41,7 @@ pub(super) struct ApplyDelay {
     /// The last commit index that was passed on, and the time at which the next one is due.
     passed: Option<(Option<LogId>, Instant)>,
     last_read: Option<Instant>,
+    busy_until: Option<Instant>,
 }
 
 impl ApplyDelay {
@@ -55,8 +56,10 @@ impl ApplyDelay {
             is_read.then_some(now).or(self.last_read.filter(|at| now < *at + READ_MEMORY));
         // The commit of this message's own entries will bring another message, so no timer is needed.
         let has_successor = request.leader_commit < request.last_log_id();
-        let can_wait =
-            self.last_read.is_none() && has_successor && request.entries.len() >= BUSY_ENTRIES;
+        if request.entries.len() >= BUSY_ENTRIES {
+            self.busy_until = Some(now + DELAY);
+        }
+        let can_wait = self.last_read.is_none() && has_successor && Some(now) < self.busy_until;
         match self.passed {
             Some((earlier, due)) if can_wait && now < due => request.leader_commit = earlier,
             _ => self.passed = Some((request.leader_commit, now + DELAY)),
@@ -78,13 +81,15 @@ mod tests {
             (0, 10..20, 9, false, 9),
             (49, 20..30, 19, false, 9),
             (1, 30..40, 29, false, 29),
-            (0, 40..42, 39, false, 39),
+            (0, 40..42, 39, false, 29),
             (0, 42..42, 41, false, 41),
             (0, 42..60, 59, false, 59),
             (0, 60..70, 60, true, 60),
             (4999, 70..80, 69, false, 69),
             (0, 80..90, 79, false, 79),
             (1, 90..99, 89, false, 79),
+            (50, 99..100, 98, false, 98),
+            (1, 100..101, 99, false, 99),
         ] {
             tokio::time::advance(Duration::from_millis(pause_ms)).await;
             let mut request = append(entries.start - 1, entries.end - 1);

@@ -22,6 +22,9 @@ use tokio_stream::wrappers::WatchStream;
 
 use crate::raft::types::TypeConfig;
 
+/// The delay grows with the last request, because the next is likely to be as large, and takes that much longer to execute.
+const DELAY_PER_ENTRY: Duration = Duration::from_micros(30);
+
 /// The requests of openraft to a follower.
 pub(super) struct CommitDelay<S> {
     requests: S,
@@ -67,9 +70,12 @@ where
         ready!(this.poll_delay(context));
         this.sent = None;
         let request = ready!(this.requests.poll_next_unpin(context));
-        if let Some(last) = request.as_ref().and_then(|request| request.entries.last()) {
+        if let Some(request) = &request
+            && let Some(last) = request.entries.last()
+        {
+            let for_size = DELAY_PER_ENTRY * u32::try_from(request.entries.len()).unwrap_or(0);
             this.sent = Some(last.log_id.index);
-            this.delay.as_mut().reset(Instant::now() + this.delay_max);
+            this.delay.as_mut().reset(Instant::now() + this.delay_max.max(for_size));
         }
         Poll::Ready(request)
     }
