@@ -100,11 +100,15 @@ impl Batch {
     /// Returns the last write of each row, in the order of the keys.
     fn sorted(&self) -> Vec<Change<'_>> {
         let earlier = self.pending.iter().map(|(key, value)| (&key[..], value.as_deref()));
-        let mut rows: Vec<_> = self.appended().rev().chain(earlier).collect();
-        // The sort is stable, so the newest write of a row stays first.
-        rows.sort_by_key(|(key, _)| *key);
-        rows.dedup_by_key(|(key, _)| *key);
-        rows
+        let rows: Vec<_> = self.appended().rev().chain(earlier).collect();
+        let key_at = |at: &usize| rows.get(*at).map(|(key, _)| *key);
+        // Most keys differ in their first bytes, which compare faster as numbers. The newest write of a row comes first.
+        let mut order: Vec<_> = rows.iter().map(|(key, _)| leading_words(key)).zip(0..).collect();
+        order.sort_unstable_by(|(a, i), (b, j)| {
+            a.cmp(b).then_with(|| (key_at(i), i).cmp(&(key_at(j), j)))
+        });
+        order.dedup_by(|(a, i), (b, j)| a == b && key_at(i) == key_at(j));
+        order.iter().filter_map(|(_, at)| rows.get(*at).copied()).collect()
     }
 
     /// Returns the tree of rows, after moving the appended ones into it.
@@ -135,6 +139,13 @@ impl Batch {
         let pending = if is_row { self.tree() } else { &mut self.pending };
         pending.insert(key, value);
     }
+}
+
+/// The first 32 bytes of a key, padded with zeros.
+fn leading_words(key: &[u8]) -> (u128, u128) {
+    let mut words = [[0; 16]; 2];
+    words.as_flattened_mut().iter_mut().zip(key).for_each(|(to, from)| *to = *from);
+    words.map(u128::from_be_bytes).into()
 }
 
 /// Approximate size of the changes in a batch of RocksDB. With enough capacity, the batch is not copied as it

@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use rocksdb::perf::{PerfStatsLevel, set_perf_stats};
 use rocksdb::properties::{ACTUAL_DELAYED_WRITE_RATE, IS_WRITE_STOPPED};
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, CompactOptions, DBCompressionType, ErrorKind,
@@ -226,8 +227,11 @@ impl Db {
         let again = batch.data().to_vec();
         if !self.was_waiting.load(Ordering::Relaxed) {
             options.set_no_slowdown(true);
-            match self.rocks().write_opt(batch, &options).map_err(|e| (e.kind(), storage_error(e)))
-            {
+            // RocksDB would count each comparison of keys. Only scans read its counters.
+            set_perf_stats(PerfStatsLevel::Disable);
+            let written = self.rocks().write_opt(batch, &options);
+            set_perf_stats(PerfStatsLevel::EnableCount);
+            match written.map_err(|e| (e.kind(), storage_error(e))) {
                 Err((ErrorKind::Incomplete, _) | (_, Error::DiskFull(_))) => {}
                 written => return written.map_err(|(_, error)| error),
             }

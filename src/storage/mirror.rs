@@ -294,3 +294,18 @@ proptest! {
         pair.step(Step::Reopen);
     }
 }
+
+#[test]
+fn a_batch_keeps_the_last_write_of_keys_that_begin_alike() {
+    use crate::kv::Store;
+    let (disk, mut memory) = (Disk::new(), MemoryStore::default());
+    let mut batch = disk.state().batch();
+    for number in 0..200 {
+        let row = Row { table: Table::Key, name: vec![0; number % 41].into() };
+        let value = Some(Bytes::from(number.to_string()));
+        memory.write(BucketId(1), &row, value.clone());
+        batch.write(BucketId(1), &row, value);
+    }
+    batch.commit().unwrap();
+    assert_eq!(contents(&*disk.state().view(), false), contents(&memory, false));
+}

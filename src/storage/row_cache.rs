@@ -45,6 +45,8 @@ pub(super) const BYTES_DEFAULT: usize = 32 << 20;
 /// Maximum size of a row to cache, in bytes. The cache saves the search for a row, and that takes as long for
 /// a small row as for a large one.
 const ROW_BYTES_MAX: usize = 4 << 10;
+/// A value of this size takes no more room in its entry than a reference does.
+const INLINE_BYTES_MAX: usize = 38;
 /// Memory of a cached row besides its key and value, in bytes.
 const ROW_OVERHEAD: usize = 128;
 
@@ -55,7 +57,42 @@ struct Entry {
     /// Number of the commit since which the row has this value.
     since: u64,
     /// `None` if the row does not exist.
-    value: Option<Bytes>,
+    value: Option<Value>,
+}
+
+/// The value of a cached row.
+enum Value {
+    /// Copying a short value costs less than a cache miss for its reference count.
+    Inline(u8, [u8; INLINE_BYTES_MAX]),
+    Shared(Bytes),
+}
+
+impl Value {
+    fn of(key: &[u8], value: &[u8], share: impl FnOnce() -> Bytes) -> Self {
+        let mut inline = [0; INLINE_BYTES_MAX];
+        // Other tables are shared, because their decoded rows are found by the address of their bytes.
+        match inline.get_mut(..value.len()).filter(|_| keyspace::is_in_table(key, Table::Key)) {
+            Some(start) => {
+                start.copy_from_slice(value);
+                Value::Inline(value.len() as u8, inline)
+            }
+            None => Value::Shared(share()),
+        }
+    }
+
+    fn as_slice(&self) -> &[u8] {
+        match self {
+            Value::Inline(length, bytes) => bytes.get(..usize::from(*length)).unwrap_or_default(),
+            Value::Shared(bytes) => bytes,
+        }
+    }
+
+    fn to_bytes(&self) -> Bytes {
+        match self {
+            Value::Inline(..) => shared_copy(self.as_slice()),
+            Value::Shared(bytes) => bytes.clone(),
+        }
+    }
 }
 
 /// Rows by the hash of their keys. If two keys have the same hash, only one of the rows is cached.
@@ -139,10 +176,8 @@ impl RowCache {
         let hash = self.hash(key);
         let mut shard = self.shard(hash);
         if *shard.written(hash) <= at {
-            shard.put(
-                hash,
-                Entry { key: SmallVec::from_slice(key), since: at, value: value.cloned() },
-            );
+            let value = value.map(|value| Value::of(key, value, || value.clone()));
+            shard.put(hash, Entry { key: SmallVec::from_slice(key), since: at, value });
         }
     }
 
@@ -168,7 +203,7 @@ impl RowCache {
             }
             if is_kept(key, value) {
                 // A copy, because a slice would keep its whole log entry in memory.
-                let value = value.map(shared_copy);
+                let value = value.map(|value| Value::of(key, value, || shared_copy(value)));
                 shard.put(hash, Entry { key: SmallVec::from_slice(key), since: commit, value });
             } else {
                 shard.remove(hash);
@@ -276,11 +311,12 @@ impl Shard {
 impl Entry {
     /// Returns the value if the row has this key, and is of one of these commits.
     fn value_of(&self, key: &[u8], commits: RangeInclusive<u64>) -> Option<Option<Bytes>> {
-        (commits.contains(&self.since) && *self.key == *key).then(|| self.value.clone())
+        (commits.contains(&self.since) && *self.key == *key)
+            .then(|| self.value.as_ref().map(Value::to_bytes))
     }
 
     fn cost(&self) -> usize {
-        cost(&self.key, self.value.as_deref())
+        cost(&self.key, self.value.as_ref().map(Value::as_slice))
     }
 }
 
@@ -404,7 +440,7 @@ mod tests {
         let entry = |key: &[u8], value: &'static str| Entry {
             key: key.into(),
             since: 1,
-            value: Some(value.into()),
+            value: Some(Value::Shared(value.into())),
         };
         shard.put(hash, entry(b"a", "1"));
         assert_eq!(shard.get(hash, b"b", 0..=1), None);
