@@ -11,7 +11,6 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use smallvec::SmallVec;
 
 use super::id::BucketId;
 use super::name::{BucketName, Key, ScriptName};
@@ -221,14 +220,7 @@ impl Row {
     /// The key of the row in the key space.
     #[must_use]
     pub fn encode(&self, bucket: BucketId) -> Vec<u8> {
-        self.encode_on_stack(bucket).to_vec()
-    }
-
-    /// The same without an allocation, for most rows.
-    pub(super) fn encode_on_stack(&self, bucket: BucketId) -> SmallVec<[u8; 128]> {
-        let mut key = SmallVec::from_slice(&self.prefix(bucket));
-        key.extend_from_slice(&self.name);
-        key
+        [&self.prefix(bucket), &self.name[..]].concat()
     }
 
     /// The part of that key before the name.

@@ -21,8 +21,8 @@ pub struct BucketName(SmolStr);
 impl BucketName {
     /// Parses a name; the error says what is allowed.
     pub fn parse(name: &str) -> Result<Self> {
-        let legal = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
-        if name.is_empty() || name.len() > BUCKET_NAME_MAX || !name.chars().all(legal) {
+        let legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
+        if name.is_empty() || name.len() > BUCKET_NAME_MAX || !name.bytes().all(legal) {
             return Err(Error::invalid(format!(
                 "a bucket name is 1 to {BUCKET_NAME_MAX} characters of A-Z a-z 0-9 _ -"
             )));

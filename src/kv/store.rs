@@ -112,7 +112,20 @@ pub fn each_bucket(
 
 /// Reads a row of a bucket.
 pub fn row(view: &(impl Get + ?Sized), bucket: BucketId, row: &Row) -> Result<Option<Bytes>> {
-    view.get(&row.encode_on_stack(bucket))
+    get_joined(view, &row.prefix(bucket), &row.name)
+}
+
+/// Reads the key that two parts make. A short one needs no allocation.
+#[inline]
+fn get_joined(view: &(impl Get + ?Sized), prefix: &[u8], name: &[u8]) -> Result<Option<Bytes>> {
+    let mut buffer = [0; 128];
+    let Some(key) = buffer.get_mut(..prefix.len() + name.len()) else {
+        return view.get(&[prefix, name].concat());
+    };
+    let (start, rest) = key.split_at_mut(prefix.len());
+    start.copy_from_slice(prefix);
+    rest.copy_from_slice(name);
+    view.get(key)
 }
 
 /// Looks up a bucket's number in the directory.
@@ -244,7 +257,5 @@ pub fn named(
     table: Table,
     name: &str,
 ) -> Result<Option<Bytes>> {
-    let mut key = Row { table, name: Bytes::new() }.encode_on_stack(bucket);
-    key.extend_from_slice(name.as_bytes());
-    view.get(&key)
+    get_joined(view, &Row { table, name: Bytes::new() }.prefix(bucket), name.as_bytes())
 }

@@ -45,9 +45,10 @@ pub fn run(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> Result<Re
     let after = txn.counts();
     let notes = txn.coordinated.get_or_insert_default();
     if call.action.continues_lease() || matches!(call.action, Action::Take | Action::Redrive) {
+        let change = after.minus(before);
         notes.job_growth = [
-            (job_keys + after.keys).saturating_sub(before.keys),
-            (job_bytes + after.bytes).saturating_sub(before.bytes),
+            job_keys.saturating_add_signed(change.keys.cast_signed()),
+            job_bytes.saturating_add_signed(change.bytes.cast_signed()),
         ];
     } else {
         let [keys, bytes] = &mut notes.growth;

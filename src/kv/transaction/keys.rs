@@ -52,9 +52,12 @@ impl Transaction {
         let bytes = Record::encode(self.revision(), expires_at, content_type, value)?;
         let row = Row::key(key);
         let old = self.current(&row)?;
+        // A recent read has verified the row, so only its expiry would be a reason to decode it again.
+        let is_known =
+            self.counts().expiring == 0 && self.recent.iter().any(|(read, _)| *read == row);
         let old_expires_at = match &old {
-            Some(old) => Record::expires_at(old)?,
-            None => None,
+            Some(old) if !is_known => Record::expires_at(old)?,
+            _ => None,
         };
         // The key first: an index may reject it.
         self.replace_row(row.clone(), old.as_ref(), Some(bytes))?;

@@ -84,7 +84,10 @@ impl Overlay {
     }
 
     fn clear(&mut self) {
-        *self = Overlay::default();
+        self.rows.clear();
+        self.commands.clear();
+        let Overlay { rows, commands, .. } = std::mem::take(self);
+        (self.rows, self.commands) = (rows, commands);
     }
 
     fn pop_oldest(&mut self) {
