@@ -48,7 +48,7 @@ pub(super) fn call(
     let (mut report, took) = run(cx, txn, &prepared)?;
     if report.result.as_ref().is_err_and(|error| matches!(error, Error::NotInMemory)) {
         // The call will run again, so this run is neither logged nor counted.
-        *txn = report.txn;
+        *txn = *report.txn;
         return Err(Error::NotInMemory);
     }
     // The first attempt has sent its requests already.
@@ -68,7 +68,7 @@ pub(super) fn call(
             (_, None, _) => None,
         };
     if let Some(work) = suspension {
-        *txn = report.txn;
+        *txn = *report.txn;
         return Ok(Ran::Suspended(work));
     }
     finish(cx, txn, (&prepared.call, &caller), report, took).map(Ran::Responded)
@@ -129,7 +129,7 @@ fn finish(
         report.result = Err(error);
     }
     report.write_log(call);
-    *txn = report.txn;
+    *txn = *report.txn;
     let result = report.result.and_then(|mut answer| {
         if !answer.idempotency_replayed {
             answer.revision = txn.revision();

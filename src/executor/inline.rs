@@ -62,10 +62,6 @@ impl Watchdog for ShortTime {
 }
 
 /// The result of an attempt.
-#[expect(
-    clippy::large_enum_variant,
-    reason = "it is only returned, and a box would cost an allocation"
-)]
 pub(super) enum Attempt {
     /// The call has succeeded, in this time.
     Done(Report, Duration),
@@ -90,7 +86,7 @@ pub(super) fn attempt(limits: &Limits, call: &PreparedCall, txn: Transaction) ->
             memory_only(|| runner.vm.run(call, txn, Rc::new(ShortTime(TimeLimit::start(limits)))));
         if has_missed {
             report.txn.reads = reads;
-            return Attempt::Missed(report.txn);
+            return Attempt::Missed(*report.txn);
         }
         if report.result.is_ok() {
             return Attempt::Done(report, begun.elapsed());
@@ -98,7 +94,7 @@ pub(super) fn attempt(limits: &Limits, call: &PreparedCall, txn: Transaction) ->
         runner.paused_until = Instant::now() + PAUSE;
         // The second run has the same limit on reads as the first.
         report.txn.reads = reads;
-        Attempt::Deferred(report.txn)
+        Attempt::Deferred(*report.txn)
     })
 }
 
@@ -117,7 +113,7 @@ pub(super) fn attempt_from_disk(
         return Attempt::Done(report, begun.elapsed());
     }
     report.txn.reads = reads;
-    Attempt::Deferred(report.txn)
+    Attempt::Deferred(*report.txn)
 }
 
 #[cfg(test)]

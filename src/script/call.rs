@@ -187,7 +187,7 @@ pub enum Handoff {
 /// The result of a call.
 pub struct Report {
     /// The transaction, with the writes to commit.
-    pub txn: Transaction,
+    pub txn: Box<Transaction>,
     /// The answer, or the error that ended the script.
     pub result: Result<Answer>,
     /// The resources that the call used.
@@ -210,7 +210,7 @@ pub struct Report {
 
 impl Report {
     /// The report of a call whose script did not start.
-    pub(super) fn not_run(mut txn: Transaction, error: Error) -> Self {
+    pub(super) fn not_run(mut txn: Box<Transaction>, error: Error) -> Self {
         txn.discard();
         let (cost, log, refused_writes, observed, secrets) = Default::default();
         Report {

@@ -60,7 +60,7 @@ impl Host {
     }
 
     /// Begins a run.
-    pub(super) fn begin(&self, call: &PreparedCall, txn: Transaction, history: History) {
+    pub(super) fn begin(&self, call: &PreparedCall, txn: Box<Transaction>, history: History) {
         self.random.begin(call.seed, call.call.entropy, history);
         *self.session.borrow_mut() = Some(Box::new(Session::begin(call, txn)));
     }

@@ -24,7 +24,7 @@ use crate::kv::{Answer, Key, Permission, Transaction};
 use crate::mutant::{self, Mutant};
 
 pub(super) struct Session {
-    pub(super) txn: Transaction,
+    pub(super) txn: Box<Transaction>,
     pub(super) scope: Scope,
     pub(super) answer: AnswerBuilder,
     pub(super) modules: Modules,
@@ -51,7 +51,7 @@ pub(super) struct Session {
 impl Session {
     pub(super) fn begin(
         PreparedCall { call, script, grant, seed, .. }: &PreparedCall,
-        txn: Transaction,
+        txn: Box<Transaction>,
     ) -> Self {
         let earlier = call.resumed.begin();
         Session {
@@ -77,7 +77,7 @@ impl Session {
 
     /// Keeps or discards the run's writes, and makes its report. `ended` has the error of a script that has failed.
     pub(super) fn finish(
-        self,
+        self: Box<Self>,
         call: &PreparedCall,
         ended: Result<()>,
         cost: Cost,
@@ -92,7 +92,7 @@ impl Session {
             modules,
             secrets,
             ..
-        } = self;
+        } = *self;
         let handoff = answer.handoff.take().filter(|_| ended.is_ok());
         refused_writes.first.iter_mut().for_each(|write| secrets.values.mask_text(write));
         let result = ended.and_then(|()| {

@@ -6,7 +6,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use mlua::{Function, Lua, Value};
+use mlua::{Lua, Value};
 
 use super::call::{PreparedCall, Report};
 use super::host::Host;
@@ -14,6 +14,7 @@ use super::kind::CallKind;
 use super::limits::{Limits, Watchdog};
 use super::luau::budget::is_out_of_memory;
 use super::luau::compile;
+use super::luau::globals::Loaded;
 use super::luau::sandbox::{Extension, Sandbox};
 use super::messages;
 use super::random::History;
@@ -25,7 +26,7 @@ use crate::error::{Error, Result};
 use crate::kv::Transaction;
 
 /// Number of calls after which a machine is replaced, so that nothing accumulates in it.
-const RUNS_MAX: u64 = 10_000;
+const RUNS_MAX: u64 = if cfg!(test) { 10_000 } else { 100_000 };
 /// Garbage after a call that is worth a full collection, in bytes.
 const GARBAGE_BYTES_MAX: usize = 1 << 20;
 
@@ -76,7 +77,8 @@ impl Vm {
         txn: Transaction,
         watchdog: Rc<dyn Watchdog>,
     ) -> Report {
-        rerun::until_settled(&call.call, txn, |txn, history| {
+        // The transaction is large, and moves many times during a run.
+        rerun::until_settled(&call.call, Box::new(txn), |txn, history| {
             self.run_once(call, txn, history, Rc::clone(&watchdog))
         })
     }
@@ -84,7 +86,7 @@ impl Vm {
     fn run_once(
         &mut self,
         call: &PreparedCall,
-        mut txn: Transaction,
+        mut txn: Box<Transaction>,
         history: History,
         watchdog: Rc<dyn Watchdog>,
     ) -> (Report, Review) {
@@ -154,7 +156,7 @@ impl Machine {
         &self,
         host: &Host,
         call: &PreparedCall,
-        function: &Function,
+        function: &Loaded,
         watchdog: Rc<dyn Watchdog>,
     ) -> (Report, Review, bool) {
         let lua = &self.sandbox.lua;
@@ -191,7 +193,7 @@ impl Machine {
     }
 
     /// Runs the function with new globals and the memory limit.
-    fn call(&self, function: &Function, memory_limit: usize) -> mlua::Result<(Value, Value)> {
+    fn call(&self, function: &Loaded, memory_limit: usize) -> mlua::Result<(Value, Value)> {
         let lua = &self.sandbox.lua;
         lua.set_memory_limit(memory_limit)?;
         let ended = self.sandbox.globals.run(lua, function, ());

@@ -129,15 +129,14 @@ tostring = text_of
 
 -- Numbers are floats, and an integer beyond 2^53 is a userdata of the type "int64". Luau's own functions for
 -- numbers do not know it. So here are those whose result is exact.
-function tonumber(...)
-	local number = raw_tonumber(...)
+tonumber = host.wrap_tonumber(raw_tonumber, function(number, ...)
 	if number == nil and typeof((...)) == "int64" then
 		return (...)
 	elseif number and math.abs(number) >= 2 ^ 63 and type((...)) == "string" and select("#", ...) == 1 then
 		host.note_parsed(number, (...))
 	end
 	return number
-end
+end)
 
 local function itself(value)
 	return value

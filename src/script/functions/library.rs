@@ -13,6 +13,7 @@ use crate::script::arguments::{self, lua_string};
 use crate::script::host::Host;
 use crate::script::luau::binding::function;
 use crate::script::luau::fallible::call_unlimited;
+use crate::script::luau::raw;
 use crate::script::luau::stack::{LIBRARY, raise};
 use crate::script::luau::{compile, compiled};
 use crate::script::messages::{caught_message, caught_text, mask_if_cut};
@@ -36,7 +37,10 @@ pub(in crate::script) fn replace_library(
     const SOURCE: &str = include_str!("library.luau");
     let bytecode = compiled::bytecode(SOURCE, || compile::compile(SOURCE))?;
     let replace = compile::load_bytecode(lua, LIBRARY, &bytecode)?;
-    replace.call((helpers(lua, host)?, kvdb))
+    let wrap = |_: &Host, lua: &Lua, (original, adjust)| raw::to_number(lua, &original, &adjust);
+    let helpers = helpers(lua, host)?;
+    helpers.raw_set("wrap_tonumber", function(lua, host, wrap)?)?;
+    replace.call((helpers, kvdb))
 }
 
 /// The host functions that `library.luau` gets as `host`.

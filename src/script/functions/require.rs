@@ -22,7 +22,7 @@ use crate::script::host::Host;
 use crate::script::luau::allowed::is_library;
 use crate::script::luau::binding::function;
 use crate::script::luau::compile;
-use crate::script::luau::globals::Globals;
+use crate::script::luau::globals::{Globals, Loaded};
 use crate::script::luau::stack::{raise, with_caller};
 use crate::script::value::type_name;
 
@@ -166,7 +166,7 @@ fn missing(lua: &Lua, name: &ScriptName) -> mlua::Error {
 }
 
 /// Makes a function of a module.
-fn load(host: &Host, lua: &Lua, name: &ScriptName, script: &Script) -> mlua::Result<Function> {
+fn load(host: &Host, lua: &Lua, name: &ScriptName, script: &Script) -> mlua::Result<Loaded> {
     host.budget.charge(script.source.len() / SOURCE_BYTES_PER_STEP)?;
     compile::load(host, lua, name, script).map_err(|error| match error {
         Error::Script { message, .. } => raise(lua, &message),

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mlua::Function;
-
+use super::globals::Loaded;
 use crate::kv::ScriptName;
 
 /// Maximum number of scripts in the cache.
@@ -15,7 +14,7 @@ pub(in crate::script) const CACHE_BYTES_MAX: usize = 8 << 20;
 type Id = ([u8; 32], ScriptName);
 
 struct Entry {
-    function: Function,
+    function: Loaded,
     /// The size of its bytecode.
     bytes: usize,
     /// The value of [`Cache::clock`] at the last use.
@@ -33,7 +32,7 @@ pub(in crate::script) struct Cache {
 
 impl Cache {
     /// The loaded function of a script.
-    pub(in crate::script) fn function(&mut self, id: &Id) -> Option<Function> {
+    pub(in crate::script) fn function(&mut self, id: &Id) -> Option<Loaded> {
         self.clock += 1;
         let entry = self.entries.get_mut(id)?;
         entry.used = self.clock;
@@ -41,7 +40,7 @@ impl Cache {
     }
 
     /// Adds a script, and evicts those that were not used for the longest time if there are too many.
-    pub(in crate::script) fn insert(&mut self, id: Id, bytes: usize, function: Function) {
+    pub(in crate::script) fn insert(&mut self, id: Id, bytes: usize, function: Loaded) {
         self.clock += 1;
         self.bytes += bytes;
         if let Some(old) = self.entries.insert(id, Entry { function, bytes, used: self.clock }) {

@@ -16,6 +16,7 @@ use mlua::{Function, Lua};
 use super::budget::is_out_of_memory;
 use super::bytecode::longest_string;
 use super::compiled;
+use super::globals::Loaded;
 use super::lexer::{self, Token};
 use crate::error::{Error, Result};
 use crate::kv::limits::SCRIPT_SOURCE_BYTES_MAX;
@@ -70,7 +71,7 @@ pub(in crate::script) fn load(
     lua: &Lua,
     name: &ScriptName,
     script: &Script,
-) -> Result<Function> {
+) -> Result<Loaded> {
     let id = (script.sha256, name.clone());
     let mut cache = host.cache.borrow_mut();
     if let Some(function) = cache.function(&id) {
@@ -90,7 +91,9 @@ pub(in crate::script) fn load(
             .filter(|bytecode| bytecode.len() <= QUICK_LOAD_BYTES_MAX)
             .ok_or_else(|| Error::Overloaded("the script is not loaded".to_owned()))?,
     };
-    let function = load_bytecode(lua, name.as_str(), &bytecode).map_err(failed)?;
+    let function = load_bytecode(lua, name.as_str(), &bytecode)
+        .and_then(|function| Loaded::new(lua, function, &bytecode))
+        .map_err(failed)?;
     cache.insert(id, bytecode.len(), function.clone());
     Ok(function)
 }

@@ -2,11 +2,35 @@
 //!
 //! Each run of a script gets a new table of globals. What the script assigns stays in this table and ends
 //! with the call. A name that the table does not have is looked up in the machine's own globals, which are
-//! frozen and the same for all.
+//! frozen and the same for all. Scripts that cannot change their globals all share one frozen table instead.
 
 use mlua::{FromLuaMulti, Function, IntoLuaMulti, Lua, LuaString, Table};
 
+use super::bytecode::global_uses;
 use super::raw::{Stack, briefly};
+
+/// The registry key of the globals of scripts that cannot change them.
+const FROZEN: &str = "frozen globals";
+
+/// The function of a script.
+#[derive(Clone)]
+pub(in crate::script) struct Loaded {
+    function: Function,
+    needs_new_globals: bool,
+}
+
+impl Loaded {
+    /// Prepares a function that has just been loaded from this bytecode.
+    pub(super) fn new(lua: &Lua, function: Function, bytecode: &[u8]) -> mlua::Result<Self> {
+        // Without `getfenv`, only an assignment or `_G` reaches the table.
+        let needs_new_globals = global_uses(bytecode)
+            .is_none_or(|uses| uses.iter().any(|own| own.is_assignment || own.name == "_G"));
+        if !needs_new_globals {
+            function.set_environment(lua.named_registry_value(FROZEN)?)?;
+        }
+        Ok(Loaded { function, needs_new_globals })
+    }
+}
 
 /// Makes tables of globals.
 #[derive(Clone)]
@@ -21,13 +45,25 @@ pub(in crate::script) struct Globals {
 }
 
 impl Globals {
-    /// Runs the function of a script with new globals.
+    /// Makes the table that [`Loaded::new`] uses.
+    pub(super) fn register_frozen(&self, lua: &Lua) -> mlua::Result<()> {
+        let frozen = lua.create_table_from([("kvdb", &self.kvdb)])?;
+        frozen.set_metatable(Some(self.metatable.clone()))?;
+        frozen.set_readonly(true);
+        frozen.set_safeenv(true);
+        lua.set_named_registry_value(FROZEN, frozen)
+    }
+
+    /// Runs the function of a script, with globals that no earlier run has changed.
     pub(in crate::script) fn run<R: FromLuaMulti>(
         &self,
         lua: &Lua,
-        function: &Function,
+        Loaded { function, needs_new_globals }: &Loaded,
         arguments: impl IntoLuaMulti,
     ) -> mlua::Result<R> {
+        if !needs_new_globals {
+            return function.call(arguments);
+        }
         briefly(lua, |stack| self.renew(stack, function))?;
         let result = function.call(arguments);
         // The function stays in the cache, and would keep its last globals alive.

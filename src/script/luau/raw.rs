@@ -28,7 +28,12 @@ use crate::kv::number::EXACT_MAX;
 pub(in crate::script) struct Stack<'l> {
     lua: &'l Lua,
     state: *mut ffi::lua_State,
+    /// The number of slots above the top that are known to exist.
+    room: c_int,
 }
+
+/// Slots are reserved in steps of this size.
+const RESERVED_SLOTS: c_int = 16;
 
 /// A position on the stack, from 1.
 #[derive(Clone, Copy)]
@@ -55,7 +60,7 @@ pub(in crate::script) fn with_stack<T, R: FromLuaMulti>(
     // destructors of `work`.
     let top = unsafe {
         lua.exec_raw(arguments, |state| {
-            result = Some(work(&mut Stack { lua, state }));
+            result = Some(work(&mut Stack { lua, room: 0, state }));
             if ffi::lua_gettop(state) > 1 {
                 ffi::lua_replace(state, 1);
                 ffi::lua_settop(state, 1);
@@ -130,14 +135,15 @@ pub(in crate::script) fn results(
 ) -> mlua::Result<Results> {
     lifting_memory_limit(lua, bytes, |is_lifted| {
         if is_lifted {
-            let mut stack = Stack { lua, state: lua.exec_raw_lua(RawLua::state) };
+            let mut stack = Stack { lua, room: 0, state: lua.exec_raw_lua(RawLua::state) };
             let below = stack.top();
             work(&mut stack)?;
             return Ok(Results(Place::Stack(below, stack.top())));
         }
         let mut result = Ok(());
         // SAFETY: as in `with_stack`.
-        let values = unsafe { lua.exec_raw((), |state| result = work(&mut Stack { lua, state })) };
+        let values =
+            unsafe { lua.exec_raw((), |state| result = work(&mut Stack { lua, room: 0, state })) };
         result.and(values).map(|values| Results(Place::References(values)))
     })
 }
@@ -255,6 +261,46 @@ pub(in crate::script) fn with_check(
     wrap(lua, (original, count, check), 6, wrapper)
 }
 
+/// Wraps Luau's `tonumber`. If its argument is a userdata, or its result at least 2^63, `adjust` gets that result and the
+/// arguments, and returns the final result.
+pub(in crate::script) fn to_number(
+    lua: &Lua,
+    original: &Function,
+    adjust: &Function,
+) -> mlua::Result<Function> {
+    unsafe extern "C-unwind" fn wrapper(state: *mut ffi::lua_State) -> c_int {
+        let [original, adjust] = [1, 2].map(ffi::lua_upvalueindex);
+        // SAFETY: a C function has room for 20 values, the upvalues are those of `to_number`, and the original pushes one result.
+        unsafe {
+            let count = ffi::lua_gettop(state);
+            if count == 1
+                && let Some(number) = text_at(state, 1).and_then(small_integer)
+            {
+                ffi::lua_pushnumber(state, number);
+                return 1;
+            }
+            ffi::lua_tocfunction(state, original).map(|original| original(state));
+            if ffi::lua_type(state, 1) == ffi::LUA_TUSERDATA
+                || ffi::lua_tonumber(state, -1).abs() >= i64::MAX as f64
+            {
+                ffi::lua_insert(state, 1);
+                ffi::lua_pushvalue(state, adjust);
+                ffi::lua_insert(state, 1);
+                ffi::lua_call(state, count + 1, 1);
+            }
+            1
+        }
+    }
+    wrap(lua, (original, adjust), 0, wrapper)
+}
+
+/// Parses up to 15 digits, which is many times faster than `strtod`.
+fn small_integer(text: &[u8]) -> Option<f64> {
+    let add =
+        |sum: u64, digit: &u8| digit.is_ascii_digit().then(|| sum * 10 + u64::from(digit - b'0'));
+    (1..=15).contains(&text.len()).then(|| text.iter().try_fold(0, add))?.map(|sum| sum as f64)
+}
+
 /// The key of the only field of a proxy (`functions/json_proxy.rs`). No script can make this value.
 pub(in crate::script) const PROXY_STATE: LightUserData = LightUserData(std::ptr::dangling_mut());
 
@@ -344,12 +390,20 @@ impl Stack<'_> {
 
     /// A table that is below the values that are about to be stored in it.
     fn target(&self, slot: Slot, values: c_int) -> c_int {
-        self.index(Slot(slot.0 + values));
-        self.table(slot)
+        assert!(slot.0 >= 1 && slot.0 + values <= self.top().0, "the slot was removed");
+        assert!(
+            unsafe { ffi::lua_type(self.state, slot.0) } == ffi::LUA_TTABLE,
+            "the slot holds no table"
+        );
+        slot.0
     }
 
     fn reserve(&mut self, slots: c_int) {
-        unsafe { ffi::lua_rawcheckstack(self.state, slots) }
+        if self.room < slots {
+            self.room = slots.max(RESERVED_SLOTS);
+            unsafe { ffi::lua_rawcheckstack(self.state, self.room) }
+        }
+        self.room -= slots;
     }
 
     pub(in crate::script) fn is_table(&self, slot: Slot) -> bool {

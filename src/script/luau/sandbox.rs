@@ -60,6 +60,7 @@ impl Sandbox {
         metatable.set_readonly(true);
         let names = [lua.create_string("kvdb")?, lua.create_string("_G")?];
         let globals = Globals { kvdb, shared: all.clone(), metatable, names };
+        globals.register_frozen(&lua)?;
         all.raw_set("require", functions::require(&lua, host, &globals)?)?;
         extension.map_or(Ok(()), |extend| extend(&lua, host, &globals))?;
         all.for_each(|name: Value, value: Value| visible.raw_set(name, value))?;

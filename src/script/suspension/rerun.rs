@@ -42,8 +42,8 @@ impl Review {
 /// Runs a call until it repeats the requests that it can, and uses no value of one that it no longer makes.
 pub(in crate::script) fn until_settled(
     call: &ScriptCall,
-    mut txn: Transaction,
-    mut run: impl FnMut(Transaction, History) -> (Report, Review),
+    mut txn: Box<Transaction>,
+    mut run: impl FnMut(Box<Transaction>, History) -> (Report, Review),
 ) -> Report {
     let Some(last) = call.resumed.fetched.last() else { return run(txn, History::default()).0 };
     let (mut history, reads) = (last.0.history.clone(), txn.reads);

@@ -494,3 +494,33 @@ fn no_error_shows_a_line_of_our_own_lua_code() {
         assert!(!caught.contains("[kvdb]"), "{source}: {caught}");
     }
 }
+
+#[test]
+fn no_way_of_setting_a_global_reaches_another_run() {
+    for set in [
+        "x = 1",
+        "function x() end",
+        "_G.x = 1",
+        "local g = _G g.x = 1",
+        "rawset(_G, 'x', 1)",
+        "pcall(function() x = 1 end)",
+        "for _ = 1, 1 do x, y = 1, 2 end",
+    ] {
+        let source = format!("kvdb.print(x == nil) {set}");
+        let mut world = world().script("m", &source);
+        for run in [&source, &source, "require('m')", "kvdb.print(x == nil)"] {
+            assert_eq!(world.prints(run), "true", "{set}");
+        }
+    }
+}
+
+#[test]
+fn tonumber_agrees_with_the_conversion_of_arithmetic() {
+    let source = r#"for _, text in { "", "0", "007", "-0", "+1", " 1", "1 ", "1e3", "0x10", "1.5", "1a", "9:", "/",
+        "999999999999999", "9999999999999999", "99999999999999999999" } do
+        local ok, sum = pcall(function() return text + 0 end)
+        assert(tonumber(text) == (ok and sum or nil), text)
+    end
+    kvdb.print(tonumber("10", 2), tonumber(nil), tonumber(7), (pcall(tonumber)))"#;
+    assert_eq!(world().prints(source), "2nil7false");
+}
