@@ -76,12 +76,15 @@ impl Group {
         let missing = || Error::not_found(Missing::Bucket, bucket.as_str());
         let (view, now) = self.linearizable_view().await?;
         let id = store::bucket_id(&*view, bucket)?.ok_or_else(missing)?;
-        let mut txn = transaction::read_only(view, id, now)?.ok_or_else(missing)?;
-        if !self.0.next_expiries.is_pending(&txn)?
-            || mutant::is(Mutant::NoTick)
-            || rehearse(&mut txn) && !txn.saw_pending_expiry()
+        // The block keeps the transaction out of the future.
         {
-            return Ok(txn);
+            let mut txn = transaction::read_only(view, id, now)?.ok_or_else(missing)?;
+            if !self.0.next_expiries.is_pending(&txn)?
+                || mutant::is(Mutant::NoTick)
+                || rehearse(&mut txn) && !txn.saw_pending_expiry()
+            {
+                return Ok(txn);
+            }
         }
         // The bucket's time is then at least that of this read. What expires later does not concern this read.
         let view = self.view_after_tick(id, now).boxed().await?;
@@ -132,25 +135,31 @@ impl Group {
             return self.read_stale(bucket).map(|(txn, age)| (txn, Some(age)));
         }
         if stale {
-            self.wait_for_revision(bucket, min_revision).await?;
+            if min_revision.is_some() {
+                self.wait_for_revision(bucket, min_revision).boxed().await?;
+            }
             let (txn, age) = self.read_stale(bucket)?;
             return Ok((at_least(txn, min_revision)?, Some(age)));
         }
-        let mut txn = self.read_rows(bucket, rehearse).await?;
-        if min_revision.is_some_and(|asked| txn.read_revision() < asked) {
-            self.wait_for_revision(bucket, min_revision).await?;
-            txn = self.read(bucket).await?;
+        if let Ok(txn) = at_least(self.read_rows(bucket, rehearse).await?, min_revision) {
+            return Ok((txn, None));
         }
-        Ok((at_least(txn, min_revision)?, None))
+        self.wait_for_revision(bucket, min_revision).boxed().await?;
+        Ok((at_least(self.read(bucket).boxed().await?, min_revision)?, None))
     }
 
     /// Reads a key, on a thread of the disk pool if that would wait for a slow disk.
-    pub async fn read_key(&self, mut txn: Transaction, key: &Key) -> Result<Option<Record>> {
+    pub fn read_key(
+        &self,
+        mut txn: Transaction,
+        key: &Key,
+    ) -> impl Future<Output = Result<Option<Record>>> + use<'_> {
+        // An `async fn` would make the future of every read large enough for the transaction.
         if let (found, false) = memory_only(|| txn.get(key)) {
-            return found;
+            return std::future::ready(found).left_future();
         }
-        let key = key.clone();
-        self.0.executor.disk_reads().run(txn.bucket(), move |_| txn.get(&key)).boxed().await?
+        let (key, pool) = (key.clone(), self.0.executor.disk_reads());
+        async move { pool.run(txn.bucket(), move |_| txn.get(&key)).await? }.boxed().right_future()
     }
 
     /// Takes this node's own view of a bucket, and returns how long ago it was last known to be up to date.

@@ -74,7 +74,7 @@ pub(super) async fn wait_for_backup(
     lacks_move: impl AsyncFn() -> Result<bool>,
 ) -> Result<()> {
     note(&format!("waiting until the {side}'s backup has the move; `kvdb status` shows its state"));
-    let deadline = Instant::now() + Duration::from_mins(BACKUP_MINUTES_MAX);
+    let deadline = Instant::now() + Duration::from_secs(60 * BACKUP_MINUTES_MAX);
     while Patience::default().repeat(&lacks_move).await? {
         if Instant::now() >= deadline {
             return Err(CliError::Other(format!(
@@ -93,7 +93,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_wait_for_a_backup_ends() {
         for (minutes, succeeds) in [(29, true), (31, false)] {
-            let done = Instant::now() + Duration::from_mins(minutes);
+            let done = Instant::now() + Duration::from_secs(60 * minutes);
             let waited = wait_for_backup("source", async || Ok(Instant::now() < done)).await;
             assert_eq!((waited.is_ok(), Instant::now() >= done), (succeeds, succeeds));
         }

@@ -28,31 +28,32 @@ pub(crate) async fn get(server: &ServerState, head: &RequestHead) -> Outcome {
     let rehearse =
         |txn: &mut Transaction| check_read(txn, head, key).and_then(|()| txn.get(key)).is_ok();
     let read = server.node.group().read_rows_with(bucket, consistency, rehearse);
-    let (outcome, age) = match read.await {
-        Ok((txn, age)) => (answer_key(server, txn, head, key).await, age),
+    let (response, age) = match read.await {
+        Ok((txn, age)) => (answer_key(server, txn, head, key), age),
         Err(error) => {
-            (Err(error.into()), consistency.stale.then(|| server.node.group().state_age()))
+            let age = consistency.stale.then(|| server.node.group().state_age());
+            return with_age(server, head, Err(error.into()), age);
         }
     };
-    with_age(server, head, outcome, age)
+    with_age(server, head, response.await, age)
 }
 
-async fn answer_key(
+fn answer_key(
     server: &ServerState,
     mut txn: Transaction,
     head: &RequestHead,
     key: &Key,
-) -> Outcome {
+) -> impl Future<Output = Outcome> {
     let revision = txn.read_revision();
-    let at_revision = |error| Failure { error, revision: Some(revision) };
-    check_read(&mut txn, head, key).map_err(at_revision)?;
-    let missing =
-        || at_revision(Error::not_found(Missing::Key, key.bytes().escape_ascii().to_string()));
-    let record =
-        server.node.group().read_key(txn, key).await.map_err(at_revision)?.ok_or_else(missing)?;
-    let mut response = answer_value(record).map_err(at_revision)?;
-    response::set_revision(response.headers_mut(), revision);
-    Ok(response)
+    let read = check_read(&mut txn, head, key).map(|()| server.node.group().read_key(txn, key));
+    async move {
+        let at_revision = |error| Failure::at(revision, error);
+        let missing = || Error::not_found(Missing::Key, key.bytes().escape_ascii().to_string());
+        let record = read.map_err(at_revision)?.await.and_then(|found| found.ok_or_else(missing));
+        let mut response = record.and_then(answer_value).map_err(at_revision)?;
+        response::set_revision(response.headers_mut(), revision);
+        Ok(response)
+    }
 }
 
 fn check_read(txn: &mut Transaction, head: &RequestHead, key: &Key) -> Result<()> {

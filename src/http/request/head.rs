@@ -235,6 +235,9 @@ impl RequestHead {
 
     /// Returns true if the body has this media type; parameters are ignored.
     pub(crate) fn has_media_type(&self, media: &str) -> bool {
+        if self.headers.get(CONTENT_TYPE).is_some_and(|own| own == media) {
+            return true;
+        }
         let content_type = self.header(&CONTENT_TYPE).unwrap_or_default();
         let own = content_type.split(';').next().unwrap_or_default();
         own.trim().eq_ignore_ascii_case(media)

@@ -37,14 +37,16 @@ impl Query {
 
     /// Values without escapes share the memory of `raw`.
     fn parse_shared(raw: &Bytes) -> Self {
+        let has_escapes = memchr::memchr2(b'+', b'%', raw).is_some();
         let pairs = without_bom(raw).split(|byte| *byte == b'&').filter(|pair| !pair.is_empty());
-        Query(pairs.map(|pair| parse_pair(raw, pair)).collect())
+        Query(pairs.map(|pair| parse_pair(raw, pair, has_escapes)).collect())
     }
 
     /// Parses a form, and limits the number of its fields. A form can be as large as a body, and in memory
     /// each field takes many times its bytes.
     pub(crate) fn parse_form(raw: &Bytes) -> Result<Self> {
-        if raw.iter().filter(|byte| **byte == b'&').count() >= FORM_FIELDS_MAX {
+        if raw.len() >= FORM_FIELDS_MAX && memchr::memchr_iter(b'&', raw).count() >= FORM_FIELDS_MAX
+        {
             return Err(too_many_fields());
         }
         Ok(Self::parse_shared(raw))
@@ -197,7 +199,8 @@ fn parameter(disposition: &str, wanted: &str) -> Option<String> {
 }
 
 /// Parses a pair that is a part of `raw`.
-fn parse_pair(raw: &Bytes, pair: &[u8]) -> Field {
+fn parse_pair(raw: &Bytes, pair: &[u8], has_escapes: bool) -> Field {
+    let decode = |text| if has_escapes { decode(text) } else { Cow::Borrowed(text) };
     let mut halves = pair.splitn(2, |byte| *byte == b'=');
     let name = decode(halves.next().unwrap_or_default());
     let value = match decode(halves.next().unwrap_or_default()) {

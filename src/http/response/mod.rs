@@ -5,8 +5,6 @@ pub(super) mod etag;
 pub(super) mod failure;
 pub(super) mod format;
 
-use std::fmt::Write as _;
-
 use axum::body::Body;
 use axum::response::Response;
 use bytes::Bytes;
@@ -172,10 +170,8 @@ pub(crate) fn set_revision(headers: &mut HeaderMap, revision: u64) {
 
 /// A version as an entity tag.
 pub(crate) fn etag(version: u64) -> Result<HeaderValue> {
-    // Every version fits: the text is allocated once, and becomes the header without a copy.
-    let mut text = String::with_capacity(22);
-    // Writing to memory cannot fail.
-    let _ = write!(text, "\"{version}\"");
+    // A text without spare capacity becomes the header without another allocation.
+    let text = ["\"", itoa::Buffer::new().format(version), "\""].concat();
     HeaderValue::try_from(text).map_err(|e| Error::Internal(format!("entity tag: {e}")))
 }
 

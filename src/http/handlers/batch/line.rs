@@ -13,6 +13,7 @@ use smol_str::SmolStr;
 use super::response::Kind;
 use crate::api::data::RUN_FIELDS;
 use crate::api::paths;
+use crate::encoding::shared_copy;
 use crate::error::{Error, Result};
 use crate::eval::BucketRequest;
 use crate::executor;
@@ -41,7 +42,7 @@ pub(super) struct Parser {
     headers: Arc<[(SmolStr, SmolStr)]>,
     vars: BTreeMap<SmolStr, Bytes>,
     cookies: Vec<u8>,
-    remote_addr: Bytes,
+
     cause: Cause,
     value_bytes_max: usize,
     /// True if the query requests a dry run. A script may implement one; an operation would be applied.
@@ -62,7 +63,7 @@ impl Parser {
             headers: script_headers(head, None),
             vars: script_vars(&head.query, &Query::default(), remote_addr),
             cookies: head.cookies().join(&b';'),
-            remote_addr: remote_addr.to_string().into(),
+
             cause: head.cause,
             value_bytes_max: server.value_bytes_max,
             wants_dry_run: head
@@ -121,7 +122,7 @@ impl Parser {
         for (field, raw) in fields {
             match field.as_str() {
                 "run" => name = Some(ScriptName::parse(&string(field, raw)?)?),
-                "params" => self.add_params(&mut vars, raw)?,
+                "params" => Self::add_params(&mut vars, raw)?,
                 "body" => body = parse_value(field, raw.get()).map_err(Error::invalid)?,
                 "body_base64" => {
                     let bytes = BASE64_STANDARD.decode(string(field, raw)?);
@@ -152,15 +153,21 @@ impl Parser {
     }
 
     /// Adds parameters as a form would: a number as it is spelled, a list or an object as JSON.
-    fn add_params(&self, vars: &mut BTreeMap<SmolStr, Bytes>, raw: &RawValue) -> Result<()> {
-        let params: BTreeMap<SmolStr, &RawValue> = serde_json::from_str(raw.get())
+    fn add_params(vars: &mut BTreeMap<SmolStr, Bytes>, raw: &RawValue) -> Result<()> {
+        // The values share this copy. Slices of the line would keep its whole chunk in memory.
+        let copy = shared_copy(raw.get().as_bytes());
+        let params: BTreeMap<SmolStr, &RawValue> = json::parse(&copy)
             .map_err(|_| Error::invalid("`params` is an object: {\"NAME\":VALUE}"))?;
-        for (name, raw) in params.into_iter().filter(|(_, raw)| raw.get() != "null") {
-            let value = parse_value(&name, raw.get()).map_err(Error::invalid)?;
+        // Nobody can fake the address.
+        for (name, raw) in
+            params.into_iter().filter(|(name, raw)| name != REMOTE_ADDR && raw.get() != "null")
+        {
+            let value = match verbatim(raw.get()) {
+                Some(text) => copy.slice_ref(text.as_bytes()),
+                None => parse_value(&name, raw.get()).map_err(Error::invalid)?,
+            };
             vars.insert(name, value);
         }
-        // Nobody can fake it.
-        vars.insert(REMOTE_ADDR.into(), self.remote_addr.clone());
         Ok(())
     }
 
@@ -174,6 +181,14 @@ impl Parser {
             hash.update(text);
         }
         hash.finalize().into()
+    }
+}
+
+/// The text of a JSON value that needs no conversion: a number, or a string without escapes.
+fn verbatim(json: &str) -> Option<&str> {
+    match json.strip_prefix('"') {
+        Some(rest) => rest.strip_suffix('"').filter(|text| !text.as_bytes().contains(&b'\\')),
+        None => Some(json).filter(|json| !json.starts_with(['[', '{'])),
     }
 }
 

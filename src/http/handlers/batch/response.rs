@@ -24,6 +24,8 @@ use crate::metrics;
 
 /// Responses are sent in chunks of about this size.
 const CHUNK_BYTES: usize = 64 << 10;
+/// A chunk starts with this capacity, so that it seldom grows.
+const FIRST_BYTES: usize = 3 << 10;
 
 /// The kind of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,6 +76,9 @@ impl Output {
             self.count();
         }
         self.uncounted.get_or_insert(((kind, response.status), 0)).1 += 1;
+        if self.last.is_empty() {
+            self.last.reserve(FIRST_BYTES);
+        }
         write_line(&mut self.last, &response);
         if self.last.len() >= CHUNK_BYTES {
             self.chunks_bytes += self.last.len();
