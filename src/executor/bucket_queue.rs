@@ -99,8 +99,6 @@ pub(super) struct NextStep {
 }
 
 /// The result of queuing a request.
-// Moved once and matched at once: a box would cost an allocation for each call.
-#[expect(clippy::large_enum_variant)]
 pub(super) enum Enqueued {
     /// The request waits. With `schedule`, the caller must give the queue to the pool.
     Waits { schedule: bool },
@@ -240,7 +238,7 @@ impl BucketQueue {
     /// Keeps a request whose run has missed a row, and returns the requests to rehearse. Call it within the turn.
     pub(super) fn suspend(&self, mut queued: QueuedRequest) -> Vec<Request> {
         let copy = |own: &mut QueuedRequest| {
-            std::mem::take(&mut own.may_rehearse).then(|| own.request.clone())
+            std::mem::take(&mut own.may_rehearse).then(|| Request::clone(&own.request))
         };
         let (own, mut inner) = (copy(&mut queued), self.inner.lock());
         if !queued.is_line() {

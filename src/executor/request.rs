@@ -77,7 +77,8 @@ impl Reply {
 
 /// A request with its place in the queue, and the way back to its caller.
 pub(super) struct QueuedRequest {
-    pub(super) request: Request,
+    /// It is boxed because it moves many times.
+    pub(super) request: Box<Request>,
     /// The number of its last run among those of its bucket.
     pub(super) run: u64,
     /// The second of the executor's time in which it came.
@@ -106,7 +107,7 @@ impl QueuedRequest {
     pub(super) fn new(request: Request, since: u32, reply: Reply, _admitted: Admitted) -> Self {
         QueuedRequest {
             may_rehearse: request.is_routine(),
-            request,
+            request: Box::new(request),
             run: 0,
             since,
             arrived: Instant::now(),

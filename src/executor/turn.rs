@@ -46,14 +46,18 @@ pub(super) fn run_turns(executor: &Arc<Executor>, lane: Lane) {
         let (lane, proposals) = (Rc::clone(lane), Rc::new(TurnProposals::new(executor)));
         let mut turn =
             Turn { executor, queue: &queue, vm: &mut vm, lane, proposals: Rc::clone(&proposals) };
-        let ended = turn.run();
+        let (ended, is_fast) = (turn.run(), turn.lane.get() == Lane::Fast);
         proposals.send();
         if ended == Ended::Here {
             if executor.is_distant.load(Ordering::Relaxed) && queue.needs_hold_timer() {
                 executor.runtime.spawn(limit_hold(Arc::clone(executor), Arc::clone(&queue)));
             }
-            let next = queue.end_turn();
-            take_next_step(executor, queue, &next);
+            match queue.end_turn() {
+                NextStep { schedule: true, pause: false, .. } if is_fast => {
+                    executor.pool.reschedule(queue)
+                }
+                next => take_next_step(executor, queue, &next),
+            }
         }
     });
 }

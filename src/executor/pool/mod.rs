@@ -15,8 +15,8 @@
 //! The keeper ([`self::threads`]) starts a thread when a lane lacks one. The number of threads is at most the places of the
 //! fast lane plus twice the number of long requests that may run: threads aside or spare, and threads of the slow lane.
 //!
-//! Waking a thread is a system call, even if no thread waits. So the waiting ones are counted. And no more threads take
-//! turns than the fast lane has places: work stays where the caches are warm.
+//! A bucket wakes the thread that has run last, and no more threads take turns than the fast lane has places. So work stays
+//! where the caches are warm.
 
 pub(super) mod slow_scripts;
 pub(super) mod stopwatch;
@@ -25,8 +25,9 @@ pub(super) mod time_limit;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::thread::{self, Thread};
 
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::bucket_queue::BucketQueue;
 use crate::error::{Error, Result};
@@ -34,8 +35,7 @@ use crate::error::{Error, Result};
 /// The lanes, and the threads that serve them.
 pub(super) struct Pool {
     lanes: Mutex<Lanes>,
-    /// Wakes threads of the fast lane that wait for a bucket.
-    fast_work: Condvar,
+
     /// Wakes threads that wait for a place in the fast lane.
     fast_place: Condvar,
     /// Wakes threads of the slow lane that wait for a bucket.
@@ -54,8 +54,8 @@ struct Lanes {
     slow_ready: VecDeque<Arc<BucketQueue>>,
     /// Threads with a place in the fast lane.
     fast: usize,
-    /// Threads among them that wait for a bucket.
-    fast_waiting: usize,
+    /// Threads among them that wait for a bucket. The last one has run most recently.
+    fast_waiting: Vec<Thread>,
     /// Threads that gave their place away and still run the request.
     aside: usize,
     /// Threads that gave their place away and wait for one.
@@ -82,7 +82,7 @@ impl Pool {
     pub(super) fn new(fast_max: usize, slow_max: usize) -> Self {
         Pool {
             lanes: Mutex::default(),
-            fast_work: Condvar::new(),
+
             fast_place: Condvar::new(),
             slow_work: Condvar::new(),
             missing_thread: Condvar::new(),
@@ -95,11 +95,14 @@ impl Pool {
     pub(super) fn schedule(&self, queue: Arc<BucketQueue>) {
         let mut lanes = self.lanes.lock();
         lanes.ready.push_back(queue);
-        let a_thread_waits = lanes.fast_waiting > 0;
+        let waiting = lanes.fast_waiting.pop();
         drop(lanes);
-        if a_thread_waits {
-            self.fast_work.notify_one();
-        }
+        waiting.inspect(Thread::unpark);
+    }
+
+    /// Adds the bucket whose turn a thread of the fast lane has just ended. That thread is free again, so none is woken.
+    pub(super) fn reschedule(&self, queue: Arc<BucketQueue>) {
+        self.lanes.lock().ready.push_back(queue);
     }
 
     /// Returns true if a bucket waits for a thread of the fast lane.
@@ -138,9 +141,12 @@ impl Pool {
             if let Some(queue) = lanes.ready.pop_front() {
                 return Some(queue);
             }
-            lanes.fast_waiting += 1;
-            self.fast_work.wait(&mut lanes);
-            lanes.fast_waiting -= 1;
+            let own = thread::current();
+            let id = own.id();
+            lanes.fast_waiting.push(own);
+            MutexGuard::unlocked(&mut lanes, thread::park);
+            // After a spurious wakeup, the thread is still listed.
+            lanes.fast_waiting.retain(|other| other.id() != id);
         }
     }
 
@@ -264,8 +270,10 @@ impl Pool {
     }
 
     pub(super) fn stop(&self) {
-        self.lanes.lock().stopped = true;
-        for waiting in [&self.fast_work, &self.fast_place, &self.slow_work, &self.missing_thread] {
+        let mut lanes = self.lanes.lock();
+        lanes.stopped = true;
+        lanes.fast_waiting.iter().for_each(Thread::unpark);
+        for waiting in [&self.fast_place, &self.slow_work, &self.missing_thread] {
             waiting.notify_all();
         }
     }
