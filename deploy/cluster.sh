@@ -627,6 +627,10 @@ load_app() {
     for path in 'articles/a-[1-2000]?n=[1-10]' 'articles?offset=[0-1999]' 'articles?tag=a&n=[1-2000]'; do
         "${request[@]}" "$api/$path"
     done
+    # Code that the profile lacks is optimized for size, so queues, locks and limits get requests too.
+    for path in 'queues/q[1-5000]/push' 'queues/q[1-5000]/take' 'locks/l[1-5000]/acquire' 'limits/l[1-5000]?limit=9&per=60'; do
+        "${request[@]}" --header 'authorization: Bearer S' --data '' "$(url 1)/-/buckets/conduit/$path"
+    done
 }
 
 load() {
