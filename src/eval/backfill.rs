@@ -11,6 +11,7 @@ use super::prepare::prepare_unattended;
 use super::script::{call_unattended, check_status, is_node_failure};
 use crate::error::{Error, Result};
 use crate::kv::Transaction;
+use crate::kv::coordination::queue;
 use crate::kv::index::build;
 use crate::kv::migration::{Migration, MigrationState};
 use crate::script::ScriptCall;
@@ -50,7 +51,7 @@ pub(super) fn migrate_key(
         Err(error) if is_node_failure(&error) => Err(error),
         Err(error) => {
             txn.discard();
-            cx.limits.count_failure(txn)?;
+            queue::count_failure(txn)?;
             before.fail(txn, &key, &error).map(|()| StepResult::Failed)
         }
     }

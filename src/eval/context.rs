@@ -7,11 +7,11 @@ use super::diagnostics::stats::Stats;
 use super::output::{Evaluation, Output, StepResult, Written};
 use super::request::Request;
 use crate::error::{Error, Failure, Result};
-use crate::kv::coordination::call::ONCE;
+use crate::kv::coordination::call::{ONCE, QUEUE};
 use crate::kv::coordination::queue;
 use crate::kv::{
-    Answer, BucketId, BucketMeta, Command, CommandId, Effect, Finished, Overlay, Replaced,
-    SharedView, Table, Transaction, idempotency,
+    Answer, BucketId, BucketMeta, Command, CommandId, Effect, Finished, Overlay, Record, Replaced,
+    Row, SharedView, Table, Transaction, idempotency,
 };
 use crate::mutant::{self, Mutant};
 use crate::script::{self, Suspension, Vm, Watchdog};
@@ -37,36 +37,30 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Bounds the growth that quotas exempt, which a tenant could otherwise repeat for ever.
+    /// Rejects the writes of queue keys far above the node's quotas. A tenant could otherwise trade grown jobs for new ones for ever.
     fn check_ceiling(&self, txn: &Transaction) -> Result<()> {
-        let (before, after) = (txn.counts_before(), txn.counts());
-        for (what, before, after, max, allowance) in [
-            ("keys", before.keys, after.keys, self.bucket_keys_max, JOB_KEYS_MAX),
-            ("bytes", before.bytes, after.bytes, self.bucket_bytes_max, JOB_BYTES_MAX),
+        let sets_job = |(row, value): (&Row, Option<_>)| value.is_some() && is_key_with(row, QUEUE);
+        for (what, used, max, allowance) in [
+            ("keys", txn.counts().keys, self.bucket_keys_max, JOB_KEYS_MAX),
+            ("bytes", txn.counts().bytes, self.bucket_bytes_max, JOB_BYTES_MAX),
         ] {
-            if max > 0 && after > before.max(max.saturating_mul(2).saturating_add(allowance)) {
+            if max > 0
+                && used > max.saturating_mul(2).saturating_add(allowance)
+                && txn.writes().any(sets_job)
+            {
                 return Err(Error::Quota { what, max });
             }
         }
         Ok(())
     }
 
-    /// Counts a script's failure against the jobs that it has taken, if there is room. Its own writes must be discarded.
-    pub(super) fn count_failure(&self, txn: &mut Transaction) -> Result<()> {
-        queue::count_failure(txn)?;
-        if self.check_ceiling(txn).is_err() {
-            txn.discard();
-        }
-        Ok(())
-    }
-
     /// Fails if a transaction makes a bucket larger than its policy or this node allows.
     pub fn check_quotas(&self, txn: &mut Transaction) -> Result<()> {
+        self.check_ceiling(txn)?;
         let (before, after) = (txn.counts_before(), txn.counts());
         if after.keys <= before.keys && after.bytes <= before.bytes {
             return Ok(());
         }
-        self.check_ceiling(txn)?;
         let policy = txn.policy()?;
         let [[keys, bytes], [job_keys, job_bytes]] =
             txn.coordinated.as_ref().map_or([[0; 2]; 2], |notes| [notes.growth, notes.job_growth]);
@@ -99,10 +93,17 @@ impl Limits {
 
 /// Returns true for the write with which `kvdb lock --once-per` records a success. It shares the allowance of locks.
 fn only_marks_periods(txn: &Transaction) -> bool {
-    txn.writes().all(|(row, _)| match row.table {
-        Table::Key => memchr::memmem::find(&row.name, ONCE.as_bytes()).is_some(),
-        other => matches!(other, Table::Expiry | Table::Idempotency),
-    })
+    let is_mark = |record: Record| record.value.is_empty() && record.expires_at.is_some();
+    txn.writes().filter(|(row, _)| !matches!(row.table, Table::Expiry | Table::Idempotency)).all(
+        |(row, value)| {
+            is_key_with(row, ONCE)
+                && value.is_some_and(|value| Record::decode(value).is_ok_and(is_mark))
+        },
+    )
+}
+
+fn is_key_with(row: &Row, part: &str) -> bool {
+    row.table == Table::Key && memchr::memmem::find(&row.name, part.as_bytes()).is_some()
 }
 
 /// A request, and everything that it needs to run.
@@ -180,7 +181,7 @@ impl Context<'_> {
             }
         };
         let has_own_writes = effect.is_some() || txn.writes().next().is_some();
-        if !has_own_writes && let Err(error) = self.limits.count_failure(&mut txn) {
+        if !has_own_writes && let Err(error) = queue::count_failure(&mut txn) {
             txn.discard();
             result = Err(Failure::at(txn.read_revision(), error));
         }

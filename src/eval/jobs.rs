@@ -11,6 +11,7 @@ use super::prepare::prepare_unattended;
 use super::script::{call_unattended, check_status, is_node_failure};
 use crate::error::{Error, Result};
 use crate::kv::Transaction;
+use crate::kv::coordination::queue;
 use crate::kv::jobs::{self, Response, State, Work, references, step};
 use crate::mutant::{self, Mutant};
 use crate::script::{CallKind, JobContext, PreparedCall, ScriptCall};
@@ -81,7 +82,7 @@ fn fire(
         Err(_) if mutant::is(Mutant::NoRollback) => Ok(StepResult::Failed),
         Err(error) => {
             txn.discard();
-            cx.limits.count_failure(txn)?;
+            queue::count_failure(txn)?;
             step::fail(txn, &step.id, due, &error.to_string()).map(|()| StepResult::Failed)
         }
     }

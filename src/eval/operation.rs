@@ -4,7 +4,7 @@ use super::context::{Context, Ran};
 use super::retry;
 use crate::error::Result;
 use crate::kv::coordination::call::stamp;
-use crate::kv::coordination::{self, Call, Caller};
+use crate::kv::coordination::{self, Action, Call, Caller};
 use crate::kv::{Answer, Credential, Operation, Transaction, grant};
 
 /// Runs an operation with the permissions of a credential.
@@ -58,5 +58,9 @@ pub(super) fn coordinate(
     if !is_denial {
         retry::record(cx, txn, &answer, None)?;
     }
-    cx.limits.check_quotas(txn).map(|()| Ran::Responded(answer))
+    // The others add no job, and must work however full the bucket is, or no job could leave it.
+    if !(call.action.continues_lease() || call.action == Action::Take) {
+        cx.limits.check_quotas(txn)?;
+    }
+    Ok(Ran::Responded(answer))
 }

@@ -297,6 +297,7 @@ fn a_full_bucket_has_a_bounded_allowance_for_locks_and_limits() {
     assert_eq!(leader.lua("lock.acquire('l') kvdb.set('k', 1)"), 413);
     assert_eq!(leader.lua("lock.acquire('l') queue.take('q')"), 200);
     assert_eq!(leader.lua("kvdb.set('l@once:9:0', '', { ttl = 9 })"), 200);
+    assert_eq!(leader.lua("kvdb.set('l@once:x', '')"), 413);
     let fits = |number: &usize| {
         leader
             .ask([Acquire, Consume][number % 2], &format!("name={number}&limit=1&per=9"))
@@ -389,7 +390,11 @@ fn a_backlog_far_above_any_quota_can_be_drained() {
             assert!(job.is_object() && leader.settle(action, &job, "").is_object(), "{job}");
         }
         assert_eq!(leader.lua("queue.take('q') kvdb.set('k', 1)"), 413);
-        assert_eq!(leader.lua("queue.nack('q', queue.take('q').receipt)"), 200);
+        assert_eq!(
+            leader
+                .lua("queue.nack('q', queue.take('q').receipt) kvdb.set('t', 1) kvdb.delete('t')"),
+            200
+        );
         while leader.counts()[0] > 0 {
             leader.fail_next(&format!("error={}", "e".repeat(999)));
         }
@@ -447,15 +452,19 @@ fn the_growth_of_jobs_pays_for_no_other_write() {
 }
 
 #[test]
-fn jobs_stop_growing_far_above_the_quota_of_a_node() {
+fn far_above_the_quota_of_a_node_a_queue_only_drains() {
     let mut leader = leader();
+    leader.ask(Push, "attempts=1");
     leader.ask(Push, "");
     for key in 0..17 {
         assert_eq!(leader.lua(&format!("kvdb.set('{key}', string.rep('x', 2^20))")), 200);
     }
     leader.quotas = [0, 1];
-    assert_eq!(leader.ask(Take, ""), 413);
-    let before = leader.read().counts().bytes;
-    assert_eq!(leader.lua("queue.take('q') error('boom')"), 500);
-    assert_eq!(leader.read().counts().bytes, before);
+    leader.fail_next("error=boom");
+    assert_eq!(leader.ask(Redrive, ""), 413);
+    for add in ["queue.push('q', '')", "kvdb.set('q@queue:due:0', '')"] {
+        assert_eq!(leader.lua(&format!("kvdb.set('0', string.rep('x', 2^20 - 999)) {add}")), 413);
+    }
+    assert_eq!(leader.lua("queue.ack('q', queue.take('q').receipt)"), 200);
+    assert_eq!(leader.counts(), [0, 0, 0, 1]);
 }

@@ -24,6 +24,12 @@ pub(crate) struct Coordinated {
 impl Coordinated {
     /// Notes that the call changes a key that it has written. Exempt growth that it undoes must not pay for other writes.
     pub(super) fn note_rewrite(&mut self, key: &[u8], old: &Bytes, new: Option<&Bytes>) {
+        if !["@queue:", "@lock:"]
+            .iter()
+            .any(|part| memchr::memmem::find(key, part.as_bytes()).is_some())
+        {
+            return;
+        }
         let [keys, bytes] = &mut self.job_growth;
         let freed = new.map_or(key.len() + old.len(), |new| old.len().saturating_sub(new.len()));
         (*keys, *bytes) =
