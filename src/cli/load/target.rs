@@ -150,8 +150,15 @@ impl Target<'_> {
     }
 
     async fn transact(&self, operations: impl Iterator<Item = Value>) -> Result<Bytes> {
-        let body = Bytes::from(json!({"txn": operations.collect::<Value>()}).to_string());
-        Ok(retry(async || self.client.bulk_transaction(self.bucket, body.clone()).await).await?)
+        let operations = Vec::from_iter(operations);
+        // A comparison and the probe store nothing, so they need no room.
+        let stores = operations.last().is_some_and(|last| last.get("set_base64").is_some());
+        let body = Bytes::from(json!({"txn": operations}).to_string());
+        let send = async || match stores {
+            true => self.client.bulk_transaction(self.bucket, body.clone()).await,
+            false => self.client.transaction(self.bucket, body.clone()).await,
+        };
+        Ok(retry(send).await?)
     }
 }
 
