@@ -84,10 +84,7 @@ impl Overlay {
     }
 
     fn clear(&mut self) {
-        self.rows.clear();
-        self.commands.clear();
-        let Overlay { rows, commands, .. } = std::mem::take(self);
-        (self.rows, self.commands) = (rows, commands);
+        *self = Overlay::default();
     }
 
     fn pop_oldest(&mut self) {

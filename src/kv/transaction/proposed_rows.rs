@@ -3,10 +3,12 @@
 //! Most calls only look rows up, which is fastest by hash: comparing names would follow a pointer at each step. The first scan
 //! sorts the rows by name, and they stay so until the overlay is empty again.
 
-use std::collections::{BTreeMap, btree_map, hash_map};
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::OnceLock;
 
 use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::kv::id::CommandId;
 use crate::kv::keyspace::Row;
@@ -14,62 +16,74 @@ use crate::kv::keyspace::Row;
 /// The newest value of a row, and the command that wrote it.
 type Newest = (CommandId, Option<Bytes>);
 
-/// An empty overlay keeps a table with up to this capacity, which its next turn would otherwise grow again.
-const KEPT_ROWS_MAX: usize = 4096;
-
 #[derive(Debug, Default)]
 pub(in crate::kv) struct ProposedRows {
-    /// Its seed is random, so that chosen keys cannot slow it down. Nothing depends on its order. It is outdated once `by_name` is set.
-    by_hash: Option<Box<foldhash::HashMap<Row, Newest>>>,
+    /// This is a tree, so that chosen keys cannot slow it down. It is outdated once `by_name` is set.
+    by_hash: BTreeMap<u64, usize>,
+    /// The rows that `by_hash` refers to, and the free positions among them.
+    slots: Vec<Option<(Row, Newest)>>,
+    free: Vec<usize>,
     by_name: OnceLock<BTreeMap<Row, Newest>>,
+}
+
+fn hash(row: &Row) -> u64 {
+    let hash = xxh3_64(&row.name) ^ row.table as u64;
+    // Tests meet collisions with few rows.
+    if cfg!(test) { hash % 64 } else { hash }
 }
 
 impl ProposedRows {
     pub(super) fn get(&self, row: &Row) -> Option<&Newest> {
         match self.by_name.get() {
             Some(by_name) => by_name.get(row),
-            None => self.by_hash.as_ref()?.get(row),
+            None if self.by_hash.is_empty() => None,
+            None => {
+                let (own, newest) = self.slots.get(*self.by_hash.get(&hash(row))?)?.as_ref()?;
+                (own == row).then_some(newest)
+            }
         }
     }
 
     /// Returns the rows in their order.
     pub(in crate::kv) fn sorted(&self) -> &BTreeMap<Row, Newest> {
-        let rows = self.by_hash.as_deref().into_iter().flatten();
-        self.by_name
-            .get_or_init(|| rows.map(|(row, newest)| (row.clone(), newest.clone())).collect())
+        self.by_name.get_or_init(|| self.slots.iter().flatten().cloned().collect())
     }
 
     pub(super) fn insert(&mut self, row: Row, newest: Newest) {
-        match self.by_name.get_mut() {
-            Some(by_name) => {
-                self.by_hash = None;
-                by_name.insert(row, newest)
+        if self.by_name.get().is_none() {
+            let position = *self.by_hash.entry(hash(&row)).or_insert_with(|| {
+                self.free.pop().unwrap_or_else(|| {
+                    self.slots.push(None);
+                    self.slots.len() - 1
+                })
+            });
+            let slot = self.slots.get_mut(position);
+            if let Some(slot) = slot.filter(|slot| slot.as_ref().is_none_or(|(own, _)| *own == row))
+            {
+                *slot = Some((row, newest));
+                return;
             }
-            None => self.by_hash.get_or_insert_default().insert(row, newest),
-        };
+            // Two rows have the same hash.
+            self.sorted();
+        }
+        self.slots.clear();
+        self.by_name.get_mut().map(|by_name| by_name.insert(row, newest));
     }
 
     /// Removes a row that a command has written, unless a later command has written it too.
     pub(super) fn remove(&mut self, row: Row, command: CommandId) {
         if let Some(by_name) = self.by_name.get_mut() {
-            if let btree_map::Entry::Occupied(entry) = by_name.entry(row)
+            if let Entry::Occupied(entry) = by_name.entry(row)
                 && entry.get().0 == command
             {
                 entry.remove();
             }
-        } else if let Some(by_hash) = &mut self.by_hash
-            && let hash_map::Entry::Occupied(entry) = by_hash.entry(row)
-            && entry.get().0 == command
+        } else if let Entry::Occupied(entry) = self.by_hash.entry(hash(&row))
+            && let Some(slot) = self.slots.get_mut(*entry.get())
+            && slot.take_if(|(_, (writer, _))| *writer == command).is_some()
         {
-            entry.remove();
+            self.free.push(entry.remove());
         }
-    }
-
-    /// Removes all rows.
-    pub(super) fn clear(&mut self) {
-        self.by_name.take();
-        self.by_hash.take_if(|rows| rows.capacity() > KEPT_ROWS_MAX);
-        self.by_hash.iter_mut().for_each(|rows| rows.clear());
     }
 }
 
