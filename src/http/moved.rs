@@ -25,7 +25,7 @@ use crate::error::{Error, Result};
 use crate::kv::placement::BEING_MOVED;
 use crate::kv::{BucketName, Placement};
 use crate::metrics;
-use crate::outbound::Relayed;
+use crate::outbound::{Relay, Relayed};
 
 /// Clusters that a request may pass. While a bucket returns, two of them can point at each other for a moment.
 const HOPS_MAX: u32 = 3;
@@ -81,8 +81,10 @@ async fn relay(
     let mut stopping = async move { node.stopping().await }.boxed();
     let sending =
         server.relay.send(placement.forwarded_to().unwrap_or_default(), &request, body, is_read);
+    let count =
+        |error: &Error| metrics::count_moved_failures(Relay::is_targets_fault(error).into());
     let Relayed { mut response, silence } = tokio::select! {
-        sent = sending => sent?,
+        sent = sending => sent.inspect_err(count)?,
         () = &mut stopping, if head.path.starts_with("/-/") && head.query.get("wait").is_some() => {
             return Err(Error::Unknown("this node is stopping: use another".to_owned()));
         }

@@ -28,7 +28,6 @@ use tokio::time::{Instant, sleep, timeout};
 use super::IDLE_TIME;
 use crate::dns::Names;
 use crate::error::{Error, Result};
-use crate::metrics;
 use crate::tls::ClientTls;
 
 /// Idle connections to one node. Open ones count against the limit on clients' connections.
@@ -44,6 +43,8 @@ const EAGER_BYTES_MAX: u64 = 1 << 20;
 const CONTINUE_TIME_MAX: Duration = Duration::from_secs(1);
 /// The rest of a rejected body is read for this long, so that its client gets to read the response.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(5);
+
+const BROKEN_BODY: &str = "the request's body broke off";
 
 type Client = hyper_util::client::legacy::Client<HttpsConnector<HttpConnector<Hosts>>, Body>;
 /// All attempts share a body. One that fails to connect has not read it.
@@ -128,6 +129,12 @@ impl Relay {
         Ok(Arc::clone(self.targets.lock().entry(url.to_owned()).or_insert_with(new)))
     }
 
+    /// Returns false for an error of [`Relay::send`] that the client has caused.
+    #[must_use]
+    pub fn is_targets_fault(error: &Error) -> bool {
+        !matches!(error, Error::Unknown(why) if why == BROKEN_BODY)
+    }
+
     /// Sends these headers to `/livez` at a URL. Returns those of the response, or the cause of a failure.
     pub async fn probe(
         &self,
@@ -155,8 +162,7 @@ impl Relay {
         let (mut urls, mut why) = (Vec::from_iter(urls), String::new());
         urls.sort_by_cached_key(|url| *self.targets.lock().get(*url)?.failed_at.lock());
         for url in urls {
-            let target =
-                self.target(url).await.inspect_err(|_| metrics::count_moved_failures(1))?;
+            let target = self.target(url).await?;
             let (mut suspicion, mut silence) =
                 (Suspicion(Some(&target)), Arc::clone(&target).silence().boxed());
             let sending = target.client.request(request(url, head, body.clone(), is_large)?);
@@ -181,22 +187,17 @@ impl Relay {
                 // Only the client's body yields this type, so the target has done nothing wrong.
                 Some(Err(error)) if causes(&error).any(AnyError::is::<axum::Error>) => {
                     suspicion.0 = None;
-                    return Err(Error::Unknown(format!(
-                        "the request's body broke off: {}",
-                        cause(&error)
-                    )));
+                    return Err(Error::Unknown(BROKEN_BODY.to_owned()));
                 }
                 Some(Err(error)) => cause(&error),
                 None => "a node is silent".to_owned(),
             };
             if !(is_unsent || (is_read && body.is_none())) {
-                metrics::count_moved_failures(1);
                 return Err(Error::Unknown(format!(
                     "the bucket has moved, and its new cluster did not respond: {why}"
                 )));
             }
         }
-        metrics::count_moved_failures(1);
         Err(Error::AskAnother(format!(
             "the bucket has moved, and this node cannot reach its new cluster: {why}"
         )))

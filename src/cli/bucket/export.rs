@@ -16,7 +16,7 @@ use crate::cli::client::{Client, ScriptMode};
 use crate::cli::index::builds;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{StatusLine, note, print, without_bom};
-use crate::kv::index::{Definition, Rules};
+use crate::kv::index::Rules;
 use crate::kv::limits::TTL_SECONDS_MAX;
 use crate::kv::migration::{MigrationState, Start};
 
@@ -196,24 +196,10 @@ pub(crate) async fn fill(
     Err(cut())
 }
 
-/// An export for an old command names rules that nobody has asked for. This makes them the default again, and returns that.
-pub(super) fn as_default_rules(
-    indexes: &mut BTreeMap<String, Definition>,
-    default: Rules,
-) -> Rules {
-    if default == Rules::Second || indexes.values().all(|index| index.rules.is_none()) {
-        return default;
-    }
-    for index in indexes.values_mut().filter(|index| !index.ignores_rules()) {
-        index.rules = index.rules.or(Some(default)).filter(|rules| *rules != Rules::Second);
-    }
-    Rules::Second
-}
-
 /// Builds the indexes of a line, or stores the progress of its migration.
 async fn add_indexes(client: &Client, bucket: &str, line: Line, rules: Rules) -> Result<()> {
     let mut indexes = line.indexes.unwrap_or_default();
-    let rules = as_default_rules(&mut indexes, rules);
+    let rules = builds::as_default_rules(&mut indexes, rules);
     builds::create(client, bucket, &indexes, false, Some(rules)).await?;
     let Some(migration) = line.migration else { return Ok(()) };
     let (script, start) =

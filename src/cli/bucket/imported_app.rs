@@ -9,6 +9,7 @@ use crate::api::jobs::{JobInfo, PutJob, SchedulerChange};
 use crate::cli::app::upload::Upload;
 use crate::cli::client::Client;
 use crate::cli::client::retry;
+use crate::cli::index::builds;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::note;
 use crate::kv::AppConfig;
@@ -108,7 +109,7 @@ impl<'a> ImportedApp<'a> {
                 self.referring
             ));
         }
-        let rules = super::export::as_default_rules(&mut self.info.config.indexes, rules);
+        let rules = builds::as_default_rules(&mut self.info.config.indexes, rules);
         self.upload.finish(&AppPush::from(&self.info), Some(rules)).await.map(drop)
     }
 }

@@ -13,6 +13,7 @@ mod moves;
 mod relay;
 #[cfg(test)]
 mod tests;
+mod transactions;
 mod types;
 
 use bytes::Bytes;
@@ -32,6 +33,7 @@ pub use self::app::LogQuery;
 pub use self::backup::{Parts, Pieces};
 pub use self::indexes::IndexQuery;
 pub use self::jobs::JobQuery;
+pub(crate) use self::transactions::ROOM_WAIT;
 pub use self::types::{Entry, ListFormat, ListOptions, ScriptMode};
 pub use kvdb_client::internal::transport::parse_urls;
 pub use kvdb_client::internal::{Event, Retry, Watch, retry};
@@ -45,10 +47,6 @@ fn name_older_version(error: ClientError) -> ClientError {
         .if_unknown_route("this node runs version 0.1, which knows no cluster version: try another")
 }
 
-/// A node that is short of space shortens its log within this time.
-pub(crate) const ROOM_WAIT: std::time::Duration = std::time::Duration::from_secs(5);
-/// A smaller transaction counts as an ordinary write, so that a small bucket still fits on a nearly full disk.
-const BULK_BYTES_MIN: usize = 16 << 10;
 /// The media type of scripts.
 const SOURCE: &str = "text/plain";
 /// The media type of the arguments of a script.
@@ -300,31 +298,6 @@ impl Client {
         let answer = self.transport.call(self.request(Method::GET, &path)).await?;
         let cursor = text(&answer.headers, paths::CURSOR).map(str::to_owned);
         Ok((answer.body, cursor))
-    }
-
-    /// Runs a transaction, `{"txn":[…]}`, and returns its results in JSON.
-    pub async fn transaction(&self, bucket: &str, operations: Bytes) -> Result<Bytes> {
-        self.transact(self.request(Method::POST, &bucket_path(bucket)), operations).await
-    }
-
-    /// Runs one of the transactions of an import or a load. It fails before other writes would run out of disk space.
-    pub async fn bulk_transaction(&self, bucket: &str, operations: Bytes) -> Result<Bytes> {
-        let is_bulk = operations.len() >= BULK_BYTES_MIN;
-        let request = self
-            .request(Method::POST, &bucket_path(bucket))
-            .header(http::HeaderName::from_static(paths::BULK), &is_bulk.to_string())?;
-        match self.transact(request.clone(), operations.clone()).await {
-            Err(ClientError::Refused { status: 507, .. }) if is_bulk => {
-                tokio::time::sleep(ROOM_WAIT).await;
-                self.transact(request, operations).await
-            }
-            result => result,
-        }
-    }
-
-    async fn transact(&self, request: Request, body: Bytes) -> Result<Bytes> {
-        let request = Request { body, ..request.header(CONTENT_TYPE, "application/json")? };
-        Ok(self.transport.call_write(request).await?.body)
     }
 
     /// Watches the keys with a prefix, from after a revision or from now.

@@ -73,3 +73,17 @@ pub(super) async fn wait(client: &Client, bucket: &str, mut index: IndexInfo) ->
         None => Ok(index),
     }
 }
+
+/// An export for an old command names rules that nobody has asked for. This makes them the default again, and returns that.
+pub(crate) fn as_default_rules(
+    indexes: &mut BTreeMap<String, Definition>,
+    default: Rules,
+) -> Rules {
+    if default == Rules::Second || indexes.values().all(|index| index.rules.is_none()) {
+        return default;
+    }
+    for index in indexes.values_mut().filter(|index| !index.ignores_rules()) {
+        index.rules = index.rules.or(Some(default)).filter(|rules| *rules != Rules::Second);
+    }
+    Rules::Second
+}
