@@ -216,6 +216,19 @@ impl StateMachine {
         });
     }
 
+    /// Passes commands on to watches. They were not kept if the first watch has begun during their batch.
+    fn publish(&self, applied: Vec<(u64, u64, &Bytes, Option<Box<Command>>)>) -> Result<()> {
+        let applied = applied.into_iter().map(|(index, revision, bytes, kept)| {
+            let command = match kept {
+                Some(command) => *command,
+                None => encoding::decode("command", bytes)?,
+            };
+            Ok(Applied { index, revision, command })
+        });
+        self.feed.publish(&applied.collect::<Result<Vec<_>>>()?);
+        Ok(())
+    }
+
     /// Applies entries as one batch, and returns their responses in the same order.
     fn apply_batch(&self, entries: &[Entry]) -> Result<Vec<Response>> {
         let _run = self.apply_timer.start();
@@ -243,7 +256,12 @@ impl StateMachine {
                         if let Some(version) = command.cluster_version() {
                             (self.before_version)(parse_version(version)?)?;
                         }
-                        applied.push(Applied { index: id.index(), revision, command });
+                        applied.push((
+                            id.index(),
+                            revision,
+                            bytes,
+                            is_watched.then(|| Box::new(command)),
+                        ));
                     }
                     Response(Some(outcome))
                 }
@@ -265,7 +283,7 @@ impl StateMachine {
         position.write(&mut batch)?;
         batch.commit()?;
         if self.feed.is_watched() {
-            self.feed.publish(&applied);
+            self.publish(applied)?;
         }
         if let Some(log_id) = position.log_id {
             self.applied.send_replace(log_id.index());
