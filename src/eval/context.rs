@@ -7,7 +7,7 @@ use super::diagnostics::stats::Stats;
 use super::output::{Evaluation, Output, StepResult, Written};
 use super::request::Request;
 use crate::error::{Error, Failure, Result};
-use crate::kv::coordination::call::{ONCE, QUEUE};
+use crate::kv::coordination::call::ONCE;
 use crate::kv::coordination::queue;
 use crate::kv::{
     Answer, BucketId, BucketMeta, Command, CommandId, Effect, Finished, Overlay, Record, Replaced,
@@ -19,9 +19,6 @@ use crate::script::{self, Suspension, Vm, Watchdog};
 /// Locks and rate limits may exceed a bucket's quotas by this much, so that a consumer can drain a full bucket.
 const LEASE_KEYS_MAX: u64 = 100;
 const LEASE_BYTES_MAX: u64 = 64 << 10;
-/// Jobs grow when they are taken or fail. That may bring a bucket to twice the node's quotas, and this much more.
-const JOB_KEYS_MAX: u64 = 10_000;
-const JOB_BYTES_MAX: u64 = 16 << 20;
 
 /// The limits that a leader enforces.
 #[derive(Clone)]
@@ -37,26 +34,11 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Rejects the writes of queue keys far above the node's quotas. A tenant could otherwise trade grown jobs for new ones for ever.
-    fn check_ceiling(&self, txn: &Transaction) -> Result<()> {
-        let sets_job = |(row, value): (&Row, Option<_>)| value.is_some() && is_key_with(row, QUEUE);
-        for (what, used, max, allowance) in [
-            ("keys", txn.counts().keys, self.bucket_keys_max, JOB_KEYS_MAX),
-            ("bytes", txn.counts().bytes, self.bucket_bytes_max, JOB_BYTES_MAX),
-        ] {
-            if max > 0
-                && used > max.saturating_mul(2).saturating_add(allowance)
-                && txn.writes().any(sets_job)
-            {
-                return Err(Error::Quota { what, max });
-            }
-        }
-        Ok(())
-    }
-
     /// Fails if a transaction makes a bucket larger than its policy or this node allows.
     pub fn check_quotas(&self, txn: &mut Transaction) -> Result<()> {
-        self.check_ceiling(txn)?;
+        if txn.has_growing_job {
+            txn.check_ceiling()?;
+        }
         let (before, after) = (txn.counts_before(), txn.counts());
         if after.keys <= before.keys && after.bytes <= before.bytes {
             return Ok(());
@@ -142,7 +124,7 @@ pub(super) enum Ran {
 impl Context<'_> {
     pub(super) fn begin(&self, overlay: Overlay) -> Transaction {
         let mut txn = Transaction::new(Arc::clone(self.view), self.bucket, overlay, self.now);
-        txn.has_node_quota = (self.limits.bucket_keys_max, self.limits.bucket_bytes_max) != (0, 0);
+        txn.node_quotas = [self.limits.bucket_keys_max, self.limits.bucket_bytes_max];
         txn
     }
 

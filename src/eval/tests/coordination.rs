@@ -452,19 +452,39 @@ fn the_growth_of_jobs_pays_for_no_other_write() {
 }
 
 #[test]
-fn far_above_the_quota_of_a_node_a_queue_only_drains() {
+fn far_above_the_quota_of_a_node_a_queue_works_but_cannot_grow_for_ever() {
     let mut leader = leader();
-    leader.ask(Push, "attempts=1");
     leader.ask(Push, "");
     for key in 0..17 {
         assert_eq!(leader.lua(&format!("kvdb.set('{key}', string.rep('x', 2^20))")), 200);
     }
     leader.quotas = [0, 1];
-    leader.fail_next("error=boom");
-    assert_eq!(leader.ask(Redrive, ""), 413);
-    for add in ["queue.push('q', '')", "kvdb.set('q@queue:due:0', '')"] {
-        assert_eq!(leader.lua(&format!("kvdb.set('0', string.rep('x', 2^20 - 999)) {add}")), 413);
+    for code in [
+        "queue.nack('q', queue.take('q').receipt)",
+        "queue.defer('q', queue.take('q').receipt)",
+        "queue.ack('q', queue.take('q').receipt) kvdb.set('1', string.rep('x', 2^20 - 9)) queue.push('q', '')",
+        "queue.extend('q', queue.take('q').receipt)",
+    ] {
+        assert_eq!(leader.lua(code), 200, "{code}");
     }
-    assert_eq!(leader.lua("queue.ack('q', queue.take('q').receipt)"), 200);
-    assert_eq!(leader.counts(), [0, 0, 0, 1]);
+    for (add, status) in [
+        ("kvdb.set('q@queue:due:0', '')", 413),
+        ("kvdb.set('q@queue:state:0', '')", 413),
+        ("queue.push('q', '', { id = 'i' })", 413),
+        ("queue.push('q', '', { backoff = 1 })", 413),
+        ("for _ = 1, 3 do queue.push('q', '', { attempts = 1 }) end", 200),
+    ] {
+        assert_eq!(
+            leader.lua(&format!("kvdb.set('0', string.rep('x', 2^19)) {add}")),
+            status,
+            "{add}"
+        );
+    }
+    for letter in ["e", "\"", "\u{1}"] {
+        let before = leader.read().counts().bytes;
+        leader.fail_next(&format!("error={}", letter.repeat(999)));
+        assert!(leader.read().counts().bytes < before, "{letter:?}");
+    }
+    assert_eq!(leader.ask(Redrive, ""), 413);
+    assert_eq!(leader.counts(), [0, 0, 1, 3]);
 }

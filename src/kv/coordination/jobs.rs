@@ -30,6 +30,8 @@ const COMPACT_PER_CALL_MAX: u64 = 1000;
 /// A job's state is padded to the size that it usually reaches, so that a take needs no room in the bucket's quota.
 const STATE_BYTES: usize = 280;
 const ERROR_BYTES_MAX: usize = 1000;
+/// With an error of this size, a dead letter is smaller than its job, unless the text has control characters.
+const SHORT_ERROR_BYTES_MAX: usize = 100;
 
 /// The state of a job.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -147,7 +149,8 @@ impl Jobs<'_> {
     }
 
     fn set(&mut self, kind: &str, rest: &str, value: &[u8]) -> Result<()> {
-        self.txn.set_borrowed(&self.key(kind, rest)?, value, None, Lifetime::Unlimited)
+        let key = self.key(kind, rest)?;
+        self.txn.without_ceiling(|txn| txn.set_borrowed(&key, value, None, Lifetime::Unlimited))
     }
 
     pub(super) fn delete(&mut self, kind: &str, rest: &str) -> Result<()> {
@@ -251,7 +254,7 @@ impl Jobs<'_> {
     fn may_begin_compact(&mut self, job: &Job) -> Result<bool> {
         let policy = self.txn.policy()?;
         Ok(job.payload.as_ref().is_some_and(|payload| payload.len() <= COMPACT_BYTES_MAX)
-            && !self.txn.has_node_quota
+            && !self.txn.has_node_quota()
             && (policy.max_keys, policy.max_bytes) == (0, 0)
             && self.txn.cluster_version()? >= version::QUEUES)
     }
@@ -291,9 +294,9 @@ impl Jobs<'_> {
         let (payload, id) = (self.remove(job)?, self.unused_id("dead", &job.id)?);
         self.set("dead", &id, &payload)?;
         if self.txn.cluster_version()? >= version::QUEUES {
-            let error = error.map(|error| match shortened(error, ERROR_BYTES_MAX) {
-                whole if whole == error => whole.to_owned(),
-                _ => format!("{}…", shortened(error, ERROR_BYTES_MAX - '…'.len_utf8())),
+            let error = error.map(|error| match self.txn.check_ceiling() {
+                Ok(()) => abridged(error, ERROR_BYTES_MAX),
+                Err(_) => abridged(error, SHORT_ERROR_BYTES_MAX).replace(char::is_control, " "),
             });
             let failure = Failure {
                 error,
@@ -327,4 +330,11 @@ impl Jobs<'_> {
 
 fn shortened(text: &str, bytes_max: usize) -> &str {
     (0..=bytes_max.min(text.len())).rev().find_map(|end| text.get(..end)).unwrap_or_default()
+}
+
+fn abridged(text: &str, bytes_max: usize) -> String {
+    match text.len() <= bytes_max {
+        true => text.to_owned(),
+        false => format!("{}…", shortened(text, bytes_max - '…'.len_utf8())),
+    }
 }

@@ -66,6 +66,7 @@ pub(super) fn push(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> R
         return Err(Error::invalid(format!("a payload is a string of at most {max} bytes")));
     };
     let mut jobs = open(txn, call, caller, &[Write])?;
+
     let (id, is_duplicate) = match call.get("id") {
         None => ((caller.stamp)(caller.now), None),
         Some(_) => {
@@ -76,6 +77,8 @@ pub(super) fn push(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> R
         }
     };
     if is_duplicate != Some(true) {
+        // With these options, a leased job can outgrow its padded state.
+        jobs.txn.has_growing_job |= backoff > 0 || call.get("id").is_some();
         let (backoff, payload) = ((backoff > 0).then_some(backoff), Some(payload.clone()));
         jobs.schedule(
             Job { id: id.clone(), attempts, backoff, payload, ..Job::default() },
@@ -250,6 +253,7 @@ pub(super) fn cancel(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) ->
 
 pub(super) fn redrive(txn: &mut Transaction, call: &Call, caller: &Caller<'_>) -> Result<Reply> {
     let mut jobs = open(txn, call, caller, &[Enumerate, Read, Delete, Write])?;
+    jobs.txn.check_ceiling()?;
     let only = call.get("id").map(|_| id_of(call)).transpose()?;
     let mut range = jobs.range("dead", only.as_deref().unwrap_or_default());
     range.end = only.map(|_| successor(&range.prefix).into());

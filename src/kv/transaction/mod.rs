@@ -12,6 +12,7 @@
 //! transaction that saw a pending expiry ([`Transaction::saw_pending_expiry`]) must be applied even if it
 //! writes nothing. Otherwise another reader could see the row again.
 
+mod ceiling;
 pub(crate) mod coordinated;
 pub(super) mod decode_cache;
 mod entries;
@@ -72,8 +73,10 @@ pub struct Transaction {
     write_bytes: usize,
     /// The written counts of work queues. The limit on rows does not apply to them.
     count_rows: usize,
-    /// True if the node limits the size of buckets.
-    pub(crate) has_node_quota: bool,
+    /// The node's limits on the keys and the bytes of a bucket; 0 means none.
+    pub(crate) node_quotas: [u64; 2],
+    /// True if it has stored a job that may grow when it is taken.
+    pub(crate) has_growing_job: bool,
     /// The change of the bucket's counts by the writes.
     delta: Counts,
     /// Totals over the old values of the written rows.
@@ -112,7 +115,8 @@ impl Transaction {
             writes: BTreeMap::new(),
             write_bytes: 0,
             count_rows: 0,
-            has_node_quota: false,
+            node_quotas: [0; 2],
+            has_growing_job: false,
             delta: Counts::default(),
             replaced: Replaced::default(),
             reads: 0,
@@ -333,6 +337,9 @@ impl Transaction {
     ) -> Result<()> {
         self.check_writable()?;
         if row.table == Table::Key {
+            if value.is_some() {
+                self.note_job_key(&row.name);
+            }
             index::maintain(self, &row.name, old, value.as_ref())?;
             self.key_writes += 1;
             if let (Some(notes), Some(old)) = (&mut self.coordinated, old)
