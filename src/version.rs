@@ -12,7 +12,7 @@
 //! | 3 | 0.3 | the tables of apps, secrets, hosts and jobs |
 //! | 4 | 0.4 | indexes and migrations; jobs that refer to secrets; encrypted cookies in idempotency records; more settings of apps and endpoints; retired files; a lane of jobs for each script; named tokens and previous keys; the history of pushes; the request that created a job |
 //! | 5 | 0.5 | the cached paths of apps; the rules of indexes; a migration without keys keeps the earlier record; moves and in-place restores |
-//! | 6 | 0.6 | strict buckets; counts of work queues, small jobs in one key, and callers' job IDs |
+//! | 6 | 0.6 | strict buckets; counts of work queues, small jobs in one key, and callers' job IDs; the destinations of forgotten buckets |
 //!
 //! # How to change a message or a row
 //!
@@ -38,6 +38,8 @@ pub const QUEUES: u32 = 6;
 pub const MARKED_RULES: u32 = 6;
 /// The version in which an in-place restore records its point with its first step.
 pub const RESTORE_POINTS: u32 = 6;
+/// The version that keeps the destinations of forgotten buckets.
+pub const FORGOTTEN_MOVES: u32 = 6;
 /// The version that adds moves and in-place restores.
 pub const MOVES: u32 = 5;
 /// The version that adds the cached paths of apps.

@@ -19,6 +19,10 @@ pub const PROBE: &str = "/-/moves/{bucket}/probe";
 pub const CLUSTER: &str = "x-kvdb-cluster";
 /// The header of that response with the address that the node takes for the client's.
 pub const SEEN_CLIENT: &str = "x-kvdb-seen-client";
+/// The header with which a request for the status names a bucket's [`Birth`].
+pub const BIRTH: &str = "x-kvdb-birth";
+/// The header of its response with the URLs to which that bucket had moved before its name was freed.
+pub const MOVED_TO: &str = "x-kvdb-moved-to";
 /// Reads the bytes that a copy may still take on the cluster's disks.
 pub const ROOM: &str = "/-/moves/{bucket}/room";
 

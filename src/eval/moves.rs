@@ -10,7 +10,7 @@ use crate::kv::moves::{Change, Site, Step};
 use crate::kv::placement::{BEING_MOVED, State};
 use crate::kv::{
     Answer, BucketMeta, Counts, Credential, DIRECTORY, Effect, Operation, Overlay, Placement,
-    Placing, Replaced, Row, Transaction, grant, store,
+    Placing, Replaced, Row, Table, Transaction, Write, grant, store,
 };
 use crate::version;
 
@@ -55,8 +55,20 @@ fn effect_of(
     }
     Ok(match step.run(site, overlay.revision())? {
         Change::Place(placing, replaced) => (Effect::Place(placing), Some(replaced)),
-        Change::Delete => (Effect::DeleteBucket { directory: Vec::new() }, None),
+        Change::Delete => {
+            (Effect::DeleteBucket { directory: Vec::from_iter(last_destination(site)?) }, None)
+        }
     })
+}
+
+/// Records where a forgotten bucket went. An earlier source would otherwise take it for deleted, and could reopen its own copy.
+fn last_destination(site: &Site<'_>) -> Result<Option<Write>> {
+    let is_kept = store::cluster_version(site.view)? >= version::FORGOTTEN_MOVES;
+    let to = site.meta.placement().destination.as_ref().filter(|_| is_kept);
+    Ok(to.map(|to| Write {
+        row: Row::named(Table::Forgotten, &site.birth().name()),
+        value: Some(to.urls.join(",").into()),
+    }))
 }
 
 /// Fails if the bucket's placement does not allow a request to run.

@@ -78,13 +78,18 @@ pub enum Table {
     Migration = 22,
     /// In the directory: the name of each bucket that does not serve clients, to nothing. Since cluster version 5.
     Unserved = 23,
+    /// In the directory: the birth of a bucket that has left and whose name is free, to its next URLs. Since cluster version 6.
+    Forgotten = 24,
 }
 
 impl Table {
     /// Returns true for a table that only the directory has.
     #[must_use]
     pub fn is_of_directory(self) -> bool {
-        matches!(self, Table::Bucket | Table::Node | Table::Host | Table::Unserved)
+        matches!(
+            self,
+            Table::Bucket | Table::Node | Table::Host | Table::Unserved | Table::Forgotten
+        )
     }
 
     fn from_ordinal(ordinal: u8) -> Result<Self> {
@@ -112,6 +117,7 @@ impl Table {
             21 => Table::Entry,
             22 => Table::Migration,
             23 => Table::Unserved,
+            24 => Table::Forgotten,
             other => return Err(Error::corrupt("row key", format!("table {other}"))),
         })
     }

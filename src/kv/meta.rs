@@ -129,6 +129,7 @@ impl Counts {
             | Table::Index
             | Table::Migration
             | Table::Unserved
+            | Table::Forgotten
             | Table::Scheduler => return,
         };
         *count = op(*count, 1);

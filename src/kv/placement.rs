@@ -54,6 +54,14 @@ pub struct Birth {
     pub bucket: BucketId,
 }
 
+impl Birth {
+    /// Names the bucket among those of all clusters.
+    #[must_use]
+    pub fn name(&self) -> String {
+        format!("{}:{}", self.cluster, self.bucket.0)
+    }
+}
+
 /// The way to a bucket that has left.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Destination {

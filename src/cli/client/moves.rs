@@ -8,9 +8,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::Client;
-use crate::api::moves::{CLUSTER, FetchRows, MoveStatus, PROBE, ROOM, ROWS, STATUS, STEPS, Step};
+use crate::api::moves::{
+    BIRTH, CLUSTER, FetchRows, MOVED_TO, MoveStatus, PROBE, ROOM, ROWS, STATUS, STEPS, Step,
+};
 use crate::api::paths;
 use crate::encoding;
+use crate::kv::placement::Birth;
 
 impl Client {
     /// Returns a client of another cluster, with the same certificates.
@@ -32,6 +35,22 @@ impl Client {
     /// Reads the state of a bucket's move.
     pub async fn move_status(&self, bucket: &str) -> Result<MoveStatus> {
         self.call_move(Method::GET, STATUS, bucket, Bytes::new()).await
+    }
+
+    /// Reads the URLs to which a bucket had moved before its name was freed.
+    pub async fn forgotten_destination(
+        &self,
+        bucket: &str,
+        birth: &Birth,
+    ) -> Result<Option<String>> {
+        let request = self
+            .admin(Method::GET, &path(STATUS, bucket))
+            .header(http::HeaderName::from_static(BIRTH), &birth.name())?;
+        let response = self.transport.call(request).await?;
+        Ok(response
+            .headers
+            .get(MOVED_TO)
+            .map(|urls| String::from_utf8_lossy(urls.as_bytes()).into_owned()))
     }
 
     /// Runs a step, and returns the state after it.

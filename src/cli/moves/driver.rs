@@ -2,8 +2,6 @@
 
 use std::cell::Cell;
 
-use futures::future::try_join_all;
-
 use super::Result;
 use super::patience::{Patience, wait_for_backup};
 use super::phase::{Phase, bucket_of};
@@ -49,7 +47,7 @@ impl Mover<'_> {
         Ok((Phase::of(self.bucket, &source, &target)?, source, target))
     }
 
-    async fn at_source(&self, step: Step) -> Result<BucketStatus> {
+    pub(super) async fn at_source(&self, step: Step) -> Result<BucketStatus> {
         bucket_of(&self.source.move_step(self.bucket, &step).await?, self.bucket).cloned()
     }
 
@@ -179,87 +177,6 @@ impl Mover<'_> {
         Ok(())
     }
 
-    /// Returns the move for which the source keeps its rows, provided that the target is unreachable or does not know it.
-    async fn lost_move(&self) -> Result<Move> {
-        let source = self.source.move_status(self.bucket).await?;
-        let (State::Closed(of) | State::Moved(of)) =
-            &bucket_of(&source, self.bucket)?.placement.state
-        else {
-            return Err(CliError::Other(
-                "the source has no closed copy of the bucket: omit --force".to_owned(),
-            ));
-        };
-        // The silence of a mistyped URL would prove nothing about the target.
-        let recorded = &bucket_of(&source, self.bucket)?
-            .placement
-            .destination
-            .as_ref()
-            .unwrap_or(&of.destination)
-            .urls;
-        if !recorded.iter().all(|url| self.urls.contains(url)) {
-            return Err(CliError::Other(format!(
-                "--force must ask all nodes to which the bucket was moved: pass --to {}, and add any new URLs of that cluster",
-                recorded.join(",")
-            )));
-        }
-        try_join_all(self.urls.iter().map(|url| self.check_lost(url, &source))).await?;
-        Ok(of.clone())
-    }
-
-    /// Fails if a URL leads to the target, or if the failure to reach it may be this command's own.
-    async fn check_lost(&self, url: &String, source: &MoveStatus) -> Result<()> {
-        let doubt = match self.target.only_at(url).move_status(self.bucket).await {
-            Ok(target) if target.cluster == source.cluster => {
-                "leads to the source from here".to_owned()
-            }
-            Ok(target) if Phase::of(self.bucket, source, &target).is_ok() => {
-                return Err(CliError::Other(
-                    "the target is not lost, and knows the move: omit --force".to_owned(),
-                ));
-            }
-            Err(error) if rejects_key(&error) => return Err(of_target(error)),
-            Ok(_) => {
-                note(&format!(
-                    "warning: {url} responds, but does not know the move. If the bucket has moved on from there, another cluster still serves it"
-                ));
-                return Ok(());
-            }
-            Err(ClientError::Unreachable { tls: None, .. }) => {
-                match self
-                    .source
-                    .probe_forwarding(self.bucket, std::slice::from_ref(url), None)
-                    .await
-                {
-                    Err(error) if error.code() == Some(ErrorCode::Conflict) => return Ok(()),
-                    probed => probed
-                        .map(|()| "responds to the source, but not to this machine".to_owned())?,
-                }
-            }
-            Err(error) => format!("responds ({error})"),
-        };
-        let remedy = "check the connection and --ca, or stop that node for good";
-        Err(CliError::Other(format!("the target may not be lost, because {url} {doubt}: {remedy}")))
-    }
-
-    /// Deletes the source's rows although the target does not have the bucket.
-    pub(super) async fn force_finish(&self) -> Result<()> {
-        let of = self.lost_move().await?;
-        self.confirm("Delete the rows at the source? They may be the only copy of the bucket.")?;
-        // Fails while the source is closed, because the target may never have opened.
-        self.at_source(Step::Finish(of)).await?;
-        note(&format!("the source has deleted the rows of `{}`", self.bucket));
-        Ok(())
-    }
-
-    /// Reopens the source without the target's consent.
-    pub(super) async fn force_abort(&self) -> Result<()> {
-        let of = self.lost_move().await?;
-        self.confirm("Reopen the source? Writes at the target are lost. If the target ever returns, both clusters may accept writes.")?;
-        self.at_source(Step::Reclaim(of)).await?;
-        note(&format!("the source serves `{}` again", self.bucket));
-        Ok(())
-    }
-
     /// Deletes the source's rows. Until both backups have the move, a restore of either cluster could need them.
     pub(super) async fn finish(&self) -> Result<()> {
         let (phase, source, target) = self.read().await?;
@@ -283,10 +200,10 @@ impl Mover<'_> {
             let lacks_move =
                 |status: &MoveStatus| status.backed_up_until.is_some_and(|until| until <= moved_at);
             if lacks_move(&status) {
-                wait_for_backup(name, async || {
-                    Ok(lacks_move(&client.move_status(self.bucket).await?))
-                })
-                .await?;
+                let is_behind = async || Ok(lacks_move(&client.move_status(self.bucket).await?));
+                let failure =
+                    async || Ok(client.status().await?.backup.and_then(|backup| backup.failure));
+                wait_for_backup(name, is_behind, failure).await?;
             }
         }
         let finish = async || match self.read().await?.0 {
@@ -302,12 +219,12 @@ impl Mover<'_> {
     }
 }
 
-fn rejects_key(error: &ClientError) -> bool {
+pub(super) fn rejects_key(error: &ClientError) -> bool {
     matches!(error.code(), Some(ErrorCode::Unauthorized | ErrorCode::Forbidden))
 }
 
 /// The usual advice for a rejected key would name the source's option.
-fn of_target(error: ClientError) -> CliError {
+pub(super) fn of_target(error: ClientError) -> CliError {
     match rejects_key(&error) {
         true => CliError::Other(
             "the target rejects the key: pass its admin key in KVDB_TO_ADMIN_KEY or --to-admin-key"

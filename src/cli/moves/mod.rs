@@ -2,6 +2,7 @@
 
 mod checks;
 mod driver;
+mod forced;
 pub(super) mod in_place;
 mod patience;
 mod phase;
@@ -51,6 +52,9 @@ pub(crate) struct MoveBucket {
     /// With --abort or --finish: act although the target is lost or no longer has the bucket.
     #[arg(long, requires = "action", conflicts_with_all = ["forward", "no_forward", "forget"])]
     force: bool,
+    /// With --abort --force: act although the target has passed the bucket on. Make sure that no cluster has it.
+    #[arg(long, requires_all = ["abort", "force"])]
+    ignore_later_moves: bool,
     /// Delete the rows that the source has kept, once the backups of both clusters have the move.
     #[arg(long, group = "action")]
     finish: bool,
@@ -91,7 +95,7 @@ impl MoveBucket {
         };
         match self {
             MoveBucket { force: true, finish: true, .. } => mover.force_finish().await,
-            MoveBucket { force: true, .. } => mover.force_abort().await,
+            MoveBucket { force: true, .. } => mover.force_abort(self.ignore_later_moves).await,
             MoveBucket { abort: true, .. } => mover.abort().await,
             MoveBucket { finish: true, .. } => mover.finish().await,
             _ => {

@@ -68,18 +68,24 @@ impl Patience {
     }
 }
 
-/// Waits while the backup of the source or the target lacks a move.
+/// Waits while the backup of the source or the target lacks a move. One that works may have a long interval, so only one that
+/// fails ends the wait.
 pub(super) async fn wait_for_backup(
     side: &str,
     lacks_move: impl AsyncFn() -> Result<bool>,
+    failure: impl AsyncFn() -> Result<Option<String>>,
 ) -> Result<()> {
     note(&format!("waiting until the {side}'s backup has the move; `kvdb status` shows its state"));
-    let deadline = Instant::now() + Duration::from_secs(60 * BACKUP_MINUTES_MAX);
+    let mut worked_at = Instant::now();
     while Patience::default().repeat(&lacks_move).await? {
-        if Instant::now() >= deadline {
-            return Err(CliError::Other(format!(
-                "the {side}'s backup lacks the move after {BACKUP_MINUTES_MAX} minutes, so nothing was deleted: check `kvdb status` there, and run this command again"
-            )));
+        match Patience::default().repeat(&failure).await? {
+            None => worked_at = Instant::now(),
+            Some(why) if worked_at.elapsed().as_secs() >= 60 * BACKUP_MINUTES_MAX => {
+                return Err(CliError::Other(format!(
+                    "the {side}'s backup has failed for {BACKUP_MINUTES_MAX} minutes, so nothing was deleted: {why}. Correct that, and run this command again"
+                )));
+            }
+            Some(_) => {}
         }
         sleep(PAUSE_MAX).await;
     }
@@ -91,10 +97,16 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn the_wait_for_a_backup_ends() {
-        for (minutes, succeeds) in [(29, true), (31, false)] {
+    async fn the_wait_ends_only_for_a_backup_that_fails() {
+        for (minutes, fails, succeeds) in [(29, true, true), (31, true, false), (120, false, true)]
+        {
             let done = Instant::now() + Duration::from_secs(60 * minutes);
-            let waited = wait_for_backup("source", async || Ok(Instant::now() < done)).await;
+            let waited = wait_for_backup(
+                "source",
+                async || Ok(Instant::now() < done),
+                async || Ok(fails.then(String::new)),
+            )
+            .await;
             assert_eq!((waited.is_ok(), Instant::now() >= done), (succeeds, succeeds));
         }
     }

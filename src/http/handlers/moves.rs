@@ -8,7 +8,9 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::api::Applied;
-use crate::api::moves::{BucketStatus, CLUSTER, FetchRows, MoveStatus, SEEN_CLIENT};
+use crate::api::moves::{
+    BIRTH, BucketStatus, CLUSTER, FetchRows, MOVED_TO, MoveStatus, SEEN_CLIENT,
+};
 use crate::api::parameters::RAISED_REVISION_MAX;
 use crate::encoding;
 use crate::error::{Error, Result};
@@ -19,7 +21,7 @@ use crate::http::response::{Outcome, from_result, respond, with_applied};
 use crate::http::server::audit;
 use crate::http::server::state::ServerState;
 use crate::kv::moves::{Site, Step};
-use crate::kv::{BucketName, View, hosts, store};
+use crate::kv::{BucketName, DIRECTORY, Table, View, hosts, store};
 
 /// A probe names this address, which is reserved for examples, as its client.
 const EXAMPLE_CLIENT: &str = "192.0.2.1";
@@ -27,7 +29,15 @@ const EXAMPLE_CLIENT: &str = "192.0.2.1";
 /// `GET /-/moves/BUCKET`.
 pub(crate) async fn status(server: &ServerState, head: &RequestHead) -> Outcome {
     let (view, _) = server.node.group().linearizable_view().await?;
-    encoded(&read_status(server, &*view, head.bucket()?)?)
+    let mut response = encoded(&read_status(server, &*view, head.bucket()?)?)?;
+    if let Some(birth) = head.headers.get(BIRTH).and_then(|birth| birth.to_str().ok())
+        && let Some(urls) = store::named(&*view, DIRECTORY, Table::Forgotten, birth)?
+    {
+        let urls =
+            HeaderValue::from_bytes(&urls).unwrap_or(HeaderValue::from_static("another cluster"));
+        response.headers_mut().insert(MOVED_TO, urls);
+    }
+    Ok(response)
 }
 
 /// `POST /-/moves/BUCKET/steps`.

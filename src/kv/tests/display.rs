@@ -39,6 +39,7 @@ pub(crate) fn show_name(row: &Row) -> String {
         | Table::Entry
         | Table::Migration
         | Table::Unserved
+        | Table::Forgotten
         | Table::Scheduler => format!("{:?}:{name}", row.table).to_lowercase(),
         Table::Idempotency => format!("recorded:{name}"),
         Table::ScriptVersion => match row.name.rsplit_once_zero() {
@@ -101,6 +102,7 @@ pub(super) fn show_row(row: &Row, value: &Bytes) -> Result<String> {
         | Table::Entry
         | Table::Migration
         | Table::Unserved
+        | Table::Forgotten
         | Table::Scheduler => {
             format!("{name}\n")
         }

@@ -130,3 +130,30 @@ async fn a_target_that_only_the_source_reaches_is_not_lost() {
     old.fails(&move_to(&new, "--abort --force"), "source");
     assert_eq!(old.state().await, "moved");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_bucket_that_has_moved_on_is_not_lost() {
+    let scenario = Scenario::begin("move-force-chain");
+    let (old, second) = plain_pair(&scenario).await;
+    let (third, last) = tokio::join!(
+        Side::start(&scenario, "third", Launch::of(1)),
+        Side::start(&scenario, "last", Launch::of(1))
+    );
+    // The second cluster knows the first move until it forgets the bucket. The third never knows it.
+    for (middle, next, reason) in [(&second, &third, "not lost"), (&third, &last, "has moved on")] {
+        old.ok(&move_to(middle, ""));
+        let abort = move_to(middle, "--abort --force");
+        for (step, reason) in [("", reason), ("--finish", "has moved on")] {
+            middle.ok(&move_to(next, step));
+            old.fails(&abort, reason);
+        }
+        middle.ok("bucket move shop --forget --yes");
+        old.fails(&abort, &next.urls());
+        middle.create_shop();
+        old.fails(&abort, &next.urls());
+    }
+    assert_eq!(old.state().await, "moved");
+    last.ok("bucket delete shop --yes");
+    old.ok(&move_to(&third, "--abort --force --ignore-later-moves"));
+    assert_eq!(old.state().await, "serving");
+}
