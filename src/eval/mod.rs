@@ -65,6 +65,9 @@ pub fn evaluate(cx: &mut Context<'_>, overlay: Overlay) -> Evaluation {
             directory::delete_bucket(cx, txn, credential)
         }
         BucketRequest::Operation(own, credential) => operation::by_client(cx, txn, own, credential),
+        BucketRequest::WithoutRoom(own, credential) => {
+            operation::without_room(cx, txn, own, credential)
+        }
         BucketRequest::Coordinate(call, credential) => {
             operation::coordinate(cx, txn, call, credential)
         }

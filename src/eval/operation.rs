@@ -2,7 +2,7 @@
 
 use super::context::{Context, Ran};
 use super::retry;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::kv::coordination::call::stamp;
 use crate::kv::coordination::{self, Action, Call, Caller};
 use crate::kv::{Answer, Credential, Operation, Transaction, grant};
@@ -19,6 +19,18 @@ pub(super) fn by_client(
         operation.check_authority(&grant(txn, credential)?)?;
     }
     once(cx, txn, |txn| operation.run(txn, credential, cx.request.seed))
+}
+
+/// Rejects an operation of a bulk copy. A retry gets its recorded response, because a rejection would deny that it was applied.
+pub(super) fn without_room(
+    cx: &Context<'_>,
+    txn: &mut Transaction,
+    operation: &Operation,
+    credential: &Credential,
+) -> Result<Ran> {
+    operation.check_authority(&grant(txn, credential)?)?;
+    let why = "the copy has stopped to protect the cluster's other buckets. Enlarge its disks and repeat the command";
+    once(cx, txn, |_| Err(Error::DiskFull(why)))
 }
 
 /// Makes a change, unless the request's idempotency key has a recorded response.

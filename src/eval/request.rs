@@ -11,6 +11,9 @@ use crate::kv::{
 };
 use crate::script::{Entropy, Fetch, HashCost, PasswordInput, ScriptCall};
 
+/// An operation on more keys than this may take a while.
+const SHORT_KEYS_MAX: usize = 16;
+
 /// A request with everything that it needs to run, and to run again.
 #[derive(Clone)]
 pub struct Request {
@@ -29,6 +32,8 @@ pub struct Request {
 pub enum BucketRequest {
     /// A change without a script.
     Operation(Operation, Credential),
+    /// Such a change by a bulk copy for which the disks have no room. It fails, unless it is the retry of one that was applied.
+    WithoutRoom(Operation, Credential),
     /// A script call.
     Run(ScriptCall, Credential),
     /// A request for a lock, a queue or a rate limit.
@@ -151,9 +156,22 @@ impl Request {
     #[must_use]
     pub fn is_routine(&self) -> bool {
         match &self.kind {
-            BucketRequest::Run(..) | BucketRequest::Coordinate(..) => true,
+            BucketRequest::Run(..)
+            | BucketRequest::Coordinate(..)
+            | BucketRequest::WithoutRoom(..) => true,
             BucketRequest::Operation(operation, _) => operation.keys().next().is_some(),
             _ => false,
+        }
+    }
+
+    /// Returns true if it runs only briefly, or is a script, whose time a watchdog checks.
+    #[must_use]
+    pub fn is_short_or_watched(&self) -> bool {
+        match &self.kind {
+            BucketRequest::Operation(operation, _) => {
+                (1..=SHORT_KEYS_MAX).contains(&operation.keys().count())
+            }
+            _ => self.is_routine(),
         }
     }
 

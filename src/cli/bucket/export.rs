@@ -8,6 +8,7 @@ use serde::Serialize;
 use tokio::sync::mpsc;
 
 use super::imported_app::ImportedApp;
+use super::room::RoomCheck;
 use crate::api::EXPORTED_SOURCE;
 use crate::api::time::moment;
 use crate::backup::{Digest, EXPORT_FORMAT, Line, PolicyLine, default_rules};
@@ -137,6 +138,7 @@ pub(crate) async fn fill(
     let latest = (UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() + TTL_SECONDS_MAX) * 1000;
     let mut app: Option<ImportedApp<'_>> = None;
     let rules = default_rules(read_head(first)?.export.unwrap_or_default());
+    let mut room = RoomCheck::new(client, bucket);
     digest.add(without_bom(first));
     while let Some(line) = lines.recv().await {
         let text = line?;
@@ -154,12 +156,13 @@ pub(crate) async fn fill(
                 return Err(wrong(why.to_owned()));
             }
             if let Some(app) = app {
-                app.finish(rules).await?;
+                room.during(app.finish(rules)).await?;
             }
             note_omissions(expired, &policy);
             return Ok((policy, count));
         }
         digest.add(&text);
+        room.before_line(text.len(), parsed.key.is_some() || parsed.key_base64.is_some()).await?;
         if let Some(own) = parsed.policy {
             policy = own;
         } else if let Some(info) = parsed.app {
@@ -172,7 +175,7 @@ pub(crate) async fn fill(
             app.add_job(*job).await?;
         } else if parsed.indexes.is_some() || parsed.migration.is_some() {
             send(client, bucket, &mut group).await?;
-            add_indexes(client, bucket, parsed, rules).await?;
+            room.during(add_indexes(client, bucket, parsed, rules)).await?;
         } else if let (Some(name), Some(_)) = (&parsed.script, &parsed.source) {
             // It is callable until the app is pushed, so it must not run as the owner.
             parsed.run_as.take_if(|_| app.as_ref().is_some_and(|app| app.is_private(name)));

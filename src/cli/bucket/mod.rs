@@ -5,6 +5,7 @@ mod history;
 pub(super) mod import;
 mod imported_app;
 pub(super) mod journal;
+mod room;
 mod rotate;
 pub(super) mod tokens;
 

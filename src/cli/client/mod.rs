@@ -33,7 +33,7 @@ pub use self::app::LogQuery;
 pub use self::backup::{Parts, Pieces};
 pub use self::indexes::IndexQuery;
 pub use self::jobs::JobQuery;
-pub(crate) use self::transactions::ROOM_WAIT;
+pub(crate) use self::transactions::{BULK_BYTES_MIN, ROOM_WAIT};
 pub use self::types::{Entry, ListFormat, ListOptions, ScriptMode};
 pub use kvdb_client::internal::transport::parse_urls;
 pub use kvdb_client::internal::{Event, Retry, Watch, retry};

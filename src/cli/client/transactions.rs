@@ -13,7 +13,7 @@ use crate::api::paths;
 /// A node that is short of space shortens its log within this time.
 pub(crate) const ROOM_WAIT: Duration = Duration::from_secs(5);
 /// A smaller transaction counts as an ordinary write, so that a small bucket still fits on a nearly full disk.
-const BULK_BYTES_MIN: usize = 16 << 10;
+pub(crate) const BULK_BYTES_MIN: usize = 16 << 10;
 
 impl Client {
     /// Runs a transaction, `{"txn":[…]}`, and returns its results in JSON.
@@ -34,6 +34,25 @@ impl Client {
             }
             result => result,
         }
+    }
+
+    /// Returns the error that such a transaction would now get for lack of space. Other failures say nothing about the space.
+    pub async fn lack_of_room(&self, bucket: &str) -> Option<ClientError> {
+        let request = self
+            .request(Method::POST, &bucket_path(bucket))
+            .header(HeaderName::from_static(paths::BULK), "true")
+            .ok()?;
+        let request = request.header(CONTENT_TYPE, "application/json").ok()?;
+        let empty = Request {
+            body: Bytes::from_static(br#"{"txn":[]}"#),
+            idempotency_key: None,
+            ..request
+        };
+        self.transport
+            .call(empty)
+            .await
+            .err()
+            .filter(|error| matches!(error, ClientError::Refused { status: 507, .. }))
     }
 
     async fn transact(&self, request: Request, body: Bytes) -> Result<Bytes> {

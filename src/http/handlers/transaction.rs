@@ -15,8 +15,10 @@ use super::keys::{TTL_FORM, parse_ttl, with_initial_ttl};
 use crate::api::data::{Field, OPERATIONS};
 use crate::api::paths;
 use crate::error::{Error, Result};
+use crate::eval::BucketRequest;
 use crate::http::request::body::RequestBody;
 use crate::http::request::head::RequestHead;
+use crate::http::request::idempotency::read_idempotency_key;
 use crate::http::request::names::{Ignored, Others};
 use crate::http::request::text::{is_off, parse_whole, without_bom};
 use crate::http::response::{Outcome, from_result, with_ignored};
@@ -142,13 +144,12 @@ pub(crate) async fn run(
     let body = body.read().await?;
     let (steps, ignored) = parse_steps(&body, server.value_bytes_max)?;
     server.check_ignored(head, &ignored)?;
-    if head.headers.get(paths::BULK).is_some_and(|flag| !is_off(flag.as_bytes()))
-        && body.len() as u64 > server.node.group().known_room_for_copies()
-    {
-        let why = "the copy has stopped to protect the cluster's other buckets. Enlarge its disks and repeat the command";
-        return Err(Error::DiskFull(why).into());
-    }
-    let response = from_result(server.execute(head, &body, Operation::Batch(steps)).await)?;
+    let (group, key) = (server.node.group(), read_idempotency_key(head, &body)?);
+    let lacks_room = head.headers.get(paths::BULK).is_some_and(|flag| !is_off(flag.as_bytes()))
+        && body.len() as u64 > group.known_room_for_copies();
+    let kind = if lacks_room { BucketRequest::WithoutRoom } else { BucketRequest::Operation };
+    let request = kind(Operation::Batch(steps), head.credential()?);
+    let response = from_result(group.execute(head.bucket()?, request, key).await)?;
     Ok(with_ignored(response, &ignored))
 }
 

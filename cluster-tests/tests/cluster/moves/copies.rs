@@ -104,3 +104,52 @@ async fn lock_tokens_keep_rising_in_a_copy_in_a_younger_cluster() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_part_of_a_copy_stops_while_other_writes_and_retries_work() {
+    let scenario = Scenario::begin("copy-parts");
+    let mut side = Side::with_shop(&scenario, "old").await;
+    let file = |name: &str, text: &str| {
+        let path = scenario.dir().join(name);
+        std::fs::write(&path, text).unwrap();
+        path.display().to_string()
+    };
+    let bulk = |side: &Side, key: &str| {
+        let call =
+            side.call("POST /shop").header("x-kvdb-bulk", "true").header("idempotency-key", key);
+        call.body(r#"{"txn":[{"incr":"copied"}]}"#)
+    };
+    bulk(&side, "first").expect(200).await;
+    let export = |name: &str| {
+        format!("bucket import {name} {}", file(name, &side.ok("bucket export shop").stdout))
+    };
+    let small = export("small");
+    let source = format!("return [[{}]]", "x".repeat(20_000));
+    side.call("PUT /shop/scripts/long").body(source.clone()).must(TIMEOUT).await;
+    side.call("PUT /-/buckets/shop/indexes/i")
+        .body(r#"{"prefix":"p:","fields":["a"]}"#)
+        .must(TIMEOUT)
+        .await;
+    let mut lines = vec![export("indexed")];
+    side.call("DELETE /-/buckets/shop/indexes/i").must(TIMEOUT).await;
+    for number in 0..15 {
+        side.call(&format!("PUT /shop/scripts/s{number}")).body(source.clone()).must(TIMEOUT).await;
+    }
+    lines.push(export("scripts"));
+    lines.push(format!("load shop {}", file("rows.jsonl", &format!(r#"["k","{source}"]"#))));
+
+    let disk = nix::sys::statvfs::statvfs(side.cluster.data(1)).unwrap();
+    side.restart_with(
+        "--disk-reserve-bytes",
+        disk.blocks_available() * disk.fragment_size() * 3 / 4,
+    )
+    .await;
+    bulk(&side, "second").expect(507).await;
+    bulk(&side, "first").expect(200).await;
+    assert_eq!(side.call("GET /shop/copied").expect(200).await.text(), "1");
+    for (line, command) in Vec::from_iter(lines.iter().map(|line| (line, side.spawn(line)))) {
+        let output = finished(command).await;
+        assert!(!output.success && output.stderr.contains("other buckets"), "{line}: {output:?}");
+    }
+    side.ok(&small);
+}
