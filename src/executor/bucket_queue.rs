@@ -29,7 +29,7 @@ const IN_FLIGHT_SHEDDING: usize = 256;
 /// Bytes of the commands in flight.
 const IN_FLIGHT_BYTES_MAX: usize = 32 << 20;
 /// With fewer commands in flight than this, a request runs at once. With more, requests wait for each other.
-const UNBATCHED_MAX: usize = 8;
+pub(super) const UNBATCHED_MAX: usize = 8;
 /// Requests that must wait for each command in flight before they run together.
 const QUEUED_PER_IN_FLIGHT: usize = 3;
 /// Further places in a full queue, for administration and for leases.
@@ -291,15 +291,15 @@ impl BucketQueue {
         refused.into_iter().for_each(QueuedRequest::refuse_not_leader);
     }
 
-    /// Puts a request's command in flight. Returns `None` if the queue was blocked meanwhile: the request runs again
-    /// later, and its command must not be proposed.
+    /// Puts a request's command in flight, and returns whether it is the only one there. Returns `None` if the queue was blocked
+    /// meanwhile: the request runs again later, and its command must not be proposed.
     pub(super) fn put_in_flight(
         &self,
         (queued, answer): (QueuedRequest, CallResult),
         overlay: Overlay,
         id: CommandId,
         bytes: usize,
-    ) -> Option<()> {
+    ) -> Option<bool> {
         let mut inner = self.inner.lock();
         if inner.blocked {
             inner.failed.push(queued);
@@ -315,7 +315,7 @@ impl BucketQueue {
             readers: Vec::new(),
             observers: Vec::new(),
         });
-        Some(())
+        Some(inner.in_flight.len() == 1)
     }
 
     /// Keeps the answer of a request that wrote nothing until the newest command in flight is applied. Gives it back if
@@ -533,7 +533,7 @@ fn at_revision(result: CallResult, revision: u64) -> CallResult {
 /// until those commands have their outcome or the hold times out: every turn costs a round of messages and syncs, which is most
 /// of a loaded node's work. A request that finds hardly anything in flight never waits. And turns grow with the time that a
 /// commit takes, until no request waits.
-fn is_worth_a_turn(waiting: usize, in_flight: usize) -> bool {
+pub(super) fn is_worth_a_turn(waiting: usize, in_flight: usize) -> bool {
     waiting > 0 && (in_flight < UNBATCHED_MAX || waiting >= QUEUED_PER_IN_FLIGHT * in_flight)
 }
 

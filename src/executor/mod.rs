@@ -494,6 +494,7 @@ async fn answer_late_requests(executor: Arc<Executor>) {
             queue.give_up(before, &no_outcome());
         }
         executor.shedding.forget_calm();
+        executor.pool.end_hold();
     }
 }
 

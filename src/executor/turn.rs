@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use super::Executor;
-use super::bucket_queue::{BucketQueue, NextStep, Taken};
+use super::bucket_queue::{BucketQueue, NextStep, Taken, UNBATCHED_MAX};
 use super::pool::stopwatch::Stopwatch;
 use super::pool::{Lane, threads};
 use super::proposals::{TURN_TIME_MAX, TurnProposals};
@@ -34,6 +34,8 @@ const TURN_REQUESTS_MAX: usize = 64;
 const TURN_REQUESTS_ALONE: usize = 512;
 /// Maximum time of a turn if no other bucket waits.
 const TURN_TIME_ALONE: Duration = Duration::from_millis(8);
+/// The turns that a thread begins within this time send their proposals together.
+const SHARED_TIME_MAX: Duration = Duration::from_millis(1);
 /// Pause before a refused bucket tries again. An election takes longer; a short loss of contact does not.
 const REFUSED_PAUSE: Duration = Duration::from_millis(25);
 /// If the round trip to a quorum is long, requests wait one to two times this for a batch.
@@ -42,24 +44,65 @@ pub(super) const HOLD_TIME: Duration = Duration::from_millis(4);
 /// Runs turns on an executor thread, one bucket after another.
 pub(super) fn run_turns(executor: &Arc<Executor>, lane: Lane) {
     let mut vm = None;
-    threads::serve(&executor.pool, lane, |queue, lane| {
-        let (lane, proposals) = (Rc::clone(lane), Rc::new(TurnProposals::new(executor)));
-        let mut turn =
-            Turn { executor, queue: &queue, vm: &mut vm, lane, proposals: Rc::clone(&proposals) };
-        let (ended, is_fast) = (turn.run(), turn.lane.get() == Lane::Fast);
-        proposals.send();
-        if ended == Ended::Here {
-            if executor.is_distant.load(Ordering::Relaxed) && queue.needs_hold_timer() {
-                executor.runtime.spawn(limit_hold(Arc::clone(executor), Arc::clone(&queue)));
+    threads::serve(&executor.pool, lane, |mut queue, lane| {
+        let (proposals, begun) = (Rc::new(TurnProposals::new(executor)), Instant::now());
+        loop {
+            let mut turn = Turn {
+                executor,
+                queue: &queue,
+                vm: &mut vm,
+                lane: Rc::clone(lane),
+                proposals: Rc::clone(&proposals),
+            };
+            if turn.run() == Ended::HandedOver {
+                return;
             }
-            match queue.end_turn() {
-                NextStep { schedule: true, pause: false, .. } if is_fast => {
-                    executor.pool.reschedule(queue)
-                }
-                next => take_next_step(executor, queue, &next),
+            let may_continue = lane.get() == Lane::Fast && begun.elapsed() < SHARED_TIME_MAX;
+            let Some(next) = may_continue.then(|| executor.pool.try_next()).flatten() else {
+                break;
+            };
+            proposals.end_later(std::mem::replace(&mut queue, next));
+            // Quiet buckets do not wait for the turn of a busy one.
+            if queue.load() >= UNBATCHED_MAX {
+                proposals.send();
             }
         }
+        proposals.send();
+        match executor.end_turn(&queue) {
+            NextStep { schedule: true, pause: false, .. } if lane.get() == Lane::Fast => {
+                executor.pool.reschedule(queue)
+            }
+            next => executor.take_next_step(queue, &next),
+        }
     });
+}
+
+impl Executor {
+    /// Ends a turn whose proposals are sent.
+    pub(super) fn end_turn(self: &Arc<Self>, queue: &Arc<BucketQueue>) -> NextStep {
+        if self.is_distant.load(Ordering::Relaxed) && queue.needs_hold_timer() {
+            self.runtime.spawn(limit_hold(Arc::clone(self), Arc::clone(queue)));
+        }
+        queue.end_turn()
+    }
+
+    /// Does what a queue asks for after an outcome or a turn.
+    pub(super) fn take_next_step(self: &Arc<Self>, queue: Arc<BucketQueue>, next: &NextStep) {
+        if next.remove {
+            return self.queues.remove_idle(&queue);
+        }
+        if !next.schedule {
+            return;
+        }
+        if !next.pause {
+            return self.pool.schedule(queue);
+        }
+        let executor = Arc::clone(self);
+        self.runtime.spawn(async move {
+            tokio::time::sleep(REFUSED_PAUSE).await;
+            executor.pool.schedule(queue);
+        });
+    }
 }
 
 /// Limits the time for which a queue holds requests back to batch them. They would otherwise wait for a commit, which across
@@ -118,11 +161,17 @@ impl Turn<'_> {
                 snapshot = None;
             }
 
+            if self.proposals.has_earlier_turns() && !queued.request.is_short_or_watched() {
+                self.proposals.send();
+            }
             self.run_request(term, queued, overlay, &mut snapshot);
             let elapsed = begun.elapsed();
             let is_long = number >= TURN_REQUESTS_MAX || elapsed > TURN_TIME_MAX;
-            let others_wait =
-                || self.lane.get() != Lane::Fast || self.executor.pool.has_ready_bucket();
+            let others_wait = || {
+                self.lane.get() != Lane::Fast
+                    || self.proposals.has_earlier_turns()
+                    || self.executor.pool.has_ready_bucket()
+            };
             if elapsed > TURN_TIME_ALONE || (is_long && others_wait()) {
                 break;
             }
@@ -286,13 +335,22 @@ impl Turn<'_> {
             && matches!(written.command.effect, Effect::Write(_));
         written.add_to(&mut overlay);
         let revision = overlay.revision();
-        if self.queue.put_in_flight((queued, answer), overlay, id, payload.len()).is_none() {
+        let Some(is_first) = self.queue.put_in_flight((queued, answer), overlay, id, payload.len())
+        else {
             return;
+        };
+        // Across regions, waiting for the commits of other buckets would add a long round trip.
+        let holds_others = is_first && !self.executor.is_distant.load(Ordering::Relaxed);
+        if holds_others {
+            self.executor.pool.begin_commit();
         }
         let (executor, queue) = (Arc::clone(self.executor), Arc::clone(self.queue));
         let done = move |outcome| {
             wake.after_outcome(&executor.agenda, queue.bucket);
             settle(&executor, queue, id, outcome);
+            if holds_others {
+                executor.pool.end_commit();
+            }
         };
         let payload = payload.into();
         self.proposals.push(Proposal { payload, done: Box::new(done) });
@@ -328,26 +386,7 @@ fn settle(
     outcome: ProposalOutcome,
 ) {
     let next = queue.settle(id, outcome, |unconfirmed| confirm(executor, unconfirmed));
-    take_next_step(executor, queue, &next);
-}
-
-/// Does what a queue asks for after an outcome or a turn.
-fn take_next_step(executor: &Arc<Executor>, queue: Arc<BucketQueue>, next: &NextStep) {
-    if next.remove {
-        return executor.queues.remove_idle(&queue);
-    }
-    if !next.schedule {
-        return;
-    }
-    if !next.pause {
-        return executor.pool.schedule(queue);
-    }
-    let executor = Arc::clone(executor);
-    let runtime = executor.runtime.clone();
-    runtime.spawn(async move {
-        tokio::time::sleep(REFUSED_PAUSE).await;
-        executor.pool.schedule(queue);
-    });
+    executor.take_next_step(queue, &next);
 }
 
 fn confirm(executor: &Executor, unconfirmed: Unconfirmed) {

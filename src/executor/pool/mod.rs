@@ -17,6 +17,9 @@
 //!
 //! A bucket wakes the thread that has run last, and no more threads take turns than the fast lane has places. So work stays
 //! where the caches are warm.
+//!
+//! While many buckets wait for a commit, a ready bucket wakes no thread until more are ready or those commits are done. Many quiet
+//! buckets thus share syncs and messages, as the requests of one busy bucket do.
 
 pub(super) mod slow_scripts;
 pub(super) mod stopwatch;
@@ -29,7 +32,7 @@ use std::thread::{self, Thread};
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
-use super::bucket_queue::BucketQueue;
+use super::bucket_queue::{BucketQueue, is_worth_a_turn};
 use crate::error::{Error, Result};
 
 /// The lanes, and the threads that serve them.
@@ -52,6 +55,8 @@ struct Lanes {
     ready: VecDeque<Arc<BucketQueue>>,
     /// Buckets whose next script is known to compute for long.
     slow_ready: VecDeque<Arc<BucketQueue>>,
+    /// Buckets for whose commits the ready ones may wait.
+    committing: usize,
     /// Threads with a place in the fast lane.
     fast: usize,
     /// Threads among them that wait for a bucket. The last one has run most recently.
@@ -95,9 +100,29 @@ impl Pool {
     pub(super) fn schedule(&self, queue: Arc<BucketQueue>) {
         let mut lanes = self.lanes.lock();
         lanes.ready.push_back(queue);
-        let waiting = lanes.fast_waiting.pop();
-        drop(lanes);
-        waiting.inspect(Thread::unpark);
+        wake_if_worth_it(lanes);
+    }
+
+    /// Notes that another bucket waits for a commit. [`Pool::end_commit`] must follow, whatever the outcome.
+    pub(super) fn begin_commit(&self) {
+        self.lanes.lock().committing += 1;
+    }
+
+    pub(super) fn end_commit(&self) {
+        let mut lanes = self.lanes.lock();
+        lanes.committing -= 1;
+        wake_if_worth_it(lanes);
+    }
+
+    /// Lets the ready buckets run although the commits for which they wait are not done.
+    pub(super) fn end_hold(&self) {
+        let lanes = self.lanes.lock();
+        lanes.fast_waiting.iter().take(lanes.ready.len()).for_each(Thread::unpark);
+    }
+
+    /// Takes a bucket for the fast lane, if one is ready.
+    pub(super) fn try_next(&self) -> Option<Arc<BucketQueue>> {
+        self.lanes.lock().ready.pop_front()
     }
 
     /// Adds the bucket whose turn a thread of the fast lane has just ended. That thread is free again, so none is woken.
@@ -290,6 +315,15 @@ impl Pool {
     }
 }
 
+fn wake_if_worth_it(mut lanes: MutexGuard<'_, Lanes>) {
+    if is_worth_a_turn(lanes.ready.len(), lanes.committing)
+        && let Some(thread) = lanes.fast_waiting.pop()
+    {
+        drop(lanes);
+        thread.unpark();
+    }
+}
+
 impl Lanes {
     /// Number of long requests that run now.
     fn long(&self) -> usize {
@@ -410,5 +444,22 @@ mod tests {
         ];
         pool.stop();
         assert!(threads.into_iter().all(|thread| thread.join().unwrap()));
+    }
+
+    #[test]
+    fn ready_buckets_wait_only_beside_many_commits_and_only_until_those_end() {
+        for (committing, ready, commits_waited) in
+            [(0, 1, 0), (7, 1, 0), (8, 1, 1), (8, 24, 0), (20, 1, 13), (20, 30, 10)]
+        {
+            let pool = Pool::new(1, 1);
+            pool.lanes.lock().fast_waiting.push(thread::current());
+            (0..committing).for_each(|_| pool.begin_commit());
+            (0..ready).for_each(|number| pool.schedule(queue(number)));
+            for _ in 0..commits_waited {
+                assert_eq!(pool.lanes.lock().fast_waiting.len(), 1, "{committing} {ready}");
+                pool.end_commit();
+            }
+            assert!(pool.lanes.lock().fast_waiting.is_empty(), "{committing} {ready}");
+        }
     }
 }
