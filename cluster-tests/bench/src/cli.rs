@@ -184,9 +184,13 @@ fn measure_all(
     let settings = testbed.settings;
     let rows = selection.rows.iter().zip(1..).map(|(row, number)| {
         print_progress(&format!("== {} ({number} of {})", row.name, selection.rows.len()));
+        if args.writes_documents() {
+            testbed.settings = settings.for_published(row.name);
+        }
         measure(row, &mut testbed)
     });
     let rows = rows.collect::<Vec<_>>();
+    testbed.settings = settings;
     let costs = if selection.costs {
         print_progress("== the cost of a command");
         costs::costs(&mut testbed)

@@ -12,6 +12,17 @@ pub const CLIENTS: usize = 64;
 /// Calls that each client has in flight where many are.
 pub const IN_FLIGHT: usize = 40;
 
+/// The rows that are quoted most.
+const MAIN_ROWS: [&str; 7] = [
+    "transfer-valkey",
+    "transfer-postgres",
+    "stream-valkey",
+    "rank-valkey",
+    "put-grpc",
+    "get-leader",
+    "page-node",
+];
+
 /// How much is measured.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Settings {
@@ -40,6 +51,15 @@ impl Settings {
         warmup: Duration::from_millis(200),
         quick: true,
     };
+
+    /// Returns the settings of a row that will be published. The main rows get more and longer rounds.
+    #[must_use]
+    pub fn for_published(self, row: &str) -> Self {
+        match MAIN_ROWS.contains(&row) {
+            true => Settings { rounds: self.rounds + 2, duration: 2 * self.duration, ..self },
+            false => self,
+        }
+    }
 
     /// Returns `quick` for a quick run, else `full`.
     #[must_use]

@@ -125,26 +125,28 @@ pub fn median_interval(values: impl IntoIterator<Item = f64>) -> Option<(f64, f6
     Some((*sorted.get(left_out)?, *sorted.iter().rev().nth(left_out)?))
 }
 
-/// Medians over the rounds of a row.
+/// The round with the median ratio. Separate medians of the two figures could come from a fast minute and a slow one.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Summary {
-    /// Median of our figures.
+    /// Our figure.
     pub ours: f64,
-    /// Median of the other database's figures.
+    /// The other database's figure.
     pub peer: f64,
-    /// Median of the ratios of the rounds, which differs from the ratio of the medians.
+    /// Their ratio.
     pub ratio: f64,
 }
 
 impl Summary {
-    /// Summarizes rounds.
+    /// Summarizes rounds. Of an even number, the two in the middle are averaged.
     #[must_use]
     pub fn of(rounds: &[Round]) -> Self {
-        Summary {
-            ours: median(rounds.iter().map(|round| round.ours)),
-            peer: median(rounds.iter().map(|round| round.peer)),
-            ratio: median(rounds.iter().map(Round::ratio)),
-        }
+        let mut sorted = Vec::from_iter(rounds.iter().filter(|round| !round.ratio().is_nan()));
+        sorted.sort_by(|a, b| a.ratio().total_cmp(&b.ratio()));
+        let middle =
+            sorted.get(sorted.len().saturating_sub(1) / 2..=sorted.len() / 2).unwrap_or_default();
+        let ours = median(middle.iter().map(|round| round.ours));
+        let peer = median(middle.iter().map(|round| round.peer));
+        Summary { ours, peer, ratio: ours / peer }
     }
 }
 
@@ -195,7 +197,11 @@ mod tests {
         // A slow minute halves both figures of the second round, and leaves its ratio as it is.
         let summary = Summary::of(&[round(10.0, 2.0), round(5.0, 1.0), round(12.0, 2.0)]);
         assert_eq!(summary.ratio, 5.0);
-        assert_eq!((summary.ours, summary.peer), (10.0, 2.0));
+        assert_eq!((summary.ours, summary.peer), (5.0, 1.0));
+        let even =
+            Summary::of(&[round(9.0, 1.0), round(2.0, 1.0), round(1.0, 1.0), round(12.0, 3.0)]);
+        assert_eq!(even, Summary { ours: 7.0, peer: 2.0, ratio: 3.5 });
+        assert!(Summary::of(&[]).ratio.is_nan());
         assert!(round(1.0, 0.0).ratio().is_nan());
     }
 

@@ -245,10 +245,10 @@ mod tests {
     fn the_page_opens_with_units_and_the_table_has_intervals() {
         let text = rendered();
         let first = text.lines().find(|line| line.contains("**4.00**")).unwrap();
-        assert_eq!(first, "| Write of 256 bytes | 9,000/s | etcd: 2,000/s | **4.00** |");
+        assert_eq!(first, "| Write of 256 bytes | 8,000/s | etcd: 2,000/s | **4.00** |");
         let line = text.lines().find(|line| line.starts_with("| `put-grpc`")).unwrap();
         assert!(
-            line.ends_with("| 9,000/s | etcd | 2,000/s | **4.00** | 3.00–4.50, 3 rounds | ≥ 4 |"),
+            line.ends_with("| 8,000/s | etcd | 2,000/s | **4.00** | 3.00–4.50, 3 rounds | ≥ 4 |"),
             "{line}"
         );
         let line = text.lines().find(|line| line.starts_with("| `get-leader`")).unwrap();

@@ -135,7 +135,7 @@ mod tests {
         let line =
             example_row("put-grpc", &[(8000.0, 2000.0), (9000.0, 3000.0), (9000.0, 2000.0)]).line();
         let columns: Vec<_> = line.split_whitespace().collect();
-        assert_eq!(columns, ["put-grpc", "9,000", "2,000", "4.00", "≥4", "ok"]);
+        assert_eq!(columns, ["put-grpc", "8,000", "2,000", "4.00", "≥4", "ok"]);
         assert!(example_row("x", &[(3.0, 1.0)]).line().ends_with(" short"));
         let untargeted =
             RowResult { direction: Direction::Reported, ..example_row("x", &[(3.0, 1.0)]) };

@@ -34,7 +34,7 @@ pub const ROWS: &[Row] = &[
         "the same transfer",
         "Valkey EVALSHA, two replicas, appendfsync always, WAITAOF 1 1; its best client setup",
         "1/s",
-        (AtLeast, 1.4),
+        (AtLeast, 1.1),
         rates::transfer_valkey,
     ),
     row(

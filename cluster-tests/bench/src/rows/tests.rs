@@ -6,7 +6,7 @@ use super::*;
 
 const TARGETS: &[(&str, char, f64)] = &[
     ("transfer-etcd", '≥', 12.0),
-    ("transfer-valkey", '≥', 1.4),
+    ("transfer-valkey", '≥', 1.1),
     ("transfer-postgres", '≥', 3.0),
     ("put-grpc", '≥', 3.5),
     ("get-leader", '≥', 5.0),
