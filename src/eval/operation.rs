@@ -29,7 +29,7 @@ pub(super) fn without_room(
     credential: &Credential,
 ) -> Result<Ran> {
     operation.check_authority(&grant(txn, credential)?)?;
-    let why = "the copy has stopped to protect the cluster's other buckets. Enlarge its disks and repeat the command";
+    let why = "the copy has stopped to protect the cluster's other buckets. Enlarge its disks, or lower --disk-reserve-bytes";
     once(cx, txn, |_| Err(Error::DiskFull(why)))
 }
 

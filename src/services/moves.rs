@@ -23,7 +23,7 @@ const CUTOVER_MS_MAX: u64 = 3000;
 /// A load that adds no more than this counts as an ordinary write.
 const SMALL_LOAD_BYTES: u64 = 256 << 10;
 const NO_ROOM: &str = "the cluster that receives the rows has too little, so the copy has stopped to protect its other buckets. \
-    Enlarge its disks and repeat the command, or undo it";
+    Enlarge its disks or lower --disk-reserve-bytes, and repeat the command; or undo it";
 
 /// A bucket that serves nobody until a command completes.
 pub struct ClosedBucket {
