@@ -199,6 +199,14 @@ impl Group {
             .saturating_sub(COPIES * percent + unflushed)
     }
 
+    /// Measures the free space before the node serves clients. It would otherwise accept writes on a full disk for a moment.
+    pub(super) fn note_first_space(&self) {
+        // The periodic task reports an error.
+        if let Ok(space) = Space::of(&self.0.disk.dir) {
+            self.note_space(space);
+        }
+    }
+
     /// Measures the free space.
     pub(super) async fn watch_disk(&self) -> Next {
         let group = self.clone();

@@ -122,6 +122,7 @@ impl Group {
     /// Starts the group's own tasks; to be called once peers can reach this node.
     pub fn start_tasks(&self) {
         use RunOn::{AnyNode, AnyNodeAndElection, Leader};
+        self.note_first_space();
         let tasks = self.runner(self.clone());
         tasks.spawn(Task::Raft, AnyNode, |group, ()| group.watch_raft().boxed());
         tasks.spawn(Task::Removal, AnyNode, |group, ()| group.watch_membership().boxed());
