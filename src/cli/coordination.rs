@@ -175,6 +175,9 @@ impl Named {
             ));
         }
         note(&format!("sent back {}", count(all, "dead letter")));
+        if all == 0 {
+            note("`kvdb queue list` shows the names of the queues");
+        }
         Ok(())
     }
 }

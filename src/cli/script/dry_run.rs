@@ -227,7 +227,7 @@ fn remarks(ran: &DryRun, writes: &[Entry], expiries: &[Option<u64>]) -> Vec<Stri
     });
     let mut remarks: Vec<_> = error.chain(logs).chain(writes).chain(jobs).chain(refused).collect();
     if ran.truncated {
-        remarks.push("there is more than a node reports".to_owned());
+        remarks.push("there is more than a node reports, so the output, the log, the writes or the count of keys read is incomplete".to_owned());
     }
     let is_slow = ran.cost.fuel >= SLOW_STEPS || ran.cost.micros >= SLOW_MICROS;
     remarks.extend(ran.lines.iter().take(if is_slow { LINES_SHOWN } else { 0 }).map(|own| {
