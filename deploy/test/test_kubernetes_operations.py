@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 import kubernetes_validate
 import pytest
 import yaml
+
 from containers import answer, run, wait
 from kubelet import Cluster, Pod, kustomize
 from test_kubernetes import MANIFESTS, voters
