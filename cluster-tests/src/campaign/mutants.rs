@@ -239,7 +239,9 @@ mod tests {
         let checkout = crate::scenario::Scenario::checkout();
         let source = std::fs::read_to_string(checkout.join("src/mutant.rs")).unwrap();
         let simulation = std::fs::read_to_string(checkout.join("src/kv/moves/tests.rs")).unwrap();
-        let unit_tests = std::fs::read_to_string(checkout.join("src/eval/tests/setup.rs")).unwrap();
+        let unit_tests = ["src/eval/tests/setup.rs", "src/kv/transaction/leaves.rs"]
+            .map(|path| std::fs::read_to_string(checkout.join(path)).unwrap())
+            .concat();
         let arm = |line: &str| {
             let (variant, name) = line.trim().strip_suffix("\",")?.split_once(" = \"")?;
             // The simulation of moves lists the variants that it must catch, one per line.
