@@ -60,8 +60,8 @@ impl Mover<'_> {
                 ));
             }
             Err(error) if rejects_key(&error) => return Err(of_target(error)),
-            Ok(target) if action == Forced::Abort => {
-                return self.check_not_passed_on(url, source, target).await;
+            Ok(target) if action != Forced::Finish => {
+                return self.check_not_passed_on(url, source, target, action).await;
             }
             Ok(_) => return Ok(()),
             Err(ClientError::Unreachable { tls: None, .. }) => {
@@ -97,6 +97,7 @@ impl Mover<'_> {
         url: &str,
         source: &MoveStatus,
         target: MoveStatus,
+        action: Forced,
     ) -> Result<()> {
         let birth = &bucket_of(source, self.bucket)?.birth;
         let next = match target
@@ -109,6 +110,7 @@ impl Mover<'_> {
                     "the target is not lost, because {url} has the bucket: delete it there first"
                 )));
             }
+            _ if action == Forced::AbortDespiteMoves => return Ok(()),
             Some(Placement { state: State::Closed(of), .. }) => Some(of.destination.urls.join(",")),
             Some(Placement { destination: Some(to), .. }) => Some(to.urls.join(",")),
             _ => self.target.only_at(url).forgotten_destination(self.bucket, birth).await?,

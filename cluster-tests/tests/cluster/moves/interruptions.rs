@@ -157,3 +157,32 @@ async fn a_bucket_that_has_moved_on_is_not_lost() {
     old.ok(&move_to(&third, "--abort --force --ignore-later-moves"));
     assert_eq!(old.state().await, "serving");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_option_reopens_a_bucket_that_a_listed_cluster_serves() {
+    let scenario = Scenario::begin("move-force-served");
+    let ((mut old, mut second), gate) = (plain_pair(&scenario).await, Arc::<Gate>::default());
+    gate.put_before(&mut old).await;
+    gate.put_before(&mut second).await;
+    // The move stops once the target has opened, and before the source knows.
+    let mut message = 0;
+    while second.state().await != "serving" {
+        let before = [old.state().await, second.state().await];
+        message += 1;
+        let output = gate.interrupt(&old, &move_to(&second, ""), message, Signal::SIGKILL).await;
+        assert!(output.is_none(), "{output:?}");
+        if [old.state().await, second.state().await] != before {
+            message = 0;
+        }
+    }
+    assert_eq!(old.state().await, "closed");
+    let third = Side::start(&scenario, "third", Launch::of(1)).await;
+    second.ok(&move_to(&third, ""));
+    second.ok(&move_to(&third, "--finish"));
+    let urls = [second.urls(), third.urls()].join(",");
+    old.fails(
+        &format!("bucket move shop --yes --to {urls} --abort --force --ignore-later-moves"),
+        "has the bucket",
+    );
+    assert_eq!(old.state().await, "closed");
+}
