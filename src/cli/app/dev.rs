@@ -16,13 +16,14 @@ use super::embedded::{Embedded, Runtimes, private_bucket};
 use super::folder::{Folder, about, shown, text};
 use super::problem::Problem;
 use super::watcher::{ENV, Watcher};
-use super::{check, init, upload};
+use super::{check, upload};
 use crate::api::logs::LogKind;
 use crate::api::{NewBucket, PolicyChange};
 use crate::cli::client::{Client, ClientError, LogQuery};
 use crate::cli::console::Console;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, report};
+use crate::cli::terminal::shell::quoted;
 use crate::cli::terminal::signals::Stop;
 use crate::clock::random_name;
 use crate::config::Options;
@@ -190,8 +191,7 @@ impl Dev {
 
 fn print_addresses(address: &str, console: &Console, state: &Path) -> Result<()> {
     let port = address.rsplit(':').next().unwrap_or_default();
-    let key_file =
-        init::quoted(&shown(&std::path::absolute(state.join("key")).unwrap_or_default()));
+    let key_file = quoted(&shown(&std::path::absolute(state.join("key")).unwrap_or_default()));
     report(&format!(
         "
   App      http://{HOST}:{port}/

@@ -9,6 +9,7 @@ use clap::Args;
 use super::folder::{Folder, about, shown};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, report};
+use crate::cli::terminal::shell::quoted;
 use crate::script::DEFINITIONS;
 
 type Result<T> = std::result::Result<T, CliError>;
@@ -119,14 +120,6 @@ fn create(path: &Path, content: &str) -> std::io::Result<bool> {
             .write_all(content.as_bytes())
             .map(|()| true)
             .inspect_err(|_| drop(fs::remove_file(path))),
-    }
-}
-
-/// A word for a shell.
-pub(super) fn quoted(text: &str) -> String {
-    match text.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c)) {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
     }
 }
 

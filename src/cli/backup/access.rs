@@ -8,10 +8,10 @@ use crate::backup::{
     Damage, Keys, Restored, Store, Timeline, Until, clusters, prefix_warning, restore, timelines,
 };
 use crate::cli::client::Client;
-use crate::cli::moves::in_place::quoted;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, unless_stopped};
 use crate::cli::terminal::progress::ProgressLine;
+use crate::cli::terminal::shell::{quoted, quoted_path};
 use crate::cli::terminal::table::print_record;
 use crate::clock::random_name;
 use crate::error::Error;
@@ -49,14 +49,15 @@ pub(crate) struct Selection {
 }
 
 impl Selection {
-    /// The options that repeat it, each after a space.
-    pub(super) fn options(&self) -> String {
-        let key_file = self
-            .key_file
-            .backup_key_file
-            .iter()
-            .map(|path| format!(" --backup-key-file {}", quoted(&path.to_string_lossy())));
-        self.cluster.iter().map(|id| format!(" --cluster {}", quoted(id))).chain(key_file).collect()
+    /// Returns ` --cluster ID` for a printed command, or nothing.
+    pub(super) fn cluster_option(&self) -> String {
+        self.cluster.iter().map(|id| format!(" --cluster {}", quoted(id))).collect()
+    }
+
+    /// Returns ` --backup-key-file FILE` for a printed command, or nothing.
+    pub(super) fn key_option(&self) -> String {
+        let path = self.key_file.backup_key_file.as_deref();
+        path.map_or_else(String::new, |path| format!(" --backup-key-file {}", quoted_path(path)))
     }
 
     /// Opens a store and selects the named cluster, the only one, or that of a running node.

@@ -16,9 +16,10 @@ use crate::backup::{Restored, Until, export_restored};
 use crate::cli::bucket::export::Lines;
 use crate::cli::bucket::import::Import;
 use crate::cli::client::Client;
-use crate::cli::moves::in_place::{InPlace, Saved};
+use crate::cli::moves::in_place::{Arguments, InPlace, Saved};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::note;
+use crate::cli::terminal::shell::{quoted, quoted_path};
 use crate::clock::wall_ms;
 use crate::kv::BucketName;
 use crate::node::found_restored;
@@ -200,6 +201,23 @@ impl Restore {
         Ok(())
     }
 
+    fn printed_arguments(&self) -> Arguments {
+        let mut selection = self.selection.cluster_option();
+        selection.extend(self.timeline.map(|number| format!(" --timeline {number}")));
+        selection.extend(self.other_origin.then_some(" --other-origin"));
+        selection.extend(self.skip_space_check.then_some(" --skip-space-check"));
+        let is_url = self.from.contains("://");
+        Arguments {
+            store: if is_url { quoted(&self.from) } else { quoted_path(Path::new(&self.from)) },
+            key_file: self.selection.key_option(),
+            scratch: match self.scratch == std::env::temp_dir() {
+                true => String::new(),
+                false => format!(" --scratch {}", quoted_path(&self.scratch)),
+            },
+            selection,
+        }
+    }
+
     /// Restores everything aside, which verifies it, and only then touches the bucket.
     async fn replace_bucket(
         &self,
@@ -207,10 +225,7 @@ impl Restore {
         mut until: Until<'_>,
         bucket: &BucketName,
     ) -> Result<()> {
-        let mut options = self.selection.options();
-        options.extend(self.timeline.map(|number| format!(" --timeline {number}")));
-        options.extend(self.other_origin.then_some(" --other-origin"));
-        let in_place = InPlace::prepare(client, bucket.as_str(), &self.from, options).await?;
+        let in_place = InPlace::prepare(client, bucket.as_str(), self.printed_arguments()).await?;
         if in_place.is_resumed() && self.ago.is_some() {
             let remedy = in_place
                 .unfinished()

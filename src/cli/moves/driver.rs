@@ -11,6 +11,7 @@ use crate::cli::client::{Client, ClientError};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{confirm, note};
 use crate::cli::terminal::progress::ProgressLine;
+use crate::cli::terminal::shell::quoted;
 use crate::clock::ClockAndRandom;
 use crate::kv::placement::{Cursor, Destination, Move, Progress, State};
 
@@ -134,8 +135,9 @@ impl Mover<'_> {
         });
         if has_rows {
             note(&format!(
-                "to free the space at the source: kvdb bucket move {bucket} --url {} --to {urls} --finish",
-                self.source.urls().join(",")
+                "to free the space at the source: kvdb bucket move {bucket} --url {} --to {} --finish",
+                quoted(&self.source.urls().join(",")),
+                quoted(&urls)
             ));
         }
         Ok(())
@@ -170,9 +172,9 @@ impl Mover<'_> {
             return Err(CliError::Other("the target has opened, and may have writes: to undo the move, move the bucket back".to_owned()));
         }
         note(&format!(
-            "the source serves `{0}`, and {1} has none of its rows. If the name is still reserved there, `kvdb bucket move {0} --forget` frees it",
+            "the source serves `{0}`, and {1} has none of its rows. If the name is still reserved there, `kvdb bucket move {0} --url {1} --forget` frees it",
             self.bucket,
-            self.urls.join(",")
+            quoted(&self.urls.join(","))
         ));
         Ok(())
     }

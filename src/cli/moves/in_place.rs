@@ -11,6 +11,7 @@ use crate::cli::client::Client;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{confirm, count, note, unless_stopped};
 use crate::cli::terminal::progress::ProgressLine;
+use crate::cli::terminal::shell::quoted;
 use crate::clock::ClockAndRandom;
 use crate::kv::moves::copy::{self, Load};
 use crate::kv::placement::{Birth, Cursor, Point, State};
@@ -65,14 +66,20 @@ impl Saved {
     }
 }
 
+/// The arguments that printed commands repeat, quoted for a shell. Each option begins with a space.
+pub(crate) struct Arguments {
+    pub(crate) store: String,
+    pub(crate) key_file: String,
+    pub(crate) scratch: String,
+    /// These options apply only to this restore point, so the command that undoes the restore omits them.
+    pub(crate) selection: String,
+}
+
 /// A restore into one bucket of a running cluster.
 pub(crate) struct InPlace<'p> {
     client: &'p Client,
     bucket: &'p str,
-    /// The backup's store, as the command line names it.
-    store: &'p str,
-    /// The further options that select the same backup, each after a space.
-    options: String,
+    arguments: Arguments,
     /// The store to which the cluster writes its own backup.
     backup_to: Option<String>,
     /// The cluster's ID.
@@ -89,8 +96,7 @@ impl<'p> InPlace<'p> {
     pub(crate) async fn prepare(
         client: &'p Client,
         bucket: &'p str,
-        store: &'p str,
-        options: String,
+        arguments: Arguments,
     ) -> Result<Self> {
         let status = client.move_status(bucket).await?;
         version::require(version::MOVES, status.version)?;
@@ -114,8 +120,7 @@ impl<'p> InPlace<'p> {
         Ok(InPlace {
             client,
             bucket,
-            store,
-            options,
+            arguments,
             backup_to,
             cluster: status.cluster,
             replaced,
@@ -136,13 +141,20 @@ impl<'p> InPlace<'p> {
 
     /// The command that restores a revision from the same store.
     pub(crate) fn command(&self, revision: u64) -> String {
+        self.restore_command(&self.arguments.store, revision) + &self.arguments.selection
+    }
+
+    fn restore_command(&self, store: &str, revision: u64) -> String {
+        let (Arguments { key_file, scratch, .. }, bucket) = (&self.arguments, self.bucket);
         format!(
-            "kvdb restore --from {} --bucket {} --in-place --revision {revision}{}{}",
-            quoted(self.store),
-            self.bucket,
-            self.options,
+            "kvdb restore --from {store} --bucket {bucket} --in-place --revision {revision}{key_file}{scratch}{}",
             self.url()
         )
+    }
+
+    fn backup_command(&self) -> String {
+        let Arguments { store, key_file, .. } = &self.arguments;
+        format!("kvdb backup create {store}{key_file}{}", self.url())
     }
 
     /// Without this option, a printed command could reach another cluster.
@@ -181,10 +193,8 @@ impl<'p> InPlace<'p> {
             && !self.is_resumed()
             && saved.meta.digest != self.own.meta.digest
         {
-            let remedy = format!(
-                "first run `kvdb backup create {}`, unless you have just done so",
-                quoted(self.store)
-            );
+            let remedy =
+                format!("first run `{}`, unless you have just done so", self.backup_command());
             note(&format!(
                 "warning: the cluster has no continuous backup. To be sure that you can undo this, {remedy}"
             ));
@@ -215,24 +225,19 @@ impl<'p> InPlace<'p> {
             unless_stopped(restore.patience.repeat(async || restore.attempt().await)).await;
         if result.is_ok() {
             note(&format!(
-                "`{bucket}` has the data of revision {revision}, with today's access keys, tokens and secrets. If it has an app, its jobs are paused until `kvdb job resume {bucket}`. Work queues are not paused, and deliver again what was acknowledged since. Logins that an app stores as keys are valid again"
+                "`{bucket}` has the data of revision {revision}, with today's access keys, tokens and secrets. If it has an app, its jobs are paused until `kvdb job resume {bucket}{}`. Work queues are not paused, and deliver again what was acknowledged since. Logins that an app stores as keys are valid again",
+                self.url()
             ));
         } else {
             note(&format!("the bucket may be unavailable until you {resume}"));
         }
         if let Some(replaced) = restore.replaced.get().or(self.replaced) {
-            let url = self.url();
             // Only this cluster's backup gets the replaced revision, whichever store was restored from.
             let (first, store) = match &self.backup_to {
                 Some(store) => (String::new(), quoted(store)),
-                None => (
-                    format!("kvdb backup create {}{url} && ", quoted(self.store)),
-                    quoted(self.store),
-                ),
+                None => (self.backup_command() + " && ", self.arguments.store.clone()),
             };
-            note(&format!(
-                "to undo it: {first}kvdb restore --from {store} --bucket {bucket} --in-place --revision {replaced}{url}"
-            ));
+            note(&format!("to undo it: {first}{}", self.restore_command(&store, replaced)));
         }
         result
     }
@@ -298,13 +303,5 @@ impl Restoring<'_> {
             status = self.step(step).await?;
             self.patience.note_progress();
         }
-    }
-}
-
-/// Quotes a word for a shell, if it needs that.
-pub(crate) fn quoted(word: &str) -> String {
-    match word.chars().all(|c| c.is_alphanumeric() || "/:._-,".contains(c)) {
-        true => word.to_owned(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
     }
 }

@@ -1,0 +1,16 @@
+//! Quotes the arguments of commands that are printed for the user to run.
+
+use std::path::Path;
+
+/// Quotes a word for a shell, if it needs that.
+pub(crate) fn quoted(word: &str) -> String {
+    match word.chars().all(|c| c.is_alphanumeric() || "/:._-,".contains(c)) {
+        true => word.to_owned(),
+        false => format!("'{}'", word.replace('\'', r"'\''")),
+    }
+}
+
+/// Quotes a path for a printed command, and makes it absolute because that command may run in another directory.
+pub(crate) fn quoted_path(path: &Path) -> String {
+    quoted(&std::path::absolute(path).as_deref().unwrap_or(path).to_string_lossy())
+}
