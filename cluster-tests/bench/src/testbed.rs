@@ -58,6 +58,8 @@ pub struct Testbed {
     pub large: Option<LargeClusters>,
     /// The RealWorld example with few and with many articles.
     pub articles: Option<KvdbCluster>,
+    /// The name of an aged workload and its node, between the idle row and the busy row of that workload.
+    pub aged: Option<(&'static str, KvdbCluster)>,
     /// True while KVdb and etcd have the records of YCSB.
     pub has_records: bool,
     runs: u64,
@@ -86,6 +88,7 @@ impl Testbed {
             million_keys: None,
             large: None,
             articles: None,
+            aged: None,
             has_records: false,
             runs: 0,
             runtime,
@@ -164,6 +167,7 @@ impl Testbed {
         self.ours = None;
         self.released = None;
         self.articles = None;
+        self.aged = None;
         self.etcd = None;
         self.valkey = None;
         self.million_keys = None;

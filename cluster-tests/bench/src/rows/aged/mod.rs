@@ -98,15 +98,31 @@ fn prepare(
     counts.try_for_each(|count| ours.call("POST", &update_path(bucket, count)).map(drop))
 }
 
-fn measure(testbed: &mut Testbed, workload: &Workload, is_busy: bool) -> Result<Measured, String> {
+fn start_aged(
+    testbed: &mut Testbed,
+    workload: &Workload,
+    updates: u64,
+) -> Result<KvdbCluster, String> {
     testbed.clear();
     // One node: the round trip that confirms a read would hide part of the difference.
     let mut ours = testbed.start_kvdb("aged", &Launch::of(1))?;
-    let updates = testbed.settings.scaled(1_000_000, 100_000);
     prepare(testbed, &mut ours, workload, "aged", updates)?;
     prepare(testbed, &mut ours, workload, "fresh", workload.fresh)?;
     std::thread::sleep(EXPIRY);
     ours.settle()?;
+    Ok(ours)
+}
+
+fn measure(testbed: &mut Testbed, workload: &Workload, is_busy: bool) -> Result<Measured, String> {
+    let updates = testbed.settings.scaled(1_000_000, 100_000);
+    // The idle row only reads, so the busy row can use its data.
+    let mut ours = match testbed.aged.take() {
+        Some((name, ours)) if name == workload.name => ours,
+        other => {
+            drop(other);
+            start_aged(testbed, workload, updates)?
+        }
+    };
     let (urls, settings) = (ours.leader_url()?, testbed.settings);
     // The warm-up hides what a read costs before the node has reacted to it.
     let begun = Instant::now();
@@ -128,6 +144,9 @@ fn measure(testbed: &mut Testbed, workload: &Workload, is_busy: bool) -> Result<
     };
     let rounds =
         testbed.measure_rounds(settings.rounds, |_| mean_ms("aged"), |_| mean_ms("fresh"))?;
+    if !is_busy {
+        testbed.aged = Some((workload.name, ours));
+    }
     let updates = format_figure(updates as f64);
     Ok(Measured { rounds, note: format!("after {updates} updates") })
 }
