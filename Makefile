@@ -361,7 +361,7 @@ build-bench: setup setup-release
 	@$(call profile_flags,$(BENCH_PROFILE)) $(RELEASE_CARGO) build --locked --workspace --bin kvdb --bin bench --profile $(BENCH_PROFILE)
 
 .PHONY: bench
-bench: $(if $(LIST),setup,setup setup-bench build-bench) ## Compare KVdb with other databases, about 100 minutes; QUICK=1: minutes, ROWS=a,b LIST=1 ROUNDS=n SECONDS=n PGO=0
+bench: $(if $(LIST),setup,setup setup-bench build-bench) ## Compare KVdb with other databases, about 100 minutes; QUICK=1: minutes, ROWS=a,b LIST=1 ROUNDS=n SECONDS=n PGO=0 RESUME=1
 ifdef LIST
 	@cargo build $(WORKSPACE) --bin bench
 	@$(CARGO_TARGET_DIR)/$(PROFILE)/bench rows
@@ -369,7 +369,7 @@ else
 	@$(if $(or $(findstring released,$(ROWS)),$(if $(ROWS),,all)),$(RELEASE_ENV) .ci/setup/released.sh bench $(LATEST_RELEASE) $(KVDB_RELEASED_FAST))
 	@# make forwards signals to the process that it started: `exec` makes that the benchmark, not a shell.
 	@exec env KVDB_BIN=$(CARGO_TARGET_DIR)/$(BENCH_PROFILE)/kvdb KVDB_RELEASED=$(KVDB_RELEASED_FAST) $(BENCH) run $(if $(QUICK),--quick) \
-		$(call comma_flag,ROWS,rows) $(call comma_flag,ROUNDS,rounds) $(call comma_flag,SECONDS,seconds)
+		$(if $(RESUME),--resume) $(call comma_flag,ROWS,rows) $(call comma_flag,ROUNDS,rounds) $(call comma_flag,SECONDS,seconds)
 endif
 
 .PHONY: soak

@@ -2,13 +2,14 @@
 
 #![expect(clippy::print_stdout, reason = "the table is what this program is for")]
 
+use std::os::unix::fs::MetadataExt as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Parser, Subcommand};
-use cluster_tests::process::binary;
+use cluster_tests::process::{binary, released_binary};
 use cluster_tests::scenario::Scenario;
 
 use crate::costs;
@@ -34,6 +35,7 @@ use crate::{soak, supervise};
 ///   bench run                           everything; writes docs/performance.md and docs/plots
 ///   bench run --quick                   everything within minutes, with less data
 ///   bench run --rows put-grpc,restart --rounds 9
+///   bench run --resume                  continues after an interruption or a failed row
 ///   bench docs .kvdb/bench/results.json generates the document again; edit its template and build before
 ///   bench soak --minutes 10             sustained load; exits with 1 if a figure drifts
 ///   bench rows                          lists the rows
@@ -80,6 +82,9 @@ struct RunArgs {
     /// Write docs/performance.md and docs/plots even if only some rows were measured.
     #[arg(long)]
     write_docs: bool,
+    /// Continue an unfinished run with the same options and binary: keep its rows, and measure the rest.
+    #[arg(long)]
+    resume: bool,
     /// Directory for databases and results. Default: .kvdb/bench in the checkout.
     #[arg(long)]
     dir: Option<PathBuf>,
@@ -92,9 +97,11 @@ impl RunArgs {
         if !(0.1..=3600.0).contains(&seconds) {
             return Err(format!("{seconds} seconds: choose 0.1 to 3600"));
         }
+        let duration = Duration::from_secs_f64(seconds);
         Ok(Settings {
             rounds: self.rounds.map_or(base.rounds, usize::from),
-            duration: Duration::from_secs_f64(seconds),
+            duration,
+            warmup: base.warmup.min(duration / 2),
             ..base
         })
     }
@@ -176,21 +183,21 @@ fn measure_all(
     if machine::in_memory(dir) {
         return Err(format!("{} is in memory, where a sync costs nothing", dir.display()));
     }
-    let versions = versions();
-    for (name, version) in &versions {
+    // A run of some rows must not overwrite the results of the whole document.
+    let path = dir.join(if args.writes_documents() { "results.json" } else { "partial.json" });
+    let checkpoint = path.with_extension("unfinished.json");
+    let mut results = empty_results(&testbed)?;
+    if args.resume {
+        let selected: Vec<_> = selection.rows.iter().map(|row| row.name).collect();
+        results = results.resume(&checkpoint, &selected)?;
+        testbed.series = results.series.clone();
+    } else if checkpoint.exists() {
+        print_progress("warning: the first row replaces an unfinished run; --resume would keep it");
+    }
+    for (name, version) in &results.versions {
         print_progress(&format!("{name}: {version}"));
     }
-    print_progress("row                     ours      peer    ratio  target");
-    let settings = testbed.settings;
-    let rows = selection.rows.iter().zip(1..).map(|(row, number)| {
-        print_progress(&format!("== {} ({number} of {})", row.name, selection.rows.len()));
-        if args.writes_documents() {
-            testbed.settings = settings.for_published(row.name);
-        }
-        measure(row, &mut testbed)
-    });
-    let rows = rows.collect::<Vec<_>>();
-    testbed.settings = settings;
+    measure_rows(args, selection, &mut testbed, &mut results, &checkpoint)?;
     let costs = if selection.costs {
         print_progress("== the cost of a command");
         costs::costs(&mut testbed)
@@ -198,18 +205,9 @@ fn measure_all(
         Ok(Vec::new())
     };
     let plots_ok = !args.writes_documents() || measure_plots(&mut testbed);
-    let results = Results {
-        at: SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs()),
-        build: build(),
-        how: RunSettings::from(&settings),
-        machine: Machine::here(testbed.run_dir.path()),
-        versions,
-        rows,
-        costs: costs.clone().unwrap_or_default(),
-        series: std::mem::take(&mut testbed.series),
-    };
-    // A run of some rows must not overwrite the results of the whole document.
-    let path = dir.join(if args.writes_documents() { "results.json" } else { "partial.json" });
+    results.at = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
+    results.costs = costs.clone().unwrap_or_default();
+    results.series = std::mem::take(&mut testbed.series);
     results.write(&path)?;
     if args.writes_documents() {
         report::write(&results, &docs())?;
@@ -220,20 +218,77 @@ fn measure_all(
     if let Err(reason) = &costs {
         print_progress(&format!("{COSTS} failed: {reason}"));
     }
-    Ok(costs.is_ok() && plots_ok && !results.rows.iter().any(RowResult::fails))
+    let is_complete = costs.is_ok() && plots_ok && results.rows.iter().all(RowResult::is_measured);
+    // A run without rows has written no checkpoint, so an existing one belongs to another run.
+    if !results.rows.is_empty() {
+        if is_complete {
+            std::fs::remove_file(&checkpoint)
+                .map_err(|e| format!("{}: {e}", checkpoint.display()))?;
+        } else {
+            print_progress(
+                "to keep the measured rows, repeat the command with --resume (RESUME=1)",
+            );
+        }
+    }
+    Ok(is_complete && !results.rows.iter().any(RowResult::fails))
+}
+
+/// Describes the run that begins now.
+fn empty_results(testbed: &Testbed) -> Result<Results, String> {
+    let path = binary();
+    let file = std::fs::metadata(&path).map_err(|e| format!("{}: {e}", path.display()))?;
+    Ok(Results {
+        build: build(),
+        built_at: file.mtime(),
+        how: RunSettings::from(&testbed.settings),
+        machine: Machine::here(testbed.run_dir.path()),
+        versions: versions(),
+        ..Results::default()
+    })
+}
+
+/// Adds the selected rows that `results` lacks, and saves the results after each row.
+fn measure_rows(
+    args: &RunArgs,
+    selection: &Selection,
+    testbed: &mut Testbed,
+    results: &mut Results,
+    checkpoint: &Path,
+) -> Result<(), String> {
+    print_progress("row                     ours      peer    ratio  target");
+    let settings = testbed.settings;
+    for (row, number) in selection.rows.iter().zip(1..) {
+        if let Some(done) = results.rows.iter().find(|done| done.name == row.name) {
+            println!("{}", done.line());
+            continue;
+        }
+        print_progress(&format!("== {} ({number} of {})", row.name, selection.rows.len()));
+        if args.writes_documents() {
+            testbed.settings = settings.for_published(row.name);
+        }
+        results.rows.push(measure(row, testbed));
+        results.rows.sort_by_key(|done| rows::ROWS.iter().position(|row| row.name == done.name));
+        results.series = testbed.series.clone();
+        results.write(checkpoint)?;
+    }
+    testbed.settings = settings;
+    Ok(())
 }
 
 /// Measures a row. A failure, even a panic, leaves the other rows to be measured.
 fn measure(row: &Row, testbed: &mut Testbed) -> RowResult {
     print_progress(&format!("   {}; against {}", row.what, row.peer));
+    let series = testbed.series.clone();
     let measured = catch_unwind(AssertUnwindSafe(|| (row.measure)(testbed)));
     let measured = measured.unwrap_or_else(|_| Err("it panicked, see above".to_owned()));
     let result = row.result(measured);
     if !result.note.is_empty() {
         print_progress(&format!("   {}", result.note));
     }
-    if result.rounds.is_empty() {
+    if !result.is_measured() {
         testbed.clear();
+        // A resumed run measures the row again, and would otherwise plot its points twice.
+        testbed.series = series;
     }
     println!("{}", result.line());
     result
@@ -274,8 +329,14 @@ fn build() -> String {
         .current_dir(Scenario::checkout())
         .output();
     let commit = git.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned());
-    let pgo = if std::env::var("PGO").is_ok_and(|pgo| pgo == "0") { " with PGO=0" } else { "" };
-    format!("profile {profile}{pgo}, commit {}", commit.unwrap_or_default())
+    let has_pgo = !std::env::var("PGO").is_ok_and(|pgo| pgo == "0");
+    let pgo = if has_pgo { "" } else { " with PGO=0" };
+    // The Makefile gives this suffix to a release that it builds with PGO=0.
+    let is_unequal = has_pgo
+        && released_binary().is_some_and(|path| path.to_string_lossy().ends_with("-without-pgo"));
+    let released =
+        if is_unequal { ". The `-released` rows compare it with a build without PGO" } else { "" };
+    format!("profile {profile}{pgo}, commit {}{released}", commit.unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -312,11 +373,30 @@ mod tests {
     }
 
     #[test]
+    fn a_failed_row_leaves_no_points_in_the_plots() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut testbed = Testbed::new(Settings::QUICK, dir.path()).unwrap();
+        testbed.series.memory.add("KVdb", (1000.0, 50.0));
+        let others = testbed.series.clone();
+        let failing = Row {
+            measure: |testbed| {
+                testbed.series.overload.add("KVdb", (1.0, 1.0));
+                Err("no leader".to_owned())
+            },
+            ..rows::ROWS[0]
+        };
+        assert!(!measure(&failing, &mut testbed).is_measured());
+        assert_eq!(testbed.series, others);
+    }
+
+    #[test]
     fn settings_have_defaults_and_limits() {
         let full = args(&[]).settings().unwrap();
         assert_eq!((full.rounds, full.duration, full.quick), (5, Duration::from_secs(3), false));
         let quick = args(&["--quick", "--rounds", "3", "--seconds", "0.5"]).settings().unwrap();
         assert_eq!((quick.rounds, quick.duration), (3, Duration::from_millis(500)));
+        let short = args(&["--seconds", "1"]).settings().unwrap();
+        assert_eq!([full.warmup, short.warmup], [1000, 500].map(Duration::from_millis));
         assert!(args(&["--seconds", "0"]).settings().is_err());
         assert_eq!(args(&["--rows", "a,b"]).rows, ["a", "b"]);
     }

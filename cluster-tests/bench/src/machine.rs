@@ -144,7 +144,7 @@ pub struct Machine {
     pub cpu: String,
     /// Number of processors.
     pub cores: usize,
-    /// Memory in GiB.
+    /// Memory in whole GiB, because the exact size can change with a reboot.
     pub memory_gib: f64,
     /// Kernel and distribution.
     pub system: String,
@@ -162,7 +162,7 @@ impl Machine {
         Machine {
             cpu: cpu.unwrap_or_else(|| std::env::consts::ARCH.to_owned()),
             cores: std::thread::available_parallelism().map_or(1, usize::from),
-            memory_gib: value_of("/proc/meminfo", "MemTotal:") / f64::from(1 << 20),
+            memory_gib: (value_of("/proc/meminfo", "MemTotal:") / f64::from(1 << 20)).round(),
             system: format!("Linux {}, {}", kernel.trim(), name.unwrap_or_default()),
             disk: disk_of(data),
         }

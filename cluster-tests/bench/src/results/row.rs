@@ -29,6 +29,12 @@ pub struct RowResult {
 const SIGNIFICANT_ROUNDS: usize = 6;
 
 impl RowResult {
+    /// Returns true if the row has figures, whether or not they meet its target.
+    #[must_use]
+    pub fn is_measured(&self) -> bool {
+        !self.rounds.is_empty()
+    }
+
     /// Returns true if the target is met.
     #[must_use]
     pub fn met(&self) -> bool {
@@ -54,7 +60,7 @@ impl RowResult {
     pub fn verdict(&self) -> &'static str {
         let meets = |ratio| self.direction.met(ratio, self.target);
         match self.best_case_against_release() {
-            _ if self.rounds.is_empty() => "failed",
+            _ if !self.is_measured() => "failed",
             _ if !self.has_target() => "-",
             _ if meets(Summary::of(&self.rounds).ratio) => "ok",
             Some(best) if meets(best) => "level",
