@@ -35,8 +35,9 @@ mkdir -p "$dir"
 exec 9>"$dir/lock"
 flock 9
 [ -e "$counting" ] || say "building KVdb once with counters (about 15 minutes on 2 cores)"
-# All else is as in a release, which otherwise has other names for the same functions, and does not find their counts.
-CARGO_TARGET_DIR="$dir" RUSTFLAGS="-Cprofile-generate=$dir/counts" \
+# Cargo's profile is that of a release, which otherwise has other names for the same functions, and does not find their counts.
+# RUSTFLAGS do not change those names.
+CARGO_TARGET_DIR="$dir" RUSTFLAGS="-Cprofile-generate=$dir/counts -Cdebuginfo=0" \
     cargo build --locked --workspace --bin kvdb --release >&2 9>&-
 if [ ! "$profile" -nt "$counting" ]; then
     # Build scripts have counted, too.
