@@ -3,6 +3,7 @@
 use super::costs;
 use super::plots::Plot;
 use crate::results::{Results, RowResult};
+use crate::rows::{ROWS, Row};
 use crate::stats::{Round, Summary, format_figure, median_interval};
 
 /// The hand-written part. Edit it, and `bench docs` generates the document again.
@@ -13,13 +14,14 @@ const RESULTS_TEMPLATE: &str = include_str!("results.md");
 const SIZE_UNITS: [&str; 3] = ["KiB", "MiB", "ratio"];
 
 /// The rows with which the page opens. Each is described without reference to another row.
-const HEADLINE: [(&str, &str, &str); 8] = [
-    ("transfer-postgres", "Bank transfer by a script", "PostgreSQL"),
+const HEADLINE: [(&str, &str, &str); 9] = [
+    ("transfer-valkey", "Bank transfer by a script", "Valkey"),
     ("put-grpc", "Write of 256 bytes", "etcd"),
     ("get-leader", "Linearizable read", "etcd"),
     ("outage", "Pause in writes when the leader is killed", "etcd"),
+    ("stream-valkey", "Bank transfer, pipelined", "Valkey"),
+    ("transfer-postgres", "Bank transfer by a script", "PostgreSQL"),
     ("transfer-etcd", "Bank transfer by a script", "etcd"),
-    ("transfer-valkey", "Bank transfer by a script", "Valkey"),
     ("put-p50", "Median latency of a write, one client", "etcd"),
     ("memory", "Memory with a million keys and a 64 MiB cache", "etcd"),
 ];
@@ -106,7 +108,7 @@ fn fill(template: &str, results: &Results, plots: &[Plot]) -> String {
         ("aged", selection(&AGED, &rows)),
         ("distance", selection(&DISTANCE, &rows)),
         ("table", table(&rows)),
-        ("notes", notes(&rows)),
+        ("notes", notes(&rows) + &omitted(results)),
         ("costs", costs::table(&results.costs)),
         ("machine", machine(results)),
         ("versions", versions(results)),
@@ -190,6 +192,17 @@ fn notes(rows: &[RowResult]) -> String {
     text
 }
 
+/// Names the rows that a run of selected rows has left out, so that the table does not look complete.
+fn omitted(results: &Results) -> String {
+    let is_omitted = |row: &&Row| results.rows.iter().all(|done| done.name != row.name);
+    let names: Vec<_> =
+        ROWS.iter().filter(is_omitted).map(|row| format!("`{}`", row.name)).collect();
+    match names.is_empty() {
+        true => String::new(),
+        false => format!("- **Not measured in this run:** {}\n", names.join(", ")),
+    }
+}
+
 fn machine(results: &Results) -> String {
     let machine = &results.machine;
     format!(
@@ -261,6 +274,16 @@ mod tests {
     }
 
     #[test]
+    fn the_notes_name_exactly_the_rows_that_were_left_out() {
+        let notes = |rows: &[Row]| {
+            let rows = rows.iter().map(|row| example_row(row.name, &[(1.0, 2.0)])).collect();
+            fill("{{notes}}", &Results { rows, ..Results::default() }, &[])
+        };
+        assert_eq!(notes(ROWS), "");
+        assert_eq!(notes(&ROWS[1..]), "- **Not measured in this run:** `transfer-etcd`");
+    }
+
+    #[test]
     fn only_lower_rates_and_longer_times_are_listed_as_losses() {
         let losses = |ours| {
             let row = |name| example_row(name, &[(ours, 2.0); 2]);
@@ -283,7 +306,7 @@ mod tests {
 
     #[test]
     fn each_headline_is_a_row() {
-        let is_row = |name: &str| crate::rows::ROWS.iter().any(|row| row.name == name);
+        let is_row = |name: &str| ROWS.iter().any(|row| row.name == name);
         let mut selected =
             [&HEADLINE[..], &LOSSES, &APPS, &LARGE, &AGED, &DISTANCE].into_iter().flatten();
         assert_eq!(selected.find(|(name, ..)| !is_row(name)), None);
