@@ -93,12 +93,13 @@ fn push_item(text: &mut Vec<u8>, name: &str, bytes: &[u8], push_text: fn(&mut Ve
 
 /// Appends bytes with each newline as `\n`, so that each entry is one line.
 fn push_escaped(text: &mut Vec<u8>, bytes: &[u8]) {
-    for byte in bytes {
-        match byte {
-            b'\n' => text.extend_from_slice(b"\\n"),
-            byte => text.push(*byte),
-        }
+    let mut start = 0;
+    for newline in memchr::memchr_iter(b'\n', bytes) {
+        text.extend_from_slice(&bytes[start..newline]);
+        text.extend_from_slice(b"\\n");
+        start = newline + 1;
     }
+    text.extend_from_slice(&bytes[start..]);
 }
 
 #[cfg(test)]
@@ -121,6 +122,15 @@ mod tests {
             writer.end();
             whole.extend_from_slice(&writer.take());
             assert_eq!(String::from_utf8(whole).unwrap(), expected);
+        }
+    }
+
+    #[test]
+    fn text_escapes_a_newline_at_any_position() {
+        for bytes in ["", "a", "\n", "\na", "a\n", "\n\n", "a\n\nb\nc", "a\\nb"] {
+            let mut text = Vec::new();
+            push_escaped(&mut text, bytes.as_bytes());
+            assert_eq!(text, bytes.replace('\n', "\\n").as_bytes(), "{bytes:?}");
         }
     }
 
