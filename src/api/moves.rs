@@ -56,7 +56,7 @@ pub struct MoveSettings {
     pub trusts_proxies: bool,
     /// `--clock-skew-max-ms`.
     pub clock_skew_max_ms: u64,
-    /// `--backup-to`.
+    /// `--backup-to`, as a URL or an absolute path.
     pub backup_to: Option<String>,
 }
 

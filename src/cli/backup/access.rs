@@ -11,7 +11,7 @@ use crate::cli::client::Client;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, unless_stopped};
 use crate::cli::terminal::progress::ProgressLine;
-use crate::cli::terminal::shell::{quoted, quoted_path};
+use crate::cli::terminal::shell::{path_option, quoted};
 use crate::cli::terminal::table::print_record;
 use crate::clock::random_name;
 use crate::error::Error;
@@ -56,8 +56,7 @@ impl Selection {
 
     /// Returns ` --backup-key-file FILE` for a printed command, or nothing.
     pub(super) fn key_option(&self) -> String {
-        let path = self.key_file.backup_key_file.as_deref();
-        path.map_or_else(String::new, |path| format!(" --backup-key-file {}", quoted_path(path)))
+        path_option("--backup-key-file", self.key_file.backup_key_file.as_deref())
     }
 
     /// Opens a store and selects the named cluster, the only one, or that of a running node.

@@ -10,6 +10,7 @@ mod coordination;
 mod indexes;
 mod jobs;
 mod moves;
+mod printed;
 mod relay;
 #[cfg(test)]
 mod tests;
@@ -59,6 +60,8 @@ pub struct Client {
     key: Option<String>,
     admin_key: Option<String>,
     idempotency_key: Option<String>,
+    /// The options that name the certificates, which printed commands repeat.
+    tls_options: String,
 }
 
 impl Client {
@@ -77,7 +80,7 @@ impl Client {
     ) -> Result<Self> {
         let config = tls.config(&[]).map_err(|error| ClientError::Invalid(error.to_string()))?;
         let transport = Transport::new(urls, config)?;
-        Ok(Client { transport, key, admin_key, idempotency_key: None })
+        Ok(Client { transport, key, admin_key, idempotency_key: None, tls_options: String::new() })
     }
 
     /// Returns a client that sends this `Idempotency-Key` with every call that can write.
@@ -100,6 +103,7 @@ impl Client {
             key: None,
             admin_key: None,
             idempotency_key: None,
+            tls_options: self.tls_options.clone(),
         }
     }
 

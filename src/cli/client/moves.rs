@@ -24,6 +24,7 @@ impl Client {
             key: None,
             admin_key,
             idempotency_key: None,
+            tls_options: self.tls_options.clone(),
         }
     }
 

@@ -51,7 +51,8 @@ pub(crate) async fn check(client: &Client) -> Result<(), CliError> {
         },
         Some(MemberStatus { id, url, data: Some(DataState::Damaged), .. }) => {
             Err(CliError::Other(format!(
-                "the data of node {id} is corrupt: resync it with `kvdb cluster renew --url {url}`"
+                "the data of node {id} is corrupt: resync it with `kvdb cluster renew{}`",
+                client.at(url).printed_options()
             )))
         }
         Some(_) => Err(CliError::Other(

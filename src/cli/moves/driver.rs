@@ -135,8 +135,8 @@ impl Mover<'_> {
         });
         if has_rows {
             note(&format!(
-                "to free the space at the source: kvdb bucket move {bucket} --url {} --to {} --finish",
-                quoted(&self.source.urls().join(",")),
+                "to free the space at the source: kvdb bucket move {bucket}{} --to {} --finish",
+                self.source.printed_options(),
                 quoted(&urls)
             ));
         }
@@ -172,9 +172,10 @@ impl Mover<'_> {
             return Err(CliError::Other("the target has opened, and may have writes: to undo the move, move the bucket back".to_owned()));
         }
         note(&format!(
-            "the source serves `{0}`, and {1} has none of its rows. If the name is still reserved there, `kvdb bucket move {0} --url {1} --forget` frees it",
+            "the source serves `{0}`, and {1} has none of its rows. If the name is still reserved there, free it with the target's admin key: `kvdb bucket move {0}{2} --forget`",
             self.bucket,
-            quoted(&self.urls.join(","))
+            self.urls.join(","),
+            self.target.printed_options()
         ));
         Ok(())
     }

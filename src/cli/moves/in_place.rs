@@ -148,18 +148,13 @@ impl<'p> InPlace<'p> {
         let (Arguments { key_file, scratch, .. }, bucket) = (&self.arguments, self.bucket);
         format!(
             "kvdb restore --from {store} --bucket {bucket} --in-place --revision {revision}{key_file}{scratch}{}",
-            self.url()
+            self.client.printed_options()
         )
     }
 
     fn backup_command(&self) -> String {
         let Arguments { store, key_file, .. } = &self.arguments;
-        format!("kvdb backup create {store}{key_file}{}", self.url())
-    }
-
-    /// Without this option, a printed command could reach another cluster.
-    fn url(&self) -> String {
-        format!(" --url {}", quoted(&self.client.urls().join(",")))
+        format!("kvdb backup create {store}{key_file}{}", self.client.printed_options())
     }
 
     /// Fails if the backup has an earlier bucket of the same name. Restoring from an unrelated cluster only gets a warning.
@@ -226,7 +221,7 @@ impl<'p> InPlace<'p> {
         if result.is_ok() {
             note(&format!(
                 "`{bucket}` has the data of revision {revision}, with today's access keys, tokens and secrets. If it has an app, its jobs are paused until `kvdb job resume {bucket}{}`. Work queues are not paused, and deliver again what was acknowledged since. Logins that an app stores as keys are valid again",
-                self.url()
+                self.client.printed_options()
             ));
         } else {
             note(&format!("the bucket may be unavailable until you {resume}"));
@@ -237,6 +232,11 @@ impl<'p> InPlace<'p> {
                 Some(store) => (String::new(), quoted(store)),
                 None => (self.backup_command() + " && ", self.arguments.store.clone()),
             };
+            if store != self.arguments.store {
+                note(
+                    "the undo reads the cluster's continuous backup: if that is encrypted, pass its key in --backup-key-file",
+                );
+            }
             note(&format!("to undo it: {first}{}", self.restore_command(&store, replaced)));
         }
         result

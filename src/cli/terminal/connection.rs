@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Arg, Args};
 
+use super::shell::path_option;
 use crate::cli::client::{Client, ClientError, Result};
 use crate::config::Secret;
 use crate::tls::{ClientFiles, ClientTls};
@@ -46,12 +47,15 @@ impl Connection {
     /// Returns a client that sends both keys.
     pub(crate) fn client(&self) -> Result<Client> {
         let admin_key = self.admin_key.as_ref().map(|key| key.expose().trim().to_owned());
-        Client::with_tls(
+        let client = Client::with_tls(
             &self.url,
             self.bucket_key.as_ref().map(|key| key.trim().to_owned()),
             admin_key,
             &self.tls()?,
-        )
+        )?;
+        let files = [("--ca", &self.ca), ("--cert", &self.cert), ("--cert-key", &self.cert_key)];
+        let options = files.iter().map(|(name, path)| path_option(name, path.as_deref()));
+        Ok(client.with_tls_options(options.collect()))
     }
 
     /// Reads the certificates.

@@ -14,3 +14,8 @@ pub(crate) fn quoted(word: &str) -> String {
 pub(crate) fn quoted_path(path: &Path) -> String {
     quoted(&std::path::absolute(path).as_deref().unwrap_or(path).to_string_lossy())
 }
+
+/// Returns an option with its path after a space, or nothing if there is no path.
+pub(crate) fn path_option(name: &str, path: Option<&Path>) -> String {
+    path.map_or_else(String::new, |path| format!(" {name} {}", quoted_path(path)))
+}

@@ -66,8 +66,14 @@ fn move_settings(config: &Config) -> MoveSettings {
         runs_jobs: config.jobs == Toggle::On,
         trusts_proxies: !config.trusted_proxies().unwrap_or_default().is_empty(),
         clock_skew_max_ms: config.clock_skew_max_ms,
-        backup_to: config.backup_to.clone(),
+        backup_to: config.backup_to.as_deref().map(absolute_store),
     }
+}
+
+/// Makes the path of a backup absolute, because the commands that get it run in other directories.
+fn absolute_store(store: &str) -> String {
+    let path = std::path::absolute(store).ok().filter(|_| !store.contains("://"));
+    path.map_or_else(|| store.to_owned(), |path| path.to_string_lossy().into_owned())
 }
 
 impl ServerState {

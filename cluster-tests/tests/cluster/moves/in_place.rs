@@ -64,42 +64,6 @@ async fn a_restore_brings_back_data_and_app_but_no_credential_and_can_be_undone(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn printed_commands_keep_the_key_file_and_the_scratch_and_work_in_another_directory() {
-    let scenario = Scenario::begin("in-place-printed");
-    let side = Side::with_shop(&scenario, "cluster").await;
-    let [first, second] = ["first", "second"].map(|name| scenario.dir().join(name));
-    for dir in [&first.join("room"), &second] {
-        std::fs::create_dir_all(dir).unwrap();
-    }
-    let run = |dir: &std::path::Path, line: &str| {
-        let output = CliOutput::of(side.command(line).current_dir(dir));
-        assert!(output.success, "{line}: {output:?}");
-        output.stderr
-    };
-    side.call("PUT /shop/k").body("good").expect(200).await;
-    run(&first, "backup keygen key");
-    run(&first, "backup create store --backup-key-file key");
-    side.call("PUT /shop/k").body("bad").expect(200).await;
-    let options = "--backup-key-file key --scratch room --bucket shop --in-place --yes";
-    let report = run(&first, &format!("restore --from store {options}"));
-
-    let scratch = format!("--scratch {}", first.canonicalize().unwrap().join("room").display());
-    for (label, value) in
-        [("first run `", "good"), ("to undo it: ", "bad"), ("is interrupted, run `", "good")]
-    {
-        let printed = report.split_once(label).unwrap().1.split(['`', '\n']).next().unwrap();
-        for command in printed.split(" && ") {
-            let line = command.strip_prefix("kvdb ").unwrap();
-            let is_restore = line.starts_with("restore");
-            assert!(line.contains("--backup-key-file"), "{line}");
-            assert_eq!(line.contains(&scratch), is_restore, "{line}");
-            run(&second, &format!("{line}{}", if is_restore { " --yes" } else { "" }));
-        }
-        assert_eq!(side.call("GET /shop/k").expect(200).await.text(), value, "{printed}");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_restore_finishes_when_run_again_and_no_client_sees_a_mixture() {
     let scenario = Scenario::begin("in-place-killed");
     let ((side, receiver), store) =

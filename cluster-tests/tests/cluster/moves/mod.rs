@@ -8,6 +8,7 @@ mod in_place;
 mod interruptions;
 mod load;
 mod mistakes;
+mod printed;
 mod strict;
 mod transparency;
 mod unfinished;
