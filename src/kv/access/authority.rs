@@ -14,7 +14,7 @@ pub fn grant(txn: &mut Transaction, credential: &Credential) -> Result<Grant> {
     if let Some(grant) = txn.setup().and_then(|setup| setup.grant(credential, now)) {
         return Ok(grant);
     }
-    let (grant, expires_at) = look_up(txn, credential)?;
+    let (grant, expires_at) = txn.uncounted(|txn| look_up(txn, credential))?;
     txn.setup().into_iter().for_each(|setup| setup.add_grant(credential, &grant, expires_at));
     Ok(grant)
 }
@@ -53,4 +53,36 @@ pub fn identify(txn: &mut Transaction, credential: &Credential) -> Result<Option
 #[must_use]
 pub fn bucket_name(txn: &Transaction) -> Option<String> {
     Some(store::meta(&*txn.view, txn.bucket()).ok()??.name.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::kv::limits::TRANSACTION_READS_MAX;
+    use crate::kv::memory::MemoryStore;
+    use crate::kv::policy::PolicyPatch;
+    use crate::kv::{BucketId, Overlay, Permission, TokenRequest};
+
+    #[test]
+    fn lookups_that_a_turn_caches_use_none_of_the_limit_on_reads() {
+        let mut txn =
+            Transaction::new(Arc::new(MemoryStore::default()), BucketId(1), Overlay::default(), 0);
+        let [secret_key, signing_key] = ["s", "g"].map(|key| Some(key.to_owned()));
+        let patch = PolicyPatch { secret_key, signing_key, ..Default::default() };
+        txn.set_policy(&patch.create().unwrap()).unwrap();
+        let request =
+            TokenRequest { permissions: Permission::ALL.to_vec(), ttl: 60, ..Default::default() };
+        txn.policy().unwrap();
+        txn.catalog().unwrap();
+        assert_eq!(txn.reads_left(), TRANSACTION_READS_MAX);
+
+        let token = token::mint(&mut txn, &request, 1, 2).unwrap();
+        let before = txn.reads_left();
+        for secret in ["s", &token] {
+            grant(&mut txn, &Credential::new(secret)).unwrap();
+            assert_eq!(txn.reads_left(), before, "{secret}");
+        }
+    }
 }

@@ -491,7 +491,7 @@ impl Transaction {
         if let Some(policy) = self.setup().and_then(|setup| setup.policy.clone()) {
             return Ok(policy);
         }
-        let policy = match self.row(&Row::policy())? {
+        let policy = match self.uncounted(|txn| txn.row(&Row::policy()))? {
             Some(bytes) => decode_cache::decode_with(bytes, Policy::decode)?,
             None => Arc::default(),
         };
@@ -514,11 +514,9 @@ impl Transaction {
         policy.encode().map(Into::into)
     }
 
-    /// Returns true if the bucket is strict. This does not count towards the limit on reads.
+    /// Returns true if the bucket is strict.
     pub fn is_strict(&mut self) -> Result<bool> {
-        let (reads, policy) = (self.reads, self.policy()?);
-        self.reads = reads;
-        Ok(policy.strict.is_some())
+        Ok(self.policy()?.strict.is_some())
     }
 
     /// Reads the catalog of indexes.
@@ -555,6 +553,14 @@ impl Transaction {
 
     pub(super) fn reads_left(&self) -> usize {
         TRANSACTION_READS_MAX.saturating_sub(self.reads)
+    }
+
+    /// Runs a lookup outside the limit on reads, so that a call's limit does not depend on what its turn has cached.
+    pub(super) fn uncounted<T>(&mut self, look_up: impl FnOnce(&mut Self) -> T) -> T {
+        let reads = std::mem::take(&mut self.reads);
+        let found = look_up(self);
+        self.reads = reads;
+        found
     }
 
     fn count_read(&mut self) -> Result<()> {
