@@ -150,7 +150,7 @@ pub struct Status {
     /// The state of the backup, on nodes with `--backup-to`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupStatus>,
-    /// Conditions that need an operator: a message for each [`WarningKind`] that applies.
+    /// Conditions that need an operator: a message for each kind of warning that applies.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub warnings: BTreeMap<String, String>,
     /// The reason why the node got no new copy of the data when it was last told to.
