@@ -9,7 +9,7 @@ use std::process::{Command, ExitCode};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Parser, Subcommand};
-use cluster_tests::process::{binary, released_binary};
+use cluster_tests::process::binary;
 use cluster_tests::scenario::Scenario;
 
 use crate::costs;
@@ -329,14 +329,8 @@ fn build() -> String {
         .current_dir(Scenario::checkout())
         .output();
     let commit = git.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned());
-    let has_pgo = !std::env::var("PGO").is_ok_and(|pgo| pgo == "0");
-    let pgo = if has_pgo { "" } else { " with PGO=0" };
-    // The Makefile gives this suffix to a release that it builds with PGO=0.
-    let is_unequal = has_pgo
-        && released_binary().is_some_and(|path| path.to_string_lossy().ends_with("-without-pgo"));
-    let released =
-        if is_unequal { ". The `-released` rows compare it with a build without PGO" } else { "" };
-    format!("profile {profile}{pgo}, commit {}{released}", commit.unwrap_or_default())
+    let pgo = if rows::has_pgo() { "" } else { " with PGO=0" };
+    format!("profile {profile}{pgo}, commit {}", commit.unwrap_or_default())
 }
 
 #[cfg(test)]

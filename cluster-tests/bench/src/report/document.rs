@@ -52,9 +52,11 @@ const APPS: [(&str, &str, &str); 4] = [
     ("cache-miss", "One article on a cached route, if requests never repeat", "Uncached"),
 ];
 
-/// The row about more data than the cache holds.
-const LARGE: [(&str, &str, &str); 1] =
-    [("five-million", "Write of 256 bytes to one of 5 million keys", "50,000 keys")];
+/// The rows about more data than the cache holds.
+const LARGE: [(&str, &str, &str); 2] = [
+    ("five-million", "Write of 256 bytes to one of 5 million keys", "50,000 keys"),
+    ("five-million-get", "Read of one of 5 million keys", "50,000 keys"),
+];
 
 /// The rows about aged data.
 const AGED: [(&str, &str, &str); 8] = [

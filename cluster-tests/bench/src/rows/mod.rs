@@ -40,6 +40,7 @@ mod ycsb;
 
 pub(crate) use aged::AgingBuckets;
 pub use rates::measure_by_clients;
+pub(crate) use row::has_pgo;
 pub use row::{Measured, Row};
 pub use table::ROWS;
 
