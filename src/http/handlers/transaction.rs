@@ -20,7 +20,7 @@ use crate::http::request::body::RequestBody;
 use crate::http::request::head::RequestHead;
 use crate::http::request::idempotency::read_idempotency_key;
 use crate::http::request::names::{Ignored, Others};
-use crate::http::request::text::{is_off, parse_whole, without_bom};
+use crate::http::request::text::{parse_whole, without_bom};
 use crate::http::response::{Outcome, from_result, with_ignored};
 use crate::http::server::state::ServerState;
 use crate::kv::limits::BATCH_OPERATIONS_MAX;
@@ -145,12 +145,20 @@ pub(crate) async fn run(
     let (steps, ignored) = parse_steps(&body, server.value_bytes_max)?;
     server.check_ignored(head, &ignored)?;
     let (group, key) = (server.node.group(), read_idempotency_key(head, &body)?);
-    let lacks_room = head.headers.get(paths::BULK).is_some_and(|flag| !is_off(flag.as_bytes()))
-        && body.len() as u64 > group.known_room_for_copies();
+    let lacks_room = is_bulk(head)? && body.len() as u64 > group.known_room_for_copies();
     let kind = if lacks_room { BucketRequest::WithoutRoom } else { BucketRequest::Operation };
     let request = kind(Operation::Batch(steps), head.credential()?);
     let response = from_result(group.execute(head.bucket()?, request, key).await)?;
     Ok(with_ignored(response, &ignored))
+}
+
+fn is_bulk(head: &RequestHead) -> Result<bool> {
+    match head.headers.get(paths::BULK).map(http::HeaderValue::as_bytes) {
+        None => Ok(false),
+        Some(value) if value.eq_ignore_ascii_case(b"false") => Ok(false),
+        Some(value) if value.eq_ignore_ascii_case(b"true") => Ok(true),
+        Some(_) => Err(Error::invalid("X-Kvdb-Bulk must be `true` or `false`")),
+    }
 }
 
 fn parse_steps(body: &Bytes, value_bytes_max: usize) -> Result<(Vec<BatchOperation>, Ignored)> {

@@ -325,3 +325,16 @@ async fn every_parameter_is_honoured_rejected_or_harmless_on_every_endpoint() {
     }
     assert!(wrong.is_empty() && cases > 2000, "{cases} cases:\n{}", wrong.join("\n"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mistyped_bulk_header_is_rejected_and_writes_nothing() {
+    let edge = Edge::start(Options::default()).await;
+    edge.bucket("id=b&secret_key=s").await;
+    let values = [("true", 200), ("False", 200), ("ture", 400), ("{}", 400), ("", 400)];
+    for (value, status) in values {
+        let body = r#"{"txn":[{"incr":"n"}]}"#;
+        let reply = edge.send("POST /b?key=s", &[("x-kvdb-bulk", value)], body).await;
+        assert_eq!(reply.status, status, "{value}: {}", reply.body);
+    }
+    assert_eq!(edge.ask("GET /b/n?key=s").await.brief(), "200 2");
+}
