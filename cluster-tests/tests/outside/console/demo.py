@@ -13,6 +13,7 @@ ROOT = Path(__file__).resolve().parents[4]
 
 CHECKOUT = """\
 -- Turns a cart into an order: all of it, or nothing.
+kvdb.strict()
 local cart_key = "cart:" .. kvdb.var.cart
 local cart = kvdb.json.get(cart_key)
 if not cart then
