@@ -91,6 +91,8 @@ async fn they_name_their_cluster_and_keep_the_certificates() {
 async fn an_undo_from_the_continuous_backup_names_its_absolute_path_and_asks_for_its_key() {
     let scenario = Scenario::begin("printed-continuous");
     let dir = scenario.dir().canonicalize().unwrap();
+    // The node would create the store in the background, possibly after the comparison below.
+    std::fs::create_dir(dir.join("own")).unwrap();
     // The node runs in this process's directory.
     let up = "../".repeat(std::env::current_dir().unwrap().components().count() - 1);
     let relative = format!("{up}{}/own", dir.strip_prefix("/").unwrap().display());
