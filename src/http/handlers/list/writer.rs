@@ -95,11 +95,11 @@ fn push_item(text: &mut Vec<u8>, name: &str, bytes: &[u8], push_text: fn(&mut Ve
 fn push_escaped(text: &mut Vec<u8>, bytes: &[u8]) {
     let mut start = 0;
     for newline in memchr::memchr_iter(b'\n', bytes) {
-        text.extend_from_slice(&bytes[start..newline]);
+        text.extend_from_slice(bytes.get(start..newline).unwrap_or_default());
         text.extend_from_slice(b"\\n");
         start = newline + 1;
     }
-    text.extend_from_slice(&bytes[start..]);
+    text.extend_from_slice(bytes.get(start..).unwrap_or_default());
 }
 
 #[cfg(test)]
