@@ -15,8 +15,6 @@ use crate::kv::LineCost;
 /// The number of lines in a dry run's report, and in the message of a limit.
 const REPORTED: usize = 10;
 const IN_MESSAGE: usize = 3;
-/// A line with a single step is left out if it took less than this.
-const TRIVIAL_MICROS: u64 = 100;
 
 /// Steps, reads and writes.
 type Counts = [u64; 3];
@@ -26,7 +24,7 @@ type Place = (SmolStr, usize);
 #[derive(Default)]
 pub(super) struct Profile {
     last: Option<(Instant, Counts, Option<Place>)>,
-    lines: HashMap<Place, (Duration, Counts)>,
+    lines: HashMap<Place, (Option<Duration>, Counts)>,
 }
 
 impl Profile {
@@ -41,7 +39,7 @@ impl Profile {
         // Luau counts a call's step before it runs, so the time up to the very next step is that of the earlier line.
         let timed =
             previous.filter(|_| totals[0] == before[0] + 1).unwrap_or_else(|| place.clone());
-        self.lines.entry(timed).or_default().0 += now - then;
+        *self.lines.entry(timed).or_default().0.get_or_insert_default() += now - then;
         let (_, counts) = self.lines.entry(place).or_default();
         for (count, (total, before)) in counts.iter_mut().zip(totals.into_iter().zip(before)) {
             *count += total.saturating_sub(before);
@@ -53,18 +51,17 @@ impl Profile {
         let mut lines: Vec<_> = self
             .lines
             .into_iter()
+            // The implicit `return` at the end of a source has one step and no time, and is no line of the user's.
+            .filter(|(_, cost)| *cost != (None, [1, 0, 0]))
             .map(|((script, line), (time, [fuel, reads, writes]))| {
-                let micros = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+                let micros =
+                    u64::try_from(time.unwrap_or_default().as_micros()).unwrap_or(u64::MAX);
                 LineCost { script: script.into(), line, fuel, micros, reads, writes }
             })
             .collect();
         let is_by_fuel = matches!(error, Some(Error::ScriptLimit { limit: "fuel", .. }));
         lines
             .sort_by_key(|own| (Reverse(if is_by_fuel { own.fuel } else { own.micros }), own.line));
-        // The end of a source has the step of its implicit `return`.
-        lines.retain(|own| {
-            own.fuel > 1 || own.micros >= TRIVIAL_MICROS || own.reads + own.writes > 0
-        });
         lines.truncate(REPORTED);
         if let Some(Error::ScriptLimit { limit: "fuel" | "time", max }) = error
             && !lines.is_empty()

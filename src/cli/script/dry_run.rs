@@ -229,7 +229,9 @@ fn remarks(ran: &DryRun, writes: &[Entry], expiries: &[Option<u64>]) -> Vec<Stri
     if ran.truncated {
         remarks.push("there is more than a node reports, so the output, the log, the writes or the count of keys read is incomplete".to_owned());
     }
-    let is_slow = ran.cost.fuel >= SLOW_STEPS || ran.cost.micros >= SLOW_MICROS;
+    // The run's total time includes starting a VM and compiling, which no line explains.
+    let micros = ran.lines.iter().map(|own| own.micros).fold(0, u64::saturating_add);
+    let is_slow = ran.cost.fuel >= SLOW_STEPS || micros >= SLOW_MICROS;
     remarks.extend(ran.lines.iter().take(if is_slow { LINES_SHOWN } else { 0 }).map(|own| {
         format!(
             "{}:{} took {} µs: {} steps, {} reads, {} writes",
@@ -246,4 +248,29 @@ fn remarks(ran: &DryRun, writes: &[Entry], expiries: &[Option<u64>]) -> Vec<Stri
         cost.memory.div_ceil(1024)
     ));
     remarks
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_are_shown_only_if_the_script_itself_is_slow() {
+        for (fuel, total_micros, line_micros, is_shown) in [
+            (5, 900, 300, false),
+            (5, 80_000, 300, false),
+            (5, 80_000, 30_000, true),
+            (100, 900, 300, true),
+        ] {
+            let line = crate::kv::LineCost { micros: line_micros, ..Default::default() };
+            let json = serde_json::json!({
+                "status": 200, "reads": [], "writes": [], "logs": [], "lines": [line, line],
+                "cost": {"fuel": fuel, "micros": total_micros, "memory": 0},
+            });
+            let text = json.to_string();
+            let remarks = remarks(&serde_json::from_str(&text).unwrap(), &[], &[]);
+            let shown = remarks.iter().filter(|remark| remark.contains(" took ")).count();
+            assert_eq!(shown, if is_shown { 2 } else { 0 }, "{text}");
+        }
+    }
 }

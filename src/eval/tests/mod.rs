@@ -136,7 +136,8 @@ impl Leader {
         let limits = Limits {
             script: crate::script::Limits {
                 fuel: 100_000,
-                time_ms: 1000,
+                // A profile also starts after a part of this time, so a short stall would change its counts.
+                time_ms: 60_000,
                 memory_bytes: 8 << 20,
                 output_bytes: 1 << 20,
                 value_bytes: 1 << 20,

@@ -20,6 +20,7 @@ mod modules;
 mod numbers;
 mod ordinary_lua;
 mod permissions;
+mod profile;
 mod recipes;
 mod sandbox;
 mod signatures;
