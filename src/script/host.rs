@@ -1,6 +1,6 @@
 //! The state that host functions share: what the thread keeps, and the session of the running call.
 
-use std::cell::{Cell, RefCell, RefMut};
+use std::cell::{Cell, LazyCell, RefCell, RefMut};
 
 use mlua::{Lua, Table, Value};
 
@@ -162,11 +162,17 @@ impl Host {
         self.doubts.borrow().is_strict_bucket
     }
 
-    /// Adds a sample to the call's profile.
-    pub(super) fn sample(&self, lua: &Lua) {
+    /// Adds new reads and writes to the call's profile, and also time and steps if a sample is due.
+    pub(super) fn sample(&self, lua: &Lua, is_due: bool) {
         let Ok(session) = self.session() else { return };
-        let totals = [self.budget.fuel_used(), session.txn.reads as u64, session.txn.key_writes];
-        self.profile.borrow_mut().get_or_insert_default().sample(innermost(lua), totals);
+        let accesses = [session.txn.reads as u64, session.txn.key_writes];
+        let place = LazyCell::new(|| innermost(lua));
+        let mut profile = self.profile.borrow_mut();
+        let profile = profile.get_or_insert_with(|| Profile::new(accesses));
+        profile.count_accesses(accesses, || place.clone());
+        if is_due {
+            profile.sample(place.clone(), self.budget.fuel_used());
+        }
     }
 
     /// Reports a number that may be a rounded integer.

@@ -1,7 +1,8 @@
 //! Finds the lines of a script that cost most.
 //!
 //! A dry run is profiled from its start, and any other call only once it has used a part of its time or fuel. A sample charges
-//! everything since the previous one to the running line. Each host function ends with a sample, so reads and writes are exact.
+//! the time and the steps since the previous one to the running line; `luau/sampler.rs` decides when. Reads and writes are
+//! counted at the end of each host function instead, so that they stay on lines that read or write.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -15,35 +16,66 @@ use crate::kv::LineCost;
 /// The number of lines in a dry run's report, and in the message of a limit.
 const REPORTED: usize = 10;
 const IN_MESSAGE: usize = 3;
+/// Finding the line costs about as much as a read. After this many times, reads and writes are therefore charged in batches.
+const EXACT_CHARGES: u64 = 5000;
+/// The size of such a batch is a prime, so that the batches fall on every line of a loop.
+const BATCH: u64 = 61;
 
-/// Steps, reads and writes.
-type Counts = [u64; 3];
+/// Reads and writes.
+type Accesses = [u64; 2];
 /// A script and its line.
 type Place = (SmolStr, usize);
 
+#[derive(Default, PartialEq)]
+struct Charged {
+    time: Option<Duration>,
+    fuel: u64,
+    accesses: Accesses,
+}
+
 #[derive(Default)]
 pub(super) struct Profile {
-    last: Option<(Instant, Counts, Option<Place>)>,
-    lines: HashMap<Place, (Option<Duration>, Counts)>,
+    /// The time, step and line of the previous sample.
+    last: Option<(Instant, u64, Option<Place>)>,
+    /// The call's reads and writes when they were last charged.
+    accesses: Accesses,
+    charges: u64,
+    lines: HashMap<Place, Charged>,
 }
 
 impl Profile {
-    /// Takes a sample, given the call's totals so far. The first one charges nothing.
-    pub(super) fn sample(&mut self, place: Option<Place>, totals: Counts) {
+    /// Starts a profile, given the call's reads and writes so far.
+    pub(super) fn new(accesses: Accesses) -> Self {
+        Profile { accesses, ..Profile::default() }
+    }
+
+    /// Charges new reads and writes to the running line, given the call's totals.
+    pub(super) fn count_accesses(&mut self, totals: Accesses, place: impl Fn() -> Option<Place>) {
+        let batch = if self.charges < EXACT_CHARGES { 1 } else { BATCH };
+        for (kind, (charged, total)) in self.accesses.iter_mut().zip(totals).enumerate() {
+            if total >= *charged + batch
+                && let Some(place) = place()
+                && let Some(count) = self.lines.entry(place).or_default().accesses.get_mut(kind)
+            {
+                *count += total - std::mem::replace(charged, total);
+                self.charges += 1;
+            }
+        }
+    }
+
+    /// Takes a sample, given the call's steps so far. The first one charges nothing.
+    pub(super) fn sample(&mut self, place: Option<Place>, fuel: u64) {
         let now = Instant::now();
         let Some(((then, before, previous), place)) =
-            self.last.replace((now, totals, place.clone())).zip(place)
+            self.last.replace((now, fuel, place.clone())).zip(place)
         else {
             return;
         };
         // Luau counts a call's step before it runs, so the time up to the very next step is that of the earlier line.
-        let timed =
-            previous.filter(|_| totals[0] == before[0] + 1).unwrap_or_else(|| place.clone());
-        *self.lines.entry(timed).or_default().0.get_or_insert_default() += now - then;
-        let (_, counts) = self.lines.entry(place).or_default();
-        for (count, (total, before)) in counts.iter_mut().zip(totals.into_iter().zip(before)) {
-            *count += total.saturating_sub(before);
+        if let Some(timed) = if fuel == before + 1 { previous } else { Some(place.clone()) } {
+            *self.lines.entry(timed).or_default().time.get_or_insert_default() += now - then;
         }
+        self.lines.entry(place).or_default().fuel += fuel.saturating_sub(before);
     }
 
     /// Returns the most expensive lines, and names the first of them in the error of a limit.
@@ -52,8 +84,8 @@ impl Profile {
             .lines
             .into_iter()
             // The implicit `return` at the end of a source has one step and no time, and is no line of the user's.
-            .filter(|(_, cost)| *cost != (None, [1, 0, 0]))
-            .map(|((script, line), (time, [fuel, reads, writes]))| {
+            .filter(|(_, cost)| *cost != Charged { fuel: 1, ..Charged::default() })
+            .map(|((script, line), Charged { time, fuel, accesses: [reads, writes] })| {
                 let micros =
                     u64::try_from(time.unwrap_or_default().as_micros()).unwrap_or(u64::MAX);
                 LineCost { script: script.into(), line, fuel, micros, reads, writes }

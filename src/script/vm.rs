@@ -163,8 +163,8 @@ impl Machine {
         let used = lua.used_memory();
         host.budget.begin(watchdog, used);
         if matches!(call.call.kind, CallKind::DryRun(_)) {
-            host.budget.is_profiled.set(true);
-            host.sample(lua);
+            host.budget.sampler.request();
+            host.sample(lua, true);
         }
         let ended = self.call(function, used + host.budget.limits().memory_bytes);
         let ended = ended.map_err(|error| host.budget.classify(lua, error));

@@ -238,6 +238,12 @@ fn remarks(ran: &DryRun, writes: &[Entry], expiries: &[Option<u64>]) -> Vec<Stri
             own.script, own.line, own.micros, own.fuel, own.reads, own.writes
         )
     }));
+    if micros >= SLOW_MICROS {
+        remarks.push(
+            "a line without a call, such as `s = s .. x`, is charged to a nearby call or loop"
+                .to_owned(),
+        );
+    }
     let cost = ran.cost;
     remarks.push(format!(
         "status {}, {} keys read, {} steps, {} µs, {} KiB of memory; nothing was kept",

@@ -21,8 +21,8 @@ where
     lua.create_function(move |lua, args: A| {
         host.budget.check_running()?;
         let results = body(&host, lua, args);
-        if host.budget.is_profiled.get() {
-            host.sample(lua);
+        if host.budget.sampler.is_on() {
+            host.sample(lua, host.budget.is_sample_due());
         }
         results.map_err(|error| host.budget.check_limits(lua, error))
     })

@@ -13,10 +13,10 @@
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
-use std::time::{Duration, Instant};
 
 use mlua::{Lua, VmState};
 
+use super::sampler::Sampler;
 use super::stack;
 use crate::error::{Error, Result};
 use crate::script::limits::{Cost, Limits, Watchdog};
@@ -33,10 +33,6 @@ const COLLECT_PART_MIN: usize = 64;
 const BYTES_PER_STEP: usize = 1024;
 /// Size up to which a caught host error does not count as memory, in bytes.
 const SMALL_ERROR_BYTES: usize = 2048;
-/// A call is profiled once it has used its fuel or its time divided by this.
-const PROFILED_PART: u64 = 16;
-/// The first steps of a call, of which a profile samples each one. Doing so for all could make a dry run exceed its time.
-const SAMPLED_STEPS: u64 = 10_000;
 /// Luau's message for an error handler that failed. If a script raises this text, a traceback follows it.
 const HANDLER_FAILED: &str = "error in error handling";
 
@@ -67,9 +63,7 @@ pub(in crate::script) struct Budget {
     /// The line of the script that met a limit, or was last seen near the limit of memory.
     place: RefCell<Option<String>>,
     watchdog: RefCell<Option<Rc<dyn Watchdog>>>,
-    /// The time of the first call of the watchdog. Most calls end before it.
-    first_watched: Cell<Option<Instant>>,
-    pub(in crate::script) is_profiled: Cell<bool>,
+    pub(in crate::script) sampler: Sampler,
 }
 
 impl Budget {
@@ -87,8 +81,7 @@ impl Budget {
             fatal: RefCell::new(None),
             place: RefCell::new(None),
             watchdog: RefCell::new(None),
-            first_watched: Cell::new(None),
-            is_profiled: Cell::new(false),
+            sampler: Sampler::default(),
         }
     }
 
@@ -105,8 +98,7 @@ impl Budget {
         self.peak_bytes.set(idle_bytes);
         self.collect_bytes.set(idle_bytes + self.limits.memory_bytes / 2);
         self.error_bytes.set(0);
-        self.first_watched.set(None);
-        self.is_profiled.set(false);
+        self.sampler.reset();
         self.stopped.set(false);
         *self.fatal.borrow_mut() = None;
         *self.place.borrow_mut() = None;
@@ -123,16 +115,15 @@ impl Budget {
         self.limits.fuel.saturating_sub(self.fuel.get())
     }
 
-    /// Returns true if the profile wants a sample of the step that was just counted.
+    /// Returns true if the profile wants a sample now. The caller must take it.
     pub(in crate::script) fn is_sample_due(&self) -> bool {
-        self.is_profiled.get()
-            && (self.until_watchdog.get() == WATCHDOG_STEPS || self.fuel_used() < SAMPLED_STEPS)
+        self.sampler.is_on() && self.sampler.take(self.fuel_used())
     }
 
     /// Stops the meter, and returns the error that ended the call, if one did.
     pub(in crate::script) fn end(&self) -> Option<Error> {
         self.fuel.set(u64::MAX);
-        self.is_profiled.set(false);
+        self.sampler.reset();
         self.stopped.set(false);
         *self.watchdog.borrow_mut() = None;
         self.fatal.borrow_mut().take()
@@ -231,15 +222,7 @@ impl Budget {
     }
 
     fn ask_watchdog(&self) -> mlua::Result<()> {
-        if !self.is_profiled.get() {
-            let now = Instant::now();
-            let since = self.first_watched.get().unwrap_or(now);
-            self.first_watched.set(Some(since));
-            self.is_profiled.set(
-                self.fuel_used() > self.limits.fuel / PROFILED_PART
-                    || now - since > Duration::from_millis(self.limits.time_ms / PROFILED_PART),
-            );
-        }
+        self.sampler.watch(self.fuel_used(), &self.limits);
         let watchdog = self.watchdog.borrow().clone();
         match watchdog.map_or(Ok(()), |watchdog| watchdog.check()) {
             Ok(()) => Ok(()),
@@ -251,6 +234,10 @@ impl Budget {
     pub(in crate::script) fn fail(&self, error: Error) -> mlua::Error {
         if !self.stopped.replace(true) {
             self.place.take();
+        }
+        // The line that met a limit gets the cost since the last sample.
+        if self.sampler.is_on() {
+            self.sampler.request();
         }
         self.fatal.borrow_mut().get_or_insert(error);
         stopped_error()

@@ -13,5 +13,6 @@ pub(super) mod flags;
 pub(super) mod globals;
 pub(super) mod lexer;
 pub(super) mod raw;
+mod sampler;
 pub(super) mod sandbox;
 pub(super) mod stack;

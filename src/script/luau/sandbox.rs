@@ -70,7 +70,7 @@ impl Sandbox {
         lua.set_interrupt(move |lua| {
             let state = meter.budget.tick(lua);
             if meter.budget.is_sample_due() {
-                meter.sample(lua);
+                meter.sample(lua, true);
             }
             state
         });

@@ -13,6 +13,12 @@ pub(in crate::script) const LIBRARY: &str = "[kvdb]";
 /// Frames to look at. Our own functions are never deeper than a few of them.
 const FRAMES_MAX: usize = 8;
 
+#[cfg(test)]
+thread_local! {
+    /// Counts the calls of [`innermost`], so that tests can bound a profile's cost without a clock.
+    pub(in crate::script) static LOOKUPS: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
+}
+
 /// Makes a Lua error with the line of the script that called the host function.
 pub(in crate::script) fn raise(lua: &Lua, message: &str) -> mlua::Error {
     let position = position(lua, 1).map(|(source, line)| format!("{source}:{line}: "));
@@ -26,6 +32,8 @@ pub(in crate::script) fn script_line(lua: &Lua) -> Option<String> {
 
 /// The name of that script, and the number of the line.
 pub(in crate::script) fn innermost(lua: &Lua) -> Option<(SmolStr, usize)> {
+    #[cfg(test)]
+    LOOKUPS.set(LOOKUPS.get() + 1);
     (0..FRAMES_MAX).filter_map(|level| position(lua, level)).find(|(source, _)| source != LIBRARY)
 }
 

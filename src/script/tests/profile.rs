@@ -2,6 +2,19 @@
 
 use super::strict::indexed;
 use super::*;
+use crate::kv::LineCost;
+use crate::script::luau::stack::LOOKUPS;
+
+/// Returns the profile of a dry run, in the order of the source.
+fn profile(world: &mut World, source: &str) -> Vec<LineCost> {
+    let mut call = world.call(source);
+    call.call.kind = CallKind::DryRun(None);
+    let txn = world.transaction();
+    let mut report = world.vm.run(&call, txn, Rc::new(Counting::default()));
+    report.result.unwrap();
+    report.lines.sort_by_key(|own| own.line);
+    report.lines
+}
 
 #[test]
 fn a_limit_names_the_most_expensive_lines() {
@@ -52,13 +65,48 @@ fn the_same_lines_are_listed_however_long_they_take() {
         // After a line break, the implicit `return` is on a line that the user did not write.
         for end in ["", "\n", "\r\n", "\n-- The end.\n"] {
             let source = format!("{statement}\n{statement}\n\n{statement}{end}");
-            let mut call = world.call(&source);
-            call.call.kind = CallKind::DryRun(None);
-            let txn = world.transaction();
-            let report = world.vm.run(&call, txn, Rc::new(Counting::default()));
-            let mut lines: Vec<_> = report.lines.iter().map(|own| own.line).collect();
-            lines.sort_unstable();
+            let lines: Vec<_> = profile(&mut world, &source).iter().map(|own| own.line).collect();
             assert_eq!(lines, [1, 2, 4], "{source:?}");
         }
     }
+    assert_eq!(profile(&mut world, "local x = 1\n"), []);
+}
+
+#[test]
+fn a_long_call_looks_up_its_line_only_now_and_then() {
+    const TURNS: u64 = 100_000;
+    for (setup, statement) in [
+        ("", "math.random(10)"),
+        ("", "os.time()"),
+        ("", "local _ = kvdb.status"),
+        ("", "kvdb.get('k')"),
+        ("", "kvdb.set('k', 1)"),
+        ("large = table.create(200000, 0)", "for _ = 1, 4 do end"),
+    ] {
+        let source = format!("{setup} for _ = 1, {TURNS} do {statement} end");
+        let mut world = World::new(Limits { fuel: 8 * TURNS, ..limits() });
+        LOOKUPS.set(0);
+        world.prints(&source);
+        let (in_call, _) = (LOOKUPS.take(), profile(&mut world, &source));
+        for lookups in [in_call, LOOKUPS.take()] {
+            assert!((1..TURNS / 2).contains(&lookups), "{lookups} lookups in `{source}`");
+        }
+    }
+}
+
+#[test]
+fn a_long_loop_shares_its_steps_fairly_and_keeps_reads_and_writes_on_their_lines() {
+    let source = "for _ = 1, 30000 do\ntable.create(1)\nkvdb.get('k')\nkvdb.set('k', 1)\nend";
+    let lines = profile(&mut world(), source);
+    let in_thousands = |own: &LineCost| (own.reads.div_ceil(1000), own.writes.div_ceil(1000));
+    let counts: Vec<_> = lines.iter().take(4).map(in_thousands).collect();
+    assert_eq!(counts, [(0, 0), (0, 0), (30, 0), (0, 30)], "{lines:?}");
+    assert!(lines.iter().take(4).all(|own| own.fuel > 8000), "{lines:?}");
+}
+
+#[test]
+fn reads_and_writes_after_a_long_loop_are_exact() {
+    let lines = profile(&mut world(), "for _ = 1, 50000 do end\nkvdb.get('a')\nkvdb.set('a', 1)");
+    let counts: Vec<_> = lines.iter().map(|own| (own.line, own.reads, own.writes)).collect();
+    assert_eq!(counts, [(1, 0, 0), (2, 1, 0), (3, 0, 1)]);
 }
