@@ -31,6 +31,8 @@ pub enum Values {
     RequiredText,
     /// A text that matches this regular expression.
     Pattern(&'static str),
+    /// The same, and the parameter is required.
+    RequiredPattern(&'static str),
     /// One of these words.
     OneOf(&'static [&'static str]),
     /// An integer from 0 to this maximum.
@@ -56,7 +58,9 @@ impl Values {
         match self {
             Values::Text => json!({ "type": "string" }),
             Values::RequiredText => json!({ "type": "string", "minLength": 1 }),
-            Values::Pattern(pattern) => json!({ "type": "string", "pattern": pattern }),
+            Values::Pattern(pattern) | Values::RequiredPattern(pattern) => {
+                json!({ "type": "string", "pattern": pattern })
+            }
             Values::OneOf(values) => json!({ "type": "string", "enum": values }),
             Values::Integer(max) => json!({ "type": "integer", "minimum": 0, "maximum": max }),
             Values::RequiredSeconds(max) => {
@@ -73,6 +77,8 @@ impl Values {
 
 /// This leaves room below 2^53, up to which scripts and JSON readers keep a revision exact.
 pub const RAISED_REVISION_MAX: u64 = 1 << 52;
+
+const QUEUE_ID_PATTERN: &str = r"^[^\x00-\x1f\x7f]{1,128}$";
 
 /// Declares a constant for each row, and [`ALL`].
 macro_rules! parameters {
@@ -160,9 +166,9 @@ parameters! {
     RECEIPT: query "receipt", RequiredText, "The receipt that `take` has returned";
     DELAY: query "delay", Seconds(366 * 86_400), "Seconds until the job is due; default: 0";
     ATTEMPTS: query "attempts", Positive(1000), "The number of takes after which the job becomes a dead letter; default: 5";
-    OWN_ID: query "ownId" as "id", Pattern(r"^[^\x00-\x1f\x7f]{1,128}$"), "The job's ID; nothing is added while the queue has such a job";
-    CANCELLED_ID: query "cancelledId" as "id", RequiredText, "The ID of the job";
-    DEAD_ID: query "deadId" as "id", Pattern(r"^[^\x00-\x1f\x7f]{1,128}$"), "Only the dead letter with this ID";
+    OWN_ID: query "ownId" as "id", Pattern(QUEUE_ID_PATTERN), "The job's ID; nothing is added while the queue has such a job";
+    CANCELLED_ID: query "cancelledId" as "id", RequiredPattern(QUEUE_ID_PATTERN), "The ID of the job";
+    DEAD_ID: query "deadId" as "id", Pattern(QUEUE_ID_PATTERN), "Only the dead letter with this ID";
     BACKOFF: query "backoff", Seconds(366 * 86_400), "Seconds that the job waits after its first failure, doubled after each further one; default: 0";
     ERROR: query "error", Text, "The cause of the failure; a dead letter keeps its first 1000 bytes";
     CLIENT: query "client", Pattern(r"^[\s\S]{0,256}$"), "The caller's host and process, for the lock's line";

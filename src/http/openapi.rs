@@ -39,7 +39,7 @@ fn build() -> Value {
     let media = endpoints::all().flat_map(|own| own.body.iter().chain(own.returns)).chain(ERROR);
     let schemas = media.flat_map(|media| [Some(media.schema), media.item]).flatten();
     let parameters = parameters::ALL.iter().map(|own| {
-        let required = own.place == "path" || matches!(own.values, parameters::Values::RequiredText | parameters::Values::RequiredInteger(_) | parameters::Values::RequiredSeconds(_));
+        let required = own.place == "path" || matches!(own.values, parameters::Values::RequiredText | parameters::Values::RequiredPattern(_) | parameters::Values::RequiredInteger(_) | parameters::Values::RequiredSeconds(_));
         let schema = own.values.schema();
         (own.id, json!({ "name": own.name, "in": own.place, "required": required, "description": own.about, "schema": schema }))
     });
