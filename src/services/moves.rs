@@ -164,14 +164,12 @@ impl Moves {
 }
 
 fn describe_closed(view: &SharedView, id: BucketId, meta: &BucketMeta) -> Option<ClosedBucket> {
+    if !matches!(meta.placement().state, State::Closed(_) | State::Restoring(..)) {
+        return None;
+    }
     let point = match meta.placement().restore_point() {
         Some(point) => format!(" --revision {}`", point.revision),
         None => "` again, with the same restore point".to_owned(),
-    };
-    let urls = match &meta.placement().state {
-        State::Closed(of) => Some(of.destination.urls.join(",")),
-        State::Restoring(..) => None,
-        _ => return None,
     };
     // The status and the metrics are public.
     let anonymous =
@@ -184,13 +182,16 @@ fn describe_closed(view: &SharedView, id: BucketId, meta: &BucketMeta) -> Option
         ),
         false => (meta.name.to_string(), &*meta.name, ""),
     };
-    let message = match urls {
-        Some(urls) => format!(
-            "bucket {label} is closed for a move: unless that is running, run `kvdb bucket move {name} --to {urls}` again, or add `--abort`{hint}"
+    let message = match &meta.placement().state {
+        State::Closed(of) => format!(
+            "bucket {label} is closed for a move: unless that is running, run `kvdb bucket move {name} --to {}` again, or add `--abort`{hint}",
+            of.destination.urls.join(",")
         ),
-        None => format!(
-            "bucket {label} is being restored: unless that is running, run `kvdb restore --from STORE --bucket {name} --in-place{point}{hint}"
+        State::Restoring(restore, _) => format!(
+            "bucket {label} is being restored: unless that is running, run `kvdb restore --from STORE --bucket {name} --in-place{point}. To undo it, restore revision {} instead{hint}",
+            restore.replaced_revision
         ),
+        _ => return None,
     };
     Some(ClosedBucket { label, message })
 }

@@ -113,7 +113,9 @@ fn advice(error: &ClientError) -> &'static str {
             "Start a node with `kvdb start --data DIR`, or name a running one with --url (KVDB_URL)"
         }
         _ if error.applied() == Some(Applied::Unknown) => UNKNOWN,
-        _ if error.is_retryable() => "Nothing was done: try again in a moment, or at another node",
+        _ if error.is_retryable() => {
+            "Nothing was done. `kvdb status` shows lasting causes; otherwise try again in a moment, or at another node"
+        }
         // The message names the role that is missing.
         ClientError::Refused { reason: Some(ErrorReason::RoleMissing), .. } => "",
         ClientError::Refused { code, .. } => match code.as_str() {

@@ -60,6 +60,11 @@ async fn a_repeat_resumes_the_recorded_point_or_prints_it() {
 async fn it_can_be_rolled_back_on_a_full_disk() {
     let scenario = Scenario::begin("restore-rolled-back");
     let Unfinished { mut side, restore, bad, .. } = unfinished(&scenario).await;
+    // The killed command could not print the way back, so a failed request leads to it.
+    let rejected = CliOutput::of(&mut side.command("get shop k")).stderr;
+    assert!(rejected.contains("`kvdb status`"), "{rejected}");
+    let status = side.ok("status").stdout;
+    assert!(status.contains(&format!("To undo it, restore revision {bad} ")), "{status}");
     side.fill_disk().await;
     side.ok(&format!("{restore} --revision {bad}"));
     assert_eq!(side.ok("list shop --values").stdout, "k=bad\nlater=\n");
