@@ -10,14 +10,15 @@ use std::time::{Duration, Instant};
 
 use smol_str::SmolStr;
 
+use super::messages::Source;
 use crate::error::Error;
 use crate::kv::LineCost;
 
 /// The number of lines in a dry run's report, and in the message of a limit.
 const REPORTED: usize = 10;
 const IN_MESSAGE: usize = 3;
-/// Finding the line costs about as much as a read. After this many times, reads and writes are therefore charged in batches.
-const EXACT_CHARGES: u64 = 5000;
+/// Finding the line costs about as much as a read. Beyond this many reads or writes, they are therefore charged in batches.
+const EXACT_ACCESSES: u64 = 10_000;
 /// The size of such a batch is a prime, so that the batches fall on every line of a loop.
 const BATCH: u64 = 61;
 
@@ -26,9 +27,9 @@ type Accesses = [u64; 2];
 /// A script and its line.
 type Place = (SmolStr, usize);
 
-#[derive(Default, PartialEq)]
+#[derive(Default)]
 struct Charged {
-    time: Option<Duration>,
+    time: Duration,
     fuel: u64,
     accesses: Accesses,
 }
@@ -39,7 +40,6 @@ pub(super) struct Profile {
     last: Option<(Instant, u64, Option<Place>)>,
     /// The call's reads and writes when they were last charged.
     accesses: Accesses,
-    charges: u64,
     lines: HashMap<Place, Charged>,
 }
 
@@ -51,14 +51,13 @@ impl Profile {
 
     /// Charges new reads and writes to the running line, given the call's totals.
     pub(super) fn count_accesses(&mut self, totals: Accesses, place: impl Fn() -> Option<Place>) {
-        let batch = if self.charges < EXACT_CHARGES { 1 } else { BATCH };
         for (kind, (charged, total)) in self.accesses.iter_mut().zip(totals).enumerate() {
+            let batch = if *charged < EXACT_ACCESSES { 1 } else { BATCH };
             if total >= *charged + batch
                 && let Some(place) = place()
                 && let Some(count) = self.lines.entry(place).or_default().accesses.get_mut(kind)
             {
                 *count += total - std::mem::replace(charged, total);
-                self.charges += 1;
             }
         }
     }
@@ -72,10 +71,22 @@ impl Profile {
             return;
         };
         // Luau counts a call's step before it runs, so the time up to the very next step is that of the earlier line.
-        if let Some(timed) = if fuel == before + 1 { previous } else { Some(place.clone()) } {
-            *self.lines.entry(timed).or_default().time.get_or_insert_default() += now - then;
-        }
+        let timed = previous.filter(|_| fuel == before + 1).unwrap_or_else(|| place.clone());
+        self.lines.entry(timed).or_default().time += now - then;
         self.lines.entry(place).or_default().fuel += fuel.saturating_sub(before);
+    }
+
+    /// Moves the cost of a source's implicit `return` to its last line of code. Luau puts it after the final line break.
+    pub(super) fn move_implicit_return(&mut self, (name, source): Source<'_>) {
+        let lines = (1..).zip(source.split('\n').map(str::trim));
+        let is_code = |(_, text): &(usize, &str)| !text.is_empty() && !text.starts_with("--");
+        if let Some(end) = self.lines.remove(&(name.into(), lines.clone().count())) {
+            let line = lines.filter(is_code).last().map_or(1, |(line, _)| line);
+            let last = self.lines.entry((name.into(), line)).or_default();
+            last.time += end.time;
+            last.fuel += end.fuel;
+            last.accesses.iter_mut().zip(end.accesses).for_each(|(sum, count)| *sum += count);
+        }
     }
 
     /// Returns the most expensive lines, and names the first of them in the error of a limit.
@@ -83,11 +94,8 @@ impl Profile {
         let mut lines: Vec<_> = self
             .lines
             .into_iter()
-            // The implicit `return` at the end of a source has one step and no time, and is no line of the user's.
-            .filter(|(_, cost)| *cost != Charged { fuel: 1, ..Charged::default() })
             .map(|((script, line), Charged { time, fuel, accesses: [reads, writes] })| {
-                let micros =
-                    u64::try_from(time.unwrap_or_default().as_micros()).unwrap_or(u64::MAX);
+                let micros = u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
                 LineCost { script: script.into(), line, fuel, micros, reads, writes }
             })
             .collect();

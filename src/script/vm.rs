@@ -185,6 +185,9 @@ impl Machine {
         let ended = ended.and(host.doubts.take().settle(handoff, &mut session.log));
         let review = Review::of(&session.earlier.fetches, &host.random, handoff);
         let broken = broken | session.fields.take().is_some_and(|fields| fields.clear().is_err());
+        if let Some(profile) = host.profile.borrow_mut().as_mut() {
+            session.modules.sources().for_each(|source| profile.move_implicit_return(source));
+        }
         let mut report = session.finish(call, ended, cost, &host.random);
         if let Some(profile) = host.profile.take() {
             report.lines = profile.finish(report.result.as_mut().err());

@@ -22,6 +22,7 @@ where
         host.budget.check_running()?;
         let results = body(&host, lua, args);
         if host.budget.sampler.is_on() {
+            host.budget.sampler.watch(host.budget.fuel_used(), host.budget.limits());
             host.sample(lua, host.budget.is_sample_due());
         }
         results.map_err(|error| host.budget.check_limits(lua, error))

@@ -13,14 +13,14 @@ const PROFILED_PART: u64 = 16;
 const EXACT_STEPS: u64 = 10_000;
 /// Later samples are this many steps apart. It is a prime, so that they fall on every line of a loop.
 const PERIOD_STEPS: u64 = 509;
-/// If two calls of the watchdog are this far apart, the steps between them were slow enough for an extra sample.
-const SLOW_INTERVAL: Duration = Duration::from_millis(1);
+/// If two readings of the clock are this far apart, the work between them was slow enough for an extra sample.
+const SLOW_INTERVAL: Duration = Duration::from_micros(200);
 
 #[derive(Default)]
 pub(in crate::script) struct Sampler {
     /// The step of the next sample, if the call is profiled.
     next: Cell<Option<u64>>,
-    /// The times of the first and the latest call of the watchdog. Most calls end before the first.
+    /// The first and the latest reading of the clock. Most calls end before the first.
     watched: Cell<Option<(Instant, Instant)>>,
 }
 
@@ -48,7 +48,7 @@ impl Sampler {
         is_due
     }
 
-    /// Reads the clock, which the budget permits only as often as it calls the watchdog.
+    /// Reads the clock. That is too slow for every step, so it happens with the watchdog and after a profiled host function.
     pub(super) fn watch(&self, step: u64, limits: &Limits) {
         let now = Instant::now();
         let (first, latest) = self.watched.get().unwrap_or((now, now));

@@ -69,7 +69,23 @@ fn the_same_lines_are_listed_however_long_they_take() {
             assert_eq!(lines, [1, 2, 4], "{source:?}");
         }
     }
-    assert_eq!(profile(&mut world, "local x = 1\n"), []);
+}
+
+#[test]
+fn no_line_after_the_end_of_a_source_is_listed() {
+    let mut world = world().script("module", "table.create(1)\n");
+    // The third source ends exactly at a periodic sample.
+    for source in ["local x = 1\n", "require('module')\n", "for _ = 1, 10179 do end\n"] {
+        let lines = profile(&mut world, source);
+        assert!(!lines.is_empty() && lines.iter().all(|own| own.line == 1), "{lines:?}");
+    }
+}
+
+#[test]
+fn a_slow_host_function_after_a_long_loop_is_listed() {
+    let source = "local s = string.rep('\\n', 200000) for _ = 1, 12000 do end\nkvdb.json.encode(s)\nkvdb.print()";
+    let lines = profile(&mut world(), source);
+    assert!(lines.iter().any(|own| own.line == 2 && own.micros > 0), "{lines:?}");
 }
 
 #[test]
@@ -106,7 +122,14 @@ fn a_long_loop_shares_its_steps_fairly_and_keeps_reads_and_writes_on_their_lines
 
 #[test]
 fn reads_and_writes_after_a_long_loop_are_exact() {
-    let lines = profile(&mut world(), "for _ = 1, 50000 do end\nkvdb.get('a')\nkvdb.set('a', 1)");
-    let counts: Vec<_> = lines.iter().map(|own| (own.line, own.reads, own.writes)).collect();
-    assert_eq!(counts, [(1, 0, 0), (2, 1, 0), (3, 0, 1)]);
+    for (statement, reads, writes) in
+        [("", 0, 0), ("kvdb.get('k')", 9000, 0), ("kvdb.incr('n', 1)", 9000, 9000)]
+    {
+        let source = format!(
+            "for _ = 1, 9000 do os.time() {statement} end\nkvdb.get('a')\nkvdb.set('a', 1)"
+        );
+        let lines = profile(&mut world(), &source);
+        let counts: Vec<_> = lines.iter().map(|own| (own.line, own.reads, own.writes)).collect();
+        assert_eq!(counts, [(1, reads, writes), (2, 1, 0), (3, 0, 1)], "{source}");
+    }
 }
