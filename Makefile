@@ -29,9 +29,8 @@ RELEASE ?= $(LATEST_RELEASE)
 export KVDB_RELEASED ?= $(KVDB_RELEASES)/kvdb-$(RELEASE)
 # With the whole workspace and one profile, each dependency has the same features everywhere and is compiled once.
 WORKSPACE := --locked --workspace --profile $(PROFILE)
-# Unit tests compile the whole crate again; optimising it would take longer than running them.
-UNOPTIMISED := --config profile.$(PROFILE).package.kvdb.opt-level=0
-NEXTEST := .ci/nextest.sh --workspace --cargo-profile $(PROFILE) $(UNOPTIMISED)
+UNOPTIMIZED := --config .cargo/unoptimized.toml
+NEXTEST := .ci/nextest.sh --workspace --cargo-profile $(PROFILE) $(UNOPTIMIZED)
 # Tests must not inherit the user's KVDB_, proxy and AWS variables. .ci/nextest.sh and deploy/test/run.sh use it too.
 ISOLATED := .ci/isolated.sh
 CLUSTER := $(ISOLATED) deploy/cluster.sh
@@ -86,12 +85,14 @@ setup-%:
 
 .PHONY: binary
 binary: setup
-	@[ -e $(KVDB_BIN) ] || echo 'building KVdb once: about 10 minutes on 2 cores, the last 4 of them for the crate kvdb' >&2
+	@[ -e $(KVDB_BIN) ] || echo 'building KVdb once: about 10 minutes on 2 cores' >&2
 	@cargo build $(WORKSPACE) --bin kvdb
 
 .PHONY: build
 build: binary
-	@cargo build $(WORKSPACE) --bin kvdb --bin jepsen --bin operations --example corrupt-row --example client-driver
+	@cargo build $(WORKSPACE) --bin kvdb --bin jepsen --bin operations
+	@# Examples turn on the feature `testing`, which the binary must not get.
+	@cargo build $(WORKSPACE) $(UNOPTIMIZED) --example corrupt-row --example client-driver
 
 # Releases, and all that is measured, take RocksDB with every optimisation, and need no library of the system's but glibc's.
 RELEASE_ENV := env -u ZSTD_SYS_USE_PKG_CONFIG ROCKSDB_STATIC=1 ROCKSDB_LIB_DIR="$$(.ci/setup/rocksdb.sh release-dir)"
@@ -142,7 +143,7 @@ quick-test: setup-nextest setup-tests
 .PHONY: build-tests
 build-tests: build setup-nextest
 	@compgen -G '$(CARGO_TARGET_DIR)/$(PROFILE)/deps/cluster-*' >/dev/null || echo 'building the tests once: about 3 minutes on 2 cores' >&2
-	@cargo nextest run --locked --workspace --cargo-profile $(PROFILE) $(UNOPTIMISED) --tests --no-run
+	@cargo nextest run --locked --workspace --cargo-profile $(PROFILE) $(UNOPTIMIZED) --tests --no-run
 
 .PHONY: test
 test: build-tests setup-tests ## Run the unit tests and the cluster tests that have no time limits
@@ -163,9 +164,13 @@ release-check: ## Run every check, with fresh seeds or SEED=n; three to four hou
 		"fuzz SEED=$$seed" "operations SEED=$$seed SEEDS=40" "faults FAILPOINTS=1 SEED=$$seed" \
 		"jepsen FAILPOINTS=1 MINUTES=5 SEED=$$seed" "jepsen PROGRESS=1 SEED=$$seed" "mutants SEED=$$seed" package-test test-shipped
 
+# `bench` has no test to build here. It depends on all other packages, so the dependencies keep their usual features.
+ONE_CRATE = --package $(if $(filter cli,$(C)),kvdb,kvdb-$(C)) --package bench --features kvdb-core/testing
+
 .PHONY: unit
-unit: setup setup-nextest ## Run the unit tests; T=executor selects by name
-	@$(NEXTEST) --tests -E 'kind(lib)' $(if $(T),--ignore-default-filter $(T))
+unit: setup setup-nextest ## Run the unit tests; C=engine builds only that crate's, T=limits selects by name
+	@.ci/nextest.sh $(if $(C),$(ONE_CRATE),--workspace) --cargo-profile $(PROFILE) $(UNOPTIMIZED) --tests -E 'kind(lib)' \
+		$(if $(T),--ignore-default-filter $(T))
 
 .PHONY: cluster-test
 cluster-test: build setup-nextest setup-tests ## Run the cluster tests; T=failover selects by name, V=1 shows their output
@@ -185,7 +190,7 @@ test-releases: build setup-nextest setup-all-released setup-clients ## Test upgr
 
 .PHONY: test-full
 test-full: build setup-nextest setup-all-released setup-clients ## Run the long tests at their full size; other targets run them smaller
-	@KVDB_TEST_FULL=1 .ci/nextest.sh --workspace --exclude kvdb --cargo-profile $(PROFILE) --test cluster --profile full $(T)
+	@KVDB_TEST_FULL=1 .ci/nextest.sh --workspace --cargo-profile $(PROFILE) --test cluster --profile full $(T)
 
 # Other targets test a build with assertions. The shipped one has other optimizations and a static RocksDB.
 .PHONY: test-shipped
@@ -413,7 +418,7 @@ fix: setup ## Format the code, and apply clippy's automatic fixes
 
 .PHONY: golden
 golden: setup setup-nextest ## Update the expected output of the golden scripts; read the difference
-	@UPDATE_GOLDENFILES=1 $(NEXTEST) --tests -E 'package(kvdb)'
+	@UPDATE_GOLDENFILES=1 $(NEXTEST) --tests -E 'package(kvdb*)'
 	@git --no-pager diff --stat
 
 .PHONY: dashboard

@@ -13,14 +13,14 @@ export ASAN_OPTIONS=verify_asan_link_order=0:detect_leaks=0
 export RUST_MIN_STACK=$((16 << 20)) KVDB_FUZZ_CASES=$cases
 # Any changed setting gives Luau and its dependants builds of their own, beside the usual ones.
 arguments=(--workspace --tests --cargo-profile test-release --config 'profile.test-release.package.mlua-sys.debug=1'
-    --config 'profile.test-release.package.kvdb.opt-level=0')
+    --config .cargo/unoptimized.toml)
 cargo nextest run --locked "${arguments[@]}" --no-run
 
 SECONDS=0 rounds=0
 until ((rounds > 0 && SECONDS >= 60 * minutes)); do
     seed=${only_seed:-$SRANDOM} rounds=$((rounds + 1))
     echo "fuzz: round $rounds; to repeat it: make fuzz SEED=$seed CASES=$cases T=$filter"
-    PROPTEST_RNG_SEED=$seed .ci/nextest.sh "${arguments[@]}" --profile fuzz -E 'package(kvdb)' "$filter"
+    PROPTEST_RNG_SEED=$seed .ci/nextest.sh "${arguments[@]}" --profile fuzz -E 'package(kvdb*)' "$filter"
     [ -z "$only_seed" ] || break
 done
 echo "fuzz: $rounds rounds of $cases cases of each kind passed in $SECONDS s"

@@ -14,7 +14,7 @@ cat <<'EOF'
 # KVdb: every option, with its meaning and default. Read by `kvdb start --config FILE`.
 #
 # A flag (`--node-id 2`) comes before the environment (KVDB_NODE_ID=2), and that before this file. Made
-# by `make reference`; the table it comes from is in src/config/options.rs. Keep secrets in the environment.
+# by `make reference`; the table it comes from is in src/node/config/options.rs. Keep secrets in the environment.
 
 EOF
 "$bin" start --data /var/lib/kvdb --print-config \

@@ -14,6 +14,12 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 #[unsafe(export_name = "malloc_conf")]
 static ALLOCATOR_OPTIONS: &[u8; 57] = b"tcache_gc_incr_bytes:8388608,tcache_nslots_small_min:128\0";
 
+// Cargo turns the feature on for the program too if it builds a test or an example in the same run.
+const _: () = assert!(
+    cfg!(debug_assertions) || !kvdb_core::IN_UNIT_TESTS,
+    "a release must not have the feature `testing`: build it with `--bin kvdb` alone"
+);
+
 fn main() -> ExitCode {
     disable_huge_pages();
     abort_on_panic();

@@ -3,11 +3,11 @@
 use std::fmt::Display;
 
 use futures::{Stream, StreamExt, stream};
+use kvdb_core::error::Error;
 use serde::de::DeserializeOwned;
 
 use super::parts::{Entries, Manifest, Part, Position, Rows, unpack};
 use super::store::Store;
-use crate::error::Error;
 
 /// The remedy if the backup does not reach far enough.
 pub(super) const ADD_FIRST: &str =

@@ -1,9 +1,10 @@
 //! The place in the log where a restore ends.
 
+use kvdb_core::error::Result;
+use kvdb_core::kv::{BucketMeta, Command};
+
 use super::revision::Sought;
 use super::until::{Moment, Until};
-use crate::error::Result;
-use crate::kv::{BucketMeta, Command};
 
 /// Decides which commands belong to a moment, in the order of the log.
 pub(super) struct Cut<'b> {

@@ -5,8 +5,7 @@ use std::path::Path;
 use age::secrecy::ExposeSecret;
 use age::x25519::Identity;
 use bytes::Bytes;
-
-use crate::error::{Error, Result};
+use kvdb_core::error::{Error, Result};
 
 /// The keys of a key file. The first one encrypts, and all decrypt. Without any, backups are not encrypted.
 #[derive(Default)]

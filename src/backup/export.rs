@@ -21,22 +21,22 @@ use std::collections::BTreeMap;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use kvdb_core::clock::random_name;
+use kvdb_core::encoding;
+use kvdb_core::error::{Error, Missing, Result};
+use kvdb_core::kv::coordination::jobs::expand;
+use kvdb_core::kv::index::{self, Catalog, Definition, Rules};
+use kvdb_core::kv::jobs::{self, JobInfo, references};
+use kvdb_core::kv::migration::Migration;
+use kvdb_core::kv::push::{self, AppInfo};
+use kvdb_core::kv::{
+    BucketId, File, Policy, Record, Script, SharedView, Table, Transaction, secrets, store,
+    transaction,
+};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::parts::ROWS_BYTES;
-use crate::clock::random_name;
-use crate::encoding;
-use crate::error::{Error, Missing, Result};
-use crate::kv::coordination::jobs::expand;
-use crate::kv::index::{self, Catalog, Definition, Rules};
-use crate::kv::jobs::{self, JobInfo, references};
-use crate::kv::migration::Migration;
-use crate::kv::push::{self, AppInfo};
-use crate::kv::{
-    BucketId, File, Policy, Record, Script, SharedView, Table, Transaction, secrets, store,
-    transaction,
-};
 
 /// The newest format. A bucket is exported in the oldest format that holds it, so that older releases can import it.
 pub const EXPORT_FORMAT: u32 = 5;
@@ -193,7 +193,7 @@ pub fn export(
         let line = line.unwrap_or_else(|| Line { end: Some(digest.end()), ..Line::default() });
         serde_json::to_writer(&mut text, &line)
             .map_err(|error| Error::Internal(format!("JSON: {error}")))?;
-        crate::kv::json::end_line(&mut text, begin);
+        kvdb_core::kv::json::end_line(&mut text, begin);
         digest.add(text.get(begin..).unwrap_or_default());
         if is_last || text.len() >= ROWS_BYTES {
             goes_on = send(std::mem::take(&mut text).into());

@@ -5,15 +5,14 @@ use std::fmt;
 use std::io::Read;
 
 use bytes::Bytes;
+use kvdb_core::encoding::{self, MAX_BYTES};
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::Command;
+use kvdb_replica::raft::wire::{Body, Entry, LogId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
-
-use crate::encoding::{self, MAX_BYTES};
-use crate::error::{Error, Result};
-use crate::kv::Command;
-use crate::raft::wire::{Body, Entry, LogId};
 
 /// The number of this format.
 pub const FORMAT: u32 = 1;

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use futures::{TryStreamExt, stream};
+use kvdb_core::error::{Error, Result};
+use kvdb_core::mutant::{self, Mutant};
 
 use super::catalog::{Base, Range, ReadError};
 use super::store::{Object, Store};
 use super::timeline::{Timeline, order};
 use super::verify::Verifier;
-use crate::error::{Error, Result};
-use crate::mutant::{self, Mutant};
 
 /// An upload without progress for this long is abandoned.
 const ABANDONED_AFTER: Duration = Duration::from_secs(24 * 3600);

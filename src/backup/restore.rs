@@ -6,6 +6,17 @@ use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use futures::TryStreamExt;
+use futures::future::LocalBoxFuture;
+use kvdb_core::clock::wall_ms;
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::{
+    BucketId, BucketMeta, BucketName, Command, Row, Store as _, Table, View, store,
+};
+use kvdb_core::mutant::{self, Mutant};
+use kvdb_core::progress::{Progress, Run};
+use kvdb_replica::raft::wire::Body;
+use kvdb_replica::raft::{Replay, applied_index};
+use kvdb_replica::storage::{DataDir, Pace, PacedView, State, Tuning};
 
 use super::catalog::{ADD_FIRST, Base, Damage, Range, Read, ReadError, blame};
 use super::cut::Cut;
@@ -16,14 +27,6 @@ use super::store::Store;
 use super::timeline::{Timeline, describe_gap};
 use super::until::{Moment, Until};
 use super::verify::Totals;
-use crate::clock::wall_ms;
-use crate::error::{Error, Result};
-use crate::kv::{BucketId, BucketMeta, BucketName, Command, Row, Store as _, Table, View, store};
-use crate::mutant::{self, Mutant};
-use crate::progress::{Progress, Run};
-use crate::raft::wire::Body;
-use crate::raft::{Replay, applied_index};
-use crate::storage::{DataDir, Pace, PacedView, State, Tuning};
 
 /// A restored state.
 #[derive(Clone, Debug)]
@@ -51,36 +54,40 @@ pub struct Restored {
 }
 
 /// Restores a point as the state of a new data directory, and checks every row. No node can start on it yet: it has no log.
-/// Corrupt parts are added to `found`, and others take their place.
-pub async fn restore(
-    from: &Store,
-    timelines: &[Timeline],
-    until: Until<'_>,
-    data: &Path,
-    found: &mut Vec<Damage>,
-    progress: &dyn Fn(&Progress),
-) -> Result<Restored> {
-    let mut candidates = candidates(timelines, until).into_iter();
-    let mut timeline =
-        candidates.next().ok_or_else(|| Error::Conflict("there is no backup".to_owned()))?.clone();
-    let mut first_error = None;
-    loop {
-        let data = DataDir::open(data)?;
-        let next = next_start(timelines, &timeline);
-        match attempt(from, &timeline, next, until, &data, progress).await {
-            Ok(restored) => return Ok(restored),
-            Err(ReadError::Damaged(damage)) => {
-                found.push(damage.clone());
-                timeline.exclude(damage);
+/// Corrupt parts are added to `found`, and others take their place. The future is boxed, so that this crate compiles it.
+pub fn restore<'r>(
+    from: &'r Store,
+    timelines: &'r [Timeline],
+    until: Until<'r>,
+    data: &'r Path,
+    found: &'r mut Vec<Damage>,
+    progress: &'r dyn Fn(&Progress),
+) -> LocalBoxFuture<'r, Result<Restored>> {
+    Box::pin(async move {
+        let mut candidates = candidates(timelines, until).into_iter();
+        let mut timeline = candidates
+            .next()
+            .ok_or_else(|| Error::Conflict("there is no backup".to_owned()))?
+            .clone();
+        let mut first_error = None;
+        loop {
+            let data = DataDir::open(data)?;
+            let next = next_start(timelines, &timeline);
+            match attempt(from, &timeline, next, until, &data, progress).await {
+                Ok(restored) => return Ok(restored),
+                Err(ReadError::Damaged(damage)) => {
+                    found.push(damage.clone());
+                    timeline.exclude(damage);
+                }
+                Err(ReadError::Other(error @ Error::Conflict(_))) => {
+                    let error = first_error.get_or_insert(error);
+                    timeline = candidates.next().ok_or_else(|| error.clone())?.clone();
+                }
+                Err(ReadError::Other(error)) => return Err(error),
             }
-            Err(ReadError::Other(error @ Error::Conflict(_))) => {
-                let error = first_error.get_or_insert(error);
-                timeline = candidates.next().ok_or_else(|| error.clone())?.clone();
-            }
-            Err(ReadError::Other(error)) => return Err(error),
+            std::fs::remove_dir_all(data.state())?;
         }
-        std::fs::remove_dir_all(data.state())?;
-    }
+    })
 }
 
 /// The timelines that may have a point, newest first.

@@ -3,13 +3,14 @@
 //! Each bucket counts its own writes, so no name of a part says which revisions it has. But the rows of a base begin with
 //! the totals of all buckets, and these have the revisions as of then.
 
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::keyspace::is_meta;
+use kvdb_core::kv::{BucketMeta, BucketName, Command, Effect};
+
 use super::catalog::{ADD_FIRST, Base, Read};
 use super::parts::Rows;
 use super::store::Store;
 use super::timeline::Timeline;
-use crate::error::{Error, Result};
-use crate::kv::keyspace::is_meta;
-use crate::kv::{BucketMeta, BucketName, Command, Effect};
 
 /// A revision of a bucket that is looked for in the log.
 pub(super) struct Sought<'b> {

@@ -1,11 +1,11 @@
 //! The node that is copied, and a reader of its log that knows its position.
 
 use bytes::Bytes;
+use kvdb_core::error::{Error, Result};
 use tokio::sync::mpsc;
 
 use super::parts::{Entries, Position, unpack};
 use super::unfinished::Unfinished;
-use crate::error::{Error, Result};
 
 /// Parts in order. An empty one is the last: without it, the copy was interrupted.
 pub type PartStream = mpsc::Receiver<Bytes>;

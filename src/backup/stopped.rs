@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use crate::error::Result;
-use crate::kv::store;
-use crate::raft::applied_index;
-use crate::storage::StoppedState;
+use kvdb_core::error::Result;
+use kvdb_core::kv::store;
+use kvdb_replica::raft::applied_index;
+use kvdb_replica::storage::StoppedState;
 
 /// The data in a directory, every row of which was checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use kvdb_core::clock::wall_ms;
+use kvdb_core::error::Result;
+use kvdb_core::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
 
 use super::catalog::{Base, Damage, Range, Read, ReadError, blame, damaged};
 use super::parts::{Manifest, Origin, Position, is_sealed, seal};
 use super::store::Store;
 use super::until::Moment;
-use crate::clock::wall_ms;
-use crate::error::Result;
-use crate::mutant::{self, Mutant};
 
 /// A copy of the log has all writes that were acknowledged this many milliseconds before it.
 const IN_FLIGHT_MS: u64 = 1000;

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use kvdb_core::error::Result;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::Base;
 use super::parts::{Manifest, is_sealed, seal};
 use super::store::Store;
 use super::timeline::Timeline;
-use crate::error::Result;
 
 /// The progress of a base. It contains a key, so it stays on the node and out of the store.
 #[derive(Clone, Debug, Serialize, Deserialize)]

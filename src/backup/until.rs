@@ -1,8 +1,9 @@
 //! The point to restore.
 
+use kvdb_core::api::time::show_exactly;
+use kvdb_core::kv::BucketName;
+
 use super::catalog::Base;
-use crate::api::time::show_exactly;
-use crate::kv::BucketName;
 
 /// The moment to bring back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

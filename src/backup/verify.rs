@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::TryStreamExt;
+use kvdb_core::error::Result;
+use kvdb_core::kv::keyspace::{APPLIED, is_meta, meta_bucket};
+use kvdb_core::kv::{BucketId, BucketMeta, Replaced, Row};
+use kvdb_replica::storage::{Pace, Paced};
 
 use super::catalog::{Base, Damage, Range, Read, ReadError, blame, damaged};
 use super::parts::{Origin, Rows};
 use super::store::Store;
 use super::timeline::{Timeline, timelines};
-use crate::error::Result;
-use crate::kv::keyspace::{APPLIED, is_meta, meta_bucket};
-use crate::kv::{BucketId, BucketMeta, Replaced, Row};
-use crate::storage::{Pace, Paced};
 
 /// Reads parts at a limited speed, and collects the problems.
 pub struct Verifier<'v> {

@@ -5,13 +5,13 @@ mod base;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use kvdb_core::error::{Error, Result};
 
 use super::catalog::{Base, Range};
 use super::parts::{Manifest, Origin, Position, pack};
 use super::source::{Keeper, LogReader, Source};
 use super::store::Store;
 use super::timeline::{Checked, Timeline, clusters};
-use crate::error::{Error, Result};
 
 /// A new base is due once the log after the last one has half of its size, and at least this many bytes.
 const LOG_BYTES_MIN: u64 = 256 << 20;

@@ -1,6 +1,7 @@
 //! All commands with their options and help texts.
 
 use clap::{Args, Parser, Subcommand};
+use kvdb_node::config::Options;
 
 use super::app::jobs::Job;
 use super::app::logs::{self, Logs};
@@ -25,7 +26,6 @@ use super::script::Script;
 use super::terminal::connection::{Connection, no_connection};
 use super::top::{self, Top};
 use super::web::{self, Web};
-use crate::config::Options;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -51,9 +51,11 @@ Exit codes:
   3  no node is reachable, or there is no leader: retry
   4  a write may or may not have happened";
 
-/// The version. A build that can plant bugs for tests says so.
+/// The version. A build with planted bugs, or with the small sizes of unit tests, says so.
 pub(super) const VERSION: &str = if cfg!(feature = "mutants") {
     concat!(env!("CARGO_PKG_VERSION"), "+mutants")
+} else if kvdb_core::IN_UNIT_TESTS {
+    concat!(env!("CARGO_PKG_VERSION"), "+testing")
 } else {
     env!("CARGO_PKG_VERSION")
 };

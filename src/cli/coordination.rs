@@ -2,6 +2,8 @@
 
 use clap::{Args, Subcommand};
 use http::Method;
+use kvdb_core::api::coordination::{Cancelled, Redriven};
+use kvdb_core::kv::coordination::inspect::{DeadLetters, Line, Names, QueueStatus};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -11,8 +13,6 @@ use super::terminal::io::{count, note, print_json};
 use super::terminal::progress::ProgressLine;
 use super::terminal::table::print_rows;
 use super::terminal::time::show;
-use crate::api::coordination::{Cancelled, Redriven};
-use crate::kv::coordination::inspect::{DeadLetters, Line, Names, QueueStatus};
 
 type Result<T> = std::result::Result<T, CliError>;
 

@@ -10,7 +10,7 @@ use std::io::{Cursor, Write};
 use std::sync::OnceLock;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::config::LogFormat;
+use kvdb_node::config::LogFormat;
 
 const SIGNALS: [(c_int, &str); 6] = [
     (libc::SIGABRT, "SIGABRT"),

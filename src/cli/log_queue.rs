@@ -8,9 +8,8 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use kvdb_replica::metrics;
 use parking_lot::{Condvar, Mutex, MutexGuard};
-
-use crate::metrics;
 
 /// Maximum size of the queued lines. Further lines are dropped and counted.
 const QUEUE_BYTES_MAX: usize = 16 << 20;

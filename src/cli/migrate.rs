@@ -4,6 +4,10 @@ use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use clap::Args;
 use futures::stream::{self, StreamExt};
+use kvdb_core::api::app::DryRunRequest;
+use kvdb_core::api::{DryRun, KeyValue, paths, time};
+use kvdb_core::clock::random_name;
+use kvdb_core::kv::migration::{self, Migration, MigrationState, Start};
 
 use super::index::builds::POLL;
 use super::terminal::error::CliError;
@@ -11,11 +15,7 @@ use super::terminal::io::{note, print_lines, report, unless_stopped};
 use super::terminal::key_encoding::bucket_name;
 use super::terminal::progress::ProgressLine;
 use super::terminal::table::print_rows;
-use crate::api::app::DryRunRequest;
-use crate::api::{DryRun, KeyValue, paths, time};
 use crate::cli::client::{Client, Entry, ListFormat, ListOptions, retry};
-use crate::clock::random_name;
-use crate::kv::migration::{self, Migration, MigrationState, Start};
 
 type Result<T> = std::result::Result<T, CliError>;
 
@@ -157,7 +157,7 @@ fn row(Migration { script, state, migrated, prefix, error, .. }: Migration) -> V
         state.to_string(),
         migrated.to_string(),
         prefix,
-        crate::api::logs::one_line(&error.unwrap_or_default()),
+        kvdb_core::api::logs::one_line(&error.unwrap_or_default()),
     ]
 }
 

@@ -40,12 +40,12 @@ use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
+use kvdb_replica::tls::has_private_key;
 
 use self::args::{Cli, ClientCommand, Command};
 use self::terminal::error::CliError;
 use self::terminal::io;
 use crate::cli::client::Client;
-use crate::tls::has_private_key;
 
 /// Runs the command line of this process.
 #[must_use]

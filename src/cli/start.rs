@@ -10,6 +10,11 @@ use std::process::{Command, ExitCode};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use kvdb_core::error::Error;
+use kvdb_core::mutant;
+use kvdb_http::start::{Server, runtime};
+use kvdb_node::config::{Config, LogFormat, Options, OwnId};
+use kvdb_node::node::{Environment, Force};
 use tokio::runtime::Handle;
 use tokio::signal::unix::{Signal, SignalKind};
 use tracing_subscriber::EnvFilter;
@@ -20,11 +25,6 @@ use super::log_queue::LogQueue;
 use super::terminal::error::CliError;
 use super::terminal::io;
 use super::terminal::signals::{Stop, listen};
-use crate::config::{Config, LogFormat, Options, OwnId};
-use crate::error::Error;
-use crate::node::{Environment, Force};
-use crate::server::{Server, runtime};
-use crate::{http, mutant};
 
 /// Threads of the runtime that runs Raft. A commit is a dozen short tasks that wake one another: on one
 /// thread that costs less than the tasks themselves, across threads it costs more. The runtime is apart from
@@ -78,7 +78,7 @@ fn read(path: &std::path::Path) -> Result<Options, CliError> {
 /// `requests`: `info` alone does not turn them on.
 fn filter(log: &str) -> EnvFilter {
     // The text is valid: it was checked with the rest of the configuration.
-    EnvFilter::new(format!("{}=off,{log}", http::REQUESTS))
+    EnvFilter::new(format!("{}=off,{log}", kvdb_http::REQUESTS))
 }
 
 /// Replaces the filter of log lines.
@@ -125,7 +125,7 @@ async fn serve(
         notify_systemd();
     });
     let server = tokio::select! {
-        started = server.start(raft, Environment::default()) => started.map_err(failed)?,
+        started = server.start(raft.clone(), Environment::default()) => started.map_err(failed)?,
         () = stop.received() => {
             tracing::info!("stopped before it had started");
             return Ok(());
@@ -141,7 +141,7 @@ async fn serve(
     );
     waiting.abort();
     notify_systemd();
-    let stopping = async {
+    let stopping = async move {
         stop.received().await;
         tracing::info!("stopping");
         tokio::spawn(async move {
@@ -150,7 +150,7 @@ async fn serve(
         });
     };
     let started = server.node().clone();
-    let node = server.serve(stopping).await.map_err(|reason| {
+    let node = server.serve(Box::pin(stopping)).await.map_err(|reason| {
         if config.node_id == OwnId::Auto && started.status().cluster_id.is_empty() {
             start_with_another_id();
         }

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use kvdb_core::api::logs::one_line;
+use kvdb_core::api::usage::{Usage, UsageRow};
 
 use super::client::Client;
 use super::terminal::error::CliError;
@@ -11,8 +13,6 @@ use super::terminal::io::{note, print_json};
 use super::terminal::key_encoding::bucket_name;
 use super::terminal::table::print_rows;
 use super::terminal::time::seconds;
-use crate::api::logs::one_line;
-use crate::api::usage::{Usage, UsageRow};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:

@@ -3,6 +3,13 @@
 use std::sync::Arc;
 
 use futures::FutureExt;
+use kvdb_core::api::parameters::{IF_MATCH, WATCH};
+use kvdb_core::api::paths;
+use kvdb_core::error::{Error, Failure, Result};
+use kvdb_core::mutant::{self, Mutant};
+use kvdb_core::version;
+use kvdb_node::config::CreateBuckets;
+use kvdb_node::group::Leader;
 
 use super::endpoints::model::{Endpoint, Needs, Runs};
 use super::handlers::{batch, buckets, live, script_call};
@@ -15,13 +22,6 @@ use super::request::idempotency::read_retention;
 use super::request::names::Others;
 use super::response::Outcome;
 use super::server::state::ServerState;
-use crate::api::parameters::{IF_MATCH, WATCH};
-use crate::api::paths;
-use crate::config::CreateBuckets;
-use crate::error::{Error, Failure, Result};
-use crate::group::Leader;
-use crate::mutant::{self, Mutant};
-use crate::version;
 
 /// Runs a request. Without a leader, it is retried for a limited time. A node with corrupt data serves no reads, and passes
 /// writes on to the leader.

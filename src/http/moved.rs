@@ -11,6 +11,12 @@ use http::header::{CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, H
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use hyper_util::rt::TokioIo;
+use kvdb_core::api::ErrorCode;
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::placement::BEING_MOVED;
+use kvdb_core::kv::{BucketName, Placement};
+use kvdb_node::outbound::{Relay, Relayed};
+use kvdb_replica::metrics;
 
 use super::leader::forward::HOP_BY_HOP;
 
@@ -20,12 +26,6 @@ use super::response::failure::error_response;
 use super::response::{add_common_headers, with_applied};
 use super::server::proxies;
 use super::server::state::ServerState;
-use crate::api::ErrorCode;
-use crate::error::{Error, Result};
-use crate::kv::placement::BEING_MOVED;
-use crate::kv::{BucketName, Placement};
-use crate::metrics;
-use crate::outbound::{Relay, Relayed};
 
 /// Clusters that a request may pass. While a bucket returns, two of them can point at each other for a moment.
 const HOPS_MAX: u32 = 3;

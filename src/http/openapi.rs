@@ -5,14 +5,14 @@
 
 use std::sync::LazyLock;
 
+use kvdb_core::api::ErrorCode::{self, *};
+use kvdb_core::api::{ErrorBody, parameters};
+use kvdb_core::kv::Role;
 use serde_json::{Map, Value, json};
 
 use super::endpoints::model::{self, Endpoint, Media, Needs, Runs, TEXT};
 use super::endpoints::{self, ROUTES};
 use super::request::names::Others;
-use crate::api::ErrorCode::{self, *};
-use crate::api::{ErrorBody, parameters};
-use crate::kv::Role;
 
 const ABOUT: &str = "A replicated key-value store with Lua scripts. Any node accepts any request. \
     `HEAD` works like `GET`, but does not run scripts. \

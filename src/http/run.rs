@@ -6,6 +6,10 @@ use std::time::Duration;
 use axum::body::Body;
 use futures::FutureExt;
 use http::{HeaderName, HeaderValue};
+use kvdb_core::api::paths;
+use kvdb_core::error::Result;
+use kvdb_core::kv::store;
+use kvdb_node::executor::Trace;
 
 use super::endpoints::model::Endpoint;
 use super::request::body::RequestBody;
@@ -15,10 +19,6 @@ use super::response::Outcome;
 use super::response::failure::unknown_encoding_response;
 use super::server::state::ServerState;
 use super::{dispatch, waiting};
-use crate::api::paths;
-use crate::error::Result;
-use crate::executor::Trace;
-use crate::kv::store;
 
 pub(super) const TRACE: HeaderName = HeaderName::from_static(paths::TRACE);
 const SERVER_TIMING: HeaderName = HeaderName::from_static("server-timing");

@@ -21,12 +21,12 @@ use std::sync::Arc;
 use axum::body::{Body, to_bytes};
 use axum::response::Response;
 use http::HeaderMap;
+use kvdb_node::config::{Config, CreateBuckets, Options};
+use kvdb_node::node::{Environment, Node};
 use tokio::runtime::Handle;
 
 use super::Service;
 use super::request::head::Origin;
-use crate::config::{Config, CreateBuckets, Options};
-use crate::node::{Environment, Node};
 
 /// An answer with its whole body.
 struct Reply {
@@ -93,7 +93,10 @@ impl Edge {
         self.node.shutdown().await.unwrap();
         // The directory stays locked until the last handle of the node is dropped.
         let copy = tempfile::tempdir().unwrap();
-        crate::testing::copy_all(&self._directory.path().join("data"), &copy.path().join("data"));
+        kvdb_core::testing::copy_all(
+            &self._directory.path().join("data"),
+            &copy.path().join("data"),
+        );
         Edge::start_in(copy, options).await
     }
 
@@ -467,8 +470,8 @@ async fn a_ticket_is_valid_once_and_for_one_request() {
     edge.send("PUT /b/scripts/s", &[(name, &key)], source).await;
 
     let ticket = async || {
-        let name = crate::kv::BucketName::parse("b").unwrap();
-        let credential = crate::kv::Credential::new("w");
+        let name = kvdb_core::kv::BucketName::parse("b").unwrap();
+        let credential = kvdb_core::kv::Credential::new("w");
         let issued = edge.node.issue_ticket(&name, "GET", "/b/scripts/s?a=1", &credential).await;
         issued.unwrap()
     };
@@ -486,7 +489,7 @@ async fn a_ticket_is_valid_once_and_for_one_request() {
 #[tokio::test(flavor = "multi_thread")]
 async fn health_checks_and_status_are_answered() {
     let edge = Edge::start(Options::default()).await;
-    crate::metrics::install().unwrap();
+    kvdb_replica::metrics::install().unwrap();
     assert_eq!(edge.ask("GET /livez").await.brief(), "200 ok\n");
     assert_eq!(edge.ask("GET /readyz").await.brief(), "200 ok\n");
     assert!(edge.ask("GET /metrics").await.body.contains("kvdb_raft_is_leader 1"));

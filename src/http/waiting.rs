@@ -7,6 +7,12 @@ use std::time::Duration;
 use axum::body::{Body, to_bytes};
 use axum::response::Response;
 use http::StatusCode;
+use kvdb_core::api::coordination::Place;
+use kvdb_core::api::{ErrorCode, paths};
+use kvdb_core::error::{Error, LeaseConflict, Result};
+use kvdb_core::kv::coordination::jobs::next_due;
+use kvdb_core::kv::coordination::lock::{self, Turn};
+use kvdb_node::services::{Awaited, Waiter};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -20,12 +26,6 @@ use super::request::head::{RequestHead, placeholder};
 use super::request::query::Query;
 use super::response::{self, Outcome};
 use super::server::state::ServerState;
-use crate::api::coordination::Place;
-use crate::api::{ErrorCode, paths};
-use crate::error::{Error, LeaseConflict, Result};
-use crate::kv::coordination::jobs::next_due;
-use crate::kv::coordination::lock::{self, Turn};
-use crate::services::{Awaited, Waiter};
 
 const ATTENDED_TTL_MAX: f64 = lock::ATTENDED_TTL_MAX as f64;
 /// The pause before a request that has failed, or has found nothing although this node saw something, is repeated.

@@ -1,4 +1,4 @@
-//! The imports between the files of a crate, and the cycles that they form.
+//! The imports between files, and the cycles that they form.
 //!
 //! File A imports file B if A uses a name that B defines. The name is followed to its definition: a path
 //! that leads through a `pub use` of a `mod.rs` counts for the file behind it. So a parent module is
@@ -12,7 +12,7 @@ use super::{ItemPath, Source};
 /// Maximum number of re-exports that a name is followed through.
 const HOPS_MAX: usize = 16;
 
-/// The files of a crate, each with the files that it imports and the names that it uses of them.
+/// The files, each with the files that it imports and the names that it uses of them.
 pub type Graph<'a> = BTreeMap<&'a str, BTreeMap<&'a str, BTreeSet<&'a str>>>;
 
 /// A module: its file, and the names that can be followed from it.
@@ -22,22 +22,25 @@ struct Module<'a> {
     paths: Vec<ItemPath<'a>>,
 }
 
-/// The modules of a crate by file.
-struct Crate<'a> {
-    root: &'a str,
+/// The modules of some crates by file.
+struct Crates<'a> {
+    roots: &'a [Root<'a>],
     modules: BTreeMap<&'a str, Module<'a>>,
 }
 
-/// The import graph of the crate with this root file. Tests are left out.
+/// The name and the root file of a crate.
+pub type Root<'a> = (&'a str, &'a str);
+
+/// The import graph of these crates. Tests are left out.
 #[must_use]
-pub fn graph<'a>(root: &'a str, sources: &'a [Source]) -> Graph<'a> {
+pub fn graph<'a>(roots: &'a [Root<'a>], sources: &'a [Source]) -> Graph<'a> {
     let files: BTreeMap<&str, &Source> =
         sources.iter().map(|source| (source.path.as_str(), source)).collect();
     let mut modules = BTreeMap::new();
-    let mut next = vec![(root, None)];
+    let mut next: Vec<_> = roots.iter().map(|(_, root)| (*root, None)).collect();
     while let Some((path, parent)) = next.pop() {
         let Some(source) = files.get(path) else { continue };
-        let dir = source.module_dir(path == root);
+        let dir = source.module_dir(parent.is_none());
         let child = |name: &'a str| {
             let names = [format!("{dir}/{name}.rs"), format!("{dir}/{name}/mod.rs")];
             let (file, _) = names.iter().find_map(|file| files.get_key_value(file.as_str()))?;
@@ -48,18 +51,18 @@ pub fn graph<'a>(root: &'a str, sources: &'a [Source]) -> Graph<'a> {
         next.extend(children.values().map(|file| (*file, Some(path))));
         modules.insert(path, Module { parent, children, paths: source.paths() });
     }
-    let all = Crate { root, modules };
+    let all = Crates { roots, modules };
     all.modules.keys().map(|file| (*file, all.imports(file))).collect()
 }
 
-impl<'a> Crate<'a> {
+impl<'a> Crates<'a> {
     /// The other files that a file imports, each with the names that it uses.
     fn imports(&self, file: &'a str) -> BTreeMap<&'a str, BTreeSet<&'a str>> {
         let mut found: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
         let Some(module) = self.modules.get(file) else { return found };
         for path in &module.paths {
             if let Some(target) = self.definition(file, &path.segments, HOPS_MAX)
-                && !self.is_within(target, file)
+                && !self.ancestors(target).any(|above| above == file)
             {
                 found.entry(target).or_default().insert(path.name);
             }
@@ -67,20 +70,24 @@ impl<'a> Crate<'a> {
         found
     }
 
-    /// Returns true if `file` is the module `above` or one of its submodules.
-    fn is_within(&self, file: &str, above: &str) -> bool {
-        let parent = |file: &&str| self.modules.get(file).and_then(|module| module.parent);
-        std::iter::successors(Some(file), parent).any(|file| file == above)
+    /// The file and its parent modules, up to the crate's root.
+    fn ancestors(&self, file: &'a str) -> impl Iterator<Item = &'a str> {
+        std::iter::successors(Some(file), |file| self.modules.get(file)?.parent)
     }
 
-    /// The file that defines what a path of `file` names; `None` for a module or another crate's item.
+    /// The file that defines what a path of `file` names; `None` for a module or a dependency's item.
     fn definition(&self, file: &'a str, path: &[&'a str], hops: usize) -> Option<&'a str> {
         let mut at = file;
         for (index, segment) in path.iter().enumerate() {
             let module = self.modules.get(at)?;
             let rest = path.get(index + 1..).unwrap_or_default();
+            let other = self.roots.iter().find(|(name, _)| index == 0 && name == segment);
+            if let Some((_, root)) = other {
+                at = root;
+                continue;
+            }
             at = match *segment {
-                "crate" => self.root,
+                "crate" => self.ancestors(file).last()?,
                 "self" => at,
                 "super" => module.parent?,
                 "*" => return Some(at),
@@ -169,7 +176,7 @@ mod tests {
             ("a/two.rs", "use crate::a;\nfn f() { a::run(); std::mem::drop(1) }"),
             ("b.rs", "use crate::a::One as First;\nfn f() { First::new() }"),
         ]);
-        let graph = graph("x/lib.rs", &sources);
+        let graph = graph(&[("x", "x/lib.rs")], &sources);
         let imports: Vec<_> = graph
             .iter()
             .flat_map(|(file, imports)| imports.keys().map(move |import| (*file, *import)))
@@ -181,6 +188,17 @@ mod tests {
     }
 
     #[test]
+    fn names_are_followed_into_other_crates() {
+        let sources = crate_of(&[
+            ("low/lib.rs", "mod a;\npub use crate::a::A;"),
+            ("low/a.rs", "pub struct A;"),
+            ("high/lib.rs", "use low::A;"),
+        ]);
+        let graph = graph(&[("low", "x/low/lib.rs"), ("high", "x/high/lib.rs")], &sources);
+        assert_eq!(graph["x/high/lib.rs"].keys().collect::<Vec<_>>(), [&"x/low/a.rs"]);
+    }
+
+    #[test]
     fn cycles_are_found() {
         let sources = crate_of(&[
             ("lib.rs", "mod a;\nmod b;\nmod c;\nmod d;\n"),
@@ -189,7 +207,7 @@ mod tests {
             ("c.rs", "fn f() { crate::a::f() }"),
             ("d.rs", "use crate::a::A;"),
         ]);
-        let graph = graph("x/lib.rs", &sources);
+        let graph = graph(&[("x", "x/lib.rs")], &sources);
         assert_eq!(cycles(&graph), [BTreeSet::from(["x/a.rs", "x/b.rs", "x/c.rs"])]);
     }
 }

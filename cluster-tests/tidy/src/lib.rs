@@ -6,7 +6,6 @@
 use std::path::{Path, PathBuf};
 
 pub mod imports;
-pub mod layers;
 mod paths;
 mod text;
 
@@ -118,6 +117,7 @@ fn is_test(path: &str) -> bool {
     let helpers = ["tests.rs", "testing.rs", "mirror.rs"];
     path.starts_with("src/")
         && (path.contains("/tests/")
+            || path.contains("/golden/")
             || helpers.iter().any(|name| path.ends_with(&format!("/{name}"))))
 }
 

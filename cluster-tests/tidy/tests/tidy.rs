@@ -7,18 +7,19 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use tidy::Source;
-use tidy::imports::{cycles, graph};
-use tidy::layers::IMPORTS;
+use tidy::imports::{Root, cycles, graph};
 
-/// A file of this name only re-exports types under the paths that releases gave them.
-const RELEASED_PATHS: &str = "/released_paths.rs";
-
-/// The roots of the crates whose files must not import each other in a circle.
-const CRATES: &[&str] = &[
-    "src/lib.rs",
-    "cluster-tests/src/lib.rs",
-    "cluster-tests/bench/src/lib.rs",
-    "src/clients/rust/src/lib.rs",
+const CRATES: &[Root<'_>] = &[
+    ("kvdb_core", "src/core/lib.rs"),
+    ("kvdb_engine", "src/engine/lib.rs"),
+    ("kvdb_replica", "src/replica/lib.rs"),
+    ("kvdb_backup", "src/backup/lib.rs"),
+    ("kvdb_node", "src/node/lib.rs"),
+    ("kvdb_http", "src/http/lib.rs"),
+    ("kvdb", "src/lib.rs"),
+    ("kvdb_client", "src/clients/rust/src/lib.rs"),
+    ("cluster_tests", "cluster-tests/src/lib.rs"),
+    ("", "cluster-tests/bench/src/lib.rs"),
 ];
 
 /// A comment must not open with one of these words: "Whether it leads" says less than "Returns true if it
@@ -27,45 +28,13 @@ const RIDDLES: &[&str] = &["What", "Who", "Whoever", "Whether"];
 /// Tests that were frozen with a release: their comments stay.
 const RELEASED: &str = "cluster-tests/tests/released/";
 
-/// Each foreign crate that has a room of its own, and the room.
-const ROOMS: &[(&str, &[&str])] = &[
-    ("annotate_snippets", &["src/cli/app/"]),
-    ("governor", &["src/http/server/audit.rs", "src/http/server/rate.rs"]),
-    (
-        "rustix",
-        &[
-            "src/main.rs",
-            "src/cli/lock/",
-            "src/failpoint.rs",
-            "src/executor/pool/threads.rs",
-            "src/storage/",
-            "src/testing.rs",
-        ],
-    ),
-    ("libc", &["src/cli/crash.rs", "src/cli/lock/signals.rs"]),
-    ("kvdb_client", &["src/api/", "src/cli/client/", "src/tls/"]),
-    ("bincode", &["src/encoding.rs"]),
-    ("mlua", &["src/script/"]),
-    ("rocksdb", &["src/storage/"]),
-    ("openraft", &["src/raft/"]),
-    ("clap", &["src/cli/", "src/config/"]),
-    (
-        "axum",
-        &[
-            "src/cli/console/",
-            "src/http/",
-            "src/peer/",
-            "src/raft/",
-            "src/node/",
-            "src/outbound/relay.rs",
-        ],
-    ),
-    ("object_store", &["src/backup/store/s3.rs"]),
-    ("reqwest", &["src/cli/client/", "src/outbound/", "src/peer/", "src/raft/replication/"]),
-    ("rustls", &["src/tls/"]),
-    ("tokio_rustls", &["src/tls/"]),
-    ("rcgen", &["src/tls/"]),
-    ("x509_parser", &["src/tls/"]),
+/// Libraries that only a part of their crate may name.
+const CONFINED: &[(&str, &str)] = &[
+    ("bincode", "src/core/encoding.rs"),
+    ("mlua", "src/engine/script/"),
+    ("rocksdb", "src/replica/storage/"),
+    ("openraft", "src/replica/raft/"),
+    ("rustls", "src/replica/tls/"),
 ];
 
 /// I/O, waiting, clocks, randomness and unordered maps have no place in `kv`.
@@ -122,7 +91,7 @@ fn checkout() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// The files of the crate `kvdb`. The Rust client is a crate of its own.
+/// The files of the server and the command line.
 fn product() -> Vec<Source> {
     let mut sources = tidy::read(&checkout(), "src", &[".rs"]);
     sources.retain(|source| !source.path.starts_with("src/clients/"));
@@ -136,49 +105,8 @@ fn all_rust() -> Vec<Source> {
     all
 }
 
-/// The module of `src` that a file belongs to.
-fn module(path: &str) -> &str {
-    let first = path.trim_start_matches("src/").split('/').next().unwrap();
-    first.trim_end_matches(".rs")
-}
-
 fn assert_none(failures: &[String]) {
     assert!(failures.is_empty(), "\n{}\n", failures.join("\n"));
-}
-
-#[test]
-fn imports_flow_down() {
-    let table: BTreeMap<_, _> = IMPORTS.iter().copied().collect();
-    let mut failures = Vec::new();
-    for source in product() {
-        let from = module(&source.path);
-        // These files only export names.
-        if from == "lib" || source.path.ends_with(RELEASED_PATHS) {
-            continue;
-        }
-        let Some(allowed) = table.get(from) else {
-            failures.push(format!("{}: the module `{from}` is not in the table", source.path));
-            continue;
-        };
-        for (to, line) in edges(&source) {
-            if to != from && !allowed.contains(&to.as_str()) {
-                failures.push(format!("{}:{line}: `{from}` may not import `{to}`", source.path));
-            }
-        }
-    }
-    assert_none(&failures);
-}
-
-/// The modules that a file imports from the crate's root.
-fn edges(source: &Source) -> Vec<(String, usize)> {
-    let mut edges = source.paths_from("crate");
-    edges.extend(source.paths_from("kvdb"));
-    let depth = source.path.matches('/').count();
-    let at_the_top = depth == 1 || (depth == 2 && source.path.ends_with("/mod.rs"));
-    if at_the_top {
-        edges.extend(source.paths_from("super"));
-    }
-    edges
 }
 
 #[test]
@@ -196,32 +124,16 @@ fn nobody_climbs_past_its_own_module() {
 }
 
 #[test]
-fn the_table_itself_flows_down() {
-    let names: Vec<_> = IMPORTS.iter().map(|(name, _)| *name).collect();
-    let mut above: BTreeSet<&str> = BTreeSet::new();
-    for (name, imports) in IMPORTS {
-        for import in *imports {
-            assert!(names.contains(import), "`{name}` may import `{import}`, which is no module");
-            assert!(above.contains(import), "`{name}` imports upwards: `{import}`");
-        }
-        above.insert(name);
-    }
-}
-
-#[test]
 fn files_import_each_other_in_no_circle() {
     let mut failures = Vec::new();
-    for root in CRATES {
-        let sources = tidy::read(&checkout(), root.trim_end_matches("/lib.rs"), &[".rs"]);
-        let graph = graph(root, &sources);
-        for cycle in cycles(&graph) {
-            failures.push("These files import each other in a circle:".to_owned());
-            for file in &cycle {
-                for (import, names) in
-                    graph[file].iter().filter(|(import, _)| cycle.contains(*import))
-                {
-                    failures.push(format!("  {file} uses {names:?} of {import}"));
-                }
+    let sources = all_rust();
+    let graph = graph(CRATES, &sources);
+    for cycle in cycles(&graph) {
+        failures.push("These files import each other in a circle:".to_owned());
+        for file in &cycle {
+            for (import, names) in graph[file].iter().filter(|(import, _)| cycle.contains(*import))
+            {
+                failures.push(format!("  {file} uses {names:?} of {import}"));
             }
         }
     }
@@ -230,13 +142,13 @@ fn files_import_each_other_in_no_circle() {
 
 #[test]
 fn the_core_of_kv_imports_no_feature() {
-    let sources = tidy::read(&checkout(), "src", &[".rs"]);
+    let sources = product();
     let folder = |path: &'_ str| {
-        let below = path.strip_prefix("src/kv/")?;
+        let below = path.strip_prefix("src/core/kv/")?;
         Some(below.split_once('/').map_or("", |(folder, _)| folder).to_owned())
     };
     let mut failures = Vec::new();
-    for (file, imports) in graph("src/lib.rs", &sources) {
+    for (file, imports) in graph(CRATES, &sources) {
         for import in imports.keys() {
             if let (
                 Some("" | "transaction"),
@@ -254,23 +166,31 @@ fn the_core_of_kv_imports_no_feature() {
 fn the_path_of_a_call_imports_no_feature() {
     // Each folder, and the beginnings of the paths that it must not import from.
     const RULES: &[(&str, &[&str])] = &[
-        ("src/executor/", &["src/eval/job", "src/kv/app/", "src/kv/index/", "src/kv/moves/"]),
         (
-            "src/script/luau/",
+            "src/node/executor/",
             &[
-                "src/script/functions/app/",
-                "src/script/observed/",
-                "src/script/suspension/",
-                "src/script/tools/",
+                "src/engine/eval/job",
+                "src/core/kv/app/",
+                "src/core/kv/index/",
+                "src/core/kv/moves/",
             ],
         ),
-        ("src/group/", &["src/services/"]),
+        (
+            "src/engine/script/luau/",
+            &[
+                "src/engine/script/functions/app/",
+                "src/engine/script/observed/",
+                "src/engine/script/suspension/",
+                "src/engine/script/tools/",
+            ],
+        ),
+        ("src/http/", &["src/replica/storage/"]),
     ];
     let (sources, mut failures) = (product(), Vec::new());
-    for (file, imports) in graph("src/lib.rs", &sources) {
+    for (file, imports) in graph(CRATES, &sources) {
         let forbidden = RULES
             .iter()
-            .filter(|(folder, _)| file.starts_with(folder) && !file.ends_with(RELEASED_PATHS))
+            .filter(|(folder, _)| file.starts_with(folder))
             .flat_map(|(_, paths)| *paths);
         for path in forbidden {
             let found = imports.keys().filter(|import| import.starts_with(path));
@@ -280,23 +200,39 @@ fn the_path_of_a_call_imports_no_feature() {
     assert_none(&failures);
 }
 
-/// `lib.rs` declares the modules of the cluster tests in groups, which a newcomer can read in that order.
+/// These crates declare their modules in groups, which a newcomer can read in that order.
 #[test]
-fn cluster_tests_import_only_from_groups_above() {
-    const ROOT: &str = "cluster-tests/src/lib.rs";
-    let sources = tidy::read(&checkout(), "cluster-tests/src", &[".rs"]);
-    let lib = sources.iter().find(|source| source.path == ROOT).unwrap();
-    let groups: Vec<_> = lib.text.split("\n\n").map(|group| Source::new(ROOT, group)).collect();
-    let group = |path: &str| {
-        let name = path.trim_start_matches("cluster-tests/src/").split('/').next().unwrap();
-        let name = name.trim_end_matches(".rs");
-        groups.iter().position(|group| group.declared_modules().contains(&name))
-    };
+fn modules_import_only_from_groups_above() {
+    let (sources, mut failures) = (all_rust(), Vec::new());
+    let graph = graph(CRATES, &sources);
+    for dir in ["src/core/", "src/engine/", "src/replica/", "src/node/", "cluster-tests/src/"] {
+        let lib = sources.iter().find(|source| source.path == format!("{dir}lib.rs")).unwrap();
+        let groups: Vec<_> = lib.text.split("\n\n").map(|text| Source::new("", text)).collect();
+        let group = |path: &str| {
+            let name = path.strip_prefix(dir)?.split(['/', '.']).next()?;
+            groups.iter().position(|group| group.declared_modules().contains(&name))
+        };
+        for (file, imports) in graph.iter().filter(|(file, _)| group(file).is_some()) {
+            let below = imports.keys().filter(|import| group(import) > group(file));
+            failures
+                .extend(below.map(|import| format!("{file} imports {import}, of a group below")));
+        }
+    }
+    assert_none(&failures);
+}
+
+/// A line's default target begins with its crate's name, which users' filters such as `kvdb::raft=warn` do not match.
+#[test]
+fn log_lines_name_their_target() {
     let mut failures = Vec::new();
-    for (file, imports) in graph(ROOT, &sources) {
-        let below = imports.into_keys().filter(|import| group(import) > group(file));
-        failures
-            .extend(below.map(|import| format!("{file} imports {import}, of a group below it")));
+    for source in product().iter().filter(|source| !source.path.starts_with("src/cli/")) {
+        for level in ["error", "warn", "info", "debug", "trace"] {
+            let call = format!("tracing::{level}!(");
+            let mut arguments = source.shipped.split(&call).skip(1);
+            if !arguments.all(|text| text.trim_start().starts_with("target:")) {
+                failures.push(format!("{}: a `{level}!` lacks `target: \"kvdb::…\"`", source.path));
+            }
+        }
     }
     assert_none(&failures);
 }
@@ -316,19 +252,14 @@ fn comments_open_with_what_the_code_does() {
 }
 
 #[test]
-fn each_foreign_crate_stays_in_its_room() {
+fn libraries_stay_in_their_modules() {
     let mut failures = Vec::new();
     for source in product() {
-        for (name, rooms) in ROOMS {
-            if rooms.iter().any(|room| source.path.starts_with(room)) {
-                continue;
+        for (name, module) in CONFINED.iter().filter(|(_, module)| !source.path.starts_with(module))
+        {
+            for line in source.lines_with(name) {
+                failures.push(format!("{}:{line}: only {module} may name `{name}`", source.path));
             }
-            let lines = source.lines_with(name).into_iter();
-            failures.extend(
-                lines.map(|line| {
-                    format!("{}:{line}: only {rooms:?} may name `{name}`", source.path)
-                }),
-            );
         }
     }
     assert_none(&failures);
@@ -337,7 +268,7 @@ fn each_foreign_crate_stays_in_its_room() {
 #[test]
 fn the_core_is_pure() {
     let mut failures = Vec::new();
-    for source in product().iter().filter(|source| module(&source.path) == "kv") {
+    for source in product().iter().filter(|source| source.path.starts_with("src/core/kv/")) {
         for word in NOT_IN_KV {
             let lines = source.lines_with(word).into_iter();
             failures.extend(
@@ -385,7 +316,8 @@ fn every_file_is_compiled() {
     let all: BTreeMap<String, Source> =
         all_rust().into_iter().map(|source| (source.path.clone(), source)).collect();
     let is_root = |path: &str| {
-        ["src/main.rs", "src/lib.rs", "cluster-tests/src/lib.rs"].contains(&path)
+        CRATES.iter().any(|(_, root)| path == *root)
+            || ["src/main.rs", "src/clients/rust/examples/driver/main.rs"].contains(&path)
             || [
                 "tests/cluster/main.rs",
                 "tidy/src/lib.rs",
@@ -394,11 +326,8 @@ fn every_file_is_compiled() {
             ]
             .iter()
             .any(|root| path == format!("cluster-tests/{root}"))
-            || ["src/lib.rs", "examples/driver/main.rs"]
-                .iter()
-                .any(|root| path == format!("src/clients/rust/{root}"))
             || (path.starts_with("cluster-tests/src/bin/") && path.matches('/').count() == 3)
-            || ["src/lib.rs", "src/main.rs", "src/bin/instructions.rs", "tests/end.rs"]
+            || ["src/main.rs", "src/bin/instructions.rs", "tests/end.rs"]
                 .iter()
                 .any(|root| path == format!("cluster-tests/bench/{root}"))
     };
@@ -425,7 +354,8 @@ fn tests_and_product_use_the_same_builds_of_crates() {
     let (product, tests) =
         (features_by_crate("normal,build"), features_by_crate("normal,build,dev"));
     assert!(product.len() > 100, "{product:?}");
-    let differ = product.iter().filter(|crates| !tests.contains(*crates));
+    // Only the feature `testing` is meant to differ.
+    let differ = product.difference(&tests).filter(|name| !name.starts_with("kvdb-core "));
     let failures = differ.map(|name| {
         format!("{name}: tests use it with more features; name those in cluster-tests/Cargo.toml")
     });

@@ -7,10 +7,10 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown, lcho
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use kvdb_core::clock::random_name;
+use kvdb_core::error::{Error, Result};
 
 use super::object::Object;
-use crate::clock::random_name;
-use crate::error::{Error, Result};
 
 #[derive(Clone)]
 pub(super) struct Directory(PathBuf);

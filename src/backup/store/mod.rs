@@ -7,9 +7,9 @@ mod s3;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvdb_core::error::{Error, Result};
 
 use super::encryption::Keys;
-use crate::error::{Error, Result};
 use directory::Directory;
 pub(super) use object::Object;
 use s3::Bucket;

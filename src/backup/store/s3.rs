@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::TryStreamExt;
+use kvdb_core::error::{Error, Result};
+use kvdb_replica::tls;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
 use object_store::path::Path;
 use object_store::prefix::PrefixStore;
 use object_store::{ObjectStore, ObjectStoreExt, RetryConfig};
 
 use super::object::Object;
-use crate::error::{Error, Result};
-use crate::tls;
 
 /// Maximum time for which a request is retried.
 const RETRY_TIME: Duration = Duration::from_secs(300);

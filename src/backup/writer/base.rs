@@ -3,15 +3,15 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use kvdb_core::clock::{random_name, wall_ms};
+use kvdb_core::error::{Error, Result};
 
 use super::Round;
-use crate::backup::catalog::Base;
-use crate::backup::parts::{FORMAT_ENCRYPTED, Manifest, Origin, Part, Rows, seal, unpack};
-use crate::backup::source::{Keeper, LogReader, PartStream, Source, next};
-use crate::backup::timeline::{Checked, Timeline};
-use crate::backup::unfinished::Unfinished;
-use crate::clock::{random_name, wall_ms};
-use crate::error::{Error, Result};
+use crate::catalog::Base;
+use crate::parts::{FORMAT_ENCRYPTED, Manifest, Origin, Part, Rows, seal, unpack};
+use crate::source::{Keeper, LogReader, PartStream, Source, next};
+use crate::timeline::{Checked, Timeline};
+use crate::unfinished::Unfinished;
 
 /// Time between two copies of the log while a base is uploaded, so that the node need not keep it.
 const LOG_EVERY: Duration = Duration::from_secs(3);
@@ -184,7 +184,7 @@ impl<S: Source> Round<'_, S> {
             if now >= log_due {
                 // A failure, as during an election, must not cost the base. The copy after the base reports it if it lasts.
                 if let Err(error) = self.copy_log(timeline, timeline.last, u64::MAX).await {
-                    tracing::warn!(%error, "the log was not copied; the base continues");
+                    tracing::warn!(target: "kvdb::backup::writer::base", %error, "the log was not copied; the base continues");
                 }
                 // Under a rate limit the log could take all of it, so the base gets as much time.
                 let share = self.writer.bytes_per_second.map(|_| now.elapsed());

@@ -3,12 +3,12 @@
 use std::io::Write;
 use std::time::Duration;
 
+use kvdb_replica::tls::{self, ClientTls, Stream};
 use memchr::memchr;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 
 use super::message::{Answer, Head, Request, read_answer};
-use crate::tls::{self, ClientTls, Stream};
 
 /// Maximum time to connect.
 const CONNECT_MAX: Duration = Duration::from_secs(3);

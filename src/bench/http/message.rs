@@ -1,9 +1,8 @@
 //! Requests and answers, and how an answer is read.
 
+use kvdb_replica::tls::Stream;
 use memchr::memchr;
 use tokio::io::AsyncReadExt;
-
-use crate::tls::Stream;
 
 /// Maximum size of an answer's head.
 const HEAD_MAX: usize = 64 * 1024;

@@ -2,13 +2,13 @@
 
 use std::io::Write;
 
+use kvdb_replica::tls::Stream;
 use memchr::{memchr, memmem};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::connection::{Connection, HOPS_MAX};
 use super::message::{header_value, status_of};
 use crate::bench::plan::StreamClient;
-use crate::tls::Stream;
 
 /// Writes the line of a call, without its end; checks the line of an answer.
 pub trait LineGenerator {

@@ -5,14 +5,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvdb_core::api::app::{AppInfo, AppPush, PushedFile, PushedScript};
+use kvdb_core::kv::AppConfig;
+use kvdb_core::kv::file::{guess_type, is_guessed_type};
 use similar::TextDiff;
 
 use super::folder::{CONFIG, Folder, Local, PUBLIC, SCRIPTS, about, shown};
-use crate::api::app::{AppInfo, AppPush, PushedFile, PushedScript};
 use crate::cli::client::Client;
 use crate::cli::terminal::error::CliError;
-use crate::kv::AppConfig;
-use crate::kv::file::{guess_type, is_guessed_type};
 
 /// After this time, the diff of a file is longer than it needs to be.
 pub(super) const DIFF_TIME: Duration = Duration::from_secs(1);

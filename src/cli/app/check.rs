@@ -7,14 +7,14 @@ use std::process::Command;
 
 use annotate_snippets::Level;
 use clap::Args;
+use kvdb_core::kv::jobs::Endpoint;
+use kvdb_core::kv::{AppConfig, FilePath, ScriptName, web};
+use kvdb_engine::script::{self, DEFINITIONS, Linter};
 
 use super::folder::{CONFIG, Folder, Local, SCRIPTS, TESTS};
 use super::problem::Problem;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{count, note, report};
-use crate::kv::jobs::Endpoint;
-use crate::kv::{AppConfig, FilePath, ScriptName, web};
-use crate::script::{self, DEFINITIONS, Linter};
 
 type Result<T> = std::result::Result<T, CliError>;
 

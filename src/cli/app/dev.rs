@@ -10,6 +10,12 @@ use std::time::{Duration, Instant};
 
 use annotate_snippets::Level;
 use clap::Args;
+use kvdb_core::api::logs::LogKind;
+use kvdb_core::api::{NewBucket, PolicyChange};
+use kvdb_core::clock::random_name;
+use kvdb_core::kv::{HostName, SecretName};
+use kvdb_node::config::Options;
+use kvdb_node::node::Environment;
 use tokio::runtime::Handle;
 
 use super::embedded::{Embedded, Runtimes, private_bucket};
@@ -17,18 +23,12 @@ use super::folder::{Folder, about, shown, text};
 use super::problem::Problem;
 use super::watcher::{ENV, Watcher};
 use super::{check, upload};
-use crate::api::logs::LogKind;
-use crate::api::{NewBucket, PolicyChange};
 use crate::cli::client::{Client, ClientError, LogQuery};
 use crate::cli::console::Console;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, report};
 use crate::cli::terminal::shell::quoted;
 use crate::cli::terminal::signals::Stop;
-use crate::clock::random_name;
-use crate::config::Options;
-use crate::kv::{HostName, SecretName};
-use crate::node::Environment;
 
 type Result<T> = std::result::Result<T, CliError>;
 

@@ -3,18 +3,17 @@
 use std::path::Path;
 use std::time::Duration;
 
+use kvdb_core::api::NewBucket;
+use kvdb_core::clock::random_name;
+use kvdb_http::start::{Server, runtime};
+use kvdb_node::config::{Config, CreateBuckets, Options};
+use kvdb_node::node::{Environment, Node};
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-use crate::api::NewBucket;
 use crate::cli::client::Client;
 use crate::cli::terminal::error::CliError;
-use crate::clock::random_name;
-use crate::config::{Config, CreateBuckets, Options};
-use crate::node::{Environment, Node};
-use crate::server::Server;
-use crate::server::runtime;
 
 type Result<T> = std::result::Result<T, CliError>;
 
@@ -75,11 +74,11 @@ impl Embedded {
             Config::settle(options, own).map_err(|error| CliError::Usage(error.to_string()))?;
         let started = Server::open(config, None)
             .await?
-            .start(raft, Environment { is_alone: true, ..environment })
+            .start(raft.clone(), Environment { is_alone: true, ..environment })
             .await?;
         let (node, address) = (started.node().clone(), started.config().listen.clone());
         let (stop, stopped) = oneshot::channel();
-        let served = tokio::spawn(started.serve(async { drop(stopped.await) }));
+        let served = tokio::spawn(started.serve(Box::pin(async { drop(stopped.await) })));
         let client = Client::new(&address, None, Some(admin_key))?;
         while !node.is_ready() {
             tokio::select! {

@@ -6,14 +6,14 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use kvdb_core::api::logs::one_line;
+use kvdb_core::kv::jobs::Json;
+use kvdb_core::kv::limits::{FILE_BYTES_MAX, FILES_BYTES_MAX, FILES_MAX, SCRIPT_SOURCE_BYTES_MAX};
+use kvdb_core::kv::{AppConfig, FilePath, ScriptName};
 use sha2::{Digest, Sha256};
 use walkdir::{DirEntry, WalkDir};
 
-use crate::api::logs::one_line;
 use crate::cli::terminal::error::CliError;
-use crate::kv::jobs::Json;
-use crate::kv::limits::{FILE_BYTES_MAX, FILES_BYTES_MAX, FILES_MAX, SCRIPT_SOURCE_BYTES_MAX};
-use crate::kv::{AppConfig, FilePath, ScriptName};
 
 pub(super) const CONFIG: &str = "app.toml";
 pub(super) const SCRIPTS: &str = "scripts";

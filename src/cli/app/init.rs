@@ -5,12 +5,12 @@ use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use kvdb_engine::script::DEFINITIONS;
 
 use super::folder::{Folder, about, shown};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, report};
 use crate::cli::terminal::shell::quoted;
-use crate::script::DEFINITIONS;
 
 type Result<T> = std::result::Result<T, CliError>;
 

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::api::jobs::{JobInfo, State};
-use crate::api::logs::one_line;
-use crate::api::time::show;
+use kvdb_core::api::jobs::{JobInfo, State};
+use kvdb_core::api::logs::one_line;
+use kvdb_core::api::time::show;
+use kvdb_engine::script::Location;
+
 use crate::cli::client::{Client, ClientError, JobQuery};
 use crate::cli::terminal::io::note;
-use crate::script::Location;
 
 /// Maximum queues that are explained.
 const QUEUES_MAX: usize = 10;

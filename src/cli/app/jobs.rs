@@ -2,22 +2,22 @@
 
 use clap::{Args, Subcommand};
 use futures::future::join_all;
+use kvdb_core::api::BucketSize;
+use kvdb_core::api::jobs::{
+    JobInfo, Overdue, Paused, PutJob, SchedulerChange, SchedulerInfo, State, target,
+};
+use kvdb_core::api::logs::one_line;
+use kvdb_core::api::time::show;
+use kvdb_core::kv::jobs::{DECLARED_PREFIX, JobId};
 
 use super::job_diagnosis::{note_job, note_queues};
 use super::logs::Logs;
-use crate::api::BucketSize;
-use crate::api::jobs::{
-    JobInfo, Overdue, Paused, PutJob, SchedulerChange, SchedulerInfo, State, target,
-};
-use crate::api::logs::one_line;
-use crate::api::time::show;
 use crate::cli::client::{Client, ClientError, JobQuery, ListFormat};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{
     StatusLine, confirm, count, note, print_json, read, report, without_bom,
 };
 use crate::cli::terminal::table::{print_record, print_rows};
-use crate::kv::jobs::{DECLARED_PREFIX, JobId};
 
 /// Requests that `cancel` has in flight, so that they share commits.
 const CANCELS_AT_ONCE: usize = 64;

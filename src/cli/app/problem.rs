@@ -5,10 +5,10 @@ use std::ops::Range;
 use std::path::Path;
 
 use annotate_snippets::{AnnotationKind, Level, Renderer, Snippet};
+use kvdb_core::api::logs::one_line;
+use kvdb_engine::script::Location;
 
 use super::folder::{Local, shown};
-use crate::api::logs::one_line;
-use crate::script::Location;
 
 /// A mistake, or the failure of a call.
 #[derive(Clone, Debug, PartialEq)]

@@ -5,6 +5,9 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use clap::Args;
+use kvdb_core::clock::random_name;
+use kvdb_core::kv::file::is_guessed_type;
+use kvdb_core::kv::{FilePath, ScriptName};
 
 use super::changes::{Kind, compare, config_text};
 use super::folder::{CONFIG, Folder, about, shown};
@@ -12,9 +15,6 @@ use crate::cli::client::Client;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{StatusLine, confirm, note, print_lines};
 use crate::cli::terminal::key_encoding::bucket_name;
-use crate::clock::random_name;
-use crate::kv::file::is_guessed_type;
-use crate::kv::{FilePath, ScriptName};
 
 #[derive(Debug, Args)]
 pub(crate) struct Pull {

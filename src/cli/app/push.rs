@@ -5,22 +5,22 @@ use std::process::Command;
 
 use annotate_snippets::Level;
 use clap::Args;
+use kvdb_core::api::app::{AppInfo, AppPush, MESSAGE_BYTES_MAX};
+use kvdb_core::api::{ErrorReason, ScriptInfo};
+use kvdb_core::kv::Callable;
+use kvdb_core::kv::app_config::{AppConfig, RunAs};
+use kvdb_core::kv::index::{IndexInfo, IndexState};
+use kvdb_core::kv::limits::TRANSACTION_BYTES_MAX;
 
 use super::changes::{Change, Kind, compare, config_text, describe, diff};
 use super::check;
 use super::folder::{CONFIG, Folder, Local, about, shown};
 use super::jobs::note_standstill;
 use super::upload::Upload;
-use crate::api::app::{AppInfo, AppPush, MESSAGE_BYTES_MAX};
-use crate::api::{ErrorReason, ScriptInfo};
 use crate::cli::client::{Client, ClientError};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{StatusLine, confirm, note, print_lines};
 use crate::cli::terminal::key_encoding::bucket_name;
-use crate::kv::Callable;
-use crate::kv::app_config::{AppConfig, RunAs};
-use crate::kv::index::{IndexInfo, IndexState};
-use crate::kv::limits::TRANSACTION_BYTES_MAX;
 
 type Result<T> = std::result::Result<T, CliError>;
 

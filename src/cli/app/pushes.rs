@@ -1,10 +1,10 @@
 //! `kvdb pushes`.
 
 use clap::Args;
+use kvdb_core::api::app::PastPush;
+use kvdb_core::api::logs::one_line;
+use kvdb_core::api::time::show;
 
-use crate::api::app::PastPush;
-use crate::api::logs::one_line;
-use crate::api::time::show;
 use crate::cli::client::Client;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, print_json};

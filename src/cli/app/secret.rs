@@ -4,13 +4,13 @@ use std::io::IsTerminal;
 
 use bytes::Bytes;
 use clap::Subcommand;
+use kvdb_core::clock::random_bytes;
+use kvdb_core::kv::SecretName;
+use kvdb_core::kv::jobs::Endpoint;
 
 use crate::cli::client::Client;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, print_lines, read, without_bom};
-use crate::clock::random_bytes;
-use crate::kv::SecretName;
-use crate::kv::jobs::Endpoint;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Secret {

@@ -1,13 +1,14 @@
 //! Sends an app. Files that exceed one log entry go ahead in pushes of their own.
 
-use crate::api::app::{AppPush, PushedFile};
+use kvdb_core::api::app::{AppPush, PushedFile};
+use kvdb_core::clock::random_name;
+use kvdb_core::kv::index::Rules;
+use kvdb_core::kv::limits::FILE_BYTES_MAX;
+
 use crate::cli::client::Client;
 use crate::cli::client::Retry;
 use crate::cli::index::builds;
 use crate::cli::terminal::error::CliError;
-use crate::clock::random_name;
-use crate::kv::index::Rules;
-use crate::kv::limits::FILE_BYTES_MAX;
 
 use super::changes::{Kind, compare, describe};
 use super::folder::{CONFIG, Folder, sha256, shown};

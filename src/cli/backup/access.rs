@@ -3,20 +3,20 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-
-use crate::backup::{
+use kvdb_backup::{
     Damage, Keys, Restored, Store, Timeline, Until, clusters, prefix_warning, restore, timelines,
 };
+use kvdb_core::clock::random_name;
+use kvdb_core::error::Error;
+use kvdb_core::progress::Progress;
+use kvdb_replica::storage::Workspace;
+
 use crate::cli::client::Client;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, unless_stopped};
 use crate::cli::terminal::progress::ProgressLine;
 use crate::cli::terminal::shell::{path_option, quoted};
 use crate::cli::terminal::table::print_record;
-use crate::clock::random_name;
-use crate::error::Error;
-use crate::progress::Progress;
-use crate::storage::Workspace;
 
 pub(super) type Result<T> = std::result::Result<T, CliError>;
 

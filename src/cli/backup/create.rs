@@ -5,19 +5,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::Args;
+use kvdb_backup::{PartStream, Source, Writer};
+use kvdb_core::api::ErrorReason;
+use kvdb_core::api::time::{show, show_exactly};
+use kvdb_core::clock::wall_ms;
+use kvdb_core::error::{self, Error};
+use kvdb_node::config::{Intervals, Task};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::access::{KeyFile, Result, mebibytes};
-use crate::api::ErrorReason;
-use crate::api::time::{show, show_exactly};
-use crate::backup::{PartStream, Source, Writer};
 use crate::cli::client::{Client, ClientError, Parts};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{StatusLine, note, print_line};
-use crate::clock::wall_ms;
-use crate::config::{Intervals, Task};
-use crate::error::{self, Error};
 
 /// Retries of a request while the node is still closing earlier copies, and the pause before each.
 const BUSY_RETRIES: usize = 20;

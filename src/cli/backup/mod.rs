@@ -11,14 +11,14 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
+use kvdb_backup::{Keys, Retention, Verifier, clusters, prune};
+use kvdb_core::api::time::show_exactly;
+use kvdb_core::clock::wall_ms;
 
 use super::terminal::error::CliError;
 use super::terminal::io::{StatusLine, note, print_line};
 use super::terminal::table::print_rows;
-use crate::api::time::show_exactly;
-use crate::backup::{Keys, Retention, Verifier, clusters, prune};
 use crate::cli::client::{Client, ClientError};
-use crate::clock::wall_ms;
 use access::{KeyFile, Result, Selection, mebibytes, read_timelines};
 pub(super) use restore::Restore;
 

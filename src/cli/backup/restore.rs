@@ -5,14 +5,18 @@ use std::thread::JoinHandle;
 
 use bytes::Bytes;
 use clap::Args;
+use kvdb_backup::{Restored, Until, export_restored};
+use kvdb_core::api::NewBucket;
+use kvdb_core::clock::wall_ms;
+use kvdb_core::kv::BucketName;
+use kvdb_node::node::found_restored;
+use kvdb_replica::storage::Workspace;
 use tokio::sync::mpsc;
 
 use super::access::{
     Result, Selection, next_write, note_damage, print_restored, read_timelines, restore_into,
     scratch, wrong_directory,
 };
-use crate::api::NewBucket;
-use crate::backup::{Restored, Until, export_restored};
 use crate::cli::bucket::export::Lines;
 use crate::cli::bucket::import::Import;
 use crate::cli::client::Client;
@@ -20,10 +24,6 @@ use crate::cli::moves::in_place::{Arguments, InPlace, Saved};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::note;
 use crate::cli::terminal::shell::{quoted, quoted_path};
-use crate::clock::wall_ms;
-use crate::kv::BucketName;
-use crate::node::found_restored;
-use crate::storage::Workspace;
 
 /// Lines of a bucket that wait to be sent.
 const LINES_MAX: usize = 1000;
@@ -118,7 +118,7 @@ impl Restore {
         }
         let until = self.until()?;
         if let (Some(_), Until::Time(time), false) = (self.ago, until, self.in_place) {
-            let time = humantime::format_rfc3339_millis(crate::api::time::moment(time));
+            let time = humantime::format_rfc3339_millis(kvdb_core::api::time::moment(time));
             note(&format!("to repeat this restore, replace --ago with --at {time}"));
         }
         match (&self.data, &self.bucket) {

@@ -4,12 +4,12 @@ use std::io::IsTerminal;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use kvdb_backup::{Store, Timeline, Until, Verifier, is_data_of_node, verify_stopped};
+use kvdb_core::api::time::show_exactly;
 
 use super::access::{
     Result, Selection, mebibytes, print_restored, read_timelines, restore_into, scratch,
 };
-use crate::api::time::show_exactly;
-use crate::backup::{Store, Timeline, Until, Verifier, is_data_of_node, verify_stopped};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{StatusLine, note, print_line};
 use crate::cli::terminal::table::print_record;

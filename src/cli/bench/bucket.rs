@@ -5,17 +5,17 @@ use std::fmt::Write;
 use std::sync::Arc;
 
 use futures::stream::{StreamExt, TryStreamExt};
+use kvdb_core::api::{NewBucket, paths};
+use kvdb_replica::tls::ClientTls;
 
 use super::calls::{self, CallKind, CallSettings, PREFIX};
 use super::options::{Bench, Nodes, Work};
-use crate::api::{NewBucket, paths};
 use crate::bench::http::{Connection, Request};
 use crate::bench::{Random, Report};
 use crate::cli::client::{self, Client, ClientError, ListOptions, ScriptMode};
 use crate::cli::terminal::connection;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io;
-use crate::tls::ClientTls;
 
 /// The script that moves amounts between accounts.
 const TRANSFER: &str = include_str!("transfer.lua");

@@ -3,11 +3,11 @@
 use std::fmt::Write;
 use std::sync::Arc;
 
+use kvdb_core::api::paths;
 use parking_lot::Mutex;
 
 use super::options::Work;
 use super::stages::Stages;
-use crate::api::paths;
 use crate::bench::Random;
 use crate::bench::http::{Answer, LineGenerator, Request, RequestGenerator};
 

@@ -4,22 +4,22 @@ use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use kvdb_backup::{Digest, EXPORT_FORMAT, Line, PolicyLine, default_rules};
+use kvdb_core::api::EXPORTED_SOURCE;
+use kvdb_core::api::time::moment;
+use kvdb_core::kv::index::Rules;
+use kvdb_core::kv::limits::TTL_SECONDS_MAX;
+use kvdb_core::kv::migration::{MigrationState, Start};
 use serde::Serialize;
 use tokio::sync::mpsc;
 
 use super::imported_app::ImportedApp;
 use super::room::RoomCheck;
-use crate::api::EXPORTED_SOURCE;
-use crate::api::time::moment;
-use crate::backup::{Digest, EXPORT_FORMAT, Line, PolicyLine, default_rules};
 use crate::cli::client::retry;
 use crate::cli::client::{Client, ScriptMode};
 use crate::cli::index::builds;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{StatusLine, note, print, without_bom};
-use crate::kv::index::Rules;
-use crate::kv::limits::TTL_SECONDS_MAX;
-use crate::kv::migration::{MigrationState, Start};
 
 type Result<T> = std::result::Result<T, CliError>;
 

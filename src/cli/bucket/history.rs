@@ -1,8 +1,8 @@
 //! `kvdb bucket history`: when which keys changed, to find the moment to go back to.
 
+use kvdb_core::api::time::moment;
 use serde::Deserialize;
 
-use crate::api::time::moment;
 use crate::cli::client::{Client, ClientError, Entry};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, print_lines};

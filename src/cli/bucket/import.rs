@@ -5,18 +5,18 @@
 
 use std::io::ErrorKind;
 
+use kvdb_backup::PolicyLine;
+use kvdb_core::api::{NewBucket, PolicyChange};
+use kvdb_core::clock::random_name;
 use serde::{Deserialize, Serialize};
 
 use super::export::{Lines, cut, fill, read_head};
 use super::journal::Journal;
-use crate::api::{NewBucket, PolicyChange};
-use crate::backup::PolicyLine;
 use crate::cli::client::retry;
 use crate::cli::client::{Client, ClientError};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, unless_stopped};
 use crate::cli::terminal::table::print_record;
-use crate::clock::random_name;
 
 type Result<T> = std::result::Result<T, CliError>;
 

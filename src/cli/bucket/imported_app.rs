@@ -3,17 +3,17 @@
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use futures::future::try_join_all;
+use kvdb_core::api::app::{AppInfo, AppPush};
+use kvdb_core::api::jobs::{JobInfo, PutJob, SchedulerChange};
+use kvdb_core::kv::AppConfig;
+use kvdb_core::kv::index::Rules;
 
-use crate::api::app::{AppInfo, AppPush};
-use crate::api::jobs::{JobInfo, PutJob, SchedulerChange};
 use crate::cli::app::upload::Upload;
 use crate::cli::client::Client;
 use crate::cli::client::retry;
 use crate::cli::index::builds;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::note;
-use crate::kv::AppConfig;
-use crate::kv::index::Rules;
 
 /// Jobs that are created at once.
 const GROUP_JOBS: usize = 32;

@@ -10,6 +10,8 @@ mod rotate;
 pub(super) mod tokens;
 
 use clap::{Args, Subcommand};
+use kvdb_core::api::{BucketInfo, NewBucket, PolicyChange};
+use kvdb_core::clock::random_name;
 
 use self::import::Import;
 use super::data::batch::read_lines;
@@ -18,9 +20,7 @@ use super::terminal::error::CliError;
 use super::terminal::io::{confirm, note, print, print_json, print_line};
 use super::terminal::table::print_record;
 use super::terminal::time;
-use crate::api::{BucketInfo, NewBucket, PolicyChange};
 use crate::cli::client::{Client, ListFormat};
-use crate::clock::random_name;
 
 type Result<T> = std::result::Result<T, CliError>;
 
@@ -161,7 +161,7 @@ pub(super) struct Policy {
     #[arg(long, value_name = "N")]
     max_keys: Option<u64>,
     /// Maximum size of all keys and values; 0: no limit.
-    #[arg(long, value_name = "BYTES", value_parser = crate::config::parse_size::<u64>)]
+    #[arg(long, value_name = "BYTES", value_parser = kvdb_node::config::parse_size::<u64>)]
     max_bytes: Option<u64>,
     /// Address of the owner, kept with the policy.
     #[arg(long, value_name = "ADDRESS")]
@@ -259,7 +259,9 @@ impl Bucket {
                             format!("{keys} keys and {scripts} scripts")
                         }
                         // A bucket that is being restored cannot be read, but it can be deleted.
-                        Err(error) if error.code() == Some(crate::api::ErrorCode::Overloaded) => {
+                        Err(error)
+                            if error.code() == Some(kvdb_core::api::ErrorCode::Overloaded) =>
+                        {
                             "all its keys".to_owned()
                         }
                         Err(error) => return Err(error.into()),

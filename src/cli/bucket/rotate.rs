@@ -1,14 +1,14 @@
 //! `kvdb bucket rotate`.
 
 use clap::Args;
+use kvdb_core::api::Applied;
+use kvdb_core::api::access::KeyRotation;
+use kvdb_core::clock::random_name;
 
-use crate::api::Applied;
-use crate::api::access::KeyRotation;
 use crate::cli::client::{Client, Retry};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, print_line};
 use crate::cli::terminal::time;
-use crate::clock::random_name;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:

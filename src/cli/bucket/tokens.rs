@@ -1,16 +1,16 @@
 //! `kvdb token …` and `kvdb cluster token …`: create, list and revoke tokens.
 
 use clap::Subcommand;
+use kvdb_core::api::access::NewNamedToken;
+use kvdb_core::api::{NewToken, TokenInfo};
+use kvdb_core::kv::Role;
+use kvdb_core::kv::token::is_id;
 
-use crate::api::access::NewNamedToken;
-use crate::api::{NewToken, TokenInfo};
 use crate::cli::client::{Client, ClientError};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, print_json, print_line};
 use crate::cli::terminal::table::print_rows;
 use crate::cli::terminal::time;
-use crate::kv::Role;
-use crate::kv::token::is_id;
 
 type Result<T> = std::result::Result<T, CliError>;
 

@@ -3,10 +3,10 @@
 use http::Method;
 use kvdb_client::internal::transport::Request;
 use kvdb_client::{ClientError, Result};
+use kvdb_core::api::access::{KeyRotation, NewNamedToken, Rotated};
+use kvdb_core::api::{TokenInfo, TokenMinted, paths};
 
 use super::Client;
-use crate::api::access::{KeyRotation, NewNamedToken, Rotated};
-use crate::api::{TokenInfo, TokenMinted, paths};
 
 impl Client {
     /// Creates a named token of a bucket. Without a bucket, it is one of the cluster, which needs the admin key.

@@ -5,11 +5,11 @@ use http::header::{IF_MATCH, IF_NONE_MATCH};
 use http::{HeaderMap, Method};
 use kvdb_client::internal::transport::{Request, Response, text};
 use kvdb_client::{ClientError, Result};
+use kvdb_core::api::app::{AppInfo, AppPush, BindHost, DryRunRequest, HostInfo, PastPush, Pushed};
+use kvdb_core::api::logs::LogEntry;
+use kvdb_core::api::paths;
 
 use super::{Client, access};
-use crate::api::app::{AppInfo, AppPush, BindHost, DryRunRequest, HostInfo, PastPush, Pushed};
-use crate::api::logs::LogEntry;
-use crate::api::paths;
 
 /// Selects log entries.
 #[derive(Clone, Debug, Default)]
@@ -60,7 +60,7 @@ impl Client {
         Ok((entries, !response.headers.contains_key(paths::TRUNCATED)))
     }
 
-    /// Runs a source with a request, and keeps nothing. Returns a [`DryRun`](crate::api::DryRun) in JSON.
+    /// Runs a source with a request, and keeps nothing. Returns a [`DryRun`](kvdb_core::api::DryRun) in JSON.
     pub async fn try_request(&self, bucket: &str, tried: &DryRunRequest) -> Result<Bytes> {
         let request = self.request(Method::POST, &paths::dry_run(bucket)).json(tried)?;
         Ok(self.transport.call(request).await.map_err(name_older_version)?.body)

@@ -3,11 +3,11 @@
 use http::Method;
 use kvdb_client::Result;
 use kvdb_client::internal::transport::Request;
+use kvdb_core::api::paths;
+use kvdb_core::clock::random_name;
 use serde::de::DeserializeOwned;
 
 use super::Client;
-use crate::api::paths;
-use crate::clock::random_name;
 
 impl Client {
     /// Sends a request to a path below `/-/buckets/BUCKET/`, with those parameters that have a value.

@@ -4,11 +4,11 @@ use bytes::Bytes;
 use http::Method;
 use kvdb_client::internal::transport::{Request, Response, text};
 use kvdb_client::{ClientError, Result};
+use kvdb_core::api::indexes::{Definition, IndexInfo, Migration, Rules, Start, Verified};
+use kvdb_core::api::paths;
 use serde::de::DeserializeOwned;
 
 use super::Client;
-use crate::api::indexes::{Definition, IndexInfo, Migration, Rules, Start, Verified};
-use crate::api::paths;
 
 /// The parameters of a query of an index.
 #[derive(Clone, Debug, Default)]

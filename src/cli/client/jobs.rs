@@ -3,11 +3,11 @@
 use http::Method;
 use kvdb_client::internal::transport::{Request, Response, text};
 use kvdb_client::{ClientError, Result};
+use kvdb_core::api::jobs::{JobInfo, PutJob, SchedulerChange, SchedulerInfo};
+use kvdb_core::api::paths;
 
 use super::Client;
 use super::app::name_older_version;
-use crate::api::jobs::{JobInfo, PutJob, SchedulerChange, SchedulerInfo};
-use crate::api::paths;
 
 /// Selects jobs.
 #[derive(Clone, Debug, Default)]

@@ -21,14 +21,13 @@ use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use kvdb_client::internal::transport::{FOREIGN, Request, Transport, text};
-
-use crate::api::usage::Usage;
-use crate::api::{
+use kvdb_core::api::usage::Usage;
+use kvdb_core::api::{
     AddMember, Applied, BucketCreated, BucketInfo, Deleted, NewBucket, NewToken, PolicyChange,
     ScriptInfo, ScriptMetrics, Status, TokenMinted, TransferLeader, Versions, paths,
 };
-use crate::tls::ClientTls;
-use crate::version;
+use kvdb_core::version;
+use kvdb_replica::tls::ClientTls;
 
 pub use self::app::LogQuery;
 pub use self::backup::{Parts, Pieces};
@@ -335,7 +334,7 @@ impl Client {
         self.put_source(bucket, name, (source, SOURCE), mode).await
     }
 
-    /// The same with a media type, such as [`EXPORTED_SOURCE`](crate::api::EXPORTED_SOURCE).
+    /// The same with a media type, such as [`EXPORTED_SOURCE`](kvdb_core::api::EXPORTED_SOURCE).
     pub async fn put_source(
         &self,
         bucket: &str,
@@ -396,7 +395,7 @@ impl Client {
     }
 
     /// Runs a source without keeping anything: as its owner, or `as_caller` with a key, a token or `stranger`.
-    /// Returns a [`DryRun`](crate::api::DryRun) in JSON.
+    /// Returns a [`DryRun`](kvdb_core::api::DryRun) in JSON.
     pub async fn try_script(
         &self,
         bucket: &str,

@@ -4,16 +4,16 @@ use bytes::Bytes;
 use http::Method;
 use kvdb_client::internal::transport::Request;
 use kvdb_client::{ClientError, Result};
+use kvdb_core::api::moves::{
+    BIRTH, CLUSTER, FetchRows, MOVED_TO, MoveStatus, PROBE, ROOM, ROWS, STATUS, STEPS, Step,
+};
+use kvdb_core::api::paths;
+use kvdb_core::encoding;
+use kvdb_core::kv::placement::Birth;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::Client;
-use crate::api::moves::{
-    BIRTH, CLUSTER, FetchRows, MOVED_TO, MoveStatus, PROBE, ROOM, ROWS, STATUS, STEPS, Step,
-};
-use crate::api::paths;
-use crate::encoding;
-use crate::kv::placement::Birth;
 
 impl Client {
     /// Returns a client of another cluster, with the same certificates.

@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kvdb_client::internal::transport::REDIRECTS_MAX;
+use kvdb_core::api::{Applied, ErrorReason};
+use kvdb_core::error::{Error, Missing};
 use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::{Client, ClientError, Condition, ListFormat, ListOptions, WriteOptions, parse_urls};
-use crate::api::{Applied, ErrorReason};
-use crate::error::{Error, Missing};
 
 /// A server that sends prepared answers and records the requests.
 struct Server {

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderName, Method};
 use kvdb_client::internal::transport::Request;
+use kvdb_core::api::paths;
 
 use super::{Client, ClientError, Result, bucket_path};
-use crate::api::paths;
 
 /// A node that is short of space shortens its log within this time.
 pub(crate) const ROOM_WAIT: Duration = Duration::from_secs(5);

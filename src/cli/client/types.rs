@@ -2,10 +2,9 @@
 
 use bytes::Bytes;
 use kvdb_client::internal::{decode, item_bytes};
+use kvdb_core::api::{KeyValue, paths};
 use serde::de;
 use serde_json::value::RawValue;
-
-use crate::api::{KeyValue, paths};
 
 /// Options of a list of keys.
 #[derive(Clone, Debug, Default)]

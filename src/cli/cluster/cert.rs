@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
+use kvdb_core::api::time;
+use kvdb_core::error::Error;
+use kvdb_node::config::OwnId;
+use kvdb_replica::tls::{ANY_NODE, Authority, Details, Issued, PEER_NAME, node_name, read_details};
 
-use crate::api::time;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, print};
-use crate::config::OwnId;
-use crate::error::Error;
-use crate::tls::{ANY_NODE, Authority, Details, Issued, PEER_NAME, node_name, read_details};
 
 /// Maximum life of a certificate, in days.
 const DAYS_MAX: i64 = 36_500;

@@ -7,13 +7,13 @@ use std::io::IsTerminal;
 use std::time::Duration;
 
 use clap::Subcommand;
+use kvdb_core::api::{BackupStatus, Health, MemberStatus, MemberVersion, Status, Versions};
 
 use super::bucket::tokens::ClusterToken;
 use super::terminal::error::CliError;
 use super::terminal::io::{note, print, print_json};
 use super::terminal::table::aligned;
 use super::terminal::time::show;
-use crate::api::{BackupStatus, Health, MemberStatus, MemberVersion, Status, Versions};
 use crate::cli::client::Client;
 
 /// Time for the leader to add what only it knows to a status.
@@ -328,8 +328,9 @@ fn members_text(status: &Status) -> String {
 
 #[cfg(test)]
 mod tests {
+    use kvdb_core::api::DataState;
+
     use super::*;
-    use crate::api::DataState;
 
     fn status() -> Status {
         let member = |id: u64| MemberStatus {

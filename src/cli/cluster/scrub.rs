@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::api::{DataState, MemberStatus, Status};
+use kvdb_core::api::{DataState, MemberStatus, Status};
+use kvdb_core::progress::SCRUB;
+
 use crate::cli::client::Client;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{StatusLine, print};
-use crate::progress::SCRUB;
 
 /// Time between two looks at the members.
 const LOOK_EVERY: Duration = Duration::from_millis(500);

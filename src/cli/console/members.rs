@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use kvdb_core::api::Status;
 use parking_lot::Mutex;
 
-use crate::api::Status;
 use crate::cli::client::Client;
 
 const INTERVAL: Duration = Duration::from_secs(2);

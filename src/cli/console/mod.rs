@@ -21,14 +21,14 @@ use http::header::{
 };
 use http::uri::Authority;
 use http::{HeaderMap, HeaderValue, StatusCode};
+use kvdb_core::api::{Applied, ErrorBody, ErrorDetail, paths};
+use kvdb_core::clock::random_name;
 use serde_json::json;
 use subtle::ConstantTimeEq;
 use tokio::net::TcpListener;
 
 use self::members::Members;
-use crate::api::{Applied, ErrorBody, ErrorDetail, paths};
 use crate::cli::client::Client;
-use crate::clock::random_name;
 
 const TOKEN: &str = "x-kvdb-console";
 /// For every response but the page's files: nothing in it may run.

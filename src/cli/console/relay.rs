@@ -4,10 +4,10 @@ use axum::body::{Body, to_bytes};
 use axum::extract::Request;
 use axum::response::Response;
 use http::{HeaderMap, HeaderName, StatusCode};
+use kvdb_core::api::Applied;
 
 use super::error;
 use super::members::Members;
-use crate::api::Applied;
 use crate::cli::client::ClientError;
 
 /// Selects one member, by its ID.

@@ -9,10 +9,10 @@ use std::process::ExitCode;
 
 use bytes::Bytes;
 use clap::Args;
+use kvdb_core::api::data::check_one_line;
+use kvdb_core::api::{Applied, BatchResponse};
 use tokio::sync::mpsc;
 
-use crate::api::data::check_one_line;
-use crate::api::{Applied, BatchResponse};
 use crate::cli::client::{Client, ClientError, Retry};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, print_lines};

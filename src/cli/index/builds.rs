@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use kvdb_core::kv::index::{Definition, IndexInfo, IndexState, Rules};
+
 use super::Result;
 use crate::cli::client::{Client, retry};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::note;
 use crate::cli::terminal::progress::ProgressLine;
-use crate::kv::index::{Definition, IndexInfo, IndexState, Rules};
 
 pub(crate) const POLL: Duration = Duration::from_millis(100);
 

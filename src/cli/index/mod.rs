@@ -7,6 +7,9 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 
 use clap::{Args, Subcommand};
+use kvdb_core::clock::random_name;
+use kvdb_core::error::Error;
+use kvdb_core::kv::index::{Definition, Field, IndexInfo, IndexName, Rules};
 
 use self::query::{Matching, Query};
 use super::terminal::error::CliError;
@@ -14,9 +17,6 @@ use super::terminal::io::{StatusLine, note, print_json, report};
 use super::terminal::key_encoding::bucket_name;
 use super::terminal::table::print_rows;
 use crate::cli::client::{Client, retry};
-use crate::clock::random_name;
-use crate::error::Error;
-use crate::kv::index::{Definition, Field, IndexInfo, IndexName, Rules};
 
 type Result<T> = std::result::Result<T, CliError>;
 

@@ -1,12 +1,12 @@
 //! The queries of `kvdb index`.
 
 use clap::Args;
+use kvdb_core::kv::index::Scalar;
+use kvdb_core::kv::limits::LIST_LIMIT_DEFAULT;
 
 use super::{Named, Result};
 use crate::cli::client::{Client, IndexQuery};
 use crate::cli::terminal::io::print_lines;
-use crate::kv::index::Scalar;
-use crate::kv::limits::LIST_LIMIT_DEFAULT;
 
 /// Selects the entries of an index.
 #[derive(Debug, Default, Args)]

@@ -1,7 +1,8 @@
 //! Warns about rows and fields that an index would not see.
 
+use kvdb_core::kv::index::{Definition, Rules, Survey};
+
 use super::rows::Row;
-use crate::kv::index::{Definition, Rules, Survey};
 
 /// The findings for one index.
 pub(super) struct Coverage {

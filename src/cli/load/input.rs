@@ -5,6 +5,9 @@ use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek};
 
+use kvdb_core::clock::wall_ms;
+use kvdb_core::kv::Key;
+use kvdb_core::kv::limits::{BATCH_OPERATIONS_MAX, TTL_SECONDS_MAX};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
@@ -14,9 +17,6 @@ use super::rows::{Expiry, Format, Layout, Row, Sink, excerpt};
 use super::{csv, json};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::StatusLine;
-use crate::clock::wall_ms;
-use crate::kv::Key;
-use crate::kv::limits::{BATCH_OPERATIONS_MAX, TTL_SECONDS_MAX};
 
 /// Maximum rows of a batch: each takes two operations.
 const BATCH_ROWS_MAX: usize = BATCH_OPERATIONS_MAX / 2;

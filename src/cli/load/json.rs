@@ -475,7 +475,7 @@ fn key_below(name: &str, value: &RawValue, path: Option<&str>) -> Result<String>
 }
 
 fn first_name(path: &str) -> (String, Option<&str>) {
-    match (crate::kv::index::quoted_name(path), path.split_once('.')) {
+    match (kvdb_core::kv::index::quoted_name(path), path.split_once('.')) {
         (Some((name, rest)), _) => (name, rest.strip_prefix('.')),
         (None, Some((name, rest))) => (name.to_owned(), Some(rest)),
         (None, None) => (path.to_owned(), None),

@@ -18,6 +18,7 @@ mod tests;
 mod wrapped;
 
 use clap::Args;
+use kvdb_core::kv::index::IndexState;
 
 use self::coverage::Coverage;
 use self::input::Input;
@@ -27,7 +28,6 @@ use super::terminal::error::CliError;
 use super::terminal::io::{StatusLine, note, report, unless_stopped};
 use super::terminal::key_encoding::bucket_name;
 use crate::cli::client::Client;
-use crate::kv::index::IndexState;
 
 type Result<T> = std::result::Result<T, CliError>;
 

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use encoding_rs::Encoding;
+use kvdb_core::api::logs::one_line;
 
 use super::template::Template;
-use crate::api::logs::one_line;
 use crate::cli::terminal::time::seconds;
 
 /// Maximum bytes of a record: more than any node accepts. It bounds the memory that a missing quote can take.

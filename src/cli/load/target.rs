@@ -3,15 +3,15 @@
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use kvdb_core::api::{ErrorReason, KeyValue};
+use kvdb_core::kv::Results;
+use kvdb_core::kv::index::IndexInfo;
 use serde_json::{Value, json};
 
 use super::rows::{Expiry, Row, excerpt};
-use crate::api::{ErrorReason, KeyValue};
 use crate::cli::client::retry;
 use crate::cli::client::{Client, ClientError, Entry};
 use crate::cli::terminal::error::CliError;
-use crate::kv::Results;
-use crate::kv::index::IndexInfo;
 
 type Result<T> = std::result::Result<T, CliError>;
 

@@ -19,6 +19,7 @@ use std::process::{Child, Command, ExitCode};
 use std::time::Duration;
 
 use clap::Args;
+use kvdb_core::api::ErrorCode;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
@@ -29,7 +30,6 @@ use super::terminal::connection::Connection;
 use super::terminal::error::CliError;
 use super::terminal::io::note;
 use super::terminal::time::seconds;
-use crate::api::ErrorCode;
 use crate::cli::client::{Client, Lease, LockOptions, Lost};
 
 pub(super) const EXAMPLES: &str = "\

@@ -3,12 +3,13 @@
 use std::io::IsTerminal;
 use std::time::Duration;
 
+use kvdb_core::clock::wall_ms;
+use kvdb_core::kv::coordination::call::ONCE;
+
 use crate::cli::client::{Bucket, WriteOptions};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::note;
 use crate::cli::terminal::time::seconds;
-use crate::clock::wall_ms;
-use crate::kv::coordination::call::ONCE;
 
 const DAY: u64 = 86_400;
 

@@ -4,18 +4,18 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use futures::future::join_all;
+use kvdb_core::api::ErrorCode;
+use kvdb_core::api::moves::{BucketStatus, MoveStatus};
+use kvdb_core::version;
 use tokio::time::timeout;
 
 use super::Result;
 use super::driver::Mover;
 use super::patience::Patience;
 use super::phase::{Phase, bucket_of};
-use crate::api::ErrorCode;
-use crate::api::moves::{BucketStatus, MoveStatus};
 use crate::cli::client::Client;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{count, note};
-use crate::version;
 
 const PROBE_TIME_MAX: Duration = Duration::from_secs(5);
 
@@ -187,10 +187,11 @@ fn warnings<'s>(
 
 #[cfg(test)]
 mod tests {
+    use kvdb_core::api::moves::MoveSettings;
+    use kvdb_core::kv::placement::Birth;
+    use kvdb_core::kv::{BucketId, BucketMeta, Counts, Placement};
+
     use super::*;
-    use crate::api::moves::MoveSettings;
-    use crate::kv::placement::Birth;
-    use crate::kv::{BucketId, BucketMeta, Counts, Placement};
 
     fn cluster(keys_max: u64) -> MoveStatus {
         let settings = MoveSettings {

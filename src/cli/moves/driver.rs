@@ -2,18 +2,19 @@
 
 use std::cell::Cell;
 
+use kvdb_core::api::ErrorCode;
+use kvdb_core::api::moves::{BucketStatus, FetchRows, MoveStatus, Step};
+use kvdb_core::clock::ClockAndRandom;
+use kvdb_core::kv::placement::{Cursor, Destination, Move, Progress, State};
+
 use super::Result;
 use super::patience::{Patience, wait_for_backup};
 use super::phase::{Phase, bucket_of};
-use crate::api::ErrorCode;
-use crate::api::moves::{BucketStatus, FetchRows, MoveStatus, Step};
 use crate::cli::client::{Client, ClientError};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{confirm, note};
 use crate::cli::terminal::progress::ProgressLine;
 use crate::cli::terminal::shell::quoted;
-use crate::clock::ClockAndRandom;
-use crate::kv::placement::{Cursor, Destination, Move, Progress, State};
 
 /// The source closes once the remaining changes are at most this large, or after this many loads that have caught up.
 const CUTOVER_BYTES_MAX: usize = 256 << 10;

@@ -1,16 +1,16 @@
 //! Ends a move without its target: `--abort --force` and `--finish --force`.
 
 use futures::future::try_join_all;
+use kvdb_core::api::ErrorCode;
+use kvdb_core::api::moves::{MoveStatus, Step};
+use kvdb_core::kv::placement::{Move, Placement, State};
 
 use super::Result;
 use super::driver::{Mover, of_target, rejects_key};
 use super::phase::{Phase, bucket_of};
-use crate::api::ErrorCode;
-use crate::api::moves::{MoveStatus, Step};
 use crate::cli::client::ClientError;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::note;
-use crate::kv::placement::{Move, Placement, State};
 
 /// The action for which the target must be lost.
 #[derive(Clone, Copy, PartialEq)]

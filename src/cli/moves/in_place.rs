@@ -2,22 +2,23 @@
 
 use std::path::Path;
 
+use kvdb_core::api::moves::{BucketStatus, Step};
+use kvdb_core::clock::ClockAndRandom;
+use kvdb_core::kv::moves::copy::{self, Load};
+use kvdb_core::kv::placement::{Birth, Cursor, Point, State};
+use kvdb_core::kv::{BucketId, BucketMeta, BucketName, SharedView, store};
+use kvdb_core::version;
+use kvdb_replica::storage::{self, DataDir, Tuning};
+
 use super::Result;
 use super::checks::check_room;
 use super::patience::Patience;
 use super::phase::bucket_of;
-use crate::api::moves::{BucketStatus, Step};
 use crate::cli::client::Client;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{confirm, count, note, unless_stopped};
 use crate::cli::terminal::progress::ProgressLine;
 use crate::cli::terminal::shell::quoted;
-use crate::clock::ClockAndRandom;
-use crate::kv::moves::copy::{self, Load};
-use crate::kv::placement::{Birth, Cursor, Point, State};
-use crate::kv::{BucketId, BucketMeta, BucketName, SharedView, store};
-use crate::storage::{self, DataDir, Tuning};
-use crate::version;
 
 /// A bucket in a restored data directory.
 pub(crate) struct Saved {

@@ -10,13 +10,13 @@ mod phase;
 use std::cell::Cell;
 
 use clap::Args;
+use kvdb_node::config::Secret;
 
 use self::driver::Mover;
 use super::terminal::error::CliError;
 use super::terminal::io::note;
 use super::terminal::signals::Stop;
 use crate::cli::client::{Client, parse_urls};
-use crate::config::Secret;
 
 type Result<T> = std::result::Result<T, CliError>;
 

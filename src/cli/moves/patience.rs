@@ -3,10 +3,10 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use kvdb_core::api::ErrorCode;
 use tokio::time::{Instant, sleep};
 
 use super::Result;
-use crate::api::ErrorCode;
 use crate::cli::client::{ClientError, ROOM_WAIT};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::note;

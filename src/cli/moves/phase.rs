@@ -1,9 +1,10 @@
 //! Tells from the states of both clusters how far a move has come.
 
+use kvdb_core::api::moves::{BucketStatus, MoveStatus};
+use kvdb_core::kv::placement::{Move, Placement, State};
+
 use super::Result;
-use crate::api::moves::{BucketStatus, MoveStatus};
 use crate::cli::terminal::error::CliError;
-use crate::kv::placement::{Move, Placement, State};
 
 /// The phase of a move.
 #[derive(Debug, PartialEq)]

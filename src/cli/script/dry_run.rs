@@ -6,17 +6,17 @@ use std::process::ExitCode;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use clap::Args;
+use kvdb_core::api::DryRun;
+use kvdb_core::api::app::DryRunRequest;
+use kvdb_core::api::jobs::target;
+use kvdb_core::api::paths::{self, CREDENTIALS};
+use kvdb_core::api::time::show;
+use kvdb_core::kv::ScriptName;
+use kvdb_engine::script;
 
-use crate::api::DryRun;
-use crate::api::app::DryRunRequest;
-use crate::api::jobs::target;
-use crate::api::paths::{self, CREDENTIALS};
-use crate::api::time::show;
 use crate::cli::client::{Client, Entry};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{name_and_value, note, print_line, print_value, read};
-use crate::kv::ScriptName;
-use crate::script;
 
 /// Maximum number of characters that a remark shows of a value.
 const SHOWN_MAX: usize = 200;
@@ -268,7 +268,7 @@ mod tests {
             (5, 80_000, 30_000, true),
             (100, 900, 300, true),
         ] {
-            let line = crate::kv::LineCost { micros: line_micros, ..Default::default() };
+            let line = kvdb_core::kv::LineCost { micros: line_micros, ..Default::default() };
             let json = serde_json::json!({
                 "status": 200, "reads": [], "writes": [], "logs": [], "lines": [line, line],
                 "cost": {"fuel": fuel, "micros": total_micros, "memory": 0},

@@ -5,6 +5,8 @@ mod dry_run;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand, ValueEnum};
+use kvdb_core::api::ScriptInfo;
+use kvdb_core::api::paths::REFUSED_WRITES;
 
 use self::dry_run::{Try, check_names, parse};
 use super::app::jobs::note_orphans;
@@ -12,8 +14,6 @@ use super::data::keys::IdempotencyArgs;
 use super::terminal::error::CliError;
 use super::terminal::io::{note, print_json, print_line, print_lines, print_value, read};
 use super::terminal::table::{print_record, print_rows};
-use crate::api::ScriptInfo;
-use crate::api::paths::REFUSED_WRITES;
 use crate::cli::client::{Client, ListFormat, Response, ScriptMode};
 
 type Result<T> = std::result::Result<T, CliError>;
@@ -237,7 +237,7 @@ fn print_answer(answer: &Response) -> Result<ExitCode> {
         note(&format!("the script answered {}", answer.status));
         if answer
             .headers
-            .get(crate::api::paths::APPLIED)
+            .get(kvdb_core::api::paths::APPLIED)
             .is_some_and(|applied| applied == "unknown")
         {
             note("an earlier attempt got no response, and may still be applied");

@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use clap::{Arg, Args};
+use kvdb_node::config::Secret;
+use kvdb_replica::tls::{ClientFiles, ClientTls};
 
 use super::shell::path_option;
 use crate::cli::client::{Client, ClientError, Result};
-use crate::config::Secret;
-use crate::tls::{ClientFiles, ClientTls};
 
 /// The title of these options in help texts: they stand behind those of the command.
 const HEADING: &str = "Connection";

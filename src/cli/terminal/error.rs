@@ -2,10 +2,11 @@
 
 use std::fmt;
 
-use crate::api::{Applied, ErrorReason};
+use kvdb_core::api::{Applied, ErrorReason};
+use kvdb_core::error::Error;
+use kvdb_replica::tls::Fault;
+
 use crate::cli::client::ClientError;
-use crate::error::Error;
-use crate::tls::Fault;
 
 /// The reason why a command failed.
 #[derive(Debug)]

@@ -5,12 +5,12 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 
 use clap::Args;
+use kvdb_core::api::paths;
+use kvdb_core::error::Error;
+use kvdb_core::kv::BucketName;
 use percent_encoding::percent_decode;
 
-use crate::api::paths;
 use crate::cli::client::Entry;
-use crate::error::Error;
-use crate::kv::BucketName;
 
 /// The form of keys.
 #[derive(Clone, Copy, Debug, Args)]

@@ -2,8 +2,8 @@
 
 use std::time::SystemTime;
 
-use crate::api::time::moment;
-pub(crate) use crate::api::time::show;
+use kvdb_core::api::time::moment;
+pub(crate) use kvdb_core::api::time::show;
 
 /// Reads seconds, or a duration with units such as `1h 30m`.
 pub(crate) fn seconds(text: &str) -> Result<u64, String> {

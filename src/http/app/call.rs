@@ -1,18 +1,18 @@
 //! Turns a request into a call of the app's `main`.
 
 use bytes::Bytes;
+use kvdb_core::error::{Error, Missing, Result};
+use kvdb_core::kv::{App, Credential, ScriptName, Transaction};
+use kvdb_engine::eval::BucketRequest;
+use kvdb_engine::script::{AppRequest, HttpRequest, REMOTE_ADDR, ScriptCall};
 
-use crate::error::{Error, Missing, Result};
-use crate::eval::BucketRequest;
-use crate::http::handlers::script_call::{parse_form, script_headers};
-use crate::http::request::body::RequestBody;
-use crate::http::request::head::{RequestHead, placeholder};
-use crate::http::request::idempotency::{bind_to_script, read_idempotency_key};
-use crate::http::request::site::Site;
-use crate::http::response::{Outcome, from_result};
-use crate::http::server::state::ServerState;
-use crate::kv::{App, Credential, ScriptName, Transaction};
-use crate::script::{AppRequest, HttpRequest, REMOTE_ADDR, ScriptCall};
+use crate::handlers::script_call::{parse_form, script_headers};
+use crate::request::body::RequestBody;
+use crate::request::head::{RequestHead, placeholder};
+use crate::request::idempotency::{bind_to_script, read_idempotency_key};
+use crate::request::site::Site;
+use crate::response::{Outcome, from_result};
+use crate::server::state::ServerState;
 
 /// Stands for `main` until a transaction finds its name.
 const MAIN: &str = "main";

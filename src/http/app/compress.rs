@@ -7,14 +7,14 @@ use bytes::Bytes;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use http::header::ACCEPT_ENCODING;
+use kvdb_core::kv::File;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 
-use crate::http::request::head::RequestHead;
-use crate::http::response::format::accepts;
-use crate::http::server::shares::Shares;
-use crate::http::server::threads::Threads;
-use crate::kv::File;
+use crate::request::head::RequestHead;
+use crate::response::format::accepts;
+use crate::server::shares::Shares;
+use crate::server::threads::Threads;
 
 /// A smaller file fits into one packet anyway.
 const FILE_BYTES_MIN: usize = 1024;
@@ -99,7 +99,7 @@ mod tests {
             ("a.m4b", "audio/mp4", false),
             ("a.mp3", "audio/mpeg", false),
         ] {
-            let guessed = crate::kv::file::guess_type(path, &file.content);
+            let guessed = kvdb_core::kv::file::guess_type(path, &file.content);
             assert_eq!((&*guessed, is_worthwhile(&guessed, &file)), (media, is_compressed));
         }
     }

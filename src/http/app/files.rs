@@ -7,17 +7,17 @@ use http::header::{
     IF_RANGE, RANGE, VARY,
 };
 use http::{HeaderName, HeaderValue, Method, StatusCode};
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::file::is_guessed_type;
+use kvdb_core::kv::headers::Sender;
+use kvdb_core::kv::web::Web;
+use kvdb_core::kv::{App, File, FilePath, Transaction, retired};
 use sha2::{Digest, Sha256};
 
 use super::compress;
-use crate::error::{Error, Result};
-use crate::http::request::head::RequestHead;
-use crate::http::request::path::percent_decode;
-use crate::http::response::etag;
-use crate::kv::file::is_guessed_type;
-use crate::kv::headers::Sender;
-use crate::kv::web::Web;
-use crate::kv::{App, File, FilePath, Transaction, retired};
+use crate::request::head::RequestHead;
+use crate::request::path::percent_decode;
+use crate::response::etag;
 
 const INDEX: &str = "index.html";
 const IMMUTABLE: HeaderValue = HeaderValue::from_static("public, max-age=31536000, immutable");

@@ -17,6 +17,10 @@ use axum::response::Response;
 use futures::FutureExt;
 use http::Method;
 use http::header::HOST;
+use kvdb_core::api::parameters::IF_MATCH;
+use kvdb_core::api::{Applied, ErrorCode};
+use kvdb_core::error::{Error, Failure, Missing, Result};
+use kvdb_core::kv::HostName;
 
 use self::origin::Access;
 use super::endpoints::model::{DEFAULT, Endpoint, Runs};
@@ -29,10 +33,6 @@ use super::response::{APPLIED, Outcome, etag, with_applied};
 use super::run::execute;
 use super::server::proxies;
 use super::server::state::ServerState;
-use crate::api::parameters::IF_MATCH;
-use crate::api::{Applied, ErrorCode};
-use crate::error::{Error, Failure, Missing, Result};
-use crate::kv::HostName;
 
 const BODY: &str = "a request body";
 /// The row of requests that only read.

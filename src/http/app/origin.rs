@@ -8,17 +8,17 @@ use http::header::{
     CONTENT_SECURITY_POLICY, COOKIE, ORIGIN, SET_COOKIE, VARY, X_CONTENT_TYPE_OPTIONS,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::App;
+use kvdb_core::kv::cause::REQUEST_ID;
+use kvdb_core::kv::web::Web;
 
 use super::call::{read_app_rows, site};
-use crate::error::{Error, Result};
-use crate::http::request::head::RequestHead;
-use crate::http::request::site::Site;
-use crate::http::request::websocket::is_same_origin;
-use crate::http::response;
-use crate::http::server::state::ServerState;
-use crate::kv::App;
-use crate::kv::cause::REQUEST_ID;
-use crate::kv::web::Web;
+use crate::request::head::RequestHead;
+use crate::request::site::Site;
+use crate::request::websocket::is_same_origin;
+use crate::response;
+use crate::server::state::ServerState;
 
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 /// Gives a page an origin of its own, without cookies and storage.

@@ -4,19 +4,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvdb_core::api::ErrorCode;
+use kvdb_core::error::{Error, Failure, Result};
+use kvdb_core::kv::{BucketId, ListRange, Record, Transaction};
+use kvdb_engine::script::ScriptCall;
+use kvdb_node::services::Reason;
 use sha2::{Digest, Sha256};
 
 use super::call::read_app;
-use crate::api::ErrorCode;
-use crate::error::{Error, Failure, Result};
-use crate::http::handlers::watch::{LAST_EVENT_ID, format_reset, stream_events};
-use crate::http::request::head::RequestHead;
-use crate::http::request::site::Site;
-use crate::http::response::Outcome;
-use crate::http::server::state::ServerState;
-use crate::kv::{BucketId, ListRange, Record, Transaction};
-use crate::script::ScriptCall;
-use crate::services::Reason;
+use crate::handlers::watch::{LAST_EVENT_ID, format_reset, stream_events};
+use crate::request::head::RequestHead;
+use crate::request::site::Site;
+use crate::response::Outcome;
+use crate::server::state::ServerState;
 
 /// Maximum keys that a stream starts with, and maximum bytes of them.
 const KEYS_MAX: usize = 10_000;

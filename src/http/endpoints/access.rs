@@ -2,14 +2,14 @@
 
 use futures::FutureExt;
 use http::Method;
+use kvdb_core::api::ErrorCode::TokenNotFound;
+use kvdb_core::api::access::{KeyRotation, NewNamedToken, Rotated};
+use kvdb_core::api::parameters::{FORMAT, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL};
+use kvdb_core::api::{TokenInfo, TokenMinted, paths};
 
 use super::model::{DEFAULT, Endpoint, FORM, LINES, Media, Needs, OWNER, Runs, TEXT, json};
-use crate::api::ErrorCode::TokenNotFound;
-use crate::api::access::{KeyRotation, NewNamedToken, Rotated};
-use crate::api::parameters::{FORMAT, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL};
-use crate::api::{TokenInfo, TokenMinted, paths};
-use crate::http::handlers::access;
-use crate::http::request::body::BodyLimit;
+use crate::handlers::access;
+use crate::request::body::BodyLimit;
 
 const CREATE: Endpoint = Endpoint {
     id: "createNamedToken",

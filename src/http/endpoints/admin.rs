@@ -3,15 +3,15 @@
 use futures::FutureExt;
 use futures::future::ready;
 use http::Method;
+use kvdb_core::api::ErrorCode::{Conflict, Corrupt, MemberNotFound, NoLeader};
+use kvdb_core::api::parameters::{CURSOR, FORMAT, FROM, LIMIT, PREFIX, RAFT, WAIT, WRITES};
+use kvdb_core::api::{self, paths};
+use kvdb_core::kv::Role::{Backup, Logs, Monitor, Operate};
 
 use super::model::{BYTES, DEFAULT, Endpoint, JSON, LINES, Media, Needs, Runs, TEXT, json};
-use crate::api::ErrorCode::{Conflict, Corrupt, MemberNotFound, NoLeader};
-use crate::api::parameters::{CURSOR, FORMAT, FROM, LIMIT, PREFIX, RAFT, WAIT, WRITES};
-use crate::api::{self, paths};
-use crate::http::handlers::moves::with_identity;
-use crate::http::handlers::{backup, bucket_list, cluster, health, index, usage};
-use crate::http::request::names::Others;
-use crate::kv::Role::{Backup, Logs, Monitor, Operate};
+use crate::handlers::moves::with_identity;
+use crate::handlers::{backup, bucket_list, cluster, health, index, usage};
+use crate::request::names::Others;
 
 const STATUS: &[Media] = &[json::<api::Status>("Status")];
 const VERSIONS: &[Media] = &[json::<api::Versions>("Versions")];

@@ -2,23 +2,23 @@
 
 use futures::FutureExt;
 use http::Method;
+use kvdb_core::api::ErrorCode::{BucketNotFound, IndexNotReady, PreconditionFailed};
+use kvdb_core::api::app::{
+    AppInfo, AppPush, BindHost, DryRunRequest, HostInfo, PUSH_BYTES_MAX, PastPush, Pushed,
+};
+use kvdb_core::api::jobs::{JobInfo, PutJob, SchedulerChange, SchedulerInfo};
+use kvdb_core::api::logs::LogEntry;
+use kvdb_core::api::parameters::*;
+use kvdb_core::api::{DryRun, paths, schema};
+use kvdb_core::kv::Role::{self, Deploy, Export, Jobs, Logs, Monitor, Operate};
+use kvdb_core::kv::limits::SECRET_BYTES_MAX;
 
 use super::model::{
     BINARY, BYTES, DEFAULT, Endpoint, JSON, LINES, Media, Needs, OWNER, Runs, TEXT, json, media,
 };
-use crate::api::ErrorCode::{BucketNotFound, IndexNotReady, PreconditionFailed};
-use crate::api::app::{
-    AppInfo, AppPush, BindHost, DryRunRequest, HostInfo, PUSH_BYTES_MAX, PastPush, Pushed,
-};
-use crate::api::jobs::{JobInfo, PutJob, SchedulerChange, SchedulerInfo};
-use crate::api::logs::LogEntry;
-use crate::api::parameters::*;
-use crate::api::{DryRun, paths, schema};
-use crate::http::handlers::logs::Source;
-use crate::http::handlers::{dry_request, hosts, jobs, logs, push, secrets};
-use crate::http::request::body::BodyLimit;
-use crate::kv::Role::{self, Deploy, Export, Jobs, Logs, Monitor, Operate};
-use crate::kv::limits::SECRET_BYTES_MAX;
+use crate::handlers::logs::Source;
+use crate::handlers::{dry_request, hosts, jobs, logs, push, secrets};
+use crate::request::body::BodyLimit;
 
 const READ: Endpoint = Endpoint {
     path: "/-/buckets/{bucket}/app",

@@ -2,18 +2,18 @@
 
 use futures::FutureExt;
 use http::Method;
-
-use super::model::{BINARY, BYTES, DEFAULT, Endpoint, JSON, Needs, Runs, Waits, json, media};
-use crate::api::ErrorCode::Conflict;
-use crate::api::coordination::{
+use kvdb_core::api::ErrorCode::Conflict;
+use kvdb_core::api::coordination::{
     Allowance, Cancelled, Holder, Place, Pushed, Redriven, Released, Reset, Taken,
 };
-use crate::api::parameters::*;
-use crate::api::schema;
-use crate::http::handlers::coordination;
-use crate::http::request::body::BodyLimit;
-use crate::kv::coordination::inspect::{self, DeadLetters, Line, Names, QueueStatus};
-use crate::kv::coordination::{Action, call};
+use kvdb_core::api::parameters::*;
+use kvdb_core::api::schema;
+use kvdb_core::kv::coordination::inspect::{self, DeadLetters, Line, Names, QueueStatus};
+use kvdb_core::kv::coordination::{Action, call};
+
+use super::model::{BINARY, BYTES, DEFAULT, Endpoint, JSON, Needs, Runs, Waits, json, media};
+use crate::handlers::coordination;
+use crate::request::body::BodyLimit;
 
 const LOCK: Endpoint = Endpoint {
     method: Method::POST,

@@ -2,21 +2,19 @@
 
 use futures::FutureExt;
 use http::Method;
+use kvdb_core::api::parameters::*;
+use kvdb_core::api::{self, ErrorCode, data, schema};
+use kvdb_core::kv::Role::{self, Export};
+use kvdb_core::kv::limits::TRANSACTION_BYTES_MAX;
+use kvdb_core::kv::{Deleted, Results};
 
 use super::model::{
     BINARY, BYTES, DEFAULT, Endpoint, FORM, JSON, LINES, Media, Needs, OWNER, Runs, TEXT, json,
     media,
 };
-use crate::api::parameters::*;
-use crate::api::{self, ErrorCode, data, schema};
-use crate::http::handlers::{
-    access, backup, buckets, keys, list, prefix, tokens, transaction, watch,
-};
-use crate::http::request::body::BodyLimit;
-use crate::http::request::names::Others;
-use crate::kv::Role::{self, Export};
-use crate::kv::limits::TRANSACTION_BYTES_MAX;
-use crate::kv::{Deleted, Results};
+use crate::handlers::{access, backup, buckets, keys, list, prefix, tokens, transaction, watch};
+use crate::request::body::BodyLimit;
+use crate::request::names::Others;
 
 const READ: Endpoint = Endpoint { needs: OWNER, runs: Runs::Replica, ..DEFAULT };
 const WRITE: Endpoint = Endpoint {

@@ -2,20 +2,20 @@
 
 use futures::FutureExt;
 use http::Method;
+use kvdb_core::api::ErrorCode::{
+    Conflict, IndexNotFound, IndexNotReady, KeyNotFound, MigrationNotFound, ScriptNotFound,
+};
+use kvdb_core::api::parameters::*;
+use kvdb_core::api::schema;
+use kvdb_core::kv::Role;
+use kvdb_core::kv::index::{Definition, IndexInfo, Verified};
+use kvdb_core::kv::migration::{Migration, Start};
 
 use super::model::{
     BINARY, BYTES, DEFAULT, Endpoint, JSON, LINES, Needs, OWNER, Runs, TEXT, json, media,
 };
-use crate::api::ErrorCode::{
-    Conflict, IndexNotFound, IndexNotReady, KeyNotFound, MigrationNotFound, ScriptNotFound,
-};
-use crate::api::parameters::*;
-use crate::api::schema;
-use crate::http::handlers::{index_queries, indexes, migrations};
-use crate::http::request::body::BodyLimit;
-use crate::kv::Role;
-use crate::kv::index::{Definition, IndexInfo, Verified};
-use crate::kv::migration::{Migration, Start};
+use crate::handlers::{index_queries, indexes, migrations};
+use crate::request::body::BodyLimit;
 
 const READ: Endpoint = Endpoint { needs: OWNER, runs: Runs::Replica, metric: "indexes", ..DEFAULT };
 const WRITE: Endpoint = Endpoint {

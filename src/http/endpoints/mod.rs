@@ -16,12 +16,12 @@ mod scripts;
 use std::sync::LazyLock;
 
 use http::Method;
+use kvdb_core::api::paths;
+use kvdb_core::error::{Error, Missing, Result};
 
 use self::model::Endpoint;
 use super::request::head::RequestHead;
 use super::request::path;
-use crate::api::paths;
-use crate::error::{Error, Missing, Result};
 
 /// All endpoints.
 pub(super) fn all() -> impl Iterator<Item = &'static Endpoint> {
@@ -107,7 +107,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::http::request::head::Origin;
+    use crate::request::head::Origin;
 
     #[test]
     fn every_row_is_complete_and_can_be_reached() {

@@ -5,21 +5,21 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::Method;
+use kvdb_core::api::parameters::{LOCK_TOKEN, Parameter, RECEIPT, Values};
+use kvdb_core::api::paths::CREDENTIALS;
+use kvdb_core::api::{ErrorCode, schema};
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::Role;
 use schemars::JsonSchema;
 use serde_json::{Value, json};
 
-use crate::api::parameters::{LOCK_TOKEN, Parameter, RECEIPT, Values};
-use crate::api::paths::CREDENTIALS;
-use crate::api::{ErrorCode, schema};
-use crate::error::{Error, Result};
-use crate::http::request::body::{BodyLimit, RequestBody};
-use crate::http::request::fields::Fields;
-use crate::http::request::head::RequestHead;
-use crate::http::request::names::{Ignored, Others};
-use crate::http::request::text::is_on;
-use crate::http::response::Outcome;
-use crate::http::server::state::ServerState;
-use crate::kv::Role;
+use crate::request::body::{BodyLimit, RequestBody};
+use crate::request::fields::Fields;
+use crate::request::head::RequestHead;
+use crate::request::names::{Ignored, Others};
+use crate::request::text::is_on;
+use crate::response::Outcome;
+use crate::server::state::ServerState;
 
 /// Handles a request on the node where its endpoint runs.
 pub(crate) type Handler = for<'a> fn(

@@ -2,14 +2,14 @@
 
 use futures::FutureExt;
 use http::Method;
+use kvdb_core::api::ErrorCode::Conflict;
+use kvdb_core::api::moves::{PROBE, ROOM, ROWS, STATUS, STEPS};
+use kvdb_core::api::parameters::ABOVE;
+use kvdb_core::kv::limits::TRANSACTION_BYTES_MAX;
 
 use super::model::{BINARY, DEFAULT, Endpoint, Needs, OWNER, Runs, TEXT};
-use crate::api::ErrorCode::Conflict;
-use crate::api::moves::{PROBE, ROOM, ROWS, STATUS, STEPS};
-use crate::api::parameters::ABOVE;
-use crate::http::handlers::moves;
-use crate::http::request::body::BodyLimit;
-use crate::kv::limits::TRANSACTION_BYTES_MAX;
+use crate::handlers::moves;
+use crate::request::body::BodyLimit;
 
 /// The label of these endpoints in metrics. They reach a bucket in any state.
 pub(crate) const METRIC: &str = "moves";

@@ -2,22 +2,22 @@
 
 use futures::FutureExt;
 use http::Method;
+use kvdb_core::api::ErrorCode::{
+    Duplicate, PreconditionFailed, ScriptError, ScriptLimit, ScriptNotFound, ScriptVersionNotFound,
+};
+use kvdb_core::api::parameters::*;
+use kvdb_core::api::{self, data, schema};
+use kvdb_core::kv::Role::{self, Deploy, Export, Logs};
+use kvdb_core::kv::limits::SCRIPT_SOURCE_BYTES_MAX;
 use serde_json::json;
 
 use super::model::{
     BINARY, BYTES, DEFAULT, Endpoint, JSON, JSONL, LINES, Media, Needs, OWNER, Runs, TEXT, json,
     media,
 };
-use crate::api::ErrorCode::{
-    Duplicate, PreconditionFailed, ScriptError, ScriptLimit, ScriptNotFound, ScriptVersionNotFound,
-};
-use crate::api::parameters::*;
-use crate::api::{self, data, schema};
-use crate::http::handlers::{batch, dry_run, script_call, scripts};
-use crate::http::request::body::BodyLimit;
-use crate::http::request::names::Others;
-use crate::kv::Role::{self, Deploy, Export, Logs};
-use crate::kv::limits::SCRIPT_SOURCE_BYTES_MAX;
+use crate::handlers::{batch, dry_run, script_call, scripts};
+use crate::request::body::BodyLimit;
+use crate::request::names::Others;
 
 const SOURCE_LIMIT: BodyLimit = BodyLimit::fixed("a script", SCRIPT_SOURCE_BYTES_MAX);
 const LISTED: &[Media] = &[TEXT, json::<Vec<api::ScriptInfo>>("Scripts"), LINES];

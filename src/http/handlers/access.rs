@@ -7,26 +7,26 @@ use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use http::HeaderValue;
+use kvdb_core::api::TokenInfo;
+use kvdb_core::api::access::{KeyRotation, NewNamedToken};
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::limits::TOKEN_TTL_DEFAULT;
+use kvdb_core::kv::policy::{AccessKey, KeyHash};
+use kvdb_core::kv::rotation::Rotation;
+use kvdb_core::kv::token::{self, MAC_BYTES};
+use kvdb_core::kv::{Answer, DIRECTORY, NamedToken, Operation, Transaction, last_use};
+use kvdb_engine::eval::{BucketRequest, CallResult};
+use kvdb_node::node::{PREVIOUS_ADMIN_KEY, random_bytes};
 
 use super::owner::{peer_request, read_with_revision};
 use super::tokens::format_token;
-use crate::api::TokenInfo;
-use crate::api::access::{KeyRotation, NewNamedToken};
-use crate::error::{Error, Result};
-use crate::eval::{BucketRequest, CallResult};
-use crate::http::request::body::RequestBody;
-use crate::http::request::fields::Fields;
-use crate::http::request::head::{RequestHead, placeholder};
-use crate::http::request::names::Ignored;
-use crate::http::response::format::{Format, format_rows};
-use crate::http::response::{Outcome, TRUNCATED, from_result, set_revision, with_ignored};
-use crate::http::server::state::ServerState;
-use crate::kv::limits::TOKEN_TTL_DEFAULT;
-use crate::kv::policy::{AccessKey, KeyHash};
-use crate::kv::rotation::Rotation;
-use crate::kv::token::{self, MAC_BYTES};
-use crate::kv::{Answer, DIRECTORY, NamedToken, Operation, Transaction, last_use};
-use crate::node::{PREVIOUS_ADMIN_KEY, random_bytes};
+use crate::request::body::RequestBody;
+use crate::request::fields::Fields;
+use crate::request::head::{RequestHead, placeholder};
+use crate::request::names::Ignored;
+use crate::response::format::{Format, format_rows};
+use crate::response::{Outcome, TRUNCATED, from_result, set_revision, with_ignored};
+use crate::server::state::ServerState;
 
 /// `POST /-/buckets/BUCKET/tokens`, and `POST /-/tokens` for the cluster.
 ///
@@ -51,7 +51,7 @@ pub(crate) async fn create_token(
     };
     let created = created?;
     let (id, request) = (String::from_utf8_lossy(&created.body), head.cause.request.to_string());
-    tracing::info!(id = &*id, name, permissions, request, "created a named token");
+    tracing::info!(target: "kvdb::http::handlers::access", id = &*id, name, permissions, request, "created a named token");
     let body = [&created.body[..], b".", secret.as_bytes()].concat().into();
     // The token exists by now, so an error here may not say that nothing was applied.
     let answer = format_token(head, Answer { body, ..created });
@@ -102,7 +102,7 @@ pub(crate) async fn rotate(
     };
     let (key, overlap) = (rotation.key.as_str(), rotation.overlap);
     let answer = server.execute(head, &body, Operation::Rotate(Box::new(rotation))).await?;
-    tracing::info!(key, overlap, request = head.cause.request.to_string(), "accepted a rotation");
+    tracing::info!(target: "kvdb::http::handlers::access", key, overlap, request = head.cause.request.to_string(), "accepted a rotation");
     Ok(with_ignored(from_result(Ok(answer))?, &ignored))
 }
 

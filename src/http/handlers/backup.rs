@@ -11,13 +11,13 @@ use bytes::Bytes;
 use futures::{StreamExt, stream};
 use http::header::{ACCEPT, USER_AGENT};
 use http::{HeaderValue, StatusCode};
+use kvdb_backup::{PartStream, Source};
+use kvdb_core::error::Error;
 use tokio::sync::OwnedSemaphorePermit;
 
-use crate::backup::{PartStream, Source};
-use crate::error::Error;
-use crate::http::request::head::RequestHead;
-use crate::http::response::{JSON_LINES, Outcome, respond};
-use crate::http::server::state::ServerState;
+use crate::request::head::RequestHead;
+use crate::response::{JSON_LINES, Outcome, respond};
+use crate::server::state::ServerState;
 
 const PARTS: HeaderValue = HeaderValue::from_static("application/octet-stream");
 

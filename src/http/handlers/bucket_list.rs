@@ -2,18 +2,18 @@
 
 use bytes::Bytes;
 use http::HeaderValue;
+use kvdb_core::api::BucketSize;
+use kvdb_core::encoding;
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::jobs::Scheduler;
+use kvdb_core::kv::limits::LIST_LIMIT_DEFAULT;
+use kvdb_core::kv::transaction::queue_counts;
+use kvdb_core::kv::{BucketId, DIRECTORY, Table, View, keyspace, store};
 
-use crate::api::BucketSize;
-use crate::encoding;
-use crate::error::{Error, Result};
-use crate::http::request::head::RequestHead;
-use crate::http::response::format::{Format, format_rows};
-use crate::http::response::{CURSOR, Outcome, TRUNCATED};
-use crate::http::server::state::ServerState;
-use crate::kv::jobs::Scheduler;
-use crate::kv::limits::LIST_LIMIT_DEFAULT;
-use crate::kv::transaction::queue_counts;
-use crate::kv::{BucketId, DIRECTORY, Table, View, keyspace, store};
+use crate::request::head::RequestHead;
+use crate::response::format::{Format, format_rows};
+use crate::response::{CURSOR, Outcome, TRUNCATED};
+use crate::server::state::ServerState;
 
 /// Lists buckets by name. The cursor of a page is the name of its last bucket.
 pub(crate) async fn list(server: &ServerState, head: &RequestHead) -> Outcome {

@@ -4,20 +4,20 @@ use axum::response::Response;
 use bytes::Bytes;
 use http::header::LOCATION;
 use http::{HeaderValue, StatusCode};
+use kvdb_core::api::{BucketCreated, BucketInfo, NewBucket, PolicyChange, paths, schema};
+use kvdb_core::error::{Error, Missing, Result};
+use kvdb_core::kv::{BucketName, IdempotencyKey, Operation, PolicyPatch, Transaction};
+use kvdb_engine::eval::BucketRequest;
 
 use super::owner::read_as_owner;
-use crate::api::{BucketCreated, BucketInfo, NewBucket, PolicyChange, paths, schema};
-use crate::error::{Error, Missing, Result};
-use crate::eval::BucketRequest;
-use crate::http::request::body::RequestBody;
-use crate::http::request::fields::Fields;
-use crate::http::request::head::RequestHead;
-use crate::http::request::idempotency::read_idempotency_key;
-use crate::http::request::names::{Ignored, Others};
-use crate::http::response::format::Format;
-use crate::http::response::{self, JSON, Outcome, from_answer, from_result, to_json, with_ignored};
-use crate::http::server::state::ServerState;
-use crate::kv::{BucketName, IdempotencyKey, Operation, PolicyPatch, Transaction};
+use crate::request::body::RequestBody;
+use crate::request::fields::Fields;
+use crate::request::head::RequestHead;
+use crate::request::idempotency::read_idempotency_key;
+use crate::request::names::{Ignored, Others};
+use crate::response::format::Format;
+use crate::response::{self, JSON, Outcome, from_answer, from_result, to_json, with_ignored};
+use crate::server::state::ServerState;
 
 /// Minimum length of the `Idempotency-Key` of a creation, in bytes.
 const CREATION_KEY_BYTES_MIN: usize = 16;
@@ -93,7 +93,7 @@ fn read_creation_key(head: &RequestHead, body: &Bytes) -> Result<Option<Idempote
 
 /// Answers with the bucket's name, as the executor returned it: for a repeated call, that is the name from
 /// the first.
-fn answer_creation(head: &RequestHead, mut answer: crate::kv::Answer) -> Result<Response> {
+fn answer_creation(head: &RequestHead, mut answer: kvdb_core::kv::Answer) -> Result<Response> {
     answer.status = StatusCode::CREATED.as_u16();
     let json = Format::accepted(head.accept()) == Format::Json;
     let id = String::from_utf8_lossy(&answer.body).into_owned();
@@ -259,7 +259,7 @@ fn parse_policy(fields: &Fields) -> Result<PolicyPatch> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::request::head::Origin;
+    use crate::request::head::Origin;
 
     fn patched(content_type: &str, body: &'static str) -> Result<PolicyPatch> {
         let request =

@@ -4,15 +4,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvdb_core::api::{AddMember, Applied, TransferLeader};
+use kvdb_core::error::{Error, Result};
 use serde::de::DeserializeOwned;
 
-use crate::api::{AddMember, Applied, TransferLeader};
-use crate::error::{Error, Result};
-use crate::http::request::body::RequestBody;
-use crate::http::request::head::{RequestHead, placeholder};
-use crate::http::request::text::without_bom;
-use crate::http::response::{self, Outcome, with_applied};
-use crate::http::server::state::ServerState;
+use crate::request::body::RequestBody;
+use crate::request::head::{RequestHead, placeholder};
+use crate::request::text::without_bom;
+use crate::response::{self, Outcome, with_applied};
+use crate::server::state::ServerState;
 
 /// Maximum time that a promotion waits for a learner to catch up, in seconds: a follower that forwards the request gives up
 /// later.

@@ -3,24 +3,24 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvdb_core::api::coordination::Holder;
+use kvdb_core::api::parameters::WAIT_SECONDS_MAX;
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::coordination::call::checked_name;
+use kvdb_core::kv::coordination::inspect::Page;
+use kvdb_core::kv::coordination::{Action, Argument, Call, lock};
+use kvdb_core::kv::{Transaction, grant};
+use kvdb_engine::eval::BucketRequest;
+use kvdb_node::services::{Awaited, Waiter};
+use kvdb_replica::metrics::Open;
 use serde::Serialize;
 
-use crate::api::coordination::Holder;
-use crate::api::parameters::WAIT_SECONDS_MAX;
-use crate::error::{Error, Result};
-use crate::eval::BucketRequest;
-use crate::http::request::body::RequestBody;
-use crate::http::request::head::{RequestHead, placeholder};
-use crate::http::request::idempotency::read_idempotency_key;
-use crate::http::response::{self, Outcome, from_result};
-use crate::http::server::admission::BucketPermit;
-use crate::http::server::state::ServerState;
-use crate::kv::coordination::call::checked_name;
-use crate::kv::coordination::inspect::Page;
-use crate::kv::coordination::{Action, Argument, Call, lock};
-use crate::kv::{Transaction, grant};
-use crate::metrics::Open;
-use crate::services::{Awaited, Waiter};
+use crate::request::body::RequestBody;
+use crate::request::head::{RequestHead, placeholder};
+use crate::request::idempotency::read_idempotency_key;
+use crate::response::{self, Outcome, from_result};
+use crate::server::admission::BucketPermit;
+use crate::server::state::ServerState;
 
 const PAGE_DEFAULT: usize = 100;
 const PAGE_MAX: usize = 1000;

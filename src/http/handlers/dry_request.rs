@@ -4,24 +4,24 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use http::header::HOST;
+use kvdb_core::api::app::DryRunRequest;
+use kvdb_core::api::jobs::DryRunJob;
+use kvdb_core::api::paths;
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::ScriptName;
+use kvdb_engine::script::{self, CallKind, HttpRequest, JobContext, ScriptCall};
 
 use super::dry_run::{self, NAME};
 use super::owner::check_owner;
 use super::script_call::script_call;
 use super::scripts::with_compiler;
-use crate::api::app::DryRunRequest;
-use crate::api::jobs::DryRunJob;
-use crate::api::paths;
-use crate::error::{Error, Result};
-use crate::http::app::call;
-use crate::http::request::body::RequestBody;
-use crate::http::request::head::RequestHead;
-use crate::http::request::site::{Site, origin_of};
-use crate::http::request::text::without_bom;
-use crate::http::response::Outcome;
-use crate::http::server::state::ServerState;
-use crate::kv::ScriptName;
-use crate::script::{self, CallKind, HttpRequest, JobContext, ScriptCall};
+use crate::app::call;
+use crate::request::body::RequestBody;
+use crate::request::head::RequestHead;
+use crate::request::site::{Site, origin_of};
+use crate::request::text::without_bom;
+use crate::response::Outcome;
+use crate::server::state::ServerState;
 
 /// Runs the source on this node, on a linearizable view.
 pub(crate) async fn run(

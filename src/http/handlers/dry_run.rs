@@ -4,20 +4,20 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http::{Method, StatusCode};
+use kvdb_core::api::jobs::JobWrite;
+use kvdb_core::api::{self, Applied, DryRunCost, ErrorCode, Headers, KeyValue, text_fields};
+use kvdb_core::kv::{Credential, ScriptName};
+use kvdb_engine::script::ScriptCall;
+use kvdb_node::group::DryRun;
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::owner::check_owner;
 use super::script_call::script_call;
 use super::scripts::compile;
-use crate::api::jobs::JobWrite;
-use crate::api::{self, Applied, DryRunCost, ErrorCode, Headers, KeyValue, text_fields};
-use crate::group::DryRun;
-use crate::http::request::body::RequestBody;
-use crate::http::request::head::RequestHead;
-use crate::http::response::{self, JSON, Outcome, respond, to_json, with_applied};
-use crate::http::server::state::ServerState;
-use crate::kv::{Credential, ScriptName};
-use crate::script::ScriptCall;
+use crate::request::body::RequestBody;
+use crate::request::head::RequestHead;
+use crate::response::{self, JSON, Outcome, respond, to_json, with_applied};
+use crate::server::state::ServerState;
 
 /// The script's name in error messages: it has none of its own.
 pub(super) const NAME: &str = "dry_run";
@@ -166,10 +166,11 @@ fn first_items<T>(items: &[T], bytes: impl Fn(&T) -> usize) -> &[T] {
 mod tests {
     use std::time::Duration;
 
+    use kvdb_core::error::{Error, Result};
+    use kvdb_core::kv::Answer;
+    use kvdb_engine::script::{self, RefusedWrites};
+
     use super::*;
-    use crate::error::{Error, Result};
-    use crate::kv::Answer;
-    use crate::script::{self, RefusedWrites};
 
     fn reported(result: Result<Answer>) -> serde_json::Value {
         let text = |text: &'static str| Bytes::from_static(text.as_bytes());

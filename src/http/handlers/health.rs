@@ -4,14 +4,14 @@ use std::time::Instant;
 
 use axum::response::Response;
 use http::{HeaderValue, StatusCode};
+use kvdb_core::api::{DataState, Health, WarningKind};
+use kvdb_core::kv::store;
+use kvdb_core::kv::transaction::queue_counts;
+use kvdb_node::node::HEALTH_KINDS;
+use kvdb_replica::metrics::{self, FollowerFigures, NodeFigures};
 
-use crate::api::{DataState, Health, WarningKind};
-use crate::http::response::{JSON, TEXT, respond, text};
-use crate::http::server::state::ServerState;
-use crate::kv::store;
-use crate::kv::transaction::queue_counts;
-use crate::metrics::{self, FollowerFigures, NodeFigures};
-use crate::node::HEALTH_KINDS;
+use crate::response::{JSON, TEXT, respond, text};
+use crate::server::state::ServerState;
 
 /// The media type of Prometheus' text format.
 const PROMETHEUS: HeaderValue = HeaderValue::from_static("text/plain; version=0.0.4");

@@ -1,17 +1,17 @@
 //! Binds, removes and lists hosts.
 
 use http::header::HOST;
+use kvdb_core::api::app::{BindHost, HostInfo};
+use kvdb_core::error::Error;
+use kvdb_core::kv::{BucketName, HostName, hosts};
 
 use super::cluster::parse_json;
-use crate::api::app::{BindHost, HostInfo};
-use crate::error::Error;
-use crate::http::request::body::RequestBody;
-use crate::http::request::head::{RequestHead, placeholder};
-use crate::http::request::site::host_of_url;
-use crate::http::response::format::{Format, format_rows};
-use crate::http::response::{Outcome, from_result};
-use crate::http::server::state::ServerState;
-use crate::kv::{BucketName, HostName, hosts};
+use crate::request::body::RequestBody;
+use crate::request::head::{RequestHead, placeholder};
+use crate::request::site::host_of_url;
+use crate::response::format::{Format, format_rows};
+use crate::response::{Outcome, from_result};
+use crate::server::state::ServerState;
 
 /// `PUT /-/hosts/HOST`.
 pub(crate) async fn bind(

@@ -2,12 +2,12 @@
 
 use axum::response::Response;
 use http::header::HOST;
+use kvdb_core::api::paths;
+use kvdb_node::config::CreateBuckets;
 
-use crate::api::paths;
-use crate::config::CreateBuckets;
-use crate::http::request::head::RequestHead;
-use crate::http::response::text;
-use crate::http::server::state::ServerState;
+use crate::request::head::RequestHead;
+use crate::response::text;
+use crate::server::state::ServerState;
 
 pub(crate) fn index(server: &ServerState, head: &RequestHead) -> Response {
     let (url, version, openapi) =

@@ -3,19 +3,19 @@
 use axum::response::Response;
 use http::header::ETAG;
 use http::{HeaderValue, StatusCode};
+use kvdb_core::api::paths;
+use kvdb_core::error::{Error, Failure, Missing, Result};
+use kvdb_core::kv::index::{Paging, Query, Reader, Scalar};
+use kvdb_core::kv::limits::{INDEX_LIMIT_DEFAULT, LIST_LIMIT_DEFAULT};
+use kvdb_core::kv::{Key, Transaction, grant};
 
 use super::indexes::name;
 use super::list::writer::Writer;
-use crate::api::paths;
-use crate::error::{Error, Failure, Missing, Result};
-use crate::http::request::head::RequestHead;
-use crate::http::response::consistency::{parse_consistency, with_age};
-use crate::http::response::format::Format;
-use crate::http::response::{self, CURSOR, JSON, Outcome, TRUNCATED, respond};
-use crate::http::server::state::ServerState;
-use crate::kv::index::{Paging, Query, Reader, Scalar};
-use crate::kv::limits::{INDEX_LIMIT_DEFAULT, LIST_LIMIT_DEFAULT};
-use crate::kv::{Key, Transaction, grant};
+use crate::request::head::RequestHead;
+use crate::response::consistency::{parse_consistency, with_age};
+use crate::response::format::Format;
+use crate::response::{self, CURSOR, JSON, Outcome, TRUNCATED, respond};
+use crate::server::state::ServerState;
 
 /// A page is held in memory, so it ends early once it has this many bytes.
 const PAGE_BYTES_MAX: usize = 8 << 20;

@@ -1,17 +1,17 @@
 //! Creates, lists, verifies, rebuilds and drops indexes.
 
 use http::Method;
+use kvdb_core::error::Result;
+use kvdb_core::kv::Operation;
+use kvdb_core::kv::index::{self, Catalog, Change, IndexInfo, IndexName, Rules};
 
 use super::cluster::parse_json;
 use super::owner::read_as_owner;
-use crate::error::Result;
-use crate::http::request::body::RequestBody;
-use crate::http::request::head::{RequestHead, placeholder};
-use crate::http::response::format::{Format, format_rows};
-use crate::http::response::{self, Outcome, from_result};
-use crate::http::server::state::ServerState;
-use crate::kv::Operation;
-use crate::kv::index::{self, Catalog, Change, IndexInfo, IndexName, Rules};
+use crate::request::body::RequestBody;
+use crate::request::head::{RequestHead, placeholder};
+use crate::response::format::{Format, format_rows};
+use crate::response::{self, Outcome, from_result};
+use crate::server::state::ServerState;
 
 const EXAMPLE: &str = r#"{"prefix":"user:","fields":["fold(email)"],"unique":true}"#;
 

@@ -6,25 +6,25 @@ use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use http::{HeaderValue, Method};
+use kvdb_core::api::Applied;
+use kvdb_core::api::jobs::{
+    JobInfo, JobSpec, Json, Paused, SchedulerChange, SchedulerInfo, State, target,
+};
+use kvdb_core::api::logs::one_line;
+use kvdb_core::api::time::show;
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::jobs::{self, Change, JobId, Scheduler, references};
+use kvdb_core::kv::limits::LIST_LIMIT_DEFAULT;
+use kvdb_core::kv::{Cause, Operation, Transaction, secrets};
+use kvdb_engine::eval::BucketRequest;
 
 use super::cluster::parse_json;
 use super::owner::{check_owner, read_as_owner};
-use crate::api::Applied;
-use crate::api::jobs::{
-    JobInfo, JobSpec, Json, Paused, SchedulerChange, SchedulerInfo, State, target,
-};
-use crate::api::logs::one_line;
-use crate::api::time::show;
-use crate::error::{Error, Result};
-use crate::eval::BucketRequest;
-use crate::http::request::body::RequestBody;
-use crate::http::request::head::{RequestHead, placeholder};
-use crate::http::response::format::{Format, format_rows};
-use crate::http::response::{self, CURSOR, Outcome, TRUNCATED, from_result, with_applied};
-use crate::http::server::state::ServerState;
-use crate::kv::jobs::{self, Change, JobId, Scheduler, references};
-use crate::kv::limits::LIST_LIMIT_DEFAULT;
-use crate::kv::{Cause, Operation, Transaction, secrets};
+use crate::request::body::RequestBody;
+use crate::request::head::{RequestHead, placeholder};
+use crate::response::format::{Format, format_rows};
+use crate::response::{self, CURSOR, Outcome, TRUNCATED, from_result, with_applied};
+use crate::server::state::ServerState;
 
 const JOB_EXAMPLE: &str = r#"{"script":"NAME","delay":60}"#;
 

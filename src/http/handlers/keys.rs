@@ -4,18 +4,18 @@ use axum::response::Response;
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, ETAG, IF_MATCH, IF_NONE_MATCH, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderName, HeaderValue, Method, StatusCode};
-
-use crate::api::paths;
-use crate::error::{Error, Failure, Missing, Result};
-use crate::http::request::body::RequestBody;
-use crate::http::request::head::RequestHead;
-use crate::http::response::consistency::{parse_consistency, with_age};
-use crate::http::response::etag::parse_version;
-use crate::http::response::{self, Outcome, TEXT, etag, from_result, respond};
-use crate::http::server::state::ServerState;
-use crate::kv::{
+use kvdb_core::api::paths;
+use kvdb_core::error::{Error, Failure, Missing, Result};
+use kvdb_core::kv::{
     Condition, Key, Lifetime, Number, Operation, Permission, Record, Transaction, grant,
 };
+
+use crate::request::body::RequestBody;
+use crate::request::head::RequestHead;
+use crate::response::consistency::{parse_consistency, with_age};
+use crate::response::etag::parse_version;
+use crate::response::{self, Outcome, TEXT, etag, from_result, respond};
+use crate::server::state::ServerState;
 
 /// `X-Kvdb-Expires-At`.
 const EXPIRES_AT: HeaderName = HeaderName::from_static(paths::EXPIRES_AT);
@@ -156,7 +156,7 @@ pub(super) fn parse_condition(head: &RequestHead) -> Result<Condition> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::request::head::Origin;
+    use crate::request::head::Origin;
 
     fn head(method: &str, uri: &str, headers: &[(&str, &str)]) -> RequestHead {
         let mut request = http::Request::builder().method(method).uri(uri);

@@ -29,17 +29,17 @@ pub(super) mod writer;
 use axum::body::Body;
 use bytes::Bytes;
 use http::{HeaderValue, Method, StatusCode, Version};
+use kvdb_core::error::{Error, Failure, Result};
+use kvdb_core::kv::{Credential, ListRange, Permission, Transaction, grant};
 
 use self::listing::{Listing, on_blocking_thread};
 use self::query::ListQuery;
 use self::stream::stream_list;
 use self::walk::Stop;
-use crate::error::{Error, Failure, Result};
-use crate::http::request::head::RequestHead;
-use crate::http::response::consistency::{parse_consistency, with_age};
-use crate::http::response::{self, CURSOR, Outcome, TRUNCATED, respond};
-use crate::http::server::state::ServerState;
-use crate::kv::{Credential, ListRange, Permission, Transaction, grant};
+use crate::request::head::RequestHead;
+use crate::response::consistency::{parse_consistency, with_age};
+use crate::response::{self, CURSOR, Outcome, TRUNCATED, respond};
+use crate::server::state::ServerState;
 
 /// Bytes of a list that are written before its answer begins.
 const HEAD_BYTES: usize = 1 << 20;

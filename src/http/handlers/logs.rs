@@ -12,20 +12,20 @@ use axum::body::Body;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use http::HeaderValue;
+use kvdb_core::api::logs::{LogEntry, LogKind, one_line};
+use kvdb_core::api::{ErrorCode, paths};
+use kvdb_core::error::{Error, Failure, Result};
+use kvdb_core::kv::BucketId;
+use kvdb_engine::eval::{self, LogPosition, Logged};
+use kvdb_engine::script::WARNING_PREFIX;
 use serde::{Deserialize, Serialize};
 
 use super::owner::{check_owner, peer_request};
 use super::watch::{LAST_EVENT_ID, event_stream};
-use crate::api::logs::{LogEntry, LogKind, one_line};
-use crate::api::{ErrorCode, paths};
-use crate::error::{Error, Failure, Result};
-use crate::eval::{self, LogPosition, Logged};
-use crate::http::request::head::RequestHead;
-use crate::http::response::format::{Format, format_rows};
-use crate::http::response::{self, Outcome, to_json};
-use crate::http::server::state::ServerState;
-use crate::kv::BucketId;
-use crate::script::WARNING_PREFIX;
+use crate::request::head::RequestHead;
+use crate::response::format::{Format, format_rows};
+use crate::response::{self, Outcome, to_json};
+use crate::server::state::ServerState;
 
 const LIMIT_DEFAULT: usize = 100;
 /// The interval at which a stream polls the nodes.

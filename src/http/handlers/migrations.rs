@@ -1,17 +1,17 @@
 //! Starts, stops and lists migrations.
 
 use http::Method;
+use kvdb_core::error::{Error, Missing};
+use kvdb_core::kv::migration::Migration;
+use kvdb_core::kv::{Operation, ScriptName};
 
 use super::cluster::parse_json;
 use super::owner::read_as_owner;
-use crate::error::{Error, Missing};
-use crate::http::request::body::RequestBody;
-use crate::http::request::head::{RequestHead, placeholder};
-use crate::http::response::format::{Format, format_rows};
-use crate::http::response::{self, Outcome, from_result};
-use crate::http::server::state::ServerState;
-use crate::kv::migration::Migration;
-use crate::kv::{Operation, ScriptName};
+use crate::request::body::RequestBody;
+use crate::request::head::{RequestHead, placeholder};
+use crate::response::format::{Format, format_rows};
+use crate::response::{self, Outcome, from_result};
+use crate::server::state::ServerState;
 
 /// `GET /-/buckets/BUCKET/migrations/`.
 pub(crate) async fn list(server: &ServerState, head: &RequestHead) -> Outcome {

@@ -4,24 +4,24 @@ use std::sync::Arc;
 
 use axum::response::Response;
 use http::{HeaderName, HeaderValue, StatusCode};
+use kvdb_core::api::Applied;
+use kvdb_core::api::moves::{
+    BIRTH, BucketStatus, CLUSTER, FetchRows, MOVED_TO, MoveStatus, SEEN_CLIENT,
+};
+use kvdb_core::api::parameters::RAISED_REVISION_MAX;
+use kvdb_core::encoding;
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::moves::{Site, Step};
+use kvdb_core::kv::{BucketName, DIRECTORY, Table, View, hosts, store};
+use kvdb_engine::eval::BucketRequest;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::api::Applied;
-use crate::api::moves::{
-    BIRTH, BucketStatus, CLUSTER, FetchRows, MOVED_TO, MoveStatus, SEEN_CLIENT,
-};
-use crate::api::parameters::RAISED_REVISION_MAX;
-use crate::encoding;
-use crate::error::{Error, Result};
-use crate::eval::BucketRequest;
-use crate::http::request::body::RequestBody;
-use crate::http::request::head::{MOVED_HOPS, RequestHead};
-use crate::http::response::{Outcome, from_result, respond, with_applied};
-use crate::http::server::audit;
-use crate::http::server::state::ServerState;
-use crate::kv::moves::{Site, Step};
-use crate::kv::{BucketName, DIRECTORY, Table, View, hosts, store};
+use crate::request::body::RequestBody;
+use crate::request::head::{MOVED_HOPS, RequestHead};
+use crate::response::{Outcome, from_result, respond, with_applied};
+use crate::server::audit;
+use crate::server::state::ServerState;
 
 /// A probe names this address, which is reserved for examples, as its client.
 const EXAMPLE_CLIENT: &str = "192.0.2.1";

@@ -4,15 +4,15 @@ use axum::response::Response;
 use bytes::Bytes;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, Method};
+use kvdb_core::api::paths;
+use kvdb_core::error::{Failure, Result};
+use kvdb_core::kv::{Transaction, grant};
+use kvdb_replica::peer::Forwarded;
 
-use crate::api::paths;
-use crate::error::{Failure, Result};
-use crate::http::request::cause::set_id;
-use crate::http::request::head::RequestHead;
-use crate::http::response::{self, Outcome};
-use crate::http::server::state::ServerState;
-use crate::kv::{Transaction, grant};
-use crate::peer::Forwarded;
+use crate::request::cause::set_id;
+use crate::request::head::RequestHead;
+use crate::response::{self, Outcome};
+use crate::server::state::ServerState;
 
 /// Takes a linearizable view of the bucket, on any node, if the caller may use the endpoint.
 pub(crate) async fn check_owner(

@@ -2,14 +2,14 @@
 
 use bytes::Bytes;
 use http::HeaderValue;
+use kvdb_core::api::Applied;
+use kvdb_core::api::paths::IDEMPOTENCY_KEY;
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::{Answer, DeletePrefix, Deleted, Operation};
 
-use crate::api::Applied;
-use crate::api::paths::IDEMPOTENCY_KEY;
-use crate::error::{Error, Result};
-use crate::http::request::head::RequestHead;
-use crate::http::response::{CURSOR, JSON, Outcome, from_result, to_json, with_applied};
-use crate::http::server::state::ServerState;
-use crate::kv::{Answer, DeletePrefix, Deleted, Operation};
+use crate::request::head::RequestHead;
+use crate::response::{CURSOR, JSON, Outcome, from_result, to_json, with_applied};
+use crate::server::state::ServerState;
 
 /// With `limit`, runs one transaction. Without, goes on until no key is left.
 pub(crate) async fn delete(server: &ServerState, head: &RequestHead) -> Outcome {

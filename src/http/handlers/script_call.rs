@@ -8,25 +8,25 @@ use bytes::Bytes;
 use http::header::{
     ACCEPT, AUTHORIZATION, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, PROXY_AUTHORIZATION,
 };
+use kvdb_core::api::paths::CREDENTIALS;
+use kvdb_core::error::{Error, Failure, Result};
+use kvdb_core::kv::ScriptName;
+use kvdb_engine::eval::BucketRequest;
+use kvdb_engine::script::{HttpRequest, REMOTE_ADDR, ScriptCall};
+use kvdb_node::group::Consistency;
+use kvdb_node::services::LiveCall;
 use smol_str::SmolStr;
 
 use super::live;
-use crate::api::paths::CREDENTIALS;
-use crate::error::{Error, Failure, Result};
-use crate::eval::BucketRequest;
-use crate::group::Consistency;
-use crate::http::request::body::RequestBody;
-use crate::http::request::head::{NO_ACCEPT, OF_CLIENT, RequestHead, is_internal};
-use crate::http::request::idempotency::{bind_to_script, read_idempotency_key};
-use crate::http::request::query::Query;
-use crate::http::request::query::short_text;
-use crate::http::request::site::SITE;
-use crate::http::response::consistency::{parse_consistency, with_age};
-use crate::http::response::{Outcome, from_result};
-use crate::http::server::state::ServerState;
-use crate::kv::ScriptName;
-use crate::script::{HttpRequest, REMOTE_ADDR, ScriptCall};
-use crate::services::LiveCall;
+use crate::request::body::RequestBody;
+use crate::request::head::{NO_ACCEPT, OF_CLIENT, RequestHead, is_internal};
+use crate::request::idempotency::{bind_to_script, read_idempotency_key};
+use crate::request::query::Query;
+use crate::request::query::short_text;
+use crate::request::site::SITE;
+use crate::response::consistency::{parse_consistency, with_age};
+use crate::response::{Outcome, from_result};
+use crate::server::state::ServerState;
 
 /// Rejects `dry_run`: ignored, it would commit what was only to be tried.
 pub(crate) fn check(head: &RequestHead) -> Result<()> {
@@ -175,7 +175,7 @@ pub(crate) fn script_headers(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::request::head::Origin;
+    use crate::request::head::Origin;
 
     fn shown((name, value): (&SmolStr, &Bytes)) -> String {
         format!("{name}={}", value.escape_ascii())

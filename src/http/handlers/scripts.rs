@@ -5,22 +5,24 @@ use std::sync::LazyLock;
 use axum::response::Response;
 use bytes::Bytes;
 use http::{HeaderValue, Method};
+use kvdb_core::api::{ScriptFailure, ScriptInfo, ScriptMetrics, time};
+use kvdb_core::error::{Error, Missing, Result};
+use kvdb_core::kv::{
+    Operation, Script, ScriptMode, ScriptName, Transaction, WARNING, script_versions,
+};
+use kvdb_engine::script;
+use kvdb_replica::peer::Forwarded;
 use serde::Deserialize;
 
 use super::keys::parse_condition;
 use super::owner::{check_owner, read_as_owner};
 use super::source::parse_source;
-use crate::api::{ScriptFailure, ScriptInfo, ScriptMetrics, time};
-use crate::error::{Error, Missing, Result};
-use crate::http::request::body::RequestBody;
-use crate::http::request::head::RequestHead;
-use crate::http::response::format::{Format, format_rows};
-use crate::http::response::{self, Outcome, TRUNCATED, from_result, text};
-use crate::http::server::state::ServerState;
-use crate::http::server::threads::Threads;
-use crate::kv::{Operation, Script, ScriptMode, ScriptName, Transaction, WARNING, script_versions};
-use crate::peer::Forwarded;
-use crate::script;
+use crate::request::body::RequestBody;
+use crate::request::head::RequestHead;
+use crate::response::format::{Format, format_rows};
+use crate::response::{self, Outcome, TRUNCATED, from_result, text};
+use crate::server::state::ServerState;
+use crate::server::threads::Threads;
 
 /// Maximum warnings about an upload, and maximum characters of each.
 const WARNINGS_MAX: usize = 8;

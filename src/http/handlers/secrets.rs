@@ -1,14 +1,14 @@
 //! Sets, deletes and lists secrets. No endpoint returns a value.
 
 use http::Method;
+use kvdb_core::kv::{Operation, SecretName, secrets};
 
 use super::owner::read_as_owner;
-use crate::http::request::body::RequestBody;
-use crate::http::request::head::{RequestHead, placeholder};
-use crate::http::response::format::{Format, format_rows};
-use crate::http::response::{Outcome, from_result};
-use crate::http::server::state::ServerState;
-use crate::kv::{Operation, SecretName, secrets};
+use crate::request::body::RequestBody;
+use crate::request::head::{RequestHead, placeholder};
+use crate::response::format::{Format, format_rows};
+use crate::response::{Outcome, from_result};
+use crate::server::state::ServerState;
 
 /// `PUT` and `DELETE /-/buckets/BUCKET/secrets/NAME`.
 pub(crate) async fn change(

@@ -3,9 +3,10 @@
 //! Clients send other things than they mean: `curl -d FILE` sends the name, `-d @FILE` drops line breaks, and a file that
 //! cannot be read is sent as nothing. Some of that is valid Luau, which would take the place of a working script.
 
-use crate::api::EXPORTED_SOURCE;
-use crate::error::{Error, Result};
-use crate::http::request::head::RequestHead;
+use kvdb_core::api::EXPORTED_SOURCE;
+use kvdb_core::error::{Error, Result};
+
+use crate::request::head::RequestHead;
 
 /// The remedy for most mistakes.
 const REMEDY: &str = "send the file as the whole body, with curl by `--data-binary @FILE`";
@@ -101,7 +102,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::http::request::head::Origin;
+    use crate::request::head::Origin;
 
     fn parsed(content_type: &str, body: &[u8]) -> Result<String> {
         let request = http::Request::put("/b/scripts/s").header("content-type", content_type);

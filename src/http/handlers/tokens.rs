@@ -1,15 +1,16 @@
 //! Creates signed tokens and revokes tokens, for the bucket's owner.
 
-use crate::api::{NewToken, TokenMinted};
-use crate::error::{Error, Result};
-use crate::http::request::body::RequestBody;
-use crate::http::request::fields::Fields;
-use crate::http::request::head::{RequestHead, placeholder};
-use crate::http::response::format::Format;
-use crate::http::response::{Outcome, from_result, to_json, with_ignored};
-use crate::http::server::state::ServerState;
-use crate::kv::limits::TOKEN_TTL_DEFAULT;
-use crate::kv::{Answer, Operation, TokenRequest, parse_permissions};
+use kvdb_core::api::{NewToken, TokenMinted};
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::limits::TOKEN_TTL_DEFAULT;
+use kvdb_core::kv::{Answer, Operation, TokenRequest, parse_permissions};
+
+use crate::request::body::RequestBody;
+use crate::request::fields::Fields;
+use crate::request::head::{RequestHead, placeholder};
+use crate::response::format::Format;
+use crate::response::{Outcome, from_result, to_json, with_ignored};
+use crate::server::state::ServerState;
 
 /// `POST /BUCKET/tokens/`: creates a token.
 pub(crate) async fn mint(
@@ -69,10 +70,10 @@ pub(crate) async fn revoke(
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use kvdb_core::kv::{Execute, Permission};
 
     use super::*;
-    use crate::http::request::head::Origin;
-    use crate::kv::{Execute, Permission};
+    use crate::request::head::Origin;
 
     fn head(accept: &str) -> RequestHead {
         let request = http::Request::post("/b/tokens/").header("accept", accept);

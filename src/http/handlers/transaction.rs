@@ -6,25 +6,25 @@ use std::fmt;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use kvdb_core::api::data::{Field, OPERATIONS};
+use kvdb_core::api::paths;
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::limits::BATCH_OPERATIONS_MAX;
+use kvdb_core::kv::{BatchOperation, Key, Lifetime, Number, Operation};
+use kvdb_engine::eval::BucketRequest;
 use serde::de::{Error as _, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use smol_str::SmolStr;
 
 use super::keys::{TTL_FORM, parse_ttl, with_initial_ttl};
-use crate::api::data::{Field, OPERATIONS};
-use crate::api::paths;
-use crate::error::{Error, Result};
-use crate::eval::BucketRequest;
-use crate::http::request::body::RequestBody;
-use crate::http::request::head::RequestHead;
-use crate::http::request::idempotency::read_idempotency_key;
-use crate::http::request::names::{Ignored, Others};
-use crate::http::request::text::{parse_whole, without_bom};
-use crate::http::response::{Outcome, from_result, with_ignored};
-use crate::http::server::state::ServerState;
-use crate::kv::limits::BATCH_OPERATIONS_MAX;
-use crate::kv::{BatchOperation, Key, Lifetime, Number, Operation};
+use crate::request::body::RequestBody;
+use crate::request::head::RequestHead;
+use crate::request::idempotency::read_idempotency_key;
+use crate::request::names::{Ignored, Others};
+use crate::request::text::{parse_whole, without_bom};
+use crate::response::{Outcome, from_result, with_ignored};
+use crate::server::state::ServerState;
 
 /// The body: `txn`, and the fields beside it.
 struct Body<'a> {

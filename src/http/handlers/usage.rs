@@ -1,12 +1,13 @@
 //! `GET /-/usage` and `GET /-/buckets/BUCKET/usage`: collect the counts that each node keeps of its load.
 
+use kvdb_core::api::usage::{Usage, UsageRow};
+use kvdb_core::kv::{DIRECTORY, store};
+use kvdb_engine::eval::{Counters, Figure};
+
 use super::owner::{check_owner, peer_request};
-use crate::api::usage::{Usage, UsageRow};
-use crate::eval::{Counters, Figure};
-use crate::http::request::head::RequestHead;
-use crate::http::response::{self, Outcome};
-use crate::http::server::state::ServerState;
-use crate::kv::{DIRECTORY, store};
+use crate::request::head::RequestHead;
+use crate::response::{self, Outcome};
+use crate::server::state::ServerState;
 
 /// Lists all buckets that have had requests.
 pub(crate) async fn of_buckets(server: &ServerState, head: &RequestHead) -> Outcome {

@@ -30,22 +30,22 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
 use http::{HeaderName, HeaderValue, Method, StatusCode};
+use kvdb_core::api::KeyValue;
+use kvdb_core::error::{Error, Failure, Result};
+use kvdb_core::kv::Record;
+use kvdb_core::kv::json::end_line;
+use kvdb_node::group::{Change, Commit, Kind};
+use kvdb_node::services::{Event, Reason, Watch};
+use kvdb_replica::metrics;
 use serde::Serialize;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::api::KeyValue;
-use crate::error::{Error, Failure, Result};
-use crate::group::{Change, Commit, Kind};
-use crate::http::request::head::RequestHead;
-use crate::http::response::{self, Outcome};
-use crate::http::server::admission::BucketPermit;
-use crate::http::server::state::ServerState;
-use crate::kv::Record;
-use crate::kv::json::end_line;
-use crate::metrics;
-use crate::services::{Event, Reason, Watch};
+use crate::request::head::RequestHead;
+use crate::response::{self, Outcome};
+use crate::server::admission::BucketPermit;
+use crate::server::state::ServerState;
 
 /// Maximum time that a client may take no piece.
 const TAKE_TIME: Duration = Duration::from_secs(10);
@@ -352,9 +352,10 @@ fn push_event(text: &mut Vec<u8>, event: &str, id: Option<(u64, &str)>, data: &i
 
 #[cfg(test)]
 mod tests {
+    use kvdb_core::kv::Record;
+
     use super::*;
-    use crate::http::request::head::Origin;
-    use crate::kv::Record;
+    use crate::request::head::Origin;
 
     fn set(key: &[u8], value: &[u8], expires_at: Option<u64>) -> Change {
         let value = Bytes::copy_from_slice(value);

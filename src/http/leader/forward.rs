@@ -8,16 +8,16 @@ use http::header::{
     TRAILER, TRANSFER_ENCODING, UPGRADE,
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
+use kvdb_core::api::Applied;
+use kvdb_replica::metrics;
+use kvdb_replica::peer::Forwarded;
 
 use super::redirect::{issue_ticket, location};
-use crate::api::Applied;
-use crate::http::request::cause::set_id;
-use crate::http::request::head::{FORWARDED_HOST, NO_ACCEPT, OF_CLIENT, RequestHead, is_internal};
-use crate::http::request::ticket::check_hops;
-use crate::http::response::{APPLIED, Outcome, ROUTE, with_applied};
-use crate::http::server::state::ServerState;
-use crate::metrics;
-use crate::peer::Forwarded;
+use crate::request::cause::set_id;
+use crate::request::head::{FORWARDED_HOST, NO_ACCEPT, OF_CLIENT, RequestHead, is_internal};
+use crate::request::ticket::check_hops;
+use crate::response::{APPLIED, Outcome, ROUTE, with_applied};
+use crate::server::state::ServerState;
 
 /// Headers that are about one connection, and not about the request or the answer. Bodies are passed on decoded.
 pub(crate) const HOP_BY_HOP: [HeaderName; 10] = [

@@ -8,16 +8,16 @@
 use axum::response::Response;
 use http::header::LOCATION;
 use http::{HeaderValue, StatusCode};
+use kvdb_core::api::{Applied, Member};
+use kvdb_core::error::{Error, Failure, Result};
+use kvdb_node::group::Leader;
+use kvdb_replica::metrics;
 
-use crate::api::{Applied, Member};
-use crate::error::{Error, Failure, Result};
-use crate::group::Leader;
-use crate::http::request::body::RequestBody;
-use crate::http::request::head::RequestHead;
-use crate::http::request::ticket::{Ticket, add_ticket, check_hops};
-use crate::http::response::{self, Outcome, respond, with_applied};
-use crate::http::server::state::ServerState;
-use crate::metrics;
+use crate::request::body::RequestBody;
+use crate::request::head::RequestHead;
+use crate::request::ticket::{Ticket, add_ticket, check_hops};
+use crate::response::{self, Outcome, respond, with_applied};
+use crate::server::state::ServerState;
 
 /// Answers a script call with a redirect to the leader.
 pub(crate) async fn redirect(

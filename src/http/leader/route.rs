@@ -8,16 +8,16 @@
 use std::time::Duration;
 
 use http::HeaderName;
+use kvdb_core::api::paths::IDEMPOTENCY_KEY;
+use kvdb_core::error::{Error, Failure, Result};
+use kvdb_core::mutant::{self, Mutant};
+use kvdb_node::config::ScriptRouting;
 use tokio::time::Instant;
 
-use crate::api::paths::IDEMPOTENCY_KEY;
-use crate::config::ScriptRouting;
-use crate::error::{Error, Failure, Result};
-use crate::http::request::body::RequestBody;
-use crate::http::request::head::MOVED_HOPS;
-use crate::http::request::head::RequestHead;
-use crate::http::server::state::ServerState;
-use crate::mutant::{self, Mutant};
+use crate::request::body::RequestBody;
+use crate::request::head::MOVED_HOPS;
+use crate::request::head::RequestHead;
+use crate::server::state::ServerState;
 
 /// Maximum time that a request waits for a leader. On the new leader it may wait longer, until that is ready
 /// (`group/calls.rs`).

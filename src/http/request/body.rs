@@ -6,12 +6,12 @@ use std::time::Duration;
 use axum::body::Body;
 use bytes::Bytes;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
+use kvdb_core::error::{Error, Result};
 
 use super::chunks::Chunks;
 use super::encoding::{Encoding, gunzip};
 use super::head::RequestHead;
-use crate::error::{Error, Result};
-use crate::http::server::admission::{Admission, HeldBytes};
+use crate::server::admission::{Admission, HeldBytes};
 
 /// Maximum time that a body may take to arrive.
 const BODY_TIME: Duration = Duration::from_secs(30);
@@ -188,7 +188,7 @@ mod tests {
     use std::io::Write;
 
     use super::*;
-    use crate::http::request::head::Origin;
+    use crate::request::head::Origin;
 
     #[tokio::test]
     async fn the_limit_applies_to_the_bytes_that_arrive() {

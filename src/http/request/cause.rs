@@ -4,10 +4,9 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use http::{HeaderMap, HeaderName, HeaderValue};
+use kvdb_core::kv::cause::{self, Cause, RequestId, TraceParent};
+use kvdb_node::node::random_bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
-
-use crate::kv::cause::{self, Cause, RequestId, TraceParent};
-use crate::node::random_bytes;
 
 /// `X-Kvdb-Request-Id`. It also carries the ID from a follower to the leader.
 pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static(cause::REQUEST_ID);

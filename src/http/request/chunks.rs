@@ -8,10 +8,10 @@ use axum::body::Body;
 use bytes::Bytes;
 use flate2::write::MultiGzDecoder;
 use http_body_util::BodyExt;
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::BucketName;
 
-use crate::error::{Error, Result};
-use crate::http::server::admission::Admission;
-use crate::kv::BucketName;
+use crate::server::admission::Admission;
 
 /// Bytes of a compressed body that are decoded at a time. They become at most a thousand times as many.
 const COMPRESSED_BYTES: usize = 1 << 10;

@@ -7,9 +7,9 @@ use std::io::Read;
 use axum::body::Body;
 use flate2::read::MultiGzDecoder;
 use http::header::CONTENT_ENCODING;
+use kvdb_core::error::{Error, Result};
 
 use super::head::RequestHead;
-use crate::error::{Error, Result};
 
 /// Bytes that are decoded at a time.
 const PIECE_BYTES: u64 = 64 << 10;

@@ -6,6 +6,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use kvdb_core::api::paths::CREDENTIALS;
+use kvdb_core::api::schema;
+use kvdb_core::error::{Error, Result};
 use schemars::JsonSchema;
 use serde_json::Value;
 
@@ -13,9 +16,6 @@ use super::head::RequestHead;
 use super::names::{Ignored, Others};
 use super::query::Query;
 use super::text::{is_off, is_on, parse_whole, without_bom};
-use crate::api::paths::CREDENTIALS;
-use crate::api::schema;
-use crate::error::{Error, Result};
 
 /// The text of each field by name; `null` in JSON is the empty text.
 #[derive(Clone, Default)]
@@ -170,7 +170,7 @@ fn from_json(body: &[u8]) -> Result<Fields> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::request::head::Origin;
+    use crate::request::head::Origin;
 
     fn parsed(content_type: &str, body: &'static str) -> Result<Fields> {
         let request =

@@ -9,6 +9,9 @@ use http::header::{
     ACCEPT, AUTHORIZATION, CONTENT_TYPE, COOKIE, EXPECT, HOST, IF_MATCH, IF_NONE_MATCH,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Version, request};
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::{BucketName, Cause, Credential, Key, Role, ScriptName};
+use kvdb_node::executor::Trace;
 use smol_str::SmolStr;
 
 use super::cause::{self, REQUEST_ID};
@@ -17,10 +20,7 @@ use super::query::Query;
 use super::site::Site;
 use super::ticket::{Ticket, split_ticket};
 use super::websocket::Handshake;
-use crate::error::{Error, Result};
-use crate::executor::Trace;
-use crate::http::server::slots::Slot;
-use crate::kv::{BucketName, Cause, Credential, Key, Role, ScriptName};
+use crate::server::slots::Slot;
 
 /// Maximum bytes of a client's path, query and headers, counted as HTTP/2 counts them. Peers accept 16 KiB,
 /// and a follower that forwards a request adds headers of its own. With this limit, leader and followers

@@ -5,14 +5,14 @@
 use bytes::Bytes;
 use http::HeaderName;
 use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, IF_MATCH, IF_NONE_MATCH};
+use kvdb_core::api::paths::{CREDENTIALS, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL};
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::app::normalize_path;
+use kvdb_core::kv::{Credential, HostName, IdempotencyKey};
+use kvdb_engine::script::{AppRequest, HttpRequest};
 use sha2::{Digest, Sha256};
 
 use super::head::RequestHead;
-use crate::api::paths::{CREDENTIALS, IDEMPOTENCY_KEY, IDEMPOTENCY_TTL};
-use crate::error::{Error, Result};
-use crate::kv::app::normalize_path;
-use crate::kv::{Credential, HostName, IdempotencyKey};
-use crate::script::{AppRequest, HttpRequest};
 
 /// The headers that change what a request does, or how it is answered. A new one belongs here: otherwise a repeat
 /// with another value of it would get the first answer.
@@ -159,7 +159,7 @@ fn digest_request(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::request::head::Origin;
+    use crate::request::head::Origin;
 
     fn of(
         method: &str,

@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use http::{HeaderMap, HeaderValue};
+use kvdb_core::api::data::OPERATIONS;
+use kvdb_core::api::parameters::{self, Values};
+use kvdb_core::api::{NewBucket, NewToken, PolicyChange, paths, schema};
+use kvdb_core::error::{Error, Result};
 
 use super::text::is_off;
-use crate::api::data::OPERATIONS;
-use crate::api::parameters::{self, Values};
-use crate::api::{NewBucket, NewToken, PolicyChange, paths, schema};
-use crate::error::{Error, Result};
 
 /// Ignoring these never weakens a request: it is linearizable anyway, and `format` also applies to errors.
 const HARMLESS: [&str; 4] = ["consistency", "min_revision", "format", "values"];

@@ -7,12 +7,12 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
+use kvdb_core::api::paths;
+use kvdb_core::encoding::shared_copy;
+use kvdb_core::error::{Error, Missing, Result};
+use kvdb_core::kv::{BucketName, Key, ScriptName};
 
 use super::query::short_text;
-use crate::api::paths;
-use crate::encoding::shared_copy;
-use crate::error::{Error, Missing, Result};
-use crate::kv::{BucketName, Key, ScriptName};
 
 /// The values of a template's placeholders.
 #[derive(Clone, Debug, Default)]
@@ -217,7 +217,7 @@ mod tests {
             ("/b/scripts/%ff", 400),
         ] {
             let error = parsed(path).unwrap_err();
-            let code = crate::api::ErrorCode::of(&error);
+            let code = kvdb_core::api::ErrorCode::of(&error);
             assert_eq!(code.status().as_u16(), status, "{path}: {error}");
         }
         let long = format!("/b/{}", "x".repeat(1025));

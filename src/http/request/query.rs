@@ -6,17 +6,17 @@ use std::convert::Infallible;
 use bytes::Bytes;
 use futures::{FutureExt, stream};
 use http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
+use kvdb_core::api::paths::{CREDENTIALS, TICKET};
+use kvdb_core::encoding;
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::file::BINARY;
+use kvdb_core::kv::record::is_media_type;
+use kvdb_engine::script::{Field, REMOTE_ADDR, Upload};
 use multer::Multipart;
 use smallvec::SmallVec;
 use smol_str::SmolStr;
 
 use super::text::{is_off, parse_whole, without_bom};
-use crate::api::paths::{CREDENTIALS, TICKET};
-use crate::encoding;
-use crate::error::{Error, Result};
-use crate::kv::file::BINARY;
-use crate::kv::record::is_media_type;
-use crate::script::{Field, REMOTE_ADDR, Upload};
 
 /// Maximum fields of a form.
 const FORM_FIELDS_MAX: usize = 1000;

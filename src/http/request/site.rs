@@ -2,14 +2,14 @@
 
 use http::header::HOST;
 use http::{HeaderName, HeaderValue, Uri};
+use kvdb_core::error::{Error, Missing, Result};
+use kvdb_core::kv::app::normalize_path;
+use kvdb_core::kv::{BucketId, BucketName, Get, HostName, hosts};
+use kvdb_engine::script::AppRequest;
 use percent_encoding::{CONTROLS, utf8_percent_encode};
 
 use super::path::bucket_name;
 use super::query::Query;
-use crate::error::{Error, Missing, Result};
-use crate::kv::app::normalize_path;
-use crate::kv::{BucketId, BucketName, Get, HostName, hosts};
-use crate::script::AppRequest;
 
 /// Carries a [`Site`] to the leader, as `BASE` or `BASE BUCKET_ID`. Only the first node looks at hosts and proxies.
 pub(crate) const SITE: HeaderName = HeaderName::from_static("x-kvdb-site");

@@ -5,8 +5,8 @@
 //! is removed from the raw query before anything else reads it, and what is left is the query that the client
 //! sent first.
 
-use crate::api::paths::TICKET;
-use crate::error::{Error, Result};
+use kvdb_core::api::paths::TICKET;
+use kvdb_core::error::{Error, Result};
 
 /// Maximum nodes that may pass a request on. More would mean that each believes another one to be the leader.
 pub(crate) const HOPS_MAX: u8 = 3;
@@ -68,10 +68,10 @@ pub(crate) fn add_ticket(path_and_query: &str, ticket: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use kvdb_core::testing::fuzz;
     use proptest::prelude::*;
 
     use super::*;
-    use crate::testing::fuzz;
 
     #[test]
     fn the_text_has_the_hops_from_the_second_redirect_on() {

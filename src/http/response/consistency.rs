@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use http::HeaderValue;
+use kvdb_core::api::ErrorCode;
+use kvdb_core::error::{Error, Result};
+use kvdb_node::group::Consistency;
 
 use super::failure::error_response;
 use super::{AGE, Outcome, with_applied};
-use crate::api::ErrorCode;
-use crate::error::{Error, Result};
-use crate::group::Consistency;
-use crate::http::request::head::RequestHead;
-use crate::http::request::query::Query;
-use crate::http::server::state::ServerState;
+use crate::request::head::RequestHead;
+use crate::request::query::Query;
+use crate::server::state::ServerState;
 
 /// Returns the consistency that a query asks for; linearizable if it names none.
 pub(crate) fn parse_consistency(query: &Query) -> Result<Consistency> {

@@ -7,9 +7,9 @@ use axum::body::Body;
 use axum::response::Response;
 use http::header::{CONTENT_TYPE, ETAG, IF_MATCH, IF_NONE_MATCH};
 use http::{HeaderName, HeaderValue, StatusCode};
+use kvdb_core::error::{Error, Result};
 
-use crate::error::{Error, Result};
-use crate::http::request::head::RequestHead;
+use crate::request::head::RequestHead;
 
 /// A version that no key has. Stands for an entity tag that no version of ours has, so that it matches none.
 const NO_VERSION: u64 = 0;
@@ -95,7 +95,7 @@ fn own_version(text: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::request::head::Origin;
+    use crate::request::head::Origin;
 
     #[test]
     fn an_answer_that_the_client_has_is_304() {

@@ -3,12 +3,12 @@
 use axum::response::Response;
 use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderValue, StatusCode};
+use kvdb_core::api::{Applied, ErrorBody, ErrorCode, ErrorDetail, ErrorReason};
+use kvdb_core::error::{Error, Failure};
 
 use super::format::Format;
 use super::{JSON, TEXT, respond, set_revision, to_json, with_applied};
-use crate::api::{Applied, ErrorBody, ErrorCode, ErrorDetail, ErrorReason};
-use crate::error::{Error, Failure};
-use crate::http::request::head::{HEAD_BYTES_MAX, RequestHead};
+use crate::request::head::{HEAD_BYTES_MAX, RequestHead};
 
 /// The value of `Retry-After`, in seconds.
 const RETRY_SECONDS: HeaderValue = HeaderValue::from_static("1");
@@ -100,7 +100,7 @@ fn wants_json(head: &RequestHead) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::request::head::Origin;
+    use crate::request::head::Origin;
 
     fn head(uri: &str, accept: &str) -> RequestHead {
         let request = http::Request::builder().uri(uri).header("accept", accept).body(()).unwrap();

@@ -2,12 +2,12 @@
 
 use axum::response::Response;
 use http::{HeaderValue, StatusCode};
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::json::end_line;
 use serde::Serialize;
 
 use super::{JSON, JSON_LINES, TEXT, json, respond, to_json};
-use crate::error::{Error, Result};
-use crate::http::request::head::RequestHead;
-use crate::kv::json::end_line;
+use crate::request::head::RequestHead;
 
 /// The format of a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,7 +101,7 @@ pub(crate) fn accepts(accept: &str, wanted: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::http::request::head::Origin;
+    use crate::request::head::Origin;
 
     fn head(uri: &str, accept: &str) -> RequestHead {
         let request = http::Request::builder().uri(uri).header("accept", accept).body(()).unwrap();

@@ -14,13 +14,13 @@ use http::header::{
     CONTENT_TYPE, ETAG, SET_COOKIE,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use kvdb_core::api::{Applied, paths};
+use kvdb_core::error::{Error, Failure, Result};
+use kvdb_core::kv::{Answer, REFUSED_WRITES, WARNING};
+use kvdb_engine::eval::CallResult;
 use serde::Serialize;
 
 use super::request::names::Ignored;
-use crate::api::{Applied, paths};
-use crate::error::{Error, Failure, Result};
-use crate::eval::CallResult;
-use crate::kv::{Answer, REFUSED_WRITES, WARNING};
 
 /// `X-Kvdb-Applied`.
 pub(crate) const APPLIED: HeaderName = HeaderName::from_static(paths::APPLIED);

@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
-use crate::executor::Trace;
-use crate::http::request::head::RequestHead;
-use crate::kv::BucketName;
+use kvdb_core::kv::BucketName;
+use kvdb_node::executor::Trace;
+
+use crate::request::head::RequestHead;
 
 /// The log target of requests: one line for each, written only if this target is enabled by name.
 pub const REQUESTS: &str = "requests";

@@ -16,14 +16,14 @@ use std::time::Duration;
 
 use axum::response::Response;
 use bytes::Bytes;
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::{BucketId, BucketName};
+use kvdb_node::services::BucketShares;
+use kvdb_replica::metrics::{Resource, count_exhausted};
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 
 use super::counted_body::{count_until_dropped, count_until_sent};
 use super::shares::{Share, Shares};
-use crate::error::{Error, Result};
-use crate::kv::{BucketId, BucketName};
-use crate::metrics::{Resource, count_exhausted};
-use crate::services::BucketShares;
 
 /// Maximum lists that are read or sent at a time; each holds about its first mebibyte.
 const LISTS_MAX: usize = 32;

@@ -15,7 +15,7 @@ use http::header::LOCATION;
 use tokio::time::timeout;
 
 use super::state::{Identity, ServerState};
-use crate::http::request::head::RequestHead;
+use crate::request::head::RequestHead;
 
 /// The log target of these lines.
 const AUDIT: &str = "kvdb::audit";

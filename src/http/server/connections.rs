@@ -33,6 +33,12 @@ use http::{HeaderValue, Version};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
+use kvdb_core::api::Applied;
+use kvdb_core::api::paths;
+use kvdb_core::error::Error;
+use kvdb_node::node::open_files_max;
+use kvdb_replica::metrics;
+use kvdb_replica::tls::{Keys, begins_with_tls};
 use smol_str::SmolStr;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -44,21 +50,16 @@ use self::coarse_timer::CoarseTimer;
 use self::unsent::{UNSENT_TIME, Unsent};
 use super::slots::{Slot, Slots};
 use super::write_timeout::{WRITE_TIME, WriteTimeout};
-use crate::api::Applied;
-use crate::api::paths;
-use crate::error::Error;
-use crate::http::request::body::RequestBody;
-use crate::http::request::encoding::Encoding;
-use crate::http::request::head::{Origin, RequestHead};
-use crate::http::request::websocket::{Held, Upgrade};
-use crate::http::response::failure::error_response;
-use crate::http::response::{add_common_headers, with_applied};
-use crate::metrics;
-use crate::node::open_files_max;
-use crate::tls::{Keys, begins_with_tls};
+use crate::request::body::RequestBody;
+use crate::request::encoding::Encoding;
+use crate::request::head::{Origin, RequestHead};
+use crate::request::websocket::{Held, Upgrade};
+use crate::response::failure::error_response;
+use crate::response::{add_common_headers, with_applied};
 
-/// Released log filters name this target.
-const LOG: &str = "kvdb::http::serve";
+/// Released log filters name these targets.
+const LOG: &str = "kvdb::http::server::connections";
+const SERVE_LOG: &str = "kvdb::http::serve";
 /// Minimum default of `--watches-max`. Over HTTP/2, many watches share a connection.
 const WATCHES_MIN: usize = 2048;
 /// Default of `--watches-max`, if the process may have enough files open.
@@ -129,6 +130,7 @@ pub(crate) fn watches_max(option: Option<usize>) -> usize {
     let connections = Limits::new(open_files_max(), wanted).connections as usize;
     if connections <= wanted && option.is_some() {
         tracing::warn!(
+            target: LOG,
             connections,
             "--watches-max allows watches to take all connections: raise the limit on open files"
         );
@@ -162,7 +164,7 @@ async fn serve_within<A, F>(
 {
     // The runtime has chosen a number that a few hundred clients exceed.
     if let Err(error) = SockRef::from(&listener).listen(UNACCEPTED_MAX) {
-        tracing::debug!(%error, "bursts of new connections may be delayed");
+        tracing::debug!(target: LOG, %error, "bursts of new connections may be delayed");
     }
     let builder = Arc::new(builder());
     let (slots, reserve) = (Slots::new(limits.connections as usize), Slots::new(RESERVE_MAX));
@@ -209,7 +211,7 @@ async fn serve_within<A, F>(
     // Each connection returns its permit when it ends.
     let ended = slots.permits.acquire_many(limits.connections);
     if timeout(limits.finish_time, ended).await.is_err() {
-        tracing::warn!(target: LOG, seconds = limits.finish_time.as_secs(),
+        tracing::warn!(target: SERVE_LOG, seconds = limits.finish_time.as_secs(),
             "connections were cut that did not end"
         );
     }
@@ -279,7 +281,7 @@ async fn accept(listener: &TcpListener) -> Option<(TcpStream, SocketAddr)> {
         Err(error) => {
             metrics::count_accept_error();
             if !is_clients_fault(&error) {
-                tracing::warn!(target: LOG, %error, "cannot accept a connection");
+                tracing::warn!(target: SERVE_LOG, %error, "cannot accept a connection");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
             None
@@ -363,7 +365,9 @@ where
                 self.serve(stream, open, distrusted, Some(held).filter(|_| !has_certificate)).await;
             }
             // The client has the reason too.
-            Err(why) => tracing::debug!(why, peer = %self.peer, "a client's TLS handshake failed"),
+            Err(why) => {
+                tracing::debug!(target: LOG, why, peer = %self.peer, "a client's TLS handshake failed")
+            }
         }
     }
 
@@ -404,7 +408,7 @@ where
             tokio::select! {
                 () = first_request_timeout(&requests) => End::Silent,
                 () = unsent.stalled(self.limits.unsent_time) => {
-                    tracing::debug!(peer = %self.peer, "cutting off a client that takes no answer");
+                    tracing::debug!(target: LOG, peer = %self.peer, "cutting off a client that takes no answer");
                     End::CutOff
                 }
                 _ = open.changed() => End::Shutdown,
@@ -418,7 +422,7 @@ where
             Some(end) = end.next() => end,
             ended = &mut connection => {
                 if let Err(error) = ended {
-                    tracing::debug!(error, peer = %self.peer, "a connection broke off");
+                    tracing::debug!(target: LOG, error, peer = %self.peer, "a connection broke off");
                 }
                 return;
             }
@@ -467,7 +471,7 @@ fn set_options(stream: &TcpStream) {
     // Without this, an answer to a machine that is gone is repeated for a quarter of an hour.
     let vanished = SockRef::from(stream).set_tcp_user_timeout(Some(WRITE_TIME));
     if let Err(error) = stream.set_nodelay(true).and(vanished) {
-        tracing::debug!(%error, "options of a connection");
+        tracing::debug!(target: LOG, %error, "options of a connection");
     }
 }
 

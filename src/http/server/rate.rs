@@ -20,12 +20,12 @@ use governor::state::StateStore;
 use governor::state::keyed::{HashMapStateStore, ShrinkableKeyedStateStore};
 use governor::{Quota, RateLimiter};
 use http::{HeaderMap, HeaderName, HeaderValue};
+use kvdb_core::api::paths::{RATE_LIMIT, RATE_REMAINING, RATE_RESET};
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::BucketName;
+use kvdb_node::config::Config;
 
-use crate::api::paths::{RATE_LIMIT, RATE_REMAINING, RATE_RESET};
-use crate::config::Config;
-use crate::error::{Error, Result};
-use crate::http::request::head::RequestHead;
-use crate::kv::BucketName;
+use crate::request::head::RequestHead;
 
 /// Maximum clients, and maximum buckets, with a count of their own.
 const TRACKED_MAX: usize = 65_536;
@@ -173,7 +173,7 @@ mod tests {
     use governor::clock::FakeRelativeClock;
 
     use super::*;
-    use crate::http::request::head::Origin;
+    use crate::request::head::Origin;
 
     fn limiter(
         per_second: u32,
@@ -235,7 +235,7 @@ mod tests {
         };
         let count = |rates: &Rates, line: &str, hops| {
             let mut head = head(line, hops);
-            let _ = crate::http::request::path::parse(&head.path, [].into_iter(), &mut head.args);
+            let _ = crate::request::path::parse(&head.path, [].into_iter(), &mut head.args);
             rates.count(&head)
         };
         let both = rates(3, 2);

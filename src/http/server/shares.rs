@@ -6,9 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use kvdb_core::kv::BucketName;
 use parking_lot::Mutex;
-
-use crate::kv::BucketName;
 
 /// The tenants together may overdraw their shares by `1 / OVERDRAFT_DIVISOR` of the amount.
 const OVERDRAFT_DIVISOR: usize = 16;

@@ -4,13 +4,13 @@
 
 use std::sync::Arc;
 
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::BucketName;
+use kvdb_replica::metrics::{Resource, count_exhausted};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use super::shares::{Share, Shares};
-use crate::error::{Error, Result};
-use crate::kv::BucketName;
-use crate::metrics::{Resource, count_exhausted};
 
 /// A bucket leaves this fraction of the connections to others.
 const SPARE_DIVISOR: usize = 16;

@@ -2,6 +2,13 @@
 
 use bytes::Bytes;
 use ipnet::IpNet;
+use kvdb_core::api::moves::MoveSettings;
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::{Operation, Policy, Role, token};
+use kvdb_engine::eval::{BucketRequest, CallResult};
+use kvdb_node::config::{Config, CreateBuckets, ScriptRouting, Task, Toggle};
+use kvdb_node::node::Node;
+use kvdb_node::outbound::Relay;
 use parking_lot::Mutex;
 
 use std::sync::Arc;
@@ -9,16 +16,9 @@ use std::time::{Duration, Instant};
 
 use super::admission::Admission;
 use super::rate::Rates;
-use crate::api::moves::MoveSettings;
-use crate::config::{Config, CreateBuckets, ScriptRouting, Task, Toggle};
-use crate::error::{Error, Result};
-use crate::eval::{BucketRequest, CallResult};
-use crate::http::request::head::RequestHead;
-use crate::http::request::idempotency::read_idempotency_key;
-use crate::http::request::names::Ignored;
-use crate::kv::{Operation, Policy, Role, token};
-use crate::node::Node;
-use crate::outbound::Relay;
+use crate::request::head::RequestHead;
+use crate::request::idempotency::read_idempotency_key;
+use crate::request::names::Ignored;
 
 /// The name of a caller's credential; `None` if it is not valid.
 pub(crate) type Identity = Result<Option<String>>;
@@ -85,7 +85,7 @@ impl ServerState {
     ) -> Self {
         let of_bucket =
             config.bucket_watches_max.unwrap_or(watches_max - watches_max / 4).min(watches_max);
-        tracing::info!(watches_max, bucket_watches_max = of_bucket, "watch limits");
+        tracing::info!(target: "kvdb::http::server::state", watches_max, bucket_watches_max = of_bucket, "watch limits");
         ServerState {
             node,
             value_bytes_max: config.value_bytes_max,

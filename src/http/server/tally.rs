@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 use axum::response::Response;
 use http::Method;
+use kvdb_core::kv::{BucketName, ScriptName, store};
+use kvdb_engine::eval::{BucketUsage, Figure};
+use kvdb_replica::metrics;
 
 use super::state::ServerState;
-use crate::eval::{BucketUsage, Figure};
-use crate::http::request::head::RequestHead;
-use crate::kv::{BucketName, ScriptName, store};
-use crate::metrics;
+use crate::request::head::RequestHead;
 
 /// The status under which an abandoned request is counted, as in nginx.
 const ABANDONED: u16 = 499;

@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
+use kvdb_core::bucket_shares::PerBucket;
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::BucketName;
 use tokio::sync::Semaphore;
-
-use crate::bucket_shares::PerBucket;
-use crate::error::{Error, Result};
-use crate::kv::BucketName;
 
 pub(crate) struct Threads {
     all: Arc<Semaphore>,

@@ -1,8 +1,9 @@
 //! Neither strangers nor the clients of one bucket can use up what all clients share.
 
+use kvdb_core::kv::BucketName;
+
 use super::*;
-use crate::http::server::admission::{Admission, HeldBytes};
-use crate::kv::BucketName;
+use crate::server::admission::{Admission, HeldBytes};
 
 /// An edge that admits this many lists, and this many bytes of bodies and answers.
 async fn edge(lists: usize, body_bytes: usize) -> Edge {

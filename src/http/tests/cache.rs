@@ -2,10 +2,10 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use kvdb_core::clock::{Clock, ClockAndRandom, ClockSource};
 use serde_json::json;
 
 use super::*;
-use crate::clock::{Clock, ClockAndRandom, ClockSource};
 
 /// The body, and `hit` or `miss`.
 fn shown(reply: &Reply) -> String {

@@ -4,11 +4,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::FutureExt;
 use futures::future::join_all;
+use kvdb_core::kv::{BucketName, Table, store};
+use kvdb_replica::storage::memory_only;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::kv::{BucketName, Table, store};
-use crate::storage::memory_only;
 
 /// Each key has a block of its own. `pcall` must not hide a miss.
 const READ: &str = "local key = `k{kvdb.var.i}`
@@ -40,7 +40,7 @@ async fn each_kind_of_request_takes_effect_once_and_a_batch_keeps_its_order() {
     }
     edge.as_owner("POST /b/scripts/fill", "").await;
     let state = edge.node.group().state();
-    state.make_cold();
+    state.make_cold().unwrap();
     let id = edge.node.group().bucket_id(&BucketName::parse("b").unwrap()).await.unwrap();
     assert!(memory_only(|| store::named(&state.latest(), id, Table::Key, "k399")).1);
 
@@ -80,7 +80,7 @@ async fn each_kind_of_request_takes_effect_once_and_a_batch_keeps_its_order() {
     );
     for (name, calls) in [("w", 60), ("r", 20)] {
         let stats =
-            edge.node.group().script_stats(id, &crate::kv::ScriptName::parse(name).unwrap());
+            edge.node.group().script_stats(id, &kvdb_core::kv::ScriptName::parse(name).unwrap());
         assert_eq!((stats.calls, stats.errors), (calls, 0), "{name}");
     }
 }

@@ -12,6 +12,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use kvdb_core::api::BucketDigest;
+use kvdb_core::testing::fuzz;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::{TestCaseError, TestCaseResult};
@@ -19,8 +21,6 @@ use tokio::runtime::{Builder, Runtime};
 
 use self::ask::{Ask, Names};
 use super::*;
-use crate::api::BucketDigest;
-use crate::testing::fuzz;
 
 /// Maximum time for an answer.
 const ANSWER_TIME: Duration = Duration::from_secs(5);

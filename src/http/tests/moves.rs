@@ -1,10 +1,11 @@
 //! A bucket that does not serve here. `kv::moves` has the rules of the steps.
 
+use kvdb_core::kv::moves::Step;
+use kvdb_core::kv::placement::{Birth, Destination, Move};
+use kvdb_core::kv::{BucketName, store};
+
 use super::*;
-use crate::http::endpoints;
-use crate::kv::moves::Step;
-use crate::kv::placement::{Birth, Destination, Move};
-use crate::kv::{BucketName, store};
+use crate::endpoints;
 
 /// The steps of a move of the bucket `b`.
 struct Steps {

@@ -1,11 +1,11 @@
 //! Crosses every endpoint with every parameter: it is honoured, rejected or harmless.
 
 use futures::StreamExt;
+use kvdb_core::api::parameters::{ALL, Values};
 
 use super::*;
-use crate::api::parameters::{ALL, Values};
-use crate::http::endpoints::model::Endpoint;
-use crate::http::request::names::Others;
+use crate::endpoints::model::Endpoint;
+use crate::request::names::Others;
 
 const OWNER: (&str, &str) = ("authorization", "Bearer s");
 const JOB: &str = r#"{"script":"p","at":1800000000000}"#;
@@ -277,8 +277,8 @@ async fn every_parameter_is_honoured_rejected_or_harmless_on_every_endpoint() {
     let known = ALL.iter().filter(|own| own.place == "query").map(|own| own.name).chain(INTENTS);
     let (mut wrong, mut cases) = (Vec::new(), 0);
     // A step of a move has a binary body, and no parameters.
-    let is_text = |own: &&Endpoint| own.metric != crate::http::endpoints::moves::METRIC;
-    for endpoint in crate::http::endpoints::all().filter(is_text) {
+    let is_text = |own: &&Endpoint| own.metric != crate::endpoints::moves::METRIC;
+    for endpoint in crate::endpoints::all().filter(is_text) {
         let (plain, _) = fixture.observe(endpoint, "").await;
         assert!(
             plain.status < 300
@@ -288,7 +288,7 @@ async fn every_parameter_is_honoured_rejected_or_harmless_on_every_endpoint() {
             endpoint.id
         );
         let untouched = masked(&fixture.export);
-        let siblings = crate::http::endpoints::all()
+        let siblings = crate::endpoints::all()
             .filter(|own| own.path == endpoint.path && own.method == endpoint.method);
         let selectors: Vec<_> =
             siblings.flat_map(|own| own.selected_by).map(|own| own.name).collect();

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::FutureExt;
+use kvdb_core::kv::jobs::{self, Send};
+use kvdb_engine::script::Fetch;
 use proptest::collection::vec;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use serde_json::{Value, json};
@@ -11,8 +13,6 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
 use super::*;
-use crate::kv::jobs::{self, Send};
-use crate::script::Fetch;
 
 /// A node whose fetches wait for the test. Each response echoes the path of its request.
 struct World {
@@ -81,7 +81,7 @@ kvdb.respond(200, {session = session, count = select(2, kvdb.incr('count'))})";
 
 #[test]
 fn each_request_is_sent_once_with_its_own_key_whatever_happens_between_the_runs() {
-    let runtime = crate::server::runtime("test", Some(2)).unwrap();
+    let runtime = crate::start::runtime("test", Some(2)).unwrap();
     let state = std::cell::RefCell::new((runtime.block_on(World::start(CHECKOUT)), 0));
     let config =
         Config { cases: 48, max_shrink_iters: 0, failure_persistence: None, ..Config::default() };

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use kvdb_core::kv::{BucketName, Counts, store};
+
 use super::*;
-use crate::kv::{BucketName, Counts, store};
 
 const TTL: &str = "x-kvdb-idempotency-ttl";
 

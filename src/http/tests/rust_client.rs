@@ -8,7 +8,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{Notify, watch};
 
 use super::*;
-use crate::http::server::connections::serve;
+use crate::server::connections::serve;
 
 /// Serves the node at a new URL, which accepts no further request while the returned flag is set.
 async fn listen(edge: &Edge) -> (String, watch::Sender<bool>) {

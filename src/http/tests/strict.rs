@@ -175,7 +175,7 @@ async fn an_expiry_changes_without_its_value() {
     assert!(expire(r#","ttl":5"#).await.body.contains(r#"{"ok":false}"#));
     edge.send("PUT /b/k?ttl=600.5", &[OWNER, ("content-type", "image/png")], "v").await;
     assert_eq!(expire("").await.status, 400);
-    let at = (crate::clock::wall_ms() + 3_600_000).to_string();
+    let at = (kvdb_core::clock::wall_ms() + 3_600_000).to_string();
     for (fields, expiry) in
         [(format!(r#","expires_at":{at}"#), &*at), (r#","ttl":0"#.to_owned(), "")]
     {

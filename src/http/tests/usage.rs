@@ -1,9 +1,9 @@
 //! The load of a bucket, by script and by route.
 
 use futures::FutureExt;
+use kvdb_core::api::usage::Usage;
 
 use super::*;
-use crate::api::usage::Usage;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_request_counts_once_for_its_bucket_and_for_its_script_or_route() {

@@ -8,12 +8,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use futures::future::{Either, select};
 use http::header::{ACCEPT, HOST};
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
+use kvdb_core::api::logs::LogKind;
+use kvdb_core::clock::{Clock, ClockAndRandom, ClockSource, random_name};
+use kvdb_core::kv::jobs::{Endpoint, JobId, Response, Send};
+use kvdb_core::kv::limits::TTL_SECONDS_MAX;
+use kvdb_core::kv::{BucketName, FilePath};
+use kvdb_core::kv::{REFUSED_WRITES, Secrets};
+use kvdb_engine::script::{HashCost, LIST_WARNING, TestHost, TestRequest, TestResponse};
+use kvdb_node::config::{Options, Toggle};
+use kvdb_node::node::{Environment, Node, Stepped, describe_response};
 use percent_encoding::percent_decode_str;
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, mpsc, oneshot};
 
 use super::outcome::Failed;
-use crate::api::logs::LogKind;
 use crate::cli::app::embedded::{derived_key, private_bucket};
 use crate::cli::app::folder::{Folder, sha256};
 use crate::cli::app::problem::Problem;
@@ -21,14 +29,6 @@ use crate::cli::app::upload::synchronize;
 use crate::cli::client::{Client, LogQuery};
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::note;
-use crate::clock::{Clock, ClockAndRandom, ClockSource, random_name};
-use crate::config::{Options, Toggle};
-use crate::kv::jobs::{Endpoint, JobId, Response, Send};
-use crate::kv::limits::TTL_SECONDS_MAX;
-use crate::kv::{BucketName, FilePath};
-use crate::kv::{REFUSED_WRITES, Secrets};
-use crate::node::{Environment, Node, Stepped, describe_response};
-use crate::script::{HashCost, LIST_WARNING, TestHost, TestRequest, TestResponse};
 
 /// Every test starts at 2030-01-01T00:00:00Z.
 pub(super) const START_MS: u64 = 1_893_456_000_000;

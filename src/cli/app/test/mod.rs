@@ -10,6 +10,9 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use clap::Args;
+use kvdb_core::error::Error;
+use kvdb_core::kv::ScriptName;
+use kvdb_engine::script::{TestFiles, TestRun};
 use tokio::runtime::Handle;
 use walkdir::{DirEntry, WalkDir};
 
@@ -24,9 +27,6 @@ use crate::cli::start::INTERRUPTED;
 use crate::cli::terminal::error::CliError;
 use crate::cli::terminal::io::{note, report};
 use crate::cli::terminal::signals::Stop;
-use crate::error::Error;
-use crate::kv::ScriptName;
-use crate::script::{TestFiles, TestRun};
 
 type Result<T> = std::result::Result<T, CliError>;
 type Modules = BTreeMap<String, Local>;

@@ -3,9 +3,9 @@
 use std::fmt::Write as _;
 
 use annotate_snippets::Level;
+use kvdb_core::api::logs::one_line;
 use similar::TextDiff;
 
-use crate::api::logs::one_line;
 use crate::cli::app::changes::DIFF_TIME;
 use crate::cli::app::problem::Problem;
 

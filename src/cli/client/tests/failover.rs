@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use kvdb_core::api::Applied;
 use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 
-use crate::api::Applied;
 use crate::cli::client::{Client, Result, WriteOptions};
 
 /// A delay in milliseconds that outlasts the test.

@@ -6,29 +6,29 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
+use kvdb_core::api::data::RUN_FIELDS;
+use kvdb_core::api::paths;
+use kvdb_core::encoding::shared_copy;
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::{BucketName, Cause, Credential, IdempotencyKey, Operation, ScriptName, json};
+use kvdb_engine::eval::BucketRequest;
+use kvdb_engine::script::{CallKind, HttpRequest, REMOTE_ADDR, ScriptCall};
+use kvdb_node::executor;
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 use smol_str::SmolStr;
 
 use super::response::Kind;
-use crate::api::data::RUN_FIELDS;
-use crate::api::paths;
-use crate::encoding::shared_copy;
-use crate::error::{Error, Result};
-use crate::eval::BucketRequest;
-use crate::executor;
-use crate::http::handlers::script_call::{script_headers, script_vars};
-use crate::http::handlers::transaction::{
+use crate::handlers::script_call::{script_headers, script_vars};
+use crate::handlers::transaction::{
     OperationFields, parse_list, parse_step, parse_string, parse_value,
 };
-use crate::http::request::head::RequestHead;
-use crate::http::request::idempotency::{bind_to_script, read_retention};
-use crate::http::request::names::is_dry_run;
-use crate::http::request::query::Query;
-use crate::http::request::text::is_off;
-use crate::http::server::state::ServerState;
-use crate::kv::{BucketName, Cause, Credential, IdempotencyKey, Operation, ScriptName, json};
-use crate::script::{CallKind, HttpRequest, REMOTE_ADDR, ScriptCall};
+use crate::request::head::RequestHead;
+use crate::request::idempotency::{bind_to_script, read_retention};
+use crate::request::names::is_dry_run;
+use crate::request::query::Query;
+use crate::request::text::is_off;
+use crate::server::state::ServerState;
 
 /// The field with a call's `Idempotency-Key`.
 const ONCE: &str = "idempotency_key";

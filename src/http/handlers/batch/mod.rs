@@ -22,22 +22,22 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use kvdb_core::api::paths::IDEMPOTENCY_KEY;
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::BucketName;
+use kvdb_engine::eval::CallResult;
+use kvdb_node::executor::{self, ResponseQueue};
+use kvdb_replica::metrics;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use self::line::Parser;
 use self::reader::{IDLE_TIMEOUT, Line, Reader, TICK, idle, stopping};
 use self::response::{Kind, Output, streamed};
-use crate::api::paths::IDEMPOTENCY_KEY;
-use crate::error::{Error, Result};
-use crate::eval::CallResult;
-use crate::executor::{self, ResponseQueue};
-use crate::http::request::body::RequestBody;
-use crate::http::request::head::RequestHead;
-use crate::http::response::Outcome;
-use crate::http::server::state::ServerState;
-use crate::kv::BucketName;
-use crate::metrics;
+use crate::request::body::RequestBody;
+use crate::request::head::RequestHead;
+use crate::response::Outcome;
+use crate::server::state::ServerState;
 
 /// Maximum calls that have no response yet, as far as whole chunks of the body allow.
 const CALLS_MAX: usize = 1024;

@@ -6,16 +6,16 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use http::Version;
 use http::header::CONTENT_TYPE;
+use kvdb_core::api::data::check_one_line;
+use kvdb_core::api::paths::RESUMABLE;
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::limits::TRANSACTION_BYTES_MAX;
 
-use crate::api::data::check_one_line;
-use crate::api::paths::RESUMABLE;
-use crate::error::{Error, Result};
-use crate::http::request::body::RequestBody;
-use crate::http::request::chunks::Chunks;
-use crate::http::request::head::RequestHead;
-use crate::http::request::text::{is_off, without_bom};
-use crate::http::server::state::ServerState;
-use crate::kv::limits::TRANSACTION_BYTES_MAX;
+use crate::request::body::RequestBody;
+use crate::request::chunks::Chunks;
+use crate::request::head::RequestHead;
+use crate::request::text::{is_off, without_bom};
+use crate::server::state::ServerState;
 
 /// Maximum bytes of a body that is read to its end before the response begins.
 const BUFFERED_BYTES_MAX: usize = 64 << 20;

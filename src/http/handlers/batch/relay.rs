@@ -10,20 +10,20 @@ use futures::FutureExt;
 use http::header::{ACCEPT, CONTENT_TYPE};
 use http::{HeaderValue, StatusCode};
 use http_body_util::BodyExt;
+use kvdb_core::api::paths::RESUMABLE;
+use kvdb_core::api::{Applied, BatchResponse, ErrorBody};
+use kvdb_core::error::{Error, Failure, Result};
+use kvdb_core::kv::BucketName;
 use tokio::sync::mpsc;
 
 use super::reader::{IDLE_TIMEOUT, Line, Reader, TICK, idle, stopping};
 use super::response::{Kind, Output, streamed, write_line};
-use crate::api::paths::RESUMABLE;
-use crate::api::{Applied, BatchResponse, ErrorBody};
-use crate::error::{Error, Failure, Result};
-use crate::http::leader::forward::forward;
-use crate::http::leader::route::LeaderRetry;
-use crate::http::request::body::RequestBody;
-use crate::http::request::head::RequestHead;
-use crate::http::response::{JSON, JSON_LINES, Outcome};
-use crate::http::server::state::ServerState;
-use crate::kv::BucketName;
+use crate::leader::forward::forward;
+use crate::leader::route::LeaderRetry;
+use crate::request::body::RequestBody;
+use crate::request::head::RequestHead;
+use crate::response::{JSON, JSON_LINES, Outcome};
+use crate::server::state::ServerState;
 
 /// Maximum calls in a group.
 const CALLS_MAX: usize = 64;

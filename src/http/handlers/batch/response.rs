@@ -8,19 +8,19 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures::StreamExt;
 use http::StatusCode;
+use kvdb_core::api::{Applied, BatchResponse, ErrorCode, Headers, text_fields};
+use kvdb_core::error::{Error, Failure, Missing};
+use kvdb_core::kv::json::{self, end_line};
+use kvdb_core::kv::{Answer, BucketName, Results};
+use kvdb_engine::eval::CallResult;
+use kvdb_replica::metrics;
 use serde_json::value::RawValue;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::api::{Applied, BatchResponse, ErrorCode, Headers, text_fields};
-use crate::error::{Error, Failure, Missing};
-use crate::eval::CallResult;
-use crate::http::response::failure::describe_error;
-use crate::http::response::{JSON_LINES, respond, with_applied};
-use crate::http::server::admission::Admission;
-use crate::kv::json::{self, end_line};
-use crate::kv::{Answer, BucketName, Results};
-use crate::metrics;
+use crate::response::failure::describe_error;
+use crate::response::{JSON_LINES, respond, with_applied};
+use crate::server::admission::Admission;
 
 /// Responses are sent in chunks of about this size.
 const CHUNK_BYTES: usize = 64 << 10;

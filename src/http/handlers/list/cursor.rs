@@ -4,11 +4,10 @@
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use bytes::Bytes;
+use kvdb_core::encoding;
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::ListRange;
 use serde::{Deserialize, Serialize};
-
-use crate::encoding;
-use crate::error::{Error, Result};
-use crate::kv::ListRange;
 
 /// The place behind a key, in a list with a certain prefix and direction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,11 +75,11 @@ pub(super) fn move_behind(range: &mut ListRange, key: &[u8]) {
 
 #[cfg(test)]
 mod tests {
+    use kvdb_core::testing::{damage, encode_damaged, fuzz, with_checksum};
     use proptest::collection::vec;
     use proptest::prelude::*;
 
     use super::*;
-    use crate::testing::{damage, encode_damaged, fuzz, with_checksum};
 
     fn range(prefix: &'static str, reverse: bool) -> ListRange {
         ListRange { prefix: prefix.into(), reverse, ..ListRange::default() }

@@ -1,14 +1,14 @@
 //! A list that is being written, from one view.
 
 use bytes::Bytes;
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::Transaction;
 
 use super::cursor::Cursor;
 use super::query::ListQuery;
 use super::walk::{Position, Stop, walk};
 use super::writer::Writer;
-use crate::error::{Error, Result};
-use crate::http::server::admission::BucketPermit;
-use crate::kv::Transaction;
+use crate::server::admission::BucketPermit;
 
 /// A list under way. To read some keys it moves to a blocking thread, and back.
 pub(super) struct Listing {

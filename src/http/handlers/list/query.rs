@@ -1,11 +1,12 @@
 //! Parses the query of a list.
 
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::ListRange;
+use kvdb_core::kv::limits::LIST_LIMIT_DEFAULT;
+
 use super::cursor::Cursor;
-use crate::error::{Error, Result};
-use crate::http::request::head::RequestHead;
-use crate::http::response::format::Format;
-use crate::kv::ListRange;
-use crate::kv::limits::LIST_LIMIT_DEFAULT;
+use crate::request::head::RequestHead;
+use crate::response::format::Format;
 
 /// The parameters of a list.
 #[derive(Clone, Debug, PartialEq)]

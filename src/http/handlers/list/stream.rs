@@ -5,13 +5,13 @@ use std::time::Duration;
 use axum::body::Body;
 use bytes::Bytes;
 use futures::Stream;
+use kvdb_core::error::{Error, Result};
+use kvdb_node::node::Node;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::listing::Listing;
 use super::walk::Stop;
-use crate::error::{Error, Result};
-use crate::node::Node;
 
 /// Bytes of a chunk. An entry is never divided, so a chunk may be longer.
 const CHUNK_BYTES: usize = 64 << 10;
@@ -34,7 +34,7 @@ pub(super) fn stream_list(node: Node, listing: Listing) -> Body {
         };
         if let Err(error) = sent {
             node.stop_if_damaged(&error);
-            tracing::debug!(%error, "a list broke off");
+            tracing::debug!(target: "kvdb::http::handlers::list::stream", %error, "a list broke off");
         }
     });
     Body::from_stream(receive_chunks(receiver))

@@ -2,22 +2,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
+use kvdb_core::api::tree::Entry;
+use kvdb_core::encoding;
+use kvdb_core::kv::keyspace::{Row, meta_key};
+use kvdb_core::kv::limits::TRANSACTION_READS_MAX;
+use kvdb_core::kv::memory::MemoryStore;
+use kvdb_core::kv::store::Store;
+use kvdb_core::kv::transaction::read_only;
+use kvdb_core::kv::{BucketId, BucketMeta, Key, ListRange, Record};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::cursor::Cursor;
 use super::stream::{BYTES_PER_SECOND, LIST_TIME, ReadTime, receive_chunks, send_chunks};
 use super::*;
-use crate::api::tree::Entry;
-use crate::encoding;
-use crate::http::request::head::Origin;
-use crate::http::server::admission::Admission;
-use crate::kv::keyspace::{Row, meta_key};
-use crate::kv::limits::TRANSACTION_READS_MAX;
-use crate::kv::memory::MemoryStore;
-use crate::kv::store::Store;
-use crate::kv::transaction::read_only;
-use crate::kv::{BucketId, BucketMeta, Key, ListRange, Record};
+use crate::request::head::Origin;
+use crate::server::admission::Admission;
 
 fn head(query: &str) -> RequestHead {
     let request = http::Request::builder().uri(format!("/b/?{query}")).body(()).unwrap();
@@ -340,7 +340,7 @@ fn fuzz_the_pages_of_a_level_have_each_key_or_its_group_once() {
     let name = |lengths| vec(proptest::sample::select(&b"a:\0\xff"[..]), lengths);
     let cases =
         (btree_map(name(1..5), proptest::bool::ANY, 0..60), name(0..2), name(0..3), 1..5usize);
-    crate::testing::fuzz(300, cases, |(keys, prefix, delimiter, limit)| {
+    kvdb_core::testing::fuzz(300, cases, |(keys, prefix, delimiter, limit)| {
         let (mut store, mut expected) = (MemoryStore::default(), Vec::new());
         for (key, is_live) in keys {
             let record = Record {

@@ -3,17 +3,17 @@
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use bytes::Bytes;
+use kvdb_core::api::tree::{Entry, Level};
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::{ListRange, Record, Transaction};
 use memchr::memmem;
 
 use super::listing::on_blocking_thread;
 use super::walk::{BYTES_MAX, STEPS_MAX};
-use crate::api::tree::{Entry, Level};
-use crate::error::{Error, Result};
-use crate::http::request::head::RequestHead;
-use crate::http::response::consistency::{parse_consistency, with_age};
-use crate::http::response::{self, Outcome};
-use crate::http::server::state::ServerState;
-use crate::kv::{ListRange, Record, Transaction};
+use crate::request::head::RequestHead;
+use crate::response::consistency::{parse_consistency, with_age};
+use crate::response::{self, Outcome};
+use crate::server::state::ServerState;
 
 const LIMIT_DEFAULT: usize = 200;
 const LIMIT_MAX: usize = 1000;

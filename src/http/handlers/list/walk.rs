@@ -1,10 +1,10 @@
 //! Walks through the keys of a list, some at a time.
 
 use bytes::Bytes;
+use kvdb_core::error::Result;
+use kvdb_core::kv::{ListRange, Transaction};
 
 use super::cursor::move_behind;
-use crate::error::Result;
-use crate::kv::{ListRange, Transaction};
 
 /// Maximum keys of one walk, and maximum bytes of keys and rows. That takes some milliseconds, and is the
 /// longest that a list goes on whose client is gone.

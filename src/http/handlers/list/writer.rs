@@ -4,10 +4,10 @@
 //! names that watches and transactions have for them. Text is for people, and has no such mark.
 
 use bytes::Bytes;
+use kvdb_core::kv::json;
+use kvdb_core::mutant::{self, Mutant};
 
-use crate::http::response::format::Format;
-use crate::kv::json;
-use crate::mutant::{self, Mutant};
+use crate::response::format::Format;
 
 /// Writes entries in a format.
 pub(crate) struct Writer {

@@ -11,19 +11,19 @@ use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
 use http::header::VARY;
 use http::{HeaderName, HeaderValue, Method};
+use kvdb_core::api::{Applied, paths};
+use kvdb_core::error::Error;
+use kvdb_core::kv::Answer;
+use kvdb_node::services::{Encoding, LiveCall, LiveStream};
+use kvdb_replica::metrics;
 
 use super::watch::event_stream;
-use crate::api::{Applied, paths};
-use crate::error::Error;
-use crate::http::request::head::RequestHead;
-use crate::http::request::websocket::Handshake;
-use crate::http::response::format::accepts;
-use crate::http::response::{self, Outcome, from_answer, with_applied, with_headers_of};
-use crate::http::server::admission::BucketPermit;
-use crate::http::server::state::ServerState;
-use crate::kv::Answer;
-use crate::metrics;
-use crate::services::{Encoding, LiveCall, LiveStream};
+use crate::request::head::RequestHead;
+use crate::request::websocket::Handshake;
+use crate::response::format::accepts;
+use crate::response::{self, Outcome, from_answer, with_applied, with_headers_of};
+use crate::server::admission::BucketPermit;
+use crate::server::state::ServerState;
 
 const LIVE: HeaderName = HeaderName::from_static(paths::LIVE);
 /// Time of silence after which a stream sends a heartbeat, so that proxies keep it and clients notice a dead node.
@@ -101,7 +101,7 @@ fn frames(
 
 /// Fails for a client that only wants to follow a call, before a call that may write runs for it. A plain
 /// `Accept: text/event-stream` does not say that: released scripts that write may be called with it.
-pub(crate) fn check_may_write(head: &RequestHead) -> crate::error::Result<()> {
+pub(crate) fn check_may_write(head: &RequestHead) -> kvdb_core::error::Result<()> {
     if head.websocket.is_some() || head.accept().contains("text/event-stream;kvdb=live") {
         return Err(Error::invalid(
             "a call that may write cannot be followed: upload the script with `?readonly`, or take the route out of `get_writes`",

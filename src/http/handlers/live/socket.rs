@@ -10,6 +10,7 @@ use http::header::{CONNECTION, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_PROTOCOL, UPG
 use http::{HeaderValue, StatusCode};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
+use kvdb_core::error::{Error, Result};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::{CloseCode, Data, OpCode};
@@ -17,8 +18,7 @@ use tokio_tungstenite::tungstenite::protocol::frame::{CloseFrame, Frame};
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{self, Message};
 
-use crate::error::{Error, Result};
-use crate::http::request::websocket::{Handshake, PROTOCOL, Upgrade};
+use crate::request::websocket::{Handshake, PROTOCOL, Upgrade};
 
 /// Maximum bytes of a client's message. It has nothing to send but pings and its close.
 const RECEIVED_BYTES_MAX: usize = 256;
@@ -57,7 +57,7 @@ pub(super) fn accept(
         let socket =
             Socket::from_raw_socket(TokioIo::new(upgraded), Role::Server, Some(config)).await;
         if let Err(error) = serve(socket, messages).await {
-            tracing::debug!(%error, "a WebSocket broke off");
+            tracing::debug!(target: "kvdb::http::handlers::live::socket", %error, "a WebSocket broke off");
         }
     });
     Ok(response)

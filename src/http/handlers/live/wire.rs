@@ -3,12 +3,12 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
+use kvdb_core::api::{ErrorBody, ErrorCode};
+use kvdb_node::node::random_bytes;
+use kvdb_node::services::{Encoding, Ending};
 use serde::Serialize;
 
-use crate::api::{ErrorBody, ErrorCode};
-use crate::http::response::failure::describe_error;
-use crate::node::random_bytes;
-use crate::services::{Encoding, Ending};
+use crate::response::failure::describe_error;
 
 /// Begins an event stream with the delay of a reconnection. It varies, so that the clients of a node that stops do not all
 /// reach the next at once.

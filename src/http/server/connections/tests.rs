@@ -1,10 +1,10 @@
 //! Connections at their limits and at shutdown.
 
+use kvdb_replica::tls::{self, Authority, ClientFiles, ClientTls, Files};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::oneshot;
 
 use super::*;
-use crate::tls::{self, Authority, ClientFiles, ClientTls, Files};
 
 async fn start<A, F>(answer: A) -> (SocketAddr, oneshot::Sender<()>, tokio::task::JoinHandle<()>)
 where
@@ -70,7 +70,7 @@ async fn a_client_can_see_that_a_body_broke_off() {
         });
         let response = Response::new(Body::from_stream(begun.chain(cut)));
         match *request.method() {
-            http::Method::HEAD => crate::http::response::without_body(response),
+            http::Method::HEAD => crate::response::without_body(response),
             _ => response,
         }
     };

@@ -6,11 +6,10 @@ use axum::body::Body;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use http::{HeaderName, HeaderValue, Method, Request, Uri};
+use kvdb_core::testing::{damage, damaged};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
-
-use crate::testing::{damage, damaged};
 
 /// Placeholders for the names of the current buckets and token.
 const OPEN: &str = "{open}";

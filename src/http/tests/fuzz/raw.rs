@@ -2,13 +2,13 @@
 
 use std::net::SocketAddr;
 
+use kvdb_core::testing::{damage, damaged};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 
 use super::ask::ask;
 use super::*;
-use crate::testing::{damage, damaged};
 
 /// Maximum wait for more of an answer, if the server does not end the connection.
 const ANSWER_WAIT: Duration = Duration::from_millis(200);

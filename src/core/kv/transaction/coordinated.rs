@@ -1,0 +1,57 @@
+//! The notes that a call keeps about its use of locks, queues and rate limits. A rollback does not remove them.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+/// The notes of one run of a call.
+#[derive(Default)]
+pub struct Coordinated {
+    /// The number of positions that it has created in queues.
+    pub(crate) positions: u64,
+    /// Its takes, by the name of their queue.
+    pub takes: BTreeMap<String, Takes>,
+    /// The number of its jobs that were in a failed batch before.
+    pub(crate) suspects: usize,
+    /// The keys and the bytes by which new locks and limits have enlarged the bucket.
+    pub growth: [u64; 2],
+    /// The same for changes to existing jobs and leases. No quota applies to those, or no job could leave a full bucket.
+    pub job_growth: [u64; 2],
+    /// The error of the call, if it counts against the jobs that it has taken.
+    pub failure: Option<String>,
+}
+
+impl Coordinated {
+    /// Notes that the call changes a key that it has written. Exempt growth that it undoes must not pay for other writes.
+    pub(super) fn note_rewrite(&mut self, key: &[u8], old: &Bytes, new: Option<&Bytes>) {
+        if !["@queue:", "@lock:"]
+            .iter()
+            .any(|part| memchr::memmem::find(key, part.as_bytes()).is_some())
+        {
+            return;
+        }
+        let [keys, bytes] = &mut self.job_growth;
+        let freed = new.map_or(key.len() + old.len(), |new| old.len().saturating_sub(new.len()));
+        (*keys, *bytes) =
+            (keys.saturating_sub(new.is_none().into()), bytes.saturating_sub(freed as u64));
+    }
+}
+
+/// The takes from one queue.
+#[derive(Default)]
+pub struct Takes {
+    /// The next take begins here. A list from the start would step over all keys that the call has deleted.
+    pub(crate) next: Option<Bytes>,
+    /// The smallest `batch` of its jobs.
+    pub(crate) batch: Option<usize>,
+    /// The jobs by their IDs.
+    pub jobs: BTreeMap<String, Take>,
+}
+
+/// A job that the call has taken.
+pub struct Take {
+    /// Its key before the call.
+    pub(crate) key: Bytes,
+    /// True until the call acknowledges or returns it.
+    pub(crate) is_open: bool,
+}

@@ -1,0 +1,70 @@
+//! Runs one step of an index's build, or of a migration.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::Transaction;
+use kvdb_core::kv::coordination::queue;
+use kvdb_core::kv::index::build;
+use kvdb_core::kv::migration::{Migration, MigrationState};
+
+use super::context::Context;
+use super::output::StepResult;
+use super::prepare::prepare_unattended;
+use super::script::{call_unattended, check_status, is_node_failure};
+use crate::script::ScriptCall;
+
+/// Takes one step of a build. A limit fails the build, because a retry would meet it again.
+pub(super) fn build_index(cx: &Context<'_>, txn: &mut Transaction) -> Result<StepResult> {
+    match build::step(txn).and_then(|more| cx.limits.check_quotas(txn).map(|()| more)) {
+        Ok(true) => Ok(StepResult::More),
+        Ok(false) => Ok(StepResult::Done),
+        Err(error @ (Error::Quota { .. } | Error::TooLarge { .. } | Error::ScriptLimit { .. })) => {
+            txn.discard();
+            build::fail(txn, error.to_string())?;
+            cx.limits.check_quotas(txn).map(|()| StepResult::Failed)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+/// Commits the script's writes with the migration's new cursor, or else only the failure.
+pub(super) fn migrate_key(
+    cx: &mut Context<'_>,
+    txn: &mut Transaction,
+    call: &ScriptCall,
+) -> Result<StepResult> {
+    let Some((before, after, key)) = next_key(call, txn)? else { return Ok(StepResult::Skipped) };
+    let vars = Arc::new(BTreeMap::from([("key".into(), key.clone())]));
+    let found = prepare_unattended(ScriptCall { vars, ..call.clone() }, cx.request.seed, txn);
+    let result = found.and_then(|found| {
+        if hex::encode(found.0.script.sha256) != before.sha256 {
+            return Err(Error::Conflict("the script was changed during the migration".to_owned()));
+        }
+        check_status(&call_unattended(cx, txn, &found)?)?;
+        after.check_writes(txn)
+    });
+    match result {
+        Ok(()) => Ok(StepResult::Done),
+        Err(error) if is_node_failure(&error) => Err(error),
+        Err(error) => {
+            txn.discard();
+            queue::count_failure(txn)?;
+            before.fail(txn, &key, &error).map(|()| StepResult::Failed)
+        }
+    }
+}
+
+/// The migration before and after its next key, and that key; `None` if the script has nothing to do in this step.
+fn next_key(
+    call: &ScriptCall,
+    txn: &mut Transaction,
+) -> Result<Option<(Migration, Migration, Bytes)>> {
+    let running = Migration::read(txn, call.name.as_str())?
+        .filter(|own| own.state == MigrationState::Running);
+    let Some(before) = running else { return Ok(None) };
+    let mut after = before.clone();
+    Ok(after.take_key(txn)?.map(|key| (before, after, key)))
+}

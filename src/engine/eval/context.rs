@@ -1,0 +1,192 @@
+//! The surroundings of a request, and the step that turns its transaction into a command.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use kvdb_core::error::{Error, Failure, Result};
+use kvdb_core::kv::coordination::call::ONCE;
+use kvdb_core::kv::coordination::queue;
+use kvdb_core::kv::{
+    Answer, BucketId, BucketMeta, Command, CommandId, Effect, Finished, Overlay, Record, Replaced,
+    Row, SharedView, Table, Transaction, idempotency,
+};
+use kvdb_core::mutant::{self, Mutant};
+
+use super::diagnostics::stats::Stats;
+use super::output::{Evaluation, Output, StepResult, Written};
+use super::request::Request;
+use crate::script::{self, Suspension, Vm, Watchdog};
+
+/// Locks and rate limits may exceed a bucket's quotas by this much, so that a consumer can drain a full bucket.
+const LEASE_KEYS_MAX: u64 = 100;
+const LEASE_BYTES_MAX: u64 = 64 << 10;
+
+/// The limits that a leader enforces.
+#[derive(Clone)]
+pub struct Limits {
+    /// The limits of one script call.
+    pub script: script::Limits,
+    /// The keys that a bucket may hold; 0 means no limit.
+    pub bucket_keys_max: u64,
+    /// The bytes of keys and values that a bucket may hold; 0 means no limit.
+    pub bucket_bytes_max: u64,
+    /// The retention and the limits of idempotency records.
+    pub idempotency: idempotency::Limits,
+}
+
+impl Limits {
+    /// Fails if a transaction makes a bucket larger than its policy or this node allows.
+    pub fn check_quotas(&self, txn: &mut Transaction) -> Result<()> {
+        if txn.has_growing_job {
+            txn.check_ceiling()?;
+        }
+        let (before, after) = (txn.counts_before(), txn.counts());
+        if after.keys <= before.keys && after.bytes <= before.bytes {
+            return Ok(());
+        }
+        let policy = txn.policy()?;
+        let [[keys, bytes], [job_keys, job_bytes]] =
+            txn.coordinated.as_ref().map_or([[0; 2]; 2], |notes| [notes.growth, notes.job_growth]);
+        for (what, before, after, limits, (leases, allowance)) in [
+            (
+                "keys",
+                before.keys,
+                after.keys.saturating_sub(job_keys),
+                [policy.max_keys, self.bucket_keys_max],
+                (keys, LEASE_KEYS_MAX),
+            ),
+            (
+                "bytes",
+                before.bytes,
+                after.bytes.saturating_sub(job_bytes),
+                [policy.max_bytes, self.bucket_bytes_max],
+                (bytes, LEASE_BYTES_MAX),
+            ),
+        ] {
+            let max = limits.into_iter().filter(|max| *max > 0).min().unwrap_or(u64::MAX);
+            let exempt = if after <= max.saturating_add(allowance) { leases } else { 0 };
+            let is_mark = || after <= max.saturating_add(allowance) && only_marks_periods(txn);
+            if after.saturating_sub(exempt) > before.max(max) && !is_mark() {
+                return Err(Error::Quota { what, max });
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns true for the write with which `kvdb lock --once-per` records a success. It shares the allowance of locks.
+fn only_marks_periods(txn: &Transaction) -> bool {
+    let is_mark = |record: Record| record.value.is_empty() && record.expires_at.is_some();
+    txn.writes().filter(|(row, _)| !matches!(row.table, Table::Expiry | Table::Idempotency)).all(
+        |(row, value)| {
+            is_key_with(row, ONCE)
+                && value.is_some_and(|value| Record::decode(value).is_ok_and(is_mark))
+        },
+    )
+}
+
+fn is_key_with(row: &Row, part: &str) -> bool {
+    row.table == Table::Key && memchr::memmem::find(&row.name, part.as_bytes()).is_some()
+}
+
+/// A request, and everything that it needs to run.
+pub struct Context<'c> {
+    /// The request.
+    pub request: &'c Request,
+    /// Its bucket.
+    pub bucket: BucketId,
+    /// The applied state.
+    pub view: &'c SharedView,
+    /// The bucket's meta row in that state.
+    pub meta: &'c BucketMeta,
+    /// The clock, in milliseconds since 1970.
+    pub now: u64,
+    /// Allocates the ID of a command.
+    pub next_id: &'c dyn Fn() -> CommandId,
+    /// The limits.
+    pub limits: &'c Limits,
+    /// Receives the counts, logs and failures of scripts.
+    pub stats: &'c Stats,
+    /// The thread's machine, which is made for its first script.
+    pub vm: &'c mut Option<Vm>,
+    /// Ends a script that runs for too long.
+    pub watchdog: Rc<dyn Watchdog>,
+}
+
+/// The end of a run that has not failed.
+pub(super) enum Ran {
+    Responded(Answer),
+    /// The command has this effect instead of the transaction's writes.
+    WithEffect(Answer, Effect),
+    Step(StepResult),
+    Suspended(Suspension),
+}
+
+impl Context<'_> {
+    pub(super) fn begin(&self, overlay: Overlay) -> Transaction {
+        let mut txn = Transaction::new(Arc::clone(self.view), self.bucket, overlay, self.now);
+        txn.node_quotas = [self.limits.bucket_keys_max, self.limits.bucket_bytes_max];
+        txn
+    }
+
+    /// Makes the command that follows those of the overlay.
+    pub(super) fn command(
+        &self,
+        overlay: &Overlay,
+        now: u64,
+        replaced: Option<Replaced>,
+        effect: Effect,
+    ) -> Command {
+        let (bucket, prev, seed) = (self.bucket, overlay.head(), self.request.seed);
+        Command { bucket, prev, id: (self.next_id)(), now, seed, replaced, effect }
+    }
+
+    /// Ends a transaction. There is a command if anything was written, or if the request has treated a row as expired.
+    pub(super) fn conclude(&self, mut txn: Transaction, ran: Result<Ran>) -> Evaluation {
+        let (mut result, effect, step) = match ran {
+            Ok(Ran::Responded(answer)) => (Ok(answer), None, StepResult::Skipped),
+            Ok(Ran::WithEffect(answer, effect)) => (Ok(answer), Some(effect), StepResult::Skipped),
+            Ok(Ran::Step(step)) => (Ok(Answer::text("")), None, step),
+            Ok(Ran::Suspended(work)) => {
+                return Evaluation::new(txn.finish().overlay, Output::Suspended(work));
+            }
+            Err(error @ Error::Overloaded(_)) => {
+                return Evaluation::new(txn.finish().overlay, Output::Refused(error));
+            }
+            Err(error) if mutant::is(Mutant::NoRollback) && txn.writes().next().is_some() => (
+                Ok(Answer { status: 500, ..Answer::text(format!("{error}\n")) }),
+                None,
+                StepResult::Skipped,
+            ),
+            Err(error) => {
+                txn.discard();
+                (Err(Failure::at(txn.read_revision(), error)), None, StepResult::Skipped)
+            }
+        };
+        let has_own_writes = effect.is_some() || txn.writes().next().is_some();
+        if !has_own_writes && let Err(error) = queue::count_failure(&mut txn) {
+            txn.discard();
+            result = Err(Failure::at(txn.read_revision(), error));
+        }
+        let (now, saw_expiry) = (txn.now(), txn.saw_pending_expiry());
+        let (revision, read_revision) = (txn.revision(), txn.read_revision());
+        let Finished { overlay, writes, delta, replaced } = txn.finish();
+        let effect = effect.or((!writes.is_empty() || saw_expiry).then_some(Effect::Write(writes)));
+        let output = match effect {
+            Some(effect) => {
+                let result = result.map(|answer| Answer {
+                    revision,
+                    committed: answer.committed || (answer.status >= 400 && has_own_writes),
+                    ..answer
+                });
+                let command = self.command(&overlay, now, Some(replaced), effect);
+                Output::Wrote(Written { command, delta }, result)
+            }
+            None => Output::Read(result.map(|answer| match answer.idempotency_replayed {
+                true => answer,
+                false => Answer { revision: read_revision, ..answer },
+            })),
+        };
+        Evaluation { step, ..Evaluation::new(overlay, output) }
+    }
+}

@@ -1,0 +1,117 @@
+//! Evaluates one request in one transaction: a request goes in, and a command and a response come out.
+//!
+//! Nothing here waits, and nothing knows Raft or RocksDB. The executor decides when a request runs, and
+//! what happens to its command. So every rule of a call can be tested on the memory store: see `testscripts/`.
+//!
+//! Permissions and quotas are checked here, in the state on which the request runs.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | [`request`], [`context`], [`output`] | the input and the result of [`evaluate`] |
+//! | [`script`], [`mod@prepare`] | a script call: find the script and its permissions, run it, and record the result |
+//! | [`retry`] | idempotency keys: replay a recorded response, or record a new one |
+//! | [`operation`], [`directory`] | writes without a script; the creation and deletion of buckets |
+//! | [`maintenance`], [`jobs`], [`backfill`], [`moves`] | the steps that the leader takes by itself |
+//! | [`agenda`] | the tasks that a command gives new work |
+//! | [`space`] | the commands that may be proposed while the disks are nearly full |
+//! | [`diagnostics`] | the cost, the log and the failures of each script, for its author |
+
+mod agenda;
+mod backfill;
+mod context;
+mod diagnostics;
+mod directory;
+mod job_step;
+mod jobs;
+mod maintenance;
+mod moves;
+mod operation;
+mod output;
+mod prepare;
+mod request;
+mod retry;
+mod script;
+mod space;
+#[cfg(test)]
+mod tests;
+
+pub use self::agenda::{Agenda, Expiries, NextDue, Wake, Wakeups};
+use self::context::Ran;
+pub use self::context::{Context, Limits};
+pub use self::diagnostics::failures::{Caller, FailedRun, Failures, Problem};
+pub use self::diagnostics::logs::{LogKind, LogPage, LogPosition, Logged};
+pub use self::diagnostics::stats::Run;
+pub use self::diagnostics::stats::{ScriptStats, Stats};
+pub use self::diagnostics::usage::{BucketUsage, Counters, Figure, Parts, Usage};
+pub use self::job_step::{Action, BatchTime, Step};
+pub use self::output::{CallResult, Evaluation, Output, StepResult, Written};
+pub use self::prepare::prepare;
+pub use self::request::{BucketRequest, Maintenance, PlacingRequest, Request};
+pub use self::space::Allowed;
+pub use self::space::Gate;
+use kvdb_core::kv::{Answer, Operation, Overlay, hosts, token};
+
+/// Runs a request on top of an overlay, which must be trimmed to the context's view. The overlay comes back unchanged.
+pub fn evaluate(cx: &mut Context<'_>, overlay: Overlay) -> Evaluation {
+    let Request { kind, seed, .. } = cx.request;
+    if let Err(error) = moves::admit(kind, cx.meta, &overlay) {
+        return Evaluation::new(overlay, Output::Refused(error));
+    }
+    let mut own = cx.begin(overlay);
+    let txn = &mut own;
+    let ran = match kind {
+        BucketRequest::Run(call, credential) => script::call(cx, txn, call, credential),
+        BucketRequest::Operation(Operation::DeleteBucket, credential) => {
+            directory::delete_bucket(cx, txn, credential)
+        }
+        BucketRequest::Operation(own, credential) => operation::by_client(cx, txn, own, credential),
+        BucketRequest::WithoutRoom(own, credential) => {
+            operation::without_room(cx, txn, own, credential)
+        }
+        BucketRequest::Coordinate(call, credential) => {
+            operation::coordinate(cx, txn, call, credential)
+        }
+        BucketRequest::ReplaceSecretKey(patch) => {
+            operation::once(cx, txn, |txn| token::change_policy(txn, patch))
+        }
+        BucketRequest::BindHost(host, bucket) => {
+            operation::once(cx, txn, |txn| hosts::bind(txn, host, bucket.as_ref()))
+        }
+        BucketRequest::CreateClusterToken(token) => {
+            operation::once(cx, txn, |txn| token.create(txn, *seed))
+        }
+        BucketRequest::RevokeClusterToken(id) => {
+            operation::once(cx, txn, |txn| token::revoke(txn, id).map(|()| Answer::text("")))
+        }
+        BucketRequest::ChangeJobs(change) => operation::once(cx, txn, |txn| change.run(txn, *seed)),
+        BucketRequest::RaiseRevision(above, credential) => {
+            moves::raise_revision(cx, txn, *above, credential)
+        }
+        BucketRequest::Step(step) => jobs::step(cx, txn, step).map(Ran::Step),
+        BucketRequest::BuildIndex(time) => {
+            time.measure(|| backfill::build_index(cx, txn)).map(Ran::Step)
+        }
+        BucketRequest::MigrateKey(call, time) => {
+            time.measure(|| backfill::migrate_key(cx, txn, call)).map(Ran::Step)
+        }
+        // These build their own commands, so they skip `conclude`.
+        BucketRequest::CreateBucket(name, policy) => {
+            return directory::create_bucket(cx, own, name, policy);
+        }
+        BucketRequest::Maintenance(maintenance) => return maintenance::run(cx, own, *maintenance),
+        BucketRequest::Place(request) => return moves::place(cx, own, request),
+    };
+    cx.conclude(own, ran)
+}
+
+/// Runs a [routine](Request::is_routine) request only to bring its rows into memory. The real run meets any error again.
+pub fn rehearse(cx: &mut Context<'_>) {
+    let mut overlay = Overlay::default();
+    overlay.trim(cx.meta);
+    match &cx.request.kind {
+        BucketRequest::Run(call, credential) => {
+            _ = script::rehearse(cx, &mut cx.begin(overlay), call, credential)
+        }
+        _ => _ = evaluate(cx, overlay),
+    }
+}

@@ -1,0 +1,207 @@
+//! Runs a script, and completes its call.
+
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use kvdb_core::error::{Error, LeaseConflict, Result};
+use kvdb_core::kv::idempotency::Lookup;
+use kvdb_core::kv::{Answer, Credential, Overlay, Transaction};
+
+use super::context::{Context, Ran};
+use super::diagnostics::failures::Caller;
+use super::diagnostics::stats::Run;
+use super::prepare::{check_caller, prepare};
+use super::retry;
+use crate::script::{
+    Handoff, Observe, PreparedCall, Report, ScriptCall, Suspension, Vm, WARNING_PREFIX,
+};
+
+/// Maximum bytes of a script's output that its failure quotes.
+const OUTPUT_QUOTED_MAX: usize = 200;
+
+/// Runs a client's call.
+pub(super) fn call(
+    cx: &mut Context<'_>,
+    txn: &mut Transaction,
+    call: &ScriptCall,
+    credential: &Credential,
+) -> Result<Ran> {
+    let key = cx.request.idempotency_key.as_ref();
+    if key.is_some() {
+        check_caller(call, credential, txn)?;
+    }
+    let signed_before = match retry::look_up(cx, txn)? {
+        Lookup::New => None,
+        Lookup::Replay(answer) => return Ok(Ran::Responded(answer)),
+        Lookup::Resigned(first) => Some(first),
+        Lookup::NeedsSlowDigest if call.kind.may_suspend() => {
+            return Ok(Ran::Suspended(Suspension::Digest));
+        }
+        Lookup::NeedsSlowDigest => return Err(Error::IdempotencyMismatch),
+    };
+    let (mut prepared, caller) = prepare(call, credential, cx.request.seed, txn)?;
+    if prepared.script.mode.readonly {
+        txn.forbid_writes();
+    }
+    if key.is_some() {
+        prepared.call.observe = Observe::ForRetry;
+    }
+    let (mut report, took) = run(cx, txn, &prepared)?;
+    if report.result.as_ref().is_err_and(|error| matches!(error, Error::NotInMemory)) {
+        // The call will run again, so this run is neither logged nor counted.
+        *txn = *report.txn;
+        return Err(Error::NotInMemory);
+    }
+    // The first attempt has sent its requests already.
+    let is_repeated_fetch = |handoff: &Handoff| {
+        signed_before.is_some() && matches!(handoff, Handoff::Suspend(Suspension::Fetch(_)))
+    };
+    let suspension =
+        match (report.handoff.take_if(|own| !is_repeated_fetch(own)), key, &signed_before) {
+            (Some(Handoff::Suspend(work)), ..) => Some(work),
+            (_, Some(key), Some(first)) => {
+                report.result = retry::respond_to_signed(first, key, &mut report);
+                None
+            }
+            (_, Some(key), None) => {
+                retry::needs_slow_digest(key, call, &report).then_some(Suspension::Digest)
+            }
+            (_, None, _) => None,
+        };
+    if let Some(work) = suspension {
+        *txn = *report.txn;
+        return Ok(Ran::Suspended(work));
+    }
+    finish(cx, txn, (&prepared.call, &caller), report, took).map(Ran::Responded)
+}
+
+/// Reads the rows that a client's call would read, and leaves no trace in the logs and counts.
+pub(super) fn rehearse(
+    cx: &mut Context<'_>,
+    txn: &mut Transaction,
+    call: &ScriptCall,
+    credential: &Credential,
+) -> Result<()> {
+    let (prepared, _) = prepare(call, credential, cx.request.seed, txn)?;
+    match retry::look_up(cx, txn)? {
+        Lookup::Replay(_) => Ok(()),
+        _ => run(cx, txn, &prepared).map(drop),
+    }
+}
+
+/// Runs a call that the leader makes by itself. It has no idempotency key, and never suspends.
+pub(super) fn call_unattended(
+    cx: &mut Context<'_>,
+    txn: &mut Transaction,
+    (prepared, caller): &(PreparedCall, Caller<'_>),
+) -> Result<Answer> {
+    let (mut report, took) = run(cx, txn, prepared)?;
+    // A job's failure quotes the output.
+    if let (Some(_), Ok(answer)) = (prepared.call.kind.job(), &mut report.result) {
+        answer.body = report.secrets.mask(&answer.body).into_owned().into();
+    }
+    finish(cx, txn, (&prepared.call, caller), report, took)
+}
+
+/// Runs a script once. The transaction moves into the report, and the caller must put it back.
+fn run(
+    cx: &mut Context<'_>,
+    txn: &mut Transaction,
+    prepared: &PreparedCall,
+) -> Result<(Report, Duration)> {
+    let (begun, placeholder) = (Instant::now(), cx.begin(Overlay::default()));
+    let vm = match &mut *cx.vm {
+        Some(vm) => vm,
+        empty => empty.insert(Vm::new(cx.limits.script.clone())?),
+    };
+    let report = vm.run(prepared, std::mem::replace(txn, placeholder), Rc::clone(&cx.watchdog));
+    Ok((report, begun.elapsed()))
+}
+
+/// Completes the last run of a call: records its response, checks the quotas, and logs and counts it.
+fn finish(
+    cx: &Context<'_>,
+    txn: &mut Transaction,
+    (call, caller): (&ScriptCall, &Caller<'_>),
+    mut report: Report,
+    took: Duration,
+) -> Result<Answer> {
+    if let Err(error) = note_failed_takes(call, &mut report) {
+        report.result = Err(error);
+    }
+    report.write_log(call);
+    *txn = *report.txn;
+    let result = report.result.and_then(|mut answer| {
+        if !answer.idempotency_replayed {
+            answer.revision = txn.revision();
+            retry::record(cx, txn, &answer, Some(&report.observed))?;
+            cx.limits.check_quotas(txn)?;
+        }
+        Ok(answer)
+    });
+    if matches!(result, Err(Error::NotInMemory)) {
+        return result;
+    }
+    let (failed, again) = (result.is_err(), cx.request.attempts > 0);
+    let run = Run { time: txn.now(), log: &report.log, failed, again, cost: report.cost, took };
+    cx.stats.count(cx.bucket, call, &run);
+    cx.stats.failures.note(&cx.stats.logs, call, caller, txn, result, report.refused_writes)
+}
+
+/// Decides if the end of a call counts against the jobs that it has taken from work queues.
+fn note_failed_takes(call: &ScriptCall, report: &mut Report) -> Result<()> {
+    if !report
+        .txn
+        .coordinated
+        .as_ref()
+        .is_some_and(|notes| notes.takes.values().any(|own| !own.jobs.is_empty()))
+    {
+        return Ok(());
+    }
+    let error = match &report.result {
+        Ok(answer) if answer.is_completed() => None,
+        // Released scripts may put a job back by rejecting the call.
+        Ok(Answer { status: ..500 | 503, .. })
+        | Err(Error::Conflict(_) | Error::PreconditionFailed(_) | Error::Forbidden(_))
+            if !report.txn.is_strict()? =>
+        {
+            let advice =
+                "it is first in its queue again: call `queue.nack` or `queue.defer`, and commit";
+            report.log.push(format!(
+                "{WARNING_PREFIX}script `{}` has rolled back the take of a job, so {advice}",
+                call.name
+            ));
+            None
+        }
+        Ok(answer) => {
+            let body = report.secrets.mask(&answer.body).into_owned().into();
+            check_status(&Answer { status: answer.status, body, ..Answer::default() }).err()
+        }
+        Err(
+            Error::NotInMemory | Error::Quota { .. } | Error::Lease(LeaseConflict::LockLost, _),
+        ) => None,
+        Err(error) => Some(error.clone()).filter(|error| !is_node_failure(error)),
+    };
+    report.txn.coordinated.get_or_insert_default().failure = error.map(|error| error.to_string());
+    Ok(())
+}
+
+/// Fails unless a script that has no caller has completed.
+pub(super) fn check_status(answer: &Answer) -> Result<()> {
+    if answer.is_completed() {
+        return Ok(());
+    }
+    let output =
+        String::from_utf8_lossy(answer.body.get(..OUTPUT_QUOTED_MAX).unwrap_or(&answer.body));
+    Err(Error::Script {
+        message: format!("the script ended with status {} {}", answer.status, output)
+            .trim_end()
+            .to_owned(),
+        traceback: None,
+    })
+}
+
+/// Returns true if an error is the node's. Such an error does not count against an unattended script.
+pub(super) fn is_node_failure(error: &Error) -> bool {
+    matches!(error, Error::Overloaded(_) | Error::Io(_) | Error::Corrupt { .. })
+}

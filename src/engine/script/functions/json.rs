@@ -1,0 +1,262 @@
+//! `kvdb.json`: converts values to JSON and back, without loss.
+//!
+//! - An integer that fits in an int64 comes back as the same integer. Beyond 2^53 it is an
+//!   [`Int64`](crate::script::numbers::Int64). Larger numbers and fractions are floats, but keep
+//!   their [original text](super::json_proxy) while the script leaves them alone.
+//! - JSON's `null` is the value `kvdb.json.null`, because a Lua table cannot hold nil.
+//! - A decoded array has the metatable `kvdb.json.array_mt`, so that an empty array stays an array.
+//!   `kvdb.json.empty_array` is an empty array. Any other table is an array if its keys are 1 to n, else an
+//!   object. So is a marked table that has other keys: no entry is left out.
+//!
+//! Both directions work directly between text and Lua values. A tree of Rust values in between could grow
+//! without the memory limit of the machine noticing it.
+
+use std::fmt;
+
+use std::rc::Rc;
+
+use mlua::{Lua, MultiValue, Table, Value};
+use serde::de::{DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
+
+use super::json_encoder::{ARRAY_MT, BEFORE_PATH};
+pub(super) use super::json_encoder::{PAGE_MARK, to_text};
+use kvdb_core::kv::limits::JSON_DEPTH_MAX as DEPTH_MAX;
+use kvdb_core::kv::number::EXACT_MAX;
+
+use super::json_origins::{self, NumberTexts};
+use super::json_proxy;
+use crate::script::arguments::{lua_string, value_or_message, wrong_type};
+use crate::script::host::Host;
+use crate::script::luau::binding::function;
+use crate::script::luau::budget::OrMessage;
+use crate::script::luau::compile::BYTE_ORDER_MARK;
+use crate::script::luau::raw::{Slot, Stack, with_stack};
+use crate::script::numbers::integer;
+
+/// Builds `kvdb.json`.
+pub(super) fn table(lua: &Lua, host: &Rc<Host>, array_mt: Table) -> mlua::Result<Table> {
+    array_mt.set_readonly(true);
+    let empty = lua.create_table()?;
+    empty.set_metatable(Some(array_mt.clone()))?;
+    empty.set_readonly(true);
+    let json = lua.create_table()?;
+    json.raw_set("null", Value::NULL)?;
+    json.raw_set("array_mt", &array_mt)?;
+    json.raw_set("empty_array", empty)?;
+    let or_nil =
+        |_: &Host, _: &Lua, value: Value| Ok(if value.is_null() { Value::Nil } else { value });
+    json.raw_set("or_nil", function(lua, host, or_nil)?)?;
+    let mark = array_mt.clone();
+    json.raw_set(
+        "decode",
+        function(lua, host, move |host, lua, text| decode(host, lua, &mark, &text))?,
+    )?;
+    json.raw_set(
+        "encode",
+        function(lua, host, move |host, lua, value| {
+            match to_text(host, lua, &array_mt, &value)? {
+                Ok(text) => value_or_message(lua, Ok(lua_string(lua, text)?)),
+                Err(message) => {
+                    host.advise(lua, &format!("`kvdb.json.encode`: {message}"))?;
+                    // Released scripts may compare the returned message, so it has no path.
+                    value_or_message(lua, Err(message.split(BEFORE_PATH).take(1).collect()))
+                }
+            }
+        })?,
+    )?;
+    Ok(json)
+}
+
+fn decode(host: &Host, lua: &Lua, array_mt: &Table, text: &Value) -> mlua::Result<MultiValue> {
+    let Value::String(text) = text else {
+        return Err(wrong_type(lua, "json.decode", 1, "string", text));
+    };
+    let decoded = parse(host, lua, array_mt, &text.as_bytes(), true)?;
+    if let Ok(Value::Number(float)) = decoded {
+        json_proxy::note_parsed(host, lua, (float, text.clone()))?;
+    }
+    value_or_message(lua, decoded)
+}
+
+/// Decodes a text.
+pub(super) fn from_text(
+    host: &Host,
+    lua: &Lua,
+    array_mt: &Table,
+    text: &[u8],
+) -> mlua::Result<OrMessage<Value>> {
+    parse(host, lua, array_mt, text, false)
+}
+
+fn parse(
+    host: &Host,
+    lua: &Lua,
+    array_mt: &Table,
+    text: &[u8],
+    may_be_request: bool,
+) -> mlua::Result<OrMessage<Value>> {
+    let text = text.strip_prefix(BYTE_ORDER_MARK.as_bytes()).unwrap_or(text);
+    let (decoded, value) = with_stack(lua, array_mt, |stack| {
+        let mut decoder = Decoder {
+            host,
+            lua,
+            stack,
+            stopped: None,
+            depth: 0,
+            may_be_request,
+            numbers: NumberTexts::new(text),
+            original: None,
+        };
+        let mut deserializer = serde_json::Deserializer::from_slice(text);
+        let decoded = decoder.deserialize(&mut deserializer).and_then(|()| deserializer.end());
+        decoder.stopped.map_or(Ok(decoded), Err)
+    })?;
+    Ok(decoded.map(|()| value).map_err(|error| error.to_string()))
+}
+
+/// Pushes the next JSON value onto the stack.
+struct Decoder<'a, 'l> {
+    host: &'a Host,
+    lua: &'a Lua,
+    stack: &'a mut Stack<'l>,
+    /// The Lua error that stopped the decoder, if the text was not the reason.
+    stopped: Option<mlua::Error>,
+    depth: usize,
+    may_be_request: bool,
+    numbers: NumberTexts<'a>,
+    /// The original text of the number that was just pushed, if it needs one.
+    original: Option<Vec<u8>>,
+}
+
+impl Decoder<'_, '_> {
+    /// Adds that text to those of the number's table.
+    fn keep_original<E: serde::de::Error>(
+        &mut self,
+        texts: &mut Option<Table>,
+        key: impl FnOnce(&mut Stack<'_>) -> mlua::Result<Value>,
+    ) -> Result<(), E> {
+        let Some(text) = self.original.take() else { return Ok(()) };
+        let table = texts.take().map_or_else(|| self.lua.create_table(), Ok);
+        let kept = table.and_then(|table| {
+            texts.insert(table).raw_set(key(self.stack)?, self.lua.create_string(text)?)
+        });
+        self.carry(kept)
+    }
+
+    /// Ends an array or object.
+    fn close<E: serde::de::Error>(&mut self, table: Slot, texts: Option<Table>) -> Result<(), E> {
+        self.depth -= 1;
+        let Some(texts) = texts else { return Ok(()) };
+        let fields = self.stack.value(table);
+        let proxy = self.carry(
+            fields.and_then(|fields| json_proxy::wrap(self.host, self.lua, &fields, &texts)),
+        )?;
+        self.stack.remove_from(table);
+        self.push(&Value::Table(proxy))
+    }
+
+    /// Pushes the table for an array or object.
+    fn open<E: serde::de::Error>(&mut self) -> Result<Slot, E> {
+        if self.depth >= DEPTH_MAX {
+            return Err(E::custom(format!("more than {DEPTH_MAX} levels")));
+        }
+        self.depth += 1;
+        Ok(self.stack.push_table(0))
+    }
+
+    /// Keeps a Lua error while serde reports its own.
+    fn carry<T, E: serde::de::Error>(&mut self, result: mlua::Result<T>) -> Result<T, E> {
+        result.map_err(|error| {
+            self.stopped = Some(error);
+            E::custom("stopped")
+        })
+    }
+
+    fn push<E: serde::de::Error>(&mut self, value: &Value) -> Result<(), E> {
+        let pushed = self.stack.push(value);
+        self.carry(pushed)
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for &mut Decoder<'_, '_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
+        self.carry(self.host.budget.charge(1))?;
+        deserializer.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for &mut Decoder<'_, '_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("JSON")
+    }
+
+    fn visit_unit<E: serde::de::Error>(self) -> Result<(), E> {
+        self.push(&Value::NULL)
+    }
+
+    fn visit_bool<E: serde::de::Error>(self, value: bool) -> Result<(), E> {
+        self.push(&Value::Boolean(value))
+    }
+
+    fn visit_i64<E: serde::de::Error>(self, value: i64) -> Result<(), E> {
+        // The one integer that is exact as a float, but looks rounded.
+        if value.unsigned_abs() == EXACT_MAX {
+            return self.visit_f64(value as f64);
+        }
+        self.numbers.skip();
+        let value = self.carry(integer(self.lua, value))?;
+        self.push(&value)
+    }
+
+    fn visit_u64<E: serde::de::Error>(self, value: u64) -> Result<(), E> {
+        match i64::try_from(value) {
+            Ok(value) => self.visit_i64(value),
+            #[expect(clippy::cast_precision_loss, reason = "beyond int64 a number is a float")]
+            Err(_) => self.visit_f64(value as f64),
+        }
+    }
+
+    fn visit_f64<E: serde::de::Error>(self, value: f64) -> Result<(), E> {
+        self.original = self.numbers.original(value);
+        self.push(&Value::Number(value))
+    }
+
+    fn visit_str<E: serde::de::Error>(self, value: &str) -> Result<(), E> {
+        self.carry(self.host.budget.charge_bytes(value.len()))?;
+        self.stack.push_text(value);
+        Ok(())
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
+        let (table, mut texts) = (self.open()?, None);
+        while items.next_element_seed(&mut *self)?.is_some() {
+            self.stack.pop_item(table);
+            self.keep_original(&mut texts, |stack| Ok(Value::Integer(stack.len(table).into())))?;
+        }
+        self.stack.set_metatable(table, ARRAY_MT);
+        self.close(table, texts)
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<(), A::Error> {
+        let (table, mut texts, mut is_empty) = (self.open()?, None, true);
+        while fields.next_key_seed(&mut *self)?.is_some() {
+            let key = self.stack.top();
+            fields.next_value_seed(&mut *self)?;
+            self.keep_original(&mut texts, |stack| stack.value(key))?;
+            self.stack.pop_field(table);
+            is_empty = false;
+        }
+        if is_empty && self.may_be_request {
+            let noted = self
+                .stack
+                .value(table)
+                .and_then(|table| json_origins::note_empty(self.host, self.lua, &table));
+            self.carry(noted)?;
+        }
+        self.close(table, texts)
+    }
+}

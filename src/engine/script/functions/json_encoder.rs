@@ -1,0 +1,283 @@
+//! Encodes Lua values as JSON, by the rules in [`super::json`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write;
+
+use kvdb_core::kv::limits::JSON_DEPTH_MAX as DEPTH_MAX;
+use kvdb_core::kv::number::{EXACT_MAX, float_text};
+use mlua::{Lua, Table, Value};
+use serde_json::value::RawValue;
+
+use super::{headers, json_proxy};
+use crate::script::host::Host;
+use crate::script::luau::budget::OrMessage;
+use crate::script::luau::raw::{Cursor, FIRST, SECOND, Slot, Stack, with_stack};
+use crate::script::numbers::{ROUNDED, may_be_rounded, whole};
+use crate::script::value::type_name;
+
+/// Maximum size of a text to encode to, in bytes.
+const TEXT_BYTES_MAX: usize = 8 << 20;
+/// The capacity with which a text begins. Most records fit.
+const TEXT_BYTES: usize = 512;
+/// The slot of `array_mt` while a value is encoded or decoded.
+pub(super) const ARRAY_MT: Slot = FIRST;
+/// A field in the metatable of an index's page. It makes an empty page encode as an array.
+pub(super) const PAGE_MARK: &str = "__page";
+/// Separates the cause of an error from its path.
+pub(super) const BEFORE_PATH: &str = ", at ";
+/// Maximum size of the path in an error, in bytes.
+const PATH_BYTES_MAX: usize = 200;
+
+/// Encodes a value.
+pub(super) fn to_text(
+    host: &Host,
+    lua: &Lua,
+    array_mt: &Table,
+    value: &Value,
+) -> mlua::Result<OrMessage<Vec<u8>>> {
+    let may_meet_proxy = host.json_origins.borrow().is_some();
+    let mut encoder = Encoder {
+        host,
+        may_meet_proxy,
+        out: Vec::with_capacity(TEXT_BYTES),
+        has_rounded: false,
+        number_key: None,
+        path: String::new(),
+    };
+    let (done, ()) =
+        with_stack(lua, (array_mt, value), |stack| match encoder.value(stack, SECOND, 0) {
+            Ok(()) => Ok(Ok(())),
+            Err(Failed::Data(message)) => Ok(Err(message)),
+            Err(Failed::Stop(error)) => Err(error),
+        })?;
+    if encoder.has_rounded {
+        host.doubt(lua, ROUNDED)?;
+    }
+    if let Some(key) = encoder.number_key.filter(|_| done.is_ok()) {
+        host.advise(lua, &format!("the number key {key} becomes the string \"{key}\" in JSON, and is not found as a number afterwards: use `tostring(key)`, or an array without gaps"))?;
+    }
+    match (done, encoder.path.trim_start_matches('.')) {
+        (Ok(()), _) => Ok(Ok(encoder.out)),
+        (Err(message), "") => Ok(Err(message)),
+        (Err(message), path) => Ok(Err(format!("{message}{BEFORE_PATH}`{path}`"))),
+    }
+}
+
+/// The reason why a value was not encoded.
+enum Failed {
+    /// It has no JSON. The script gets this message.
+    Data(String),
+    /// A Lua error, such as a limit.
+    Stop(mlua::Error),
+}
+
+impl From<mlua::Error> for Failed {
+    fn from(error: mlua::Error) -> Self {
+        Failed::Stop(error)
+    }
+}
+
+struct Encoder<'a> {
+    host: &'a Host,
+    may_meet_proxy: bool,
+    out: Vec<u8>,
+    has_rounded: bool,
+    /// The first key of an object that is a number.
+    number_key: Option<i64>,
+    /// The path to the value that has failed. It grows at its front while the error returns.
+    path: String,
+}
+
+impl Encoder<'_> {
+    fn value(&mut self, stack: &mut Stack<'_>, slot: Slot, depth: usize) -> Result<(), Failed> {
+        self.host.budget.charge(1)?;
+        if self.out.len() > TEXT_BYTES_MAX {
+            return Err(Failed::Data(format!("the text is longer than {TEXT_BYTES_MAX} bytes")));
+        }
+        match stack.text(slot) {
+            Some(text) => self.string(text),
+            None if stack.is_table(slot) => self.table(stack, slot, depth),
+            None => self.scalar(&stack.value(slot)?),
+        }
+    }
+
+    /// Writes the original text of a field, and returns true if there is one.
+    fn original(&mut self, texts: &Table, key: &Value, value: &Value) -> mlua::Result<bool> {
+        let Some(text) = json_proxy::text_of(texts, key, value)? else { return Ok(false) };
+        self.host.budget.charge_bytes(text.as_bytes().len())?;
+        self.out.extend_from_slice(&text.as_bytes());
+        Ok(true)
+    }
+
+    fn scalar(&mut self, value: &Value) -> Result<(), Failed> {
+        self.has_rounded |= may_be_rounded(value);
+        match value {
+            Value::Nil => self.raw("null"),
+            value if value.is_null() => self.raw("null"),
+            Value::Boolean(true) => self.raw("true"),
+            Value::Boolean(false) => self.raw("false"),
+            Value::Number(float) if float.is_finite() => self.raw(&float_text(*float)),
+            Value::Number(_) => return Err(Failed::Data("a number is not finite".to_owned())),
+            value => match whole(value) {
+                Some(int) => write!(self.out, "{int}").map_err(|e| Failed::Data(e.to_string()))?,
+                None => return Err(Failed::Data(format!("a {} has no JSON", type_name(value)))),
+            },
+        }
+        Ok(())
+    }
+
+    fn raw(&mut self, text: &str) {
+        self.out.extend_from_slice(text.as_bytes());
+    }
+
+    fn string(&mut self, bytes: &[u8]) -> Result<(), Failed> {
+        self.host.budget.charge_bytes(bytes.len())?;
+        let Ok(text) = std::str::from_utf8(bytes) else {
+            self.host.session()?.met_invalid_text = true;
+            return Err(Failed::Data("a string is not UTF-8".to_owned()));
+        };
+        serde_json::to_writer(&mut self.out, text).map_err(|e| Failed::Data(e.to_string()))
+    }
+
+    fn table(&mut self, stack: &mut Stack<'_>, table: Slot, depth: usize) -> Result<(), Failed> {
+        if depth >= DEPTH_MAX {
+            return Err(Failed::Data(format!("more than {DEPTH_MAX} levels")));
+        }
+        headers::fill_slot(self.host, stack, table)?;
+        let proxy =
+            if self.may_meet_proxy { json_proxy::open(&stack.value(table)?)? } else { None };
+        let (table, texts) = match &proxy {
+            // The caller removes this slot together with the proxy's.
+            Some((fields, texts)) => (stack.push_reference(fields)?, texts.as_ref()),
+            None => (table, None),
+        };
+        if self.is_array(stack, table)? {
+            self.array(stack, table, texts, depth)
+        } else {
+            self.object(stack, table, texts, depth)
+        }
+    }
+
+    /// Returns true if the keys are 1 to n, and n is at least 1. A marked table may be empty, or have gaps.
+    fn is_array(&self, stack: &mut Stack<'_>, table: Slot) -> Result<bool, Failed> {
+        let (length, is_marked) = (i64::from(stack.len(table)), is_marked(stack, table)?);
+        if length == 0 && !is_marked {
+            return Ok(false);
+        }
+        let (mut cursor, mut count, mut has_others) = (Cursor::default(), 0, false);
+        while let Some((key, _)) = stack.push_next(table, &mut cursor) {
+            let index = stack.value(key)?.as_integer();
+            count += 1;
+            has_others |= !index.is_some_and(|index| (1..=length).contains(&index));
+            stack.remove_from(key);
+            self.host.budget.charge(1)?;
+        }
+        Ok(!has_others && (is_marked || count == length))
+    }
+
+    fn array(
+        &mut self,
+        stack: &mut Stack<'_>,
+        table: Slot,
+        texts: Option<&Table>,
+        depth: usize,
+    ) -> Result<(), Failed> {
+        self.raw("[");
+        for index in 1..=stack.len(table) {
+            if index > 1 {
+                self.raw(",");
+            }
+            let item = stack.push_item(table, index);
+            match texts {
+                Some(texts)
+                    if self.original(
+                        texts,
+                        &Value::Integer(index.into()),
+                        &stack.value(item)?,
+                    )? => {}
+                _ => self
+                    .value(stack, item, depth + 1)
+                    .inspect_err(|_| self.within(&format!("[{index}]")))?,
+            }
+            stack.remove_from(item);
+        }
+        self.raw("]");
+        Ok(())
+    }
+
+    fn object(
+        &mut self,
+        stack: &mut Stack<'_>,
+        table: Slot,
+        texts: Option<&Table>,
+        depth: usize,
+    ) -> Result<(), Failed> {
+        let (start, mut cursor, mut separator) = (self.out.len(), Cursor::default(), "");
+        let (mut large, mut has_repeated) = (BTreeSet::new(), false);
+        self.raw("{");
+        while let Some((key, value)) = stack.push_next(table, &mut cursor) {
+            let mut digits = String::new();
+            if stack.text(key).is_none() {
+                let number = self.note_number_key(&stack.value(key)?)?;
+                digits = number.to_string();
+                let as_string = stack.push_field(table, &digits);
+                // A float and an int64 are different keys too, even if they are equal.
+                has_repeated |= !stack.value(as_string)?.is_nil()
+                    || (number.unsigned_abs() > EXACT_MAX && !large.insert(number));
+            }
+            self.raw(std::mem::replace(&mut separator, ","));
+            self.string(stack.text(key).unwrap_or(digits.as_bytes()))?;
+            self.raw(":");
+            match texts {
+                Some(texts)
+                    if self.original(texts, &stack.value(key)?, &stack.value(value)?)? => {}
+                _ => self.value(stack, value, depth + 1).inspect_err(|_| {
+                    let name =
+                        String::from_utf8_lossy(stack.text(key).unwrap_or(digits.as_bytes()));
+                    self.within(&format!(".{name}"));
+                })?,
+            }
+            stack.remove_from(key);
+        }
+        self.raw("}");
+        if has_repeated { self.keep_last_of_each_name(start) } else { Ok(()) }
+    }
+
+    /// Rewrites the object that begins at this offset, with the values that a decoder would have kept.
+    fn keep_last_of_each_name(&mut self, start: usize) -> Result<(), Failed> {
+        let text = self.out.split_off(start);
+        self.host.budget.charge_bytes(text.len())?;
+        serde_json::from_slice::<BTreeMap<String, &RawValue>>(&text)
+            .and_then(|fields| serde_json::to_writer(&mut self.out, &fields))
+            .map_err(|error| Failed::Data(error.to_string()))
+    }
+
+    fn note_number_key(&mut self, key: &Value) -> Result<i64, Failed> {
+        let number = whole(key)
+            .ok_or_else(|| Failed::Data(format!("a {} cannot be a key", type_name(key))))?;
+        self.number_key.get_or_insert(number);
+        Ok(number)
+    }
+
+    /// Adds a step to the front of the path. A step is never cut, because a part of a secret could not be masked.
+    fn within(&mut self, step: &str) {
+        if self.path.len() + step.len() > PATH_BYTES_MAX {
+            self.path = "…".to_owned();
+        }
+        if step.len() < PATH_BYTES_MAX {
+            self.path.insert_str(0, step);
+        }
+    }
+}
+
+/// Returns true for a table with `array_mt`, and for an empty page of an index.
+fn is_marked(stack: &mut Stack<'_>, table: Slot) -> mlua::Result<bool> {
+    let Some(metatable) = stack.push_metatable(table) else { return Ok(false) };
+    let mut is_marked = stack.is_same_table(metatable, ARRAY_MT);
+    if !is_marked && stack.len(table) == 0 {
+        let mark = stack.push_field(metatable, PAGE_MARK);
+        is_marked = !matches!(stack.value(mark)?, Value::Nil | Value::Boolean(false));
+    }
+    stack.remove_from(metatable);
+    Ok(is_marked)
+}

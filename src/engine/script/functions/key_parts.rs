@@ -1,0 +1,82 @@
+//! `kvdb.key`: joins parts to a key. Different parts give different keys, and integers sort by value.
+
+use std::rc::Rc;
+
+use kvdb_core::kv::limits::KEY_BYTES_MAX;
+use mlua::{Lua, MultiValue, Table, Value};
+
+use crate::script::arguments::{lua_string, wrong_type};
+use crate::script::host::Host;
+use crate::script::luau::binding::function;
+use crate::script::luau::stack::raise;
+use crate::script::{numbers, value};
+
+/// The digits of the largest int64.
+const DIGITS: usize = 19;
+
+/// Adds `kvdb.key`.
+pub(super) fn register(
+    lua: &Lua,
+    host: &Rc<Host>,
+    kvdb: &Table,
+    info_mt: &Table,
+) -> mlua::Result<()> {
+    let info_mt = info_mt.clone();
+    let key = move |host: &Host, lua: &Lua, parts: MultiValue| {
+        host.budget.charge(parts.len())?;
+        let parts = value::without_info(lua, parts, &info_mt)?;
+        parts.iter().try_for_each(|part| host.check_exact(lua, part))?;
+        join(lua, &parts)
+    };
+    kvdb.raw_set("key", function(lua, host, key)?)
+}
+
+fn join(lua: &Lua, parts: &MultiValue) -> mlua::Result<Value> {
+    let mut key = Vec::with_capacity(64);
+    for (index, part) in parts.iter().enumerate() {
+        if index > 0 {
+            key.push(b':');
+        }
+        match (part, numbers::whole(part)) {
+            (Value::String(text), _) => push_text(&mut key, &text.as_bytes()),
+            (_, Some(int @ 0..)) => push_digits(&mut key, int.unsigned_abs()),
+            (other, _) => {
+                return Err(wrong_type(
+                    lua,
+                    "key",
+                    index + 1,
+                    "string or whole number from 0",
+                    other,
+                ));
+            }
+        }
+        if key.len() > KEY_BYTES_MAX {
+            return Err(raise(
+                lua,
+                &format!("`kvdb.key`: a key is limited to {KEY_BYTES_MAX} bytes"),
+            ));
+        }
+    }
+    lua_string(lua, key)
+}
+
+/// Padding with `format!` would take most of the function's time.
+fn push_digits(key: &mut Vec<u8>, mut int: u64) {
+    let mut digits = [b'0'; DIGITS];
+    for digit in digits.iter_mut().rev() {
+        *digit += (int % 10) as u8;
+        int /= 10;
+    }
+    key.extend_from_slice(&digits);
+}
+
+fn push_text(key: &mut Vec<u8>, text: &[u8]) {
+    let looks_like_integer = text.len() == DIGITS && text.iter().all(u8::is_ascii_digit);
+    for (index, &byte) in text.iter().take(KEY_BYTES_MAX + 1).enumerate() {
+        if matches!(byte, b'%' | b':') || (looks_like_integer && index == 0) {
+            key.extend_from_slice(format!("%{byte:02X}").as_bytes());
+        } else {
+            key.push(byte);
+        }
+    }
+}

@@ -1,0 +1,570 @@
+//! Direct access to Luau's stack, for the functions that make or read many values.
+//!
+//! Under a memory limit, mlua makes each string, table and field in a protected call of its own, and moves each result to its
+//! reference stack. That costs several times the work itself. [`with_stack`] makes one protected call for all of them.
+//!
+//! This is the only module that uses Luau's C API. Its interface is safe, because it keeps these rules:
+//! - Each method checks that its slots exist and have the right type, and makes room before it pushes.
+//! - A borrowed string stays on the stack, because every method that could remove it needs `&mut self`.
+//! - Only raw operations are offered, so no script code runs meanwhile.
+//!
+//! A failed allocation is a C++ exception. It unwinds through the closure, and `with_stack` returns it as an error. Only
+//! [`results`] may omit the protected call, and only while there is no memory limit to fail at.
+
+#![expect(unsafe_code, reason = "Luau's C API")]
+
+use std::ffi::{CStr, c_int};
+
+use kvdb_core::kv::number::EXACT_MAX;
+use mlua::state::RawLua;
+use mlua::{
+    FromLua, FromLuaMulti, Function, IntoLua, IntoLuaMulti, LightUserData, Lua, MultiValue, Table,
+    Value, ffi,
+};
+
+use super::fallible::lifting_memory_limit;
+
+/// The stack of a protected call, or of a host function.
+pub(in crate::script) struct Stack<'l> {
+    lua: &'l Lua,
+    state: *mut ffi::lua_State,
+    /// The number of slots above the top that are known to exist.
+    room: c_int,
+}
+
+/// Slots are reserved in steps of this size.
+const RESERVED_SLOTS: c_int = 16;
+
+/// A position on the stack, from 1.
+#[derive(Clone, Copy)]
+pub(in crate::script) struct Slot(c_int);
+
+/// The first two arguments of [`with_stack`].
+pub(in crate::script) const FIRST: Slot = Slot(1);
+pub(in crate::script) const SECOND: Slot = Slot(2);
+
+/// The progress of an iteration over a table.
+#[derive(Default)]
+pub(in crate::script) struct Cursor(c_int);
+
+/// Runs `work` on a stack that holds the arguments. Returns its result, and the value that it has left on top.
+///
+/// The call stack has one more frame meanwhile, so `work` must not make errors that name a script's line.
+pub(in crate::script) fn with_stack<T, R: FromLuaMulti>(
+    lua: &Lua,
+    arguments: impl IntoLuaMulti,
+    work: impl FnOnce(&mut Stack<'_>) -> mlua::Result<T>,
+) -> mlua::Result<(T, R)> {
+    let mut result = None;
+    // SAFETY: `state` is the running thread, within a frame of its own. Luau is built with exceptions, so an error runs the
+    // destructors of `work`.
+    let top = unsafe {
+        lua.exec_raw(arguments, |state| {
+            result = Some(work(&mut Stack { lua, room: 0, state }));
+            if ffi::lua_gettop(state) > 1 {
+                ffi::lua_replace(state, 1);
+                ffi::lua_settop(state, 1);
+            }
+        })
+    };
+    // After a failure of `work`, the top value need not be an `R`.
+    match result {
+        Some(result) => Ok((result?, top?)),
+        None => Err(top.err().unwrap_or(mlua::Error::StackError)),
+    }
+}
+
+/// Bytes that need no allocation unless they are long.
+pub(in crate::script) type ShortBytes = smallvec::SmallVec<[u8; 64]>;
+
+/// An argument of a host function. A string is copied straight from the stack, without a reference to it.
+pub(in crate::script) enum Argument {
+    Text(ShortBytes),
+    Other(Value),
+}
+
+impl FromLua for Argument {
+    fn from_lua(value: Value, _: &Lua) -> mlua::Result<Self> {
+        Ok(match value {
+            Value::String(text) => Argument::Text(ShortBytes::from_slice(&text.as_bytes())),
+            other => Argument::Other(other),
+        })
+    }
+
+    unsafe fn from_stack(index: c_int, lua: &RawLua) -> mlua::Result<Self> {
+        // SAFETY: mlua passes a valid index, and the string stays on the stack while it is copied.
+        unsafe {
+            match text_at(lua.state(), index) {
+                Some(text) => Ok(Argument::Text(ShortBytes::from_slice(text))),
+                None => Value::from_stack(index, lua).map(Argument::Other),
+            }
+        }
+    }
+}
+
+/// # Safety
+///
+/// The index must be valid, and its value must stay on the stack for `'s`.
+unsafe fn text_at<'s>(state: *mut ffi::lua_State, index: c_int) -> Option<&'s [u8]> {
+    unsafe {
+        (ffi::lua_type(state, index) == ffi::LUA_TSTRING).then(|| {
+            let mut length = 0;
+            let start = ffi::lua_tolstring(state, index, &raw mut length);
+            std::slice::from_raw_parts(start.cast(), length)
+        })
+    }
+}
+
+/// The results of a host function, which must return them at once.
+pub(in crate::script) struct Results(Place);
+
+enum Place {
+    /// The values above the first slot, up to the second.
+    Stack(Slot, Slot),
+    References(MultiValue),
+}
+
+/// Returns the values that `work` pushes as the results of the running host function. `bytes` is their approximate size.
+///
+/// Small values are made directly on the function's own stack, with neither a protected call nor references. So `work` must
+/// not cause a Lua error, as by writing to a frozen table: that would end the process.
+pub(in crate::script) fn results(
+    lua: &Lua,
+    bytes: usize,
+    work: impl FnOnce(&mut Stack<'_>) -> mlua::Result<()>,
+) -> mlua::Result<Results> {
+    lifting_memory_limit(lua, bytes, |is_lifted| {
+        if is_lifted {
+            let mut stack = Stack { lua, room: 0, state: lua.exec_raw_lua(RawLua::state) };
+            let below = stack.top();
+            work(&mut stack)?;
+            return Ok(Results(Place::Stack(below, stack.top())));
+        }
+        let mut result = Ok(());
+        // SAFETY: as in `with_stack`.
+        let values =
+            unsafe { lua.exec_raw((), |state| result = work(&mut Stack { lua, room: 0, state })) };
+        result.and(values).map(|values| Results(Place::References(values)))
+    })
+}
+
+/// Runs `work`, which creates only a few small values, and leaves the stack as it was.
+pub(in crate::script) fn briefly(
+    lua: &Lua,
+    work: impl FnOnce(&mut Stack<'_>) -> mlua::Result<()>,
+) -> mlua::Result<()> {
+    let and_clean = |stack: &mut Stack<'_>| {
+        let (below, result) = (stack.top(), work(stack));
+        // SAFETY: the index is at most the present top, so nothing is pushed.
+        unsafe { ffi::lua_settop(stack.state, below.0.min(stack.top().0)) };
+        result
+    };
+    results(lua, 0, and_clean).map(drop)
+}
+
+impl IntoLuaMulti for Results {
+    fn into_lua_multi(self, _: &Lua) -> mlua::Result<MultiValue> {
+        match self.0 {
+            Place::References(values) => Ok(values),
+            Place::Stack(..) => Err(mlua::Error::StackError),
+        }
+    }
+
+    unsafe fn push_into_stack_multi(self, lua: &RawLua) -> mlua::Result<c_int> {
+        // SAFETY: mlua passes the running thread. The count is of values that are on its stack.
+        unsafe {
+            match self.0 {
+                Place::References(values) => values.push_into_stack_multi(lua),
+                Place::Stack(Slot(below), Slot(top)) => {
+                    assert!(
+                        below <= top && top == ffi::lua_gettop(lua.state()),
+                        "the stack changed"
+                    );
+                    Ok(top - below)
+                }
+            }
+        }
+    }
+}
+
+/// Calls `read` with the name of the script that a frame of the call stack belongs to. Returns `None` for a host function.
+pub(in crate::script) fn with_source<T>(
+    lua: &Lua,
+    level: usize,
+    read: impl FnOnce(&str) -> T,
+) -> Option<T> {
+    let level = c_int::try_from(level).ok()?;
+    // SAFETY: with "s", Luau allocates nothing and sets both texts. They live as long as `frame` and the running function.
+    lua.exec_raw_lua(|lua| unsafe {
+        let mut frame: ffi::lua_Debug = std::mem::zeroed();
+        let is_found = ffi::lua_getinfo(lua.state(), level, c"s".as_ptr(), &raw mut frame) != 0;
+        let name = (is_found && CStr::from_ptr(frame.what) != c"C")
+            .then(|| CStr::from_ptr(frame.short_src));
+        Some(read(name?.to_str().ok()?))
+    })
+}
+
+/// Wraps a function of the standard library. If its first argument has this metatable, `hook` is called with that first.
+///
+/// The original then runs in the wrapper's own frame, so results, errors and fuel stay the same.
+pub(in crate::script) fn with_hook(
+    lua: &Lua,
+    original: &Function,
+    metatable: &Table,
+    hook: &Function,
+) -> mlua::Result<Function> {
+    unsafe extern "C-unwind" fn wrapper(state: *mut ffi::lua_State) -> c_int {
+        let [original, metatable, hook] = [2, 3, 4].map(ffi::lua_upvalueindex);
+        // SAFETY: a C function has room for 20 values, and the upvalues are those of `with_hook`.
+        unsafe {
+            if ffi::lua_type(state, 1) == ffi::LUA_TTABLE && ffi::lua_getmetatable(state, 1) != 0 {
+                let is_hooked = ffi::lua_rawequal(state, -1, metatable) != 0;
+                ffi::lua_pop(state, 1);
+                if is_hooked {
+                    ffi::lua_pushvalue(state, hook);
+                    ffi::lua_pushvalue(state, 1);
+                    ffi::lua_call(state, 1, 0);
+                }
+            }
+            ffi::lua_tocfunction(state, original).map_or(0, |original| original(state))
+        }
+    }
+    wrap(lua, (original, metatable, hook), 1, wrapper)
+}
+
+/// Wraps a C function. `check` first gets a copy of its arguments if there are more than `count`, or if one of them is nil,
+/// or is a number that is not below 2^53. Other calls run as in [`with_hook`].
+pub(in crate::script) fn with_check(
+    lua: &Lua,
+    original: &Function,
+    count: usize,
+    check: &Function,
+) -> mlua::Result<Function> {
+    unsafe extern "C-unwind" fn wrapper(state: *mut ffi::lua_State) -> c_int {
+        let [original, count, check] = [7, 8, 9].map(ffi::lua_upvalueindex);
+        // SAFETY: a C function has room for 20 values, of which at most 9 are pushed. The upvalues are those of `with_check`.
+        unsafe {
+            let top = ffi::lua_gettop(state);
+            let is_usual = |index| match ffi::lua_type(state, index) {
+                ffi::LUA_TNUMBER => ffi::lua_tonumber(state, index).abs() < EXACT_MAX as f64,
+                kind => kind != ffi::LUA_TNIL,
+            };
+            if f64::from(top) > ffi::lua_tonumber(state, count) || !(1..=top).all(is_usual) {
+                let copied = top.min(8);
+                ffi::lua_pushvalue(state, check);
+                (1..=copied).for_each(|index| ffi::lua_pushvalue(state, index));
+                ffi::lua_call(state, copied, 0);
+            }
+            ffi::lua_tocfunction(state, original).map_or(0, |original| original(state))
+        }
+    }
+    wrap(lua, (original, count, check), 6, wrapper)
+}
+
+/// Wraps Luau's `tonumber`. If its argument is a userdata, or its result at least 2^63, `adjust` gets that result and the
+/// arguments, and returns the final result.
+pub(in crate::script) fn to_number(
+    lua: &Lua,
+    original: &Function,
+    adjust: &Function,
+) -> mlua::Result<Function> {
+    unsafe extern "C-unwind" fn wrapper(state: *mut ffi::lua_State) -> c_int {
+        let [original, adjust] = [1, 2].map(ffi::lua_upvalueindex);
+        // SAFETY: a C function has room for 20 values, the upvalues are those of `to_number`, and the original pushes one result.
+        unsafe {
+            let count = ffi::lua_gettop(state);
+            if count == 1
+                && let Some(number) = text_at(state, 1).and_then(small_integer)
+            {
+                ffi::lua_pushnumber(state, number);
+                return 1;
+            }
+            ffi::lua_tocfunction(state, original).map(|original| original(state));
+            if ffi::lua_type(state, 1) == ffi::LUA_TUSERDATA
+                || ffi::lua_tonumber(state, -1).abs() >= i64::MAX as f64
+            {
+                ffi::lua_insert(state, 1);
+                ffi::lua_pushvalue(state, adjust);
+                ffi::lua_insert(state, 1);
+                ffi::lua_call(state, count + 1, 1);
+            }
+            1
+        }
+    }
+    wrap(lua, (original, adjust), 0, wrapper)
+}
+
+/// Parses up to 15 digits, which is many times faster than `strtod`.
+fn small_integer(text: &[u8]) -> Option<f64> {
+    let add =
+        |sum: u64, digit: &u8| digit.is_ascii_digit().then(|| sum * 10 + u64::from(digit - b'0'));
+    (1..=15).contains(&text.len()).then(|| text.iter().try_fold(0, add))?.map(|sum| sum as f64)
+}
+
+/// The key of the only field of a proxy (`functions/json_proxy.rs`). No script can make this value.
+pub(in crate::script) const PROXY_STATE: LightUserData = LightUserData(std::ptr::dangling_mut());
+
+/// Wraps a function of the standard library, so that `detour` runs instead if the table that it works on is a proxy. That is
+/// the first argument, or the fifth for `table.move`. Other calls run as in [`with_hook`].
+pub(in crate::script) fn with_detour(
+    lua: &Lua,
+    original: &Function,
+    detour: &Function,
+) -> mlua::Result<Function> {
+    unsafe extern "C-unwind" fn wrapper(state: *mut ffi::lua_State) -> c_int {
+        let [original, detour] = [5, 6].map(ffi::lua_upvalueindex);
+        // SAFETY: a C function has room for 20 values, and the upvalues are those of `with_detour`.
+        unsafe {
+            let is_proxy = |index| {
+                if ffi::lua_type(state, index) != ffi::LUA_TTABLE
+                    || ffi::lua_getreadonly(state, index) == 0
+                {
+                    return false;
+                }
+                ffi::lua_pushlightuserdata(state, PROXY_STATE.0);
+                let kind = ffi::lua_rawget(state, index);
+                ffi::lua_pop(state, 1);
+                kind != ffi::LUA_TNIL
+            };
+            if !is_proxy(1) && !is_proxy(5) {
+                return ffi::lua_tocfunction(state, original).map_or(0, |original| original(state));
+            }
+            ffi::lua_pushvalue(state, detour);
+            ffi::lua_insert(state, 1);
+            ffi::lua_call(state, ffi::lua_gettop(state) - 1, ffi::LUA_MULTRET);
+            ffi::lua_gettop(state)
+        }
+    }
+    wrap(lua, (original, detour), 4, wrapper)
+}
+
+/// Makes a C function with the name of the first of `values`, which is a C function too. The new function's upvalues are
+/// `inherited` upvalues of that original, so that the original can run in its frame, and then `values`.
+fn wrap(
+    lua: &Lua,
+    values: impl IntoLuaMulti,
+    inherited: c_int,
+    wrapper: ffi::lua_CFunction,
+) -> mlua::Result<Function> {
+    // SAFETY: the stack has the values. The name lives as long as the original, which the wrapper keeps alive.
+    unsafe {
+        lua.exec_raw(values, |state| {
+            let mut about: ffi::lua_Debug = std::mem::zeroed();
+            ffi::lua_getinfo(state, -ffi::lua_gettop(state), c"nu".as_ptr(), &raw mut about);
+            assert!(
+                ffi::lua_iscfunction(state, 1) != 0 && c_int::from(about.nupvals) <= inherited,
+                "the wrapper keeps the upvalues of a C function"
+            );
+            // Each insertion moves the original up by one slot.
+            for number in 1..=inherited {
+                if ffi::lua_getupvalue(state, number, number).is_null() {
+                    ffi::lua_pushnil(state);
+                }
+                ffi::lua_insert(state, number);
+            }
+            ffi::lua_pushcclosurek(state, wrapper, about.name, ffi::lua_gettop(state), None);
+        })
+    }
+}
+
+// SAFETY, for each block below: `state` is valid for as long as the `Stack` exists, and the rules of this module hold.
+impl Stack<'_> {
+    /// The slot of the last value.
+    pub(in crate::script) fn top(&self) -> Slot {
+        Slot(unsafe { ffi::lua_gettop(self.state) })
+    }
+
+    fn index(&self, slot: Slot) -> c_int {
+        assert!((1..=self.top().0).contains(&slot.0), "the slot was removed");
+        slot.0
+    }
+
+    fn kind(&self, slot: Slot) -> c_int {
+        unsafe { ffi::lua_type(self.state, self.index(slot)) }
+    }
+
+    fn table(&self, slot: Slot) -> c_int {
+        assert!(self.is_table(slot), "the slot holds no table");
+        slot.0
+    }
+
+    /// A table that is below the values that are about to be stored in it.
+    fn target(&self, slot: Slot, values: c_int) -> c_int {
+        assert!(slot.0 >= 1 && slot.0 + values <= self.top().0, "the slot was removed");
+        assert!(
+            unsafe { ffi::lua_type(self.state, slot.0) } == ffi::LUA_TTABLE,
+            "the slot holds no table"
+        );
+        slot.0
+    }
+
+    fn reserve(&mut self, slots: c_int) {
+        if self.room < slots {
+            self.room = slots.max(RESERVED_SLOTS);
+            unsafe { ffi::lua_rawcheckstack(self.state, self.room) }
+        }
+        self.room -= slots;
+    }
+
+    pub(in crate::script) fn is_table(&self, slot: Slot) -> bool {
+        self.kind(slot) == ffi::LUA_TTABLE
+    }
+
+    pub(in crate::script) fn is_function(&self, slot: Slot) -> bool {
+        self.kind(slot) == ffi::LUA_TFUNCTION
+    }
+
+    /// The bytes of a string; `None` for any other value.
+    pub(in crate::script) fn text(&self, slot: Slot) -> Option<&[u8]> {
+        unsafe { text_at(self.state, self.index(slot)) }
+    }
+
+    /// Copies a value out of the stack. That is cheap only for nil, booleans and numbers.
+    pub(in crate::script) fn value(&mut self, slot: Slot) -> mlua::Result<Value> {
+        self.reserve(4);
+        unsafe { ffi::lua_pushvalue(self.state, self.index(slot)) };
+        self.lua.exec_raw_lua(|lua| unsafe { lua.pop() })
+    }
+
+    /// Removes the value in a slot, and all above it.
+    pub(in crate::script) fn remove_from(&mut self, slot: Slot) {
+        unsafe { ffi::lua_settop(self.state, self.index(slot) - 1) }
+    }
+
+    pub(in crate::script) fn push(&mut self, value: &Value) -> mlua::Result<()> {
+        self.push_reference(value).map(drop)
+    }
+
+    /// Pushes a table, a function or a string that Rust refers to.
+    pub(in crate::script) fn push_reference(&mut self, value: impl IntoLua) -> mlua::Result<Slot> {
+        self.reserve(4);
+        self.lua.exec_raw_lua(|lua| unsafe { lua.push(value) })?;
+        Ok(self.top())
+    }
+
+    /// Pushes the value in a slot again.
+    pub(in crate::script) fn push_copy(&mut self, slot: Slot) {
+        self.reserve(1);
+        unsafe { ffi::lua_pushvalue(self.state, self.index(slot)) }
+    }
+
+    pub(in crate::script) fn push_text(&mut self, text: impl AsRef<[u8]>) {
+        let text = text.as_ref();
+        self.reserve(1);
+        unsafe { ffi::lua_pushlstring_(self.state, text.as_ptr().cast(), text.len()) }
+    }
+
+    /// Pushes a new table with room for a few items.
+    ///
+    /// It has no room for fields: that would change the order of `pairs`, and so the text of `kvdb.json.encode`, which
+    /// scripts may have hashed or signed.
+    pub(in crate::script) fn push_table(&mut self, items: u16) -> Slot {
+        self.reserve(1);
+        unsafe { ffi::lua_createtable(self.state, items.into(), 0) };
+        self.top()
+    }
+
+    /// Pushes a new table with room for fields, so that it need not grow while they are set.
+    pub(in crate::script) fn push_record(&mut self, fields: usize) -> Slot {
+        let fields = u16::try_from(fields).unwrap_or(u16::MAX);
+        self.reserve(1);
+        unsafe { ffi::lua_createtable(self.state, 0, fields.into()) };
+        self.top()
+    }
+
+    /// Pops a value and, below it, a key, and stores them in a table.
+    pub(in crate::script) fn pop_field(&mut self, table: Slot) {
+        unsafe { ffi::lua_rawset(self.state, self.target(table, 2)) }
+    }
+
+    /// Pops a value, and appends it to a table.
+    pub(in crate::script) fn pop_item(&mut self, table: Slot) {
+        let table = self.target(table, 1);
+        unsafe { ffi::lua_rawseti_(self.state, table, ffi::lua_objlen_(self.state, table) + 1) }
+    }
+
+    /// Sets a field to a string.
+    pub(in crate::script) fn set_text(&mut self, table: Slot, name: &str, text: impl AsRef<[u8]>) {
+        self.push_text(name);
+        self.push_text(text);
+        self.pop_field(table);
+    }
+
+    /// Sets a field to a number.
+    pub(in crate::script) fn set_number(&mut self, table: Slot, name: &str, number: u64) {
+        self.push_text(name);
+        self.reserve(1);
+        unsafe { ffi::lua_pushnumber(self.state, number as f64) };
+        self.pop_field(table);
+    }
+
+    pub(in crate::script) fn set_metatable(&mut self, table: Slot, metatable: Slot) {
+        self.push_copy(metatable);
+        self.pop_metatable(table);
+    }
+
+    /// Pops a table, and makes it the metatable of another.
+    pub(in crate::script) fn pop_metatable(&mut self, table: Slot) {
+        self.table(self.top());
+        unsafe { ffi::lua_setmetatable(self.state, self.target(table, 1)) };
+    }
+
+    /// Pops a table, and makes it the globals of a function. Luau may then cache what it finds in the libraries behind it.
+    pub(in crate::script) fn pop_environment(&mut self, function: Slot) {
+        assert!(function.0 < self.top().0 && self.is_function(function), "no function below");
+        unsafe {
+            ffi::lua_setsafeenv(self.state, self.table(self.top()), 1);
+            ffi::lua_setfenv(self.state, function.0);
+        }
+    }
+
+    /// The length of a table, without `__len`.
+    pub(in crate::script) fn len(&self, table: Slot) -> c_int {
+        unsafe { ffi::lua_objlen_(self.state, self.table(table)) }
+    }
+
+    /// Pushes the item at an index of a table.
+    pub(in crate::script) fn push_item(&mut self, table: Slot, index: c_int) -> Slot {
+        self.reserve(1);
+        unsafe { ffi::lua_rawgeti_(self.state, self.table(table), index) };
+        self.top()
+    }
+
+    /// Pushes a field of a table.
+    pub(in crate::script) fn push_field(&mut self, table: Slot, name: &str) -> Slot {
+        let table = self.table(table);
+        self.push_text(name);
+        unsafe { ffi::lua_rawget(self.state, table) };
+        self.top()
+    }
+
+    /// Pushes the metatable of a table, if it has one.
+    pub(in crate::script) fn push_metatable(&mut self, table: Slot) -> Option<Slot> {
+        self.reserve(1);
+        (unsafe { ffi::lua_getmetatable(self.state, self.table(table)) } != 0).then(|| self.top())
+    }
+
+    /// Returns true if a slot holds this table.
+    pub(in crate::script) fn holds(&self, slot: Slot, table: &Table) -> bool {
+        unsafe { ffi::lua_topointer(self.state, self.index(slot)) == table.to_pointer() }
+    }
+
+    /// Returns true if two slots hold the same table.
+    pub(in crate::script) fn is_same_table(&self, a: Slot, b: Slot) -> bool {
+        unsafe { ffi::lua_rawequal(self.state, self.table(a), self.table(b)) != 0 }
+    }
+
+    /// Pushes the next key and value of a table, in the order of `pairs`. Returns `None` at the end.
+    pub(in crate::script) fn push_next(
+        &mut self,
+        table: Slot,
+        cursor: &mut Cursor,
+    ) -> Option<(Slot, Slot)> {
+        self.reserve(2);
+        let next = unsafe { ffi::lua_rawiter(self.state, self.table(table), cursor.0) };
+        (next >= 0).then(|| {
+            cursor.0 = next;
+            (Slot(self.top().0 - 1), self.top())
+        })
+    }
+}

@@ -1,0 +1,99 @@
+//! The scripts of a call: the called one, and the modules that `require` has run, with what they returned.
+
+use std::sync::Arc;
+
+use kvdb_core::kv::{Script, ScriptName};
+use mlua::{Table, Value};
+use smallvec::{SmallVec, smallvec};
+
+use super::messages::Source;
+
+/// Maximum number of modules of a call.
+const MODULES_MAX: usize = 64;
+/// Maximum number of modules that require each other in a row.
+const DEPTH_MAX: usize = 16;
+
+struct Module {
+    name: ScriptName,
+    script: Arc<Script>,
+    /// Its result, once it has run.
+    result: Option<Value>,
+}
+
+/// The scripts of a call.
+pub(super) struct Modules {
+    /// The called script, and then its modules in the order of their first `require`.
+    known: SmallVec<[Module; 1]>,
+    /// The running scripts as indexes into `known`, the called one first.
+    running: SmallVec<[usize; 2]>,
+    /// The built-in modules that the call has required.
+    pub(super) builtin: Vec<(&'static str, Table)>,
+}
+
+impl Modules {
+    pub(super) fn new(name: ScriptName, script: Arc<Script>) -> Self {
+        Modules {
+            known: smallvec![Module { name, script, result: None }],
+            running: smallvec![0],
+            builtin: Vec::new(),
+        }
+    }
+
+    /// Name and source of all scripts that took part in the call, for error messages.
+    pub(super) fn sources(&self) -> impl Iterator<Item = Source<'_>> + Clone {
+        self.known.iter().map(|module| (module.name.as_str(), module.script.source.as_str()))
+    }
+
+    /// Finds one of those scripts.
+    pub(super) fn script(&self, name: &str) -> Option<Arc<Script>> {
+        self.known
+            .iter()
+            .find(|module| module.name.as_str() == name)
+            .map(|module| Arc::clone(&module.script))
+    }
+
+    /// The scripts that took part in the call.
+    pub(super) fn into_scripts(self) -> impl Iterator<Item = Arc<Script>> {
+        self.known.into_iter().map(|module| module.script)
+    }
+
+    fn find(&self, name: &ScriptName) -> Option<usize> {
+        self.known.iter().position(|module| module.name == *name)
+    }
+
+    /// Returns the result of a module that has run, and `None` for one that has not. Fails if it must not
+    /// run: because it is running already, or because of a limit.
+    pub(super) fn result(&self, name: &ScriptName) -> std::result::Result<Option<Value>, String> {
+        let found = self.find(name);
+        if let Some(at) = self.running.iter().position(|running| Some(*running) == found) {
+            let circle = self.running.iter().skip(at).chain(&found);
+            let names = circle.filter_map(|index| self.known.get(*index));
+            let names: Vec<&str> = names.map(|module| module.name.as_str()).collect();
+            return Err(format!("modules that require each other: {}", names.join(" → ")));
+        }
+        if self.running.len() > DEPTH_MAX {
+            return Err(format!("`{name}` is more than {DEPTH_MAX} modules deep"));
+        }
+        if found.is_none() && self.known.len() > MODULES_MAX {
+            return Err(format!("`{name}` is one more than {MODULES_MAX} modules"));
+        }
+        Ok(found.and_then(|at| self.known.get(at)?.result.clone()))
+    }
+
+    /// Notes that a module begins to run.
+    pub(super) fn begin(&mut self, name: &ScriptName, script: Arc<Script>) {
+        let at = self.find(name).unwrap_or_else(|| {
+            self.known.push(Module { name: name.clone(), script, result: None });
+            self.known.len() - 1
+        });
+        self.running.push(at);
+    }
+
+    /// Notes that the module that began last has ended. Without a result it has failed, and can be required
+    /// again.
+    pub(super) fn end(&mut self, result: Option<Value>) {
+        if let Some(module) = self.running.pop().and_then(|at| self.known.get_mut(at)) {
+            module.result = result;
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! The state of one run of a script.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::{Answer, Key, Permission, Transaction};
+use kvdb_core::mutant::{self, Mutant};
+use mlua::Table;
+use smol_str::SmolStr;
+
+use super::answer::AnswerBuilder;
+use super::call::{Handoff, HttpRequest, PreparedCall, Report};
+use super::kind::CallKind;
+use super::limits::Cost;
+use super::log::Log;
+use super::modules::Modules;
+use super::observed::Observed;
+use super::random::Random;
+use super::refused_writes::RefusedWrites;
+use super::scope::Scope;
+use super::secrets::SeenSecrets;
+use super::suspension::Earlier;
+
+pub(super) struct Session {
+    pub(super) txn: Box<Transaction>,
+    pub(super) scope: Scope,
+    pub(super) answer: AnswerBuilder,
+    pub(super) modules: Modules,
+    pub(super) log: Log,
+    pub(super) refused_writes: RefusedWrites,
+    /// The IDs of new tokens derive from it.
+    pub(super) seed: u64,
+    pub(super) vars: Arc<BTreeMap<SmolStr, Bytes>>,
+    pub(super) request: Arc<HttpRequest>,
+    pub(super) kind: CallKind,
+    pub(super) earlier: Earlier,
+    pub(super) observed: Observed,
+    pub(super) secrets: SeenSecrets,
+    /// The time that the script sees. Only a test file advances it.
+    pub(super) now: u64,
+    /// The text of the last table that was raised as an error.
+    pub(super) table_error: Option<String>,
+    /// True once a string that is not UTF-8 could not be encoded as JSON.
+    pub(super) met_invalid_text: bool,
+    /// Holds `kvdb.var` and `kvdb.req` once the script has read one of them. It must be empty before the next call.
+    pub(super) fields: Option<Table>,
+}
+
+impl Session {
+    pub(super) fn begin(
+        PreparedCall { call, script, grant, seed, .. }: &PreparedCall,
+        txn: Box<Transaction>,
+    ) -> Self {
+        let earlier = call.resumed.begin();
+        Session {
+            now: earlier.fetches.time().unwrap_or(txn.now().max(txn.clock())),
+            txn,
+            scope: Scope::new(grant.clone()),
+            answer: AnswerBuilder::default(),
+            modules: Modules::new(call.name.clone(), Arc::clone(script)),
+            log: Log::default(),
+            refused_writes: RefusedWrites::default(),
+            seed: *seed,
+            vars: Arc::clone(&call.vars),
+            request: Arc::clone(&call.request),
+            kind: call.kind.clone(),
+            earlier,
+            observed: Observed::begin(call.observe),
+            secrets: SeenSecrets::begin(&call.kind),
+            table_error: None,
+            met_invalid_text: false,
+            fields: None,
+        }
+    }
+
+    /// Keeps or discards the run's writes, and makes its report. `ended` has the error of a script that has failed.
+    pub(super) fn finish(
+        self: Box<Self>,
+        call: &PreparedCall,
+        ended: Result<()>,
+        cost: Cost,
+        random: &Random,
+    ) -> Report {
+        let Session {
+            mut txn,
+            mut answer,
+            mut refused_writes,
+            mut observed,
+            log,
+            modules,
+            secrets,
+            ..
+        } = *self;
+        let handoff = answer.handoff.take().filter(|_| ended.is_ok());
+        refused_writes.first.iter_mut().for_each(|write| secrets.values.mask_text(write));
+        let result = ended.and_then(|()| {
+            if let Some(Handoff::Suspend(_)) = handoff {
+                txn.discard();
+                return Ok(Answer::default());
+            }
+            let (answer, keep) = answer.finish();
+            if !keep {
+                txn.discard();
+            } else if call.is_private && refused_writes.count > 0 {
+                return Err(Error::Script { message: refused_writes.summary(), traceback: None });
+            }
+            Ok(refused_writes.add_header(answer))
+        });
+        if result.is_err() && !mutant::is(Mutant::NoRollback) {
+            txn.discard();
+        }
+        observed.finish(random.is_used(), modules.into_scripts());
+        Report {
+            txn,
+            result,
+            cost,
+            has_logged: log.has_own_lines(),
+            log: log.finish(),
+            lines: Vec::new(),
+            refused_writes,
+            handoff,
+            observed,
+            secrets: secrets.values,
+        }
+    }
+
+    /// Returns true if the inputs that differ between clients must be kept out of plain tables.
+    pub(super) fn tracks_inputs(&self) -> bool {
+        self.observed.inputs.is_live || self.kind.is_live_rerun()
+    }
+
+    /// Returns true if the call may end this run with a suspension. A read-only one may not be on the leader.
+    pub(super) fn may_suspend(&self) -> bool {
+        self.kind.may_suspend() && !self.txn.is_readonly()
+    }
+
+    /// Notes a key with which the script signs or verifies a message. If that covers the request's body, the key identifies the
+    /// sender of a retry that has a fresh signature.
+    pub(super) fn note_signature(
+        &mut self,
+        key: &[u8],
+        message: &[u8],
+        is_valid: impl FnOnce(&HttpRequest) -> bool,
+    ) {
+        let body = &self.request.body;
+        if self.observed.records_headers()
+            && !body.is_empty()
+            && memchr::memmem::find(message, body).is_some()
+        {
+            self.observed.headers.note_signature(key, is_valid(&self.request));
+        }
+    }
+
+    /// Parses a key, and checks that the script has this permission for it.
+    pub(super) fn key(&self, bytes: Bytes, permission: Permission) -> Result<Key> {
+        // A key that is too long is the script's to handle.
+        let key = Key::parse(bytes).map_err(|error| Error::invalid(error.to_string()))?;
+        self.check_writable(permission)?;
+        self.scope.check(permission, key.bytes())?;
+        Ok(key)
+    }
+
+    /// Fails if the permission is one to write, and the call is read-only.
+    pub(super) fn check_writable(&self, permission: Permission) -> Result<()> {
+        if writes(permission) {
+            self.txn.check_writable().map_err(|error| match self.request.app {
+                Some(_) if self.observed.inputs.is_live => {
+                    Error::Forbidden("a live route is read-only: write in a POST route".to_owned())
+                }
+                Some(_) => Error::Forbidden(format!(
+                    "{} is read-only: use POST, or list the path under `get_writes` in app.toml",
+                    self.request.method
+                )),
+                None => error,
+            })?;
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn writes(permission: Permission) -> bool {
+    matches!(permission, Permission::Write | Permission::Delete)
+}

@@ -1,0 +1,379 @@
+//! The HTTP interface: receives requests, runs each where it has to run, and responds.
+//!
+//! 1. `server` accepts connections, and has the limits that all requests share.
+//! 2. `request` parses the head of a request.
+//! 3. `endpoints` resolves it, once, to a row of the endpoint table.
+//! 4. `dispatch` runs it where that row says: here, or by way of `leader`.
+//! 5. One of the `handlers` reads the body and does the work.
+//! 6. `response` renders the result.
+//!
+//! A request to an `app` has no row: it leaves after step 2, and joins again at step 4. One for a bucket that has `moved` to
+//! another cluster leaves before step 4.
+//!
+//! A request that another node forwarded enters at step 2, by [`Service::forward_target`].
+//!
+//! **An answer always says** whether a request that may change something was applied (`X-Kvdb-Applied`):
+//! `yes`, `no`, or `unknown` where the node cannot know.
+//!
+//! Invariants:
+//!
+//! - A request is proposed or sent at most once (`leader`).
+//! - Permissions are not checked here, except for the admin key and the tokens of the cluster. The edge passes on which key the caller
+//!   sent, and the bucket's policy decides in the state that the request runs on.
+//! - Queries, bodies and headers are never logged, because they may contain keys. The only exception is the trace ID of
+//!   `traceparent`. `audit` logs who changed scripts, policies and members.
+
+mod app;
+mod dispatch;
+mod endpoints;
+mod handlers;
+mod leader;
+mod moved;
+mod openapi;
+mod request;
+mod response;
+mod run;
+mod server;
+pub mod start;
+mod waiting;
+
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use axum::body::Body;
+use axum::response::Response;
+use bytes::Bytes;
+use futures::FutureExt;
+use http::header::{ALLOW, CONNECTION};
+use http::{HeaderValue, Method, StatusCode, Version};
+use http_body_util::BodyExt;
+use tokio::net::TcpListener;
+
+use self::endpoints::Route;
+use self::endpoints::model::{Endpoint, Runs};
+use self::request::cause;
+use self::request::head::{Origin, RequestHead};
+use self::request::site::Site;
+use self::response::etag;
+use self::response::failure::{error_response, large_head_response};
+use self::response::{APPLIED, ROUTE, preflight, with_applied};
+use self::run::{TRACE, execute};
+pub use self::server::access_log::REQUESTS;
+use kvdb_core::api::{Applied, ErrorCode};
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::BucketName;
+use kvdb_node::config::Config;
+use kvdb_node::executor::Trace;
+use kvdb_node::node::Node;
+use kvdb_replica::metrics;
+use kvdb_replica::peer::{ForwardTarget, Forwarded};
+use kvdb_replica::tls::Keys;
+
+use self::server::rate::RateStatus;
+use self::server::state::ServerState;
+use self::server::tally::Tally;
+use self::server::{access_log, audit, connections, proxies};
+
+/// Answers the requests of a node's clients. Cheap to clone.
+#[derive(Clone)]
+pub struct Service(Arc<ServerState>);
+
+impl Service {
+    /// The edge of a node.
+    #[must_use]
+    pub fn new(node: Node, config: &Config) -> Self {
+        let all = endpoints::all().chain([&app::READ, &app::WRITE]);
+        metrics::start_at_zero(all.map(|own| (own.metric, method_label(&own.method))));
+        metrics::observe_state_memory(config.state_memory_bytes());
+        let watches_max = connections::watches_max(config.watches_max);
+        Service(Arc::new(ServerState::new(node, config, watches_max, openapi::document)))
+    }
+
+    /// Serves connections until `shutdown` is ready, then lets running requests end. With a certificate, they use TLS.
+    pub async fn serve(
+        self,
+        listener: TcpListener,
+        tls: Option<Arc<Keys>>,
+        shutdown: impl Future<Output = ()>,
+    ) {
+        let watches_max = self.0.watches_max;
+        let answer = move |request, origin| self.clone().answer(request, origin);
+        connections::serve(listener, tls, watches_max, answer, shutdown).await;
+    }
+
+    /// The function that runs requests which other nodes forward to this one. They run as a client's do.
+    #[must_use]
+    pub fn forward_target(&self) -> ForwardTarget {
+        let service = self.clone();
+        Arc::new(move |forwarded| service.clone().run_forwarded(forwarded).boxed())
+    }
+
+    async fn run_forwarded(self, forwarded: Forwarded) -> Result<http::Response<Bytes>> {
+        let origin = Origin {
+            remote_addr: forwarded.remote_addr.into(),
+            hops: forwarded.hops,
+            connection: None,
+        };
+        let mut request = http::Request::new(Body::from(forwarded.body));
+        *request.uri_mut() = forwarded
+            .path_and_query
+            .parse()
+            .map_err(|e| Error::invalid(format!("a peer's path: {e}")))?;
+        *request.method_mut() = forwarded.method;
+        *request.headers_mut() = forwarded.headers;
+        let (parts, body) = self.answer(request, origin).await.into_parts();
+        let body = body.collect().await.map_err(|e| Error::Internal(format!("a body: {e}")))?;
+        Ok(http::Response::from_parts(parts, body.to_bytes()))
+    }
+
+    /// Answers any request.
+    async fn answer(self, request: http::Request<Body>, origin: Origin) -> Response {
+        let (server, (parts, mut body)) = (&self.0, request.into_parts());
+        // A follower that sends the request's ID also removes the route from the response.
+        let wants_route = origin.hops > 0 && parts.headers.contains_key(cause::REQUEST_ID);
+        let mut tally = Tally::begin(
+            server,
+            RequestHead::new(parts, origin),
+            http_body::Body::size_hint(&body).lower(),
+        );
+        let (head, began) = (&mut tally.head, tally.began);
+        head.trace = (head.headers.contains_key(TRACE) || access_log::is_on()).then(Trace::begin);
+        let target = match app::find(server, head) {
+            Some(site) => Target::App(site),
+            None => Target::Api(head.override_method().and_then(|()| Route::of(head))),
+        };
+        tally.labels = (target.label(), method_label(&head.method));
+        if let Err(error) = target.assign_connection(head) {
+            head.args.bucket = target.bucket(head).cloned();
+            let response = connections::reject_and_close(head, body, error).boxed().await;
+            let response = finish(server, head, (target.label(), None), response, began);
+            return tally.respond(response);
+        }
+        if let Some(bucket) = target.bucket(head)
+            && server.node.group().unserved(bucket).is_some()
+        {
+            match moved::forward(server, head, bucket, body, target.only_reads(head)).boxed().await
+            {
+                Ok(response) => {
+                    access_log::write(
+                        head,
+                        ("moved", None),
+                        response.status().as_u16(),
+                        began.elapsed(),
+                    );
+                    return tally.respond(response);
+                }
+                Err(unread) => body = unread,
+            }
+        }
+        use_client_address(server, head);
+        let response = match target {
+            Target::Api(route) => self.answer_api(head, route, body, began).await,
+            Target::App(site) => {
+                let mut response = app::serve(server, head, site, body).boxed().await;
+                if wants_route {
+                    add_route(head, &mut response);
+                }
+                finish(server, head, (app::READ.metric, None), response, began)
+            }
+        };
+        tally.respond(response)
+    }
+
+    async fn answer_api(
+        &self,
+        head: &mut RequestHead,
+        route: Result<&'static Route>,
+        body: Body,
+        began: Instant,
+    ) -> Response {
+        let server = &self.0;
+        let known_route = route.as_ref().ok().copied();
+        let endpoint = known_route.and_then(|route| route.select(head));
+        head.roles = endpoint.map_or(&[], |own| own.roles);
+        let audited = endpoint.and_then(|own| own.audit).filter(|_| head.origin.hops == 0);
+        // Before the request runs, since it may end its own credential.
+        let audited = audited.map(|action| (action, server.identify(head)));
+        let may_change = endpoint.is_some_and(Endpoint::may_write)
+            || matches!(head.method, Method::PUT | Method::POST | Method::PATCH | Method::DELETE);
+        let first = known_route.and_then(|route| route.endpoints.first());
+        let is_exempt =
+            head.method == Method::OPTIONS || first.is_some_and(|own| own.runs == Runs::Probe);
+        let rate = if is_exempt { None } else { count_rate(server, head, endpoint) };
+        let resolved = rate.map_or(Ok(()), |rate| rate.check()).and(route).and_then(|route| {
+            let endpoint = endpoint.filter(|own| head.method != Method::HEAD || !own.may_write());
+            endpoint.ok_or_else(|| route.reject(&head.method))
+        });
+        let outcome = match head.has_large_head() {
+            true if may_change => Ok(with_applied(large_head_response(head), Applied::No)),
+            true => Ok(large_head_response(head)),
+            false if head.method == Method::OPTIONS => {
+                Ok(with_allow(preflight(), known_route, None))
+            }
+            false => execute(server, head, resolved, body).await,
+        };
+        let mut response = match outcome {
+            Ok(response) => response,
+            Err(failure) => {
+                server.node.stop_if_damaged(&failure.error);
+                let mut response = error_response(head, &failure);
+                if response.status() == StatusCode::METHOD_NOT_ALLOWED {
+                    let is_rejected = endpoint.is_none() || head.method == Method::HEAD;
+                    response =
+                        with_allow(response, known_route, is_rejected.then_some(&head.method));
+                }
+                if may_change {
+                    response = with_applied(response, ErrorCode::of(&failure.error).applied());
+                }
+                response
+            }
+        };
+        let says_applied = response.headers().contains_key(APPLIED);
+        debug_assert!(!may_change || says_applied, "the answer says whether it was applied");
+        if head.reads() {
+            response = etag::unless_known(head, response);
+        }
+        response::add_common_headers(response.headers_mut());
+        rate.inspect(|rate| rate.add_headers(response.headers_mut()));
+        if let Some((action, caller)) = audited {
+            audit::record(server, head, (action, caller), &response);
+        }
+        let path = (first.map_or("none", |own| own.metric), first.map(|own| own.path));
+        finish(server, head, path, response, began)
+    }
+}
+
+/// The part of the interface that a request is for.
+enum Target {
+    App(Result<Site>),
+    Api(Result<&'static Route>),
+}
+
+impl Target {
+    /// The label `route` in metrics.
+    fn label(&self) -> &'static str {
+        match self {
+            Target::App(_) => app::READ.metric,
+            Target::Api(route) => route
+                .as_ref()
+                .ok()
+                .and_then(|own| own.endpoints.first())
+                .map_or("none", |own| own.metric),
+        }
+    }
+
+    /// Returns false also for the GET of a script or an app, which may write.
+    fn only_reads(&self, head: &RequestHead) -> bool {
+        matches!(self, Target::Api(Ok(route)) if route.select(head).is_some_and(|own| !own.may_write()))
+    }
+
+    /// Counts the client's connection for the request's bucket.
+    fn assign_connection(&self, head: &RequestHead) -> Result<()> {
+        let Some((slot, bucket)) = head.origin.connection.as_ref().zip(self.bucket(head)) else {
+            return Ok(());
+        };
+        slot.assign(bucket).or_else(|full| match self {
+            Target::Api(Ok(route))
+                if route.select(head).is_some_and(Endpoint::is_administrative) =>
+            {
+                Ok(())
+            }
+            _ => Err(full),
+        })
+    }
+
+    /// The bucket that a client's request uses.
+    fn bucket<'t>(&'t self, head: &'t RequestHead) -> Option<&'t BucketName> {
+        let is_about_move = |route: &Route| {
+            route.endpoints.iter().any(|own| own.metric == endpoints::moves::METRIC)
+        };
+        match self {
+            _ if head.origin.hops > 0 => None,
+            Target::App(site) => site.as_ref().ok().map(|site| &site.bucket),
+            Target::Api(Ok(route)) if !is_about_move(route) => head.args.bucket.as_ref(),
+            Target::Api(_) => None,
+        }
+    }
+}
+
+/// The last steps of every response. `path` is its label in metrics, and the template of its endpoint.
+fn finish(
+    server: &ServerState,
+    head: &RequestHead,
+    path @ (label, _): (&'static str, Option<&str>),
+    mut response: Response,
+    began: Instant,
+) -> Response {
+    // The client's next request then goes to a node that stays. HTTP/2 has another way to say so.
+    if server.node.is_stopping() && head.origin.hops == 0 && head.version <= Version::HTTP_11 {
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    if head.origin.hops == 0 {
+        cause::set_id(response.headers_mut(), head.cause.request);
+    }
+    let (status, took) = (response.status().as_u16(), began.elapsed());
+    metrics::observe_request(label, method_label(&head.method), status, took);
+    access_log::write(head, path, status, took);
+    // A forwarded request travels as a POST, whose response must have the body that its length announces. The node that
+    // the client called removes it.
+    let omits_body = head.method == Method::HEAD && head.origin.hops == 0;
+    if omits_body { response::without_body(response) } else { response }
+}
+
+/// Counts a request. One that keeps a lease has a further allowance, so that other traffic cannot cost its caller the lease.
+fn count_rate(
+    server: &ServerState,
+    head: &RequestHead,
+    endpoint: Option<&Endpoint>,
+) -> Option<RateStatus> {
+    match server.rates.count(head)? {
+        status if status.check().is_err() && endpoint.is_some_and(Endpoint::continues_lease) => {
+            server.lease_rates.count(head)
+        }
+        status => Some(status),
+    }
+}
+
+fn add_route(head: &RequestHead, response: &mut Response) {
+    let route = head.app_route().and_then(|route| HeaderValue::from_bytes(route.as_bytes()).ok());
+    response.headers_mut().extend(route.map(|route| (ROUTE, route)));
+}
+
+/// Replaces a trusted proxy's address by that of its client. The first node does it for a forwarded request.
+fn use_client_address(server: &ServerState, head: &mut RequestHead) {
+    if head.origin.hops == 0
+        && let Some(client) = proxies::client_address(
+            &server.trusted_proxies,
+            &head.origin.remote_addr,
+            &head.headers,
+        )
+    {
+        head.origin.remote_addr = client.to_string().into();
+    }
+}
+
+fn with_allow(
+    mut response: Response,
+    route: Option<&Route>,
+    rejected: Option<&Method>,
+) -> Response {
+    let allow = route.map_or("OPTIONS".to_owned(), |route| route.allow(rejected));
+    response.headers_mut().extend(HeaderValue::try_from(allow).map(|allow| (ALLOW, allow)));
+    response
+}
+
+fn method_label(method: &Method) -> &'static str {
+    match *method {
+        Method::GET => "GET",
+        Method::HEAD => "HEAD",
+        Method::PUT => "PUT",
+        Method::POST => "POST",
+        Method::PATCH => "PATCH",
+        Method::DELETE => "DELETE",
+        Method::OPTIONS => "OPTIONS",
+        _ => "other",
+    }
+}

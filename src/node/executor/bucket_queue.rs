@@ -1,0 +1,541 @@
+//! The requests of one bucket: those that wait, those in flight, and what an outcome means for them.
+//!
+//! A request *waits* until its bucket has a turn. If it wrote, its command is proposed and the request is *in flight*,
+//! with the answer that it will get. The next request runs on the writes of all commands in flight, the *overlay*.
+//!
+//! When a command is lost, every later one in flight was built on it and will fail as well. So the queue is *blocked*:
+//! no request runs until every command in flight has its outcome. Then the overlay is dropped, and the failed requests
+//! run again. They keep their order, which the calls of one request rely on.
+
+use std::collections::VecDeque;
+
+use kvdb_core::error::{Error, Failure, Result};
+use kvdb_core::kv::{Answer, BucketId, CommandId, Overlay};
+use kvdb_core::mutant::{self, Mutant};
+use kvdb_engine::eval::CallResult;
+use kvdb_engine::eval::Request;
+use kvdb_replica::raft::ProposalOutcome;
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+
+use super::QUEUE_REQUESTS_MAX;
+use super::request::{QueuedRequest, Unconfirmed};
+use super::shedding::{self, Shedding};
+
+/// Commands of one bucket that may be in flight.
+const IN_FLIGHT_MAX: usize = 2048;
+/// The same while the bucket sheds and its commits are slow. The wait would otherwise move from the queue into the log.
+const IN_FLIGHT_SHEDDING: usize = 256;
+/// Bytes of the commands in flight.
+const IN_FLIGHT_BYTES_MAX: usize = 32 << 20;
+/// With fewer commands in flight than this, a request runs at once. With more, requests wait for each other.
+pub(super) const UNBATCHED_MAX: usize = 8;
+/// Requests that must wait for each command in flight before they run together.
+const QUEUED_PER_IN_FLIGHT: usize = 3;
+/// Further places in a full queue, for administration and for leases.
+const QUEUE_RESERVE: usize = 256;
+/// Runs of a request before it is answered with the reason for its failures.
+const ATTEMPTS_MAX: u32 = 32;
+/// Requests of one bucket whose rows are being loaded. The others stay in the queue, where its limits apply.
+const LOADING_MAX: usize = 128;
+
+/// The requests of one bucket. The lock is held to look and to move requests, never while one runs.
+pub(super) struct BucketQueue {
+    pub(super) bucket: BucketId,
+    inner: Mutex<Inner>,
+}
+
+#[derive(Default)]
+struct Inner {
+    waiting: VecDeque<QueuedRequest>,
+    in_flight: VecDeque<InFlight>,
+    in_flight_bytes: usize,
+    /// Requests that run again once nothing is in flight.
+    failed: Vec<QueuedRequest>,
+    /// Requests that run again once their rows are in memory.
+    loading: VecDeque<QueuedRequest>,
+    /// Number of requests that were taken to run.
+    runs: u64,
+    overlay: Overlay,
+    /// The term of the commands in flight.
+    term: u64,
+    /// True from when a command failed until nothing is in flight.
+    blocked: bool,
+    /// True if a failed request would fail again at once: the next turn comes after a pause.
+    pause: bool,
+    /// True once the executor has removed the queue: it takes no request any more.
+    removed: bool,
+    /// True while the queue waits in the pool, or a thread has it.
+    scheduled: bool,
+    /// Set while a timer calls [`BucketQueue::check_hold`], to the value of `runs` at its last call.
+    hold_timer: Option<u64>,
+    /// True if the last turn is so long ago that the next request must not wait for others.
+    is_overdue: bool,
+    /// True while [`IN_FLIGHT_SHEDDING`] applies.
+    is_throttled: bool,
+}
+
+/// A proposed command without an outcome.
+struct InFlight {
+    id: CommandId,
+    bytes: usize,
+    queued: QueuedRequest,
+    answer: CallResult,
+    /// Requests that read this command's writes and wrote nothing. They are answered after it.
+    readers: Vec<(QueuedRequest, CallResult)>,
+    /// Notified once it is applied, and dropped if it is lost.
+    observers: Vec<oneshot::Sender<()>>,
+}
+
+/// The next step for a queue, after an outcome or a turn.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct NextStep {
+    /// Give it to the pool.
+    pub(super) schedule: bool,
+    /// Wait a little first: a command was refused, or this node's term seems to be over.
+    pub(super) pause: bool,
+    /// Remove it: it holds nothing.
+    pub(super) remove: bool,
+}
+
+/// The result of queuing a request.
+pub(super) enum Enqueued {
+    /// The request waits. With `schedule`, the caller must give the queue to the pool.
+    Waits { schedule: bool },
+    /// The queue was removed meanwhile. The request comes back, for the bucket's new queue.
+    Removed(QueuedRequest),
+}
+
+/// The result of queuing many requests.
+pub(super) enum EnqueuedMany {
+    /// Requests were added, as far as there was room. With `schedule`, the caller must give the queue to the pool.
+    Waits { schedule: bool },
+    /// The queue was removed meanwhile, and no request was added.
+    Removed,
+}
+
+/// The next request of a turn.
+// Moved once and matched at once: a box would cost an allocation for each call.
+#[expect(clippy::large_enum_variant)]
+pub(super) enum Taken {
+    /// A request, with the overlay on which it runs.
+    Request(QueuedRequest, Overlay),
+    /// The next request is not for this thread; it stays first.
+    NotAccepted,
+    /// No request can run now.
+    Nothing,
+}
+
+impl BucketQueue {
+    pub(super) fn new(bucket: BucketId) -> Self {
+        BucketQueue { bucket, inner: Mutex::default() }
+    }
+
+    /// Adds a request.
+    pub(super) fn enqueue(&self, queued: QueuedRequest) -> Result<Enqueued> {
+        let mut inner = self.inner.lock();
+        if inner.removed {
+            return Ok(Enqueued::Removed(queued));
+        }
+        if queued.request.is_urgent() {
+            inner.waiting.push_front(queued);
+            return Ok(Enqueued::Waits { schedule: inner.wants_turn() });
+        }
+        if inner.waiting.len() >= QUEUE_REQUESTS_MAX {
+            let (closed, open): (VecDeque<_>, _) =
+                inner.waiting.drain(..).partition(QueuedRequest::is_abandoned);
+            inner.waiting = open;
+            closed.into_iter().for_each(QueuedRequest::refuse_not_leader);
+        }
+        let has_reserve = !queued.request.is_routine() || queued.request.keeps_lease();
+        if inner.waiting.len() >= QUEUE_REQUESTS_MAX + usize::from(has_reserve) * QUEUE_RESERVE
+            && !queued.is_resumed()
+        {
+            return Err(Error::Overloaded(format!(
+                "{QUEUE_REQUESTS_MAX} calls wait for this bucket"
+            )));
+        }
+        inner.waiting.push_back(queued);
+        Ok(Enqueued::Waits { schedule: inner.wants_turn() })
+    }
+
+    /// Adds the requests of one caller, in their order. Those for which there is no room stay in the list.
+    pub(super) fn enqueue_many(&self, requests: &mut VecDeque<QueuedRequest>) -> EnqueuedMany {
+        let mut inner = self.inner.lock();
+        if inner.removed {
+            return EnqueuedMany::Removed;
+        }
+        let room = QUEUE_REQUESTS_MAX.saturating_sub(inner.waiting.len()).min(requests.len());
+        inner.waiting.extend(requests.drain(..room));
+        EnqueuedMany::Waits { schedule: inner.wants_turn() }
+    }
+
+    /// The number of requests that wait or are in flight.
+    pub(super) fn load(&self) -> usize {
+        let inner = self.inner.lock();
+        inner.waiting.len() + inner.in_flight.len()
+    }
+
+    /// Marks a queue that holds nothing as removed, and returns true if it is marked. A task that still holds the queue
+    /// does no harm: the queue is not scheduled, and takes no request.
+    pub(super) fn mark_removed(&self) -> bool {
+        let mut inner = self.inner.lock();
+        inner.removed |= inner.is_idle();
+        inner.removed
+    }
+
+    /// Takes the next request of this term, if the thread accepts it.
+    pub(super) fn take(&self, term: u64, accepts: impl Fn(&QueuedRequest) -> bool) -> Taken {
+        let mut inner = self.inner.lock();
+        if inner.term != term {
+            // Commands of another term must have their outcome first.
+            inner.blocked |= !inner.in_flight.is_empty();
+            if !inner.blocked {
+                inner.term = term;
+                inner.overlay = Overlay::default();
+            }
+        }
+        if inner.blocked || !inner.has_room() {
+            return Taken::Nothing;
+        }
+        let mut queued = loop {
+            let Some(queued) = inner.waiting.pop_front() else { return Taken::Nothing };
+            if queued.reply.may_begin() || queued.has_fetched() {
+                break queued;
+            }
+            // It has done nothing yet. Its client has gone, has no room, or was refused an earlier call.
+            queued.refuse_not_leader();
+        };
+        if !accepts(&queued) {
+            inner.waiting.push_front(queued);
+            return Taken::NotAccepted;
+        }
+        if mutant::strikes(Mutant::NoHeadCheck, 50) {
+            inner.overlay = Overlay::default();
+        }
+        inner.runs += 1;
+        inner.is_overdue = false;
+        queued.run = inner.runs;
+        Taken::Request(queued, std::mem::take(&mut inner.overlay))
+    }
+
+    /// Rejects the requests that have waited for longer than an overloaded bucket allows. Call it at the start of a turn.
+    pub(super) fn shed(&self, shedding: &Shedding) {
+        let (wait_max, mut inner) = (shedding.wait_max(self.bucket), self.inner.lock());
+        let oldest = inner.in_flight.front().map(|command| command.queued.arrived);
+        inner.is_throttled =
+            wait_max.zip(oldest).is_some_and(|(max, oldest)| oldest.elapsed() > 4 * max);
+        if wait_max.is_some() {
+            inner.shed(|queued| shedding.rejects(self.bucket, queued.arrived));
+        }
+    }
+
+    /// Rejects the requests that came before a time and have not begun. Returns true if there was one.
+    pub(super) fn shed_older(&self, before: u32) -> bool {
+        self.inner.lock().shed(|queued| queued.since < before)
+    }
+
+    /// Keeps a request whose run has missed a row, and returns the requests to rehearse. Call it within the turn.
+    pub(super) fn suspend(&self, mut queued: QueuedRequest) -> Vec<Request> {
+        let copy = |own: &mut QueuedRequest| {
+            std::mem::take(&mut own.may_rehearse).then(|| Request::clone(&own.request))
+        };
+        let (own, mut inner) = (copy(&mut queued), self.inner.lock());
+        if !queued.is_line() {
+            inner.loading.push_back(queued);
+            return Vec::from_iter(own);
+        }
+        inner.waiting.push_front(queued);
+        inner
+            .waiting
+            .iter_mut()
+            .take(LOADING_MAX)
+            .filter(|own| own.is_line())
+            .filter_map(copy)
+            .collect()
+    }
+
+    /// Lets the request of this run go first, since it has waited already. Returns true if the queue must be scheduled.
+    pub(super) fn resume(&self, run: u64) -> bool {
+        let mut inner = self.inner.lock();
+        let position = inner.loading.iter().position(|own| own.run == run);
+        if let Some(queued) = position.and_then(|position| inner.loading.remove(position)) {
+            let earlier =
+                inner.waiting.iter().take_while(|own| own.run > 0 && !own.is_line()).count();
+            inner.waiting.insert(earlier, queued);
+        }
+        inner.wants_turn()
+    }
+
+    /// Answers all requests that came before a time and have no outcome yet.
+    pub(super) fn give_up(&self, before: u32, why: &str) {
+        let mut inner = self.inner.lock();
+        let Inner { waiting, failed, in_flight, loading, .. } = &mut *inner;
+        let proposed = in_flight.iter_mut().flat_map(|command| {
+            let readers = command.readers.iter_mut().map(|(queued, _)| queued);
+            std::iter::once(&mut command.queued).chain(readers)
+        });
+        proposed
+            .chain(failed)
+            .chain(loading)
+            .chain(waiting)
+            .for_each(|queued| queued.give_up(before, why));
+    }
+
+    /// Refuses every request of which nothing is proposed: this node does not lead.
+    pub(super) fn refuse_waiting(&self) {
+        let mut inner = self.inner.lock();
+        let failed = std::mem::take(&mut inner.failed);
+        let refused: Vec<_> = failed.into_iter().chain(inner.waiting.drain(..)).collect();
+        drop(inner);
+        refused.into_iter().for_each(QueuedRequest::refuse_not_leader);
+    }
+
+    /// Puts a request's command in flight, and returns whether it is the only one there. Returns `None` if the queue was blocked
+    /// meanwhile: the request runs again later, and its command must not be proposed.
+    pub(super) fn put_in_flight(
+        &self,
+        (queued, answer): (QueuedRequest, CallResult),
+        overlay: Overlay,
+        id: CommandId,
+        bytes: usize,
+    ) -> Option<bool> {
+        let mut inner = self.inner.lock();
+        if inner.blocked {
+            inner.failed.push(queued);
+            return None;
+        }
+        inner.overlay = overlay;
+        inner.in_flight_bytes += bytes;
+        inner.in_flight.push_back(InFlight {
+            id,
+            bytes,
+            queued,
+            answer,
+            readers: Vec::new(),
+            observers: Vec::new(),
+        });
+        Some(inner.in_flight.len() == 1)
+    }
+
+    /// Keeps the answer of a request that wrote nothing until the newest command in flight is applied. Gives it back if
+    /// nothing is in flight.
+    pub(super) fn keep_answer(
+        &self,
+        queued: QueuedRequest,
+        answer: CallResult,
+        overlay: Overlay,
+    ) -> Option<(QueuedRequest, CallResult)> {
+        let mut inner = self.inner.lock();
+        if inner.blocked {
+            inner.failed.push(queued);
+            return None;
+        }
+        inner.overlay = overlay;
+        match inner.in_flight.back_mut() {
+            Some(_) if mutant::is(Mutant::DirtyRead) => {
+                queued.answer(answer);
+                None
+            }
+            Some(last) => {
+                last.readers.push((queued, answer));
+                None
+            }
+            None => Some((queued, answer)),
+        }
+    }
+
+    /// Gives the overlay back after a request that did not run.
+    pub(super) fn return_overlay(&self, overlay: Overlay) {
+        let mut inner = self.inner.lock();
+        if !inner.blocked {
+            inner.overlay = overlay;
+        }
+    }
+
+    /// Resolves once all commands that the last run has seen are applied, and fails if one is lost. Call it within the turn.
+    pub(super) fn committed(&self) -> oneshot::Receiver<()> {
+        let (observer, committed) = oneshot::channel();
+        let Inner { blocked, in_flight, .. } = &mut *self.inner.lock();
+        match in_flight.back_mut() {
+            _ if *blocked => {}
+            Some(last) => last.observers.push(observer),
+            None => _ = observer.send(()),
+        }
+        committed
+    }
+
+    /// Ends a turn.
+    pub(super) fn end_turn(&self) -> NextStep {
+        let mut inner = self.inner.lock();
+        inner.scheduled = false;
+        inner.next_step()
+    }
+
+    /// Returns true if new requests would be held back, and no timer limits that yet. The caller must then start one.
+    pub(super) fn needs_hold_timer(&self) -> bool {
+        let mut inner = self.inner.lock();
+        let needs = inner.hold_timer.is_none() && inner.in_flight.len() >= UNBATCHED_MAX;
+        if needs {
+            inner.hold_timer = Some(inner.runs);
+        }
+        needs
+    }
+
+    /// Stops holding requests back if none has run since the timer's last call. That ends the timer, and returns whether
+    /// the queue must be scheduled.
+    pub(super) fn check_hold(&self) -> Option<bool> {
+        let mut inner = self.inner.lock();
+        let runs = inner.runs;
+        if inner.hold_timer.replace(runs) != Some(runs) {
+            return None;
+        }
+        (inner.hold_timer, inner.is_overdue) = (None, true);
+        Some(inner.wants_turn())
+    }
+
+    /// Takes the outcome of a command: answers its request, or keeps it to run again.
+    pub(super) fn settle(
+        &self,
+        id: CommandId,
+        outcome: ProposalOutcome,
+        mut confirm: impl FnMut(Unconfirmed),
+    ) -> NextStep {
+        let mut inner = self.inner.lock();
+        let Some(position) = inner.in_flight.iter().position(|command| command.id == id) else {
+            return NextStep::default();
+        };
+        let Some(command) = inner.in_flight.remove(position) else { return NextStep::default() };
+        inner.in_flight_bytes -= command.bytes;
+        match outcome {
+            ProposalOutcome::Applied { revision } => {
+                let term = id.term;
+                command.observers.into_iter().for_each(|observer| _ = observer.send(()));
+                command.queued.answer(at_revision(command.answer, revision));
+                for (queued, answer) in command.readers {
+                    confirm(Unconfirmed { term, queued, answer });
+                }
+            }
+            ProposalOutcome::Conflict => inner.fail(Some(command.queued), command.readers, None),
+            ProposalOutcome::Refused(reason) => {
+                inner.fail(Some(command.queued), command.readers, Some(&reason));
+            }
+            ProposalOutcome::Unknown(reason) => {
+                command.queued.answer(Err(Error::Unknown(reason).into()));
+                inner.fail(None, command.readers, None);
+            }
+        }
+        inner.next_step()
+    }
+}
+
+impl Inner {
+    /// Decides the next step after an outcome or a turn.
+    fn next_step(&mut self) -> NextStep {
+        self.unblock();
+        // Kept while the queue is blocked: the outcome that unblocks it may be another than the one that asked for it.
+        let pause = !self.blocked && std::mem::take(&mut self.pause);
+        NextStep { schedule: self.wants_turn(), pause, remove: self.is_idle() }
+    }
+
+    /// Rejects the oldest requests while they are late, and returns true if one was. The newest stays, or the bucket would idle.
+    fn shed(&mut self, is_late: impl Fn(&QueuedRequest) -> bool) -> bool {
+        let (count, mut kept) = (self.waiting.len(), Vec::new());
+        while self.waiting.len() > 1
+            && self.waiting.front().is_some_and(|own| !own.may_shed() || is_late(own))
+            && let Some(queued) = self.waiting.pop_front()
+        {
+            match queued.may_shed() {
+                true => queued.answer(Err(shedding::rejection().into())),
+                false => kept.push(queued),
+            }
+        }
+        kept.into_iter().rev().for_each(|queued| self.waiting.push_front(queued));
+        self.waiting.len() < count
+    }
+
+    fn has_room(&self) -> bool {
+        let in_flight_max = if self.is_throttled { IN_FLIGHT_SHEDDING } else { IN_FLIGHT_MAX };
+        self.in_flight.len() < in_flight_max
+            && self.in_flight_bytes < IN_FLIGHT_BYTES_MAX
+            && self.loading.len() < LOADING_MAX
+    }
+
+    fn is_idle(&self) -> bool {
+        let holds_nothing = self.waiting.is_empty()
+            && self.in_flight.is_empty()
+            && self.failed.is_empty()
+            && self.loading.is_empty();
+        holds_nothing && !self.scheduled && !self.blocked
+    }
+
+    /// Returns true if the queue must be scheduled now, and notes that it is.
+    fn wants_turn(&mut self) -> bool {
+        let holding = if self.is_overdue { 0 } else { self.in_flight.len() };
+        let worth_it = is_worth_a_turn(self.waiting.len(), holding);
+        let wants = !self.scheduled && !self.blocked && self.has_room() && worth_it;
+        self.scheduled |= wants;
+        wants
+    }
+
+    /// Blocks the queue and keeps the requests to run again. None of them wrote anything.
+    fn fail(
+        &mut self,
+        queued: Option<QueuedRequest>,
+        readers: Vec<(QueuedRequest, CallResult)>,
+        reason: Option<&Error>,
+    ) {
+        self.blocked = true;
+        for mut queued in queued.into_iter().chain(readers.into_iter().map(|(queued, _)| queued)) {
+            queued.request.attempts += 1;
+            // A request that fails twice would mostly fail again at once: until this node knows that its term is over,
+            // everything it proposes is refused, or conflicts in the log of the next leader.
+            self.pause |= reason.is_some() || queued.request.attempts > 1;
+            if queued.request.attempts < ATTEMPTS_MAX {
+                self.failed.push(queued);
+                continue;
+            }
+            let reason = reason.cloned().unwrap_or_else(|| {
+                Error::Overloaded(format!("the call met {ATTEMPTS_MAX} conflicts in a row"))
+            });
+            queued.answer(Err(reason.into()));
+        }
+    }
+
+    /// Unblocks the queue once every proposal has an outcome, and drops the overlay, which was built on a lost command.
+    fn unblock(&mut self) {
+        // While the queue is scheduled, a thread may hold a request of it. That request joins the failed ones before the
+        // turn ends.
+        if !self.blocked || !self.in_flight.is_empty() || self.scheduled {
+            return;
+        }
+        self.blocked = false;
+        self.overlay = Overlay::default();
+        // Outcomes are reported by several tasks, and a running request may fail before the commands that it is built on.
+        self.failed.sort_unstable_by_key(|queued| queued.run);
+        for queued in std::mem::take(&mut self.failed).into_iter().rev() {
+            self.waiting.push_front(queued);
+        }
+    }
+}
+
+/// Adds the revision at which a command was applied to its answer.
+fn at_revision(result: CallResult, revision: u64) -> CallResult {
+    match result {
+        // An answer replayed for an idempotency key keeps the revision of the first call.
+        Ok(answer) if answer.idempotency_replayed => Ok(answer),
+        Ok(answer) => Ok(Answer { revision, ..answer }),
+        Err(failure) => Err(Failure::at(revision, failure.error)),
+    }
+}
+
+/// Returns true if this many waiting requests should run now. A few requests beside many commands in flight wait for more,
+/// until those commands have their outcome or the hold times out: every turn costs a round of messages and syncs, which is most
+/// of a loaded node's work. A request that finds hardly anything in flight never waits. And turns grow with the time that a
+/// commit takes, until no request waits.
+pub(super) fn is_worth_a_turn(waiting: usize, in_flight: usize) -> bool {
+    waiting > 0 && (in_flight < UNBATCHED_MAX || waiting >= QUEUED_PER_IN_FLIGHT * in_flight)
+}
+
+#[cfg(test)]
+mod tests;

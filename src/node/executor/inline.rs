@@ -1,0 +1,192 @@
+//! Runs a short read-only call on the thread that has received it.
+//!
+//! Handing a call to a reader thread and back takes two wakeups, which cost more than a short call does. But the receiving
+//! thread also serves other clients, so a call gets very little time and memory there. If it fails for any reason, it has had
+//! no effect, and a reader thread runs it again with the real limits.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::Transaction;
+use kvdb_engine::script::{Limits, PreparedCall, Report, Vm, Watchdog};
+use kvdb_replica::storage::memory_only;
+
+use super::pool::time_limit::TimeLimit;
+
+/// The CPU time of a call.
+const TIME_MAX: Duration = Duration::from_micros(300);
+/// Its time by the clock, which includes waiting for the disk or for a core.
+const WALL_TIME_MAX: Duration = Duration::from_millis(10);
+/// Its memory. This also bounds the operations that cannot be interrupted, such as a concatenation.
+const MEMORY_BYTES_MAX: usize = 1 << 20;
+/// Its steps. This rejects in advance what is charged in advance, such as a signature.
+const FUEL_MAX: u64 = 15_000;
+/// After a failure, the thread leaves all calls to the readers for this long, so that failures waste little of its time.
+const PAUSE: Duration = Duration::from_millis(20);
+
+thread_local! {
+    static RUNNER: RefCell<Option<Runner>> = const { RefCell::new(None) };
+}
+
+struct Runner {
+    /// Those of the node. In tests, a thread can serve several nodes.
+    limits: Limits,
+    vm: Vm,
+    paused_until: Instant,
+}
+
+impl Runner {
+    fn new(limits: &Limits) -> Result<Self> {
+        let vm = Vm::without_compiler(Limits {
+            fuel: limits.fuel.min(FUEL_MAX),
+            memory_bytes: limits.memory_bytes.min(MEMORY_BYTES_MAX),
+            output_bytes: limits.output_bytes.min(MEMORY_BYTES_MAX),
+            ..limits.clone()
+        })?;
+        Ok(Runner { limits: limits.clone(), vm, paused_until: Instant::now() })
+    }
+}
+
+struct ShortTime(TimeLimit);
+
+impl Watchdog for ShortTime {
+    fn check(&self) -> Result<()> {
+        let elapsed = self.0.elapsed();
+        self.0.check_at(elapsed)?;
+        match elapsed > TIME_MAX && (elapsed > WALL_TIME_MAX || self.0.computed() > TIME_MAX) {
+            true => Err(Error::Overloaded("the call needs a reader thread".to_owned())),
+            false => Ok(()),
+        }
+    }
+}
+
+/// The result of an attempt.
+pub(super) enum Attempt {
+    /// The call has succeeded, in this time.
+    Done(Report, Duration),
+    /// A reader thread must run it, on this transaction.
+    Deferred(Transaction),
+    /// The call needs rows from the disk.
+    Missed(Transaction),
+}
+
+/// Tries a call on this thread. The transaction must forbid writes.
+pub(super) fn attempt(limits: &Limits, call: &PreparedCall, txn: Transaction) -> Attempt {
+    RUNNER.with_borrow_mut(|runner| {
+        if runner.as_ref().is_none_or(|runner| runner.limits != *limits) {
+            *runner = Runner::new(limits).ok();
+        }
+        let begun = Instant::now();
+        let Some(runner) = runner.as_mut().filter(|runner| runner.paused_until <= begun) else {
+            return Attempt::Deferred(txn);
+        };
+        let reads = txn.reads;
+        let (mut report, has_missed) =
+            memory_only(|| runner.vm.run(call, txn, Rc::new(ShortTime(TimeLimit::start(limits)))));
+        if has_missed {
+            report.txn.reads = reads;
+            return Attempt::Missed(*report.txn);
+        }
+        if report.result.is_ok() {
+            return Attempt::Done(report, begun.elapsed());
+        }
+        runner.paused_until = Instant::now() + PAUSE;
+        // The second run has the same limit on reads as the first.
+        report.txn.reads = reads;
+        Attempt::Deferred(*report.txn)
+    })
+}
+
+/// Tries a call that has missed a row on a thread of the disk pool.
+pub(super) fn attempt_from_disk(
+    vm: &mut Option<Vm>,
+    limits: &Limits,
+    call: &PreparedCall,
+    txn: Transaction,
+) -> Attempt {
+    *vm = vm.take().or_else(|| Vm::new(limits.clone()).ok());
+    let Some(vm) = vm else { return Attempt::Deferred(txn) };
+    let (reads, begun) = (txn.reads, Instant::now());
+    let mut report = vm.run(call, txn, Rc::new(TimeLimit::for_disk_thread(limits)));
+    if report.result.is_ok() {
+        return Attempt::Done(report, begun.elapsed());
+    }
+    report.txn.reads = reads;
+    Attempt::Deferred(*report.txn)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use kvdb_core::kv::memory::MemoryStore;
+    use kvdb_core::kv::{BucketId, Grant, Overlay, Script, ScriptName};
+    use kvdb_engine::script::{self, ScriptCall};
+    use sha2::{Digest, Sha256};
+
+    use super::*;
+
+    /// Returns the response if the call has run on this thread.
+    fn run(source: &str, is_compiled: bool) -> Option<String> {
+        let name = ScriptName::parse("s").unwrap();
+        is_compiled.then(|| script::check(&name, source).unwrap());
+        let (sha256, source) = (Sha256::digest(source).into(), source.to_owned());
+        let call = PreparedCall {
+            call: ScriptCall::new(name, Default::default(), Default::default()),
+            script: Arc::new(Script { version: 1, sha256, mode: Default::default(), source }),
+            grant: Grant::owner(),
+            seed: 0,
+            is_private: false,
+        };
+        let mut txn =
+            Transaction::new(Arc::new(MemoryStore::default()), BucketId(1), Overlay::default(), 0);
+        txn.forbid_writes();
+        match attempt(&Limits::TOOLS, &call, txn) {
+            Attempt::Done(report, _) => {
+                Some(String::from_utf8(report.result.unwrap().body.into()).unwrap())
+            }
+            Attempt::Deferred(txn) | Attempt::Missed(txn) => {
+                assert_eq!(txn.reads, 0);
+                None
+            }
+        }
+    }
+
+    fn pause_for(time: Duration) {
+        RUNNER.with_borrow_mut(|runner| {
+            runner.as_mut().unwrap().paused_until = Instant::now() + time
+        });
+    }
+
+    #[test]
+    fn only_a_short_call_of_a_compiled_script_runs_here() {
+        let short = "kvdb.print(left) left = 1";
+        assert_eq!(run("kvdb.print('never compiled')", false), None);
+        for long in [
+            "kvdb.get('k') while true do pcall(function() while true do end end) end",
+            "kvdb.get('k') kvdb.print(#string.rep('x', 2^21))",
+            "kvdb.jwt.sign({}, {algorithm = 'HS256', key = 'k', ttl = 1})",
+            "error('it fails')",
+        ] {
+            pause_for(Duration::ZERO);
+            assert_eq!(run(short, true).as_deref(), Some("nil"));
+            let before = Instant::now();
+            assert_eq!(run(long, true), None, "{long}");
+            assert!(
+                RUNNER.with_borrow(|runner| runner.as_ref().unwrap().paused_until)
+                    >= before + PAUSE
+            );
+        }
+        pause_for(Duration::from_secs(3600));
+        assert_eq!(run(short, true), None);
+    }
+
+    #[test]
+    fn a_call_gets_little_cpu_time() {
+        let time = ShortTime(TimeLimit::start(&Limits::TOOLS));
+        while time.0.computed() <= TIME_MAX && time.check().is_ok() {}
+        assert!(matches!(time.check(), Err(Error::Overloaded(_))));
+    }
+}

@@ -1,0 +1,523 @@
+//! The executor: runs transactions on the leader, each bucket in order, ahead of the log.
+//!
+//! # The problem
+//!
+//! A script reads keys, computes, and writes. Its writes become one command, which is committed once a majority of
+//! the nodes has it on disk. That takes a millisecond or more. If the next script of the bucket waited for it, a
+//! bucket could run some hundred scripts a second. If it did not wait and read the old state, updates would be lost.
+//!
+//! # The idea
+//!
+//! The next script does not wait. It runs on top of writes that are proposed but not committed yet. These writes are the
+//! bucket's *overlay*. Its command names the last command in the overlay as its predecessor, and `kv::apply` applies a
+//! command only if its predecessor was applied last. The leader bets that earlier commands will be committed, and a lost
+//! bet does no harm: every command that was built on a lost one conflicts by itself, on every node, and runs again.
+//!
+//! ```text
+//!  calls ──► BucketQueue ──► a turn: many requests ──► one batch of proposals ──► raft
+//!               ▲                 each on top of the one before                    │
+//!               └──────────────────────── outcome of each ◄────────────────────────┘
+//!                 applied: answer the caller     conflict, refused: run again
+//! ```
+//!
+//! Only answers wait. A caller hears nothing before its command was applied. A call that wrote nothing waits too: for the
+//! command whose writes it read, and then for proof that this node still led when it ran.
+//!
+//! # Where to look
+//!
+//! The executor only schedules. [`eval`] has the rules of each kind of request.
+//!
+//! | module | purpose |
+//! |---|---|
+//! | [`request`] | a queued request, and the way of its result to the caller |
+//! | [`response_queue`] | the responses of a caller who makes many calls at once |
+//! | [`bucket_queue`] | one bucket's requests: waiting, in flight, failed; what an outcome means for them |
+//! | [`shedding`] | early rejections, once the callers of a bucket give up |
+//! | [`turn`] | one turn of a bucket on a thread: run its requests, propose what they wrote |
+//! | [`suspended`] | the requests that wait for a fetch, a password hash or the disk between two runs |
+//! | [`inline`] | short read-only calls, on the thread that has received them |
+//! | [`pool`] | buckets take turns on a few threads; long scripts move to slow ones |
+//! | [`readers`] | scripts that do not write, on every node; they need no order |
+//! | [`disk_reads`] | the threads that wait for the disk |
+//! | [`trace`] | the times at which a call reaches each stage |
+//!
+//! # What must hold, and what would go wrong
+//!
+//! - **A command is proposed once.** A request runs again only if its command was refused before it was appended, or was
+//!   applied as a conflict. In every other case the answer is *unknown*. Else a counter could count twice.
+//! - **No answer leaves before the command that it depends on was applied.** If the request wrote nothing, a majority must
+//!   have confirmed after it ran that this node still leads in the same term; this includes errors and "not found". Else
+//!   a caller could hear of writes that are lost later, or get old data from a leader that was replaced.
+//! - **Ids never repeat**: an id is the leader's term and one counter per process, which is never set back.
+//! - **No bucket holds up another.** A bucket runs one request at a time, its queue is bounded, and buckets take turns. A
+//!   request that runs long gives its thread's place away.
+
+mod bucket_queue;
+mod bucket_queues;
+mod disk_reads;
+mod inline;
+mod pool;
+mod proposals;
+mod readers;
+mod request;
+mod response_queue;
+mod shedding;
+mod suspended;
+mod trace;
+mod turn;
+mod turn_snapshot;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use tokio::sync::{mpsc, oneshot, watch};
+
+use bucket_queue::{Enqueued, EnqueuedMany};
+use bucket_queues::BucketQueues;
+pub use disk_reads::DiskReads;
+use kvdb_core::clock::ClockAndRandom;
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::transaction::leaves::Leaves;
+use kvdb_core::kv::{BucketId, IdempotencyKey, ScriptName};
+use kvdb_engine::eval::{self, Agenda, Gate, Request};
+use kvdb_engine::eval::{Allowed, BucketRequest, CallResult, Stats, StepResult};
+use kvdb_engine::script;
+use kvdb_replica::raft::{ConfirmLeadership, Proposer};
+use kvdb_replica::storage::State;
+use pool::slow_scripts::SlowScripts;
+use pool::{Pool, threads};
+pub use readers::Readers;
+use request::{QueuedRequest, Reply, Unconfirmed};
+pub use response_queue::{ResponseQueue, is_refusal};
+pub use shedding::Shedding;
+pub use suspended::fetches::Fetcher;
+use suspended::fetches::Fetches;
+pub use suspended::open_sends::{Counted, OpenSends};
+use suspended::passwords::Passwords;
+use trace::Stage;
+pub use trace::Trace;
+
+/// Requests that may wait for one bucket; more are refused.
+const QUEUE_REQUESTS_MAX: usize = 8192;
+/// Requests that may wait or be in flight on the whole node.
+const NODE_REQUESTS_MAX: usize = 32_768;
+/// Further places, for the buckets that have fewer than [`QUIET_REQUESTS`].
+const NODE_RESERVE: usize = 4096;
+const QUIET_REQUESTS: usize = 64;
+/// Buckets that have a cache of index entries, of up to 4 MiB each.
+const RANKING_BUCKETS_MAX: usize = 8;
+/// Pause of a caller with many calls before it asks again whether there is room for the next one.
+const ROOM_PAUSE: Duration = Duration::from_millis(5);
+/// Maximum time for a call's outcome. An election takes less.
+pub const OUTCOME_TIME: Duration = Duration::from_secs(10);
+/// Time after the end of leadership in which a proposed command can still get its outcome, as it does after a handover.
+const DEPOSED_GRACE: Duration = Duration::from_secs(1);
+/// Maximum wait for the threads at shutdown.
+const STOP_TIME: Duration = Duration::from_secs(1);
+/// Answers that wait for one read index together.
+const CONFIRM_BATCH_MAX: usize = 1024;
+
+/// The settings of an executor.
+#[derive(Clone)]
+pub struct Settings {
+    /// Threads of the fast lane.
+    pub threads: usize,
+    /// Requests that may run long at the same time.
+    pub slow_max: usize,
+    /// Running time from which on a request counts as long.
+    pub slow_after: Duration,
+    /// The limits of requests.
+    pub limits: eval::Limits,
+    /// The cost of new password hashes.
+    pub hash_cost: script::HashCost,
+    /// Sends the requests of `kvdb.fetch`.
+    pub fetcher: Fetcher,
+}
+
+/// A request, with the `Idempotency-Key` that its caller gave it.
+pub type Call = (BucketRequest, Option<IdempotencyKey>);
+
+/// The term in which this node leads and may serve; `None` while it may not.
+pub type ReadyTerm = watch::Receiver<Option<u64>>;
+
+/// Runs the requests of all buckets.
+pub struct Executor {
+    queues: BucketQueues,
+    pool: Pool,
+    passwords: Passwords,
+    fetches: Fetches,
+    shedding: Arc<Shedding>,
+    disk_reads: Arc<DiskReads>,
+    slow_scripts: SlowScripts,
+    gate: Gate,
+    /// The cached index entries of the buckets that compute ranks, by bucket and term.
+    leaves: quick_cache::sync::Cache<(BucketId, u64), Leaves>,
+    agenda: Agenda,
+    open_sends: OpenSends,
+    state: Arc<State>,
+    proposer: Proposer,
+    ready: ReadyTerm,
+    clock: Arc<ClockAndRandom>,
+    settings: Settings,
+    /// The number of the next command.
+    sequence: AtomicU64,
+    /// Seconds since the start. Each call notes it: a timer for each would cost far more.
+    seconds: AtomicU32,
+    /// True if a commit takes a long round trip.
+    is_distant: AtomicBool,
+    /// Requests that wait or are in flight.
+    requests: Arc<AtomicUsize>,
+    /// Answers that still need a read index.
+    unconfirmed: mpsc::UnboundedSender<Unconfirmed>,
+    stats: Arc<Stats>,
+    runtime: tokio::runtime::Handle,
+    /// Has a receiver for each thread that holds this executor.
+    running_threads: watch::Sender<()>,
+}
+
+impl Executor {
+    /// Starts the threads, and the task that confirms the answers of requests which wrote nothing.
+    pub fn start(
+        settings: Settings,
+        state: Arc<State>,
+        proposer: Proposer,
+        confirm: impl ConfirmLeadership,
+        ready: ReadyTerm,
+        clock: Arc<ClockAndRandom>,
+        stats: Arc<Stats>,
+    ) -> Result<Arc<Self>> {
+        // Bounded all the same: it holds at most the requests that were admitted.
+        let (unconfirmed, pending) = mpsc::unbounded_channel();
+        tokio::spawn(confirm_answers(pending, confirm));
+        let executor = Arc::new(Executor {
+            queues: BucketQueues::default(),
+            pool: Pool::new(settings.threads, settings.slow_max),
+            passwords: Passwords::new((settings.threads / 2).max(1)),
+            fetches: Fetches::new(Arc::clone(&settings.fetcher)),
+            slow_scripts: SlowScripts::new(settings.slow_after),
+            gate: Gate::default(),
+            leaves: quick_cache::sync::Cache::new(RANKING_BUCKETS_MAX),
+            shedding: Arc::default(),
+            disk_reads: Arc::default(),
+            agenda: Agenda::default(),
+            open_sends: OpenSends::default(),
+            state,
+            proposer,
+            ready,
+            clock,
+            settings,
+            sequence: AtomicU64::new(1),
+            seconds: AtomicU32::new(0),
+            is_distant: AtomicBool::new(false),
+            requests: Arc::default(),
+            unconfirmed,
+            stats,
+            runtime: tokio::runtime::Handle::current(),
+            running_threads: watch::Sender::new(()),
+        });
+        suspended::passwords::start(&executor)?;
+        for number in 0..disk_reads::THREADS {
+            executor
+                .spawn_thread(format!("disk-{number}"), |executor| executor.disk_reads.serve())?;
+        }
+        executor.spawn_thread("keeper".to_owned(), |executor| {
+            threads::keep_started(&executor.pool, |name, lane| {
+                executor.spawn_thread(name, move |executor| turn::run_turns(executor, lane))
+            });
+        })?;
+        Ok(executor)
+    }
+
+    fn spawn_thread(
+        self: &Arc<Self>,
+        name: String,
+        work: impl FnOnce(&Arc<Self>) + Send + 'static,
+    ) -> std::io::Result<()> {
+        let (executor, running) = (Arc::clone(self), self.running_threads.subscribe());
+        let thread = std::thread::Builder::new().name(name).spawn(move || {
+            work(&executor);
+            drop((executor, running));
+        });
+        thread.map(drop)
+    }
+
+    /// Starts, on the current runtime, the tasks that respond to requests which cannot finish.
+    pub fn start_timeouts(self: &Arc<Self>) {
+        tokio::spawn(refuse_requests_after_leadership(Arc::clone(self)));
+        tokio::spawn(answer_late_requests(Arc::clone(self)));
+    }
+
+    /// The work that commands have given to the leader's tasks.
+    #[must_use]
+    pub fn agenda(&self) -> &Agenda {
+        &self.agenda
+    }
+
+    /// The limits of requests.
+    #[must_use]
+    pub fn limits(&self) -> &eval::Limits {
+        &self.settings.limits
+    }
+
+    /// The threads that wait for the disk.
+    #[must_use]
+    pub fn disk_reads(&self) -> &Arc<DiskReads> {
+        &self.disk_reads
+    }
+
+    /// Decides which calls are rejected under overload.
+    #[must_use]
+    pub fn shedding(&self) -> &Arc<Shedding> {
+        &self.shedding
+    }
+
+    /// The outbound requests that a planned handover waits for.
+    #[must_use]
+    pub fn open_sends(&self) -> &OpenSends {
+        &self.open_sends
+    }
+
+    /// Returns true if a script is known to need the slow lane.
+    #[must_use]
+    pub fn is_slow(&self, bucket: BucketId, script: &ScriptName) -> bool {
+        self.slow_scripts.contains(bucket, script)
+    }
+
+    /// Records the round trip to a quorum. If that is short, slow commits are due to the processor or the disk, and larger
+    /// batches are worth their wait.
+    pub fn note_round_trip(&self, time: Duration) {
+        self.is_distant.store(time > 2 * turn::HOLD_TIME, Ordering::Relaxed);
+    }
+
+    /// Sets the commands that the space on the disks allows from now on.
+    pub fn allow(&self, allowed: Allowed) {
+        self.gate.set(allowed);
+    }
+
+    /// Returns true unless the disks have space for deletions at most.
+    #[must_use]
+    pub fn takes_writes(&self) -> bool {
+        self.gate.is_open()
+    }
+
+    /// Queues a request at once, and waits for its answer. If the future is dropped, a request that has not begun never runs.
+    pub fn execute(
+        self: &Arc<Self>,
+        bucket: BucketId,
+        request: BucketRequest,
+        idempotency_key: Option<IdempotencyKey>,
+    ) -> impl Future<Output = CallResult> {
+        // The request is queued outside of the future, which would otherwise carry a copy of it.
+        let ((reply, answer), trace) = (oneshot::channel(), Trace::current());
+        trace.iter().for_each(|trace| trace.reach(Stage::Queued));
+        let arrived = self.admit(bucket).and_then(|admitted| {
+            let mut queued =
+                self.queued((request, idempotency_key), Reply::Single(reply), admitted);
+            let arrived = queued.arrived;
+            queued.trace = trace;
+            self.enqueue(bucket, queued).map(|()| arrived)
+        });
+        async move {
+            let caller = self
+                .shedding
+                .caller(bucket, arrived.inspect_err(|_| self.shedding.note_rejection())?);
+            let stopped = |_| Err(Error::Unknown("the executor stopped".to_owned()).into());
+            let result = answer.await.unwrap_or_else(stopped);
+            caller.serve(result.as_ref().err().map(|failure| &failure.error));
+            result
+        }
+    }
+
+    /// Queues a step of the leader's own work, and waits until it is committed.
+    pub async fn step(&self, bucket: BucketId, request: BucketRequest) -> Result<StepResult> {
+        let (caller, result) = oneshot::channel();
+        let reply = Reply::Step(caller, StepResult::Skipped);
+        self.enqueue(bucket, self.queued((request, None), reply, self.admit(bucket)?))?;
+        result.await.unwrap_or_else(|_| Err(Error::Unknown("the executor stopped".to_owned())))
+    }
+
+    fn queued(
+        &self,
+        (kind, idempotency_key): Call,
+        reply: Reply,
+        admitted: Admitted,
+    ) -> QueuedRequest {
+        let entropy = || script::Entropy(self.clock.bytes());
+        let request = Request::new(kind, idempotency_key, self.clock.seed(), entropy);
+        QueuedRequest::new(request, self.second(), reply, admitted)
+    }
+
+    /// Puts a request into its bucket's queue. Not part of `execute`, whose future would keep the queue's memory for as
+    /// long as it waits.
+    fn enqueue(&self, bucket: BucketId, mut queued: QueuedRequest) -> Result<()> {
+        // Repeats only if another task removes the queue at this moment.
+        let queue = loop {
+            let queue = self.queues.of(bucket);
+            match queue.enqueue(queued)? {
+                Enqueued::Waits { schedule } => {
+                    if schedule {
+                        self.pool.schedule(Arc::clone(&queue));
+                    }
+                    break queue;
+                }
+                Enqueued::Removed(back) => queued = back,
+            }
+        };
+        // If leadership was lost since the call was let in, the other requests were refused before this one came.
+        if self.ready.borrow().is_none() {
+            queue.refuse_waiting();
+        }
+        Ok(())
+    }
+
+    /// Queues calls of one caller, which run in their order. The answers come in `answers`. Waits for as long as too many
+    /// calls of others wait.
+    pub async fn execute_in_order(
+        &self,
+        bucket: BucketId,
+        calls: Vec<Call>,
+        answers: &ResponseQueue,
+    ) {
+        let mut calls = calls.into_iter().map(|call| (call, answers.add())).peekable();
+        let mut requests = VecDeque::new();
+        while calls.peek().is_some() || !requests.is_empty() {
+            while let Some(admitted) = calls.peek().and_then(|_| self.admit(bucket).ok()) {
+                let Some((call, slot)) = calls.next() else { break };
+                requests.push_back(self.queued(call, Reply::InOrder(slot), admitted));
+            }
+            // An empty queue would stay for ever.
+            if !requests.is_empty() {
+                self.enqueue_many(bucket, &mut requests);
+            }
+            if answers.is_closed() {
+                requests.into_iter().for_each(QueuedRequest::refuse_not_leader);
+                let refusal = || Err(Error::NotLeader { leader: None }.into());
+                return calls.for_each(|(_, slot)| slot.answer(refusal()));
+            }
+            if calls.peek().is_some() || !requests.is_empty() {
+                tokio::time::sleep(ROOM_PAUSE).await;
+            }
+        }
+    }
+
+    fn enqueue_many(&self, bucket: BucketId, requests: &mut VecDeque<QueuedRequest>) {
+        let queue = loop {
+            let queue = self.queues.of(bucket);
+            match queue.enqueue_many(requests) {
+                EnqueuedMany::Waits { schedule: true } => {
+                    self.pool.schedule(Arc::clone(&queue));
+                    break queue;
+                }
+                EnqueuedMany::Waits { schedule: false } => break queue,
+                EnqueuedMany::Removed => {}
+            }
+        };
+        // As for a single request.
+        if self.ready.borrow().is_none() {
+            queue.refuse_waiting();
+        }
+    }
+
+    /// Stops the threads once they are idle.
+    pub fn stop(&self) {
+        self.pool.stop();
+        self.passwords.stop();
+        self.disk_reads.stop();
+    }
+
+    /// Waits until the stopped threads have ended, but not for a long script. The last of them could otherwise close the
+    /// database while the process exits, which makes RocksDB abort.
+    pub async fn stopped(&self) {
+        let _ = tokio::time::timeout(STOP_TIME, self.running_threads.closed()).await;
+    }
+
+    fn admit(&self, bucket: BucketId) -> Result<Admitted> {
+        let admitted = Admitted(Arc::clone(&self.requests));
+        let beyond = self.requests.fetch_add(1, Ordering::Relaxed).checked_sub(NODE_REQUESTS_MAX);
+        if beyond.is_some_and(|beyond| {
+            beyond >= NODE_RESERVE || self.queues.load(bucket) >= QUIET_REQUESTS
+        }) {
+            return Err(Error::Overloaded(format!("{NODE_REQUESTS_MAX} calls wait on this node")));
+        }
+        Ok(admitted)
+    }
+
+    fn second(&self) -> u32 {
+        self.seconds.load(Ordering::Relaxed)
+    }
+
+    fn next_sequence(&self) -> u64 {
+        self.sequence.fetch_add(1, Ordering::Relaxed)
+    }
+}
+
+/// A place among the node's requests, free again when the request is gone.
+struct Admitted(Arc<AtomicUsize>);
+
+impl Drop for Admitted {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// Rejects all waiting requests whenever this node stops leading: their callers then turn to the new leader. Proposed
+/// commands get [`DEPOSED_GRACE`] for their outcome, which a node that is cut off would never learn.
+async fn refuse_requests_after_leadership(executor: Arc<Executor>) {
+    let mut ready = executor.ready.clone();
+    while ready.wait_for(Option::is_none).await.is_ok() {
+        executor.queues.all().iter().for_each(|queue| queue.refuse_waiting());
+        if tokio::time::timeout(DEPOSED_GRACE, ready.wait_for(Option::is_some)).await.is_err() {
+            let why = "this node stopped leading before it knew the outcome";
+            executor.queues.all().iter().for_each(|queue| queue.give_up(u32::MAX, why));
+        }
+        if ready.wait_for(Option::is_some).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Answers the callers that have waited for [`OUTCOME_TIME`], for as long as the node runs.
+async fn answer_late_requests(executor: Arc<Executor>) {
+    let late = u32::try_from(OUTCOME_TIME.as_secs()).unwrap_or(u32::MAX);
+    while executor.ready.has_changed().is_ok() {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let now = executor.seconds.fetch_add(1, Ordering::Relaxed) + 1;
+        let before = now.saturating_sub(late);
+        for queue in executor.queues.all() {
+            // Behind a proxy, this may be the only sign that callers have left.
+            if queue.shed_older(before) {
+                executor.shedding.start(queue.bucket);
+            }
+            queue.give_up(before, &no_outcome());
+        }
+        executor.shedding.forget_calm();
+        executor.pool.end_hold();
+    }
+}
+
+/// Says that a call has had no outcome for so long.
+#[must_use]
+pub fn no_outcome() -> String {
+    format!("no outcome within {} s", OUTCOME_TIME.as_secs())
+}
+
+/// Releases the answers of requests that wrote nothing. Many share one read index, which begins after they ran.
+async fn confirm_answers(
+    mut pending: mpsc::UnboundedReceiver<Unconfirmed>,
+    confirm: impl ConfirmLeadership,
+) {
+    let mut batch = Vec::new();
+    while pending.recv_many(&mut batch, CONFIRM_BATCH_MAX).await > 0 {
+        let waiting = std::mem::take(&mut batch);
+        let confirmed = confirm.confirm_leadership();
+        tokio::spawn(async move {
+            let late = |_| Err(Error::Unknown(no_outcome()));
+            let term = tokio::time::timeout(OUTCOME_TIME, confirmed).await.unwrap_or_else(late);
+            for answer in waiting {
+                answer.release(&term);
+            }
+        });
+    }
+}

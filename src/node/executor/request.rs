@@ -1,0 +1,212 @@
+//! A request on its way through the executor.
+
+use std::time::{Duration, Instant};
+
+use kvdb_core::error::{Error, Failure, Result};
+use kvdb_core::kv::IdempotencyKey;
+use kvdb_engine::eval::{CallResult, Output, Request, StepResult};
+use tokio::sync::{oneshot, watch};
+
+use super::Admitted;
+use super::response_queue::Slot;
+use super::suspended::open_sends::Counted;
+use super::trace::{Stage, Trace};
+
+/// The way of an answer to its caller.
+pub(super) enum Reply {
+    /// The caller made one call.
+    Single(oneshot::Sender<CallResult>),
+    /// The caller made many, and hears of them in their order.
+    InOrder(Slot),
+    /// The caller is the leader itself. It gets the result of the last run.
+    Step(oneshot::Sender<Result<StepResult>>, StepResult),
+    /// The caller has its answer already.
+    Given,
+}
+
+impl Reply {
+    /// Returns true if nobody waits for the answer.
+    pub(super) fn is_closed(&self) -> bool {
+        match self {
+            Reply::Single(caller) => caller.is_closed(),
+            Reply::InOrder(slot) => slot.is_closed(),
+            Reply::Step(caller, _) => caller.is_closed(),
+            Reply::Given => true,
+        }
+    }
+
+    /// Waits until the caller of a single call has gone.
+    pub(super) async fn closed(&mut self) {
+        match self {
+            Reply::Single(caller) => caller.closed().await,
+            _ => std::future::pending().await,
+        }
+    }
+
+    /// Returns true if somebody waits for the response, and has room for it.
+    pub(super) fn may_begin(&self) -> bool {
+        match self {
+            Reply::InOrder(slot) => slot.may_begin(),
+            _ => !self.is_closed(),
+        }
+    }
+
+    /// Takes note of a run: keeps the result of a step, or counts a response against the budget of its batch.
+    pub(super) fn note_run(&mut self, output: &Output, step: StepResult) {
+        match (self, output) {
+            (Reply::Step(_, last), _) => *last = step,
+            (Reply::InOrder(slot), Output::Wrote(_, result) | Output::Read(result)) => {
+                slot.count(result);
+            }
+            _ => {}
+        }
+    }
+
+    fn send(self, result: CallResult) {
+        // An error means that the caller has gone.
+        match self {
+            Reply::Single(caller) => drop(caller.send(result)),
+            Reply::InOrder(slot) => slot.answer(result),
+            Reply::Step(caller, step) => {
+                drop(caller.send(result.map(|_| step).map_err(|failure| failure.error)));
+            }
+            Reply::Given => {}
+        }
+    }
+}
+
+/// A request with its place in the queue, and the way back to its caller.
+pub(super) struct QueuedRequest {
+    /// It is boxed because it moves many times.
+    pub(super) request: Box<Request>,
+    /// The number of its last run among those of its bucket.
+    pub(super) run: u64,
+    /// The second of the executor's time in which it came.
+    pub(super) since: u32,
+    pub(super) arrived: Instant,
+    /// True until its rows have been loaded once. Until then, its runs stop at a miss.
+    pub(super) may_rehearse: bool,
+    /// Set from its first `kvdb.fetch` on.
+    pub(super) fetching: Option<Box<Fetching>>,
+    /// Notes when the request reaches each stage, if its caller asked for that.
+    pub(super) trace: Option<Trace>,
+    pub(super) reply: Reply,
+    pub(super) _admitted: Admitted,
+}
+
+/// The state of a call that uses `kvdb.fetch`.
+pub(super) struct Fetching {
+    pub(super) _counted: Counted,
+    /// The time that it has spent between its runs.
+    pub(super) waited: Duration,
+    /// Other attempts with its idempotency key wait until this is dropped.
+    pub(super) claim: Option<watch::Sender<()>>,
+}
+
+impl QueuedRequest {
+    pub(super) fn new(request: Request, since: u32, reply: Reply, _admitted: Admitted) -> Self {
+        QueuedRequest {
+            may_rehearse: request.is_routine(),
+            request: Box::new(request),
+            run: 0,
+            since,
+            arrived: Instant::now(),
+            fetching: None,
+            trace: None,
+            reply,
+            _admitted,
+        }
+    }
+
+    /// Makes a request, and the channel on which its response comes.
+    #[cfg(test)]
+    pub(super) fn of(
+        kind: kvdb_engine::eval::BucketRequest,
+    ) -> (Self, oneshot::Receiver<CallResult>) {
+        let (reply, answer) = oneshot::channel();
+        let request = Request::new(kind, None, 0, Default::default);
+        (Self::new(request, 0, Reply::Single(reply), Admitted(Default::default())), answer)
+    }
+
+    /// Returns true if a password hash was computed for this request, or a response fetched.
+    pub(super) fn is_resumed(&self) -> bool {
+        self.request.script().is_some_and(|call| !call.resumed.is_empty())
+            || self.fetching.is_some()
+            || self.request.idempotency_key.as_ref().is_some_and(IdempotencyKey::is_hardened)
+    }
+
+    /// Returns true if a request of `kvdb.fetch` may have left. The call must then finish, even without its caller: the
+    /// receiver may have spent a one-time code.
+    pub(super) fn has_fetched(&self) -> bool {
+        self.request.script().is_some_and(|call| !call.resumed.fetched.is_empty())
+    }
+
+    /// Returns true if overload may reject it. A batch is slowed down instead, and work that has begun is finished.
+    pub(super) fn may_shed(&self) -> bool {
+        self.run == 0
+            && matches!(self.reply, Reply::Single(_))
+            && self.request.is_routine()
+            && !self.request.keeps_lease()
+    }
+
+    pub(super) fn is_line(&self) -> bool {
+        matches!(self.reply, Reply::InOrder(_))
+    }
+
+    /// Returns true if its caller has gone, and it has had no effect.
+    pub(super) fn is_abandoned(&self) -> bool {
+        self.reply.is_closed() && !self.has_fetched()
+    }
+
+    pub(super) fn reach(&self, stage: Stage) {
+        self.trace.iter().for_each(|trace| trace.reach(stage));
+    }
+
+    pub(super) fn answer(self, mut answer: CallResult) {
+        self.reach(Stage::Committed);
+        // A node passes such a call on to the next leader, which would fetch again without the client's knowledge.
+        if self.has_fetched()
+            && let Err(Failure {
+                error: error @ (Error::NotLeader { .. } | Error::NoLeader(_)),
+                ..
+            }) = &mut answer
+        {
+            let why = "the leader changed after `kvdb.fetch`; nothing was written, and a retry fetches again";
+            *error = Error::Overloaded(why.to_owned());
+        }
+        self.reply.send(answer);
+    }
+
+    /// Answers a request that came before a time, although its outcome is not known. If it has not begun, it never runs. A
+    /// caller of many calls looks at the time itself.
+    pub(super) fn give_up(&mut self, before: u32, why: &str) {
+        if self.since < before && !self.is_line() {
+            let reply = std::mem::replace(&mut self.reply, Reply::Given);
+            reply.send(Err(Error::Unknown(why.to_owned()).into()));
+        }
+    }
+
+    /// Answers that this node does not lead, and that nothing was proposed: the caller may ask the new leader.
+    pub(super) fn refuse_not_leader(self) {
+        self.answer(Err(Error::NotLeader { leader: None }.into()));
+    }
+}
+
+/// An answer that depends on applied state only, and still lacks its read index.
+pub(super) struct Unconfirmed {
+    pub(super) term: u64,
+    pub(super) queued: QueuedRequest,
+    pub(super) answer: CallResult,
+}
+
+impl Unconfirmed {
+    /// Sends the answer if the read index succeeded in the term in which the request ran. Only then was this node the
+    /// one leader all the time.
+    pub(super) fn release(self, confirmed: &Result<u64>) {
+        match confirmed {
+            Ok(term) if *term == self.term => self.queued.answer(self.answer),
+            Ok(_) => self.queued.refuse_not_leader(),
+            Err(error) => self.queued.answer(Err(error.clone().into())),
+        }
+    }
+}

@@ -1,0 +1,398 @@
+//! One turn of a bucket on an executor thread: run its requests, and propose what they wrote.
+//!
+//! A thread runs only requests of its own lane. On a fast thread, the turn ends before a script that is known to compute
+//! for long, and the whole bucket goes to the slow lane; there the turn ends before any other request.
+//! [`pool`](super::pool) explains the lanes.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use kvdb_core::encoding;
+use kvdb_core::error::{Error, Missing, Result};
+use kvdb_core::kv::{Command, CommandId, DIRECTORY, Effect, Overlay};
+use kvdb_core::mutant::{self, Mutant};
+use kvdb_engine::eval::{self, CallResult, Context, Evaluation, Output, Wake, Written};
+use kvdb_engine::script::{Suspension, Vm, Watchdog};
+use kvdb_replica::raft::{Proposal, ProposalOutcome};
+use kvdb_replica::storage::memory_only;
+
+use super::Executor;
+use super::bucket_queue::{BucketQueue, NextStep, Taken, UNBATCHED_MAX};
+use super::pool::stopwatch::Stopwatch;
+use super::pool::{Lane, threads};
+use super::proposals::{TURN_TIME_MAX, TurnProposals};
+use super::request::{QueuedRequest, Unconfirmed};
+use super::suspended::{fetches, rehearsals};
+use super::trace::Stage;
+use super::turn_snapshot::TurnSnapshot;
+
+/// Maximum requests of a turn while another bucket waits.
+const TURN_REQUESTS_MAX: usize = 64;
+/// The same if none waits. The requests of a turn are committed together, so a longer turn costs less for each of them.
+const TURN_REQUESTS_ALONE: usize = 512;
+/// Maximum time of a turn if no other bucket waits.
+const TURN_TIME_ALONE: Duration = Duration::from_millis(8);
+/// The turns that a thread begins within this time send their proposals together.
+const SHARED_TIME_MAX: Duration = Duration::from_millis(1);
+/// Pause before a refused bucket tries again. An election takes longer; a short loss of contact does not.
+const REFUSED_PAUSE: Duration = Duration::from_millis(25);
+/// If the round trip to a quorum is long, requests wait one to two times this for a batch.
+pub(super) const HOLD_TIME: Duration = Duration::from_millis(4);
+
+/// Runs turns on an executor thread, one bucket after another.
+pub(super) fn run_turns(executor: &Arc<Executor>, lane: Lane) {
+    let mut vm = None;
+    threads::serve(&executor.pool, lane, |mut queue, lane| {
+        let (proposals, begun) = (Rc::new(TurnProposals::new(executor)), Instant::now());
+        loop {
+            let mut turn = Turn {
+                executor,
+                queue: &queue,
+                vm: &mut vm,
+                lane: Rc::clone(lane),
+                proposals: Rc::clone(&proposals),
+            };
+            if turn.run() == Ended::HandedOver {
+                return;
+            }
+            let may_continue = lane.get() == Lane::Fast && begun.elapsed() < SHARED_TIME_MAX;
+            let Some(next) = may_continue.then(|| executor.pool.try_next()).flatten() else {
+                break;
+            };
+            proposals.end_later(std::mem::replace(&mut queue, next));
+            // Quiet buckets do not wait for the turn of a busy one.
+            if queue.load() >= UNBATCHED_MAX {
+                proposals.send();
+            }
+        }
+        proposals.send();
+        match executor.end_turn(&queue) {
+            NextStep { schedule: true, pause: false, .. } if lane.get() == Lane::Fast => {
+                executor.pool.reschedule(queue)
+            }
+            next => executor.take_next_step(queue, &next),
+        }
+    });
+}
+
+impl Executor {
+    /// Ends a turn whose proposals are sent.
+    pub(super) fn end_turn(self: &Arc<Self>, queue: &Arc<BucketQueue>) -> NextStep {
+        if self.is_distant.load(Ordering::Relaxed) && queue.needs_hold_timer() {
+            self.runtime.spawn(limit_hold(Arc::clone(self), Arc::clone(queue)));
+        }
+        queue.end_turn()
+    }
+
+    /// Does what a queue asks for after an outcome or a turn.
+    pub(super) fn take_next_step(self: &Arc<Self>, queue: Arc<BucketQueue>, next: &NextStep) {
+        if next.remove {
+            return self.queues.remove_idle(&queue);
+        }
+        if !next.schedule {
+            return;
+        }
+        if !next.pause {
+            return self.pool.schedule(queue);
+        }
+        let executor = Arc::clone(self);
+        self.runtime.spawn(async move {
+            tokio::time::sleep(REFUSED_PAUSE).await;
+            executor.pool.schedule(queue);
+        });
+    }
+}
+
+/// Limits the time for which a queue holds requests back to batch them. They would otherwise wait for a commit, which across
+/// regions adds a round trip.
+async fn limit_hold(executor: Arc<Executor>, queue: Arc<BucketQueue>) {
+    loop {
+        tokio::time::sleep(HOLD_TIME).await;
+        match queue.check_hold() {
+            Some(true) => return executor.pool.schedule(queue),
+            Some(false) => return,
+            None => {}
+        }
+    }
+}
+
+/// The end of a turn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Ended {
+    Here,
+    /// It continues in the slow lane: the bucket does not belong to this thread any more.
+    HandedOver,
+}
+
+struct Turn<'t> {
+    executor: &'t Arc<Executor>,
+    queue: &'t Arc<BucketQueue>,
+    /// Made when the thread runs its first script.
+    vm: &'t mut Option<Vm>,
+    lane: Rc<Cell<Lane>>,
+    proposals: Rc<TurnProposals>,
+}
+
+impl Turn<'_> {
+    fn run(&mut self) -> Ended {
+        let begun = Instant::now();
+        let Some(term) = *self.executor.ready.borrow() else {
+            self.queue.refuse_waiting();
+            return Ended::Here;
+        };
+        self.queue.shed(&self.executor.shedding);
+        let mut snapshot = None;
+        for number in 1..=TURN_REQUESTS_ALONE {
+            let (queued, overlay) =
+                match self.queue.take(term, |queued| self.is_for_this_lane(queued)) {
+                    Taken::Request(queued, overlay) => (queued, overlay),
+                    Taken::NotAccepted if self.lane.get() == Lane::Fast => {
+                        if self.hand_over(term) {
+                            return Ended::HandedOver;
+                        }
+                        continue;
+                    }
+                    Taken::NotAccepted | Taken::Nothing => return Ended::Here,
+                };
+            if self.queue.bucket == DIRECTORY || overlay.is_placing() {
+                // Deletions of buckets change the directory too, and do not go through its queue.
+                snapshot = None;
+            }
+
+            if self.proposals.has_earlier_turns() && !queued.request.is_short_or_watched() {
+                self.proposals.send();
+            }
+            self.run_request(term, queued, overlay, &mut snapshot);
+            let elapsed = begun.elapsed();
+            let is_long = number >= TURN_REQUESTS_MAX || elapsed > TURN_TIME_MAX;
+            let others_wait = || {
+                self.lane.get() != Lane::Fast
+                    || self.proposals.has_earlier_turns()
+                    || self.executor.pool.has_ready_bucket()
+            };
+            if elapsed > TURN_TIME_ALONE || (is_long && others_wait()) {
+                break;
+            }
+        }
+        Ended::Here
+    }
+
+    /// Returns true if this thread's lane runs such a request.
+    fn is_for_this_lane(&self, queued: &QueuedRequest) -> bool {
+        let in_the_slow_lane = self.lane.get() == Lane::Slow;
+        queued
+            .request
+            .script()
+            .is_some_and(|call| self.executor.slow_scripts.contains(self.queue.bucket, &call.name))
+            == in_the_slow_lane
+    }
+
+    /// Gives the bucket to the slow lane for its next request, and returns true. If that lane is full, refuses the request.
+    fn hand_over(&self, term: u64) -> bool {
+        // Sent first: another thread will propose what follows.
+        self.proposals.send();
+        let Err(full) = self.executor.pool.hand_over(Arc::clone(self.queue)) else { return true };
+        if let Taken::Request(queued, overlay) =
+            self.queue.take(term, |queued| !self.is_for_this_lane(queued))
+        {
+            self.queue.return_overlay(overlay);
+            queued.answer(Err(full.into()));
+        }
+        false
+    }
+
+    fn run_request(
+        &mut self,
+        term: u64,
+        queued: QueuedRequest,
+        mut overlay: Overlay,
+        snapshot: &mut Option<TurnSnapshot>,
+    ) {
+        if snapshot.is_some() {
+            // Only from the second request on: a turn with one request would fill the cache in vain.
+            overlay.share_setup();
+        } else {
+            match TurnSnapshot::of(self.queue.bucket, self.executor.state.view()) {
+                Ok(Some(found)) => {
+                    overlay.trim(&found.meta);
+                    overlay.leaves = self.executor.leaves.get(&(self.queue.bucket, term));
+                    *snapshot = Some(found);
+                }
+                Ok(None) => {
+                    let name = format!("bucket number {}", self.queue.bucket.0);
+                    let missing = Err(Error::not_found(Missing::Bucket, name).into());
+                    return self.answer_read(term, queued, missing, Overlay::default());
+                }
+                Err(error) => {
+                    self.queue.return_overlay(overlay);
+                    return queued.answer(Err(error.into()));
+                }
+            }
+        }
+        let Some(TurnSnapshot { view, meta }) = snapshot else { return };
+        let (executor, bucket) = (self.executor, self.queue.bucket);
+        let stopwatch = Rc::new(Stopwatch::start(&self.proposals, &self.lane));
+        let mut context = Context {
+            request: &queued.request,
+            bucket,
+            view,
+            meta,
+            now: executor.clock.now_ms(),
+            next_id: &|| CommandId { term, seq: executor.next_sequence() },
+            limits: &executor.settings.limits,
+            stats: &executor.stats,
+            vm: self.vm,
+            watchdog: Rc::clone(&stopwatch) as Rc<dyn Watchdog>,
+        };
+        queued.reach(Stage::Begun);
+        let evaluate = || eval::evaluate(&mut context, overlay);
+        let (evaluation, has_missed) =
+            if queued.may_rehearse { memory_only(evaluate) } else { (evaluate(), false) };
+        if has_missed {
+            self.queue.return_overlay(evaluation.overlay);
+            return rehearsals::submit(executor, self.queue, queued);
+        }
+        queued.reach(Stage::Ran);
+        self.note_time(&queued, &stopwatch);
+        let took = stopwatch.begun().elapsed();
+        let waited =
+            if queued.is_resumed() { Duration::ZERO } else { stopwatch.begun() - queued.arrived };
+        executor.stats.usage.add_run(
+            bucket,
+            queued.request.script(),
+            waited,
+            took,
+            queued.is_line(),
+        );
+        self.finish_run(term, queued, evaluation);
+    }
+
+    /// Proposes a run's command, responds, or suspends its request.
+    fn finish_run(
+        &self,
+        term: u64,
+        mut queued: QueuedRequest,
+        Evaluation { mut overlay, output, step, wake }: Evaluation,
+    ) {
+        let (executor, bucket) = (self.executor, self.queue.bucket);
+        queued.reply.note_run(&output, step);
+        wake.after_run(&executor.agenda, bucket);
+        if std::mem::take(&mut overlay.wants_leaves) {
+            executor.leaves.insert((bucket, term), overlay.leaves.get_or_insert_default().clone());
+        }
+        match output {
+            Output::Wrote(written, answer) => {
+                self.propose((queued, answer), written, wake, overlay)
+            }
+            Output::Read(answer) => self.answer_read(term, queued, answer, overlay),
+            Output::Suspended(work) => {
+                self.queue.return_overlay(overlay);
+                let passwords = &executor.passwords;
+                match work {
+                    Suspension::Password(input) => passwords.submit(bucket, queued, Some(input)),
+                    Suspension::Digest => passwords.submit(bucket, queued, None),
+                    Suspension::Fetch(fetch) => {
+                        fetches::submit(self.executor, self.queue, queued, *fetch)
+                    }
+                }
+            }
+            Output::Refused(error) => {
+                self.queue.return_overlay(overlay);
+                queued.answer(Err(error.into()));
+            }
+        }
+    }
+
+    /// Notes how long a script has computed, if it took long or was known to.
+    fn note_time(&self, queued: &QueuedRequest, stopwatch: &Stopwatch) {
+        if self.lane.get() != Lane::Fast
+            && let Some(call) = queued.request.script()
+        {
+            let computed = stopwatch.computed();
+            self.executor.slow_scripts.note(self.queue.bucket, &call.name, computed);
+        }
+    }
+
+    /// Proposes the command of a request, and lets the next request run on its writes.
+    fn propose(
+        &self,
+        (queued, answer): (QueuedRequest, CallResult),
+        written: Written,
+        wake: Wake,
+        mut overlay: Overlay,
+    ) {
+        let payload = match self.encode(&written.command) {
+            Ok(bytes) => bytes,
+            Err(error) => {
+                self.queue.return_overlay(overlay);
+                return queued.answer(Err(error.into()));
+            }
+        };
+        let id = written.command.id;
+        let answer_now = mutant::is(Mutant::AnswerBeforeApply)
+            && matches!(written.command.effect, Effect::Write(_));
+        written.add_to(&mut overlay);
+        let revision = overlay.revision();
+        let Some(is_first) = self.queue.put_in_flight((queued, answer), overlay, id, payload.len())
+        else {
+            return;
+        };
+        // Across regions, waiting for the commits of other buckets would add a long round trip.
+        let holds_others = is_first && !self.executor.is_distant.load(Ordering::Relaxed);
+        if holds_others {
+            self.executor.pool.begin_commit();
+        }
+        let (executor, queue) = (Arc::clone(self.executor), Arc::clone(self.queue));
+        let done = move |outcome| {
+            wake.after_outcome(&executor.agenda, queue.bucket);
+            settle(&executor, queue, id, outcome);
+            if holds_others {
+                executor.pool.end_commit();
+            }
+        };
+        let payload = payload.into();
+        self.proposals.push(Proposal { payload, done: Box::new(done) });
+        if answer_now {
+            let applied = ProposalOutcome::Applied { revision };
+            settle(self.executor, Arc::clone(self.queue), id, applied);
+        }
+    }
+
+    /// Encodes a command, if the space on the disks allows it.
+    fn encode(&self, command: &Command) -> Result<Vec<u8>> {
+        self.executor.gate.check(&command.effect)?;
+        encoding::encode(command)
+    }
+
+    /// Answers a request that wrote nothing: after the commands in flight, and after a read index.
+    fn answer_read(&self, term: u64, queued: QueuedRequest, answer: CallResult, overlay: Overlay) {
+        if answer.is_err() && mutant::is(Mutant::ErrorNotConfirmed) {
+            self.queue.return_overlay(overlay);
+            return queued.answer(answer);
+        }
+        if let Some((queued, answer)) = self.queue.keep_answer(queued, answer, overlay) {
+            confirm(self.executor, Unconfirmed { term, queued, answer });
+        }
+    }
+}
+
+/// Gives a command's outcome to its queue, which answers the request or keeps it to run again.
+fn settle(
+    executor: &Arc<Executor>,
+    queue: Arc<BucketQueue>,
+    id: CommandId,
+    outcome: ProposalOutcome,
+) {
+    let next = queue.settle(id, outcome, |unconfirmed| confirm(executor, unconfirmed));
+    executor.take_next_step(queue, &next);
+}
+
+fn confirm(executor: &Executor, unconfirmed: Unconfirmed) {
+    if let Err(refused) = executor.unconfirmed.send(unconfirmed) {
+        let gone = Error::Unknown("the node is shutting down".to_owned());
+        refused.0.queued.answer(Err(gone.into()));
+    }
+}

@@ -1,0 +1,189 @@
+//! This node's part in one Raft group: its log, data, executor and reads.
+//!
+//! The nodes of a group keep the same buckets. They agree on one log of commands (`raft`), and each applies it to
+//! its own state (`storage`, `kv`). One of them leads: it alone runs transactions that write, in `executor`, and
+//! appends what they changed. Every node answers reads and runs scripts that only read.
+//!
+//! ```text
+//!             Node: identity, clock, tickets, joining, the port for peers
+//!               │ owns
+//!             Group ──► executor ──► raft ══ the same group on other nodes
+//!               │                     │ committed entries
+//!               └── reads ◄─────────── state
+//! ```
+//!
+//! A caller can ask these things of a group:
+//!
+//! | to | see |
+//! |---|---|
+//! | write or run a script, on the leader | [`calls`] |
+//! | learn who leads, hand a request to the leader | [`leader`] |
+//! | read, on any node | [`read`], [`readonly`] |
+//!
+//! Beside Raft's own tasks, [`readiness`] decides when a new leader may serve, and [`sweep`] removes what has
+//! expired; [`disk`] refuses writes before a disk is full; [`integrity`] counts the
+//! rows again. [`runner`] runs all periodic tasks, and [`driver`] the leader's work in steps.
+//!
+//! # A new leader
+//!
+//! Winning an election is not enough to serve. The new leader first applies every entry of earlier terms, because a
+//! script must see everything that was acknowledged. Then it sets `ready_term` to its term, and calls
+//! may run; their commands carry that term. When it stops leading, `ready_term` becomes `None`, and calls that wait are
+//! refused. So no call runs on old state, and a call that wrote nothing is not answered by a leader that was replaced.
+//!
+//! A cluster has one group, and every bucket lives in it. Features such as watches and jobs are [services](crate::services).
+
+mod calls;
+mod credentials;
+mod disk;
+pub(crate) mod driver;
+mod freshness;
+mod host;
+mod integrity;
+mod leader;
+mod next_expiries;
+mod read;
+mod readiness;
+mod readonly;
+mod runner;
+mod sender;
+mod start;
+mod status;
+mod sweep;
+mod upkeep;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use kvdb_core::kv::SharedView;
+use kvdb_core::progress::Meter;
+use kvdb_engine::eval::Stats;
+use kvdb_replica::raft::{LogStore, RaftGroup, SharedQuery};
+use kvdb_replica::storage::State;
+use parking_lot::Mutex;
+use tokio::sync::watch::{Receiver, Sender};
+
+use crate::executor::{Counted, Executor, Readers};
+use disk::Disk;
+
+pub use crate::executor::Fetcher;
+pub use disk::DISK;
+pub(crate) use freshness::STATE_AGE_MAX;
+pub use host::Host;
+pub use integrity::Check;
+pub use kvdb_replica::raft::{Change, Commit, Kind};
+pub use leader::Leader;
+pub(crate) use leader::api_member;
+pub use read::{Consistency, READ_INDEX, ReadIndex};
+pub use readiness::{DISKS_FULL, NoWrites};
+pub use readonly::{DryRun, ViewRun};
+pub use runner::{Next, Round, RunOn, Runner};
+pub use sender::describe_response;
+pub use start::{refuse_lost_log, refuse_old_identity};
+pub use upkeep::TickRequest;
+
+/// A node's part in a Raft group. Cheap to clone.
+#[derive(Clone)]
+pub struct Group(Arc<Inner>);
+
+struct Inner {
+    host: Arc<Host>,
+    log: LogStore,
+    state: Arc<State>,
+    raft: RaftGroup,
+    executor: Arc<Executor>,
+    /// The threads that run scripts which do not write.
+    readers: Arc<Readers>,
+    script_stats: Arc<Stats>,
+    sender: Arc<sender::Sender>,
+    /// True while the state is too old for streams. They read it for each event.
+    is_outdated: AtomicBool,
+    next_expiries: next_expiries::NextExpiries,
+    /// The time by which the leader's clock was last seen to be ahead of this node's, in milliseconds.
+    leader_offset_ms: AtomicI64,
+    /// The term in which this node leads and may serve; `None` while it may not.
+    ready_term: Receiver<Option<u64>>,
+    /// Time without a response of a quorum after which this leader stops serving.
+    quorum_age_max: Duration,
+    /// Reads that wait for a read index of another leader, and share it.
+    read_indexes: SharedQuery<ReadIndex>,
+    /// Reads that wait for a linearizable view on this leader, and share it.
+    views: SharedQuery<(SharedView, u64)>,
+    disk: Disk,
+    /// The last check of the data.
+    check: Sender<Option<Check>>,
+    scrub_meter: Meter,
+    /// Number of times that this node got a new copy of the data.
+    renewals: AtomicU64,
+    /// The reason why the data counts as damaged, if it does.
+    damage: Sender<Option<String>>,
+    /// Has seen the first value of `damage` only, if that was `None`.
+    never_damaged: Option<Receiver<Option<String>>>,
+    /// True if the leader said that this node is not a member.
+    removed: AtomicBool,
+    /// On the leader: the commit index, and the time since which entries after it have been waiting.
+    uncommitted: Mutex<Option<(u64, Instant)>>,
+    /// The time since which this node has been waiting to apply a committed entry.
+    behind_since: Mutex<Option<Instant>>,
+}
+
+impl Group {
+    /// The consensus of this group.
+    #[must_use]
+    pub fn raft(&self) -> &RaftGroup {
+        &self.0.raft
+    }
+
+    /// The ID of the cluster.
+    #[must_use]
+    pub fn cluster_id(&self) -> &str {
+        self.0.host.identity.cluster_id().unwrap_or_default()
+    }
+
+    /// Waits for the open sends to be settled, for a limited time. No other begins while the result lives.
+    pub async fn finish_sends(&self) -> Counted {
+        self.0.executor.open_sends().finish(None).await
+    }
+
+    pub(crate) fn host(&self) -> &Arc<Host> {
+        &self.0.host
+    }
+
+    pub(crate) fn executor(&self) -> &Executor {
+        &self.0.executor
+    }
+
+    pub(crate) fn stats(&self) -> &Stats {
+        &self.0.script_stats
+    }
+
+    pub(crate) fn sender(&self) -> &sender::Sender {
+        &self.0.sender
+    }
+
+    /// Follows the term in which this node leads and may serve.
+    pub(crate) fn ready_term(&self) -> Receiver<Option<u64>> {
+        self.0.ready_term.clone()
+    }
+
+    /// Follows the reason why this node's data counts as corrupt.
+    pub(crate) fn follow_damage(&self) -> Receiver<Option<String>> {
+        self.0.damage.subscribe()
+    }
+
+    /// The number of times that this node has received a new copy of the data.
+    pub(crate) fn renewals(&self) -> u64 {
+        self.0.renewals.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn log(&self) -> &LogStore {
+        &self.0.log
+    }
+
+    /// The group's state on this node.
+    #[must_use]
+    pub fn state(&self) -> &State {
+        &self.0.state
+    }
+}

@@ -1,0 +1,62 @@
+//! Figures and digests of a group on this node.
+
+use std::sync::atomic::Ordering;
+
+use kvdb_core::api::{BucketDigest, Digest};
+use kvdb_core::error::Result;
+use kvdb_core::kv::store;
+use kvdb_core::mutant::{self, Mutant};
+use kvdb_core::progress::Progress;
+use kvdb_replica::raft::applied_index;
+
+use super::Group;
+
+impl Group {
+    /// Returns true if the leader said that this node is not a member.
+    #[must_use]
+    pub fn is_removed(&self) -> bool {
+        self.0.removed.load(Ordering::Relaxed)
+    }
+
+    /// The progress of the scrub, if one is running.
+    #[must_use]
+    pub fn scrub_progress(&self) -> Option<Progress> {
+        self.0.scrub_meter.read()
+    }
+
+    /// Entries appended to the log since the start, and the syncs that it took.
+    #[must_use]
+    pub fn log_activity(&self) -> (u64, u64) {
+        (self.0.log.appended_entries(), self.0.log.fsyncs())
+    }
+
+    /// Messages of Raft sent to peers since the start, and their bytes.
+    #[must_use]
+    pub fn peer_traffic(&self) -> (u64, u64) {
+        self.0.raft.traffic()
+    }
+
+    /// Digests of the local state, all of one moment. If two nodes differ at the same applied index, one of them is
+    /// damaged.
+    pub fn digest(&self) -> Result<Digest> {
+        let view = self.0.state.view();
+        let mut metas = store::buckets(&*view)?;
+        if mutant::is(Mutant::LyingDigest) {
+            metas.iter_mut().for_each(|(_, meta)| meta.digest = 0);
+        }
+        let applied_index = applied_index(&*view)?;
+        let digest = store::digest(&metas)?;
+        let buckets = metas
+            .into_iter()
+            .map(|(id, meta)| BucketDigest {
+                name: meta.name.into(),
+                id: id.0,
+                revision: meta.revision,
+                keys: meta.counts.keys,
+                bytes: meta.counts.bytes,
+                digest: format!("{:032x}", meta.digest),
+            })
+            .collect();
+        Ok(Digest { applied_index, digest, buckets })
+    }
+}

@@ -1,0 +1,191 @@
+//! Compares this node's clock with the voters' every second, and hands leadership on where it is off.
+//! [`kvdb_core::clock`] explains the rules.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use kvdb_core::clock::{Clock, Clocks, Comparison, Skew, apart, is_skewed};
+use kvdb_replica::peer::{MemberInfo, NodeId};
+
+use super::Node;
+use super::peer_messages::CLOCK;
+use crate::group::Next;
+
+const LOG: &str = "kvdb::node::clock";
+/// Time for a voter to take leadership over.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time for a voter's answer. The answer may be wrong by half of the time that it took.
+const ASK_TIMEOUT: Duration = Duration::from_millis(500);
+/// Time for which the last answer of a silent voter counts.
+const REMEMBERED_MS: i64 = 10_000;
+
+impl Node {
+    /// The node's clock.
+    pub(super) fn clock(&self) -> &Clock {
+        self.0.host.clock.clock()
+    }
+
+    /// Returns true if this node's clock is good, and that of a member is too far from the voters' median.
+    pub(super) async fn has_wrong_clock(&self, member: &MemberInfo) -> bool {
+        let Some((_, other)) = ask(self, member).await else { return false };
+        let (own, monotonic) = self.clock().read();
+        let skew = self.clock_skew();
+        let median = own.from(monotonic).time.saturating_sub(skew.offset_ms);
+        !skew.is_skewed && apart(other.time, median) > self.0.clock_skew_max_ms
+    }
+}
+
+/// The last answer of each voter, as distances from the monotonic clock, with its time.
+#[derive(Default)]
+struct Known(BTreeMap<NodeId, (Clocks, i64)>);
+
+impl Known {
+    fn note(&mut self, said: &[(NodeId, Clocks)], monotonic_ms: i64) {
+        self.0.extend(said.iter().map(|(id, clocks)| (*id, (*clocks, monotonic_ms))));
+    }
+
+    fn forget(&mut self, voters: &[MemberInfo], monotonic_ms: i64) {
+        self.0.retain(|id, (_, at)| {
+            monotonic_ms - *at <= REMEMBERED_MS && voters.iter().any(|voter| voter.id == *id)
+        });
+    }
+
+    fn clocks(&self) -> Vec<Clocks> {
+        self.0.values().map(|(clocks, _)| *clocks).collect()
+    }
+}
+
+/// State that one round of comparing leaves for the next.
+#[derive(Default)]
+pub(super) struct Rounds {
+    known: Known,
+    /// Attempts to hand over in a row.
+    attempts: usize,
+    /// True if the wall clock had stepped away in the last round.
+    stepped: bool,
+}
+
+impl Rounds {
+    pub(super) async fn compare(&mut self, node: &Node) -> Next {
+        let own_id = node.0.host.identity.node_id;
+        let voters: Vec<_> =
+            node.group().raft().members().into_iter().filter(|m| m.voter).collect();
+        let others = voters.iter().filter(|voter| voter.id != own_id);
+        let said = join_all(others.map(|voter| ask(node, voter))).await;
+        let said: Vec<_> = said.into_iter().flatten().collect();
+        let (_, monotonic) = node.clock().read();
+        self.known.note(&said, monotonic);
+        self.known.forget(&voters, monotonic);
+        let known = self.known.clocks();
+        let compare = || {
+            let (own, monotonic) = node.clock().read();
+            let votes = voters.iter().any(|voter| voter.id == own_id);
+            let (own, bound_ms) = (own.from(monotonic), node.0.clock_skew_max_ms);
+            Comparison { own, votes, others: &known, voters: voters.len(), bound_ms }.result()
+        };
+        let mut now = compare();
+        self.heed_step(node, now.follow);
+        if now.follow {
+            now = compare();
+        }
+        tell(node, now.skew);
+        if let Some(median) = now.median.filter(|_| node.group().leads() && is_skewed(now.skew)) {
+            self.hand_on(node, said, median).await;
+            self.attempts += 1;
+        } else {
+            self.attempts = 0;
+        }
+        Next::Interval
+    }
+
+    /// Follows a step of the wall clock if that is right; logs once if it is not.
+    fn heed_step(&mut self, node: &Node, follow: bool) {
+        let (own, _) = node.clock().read();
+        let by_ms = own.wall.saturating_sub(own.time);
+        if follow {
+            node.clock().follow();
+            tracing::warn!(target: LOG, by_ms, "the wall clock has stepped, and is followed");
+        } else if own.stepped() && !self.stepped {
+            tracing::warn!(
+                target: LOG,
+                by_ms,
+                "the wall clock has stepped: not followed until a majority agrees"
+            );
+        }
+        self.stepped = own.stepped() && !follow;
+    }
+
+    /// Hands leadership to a voter whose clock is good. Each try takes another voter, since one may be unable to lead.
+    async fn hand_on(&self, node: &Node, mut said: Vec<(NodeId, Clocks)>, median: i64) {
+        let away = |clocks: &Clocks| apart(clocks.time, median);
+        said.retain(|(_, clocks)| away(clocks) <= node.0.clock_skew_max_ms);
+        said.sort_by_cached_key(|(id, clocks)| {
+            (node.0.host.avoids_leading(*id), node.group().raft().distance(*id), away(clocks))
+        });
+        let Some((to, _)) = said.get(self.attempts % said.len().max(1)) else { return };
+        let moved = node.group().raft().transfer_leader(*to);
+        match tokio::time::timeout(node.group().raft().with_distance(HANDOVER_TIMEOUT), moved).await
+        {
+            Ok(Ok(())) => {
+                tracing::info!(target: LOG, to, "handed over leadership to a better clock")
+            }
+            _ => {
+                tracing::warn!(target: LOG, to, "could not hand over leadership to a better clock yet")
+            }
+        }
+    }
+}
+
+/// Asks a voter for its clocks. Returns them as distances from this process's monotonic clock at half of the round trip.
+async fn ask(node: &Node, voter: &MemberInfo) -> Option<(NodeId, Clocks)> {
+    let (_, sent) = node.clock().read();
+    let asked = node.0.host.peers.ask_member::<_, Clocks>(voter, CLOCK, &());
+    let answer = tokio::time::timeout(node.group().raft().with_distance(ASK_TIMEOUT), asked)
+        .await
+        .ok()?
+        .ok()?;
+    let (_, received) = node.clock().read();
+    Some((voter.id, answer.from(sent.midpoint(received))))
+}
+
+fn tell(node: &Node, skew: Option<Skew>) {
+    let was_skewed = is_skewed(node.0.host.skew.send_replace(skew));
+    let offset_ms = skew.unwrap_or_default().offset_ms;
+    match (was_skewed, is_skewed(skew)) {
+        (false, true) => tracing::error!(
+            target: LOG,
+            offset_ms,
+            "this node's clock is too far from the others': set it right, it stamps no commands"
+        ),
+        (true, false) => {
+            tracing::info!(target: LOG, offset_ms, "this node's clock counts as good again")
+        }
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kvdb_replica::peer::Peer;
+
+    use super::*;
+
+    fn at(ms: i64) -> Clocks {
+        Clocks { time: ms, wall: ms }
+    }
+
+    #[test]
+    fn what_was_said_long_ago_is_forgotten() {
+        let voter = |id| MemberInfo { id, peer: Peer::default(), voter: true };
+        let mut known = Known::default();
+        known.note(&[(2, at(1)), (3, at(2))], 1000);
+        known.note(&[(3, at(5))], 2000);
+        known.forget(&[voter(2), voter(3)], 1000 + REMEMBERED_MS);
+        assert_eq!(known.clocks(), [at(1), at(5)]);
+        known.forget(&[voter(2), voter(3)], 1001 + REMEMBERED_MS);
+        assert_eq!(known.clocks(), [at(5)]);
+        known.forget(&[voter(2)], 2000);
+        assert!(known.clocks().is_empty(), "no voter any more");
+    }
+}

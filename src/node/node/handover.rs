@@ -1,0 +1,197 @@
+//! Chooses a successor, and hands leadership to it.
+//!
+//! A leader that could stay hands over only to a voter that is clearly better. Otherwise leadership would circle when all
+//! disks are slow.
+
+use std::time::{Duration, Instant};
+
+use kvdb_replica::peer::NodeId;
+
+use super::Node;
+use super::members::ask_all;
+use super::peer_messages::Condition;
+use super::stall::STALLED_AFTER;
+use crate::group::Next;
+
+/// Time for one voter to take over.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(3);
+/// A successor's slowest recent write must be this many times shorter than the leader's stall.
+const FASTER_BY: u32 = 3;
+/// Pause between two searches for a successor.
+const SEARCH_PAUSE: Duration = Duration::from_millis(500);
+/// Pause after a failed handover that was not urgent. Each attempt interrupts writes.
+const RETRY_PAUSE: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Reason {
+    /// This node shuts down, or its data is corrupt.
+    Leaving,
+    /// Its disk has hung for this time.
+    DiskStalled(Duration),
+    AvoidsLeading,
+}
+
+/// Another voter, as it has described itself.
+#[derive(Clone, Debug, Default)]
+struct Voter {
+    id: NodeId,
+    distance: u128,
+    /// True if it did not respond to the latest poll.
+    is_silent: bool,
+    is_corrupt: bool,
+    sync_ms: u64,
+    condition: Condition,
+}
+
+/// The voters to try, best first.
+fn successors(reason: Reason, others: &[Voter]) -> Vec<NodeId> {
+    let stall = if let Reason::DiskStalled(stall) = reason { stall } else { STALLED_AFTER };
+    let is_fast = |ms| Duration::from_millis(ms) < stall / FASTER_BY;
+    let own_vote = usize::from(!matches!(reason, Reason::DiskStalled(_)));
+    let is_fit = |voter: &Voter| {
+        let Condition { is_stopping, is_behind, disk_is_full, clock_is_off, .. } = voter.condition;
+        let votes = others.iter().filter(|other| {
+            !other.is_silent
+                && is_fast(other.condition.stall_ms)
+                && !voter.condition.unreachable.contains(&other.id)
+        });
+        !(voter.is_silent || is_stopping || is_behind || disk_is_full || clock_is_off)
+            && is_fast(voter.condition.slowest_write_ms.max(voter.sync_ms))
+            && 2 * (votes.count() + own_vote) > others.len() + 1
+    };
+    let mut voters: Vec<_> = others.iter().filter(|voter| !voter.is_corrupt).collect();
+    voters.retain(|voter| match reason {
+        Reason::Leaving => !voter.is_silent,
+        Reason::DiskStalled(_) => is_fit(voter),
+        Reason::AvoidsLeading => is_fit(voter) && !voter.condition.avoids_leading,
+    });
+    voters.sort_by_key(|voter| (!is_fit(voter), voter.condition.avoids_leading, voter.distance));
+    voters.into_iter().map(|voter| voter.id).collect()
+}
+
+impl Node {
+    /// Hands over to any voter that can lead.
+    pub(super) async fn hand_over(self) {
+        let _no_sends = self.group().finish_sends().await;
+        if self.group().leads() {
+            self.transfer_to(
+                Reason::Leaving,
+                successors(Reason::Leaving, &self.poll_voters().await),
+            )
+            .await;
+        }
+    }
+
+    /// Hands over if this leader's disk is stalled or it avoids leading, and there is a better voter.
+    /// `failed_at` is the time of the last planned handover that failed.
+    pub(super) async fn reconsider_leading(&self, failed_at: &mut Option<Instant>) -> Next {
+        let is_paused = failed_at.is_some_and(|at| at.elapsed() < RETRY_PAUSE);
+        let reason = || {
+            self.reason_to_resign().filter(|reason| !is_paused || *reason != Reason::AvoidsLeading)
+        };
+        if reason().is_none() {
+            return Next::Interval;
+        }
+        let voters = self.poll_voters().await;
+        // The disk may have recovered during the poll.
+        let Some(reason) = reason() else { return Next::Interval };
+        let successors = successors(reason, &voters);
+        if reason != Reason::AvoidsLeading {
+            // A stalled leader may be unable to record the outcome of its sends, so it does not wait for them.
+            self.transfer_to(reason, successors).await;
+        } else if !successors.is_empty() {
+            let _no_sends = self.group().finish_sends().await;
+            self.transfer_to(reason, successors).await;
+            *failed_at = self.group().leads().then(Instant::now);
+        }
+        Next::NotBefore(SEARCH_PAUSE)
+    }
+
+    fn reason_to_resign(&self) -> Option<Reason> {
+        let avoids = self.0.avoids_leading && self.group().is_ready_leader();
+        let reason =
+            self.disk_stall().map(Reason::DiskStalled).or(avoids.then_some(Reason::AvoidsLeading));
+        reason.filter(|_| self.group().leads())
+    }
+
+    async fn poll_voters(&self) -> Vec<Voter> {
+        let (raft, began) = (self.group().raft(), Instant::now());
+        ask_all(self).await;
+        let others =
+            raft.members().into_iter().filter(|member| member.voter && member.id != self.id());
+        let describe = |id| {
+            let report = self.answer_of(id);
+            let is_silent = report.as_ref().is_none_or(|report| report.at < began);
+            let about = report.map(|report| report.about).unwrap_or_default();
+            Voter {
+                id,
+                distance: raft.distance(id),
+                is_silent,
+                is_corrupt: self.check_sound(id).is_err(),
+                sync_ms: about.sync_ms.unwrap_or_default(),
+                condition: about.condition,
+            }
+        };
+        others.map(|member| describe(member.id)).collect()
+    }
+
+    async fn transfer_to(&self, reason: Reason, successors: Vec<NodeId>) {
+        let raft = self.group().raft();
+        for to in successors {
+            let moved = tokio::time::timeout(
+                raft.with_distance(HANDOVER_TIMEOUT),
+                raft.transfer_leader(to),
+            );
+            if matches!(moved.await, Ok(Ok(()))) {
+                return tracing::info!(target: "kvdb::node::start", to, ?reason, "handed over leadership");
+            }
+            tracing::warn!(target: "kvdb::node::handover", to, ?reason, "could not hand over leadership");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const STALLED: Reason = Reason::DiskStalled(STALLED_AFTER);
+
+    /// The successors for each reason, if node 2 is far and node 3 is near.
+    fn choices(change: impl Fn(&mut [Voter; 2])) -> [Vec<NodeId>; 3] {
+        let mut voters =
+            [(2, 7), (3, 0)].map(|(id, distance)| Voter { id, distance, ..Voter::default() });
+        change(&mut voters);
+        [Reason::Leaving, STALLED, Reason::AvoidsLeading].map(|reason| successors(reason, &voters))
+    }
+
+    #[test]
+    fn the_nearest_voter_comes_first_unless_it_avoids_leading_or_is_unfit() {
+        assert_eq!(choices(|_| {}), [[3, 2]; 3]);
+        assert_eq!(
+            choices(|[_, near]| near.condition.avoids_leading = true),
+            [vec![2, 3], vec![2, 3], vec![2]]
+        );
+        assert_eq!(
+            choices(|[_, near]| near.condition.clock_is_off = true),
+            [vec![2, 3], vec![2], vec![2]]
+        );
+        assert_eq!(choices(|[_, near]| near.is_corrupt = true), [[2]; 3]);
+    }
+
+    #[test]
+    fn a_stalled_leader_stays_if_the_others_cannot_elect_anybody() {
+        assert_eq!(choices(|[_, near]| near.is_silent = true), [vec![2], vec![], vec![2]]);
+        assert!(choices(|[far, _]| far.condition.stall_ms = 2500)[1].is_empty());
+    }
+
+    #[test]
+    fn slow_disks_get_leadership_only_from_a_much_slower_one() {
+        let condition = Condition { slowest_write_ms: 4000, ..Condition::default() };
+        let voters =
+            [2, 3].map(|id| Voter { id, condition: condition.clone(), ..Voter::default() });
+        let after =
+            |seconds| successors(Reason::DiskStalled(Duration::from_secs(seconds)), &voters);
+        assert_eq!([after(4), after(12), after(13)], [vec![], vec![], vec![2, 3]]);
+        assert!(successors(Reason::AvoidsLeading, &voters).is_empty());
+    }
+}

@@ -1,0 +1,341 @@
+//! Computes the verdict from facts about the members, without I/O.
+
+use std::cmp::Reverse;
+
+use kvdb_core::api::{BackupStatus, DataState, Health, HealthReason};
+use kvdb_replica::peer::NodeId;
+use kvdb_replica::raft::LAG_MAX;
+
+use crate::group::NoWrites;
+use crate::node::peer_messages::About;
+
+/// The same thresholds as in the alerts on certificates and backups.
+const CERTIFICATE_SECONDS: u64 = 14 * 86_400;
+const BACKUP_AGE_SECONDS: u64 = 1800;
+/// Typical sync time from which a disk is reported as slow.
+const SLOW_SYNC_MS: u64 = 400;
+
+/// The consequence of a problem, from mild to severe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Effect {
+    NeedsAttention,
+    /// The members do not all reach each other.
+    Splits,
+    /// The member stores entries, but must not lead.
+    CannotLead,
+    /// The member does not count for a quorum.
+    CannotStore,
+    StopsWrites,
+}
+
+/// The kinds of reasons, for the metrics.
+pub const KINDS: [&str; 20] = [
+    "no_quorum",
+    "disks_full",
+    "silent",
+    "stopping",
+    "lost_entries",
+    "disk_full",
+    "resyncing",
+    "behind",
+    "damaged",
+    "clock",
+    "partition",
+    "disk_low",
+    "certificate",
+    "data_unclear",
+    "backup",
+    "warning",
+    "disk_stalled",
+    "disk_slow",
+    "distance",
+    "bucket_closed",
+];
+
+struct Problem {
+    effect: Effect,
+    kind: &'static str,
+    node: Option<NodeId>,
+    message: String,
+}
+
+/// The facts about a member.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Member {
+    pub(super) id: NodeId,
+    pub(super) is_voter: bool,
+    pub(super) is_silent: bool,
+    /// Its last report. An older release omits much of it.
+    pub(super) about: About,
+    pub(super) lag: Option<u64>,
+    pub(super) has_lost_entries: bool,
+    /// True if it did not store an entry that was appended as a test.
+    pub(super) failed_probe: bool,
+}
+
+impl Member {
+    fn problems(&self, now_seconds: u64) -> Vec<Problem> {
+        use Effect::{CannotLead, CannotStore, NeedsAttention};
+        let (id, About { condition, data, certificate_ends, progress, .. }) =
+            (self.id, &self.about);
+        let problem = |effect, kind, text: &str| {
+            // No quorum depends on a learner.
+            let effect = if self.is_voter { effect } else { NeedsAttention };
+            Problem { effect, kind, node: Some(id), message: format!("node {id} {text}") }
+        };
+        if self.is_silent {
+            return vec![problem(
+                CannotStore,
+                "silent",
+                "does not respond: start it, or check the network",
+            )];
+        }
+        let receives =
+            progress.iter().any(|work| work.task.starts_with(kvdb_core::progress::SNAPSHOT));
+        let is_behind = condition.is_behind || self.lag > Some(LAG_MAX);
+        let why_behind = match (receives, is_behind) {
+            (true, _) => "is catching up from a snapshot: wait",
+            (_, true) => "is behind the leader: wait, or check its disk and its log",
+            _ => "did not store a test entry: check that it runs, and read its log",
+        };
+        let expires = certificate_ends.is_some_and(|end| end < now_seconds + CERTIFICATE_SECONDS);
+        let is = |state| *data == Some(state);
+        let checks = [
+            (condition.is_stopping, CannotStore, "stopping", "is shutting down"),
+            (
+                self.has_lost_entries,
+                CannotStore,
+                "lost_entries",
+                "has lost log entries: replace it",
+            ),
+            (condition.disk_is_full, CannotStore, "disk_full", "has a full disk: free space on it"),
+            (is(DataState::Renewing), CannotStore, "resyncing", "is being resynced: wait"),
+            (receives || is_behind || self.failed_probe, CannotStore, "behind", why_behind),
+            (
+                is(DataState::Damaged),
+                CannotLead,
+                "damaged",
+                "has corrupt data: run `kvdb cluster renew` on it",
+            ),
+            (condition.clock_is_off, CannotLead, "clock", "has a wrong clock: correct it"),
+            (
+                condition.disk_is_low && !condition.disk_is_full,
+                NeedsAttention,
+                "disk_low",
+                "is low on disk space: free some, or enlarge the disk",
+            ),
+            (
+                expires,
+                NeedsAttention,
+                "certificate",
+                "has a certificate that expires within 14 days, or has expired: renew it",
+            ),
+            (
+                is(DataState::Unclear),
+                NeedsAttention,
+                "data_unclear",
+                "failed a scrub, and no majority agrees on the data: read the nodes' logs",
+            ),
+        ];
+        let found = checks.into_iter().filter(|(applies, ..)| *applies);
+        let found = found.map(|(_, effect, kind, text)| problem(effect, kind, text));
+        let disk = self.disk_speed().map(|(effect, kind, text)| problem(effect, kind, &text));
+        disk.into_iter().chain(found).chain(self.warnings()).collect()
+    }
+
+    fn disk_speed(&self) -> Option<(Effect, &'static str, String)> {
+        let condition = &self.about.condition;
+        if condition.disk_is_stalled {
+            let seconds = condition.stall_ms / 1000;
+            let text = format!(
+                "has been waiting for its disk for {seconds} s: check the disk, or replace the node"
+            );
+            return Some((Effect::CannotStore, "disk_stalled", text));
+        }
+        // An idle node's typical time may be from long ago.
+        let ms =
+            self.about.sync_ms.filter(|ms| condition.slowest_write_ms.min(*ms) >= SLOW_SYNC_MS)?;
+        let text =
+            format!("needs {ms} ms for a sync, which slows writes and elections: check its disk");
+        Some((Effect::NeedsAttention, "disk_slow", text))
+    }
+
+    fn warnings(&self) -> impl Iterator<Item = Problem> {
+        let (id, condition) = (self.id, &self.about.condition);
+        let renewal = condition.renewal_failure.iter();
+        let renewal = renewal.map(move |why| format!("node {id} was not resynced: {why}"));
+        condition.warnings.values().cloned().chain(renewal).map(move |message| Problem {
+            effect: Effect::NeedsAttention,
+            kind: "warning",
+            node: Some(id),
+            message,
+        })
+    }
+
+    fn reaches(&self, other: &Member) -> bool {
+        !self.about.condition.unreachable.contains(&other.id)
+            && !other.about.condition.unreachable.contains(&self.id)
+    }
+}
+
+/// The facts about the cluster.
+#[derive(Clone, Debug)]
+pub(super) struct Facts {
+    pub(super) members: Vec<Member>,
+    /// The reason why writes fail, if they do.
+    pub(super) writes: Result<(), NoWrites>,
+    pub(super) backup: Option<BackupStatus>,
+    /// A message for each bucket that is closed for a move or being restored.
+    pub(super) closed_buckets: Vec<String>,
+    pub(super) now_seconds: u64,
+}
+
+impl Facts {
+    pub(super) fn verdict(&self) -> Health {
+        let problems = self.problems();
+        let [healthy, attention, degraded, unavailable] = Health::STATES;
+        let state = problems.first().map_or(healthy, |worst| match worst.effect {
+            Effect::NeedsAttention => attention,
+            Effect::Splits | Effect::CannotLead | Effect::CannotStore => degraded,
+            Effect::StopsWrites => unavailable,
+        });
+        let failure_tolerance = self.failure_tolerance(&problems);
+        let reason = |Problem { kind, node, message, .. }| HealthReason {
+            kind: kind.to_owned(),
+            node,
+            message,
+        };
+        Health {
+            state: state.to_owned(),
+            failure_tolerance,
+            reasons: problems.into_iter().map(reason).collect(),
+        }
+    }
+
+    /// Fails with the reasons unless writes would continue without a member.
+    pub(super) fn check_stop(&self, id: NodeId) -> Result<(), String> {
+        self.writes.clone().map_err(|why| why.to_string())?;
+        let problems = self.problems();
+        if self.leaders(&problems, Some(id)).next().is_some() {
+            return Ok(());
+        }
+        let obstacles = problems
+            .iter()
+            .filter(|problem| problem.effect > Effect::NeedsAttention && problem.node != Some(id));
+        let obstacles: String =
+            obstacles.map(|problem| format!(". Also, {}", problem.message)).collect();
+        Err(match self.voters().count() {
+            1 => "it is the only voter".to_owned(),
+            voters => format!(
+                "writes need {} of the {voters} voters{}",
+                self.quorum(),
+                obstacles.replacen(". Also, ", ", and ", 1)
+            ),
+        })
+    }
+
+    fn voters(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|member| member.is_voter)
+    }
+
+    fn quorum(&self) -> usize {
+        self.voters().count() / 2 + 1
+    }
+
+    /// For each voter that could lead without a stopped one, the number of voters that would store its entries.
+    fn leaders(
+        &self,
+        problems: &[Problem],
+        stopped: Option<NodeId>,
+    ) -> impl Iterator<Item = usize> {
+        let without = move |effect| {
+            self.voters().filter(move |voter| {
+                let has =
+                    |problem: &Problem| problem.node == Some(voter.id) && problem.effect >= effect;
+                Some(voter.id) != stopped && !problems.iter().any(has)
+            })
+        };
+        let supporters = move |leader: &Member| {
+            without(Effect::CannotStore).filter(|voter| voter.reaches(leader)).count()
+        };
+        without(Effect::CannotLead)
+            .map(supporters)
+            .filter(|supporters| *supporters >= self.quorum())
+    }
+
+    /// Any `k` voters may fail if more than `k` could lead with `k` supporters to spare.
+    fn failure_tolerance(&self, problems: &[Problem]) -> u64 {
+        let mut spare: Vec<_> =
+            self.leaders(problems, None).map(|supporters| supporters - self.quorum()).collect();
+        spare.sort_by_key(|spare| Reverse(*spare));
+        let tolerated =
+            spare.iter().enumerate().skip(1).take_while(|(failures, spare)| *spare >= failures);
+        if self.writes.is_ok() { tolerated.count() as u64 } else { 0 }
+    }
+
+    /// All problems, the worst first.
+    fn problems(&self) -> Vec<Problem> {
+        let of_cluster = |effect, kind, message| Problem { effect, kind, node: None, message };
+        let writes = self.writes.clone().err().map(|why| {
+            of_cluster(
+                Effect::StopsWrites,
+                if why == NoWrites::DisksFull { "disks_full" } else { "no_quorum" },
+                why.to_string(),
+            )
+        });
+        let backup = self.backup.as_ref().and_then(backup_problem);
+        let mut problems: Vec<_> = writes
+            .into_iter()
+            .chain(self.members.iter().flat_map(|member| member.problems(self.now_seconds)))
+            .chain(
+                self.partitions().map(|message| of_cluster(Effect::Splits, "partition", message)),
+            )
+            .chain(
+                self.excess_distance()
+                    .map(|message| of_cluster(Effect::NeedsAttention, "distance", message)),
+            )
+            .chain(self.closed_buckets.iter().map(|message| {
+                of_cluster(Effect::NeedsAttention, "bucket_closed", message.clone())
+            }))
+            .chain(backup.map(|message| of_cluster(Effect::NeedsAttention, "backup", message)))
+            .collect();
+        problems.sort_by_key(|problem| Reverse(problem.effect));
+        problems
+    }
+
+    /// Describes the longest round trip between two voters, if it is too long.
+    fn excess_distance(&self) -> Option<String> {
+        let pairs = self.voters().filter(|one| !one.is_silent).flat_map(|one| {
+            self.voters().filter_map(|other| {
+                Some((*one.about.condition.too_far.get(&other.id)?, one.id, other.id))
+            })
+        });
+        let (ms, one, other) = pairs.max()?;
+        Some(format!(
+            "the round trip between nodes {one} and {other} takes {ms} ms, which can cause elections: set \
+             --election-ms to at least {} on all nodes",
+            (3 * ms).next_multiple_of(100)
+        ))
+    }
+
+    fn partitions(&self) -> impl Iterator<Item = String> {
+        let alive = || self.voters().filter(|voter| !voter.is_silent);
+        alive().flat_map(move |one| {
+            alive().filter(|other| one.id < other.id && !one.reaches(other)).map(|other| {
+                format!(
+                    "nodes {} and {} do not reach each other: check the network",
+                    one.id, other.id
+                )
+            })
+        })
+    }
+}
+
+fn backup_problem(backup: &BackupStatus) -> Option<String> {
+    let failure = backup.failure.as_ref().map(|why| format!("the backup is failing: {why}"));
+    let damage =
+        backup.verify_failure.as_ref().map(|why| format!("the backup failed verification: {why}"));
+    let late = (backup.age_seconds > BACKUP_AGE_SECONDS)
+        .then(|| "the backup is over 30 minutes old".to_owned());
+    failure.or(damage).or(late)
+}

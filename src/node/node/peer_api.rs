@@ -1,0 +1,199 @@
+//! The questions that a node answers its peers, beside Raft's messages.
+//!
+//! | path | from | asks |
+//! |---|---|---|
+//! | `/peer/hello` | anybody with the secret | who are you? |
+//! | `/peer/adopt` | a founder, a leader | enter this cluster |
+//! | `/peer/join` | a new node | let me in, as a learner |
+//! | `/peer/draw` | a new node | which node id may I have? |
+//! | `/peer/vote` | a learner | make me a voter |
+//! | `/peer/moved` | a member | reach me at these addresses |
+//! | `/peer/raise` | a member | raise the cluster's version |
+//! | `/peer/read-index` | a follower | how far must I have applied the log to serve a read? |
+//! | `/peer/tick` | a follower | append to this bucket that time has passed |
+//! | `/peer/clock` | a member | what do your clocks say? |
+//! | `/peer/about` | a member | how are you? |
+//! | `/peer/disk` | the leader | how much space is on your disk? |
+//! | `/peer/ticket` | a follower | let this client's credential survive a redirect |
+//! | `/peer/http` | a follower | run this client's request |
+//! | `/peer/forward` | a follower | run this stream of clients' requests |
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{DefaultBodyLimit, State};
+use axum::middleware::from_fn_with_state;
+use axum::response::Response;
+use axum::routing::post;
+use bytes::Bytes;
+use http::HeaderMap;
+use kvdb_core::encoding;
+use kvdb_core::error::{Error, Result};
+use kvdb_replica::peer::{
+    FORWARD_STREAM, ForwardTarget, HELLO, PeerResponse, answer_forwarded, answer_stream,
+    authenticate, encode_answer,
+};
+use serde::de::DeserializeOwned;
+
+use super::peer_messages::{
+    ABOUT, ADOPT, CLOCK, DRAW, Hello, JOIN, MOVED, RAISE, TICKET, TicketAnswer, TicketRequest, VOTE,
+};
+use super::{Node, address, join, own_id};
+use crate::group::{DISK, READ_INDEX, ReadIndex};
+
+/// The routes under `/peer/`.
+pub(super) fn routes(node: Node) -> Router {
+    Router::new()
+        .route(HELLO, post(hello))
+        .route(ADOPT, post(adopt))
+        .route(JOIN, post(admit))
+        .route(DRAW, post(draw))
+        .route(VOTE, post(vote))
+        .route(MOVED, post(moved))
+        .route(RAISE, post(raise))
+        .route(READ_INDEX, post(read_index))
+        .route(CLOCK, post(clock))
+        .route(ABOUT, post(about))
+        .route(DISK, post(disk))
+        .route(TICKET, post(ticket))
+        .route("/peer/tick", post(tick))
+        .route("/peer/http", post(forwarded))
+        .route(FORWARD_STREAM, post(forwarded_stream))
+        .layer(DefaultBodyLimit::max(encoding::MAX_BYTES))
+        .layer(from_fn_with_state(std::sync::Arc::clone(&node.0.host.identity), authenticate))
+        .with_state(node)
+}
+
+impl Node {
+    /// Returns the HTTP interface, for a member that forwards requests.
+    fn target_for(&self, headers: &HeaderMap) -> Result<ForwardTarget> {
+        self.0.host.identity.check_member(headers)?;
+        let starting = || Error::NoLeader("the node is starting".to_owned());
+        self.0.forward_target.get().cloned().ok_or_else(starting)
+    }
+
+    /// Reads the question of a node that need only know the cluster secret.
+    fn decode_from_stranger<T: DeserializeOwned>(
+        &self,
+        headers: &HeaderMap,
+        body: &[u8],
+    ) -> Result<T> {
+        self.0.host.identity.check_secret(headers)?;
+        encoding::decode("peer request", body)
+    }
+
+    /// Reads the question of a member of this cluster.
+    fn decode_from_member<T: DeserializeOwned>(
+        &self,
+        headers: &HeaderMap,
+        body: &[u8],
+    ) -> Result<T> {
+        self.0.host.identity.check_member(headers)?;
+        encoding::decode("peer request", body)
+    }
+}
+
+async fn hello(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> PeerResponse {
+    let (): () = node.decode_from_stranger(&headers, &body)?;
+    encode_answer(Ok(join::hello(&node)))
+}
+
+async fn adopt(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> PeerResponse {
+    let cluster_id: String = node.decode_from_stranger(&headers, &body)?;
+    encode_answer(join::adopt(&node, &cluster_id))
+}
+
+async fn admit(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> PeerResponse {
+    let candidate: Hello = node.decode_from_stranger(&headers, &body)?;
+    let (id, peer_addr) = (candidate.node_id, candidate.peer_addr.clone());
+    // An error of this kind ends the candidate, which logs it.
+    let known = node.0.host.identity.check_version(&headers);
+    let admitted = match known.map_err(|error| Error::Conflict(error.to_string())) {
+        Ok(()) => join::admit(&node, candidate).await,
+        Err(error) => Err(error),
+    };
+    if let Err(Error::Conflict(reason)) = &admitted {
+        tracing::warn!(target: "kvdb::node::peer_api", node = id, peer_addr, reason, "refused to let a node in");
+    }
+    encode_answer(admitted)
+}
+
+async fn draw(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> PeerResponse {
+    let (): () = node.decode_from_stranger(&headers, &body)?;
+    encode_answer(own_id::draw(&node).await)
+}
+
+async fn vote(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> PeerResponse {
+    let from = node.0.host.identity.check_member(&headers)?;
+    let (): () = encoding::decode("peer request", &body)?;
+    encode_answer(node.group().raft().promote_successor(from).await)
+}
+
+async fn moved(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> PeerResponse {
+    let hello = node.decode_from_stranger(&headers, &body)?;
+    encode_answer(address::note_move(&node, hello).await)
+}
+
+async fn raise(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> PeerResponse {
+    let to = node.decode_from_member(&headers, &body)?;
+    encode_answer(node.raise_own_version(to).await)
+}
+
+async fn read_index(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> PeerResponse {
+    if let Err(error) = node.0.host.identity.check_version(&headers) {
+        // Older binaries log the reason only if it comes as an answer.
+        return encode_answer(Err::<ReadIndex, _>(error));
+    }
+    let from = node.0.host.identity.check_member(&headers)?;
+    let (): () = encoding::decode("peer request", &body)?;
+    encode_answer(node.group().read_index_for(from).await)
+}
+
+async fn clock(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> PeerResponse {
+    let (): () = node.decode_from_member(&headers, &body)?;
+    encode_answer(Ok(node.clock().read().0))
+}
+
+async fn about(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> PeerResponse {
+    let (): () = node.decode_from_member(&headers, &body)?;
+    let json = serde_json::to_string(&node.about());
+    encode_answer(json.map_err(|error| Error::Internal(format!("about this node: {error}"))))
+}
+
+async fn disk(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> PeerResponse {
+    let (): () = node.decode_from_member(&headers, &body)?;
+    encode_answer(Ok(node.group().disk_share()))
+}
+
+async fn tick(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> PeerResponse {
+    let request = node.decode_from_member(&headers, &body)?;
+    let ticked = node.group().own_tick(request).await;
+    ticked.as_ref().inspect_err(|error| node.stop_if_damaged(error)).ok();
+    encode_answer(ticked)
+}
+
+async fn ticket(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> PeerResponse {
+    let TicketRequest { method, path_and_query, bucket, credential } =
+        node.decode_from_member(&headers, &body)?;
+    let clients = node.0.host.clients.clone();
+    let issue = async move {
+        let ticket = node.issue_own_ticket(&bucket, &method, &path_and_query, &credential).await;
+        // The HTTP interface, which looks at the errors of calls, does not see this one.
+        ticket.as_ref().inspect_err(|failure| node.stop_if_damaged(&failure.error)).ok();
+        TicketAnswer::from(ticket)
+    };
+    // On the clients' runtime: it reads the bucket's state, and must not delay Raft.
+    let ticket = clients.spawn(issue).await;
+    encode_answer(ticket.map_err(|_| Error::NoLeader("the node is shutting down".to_owned())))
+}
+
+async fn forwarded(State(node): State<Node>, headers: HeaderMap, body: Bytes) -> PeerResponse {
+    answer_forwarded(node.target_for(&headers)?, &node.0.host.clients, &headers, body).await
+}
+
+async fn forwarded_stream(
+    State(node): State<Node>,
+    headers: HeaderMap,
+    body: Body,
+) -> PeerResponse {
+    Ok(Response::new(answer_stream(node.target_for(&headers)?, &node.0.host.clients, body)))
+}

@@ -1,0 +1,85 @@
+//! Knows if the cluster can take writes.
+//!
+//! The leader knows by itself: it serves only while a quorum responds and commits.
+//! The other nodes believe the leader's last answer
+//! about itself, as long as it is recent. Hearing from the leader is not enough: one that has lost its quorum still speaks
+//! to those that it reaches.
+
+use kvdb_core::mutant::{self, Mutant};
+use kvdb_replica::peer::NodeId;
+
+use super::Node;
+use super::members::{Answer, SILENCE_MAX};
+use crate::group::{Leader, NoWrites};
+
+impl Node {
+    /// Fails with the reason if nothing can be written, as far as this node knows.
+    pub fn check_writes(&self) -> std::result::Result<(), NoWrites> {
+        if self.group().is_removed() {
+            return Err(NoWrites::Other(
+                "this node was removed from its cluster: use the members".to_owned(),
+            ));
+        }
+        match self.group().leader() {
+            Leader::ThisNode => self.check_commits(),
+            Leader::Other(leader) => self.check_other_leader(leader.id),
+            Leader::Unknown if self.group().raft().members().is_empty() => {
+                let tasks = self.progress().into_iter();
+                let tasks: String = tasks.map(|task| format!(" ({task})")).collect();
+                Err(NoWrites::Other(format!(
+                    "this node has not received the cluster's data yet{tasks}: wait, or use another node"
+                )))
+            }
+            Leader::Unknown => {
+                let why = "no quorum: no node leads, because fewer than a majority of the voters \
+                    reach each other, or an election is in progress";
+                Err(NoWrites::Other(why.to_owned()))
+            }
+        }
+    }
+
+    /// Fails with the reason if this node leads and its entries do not commit.
+    pub(super) fn check_commits(&self) -> std::result::Result<(), NoWrites> {
+        self.group().check_leader()?;
+        if mutant::is(Mutant::ProbeIgnoresCommits) {
+            return Ok(());
+        }
+        let mut voters = self.group().raft().members();
+        voters.retain(|member| member.voter);
+        let reverted = self.reverted_members();
+        let counts = |id| !reverted.contains(&id) && self.silence_at_least(id) <= SILENCE_MAX;
+        if let Some(id) = reverted.first()
+            && voters.iter().filter(|voter| counts(voter.id)).count() <= voters.len() / 2
+        {
+            return Err(NoWrites::Other(format!(
+                "no quorum: node {id} has lost log entries: start the other voters, then replace it"
+            )));
+        }
+        match self.group().is_stalled() {
+            true => Err(NoWrites::Other(
+                "no quorum: entries do not commit: check the voters' disks and logs".to_owned(),
+            )),
+            false => Ok(()),
+        }
+    }
+
+    fn check_other_leader(&self, id: NodeId) -> std::result::Result<(), NoWrites> {
+        let Some(answer) = self.answer_of(id).filter(Answer::is_recent) else {
+            return Err(NoWrites::Other(format!(
+                "no quorum: the leader, node {id}, is silent, and no other can be elected: start the silent nodes, or \
+                 mend the network between them"
+            )));
+        };
+        match answer.about.leads {
+            Some(true) => answer.about.commits_nothing.map(NoWrites::of_report).map_or(Ok(()), Err),
+            Some(false) => Err(NoWrites::Other(format!(
+                "no quorum: election in progress, of node {id} or another"
+            ))),
+            // A leader of version 0.1 says nothing. It answers a read only if it has a quorum.
+            None if self.group().state_age() <= SILENCE_MAX => Ok(()),
+            None => {
+                Err(NoWrites::Other(format!("no quorum: the leader, node {id}, answers no reads")))
+            }
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Replaces a damaged node's data with a copy of the leader's: `kvdb cluster renew`.
+
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use kvdb_core::api::DataState;
+use kvdb_core::error::{Error, Result};
+
+use super::Node;
+use super::members::ask_all;
+
+/// Released log filters name this target.
+const LOG: &str = "kvdb::node::integrity";
+
+impl Node {
+    /// Begins to replace this node's data by a copy of the leader's. The node takes no log entries meanwhile, so the other
+    /// voters must be a majority without it.
+    pub async fn begin_renewal(&self) -> Result<()> {
+        if self.group().leads() {
+            let text = "this node leads: hand over first, with `kvdb cluster transfer`";
+            return Err(Error::Conflict(text.to_owned()));
+        }
+        let asked = Instant::now();
+        ask_all(self).await;
+        let members = self.group().raft().members();
+        let voters = members.iter().filter(|member| member.voter);
+        let answers = |id| self.silence_of(id).is_some_and(|silence| silence <= asked.elapsed());
+        let others = voters.clone().filter(|voter| voter.id != self.id() && answers(voter.id));
+        let (others, voters) = (others.count(), voters.count());
+        if others <= voters / 2 {
+            return Err(Error::Conflict(format!(
+                "{others} of the other voters respond, and nothing can be written with fewer than {}: start them first",
+                voters / 2 + 1
+            )));
+        }
+        if !self.0.renewing.swap(true, Ordering::Relaxed) {
+            self.0.judgement.lock().renewal_failure = None;
+            tokio::spawn(self.clone().renew());
+        }
+        Ok(())
+    }
+
+    /// The reason why this node got no new copy when it was last told to.
+    #[must_use]
+    pub fn renewal_failure(&self) -> Option<String> {
+        self.0.judgement.lock().renewal_failure.clone()
+    }
+
+    async fn renew(self) {
+        tracing::info!(target: LOG, "getting a new copy of the data from the leader");
+        let renewed = self.group().replace_state().await;
+        match renewed.and_then(|last| self.0.stored_identity.data.set_damage(None).map(|()| last)) {
+            Ok(last) => {
+                tracing::info!(target: LOG, last, "this node has a new copy of the data");
+                self.group().set_damage(None);
+                // Every row of it was counted on arrival.
+                self.0.judgement.lock().state = Some(DataState::Sound);
+            }
+            Err(error) => {
+                tracing::warn!(target: LOG, %error, "this node has no new copy of the data: try again");
+                self.0.judgement.lock().renewal_failure = Some(error.to_string());
+            }
+        }
+        self.0.renewing.store(false, Ordering::Relaxed);
+    }
+}

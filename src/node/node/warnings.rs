@@ -1,0 +1,165 @@
+//! Conditions that need an operator although the node keeps serving. Each shows in the status, the log and a metric.
+
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+use kvdb_core::api::WarningKind;
+use kvdb_core::api::time::show;
+use kvdb_core::error::Result;
+use kvdb_core::kv::{BucketMeta, DIRECTORY, View, store};
+use kvdb_replica::metrics;
+use kvdb_replica::peer::{HELLO, NodeId};
+use kvdb_replica::raft::HoldLimit;
+
+use super::Node;
+use super::peer_messages::Hello;
+use crate::group::Next;
+
+const LOG: &str = "kvdb::node::warnings";
+/// Milliseconds by which a bucket's time may be ahead of the clock.
+const AHEAD_MS_MAX: u64 = 60_000;
+/// A scan of all buckets is followed by a pause of this many times its duration.
+const SCAN_PAUSE: u32 = 1000;
+/// A warning about rejected requests lasts this long after the last one.
+const REJECTION_MEMORY: Duration = Duration::from_secs(10);
+const FORWARDING_MEMORY: Duration = Duration::from_secs(30);
+
+impl Node {
+    /// Sets or clears a warning. Returns true if it has changed.
+    fn warn(&self, kind: WarningKind, message: Option<String>) -> bool {
+        let (mut warnings, kind) = (self.0.warnings.lock(), kind.name());
+        if warnings.get(kind) == message.as_ref() {
+            return false;
+        }
+        if let Some(message) = message {
+            tracing::warn!(target: LOG, kind, "{message}");
+            warnings.insert(kind.to_owned(), message);
+        } else {
+            tracing::info!(target: LOG, kind, "a warning is resolved");
+            warnings.remove(kind);
+        }
+        true
+    }
+
+    /// The members that have lost entries which they acknowledged to this leader.
+    pub(super) fn reverted_members(&self) -> Vec<NodeId> {
+        let ids = self.group().raft().members().into_iter().map(|member| member.id);
+        ids.filter(|id| self.answer_of(*id).is_some_and(|answer| answer.has_lost_entries()))
+            .collect()
+    }
+
+    pub(super) fn warn_of_lost_entries(&self) {
+        let message = self.reverted_members().first().map(|id| {
+            format!(
+                "node {id} has lost log entries that it acknowledged, as after a start on an old copy of its data: run \
+                 `kvdb cluster remove {id}`, and add a node with a new id and an empty directory"
+            )
+        });
+        self.warn(WarningKind::LostEntries, message);
+    }
+
+    pub(super) fn warn_of_space_wait(&self) {
+        self.warn(WarningKind::DiskWait, self.group().space_wait());
+    }
+
+    /// Warns of rejected requests. The status is public, so it names no bucket.
+    pub(super) fn warn_of_load(&self) {
+        let id = self.id();
+        let shed =
+            self.group().shedding().last_rejection().filter(|at| at.elapsed() < REJECTION_MEMORY);
+        let overload = |_| {
+            format!(
+                "node {id} rejects calls of an overloaded bucket: run `kvdb top` to find the bucket and its script"
+            )
+        };
+        self.warn(WarningKind::Overload, shed.map(overload));
+        let resources = Some(metrics::exhausted_within(REJECTION_MEMORY).join(" and "))
+            .filter(|own| !own.is_empty());
+        let exhausted = |resources| {
+            format!(
+                "node {id} rejects requests at its limit on {resources}: run `kvdb top` to find the bucket"
+            )
+        };
+        self.warn(WarningKind::ShareExhausted, resources.map(exhausted));
+        let remedy = "check that cluster, and its URLs with `kvdb bucket move`";
+        let unreachable =
+            || format!("node {id} fails to forward requests of a moved bucket: {remedy}");
+        self.warn(
+            WarningKind::Forwarding,
+            metrics::forwarding_failed_within(FORWARDING_MEMORY).then(unreachable),
+        );
+    }
+
+    pub(super) fn warn_of_slow_dns(&self) {
+        let message = || {
+            format!(
+                "DNS lookups on node {} take over a second, so it finds a member's new address late: check its resolvers",
+                self.id()
+            )
+        };
+        self.warn(
+            WarningKind::SlowDns,
+            self.0.host.peers.addresses().names.is_slow().then(message),
+        );
+    }
+
+    pub(super) fn warn_of_catch_up(&self) {
+        let message = self.group().raft().lost_hold().map(|(id, limit)| {
+            let (cause, remedy) = match limit {
+                HoldLimit::Disk => ("its disk has no space for a longer log", "free space on the leader's disk, or reduce the writes"),
+                HoldLimit::Entries => ("the log has too many entries", "raise --snapshot-bytes-per-second, or reduce the writes"),
+                HoldLimit::Operator => ("`kvdb cluster snapshot` was run", "wait, and do not run it again meanwhile"),
+            };
+            format!(
+                "node {id} may need another snapshot: the leader purged log entries that it needs to catch up, because \
+                 {cause}. To let it catch up, {remedy}"
+            )
+        });
+        self.warn(WarningKind::CatchUp, message);
+    }
+
+    /// Warns if an address in `--join` leads to another cluster.
+    pub(super) async fn check_join(&self) -> Next {
+        let Some(own) = self.0.host.identity.cluster_id() else { return Next::Interval };
+        let others = self.0.join.iter().filter(|address| **address != self.0.peer_addr);
+        let requests: Vec<_> =
+            others.map(|address| self.0.host.peers.ask::<_, Hello>(address, HELLO, &())).collect();
+        let mut hellos = join_all(requests).await.into_iter().flatten();
+        let foreign = hellos.find(|hello| hello.cluster_id.as_deref().is_some_and(|id| id != own));
+        let message = foreign.map(|Hello { peer_addr, .. }| {
+            format!(
+                "--join names {peer_addr}, which belongs to another cluster and shares no writes with this one: restore or \
+                 recover one node only, and start the others on empty directories"
+            )
+        });
+        self.warn(WarningKind::OtherCluster, message);
+        Next::Interval
+    }
+
+    /// Warns if a bucket was written while the clock was ahead: its time stands still until the clock gets there.
+    pub(super) async fn check_bucket_times(&self) -> Next {
+        let (view, begun) = (self.group().state().view(), Instant::now());
+        if let Ok(Ok(latest)) = tokio::task::spawn_blocking(move || latest_bucket(&*view)).await {
+            let is_ahead = latest.now > self.0.host.clock.now_ms() + AHEAD_MS_MAX;
+            let message = is_ahead.then(|| {
+                format!(
+                    "a bucket's time is ahead of the clock, so its keys do not expire before {}; the log names it. Check the \
+                     clock, then wait, or export the bucket and import it as a new one",
+                    show(latest.now)
+                )
+            });
+            // The status is public, and the name of a bucket may be its only protection.
+            if self.warn(WarningKind::TimeAhead, message) && is_ahead {
+                tracing::warn!(target: LOG, bucket = &*latest.name, "this bucket's time is ahead of the clock");
+            }
+        }
+        Next::NotBefore(begun.elapsed() * SCAN_PAUSE)
+    }
+}
+
+fn latest_bucket(view: &dyn View) -> Result<BucketMeta> {
+    store::each_bucket(view).try_fold(BucketMeta::default(), |latest, bucket| {
+        let (id, meta) = bucket?;
+        Ok(if id != DIRECTORY && meta.now > latest.now { meta } else { latest })
+    })
+}

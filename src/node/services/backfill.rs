@@ -1,0 +1,122 @@
+//! Drives the work that visits every record under a prefix: builds and deletions of indexes, and migrations.
+
+use std::sync::Arc;
+
+use futures::future::join_all;
+use futures::stream::{self, StreamExt};
+use kvdb_core::error::{Error, Missing, Result};
+use kvdb_core::kv::migration::{Migration, MigrationState};
+use kvdb_core::kv::{BucketId, ScriptName, SharedView, store, transaction};
+use kvdb_engine::eval::{BatchTime, BucketRequest};
+use kvdb_engine::script::{CallKind, HttpRequest, ScriptCall};
+use kvdb_replica::metrics;
+use tokio::sync::Semaphore;
+
+use crate::group::driver::{Progress, Work};
+use crate::group::{Group, Next};
+
+/// Buckets that take a step at the same time.
+const BUCKETS_AT_A_TIME: usize = 8;
+/// Maximum keys of a migration that are committed together.
+const BATCH_KEYS_MAX: usize = 256;
+/// While clients write, each batch is followed by a pause of this many times its running time.
+const PAUSE_FACTOR: u32 = 3;
+
+struct Backfill {
+    group: Group,
+    bucket: BucketId,
+    turns: Arc<Semaphore>,
+    batch_keys: usize,
+}
+
+/// The work that a bucket has left.
+struct Pending {
+    has_builds: bool,
+    /// The script of the running migration. There is at most one.
+    migration: Option<String>,
+}
+
+impl Pending {
+    fn of(view: &SharedView, bucket: BucketId) -> Result<Self> {
+        let txn = transaction::read_only(Arc::clone(view), bucket, 0)?;
+        let mut txn = txn.ok_or_else(|| Error::not_found(Missing::Bucket, bucket.0.to_string()))?;
+        let running =
+            Migration::list(&mut txn)?.into_iter().find(|own| own.state == MigrationState::Running);
+        Ok(Pending {
+            has_builds: txn.catalog()?.is_some_and(|catalog| catalog.has_work()),
+            migration: running.map(|own| own.script),
+        })
+    }
+
+    fn is_empty(&self) -> bool {
+        !self.has_builds && self.migration.is_none()
+    }
+}
+
+impl Work for Backfill {
+    type News = ();
+
+    async fn step(&mut self, (): ()) -> Result<Progress> {
+        let Backfill { group, bucket, .. } = &*self;
+        let turn = self.turns.acquire().await;
+        let pending = Pending::of(&group.state().view(), *bucket)?;
+        if pending.is_empty() {
+            return Ok(Progress::Done);
+        }
+        // Clients wait only while the steps run. The time until they commit must not shrink the batch.
+        let time = Arc::new(BatchTime::default());
+        let mut steps = Vec::from_iter(
+            pending.has_builds.then(|| BucketRequest::BuildIndex(Arc::clone(&time))),
+        );
+        if let Some(script) = pending.migration {
+            let call = ScriptCall::new(
+                ScriptName::parse(&script)?,
+                Default::default(),
+                HttpRequest::default(),
+            );
+            steps.extend(std::iter::repeat_n(
+                BucketRequest::MigrateKey(call.of_kind(CallKind::Migration), Arc::clone(&time)),
+                self.batch_keys,
+            ));
+        }
+        let revision = || {
+            Ok::<_, Error>(
+                store::meta(&group.state().latest(), *bucket)?.map_or(0, |meta| meta.revision),
+            )
+        };
+        let expected = revision()? + steps.len() as u64;
+        let results =
+            join_all(steps.into_iter().map(|step| group.executor().step(*bucket, step))).await;
+        let has_clients = revision()? > expected;
+        drop(turn);
+        results.into_iter().try_for_each(|result| result.map(drop))?;
+        metrics::count_index_build_steps(pending.has_builds.into());
+        let batch_keys =
+            if time.is_used_up() { self.batch_keys * 3 / 4 } else { self.batch_keys * 2 };
+        self.batch_keys = batch_keys.clamp(1, BATCH_KEYS_MAX);
+        // Not `Progress::Wait`: the wakeups of these very steps would end it.
+        if has_clients {
+            tokio::time::sleep(time.total() * PAUSE_FACTOR).await;
+        }
+        Ok(Progress::More)
+    }
+}
+
+/// Runs until this node stops leading.
+pub(super) async fn run(group: &Group) -> Next {
+    let wakeups = stream::repeat(()).then(|()| group.executor().agenda().backfills.take());
+    let turns = Arc::new(Semaphore::new(BUCKETS_AT_A_TIME));
+    group
+        .drive(
+            |_, view, bucket, _| Ok(!Pending::of(view, bucket)?.is_empty()),
+            wakeups.flat_map(stream::iter).boxed(),
+            |bucket| Backfill {
+                group: group.clone(),
+                bucket,
+                turns: Arc::clone(&turns),
+                batch_keys: 8,
+            },
+        )
+        .await;
+    Next::Interval
+}

@@ -1,0 +1,136 @@
+//! Checkpoints: copies of the database at one moment. They are directories of hard links, so making one
+//! copies no data.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use kvdb_core::error::{Error, Result};
+use kvdb_core::kv::store::Pair;
+use kvdb_core::kv::{Get, SharedView, View};
+use parking_lot::Mutex;
+
+use super::arriving::needed_at;
+use super::db::Db;
+use super::directory::sync_parent;
+use super::pace::{Pace, Paced};
+use super::threads::run_blocking;
+use super::view::SnapshotView;
+
+/// A directory with a whole database that never changes. It is deleted when this value is dropped.
+#[derive(Debug)]
+pub struct Checkpoint {
+    path: PathBuf,
+}
+
+impl Checkpoint {
+    /// Takes over an existing directory.
+    #[must_use]
+    pub fn adopt(path: PathBuf) -> Self {
+        Checkpoint { path }
+    }
+
+    /// The directory.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// The files with their sizes, sorted by name.
+    pub fn files(&self) -> Result<Vec<(String, u64)>> {
+        let mut files = Vec::new();
+        for entry in fs::read_dir(&self.path)? {
+            let entry = entry?;
+            let name = entry.file_name().to_string_lossy().into_owned();
+            if name != "LOCK" && !name.starts_with("LOG") {
+                files.push((name, entry.metadata()?.len()));
+            }
+        }
+        files.sort();
+        Ok(files)
+    }
+
+    /// The same in an order that lets a receiver [read the rows](super::ArrivingView) early: the tables last, as a scan needs them.
+    pub fn files_in_reading_order(&self) -> Result<Vec<(String, u64)>> {
+        let (mut files, needed_at) = (self.files()?, needed_at(&self.path)?);
+        files.sort_by_key(|(name, _)| needed_at.get(name));
+        Ok(files)
+    }
+
+    /// A view of the state in it.
+    pub fn view(&self) -> Result<SharedView> {
+        Checkpoint::view_at(&self.path)
+    }
+
+    /// A view of a checkpoint that was [moved](Checkpoint::move_to).
+    pub fn view_at(path: &Path) -> Result<SharedView> {
+        Ok(Arc::new(SnapshotView::new(Arc::new(Db::open_read_only(path)?))))
+    }
+
+    /// Moves the directory. It is no longer deleted then.
+    pub fn move_to(self, path: &Path) -> Result<()> {
+        fs::rename(&self.path, path)?;
+        sync_parent(path)
+    }
+}
+
+/// A view that limits the speed of its reader, and can stop it: scans fail once `stop` is set.
+pub struct PacedView<'a> {
+    view: &'a dyn View,
+    paced: Mutex<Paced>,
+    stop: &'a AtomicBool,
+    count: &'a dyn Fn(u64),
+}
+
+impl<'a> PacedView<'a> {
+    /// Limits the readers of a view. `count` gets the size of each row that they scan.
+    #[must_use]
+    pub fn new(
+        view: &'a dyn View,
+        pace: Pace,
+        stop: &'a AtomicBool,
+        count: &'a dyn Fn(u64),
+    ) -> Self {
+        PacedView { view, paced: Mutex::new(pace.begin()), stop, count }
+    }
+}
+
+impl Get for PacedView<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        self.view.get(key)
+    }
+}
+
+impl View for PacedView<'_> {
+    fn scan(&self, start: &[u8], end: &[u8], reverse: bool) -> Box<dyn Iterator<Item = Pair> + '_> {
+        Box::new(self.view.scan(start, end, reverse).map(|pair| {
+            let bytes = pair.as_ref().map_or(0, |(key, value)| key.len() + value.len());
+            (self.count)(bytes as u64);
+            let rest = self.paced.lock().rest(bytes);
+            std::thread::sleep(rest);
+            if self.stop.load(Ordering::Relaxed) {
+                return Err(Error::Io("nobody waits for this check any more".to_owned()));
+            }
+            pair
+        }))
+    }
+}
+
+/// Sets the flag that ends the work of a [`PacedView`] when nobody waits for it any more.
+#[derive(Default)]
+pub struct StopOnDrop(pub Arc<AtomicBool>);
+
+impl Drop for StopOnDrop {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Drop for Checkpoint {
+    fn drop(&mut self) {
+        // This fails if the directory was moved, or if the process deletes its files anyway. Both are fine.
+        let _ = run_blocking(|| fs::remove_dir_all(&self.path));
+    }
+}

@@ -1,0 +1,481 @@
+//! A RocksDB database: its options, its errors, and its deletion.
+
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
+
+use bytes::Bytes;
+use kvdb_core::error::{Error, MAKE_SPACE, Result};
+use parking_lot::Mutex;
+use rocksdb::perf::{PerfStatsLevel, set_perf_stats};
+use rocksdb::properties::{ACTUAL_DELAYED_WRITE_RATE, IS_WRITE_STOPPED};
+use rocksdb::{
+    BlockBasedIndexType, BlockBasedOptions, Cache, CompactOptions, DBCompressionType, ErrorKind,
+    LruCacheOptions, Options, WriteBatch, WriteBufferManager, WriteOptions,
+};
+
+use super::compaction_limit::{CompactionLimit, LEVEL_0_FILES, LEVEL_BYTES};
+use super::full_disk::{RESUME_TIME_MAX, SpaceWaits, is_stuck};
+use super::gaps::{Gaps, ScanWork};
+use super::idempotency_filter::IdempotencyFilter;
+use super::read_time::{ReadTime, note_miss};
+use super::row_cache::{self, RowCache};
+use super::space::Space;
+use super::threads::{open_files_max, run_blocking, start_compaction_thread};
+
+/// Size of the cache of a database that is opened only for reading, in bytes.
+const LOOK_BYTES: usize = 8 << 20;
+/// The name of the database's files in an error about damage. RocksDB verifies the checksum of each block
+/// that it reads, so damage on disk is found here, before a row is decoded.
+pub const DAMAGED: &str = "state";
+/// Size of a block in bytes. Each read from disk takes a whole block.
+const BLOCK_BYTES: usize = 8 << 10;
+/// Version of the format of table files.
+const TABLE_FORMAT: i32 = 7;
+/// Size of a piece of an index or a filter, in bytes.
+const METADATA_BYTES: usize = 4 << 10;
+/// The block cache has 2 to the power of this parts, each with its own lock and an equal share of the memory.
+const CACHE_SHARD_BITS: i32 = 2;
+/// Size of a table of rows in memory, in bytes.
+const TABLE_BYTES: usize = 4 << 20;
+/// Maximum number of such tables before they are written to a file.
+const TABLES_MAX: usize = 8;
+/// The row cache gets `1 / ROW_CACHE_SHARE` of the state's memory, or else its default size.
+const ROW_CACHE_SHARE: usize = 12;
+/// Size of a table's filter relative to the table: about ten bits per row, if a row has 60 bytes.
+const TABLE_FILTER_RATIO: f64 = 0.02;
+/// A deleted range is reclaimed at once if it has `1 / RECLAIM_SHARE` of the bytes that are rewritten for it.
+const RECLAIM_SHARE: u64 = 4;
+/// Maximum number of deleted ranges to remember, for [`Db::reclaim`].
+const REMOVED_MAX: usize = 1024;
+/// Maximum number of open files of a database.
+const OPEN_FILES_MAX: usize = 512;
+/// A database opens at most `1 / FILES_SHARE` of the files that the process may have open. There can be several: one
+/// in use, one that replaces it, and checkpoints that are read.
+const FILES_SHARE: usize = 16;
+const AMPLE_BYTES: u64 = 256 << 20;
+
+/// Options of the database. They can change from one start to the next.
+#[derive(Clone, Copy, Debug)]
+pub struct Tuning {
+    /// Size of the changes in memory before they are written to a file, in bytes. For a while there may be
+    /// twice as many.
+    pub write_buffer_bytes: usize,
+    /// Memory for everything, in bytes: blocks that were read, indexes and filters, and changes that are in
+    /// no file yet. The changes take at most half of it.
+    pub memory_bytes: usize,
+}
+
+impl Default for Tuning {
+    fn default() -> Self {
+        Tuning { write_buffer_bytes: 32 << 20, memory_bytes: 64 << 20 }
+    }
+}
+
+impl Tuning {
+    /// The size of the base level. Compactions rewrite the least if it matches that of level 0.
+    fn level_bytes(self) -> u64 {
+        LEVEL_BYTES.max(LEVEL_0_FILES * self.write_buffer_bytes.min(self.memory_bytes / 2) as u64)
+    }
+}
+
+/// The memory of a database.
+pub(super) struct Memory {
+    blocks: Cache,
+    rows_bytes: usize,
+    row_cache_bytes: usize,
+}
+
+impl Memory {
+    /// Creates memory of this size. Changes that are in no file yet may take half of it.
+    pub(super) fn new(bytes: usize) -> Self {
+        let mut options = LruCacheOptions::default();
+        let row_cache_bytes = row_cache::BYTES_DEFAULT.max(bytes / ROW_CACHE_SHARE);
+        // The sizing guide counts the default row cache separately. The rest, which can take twice its size, is deducted here.
+        options.set_capacity(bytes - 2 * (row_cache_bytes - row_cache::BYTES_DEFAULT));
+        options.set_num_shard_bits(CACHE_SHARD_BITS);
+        Memory {
+            blocks: Cache::new_lru_cache_opts(&options),
+            rows_bytes: bytes / 2,
+            row_cache_bytes,
+        }
+    }
+
+    /// Makes the counter of a database's changes in memory. They take memory away from the block cache, and
+    /// are written to a file when they have half of it. Writers do not wait for that: if the disk is slow,
+    /// changes take more for a while.
+    fn rows(&self) -> WriteBufferManager {
+        let (bytes, blocks) = (self.rows_bytes, self.blocks.clone());
+        WriteBufferManager::new_write_buffer_manager_with_cache(bytes, false, blocks)
+    }
+}
+
+/// An open database.
+pub(super) struct Db {
+    rocks: Option<rocksdb::DB>,
+    /// Rows that were read recently.
+    pub(super) row_cache: RowCache,
+    pub(super) gaps: Gaps,
+    pub(super) scan_work: ScanWork,
+    pub(super) idempotency_filter: IdempotencyFilter,
+    pub(super) read_time: ReadTime,
+    path: PathBuf,
+    /// True if RocksDB made the last writes wait.
+    was_waiting: AtomicBool,
+    pub(super) compaction_limit: CompactionLimit,
+    pub(super) space_waits: SpaceWaits,
+    /// True once another database has replaced this one.
+    deletes_on_drop: AtomicBool,
+    /// Deleted ranges that still take space on disk.
+    removed: Mutex<Vec<Range>>,
+}
+
+/// The keys from the first one up to, but not including, the second one.
+type Range = (Vec<u8>, Vec<u8>);
+
+impl Db {
+    /// Opens an existing database. The check is needed because RocksDB would create an empty one if the files
+    /// are lost.
+    pub(super) fn open(path: &Path, tuning: Tuning, memory: &Memory) -> Result<Self> {
+        if !path.join("CURRENT").exists() {
+            let detail = format!("CURRENT is missing in {}", path.display());
+            return Err(Error::corrupt(DAMAGED, detail));
+        }
+        Db::open_with(path, &options(tuning, memory), tuning, memory)
+    }
+
+    /// Creates a database.
+    pub(super) fn create(path: &Path, tuning: Tuning, memory: &Memory) -> Result<Self> {
+        let mut options = options(tuning, memory);
+        options.create_if_missing(true);
+        options.set_error_if_exists(true);
+        Db::open_with(path, &options, tuning, memory)
+    }
+
+    fn open_with(path: &Path, options: &Options, tuning: Tuning, memory: &Memory) -> Result<Self> {
+        rocksdb::DB::open(options, path)
+            .map(|rocks| Db::new(rocks, path, tuning, memory.row_cache_bytes))
+            .map_err(storage_error)
+    }
+
+    fn new(rocks: rocksdb::DB, path: &Path, tuning: Tuning, row_cache_bytes: usize) -> Self {
+        Db {
+            rocks: Some(rocks),
+            row_cache: RowCache::new(row_cache_bytes),
+            gaps: Gaps::default(),
+            scan_work: ScanWork::default(),
+            idempotency_filter: IdempotencyFilter::default(),
+            read_time: ReadTime::default(),
+            path: path.to_owned(),
+            was_waiting: AtomicBool::new(false),
+            compaction_limit: CompactionLimit::new(tuning.level_bytes()),
+            space_waits: SpaceWaits::default(),
+            deletes_on_drop: AtomicBool::new(false),
+            removed: Mutex::default(),
+        }
+    }
+
+    /// Opens a database for reading.
+    pub(super) fn open_read_only(path: &Path) -> Result<Self> {
+        Db::open_for_reading(path, true)
+    }
+
+    /// The same, even if table files are missing. Reads that need them fail.
+    pub(super) fn open_incomplete(path: &Path) -> Result<Self> {
+        Db::open_for_reading(path, false)
+    }
+
+    fn open_for_reading(path: &Path, is_complete: bool) -> Result<Self> {
+        let mut options = options(Tuning::default(), &Memory::new(LOOK_BYTES));
+        options.set_paranoid_checks(is_complete);
+        let rocks =
+            rocksdb::DB::open_for_read_only(&options, path, false).map_err(storage_error)?;
+        Ok(Db::new(rocks, path, Tuning::default(), row_cache::BYTES_DEFAULT))
+    }
+
+    pub(super) fn rocks(&self) -> &rocksdb::DB {
+        self.rocks.as_ref().expect("taken only by drop")
+    }
+
+    /// Reads the newest value of a row.
+    pub(super) fn newest(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        let at = self.row_cache.last_commit();
+        if let Some(value) = self.row_cache.get(key, at) {
+            return Ok(value);
+        }
+        let value = self.read_time.read(|options| self.rocks().get_pinned_opt(key, &options));
+        let value = value.map_err(storage_error)?;
+        self.row_cache.insert(key, value.as_ref(), at);
+        Ok(value)
+    }
+
+    /// Writes a batch to memory. On disk, the Raft log has it.
+    ///
+    /// If changes come faster than RocksDB can write them to files, it makes writers wait, sometimes for
+    /// seconds. So a write first asks not to wait. If it would have to, it is made again with `run_blocking`,
+    /// and so are the following ones until RocksDB is no longer behind. The same goes for a full disk: RocksDB
+    /// refuses all writes after it could not write a file, and takes them again some seconds after there is space.
+    pub(super) fn write(&self, batch: WriteBatch) -> Result<()> {
+        if self.compaction_limit.holds_writes() {
+            // A stopped database compacts nothing. The write below reports its error, or waits for space.
+            let must_wait =
+                || self.compaction_limit.must_wait(self.rocks()) && self.check_running().is_ok();
+            run_blocking(|| self.space_waits.pause_while(must_wait));
+        }
+        let mut options = WriteOptions::default();
+        options.disable_wal(true);
+        let again = batch.data().to_vec();
+        if !self.was_waiting.load(Ordering::Relaxed) {
+            options.set_no_slowdown(true);
+            // RocksDB would count each comparison of keys. Only scans read its counters.
+            set_perf_stats(PerfStatsLevel::Disable);
+            let written = self.rocks().write_opt(batch, &options);
+            set_perf_stats(PerfStatsLevel::EnableCount);
+            match written.map_err(|e| (e.kind(), storage_error(e))) {
+                Err((ErrorKind::Incomplete, _) | (_, Error::DiskFull(_))) => {}
+                written => return written.map_err(|(_, error)| error),
+            }
+            self.was_waiting.store(true, Ordering::Relaxed);
+            options.set_no_slowdown(false);
+        }
+        let write = || self.rocks().write_opt(WriteBatch::from_data(&again), &options);
+        let written = run_blocking(|| self.wait_for_space(|| write().map_err(storage_error)));
+        self.was_waiting.store(self.makes_writers_wait(), Ordering::Relaxed);
+        written
+    }
+
+    /// Retries work for as long as the disk is full. Fails, which ends the node, if free space does not help: a restart
+    /// clears RocksDB's error, and the log has all that it had not written.
+    pub(super) fn wait_for_space<T>(&self, mut work: impl FnMut() -> Result<T>) -> Result<T> {
+        let mut ample_since = None;
+        self.space_waits.retry(|| match work() {
+            Err(full @ Error::DiskFull(_)) => {
+                let is_ample = Space::of(&self.path).is_ok_and(|space| space.free >= AMPLE_BYTES);
+                Err(if is_stuck(&mut ample_since, is_ample, Instant::now()) {
+                    Error::Io(format!(
+                        "state: writes still fail for lack of space, although the disk has had free space for {} s: \
+                         check its inodes and quotas, and restart the node",
+                        RESUME_TIME_MAX.as_secs()
+                    ))
+                } else {
+                    full
+                })
+            }
+            done => done,
+        })
+    }
+
+    /// Fails while RocksDB is stopped by an error. Everything that flushes must check this first.
+    ///
+    /// A stopped RocksDB still queues a requested flush, which then occupies its background thread for a second. And it
+    /// resumes only once that thread is idle. So a caller that retries a flush would keep it stopped for ever.
+    pub(super) fn check_running(&self) -> Result<()> {
+        let mut options = WriteOptions::default();
+        options.disable_wal(true);
+        options.set_no_slowdown(true);
+        match self.rocks().write_opt(WriteBatch::default(), &options) {
+            Err(error) if error.kind() != ErrorKind::Incomplete => Err(storage_error(error)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Writes all changes to disk.
+    pub(super) fn flush(&self) -> Result<()> {
+        self.check_running()?;
+        self.rocks().flush().map_err(storage_error)
+    }
+
+    /// Ends compactions, also those that wait for space. There are none from then on.
+    pub(super) fn end_compactions(&self) {
+        self.rocks().cancel_all_background_work(true);
+    }
+
+    /// Returns true if RocksDB makes writers wait.
+    fn makes_writers_wait(&self) -> bool {
+        let says = |property| self.rocks().property_int_value(property).ok().flatten();
+        [ACTUAL_DELAYED_WRITE_RATE, IS_WRITE_STOPPED].into_iter().any(|is| says(is) > Some(0))
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// Remembers a deleted range, so that its space can be reclaimed. If there are too many, the others are left to
+    /// RocksDB, as small ones are.
+    pub(super) fn remember_removed(&self, range: Range) {
+        let mut removed = self.removed.lock();
+        if removed.len() < REMOVED_MAX {
+            removed.push(range);
+        }
+    }
+
+    /// Reclaims the space of one deleted range, which can take long. That of a small one is left to RocksDB, which reclaims it
+    /// when it rewrites the files for another reason. Returns false if there is no range.
+    pub(super) fn reclaim(&self) -> bool {
+        let range = self.removed.lock().pop_if(|_| self.check_running().is_ok());
+        let Some((start, end)) = range else { return false };
+        if !self.is_worth_rewriting(&start, &end) {
+            return true;
+        }
+        let mut options = CompactOptions::default();
+        options.set_exclusive_manual_compaction(false);
+        self.rocks().compact_range_opt(Some(start), Some(end), &options);
+        true
+    }
+
+    /// Returns true if a deleted range has a good part of the files that contain it. Where small buckets come and go, the disk
+    /// would else be busy with rewriting large files all the time.
+    fn is_worth_rewriting(&self, start: &[u8], end: &[u8]) -> bool {
+        let range = rocksdb::Range::new(start, end);
+        let deleted: u64 = self.rocks().get_approximate_sizes(&[range]).iter().sum();
+        let Ok(files) = self.rocks().live_files() else { return false };
+        let files = files.iter().filter(|file| {
+            file.start_key.as_ref().is_some_and(|first| first.as_slice() < end)
+                && file.end_key.as_ref().is_some_and(|last| last.as_slice() >= start)
+        });
+        deleted > 0 && deleted * RECLAIM_SHARE >= files.map(|file| file.size as u64).sum()
+    }
+
+    /// Writes out all changes and removes deleted rows from the files.
+    pub(super) fn compact(&self) -> Result<()> {
+        self.flush()?;
+        let mut options = CompactOptions::default();
+        options.set_exclusive_manual_compaction(false);
+        self.rocks().compact_range_opt(None::<&[u8]>, None::<&[u8]>, &options);
+        Ok(())
+    }
+
+    /// Removes the directory once nobody uses the database any more.
+    pub(super) fn delete_on_drop(&self) {
+        self.deletes_on_drop.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Drop for Db {
+    fn drop(&mut self) {
+        self.rocks = None;
+        if self.deletes_on_drop.load(Ordering::Relaxed)
+            && let Err(error) = std::fs::remove_dir_all(&self.path)
+        {
+            tracing::warn!(target: "kvdb::storage::db", path = %self.path.display(), %error, "old database not removed");
+        }
+    }
+}
+
+fn options(tuning: Tuning, memory: &Memory) -> Options {
+    start_compaction_thread();
+    let mut table = BlockBasedOptions::default();
+    // The default of a newer RocksDB may be a format that the binary before cannot read. Raise it with the cluster's
+    // version only.
+    table.set_format_version(TABLE_FORMAT);
+    table.set_block_cache(&memory.blocks);
+    table.set_bloom_filter(10.0, false);
+    table.set_block_size(BLOCK_BYTES);
+    // Split indexes and filters into pieces. Whole ones have hundreds of kilobytes: a cache without room for
+    // all of them would read one again for each row.
+    table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+    table.set_partition_filters(true);
+    table.set_metadata_block_size(METADATA_BYTES);
+    table.set_pin_top_level_index_and_filter(true);
+    table.set_cache_index_and_filter_blocks(true);
+    table.set_pin_l0_filter_and_index_blocks_in_cache(true);
+    // Evict the blocks of files that a compaction has replaced. They would fill a large cache, however small the state is.
+    // With the hint, the search for each row of a sorted batch starts where the last one ended, not at the top of the skip list.
+    let options = Options::default().get_options_from_string(
+        "uncache_aggressiveness=10000;memtable_insert_with_hint_prefix_extractor=capped:1",
+    );
+    let mut options = options.expect("an option of the linked RocksDB");
+    options.set_block_based_table_factory(&table);
+    // LZ4 on every level. Zstandard on the last level takes a fifth less disk, but a fifth more processor
+    // time for every write: a write reads the old value of its row, and compactions write everything several
+    // times.
+    options.set_compression_type(DBCompressionType::Lz4);
+    // Collect changes in many small tables instead of a large one, and write them to a file together. To
+    // insert a row, RocksDB searches for its place, and in a table that is larger than the processor's cache,
+    // each step of the search waits for memory. Filters tell which tables can have a row.
+    let rows_bytes = tuning.write_buffer_bytes.min(memory.rows_bytes);
+    let tables = (rows_bytes / TABLE_BYTES).clamp(1, TABLES_MAX);
+    options.set_write_buffer_size(rows_bytes / tables);
+    options.set_min_write_buffer_number_to_merge(i32::try_from(tables).unwrap_or(1));
+    options.set_max_write_buffer_number(i32::try_from((2 * tables).max(3)).unwrap_or(3));
+    options.set_memtable_whole_key_filtering(true);
+    options.set_memtable_prefix_bloom_ratio(TABLE_FILTER_RATIO);
+    options.set_write_buffer_manager(&memory.rows());
+    options.set_level_compaction_dynamic_level_bytes(true);
+    options.set_max_bytes_for_level_base(tuning.level_bytes());
+    options.set_level_zero_file_num_compaction_trigger(
+        i32::try_from(LEVEL_0_FILES).unwrap_or(i32::MAX),
+    );
+    options.set_max_background_jobs(2);
+    options.set_bytes_per_sync(1 << 20);
+    let files = OPEN_FILES_MAX.min(open_files_max() / FILES_SHARE);
+    options.set_max_open_files(i32::try_from(files).unwrap_or(i32::MAX));
+    options.set_keep_log_file_num(2);
+    options.set_max_log_file_size(8 << 20);
+    options
+}
+
+/// RocksDB's words for a full disk. It has no kind of error for it.
+const NO_SPACE: &str = "No space left on device";
+
+/// Converts an error of RocksDB: to damaged data, a full disk, or else to an error of the operating system.
+pub(super) fn storage_error(error: rocksdb::Error) -> Error {
+    match error.kind() {
+        _ if note_miss(&error) => Error::NotInMemory,
+        ErrorKind::Corruption => Error::corrupt(DAMAGED, error),
+        ErrorKind::IOError if error.as_ref().contains(NO_SPACE) => Error::DiskFull(MAKE_SPACE),
+        _ => Error::Io(format!("state: {error}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn compactions_have_a_lower_priority_than_flushes() {
+        use rustix::process::{Pid, getpriority_process};
+        let dir = tempfile::tempdir().unwrap();
+        let _db =
+            Db::create(&dir.path().join("db"), Tuning::default(), &Memory::new(8 << 20)).unwrap();
+        let nice_of = |name: &str| -> Vec<i32> {
+            let threads = std::fs::read_dir("/proc/self/task").unwrap().flatten();
+            threads
+                .filter(|thread| {
+                    std::fs::read_to_string(thread.path().join("comm"))
+                        .is_ok_and(|comm| comm.trim() == name)
+                })
+                .map(|thread| Pid::from_raw(thread.file_name().to_str().unwrap().parse().unwrap()))
+                .map(|thread| getpriority_process(thread).unwrap())
+                .collect()
+        };
+        let own = getpriority_process(None).unwrap();
+        assert_eq!(
+            (nice_of("rocksdb:low"), nice_of("rocksdb:high")),
+            (vec![(own + 5).min(19)], vec![own])
+        );
+    }
+
+    /// With so many tables waiting to be written to files, RocksDB stops writers, and fails writes that ask
+    /// not to wait.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn writes_that_have_to_wait_are_made() {
+        const ROWS: u32 = 400;
+        let dir = tempfile::tempdir().unwrap();
+        let tuning = Tuning { write_buffer_bytes: 64 << 10, ..Tuning::default() };
+        let db = Db::create(&dir.path().join("db"), tuning, &Memory::new(8 << 20)).unwrap();
+        let (db, value) = (std::sync::Arc::new(db), vec![7; 60 << 10]);
+        let writer = std::sync::Arc::clone(&db);
+        let writes = tokio::spawn(async move {
+            for row in 0..ROWS {
+                let mut batch = WriteBatch::default();
+                batch.put(row.to_be_bytes(), &value);
+                writer.write(batch).unwrap();
+            }
+        });
+        writes.await.unwrap();
+        for row in 0..ROWS {
+            assert!(db.newest(&row.to_be_bytes()).unwrap().is_some(), "row {row}");
+        }
+    }
+}
