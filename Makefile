@@ -10,11 +10,12 @@ SHELL := bash
 
 # RocksDB is built once per machine, and the target directory is outside of the checkout, so a second clone
 # builds fast. `--env` only prints these paths; `make setup` does the work.
-where := $(shell KVDB_CACHE='$(KVDB_CACHE)' .ci/setup/setup.sh --env)
+where = $(shell KVDB_CACHE='$(KVDB_CACHE)' .ci/setup/setup.sh --env)
+export_where = $(foreach pair,$(where),$(eval export $(pair)))
 ifeq ($(where),)
 $(error cannot build, see the message above)
 endif
-$(foreach pair,$(where),$(eval export $(pair)))
+$(export_where)
 # These would override .cargo/config.toml.
 unexport ROCKSDB_LIB_DIR ROCKSDB_STATIC
 
@@ -74,8 +75,12 @@ run: $(RUN_BUILD) ## Start one node on 127.0.0.1:7400, with its data in .kvdb/si
 
 # --- Build
 
-.PHONY: setup
-setup: ## Install missing tools and RocksDB, and configure cargo; other targets run this
+# The first installation adds a variable.
+.PHONY: setup setup-system
+setup: setup-system ## Install missing tools and RocksDB, and configure cargo; other targets run this
+	@:$(export_where)
+
+setup-system:
 	@.ci/setup/setup.sh
 	@.ci/setup/rocksdb.sh development
 
@@ -95,7 +100,7 @@ build: binary
 	@cargo build $(WORKSPACE) $(UNOPTIMIZED) --example corrupt-row --example client-driver
 
 # Releases, and all that is measured, take RocksDB with every optimisation, and need no library of the system's but glibc's.
-RELEASE_ENV := env -u ZSTD_SYS_USE_PKG_CONFIG ROCKSDB_STATIC=1 ROCKSDB_LIB_DIR="$$(.ci/setup/rocksdb.sh release-dir)"
+RELEASE_ENV := env -u ZSTD_SYS_USE_PKG_CONFIG -u JEMALLOC_OVERRIDE ROCKSDB_STATIC=1 ROCKSDB_LIB_DIR="$$(.ci/setup/rocksdb.sh release-dir)"
 RELEASE_CARGO := $(RELEASE_ENV) cargo
 
 .PHONY: setup-release

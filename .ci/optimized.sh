@@ -11,6 +11,8 @@ if grep -q ROCKSDB_STATIC .cargo/config.toml; then
     ROCKSDB_LIB_DIR=$(.ci/setup/rocksdb.sh release-dir)
     export ROCKSDB_LIB_DIR
 fi
+# Measurements use the allocator of a release.
+unset JEMALLOC_OVERRIDE
 # The build shares its dependencies with the tests, but must not replace their binary.
 export CARGO_BUILD_BUILD_DIR=${CARGO_TARGET_DIR:?run this through make}
 exec cargo build --locked --workspace --profile test-release --config .cargo/optimized.toml \

@@ -15,6 +15,7 @@ set -euo pipefail
 cd "$(dirname "$(realpath "$0")")/../.."
 
 cache="${KVDB_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/kvdb}"
+jemalloc=$cache/jemalloc/libjemalloc_pic.a
 
 say() { printf 'setup: %s\n' "$*" >&2; }
 die() { say "$*"; exit 1; }
@@ -30,6 +31,7 @@ done
 if [ "${1:-}" = --env ]; then
     echo "KVDB_CACHE=$cache"
     echo "ZSTD_SYS_USE_PKG_CONFIG=1"   # the system's Zstandard, instead of building it
+    [ ! -e "$jemalloc" ] || echo "JEMALLOC_OVERRIDE=$jemalloc"
     echo "CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$cache/target}"
     echo "KVDB_TOOLS=$cache/tools"
     echo "KVDB_RELEASES=${KVDB_RELEASES:-$cache/released}"
@@ -202,6 +204,16 @@ install_packages() {
     [ ${#missing[@]} -eq 0 ] || install "${missing[@]}"
 }
 
+# Debian's jemalloc saves two minutes of compiling. It gets a directory of its own, because the linker searches that one first.
+link_jemalloc() {
+    local library
+    library=/usr/lib/$(uname -m)-linux-gnu/libjemalloc_pic.a
+    [ ! -d "${jemalloc%/*}" ] || return 0
+    [ -e "$library" ] || ! can_install || (install libjemalloc-dev) || true
+    mkdir -p "${jemalloc%/*}"
+    [ ! -e "$library" ] || ln -sf "$library" "$jemalloc"
+}
+
 # Adds the missing ones to the caller's `missing`.
 find_rocksdb_tools() {
     command -v cmake >/dev/null || missing+=(cmake)
@@ -248,4 +260,5 @@ esac
 need_glibc
 need_rust
 install_packages
+link_jemalloc
 claim_target_dir

@@ -238,7 +238,8 @@ mod tests {
     fn every_mutant_is_hunted() {
         let checkout = crate::scenario::Scenario::checkout();
         let source = std::fs::read_to_string(checkout.join("src/core/mutant.rs")).unwrap();
-        let simulation = std::fs::read_to_string(checkout.join("src/core/kv/moves/tests.rs")).unwrap();
+        let simulation =
+            std::fs::read_to_string(checkout.join("src/core/kv/moves/tests.rs")).unwrap();
         let unit_tests = ["src/engine/eval/tests/setup.rs", "src/core/kv/transaction/leaves.rs"]
             .map(|path| std::fs::read_to_string(checkout.join(path)).unwrap())
             .concat();

@@ -37,7 +37,16 @@ fn the_allocator_finds_its_options() {
     let mut command = process::command();
     let output = command.arg("--version").env("MALLOC_CONF", "confirm_conf:true").output().unwrap();
     let confirmed = String::from_utf8_lossy(&output.stderr);
-    assert!(confirmed.contains("Set conf value: tcache_gc_incr_bytes:"), "{confirmed}");
+    for option in ["background_thread:true", "tcache_gc_incr_bytes:"] {
+        assert!(confirmed.contains(&format!("Set conf value: {option}")), "{confirmed}");
+    }
+}
+
+#[test]
+fn the_binary_lacks_the_small_sizes_of_unit_tests() {
+    let version = process::command().arg("--version").output().unwrap().stdout;
+    let version = String::from_utf8_lossy(&version);
+    assert!(version.starts_with("kvdb ") && !version.contains("+testing"), "{version}");
 }
 
 #[test]
