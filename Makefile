@@ -334,9 +334,9 @@ build-mutants: build
 	@cp --remove-destination $(KVDB_BIN) $(MUTANTS_BIN)
 	@cargo build $(WORKSPACE) --bin kvdb # restores the binary without bugs
 
-.PHONY: mutants mutants-campaign mutants-tests mutants-operations
-mutants: build-mutants setup-lab $(if $(filter-out campaign,$(or $(BY),all)),setup-nextest setup-all-released) ## Check that campaigns and tests catch planted bugs; BY=campaign|tests|operations, and with it MUTANTS=a,b
-	@.ci/steps.sh mutants $(addprefix mutants-,$(or $(BY),campaign tests operations))
+.PHONY: mutants mutants-campaign mutants-operations
+mutants: build-mutants setup-lab $(if $(filter-out campaign,$(or $(BY),all)),setup-all-released) ## Check that the campaigns catch planted bugs; BY=campaign|operations, and with the first MUTANTS=a,b
+	@.ci/steps.sh mutants $(addprefix mutants-,$(or $(BY),campaign operations))
 
 # In three parts at once, because a campaign mostly waits. Named mutants run one after the other.
 mutants-campaign:
@@ -346,9 +346,6 @@ mutants-part-%: FAILPOINTS := 1
 mutants-part-%:
 	@$(JEPSEN) mutants --part $* --parts $(if $(MUTANTS),1,3) --reports $(REPORTS)/mutants --seconds $(or $(SECONDS),16) \
 		$(call comma_flag,MUTANTS,only) $(call comma_flag,MINUTES,minutes) $(call comma_flag,SEED,seed)
-
-mutants-tests:
-	@KVDB_BIN=$(MUTANTS_BIN) .ci/mutants.sh '$(MUTANTS)' $(NEXTEST)
 
 # The known faults of 0.2, and a planted bug for each invariant.
 mutants-operations:

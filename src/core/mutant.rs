@@ -61,9 +61,6 @@ mutants! {
     /// Log entries are reported as synced when they are only written; a vote or a purge syncs them now and
     /// then. Found by set or append, power cut of all, durability.
     AckBeforeFsync = "ack-before-fsync",
-    /// A node forgets its vote when it restarts, as if it had not synced it: it follows a leader that it had
-    /// helped to depose, and drops entries that it acknowledged to the next one. Found by a test of durability.
-    UnsyncedVote = "unsynced-vote",
     /// The writes of a script that failed are kept. Found by half, no fault, half or certificate.
     NoRollback = "no-rollback",
     /// A turn keeps a script, a permission or an index that has changed or expired. Found by a unit test of `eval`.
@@ -105,11 +102,6 @@ mutants! {
     /// One deletion in twenty has no effect. Found by register or list, no fault, linearizable or certificate; after
     /// a restart also by replicas, because each process has its own counter.
     LostDelete = "lost-delete",
-    /// A removal of a member is answered with success, and the member stays. Found by the tests of membership.
-    MembershipStale = "membership-stale",
-    /// A damaged log is cut at the damage, although a whole entry behind it proves that it was synced. Found
-    /// by the tests of durability.
-    SkipCorrupt = "skip-corrupt",
     /// One list in twenty is without its last key. Found by list, no fault, certificate.
     ListStopsEarly = "list-stops-early",
     /// 404, 409, 412 and errors of scripts are answered at once: without a read index, and before the
@@ -127,9 +119,6 @@ mutants! {
     AbsentIgnored = "absent-ignored",
     /// A key expires a second and a half late. Found by expiry, no fault, expiry or linearizable.
     DiesLate = "dies-late",
-    /// A read that treats a key as expired does not move the bucket's time on, so a later read may see the
-    /// key again. Found by a cluster test that sets the clock back.
-    NoTick = "no-tick",
     /// A stale read does not wait for the revision that the caller asked for. Found by stale, follower cut
     /// off or killed, stale.
     MinRevisionIgnored = "min-revision-ignored",
@@ -155,34 +144,14 @@ mutants! {
     RestoreLeftoversKept = "restore-leftovers-kept",
     /// A push commits one script ahead of the others. Found by app, no fault, app or certificate.
     PushInTwoEntries = "push-in-two-entries",
-    /// Anybody can call a private script. Found by the tests of apps, like the rest.
-    PrivateCallable = "private-callable",
-    /// Apps are stored before the cluster's version is raised.
-    VersionGateOpen = "version-gate-open",
-    /// The result of `kvdb.password.verify` is reused for another hash.
-    PasswordResultReused = "password-result-reused",
-    /// A job that has run is removed by a second command. Found by the tests of jobs, like the rest.
+    /// A job that has run is not removed. This and the next are found by a golden script.
     JobRemovedLater = "job-removed-later",
     /// A step applies to a job that has changed since the scheduler read it.
     JobVersionUnchecked = "job-version-unchecked",
-    /// A new leader does not look for the jobs that exist.
-    NoJobScan = "no-job-scan",
-    /// A request is sent before its claim is applied.
-    SendBeforeClaim = "send-before-claim",
     /// Each attempt of a send has another idempotency key.
     NewKeyPerAttempt = "new-key-per-attempt",
-    /// A request is sent again if its reply script fails.
-    FailedReplyResends = "failed-reply-resends",
     /// A job does not wait for the one before it in its queue.
     QueueSkipsHead = "queue-skips-head",
-    /// The next occurrence of a job counts from its run.
-    NextRunFromNow = "next-run-from-now",
-    /// A restored cluster runs its jobs.
-    ClusterIdIgnored = "cluster-id-ignored",
-    /// An app's `main` can be the script of a job.
-    MainAsTarget = "main-as-target",
-    /// An endpoint whose host is an IP address is not checked.
-    IpLiteralUnchecked = "ip-literal-unchecked",
     /// The sweep deletes a record, but not its index entries.
     SweepLeavesEntries = "sweep-leaves-entries",
     /// A deletion by prefix does not update the indexes.

@@ -240,20 +240,22 @@ mod tests {
         let source = std::fs::read_to_string(checkout.join("src/core/mutant.rs")).unwrap();
         let simulation =
             std::fs::read_to_string(checkout.join("src/core/kv/moves/tests.rs")).unwrap();
-        let unit_tests = ["src/engine/eval/tests/setup.rs", "src/core/kv/transaction/leaves.rs"]
-            .map(|path| std::fs::read_to_string(checkout.join(path)).unwrap())
-            .concat();
+        let unit_tests = [
+            "src/engine/eval/tests/golden.rs",
+            "src/engine/eval/tests/setup.rs",
+            "src/core/kv/transaction/leaves.rs",
+        ]
+        .map(|path| std::fs::read_to_string(checkout.join(path)).unwrap())
+        .concat();
         let arm = |line: &str| {
             let (variant, name) = line.trim().strip_suffix("\",")?.split_once(" = \"")?;
             // The simulation of moves lists the variants that it must catch, one per line.
             let is_simulated = simulation.lines().any(|line| line.trim() == format!("{variant},"));
             let has_unit_test = unit_tests.contains(&format!("Mutant::{variant}"));
-            (!is_simulated && !has_unit_test).then(|| name.to_owned())
+            (is_known(name) || !is_simulated && !has_unit_test).then(|| name.to_owned())
         };
         let mut planted: Vec<String> = source.lines().filter_map(arm).collect();
         planted.retain(|name| crate::operations::MUTANTS.iter().all(|row| row.0 != name));
-        let by_tests = std::fs::read_to_string(checkout.join("cluster-tests/mutants.txt")).unwrap();
-        planted.retain(|name| is_known(name) || !by_tests.contains(&format!("\n{name} ")));
         assert!(planted.len() > 20, "{planted:?}");
         for mutant in planted.iter().map(String::as_str).chain([LYING_FSYNC]) {
             assert!(MUTANTS.iter().any(|row| row.0 == mutant), "`{mutant}` is not hunted");

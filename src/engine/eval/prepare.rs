@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use kvdb_core::error::{Error, Missing, Result};
 use kvdb_core::kv::{App, Credential, Grant, Script, Transaction, app, grant};
-use kvdb_core::mutant::{self, Mutant};
 
 use super::diagnostics::failures::Caller;
 use crate::script::{PreparedCall, ScriptCall};
@@ -33,7 +32,7 @@ pub fn prepare<'c>(
             let grant = grant(txn, credential)?;
             grant.check_execute(&call.name)?;
             let (is_owner, is_private) = (grant.owner, app::is_private(txn, &call.name)?);
-            if is_private && !is_owner && !mutant::is(Mutant::PrivateCallable) {
+            if is_private && !is_owner {
                 return Err(Error::not_found(Missing::Script, call.name.as_str()));
             }
             (grant, is_owner, is_private)

@@ -80,7 +80,6 @@ impl Group {
         {
             let mut txn = transaction::read_only(view, id, now)?.ok_or_else(missing)?;
             if !self.0.next_expiries.is_pending(&txn)?
-                || mutant::is(Mutant::NoTick)
                 || rehearse(&mut txn) && !txn.saw_pending_expiry()
             {
                 return Ok(txn);

@@ -6,7 +6,6 @@ use std::time::Duration;
 use futures::future::join_all;
 use kvdb_core::api::{MemberVersion, Versions};
 use kvdb_core::error::{Error, Result};
-use kvdb_core::mutant::{self, Mutant};
 use kvdb_core::version::{self, VERSION};
 use kvdb_replica::peer::{MemberInfo, PeerIdentity};
 use kvdb_replica::raft::BeforeVersion;
@@ -65,7 +64,7 @@ impl Node {
     /// Returns true if the cluster's version allows apps.
     #[must_use]
     pub fn has_apps(&self) -> bool {
-        self.cluster_version() >= version::APPS || mutant::is(Mutant::VersionGateOpen)
+        self.cluster_version() >= version::APPS
     }
 
     /// Fails unless the cluster's version allows apps. Waits briefly: this node may not have applied it yet.

@@ -28,7 +28,6 @@ use kvdb_core::kv::BucketId;
 use kvdb_core::kv::cause::{Cause, REQUEST_ID, TRACEPARENT};
 use kvdb_core::kv::jobs::{Endpoint, Response, Send};
 use kvdb_core::kv::limits::JOB_PAYLOAD_BYTES_MAX;
-use kvdb_core::mutant::{self, Mutant};
 use kvdb_replica::dns::Names;
 pub use kvdb_replica::dns::Resolver;
 use kvdb_replica::tls::{self, ClientTls};
@@ -237,9 +236,7 @@ impl Outbound {
         let guard =
             Guard { members: self.members_at(&url, &attempt.members).await, ..self.guard.clone() };
         // reqwest calls no resolver for an IP address.
-        if !mutant::is(Mutant::IpLiteralUnchecked) {
-            url.host_str().and_then(literal).map(|address| guard.check(address)).transpose()?;
-        }
+        url.host_str().and_then(literal).map(|address| guard.check(address)).transpose()?;
         // The shared client's resolver does not know the port.
         let own = (!guard.members.is_empty())
             .then(|| client(guard, &self.tls))

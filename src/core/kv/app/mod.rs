@@ -21,7 +21,6 @@ use super::keyspace::{Row, Table};
 use super::name::ScriptName;
 use super::transaction::Transaction;
 use crate::error::{Error, Result};
-use crate::mutant::{self, Mutant};
 use crate::{encoding, version};
 
 /// The settings that requests need. `AppConfig` describes them.
@@ -125,11 +124,7 @@ pub(super) fn check_not_main(txn: &mut Transaction, name: &ScriptName) -> Result
 /// Fails if a member may run a binary that does not know the tables of apps.
 pub(super) fn check_version(txn: &mut Transaction) -> Result<()> {
     let cluster = txn.cluster_version()?;
-    if mutant::is(Mutant::VersionGateOpen) {
-        Ok(())
-    } else {
-        version::require(version::APPS, cluster)
-    }
+    version::require(version::APPS, cluster)
 }
 
 /// Fails unless the bucket has a secret key. Without one, anyone could be its owner.

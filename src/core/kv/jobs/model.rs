@@ -12,7 +12,6 @@ use crate::encoding;
 use crate::error::{Error, Missing, Result};
 use crate::kv::limits::JOB_NAME_BYTES_MAX;
 use crate::kv::{Cause, Row, ScriptName, Table, Transaction};
-use crate::mutant::{self, Mutant};
 
 /// Begins the ID of a job that `app.toml` declares.
 pub const DECLARED_PREFIX: &str = "app:";
@@ -343,9 +342,7 @@ impl Scheduler {
     /// The reason why no job runs in this cluster, if there is one.
     #[must_use]
     pub fn paused(&self, cluster: &str) -> Option<Paused> {
-        let is_copy = !self.cluster.is_empty()
-            && self.cluster != cluster
-            && !mutant::is(Mutant::ClusterIdIgnored);
+        let is_copy = !self.cluster.is_empty() && self.cluster != cluster;
         if is_copy { Some(Paused::Copy) } else { self.paused }
     }
 }

@@ -6,7 +6,6 @@ use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
-use crate::mutant::{self, Mutant};
 
 /// Maximum length of a cron pattern, in bytes: enough to list every minute and hour.
 const PATTERN_BYTES_MAX: usize = 512;
@@ -24,7 +23,6 @@ impl Repeat {
     /// The first occurrence after `now`. Intervals count from `due`, so they do not drift, and missed ones are skipped.
     pub(super) fn next(&self, due: u64, now: u64) -> Result<u64> {
         match self {
-            Repeat::Every(every) if mutant::is(Mutant::NextRunFromNow) => Ok(now + every),
             Repeat::Every(every) => {
                 Ok(now.checked_sub(due).map_or(due, |late| due + (late / every + 1) * every))
             }

@@ -31,9 +31,7 @@ pub fn check_script(txn: &mut Transaction, name: &ScriptName) -> Result<()> {
         "does not exist: write its path below scripts/, without the extension"
     } else if !app::is_private(txn, name)? {
         "is not private: push it, and do not list it under [callable]"
-    } else if App::read(txn)?.is_some_and(|app| app.main.as_ref() == Some(name))
-        && !mutant::is(Mutant::MainAsTarget)
-    {
+    } else if App::read(txn)?.is_some_and(|app| app.main.as_ref() == Some(name)) {
         "is the app's `main`: share code through a module"
     } else {
         return Ok(());
@@ -80,12 +78,6 @@ fn next_occurrence(txn: &Transaction, job: &Job) -> Option<Job> {
 
 /// Records that a job's script has failed, after its writes were discarded.
 pub fn fail(txn: &mut Transaction, id: &JobId, job: &Job, error: &str) -> Result<()> {
-    if job.has_started() && mutant::is(Mutant::FailedReplyResends) {
-        let endpoint = Endpoint::all(txn)?.into_keys().next().unwrap_or_default();
-        let request = super::request::RequestSpec::default().build()?;
-        let work = Work::Send(Send { endpoint, request, key: "again".to_owned(), reply: None });
-        return table::update(txn, id, Some(job), Some(Job { work, ..job.clone() }));
-    }
     let error = &match &job.work {
         Work::Script { response: Some(Response { error: Some(cause), .. }), .. } => {
             format!("{error} (in the reply to: {cause})")

@@ -3,7 +3,6 @@
 use argon2::{Algorithm, Argon2, Params, PasswordHash, PasswordHasher, PasswordVerifier, Version};
 use bytes::Bytes;
 use kvdb_core::error::{Error, Result};
-use kvdb_core::mutant::{self, Mutant};
 
 /// Maximum memory that a stored hash may name, in KiB. New hashes take 19 MiB and two passes.
 const MEMORY_KIB_MAX: u32 = 128 << 10;
@@ -90,11 +89,6 @@ impl PasswordInput {
         results: &'r [PasswordResult],
     ) -> Option<Option<&'r str>> {
         let is_same = |other: &PasswordInput| match (self, other) {
-            (PasswordInput::Verify(own, _), PasswordInput::Verify(other, _))
-                if mutant::is(Mutant::PasswordResultReused) =>
-            {
-                own == other
-            }
             _ => self == other,
         };
         results.iter().find(|result| is_same(&result.input)).map(|result| result.hash.as_deref())

@@ -14,7 +14,6 @@ use kvdb_core::error::{Error, Result};
 use kvdb_core::kv::jobs::{self, Change, Due, Endpoint, Job, Scheduler, Work, is_script_lane};
 use kvdb_core::kv::limits::BUCKET_SENDS_MAX;
 use kvdb_core::kv::{BucketId, SharedView, Transaction};
-use kvdb_core::mutant::{self, Mutant};
 use kvdb_engine::eval::{Action, BatchTime, BucketRequest, NextDue, StepResult};
 use kvdb_replica::metrics;
 use tokio::time::Instant;
@@ -293,12 +292,6 @@ async fn fire(
             Ok(StepResult::Done) => run.record(&service, bucket, &id, None),
             Ok(StepResult::Failed) => run.record_failure(&service, bucket, &id),
             _ => {}
-        }
-        if mutant::is(Mutant::JobRemovedLater) && result == Ok(StepResult::Done) {
-            let _ = service
-                .group
-                .run(bucket, BucketRequest::ChangeJobs(Box::new(Change::Cancel(id))), None)
-                .await;
         }
         if repeats && result == Ok(StepResult::Failed) {
             metrics::count_repeating_job_failure();

@@ -14,7 +14,6 @@ use futures::stream::{self, StreamExt};
 use kvdb_core::error::{Error, Missing, Result};
 use kvdb_core::kv::jobs::{self, Due, JobId, Response, Scheduler, Send, Work};
 use kvdb_core::kv::{BucketId, BucketName, SharedView, Transaction, store, transaction};
-use kvdb_core::mutant::{self, Mutant};
 use kvdb_engine::eval::{Action, BatchTime, BucketRequest, Step, StepResult};
 use kvdb_replica::metrics::JobFigures;
 
@@ -57,7 +56,7 @@ impl Jobs {
             .drive(
                 |_, view, bucket, _| {
                     let scheduler = store::row(&**view, bucket, &Scheduler::row())?;
-                    Ok(scheduler.is_some() && !mutant::is(Mutant::NoJobScan))
+                    Ok(scheduler.is_some())
                 },
                 wakeups.flat_map(stream::iter).boxed(),
                 |bucket| Bucket::new(self.clone(), bucket),

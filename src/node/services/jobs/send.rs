@@ -54,9 +54,6 @@ pub(super) fn start(
 
 async fn run(service: &Jobs, bucket: BucketId, id: &JobId, job: Job) -> Sent {
     let claim = service.step(bucket, id.clone(), job.version, Action::Claim);
-    if mutant::is(Mutant::SendBeforeClaim) {
-        let _ = request(service, bucket, id, job.version).await;
-    }
     let attempted = match claim.await {
         Ok(StepResult::Claimed { version }) => {
             request(service, bucket, id, version).await.map(|response| (version, response))
@@ -105,12 +102,7 @@ async fn request(
         if mutant::is(Mutant::NewKeyPerAttempt) {
             send.key += &version.to_string();
         }
-        (
-            send.endpoint.clone(),
-            cause,
-            with_secrets(&mut txn, send, &mut masked),
-            if mutant::is(Mutant::SendBeforeClaim) { u64::MAX } else { wake },
-        )
+        (send.endpoint.clone(), cause, with_secrets(&mut txn, send, &mut masked), wake)
     };
     // After a stall of this process, another leader may be about to send.
     let left = wake.saturating_sub(now).saturating_sub(CLAIM_MARGIN_MS / 2);

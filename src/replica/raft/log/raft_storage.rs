@@ -46,9 +46,6 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        if mutant::first(Mutant::UnsyncedVote) {
-            return Ok(None);
-        }
         self.read(|log| Ok(log.head.vote.map(Vote::from))).map_err(io::Error::other)
     }
 
@@ -133,10 +130,6 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let _run = self.vote_timer().start();
         let (callback, synced) = TypeConfig::oneshot();
         let save = |log: &mut LogContents| {
-            if mutant::is(Mutant::UnsyncedVote) && Some(&vote) < log.head.vote.as_ref() {
-                IOFlushed::signal(callback).io_completed(Ok(()));
-                return Ok(());
-            }
             log.add_record(Record::Vote(vote))?;
             log.notify_when_synced(IOFlushed::signal(callback));
             Ok(())

@@ -16,7 +16,6 @@
 //! note to disk, then the frame is taken for an interrupted write.
 
 use kvdb_core::error::{Error, Result};
-use kvdb_core::mutant::{self, Mutant};
 
 use super::RAFT_LOG;
 use super::codec::{self, Record};
@@ -123,9 +122,7 @@ fn check_tail(dir: &SegmentDir, segment: &Segment, bytes: &[u8], end: u64) -> Re
     let at = usize::try_from(end - segment.start).unwrap_or(usize::MAX);
     let rest = bytes.get(at..).unwrap_or_default();
     let path = dir.path(segment.start);
-    if let Some(next) = frame::find(rest, segment.nonce, end)
-        && !mutant::is(Mutant::SkipCorrupt)
-    {
+    if let Some(next) = frame::find(rest, segment.nonce, end) {
         let detail =
             format!("{} is damaged at {end}, before a whole frame at {next}", path.display());
         return Err(Error::corrupt(RAFT_LOG, detail));
@@ -143,7 +140,7 @@ fn check_tail(dir: &SegmentDir, segment: &Segment, bytes: &[u8], end: u64) -> Re
 
 /// Refuses a log, or a segment, that ends before a position up to which it was synced.
 fn check_reaches(dir: &SegmentDir, start: u64, end: u64, synced: u64) -> Result<()> {
-    if end < synced && !mutant::is(Mutant::SkipCorrupt) {
+    if end < synced {
         let path = dir.path(start);
         let detail = format!("{} ends at {end}, and was synced up to {synced}", path.display());
         return Err(Error::corrupt(RAFT_LOG, detail));

@@ -160,9 +160,6 @@ impl RaftGroup {
     /// Removes a member, voter or learner.
     pub async fn remove(&self, id: NodeId) -> Result<()> {
         let member = self.member(id)?;
-        if mutant::is(Mutant::MembershipStale) {
-            return Ok(());
-        }
         let turn = self.begin_change().await?;
         if !member.voter {
             self.check(id, Duration::ZERO, |_| Ok(())).await?;
