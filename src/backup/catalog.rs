@@ -18,7 +18,6 @@ const READ_AHEAD: usize = 16;
 /// A base or range that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// Its name.
     pub name: String,
     /// The problem.
     pub why: String,
@@ -94,7 +93,6 @@ impl Base {
     }
 
     /// Its size.
-    #[must_use]
     pub fn bytes(&self) -> u64 {
         self.manifest.parts.iter().map(|part| part.bytes).sum()
     }

@@ -13,7 +13,6 @@ pub struct Keys(Vec<Identity>);
 
 impl Keys {
     /// Returns the text of a new key file, in the format of `age-keygen`.
-    #[must_use]
     pub fn generate() -> String {
         #[expect(deprecated, reason = "the age tools of current distributions know only this type")]
         let key = Identity::generate();

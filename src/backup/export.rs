@@ -170,7 +170,6 @@ impl Digest {
     }
 
     /// The last line of an export with these lines.
-    #[must_use]
     pub fn end(&self) -> End {
         End { lines: self.lines, digest: format!("{:032x}", self.hash.digest128()) }
     }
@@ -249,7 +248,6 @@ pub fn export(
 }
 
 /// The rules of the indexes in an export whose definitions name none.
-#[must_use]
 pub fn default_rules(format: u32) -> Rules {
     if format >= 4 { Rules::Second } else { Rules::First }
 }

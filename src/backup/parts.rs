@@ -36,7 +36,6 @@ pub struct Entries {
     pub before: Option<LogId>,
     /// The time at which they were copied, in milliseconds since 1970.
     pub copied_at: u64,
-    /// The entries.
     pub entries: Vec<Entry>,
 }
 
@@ -174,13 +173,11 @@ pub(super) fn is_sealed(text: &[u8]) -> bool {
 pub struct Part {
     /// Its hash, in hex.
     pub hash: String,
-    /// Its bytes.
     pub bytes: u64,
 }
 
 impl Part {
     /// Describes the bytes of a part.
-    #[must_use]
     pub fn of(bytes: &[u8]) -> Self {
         Part { hash: hex::encode(xxh3_128(bytes).to_be_bytes()), bytes: bytes.len() as u64 }
     }

@@ -10,7 +10,6 @@ use kvdb_replica::storage::StoppedState;
 /// The data in a directory, every row of which was checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Checked {
-    /// The buckets.
     pub buckets: usize,
     /// Their keys.
     pub keys: u64,
@@ -19,7 +18,6 @@ pub struct Checked {
 }
 
 /// Returns true if a directory holds the data of a node, and no backups.
-#[must_use]
 pub fn is_data_of_node(directory: &Path) -> bool {
     StoppedState::is_at(directory)
 }

@@ -216,7 +216,6 @@ impl Timeline {
     }
 
     /// Returns true if the store was opened with a key, and a base is plain. Anybody who can write to the store can add one.
-    #[must_use]
     pub fn lacks_encryption(&self, store: &Store) -> bool {
         store.keys.recipient().is_some()
             && self.bases.iter().any(|base| base.manifest.recipient.is_none())
@@ -254,7 +253,6 @@ impl Timeline {
     }
 
     /// The ranges that continue a base without a gap, in order.
-    #[must_use]
     pub fn log_of(&self, base: &Base) -> Vec<&Range> {
         let (mut reached, mut chosen) = (base.manifest.index, Vec::new());
         let mut ranges = self.ranges.iter().peekable();
@@ -277,7 +275,6 @@ impl Timeline {
     }
 
     /// The latest point that a base restores. Listings, status and restores all go by this.
-    #[must_use]
     pub fn reach(&self, base: &Base) -> Moment {
         let index = self.end_of(base).index;
         let checked = self.checked.filter(|checked| checked.end.index <= index);
@@ -287,7 +284,6 @@ impl Timeline {
     }
 
     /// Returns true if the log leads from one base to another without a gap.
-    #[must_use]
     pub fn leads(&self, from: &Base, to: &Base) -> bool {
         self.end_of(from).index >= to.manifest.index
     }
@@ -315,13 +311,11 @@ impl Timeline {
     }
 
     /// The last entry that a restore reaches; `None` without a usable base.
-    #[must_use]
     pub fn end(&self) -> Option<Moment> {
         self.bases.last().map(|base| self.reach(base))
     }
 
     /// The same with one base only.
-    #[must_use]
     pub fn with_base(&self, base: &Base) -> Self {
         Timeline { bases: vec![base.clone()], ..self.clone() }
     }

@@ -31,7 +31,6 @@ impl Unfinished {
     }
 
     /// Decodes it; `None` if it is damaged.
-    #[must_use]
     pub fn decode(text: &[u8]) -> Option<Self> {
         serde_json::from_slice(text).ok().filter(|_| is_sealed(text))
     }

@@ -16,7 +16,6 @@ pub enum Until<'b> {
     Index(u64),
     /// After the write that gave a bucket this revision.
     Revision {
-        /// The bucket.
         bucket: &'b BucketName,
         /// Its revision.
         number: u64,

@@ -53,7 +53,6 @@ pub struct Writer {
 
 impl Writer {
     /// A writer that uploads at most so many bytes per second.
-    #[must_use]
     pub fn new(store: Store, bytes_per_second: Option<u64>) -> Self {
         Writer { store, bytes_per_second, known: None, rounds: 0, forked_at: None }
     }

@@ -6,7 +6,6 @@ pub struct Random(u64);
 
 impl Random {
     /// Creates the generator of one client; different clients get different numbers.
-    #[must_use]
     pub fn new(seed: u64, client: u64) -> Self {
         Random(Random(Random(seed).next() ^ client).next())
     }

@@ -46,7 +46,6 @@ pub struct Progress {
 
 impl Report {
     /// Returns the throughput in calls per second.
-    #[must_use]
     pub fn per_second(&self) -> f64 {
         if self.elapsed.is_zero() {
             return 0.0;
@@ -55,7 +54,6 @@ impl Report {
     }
 
     /// Returns the latency that this share of the calls did not exceed, in milliseconds.
-    #[must_use]
     pub fn quantile_ms(&self, quantile: f64) -> f64 {
         milliseconds(self.latency.value_at_quantile(quantile))
     }
@@ -79,7 +77,6 @@ impl Report {
 
     /// Formats the distribution of latencies in milliseconds, in the format that HdrHistogram's tools print
     /// and plot.
-    #[must_use]
     pub fn distribution(&self) -> String {
         let latency = &self.latency;
         let mut text = format!(

@@ -48,7 +48,6 @@ use self::terminal::io;
 use crate::cli::client::Client;
 
 /// Runs the command line of this process.
-#[must_use]
 pub fn main() -> ExitCode {
     let cli = match Cli::try_parse().map_err(with_grouped_help) {
         Err(error) if !has_private_key(&error.to_string()) => error.exit(),

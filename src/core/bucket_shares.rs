@@ -45,13 +45,11 @@ pub struct BucketShares {
 
 impl BucketShares {
     /// Gives each bucket this many permits.
-    #[must_use]
     pub fn new(max: usize) -> Self {
         BucketShares { max, shares: PerBucket::default() }
     }
 
     /// The semaphore of a bucket. Its owned permits keep it alive.
-    #[must_use]
     pub fn of(&self, bucket: BucketId) -> Arc<Semaphore> {
         self.shares.of(bucket, || Semaphore::new(self.max))
     }

@@ -147,7 +147,6 @@ pub fn decode_as<T: DeserializeOwned>(what: &'static str, layout: u8, bytes: &[u
 }
 
 /// The number of the layout that a value was encoded with.
-#[must_use]
 pub fn layout(bytes: &[u8]) -> Option<u8> {
     bytes.first().copied()
 }
@@ -202,7 +201,6 @@ impl<'d> Deserialize<'d> for SharedBytes {
 
 /// Copies bytes that will be cloned. `Bytes` allocates a reference count at its first clone; here short ones share one
 /// allocation with theirs.
-#[must_use]
 pub fn shared_copy(bytes: &[u8]) -> Bytes {
     let mut inline = [0; 56];
     let Some(start) = inline.get_mut(..bytes.len()) else { return Bytes::copy_from_slice(bytes) };

@@ -79,7 +79,6 @@ pub enum LeaseConflict {
 /// An error, with the revision of the bucket at which it was found.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Failure {
-    /// The error.
     pub error: Error,
     /// The bucket's revision, if a bucket was read.
     pub revision: Option<u64>,
@@ -87,7 +86,6 @@ pub struct Failure {
 
 impl Failure {
     /// An error that was found in a bucket at this revision.
-    #[must_use]
     pub fn at(revision: u64, error: Error) -> Self {
         Failure { error, revision: Some(revision) }
     }

@@ -59,7 +59,6 @@ pub struct Meter(Arc<Mutex<Weak<Mutex<Counter>>>>);
 
 impl Meter {
     /// Begins a run, which ends when it is dropped.
-    #[must_use]
     pub fn begin(&self, task: &'static str, total_bytes: Option<u64>) -> Run {
         let run = Run::new(task, total_bytes);
         *self.0.lock() = Arc::downgrade(&run.0);
@@ -67,7 +66,6 @@ impl Meter {
     }
 
     /// The progress; `None` if the task is not running.
-    #[must_use]
     pub fn read(&self) -> Option<Progress> {
         self.0.lock().upgrade().map(|counter| Run(counter).progress())
     }
@@ -78,7 +76,6 @@ pub struct Run(Arc<Mutex<Counter>>);
 
 impl Run {
     /// Begins a run that no meter shows.
-    #[must_use]
     pub fn new(task: &'static str, total_bytes: Option<u64>) -> Self {
         Run(Arc::new(Mutex::new(Counter::new(task, total_bytes, Instant::now()))))
     }
@@ -94,7 +91,6 @@ impl Run {
     }
 
     /// The progress so far.
-    #[must_use]
     pub fn progress(&self) -> Progress {
         self.0.lock().progress(Instant::now())
     }

@@ -83,7 +83,6 @@ pub struct Service(Arc<ServerState>);
 
 impl Service {
     /// The edge of a node.
-    #[must_use]
     pub fn new(node: Node, config: &Config) -> Self {
         let all = endpoints::all().chain([&app::READ, &app::WRITE]);
         metrics::start_at_zero(all.map(|own| (own.metric, method_label(&own.method))));
@@ -105,7 +104,6 @@ impl Service {
     }
 
     /// The function that runs requests which other nodes forward to this one. They run as a client's do.
-    #[must_use]
     pub fn forward_target(&self) -> ForwardTarget {
         let service = self.clone();
         Arc::new(move |forwarded| service.clone().run_forwarded(forwarded).boxed())

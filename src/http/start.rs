@@ -88,14 +88,11 @@ impl Server {
 }
 
 impl Started {
-    /// The node.
-    #[must_use]
     pub fn node(&self) -> &Node {
         &self.node
     }
 
     /// The configuration, with the port that was chosen for port 0.
-    #[must_use]
     pub fn config(&self) -> &Config {
         &self.server.config
     }

@@ -60,7 +60,6 @@ impl Default for Names {
 
 impl Names {
     /// Starts without any name.
-    #[must_use]
     pub fn new(resolver: Resolver, age_max: Duration) -> Self {
         Names { resolver, age_max, known: Mutex::default() }
     }
@@ -100,13 +99,11 @@ impl Names {
     }
 
     /// Returns true if a name has been resolved.
-    #[must_use]
     pub fn knows(&self, host: &str) -> bool {
         self.known.lock().get(host).is_some_and(|name| name.borrow().good.is_some())
     }
 
     /// Returns true if the last lookup of a name in recent use was slow.
-    #[must_use]
     pub fn is_slow(&self) -> bool {
         self.known.lock().values().any(|name| {
             let name = name.borrow();

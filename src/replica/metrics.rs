@@ -179,7 +179,6 @@ fn describe_node() {
 }
 
 /// The recorded metrics as text; empty if [`install`] was not called.
-#[must_use]
 pub fn render() -> String {
     HANDLE.get().map(|handle| with_old_names(handle.render())).unwrap_or_default()
 }
@@ -549,7 +548,6 @@ pub fn observe_log_sync(took: Duration) {
 }
 
 /// The time at which the first of the node's certificates ends, in seconds since 1970; `None` if it has none.
-#[must_use]
 pub fn certificate_ends() -> Option<u64> {
     CERTIFICATES.read().values().min().copied()
 }

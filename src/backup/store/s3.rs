@@ -175,7 +175,6 @@ fn needs_checksum(error: &str) -> bool {
 }
 
 /// Returns a warning if the objects of a store have another prefix than its address says.
-#[must_use]
 pub fn prefix_warning(place: &str) -> Option<String> {
     let (_, prefix) = place.strip_prefix("s3://")?.split_once('/')?;
     let stored = Path::from(prefix).to_string();

@@ -14,13 +14,11 @@ const QUOTED_MAX: usize = 200;
 /// A request, whose buffers are reused for the next call.
 #[derive(Clone, Debug, Default)]
 pub struct Request {
-    /// The method.
     pub method: &'static str,
     /// The path with its query, encoded.
     pub path: String,
     /// Header lines of this request alone, each with its CRLF.
     pub headers: String,
-    /// The body.
     pub body: Vec<u8>,
 }
 
@@ -37,16 +35,13 @@ impl Request {
 /// An answer, within the buffer that it was read into.
 #[derive(Clone, Copy, Debug)]
 pub struct Answer<'a> {
-    /// The status.
     pub status: u16,
-    /// The body.
     pub body: &'a [u8],
     pub(super) head: &'a [u8],
 }
 
 impl<'a> Answer<'a> {
     /// Returns the value of a header; `name` is in small letters.
-    #[must_use]
     pub fn header(&self, name: &str) -> Option<&'a str> {
         self.head.split(|byte| *byte == b'\n').find_map(|line| header_value(line, name.as_bytes()))
     }

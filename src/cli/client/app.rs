@@ -78,7 +78,6 @@ impl Client {
     }
 
     /// The URL of a bucket's app.
-    #[must_use]
     pub fn app_url(&self, bucket: &str) -> String {
         format!("{}/~{bucket}/", self.transport.first_url())
     }

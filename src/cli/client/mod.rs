@@ -83,19 +83,16 @@ impl Client {
     }
 
     /// Returns a client that sends this `Idempotency-Key` with every call that can write.
-    #[must_use]
     pub fn with_idempotency_key(&self, key: Option<String>) -> Self {
         Client { idempotency_key: key, ..self.clone() }
     }
 
     /// Returns a client that sends this bucket key.
-    #[must_use]
     pub fn with_key(&self, key: &str) -> Self {
         Client { key: Some(key.to_owned()), ..self.clone() }
     }
 
     /// Returns a client of another node, whose URL a node has said. It sends no keys.
-    #[must_use]
     pub fn at(&self, url: &str) -> Self {
         Client {
             transport: self.transport.at(url),
@@ -107,7 +104,6 @@ impl Client {
     }
 
     /// Returns a bucket of the client crate, with this client's nodes and key.
-    #[must_use]
     pub fn open_bucket(&self, name: &str) -> Bucket {
         let bucket = kvdb_client::Client::over(self.transport.clone()).bucket(name);
         match &self.key {
@@ -127,7 +123,6 @@ impl Client {
     }
 
     /// Returns a client that calls only the node from which a copy of the state comes.
-    #[must_use]
     pub fn only_sender_of(&self, state: &Parts) -> Self {
         let url = state.url().trim_end_matches(paths::BACKUP_STATE);
         Client { transport: self.transport.at(url), ..self.clone() }

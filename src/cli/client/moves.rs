@@ -17,7 +17,6 @@ use super::Client;
 
 impl Client {
     /// Returns a client of another cluster, with the same certificates.
-    #[must_use]
     pub fn of_cluster(&self, urls: Vec<String>, admin_key: Option<String>) -> Self {
         Client {
             transport: self.transport.at_any(urls),

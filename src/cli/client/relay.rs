@@ -9,13 +9,11 @@ use super::{Client, Result};
 
 impl Client {
     /// The base URLs of the nodes.
-    #[must_use]
     pub fn urls(&self) -> &[String] {
         &self.transport.urls
     }
 
     /// The bucket's key and the admin key.
-    #[must_use]
     pub fn keys(&self) -> (Option<&str>, Option<&str>) {
         (self.key.as_deref(), self.admin_key.as_deref())
     }

@@ -97,9 +97,7 @@ impl Default for ScriptMode {
 /// A key, and its value if there is one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Entry {
-    /// The key.
     pub key: Bytes,
-    /// The value.
     pub value: Option<Bytes>,
 }
 

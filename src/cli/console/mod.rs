@@ -68,7 +68,6 @@ impl Console {
     }
 
     /// The address to open. Browsers never send the fragment, which holds the token.
-    #[must_use]
     pub fn url(&self) -> String {
         format!("http://{}/#token={}", self.address, self.shared.token)
     }

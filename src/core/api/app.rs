@@ -61,7 +61,6 @@ pub struct PushedFile {
 
 impl PushedScript {
     /// A script that the bucket has already.
-    #[must_use]
     pub fn stored(sha256: &str) -> Self {
         PushedScript { source: None, sha256: Some(sha256.to_owned()) }
     }
@@ -69,13 +68,11 @@ impl PushedScript {
 
 impl PushedFile {
     /// A file with its content.
-    #[must_use]
     pub fn new(content: &[u8]) -> Self {
         PushedFile { base64: Some(BASE64_STANDARD.encode(content)), ..PushedFile::default() }
     }
 
     /// A file that the bucket has already.
-    #[must_use]
     pub fn stored(sha256: &str) -> Self {
         PushedFile { sha256: Some(sha256.to_owned()), ..PushedFile::default() }
     }

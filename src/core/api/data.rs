@@ -15,7 +15,6 @@ use super::types::ErrorDetail;
 use crate::kv::json::value_fields;
 
 /// Returns the fields `NAME` and `NAME_base64` for some bytes: the second is set if they are not UTF-8.
-#[must_use]
 pub fn text_fields(bytes: &[u8]) -> (Option<Cow<'_, str>>, Option<String>) {
     match std::str::from_utf8(bytes) {
         Ok(text) => (Some(text.into()), None),
@@ -55,7 +54,6 @@ pub struct KeyValue {
 
 impl KeyValue {
     /// Encodes a key and its value.
-    #[must_use]
     pub fn new(key: &[u8], value: Option<&[u8]>) -> Self {
         let (key, key_base64) = text_fields(key);
         let (value, value_base64) = value.map(value_fields).unwrap_or_default();
@@ -162,7 +160,6 @@ pub struct BatchResponse<'a> {
 
 impl BatchResponse<'_> {
     /// A response without further fields.
-    #[must_use]
     pub fn new(status: u16, applied: Applied) -> Self {
         BatchResponse {
             status,
@@ -178,7 +175,6 @@ impl BatchResponse<'_> {
     }
 
     /// The code of its error; empty if it has none.
-    #[must_use]
     pub fn code(&self) -> &str {
         self.error.as_ref().map_or("", |error| &error.code)
     }
@@ -253,14 +249,12 @@ fn operations() -> Vec<Value> {
 }
 
 /// The schema of a transaction.
-#[must_use]
 pub fn transaction() -> Value {
     let list = json!({ "type": "array", "items": { "anyOf": operations() } });
     object(&[], Map::from_iter([("txn".to_owned(), list)]), &["txn"])
 }
 
 /// The schema of one line of a batch.
-#[must_use]
 pub fn batch_request() -> Value {
     let calls =
         [vec![object(RUN_FIELDS, Map::new(), &["run"]), transaction()], operations()].concat();
@@ -268,7 +262,6 @@ pub fn batch_request() -> Value {
 }
 
 /// The schema of a list of keys: `KEY` or `[KEY,VALUE]` for each.
-#[must_use]
 pub fn keys() -> Value {
     let binary = |name| object(&[(name, TEXT)], Map::new(), &[name]);
     let (text, key) = (json!({ "type": "string" }), binary("key_base64"));

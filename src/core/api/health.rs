@@ -68,7 +68,6 @@ impl WarningKind {
     ];
 
     /// Its name in the status and in metrics.
-    #[must_use]
     pub fn name(self) -> &'static str {
         match self {
             Self::LostEntries => "lost_entries",

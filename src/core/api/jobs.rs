@@ -71,7 +71,6 @@ pub struct JobWrite {
 }
 
 /// The script or the endpoint of a job, as lists show it.
-#[must_use]
 pub fn target(job: &JobSpec) -> String {
     match (&job.script, &job.endpoint) {
         (Some(script), _) => script.clone(),

@@ -71,7 +71,6 @@ impl fmt::Display for LogEntry {
 }
 
 /// Escapes control characters, line breaks and direction overrides, so that a text cannot steer a terminal or forge a line.
-#[must_use]
 pub fn one_line(text: &str) -> String {
     let mut line = String::with_capacity(text.len());
     for c in text.chars() {

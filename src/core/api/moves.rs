@@ -67,7 +67,6 @@ pub struct BucketStatus {
     pub id: BucketId,
     /// Its meta row, without the placement.
     pub meta: BucketMeta,
-    /// Its placement.
     pub placement: Placement,
     /// Its origin.
     pub birth: Birth,

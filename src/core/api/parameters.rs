@@ -53,7 +53,6 @@ pub enum Values {
 
 impl Values {
     /// The JSON Schema.
-    #[must_use]
     pub fn schema(self) -> Value {
         match self {
             Values::Text => json!({ "type": "string" }),

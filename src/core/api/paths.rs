@@ -93,25 +93,21 @@ const ENCODED: AsciiSet = NON_ALPHANUMERIC
 const ENCODED_NAME: AsciiSet = ENCODED.add(b'/');
 
 /// The path of a member of the cluster.
-#[must_use]
 pub fn member(id: u64) -> String {
     format!("{MEMBERS}/{id}")
 }
 
 /// The path that makes a member a voter.
-#[must_use]
 pub fn promote(id: u64) -> String {
     format!("{MEMBERS}/{id}/promote")
 }
 
 /// The path that tells if writes would continue without a member.
-#[must_use]
 pub fn can_stop(id: u64) -> String {
     format!("{MEMBERS}/{id}/can-stop")
 }
 
 /// The path of a bucket's keys. A slash in the name is encoded: it would make a key of the rest.
-#[must_use]
 pub fn keys(bucket: &str) -> String {
     format!("/{}/", percent_encode(bucket.as_bytes(), &ENCODED_NAME))
 }
@@ -123,55 +119,46 @@ pub fn key(bucket: &str, key: &[u8]) -> Result<String> {
 }
 
 /// The path of a part of a bucket under `/-/`.
-#[must_use]
 pub fn in_bucket(bucket: &str, part: &str) -> String {
     format!("{BUCKETS}{}{part}", keys(bucket))
 }
 
 /// The path that deletes a bucket's keys by prefix.
-#[must_use]
 pub fn prefix(bucket: &str) -> String {
     in_bucket(bucket, "keys")
 }
 
 /// The path that pushes a bucket's app.
-#[must_use]
 pub fn app(bucket: &str) -> String {
     in_bucket(bucket, "app")
 }
 
 /// The path of a bucket's log.
-#[must_use]
 pub fn logs(bucket: &str) -> String {
     in_bucket(bucket, "logs")
 }
 
 /// The path that tries a script with a request.
-#[must_use]
 pub fn dry_run(bucket: &str) -> String {
     in_bucket(bucket, "dry-run")
 }
 
 /// The path of a secret, or with an empty name, of the list.
-#[must_use]
 pub fn secret(bucket: &str, name: &str) -> String {
     format!("{BUCKETS}{}secrets/{}", keys(bucket), percent_encode(name.as_bytes(), &ENCODED_NAME))
 }
 
 /// The path of a job, or with an empty ID, of the list.
-#[must_use]
 pub fn job(bucket: &str, id: &str) -> String {
     format!("{BUCKETS}{}jobs/{}", keys(bucket), percent_encode(id.as_bytes(), &ENCODED_NAME))
 }
 
 /// The path of an index, or with an empty name, of the list.
-#[must_use]
 pub fn index(bucket: &str, name: &str) -> String {
     format!("{BUCKETS}{}indexes/{}", keys(bucket), percent_encode(name.as_bytes(), &ENCODED_NAME))
 }
 
 /// The path of a script's migration, or with an empty name, of the list.
-#[must_use]
 pub fn migration(bucket: &str, script: &str) -> String {
     format!(
         "{BUCKETS}{}migrations/{}",
@@ -181,31 +168,26 @@ pub fn migration(bucket: &str, script: &str) -> String {
 }
 
 /// The path of a bucket's scheduler.
-#[must_use]
 pub fn scheduler(bucket: &str) -> String {
     in_bucket(bucket, "scheduler")
 }
 
 /// The path that binds a host.
-#[must_use]
 pub fn host(name: &str) -> String {
     format!("{HOSTS}/{}", percent_encode(name.as_bytes(), &ENCODED_NAME))
 }
 
 /// The path of a bucket's scripts.
-#[must_use]
 pub fn scripts(bucket: &str) -> String {
     keys(bucket) + SCRIPTS
 }
 
 /// The path of a script.
-#[must_use]
 pub fn script(bucket: &str, name: &str) -> String {
     format!("{}{}", scripts(bucket), encode(name.as_bytes()))
 }
 
 /// Encodes bytes as a path has them, with their slashes.
-#[must_use]
 pub fn encode(bytes: &[u8]) -> String {
     percent_encode(bytes, &ENCODED).to_string()
 }

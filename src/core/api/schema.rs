@@ -6,7 +6,6 @@ use schemars::{JsonSchema, Schema};
 use serde_json::{Value, json};
 
 /// The schema of a type as it is serialized: a field that can be omitted is never `null`.
-#[must_use]
 pub fn of<T: JsonSchema>() -> Value {
     derive::<T>(
         SchemaSettings::draft2020_12()
@@ -16,13 +15,11 @@ pub fn of<T: JsonSchema>() -> Value {
 }
 
 /// The schema of a type as it is parsed from JSON: an optional field may be `null`.
-#[must_use]
 pub fn nullable<T: JsonSchema>() -> Value {
     derive::<T>(SchemaSettings::draft2020_12())
 }
 
 /// The names of a type's fields.
-#[must_use]
 pub fn fields<T: JsonSchema>() -> Vec<String> {
     let schema = of::<T>();
     let properties = schema.get("properties").and_then(Value::as_object);

@@ -6,19 +6,16 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 const LAST: u64 = 253_402_300_799_999;
 
 /// The moment at which so many milliseconds have passed since 1970; at most the end of the year 9999.
-#[must_use]
 pub fn moment(milliseconds: u64) -> SystemTime {
     UNIX_EPOCH + Duration::from_millis(milliseconds.min(LAST))
 }
 
 /// Shows a time in milliseconds since 1970, to the second and in UTC.
-#[must_use]
 pub fn show(milliseconds: u64) -> String {
     humantime::format_rfc3339_seconds(moment(milliseconds)).to_string()
 }
 
 /// The same to the millisecond, for times that may become a restore point.
-#[must_use]
 pub fn show_exactly(milliseconds: u64) -> String {
     humantime::format_rfc3339_millis(moment(milliseconds)).to_string()
 }

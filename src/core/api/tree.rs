@@ -51,14 +51,12 @@ pub struct Entry {
 
 impl Entry {
     /// Describes a group.
-    #[must_use]
     pub fn group(prefix: &[u8]) -> Self {
         let (prefix, prefix_base64) = text_fields(prefix);
         Entry { prefix: prefix.map(Cow::into_owned), prefix_base64, ..Entry::default() }
     }
 
     /// Describes a key.
-    #[must_use]
     pub fn key(key: &[u8], Record { version, expires_at, content_type, value }: Record) -> Self {
         let (key, key_base64) = text_fields(key);
         let (key, size, version) = (key.map(Cow::into_owned), Some(value.len()), Some(version));

@@ -38,7 +38,6 @@ pub struct Comparison<'a> {
 
 impl Comparison<'_> {
     /// Compares them.
-    #[must_use]
     pub fn result(&self) -> ComparisonResult {
         let Comparison { own, others, .. } = *self;
         let stepped = own.stepped();
@@ -82,7 +81,6 @@ fn median(clocks: impl Iterator<Item = i64>) -> i64 {
 }
 
 /// Returns true if a clock is known to be too far away.
-#[must_use]
 pub fn is_skewed(skew: Option<Skew>) -> bool {
     skew.is_some_and(|skew| skew.is_skewed)
 }

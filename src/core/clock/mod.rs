@@ -44,7 +44,6 @@ pub trait ClockSource: Send + Sync + 'static {
 }
 
 /// The machine's wall clock, in milliseconds since 1970. Commands are stamped by [`Clock`] instead.
-#[must_use]
 pub fn wall_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
@@ -88,7 +87,6 @@ impl Clocks {
     }
 
     /// Returns true if the wall clock has stepped away from the time.
-    #[must_use]
     pub fn stepped(self) -> bool {
         apart(self.wall, self.time) >= STEP_MS
     }
@@ -152,7 +150,6 @@ impl Clock {
 }
 
 /// The distance between two clocks.
-#[must_use]
 pub fn apart(a: i64, b: i64) -> i64 {
     a.saturating_sub(b).saturating_abs()
 }

@@ -31,31 +31,25 @@ struct Pool {
 
 impl ClockAndRandom {
     /// Randomness beside this clock.
-    #[must_use]
     pub fn new(clock: Clock) -> Self {
         ClockAndRandom { clock, ..ClockAndRandom::default() }
     }
 
-    /// The clock.
-    #[must_use]
     pub fn clock(&self) -> &Clock {
         &self.clock
     }
 
     /// Milliseconds since 1970.
-    #[must_use]
     pub fn now_ms(&self) -> u64 {
         self.clock.now_ms()
     }
 
     /// Draws sixty-four unguessable bits.
-    #[must_use]
     pub fn seed(&self) -> u64 {
         u64::from_le_bytes(self.bytes())
     }
 
     /// Draws up to 64 unguessable bytes.
-    #[must_use]
     pub fn bytes<const N: usize>(&self) -> [u8; N] {
         let mut pool = self.pool.lock();
         loop {
@@ -81,7 +75,6 @@ impl ClockAndRandom {
 }
 
 /// Unguessable bytes.
-#[must_use]
 pub fn random_bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
     getrandom::fill(&mut bytes).expect("the operating system has randomness once it has booted");
@@ -89,7 +82,6 @@ pub fn random_bytes<const N: usize>() -> [u8; N] {
 }
 
 /// Draws twenty-two unguessable characters.
-#[must_use]
 pub fn random_name() -> String {
     let mut name = String::with_capacity(NAME_CHARACTERS);
     while name.len() < NAME_CHARACTERS {
@@ -102,7 +94,6 @@ pub fn random_name() -> String {
 }
 
 /// Draws a name for a bucket whose creator chose none.
-#[must_use]
 pub fn random_bucket_name() -> BucketName {
     BucketName::parse(&random_name()).expect("the alphabet is legal in bucket names")
 }

@@ -19,7 +19,6 @@ pub struct Answer {
     pub status: u16,
     /// Headers beyond those of every answer; names are in lower case.
     pub headers: Vec<(String, String)>,
-    /// The body.
     pub body: Bytes,
     /// The bucket's revision that the answer describes.
     pub revision: u64,
@@ -36,7 +35,6 @@ pub struct Answer {
 impl Answer {
     /// Returns true if the call took effect. A call that did not may be sent again under the same idempotency
     /// key.
-    #[must_use]
     pub fn is_completed(&self) -> bool {
         self.status < 400 || self.committed
     }
@@ -49,7 +47,6 @@ impl Answer {
     }
 
     /// An answer with status 200 and a text body.
-    #[must_use]
     pub fn text(body: impl Into<Bytes>) -> Self {
         Answer { status: 200, body: body.into(), ..Answer::default() }
     }

@@ -17,13 +17,11 @@ pub struct RequestId(pub u64);
 
 impl RequestId {
     /// Reads the text of an ID.
-    #[must_use]
     pub fn parse(text: &[u8]) -> Option<Self> {
         lower_hex(text).map(|bytes| RequestId(u64::from_be_bytes(bytes)))
     }
 
     /// Its text, without an allocation.
-    #[must_use]
     pub fn digits(self) -> [u8; 16] {
         let mut digits = [0; 16];
         // It fails only if the lengths do not match.
@@ -48,7 +46,6 @@ pub struct TraceParent {
 
 impl TraceParent {
     /// Reads the header. Returns `None` if W3C Trace Context says to ignore it.
-    #[must_use]
     pub fn parse(header: &[u8]) -> Option<Self> {
         let mut fields = header.trim_ascii().split(|byte| *byte == b'-');
         let [version] = lower_hex(fields.next()?)?;
@@ -61,7 +58,6 @@ impl TraceParent {
     }
 
     /// The ID of the trace.
-    #[must_use]
     pub fn trace_id(&self) -> String {
         hex::encode(self.trace)
     }

@@ -51,7 +51,6 @@ impl Replaced {
 impl Command {
     /// A command for a bucket that is never there. It changes nothing: it marks a place in the log, at which all nodes note
     /// the digest of their state.
-    #[must_use]
     pub fn mark() -> Self {
         Command {
             bucket: BucketId(u64::MAX),
@@ -65,19 +64,16 @@ impl Command {
     }
 
     /// A command that changes nothing, and marks nothing either.
-    #[must_use]
     pub fn nothing() -> Self {
         Command { seed: 1, ..Command::mark() }
     }
 
     /// Returns true for a command that never changes anything. It has no time.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.bucket == BucketId(u64::MAX)
     }
 
     /// The value of the cluster's version that this command sets, if it does.
-    #[must_use]
     pub fn cluster_version(&self) -> Option<&Bytes> {
         let Effect::Write(writes) = &self.effect else { return None };
         if self.bucket != DIRECTORY {
@@ -135,7 +131,6 @@ pub struct Placing {
 
 impl Effect {
     /// The rows that a transaction has written in the command's own bucket.
-    #[must_use]
     pub fn writes(&self) -> &[Write] {
         match self {
             Effect::Write(writes) | Effect::Sweep(writes) => writes,
@@ -147,7 +142,6 @@ impl Effect {
     }
 
     /// Returns true if it changes no row.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         matches!(self, Effect::Write(writes) | Effect::Sweep(writes) if writes.is_empty())
     }
@@ -156,7 +150,6 @@ impl Effect {
 /// A row to set, or to delete.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Write {
-    /// The row.
     pub row: Row,
     /// Its new value; `None` deletes it.
     #[serde(deserialize_with = "encoding::shared_bytes")]

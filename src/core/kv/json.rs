@@ -22,7 +22,6 @@ pub fn push_value(text: &mut Vec<u8>, value: &[u8]) {
 }
 
 /// Returns the fields `value` and `value_base64` for a value: the second is set if it is not UTF-8.
-#[must_use]
 pub fn value_fields(value: &[u8]) -> (Option<Box<RawValue>>, Option<String>) {
     match std::str::from_utf8(value) {
         Ok(number) if is_number(value) => (RawValue::from_string(number.to_owned()).ok(), None),
@@ -66,7 +65,6 @@ pub fn end_line(text: &mut Vec<u8>, start: usize) {
 }
 
 /// Returns true if a value is a [`Number`] that is also valid JSON, and so needs no quotes.
-#[must_use]
 pub fn is_number(value: &[u8]) -> bool {
     let spelled = value.first().is_some_and(|byte| *byte == b'-' || byte.is_ascii_digit())
         && value.last().is_some_and(u8::is_ascii_digit)

@@ -84,7 +84,6 @@ pub enum Table {
 
 impl Table {
     /// Returns true for a table that only the directory has.
-    #[must_use]
     pub fn is_of_directory(self) -> bool {
         matches!(
             self,
@@ -126,7 +125,6 @@ impl Table {
 /// The place of a row in its bucket.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Row {
-    /// The table.
     pub table: Table,
     /// The name within the table.
     #[serde(deserialize_with = "crate::encoding::shared_name")]
@@ -135,50 +133,42 @@ pub struct Row {
 
 impl Row {
     /// The row with a name in a table.
-    #[must_use]
     pub fn named(table: Table, name: &str) -> Self {
         Row { table, name: Bytes::copy_from_slice(name.as_bytes()) }
     }
 
     /// The row of a key.
-    #[must_use]
     pub fn key(key: &Key) -> Self {
         Row { table: Table::Key, name: key.bytes().clone() }
     }
 
     /// The row of a script.
-    #[must_use]
     pub fn script(name: &ScriptName) -> Self {
         Row { table: Table::Script, name: Bytes::copy_from_slice(name.as_str().as_bytes()) }
     }
 
     /// The row of the policy.
-    #[must_use]
     pub fn policy() -> Self {
         Row { table: Table::Policy, name: Bytes::new() }
     }
 
     /// The row of a bucket in the directory.
-    #[must_use]
     pub fn bucket(name: &BucketName) -> Self {
         Row { table: Table::Bucket, name: Bytes::copy_from_slice(name.as_str().as_bytes()) }
     }
 
     /// The row of a node id in the directory.
-    #[must_use]
     pub fn node(id: u64) -> Self {
         Row { table: Table::Node, name: Bytes::copy_from_slice(&id.to_be_bytes()) }
     }
 
     /// The row of the cluster's version in the directory. Node ids begin with 1, so it is the row of no node. Binaries of
     /// version 1 keep it with the others.
-    #[must_use]
     pub fn cluster_version() -> Self {
         Row::node(0)
     }
 
     /// The row that lists another row under its expiry time.
-    #[must_use]
     pub fn expiry(expires_at: u64, of: &Row) -> Self {
         let mut name = Vec::with_capacity(EXPIRY_PREFIX_BYTES + of.name.len());
         name.extend_from_slice(&expires_at.to_be_bytes());
@@ -198,25 +188,21 @@ impl Row {
     }
 
     /// The row of a token.
-    #[must_use]
     pub fn token(id: &str) -> Self {
         Row { table: Table::Token, name: Bytes::copy_from_slice(id.as_bytes()) }
     }
 
     /// The row of the answer recorded under an idempotency key.
-    #[must_use]
     pub fn idempotency(name: impl Into<Bytes>) -> Self {
         Row { table: Table::Idempotency, name: name.into() }
     }
 
     /// The row that marks a script as read-only.
-    #[must_use]
     pub fn readonly(name: &ScriptName) -> Self {
         Row { table: Table::Readonly, name: Bytes::copy_from_slice(name.as_str().as_bytes()) }
     }
 
     /// The row of one version of a script. A script's name holds no zero byte.
-    #[must_use]
     pub fn script_version(name: &ScriptName, version: u64) -> Self {
         let mut bytes = script_versions_start(name);
         bytes.extend_from_slice(&version.to_be_bytes());
@@ -224,7 +210,6 @@ impl Row {
     }
 
     /// The key of the row in the key space.
-    #[must_use]
     pub fn encode(&self, bucket: BucketId) -> Vec<u8> {
         [&self.prefix(bucket), &self.name[..]].concat()
     }
@@ -250,13 +235,11 @@ impl Row {
 }
 
 /// The common prefix of the names of all versions of a script.
-#[must_use]
 pub fn script_versions_start(name: &ScriptName) -> Vec<u8> {
     [name.as_str().as_bytes(), &[0]].concat()
 }
 
 /// The key at which a table of a bucket begins.
-#[must_use]
 pub fn table_start(bucket: BucketId, table: Table) -> Vec<u8> {
     let mut bytes = rows_start(bucket);
     bytes.push(table as u8);
@@ -264,7 +247,6 @@ pub fn table_start(bucket: BucketId, table: Table) -> Vec<u8> {
 }
 
 /// The key at which the rows of a bucket begin.
-#[must_use]
 pub fn rows_start(bucket: BucketId) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(ROW_PREFIX_BYTES + 32);
     bytes.push(ROW);
@@ -273,7 +255,6 @@ pub fn rows_start(bucket: BucketId) -> Vec<u8> {
 }
 
 /// The key at which the rows of a bucket end (exclusive).
-#[must_use]
 pub fn rows_end(bucket: BucketId) -> Vec<u8> {
     match bucket.0.checked_add(1) {
         Some(next) => rows_start(BucketId(next)),
@@ -282,19 +263,16 @@ pub fn rows_end(bucket: BucketId) -> Vec<u8> {
 }
 
 /// The bucket among whose rows a key lies; `None` for keys of other kinds.
-#[must_use]
 pub fn row_bucket(key: &[u8]) -> Option<BucketId> {
     key.strip_prefix(&[ROW])?.first_chunk().map(|id| BucketId(u64::from_be_bytes(*id)))
 }
 
 /// Returns true if a key is that of a row of this table, in any bucket.
-#[must_use]
 pub fn is_in_table(key: &[u8], table: Table) -> bool {
     key.first() == Some(&ROW) && key.get(ROW_PREFIX_BYTES - 1) == Some(&(table as u8))
 }
 
 /// Returns true for rows that are rarely read twice. In a cache they would only evict others.
-#[must_use]
 pub fn is_read_once(key: &[u8]) -> bool {
     is_in_table(key, Table::Expiry)
         || is_in_table(key, Table::Due)
@@ -303,7 +281,6 @@ pub fn is_read_once(key: &[u8]) -> bool {
 }
 
 /// The key of a bucket's meta row.
-#[must_use]
 pub fn meta_key(bucket: BucketId) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(META_KEY_BYTES);
     bytes.push(BUCKET);
@@ -312,13 +289,11 @@ pub fn meta_key(bucket: BucketId) -> Vec<u8> {
 }
 
 /// Returns true if a key is that of a meta row.
-#[must_use]
 pub fn is_meta(key: &[u8]) -> bool {
     key.first() == Some(&BUCKET)
 }
 
 /// The range of all meta rows, end exclusive.
-#[must_use]
 pub fn meta_range() -> (Vec<u8>, Vec<u8>) {
     (vec![BUCKET], vec![BUCKET + 1])
 }
@@ -334,14 +309,12 @@ pub fn meta_bucket(key: &[u8]) -> Result<BucketId> {
 }
 
 /// The first key after this one.
-#[must_use]
 pub fn successor(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }
 
 /// The smallest byte string that sorts after all strings with this prefix. There is none for a prefix of only
 /// `ff`.
-#[must_use]
 pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {

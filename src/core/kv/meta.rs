@@ -54,8 +54,6 @@ impl BucketMeta {
         Ok(BucketMeta { placed, ..meta })
     }
 
-    /// Its placement.
-    #[must_use]
     pub fn placement(&self) -> &Placement {
         static NEVER_MOVED: LazyLock<Placement> = LazyLock::new(Placement::default);
         self.placed.as_deref().unwrap_or(&NEVER_MOVED)
@@ -139,19 +137,16 @@ impl Counts {
     }
 
     /// The bytes of all counted rows.
-    #[must_use]
     pub fn all_bytes(self) -> u64 {
         self.bytes + self.scripts_bytes + self.idempotency_bytes
     }
 
     /// The sum of both.
-    #[must_use]
     pub fn plus(self, other: Counts) -> Counts {
         self.combine(other, u64::wrapping_add)
     }
 
     /// The difference of both.
-    #[must_use]
     pub fn minus(self, other: Counts) -> Counts {
         self.combine(other, u64::wrapping_sub)
     }
@@ -172,7 +167,6 @@ impl Counts {
 
 /// The digest of a row. [`BucketMeta::digest`] is the sum over all rows, which does not depend on the order
 /// of writes. It detects damage and bugs, not an adversary, so a fast hash is enough.
-#[must_use]
 pub fn row_digest(row: &Row, value: &[u8]) -> u128 {
     let bytes = DIGEST_HEAD_BYTES + row.name.len() + value.len();
     let mut joined = [0; DIGEST_JOINED_MAX];

@@ -106,7 +106,6 @@ fn whole(float: f64) -> Option<i64> {
 
 /// The shortest text that parses back to the same float. A whole number that fits in an int64 is written as
 /// an integer. Larger and tiny numbers are written with an exponent, so that they parse back as floats.
-#[must_use]
 pub fn float_text(float: f64) -> String {
     match whole(float) {
         Some(int) => int.to_string(),

@@ -27,7 +27,6 @@ impl Permission {
         [Permission::Read, Permission::Write, Permission::Enumerate, Permission::Delete];
 
     /// The word for it in requests, answers and scripts.
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Permission::Read => "read",
@@ -80,7 +79,6 @@ const EXECUTE: &str = "execute";
 
 impl Execute {
     /// Returns true if the caller may run this script.
-    #[must_use]
     pub fn allows(&self, name: &ScriptName) -> bool {
         match self {
             Execute::AllByDefault | Execute::All => true,
@@ -136,7 +134,6 @@ pub fn parse_permissions<'w>(
 
 impl Grant {
     /// The grant of the bucket's owner.
-    #[must_use]
     pub fn owner() -> Self {
         let (permissions, execute) = (Permission::ALL.into(), Execute::AllByDefault);
         Grant { owner: true, prefix: Bytes::new(), permissions, execute, roles: Vec::new() }

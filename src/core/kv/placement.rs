@@ -56,7 +56,6 @@ pub struct Birth {
 
 impl Birth {
     /// Names the bucket among those of all clusters.
-    #[must_use]
     pub fn name(&self) -> String {
         format!("{}:{}", self.cluster, self.bucket.0)
     }
@@ -151,32 +150,27 @@ impl From<Point> for LogPosition {
 
 impl Placement {
     /// The point of an unfinished restore, unless release 0.5 has begun it.
-    #[must_use]
     pub fn restore_point(&self) -> Option<Point> {
         let State::Restoring(_, done) = &self.state else { return None };
         Some(Point::from(done.log)).filter(|point| point.revision > 0)
     }
 
     /// Returns true if clients may use the bucket in this cluster.
-    #[must_use]
     pub fn is_serving(&self) -> bool {
         self.state == State::Serving
     }
 
     /// Returns true if this cluster has all rows of one revision of the bucket.
-    #[must_use]
     pub fn is_complete(&self) -> bool {
         matches!(self.state, State::Serving | State::Closed(_) | State::Moved(_))
     }
 
     /// The URLs to which this cluster passes on the bucket's requests.
-    #[must_use]
     pub fn forwarded_to(&self) -> Option<&[String]> {
         self.destination.as_ref().filter(|to| to.forwards).map(|to| &to.urls[..])
     }
 
     /// The error for a request that stays in this cluster, if the bucket has left.
-    #[must_use]
     pub fn moved_error(&self) -> Option<Error> {
         self.destination.as_ref().map(|to| Error::Moved(to.urls.join(",")))
     }
@@ -201,7 +195,6 @@ pub const BEING_MOVED: &str = "it is being moved";
 
 impl State {
     /// Its name in lists of buckets.
-    #[must_use]
     pub fn name(&self) -> &'static str {
         match self {
             State::Serving => "serving",

@@ -68,7 +68,6 @@ impl AccessKey {
     pub const ALL: [AccessKey; 3] = [AccessKey::Secret, AccessKey::Write, AccessKey::Read];
 
     /// The word for it in requests and logs.
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             AccessKey::Secret => "secret",
@@ -246,7 +245,6 @@ impl Credential {
     }
 
     /// Returns true if the request has neither key nor token.
-    #[must_use]
     pub fn is_none(&self) -> bool {
         self.0.is_none()
     }
@@ -257,7 +255,6 @@ impl Credential {
     }
 
     /// Compares it with a secret in constant time.
-    #[must_use]
     pub fn is(&self, secret: &str) -> bool {
         self.0.as_ref().is_some_and(|own| own.as_bytes().ct_eq(secret.as_bytes()).into())
     }

@@ -16,7 +16,6 @@ pub struct Record {
     pub expires_at: Option<u64>,
     /// The content type that the writer gave; `text/plain` if none.
     pub content_type: Option<String>,
-    /// The value.
     pub value: Bytes,
 }
 
@@ -78,7 +77,6 @@ pub(super) fn checked_content_type(content_type: Option<&str>) -> Result<Option<
 }
 
 /// Returns true if a text can be sent as a `Content-Type`.
-#[must_use]
 pub fn is_media_type(text: &str) -> bool {
     text.len() <= CONTENT_TYPE_BYTES_MAX
         && text.contains('/')

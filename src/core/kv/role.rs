@@ -40,7 +40,6 @@ impl Role {
     pub const FOR_INDEXES: &[Role] = &[Role::Deploy, Role::Indexes];
 
     /// The word for it in a list of permissions.
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Role::Deploy => "deploy",
@@ -55,13 +54,11 @@ impl Role {
     }
 
     /// The inverse of [`Role::as_str`].
-    #[must_use]
     pub fn parse(word: &str) -> Option<Self> {
         Role::OF_BUCKET.iter().chain(Role::OF_CLUSTER).copied().find(|role| role.as_str() == word)
     }
 
     /// Returns the roles that are in both lists, as in "`deploy` or `logs`"; `None` if there is none.
-    #[must_use]
     pub fn alternatives(roles: &[Role], among: &[Role]) -> Option<String> {
         let roles = roles.iter().filter(|role| among.contains(role));
         let words: Vec<_> = roles.map(|role| format!("`{role}`")).collect();

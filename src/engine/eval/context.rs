@@ -91,9 +91,7 @@ fn is_key_with(row: &Row, part: &str) -> bool {
 
 /// A request, and everything that it needs to run.
 pub struct Context<'c> {
-    /// The request.
     pub request: &'c Request,
-    /// Its bucket.
     pub bucket: BucketId,
     /// The applied state.
     pub view: &'c SharedView,
@@ -103,7 +101,6 @@ pub struct Context<'c> {
     pub now: u64,
     /// Allocates the ID of a command.
     pub next_id: &'c dyn Fn() -> CommandId,
-    /// The limits.
     pub limits: &'c Limits,
     /// Receives the counts, logs and failures of scripts.
     pub stats: &'c Stats,

@@ -16,7 +16,6 @@ const BATCH_TIME_MAX: Duration = Duration::from_millis(20);
 pub struct Step {
     /// The job.
     pub id: JobId,
-    /// Its version.
     pub version: u64,
     /// The ID of this cluster.
     pub cluster: Arc<str>,
@@ -37,7 +36,6 @@ pub enum Action {
 
 impl Action {
     /// The next step of a job that is due.
-    #[must_use]
     pub fn of(id: &JobId, job: Job, batch: &Arc<BatchTime>) -> Self {
         let Work::Script { script, args, response } = job.work else { return Action::Claim };
         let context = JobContext {
@@ -81,7 +79,6 @@ impl BatchTime {
     }
 
     /// The pause before the next batch: after a slow script, clients get as much time as it took.
-    #[must_use]
     pub fn pause(&self) -> Duration {
         Some(Duration::from_micros(self.longest.load(Ordering::Relaxed)))
             .filter(|longest| *longest > BATCH_TIME_MAX)

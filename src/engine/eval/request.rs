@@ -71,7 +71,6 @@ pub enum BucketRequest {
 pub struct PlacingRequest {
     /// The bucket. If its name is free, the directory runs the step.
     pub name: BucketName,
-    /// The step.
     pub step: moves::Step,
     /// The ID of this cluster.
     pub cluster: String,
@@ -111,7 +110,6 @@ impl Request {
     }
 
     /// The script call that it makes, if any.
-    #[must_use]
     pub fn script(&self) -> Option<&ScriptCall> {
         match &self.kind {
             BucketRequest::Run(call, _) | BucketRequest::MigrateKey(call, _) => Some(call),
@@ -154,7 +152,6 @@ impl Request {
     }
 
     /// Returns true for a client's script call or write of keys, as opposed to administration and the leader's own work.
-    #[must_use]
     pub fn is_routine(&self) -> bool {
         match &self.kind {
             BucketRequest::Run(..)
@@ -166,7 +163,6 @@ impl Request {
     }
 
     /// Returns true if it runs only briefly, or is a script, whose time a watchdog checks.
-    #[must_use]
     pub fn is_short_or_watched(&self) -> bool {
         match &self.kind {
             BucketRequest::Operation(operation, _) => {
@@ -177,13 +173,11 @@ impl Request {
     }
 
     /// Returns true if it renews or ends a lease. Rejecting that would only cause more work.
-    #[must_use]
     pub fn keeps_lease(&self) -> bool {
         matches!(&self.kind, BucketRequest::Coordinate(call, _) if call.action.continues_lease())
     }
 
     /// Returns true if it should run before the requests that wait. Maintenance is short, and reads wait for it.
-    #[must_use]
     pub fn is_urgent(&self) -> bool {
         matches!(self.kind, BucketRequest::Maintenance(_))
     }

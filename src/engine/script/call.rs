@@ -25,13 +25,11 @@ pub const REMOTE_ADDR: &str = "remote_addr";
 /// The HTTP request that called the script: `kvdb.req`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct HttpRequest {
-    /// The method.
     pub method: SmolStr,
     /// The path, without the query.
     pub path: String,
     /// The headers, with names in lower case and without keys or tokens.
     pub headers: Arc<[(SmolStr, SmolStr)]>,
-    /// The body.
     pub body: Bytes,
     /// The parameters and fields that `kvdb.var` cannot hold whole: those whose name is repeated, and files.
     pub fields: Vec<Field>,
@@ -44,7 +42,6 @@ pub struct HttpRequest {
 /// A parameter of the query, or a field of a form.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Field {
-    /// Its name.
     pub name: SmolStr,
     /// Its value, or a file's content.
     pub value: Bytes,
@@ -57,7 +54,6 @@ pub struct Field {
 pub struct Upload {
     /// Its name, without a folder.
     pub name: String,
-    /// Its media type.
     pub media_type: String,
 }
 
@@ -80,25 +76,21 @@ pub struct AppRequest {
 
 impl HttpRequest {
     /// Its ID as text; empty if it has none.
-    #[must_use]
     pub fn id(&self) -> String {
         self.cause.map(|cause| cause.request.to_string()).unwrap_or_default()
     }
 
     /// The pattern of the app's route that handles it, once that is known.
-    #[must_use]
     pub fn route(&self) -> Option<&str> {
         self.app.as_ref()?.route.get().map(String::as_str)
     }
 
     /// The path for log lines. The paths of an app may contain tokens.
-    #[must_use]
     pub fn logged_path(&self) -> &str {
         self.app.as_ref().map_or(&self.path, |app| &app.base)
     }
 
     /// Returns true for a request to an app on a bound host, which has an origin of its own.
-    #[must_use]
     pub fn is_on_host(&self) -> bool {
         self.app.as_ref().is_some_and(|app| app.bound_to.is_some())
     }
@@ -125,7 +117,6 @@ pub struct ScriptCall {
 
 impl ScriptCall {
     /// A request that no node has accepted yet.
-    #[must_use]
     pub fn new(name: ScriptName, vars: BTreeMap<SmolStr, Bytes>, request: HttpRequest) -> Self {
         let (vars, request) = (Arc::new(vars), Arc::new(request));
         let entropy = Entropy::default();
@@ -163,9 +154,7 @@ impl ScriptCall {
 /// A call that is ready to run, with the script and the permissions that its transaction found.
 #[derive(Clone, Debug)]
 pub struct PreparedCall {
-    /// The call.
     pub call: ScriptCall,
-    /// The script.
     pub script: Arc<Script>,
     /// The permissions that the script starts with.
     pub grant: Grant,
@@ -228,7 +217,6 @@ impl Report {
     }
 
     /// Returns true if this was a shared run that needed the inputs of one client. Its result means nothing.
-    #[must_use]
     pub fn is_void(&self, call: &ScriptCall) -> bool {
         self.observed.inputs.is_personal && call.kind == CallKind::LiveRerun(Rerun::Shared)
     }

@@ -26,7 +26,6 @@ pub enum CallKind {
 
 impl CallKind {
     /// Returns true if the call may leave its bucket's queue to wait for `kvdb.fetch` or `kvdb.password`.
-    #[must_use]
     pub fn may_suspend(&self) -> bool {
         match self {
             CallKind::Request => true,
@@ -39,19 +38,16 @@ impl CallKind {
 
     /// Returns true if a read-only call may run on the thread that has received it. Reruns must yield to requests, and a
     /// dry run may have writes.
-    #[must_use]
     pub fn may_run_inline(&self) -> bool {
         matches!(self, CallKind::Request)
     }
 
     /// Returns true for a rerun of a live query.
-    #[must_use]
     pub fn is_live_rerun(&self) -> bool {
         matches!(self, CallKind::LiveRerun(_))
     }
 
     /// The job that the script sees as `kvdb.job`.
-    #[must_use]
     pub fn job(&self) -> Option<&Arc<JobContext>> {
         match self {
             CallKind::Job(job) | CallKind::DryRun(Some(job)) => Some(job),
@@ -72,7 +68,6 @@ pub enum Rerun {
 /// The job that a script runs for: `kvdb.job`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct JobContext {
-    /// Its ID.
     pub id: String,
     /// Its arguments, as JSON.
     pub args: Option<String>,

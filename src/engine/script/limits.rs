@@ -28,7 +28,6 @@ impl Limits {
     };
 
     /// The error with which a [`Watchdog`] ends a call that took too long.
-    #[must_use]
     pub fn time_error(&self) -> Error {
         Error::ScriptLimit { limit: "time", max: format!("{} ms", self.time_ms) }
     }

@@ -33,7 +33,6 @@ const SCRIPT_MEMORY_MIN: u64 = 1 << 20;
 
 impl Options {
     /// Lists the options that are valid, but do not give the protection that they suggest.
-    #[must_use]
     pub fn cautions(&self) -> Vec<&'static str> {
         let absolute = |path: &Path| std::path::absolute(path).ok();
         let store = self

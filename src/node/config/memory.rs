@@ -8,7 +8,6 @@ const STATE_MIN: u64 = 64 << 20;
 const STATE_MAX: u64 = 8 << 30;
 
 /// Returns the memory that this process may use, in bytes.
-#[must_use]
 pub fn available_memory() -> Option<u64> {
     lowest_limit(|path| std::fs::read_to_string(path).ok())
 }

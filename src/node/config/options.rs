@@ -62,7 +62,6 @@ macro_rules! table {
 
         impl Options {
             /// Fills the options that are not set here from `other`.
-            #[must_use]
             pub fn over(self, other: Options) -> Options {
                 Options {
                     $( $optional: self.$optional.or(other.$optional), )*
@@ -312,26 +311,22 @@ impl Config {
     }
 
     /// The data directory.
-    #[must_use]
     pub fn data(&self) -> &Path {
         self.data.as_deref().unwrap_or(Path::new(""))
     }
 
     /// The memory for the state, in bytes.
-    #[must_use]
     pub fn state_memory_bytes(&self) -> usize {
         self.state_memory_bytes.unwrap_or_else(|| state_memory(available_memory()))
     }
 
     /// The size of the changes in memory before they are written to a file, in bytes.
-    #[must_use]
     pub fn write_buffer_bytes(&self) -> usize {
         self.write_buffer_bytes
             .unwrap_or_else(|| (self.state_memory_bytes() / 64).clamp(32 << 20, 128 << 20))
     }
 
     /// The base URL at which clients reach this node, without a slash at the end.
-    #[must_use]
     pub fn advertise(&self) -> String {
         let scheme = if self.requires_tls() { "https" } else { "http" };
         self.advertise.clone().unwrap_or_else(|| format!("{scheme}://{}", self.listen))
@@ -392,21 +387,18 @@ impl Config {
     }
 
     /// The address at which the other nodes reach this node.
-    #[must_use]
     pub fn peer_advertise(&self) -> &str {
         self.peer_advertise.as_deref().unwrap_or(&self.peer_listen)
     }
 
     /// Returns true if others can connect to the addresses that this node tells them. `0.0.0.0` means all interfaces, and
     /// is no address of a machine.
-    #[must_use]
     pub fn can_be_reached(&self) -> bool {
         let own_url = self.advertise.is_some() || !is_unspecified(&self.listen);
         own_url && !is_unspecified(self.peer_advertise())
     }
 
     /// The peer addresses of the cluster's nodes; empty for a cluster of one.
-    #[must_use]
     pub fn join(&self) -> &[String] {
         self.join.as_ref().map_or(&[], |addresses| &addresses.0)
     }

@@ -114,7 +114,6 @@ impl Intervals {
     }
 
     /// The interval of a task.
-    #[must_use]
     pub fn of(&self, task: Task) -> Duration {
         self.0.get(&task).copied().unwrap_or_else(|| task.default_interval())
     }

@@ -250,37 +250,31 @@ impl Executor {
     }
 
     /// The work that commands have given to the leader's tasks.
-    #[must_use]
     pub fn agenda(&self) -> &Agenda {
         &self.agenda
     }
 
     /// The limits of requests.
-    #[must_use]
     pub fn limits(&self) -> &eval::Limits {
         &self.settings.limits
     }
 
     /// The threads that wait for the disk.
-    #[must_use]
     pub fn disk_reads(&self) -> &Arc<DiskReads> {
         &self.disk_reads
     }
 
     /// Decides which calls are rejected under overload.
-    #[must_use]
     pub fn shedding(&self) -> &Arc<Shedding> {
         &self.shedding
     }
 
     /// The outbound requests that a planned handover waits for.
-    #[must_use]
     pub fn open_sends(&self) -> &OpenSends {
         &self.open_sends
     }
 
     /// Returns true if a script is known to need the slow lane.
-    #[must_use]
     pub fn is_slow(&self, bucket: BucketId, script: &ScriptName) -> bool {
         self.slow_scripts.contains(bucket, script)
     }
@@ -297,7 +291,6 @@ impl Executor {
     }
 
     /// Returns true unless the disks have space for deletions at most.
-    #[must_use]
     pub fn takes_writes(&self) -> bool {
         self.gate.is_open()
     }
@@ -498,7 +491,6 @@ async fn answer_late_requests(executor: Arc<Executor>) {
 }
 
 /// Says that a call has had no outcome for so long.
-#[must_use]
 pub fn no_outcome() -> String {
     format!("no outcome within {} s", OUTCOME_TIME.as_secs())
 }

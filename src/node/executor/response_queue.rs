@@ -52,7 +52,6 @@ impl Default for Shared {
 }
 
 /// Returns true if the answer says that this call and all behind it must go to another node.
-#[must_use]
 pub fn is_refusal(answer: &CallResult) -> bool {
     answer.as_ref().is_err_and(|failure| {
         matches!(failure.error, Error::NotLeader { .. } | Error::NoLeader(_) | Error::AskAnother(_))
@@ -130,7 +129,6 @@ impl ResponseQueue {
     }
 
     /// Returns true if a call was refused for the size of the responses before it.
-    #[must_use]
     pub fn was_full(&self) -> bool {
         self.0.was_full.load(Ordering::Relaxed)
     }
@@ -142,7 +140,6 @@ impl ResponseQueue {
 
     /// Returns true once this node has refused a call because it does not lead. No later one runs here: the order would
     /// be lost.
-    #[must_use]
     pub fn is_closed(&self) -> bool {
         self.0.closed_from.load(Ordering::Relaxed) < u64::MAX
     }

@@ -118,7 +118,6 @@ impl Shedding {
     }
 
     /// The last time at which a queue has rejected a call.
-    #[must_use]
     pub fn last_rejection(&self) -> Option<Instant> {
         *self.last_rejection.lock()
     }

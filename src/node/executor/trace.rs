@@ -31,7 +31,6 @@ pub struct Trace(Arc<Mutex<Vec<(Stage, Instant)>>>, Instant);
 
 impl Trace {
     /// Begins a trace.
-    #[must_use]
     pub fn begin() -> Self {
         Trace(Arc::default(), Instant::now())
     }
@@ -54,7 +53,6 @@ impl Trace {
     }
 
     /// The duration of each stage, in order. The last one ends now.
-    #[must_use]
     pub fn stages(&self) -> Vec<(&'static str, Duration)> {
         let reached = self.0.lock();
         let (mut since, mut stages) = (self.1, Vec::new());

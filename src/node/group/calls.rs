@@ -149,7 +149,6 @@ impl Group {
     }
 
     /// Returns true if this node leads and has applied everything from before its term.
-    #[must_use]
     pub fn is_ready_leader(&self) -> bool {
         self.0.ready_term.borrow().is_some()
     }
@@ -192,7 +191,6 @@ impl Group {
     }
 
     /// The placement of a bucket that does not serve clients, by this node's own state.
-    #[must_use]
     pub fn unserved(&self, name: &BucketName) -> Option<(BucketId, Box<Placement>)> {
         // After an error, the request meets it again on its usual way.
         let (id, meta) = store::unserved(&self.0.state.latest(), name).ok()??;
@@ -200,7 +198,6 @@ impl Group {
     }
 
     /// The last failures of a script on this node, oldest first.
-    #[must_use]
     pub fn script_failures(&self, bucket: BucketId, name: &ScriptName) -> Vec<ScriptFailure> {
         let node = self.0.host.identity.node_id;
         let failures = self.0.script_stats.failures.of(bucket, name).into_iter();
@@ -208,31 +205,26 @@ impl Group {
     }
 
     /// The log entries of a bucket on this node.
-    #[must_use]
     pub fn logs(&self, bucket: BucketId, after: Option<LogPosition>) -> LogPage {
         self.0.script_stats.logs.read(bucket, after)
     }
 
     /// The attempts of a bucket's jobs that this node has made.
-    #[must_use]
     pub fn job_runs(&self, bucket: BucketId, after: Option<LogPosition>) -> LogPage {
         self.0.script_stats.runs.read(bucket, after)
     }
 
     /// The load of each bucket on this node.
-    #[must_use]
     pub fn usage(&self) -> &Usage {
         &self.0.script_stats.usage
     }
 
     /// Decides which calls this node rejects under overload.
-    #[must_use]
     pub fn shedding(&self) -> &Shedding {
         self.0.executor.shedding()
     }
 
     /// The counts of a script's calls on this node.
-    #[must_use]
     pub fn script_stats(&self, bucket: BucketId, name: &ScriptName) -> ScriptStats {
         self.0.script_stats.of(bucket, name)
     }

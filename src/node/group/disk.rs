@@ -128,31 +128,26 @@ fn allowed(own: u64, others: &[u64], voters: usize) -> Allowed {
 
 impl Group {
     /// Returns true if this node has less space on its disk than its reserve.
-    #[must_use]
     pub fn disk_is_full(&self) -> bool {
         self.disk_share() < ENOUGH
     }
 
     /// Returns true if this node is so close to its reserve that it saves space.
-    #[must_use]
     pub fn saves_space(&self) -> bool {
         self.disk_share() < LOW
     }
 
     /// Returns true if this node has less than ten times its reserve.
-    #[must_use]
     pub fn disk_is_low(&self) -> bool {
         self.disk_share() < NEAR
     }
 
     /// Returns true if this leader rejects writes for lack of space.
-    #[must_use]
     pub fn rejects_writes(&self) -> bool {
         !self.0.executor.takes_writes()
     }
 
     /// Describes why this node makes no progress, if its log or its state is waiting for space.
-    #[must_use]
     pub fn space_wait(&self) -> Option<String> {
         (self.0.log.waits_for_space() || self.0.state.waits_for_space()).then(|| {
             format!(
@@ -163,13 +158,11 @@ impl Group {
     }
 
     /// The space on the disk of this node's data; `None` until it is known.
-    #[must_use]
     pub fn disk_space(&self) -> Option<Space> {
         *self.0.disk.space.lock()
     }
 
     /// Free space on this node's disk, in percent of its reserve.
-    #[must_use]
     pub fn disk_share(&self) -> u64 {
         self.0.disk.share()
     }
@@ -182,7 +175,6 @@ impl Group {
     }
 
     /// The same by the answers that this leader has already.
-    #[must_use]
     pub fn known_room_for_copies(&self) -> u64 {
         self.room_beside(self.others_shares().into_iter())
     }

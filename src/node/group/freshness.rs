@@ -25,7 +25,6 @@ impl Group {
     }
 
     /// Returns true if this node's state is outdated, and a lost contact or a stalled disk keeps it so.
-    #[must_use]
     pub fn is_cut_off(&self) -> bool {
         self.0.is_outdated.load(Ordering::Relaxed)
             && self.0.raft.contact_age().max(self.0.raft.stall()) > self.0.quorum_age_max

@@ -48,14 +48,12 @@ pub struct Host {
 
 impl Host {
     /// Returns true once the node is told to stop.
-    #[must_use]
     pub fn is_shutting_down(&self) -> bool {
         // Without the lock, which all requests would contend for.
         self.running.has_changed().unwrap_or(true)
     }
 
     /// Returns true if a member should lead only when no other can.
-    #[must_use]
     pub fn avoids_leading(&self, member: NodeId) -> bool {
         self.avoiding_leading.lock().contains(&member)
     }

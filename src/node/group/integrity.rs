@@ -35,13 +35,11 @@ pub struct Check {
 
 impl Group {
     /// The last check of this node's data; `None` if there was none since the start.
-    #[must_use]
     pub fn last_check(&self) -> Option<Check> {
         self.0.check.borrow().clone()
     }
 
     /// The reason why this node's data counts as damaged, if it does. No read is answered from it then.
-    #[must_use]
     pub fn damage(&self) -> Option<String> {
         // Each request asks, and taking the lock is a write that all cores would contend for.
         if self.0.never_damaged.as_ref().is_some_and(|seen| matches!(seen.has_changed(), Ok(false)))

@@ -38,7 +38,6 @@ pub(crate) fn api_member(member: MemberInfo) -> Member {
 
 impl Group {
     /// The leader, as far as this node knows.
-    #[must_use]
     pub fn leader(&self) -> Leader {
         if self.leads() {
             return Leader::ThisNode;
@@ -47,7 +46,6 @@ impl Group {
     }
 
     /// Returns true if this node leads, as far as it knows.
-    #[must_use]
     pub fn leads(&self) -> bool {
         self.0.raft.leadership().borrow().own_term.is_some()
     }
@@ -66,7 +64,6 @@ impl Group {
     }
 
     /// The address at which the leader listens to peers, also if it is this node.
-    #[must_use]
     pub fn leader_addr(&self) -> Option<String> {
         let leader = self.0.raft.leadership().borrow().leader?;
         self.0.raft.member(leader).ok().map(|member| member.peer.peer_addr)

@@ -130,13 +130,11 @@ struct Inner {
 
 impl Group {
     /// The consensus of this group.
-    #[must_use]
     pub fn raft(&self) -> &RaftGroup {
         &self.0.raft
     }
 
     /// The ID of the cluster.
-    #[must_use]
     pub fn cluster_id(&self) -> &str {
         self.0.host.identity.cluster_id().unwrap_or_default()
     }
@@ -182,7 +180,6 @@ impl Group {
     }
 
     /// The group's state on this node.
-    #[must_use]
     pub fn state(&self) -> &State {
         &self.0.state
     }

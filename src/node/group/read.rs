@@ -176,7 +176,6 @@ impl Group {
     }
 
     /// Returns how long ago this node's state was last known to be up to date.
-    #[must_use]
     pub fn state_age(&self) -> Duration {
         self.0.raft.state_age().unwrap_or_else(|| {
             let directory = store::meta(&self.0.state.latest(), DIRECTORY);
@@ -209,7 +208,6 @@ impl Group {
     }
 
     /// Returns true if this node applies committed entries so late that its reads time out.
-    #[must_use]
     pub fn is_behind(&self) -> bool {
         self.0.behind_since.lock().is_some_and(|since| since.elapsed() > READ_TIMEOUT)
     }
@@ -328,7 +326,6 @@ impl Group {
     }
 
     /// The node's time, in milliseconds since 1970.
-    #[must_use]
     pub fn now_ms(&self) -> u64 {
         self.0.host.clock.now_ms()
     }

@@ -37,7 +37,6 @@ pub enum NoWrites {
 
 impl NoWrites {
     /// Reads the reason from a leader's report, which has it as text in every release.
-    #[must_use]
     pub fn of_report(text: String) -> Self {
         if text == DISKS_FULL { NoWrites::DisksFull } else { NoWrites::Other(text) }
     }
@@ -54,7 +53,6 @@ impl Group {
     }
 
     /// Returns true if this node leads and its entries do not commit, which heartbeats do not show.
-    #[must_use]
     pub fn is_stalled(&self) -> bool {
         let stalled =
             self.0.uncommitted.lock().filter(|(_, since)| since.elapsed() > STALLED_AFTER);

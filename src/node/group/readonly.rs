@@ -43,7 +43,6 @@ pub struct DryRun {
     pub log: Vec<String>,
     /// The writes that it was refused.
     pub refused_writes: RefusedWrites,
-    /// Its cost.
     pub cost: script::Cost,
     /// Its most expensive lines.
     pub lines: Vec<LineCost>,
@@ -53,7 +52,6 @@ pub struct DryRun {
 
 /// The result of a read-only call.
 pub struct ViewRun {
-    /// Its bucket.
     pub bucket: BucketId,
     /// The response.
     pub result: CallResult,

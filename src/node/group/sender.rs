@@ -68,7 +68,6 @@ impl Sender {
 }
 
 /// Describes any response but a success in its `error`.
-#[must_use]
 pub fn describe_response(endpoint: &str, response: Response, masked: &Secrets) -> Response {
     let mut cause = match (&response.error, response.status) {
         _ if response.is_success() => return response,

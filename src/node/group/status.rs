@@ -13,25 +13,21 @@ use super::Group;
 
 impl Group {
     /// Returns true if the leader said that this node is not a member.
-    #[must_use]
     pub fn is_removed(&self) -> bool {
         self.0.removed.load(Ordering::Relaxed)
     }
 
     /// The progress of the scrub, if one is running.
-    #[must_use]
     pub fn scrub_progress(&self) -> Option<Progress> {
         self.0.scrub_meter.read()
     }
 
     /// Entries appended to the log since the start, and the syncs that it took.
-    #[must_use]
     pub fn log_activity(&self) -> (u64, u64) {
         (self.0.log.appended_entries(), self.0.log.fsyncs())
     }
 
     /// Messages of Raft sent to peers since the start, and their bytes.
-    #[must_use]
     pub fn peer_traffic(&self) -> (u64, u64) {
         self.0.raft.traffic()
     }

@@ -17,7 +17,6 @@ use super::runner::Next;
 /// A follower's request for a tick.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct TickRequest {
-    /// The bucket.
     pub bucket: BucketId,
     /// The time that the bucket must reach, in milliseconds since 1970.
     pub until: u64,

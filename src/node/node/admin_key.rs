@@ -28,13 +28,11 @@ impl AdminKeys {
 
 impl Node {
     /// Returns true for an admin key that is valid now; never if none is configured.
-    #[must_use]
     pub fn is_admin(&self, credential: &Credential) -> bool {
         self.name_admin_key(credential).is_some()
     }
 
     /// Names the admin key that a credential is, for logs.
-    #[must_use]
     pub fn name_admin_key(&self, credential: &Credential) -> Option<&'static str> {
         let AdminKeys { current, previous } = &self.0.admin_keys;
         if current.as_ref().is_some_and(|key| credential.is(key)) {
@@ -47,13 +45,11 @@ impl Node {
     }
 
     /// Returns true if an admin key is configured.
-    #[must_use]
     pub fn has_admin_key(&self) -> bool {
         self.0.admin_keys.current.is_some()
     }
 
     /// The time at which this node stops accepting the previous admin key, if that is still to come.
-    #[must_use]
     pub fn previous_admin_key_until(&self) -> Option<u64> {
         let (_, until) = self.0.admin_keys.previous.as_ref()?;
         Some(*until).filter(|until| self.0.host.clock.now_ms() < *until)

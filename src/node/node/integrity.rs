@@ -103,7 +103,6 @@ pub(super) async fn check(node: &Node, schedule: &mut Schedule) -> Next {
 
 impl Node {
     /// The state of this node's data, as far as it is known.
-    #[must_use]
     pub fn data_state(&self) -> Option<DataState> {
         if self.0.renewing.load(Ordering::Relaxed) {
             return Some(DataState::Renewing);

@@ -102,7 +102,6 @@ impl Node {
     }
 
     /// The same; of a member that this node never heard from, the time since the first request to it.
-    #[must_use]
     pub fn silence_at_least(&self, id: NodeId) -> Duration {
         let since_asked = || self.0.answers.first_asked.read().get(&id).map(Instant::elapsed);
         self.silence_of(id).or_else(since_asked).unwrap_or_default()

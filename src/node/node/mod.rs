@@ -107,25 +107,21 @@ struct Inner {
 
 impl Node {
     /// The node id.
-    #[must_use]
     pub fn id(&self) -> NodeId {
         self.0.host.identity.node_id
     }
 
     /// The Raft group that has the buckets.
-    #[must_use]
     pub fn group(&self) -> &Group {
         &self.0.group
     }
 
     /// The features beside the group's calls.
-    #[must_use]
     pub fn services(&self) -> &Services {
         &self.0.services
     }
 
     /// The long tasks that are running on this node.
-    #[must_use]
     pub fn progress(&self) -> Vec<Progress> {
         let snapshots = self.group().raft().snapshot_progress();
         snapshots
@@ -170,7 +166,6 @@ impl Node {
     }
 
     /// Takes a ticket that this node issued. Returns `None` if it is unknown, used, too old or for another request.
-    #[must_use]
     pub fn take_ticket(
         &self,
         nonce: &str,
@@ -187,7 +182,6 @@ impl Node {
     }
 
     /// Draws a name for a bucket whose creator chose none: 22 characters that nobody can guess.
-    #[must_use]
     pub fn random_bucket_name(&self) -> BucketName {
         random_bucket_name()
     }
@@ -207,7 +201,6 @@ impl Node {
     }
 
     /// Returns true if this node has caught up and keeps up, is still a member, and is not shutting down.
-    #[must_use]
     pub fn is_ready(&self) -> bool {
         self.0.caught_up.load(Ordering::Relaxed)
             && !self.0.host.is_shutting_down()
@@ -219,7 +212,6 @@ impl Node {
     }
 
     /// Returns true once the node was told to stop. It still serves requests then.
-    #[must_use]
     pub fn is_stopping(&self) -> bool {
         self.0.host.is_shutting_down()
     }
@@ -231,7 +223,6 @@ impl Node {
     }
 
     /// The difference between this node's clock and the voters'; zero if no majority's clocks are known.
-    #[must_use]
     pub fn clock_skew(&self) -> Skew {
         self.0.host.skew.borrow().unwrap_or_default()
     }

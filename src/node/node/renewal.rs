@@ -41,7 +41,6 @@ impl Node {
     }
 
     /// The reason why this node got no new copy when it was last told to.
-    #[must_use]
     pub fn renewal_failure(&self) -> Option<String> {
         self.0.judgement.lock().renewal_failure.clone()
     }

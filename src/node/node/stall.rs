@@ -12,14 +12,12 @@ const DEAD_AFTER: Duration = Duration::from_secs(30);
 
 impl Node {
     /// The time for which the disk has hung, if it counts as stalled. Waiting for space is reported as a full disk instead.
-    #[must_use]
     pub fn disk_stall(&self) -> Option<Duration> {
         let stall = self.group().raft().stall();
         (stall >= STALLED_AFTER && self.group().space_wait().is_none()).then_some(stall)
     }
 
     /// Returns false if Raft's thread has been blocked for so long that only a restart may help.
-    #[must_use]
     pub fn is_live(&self) -> bool {
         self.group().raft().thread_stall() < DEAD_AFTER
     }

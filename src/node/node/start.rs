@@ -171,7 +171,6 @@ impl Node {
     }
 
     /// The host of [`Environment::default_host`].
-    #[must_use]
     pub fn default_host(&self) -> Option<&HostName> {
         self.0.default_host.as_ref()
     }

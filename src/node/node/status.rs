@@ -12,7 +12,6 @@ use super::peer_messages::millis;
 
 impl Node {
     /// The cluster as this node sees it. Asks nobody: the answers of the members are at most some seconds old.
-    #[must_use]
     pub fn status(&self) -> Status {
         let raft = self.group().raft();
         let status = raft.status();
@@ -85,7 +84,6 @@ impl Node {
     }
 
     /// The number of entries that each member has not stored, as the leader knows it. Omits those for which it is unknown.
-    #[must_use]
     pub fn lags(&self) -> BTreeMap<NodeId, u64> {
         let raft = self.group().raft();
         let Some(leader) = raft.status().leader else { return BTreeMap::new() };

@@ -41,7 +41,6 @@ pub(super) fn before_version(
 
 impl Node {
     /// The version that the cluster works by.
-    #[must_use]
     pub fn cluster_version(&self) -> u32 {
         self.0.host.identity.cluster_version()
     }
@@ -62,7 +61,6 @@ impl Node {
     }
 
     /// Returns true if the cluster's version allows apps.
-    #[must_use]
     pub fn has_apps(&self) -> bool {
         self.cluster_version() >= version::APPS
     }

@@ -49,7 +49,6 @@ const NAME_LOOKUPS_MAX: usize = 2;
 const ADDRESS_AGE_MAX: Duration = Duration::from_secs(60);
 
 /// The operating system's resolver.
-#[must_use]
 pub fn system_resolver() -> Resolver {
     limited_resolver(|host| Ok((host, 0).to_socket_addrs()?.map(|address| address.ip()).collect()))
 }

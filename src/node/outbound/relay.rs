@@ -89,7 +89,6 @@ struct Target {
 
 /// A response whose body is still to come.
 pub struct Relayed {
-    /// The response.
     pub response: Response<Incoming>,
     /// Resolves once its node is silent.
     pub silence: BoxFuture<'static, ()>,
@@ -130,7 +129,6 @@ impl Relay {
     }
 
     /// Returns false for an error of [`Relay::send`] that the client has caused.
-    #[must_use]
     pub fn is_targets_fault(error: &Error) -> bool {
         !matches!(error, Error::Unknown(why) if why == BROKEN_BODY)
     }

@@ -45,7 +45,6 @@ impl Backups {
     }
 
     /// The progress of the base that is being copied, if there is one.
-    #[must_use]
     pub fn progress(&self) -> Option<Progress> {
         self.meter.read()
     }
@@ -72,7 +71,6 @@ impl Backups {
     }
 
     /// Copies the rows after a key from a kept checkpoint, of which so many parts are copied already.
-    #[must_use]
     pub fn continue_copy(&self, path: PathBuf, after: &[u8], parts: usize) -> PartStream {
         let (backups, start) = (self.clone(), [after, &[0]].concat());
         self.send_parts(move |send| backups.send_kept(&path, &start, parts, send))

@@ -42,7 +42,6 @@ pub struct Services {
 
 impl Services {
     /// Makes the services of a group.
-    #[must_use]
     pub fn new(group: &Group, config: &Config) -> Self {
         Services {
             watches: Arc::new(Watches::new(group.clone())),

@@ -18,7 +18,6 @@ pub fn count_moved_request(bucket: u64) {
 }
 
 /// One series for each bucket that is closed or has dead letters, as text. They are recorded nowhere, so that none stays behind.
-#[must_use]
 pub fn render_buckets(
     labels: impl IntoIterator<Item = String>,
     dead_letters: &[(u64, u64)],
@@ -49,7 +48,6 @@ pub fn count_moved_failures(count: u64) {
 }
 
 /// Returns true if that has happened within the given time.
-#[must_use]
 pub fn forwarding_failed_within(time: Duration) -> bool {
     LAST_FAILURE.lock().is_some_and(|at| at.elapsed() < time)
 }

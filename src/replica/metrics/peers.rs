@@ -19,7 +19,6 @@ pub struct FollowerFigures {
 
 /// The metrics about the other members, as text. They are recorded nowhere:
 /// a node that no longer leads, or a member that was removed, must leave no old figures behind.
-#[must_use]
 pub fn render_peers(
     followers: &[FollowerFigures],
     round_trips: impl IntoIterator<Item = (u64, Duration)>,

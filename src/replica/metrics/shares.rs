@@ -40,7 +40,6 @@ pub fn count_exhausted(resource: Resource) {
 }
 
 /// The names of the resources that were exhausted within the given time.
-#[must_use]
 pub fn exhausted_within(time: Duration) -> Vec<&'static str> {
     let recent = NAMES
         .into_iter()

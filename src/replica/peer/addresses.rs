@@ -50,7 +50,6 @@ impl Addresses {
     }
 
     /// The new addresses of a member that has just moved.
-    #[must_use]
     pub fn moved(&self, id: NodeId) -> Option<Peer> {
         let known = self.known.read();
         let (peer, at) = known.moved.get(&id)?;
@@ -58,7 +57,6 @@ impl Addresses {
     }
 
     /// The address at which a member listens to its peers.
-    #[must_use]
     pub fn peer_addr(&self, id: NodeId) -> Option<String> {
         let moved = self.moved(id).map(|peer| peer.peer_addr);
         moved.or_else(|| Some(self.known.read().members.get(&id)?.peer_addr.clone()))

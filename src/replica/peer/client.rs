@@ -50,7 +50,6 @@ impl PeerClient {
     }
 
     /// The addresses of the members.
-    #[must_use]
     pub fn addresses(&self) -> &Addresses {
         &self.connector.addresses
     }

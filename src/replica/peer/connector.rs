@@ -50,7 +50,6 @@ pub struct Connector {
 
 impl Connector {
     /// A connector that signs as this node, and knows no other yet.
-    #[must_use]
     pub fn new(identity: Arc<PeerIdentity>, tls: Option<Arc<Keys>>) -> Self {
         Connector { identity, addresses: Arc::default(), tls, tls_known: Mutex::default() }
     }

@@ -35,7 +35,6 @@ const SECRETS_MAX: usize = 2;
 /// A node's identity among its peers.
 #[derive(Debug)]
 pub struct PeerIdentity {
-    /// Its node id.
     pub node_id: NodeId,
     /// Its data directory.
     pub instance: String,
@@ -70,7 +69,6 @@ impl<'h> Statement<'h> {
 
 impl PeerIdentity {
     /// An identity that may not belong to a cluster yet.
-    #[must_use]
     pub fn new(
         node_id: NodeId,
         instance: String,
@@ -94,7 +92,6 @@ impl PeerIdentity {
     }
 
     /// The version that the cluster works by.
-    #[must_use]
     pub fn cluster_version(&self) -> u32 {
         self.cluster_version.load(Ordering::Relaxed)
     }
@@ -105,7 +102,6 @@ impl PeerIdentity {
     }
 
     /// The cluster, once the node belongs to one.
-    #[must_use]
     pub fn cluster_id(&self) -> Option<&str> {
         self.cluster_id.get().map(String::as_str)
     }

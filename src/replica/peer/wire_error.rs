@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 /// An error as one node sends it to another: errors on which the caller acts keep their kind, the others
 /// become text.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the variants are those of `Error`")]
 pub enum WireError {
     NotLeader(Option<u64>),
     NoLeader(String),

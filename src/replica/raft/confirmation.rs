@@ -31,7 +31,6 @@ const QUESTIONS_PER_TRIP: u32 = 16;
 const PAUSE: Duration = Duration::from_secs(5);
 
 /// Returns the time between two overlapping questions, or `None` if each should wait for the previous one.
-#[must_use]
 pub fn question_spacing(round_trip: Duration) -> Option<Duration> {
     (round_trip >= DISTANT).then(|| round_trip / QUESTIONS_PER_TRIP)
 }

@@ -41,7 +41,6 @@ impl RaftGroup {
     }
 
     /// Reports the state at each mark.
-    #[must_use]
     pub fn marked(&self) -> watch::Receiver<Option<Marked>> {
         self.state_machine.marked().subscribe()
     }

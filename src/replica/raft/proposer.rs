@@ -56,7 +56,6 @@ pub struct Proposer {
 impl Proposer {
     /// Creates a proposer. Must be called within openraft's runtime; outcomes are reported on that of the
     /// clients.
-    #[must_use]
     pub fn new(raft: Raft<StateMachine>, clients: Handle) -> Self {
         Proposer { raft, runtime: Handle::current(), clients }
     }

@@ -138,7 +138,6 @@ impl RaftGroup {
     }
 
     /// The openraft handle, for the proposer.
-    #[must_use]
     pub fn raft(&self) -> &Raft<StateMachine> {
         &self.raft
     }
@@ -167,7 +166,6 @@ impl RaftGroup {
 
     /// Number of messages that this node has sent to peers since the start, and their bytes, without
     /// snapshots.
-    #[must_use]
     pub fn traffic(&self) -> (u64, u64) {
         self.traffic.total()
     }
@@ -232,26 +230,22 @@ impl RaftGroup {
     }
 
     /// Passes applied commands on to watches.
-    #[must_use]
     pub fn feed(&self) -> &Feed {
         self.state_machine.feed()
     }
 
     /// Reports the index of the last applied entry, as soon as views hold it.
-    #[must_use]
     pub fn applied_index(&self) -> watch::Receiver<u64> {
         self.state_machine.applied()
     }
 
     /// Reports the leader, as far as this node knows, and every change.
-    #[must_use]
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.leadership.subscribe()
     }
 
     /// Time since a majority last confirmed that this node leads. `None` if it does not lead, or is the only
     /// voter. A leader that is cut off goes on as leader, but can commit nothing; this time shows it.
-    #[must_use]
     pub fn quorum_age(&self) -> Option<Duration> {
         quorum_age(&self.raft.metrics().borrow_watched())
     }
@@ -266,7 +260,6 @@ impl RaftGroup {
     ///
     /// A message of the leader is no such moment: this node may lack entries that the leader has, and a leader
     /// that was cut off and replaced still sends messages to those that it reaches.
-    #[must_use]
     pub fn state_age(&self) -> Option<Duration> {
         if mutant::is(Mutant::AgeZero) || has_everything(&self.raft.metrics().borrow_watched()) {
             return Some(Duration::ZERO);
@@ -275,7 +268,6 @@ impl RaftGroup {
     }
 
     /// The reason why Raft has stopped for good, if it has.
-    #[must_use]
     pub fn failure(&self) -> Option<String> {
         let metrics = self.raft.metrics();
         let state = metrics.borrow_watched().running_state.clone();
@@ -283,7 +275,6 @@ impl RaftGroup {
     }
 
     /// The status of this node in its group.
-    #[must_use]
     pub fn status(&self) -> RaftStatus {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let applied_index = *self.state_machine.applied().borrow();
@@ -301,7 +292,6 @@ impl RaftGroup {
     }
 
     /// A follower that is still behind, and whose entries this leader had to purge while it was catching up.
-    #[must_use]
     pub fn lost_hold(&self) -> Option<(NodeId, compaction::HoldLimit)> {
         self.state_machine.compaction().lost_hold()
     }

@@ -149,13 +149,11 @@ impl StateMachine {
     }
 
     /// Reports the index of the last applied entry, as soon as views hold it.
-    #[must_use]
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.applied.subscribe()
     }
 
     /// Passes applied commands on to watches, as soon as views hold them.
-    #[must_use]
     pub fn feed(&self) -> &Feed {
         &self.feed
     }

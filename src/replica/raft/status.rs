@@ -15,7 +15,6 @@ use crate::peer::Addresses;
 /// The leader, as far as this node knows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
-    /// The leader.
     pub leader: Option<NodeId>,
     /// The term in which this node leads, if it does.
     pub own_term: Option<u64>,

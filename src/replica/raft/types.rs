@@ -83,7 +83,6 @@ pub type IOFlushed = openraft::storage::IOFlushed<TypeConfig>;
 pub type Metrics = openraft::RaftMetrics<TypeConfig>;
 
 /// Returns the log id of a term and an index.
-#[must_use]
 pub fn log_id(term: Term, index: u64) -> LogId {
     LogId::new(CommittedLeaderId::new(term), index)
 }

@@ -8,13 +8,11 @@ use super::types::NodeId;
 
 impl RaftGroup {
     /// The time for which Raft's thread has been blocked.
-    #[must_use]
     pub fn thread_stall(&self) -> Duration {
         self.pulse.current().saturating_sub(PULSE_INTERVAL)
     }
 
     /// The time for which a write to the log or the state has been waiting, or Raft's thread has been blocked.
-    #[must_use]
     pub fn stall(&self) -> Duration {
         let writes =
             self.log.write_timer().current().max(self.state_machine.apply_timer().current());
@@ -22,25 +20,21 @@ impl RaftGroup {
     }
 
     /// The typical time to write and sync a batch of the log; `None` before the first.
-    #[must_use]
     pub fn sync_time(&self) -> Option<Duration> {
         self.log.write_timer().typical()
     }
 
     /// The longest recent write to the log or the state.
-    #[must_use]
     pub fn slowest_write(&self) -> Duration {
         self.log.write_timer().slowest().max(self.state_machine.apply_timer().slowest())
     }
 
     /// The round trip to another member; `None` if it is silent.
-    #[must_use]
     pub fn round_trip(&self, id: NodeId) -> Option<Duration> {
         self.round_trips.of(id)
     }
 
     /// The time since a quorum has confirmed this leader, or since this follower has accepted a request of a leader.
-    #[must_use]
     pub fn contact_age(&self) -> Duration {
         let leads = self.leadership.borrow().own_term.is_some();
         match leads {
@@ -50,7 +44,6 @@ impl RaftGroup {
     }
 
     /// The round trip to the farthest voter of the nearest majority; zero if this node needs none, or has none.
-    #[must_use]
     pub fn quorum_round_trip(&self) -> Duration {
         let voters: Vec<_> = self.members().into_iter().filter(|member| member.voter).collect();
         let others = voters.iter().filter_map(|voter| self.round_trip(voter.id));
@@ -60,13 +53,11 @@ impl RaftGroup {
     }
 
     /// Orders members from near to far. Small differences are noise, and count as equal.
-    #[must_use]
     pub fn distance(&self, id: NodeId) -> u128 {
         self.round_trip(id).unwrap_or(Duration::MAX).as_millis() / 10
     }
 
     /// Extends a timeout by three round trips to the farthest member: for TCP, TLS and the request itself.
-    #[must_use]
     pub fn with_distance(&self, timeout: Duration) -> Duration {
         let farthest =
             self.members().into_iter().filter_map(|member| self.round_trip(member.id)).max();

@@ -27,13 +27,11 @@ pub struct Checkpoint {
 
 impl Checkpoint {
     /// Takes over an existing directory.
-    #[must_use]
     pub fn adopt(path: PathBuf) -> Self {
         Checkpoint { path }
     }
 
     /// The directory.
-    #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -86,7 +84,6 @@ pub struct PacedView<'a> {
 
 impl<'a> PacedView<'a> {
     /// Limits the readers of a view. `count` gets the size of each row that they scan.
-    #[must_use]
     pub fn new(
         view: &'a dyn View,
         pace: Pace,

@@ -24,7 +24,6 @@ const DAMAGED: &str = "DAMAGED";
 /// belongs to another node: what that node voted for and acknowledged is not on this disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    /// The node id.
     pub node_id: u64,
     /// A random id of the directory.
     pub instance: String,
@@ -82,43 +81,36 @@ impl DataDir {
     }
 
     /// The directory of the Raft log.
-    #[must_use]
     pub fn log(&self) -> PathBuf {
         self.root.join("log")
     }
 
     /// The directory of the databases.
-    #[must_use]
     pub fn state(&self) -> PathBuf {
         self.root.join("state")
     }
 
     /// The directory of checkpoints.
-    #[must_use]
     pub fn snapshots(&self) -> PathBuf {
         self.root.join("snapshots")
     }
 
     /// The directory for snapshots that arrive from other nodes.
-    #[must_use]
     pub fn incoming(&self) -> PathBuf {
         self.root.join("incoming")
     }
 
     /// The directory for the checkpoint of an unfinished base.
-    #[must_use]
     pub fn unfinished_base(&self) -> PathBuf {
         self.root.join("base")
     }
 
     /// The file in which a node remembers the state of its backup.
-    #[must_use]
     pub fn backup_record(&self) -> PathBuf {
         self.root.join("BACKUP")
     }
 
     /// Returns true if the last start of this node made a new cluster of it.
-    #[must_use]
     pub fn is_forced(&self) -> bool {
         self.root.join(FORCED).exists()
     }

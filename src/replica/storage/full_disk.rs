@@ -65,7 +65,6 @@ impl SpaceWaits {
     }
 
     /// Returns true if a thread is waiting.
-    #[must_use]
     pub fn is_waiting(&self) -> bool {
         self.threads.load(Ordering::Relaxed) > 0
     }

@@ -43,7 +43,6 @@ impl TableId {
 }
 
 /// Returns true for a file of a database that never changes.
-#[must_use]
 pub fn is_table(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "sst")
 }
@@ -58,7 +57,6 @@ pub struct KeptTables {
 
 impl KeptTables {
     /// Uses the directories `incoming` and `state` of a data directory.
-    #[must_use]
     pub fn new(incoming: &Path, state: &Path) -> Self {
         KeptTables { directory: incoming.join(KEPT), state: state.to_owned() }
     }
@@ -104,7 +102,6 @@ impl KeptTables {
     }
 
     /// Returns true if there is something to clear.
-    #[must_use]
     pub fn exists(&self) -> bool {
         self.directory.exists()
     }

@@ -21,7 +21,6 @@ pub struct Throttle {
 
 impl Throttle {
     /// Begins at an applied index. A busy node pauses `factor` times as long as it has worked.
-    #[must_use]
     pub fn new(factor: u32, applied: u64) -> Self {
         Throttle { factor, applied, pause: Duration::ZERO }
     }
@@ -41,7 +40,6 @@ pub struct Pace(pub u64);
 
 impl Pace {
     /// Begins work at this speed.
-    #[must_use]
     pub fn begin(self) -> Paced {
         Paced { pace: self.0, stride: 0, begun: Instant::now() }
     }
@@ -59,7 +57,6 @@ pub struct Paced {
 impl Paced {
     /// Counts further bytes, and returns the time for which to pause now. Work that was slower than the limit
     /// does not go faster later, because that would be a burst.
-    #[must_use]
     pub fn rest(&mut self, bytes: usize) -> Duration {
         self.stride += bytes as u64;
         if self.pace == 0 || self.stride < STRIDE_BYTES {

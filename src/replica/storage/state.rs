@@ -60,19 +60,16 @@ impl State {
     }
 
     /// The directory of the databases.
-    #[must_use]
     pub fn directory(&self) -> &Path {
         &self.dir
     }
 
     /// A view of the state at this moment.
-    #[must_use]
     pub fn view(&self) -> SharedView {
         Arc::new(SnapshotView::new(self.db()))
     }
 
     /// Reads that each see the newest state. For a single read, this is cheaper than a view.
-    #[must_use]
     pub fn latest(&self) -> impl Get + use<> {
         Latest(self.db())
     }
@@ -86,7 +83,6 @@ impl State {
     }
 
     /// An empty batch of changes.
-    #[must_use]
     pub fn batch(&self) -> Batch {
         Batch::new(self.db())
     }
@@ -156,13 +152,11 @@ impl State {
     }
 
     /// Returns true if a change or a checkpoint is waiting for space on a full disk.
-    #[must_use]
     pub fn waits_for_space(&self) -> bool {
         self.db().space_waits.is_waiting()
     }
 
     /// The size of the rows that are in no file yet.
-    #[must_use]
     pub fn unflushed_bytes(&self) -> u64 {
         self.db()
             .rocks()
@@ -174,13 +168,11 @@ impl State {
 
     /// Reclaims the disk space of one deleted range. Returns false if there is none. This can take seconds;
     /// the state can change meanwhile.
-    #[must_use]
     pub fn reclaim(&self) -> bool {
         self.db().reclaim()
     }
 
     /// Returns true if searches for idempotency records call for [`State::build_idempotency_filter`].
-    #[must_use]
     pub fn needs_idempotency_filter(&self) -> bool {
         self.db().idempotency_filter.is_due()
     }
@@ -192,7 +184,6 @@ impl State {
     }
 
     /// The work of scans since the last call.
-    #[must_use]
     pub fn take_scan_figures(&self) -> ScanFigures {
         let Db { scan_work, gaps, .. } = &*self.db();
         let [tombstones, seeks] =

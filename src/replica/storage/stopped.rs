@@ -20,7 +20,6 @@ pub struct StoppedState {
 
 impl StoppedState {
     /// Returns true if a directory holds the data of a node.
-    #[must_use]
     pub fn is_at(data: &Path) -> bool {
         data.join("state/CURRENT").is_file()
     }
@@ -44,7 +43,6 @@ impl StoppedState {
     }
 
     /// A view of it.
-    #[must_use]
     pub fn view(&self) -> SharedView {
         Arc::clone(&self.view)
     }

@@ -72,7 +72,6 @@ pub fn lower_priority(nice: i32) {
 
 /// Returns the number of files and sockets that this process may have open. The first call raises it as far as the
 /// system allows: where it is 1024, as it often is, that is meant for programs with older ways to wait for files.
-#[must_use]
 pub fn open_files_max() -> usize {
     static MAX: LazyLock<usize> = LazyLock::new(|| {
         let Rlimit { current, maximum } = getrlimit(Resource::Nofile);

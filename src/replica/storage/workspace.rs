@@ -82,7 +82,6 @@ impl Workspace {
     }
 
     /// The directory.
-    #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }

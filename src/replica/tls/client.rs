@@ -121,7 +121,6 @@ pub async fn connect(
 }
 
 /// The TCP connection below.
-#[must_use]
 pub fn tcp(stream: &Stream) -> &TcpStream {
     match stream {
         Either::Left(stream) => stream,

@@ -19,7 +19,6 @@ pub struct Details {
     pub begins: u64,
     /// The time at which it ends, in seconds since 1970.
     pub ends: u64,
-    /// Its public key.
     pub(super) public_key: Vec<u8>,
 }
 

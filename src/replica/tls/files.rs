@@ -24,7 +24,6 @@ const BOM: &[u8] = b"\xef\xbb\xbf";
 pub struct Files {
     /// The certificate, followed by those of intermediate CAs.
     pub cert: PathBuf,
-    /// Its key.
     pub key: PathBuf,
     /// The CAs that sign the certificates of the other end.
     pub ca: Option<PathBuf>,
@@ -77,7 +76,6 @@ pub(super) struct Contents {
 }
 
 /// Returns true if a text has a private key: as PEM, as PEM in base64, or as a backup key. It must never be quoted.
-#[must_use]
 pub fn has_private_key(text: &str) -> bool {
     // A message may name the prefix of a backup key to explain the format.
     let mut after_prefix = text.split("AGE-SECRET-KEY-1").skip(1);

@@ -21,7 +21,6 @@ const EARLIER: Duration = Duration::from_secs(3600);
 pub struct Issued {
     /// The certificate.
     pub cert: String,
-    /// Its key.
     pub key: String,
 }
 

@@ -99,7 +99,6 @@ impl Keys {
     }
 
     /// Returns true if the port also takes connections without TLS.
-    #[must_use]
     pub fn takes_plain(&self) -> bool {
         self.takes_plain
     }
@@ -109,7 +108,6 @@ impl Keys {
     }
 
     /// The number of times that a CA was taken away so far.
-    #[must_use]
     pub fn cas_removed(&self) -> u64 {
         self.current.borrow().cas_removed
     }

@@ -45,14 +45,12 @@ pub const PEER_NAME: &str = "peer.kvdb";
 pub const ANY_NODE: u64 = 0;
 
 /// The name in the certificate of the node with this id.
-#[must_use]
 pub fn node_name(id: u64) -> String {
     if id == ANY_NODE { "any-node.kvdb".to_owned() } else { format!("node-{id}.kvdb") }
 }
 
 /// The host by which a node calls the node with this id. Connections are kept by host. When a CA is taken away or the node moves,
 /// `generation` grows, and the host becomes another one: no request goes over a connection that was made before.
-#[must_use]
 pub fn node_host(id: u64, generation: u64) -> String {
     match generation {
         0 => node_name(id),
@@ -61,7 +59,6 @@ pub fn node_host(id: u64, generation: u64) -> String {
 }
 
 /// The id of the node with this name or host.
-#[must_use]
 pub fn node_id(host: &str) -> Option<u64> {
     let name = match host.split_once('.') {
         Some((number, name)) if number.parse::<u64>().is_ok() => name,

@@ -50,7 +50,6 @@ pub fn identify(txn: &mut Transaction, credential: &Credential) -> Result<Option
 }
 
 /// The name of a transaction's bucket, for logs.
-#[must_use]
 pub fn bucket_name(txn: &Transaction) -> Option<String> {
     Some(store::meta(&*txn.view, txn.bucket()).ok()??.name.into())
 }

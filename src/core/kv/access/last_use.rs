@@ -20,7 +20,6 @@ pub fn record(bucket: BucketId, id: &str, now: u64) {
 }
 
 /// The time of its last use, if it has one.
-#[must_use]
 pub fn of(bucket: BucketId, id: &str) -> Option<u64> {
     TIMES.get(&(bucket, id.to_owned()))
 }

@@ -93,7 +93,6 @@ impl Token {
     }
 
     /// The rights of its holder.
-    #[must_use]
     pub fn grant(self, policy: &Policy) -> Grant {
         let Token { prefix, permissions, execute, holder, .. } = self;
         let roles = match holder {
@@ -105,7 +104,6 @@ impl Token {
     }
 
     /// Its name, if it is not signed. Only the name of a previous key has spaces.
-    #[must_use]
     pub fn name(&self) -> Option<String> {
         Some(match self.holder.as_ref()? {
             Holder::Named { name, .. } => name.clone(),
@@ -207,7 +205,6 @@ fn check_limits(request: &TokenRequest) -> Result<()> {
 }
 
 /// Makes the id of a token. It is as random as the seed, and the same if the call is executed again.
-#[must_use]
 pub fn id(bucket: BucketId, revision: u64, seed: u64, nonce: u64) -> String {
     let mut hash = Sha256::new_with_prefix(b"token");
     for number in [bucket.0, revision, seed, nonce] {
@@ -245,7 +242,6 @@ fn sign(key: &SigningKey, bucket: BucketId, id: &str) -> Hmac<Sha256> {
 }
 
 /// Returns true if a text has the form of a token's ID.
-#[must_use]
 pub fn is_id(text: &str) -> bool {
     text.len() == ID_CHARACTERS && text.bytes().all(|byte| ALPHABET.contains(&byte))
 }
@@ -259,7 +255,6 @@ pub fn row_id(txn: &mut Transaction, credential: &Credential) -> Result<Option<S
 
 impl Credential {
     /// The id of a token, which is no secret; `None` for anything else.
-    #[must_use]
     pub fn token_id(&self) -> Option<&str> {
         let (id, mac) = self.secret()?.split_once('.')?;
         let has_mac = BASE64_URL_SAFE_NO_PAD.decode(mac).is_ok_and(|mac| mac.len() == MAC_BYTES);

@@ -31,20 +31,17 @@ pub struct CacheRule {
 
 impl CacheRule {
     /// Returns true if it lists a header.
-    #[must_use]
     pub fn has_header(&self, name: &str) -> bool {
         self.headers.iter().any(|own| own.eq_ignore_ascii_case(name))
     }
 
     /// Returns true if it lists a cookie.
-    #[must_use]
     pub fn has_cookie(&self, name: &str) -> bool {
         self.has_header("cookie")
             || self.cookies.iter().any(|own| own.trim_start_matches("__Host-") == name)
     }
 
     /// The value of `Vary` by which other caches keep the same requests apart; `None` if the rule lists nothing.
-    #[must_use]
     pub fn vary(&self) -> Option<String> {
         let names: Vec<_> = self
             .headers
@@ -56,7 +53,6 @@ impl CacheRule {
     }
 
     /// The part of a header's value that the handler receives.
-    #[must_use]
     pub fn filter(&self, name: &str, value: &str) -> Option<String> {
         if self.has_header(name) {
             return Some(value.to_owned());
@@ -93,7 +89,6 @@ impl CacheRule {
 }
 
 /// The finding about a header or a cookie that a handler reads although its rule does not list it.
-#[must_use]
 pub fn unlisted(kind: &str, name: &str) -> String {
     format!(
         "the {kind} `{}` is always nil on this cached path: list it under `{kind}s` in app.toml",
@@ -102,7 +97,6 @@ pub fn unlisted(kind: &str, name: &str) -> String {
 }
 
 /// The rule for a normalized path: the longest one that covers it.
-#[must_use]
 pub fn find<'r>(rules: &'r CacheRules, path: &str) -> Option<&'r CacheRule> {
     rules
         .iter()

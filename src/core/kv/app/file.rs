@@ -37,7 +37,6 @@ impl FilePath {
     }
 
     /// The path as text.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -72,7 +71,6 @@ fn own_type(path: &str) -> Option<&'static str> {
 }
 
 /// Guesses a file's media type. Names the charset only for UTF-8: a page in another encoding declares its own.
-#[must_use]
 pub fn guess_type(path: &str, content: &[u8]) -> String {
     let is_text = std::str::from_utf8(content).is_ok_and(|text| !text.contains('\0'));
     let known = own_type(path).or_else(|| mime_guess::from_path(path).first_raw());
@@ -83,7 +81,6 @@ pub fn guess_type(path: &str, content: &[u8]) -> String {
 }
 
 /// Returns true if this version or an earlier one could have guessed a type, for some content.
-#[must_use]
 pub fn is_guessed_type(path: &str, media: &str) -> bool {
     let media = media.strip_suffix(UTF_8).unwrap_or(media);
     let by_library = mime_guess::from_path(path).first_raw();
@@ -98,7 +95,6 @@ pub struct File {
     pub sha256: [u8; 32],
     /// The media type.
     pub content_type: Bytes,
-    /// The content.
     pub content: Bytes,
 }
 

@@ -73,7 +73,6 @@ impl Sender {
 }
 
 /// Returns true for visible ASCII. A line break would end the header and begin another.
-#[must_use]
 pub fn is_value(bytes: &[u8]) -> bool {
     bytes.iter().all(|byte| matches!(byte, b' '..=b'~' | b'\t'))
 }

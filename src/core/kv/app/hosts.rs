@@ -34,7 +34,6 @@ impl HostName {
     }
 
     /// The name in a `Host` header, if it can be bound.
-    #[must_use]
     pub fn of_header(host: &str) -> Option<Self> {
         let name = host.split(':').next()?;
         let name = name.strip_suffix('.').unwrap_or(name);

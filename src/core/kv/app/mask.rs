@@ -40,19 +40,16 @@ impl Secrets {
     }
 
     /// Masks a text that was cut: also its last bytes, which may be the beginning of a secret, but none before `start`.
-    #[must_use]
     pub fn mask_cut<'t>(&self, text: &'t [u8], start: usize) -> Cow<'t, [u8]> {
         self.mask_from(text, text.len().saturating_sub(self.longest()).max(start))
     }
 
     /// The length of the longest secret. A text must keep this many more bytes until it is masked.
-    #[must_use]
     pub fn longest(&self) -> usize {
         self.0.first().map_or(0, Bytes::len)
     }
 
     /// Replaces exact matches.
-    #[must_use]
     pub fn mask<'t>(&self, text: &'t [u8]) -> Cow<'t, [u8]> {
         self.mask_from(text, text.len())
     }

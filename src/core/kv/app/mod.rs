@@ -25,7 +25,6 @@ use crate::{encoding, version};
 
 /// The settings that requests need. `AppConfig` describes them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the fields are those of `AppConfig`")]
 pub struct App {
     /// The bucket's revision after the push.
     pub version: u64,
@@ -47,19 +46,16 @@ impl App {
     }
 
     /// Returns true if a GET of this normalized path may write.
-    #[must_use]
     pub fn get_may_write(&self, path: &str) -> bool {
         is_under(&self.get_writes, path)
     }
 
     /// Returns true if the file at this normalized path never changes.
-    #[must_use]
     pub fn is_immutable(&self, path: &str) -> bool {
         is_under(&self.immutable, path)
     }
 
     /// The same for a path below `public/`.
-    #[must_use]
     pub fn is_immutable_file(&self, file: &str) -> bool {
         !self.immutable.is_empty() && self.is_immutable(&path_of_file(file))
     }
@@ -83,7 +79,6 @@ fn is_under(prefixes: &[String], path: &str) -> bool {
 /// Gives a path the one spelling that guards, routes and settings compare (RFC 3986, 6.2.2). Letters, digits and `-._~` are
 /// decoded, and other escapes get capitals. Bytes outside of ASCII are escaped, and so is a `%` that begins no escape:
 /// otherwise decoding twice could form a new one.
-#[must_use]
 pub fn normalize_path(path: &str) -> Cow<'_, str> {
     if path.is_ascii() && !path.contains('%') {
         return path.into();

@@ -38,7 +38,6 @@ impl Form {
         [Form::Raw, Form::Url, Form::Json, Form::JsonInUrl, Form::JsonInJson];
 
     /// Spells a value.
-    #[must_use]
     pub fn encode(self, value: &[u8]) -> Vec<u8> {
         match (self, std::str::from_utf8(value)) {
             (Form::Url, _) => percent_encode(value, &URL_ESCAPED).to_string().into(),

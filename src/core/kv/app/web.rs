@@ -22,7 +22,6 @@ pub type HeaderRules = BTreeMap<String, BTreeMap<String, String>>;
 
 /// The settings. `AppConfig` describes them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the fields are those of `AppConfig`")]
 pub struct Web {
     pub cross_site_posts: Vec<String>,
     pub keep_immutable: Option<u32>,
@@ -52,7 +51,6 @@ impl Web {
     }
 
     /// Returns true if any site may post to this normalized path.
-    #[must_use]
     pub fn allows_cross_site_post(&self, path: &str) -> bool {
         self.cross_site_posts.iter().any(|setting| app::covers(setting, path))
     }
@@ -68,7 +66,6 @@ impl Web {
 }
 
 /// Returns true if a rule for headers applies to the file at a path below `public/`.
-#[must_use]
 pub fn matches(pattern: &str, file: &str) -> bool {
     let path = app::path_of_file(file);
     match pattern.strip_prefix('*') {

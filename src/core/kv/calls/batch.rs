@@ -23,7 +23,6 @@ use crate::mutant::{self, Mutant};
 pub enum BatchOperation {
     /// Sets a key.
     Set {
-        /// The key.
         key: Key,
         /// The new value.
         value: Bytes,
@@ -33,13 +32,9 @@ pub enum BatchOperation {
         lifetime: Lifetime,
     },
     /// Deletes a key.
-    Delete {
-        /// The key.
-        key: Key,
-    },
+    Delete { key: Key },
     /// Adds to a number.
     Increment {
-        /// The key.
         key: Key,
         /// The number to add.
         by: Number,
@@ -48,19 +43,14 @@ pub enum BatchOperation {
     },
     /// Changes only the expiry of a key.
     Expire {
-        /// The key.
         key: Key,
         /// The new time to live.
         lifetime: Lifetime,
     },
     /// Reads a key.
-    Get {
-        /// The key.
-        key: Key,
-    },
+    Get { key: Key },
     /// Fails the whole batch unless a key has this version.
     Check {
-        /// The key.
         key: Key,
         /// The expected version; `None` if the key must not exist.
         version: Option<u64>,

@@ -244,21 +244,18 @@ impl IdempotencyKey {
     }
 
     /// Returns true after [`IdempotencyKey::harden`].
-    #[must_use]
     pub fn is_hardened(&self) -> bool {
         self.0.hardened.is_some()
     }
 
     /// The key under which the directory records the deletion of this bucket, or with an empty name, a
     /// creation.
-    #[must_use]
     pub fn in_directory(&self, bucket: &str) -> Self {
         let name = [bucket.as_bytes(), &[0], &self.0.name].concat();
         IdempotencyKey(Box::new(Parts { name, ..Parts::clone(&self.0) }))
     }
 
     /// The row of its record.
-    #[must_use]
     pub fn row(&self) -> Row {
         Row::idempotency(self.0.name.clone())
     }
@@ -305,19 +302,16 @@ pub struct Resigned {
 
 impl Resigned {
     /// Returns true if the first attempt's signature was checked with the same keys.
-    #[must_use]
     pub fn is_from(&self, key: &IdempotencyKey, signer: &Signer) -> bool {
         self.signer == key.digest_signer(signer)
     }
 
     /// Confirms the first attempt with its status alone. The recorded body is only for a caller who repeats every header.
-    #[must_use]
     pub fn status(&self) -> Answer {
         self.replay(Answer { status: self.recorded.status, ..Answer::default() })
     }
 
     /// The response to a retry whose run has succeeded. It must not describe writes that are discarded.
-    #[must_use]
     pub fn confirm(&self, new: Answer, has_written: bool) -> Answer {
         let is_same = new.body == self.recorded.body && new.headers == self.recorded.headers;
         if is_same || !has_written { self.replay(new) } else { self.status() }

@@ -163,7 +163,6 @@ impl Migration {
 }
 
 /// The error for a script that creates a key which its migration would meet later.
-#[must_use]
 pub fn created_ahead(key: &[u8]) -> Error {
     Error::invalid(format!(
         "the script creates the key `{}`, which it would then migrate too: create new keys under another prefix",

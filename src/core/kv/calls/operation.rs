@@ -36,7 +36,6 @@ use crate::mutant::{self, Mutant};
 pub enum Operation {
     /// Sets a key.
     Set {
-        /// The key.
         key: Key,
         /// The new value.
         value: Bytes,
@@ -49,7 +48,6 @@ pub enum Operation {
     },
     /// Adds to a number. A missing key counts as 0.
     Increment {
-        /// The key.
         key: Key,
         /// The number to add.
         by: Number,
@@ -60,7 +58,6 @@ pub enum Operation {
     },
     /// Deletes a key.
     Delete {
-        /// The key.
         key: Key,
         /// The condition that the key must meet.
         condition: Condition,

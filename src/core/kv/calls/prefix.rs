@@ -20,7 +20,6 @@ const ROWS_BYTES_MAX: usize = 16 << 20;
 /// One transaction of a deletion by prefix.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DeletePrefix {
-    /// The prefix.
     pub prefix: Bytes,
     /// [`Deleted::cursor`] of the transaction before.
     pub cursor: Option<String>,

@@ -68,7 +68,6 @@ impl ReadLog {
     }
 
     /// Its size in memory.
-    #[must_use]
     pub fn bytes(&self) -> usize {
         let keys = self.reads.iter().map(|(read, _)| match read {
             Read::Get(key) => key.len(),
@@ -119,7 +118,6 @@ impl LoggingView {
     }
 
     /// Takes the log. There is none if the reads exceed its limits, or leave the bucket, whose revision would not cover them.
-    #[must_use]
     pub fn finish(&self) -> Option<ReadLog> {
         let State { reads, expires_at, .. } = self.state.lock().take()?;
         Some(ReadLog { reads: reads.into_iter().collect(), seed: self.seed, expires_at })

@@ -42,13 +42,11 @@ impl KeyRange {
     }
 
     /// Returns true if a key is in the range.
-    #[must_use]
     pub fn contains(&self, key: &[u8]) -> bool {
         *self.start <= *key && *key < *self.end
     }
 
     /// A prefix that all keys of the range have.
-    #[must_use]
     pub fn prefix(&self) -> Bytes {
         let common = common_length(&self.start, &self.end);
         // A scan of a prefix ends at the next prefix, which differs in its last byte.
@@ -75,13 +73,11 @@ pub struct ReadSet {
 
 impl ReadSet {
     /// Its ranges, in order.
-    #[must_use]
     pub fn ranges(&self) -> &[KeyRange] {
         &self.ranges
     }
 
     /// Returns true if a write of this key of the store may change the transaction's result.
-    #[must_use]
     pub fn contains(&self, key: &[u8]) -> bool {
         let at = self.ranges.partition_point(|range| *range.end <= *key);
         self.ranges.get(at).is_some_and(|range| range.contains(key))
@@ -140,7 +136,6 @@ impl Recorder {
     }
 
     /// Takes the reads so far. A scan counts once its iterator is dropped.
-    #[must_use]
     pub fn finish(&self) -> ReadSet {
         let mut reads = std::mem::take(&mut *self.reads.lock());
         reads.normalize();

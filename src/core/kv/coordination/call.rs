@@ -65,7 +65,6 @@ pub enum Action {
 
 impl Action {
     /// Returns true if only the holder of a lease asks for it.
-    #[must_use]
     pub fn continues_lease(self) -> bool {
         matches!(
             self,
@@ -93,7 +92,6 @@ pub enum Argument {
 /// An action with its arguments.
 #[derive(Clone, Debug)]
 pub struct Call {
-    /// The action.
     pub action: Action,
     /// The arguments by their names. The last of a name counts.
     pub arguments: Vec<(SmolStr, Argument)>,
@@ -113,7 +111,6 @@ pub struct Caller<'c> {
 }
 
 /// The ID of a job or of an attempt. The random part tells apart calls whose first runs saw the same time and revision.
-#[must_use]
 pub fn stamp(time: u64, revision: u64, random: u64) -> String {
     format!("{time}-{revision}-{:012}", random % 1_000_000_000_000)
 }
@@ -135,9 +132,7 @@ pub enum Reply {
     Pushed(String, Option<bool>),
     /// A leased job.
     Taken {
-        /// Its ID.
         id: String,
-        /// Its payload.
         payload: Bytes,
         /// The number of this attempt.
         attempt: u64,
@@ -154,7 +149,6 @@ pub enum Reply {
 
 impl Reply {
     /// Returns true if a later attempt with the same idempotency key may succeed, so that this must not be recorded.
-    #[must_use]
     pub fn is_denial(&self) -> bool {
         matches!(self, Reply::Nothing | Reply::Allowance(_, Some(_)))
     }
@@ -222,7 +216,6 @@ impl Call {
     }
 
     /// Returns an argument if it is a string.
-    #[must_use]
     pub fn bytes(&self, name: &str) -> Option<&Bytes> {
         if let Argument::Text(bytes) = self.get(name)? { Some(bytes) } else { None }
     }

@@ -94,7 +94,6 @@ fn position_of(receipt: &str) -> Option<String> {
 }
 
 /// Returns the three keys and values that stand for a compact job in an export, so that every release can import it.
-#[must_use]
 pub fn expand(key: &[u8], value: &Bytes) -> Option<[(String, Bytes); 3]> {
     let key = value.starts_with(COMPACT).then(|| str::from_utf8(key).ok())??;
     let (name, rest) = key.split_once(QUEUE)?;

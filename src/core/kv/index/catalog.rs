@@ -40,7 +40,6 @@ impl IndexName {
     }
 
     /// The name.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -140,7 +139,6 @@ pub struct IndexInfo {
 
 impl Catalog {
     /// The row of the catalog. The other rows of its table begin with an index's number.
-    #[must_use]
     pub fn row() -> Row {
         Row { table: Table::Index, name: Bytes::new() }
     }
@@ -178,13 +176,11 @@ impl Catalog {
     }
 
     /// The rules of the active index with this name.
-    #[must_use]
     pub fn rules_of(&self, name: &str) -> Option<Rules> {
         self.active(name).map(|index| index.rules)
     }
 
     /// Returns true if an index is being built or deleted.
-    #[must_use]
     pub fn has_work(&self) -> bool {
         !self.garbage.is_empty()
             || self.indexes.iter().any(|index| matches!(index.state, State::Building { .. }))

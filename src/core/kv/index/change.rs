@@ -32,9 +32,7 @@ pub enum Change {
     Stage(IndexName, Definition),
     /// One of the two above, for the index of an export.
     Import {
-        /// The name.
         name: IndexName,
-        /// The definition.
         definition: Definition,
         /// True if it waits for a push.
         is_staged: bool,

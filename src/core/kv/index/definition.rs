@@ -48,7 +48,6 @@ pub(super) struct StoredDefinition {
 
 impl Definition {
     /// Returns true if the two differ at most in `rules`.
-    #[must_use]
     pub fn is_like(&self, other: &Definition) -> bool {
         let Definition { prefix, fields, unique, counted, rules: _ } = other;
         (&self.prefix, &self.fields, &self.unique, &self.counted)
@@ -63,7 +62,6 @@ impl Definition {
     }
 
     /// Returns true if it names no rules, and all rules give it the same entries. Release 0.4 can then read it.
-    #[must_use]
     pub fn ignores_rules(&self) -> bool {
         let is_simple = |field: &Field| {
             // The second rules differ where a path leads through a list.

@@ -85,13 +85,11 @@ impl<'v> Json<'v> {
 
 impl<'v> Scalar<'v> {
     /// Parses a JSON scalar; `None` for any other text.
-    #[must_use]
     pub fn parse(text: &'v [u8]) -> Option<Self> {
         serde_json::from_slice::<Json<'v>>(text).ok()?.scalar().cloned()
     }
 
     /// Parses a JSON array of scalars; `None` for any other text.
-    #[must_use]
     pub fn parse_list(text: &'v [u8]) -> Option<Vec<Self>> {
         let Json::List(items) = serde_json::from_slice(text).ok()? else { return None };
         items.iter().map(|item| item.scalar().cloned()).collect()

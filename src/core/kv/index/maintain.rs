@@ -16,7 +16,6 @@ use crate::kv::record::Record;
 use crate::mutant::{self, Mutant};
 
 /// Returns true for the error of a write that an index has rejected.
-#[must_use]
 pub fn is_rejection(error: &Error) -> bool {
     matches!(error, Error::Duplicate { .. } | Error::IndexRejected { .. })
 }

@@ -41,7 +41,6 @@ impl Path {
 }
 
 /// Splits a name in quotes from the beginning of a path.
-#[must_use]
 pub fn quoted_name(text: &str) -> Option<(String, &str)> {
     let mut strings = serde_json::Deserializer::from_str(text).into_iter::<String>();
     let name = strings.next()?.ok()?;

@@ -70,7 +70,6 @@ pub struct Page {
 
 impl Page {
     /// The cursor of the next page; `None` after the last.
-    #[must_use]
     pub fn cursor(&self) -> Option<String> {
         let last = self.suffixes.last().filter(|_| self.has_more)?;
         Some(BASE64_URL_SAFE_NO_PAD.encode([&self.signature[..], last].concat()))

@@ -21,7 +21,6 @@ pub struct Survey {
 
 impl Survey {
     /// Begins without records.
-    #[must_use]
     pub fn new(definition: &Definition, rules: Rules) -> Self {
         let paths = |field: &Field| {
             field.paths.iter().map(|path| (field.clone(), path.clone(), false)).collect::<Vec<_>>()
@@ -58,7 +57,6 @@ impl Survey {
     }
 
     /// A sentence for each path without values, to follow the index's name.
-    #[must_use]
     pub fn warnings(&self) -> Vec<String> {
         let warning = |(_, path, needs_upgrade): &(Field, Path, bool)| {
             let remedy = match needs_upgrade {

@@ -14,7 +14,6 @@ use super::rules::Rules;
 pub(super) const UNICODE: &str = "17.0";
 
 /// Removes differences of case and of Unicode form.
-#[must_use]
 pub fn fold(text: &str) -> String {
     if text.is_ascii() {
         return text.to_ascii_lowercase();

@@ -61,7 +61,6 @@ pub struct EndpointConfig {
 
 /// The same as it is stored: bincode cannot skip fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the fields are those of `EndpointConfig`")]
 pub struct Endpoint {
     pub url: String,
     pub headers: BTreeMap<String, String>,
@@ -128,7 +127,6 @@ impl Endpoint {
     }
 
     /// Returns true if each request names its own URL.
-    #[must_use]
     pub fn takes_any_url(&self) -> bool {
         self.url == ANY_URL
     }
@@ -176,13 +174,11 @@ impl Endpoint {
     }
 
     /// The time for an attempt, in milliseconds.
-    #[must_use]
     pub fn timeout_ms(&self) -> u64 {
         u64::from(self.timeout.unwrap_or(TIMEOUT_DEFAULT)) * 1000
     }
 
     /// The maximum of open requests.
-    #[must_use]
     pub fn concurrency(&self) -> usize {
         self.concurrency.unwrap_or(CONCURRENCY_DEFAULT) as usize
     }
@@ -259,7 +255,6 @@ impl Endpoint {
     }
 
     /// The user and password in the URL of an expanded endpoint, as `Authorization` carries them.
-    #[must_use]
     pub fn basic_credentials(&self) -> Option<Bytes> {
         let url = self
             .parsed_url()
@@ -280,7 +275,6 @@ impl Endpoint {
     }
 
     /// A value that is valid in the place of a secret, for tools that do not have the real one.
-    #[must_use]
     pub fn placeholder(&self, name: &str) -> String {
         let (reference, hash) =
             (format!("${{{name}}}"), hex::encode(Sha256::digest(format!("{name} test"))));

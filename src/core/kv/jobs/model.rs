@@ -33,13 +33,11 @@ impl JobId {
     }
 
     /// The ID as text.
-    #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
     /// The error for a job that does not exist.
-    #[must_use]
     pub fn missing(&self) -> Error {
         let hint = if self.0.contains(':') {
             String::new()
@@ -89,7 +87,6 @@ pub struct Job {
     pub due: u64,
     /// The time of its next step: the scheduled time, a retry, or the end of a claim.
     pub wake: u64,
-    /// The state.
     pub state: State,
     /// The attempts that have begun.
     pub attempts: u32,
@@ -111,7 +108,6 @@ pub struct Job {
 pub enum Work {
     /// Runs a script.
     Script {
-        /// The script.
         script: ScriptName,
         /// Its arguments, as JSON.
         args: Option<String>,
@@ -165,7 +161,6 @@ impl Work {
 pub struct Send {
     /// The name of the endpoint.
     pub endpoint: String,
-    /// The request.
     pub request: Request,
     /// The idempotency key of every attempt.
     pub key: String,
@@ -192,19 +187,16 @@ pub struct Response {
 
 impl Response {
     /// The outcome of a request without a response.
-    #[must_use]
     pub fn failed(error: impl Into<String>) -> Self {
         Response { error: Some(error.into()), ..Response::default() }
     }
 
     /// The value of a header.
-    #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|(own, _)| own == name).map(|(_, value)| value.as_str())
     }
 
     /// Returns true for 2xx.
-    #[must_use]
     pub fn is_success(&self) -> bool {
         (200..300).contains(&self.status)
     }
@@ -226,7 +218,6 @@ pub enum State {
 
 impl State {
     /// The name, as in JSON.
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             State::Scheduled => "scheduled",
@@ -253,7 +244,6 @@ impl Job {
     }
 
     /// The name of its endpoint; empty for a script.
-    #[must_use]
     pub fn lane(&self) -> &str {
         match &self.work {
             Work::Script { .. } => "",
@@ -262,7 +252,6 @@ impl Job {
     }
 
     /// Returns true if it runs again and again.
-    #[must_use]
     pub fn repeats(&self) -> bool {
         self.repeat.is_some()
     }
@@ -304,8 +293,6 @@ pub struct Scheduler {
 }
 
 impl Scheduler {
-    /// Its row.
-    #[must_use]
     pub fn row() -> Row {
         Row::named(Table::Scheduler, "")
     }
@@ -340,7 +327,6 @@ impl Scheduler {
     }
 
     /// The reason why no job runs in this cluster, if there is one.
-    #[must_use]
     pub fn paused(&self, cluster: &str) -> Option<Paused> {
         let is_copy = !self.cluster.is_empty() && self.cluster != cluster;
         if is_copy { Some(Paused::Copy) } else { self.paused }

@@ -65,7 +65,6 @@ impl Placeholders {
     }
 
     /// Returns true if a text contains one.
-    #[must_use]
     pub fn occur_in(&self, text: &[u8]) -> bool {
         !self.marker.is_empty() && memmem::find(text, self.marker.as_bytes()).is_some()
     }
@@ -103,7 +102,6 @@ pub fn immediate_send(txn: &mut Transaction, spec: &JobSpec, key: &str) -> Resul
 }
 
 /// Masks a job's error, which release 0.3 may have stored with a secret in it.
-#[must_use]
 pub fn mask_error(mut info: JobInfo, secrets: &Secrets) -> JobInfo {
     info.error.iter_mut().for_each(|error| secrets.mask_text(error));
     info

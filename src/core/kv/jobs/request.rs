@@ -38,19 +38,16 @@ const HEADERS_MAX: usize = 64;
 /// A request as it is stored.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Request {
-    /// The method.
     pub method: String,
     /// The path and query that follow the endpoint's URL, or a whole URL if the endpoint has none.
     pub path: String,
     /// The headers, with names in lower case.
     pub headers: BTreeMap<String, String>,
-    /// The body.
     pub body: Bytes,
 }
 
 impl Request {
     /// Returns true if `path` is a whole URL.
-    #[must_use]
     pub fn has_url(&self) -> bool {
         !self.path.is_empty() && !self.path.starts_with(['/', '?'])
     }

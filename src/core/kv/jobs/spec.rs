@@ -405,7 +405,6 @@ impl JobSpec {
 
 impl JobInfo {
     /// Describes a job as it is stored. Its payloads may contain secrets: `references::describe` hides them.
-    #[must_use]
     pub fn new(id: &JobId, job: Job) -> Self {
         let mut spec = JobSpec::of_work(job.work);
         match job.repeat {

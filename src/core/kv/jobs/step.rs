@@ -169,7 +169,6 @@ pub fn settle(
 }
 
 /// The time for which a response asks to send nothing more to its endpoint.
-#[must_use]
 pub fn endpoint_pause_ms(response: &Response, now: u64) -> Option<u64> {
     let (default, longest) = ENDPOINT_PAUSE_MS;
     (response.status == 429).then(|| retry_after_ms(response, now).unwrap_or(default).min(longest))

@@ -20,7 +20,6 @@ pub struct Due {
 
 impl Due {
     /// The job.
-    #[must_use]
     pub fn id(&self) -> JobId {
         JobId::of_row(&self.id)
     }
@@ -67,7 +66,6 @@ impl Due {
 }
 
 /// Returns true unless a lane is that of an endpoint. A script's lane is `/NAME`. Before cluster version 4, all had `""`.
-#[must_use]
 pub fn is_script_lane(lane: &str) -> bool {
     lane.is_empty() || lane.starts_with('/')
 }

@@ -157,7 +157,6 @@ impl Cursor {
 
 impl Load {
     /// The size of its rows.
-    #[must_use]
     pub fn bytes(&self) -> usize {
         let bytes =
             |write: &Write| write.row.name.len() + write.value.as_ref().map_or(0, Bytes::len);

@@ -121,7 +121,6 @@ pub enum Change {
 
 impl Change {
     /// The bytes by which it enlarges the bucket.
-    #[must_use]
     pub fn growth(&self) -> u64 {
         let Change::Place(placing, replaced) = self else { return 0 };
         let mut written = Counts::default();
@@ -147,7 +146,6 @@ impl Step {
     }
 
     /// Returns true for a step that ends the service. It depends on no row, so it may follow writes that are not applied yet.
-    #[must_use]
     pub fn follows_writes(&self) -> bool {
         matches!(
             self,
@@ -276,7 +274,6 @@ fn check_copy(done: &Progress, is_equal: bool) -> Result<()> {
 
 impl Site<'_> {
     /// The bucket's origin.
-    #[must_use]
     pub fn birth(&self) -> Birth {
         let here = || Birth { cluster: self.cluster.to_owned(), bucket: self.bucket };
         self.meta.placement().birth.clone().unwrap_or_else(here)
@@ -290,7 +287,6 @@ impl Site<'_> {
 
 impl Placement {
     /// Returns whether this target has opened a move or discarded it; `None` if it has done neither, or long ago.
-    #[must_use]
     pub fn has_opened(&self, of: &Move) -> Option<bool> {
         self.outcomes.iter().find(|(id, _)| *id == of.id).map(|(_, has_opened)| *has_opened)
     }

@@ -16,7 +16,6 @@ use crate::mutant::{self, Mutant};
 
 impl Transaction {
     /// Copies a key's name, unless a recent read has a copy already.
-    #[must_use]
     pub fn intern(&self, name: &[u8]) -> Bytes {
         let known = self.recent.iter().find(|(row, _)| row.name == name);
         known.map_or_else(|| encoding::shared_copy(name), |(row, _)| row.name.clone())
@@ -242,7 +241,6 @@ pub struct ListRange {
 
 impl ListRange {
     /// The range as `start <= key < end`. An end of `None` is the end of the table.
-    #[must_use]
     pub fn bounds(&self) -> (Bytes, Option<Bytes>) {
         let start = match &self.start {
             Some(start) if *start > self.prefix => start.clone(),

@@ -104,7 +104,6 @@ pub struct Transaction {
 
 impl Transaction {
     /// Begins a transaction at time `now`. The overlay must have been trimmed to this view.
-    #[must_use]
     pub fn new(view: SharedView, bucket: BucketId, overlay: Overlay, now: u64) -> Self {
         let (clock, now) = (now, now.max(overlay.now()));
         Transaction {
@@ -133,7 +132,6 @@ impl Transaction {
     }
 
     /// Ends the transaction and returns its writes.
-    #[must_use]
     pub fn finish(self) -> Finished {
         let Transaction { overlay, writes, delta, replaced, .. } = self;
         let writes = writes.into_iter().map(|(row, value)| Write { row, value }).collect();
@@ -170,7 +168,6 @@ impl Transaction {
     }
 
     /// Returns true if writes are refused.
-    #[must_use]
     pub fn is_readonly(&self) -> bool {
         self.readonly
     }
@@ -181,7 +178,6 @@ impl Transaction {
     }
 
     /// The keys read since [`Transaction::trace_reads`], each once, in the order of their first read.
-    #[must_use]
     pub fn traced_reads(&self) -> Vec<Bytes> {
         self.trace.as_ref().map(Trace::keys).unwrap_or_default()
     }
@@ -209,7 +205,6 @@ impl Transaction {
     }
 
     /// The bucket's number.
-    #[must_use]
     pub fn bucket(&self) -> BucketId {
         self.bucket
     }
@@ -220,26 +215,22 @@ impl Transaction {
     }
 
     /// The bucket's counts with this transaction's writes.
-    #[must_use]
     pub fn counts(&self) -> Counts {
         self.overlay.counts().plus(self.delta)
     }
 
     /// The bucket's counts without them.
-    #[must_use]
     pub fn counts_before(&self) -> Counts {
         self.overlay.counts()
     }
 
     /// Returns true if this transaction treated a row as expired that has not expired by the bucket's time.
     /// Then the transaction must be applied, or be executed again on a state with a later time.
-    #[must_use]
     pub fn saw_pending_expiry(&self) -> bool {
         self.saw_pending_expiry
     }
 
     /// The time up to which rows have expired in the state that this transaction reads.
-    #[must_use]
     pub fn bucket_time(&self) -> u64 {
         self.overlay.now()
     }
@@ -266,26 +257,22 @@ impl Transaction {
     }
 
     /// The transaction's time, in milliseconds since 1970. It does not change while the transaction runs.
-    #[must_use]
     pub fn now(&self) -> u64 {
         self.now
     }
 
     /// The node's clock when the transaction began. After a clock was set back, it is behind [`Transaction::now`].
     /// In a stale read it is ahead, because that expires rows by the bucket's time.
-    #[must_use]
     pub fn clock(&self) -> u64 {
         self.clock
     }
 
     /// The bucket's revision after this transaction is applied.
-    #[must_use]
     pub fn revision(&self) -> u64 {
         self.overlay.revision() + 1
     }
 
     /// The revision of the state that this transaction reads.
-    #[must_use]
     pub fn read_revision(&self) -> u64 {
         self.overlay.revision()
     }
@@ -586,7 +573,6 @@ pub fn read_only(view: SharedView, bucket: BucketId, now: u64) -> Result<Option<
 }
 
 /// Does the same without that check. It must not decide a client's permissions.
-#[must_use]
 pub fn in_any_state(
     view: SharedView,
     bucket: BucketId,

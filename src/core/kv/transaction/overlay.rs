@@ -113,37 +113,31 @@ impl Overlay {
     }
 
     /// Returns true while such a command is ahead of the view. Nothing may run on top of it.
-    #[must_use]
     pub fn is_placing(&self) -> bool {
         self.placing.is_some() && self.placing == self.commands.back().map(|command| command.id)
     }
 
     /// The predecessor of the next command.
-    #[must_use]
     pub fn head(&self) -> CommandId {
         self.commands.back().map_or(self.base, |command| command.id)
     }
 
     /// The bucket's revision after the newest command.
-    #[must_use]
     pub fn revision(&self) -> u64 {
         self.revision
     }
 
     /// The bucket's time after the newest command.
-    #[must_use]
     pub fn now(&self) -> u64 {
         self.now
     }
 
     /// The bucket's counts after the newest command.
-    #[must_use]
     pub fn counts(&self) -> Counts {
         self.counts
     }
 
     /// Returns true if no proposed command is ahead of the view.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.commands.is_empty()
     }

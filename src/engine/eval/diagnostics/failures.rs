@@ -70,7 +70,6 @@ struct Kept {
 
 impl Failures {
     /// The last failures of a script, oldest first.
-    #[must_use]
     pub fn of(&self, bucket: BucketId, name: &ScriptName) -> Vec<FailedRun> {
         let scripts = self.0.lock();
         let kept = scripts.get(&(bucket, name.clone()));

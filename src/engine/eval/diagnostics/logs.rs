@@ -39,7 +39,6 @@ pub struct Logged {
     pub job: String,
     /// The pattern of the app's route; empty if there is none.
     pub route: String,
-    /// The kind.
     pub kind: LogKind,
     /// The text.
     pub message: String,
@@ -47,7 +46,6 @@ pub struct Logged {
 
 impl Logged {
     /// An entry about a call.
-    #[must_use]
     pub fn new(call: &ScriptCall, time: u64, kind: LogKind, message: String) -> Self {
         Logged {
             time,
@@ -149,7 +147,6 @@ impl Logs {
     }
 
     /// Returns the entries after a position, or all that are kept.
-    #[must_use]
     pub fn read(&self, bucket: BucketId, after: Option<LogPosition>) -> LogPage {
         let inner = self.0.lock();
         let Some(ring) = inner.rings.get(&bucket) else { return LogPage::default() };

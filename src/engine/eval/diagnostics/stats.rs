@@ -66,7 +66,6 @@ struct Counted {
 
 impl Stats {
     /// Starts at zero. Runs that take at least this long are logged.
-    #[must_use]
     pub fn new(slow: Duration) -> Self {
         Stats {
             counted: Mutex::default(),
@@ -79,7 +78,6 @@ impl Stats {
     }
 
     /// The counts of a script.
-    #[must_use]
     pub fn of(&self, bucket: BucketId, name: &ScriptName) -> ScriptStats {
         let counted = self.counted.lock();
         counted.scripts.get(&bucket).and_then(|own| own.get(name)).copied().unwrap_or_default()

@@ -53,7 +53,6 @@ impl Counters {
     }
 
     /// The current value.
-    #[must_use]
     pub fn get(&self, figure: Figure) -> u64 {
         self.0.get(figure as usize).map_or(0, |own| own.load(Ordering::Relaxed))
     }
@@ -110,7 +109,6 @@ pub struct Usage {
 
 impl Usage {
     /// The counts of a bucket, which start at zero.
-    #[must_use]
     pub fn of(&self, bucket: BucketId) -> Arc<BucketUsage> {
         let mut buckets = self.buckets.lock();
         if buckets.len() >= BUCKETS_MAX && !buckets.contains_key(&bucket) {
@@ -123,7 +121,6 @@ impl Usage {
     }
 
     /// All buckets that have counts.
-    #[must_use]
     pub fn all(&self) -> BTreeMap<BucketId, Arc<BucketUsage>> {
         self.buckets.lock().clone()
     }

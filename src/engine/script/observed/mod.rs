@@ -71,20 +71,17 @@ impl Observed {
     }
 
     /// The request headers on which the response may depend.
-    #[must_use]
     pub fn header_use(&self) -> HeaderUse {
         self.headers.to_use(&self.scripts)
     }
 
     /// The headers and the signature that identify the caller.
-    #[must_use]
     pub fn caller_use(&self) -> CallerUse {
         let signer = self.headers.signature.map(|(signer, _)| signer);
         CallerUse { headers: self.header_use(), signer }
     }
 
     /// Returns true if the script has checked a signature that is valid.
-    #[must_use]
     pub fn has_passed_signature(&self) -> bool {
         self.headers.signature.is_some_and(|(_, is_valid)| is_valid)
     }

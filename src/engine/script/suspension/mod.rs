@@ -32,7 +32,6 @@ pub struct Resumed {
 
 impl Resumed {
     /// Returns true before the call's first suspension.
-    #[must_use]
     pub fn is_empty(&self) -> bool {
         self.fetched.is_empty() && self.passwords.is_empty()
     }

@@ -74,7 +74,6 @@ impl Linter {
     }
 
     /// Checks a source that compiles. `scripts` are the names that it may require.
-    #[must_use]
     pub fn lint(&self, name: &str, source: &str, scripts: &BTreeSet<String>) -> Vec<Finding> {
         let tokens = tokens(source);
         let is_global = |name| {
@@ -130,7 +129,6 @@ impl Linter {
 }
 
 /// Finds each literal `kvdb.index("NAME")` whose name is not among `known`.
-#[must_use]
 pub fn unknown_indexes(source: &str, known: &BTreeSet<String>) -> Vec<Finding> {
     use Token::{Sign, Text, Word};
     let tokens = tokens(source);

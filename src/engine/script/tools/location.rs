@@ -12,7 +12,6 @@ pub struct Location<'m> {
 
 impl<'m> Location<'m> {
     /// Returns `None` if the message names no place.
-    #[must_use]
     pub fn of(message: &'m str) -> Option<Self> {
         let (before, rest) =
             message.rsplit_once(", reached in script `").or(message.split_once("script `"))?;

@@ -27,7 +27,6 @@ const FILTER: &str = "if the request lacks this value, the list is shorter and m
 
 /// Checks a source. `provided` are further globals that it may read. A line `--!nolint` turns the checks off, as it does for Luau's
 /// own linter.
-#[must_use]
 pub fn likely_mistakes(source: &str, provided: &[&str]) -> Vec<Finding> {
     let is_wanted = !source
         .lines()

@@ -40,24 +40,19 @@ const ENTRY: &str = "kvdb-test";
 pub struct TestRequest {
     /// `owner`, `write`, `read`, `anonymous` or a token, for the API. `None` for a request to the app.
     pub caller: Option<String>,
-    /// The method.
     pub method: String,
     /// The path and query. For the API, `{bucket}` stands for the test's bucket.
     pub path: String,
-    /// The headers.
     pub headers: Vec<(String, String)>,
-    /// The body.
     pub body: Bytes,
 }
 
 /// Its response.
 #[derive(Debug)]
 pub struct TestResponse {
-    /// The status.
     pub status: u16,
     /// The headers, with names in lower case.
     pub headers: Vec<(String, String)>,
-    /// The body.
     pub body: Bytes,
 }
 

@@ -44,7 +44,6 @@ pub struct OpenSends {
 impl OpenSends {
     /// Counts a send from before its claim until it is settled, or a call from its first fetch until its response. Returns
     /// `None` during a handover.
-    #[must_use]
     pub fn begin(&self, bucket: BucketId) -> Option<Counted> {
         // Counted first: a handover that begins meanwhile then waits for it.
         let (send, handovers) = (self.sends.raise(Some(bucket)), self.handovers.0.borrow());

@@ -37,7 +37,6 @@ const DAY_MS: u64 = 86_400_000;
 
 impl Node {
     /// The state of the backup; `None` without `--backup-to`.
-    #[must_use]
     pub fn backup(&self) -> Option<BackupStatus> {
         Some(self.0.backup.lock().clone()?.status(self.0.host.clock.now_ms()))
     }

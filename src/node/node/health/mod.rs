@@ -21,7 +21,6 @@ use super::peer_messages::{Condition, millis};
 
 impl Node {
     /// The health of the cluster, as this node sees it.
-    #[must_use]
     pub fn health(&self) -> Health {
         self.facts().verdict()
     }

@@ -44,7 +44,6 @@ impl Jobs {
     }
 
     /// Returns false under `--jobs off`.
-    #[must_use]
     pub fn runs_jobs(&self) -> bool {
         self.shared.is_on
     }
@@ -66,7 +65,6 @@ impl Jobs {
     }
 
     /// The totals over all buckets; zero unless this node leads.
-    #[must_use]
     pub fn job_figures(&self) -> JobFigures {
         let (mut all, now) = (JobFigures::default(), self.group.now_ms());
         for (scheduler, oldest) in self.schedulers(|scheduler| scheduler.jobs > 0) {
@@ -83,7 +81,6 @@ impl Jobs {
     }
 
     /// The failed jobs of all buckets; 0 on a follower.
-    #[must_use]
     pub fn failed_jobs(&self) -> u64 {
         self.schedulers(|scheduler| scheduler.failed > 0)
             .iter()

@@ -52,7 +52,6 @@ pub struct LiveCall {
     pub name: BucketName,
     /// The bucket's number. A later bucket of the same name is another one.
     pub bucket: BucketId,
-    /// The call.
     pub call: ScriptCall,
     /// The caller's key or token; none for an app.
     pub credential: Credential,

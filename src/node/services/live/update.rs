@@ -62,7 +62,6 @@ impl Unsent {
 pub struct Update {
     /// The bucket's revision at which the call ran.
     pub revision: u64,
-    /// The body.
     pub body: String,
     pub(super) digest: BodyDigest,
     event: OnceLock<Bytes>,

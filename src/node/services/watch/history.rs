@@ -31,7 +31,6 @@ impl Log for LogStore {
 /// A place in a bucket's history, between two commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Place {
-    /// The bucket.
     pub(super) bucket: BucketId,
     /// The command applied last before it.
     pub(super) head: CommandId,

@@ -74,7 +74,6 @@ pub enum Reason {
 
 impl Reason {
     /// The word on the wire.
-    #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
             Reason::Slow => "slow",
@@ -346,13 +345,11 @@ fn next_entry(applied: Option<LogId>) -> u64 {
 
 impl Watch {
     /// The number of its bucket.
-    #[must_use]
     pub fn bucket(&self) -> BucketId {
         self.follower.bucket
     }
 
     /// The revision up to which everything was sent.
-    #[must_use]
     pub fn revision(&self) -> u64 {
         self.place.revision
     }

@@ -157,7 +157,6 @@ pub struct Dependent {
 
 impl Feed {
     /// Adds a live query of a bucket. It depends on nothing until its first run.
-    #[must_use]
     pub fn add_dependent(&self, bucket: BucketId, signal: Arc<Signal>) -> Dependent {
         let id = (bucket, self.0.next_id.fetch_add(1, Ordering::Relaxed));
         self.0.dependents.lock().all.insert(id, Arc::clone(&signal));

@@ -78,7 +78,6 @@ pub struct Subscription {
 
 impl Feed {
     /// Subscribes to the changes under a prefix from now on, and to the revocation of a token.
-    #[must_use]
     pub fn subscribe(&self, bucket: BucketId, prefix: Bytes, token: Option<Bytes>) -> Subscription {
         let id = self.0.next_id.fetch_add(1, Ordering::Relaxed);
         let mut buckets = self.0.buckets.lock();
@@ -222,7 +221,6 @@ impl Subscription {
     }
 
     /// Returns the position of the bucket, if all notices up to it were received.
-    #[must_use]
     pub fn progress(&self) -> Option<Progress> {
         let buckets = self.shared.buckets.lock();
         buckets.get(&self.bucket)?.last.filter(|_| self.topic.is_at_end(self.cursor))

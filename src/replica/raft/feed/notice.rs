@@ -66,7 +66,6 @@ pub struct Commit {
 /// One changed key.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Change {
-    /// The key.
     pub key: Bytes,
     /// Its change.
     pub kind: Kind,

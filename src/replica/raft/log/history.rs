@@ -17,7 +17,6 @@ pub struct LoggedCommand {
     pub term: u64,
     /// The entry's index.
     pub index: u64,
-    /// The command.
     pub command: Command,
 }
 

@@ -88,7 +88,6 @@ impl LogStore {
     }
 
     /// Returns true if the log is waiting for space on a full disk.
-    #[must_use]
     pub fn waits_for_space(&self) -> bool {
         self.handle.shared.space_waits.is_waiting()
     }
@@ -148,19 +147,16 @@ impl LogStore {
     }
 
     /// Number of syncs since the log was opened.
-    #[must_use]
     pub fn fsyncs(&self) -> u64 {
         self.handle.shared.counters.fsyncs.load(Ordering::Relaxed)
     }
 
     /// Reports the index of the last entry after each append.
-    #[must_use]
     pub fn appended(&self) -> watch::Receiver<u64> {
         self.handle.last_index.subscribe()
     }
 
     /// Number of entries appended since the log was opened.
-    #[must_use]
     pub fn appended_entries(&self) -> u64 {
         self.handle.shared.counters.entries.load(Ordering::Relaxed)
     }

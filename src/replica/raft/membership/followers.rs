@@ -27,7 +27,6 @@ pub struct Follower {
 
 impl RaftGroup {
     /// The last entry that a member has acknowledged to this leader.
-    #[must_use]
     pub fn acknowledged_by(&self, id: NodeId) -> Option<u64> {
         self.raft
             .metrics()
@@ -61,7 +60,6 @@ impl RaftGroup {
     }
 
     /// The other members, as this node sees them if it leads; empty if it does not.
-    #[must_use]
     pub fn followers(&self) -> BTreeMap<NodeId, Follower> {
         followers(&self.raft.metrics().borrow_watched())
     }

@@ -46,7 +46,6 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 impl RaftGroup {
     /// All members, ordered by id, each at the address where it is now.
-    #[must_use]
     pub fn members(&self) -> Vec<MemberInfo> {
         let membership = Arc::clone(&self.raft.metrics().borrow_watched().membership_config);
         let voters: Vec<_> = membership.voter_ids().collect();
@@ -61,7 +60,6 @@ impl RaftGroup {
     }
 
     /// Returns true if a node is a member, as far as this node knows.
-    #[must_use]
     pub fn has_member(&self, id: NodeId) -> bool {
         let membership = Arc::clone(&self.raft.metrics().borrow_watched().membership_config);
         membership.nodes().any(|(other, _)| *other == id)

@@ -33,7 +33,6 @@ pub struct LogId {
 /// A node's vote in a term. A committed vote identifies a leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Vote {
-    /// The term.
     pub term: Term,
     /// The node voted for.
     pub node: NodeId,
@@ -86,7 +85,6 @@ pub struct Membership {
 pub struct StoredMembership {
     /// The entry, or `None` before the first.
     pub log_id: Option<LogId>,
-    /// The membership.
     pub membership: Membership,
 }
 
